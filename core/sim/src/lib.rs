@@ -28,6 +28,7 @@ mod proof;
 pub mod race;
 mod rebalance;
 pub mod rng;
+pub mod scale;
 pub mod scenario;
 mod scripts;
 pub mod sim;

@@ -14,10 +14,12 @@ use argh::FromArgs;
 use mews_sim::{
     fault::Fault,
     planted,
+    scale::{self, Cost},
     scenario::{self, Setup},
     workload::{Report, Scenario},
     world::Met,
 };
+use serde_json::json;
 
 /// The deterministic simulator of Mews: whole clusters, their disks, the network and the clients, from one seed.
 #[derive(FromArgs)]
@@ -32,6 +34,7 @@ enum Command {
     Run(Run),
     Replay(Replay),
     Faults(Faults),
+    Scale(Scale),
 }
 
 /// Run many seeds; exit 0 if all held.
@@ -85,6 +88,18 @@ struct Faults {
     only: Option<Fault>,
 }
 
+/// Fill a large cluster, and print its messages, bytes and memory as JSON.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "scale", example = "mews-sim scale --nodes 100 --objects 1000000")]
+struct Scale {
+    /// storage nodes, from 3 to 500
+    #[argh(option)]
+    nodes: usize,
+    /// objects in the bucket
+    #[argh(option)]
+    objects: u64,
+}
+
 fn seeds(text: &str) -> Result<Range<u64>, String> {
     let parse = |text: &str| text.parse::<u64>().map_err(|error| format!("`{text}`: {error}"));
     let (from, to) = text.split_once("..").ok_or("seeds are given as A..B")?;
@@ -120,6 +135,7 @@ fn main() -> ExitCode {
         Command::Run(run) => run_seeds(&run),
         Command::Replay(replay) => replay_seed(&replay),
         Command::Faults(faults) => Ok(plant(faults.only)),
+        Command::Scale(size) => measure(&size),
     };
     match held {
         Ok(true) => ExitCode::SUCCESS,
@@ -266,4 +282,42 @@ fn plant(only: Option<Fault>) -> bool {
     }
     println!("{}", if missed == 0 { "every fault was caught" } else { "some faults were missed" });
     missed == 0
+}
+
+fn measure(&Scale { nodes, objects }: &Scale) -> Result<bool, String> {
+    if !(3..=500).contains(&nodes) || objects == 0 {
+        return Err("scale needs 3 to 500 nodes, and at least one object".to_owned());
+    }
+    let (before, mut founded) = (heap(), None);
+    let costs = match scale::run(nodes, objects, || founded = heap()) {
+        Ok(costs) => costs,
+        Err(wrong) => {
+            eprintln!("{nodes} nodes: {wrong}");
+            return Ok(false);
+        }
+    };
+    // One more host waits for its role.
+    let memory = founded.zip(before).map(|(now, before)| (now - before) / (nodes as u64 + 1));
+    let cost = |Cost { messages, bytes }| json!({ "messages": messages, "bytes": bytes });
+    let report = json!({
+        "nodes": nodes,
+        "objects": objects,
+        "put": cost(costs.put),
+        "get": cost(costs.get),
+        "list": cost(costs.list),
+        "idle": cost(costs.idle),
+        "join": cost(costs.join),
+        "join_seconds": costs.join_took.as_secs(),
+        "imbalance": costs.imbalance,
+        "memory": memory,
+    });
+    println!("{report}");
+    Ok(true)
+}
+
+/// The bytes of this process in memory, without those of files. `None` on other systems than Linux.
+fn heap() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
 }

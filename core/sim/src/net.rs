@@ -117,6 +117,21 @@ impl Default for Weather {
     }
 }
 
+/// Messages that were sent, and their bytes without framing and encryption.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    pub messages: u64,
+    pub bytes: u64,
+}
+
+impl std::ops::Sub for Traffic {
+    type Output = Self;
+
+    fn sub(self, before: Self) -> Self {
+        Self { messages: self.messages - before.messages, bytes: self.bytes - before.bytes }
+    }
+}
+
 struct End {
     host: usize,
     link: LinkId,
@@ -156,6 +171,9 @@ pub struct Net {
     blocked: BTreeSet<(usize, usize)>,
     /// The number of bytes of blocks sent, by (from, to).
     pub blocks: BTreeMap<(usize, usize), u64>,
+    /// The traffic of requests and jobs.
+    pub tasks: Traffic,
+    gossip: Traffic,
     /// Pairs of hosts whose messages are slower by this factor.
     slow: BTreeMap<(usize, usize), u32>,
     next: u64,
@@ -175,6 +193,8 @@ impl Net {
             callers: BTreeMap::new(),
             blocked: BTreeSet::new(),
             blocks: BTreeMap::new(),
+            tasks: Traffic::default(),
+            gossip: Traffic::default(),
             slow: BTreeMap::new(),
             next: 0,
         }
@@ -188,6 +208,12 @@ impl Net {
 
     pub fn zone(&self, host: usize) -> usize {
         self.zones[host]
+    }
+
+    /// All traffic so far.
+    pub fn traffic(&self) -> Traffic {
+        let (tasks, gossip) = (self.tasks, self.gossip);
+        Traffic { messages: tasks.messages + gossip.messages, bytes: tasks.bytes + gossip.bytes }
     }
 
     /// The address at which a host listens.
@@ -205,7 +231,11 @@ impl Net {
 
     /// The delay of a message that is sent now. Payloads of tasks' messages are blocks.
     fn way(&mut self, from: usize, to: usize, caller: Caller, message: &Message) -> Duration {
-        if matches!(caller, Caller::Task(..)) && !message.payload.is_empty() {
+        let is_task = matches!(caller, Caller::Task(..));
+        let traffic = if is_task { &mut self.tasks } else { &mut self.gossip };
+        traffic.messages += 1;
+        traffic.bytes += message.len() as u64;
+        if is_task && !message.payload.is_empty() {
             *self.blocks.entry((from, to)).or_default() += message.payload.len() as u64;
         }
         self.latency(from, to, message.len())

@@ -6,10 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mews_core::{
     block::encoding,
     id::{ClusterId, Position},
-    placement::{
-        explain::Plan,
-        layout::{CAPACITY_MIN, Role},
-    },
+    placement::{explain::Plan, layout::CAPACITY_MIN},
 };
 
 use crate::{
@@ -35,11 +32,7 @@ pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
     stress.cluster.net.blocks.clear();
 
     let plan = apply(stress)?;
-    stress.until("the layout is not in force", HOUR, MINUTE, |stress| {
-        let versions = stress.cluster.hosts.iter().filter_map(|host| host.view());
-        let behind = versions.filter(|view| view.ring.oldest() != plan.version).count();
-        if behind == 0 { Ok(()) } else { Err(format!("{behind} hosts do not go by it alone")) }
-    })?;
+    stress.until_in_force(plan.version, HOUR, MINUTE)?;
     stress.converge()?;
     let moved = std::mem::take(&mut stress.cluster.net.blocks);
     compare(stress, &plan, stored, &moved)?;
@@ -82,11 +75,7 @@ fn apply(stress: &mut Stress) -> Result<Plan, String> {
     let joins = stress.members.len();
     stress.cluster.hosts.get(joins).ok_or("there is no spare host")?;
     stress.members.push(joins);
-    let role = |host: usize| Role {
-        zone: format!("zone-{}", stress.cluster.net.zone(host)),
-        capacity: Some(2 * CAPACITY_MIN),
-        tags: Vec::new(),
-    };
+    let role = |host: usize| stress.role_of(host, Some(2 * CAPACITY_MIN));
     let roles = stress.members.iter().map(|host| (stress.cluster.hosts[*host].node, role(*host)));
     let roles: Vec<_> = roles.collect();
     let now = stress.cluster.world.true_time();

@@ -15,18 +15,40 @@ use crate::{
     client::{BUCKET, ClientRequest},
     clients::SOURCES,
     host::Host,
+    rng::Rng,
     sim::key,
 };
 
 impl Stress {
-    /// Starts the machines, waits until they are connected, and creates the first layout, the bucket and the key.
+    /// Creates the cluster with random capacities, and prepares the bucket for the clients.
     pub(crate) fn found(&mut self) -> Result<(), String> {
+        self.found_empty(random_capacity)?;
+        if self.plan.fill > 0 {
+            return Ok(());
+        }
+        if self.plan.habits.versions {
+            self.insist(&ClientRequest::Enable)?;
+        }
+        if self.plan.habits.holds {
+            self.insist(&ClientRequest::EnableLock)?;
+        }
+        if self.plan.reports() {
+            self.insist(&ClientRequest::Report)?;
+        }
+        for (key, content) in SOURCES {
+            self.insist(&ClientRequest::Put(key.to_owned(), content))?;
+        }
+        Ok(())
+    }
+
+    /// Starts the machines, waits until they are connected, and creates the first layout, the bucket and the key.
+    pub(crate) fn found_empty(&mut self, capacity: fn(&mut Rng) -> u64) -> Result<(), String> {
         for host in 0..self.cluster.hosts.len() {
             self.cluster.boot(host)?;
         }
         let second = Duration::from_secs(1);
         self.until("the mesh was not complete", 2 * GRACE, second, Self::is_mesh)?;
-        self.first_layout()?;
+        self.first_layout(capacity)?;
         self.until("the first layout was not in force", 2 * GRACE, second, |stress| {
             let lacks = stress.cluster.hosts.iter().find(|host| {
                 host.view().is_none_or(|view| {
@@ -59,22 +81,21 @@ impl Stress {
         if has_failed {
             self.replicate_key()?;
         }
-        if self.plan.fill > 0 {
-            return Ok(());
-        }
-        if self.plan.habits.versions {
-            self.insist(&ClientRequest::Enable)?;
-        }
-        if self.plan.habits.holds {
-            self.insist(&ClientRequest::EnableLock)?;
-        }
-        if self.plan.reports() {
-            self.insist(&ClientRequest::Report)?;
-        }
-        for (key, content) in SOURCES {
-            self.insist(&ClientRequest::Put(key.to_owned(), content))?;
-        }
         Ok(())
+    }
+
+    /// Waits until all hosts use this version of the layout, and no other.
+    pub(crate) fn until_in_force(
+        &mut self,
+        version: u64,
+        wait: Duration,
+        every: Duration,
+    ) -> Result<(), String> {
+        self.until("the layout is not in force", wait, every, |stress| {
+            let versions = stress.cluster.hosts.iter().filter_map(|host| host.view());
+            let behind = versions.filter(|view| view.ring.oldest() != version).count();
+            if behind == 0 { Ok(()) } else { Err(format!("{behind} hosts do not go by it alone")) }
+        })
     }
 
     pub(crate) fn is_mesh(&self) -> Result<(), String> {
@@ -91,12 +112,13 @@ impl Stress {
 
     /// A random role for a host.
     pub(crate) fn role(&mut self, host: usize, gateway: bool) -> Role {
-        let capacity = CAPACITY_MIN * self.rng.range(1, 3);
-        Role {
-            zone: format!("zone-{}", self.cluster.net.zone(host)),
-            capacity: (!gateway).then_some(capacity),
-            tags: Vec::new(),
-        }
+        let capacity = random_capacity(&mut self.rng);
+        self.role_of(host, (!gateway).then_some(capacity))
+    }
+
+    /// The role of a host with this capacity.
+    pub(crate) fn role_of(&self, host: usize, capacity: Option<u64>) -> Role {
+        Role { zone: format!("zone-{}", self.cluster.net.zone(host)), capacity, tags: Vec::new() }
     }
 
     /// Waits until all hosts have the access key. The rows of an attempt that failed may be on host 0 alone, where the next
@@ -111,7 +133,7 @@ impl Stress {
         })
     }
 
-    fn first_layout(&mut self) -> Result<(), String> {
+    fn first_layout(&mut self, capacity: fn(&mut Rng) -> u64) -> Result<(), String> {
         let replication = self.plan.replication;
         let gateways = self.plan.gateways;
         let parameters =
@@ -121,7 +143,10 @@ impl Stress {
             .members
             .clone()
             .into_iter()
-            .map(|host| (self.cluster.hosts[host].node, self.role(host, host >= storage)))
+            .map(|host| {
+                let capacity = Some(capacity(&mut self.rng)).filter(|_| host < storage);
+                (self.cluster.hosts[host].node, self.role_of(host, capacity))
+            })
             .collect();
         let now = self.cluster.world.true_time();
         self.cluster.change_layout(0, |history| {
@@ -134,4 +159,8 @@ impl Stress {
             applied.map(drop).map_err(|error| error.to_string())
         })
     }
+}
+
+fn random_capacity(rng: &mut Rng) -> u64 {
+    CAPACITY_MIN * rng.range(1, 3)
 }
