@@ -413,15 +413,19 @@ impl HandOver<'_> {
         })
     }
 
-    /// The answers of the members of these sets. Members that do not answer are omitted.
+    /// The answers of the members of these sets. Members that do not answer are omitted, and so are those whose clocks the
+    /// view lacks: without them, old rows might look young.
     async fn ask<'s, T>(
         &self,
         sets: impl IntoIterator<Item = &'s Replicas<'s>>,
         read: &Read,
         parse: impl Fn(Answer) -> Option<T>,
     ) -> BTreeMap<NodeId, T> {
-        let nodes: BTreeSet<NodeId> =
-            sets.into_iter().flat_map(|set| set.nodes.iter().copied()).collect();
+        let View { node: me, peers, .. } = self.view;
+        let has_clock =
+            |node: &NodeId| node == me || peers.get(node).is_some_and(|peer| peer.ahead.is_some());
+        let nodes = sets.into_iter().flat_map(|set| set.nodes.iter().copied());
+        let nodes: BTreeSet<NodeId> = nodes.filter(has_clock).collect();
         let calls: Vec<_> =
             nodes.into_iter().map(|node| (node, self.cx.read(node, read.clone()))).collect();
         let mut answers = BTreeMap::new();
