@@ -50,6 +50,9 @@ struct OffloadRow {
     /// The layout version that this progress belongs to.
     #[serde(rename = "v")]
     version: u64,
+    /// The oldest version in force when this progress began. When it retires, the node gives up more partitions.
+    #[serde(rename = "o", default)]
+    oldest: u64,
     /// When a pass over everything last ended with nothing left.
     #[serde(rename = "e")]
     ended: Option<Timestamp>,
@@ -80,13 +83,16 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         return Ok(Verdict::Done);
     }
     let mut row = load(cx, view).await?;
-    if row.version != version {
-        row = OffloadRow { version, settled: row.settled, ..OffloadRow::default() };
+    let oldest = view.ring.oldest();
+    if (row.version, row.oldest) != (version, oldest) {
+        let restore = row.restore && row.version == version;
+        row =
+            OffloadRow { version, oldest, restore, settled: row.settled, ..OffloadRow::default() };
     }
     let strange = strange(view);
     // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
     let clean = is_clean(cx, view, &strange).await?;
-    let settled = clean && view.ring.oldest() == version;
+    let settled = clean && oldest == version;
     if clean && row.ended.is_some() && settled == (row.settled == version) {
         return Ok(Verdict::Done);
     }
@@ -179,7 +185,7 @@ async fn walk(
 pub(super) async fn offloaded(cx: Cx, view: &View) -> Result<Offloaded, PeerError> {
     let row = load(cx, view).await?;
     let has_handed_over = row.ended.is_some() || row.handed.is_over();
-    let handed_over = if has_handed_over { row.version } else { 0 };
+    let handed_over = if has_handed_over { row.oldest } else { 0 };
     Ok(Offloaded { handed_over, settled: row.settled })
 }
 

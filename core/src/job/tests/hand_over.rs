@@ -271,6 +271,35 @@ fn a_slow_clock_does_not_make_old_rows_young() {
     assert_eq!(cluster.rows(Table::Object), [0, 1, 0, 0, 0]);
 }
 
+/// The same, but the run begins while the node has no connections, and so knows no other clock.
+#[test]
+fn rows_wait_for_the_clocks_of_their_holders() {
+    let mut cluster = Cluster::before();
+    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
+    cluster.set_layouts(&[&layouts().1], 2);
+    for peer in cluster.hosts[0].view_mut().peers.values_mut() {
+        (peer.up, peer.ahead) = (false, None);
+    }
+    cluster.skew[1..].fill((7 * DAY).as_millis() as u64);
+    assert_eq!(cluster.run(0, Job::Offload), Verdict::Failed);
+    assert_eq!(cluster.rows(Table::Object), [1, 1, 0, 0, 0]);
+}
+
+/// While the old layout is in force, the node has nothing to hand over. That says nothing about the time after it.
+#[test]
+fn a_hand_over_counts_only_after_the_old_layout_has_retired() {
+    let mut cluster = Cluster::before();
+    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
+    let handed_over = |cluster: &mut Cluster| {
+        cluster.end(0, Job::Offload).offloaded.map(|offloaded| offloaded.handed_over)
+    };
+    cluster.set_layouts(&[&layouts().0, &layouts().1], 1);
+    assert_eq!(handed_over(&mut cluster), Some(1));
+    cluster.skipped();
+    assert_eq!(handed_over(&mut cluster), Some(2));
+    assert_eq!(cluster.rows(Table::Object), [0, 1, 1, 1, 1]);
+}
+
 #[test]
 fn rows_stay_while_too_few_holders_answer() {
     let mut cluster = Cluster::before();
