@@ -205,7 +205,9 @@ impl<R: Runtime> Host<R> {
             NodeEffect::Call { link, priority, message, patience } => {
                 self.runtime.spawn(async move {
                     let (links, wanted) = (&host.links, std::future::pending());
-                    let answer = links.ask(host.clock, link, priority, message, patience, wanted);
+                    let memory = message.len();
+                    let answer =
+                        links.ask(host.clock, link, priority, (message, memory), patience, wanted);
                     let answer = answer.await;
                     host.tell_node(id, NodeEvent::Answered(answer));
                 });

@@ -87,13 +87,13 @@ impl<R: Runtime> Links<R> {
     }
 
     /// Sends a request and waits for the response. Dropping the future cancels the request. While it still waits for
-    /// room, it fails with [`PeerError::Busy`] as soon as `unwanted` is ready.
+    /// room for its `memory`, it fails with [`PeerError::Busy`] as soon as `unwanted` is ready.
     pub(crate) async fn ask(
         &self,
         clock: Clock,
         link: LinkId,
         priority: Priority,
-        message: Message,
+        (message, memory): (Message, usize),
         patience: Duration,
         unwanted: impl Future<Output = ()>,
     ) -> Result<Message, PeerError> {
@@ -115,7 +115,7 @@ impl<R: Runtime> Links<R> {
             sleep::<R>(clock, Some(until)).await;
             Err(PeerError::TimedOut)
         };
-        let room = link.room.enter(priority, message.len());
+        let room = link.room.enter(priority, memory);
         let _room = either(room, either(unwanted, late)).await?;
         let patience = until.since(clock.now().mono);
         let (waiter, answer) = oneshot::channel();
@@ -132,10 +132,12 @@ pub(crate) async fn call<R: Runtime>(
     call: Call,
     unwanted: impl Future<Output = ()>,
 ) -> Completion {
-    let Call { to, priority, patience, message, expect } = call;
+    let Call { to, priority, patience, message, memory, expect } = call;
     let link = host.with_node(|node| node.link_to(to));
     let answer = match link {
-        Some(link) => host.links.ask(host.clock, link, priority, message, patience, unwanted).await,
+        Some(link) => {
+            host.links.ask(host.clock, link, priority, (message, memory), patience, unwanted).await
+        }
         None => Err(PeerError::Unreachable),
     };
     let completion = match answer {

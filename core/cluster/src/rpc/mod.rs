@@ -231,6 +231,9 @@ pub struct Call {
     /// The timeout of the answer.
     pub patience: Duration,
     pub message: Message,
+    /// The bytes of memory that the call occupies until its answer. A compressed block keeps the buffer of its plain
+    /// bytes reserved.
+    pub memory: usize,
     /// The kind of answer to expect.
     pub expect: Expect,
 }
@@ -252,6 +255,7 @@ pub fn call(effect: Effect, origin: Origin) -> Option<Call> {
     let Origin { layout, vouched, request: id, .. } = origin;
     let urgent = if origin.background { Priority::Background } else { Priority::Request };
     let bulk = if origin.background { Priority::Background } else { Priority::Bulk };
+    let plain = if let Effect::StoreBlock { block, .. } = &effect { block.len() } else { 0 };
     let (to, request, payload, priority, expect) = match effect {
         Effect::Read { at, read } => {
             let request = Request::Read { layout, vouched, read, request: id };
@@ -297,7 +301,8 @@ pub fn call(effect: Effect, origin: Origin) -> Option<Call> {
     let blocks = matches!(request, Request::StoreBlock { .. } | Request::LoadBlock { .. });
     let patience = if blocks { PATIENCE_BLOCK } else { PATIENCE };
     let message = encode_request(&request, payload);
-    Some(Call { to, priority, patience, message, expect })
+    let memory = message.head.len() + message.payload.len().max(plain as usize);
+    Some(Call { to, priority, patience, message, memory, expect })
 }
 
 /// Converts an answer to the completion of its effect. Verifies a block, which takes a millisecond for each MiB.
