@@ -10,7 +10,7 @@ pub struct Limits {
     /// Bytes of a request's head, from the request line to the empty line. A key of 1024 bytes takes 3 KiB when
     /// percent-encoded, user metadata up to 2 KiB, a presigned query 1 KiB: four times that is generous. More is a 431.
     pub head_bytes: usize,
-    /// Header fields in a head. More is a 431. For up to 100, the HTTP library needs no extra memory.
+    /// Header fields in a head. More is a 431.
     pub header_count: usize,
     /// Bytes of one chunk-size line, with its extensions. A signature in an extension would take 256; clients send
     /// none.
@@ -45,7 +45,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             head_bytes: 16 << 10,
-            header_count: 100,
+            header_count: 128,
             chunk_line_bytes: 256,
             trailer_bytes: 8 << 10,
             trailer_count: 32,
