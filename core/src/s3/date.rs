@@ -1,6 +1,9 @@
 //! The date formats of S3.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    ops::Range,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use time::{
     OffsetDateTime, PrimitiveDateTime, format_description::BorrowedFormatItem,
@@ -27,22 +30,22 @@ pub fn iso8601(at: Timestamp) -> String {
 /// Appends it. Digit by digit, because a listing has a thousand dates.
 pub fn push_iso8601(text: &mut String, at: Timestamp) {
     let at = at_utc(at);
-    let parts = [
-        (at.year().unsigned_abs(), 1000, '-'),
-        (u8::from(at.month()).into(), 10, '-'),
-        (at.day().into(), 10, 'T'),
-        (at.hour().into(), 10, ':'),
-        (at.minute().into(), 10, ':'),
-        (at.second().into(), 10, '.'),
-        (at.millisecond().into(), 100, 'Z'),
-    ];
-    for (number, mut place, end) in parts {
-        while place > 0 {
-            text.push(char::from_digit(number / place % 10, 10).expect("less than ten"));
-            place /= 10;
+    let (year, month, day) = at.to_calendar_date();
+    let mut date = *b"0000-00-00T00:00:00.000Z";
+    let mut put = |digits: Range<usize>, mut number: u32| {
+        for digit in date[digits].iter_mut().rev() {
+            *digit += (number % 10) as u8;
+            number /= 10;
         }
-        text.push(end);
-    }
+    };
+    put(0..4, year.unsigned_abs());
+    put(5..7, u8::from(month).into());
+    put(8..10, day.into());
+    put(11..13, at.hour().into());
+    put(14..16, at.minute().into());
+    put(17..19, at.second().into());
+    put(20..23, at.millisecond().into());
+    text.push_str(str::from_utf8(&date).expect("ASCII"));
 }
 
 /// For HTTP headers (RFC 9110, 5.6.7): `Mon, 12 Oct 2009 17:50:30 GMT`. Rounded down to whole seconds.

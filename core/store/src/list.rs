@@ -3,7 +3,10 @@
 //! Each shard has one cursor, and the smallest head is next. Keys under a common prefix are skipped with a seek. Memory
 //! is one head for each shard, and the page.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, binary_heap::PeekMut},
+};
 
 use mews_base::id::VersionId;
 
@@ -14,6 +17,9 @@ use crate::table::{
     upload::UploadRow,
 };
 
+/// The entries of a full page of S3, and one more. Memory for them is allocated at once.
+const ENTRIES: usize = 1001;
+
 pub(super) fn list(plan: &List, snapshot: &dyn Snapshot) -> Result<Listing, StoreError> {
     let mut listing = Listing::default();
     if plan.limit == 0 {
@@ -21,22 +27,19 @@ pub(super) fn list(plan: &List, snapshot: &dyn Snapshot) -> Result<Listing, Stor
     }
     let Some(start) = start(plan) else { return Ok(listing) };
     let mut merge = Merge::open(plan, snapshot, &start)?;
-    while let Some(mut head) = merge.heads.pop().map(|Reverse(head)| head) {
+    listing.entries.reserve(plan.limit.min(ENTRIES));
+    while let Some(Reverse(head)) = merge.heads.peek() {
         if listing.entries.len() == plan.limit {
             listing.truncated = true;
             break;
         }
-        match common_prefix(plan, &head.key) {
-            Some(prefix) => {
-                let witnesses = merge.skip(&prefix, head)?;
-                listing.entries.push(Entry::CommonPrefix { prefix, witnesses });
-            }
+        listing.entries.push(match common_prefix(plan, &head.key) {
+            Some(prefix) => Entry::CommonPrefix { witnesses: merge.skip(&prefix)?, prefix },
             None => {
-                let value = std::mem::take(&mut head.value);
-                let key = merge.refill(head)?;
-                listing.entries.push(Entry::Row { key: key.0, upload: key.1, value });
+                let Head { key, upload, value, .. } = merge.take(head.shard)?;
+                Entry::Row { key, upload, value }
             }
-        }
+        });
     }
     Ok(listing)
 }
@@ -186,22 +189,20 @@ impl<'a> Merge<'a> {
         Ok(None)
     }
 
-    /// Replaces `taken` by the next head of its shard, and returns its key.
-    fn refill(&mut self, taken: Head) -> Result<(Vec<u8>, Option<VersionId>), StoreError> {
-        if let Some(head) = self.next(taken.shard)? {
-            self.heads.push(Reverse(head));
-        }
-        Ok((taken.key, taken.upload))
+    /// Takes the smallest head, which is that of `shard`, and puts the shard's next one in its place.
+    fn take(&mut self, shard: usize) -> Result<Head, StoreError> {
+        let next = self.next(shard)?;
+        let mut smallest = self.heads.peek_mut().expect("the shard has a head");
+        Ok(match next {
+            Some(next) => std::mem::replace(&mut smallest.0, next),
+            None => PeekMut::pop(smallest).0,
+        })
     }
 
-    /// Moves every shard past the keys that begin with `prefix`; `taken` was the first of them. Returns the witnesses
-    /// of the prefix, if requested.
-    fn skip(&mut self, prefix: &[u8], taken: Head) -> Result<Vec<Witness>, StoreError> {
-        let mut witnesses = Vec::new();
-        let mut under = vec![taken.shard];
-        if self.plan.merged {
-            witnesses.push(taken.witness(self.plan));
-        }
+    /// Moves every shard past the keys that begin with `prefix`, as the smallest head does. Returns the witnesses of
+    /// the prefix, if requested.
+    fn skip(&mut self, prefix: &[u8]) -> Result<Vec<Witness>, StoreError> {
+        let (mut witnesses, mut under) = (Vec::new(), Vec::new());
         while let Some(Reverse(head)) = self.heads.peek()
             && head.key.starts_with(prefix)
         {

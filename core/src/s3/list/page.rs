@@ -1,19 +1,20 @@
 //! Code shared by ListObjects and ListObjectsV2: parameters, one page from the store, and XML elements.
 
+use std::{borrow::Cow, fmt::Write};
+
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quick_xml::escape::partial_escape;
 use serde::Serialize;
 
 use crate::{
-    checksum::Checksum,
+    checksum::ChecksumKind,
     effect::PeerError,
     quorum,
     s3::{
-        bucket::list::Owner, call::Call, date, error::S3Error, object::meta::class,
-        request::KEY_MAX, xml,
+        bucket::list::Owner, call::Call, date, error::S3Error, object::meta, request::KEY_MAX, xml,
     },
     store::{Entry, From, List, Listing, Table},
-    table::{self, object::ObjectRow},
+    table::summary::Summary,
     task::Cx,
 };
 
@@ -153,8 +154,10 @@ pub(crate) fn elements(
                 prefixes.push_str(&xml::element("CommonPrefixes", &prefix)?);
             }
             Entry::Row { key, value, .. } => {
-                let row = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
-                push(&mut contents, asked, &key, &row, &owner);
+                // The store omits tombstones.
+                if let Some(object) = Summary::decode(&value).map_err(PeerError::Store)? {
+                    push(&mut contents, asked, &key, &object, &owner);
+                }
             }
         }
     }
@@ -163,24 +166,29 @@ pub(crate) fn elements(
 }
 
 /// Appends the `Contents` of an object. `owner` is an element or nothing.
-fn push(text: &mut String, asked: &ListRequest<'_>, key: &[u8], row: &ObjectRow, owner: &str) {
-    // The store omits tombstones.
-    let Some(meta) = row.content.meta() else { return };
+fn push(text: &mut String, asked: &ListRequest<'_>, key: &[u8], object: &Summary<'_>, owner: &str) {
     text.push_str("<Contents><Key>");
-    // Stored keys are always UTF-8.
-    let key = String::from_utf8_lossy(key);
+    // Stored keys are always UTF-8, and the strict check is the faster one.
+    let key = str::from_utf8(key).map_or_else(|_| String::from_utf8_lossy(key), Cow::Borrowed);
     if asked.url {
         text.extend(utf8_percent_encode(&key, URL));
     } else {
         text.push_str(&partial_escape(key));
     }
     text.push_str("</Key><LastModified>");
-    date::push_iso8601(text, row.written());
-    text.extend(["</LastModified><ETag>\"", &meta.etag, "\"</ETag>"]);
-    if let Some(Checksum { algorithm, scope, .. }) = &meta.checksum {
+    date::push_iso8601(text, object.written);
+    text.push_str("</LastModified><ETag>\"");
+    text.push_str(object.etag);
+    text.push_str("\"</ETag>");
+    if let Some(ChecksumKind { algorithm, scope }) = object.checksum {
         text.extend(["<ChecksumAlgorithm>", algorithm.name(), "</ChecksumAlgorithm>"]);
         text.extend(["<ChecksumType>", scope.name(), "</ChecksumType>"]);
     }
-    text.extend(["<Size>", &meta.size.to_string(), "</Size>", owner]);
-    text.extend(["<StorageClass>", class(&meta.headers), "</StorageClass></Contents>"]);
+    text.push_str("<Size>");
+    write!(text, "{}", object.size).expect("memory does not fail");
+    text.push_str("</Size>");
+    text.push_str(owner);
+    text.push_str("<StorageClass>");
+    text.push_str(meta::class_named(object.header(meta::CLASS)));
+    text.push_str("</StorageClass></Contents>");
 }

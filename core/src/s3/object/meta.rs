@@ -56,7 +56,11 @@ pub const CLASSES: &[&str] = &[
 
 /// The storage class of an object with these stored fields.
 pub fn class(headers: &[(String, ByteBuf)]) -> &'static str {
-    let stored = headers.iter().find(|(name, _)| name == CLASS).map(|(_, class)| &class[..]);
+    class_named(headers.iter().find(|(name, _)| name == CLASS).map(|(_, class)| &class[..]))
+}
+
+/// The storage class of an object with this stored value of [`CLASS`].
+pub fn class_named(stored: Option<&[u8]>) -> &'static str {
     let known = CLASSES.iter().find(|class| Some(class.as_bytes()) == stored);
     known.copied().unwrap_or(CLASSES[0])
 }

@@ -1,7 +1,7 @@
 use std::fmt::Debug;
 
 use mews_base::{
-    checksum::{Algorithm, ChecksumKind, Scope},
+    checksum::{Algorithm, Checksum, ChecksumKind, Scope},
     id::{BucketId, Hash, NodeId, Position, VersionId},
     time::{Stamp, Timestamp},
 };
@@ -21,8 +21,9 @@ use crate::table::{
     event::{Destination, NotificationRule},
     lifecycle::LifecycleRule,
     lock::{DefaultRetention, Lock, ObjectLock, Period, RetentionMode},
-    object::{Content, Data, Meta, Parts, Slot},
+    object::{Content, Data, Meta, Parts, Slot, Sse, SseKey},
     public::{Acl, Ownership, PublicAccessBlock},
+    summary::Summary,
     token,
     upload::{ManifestPart, RowRef, UploadOptions},
 };
@@ -430,5 +431,39 @@ fn a_quorum_of_answers_gives_a_version_with_the_latest_tags() {
         let expected = Ok(answer(&tagged(&copy), b"copy"));
         assert_eq!(answers(&read, untagged.clone(), other.clone()), expected);
         assert_eq!(answers(&read, other, untagged.clone()), expected);
+    }
+}
+
+/// With all optional fields, and with numbers and lengths of each width.
+fn full_meta() -> impl Strategy<Value = Meta> {
+    let size = (any::<u64>(), 0..64).prop_map(|(size, shift)| size >> shift);
+    let headers = vec(("[ab]{1,2}", vec(any::<u8>(), 0..300).prop_map(Into::into)), 0..30);
+    let kind = (select(&Algorithm::ALL[..]), select(&[Scope::FullObject, Scope::Composite][..]));
+    let checksum =
+        kind.prop_map(|(algorithm, scope)| Checksum { algorithm, scope, value: vec![1] });
+    let sse = Just(Sse { key: SseKey::Cluster([1; 8]), salt: [2; 16] });
+    (size, ".{0,40}", headers, option::of(checksum), option::of(sse)).prop_map(
+        |(size, etag, headers, checksum, sse)| Meta { size, etag, headers, checksum, sse },
+    )
+}
+
+proptest! {
+    #[test]
+    fn a_summary_agrees_with_its_row(mut row in object(), full in full_meta(), late in option::of(any::<u64>())) {
+        if let Content::Inline(meta) | Content::Blocks(meta, _) | Content::Parts(meta, _) = &mut row.content {
+            *meta = full;
+        }
+        row.late = late.map(Stamp);
+        let encoded = crate::table::encode(&row);
+        let summary = Summary::decode(&encoded).unwrap();
+        prop_assert_eq!(summary.is_some(), row.content.meta().is_some());
+        if let Some((summary, meta)) = summary.zip(row.content.meta()) {
+            prop_assert_eq!((summary.written, summary.size, summary.etag), (row.written(), meta.size, &meta.etag[..]));
+            let kind = meta.checksum.as_ref().map(|sum| ChecksumKind { algorithm: sum.algorithm, scope: sum.scope });
+            prop_assert_eq!(summary.checksum, kind);
+            let header = meta.headers.iter().find(|(name, _)| name == "ab");
+            prop_assert_eq!(summary.header("ab"), header.map(|(_, value)| &value[..]));
+        }
+        prop_assert!(Summary::decode(&encoded[..encoded.len() - 1]).is_err());
     }
 }
