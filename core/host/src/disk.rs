@@ -12,9 +12,13 @@ use mews_core::{
     block::disk::{DirEntry, Disk, DiskError, Space},
     daemon::plan,
 };
+use rustix::fs::{Advice, fadvise};
 
 /// From this many files on, one flush of the whole file system is cheaper than one for each.
 const SYNCFS_FROM: usize = 8;
+
+/// Files of at least this size do not stay in the page cache: half of the default size of a block.
+const UNCACHED_FROM: u64 = 512 << 10;
 
 /// Paths are relative to a directory, or absolute.
 #[derive(Debug)]
@@ -54,6 +58,15 @@ fn entry(name: &std::ffi::OsStr, meta: &fs::Metadata) -> DirEntry {
         len: meta.len(),
         modified: modified.map_or(0, |at| u64::try_from(at.as_millis()).unwrap_or(u64::MAX)),
     }
+}
+
+/// Drops a large file from the page cache, after its sync. Otherwise one large upload would replace the database and
+/// all small objects there. The next block also gets the same pages, which is cheaper than reclaiming others.
+fn uncache(path: &Path) -> io::Result<()> {
+    if fs::metadata(path)?.len() >= UNCACHED_FROM {
+        fadvise(File::open(path)?, 0, None, Advice::DontNeed)?;
+    }
+    Ok(())
 }
 
 /// The directory of a file.
@@ -110,11 +123,17 @@ impl Disk for StdDisk {
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
         if paths.len() >= SYNCFS_FROM {
-            return self.sync_all(&paths[0]);
+            self.sync_all(&paths[0])?;
+        } else {
+            let sync = |path: &String| File::open(self.at(path))?.sync_data();
+            paths.iter().try_for_each(sync).map_err(failed)?;
         }
-        paths.iter().try_for_each(|path| {
-            File::open(self.at(path)).and_then(|file| file.sync_data()).map_err(failed)
-        })
+        for path in paths {
+            if let Err(error) = uncache(&self.at(path)) {
+                log::debug!("cannot drop {path} from the page cache: {error}");
+            }
+        }
+        Ok(())
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
