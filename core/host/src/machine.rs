@@ -1,6 +1,6 @@
 //! The machine's resources and limits.
 
-use std::{io, os::fd::AsFd};
+use std::{io, os::fd::AsFd, path::Path};
 
 use mews_core::daemon::{
     bounds::{Bounds, bounds},
@@ -82,9 +82,40 @@ fn raise_open_files() -> u64 {
     }
 }
 
-/// The machine's memory in bytes.
+/// The bytes of memory that this process may use: those of the machine, or the limit of its container or service.
 #[allow(clippy::useless_conversion, reason = "on 32-bit machines it is one")]
 fn memory() -> u64 {
     let info = rustix::system::sysinfo();
-    u64::from(info.totalram).saturating_mul(u64::from(info.mem_unit))
+    let machine = u64::from(info.totalram).saturating_mul(u64::from(info.mem_unit));
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    memory_limit(Path::new("/sys/fs/cgroup"), &groups).map_or(machine, |limit| limit.min(machine))
+}
+
+/// The smallest limit of a process's cgroup (version 2) and of those above it. `groups` is its file `cgroup`.
+fn memory_limit(root: &Path, groups: &str) -> Option<u64> {
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    // Without a limit, the file is missing or contains `max`.
+    let limit = |group: &Path| {
+        std::fs::read_to_string(root.join(group).join("memory.max")).ok()?.trim().parse().ok()
+    };
+    Path::new(own).ancestors().filter_map(limit).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smallest_memory_limit_counts() {
+        let root = tempfile::tempdir().unwrap();
+        let limit = |groups| memory_limit(root.path(), groups);
+        for (group, max) in [("a", "500\n"), ("a/b", "max\n"), ("a/b/c", "900\n")] {
+            std::fs::create_dir(root.path().join(group)).unwrap();
+            std::fs::write(root.path().join(group).join("memory.max"), max).unwrap();
+        }
+        assert_eq!([limit("1:cpu:/\n0::/a/b/c\n"), limit("0::/\n")], [Some(500), None]);
+        // A container sees its own group as the root.
+        std::fs::write(root.path().join("memory.max"), "300\n").unwrap();
+        assert_eq!(limit("0::/\n"), Some(300));
+    }
 }
