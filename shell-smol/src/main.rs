@@ -14,8 +14,9 @@ fn main() -> ExitCode {
 
 fn run(setup: &Setup, bounds: &Bounds) -> Result<(), StartupError> {
     share_arena();
-    // The main thread is the first worker.
-    for _ in 1..bounds.worker_threads {
+    // The main thread is the first worker. Half of the cores are left to the writer and to blocks: more workers would
+    // mostly wait for each other, at the arena and the reactor.
+    for _ in 1..bounds.worker_threads.div_ceil(2) {
         let thread = thread::Builder::new().name("worker".to_owned()).spawn(runtime::run_executor);
         thread.map_err(system)?;
     }
