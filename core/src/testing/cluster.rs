@@ -77,12 +77,19 @@ pub struct Traffic {
     pub asked: usize,
     pub rows: usize,
     pub hashes: usize,
+    /// Pages of listings, and their entries.
+    pub pages: usize,
+    pub entries: usize,
     /// The most calls of one task that were under way at a time.
     pub side_by_side: usize,
 }
 
 impl Traffic {
     fn count(&mut self, call: &Call, answer: &Completion) {
+        if let Completion::Read(Ok(Answer::Listing(page))) = answer {
+            self.pages += 1;
+            self.entries += page.entries.len();
+        }
         if let Completion::Loaded(Ok(block)) = answer {
             *self.blocks.entry((call.to, call.from)).or_default() += u64::from(block.len());
         }

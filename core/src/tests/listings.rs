@@ -201,3 +201,25 @@ fn each_node_is_asked_once() {
     let listing = cluster.flow(0, |cx, view| async move { quorum::list(cx, &view, list).await });
     assert_eq!(listing.expect("all answer").entries.len(), 40);
 }
+
+/// Each node has few of the shards. Only directories that all of them have need a second round.
+#[test]
+fn nodes_with_few_shards_send_their_share_of_a_page() {
+    let layout = layout(1, 18, |p| (0..3).map(|copy| p % 6 * 3 + copy).collect());
+    let mut cluster = Cluster::empty(18, &layout);
+    let key = |n: usize| format!("{:03}/{}", n / 20, n % 20);
+    let changes: Vec<_> =
+        (0..6000).map(|n| Change { key: key(n), live: true, left_out: 2 }).collect();
+    let live = apply(&mut cluster, Table::Object, &changes);
+    let mut listed = |delimiter, limit| {
+        let list = plan(Table::Object, "", delimiter, None, limit);
+        let expected = naive(&live, &list, None);
+        let listing =
+            cluster.flow(0, |cx, view| async move { quorum::list(cx, &view, list).await });
+        assert_eq!(lines(listing.expect("all answer")), expected);
+        std::mem::take(&mut cluster.traffic)
+    };
+    let keys = listed(false, 1000);
+    assert!(keys.entries < 3000, "two copies of the page took {} entries", keys.entries);
+    assert_eq!([listed(true, 90).pages, listed(true, 290).pages], [keys.pages, 2 * keys.pages]);
+}

@@ -66,9 +66,11 @@ async fn several(
     // One more entry than requested shows whether there are more.
     let page = limit.saturating_add(1).max(PAGE_MIN);
     let mut asked = List { merged: true, limit: page, ..list };
+    let mut is_first = true;
     loop {
-        let mut cover = Cover::new(cx, view, &asked, among)?;
+        let mut cover = Cover::new(cx, view, &asked, among, is_first)?;
         let answered = cover.run().await?;
+        is_first = false;
         let need = |shard: u16| cover.need(shard);
         let merged = pages::merge(&asked, answered, need).map_err(PeerError::Store)?;
         let wanted = limit + 1 - entries.len();
@@ -192,6 +194,18 @@ fn writers(
     Ok((holders, need))
 }
 
+/// The entries that a node probably contributes to a page if it is asked for `shards` shards. In a large cluster, whole
+/// pages of all nodes would be mostly discarded. If a share is too small, the merged page ends early,
+/// and a second round with whole pages follows.
+fn share(list: &List, shards: usize) -> usize {
+    // Keys are spread by their hashes. Five standard deviations more suffice for all of a hundred nodes, nearly always.
+    let expected = list.limit.saturating_mul(shards).div_ceil(list.shards.len());
+    let share = expected.saturating_add(5 * expected.isqrt() + 5);
+    // A common prefix may be in every shard.
+    let least = if list.delimiter.is_empty() { 0 } else { PAGE_MIN };
+    share.max(least).min(list.limit)
+}
+
 type Page = Wait<Result<Answer, PeerError>>;
 
 /// Reads pages until every shard is covered.
@@ -200,6 +214,8 @@ struct Cover<'a> {
     view: &'a View,
     list: &'a List,
     shards: Vec<Shard>,
+    /// Whether nodes are asked only for their [`share`] of the page.
+    by_share: bool,
     /// Calls in flight: the node, and the indices of the `shards`.
     open: Open<(NodeId, Vec<usize>), Page>,
 }
@@ -210,10 +226,12 @@ impl<'a> Cover<'a> {
         view: &'a View,
         list: &'a List,
         among: Option<&[NodeId]>,
+        by_share: bool,
     ) -> Result<Self, PeerError> {
         let numbers = list.shards.iter();
         let shards = numbers.map(|number| Shard::new(view, *number, list.bucket, among));
-        Ok(Self { cx, view, list, shards: shards.collect::<Result<_, _>>()?, open: Open::new() })
+        let shards = shards.collect::<Result<_, _>>()?;
+        Ok(Self { cx, view, list, shards, by_share, open: Open::new() })
     }
 
     fn need(&self, number: u16) -> usize {
@@ -256,8 +274,9 @@ impl<'a> Cover<'a> {
     }
 
     fn question(&self, shards: &[usize]) -> Read {
+        let limit = if self.by_share { share(self.list, shards.len()) } else { self.list.limit };
         let shards = shards.iter().map(|at| self.shards[*at].number).collect();
-        Read::List(List { shards, ..self.list.clone() })
+        Read::List(List { shards, limit, ..self.list.clone() })
     }
 
     /// Asks `more` further replicas of each shard, with one call per node.
