@@ -68,6 +68,18 @@ impl Links {
         self.of.contains_key(&peer)
     }
 
+    /// Like [`Links::is_up`], for peers in ascending order. The node asks about all of them after each event, and a pass
+    /// over both lists is several times faster than a hundred lookups.
+    pub(super) fn are_up(&self) -> impl FnMut(&NodeId) -> bool {
+        let mut up = self.of.keys().peekable();
+        move |peer| loop {
+            match up.next_if(|next| *next <= peer) {
+                Some(next) if next != peer => {}
+                found => return found.is_some(),
+            }
+        }
+    }
+
     pub(super) fn get(&self, id: LinkId) -> Option<&Link> {
         self.up.get(&id)
     }

@@ -233,8 +233,8 @@ impl Membership {
 
     /// The connected peers of this cluster.
     pub(super) fn up(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
-        let ours = self.peers.iter().filter(|(_, peer)| peer.foreign.is_none());
-        let up = ours.filter(|(id, _)| self.is_up(**id));
+        let mut is_up = self.links.are_up();
+        let up = self.peers.iter().filter(move |(id, peer)| peer.foreign.is_none() && is_up(id));
         up.map(|(id, peer)| (*id, peer))
     }
 
@@ -448,12 +448,7 @@ impl Membership {
             }
         }
         if !self.urgent.is_empty() && self.urgent_at <= now.mono {
-            self.urgent_at = now.mono.after(URGENT_GAP);
-            let urgent: Vec<NodeId> = self.urgent.iter().copied().collect();
-            for peer in self.choose(urgent, URGENT_FANOUT) {
-                self.urgent.remove(&peer);
-                self.exchange(peer, now, brief, effects);
-            }
+            self.tell_urgent(now, brief, effects);
         }
         if self.save_at.is_some_and(|at| at <= now.mono) {
             self.save(effects);
@@ -466,16 +461,18 @@ impl Membership {
         let urgent = (!self.urgent.is_empty()).then_some(self.urgent_at);
         let mut next = attempts.chain(urgent).chain(self.save_at).fold(self.tick, Instant::min);
         if self.attempts.len() < DIALS_MAX {
-            let peers = self.peers.iter().filter(|(id, peer)| self.wants_dial(**id, peer));
             let bootstrap = self.bootstrap.iter().filter(|place| self.wants_bootstrap(place));
-            let due = peers.map(|(_, peer)| peer.backoff.at);
+            let due = self.to_dial().map(|(_, peer)| peer.backoff.at);
             next = due.chain(bootstrap.map(|place| place.backoff.at)).fold(next, Instant::min);
         }
         next
     }
 
-    fn wants_dial(&self, id: NodeId, peer: &Peer) -> bool {
-        !peer.dialling && !peer.addresses.is_empty() && !self.is_up(id)
+    /// The peers without a connection or an attempt at one.
+    fn to_dial(&self) -> impl Iterator<Item = (&NodeId, &Peer)> {
+        let mut is_up = self.links.are_up();
+        let peers = self.peers.iter();
+        peers.filter(move |(id, peer)| !is_up(id) && !peer.dialling && !peer.addresses.is_empty())
     }
 
     /// Starts the attempts that are due, up to the limit. The one that has waited longest goes first, so that
@@ -484,8 +481,7 @@ impl Membership {
         let places = self.bootstrap.iter().enumerate();
         let places = places.filter(|(_, place)| self.wants_bootstrap(place));
         let places = places.map(|(at, place)| (place.backoff.at, Target::Bootstrap(at)));
-        let peers = self.peers.iter().filter(|(id, peer)| self.wants_dial(**id, peer));
-        let peers = peers.map(|(id, peer)| (peer.backoff.at, Target::Peer(*id)));
+        let peers = self.to_dial().map(|(id, peer)| (peer.backoff.at, Target::Peer(*id)));
         let mut due: Vec<_> = places.chain(peers).filter(|(at, _)| *at <= now.mono).collect();
         due.sort_by_key(|(at, _)| *at);
         for (_, target) in due.into_iter().take(DIALS_MAX.saturating_sub(self.attempts.len())) {

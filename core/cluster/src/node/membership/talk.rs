@@ -9,13 +9,14 @@ use mews_base::{
 };
 use mews_wire::{Message, Priority};
 
-use super::{Brief, CLAIMS_GAP, Exchange, Membership, NAMED_ADDRESSES, URGENT_GAP};
+use super::{Brief, CLAIMS_GAP, Exchange, Membership, NAMED_ADDRESSES, URGENT_FANOUT, URGENT_GAP};
 use crate::{
     effect::{EffectId, PeerError},
     node::{
         LinkId, NodeEffect,
         effects::Effects,
         gossip::{Gossip, Known},
+        peers::Peer,
     },
     rpc::{self, Reply, Request},
 };
@@ -64,6 +65,26 @@ impl Membership {
             self.urgent_at = now.mono.after(CLAIMS_GAP);
         }
         self.urgent = behind;
+    }
+
+    /// Tells some of the urgent peers, first those that are new or lack a layout. If there are none, the pause until
+    /// the next round grows with the cluster, because every node reports its progress. Peers that are told later hear
+    /// it from others.
+    pub(super) fn tell_urgent(&mut self, now: Now, brief: &Brief, effects: &mut Effects) {
+        let lacks = |peer: &Peer| peer.skew.is_none() || peer.layouts != brief.layouts;
+        let mut urgent: Vec<NodeId> = self.urgent.iter().copied().collect();
+        let first =
+            urgent.iter().filter(|id| self.is_up(**id) && self.peers.get(id).is_some_and(lacks));
+        let first: Vec<NodeId> = first.copied().collect();
+        let rounds = if first.is_empty() { self.up().count().div_ceil(URGENT_FANOUT) } else { 1 };
+        self.urgent_at = now.mono.after(URGENT_GAP * rounds.max(1) as u32);
+        if urgent.len() > URGENT_FANOUT && !first.is_empty() {
+            urgent = first;
+        }
+        for peer in self.choose(urgent, URGENT_FANOUT) {
+            self.urgent.remove(&peer);
+            self.exchange(peer, now, brief, effects);
+        }
     }
 
     /// Call this after merging a peer's history. If the peer lacks something that was not sent to it yet, it gets that
