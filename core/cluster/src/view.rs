@@ -385,6 +385,11 @@ impl Ring {
         &self.everyone
     }
 
+    /// The number of nodes that hold partitions in the newest layout.
+    pub fn storage_nodes(&self) -> usize {
+        self.writes.last().map_or(0, |sets| sets.storage.nodes.len())
+    }
+
     /// The nodes that may have a block, likeliest first: the present holders, then the past ones.
     pub fn sources(&self, position: Position) -> Vec<NodeId> {
         let all = [&self.read].into_iter().chain(self.writes.iter().rev()).chain(&self.retired);
@@ -539,7 +544,7 @@ pub struct Config {
     pub part_min: u64,
     /// The zstd level for blocks; `None` disables compression.
     pub compression: Option<i32>,
-    /// The number of index shards of a new bucket.
+    /// The number of index shards of a new bucket, in a cluster of up to eight storage nodes.
     pub index_shards: u16,
     /// How long replaced or deleted data stays listed, for reads in flight. After that, its blocks stay on disk for the
     /// same time.

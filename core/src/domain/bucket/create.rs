@@ -87,7 +87,7 @@ async fn once(cx: Cx, view: &View, wanted: NewBucket<'_>) -> Result<Created, Pee
     let new = New {
         id: BucketId(cx.random()),
         created: cx.now().wall,
-        shards: view.config.index_shards,
+        shards: shards(view.config.index_shards, view.ring.storage_nodes()),
         wanted,
     };
     let merges = |rows: Vec<(Table, Vec<u8>, Vec<u8>)>| {
@@ -116,6 +116,13 @@ async fn once(cx: Cx, view: &View, wanted: NewBucket<'_>) -> Result<Created, Pee
             Ok(Created::Taken(alias.and_then(|alias| alias.value)))
         }
     }
+}
+
+/// The number of index shards of a new bucket: by default, two to four for each node, from 16 to 256. Each shard costs
+/// every listing a seek, and a layout has only 256 partitions to spread them over.
+fn shards(least: u16, nodes: usize) -> u16 {
+    let times = nodes.div_ceil(8).next_power_of_two().min(16);
+    least.saturating_mul(times as u16)
 }
 
 /// A bucket to be.
@@ -204,4 +211,13 @@ pub(crate) async fn read_alias(
     };
     let row: AliasRow = table::decode(Table::Alias, &value).map_err(PeerError::Store)?;
     Ok(Some(row.bucket))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn larger_clusters_give_buckets_more_shards() {
+        let shards = [0, 1, 8, 9, 30, 100, 500].map(|nodes| super::shards(16, nodes));
+        assert_eq!(shards, [16, 16, 16, 32, 64, 256, 256]);
+    }
 }

@@ -38,7 +38,10 @@ use crate::{
 
 const KEYS_MAX: usize = 1000;
 
-/// Replica sets whose keys are deleted concurrently. The 16 index shards of most buckets have at most this many.
+/// Replica sets whose keys are deleted concurrently: all, because no bucket has more index shards.
+const SETS: usize = 256;
+
+/// Objects that are handled concurrently, where each needs steps of its own.
 const WINDOW: usize = 16;
 
 /// Limits how often the tombstones of a batch are retried. Each retry means that a concurrent writer succeeded.
@@ -136,7 +139,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
     }
     let mut failed: BTreeMap<&Vec<u8>, S3Error> = BTreeMap::new();
     let mut markers: BTreeMap<&Vec<u8>, VersionId> = BTreeMap::new();
-    let mut window = Window::new(WINDOW);
+    let mut window = Window::new(SETS);
     let mut waiting = groups.iter();
     let mut done = groups.iter();
     loop {

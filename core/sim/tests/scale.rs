@@ -1,0 +1,11 @@
+//! The costs of a cluster that is larger than those of the random runs.
+
+#[test]
+#[ignore = "takes half a minute: see `Tests` in core/ARCHITECTURE.md"]
+fn twelve_nodes_share_a_bucket_at_a_bounded_cost() {
+    let costs = mews_sim::scale::run(12, 1500, || ()).expect("all answers are right");
+    // A request and an answer for each of three copies, and for two of them.
+    assert!(costs.put.messages <= 6.0 && costs.get.messages <= 4.1, "{costs:?}");
+    assert!(costs.imbalance < 2.0, "{costs:?}");
+    assert!(costs.idle.bytes < 10e3 && costs.join.bytes < 1e6, "{costs:?}");
+}
