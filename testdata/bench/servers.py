@@ -12,7 +12,6 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-DOCS = Path(__file__).resolve().parents[2] / "core/docs"
 KEY, SECRET = "GK" + secrets.token_hex(12), secrets.token_hex(32)
 ENV = {**os.environ, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_REGION": "us-east-1",
        "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
@@ -31,6 +30,14 @@ def addresses(count):
     for each in sockets:
         each.close()
     return [f"127.0.0.1:{port}" for port in ports]
+
+
+def quickstart(daemon, folder, at):
+    """The command that starts Mews on four free addresses. The first one is for the S3 API."""
+    command = [daemon, "quickstart", "--dir", folder, "--access-key", KEY, "--secret-key", SECRET]
+    for api, addr in zip(("s3", "rpc", "web", "admin"), at):
+        command += [f"--{api}-addr", addr]
+    return command
 
 
 def output(command):
@@ -96,23 +103,3 @@ def warm_up(addr):
         if time.monotonic() > until:
             raise RuntimeError(f"not ready after {START_MAX} seconds: {reason}")
         time.sleep(0.5)
-
-
-def short(number):
-    return f"{number:.0f}" if number >= 100 else f"{number:.3g}"
-
-
-def duration(micros):
-    return f"{short(micros)} µs" if micros < 1000 else f"{short(micros / 1000)} ms"
-
-
-def mebibytes(size):
-    return f"{size:.0f} MiB"
-
-
-def document(name, text):
-    """Replaces what the script of this name has written into the documentation."""
-    page = DOCS / "benchmarks.md"
-    begin, end = f"<!-- begin of testdata/bench/{name} -->\n", "<!-- end -->\n"
-    before, rest = page.read_text().split(begin)
-    page.write_text(f"{before}{begin}\n{text}\n\n{end}{rest.split(end, 1)[1]}")
