@@ -1,0 +1,157 @@
+//! The configuration of a node, as its tasks see it.
+
+use std::time::Duration;
+
+use ipnet::IpNet;
+
+use super::{Consistency, EncryptionKey, Pace};
+use crate::acme::Authority;
+
+/// Settings of background work that can change at run time: see `job::variables`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tuning {
+    pub pace: Pace,
+    /// The period in which the scrub checks every block once.
+    pub scrub_interval: Duration,
+    /// The number of snapshots of the metadata to keep.
+    pub snapshots_kept: u32,
+    /// How long after a snapshot the blocks of deleted data stay on disk.
+    pub snapshot_hold: Duration,
+    /// The highest percentage of blocks that may be orphans for their deletion. Above it, the database is probably the
+    /// wrong one.
+    pub orphans_max: u8,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        const DAY: Duration = Duration::from_secs(24 * 3600);
+        Self {
+            pace: Pace::Normal,
+            scrub_interval: 30 * DAY,
+            snapshots_kept: 2,
+            snapshot_hold: 3 * DAY,
+            orphans_max: 50,
+        }
+    }
+}
+
+/// The configuration of websites.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Web {
+    /// `bucket.ROOT_DOMAIN` in a Host header selects a bucket's website. Lower case, without a leading dot.
+    pub root_domain: Option<String>,
+    /// The default index document of a website.
+    pub index: String,
+}
+
+/// The ports of an API on this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ports {
+    pub http: Option<u16>,
+    pub tls: Option<u16>,
+}
+
+impl Default for Web {
+    fn default() -> Self {
+        Self { root_domain: None, index: "index.html".to_owned() }
+    }
+}
+
+/// The minimum length in bytes of a part, except for the last one.
+pub const PART_MIN: u64 = 5 << 20;
+
+/// The checked configuration, with defaults filled in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    pub region: String,
+    /// Whether to refuse signatures for another region.
+    pub region_strict: bool,
+    /// Whether to accept Signature Version 2 in presigned URLs and forms.
+    pub signature_v2: bool,
+    /// `bucket.ROOT_DOMAIN` in a Host header selects a bucket. Lower case, without a leading dot.
+    pub root_domain: Option<String>,
+    pub web: Web,
+    /// The URL of the S3 API for clients, if the configuration names it.
+    pub public_url: Option<String>,
+    pub s3_ports: Ports,
+    pub web_ports: Ports,
+    /// Whether the Admin API serves the web console.
+    pub console: bool,
+    /// The size of the blocks that objects are cut into, in bytes.
+    pub block_size: u32,
+    /// Payloads up to this many bytes are stored in a row.
+    pub inline_max: u32,
+    /// The minimum length of a part, except for the last one: [`PART_MIN`], but for the simulator.
+    pub part_min: u64,
+    /// The zstd level for blocks; `None` disables compression.
+    pub compression: Option<i32>,
+    /// The number of index shards of a new bucket, in a cluster of up to eight storage nodes.
+    pub index_shards: u16,
+    /// How long replaced or deleted data stays listed, for reads in flight. After that, its blocks stay on disk for the
+    /// same time.
+    pub block_delay: Duration,
+    /// How long closed uploads and tombstones are kept.
+    pub tombstone_delay: Duration,
+    pub consistency: Consistency,
+    pub tuning: Tuning,
+    /// The interval between snapshots of the metadata; `None` disables them.
+    pub snapshot_interval: Option<Duration>,
+    /// The replication factor of a cluster's first layout. Later, each layout has its own.
+    pub replication_factor: u16,
+    /// Whether changes are synced to disk before they are acknowledged, instead of only handed to the operating system.
+    pub metadata_fsync: bool,
+    /// The time without a new part after which an unfinished upload is aborted, if ever.
+    pub upload_idle_max: Option<Duration>,
+    /// Whether requests without a signature can be allowed.
+    pub allow_public_access: bool,
+    /// The proxies whose `X-Forwarded-*` fields are believed; `None` if the configuration does not say whether there are
+    /// any.
+    pub trusted_proxies: Option<Vec<IpNet>>,
+    /// The cluster's keys for encrypted objects: the first encrypts, all decrypt.
+    pub encryption_keys: Vec<EncryptionKey>,
+    /// Where TLS certificates come from, if the cluster gets them by ACME.
+    pub authority: Option<Authority>,
+    /// The names of the webhooks to which this node can deliver events.
+    pub webhooks: Vec<String>,
+}
+
+impl Config {
+    pub fn has_webhook(&self, name: &str) -> bool {
+        self.webhooks.iter().any(|each| each == name)
+    }
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            region: "mews".to_owned(),
+            region_strict: false,
+            signature_v2: true,
+            root_domain: None,
+            web: Web::default(),
+            public_url: None,
+            s3_ports: Ports::default(),
+            web_ports: Ports::default(),
+            console: true,
+            block_size: 1 << 20,
+            // Two pages of the database. A larger row would be cheaper as a file.
+            inline_max: 8 << 10,
+            part_min: PART_MIN,
+            compression: Some(1),
+            index_shards: 16,
+            block_delay: Duration::from_secs(600),
+            tombstone_delay: Duration::from_secs(24 * 3600),
+            consistency: Consistency::Consistent,
+            tuning: Tuning::default(),
+            snapshot_interval: None,
+            replication_factor: 3,
+            metadata_fsync: true,
+            upload_idle_max: Some(Duration::from_secs(7 * 24 * 3600)),
+            allow_public_access: true,
+            trusted_proxies: None,
+            encryption_keys: Vec::new(),
+            authority: None,
+            webhooks: Vec::new(),
+        }
+    }
+}
