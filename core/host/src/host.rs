@@ -26,6 +26,7 @@ use crate::{
     blocks::Blocks,
     client::Client,
     clock::Clock,
+    database_file::Misses,
     drive::drive,
     http::webhook::Webhooks,
     links::{self, Links},
@@ -41,11 +42,14 @@ pub struct Host<R: Runtime> {
     pub clock: Clock,
     pub id: NodeId,
     pub db: Arc<Db>,
+    pub misses: Arc<Misses>,
     pub writer: Writer,
     pub blocks: Blocks<R>,
     pub runtime: R,
     /// Bounds concurrent scans and listings: each occupies a thread while it runs.
     pub scans: Arc<Semaphore>,
+    /// The same for objects that are read from the disk. Separate, so that they do not wait for scans.
+    pub lookups: Arc<Semaphore>,
     pub snapshots: Arc<Snapshots>,
     /// The node's state machine. Locked for one step at a time, never across a wait.
     pub node: Mutex<Node>,
@@ -128,11 +132,13 @@ impl<R: Runtime> Host<R> {
 
     /// Answers reads that take microseconds immediately; `None` for others.
     pub fn read_now(&self, at: NodeId, read: &Read) -> Option<Result<Answer, PeerError>> {
-        (at == self.id && read.is_quick()).then(|| rows::read(&self.db, read))
+        let is_slow = || matches!(read, Read::Object { .. }) && self.misses.are_recent();
+        (at == self.id && read.is_quick() && !is_slow()).then(|| rows::read(&self.db, read))
     }
 
     async fn read(&self, read: Read) -> Result<Answer, PeerError> {
-        let permit = Arc::clone(&self.scans).acquire_owned().await;
+        let threads = if read.is_quick() { &self.lookups } else { &self.scans };
+        let permit = Arc::clone(threads).acquire_owned().await;
         let db = Arc::clone(&self.db);
         let read = move || {
             let answer = rows::read(&db, &read);

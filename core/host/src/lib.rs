@@ -13,6 +13,7 @@ mod clock;
 mod commits;
 mod config;
 pub mod daemon;
+mod database_file;
 mod disk;
 mod drive;
 mod host;

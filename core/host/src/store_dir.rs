@@ -41,6 +41,7 @@ use rustix::fs::FlockOperation;
 
 use crate::{
     clock::Clock,
+    database_file::{DatabaseFile, Misses},
     disk::{self, StdDisk},
     journal::{self, Left},
     logger,
@@ -54,6 +55,8 @@ use crate::{
 pub struct StoreDir {
     home: Option<PathBuf>,
     meta: PathBuf,
+    /// Page cache misses of the database file.
+    pub(crate) misses: Arc<Misses>,
     /// The locks last as long as the files are open.
     _locks: Vec<File>,
 }
@@ -103,7 +106,7 @@ impl StoreDir {
         let name = setup.home.as_ref().unwrap_or(&setup.meta);
         let mut locks = vec![lock(name, &meta.join(plan::LOCK))?];
         locks.extend(owner::lock_data(setup)?);
-        Ok(Self { home, meta, _locks: locks })
+        Ok(Self { home, meta, misses: Arc::default(), _locks: locks })
     }
 
     /// Writes the credentials of a quickstart for its user, unless they exist.
@@ -348,8 +351,8 @@ impl StoreDir {
         options.read(true).write(true).create(true).truncate(false).mode(plan::SECRET_MODE);
         let file = options.open(&path).map_err(|error| StartupError::file(&name, &error))?;
         let database = |reason: String| StartupError::Database { path: name.clone(), reason };
-        let backend =
-            redb::backends::FileBackend::new(file).map_err(|error| database(error.to_string()))?;
+        let backend = DatabaseFile::new(file, Arc::clone(&self.misses));
+        let backend = backend.map_err(|error| database(error.to_string()))?;
         Db::open(backend, cache, delays).map_err(|error| match &error {
             OpenError::Damaged(reason) => database(format!("it is damaged ({reason})")),
             // The texts of these errors say what to do. A restore would not help.

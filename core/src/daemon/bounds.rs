@@ -16,7 +16,7 @@ pub struct Bounds {
     pub cache_bytes: usize,
     /// Threads for blocking work: reading files, hashing, compressing, listing.
     pub blocking_threads: usize,
-    /// Concurrent scans and listings.
+    /// Concurrent scans and listings. As many objects may be read from a database that is not in memory.
     pub scans: usize,
     /// Threads of the runtime.
     pub worker_threads: usize,

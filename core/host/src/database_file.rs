@@ -1,0 +1,126 @@
+//! The file of the database, and whether its reads wait for the disk.
+//!
+//! A read of one object takes microseconds from memory, so a worker thread does it at once. From a disk, it takes up to
+//! 30 ms, and that worker would serve nobody meanwhile.
+
+use std::{
+    fs::File,
+    io::{self, IoSliceMut},
+    ops::Bound,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+};
+
+use redb::{BackendError, DatabaseError, StorageBackend, backends::FileBackend};
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+/// Reads of objects that count as slow after one page came from the disk. So a worker waits for the disk at most once
+/// in this many reads, and a database in memory is soon read directly again.
+const SLOW_READS: u32 = 256;
+
+/// Remembers that pages were not in the kernel's page cache lately.
+#[derive(Debug, Default)]
+pub struct Misses(AtomicU32);
+
+impl Misses {
+    /// Whether the next read of an object may wait for the disk. Counts that read.
+    pub fn are_recent(&self) -> bool {
+        self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+    }
+}
+
+/// redb's own backend, which also records [`Misses`].
+#[derive(Debug)]
+pub struct DatabaseFile {
+    backend: FileBackend,
+    file: File,
+    misses: Arc<Misses>,
+}
+
+impl DatabaseFile {
+    pub fn new(file: File, misses: Arc<Misses>) -> Result<Self, DatabaseError> {
+        Ok(Self { backend: FileBackend::new(file.try_clone()?)?, file, misses })
+    }
+}
+
+impl StorageBackend for DatabaseFile {
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        match preadv2(&self.file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) {
+            Ok(len) if len == out.len() => return Ok(()),
+            Ok(_) | Err(Errno::AGAIN) => self.misses.0.store(SLOW_READS, Relaxed),
+            // Some file systems cannot tell. The plain read reports real errors.
+            Err(_) => {}
+        }
+        self.backend.read(offset, out)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.backend.len()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.backend.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.backend.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.backend.write(offset, data)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.backend.close()
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.backend.try_lock_range(start, end)
+    }
+
+    fn try_lock_shared_range(
+        &self,
+        start: Bound<u64>,
+        end: Bound<u64>,
+    ) -> Result<bool, BackendError> {
+        self.backend.try_lock_shared_range(start, end)
+    }
+
+    fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.backend.lock_range(start, end)
+    }
+
+    fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.backend.lock_shared_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.backend.unlock_range(start, end)
+    }
+
+    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.backend.query_lock_range(start, end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_count_as_slow_for_a_while_after_a_miss() {
+        let (file, misses) = (tempfile::tempfile().unwrap(), Arc::<Misses>::default());
+        let can_tell = preadv2(&file, &mut [IoSliceMut::new(&mut [0])], 0, ReadWriteFlags::NOWAIT);
+        let database = DatabaseFile::new(file, Arc::clone(&misses)).unwrap();
+        database.write(0, b"page").unwrap();
+        let mut read = [0; 4];
+        database.read(0, &mut read).unwrap();
+        assert_eq!((&read, misses.are_recent()), (b"page", false));
+        // The kernel also returns only a part of a range if the rest is not in its cache.
+        assert!(database.read(2, &mut read).is_err(), "a part is never taken for the whole");
+        let slow = std::iter::from_fn(|| misses.are_recent().then_some(())).count();
+        assert_eq!(slow, if can_tell.is_ok() { SLOW_READS as usize } else { 0 });
+    }
+}
