@@ -47,7 +47,7 @@ pub struct Ticket(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From clients. A client may hold several blocks, because they are written to disk without its help. It gets more
-    /// than [`UPLOAD`] only while a quarter of the memory is free.
+    /// than `UPLOAD` only while a quarter of the memory is free.
     Up,
     /// To clients. A client that holds a block gets another one only while half of the memory is free.
     Down,

@@ -234,7 +234,7 @@ pub fn journal_lost(alone: bool) -> &'static str {
 }
 
 /// Logged for a connection to a distant node, if the kernel's buffers of `buffer` bytes make it slower than
-/// [`FAST`].
+/// a gigabit line.
 pub fn slow_connection(address: &str, rtt: Duration, buffer: u64) -> Option<String> {
     // The kernel's own records take about half of a buffer. Bytes per microsecond are MB/s.
     let speed = u128::from(buffer / 2) / rtt.as_micros().max(1);
