@@ -164,6 +164,8 @@ pub struct Net {
     /// The number of processes that have ended on each host. A connection attempt ends with its process. The next
     /// process uses the same ids again, so a late answer would be taken for another connection.
     ended: Vec<u64>,
+    /// The connection attempts that their nodes have not given up.
+    dials: BTreeSet<(usize, LinkId)>,
     conns: BTreeMap<u64, Conn>,
     ends: BTreeMap<(usize, LinkId), (u64, usize)>,
     callers: BTreeMap<(usize, Caller), Token>,
@@ -188,6 +190,7 @@ impl Net {
             ended: vec![0; zones.len()],
             zones,
             names,
+            dials: BTreeSet::new(),
             conns: BTreeMap::new(),
             ends: BTreeMap::new(),
             callers: BTreeMap::new(),
@@ -336,17 +339,23 @@ impl Net {
     /// Handles a host's output.
     pub fn take(&mut self, world: &mut World, hosts: &mut [Host], out: Out) {
         match out {
-            Out::Dial { host, ref address, .. } => {
+            Out::Dial { host, link, ref address, .. } => {
+                self.dials.insert((host, link));
                 let to = Self::at(address).filter(|to| *to < self.zones.len());
                 let wait = match to {
                     Some(to) if !self.is_blocked(host, to) => self.latency(host, to, 0) * 4,
                     Some(_) | None => DIAL,
                 };
+                world.trace.aside(world.now, || format!("host {host} dials {address}"));
                 let dial = Event::Arrive(out, self.ended[host]);
                 world.schedule(wait, world::Event::Net(dial));
             }
             Out::Close { host, link } => {
+                self.dials.remove(&(host, link));
                 if let Some((conn, end)) = self.ends.get(&(host, link)).copied() {
+                    world
+                        .trace
+                        .aside(world.now, || format!("host {host} closes connection {conn}"));
                     self.close(world, hosts, conn, end);
                     world.schedule(SILENCE, world::Event::Net(Event::Gone(conn, 1 - end)));
                 }
@@ -423,7 +432,7 @@ impl Net {
 
     fn arrive(&mut self, world: &mut World, hosts: &mut [Host], out: Out, ended: u64) {
         let Out::Dial { host, link, address, expected } = out else { return };
-        if !hosts[host].is_up() || self.ended[host] != ended {
+        if !hosts[host].is_up() || self.ended[host] != ended || !self.dials.remove(&(host, link)) {
             return;
         }
         let refused = match Self::at(&address).filter(|to| *to < hosts.len()) {
@@ -449,7 +458,7 @@ impl Net {
         self.conns.insert(number, Conn { ends, calls: BTreeMap::new(), held: Vec::new() });
         hosts[host].link_up(world, link, answerer, address);
         world.trace.mark(world.now, &[2, host as u64, to as u64], || {
-            format!("host {host} is connected to {to}")
+            format!("host {host} is connected to {to} by connection {number}")
         });
     }
 
