@@ -125,9 +125,17 @@ pub const ALL: [Planted; 48] = [
         Fault::Seal,
         &[("faults", "kill"), ("founders", "6"), ("clients", "1"), ("night", "no")],
     ),
+    // Two founders must want one name at the same moment, and their messages must cross.
     cluster(
         Fault::Promises,
-        &[("faults", "kill"), ("founders", "6"), ("clients", "1"), ("night", "no")],
+        &[
+            ("faults", "kill"),
+            ("founders", "16"),
+            ("clients", "1"),
+            ("pause_ms", "5"),
+            ("late_every", "4"),
+            ("night", "no"),
+        ],
     ),
     cluster(Fault::Claims, CLAIMED),
     cluster(
