@@ -70,9 +70,13 @@ impl ResponseHead {
     /// a line.
     #[must_use]
     pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
-        let value = value.as_ref().iter();
-        let value = value.map(|b| if (*b < 32 && *b != b'\t') || *b == 127 { b' ' } else { *b });
-        self.headers.push((name.to_ascii_lowercase(), value.collect()));
+        let mut value = value.as_ref().to_vec();
+        for byte in &mut value {
+            // Without branches, many bytes are changed at a time.
+            let is_control = ((*byte < 32) & (*byte != b'\t')) | (*byte == 127);
+            *byte = if is_control { b' ' } else { *byte };
+        }
+        self.headers.push((name.to_ascii_lowercase(), value));
         self
     }
 }

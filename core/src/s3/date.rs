@@ -6,7 +6,7 @@ use std::{
 };
 
 use time::{
-    OffsetDateTime, PrimitiveDateTime, format_description::BorrowedFormatItem,
+    Date, OffsetDateTime, PrimitiveDateTime, format_description::BorrowedFormatItem,
     macros::format_description,
 };
 
@@ -29,8 +29,15 @@ pub fn iso8601(at: Timestamp) -> String {
 
 /// Appends it. Digit by digit, because a listing has a thousand dates.
 pub fn push_iso8601(text: &mut String, at: Timestamp) {
-    let at = at_utc(at);
-    let (year, month, day) = at.to_calendar_date();
+    text.push_str(str::from_utf8(&iso8601_bytes(at)).expect("ASCII"));
+}
+
+fn iso8601_bytes(at: Timestamp) -> [u8; 24] {
+    const EPOCH: i32 = OffsetDateTime::UNIX_EPOCH.to_julian_day();
+    let (days, millis) = (at.0.min(LAST) / 86_400_000, (at.0.min(LAST) % 86_400_000) as u32);
+    let day =
+        Date::from_julian_day(EPOCH + days as i32).expect("years up to 9999 are in its range");
+    let (year, month, day) = day.to_calendar_date();
     let mut date = *b"0000-00-00T00:00:00.000Z";
     let mut put = |digits: Range<usize>, mut number: u32| {
         for digit in date[digits].iter_mut().rev() {
@@ -41,11 +48,11 @@ pub fn push_iso8601(text: &mut String, at: Timestamp) {
     put(0..4, year.unsigned_abs());
     put(5..7, u8::from(month).into());
     put(8..10, day.into());
-    put(11..13, at.hour().into());
-    put(14..16, at.minute().into());
-    put(17..19, at.second().into());
-    put(20..23, at.millisecond().into());
-    text.push_str(str::from_utf8(&date).expect("ASCII"));
+    put(11..13, millis / 3_600_000);
+    put(14..16, millis / 60_000 % 60);
+    put(17..19, millis / 1000 % 60);
+    put(20..23, millis % 1000);
+    date
 }
 
 /// For HTTP headers (RFC 9110, 5.6.7): `Mon, 12 Oct 2009 17:50:30 GMT`. Rounded down to whole seconds.
@@ -55,7 +62,9 @@ pub fn http(at: Timestamp) -> String {
 
 /// For `x-amz-date` and strings to sign: `20091012T175030Z`.
 pub fn amz(at: Timestamp) -> String {
-    at_utc(at).format(AMZ).expect("years up to 9999 fit the format")
+    let [a, b, c, d, _, e, f, _, g, h, _, i, j, _, k, l, _, m, n, ..] = iso8601_bytes(at);
+    let date = [a, b, c, d, e, f, g, h, b'T', i, j, k, l, m, n, b'Z'];
+    str::from_utf8(&date).expect("ASCII").to_owned()
 }
 
 /// Parses the three date formats that RFC 9110 requires. `None` for dates before 1970.

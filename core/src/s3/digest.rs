@@ -88,7 +88,14 @@ pub fn md5(bytes: &[u8]) -> [u8; 16] {
 
 /// In hexadecimal.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    hex::encode(ring::digest::digest(&SHA256, bytes))
+    hexadecimal(ring::digest::digest(&SHA256, bytes).as_ref())
+}
+
+/// Like `hex::encode`, which appends characters one by one.
+pub fn hexadecimal(bytes: &[u8]) -> String {
+    let mut text = vec![0; 2 * bytes.len()];
+    hex::encode_to_slice(bytes, &mut text).expect("two digits for each byte");
+    String::from_utf8(text).expect("ASCII")
 }
 
 /// The ETag of a multipart object, without quotes: the MD5 of the parts' MD5s, then `-` and the number of parts.

@@ -63,7 +63,8 @@ impl Parts<'_> {
         let mut text = String::with_capacity(512);
         text.push_str(self.method);
         text.push('\n');
-        let path: Cow<'_, [u8]> = percent_decode(self.path).into();
+        let is_encoded = self.path.contains(&b'%');
+        let path = if is_encoded { percent_decode(self.path).into() } else { Cow::from(self.path) };
         encode(&mut text, &path, true);
         text.push('\n');
         let pairs = self.query.iter();
@@ -170,6 +171,11 @@ fn query<'a>(out: &mut String, pairs: impl Iterator<Item = (&'a str, &'a str)>) 
 /// Appends a header value without surrounding blanks and with inner blanks collapsed. Bytes that are not UTF-8 cannot
 /// have been signed as text: they become U+FFFD, and the signature does not match.
 fn value(out: &mut String, raw: &[u8]) {
+    // Without branches, many bytes are compared at a time.
+    let has_blank = raw.iter().fold(false, |found, byte| found | (*byte <= b' '));
+    if let (false, Ok(word)) = (has_blank, str::from_utf8(raw)) {
+        return out.push_str(word);
+    }
     let text = String::from_utf8_lossy(raw);
     let mut words = text.split([' ', '\t']).filter(|word| !word.is_empty());
     out.push_str(words.next().unwrap_or_default());

@@ -12,6 +12,7 @@ use crate::{
         block_writer::{self, Received},
         body::Summary,
         call::{Call, Response, Target},
+        digest::hexadecimal,
         error::{Code, S3Error},
         object::{
             conditional::{self, Condition, Ended},
@@ -231,7 +232,7 @@ fn meta_of(
 ) -> Meta {
     Meta {
         size: summary.len,
-        etag: hex::encode(summary.md5),
+        etag: hexadecimal(&summary.md5),
         headers,
         checksum: summary.checksum.clone(),
         sse,
@@ -252,7 +253,7 @@ fn inline(bytes: Bytes, options: Options, summary: &Summary, guards: Vec<Guard>)
 
 fn stored(summary: &Summary) -> Response {
     let mut response = Response::empty(200);
-    response.head = meta::etag(response.head, &hex::encode(summary.md5));
+    response.head = meta::etag(response.head, &hexadecimal(&summary.md5));
     if let Some(checksum) = &summary.checksum {
         response.head = meta::checksum(response.head, checksum, None);
     }

@@ -24,6 +24,13 @@ pub(super) fn route(
         (false, false) => (Resource::Service, "SERVICE"),
     };
     let routes = || ROUTES.iter().filter(|route| route.resource == resource);
+    // Most requests have no query, and need one look at the table.
+    let is_plain = |route: &&Route| route.parameter.is_none() && route.method == head.method;
+    if query.iter().next().is_none()
+        && let Some(found) = routes().find(is_plain)
+    {
+        return refine(found.operation, head, query);
+    }
     let is_named = |route: &Route| route.parameter.is_some_and(|parameter| query.has(parameter));
     let mut named: Vec<&str> =
         routes().filter(|route| is_named(route)).filter_map(|route| route.parameter).collect();
