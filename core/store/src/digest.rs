@@ -403,7 +403,7 @@ fn full_row(
     let payload = match &row.content {
         Content::Inline(meta) => {
             let position = read::position_of(table, row_key)?;
-            match read::payload_of(snapshot, position, row.version, meta) {
+            match read::payload_of(snapshot, position, row.version, meta.size) {
                 Ok(payload) => Some(RowKey::from(payload)),
                 // One damaged payload must not hold up the other rows of the page.
                 Err(error @ StoreError::Damaged { .. }) => {

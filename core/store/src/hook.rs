@@ -175,7 +175,7 @@ fn restore_payload(
     meta: &Meta,
     payload: &[u8],
 ) -> Result<(), StoreError> {
-    match payload_of(&*body.writer, position, version, meta) {
+    match payload_of(&*body.writer, position, version, meta.size) {
         Ok(_) => Ok(()),
         Err(StoreError::Damaged { .. }) => {
             body.writer.put(Table::Inline, &key::inline(position, version), payload)

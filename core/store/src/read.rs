@@ -9,7 +9,8 @@ use super::{
 };
 use crate::table::{
     self, key,
-    object::{Content, Meta, ObjectRow},
+    object::{Content, ObjectRow},
+    summary::Summary,
 };
 
 /// Answers `plan` from `snapshot`.
@@ -68,13 +69,17 @@ pub(super) fn object(
         return Ok(Some(found));
     }
     let position = position_of(Table::Object, row_key)?;
-    let row: ObjectRow = table::decode(Table::Object, &found.row)?;
-    match row.content {
-        Content::Inline(meta) => {
-            found.inline = Some(payload_of(snapshot, position, row.version, &meta)?.into());
+    match Summary::decode(&found.row)? {
+        None => {}
+        Some(Summary { is_inline: true, version, size, .. }) => {
+            found.inline = Some(payload_of(snapshot, position, version, size)?.into());
         }
-        Content::Blocks(_, data) => found.blocks = blocks(position, data.data, snapshot)?,
-        Content::Deleted | Content::Marker | Content::Parts(..) => {}
+        Some(_) => {
+            let row: ObjectRow = table::decode(Table::Object, &found.row)?;
+            if let Content::Blocks(_, data) = row.content {
+                found.blocks = blocks(position, data.data, snapshot)?;
+            }
+        }
     }
     Ok(Some(found))
 }
@@ -84,10 +89,10 @@ pub(super) fn payload_of(
     snapshot: &dyn Snapshot,
     position: Position,
     version: VersionId,
-    meta: &Meta,
+    size: u64,
 ) -> Result<Vec<u8>, StoreError> {
     let payload = snapshot.get(Table::Inline, &key::inline(position, version))?;
-    let sound = payload.filter(|payload| payload.len() as u64 == meta.size || meta.size == 0);
+    let sound = payload.filter(|payload| payload.len() as u64 == size || size == 0);
     sound.ok_or_else(|| StoreError::Damaged {
         table: Table::Inline,
         reason: format!("the payload of object version {version} is missing or damaged"),

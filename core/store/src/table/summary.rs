@@ -1,4 +1,4 @@
-//! The fields of an object row that a listing shows, read without a copy.
+//! The fields of an object row that a listing shows or that lead to its payload, read without a copy.
 //!
 //! A page has a thousand rows, and decoding them whole took a quarter of its time. A property test holds this to the
 //! same results as [`ObjectRow`](super::object::ObjectRow).
@@ -15,7 +15,10 @@ use crate::{StoreError, Table};
 
 #[derive(Debug, Default)]
 pub struct Summary<'a> {
+    pub version: VersionId,
     pub written: Timestamp,
+    /// Whether its bytes are in a row of their own.
+    pub is_inline: bool,
     pub size: u64,
     pub etag: &'a str,
     pub checksum: Option<ChecksumKind>,
@@ -59,8 +62,9 @@ impl<'a> Summary<'a> {
                 _ => drop(cbor.item()?),
             }
         }
-        let written = late.unwrap_or(version?.stamp()).wall();
-        Some(content?.map(|summary| Self { written, ..summary }))
+        let version = version?;
+        let written = late.unwrap_or(version.stamp()).wall();
+        Some(content?.map(|summary| Self { version, written, ..summary }))
     }
 
     /// A variant without fields is its name. The others are a map from their name to their fields, of which the first
@@ -70,13 +74,13 @@ impl<'a> Summary<'a> {
             return cbor.item().map(|_| None);
         }
         cbor.head(MAP)?;
-        cbor.string(TEXT)?;
+        let is_inline = cbor.string(TEXT)? == b"i";
         let fields = if cbor.kind()? == ARRAY { cbor.head(ARRAY)? } else { 1 };
         let summary = Self::meta(cbor)?;
         for _ in 1..fields {
             cbor.item()?;
         }
-        Some(Some(summary))
+        Some(Some(Self { is_inline, ..summary }))
     }
 
     fn meta(cbor: &mut Cbor<'a>) -> Option<Self> {
