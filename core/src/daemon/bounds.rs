@@ -38,9 +38,9 @@ pub fn bounds(open_files: u64, memory: u64, cores: usize) -> Bounds {
     let connections = open_files.saturating_sub(RESERVED_FILES).clamp(CONNECTIONS_MIN as u64, 8192);
     // A 64th of the memory per direction, and at least 16 blocks of 1 MiB: these keep the disk of a small board busy.
     let buffers = (memory / 64).clamp(16 * MIB, 256 * MIB);
-    // For the upper levels of the database's trees: about 40 MiB with a million objects. Leaves are in the kernel's page
-    // cache.
-    let cache = (memory / 128).clamp(8 * MIB, 64 * MIB);
+    // For the upper levels of the database's trees. Written leaves fill whatever is left, so it is small: the kernel's page
+    // cache has them too, and gives its memory back.
+    let cache = (memory / 1024).clamp(8 * MIB, 64 * MIB);
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     // Most threads wait for a disk, some compute.
     let blocking_threads = (cores * 4).clamp(8, 64);
