@@ -66,7 +66,7 @@ impl PartXml {
     fn new(number: u16, row: &PartRow) -> Self {
         Self {
             number,
-            modified: date::iso8601(row.data.stamp().wall()),
+            modified: date::iso8601(row.finished().wall()),
             etag: format!("\"{}\"", row.etag),
             size: row.size,
             checksum: ChecksumXml::of_part(row.checksum.as_ref()),
