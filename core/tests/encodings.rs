@@ -26,6 +26,7 @@ use mews_core::{
         },
         public::{Acl, Ownership, PublicAccessBlock},
         queue::QueueItem,
+        reshard::{KeyBound, Reshard},
         token::{self, AdminTokenRow},
         upload::{
             IntentRow, ManifestPart, ManifestRow, OpenUploadRow, PartRow, RowRef, UploadOptions,
@@ -336,6 +337,21 @@ fn lifecycle() -> Vec<LifecycleRule> {
     ]
 }
 
+fn reshard() -> Reshard {
+    let (key, at) = (KeyBound::Through(b"k".to_vec()), Timestamp(1_700_000_000_000));
+    Reshard {
+        since: Stamp(1 << 33),
+        first: 256,
+        shards: 256,
+        frozen: KeyBound::All,
+        frozen_at: at,
+        copied: key.clone(),
+        moved: key.clone(),
+        expiring: (key, at),
+        cleaned: KeyBound::Nothing,
+    }
+}
+
 fn access(samples: &mut Samples) {
     check(samples, Table::Alias, "alias.taken", &AliasRow { bucket: lww(Some(BUCKET)) });
     check(samples, Table::Alias, "alias.free", &AliasRow { bucket: lww(None) });
@@ -349,6 +365,8 @@ fn access(samples: &mut Samples) {
     check(samples, Table::Bucket, "bucket", &bucket);
     let seals = BTreeMap::from([("photos".to_owned(), Stamp(1 << 33))]);
     check(samples, Table::Bucket, "bucket.sealed", &BucketRow { seals, ..bucket.clone() });
+    let moving = BucketRow { reshard: Some(Box::new(reshard())), ..bucket.clone() };
+    check(samples, Table::Bucket, "bucket.resharding", &moving);
     let quotas = Quotas { max_size: Some(1 << 40), max_objects: Some(1000) };
     let configured = BucketRow {
         quotas: lww(quotas),
@@ -526,6 +544,7 @@ fn row_keys_are_made_as_they_always_were() {
         assert_eq!(hex::encode(key), expected.replace(' ', ""));
     }
     assert_eq!(key::shard_of(b"a//b", 16), 8);
+    assert_eq!(Position::of_shard(BUCKET, 257).0 >> 8, 0xa2);
 }
 
 #[test]

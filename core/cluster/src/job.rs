@@ -33,6 +33,8 @@ pub enum Job {
     Certificates,
     /// Delivers events to webhooks.
     Events,
+    /// Moves large buckets to more index shards.
+    Reshard,
 }
 
 impl Job {
@@ -52,6 +54,7 @@ impl Job {
             Self::Snapshot => "snapshot",
             Self::Certificates => "certificates",
             Self::Events => "events",
+            Self::Reshard => "reshard",
         }
     }
 
@@ -65,7 +68,8 @@ impl Job {
             | Self::Lifecycle
             | Self::Orphans
             | Self::Offload
-            | Self::Repair => true,
+            | Self::Repair
+            | Self::Reshard => true,
             Self::Scrub
             | Self::Fetch
             | Self::Sync

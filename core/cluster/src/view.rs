@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-pub use config::{Config, PART_MIN, Ports, Tuning, Web};
+pub use config::{Config, PART_MIN, Ports, Resharding, Tuning, Web};
 pub use encryption_key::EncryptionKey;
 pub use pace::Pace;
 pub use quorums::{Consistency, Quorums, Replicas};

@@ -82,10 +82,10 @@ async fn info_among(
     bucket: &BucketRow,
     keys: &Keys,
 ) -> Result<Value, Error> {
-    let usage = quorum::usage(cx, view, id, bucket.shards).await?;
+    let usage = quorum::usage(cx, view, id, &bucket.all_shards()).await?;
     let open = match usage.uploads {
         0 => Unfinished::default(),
-        _ => upload::unfinished(cx, view, id, bucket.shards).await?,
+        _ => upload::unfinished(cx, view, id, bucket).await?,
     };
     let key = |(key_id, key): (&String, &AccessKeyRow)| {
         let (granted, local) = (key.permissions(id), key.local_names(id).collect::<Vec<_>>());
@@ -123,6 +123,8 @@ async fn info_among(
         "quotas": { "maxSize": max_size, "maxObjects": max_objects },
         "versioning": bucket.versioning.value.name(),
         "objectLock": bucket.lock.value.is_some(),
+        "indexShards": bucket.reshard.as_ref().map_or(bucket.shards, |reshard| reshard.shards),
+        "resharding": bucket.reshard.as_ref().is_some_and(|reshard| !reshard.is_finished()),
         "acl": acl::name(bucket.acl.value),
         "policy": policy::is_public(bucket).map(|is_public| if is_public { "public" } else { "private" }),
         "publicRead": {
@@ -273,8 +275,7 @@ pub(super) async fn update(cx: Cx, view: &View, id: &str, update: Update) -> Res
     })
     .await?;
     if versioning.is_some() {
-        let shards = (bucket, row.shards);
-        bucket::bind_writes(cx, view, shards, bucket.0.to_vec(), &row).await?;
+        bucket::bind_writes(cx, view, (bucket, &row), bucket.0.to_vec(), &row).await?;
     }
     info(cx, view, bucket).await
 }
@@ -287,7 +288,7 @@ pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<Value, Error
         Deletion::Gone => Err(domain::Error::NoSuchBucket(id.to_owned()).into()),
         Deletion::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
         Deletion::NotEmpty => {
-            let counted = quorum::usage(cx, view, bucket, stored.shards).await?.objects;
+            let counted = quorum::usage(cx, view, bucket, &stored.all_shards()).await?.objects;
             let many = match counted {
                 // The object that prevented the deletion is not counted yet.
                 0 | 1 => "1 object".to_owned(),

@@ -4,9 +4,7 @@ use serde_json::{Value, json};
 
 use super::{error::Error, row};
 use crate::{
-    domain,
-    id::BucketId,
-    quorum,
+    domain, quorum,
     s3::{
         call::Target,
         egress::{Pieces, Source, manifest_page},
@@ -14,7 +12,6 @@ use crate::{
     },
     store::{Entry, From, List, Table},
     table::{
-        access::BucketRow,
         object::{Content, Meta, ObjectRow},
         upload::ManifestPart,
     },
@@ -32,12 +29,12 @@ const UPLOADS_MAX: usize = 1000;
 pub(super) async fn get(cx: Cx, view: &View, id: &str, key: &str) -> Result<Value, Error> {
     let id = row::bucket_id(id)?;
     let bucket = domain::bucket::get(cx, view, id).await?;
-    let target = Target::of(id, bucket.shards, key.as_bytes());
+    let target = Target::of(id, &bucket, key.as_bytes());
     let mut versions = Vec::new();
     if let Some(stored) = object::read(cx, view, &target, false).await? {
         versions.push(version(cx, view, &target, &stored.row).await?);
     }
-    versions.extend(uploads(cx, view, id, &bucket, &target).await?);
+    versions.extend(uploads(cx, view, &target).await?);
     if versions.is_empty() {
         let message = format!("this bucket has no object `{key}`");
         return Err(Error::not_found("NoSuchKey", message));
@@ -109,17 +106,11 @@ async fn blocks(
     Ok(blocks)
 }
 
-async fn uploads(
-    cx: Cx,
-    view: &View,
-    id: BucketId,
-    bucket: &BucketRow,
-    target: &Target,
-) -> Result<Vec<Value>, Error> {
+async fn uploads(cx: Cx, view: &View, target: &Target) -> Result<Vec<Value>, Error> {
     let list = List {
         table: Table::Upload,
-        bucket: id,
-        shards: vec![target.shard.min(bucket.shards)],
+        bucket: target.bucket,
+        shards: vec![target.shard],
         prefix: target.key().to_vec(),
         delimiter: Vec::new(),
         from: From::Start,

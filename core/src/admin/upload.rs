@@ -21,8 +21,7 @@ pub(super) struct Cleanup {
 
 pub(super) async fn cleanup(cx: Cx, view: &View, body: Cleanup) -> Result<Value, Error> {
     let id = row::bucket_id(&body.bucket_id)?;
-    let (shards, age) =
-        (bucket::get(cx, view, id).await?.shards, Duration::from_secs(body.older_than_secs));
-    let aborted = upload::abort_older(cx, view, id, shards, age).await?;
+    let (row, age) = (bucket::get(cx, view, id).await?, Duration::from_secs(body.older_than_secs));
+    let aborted = upload::abort_older(cx, view, id, &row, age).await?;
     Ok(json!({ "uploadsDeleted": aborted }))
 }

@@ -11,6 +11,7 @@ const JOBS = {
   intents: "Cleans up after interrupted writes",
   uploads: "Aborts idle uploads",
   lifecycle: "Applies lifecycle rules",
+  reshard: "Moves large buckets to more index shards",
   orphans: "Looks for files without an object",
   scrub: "Reads all blocks and checks them",
   fetch: "Fetches missing copies",

@@ -77,9 +77,13 @@ impl fmt::Display for Version {
 }
 
 impl Target {
-    /// Where a key of a bucket with so many shards is.
-    pub fn of(bucket: BucketId, shards: u16, key: &[u8]) -> Self {
-        let shard = key::shard_of(key, shards);
+    /// Where a key of a bucket is.
+    pub fn of(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
+        Self::at(bucket, row.shard_of(key), key)
+    }
+
+    /// A key in this shard.
+    pub fn at(bucket: BucketId, shard: u16, key: &[u8]) -> Self {
         Self {
             bucket,
             shard,
@@ -96,7 +100,7 @@ impl Target {
     /// The same, for writes by the rules of the bucket.
     pub fn by_rules(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
         let (slot, rules) = (row.slot(), Some(row.rules_changed()));
-        Self { slot, rules, ..Self::of(bucket, row.shards, key) }
+        Self { slot, rules, ..Self::of(bucket, row, key) }
     }
 
     /// The key of the row that keeps a version.

@@ -4,6 +4,7 @@ pub mod bucket;
 pub mod certificate;
 pub(crate) mod data;
 mod error;
+pub(crate) mod index;
 pub mod key;
 pub mod lifecycle;
 pub mod limits;

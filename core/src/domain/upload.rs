@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use super::data::Target;
+use super::{
+    data::Target,
+    index::{self, Listed},
+};
 use crate::{
     effect::PeerError,
     flow,
@@ -11,7 +14,9 @@ use crate::{
     quorum,
     store::{Batch, Entry, From, Guard, List, Op, Outcome, Read, Table},
     table::{
-        self, key,
+        self,
+        access::BucketRow,
+        key,
         upload::{PartRow, RowRef, UploadRow},
     },
     task::Cx,
@@ -88,16 +93,17 @@ impl Upload {
         decoded.collect()
     }
 
-    async fn each_part(
+    /// Calls `see` with the number and the row of each part.
+    pub async fn each_part(
         &self,
         cx: Cx,
         view: &View,
-        mut see: impl FnMut(&PartRow),
+        mut see: impl FnMut(u16, &PartRow),
     ) -> Result<(), PeerError> {
         let mut first = 0;
         loop {
             let page = self.parts(cx, view, first, PARTS).await?;
-            page.iter().for_each(|(_, part, _)| see(part));
+            page.iter().for_each(|(number, part, _)| see(*number, part));
             match page.last() {
                 Some((last, ..)) if page.len() == PARTS => first = last + 1,
                 Some(_) | None => return Ok(()),
@@ -108,7 +114,7 @@ impl Upload {
     /// When it was begun, or its last part was.
     pub async fn last_use(&self, cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
         let mut last = self.id;
-        self.each_part(cx, view, |part| last = last.max(part.data)).await?;
+        self.each_part(cx, view, |_, part| last = last.max(part.data)).await?;
         Ok(last.stamp().wall())
     }
 
@@ -142,23 +148,14 @@ async fn page(
     cx: Cx,
     view: &View,
     bucket: BucketId,
-    shards: u16,
+    row: &BucketRow,
     from: From,
 ) -> Result<(Vec<Upload>, Option<From>), PeerError> {
-    let list = List {
-        table: Table::Upload,
-        bucket,
-        shards: (0..shards).collect(),
-        prefix: Vec::new(),
-        delimiter: Vec::new(),
-        from,
-        limit: PAGE,
-        merged: false,
-    };
-    let page = quorum::list(cx, view, list).await?;
+    let list = List { from, ..Listed::Uploads.page(bucket, PAGE) };
+    let page = index::list(cx, view, row, Listed::Uploads, list).await?;
     let upload = |entry| match entry {
         Entry::Row { key, upload: Some(id), .. } => {
-            Some(Upload { target: Target::of(bucket, shards, &key), id })
+            Some(Upload { target: Target::of(bucket, row, &key), id })
         }
         Entry::Row { upload: None, .. } | Entry::CommonPrefix { .. } => None,
     };
@@ -180,11 +177,11 @@ pub(crate) async fn unfinished(
     cx: Cx,
     view: &View,
     bucket: BucketId,
-    shards: u16,
+    row: &BucketRow,
 ) -> Result<Unfinished, PeerError> {
     let (mut sum, mut from) = (Unfinished::default(), Some(From::Start));
     while let Some(begin) = from {
-        let (uploads, next) = page(cx, view, bucket, shards, begin).await?;
+        let (uploads, next) = page(cx, view, bucket, row, begin).await?;
         from = next;
         sum.uploads += uploads.len() as u64;
         for some in uploads.chunks(WINDOW) {
@@ -200,7 +197,7 @@ pub(crate) async fn unfinished(
 
 async fn count(cx: Cx, view: &View, upload: &Upload) -> Result<(u64, u64), PeerError> {
     let (mut parts, mut bytes) = (0, 0_u64);
-    let add = |part: &PartRow| {
+    let add = |_, part: &PartRow| {
         parts += 1;
         bytes = bytes.saturating_add(part.size);
     };
@@ -213,13 +210,13 @@ pub(crate) async fn abort_older(
     cx: Cx,
     view: &View,
     bucket: BucketId,
-    shards: u16,
+    row: &BucketRow,
     age: Duration,
 ) -> Result<u64, PeerError> {
     let before = cx.now().wall.before(age);
     let (mut aborted, mut from) = (0, Some(From::Start));
     while let Some(begin) = from {
-        let (uploads, next) = page(cx, view, bucket, shards, begin).await?;
+        let (uploads, next) = page(cx, view, bucket, row, begin).await?;
         from = next;
         for upload in uploads.iter().filter(|upload| upload.id.stamp().wall() <= before) {
             aborted += u64::from(upload.close(cx, view).await?);

@@ -23,6 +23,7 @@ mod proof;
 pub mod purge;
 mod queue;
 pub mod repair;
+mod reshard;
 pub mod scrub;
 pub mod snapshot;
 mod sync;
@@ -74,6 +75,7 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
             Job::Snapshot => snapshot::run(cx, &view).await,
             Job::Certificates => certificates::run(cx, &view).await,
             Job::Events => events::run(cx, &view).await,
+            Job::Reshard => reshard::run(cx, &view).await,
         };
         let missing = match job {
             Job::Fetch | Job::Repair => missing(cx, &view).await,
@@ -87,7 +89,8 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
             | Job::Offload
             | Job::Snapshot
             | Job::Certificates
-            | Job::Events => None,
+            | Job::Events
+            | Job::Reshard => None,
         };
         let offloaded = if job == Job::Offload { offloaded(cx, &view).await } else { None };
         let ended = match verdict {

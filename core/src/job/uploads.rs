@@ -14,7 +14,7 @@ use crate::{
         upload::Upload,
     },
     effect::PeerError,
-    id::{BucketId, VersionId},
+    id::BucketId,
     node::pace::Work,
     quorum,
     store::{Table, is_damaged},
@@ -33,16 +33,17 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     loop {
         let began = cx.now().mono;
         let page = scan_local(cx, view, Table::Upload, from, None, PAGE).await?;
-        let mut open: BTreeMap<BucketId, Vec<(Vec<u8>, VersionId)>> = BTreeMap::new();
+        let mut open: BTreeMap<BucketId, Vec<Upload>> = BTreeMap::new();
         for (row_key, value) in page.rows {
             // The repair of tables replaces damaged rows.
             if is_damaged(Table::Upload, &value) {
                 continue;
             }
-            let named = key::bucket_of(&row_key).zip(key::upload_parts(&row_key));
+            let named = key::object_beside(&row_key)
+                .and_then(|(object, id)| Some(Upload { target: Target::of_row(object)?, id }));
             match (table::decode::<UploadRow>(Table::Upload, &value), named) {
-                (Ok(row), Some((bucket, named))) if row.is_open() => {
-                    open.entry(bucket).or_default().push(named);
+                (Ok(row), Some(upload)) if row.is_open() => {
+                    open.entry(upload.target.bucket).or_default().push(upload);
                 }
                 (Ok(_), Some(_)) => {}
                 // A damaged row does not block the others.
@@ -54,8 +55,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         }
         let buckets = buckets(cx, view, open.keys().copied().collect(), &mut verdict).await?;
         for (bucket, row) in buckets {
-            for (key, id) in open.remove(&bucket).unwrap_or_default() {
-                let upload = Upload { target: Target::of(bucket, row.shards, &key), id };
+            for upload in open.remove(&bucket).unwrap_or_default() {
                 let Some(reason) = reason(cx, view, &row, &upload).await? else { continue };
                 // In a deleted bucket, the first holder is enough, and need not ask the others first.
                 let aborted = if row.deleted {
@@ -86,6 +86,9 @@ async fn reason(
     }
     let (now, since) = (cx.now().wall, upload.id.stamp().wall());
     let key = upload.target.key();
+    if !bucket.is_home(upload.target.shard, key) {
+        return Ok(None);
+    }
     let item = Item { kind: Kind::Upload, key, size: None, tags: None, since };
     if due(&bucket.lifecycle.value, &item).is_some_and(|due| due.at <= now) {
         return Ok(Some("a lifecycle rule"));

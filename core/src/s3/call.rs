@@ -23,11 +23,12 @@ use crate::{
     store::{Guard, Table},
     table::access::{AccessKeyRow, BucketRow, Permissions, Prefixes},
     task::Cx,
+    time::Instant,
     view::View,
 };
 
 /// An authorised request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Call {
     /// The cluster and the configuration at the start of the request.
     pub view: Arc<View>,
@@ -40,7 +41,7 @@ pub struct Call {
 }
 
 /// The access key that signed a request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Signer {
     /// Also decodes and checks the body.
     pub verified: Verified,
@@ -55,6 +56,8 @@ pub struct Bucket {
     pub name: String,
     pub id: BucketId,
     pub row: Arc<BucketRow>,
+    /// A time before the row was read.
+    pub read: Instant,
     /// The permissions of the request's key.
     pub permissions: Permissions,
     /// Those for the objects with a prefix.

@@ -8,9 +8,9 @@ use super::{
     auth::Verified,
     call::{Call, Response, Signer},
     error::{Code, S3Error},
-    event,
+    event, moving,
     request::{self, Operation, Request},
-    serve::{admit, dispatch},
+    serve::admit,
 };
 use crate::{
     id::BucketId,
@@ -68,7 +68,7 @@ pub(crate) async fn answer(
     let verified = Verified::elsewhere(ID);
     let signer = Some(Signer { id: ID.to_owned(), verified, key: Arc::new(key) });
     let call = Call { view: Arc::clone(view), request, signer, bucket: found, allowed };
-    dispatch(cx, &call).await
+    moving::run(cx, &call).await
 }
 
 /// A key that exists for one request. Its local alias for the bucket is the ID.

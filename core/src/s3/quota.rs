@@ -46,7 +46,8 @@ async fn refuse(
         return Ok(());
     }
     Box::pin(async {
-        let usage = quorum::usage_near(cx, &call.view, bucket.id, bucket.row.shards).await?;
+        let shards = bucket.row.all_shards();
+        let usage = quorum::usage_near(cx, &call.view, bucket.id, &shards).await?;
         let replaced = row::read(cx, &call.view, target, false).await?;
         let replaced = replaced.and_then(|stored| stored.row.content.meta().map(|meta| meta.size));
         match exceeded(quotas, usage, replaced, part, size) {

@@ -18,7 +18,7 @@ use super::{
     cors::{self, CorsRequest},
     egress::Egress,
     error::{Code, S3Error},
-    event, health, list, multipart, object, post,
+    event, health, list, moving, multipart, object, post,
     request::{self, Operation, Request},
     sse,
     tagging::{self, BucketTagging},
@@ -306,9 +306,9 @@ async fn answer(
 async fn run(cx: Cx, call: &Call, learned: &mut Learned) -> Result<Response, S3Error> {
     if call.allowed == Allowed::Everything {
         learned.allowed(call);
-        return dispatch(cx, call).await;
+        return moving::run(cx, call).await;
     }
-    let response = dispatch(cx, call).await?;
+    let response = moving::run(cx, call).await?;
     learned.allowed(call);
     Ok(response)
 }
@@ -428,7 +428,7 @@ pub(super) async fn admit(
 }
 
 /// Boxes every handler, so that a request only needs memory for its own one.
-pub(super) async fn dispatch(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(super) async fn operate(cx: Cx, call: &Call) -> Result<Response, S3Error> {
     match call.request.op {
         Operation::ListBuckets => Box::pin(bucket::list::list_buckets(cx, call)).await,
         Operation::CreateBucket => Box::pin(bucket::create::create_bucket(cx, call)).await,

@@ -238,6 +238,7 @@ impl Host {
                 key: key.into(),
             }),
             bucket: Some(Bucket {
+                read: Default::default(),
                 name,
                 id,
                 row: bucket.into(),

@@ -111,6 +111,7 @@ fn condition(guard: &Guard) -> String {
         Guard::After { .. } => "no longer locked".to_owned(),
         Guard::Rules { .. } => "same rules".to_owned(),
         Guard::Wanted { .. } => "data wanted".to_owned(),
+        Guard::Uncopied { .. } => "not copied yet".to_owned(),
         Guard::Held { .. } => "block held".to_owned(),
     }
 }

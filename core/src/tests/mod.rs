@@ -18,6 +18,7 @@ mod orders;
 mod outages;
 mod proposals;
 mod repair;
+mod reshard;
 mod round_trips;
 mod strangers;
 mod superseded;

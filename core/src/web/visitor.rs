@@ -1,6 +1,6 @@
 //! Serves one page of a website, or its substitute.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use super::{
     rule::{self, Action},
@@ -13,7 +13,8 @@ use crate::{
         access::Allowed,
         call::{Call, Response},
         error::{Code, S3Error},
-        object::{get, meta::REDIRECT},
+        moving,
+        object::{get, meta::REDIRECT, row::Stored},
         request::{KEY_MAX, Operation, Request, path_bytes},
         serve::log_error,
     },
@@ -106,11 +107,7 @@ impl Visitor {
             return Err(S3Error::new(Code::KeyTooLongError, "The path is too long."));
         }
         self.call.request.key = Some(key);
-        let answered = if self.call.request.op == Operation::HeadObject {
-            Box::pin(get::head_object(cx, &self.call)).await
-        } else {
-            Box::pin(get::get_object(cx, &self.call)).await
-        };
+        let answered = Box::pin(moving::run(cx, &self.call)).await;
         // A redirect has precedence over ranges and conditions.
         let elsewhere = match &answered {
             Ok(response) if response.head.status == 304 => self.elsewhere(cx).await?,
@@ -123,17 +120,28 @@ impl Visitor {
 
     /// The redirect of the object, if any.
     async fn elsewhere(&self, cx: Cx) -> Result<Option<Vec<u8>>, S3Error> {
-        let stored = Box::pin(get::current(cx, &self.call, &self.call.target(), false)).await?;
+        let stored = Box::pin(self.current(cx, self.call.target().key())).await?;
         let meta = stored.row.content.meta().expect("not a tombstone");
         Ok(redirect_of(&meta.headers))
+    }
+
+    /// The row of an object, wherever its key is.
+    async fn current(&self, cx: Cx, key: &[u8]) -> Result<Stored, S3Error> {
+        let mut call = Cow::Borrowed(&self.call);
+        loop {
+            moving::wait(cx, &mut call, key).await?;
+            let stored = get::current(cx, &call, &call.bucket().target(key), false).await;
+            if moving::counts(cx, &mut call, key).await? {
+                return stored;
+            }
+        }
     }
 
     async fn is_there(&self, cx: Cx, key: Vec<u8>) -> Result<bool, S3Error> {
         if key.len() > KEY_MAX {
             return Ok(false);
         }
-        let target = self.call.bucket().target(&key);
-        match Box::pin(get::current(cx, &self.call, &target, false)).await {
+        match Box::pin(self.current(cx, &key)).await {
             Ok(_) => Ok(true),
             Err(error) if error.code == Code::NoSuchKey => Ok(false),
             Err(error) => Err(error),

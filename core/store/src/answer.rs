@@ -92,6 +92,17 @@ impl List {
         let is_versions = |shard: &u16| shard & Position::VERSIONS != 0;
         self.table == Table::Upload || self.shards.iter().all(is_versions)
     }
+
+    /// The common prefix that a key is rolled up into: up to and including the first delimiter after the prefix.
+    pub fn common_prefix(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let delimiter = &self.delimiter[..];
+        if delimiter.is_empty() {
+            return None;
+        }
+        let rest = key.strip_prefix(&self.prefix[..])?;
+        let at = rest.windows(delimiter.len()).position(|window| window == delimiter)?;
+        Some(key[..self.prefix.len() + at + delimiter.len()].to_vec())
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +141,16 @@ pub enum Entry {
         /// at most [`Witness::MAX`]. Two replicas with one witness in common agree on the prefix.
         witnesses: Vec<Witness>,
     },
+}
+
+impl Entry {
+    /// The key or the common prefix.
+    pub fn key(&self) -> &[u8] {
+        match self {
+            Self::Row { key, .. } => key,
+            Self::CommonPrefix { prefix, .. } => prefix,
+        }
+    }
 }
 
 /// A live row under a common prefix.

@@ -8,9 +8,9 @@ use mews_base::{
 };
 
 use super::{
-    Applied, Batch, Guard, Op, Outcome, StoreError, Table, Writer, claim,
+    Applied, Batch, Op, Outcome, StoreError, Table, Writer, claim,
     digest::{self, Fingerprint, RowHash},
-    events, hook, is_damaged, recount, versions,
+    events, guard, hook, is_damaged, recount, reshard, versions,
 };
 use crate::table::{
     self, CounterRow,
@@ -18,7 +18,7 @@ use crate::table::{
     ballot::BallotRow,
     block::{BlockCountRow, BlockListRow, BlockRefRow, FetchRow},
     key, merge,
-    object::{self, ObjectRow, Place},
+    object::ObjectRow,
     queue::QueueItem,
     token::AdminTokenRow,
     upload::{IntentRow, ManifestRow, PartRow, UploadRow},
@@ -43,11 +43,8 @@ pub fn apply(
     writer: &mut dyn Writer,
     delays: &Delays,
 ) -> Result<Outcome, StoreError> {
-    let mut buckets = Buckets::default();
-    for (index, guard) in batch.guards.iter().enumerate() {
-        if !holds(guard, batch.at, writer, &mut buckets)? {
-            return Ok(Outcome::Refused { guard: index });
-        }
+    if let Some(guard) = guard::first_failing(batch, writer)? {
+        return Ok(Outcome::Refused { guard });
     }
     let (at, stored) = (batch.at, batch.stored);
     let (ops, applied) = (&batch.ops[..], Applied::default());
@@ -64,113 +61,22 @@ fn invalid(table: Table, reason: &str) -> StoreError {
     StoreError::Damaged { table, reason: reason.to_owned() }
 }
 
-/// The bucket of a batch's guards. Several of them need its row, which takes longer to decode than others.
-#[derive(Default)]
-struct Buckets(Option<(Vec<u8>, Option<BucketRow>)>);
-
-impl Buckets {
-    fn get(&mut self, id: &[u8], snapshot: &dyn Writer) -> Result<Option<&BucketRow>, StoreError> {
-        if self.0.as_ref().is_none_or(|(known, _)| known != id) {
-            let row = snapshot.get(Table::Bucket, id)?;
-            let row = row.map(|value| table::decode(Table::Bucket, &value)).transpose()?;
-            self.0 = Some((id.to_vec(), row));
-        }
-        Ok(self.0.as_ref().and_then(|(_, row)| row.as_ref()))
-    }
-}
-
-fn holds(
-    guard: &Guard,
-    at: Timestamp,
+pub(super) fn intent_of(
+    intent_key: &[u8],
     snapshot: &dyn Writer,
-    buckets: &mut Buckets,
-) -> Result<bool, StoreError> {
-    match guard {
-        Guard::Live { table: Table::Bucket, key } => {
-            Ok(buckets.get(key, snapshot)?.is_some_and(|row| !row.deleted))
-        }
-        Guard::NotDeleted { table: Table::Bucket, key } => {
-            Ok(buckets.get(key, snapshot)?.is_none_or(|row| !row.deleted))
-        }
-        Guard::Absent { table, key } => Ok(!is_live(*table, key, snapshot)?),
-        Guard::Live { table, key } => is_live(*table, key, snapshot),
-        Guard::NotDeleted { table, key } => {
-            Ok(is_live(*table, key, snapshot)? || snapshot.get(*table, key)?.is_none())
-        }
-        Guard::Before { deadline } => Ok(at < *deadline),
-        Guard::After { time } => Ok(*time <= at),
-        Guard::Unchanged { table, key, value } => {
-            Ok(snapshot.get(*table, key)?.as_ref() == Some(value))
-        }
-        Guard::Empty { bucket } => {
-            let counter = counter(*bucket, snapshot)?;
-            Ok(counter.is_none_or(|counter| (counter.objects, counter.versions) == (0, 0)))
-        }
-        Guard::Unsealed { bucket } => {
-            Ok(buckets.get(&bucket.0, snapshot)?.is_none_or(|row| !row.is_sealed()))
-        }
-        Guard::Rules { bucket, since } => {
-            Ok(buckets.get(&bucket.0, snapshot)?.is_none_or(|row| row.rules_changed() <= *since))
-        }
-        Guard::Newest { key, version } => match snapshot.get(Table::Object, key)? {
-            Some(value) if is_damaged(Table::Object, &value) => Ok(true),
-            Some(value) => {
-                let row: ObjectRow = table::decode(Table::Object, &value)?;
-                Ok(row.place() < Place::of(*version))
-            }
-            None => Ok(true),
-        },
-        Guard::Wanted { position, data } => {
-            let intent = intent_of(&key::intent(*position, *data), snapshot)?;
-            Ok(!intent.is_some_and(|intent| intent.is_given_up()))
-        }
-        Guard::Held { block } => {
-            Ok(snapshot.get(Table::BlockCount, &key::block_count(*block))?.is_some())
-        }
-    }
-}
-
-fn is_live(table: Table, key: &[u8], snapshot: &dyn Writer) -> Result<bool, StoreError> {
-    let Some(value) = snapshot.get(table, key)? else { return Ok(false) };
-    #[allow(clippy::wildcard_enum_match_arm, reason = "other rows live while they exist")]
-    match table {
-        Table::Alias => {
-            table::decode::<AliasRow>(table, &value).map(|row| row.bucket.value.is_some())
-        }
-        Table::Bucket => table::decode::<BucketRow>(table, &value).map(|row| !row.deleted),
-        Table::AccessKey => table::decode::<AccessKeyRow>(table, &value).map(|row| !row.deleted),
-        Table::AdminToken => table::decode::<AdminTokenRow>(table, &value).map(|row| !row.deleted),
-        Table::Object => object::is_live(&value),
-        Table::Upload => {
-            let row: UploadRow = table::decode(table, &value)?;
-            // An upload closed on another node: the intent that voids its parts may arrive before the closed upload
-            // row.
-            let (position, upload) = hook::upload_of(key)?;
-            let intent = intent_of(&key::intent(position, upload), snapshot)?;
-            Ok(row.is_open() && !voids(Table::Part, intent))
-        }
-        _ => Ok(true),
-    }
-}
-
-fn intent_of(intent_key: &[u8], snapshot: &dyn Writer) -> Result<Option<IntentRow>, StoreError> {
+) -> Result<Option<IntentRow>, StoreError> {
     let value = snapshot.get(Table::Intent, intent_key)?;
     value.map(|value| table::decode(Table::Intent, &value)).transpose()
 }
 
 /// Whether rows of `table` under an id with this intent are void. Void rows are not stored again, whichever node sends
 /// them.
-fn voids(table: Table, intent: Option<IntentRow>) -> bool {
+pub(super) fn voids(table: Table, intent: Option<IntentRow>) -> bool {
     match intent {
         None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => false,
         Some(IntentRow::Done) => table == Table::Part,
         Some(IntentRow::Dropped) => true,
     }
-}
-
-fn counter(bucket: BucketId, snapshot: &dyn Writer) -> Result<Option<CounterRow>, StoreError> {
-    let value = snapshot.get(Table::Counter, &bucket.0)?;
-    value.map(|value| table::decode(Table::Counter, &value)).transpose()
 }
 
 pub(super) struct Body<'a> {
@@ -257,6 +163,7 @@ impl Body<'_> {
             Table::Alias => self.merge_row::<AliasRow>(key, value).map(drop),
             Table::Bucket => {
                 let merged = self.merge_row::<BucketRow>(key, value)?;
+                reshard::note(self.writer, key, &merged.after)?;
                 if merged.after.deleted { self.delete_settings(key) } else { Ok(()) }
             }
             Table::AccessKey => self.merge_access_key(key, value),

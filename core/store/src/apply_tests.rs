@@ -9,7 +9,8 @@ use proptest::{collection::vec, prelude::*};
 
 use super::*;
 use crate::{
-    Snapshot, Superseded,
+    Guard, Snapshot, Superseded,
+    guard::counter,
     map::MapStore,
     table::{
         access::{AccessKeyRow, BucketRow, Lww, Permissions, SettingRow},

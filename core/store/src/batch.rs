@@ -164,7 +164,8 @@ pub enum Guard {
     /// because a deletion seals the bucket before it checks that it is empty.
     Unsealed { bucket: BucketId },
     /// As far as this node knows, the bucket's rules for versions have not changed since this time. Required by batches
-    /// that replace or delete an object: a node that has missed a change would delete versions that are to be kept.
+    /// that replace or delete an object: a node that has missed a change would delete versions that are to be kept. Nor
+    /// does the batch write an object to a shard that its key is leaving.
     Rules { bucket: BucketId, since: Stamp },
     /// No stored object row has this version or a greater one, so the batch's own row will win. Required by rows whose
     /// data lives in other rows (blocks, parts): the data of a losing row is dropped, while a writer that retries under
@@ -182,6 +183,12 @@ pub enum Guard {
     },
     /// This node counts the block, so a new reference keeps it.
     Held { block: Hash },
+    /// As far as this node knows, a move to more shards has not finished the copy of this S3 key.
+    Uncopied {
+        bucket: BucketId,
+        #[serde(with = "serde_bytes")]
+        key: Vec<u8>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

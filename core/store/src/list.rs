@@ -33,7 +33,7 @@ pub(super) fn list(plan: &List, snapshot: &dyn Snapshot) -> Result<Listing, Stor
             listing.truncated = true;
             break;
         }
-        listing.entries.push(match common_prefix(plan, &head.key) {
+        listing.entries.push(match plan.common_prefix(&head.key) {
             Some(prefix) => Entry::CommonPrefix { witnesses: merge.skip(&prefix)?, prefix },
             None => {
                 let Head { key, upload, value, .. } = merge.take(head.shard)?;
@@ -42,17 +42,6 @@ pub(super) fn list(plan: &List, snapshot: &dyn Snapshot) -> Result<Listing, Stor
         });
     }
     Ok(listing)
-}
-
-/// The common prefix that a key is rolled up into: up to and including the first delimiter after the prefix.
-pub(crate) fn common_prefix(plan: &List, key: &[u8]) -> Option<Vec<u8>> {
-    let delimiter = &plan.delimiter[..];
-    if delimiter.is_empty() {
-        return None;
-    }
-    let rest = key.strip_prefix(&plan.prefix[..])?;
-    let at = rest.windows(delimiter.len()).position(|window| window == delimiter)?;
-    Some(key[..plan.prefix.len() + at + delimiter.len()].to_vec())
 }
 
 /// An S3 key as it appears in a row key, after the shard's prefix. If an id follows, it is escaped, here without its end
@@ -71,7 +60,7 @@ fn row_key(plan: &List, key: &[u8]) -> Vec<u8> {
 fn start(plan: &List) -> Option<Vec<u8>> {
     let first = row_key(plan, &plan.prefix);
     let (From::After(key) | From::AfterUpload(key, _)) = &plan.from else { return Some(first) };
-    let after = match (common_prefix(plan, key), &plan.from) {
+    let after = match (plan.common_prefix(key), &plan.from) {
         // The common prefix of this key is not after it, so it is not listed, as on AWS.
         (Some(prefix), _) => key::after_prefix(&row_key(plan, &prefix))?,
         (None, From::AfterUpload(_, upload)) => {
@@ -159,7 +148,7 @@ impl<'a> Merge<'a> {
         let (plan, table) = (self.plan, self.plan.table);
         // Other replicas' pages need deletions for the merge, but not under a common prefix, which only live rows
         // prove.
-        let dead_counts = |key: &[u8]| plan.merged && common_prefix(plan, key).is_none();
+        let dead_counts = |key: &[u8]| plan.merged && plan.common_prefix(key).is_none();
         let cursor = &mut self.shards[shard].cursor;
         while cursor.advance()? {
             let (row_key, value) = (cursor.key(), cursor.value());

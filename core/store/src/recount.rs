@@ -36,7 +36,7 @@ pub enum Recount {
         from: Vec<u8>,
         limit: usize,
     },
-    /// The objects and uploads of a bucket.
+    /// The objects and uploads of a bucket, in its shards below this number.
     Bucket { bucket: BucketId, shards: u16 },
     /// The fingerprints of all tables at one position.
     Position(Position),

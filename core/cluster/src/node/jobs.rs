@@ -49,7 +49,7 @@ impl Node {
             let origin = self.layouts.begin(true);
             let task = self.task(task, origin);
             // These lines would appear every second.
-            let level = if matches!(job, Job::Queue | Job::Events) {
+            let level = if matches!(job, Job::Queue | Job::Events | Job::Reshard) {
                 log::Level::Trace
             } else {
                 log::Level::Debug

@@ -147,7 +147,7 @@ impl Waits {
 pub enum Work {
     /// Maintenance, which can wait.
     Upkeep,
-    /// Work that requests leave behind. It must keep up with them.
+    /// Work that requests leave behind, or that slows them down until it is done. It must keep up with them.
     Owed,
     /// Fetching rows and blocks that this node should have, but lacks.
     Missing,

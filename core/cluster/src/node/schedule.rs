@@ -1,9 +1,9 @@
 //! Schedules background jobs.
 //!
-//! There are six slots. The queue has its own because deletes wait for it. Fetching and the sync have their own
+//! There are seven slots. The queue has its own because deletes wait for it. Fetching and the sync have their own
 //! because layouts wait for them. Snapshots have one because they rest longer than they work, certificates because they
-//! wait for their authority, and events because webhooks may be slow. All others share one: each reads the whole disk,
-//! and two at once would only disturb each other. The job that has waited longest runs first.
+//! wait for their authority, events because webhooks may be slow, and resharding because requests wait for it.
+//! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has waited longest runs first.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// In order of precedence among jobs that are due at the same time.
-const PLANS: [Plan; 13] = [
+const PLANS: [Plan; 14] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
     Plan {
         job: Job::Queue,
@@ -112,6 +112,8 @@ const PLANS: [Plan; 13] = [
     },
     // Somebody waits for the events. An empty run costs a read.
     Plan { job: Job::Events, first: SECOND, every: SECOND, retry: SECOND, retry_max: MINUTE },
+    // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
+    Plan { job: Job::Reshard, first: MINUTE, every: MINUTE, retry: SECOND, retry_max: MINUTE },
 ];
 
 struct JobState {
@@ -138,9 +140,12 @@ impl Schedule {
     /// With the jobs that this configuration needs.
     pub(super) fn new(now: Instant, config: &Config) -> Self {
         let snapshots = config.snapshot_interval;
+        let resharding = config.resharding.map(|resharding| resharding.interval);
         // A short interval of snapshots needs equally frequent runs of the job.
-        let most =
-            |plan: &Plan| snapshots.filter(|_| plan.job == Job::Snapshot).unwrap_or(Duration::MAX);
+        let most = |plan: &Plan| {
+            let snapshots = snapshots.filter(|_| plan.job == Job::Snapshot);
+            snapshots.or(resharding.filter(|_| plan.job == Job::Reshard)).unwrap_or(Duration::MAX)
+        };
         // Without webhooks, there are only old events to remove.
         let least = |plan: &Plan| {
             if plan.job == Job::Events && config.webhooks.is_empty() {
@@ -160,6 +165,7 @@ impl Schedule {
         };
         let is_needed = |plan: &&Plan| {
             (snapshots.is_some() || plan.job != Job::Snapshot)
+                && (resharding.is_some() || plan.job != Job::Reshard)
                 && (config.authority.is_some() || plan.job != Job::Certificates)
         };
         let plans = PLANS.iter().filter(is_needed);
@@ -268,6 +274,7 @@ fn slot(job: Job) -> u8 {
         Job::Certificates => 5,
         // It waits for webhooks.
         Job::Events => 6,
+        Job::Reshard => 7,
         Job::Intents
         | Job::Uploads
         | Job::Lifecycle

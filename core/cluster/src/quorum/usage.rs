@@ -35,22 +35,27 @@ struct Counted {
 }
 
 /// The number of a bucket's index shards that each node holds.
-fn holders(view: &View, bucket: BucketId, shards: u16) -> BTreeMap<NodeId, usize> {
+fn holders(view: &View, bucket: BucketId, shards: &[u16]) -> BTreeMap<NodeId, usize> {
     let mut holders = BTreeMap::new();
-    for shard in 0..shards {
-        for node in view.ring.replicas(Position::of_shard(bucket, shard)).nodes {
+    for shard in shards {
+        for node in view.ring.replicas(Position::of_shard(bucket, *shard)).nodes {
             *holders.entry(*node).or_default() += 1;
         }
     }
     holders
 }
 
-/// The contents of a bucket with this number of shards, from all nodes that hold any of it. Exact if all nodes answer
+/// The contents of a bucket with these shards, from all nodes that hold any of it. Exact if all nodes answer
 /// and are in sync; otherwise it is off by the rows that some of them lack.
 ///
 /// # Errors
 /// [`PeerError`] if no node answers.
-pub async fn usage(cx: Cx, view: &View, bucket: BucketId, shards: u16) -> Result<Usage, PeerError> {
+pub async fn usage(
+    cx: Cx,
+    view: &View,
+    bucket: BucketId,
+    shards: &[u16],
+) -> Result<Usage, PeerError> {
     let holders = holders(view, bucket, shards);
     let is_up =
         |node: &NodeId| *node == view.node || view.peers.get(node).is_some_and(|peer| peer.up);
@@ -64,7 +69,7 @@ pub async fn usage(cx: Cx, view: &View, bucket: BucketId, shards: u16) -> Result
             Err(error) => failure = Some(graver(failure.take(), error)),
         }
     }
-    sum(&counts, usize::from(shards)).ok_or_else(|| failure.unwrap_or(PeerError::Unreachable))
+    sum(&counts, shards.len()).ok_or_else(|| failure.unwrap_or(PeerError::Unreachable))
 }
 
 /// The same without waiting for other nodes, if this node holds all shards.
@@ -75,10 +80,10 @@ pub async fn usage_near(
     cx: Cx,
     view: &View,
     bucket: BucketId,
-    shards: u16,
+    shards: &[u16],
 ) -> Result<Usage, PeerError> {
     let here = holders(view, bucket, shards).get(&view.node).copied();
-    if here != Some(usize::from(shards)) || view.recovering {
+    if here != Some(shards.len()) || view.recovering {
         return usage(cx, view, bucket, shards).await;
     }
     let row = counted(cx.read(view.node, question(bucket)).await?)?;

@@ -57,6 +57,32 @@ impl Default for Web {
     }
 }
 
+/// When and how buckets move to more index shards: see `job::reshard`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Resharding {
+    /// A bucket moves once a node has this many of its objects or versions.
+    pub objects: u64,
+    /// The number of new shards: at most 256, one for each partition.
+    pub shards: u16,
+    /// Rows of each old shard in a slice. With 16 shards, 64 make slices of about 800 keys.
+    pub page: usize,
+    /// The time between two runs of the job.
+    pub interval: Duration,
+}
+
+impl Resharding {
+    /// The time from the moment that all nodes know of a move to its first slice.
+    pub fn notice(&self) -> Duration {
+        6 * self.interval
+    }
+}
+
+impl Default for Resharding {
+    fn default() -> Self {
+        Self { objects: 100_000, shards: 256, page: 64, interval: Duration::from_secs(10) }
+    }
+}
+
 /// The minimum length in bytes of a part, except for the last one.
 pub const PART_MIN: u64 = 5 << 20;
 
@@ -87,6 +113,8 @@ pub struct Config {
     pub compression: Option<i32>,
     /// The number of index shards of a new bucket, in a cluster of up to eight storage nodes.
     pub index_shards: u16,
+    /// `None` only in the simulator, where most runs have no moves.
+    pub resharding: Option<Resharding>,
     /// How long replaced or deleted data stays listed, for reads in flight. After that, its blocks stay on disk for the
     /// same time.
     pub block_delay: Duration,
@@ -139,6 +167,7 @@ impl Default for Config {
             part_min: PART_MIN,
             compression: Some(1),
             index_shards: 16,
+            resharding: Some(Resharding::default()),
             block_delay: Duration::from_secs(600),
             tombstone_delay: Duration::from_secs(24 * 3600),
             consistency: Consistency::Consistent,

@@ -78,6 +78,7 @@ impl Default for Options {
             inline_max: 64,
             part_min: 1,
             index_shards: 4,
+            resharding: None,
             // Longer than a slow client takes for an object.
             block_delay: Duration::from_secs(20),
             tombstone_delay: Duration::from_secs(6),

@@ -44,6 +44,8 @@ fn a_bucket_has_this_shape() {
         "publicRead": { "enabled": false, "prefixes": [] },
         "versioning": null,
         "objectLock": false,
+        "indexShards": 16,
+        "resharding": false,
         "acl": "private",
         "policy": null,
     });

@@ -263,6 +263,7 @@ fn config(
         inline_max: defaults.inline_max,
         part_min: defaults.part_min,
         index_shards: defaults.index_shards,
+        resharding: defaults.resharding,
         block_delay: defaults.block_delay,
         tombstone_delay: defaults.tombstone_delay,
         tuning: defaults.tuning,

@@ -1,15 +1,19 @@
 //! Deletion of buckets.
 
+use std::ops::Range;
+
 use super::seal;
 use crate::{
+    domain::index::{self, Listed},
     effect::PeerError,
-    id::{BucketId, Position},
+    id::{BucketId, NodeId},
     quorum,
     store::{Batch, From, Guard, List, Op, Outcome, Table},
     table::{
         self,
         access::{AliasRow, BucketRow, Lww, hidden_name},
         ballot::FullCopyRow,
+        reshard::KeyBound,
     },
     task::Cx,
     time::{Stamp, Timestamp},
@@ -64,18 +68,25 @@ pub async fn delete(cx: Cx, view: &View, id: BucketId) -> Result<Deletion, PeerE
 /// bucket that a writer saves keeps them all.
 async fn among_several(cx: Cx, view: &View, id: BucketId) -> Result<Deletion, PeerError> {
     for _ in 0..ROUNDS {
+        let read = cx.now().mono;
         let row: Option<BucketRow> = quorum::confirmed(cx, view, &id.0).await?;
         let Some(row) = row.filter(|row| !row.deleted) else { return Ok(Deletion::Gone) };
-        let any = any_object(id, row.shards);
-        if !quorum::list(cx, view, any.clone()).await?.entries.is_empty() {
+        if has_objects(cx, view, id, &row, None).await? {
             return Ok(Deletion::NotEmpty);
         }
         let Some((name, set)) = deciding_name(cx, view, id, &row).await? else { continue };
         let nodes = seal::seal(cx, view, id, &row, &name, set).await?;
-        if !quorum::list_among(cx, view, any, &nodes).await?.entries.is_empty() {
+        if has_objects(cx, view, id, &row, Some(&nodes)).await? {
             // If this fails, the next writer does it.
             drop(seal::lift(cx, view, id, &[]).await);
             return Ok(Deletion::NotEmpty);
+        }
+        if row.reshard.is_none() && index::may_have_begun(view, read, cx.now().mono) {
+            // Objects may be in shards that have no seal.
+            let now: Option<BucketRow> = quorum::confirmed(cx, view, &id.0).await?;
+            if now.is_some_and(|row| row.reshard.is_some()) {
+                continue;
+            }
         }
         if agree(cx, view, id, &name, &row, set).await? {
             let others = row.aliases.iter().filter(|(other, used)| **other != name && used.value);
@@ -125,17 +136,38 @@ async fn deciding_name(
     Ok((settled.bucket.value == Some(id)).then_some((name, settled.bucket.at)))
 }
 
-fn any_object(bucket: BucketId, shards: u16) -> List {
-    List {
-        table: Table::Object,
-        bucket,
-        shards: (0..shards).flat_map(|shard| [shard, shard | Position::VERSIONS]).collect(),
-        prefix: Vec::new(),
-        delimiter: Vec::new(),
-        from: From::Start,
-        limit: 1,
-        merged: false,
+/// Whether the bucket has objects or versions, according to read quorums or to the nodes `among`. Rows that moved keys
+/// have left in their old shards do not count.
+async fn has_objects(
+    cx: Cx,
+    view: &View,
+    id: BucketId,
+    row: &BucketRow,
+    among: Option<&[NodeId]>,
+) -> Result<bool, PeerError> {
+    let list = |shards: Range<u16>, kinds: &[Listed], from| {
+        let shards = shards.flat_map(|shard| kinds.iter().map(move |kind| kind.shard(shard)));
+        List { shards: shards.collect(), from, ..Listed::Objects.page(id, 1) }
+    };
+    let (both, old) = ([Listed::Objects, Listed::Versions], 0..row.shards);
+    let mut lists = match row.reshard.as_ref().map(|reshard| &reshard.copied) {
+        None | Some(KeyBound::Nothing) => vec![list(old, &both, From::Start)],
+        Some(KeyBound::Through(last)) => {
+            both.map(|kind| list(old.clone(), &[kind], From::After(last.clone()))).to_vec()
+        }
+        Some(KeyBound::All) => Vec::new(),
+    };
+    lists.extend(row.reshard.as_ref().map(|new| list(new.new_shards(), &both, From::Start)));
+    for list in lists {
+        let listing = match among {
+            Some(nodes) => quorum::list_among(cx, view, list, nodes).await?,
+            None => quorum::list(cx, view, list).await?,
+        };
+        if !listing.entries.is_empty() {
+            return Ok(true);
+        }
     }
+    Ok(false)
 }
 
 /// Has the bucket deleted with its name, if that was not set again since. Whether it is deleted.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::{Error, key};
 use crate::{
     effect::PeerError,
-    id::{BucketId, Position},
+    id::BucketId,
     quorum,
     store::{Batch, Op, Table},
     table::{
@@ -55,11 +55,11 @@ pub async fn get(cx: Cx, view: &View, id: BucketId) -> Result<BucketRow, Error> 
 pub(crate) async fn bind_writes<R: Row>(
     cx: Cx,
     view: &View,
-    (bucket, shards): (BucketId, u16),
+    (id, bucket): (BucketId, &BucketRow),
     row_key: Vec<u8>,
     row: &R,
 ) -> Result<(), PeerError> {
-    let positions: Vec<_> = (0..shards).map(|shard| Position::of_shard(bucket, shard)).collect();
+    let positions = seal::positions(id, bucket);
     let batch = Batch::new(cx.now().wall, vec![Op::merge(row_key, row)]);
     quorum::write_full_copy_at(cx, view, &positions, batch).await.map(drop)
 }

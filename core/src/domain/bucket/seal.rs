@@ -38,9 +38,13 @@ pub(super) async fn seal(
     let mut row = row.clone();
     row.seals.insert(name.to_owned(), at);
     let op = Op::merge(id.0, &row);
-    let shards = (0..row.shards).map(|shard| Position::of_shard(id, shard));
     let batch = Batch::new(cx.now().wall, vec![op]);
-    quorum::write_full_copy_at(cx, view, &shards.collect::<Vec<_>>(), batch).await
+    quorum::write_full_copy_at(cx, view, &positions(id, &row), batch).await
+}
+
+/// The positions of all shards of a bucket.
+pub(crate) fn positions(id: BucketId, row: &BucketRow) -> Vec<Position> {
+    row.all_shards().into_iter().map(|shard| Position::of_shard(id, shard)).collect()
 }
 
 /// Why a seal stays.

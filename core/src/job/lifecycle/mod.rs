@@ -160,10 +160,13 @@ impl Pass<'_> {
         let id = *id;
         let place =
             if id == place.bucket { place } else { Place { bucket: id, ..Place::default() } };
-        if place.shard & !Position::VERSIONS >= row.shards {
+        let number = place.shard & !Position::VERSIONS;
+        let Some(shard) = row.all_shards().into_iter().find(|shard| *shard >= number) else {
             self.progress.next = place.next_bucket();
             return Ok(());
-        }
+        };
+        let place =
+            if shard == number { place } else { Place { shard, from: Vec::new(), ..place } };
         if place.from.is_empty() {
             self.walk = Walk::default();
         }
@@ -227,7 +230,11 @@ impl Pass<'_> {
         if is_last {
             self.walk.finish(&mut found);
         }
-        found.retain(|found| bucket.is_due(found, now));
+        let is_home = |(shard, key): (u16, Vec<u8>)| bucket.row.is_home(shard, &key);
+        found.retain(|found| {
+            bucket.is_due(found, now)
+                && key::located(Table::Object, &found.row_key).is_some_and(is_home)
+        });
         Ok(found)
     }
 

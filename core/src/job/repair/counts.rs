@@ -30,8 +30,9 @@ pub(super) async fn counters(cx: Cx, view: &View, row: &mut RepairRow) -> Result
         if let Some((row_key, value)) = page.rows.first() {
             let bucket = BucketId::from_slice(row_key);
             let bucket = bucket.ok_or_else(|| damaged(Table::Bucket, row_key))?;
-            let shards = table::decode::<BucketRow>(Table::Bucket, value);
-            let shards = shards.map_err(PeerError::Store)?.shards;
+            let stored = table::decode::<BucketRow>(Table::Bucket, value);
+            let shards = stored.map_err(PeerError::Store)?.all_shards();
+            let shards = shards.last().map_or(0, |last| last + 1);
             correct(cx, view, row, Recount::Bucket { bucket, shards }).await?;
         }
         if !row.go_on(page.next) {

@@ -134,6 +134,7 @@ async fn bucket(
     thread_local! {
         static BUCKETS: Decoded<BucketRow> = const { RefCell::new(Recent::new()) };
     }
+    let read = cx.now().mono;
     let Some(value) = whose.get(cx, view, Table::Bucket, id.0.to_vec()).await? else {
         return Ok(None);
     };
@@ -143,7 +144,7 @@ async fn bucket(
     }
     let permissions = key.map(|key| key.permissions(id)).unwrap_or_default();
     let prefixes = key.map(|key| key.prefixes(id)).unwrap_or_default();
-    Ok(Some(Bucket { name: name.to_owned(), id, row, permissions, prefixes, occasion: None }))
+    Ok(Some(Bucket { name: name.to_owned(), id, row, read, permissions, prefixes, occasion: None }))
 }
 
 /// Resolves a bucket name for a key: first its local alias, then the global alias. `alias` is the row of the latter.

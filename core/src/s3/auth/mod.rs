@@ -248,7 +248,7 @@ fn changed_host(request: &Request) -> String {
 }
 
 /// A request with a valid signature.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Verified {
     key_id: String,
     mode: PayloadMode,

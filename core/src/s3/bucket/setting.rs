@@ -143,8 +143,7 @@ pub(super) async fn set<S: Setting>(cx: Cx, call: &Call, value: S::Value) -> Res
     let row =
         quorum::edit(cx, &call.view, &key, live, change).await?.ok_or_else(S3Error::aborted)?;
     if S::RULES_WRITES {
-        let shards = (bucket.id, bucket.row.shards);
-        bind_writes(cx, &call.view, shards, key, &row).await?;
+        bind_writes(cx, &call.view, (bucket.id, &bucket.row), key, &row).await?;
     }
     Ok(())
 }

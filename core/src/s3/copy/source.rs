@@ -12,6 +12,7 @@ use crate::{
         access::{self, Access, Allowed, Rows},
         call::{Bucket, Call, Response, Target, Version},
         error::{Code, S3Error},
+        moving,
         object::{get, row::Stored},
         request::{KEY_MAX, Operation},
     },
@@ -89,7 +90,7 @@ impl Located {
 
 pub(crate) async fn locate(cx: Cx, call: &Call) -> Result<Located, S3Error> {
     let source = parse(call.request.header("x-amz-copy-source").unwrap_or_default())?;
-    let bucket = if source.bucket == call.bucket().name {
+    let mut bucket = if source.bucket == call.bucket().name {
         call.bucket().clone()
     } else {
         let found =
@@ -101,6 +102,9 @@ pub(crate) async fn locate(cx: Cx, call: &Call) -> Result<Located, S3Error> {
     {
         let what = "the source has another owner than x-amz-source-expected-bucket-owner says.";
         return Err(access::denied(what));
+    }
+    if bucket.is_in_transit(&source.key) {
+        bucket.row = Box::pin(moving::arrival(cx, &call.view, &bucket, &source.key)).await?.into();
     }
     let target = Target { version: source.version, ..bucket.target(&source.key) };
     let located = Located { bucket, target };
@@ -127,6 +131,9 @@ pub(super) fn check_tags(
 /// Reads the source, with its payload or the beginning of its block list.
 pub(crate) async fn current(cx: Cx, call: &Call, from: &Located) -> Result<Stored, S3Error> {
     let found = get::found(cx, call, &from.target, true).await;
+    if Box::pin(moving::frozen(cx, &call.view, &from.bucket, from.target.key())).await?.is_some() {
+        return Err(moving::in_transit());
+    }
     from.access(cx, call).check_object(found, None, Allowed::ByObject).map_err(|error| {
         if error.code == Code::MethodNotAllowed {
             let message = "The source of a copy request may not be a delete marker.";

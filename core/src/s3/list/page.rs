@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use crate::{
     checksum::ChecksumKind,
+    domain::index::{self, Listed},
     effect::PeerError,
-    quorum,
     s3::{
         bucket::list::Owner, call::Call, date, error::S3Error, object::meta, request::KEY_MAX, xml,
     },
@@ -94,16 +94,18 @@ pub async fn fetch(
     if asked.max_keys == 0 || asked.prefix.len() > KEY_MAX {
         return Ok(Listing::default());
     }
-    Ok(quorum::list(cx, &call.view, plan(call, table, asked, from)).await?)
+    let listed = if table == Table::Upload { Listed::Uploads } else { Listed::Objects };
+    let page = plan(call, table, asked, from);
+    Ok(index::list(cx, &call.view, &call.bucket().row, listed, page).await?)
 }
 
-/// The question for one page.
+/// The question for one page, without its shards.
 pub fn plan(call: &Call, table: Table, asked: &ListRequest<'_>, from: From) -> List {
     let bucket = call.bucket();
     List {
         table,
         bucket: bucket.id,
-        shards: (0..bucket.row.shards).collect(),
+        shards: Vec::new(),
         prefix: asked.prefix.as_bytes().to_vec(),
         delimiter: asked.delimiter.as_bytes().to_vec(),
         from,
@@ -112,16 +114,9 @@ pub fn plan(call: &Call, table: Table, asked: &ListRequest<'_>, from: From) -> L
     }
 }
 
-fn place(entry: &Entry) -> &[u8] {
-    match entry {
-        Entry::Row { key, .. } => key,
-        Entry::CommonPrefix { prefix, .. } => prefix,
-    }
-}
-
 /// The last key or common prefix of a page. The next page begins after it.
 pub fn last(listing: &Listing) -> Option<&[u8]> {
-    listing.entries.last().map(place)
+    listing.entries.last().map(Entry::key)
 }
 
 #[derive(Serialize)]
@@ -172,8 +167,14 @@ fn push(text: &mut String, asked: &ListRequest<'_>, key: &[u8], object: &Summary
     let key = str::from_utf8(key).map_or_else(|_| String::from_utf8_lossy(key), Cow::Borrowed);
     if asked.url {
         text.extend(utf8_percent_encode(&key, URL));
-    } else {
+    } else if key
+        .bytes()
+        .fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | b'\r'))
+    {
         text.push_str(&partial_escape(key));
+    } else {
+        // The search above has no branches, so it is faster than that of the library.
+        text.push_str(&key);
     }
     text.push_str("</Key><LastModified>");
     date::push_iso8601(text, object.written);

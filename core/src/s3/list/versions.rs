@@ -8,10 +8,10 @@ use serde::Serialize;
 
 use super::page::{self, CommonPrefix, ListRequest};
 use crate::{
+    domain::index::{self, Listed},
     effect::PeerError,
     flow,
-    id::{Position, VersionId},
-    quorum,
+    id::VersionId,
     s3::{
         bucket::list::Owner,
         call::{Call, Response, Target, Version},
@@ -171,11 +171,10 @@ async fn lines(
     // Two rows more than the page has: the current row and the null version of a key may be out of order.
     let plan =
         |from| List { limit: asked.max_keys + 2, ..page::plan(call, Table::Object, asked, from) };
-    let versions = plan(versions_from);
-    let shards = versions.shards.iter().map(|shard| shard | Position::VERSIONS).collect();
+    let row = &call.bucket().row;
     let (current, versions) = flow::join(
-        quorum::list(cx, &call.view, plan(current_from)),
-        quorum::list(cx, &call.view, List { shards, ..versions }),
+        index::list(cx, &call.view, row, Listed::Objects, plan(current_from)),
+        index::list(cx, &call.view, row, Listed::Versions, plan(versions_from)),
     )
     .await;
     let (mut lines, mut truncated) = combined(current?, versions?, resumed)?;

@@ -2,7 +2,7 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteObjects.html>
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ use crate::{
         access::{Access, Allowed},
         call::{Call, Response, Target, Version},
         error::{Code, S3Error},
-        event,
+        event, moving,
         object::{
             conditional::Condition,
             delete,
@@ -38,7 +38,7 @@ use crate::{
 
 const KEYS_MAX: usize = 1000;
 
-/// Replica sets whose keys are deleted concurrently: all, because no bucket has more index shards.
+/// Replica sets whose keys are deleted concurrently: all, because a layout has no more partitions.
 const SETS: usize = 256;
 
 /// Objects that are handled concurrently, where each needs steps of its own.
@@ -117,11 +117,12 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
     check(&request)?;
     let refusals = refusals(cx, call, &request.objects).await;
     let mut groups: Vec<(Position, BTreeMap<Vec<u8>, Target>)> = Vec::new();
-    let alone = delete_alone(cx, call, &request.objects, &refusals).await;
+    let is_moving = moving::is_moving(cx, &call.view, call.bucket()).await?;
+    let alone = delete_alone(cx, call, &request.objects, &refusals, is_moving).await;
     let accepted = request.objects.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     for (object, _) in accepted {
         let target = call.bucket().target(object.key.as_bytes());
-        if is_alone(&target, object) {
+        if is_moving || is_alone(&target, object) {
             continue;
         }
         let group = groups
@@ -171,6 +172,26 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
     {
         return Err(error);
     }
+    if !is_moving && moving::is_moving(cx, &call.view, call.bucket()).await? {
+        return Err(moving::in_transit());
+    }
+    let result = outcome(call, request, refusals, (&alone, &markers, &failed));
+    Ok(Response::xml(200, xml::to_xml("DeleteResult", &result)?))
+}
+
+/// The results of the entries that were deleted alone. For the others: the new delete markers and the errors, by row key.
+type Results<'a> = (
+    &'a BTreeMap<usize, Result<Marker, S3Error>>,
+    &'a BTreeMap<&'a Vec<u8>, VersionId>,
+    &'a BTreeMap<&'a Vec<u8>, S3Error>,
+);
+
+fn outcome(
+    call: &Call,
+    request: Delete,
+    refusals: Vec<Option<S3Error>>,
+    (alone, markers, failed): Results<'_>,
+) -> DeleteResult {
     let mut result = DeleteResult::default();
     let entries = request.objects.into_iter().zip(refusals).enumerate();
     for (at, (object, refusal)) in entries {
@@ -201,7 +222,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
             }),
         }
     }
-    Ok(Response::xml(200, xml::to_xml("DeleteResult", &result)?))
+    result
 }
 
 /// Checks the whole request before anything is deleted.
@@ -267,31 +288,51 @@ fn is_alone(target: &Target, object: &Object) -> bool {
 /// A delete marker that was removed or made, with its ID if the response has it.
 type Marker = Option<Option<String>>;
 
-/// Deletes the objects of entries that name a version or have a condition. Returns the results by the position of the
-/// entry.
+/// Deletes the objects of entries that name a version or have a condition, or of all if the bucket `is_moving`. Returns the
+/// results by the position of the entry.
 async fn delete_alone(
     cx: Cx,
     call: &Call,
     objects: &[Object],
     refusals: &[Option<S3Error>],
+    is_moving: bool,
 ) -> BTreeMap<usize, Result<Marker, S3Error>> {
     let mut window = Window::new(WINDOW);
     let mut results = BTreeMap::new();
     for (at, object) in objects.iter().enumerate().filter(|(at, _)| refusals[*at].is_none()) {
         let target = call.bucket().target(object.key.as_bytes());
-        if !is_alone(&target, object) {
+        if !is_moving && !is_alone(&target, object) {
             continue;
         }
         if window.is_full() {
             results.extend(window.next().await);
         }
-        window.push(Box::pin(async move { (at, delete_one(cx, call, &target, object).await) }));
+        window.push(Box::pin(async move {
+            if is_moving {
+                return (at, Box::pin(delete_moving(cx, call, object)).await);
+            }
+            (at, delete_one(cx, call, &target, object).await)
+        }));
     }
     while let Some(result) = window.next().await {
         results.extend([result]);
     }
-    settle_all(cx, call, objects, &mut results).await;
+    if !is_moving {
+        settle_all(cx, call, objects, &mut results).await;
+    }
     results
+}
+
+/// Deletes an object of a bucket that moves to more shards, like a request of its own.
+async fn delete_moving(cx: Cx, call: &Call, object: &Object) -> Result<Marker, S3Error> {
+    let (mut call, key) = (Cow::Borrowed(call), object.key.as_bytes());
+    moving::wait(cx, &mut call, key).await?;
+    let target = call.bucket().target(key);
+    let deleted = delete_one(cx, &call, &target, object).await;
+    if names_version(&target, object).is_some() {
+        settle(cx, &call.view, target.position, &target.row_key).await?;
+    }
+    if moving::counts(cx, &mut call, key).await? { deleted } else { Err(moving::in_transit()) }
 }
 
 /// Finds the current versions of the objects that have lost some. One step for each object: it passes all deleted versions.

@@ -14,6 +14,7 @@ use super::{
     lock::ObjectLock,
     object::Slot,
     public::{Acl, Ownership, PublicAccessBlock},
+    reshard::Reshard,
 };
 
 /// A last-writer-wins register: the later stamp wins; of two values with one stamp, the greater.
@@ -60,9 +61,12 @@ pub struct BucketRow {
     /// When it was created; the earlier wins.
     #[serde(rename = "c")]
     pub created: Timestamp,
-    /// The number of shards of its index. Fixed at creation.
+    /// The number of index shards with which it was created.
     #[serde(rename = "s")]
     pub shards: u16,
+    /// Its move to more shards, also after the end of the move.
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub reshard: Option<Box<Reshard>>,
     /// True absorbs.
     #[serde(rename = "x")]
     pub deleted: bool,
@@ -313,9 +317,10 @@ impl BucketRow {
         }
     }
 
-    /// When the rules by which versions are kept, locked and reported were last changed.
+    /// When the rules by which versions are placed, kept, locked and reported were last changed.
     pub fn rules_changed(&self) -> Stamp {
-        self.versioning.at.max(self.lock.at).max(self.notifications.at)
+        let moved = self.reshard.as_ref().map_or(Stamp(0), |reshard| reshard.since);
+        self.versioning.at.max(self.lock.at).max(self.notifications.at).max(moved)
     }
 
     /// Whether a deletion is in progress, so that the bucket accepts no objects.

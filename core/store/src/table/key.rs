@@ -3,6 +3,8 @@
 
 use mews_base::id::{BucketId, Hash, Position, VersionId};
 
+use crate::Table;
+
 pub fn shard_of(key: &[u8], shards: u16) -> u16 {
     let hash = blake3::hash(key);
     u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]) % shards.max(1)
@@ -12,7 +14,7 @@ fn concat(parts: &[&[u8]]) -> Vec<u8> {
     parts.concat()
 }
 
-/// The prefix of all keys of one index shard in [`Table::Object`](crate::Table::Object) and `Upload`.
+/// The prefix of all keys of one index shard in [`Table::Object`] and `Upload`.
 pub fn shard_prefix(bucket: BucketId, shard: u16) -> Vec<u8> {
     let position = Position::of_shard(bucket, shard);
     concat(&[&position.0.to_be_bytes(), &bucket.0, &shard.to_be_bytes()])
@@ -22,6 +24,14 @@ pub const SHARD_PREFIX_LEN: usize = 2 + 16 + 2;
 
 pub fn bucket_of(row_key: &[u8]) -> Option<BucketId> {
     BucketId::from_slice(row_key.get(2..18)?)
+}
+
+/// The shard and the S3 key in the key of an object, a version or an upload.
+pub fn located(table: Table, row_key: &[u8]) -> Option<(u16, Vec<u8>)> {
+    let shard = u16::from_be_bytes(row_key.get(SHARD_AT..SHARD_PREFIX_LEN)?.try_into().ok()?);
+    let has_id = table == Table::Upload || is_version(row_key);
+    let key = if has_id { upload_parts(row_key)?.0 } else { object_key(row_key).to_vec() };
+    Some((shard & !Position::VERSIONS, key))
 }
 
 /// `Setting`: the bucket, then the name of the setting.

@@ -187,6 +187,10 @@ impl Row for BucketRow {
             created: self.created.min(other.created),
             // Fixed at creation, so equal.
             shards: self.shards.max(other.shards),
+            reshard: match (self.reshard, other.reshard) {
+                (Some(ours), Some(theirs)) => Some(Box::new(ours.merge(*theirs))),
+                (ours, theirs) => ours.or(theirs),
+            },
             deleted: self.deleted || other.deleted,
             aliases: merge_maps(self.aliases, other.aliases),
             seals: later(self.seals, other.seals),

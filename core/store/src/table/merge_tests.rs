@@ -13,6 +13,7 @@ use proptest::{
 };
 
 use super::*;
+use crate::table::reshard::{KeyBound, Reshard};
 use crate::table::{
     access::{
         CorsMethod, CorsRule, Permissions, PublicRead, Quotas, RedirectAll, Replace, RoutingRule,
@@ -199,6 +200,17 @@ fn notifications() -> impl Strategy<Value = Vec<NotificationRule>> {
     vec(rule, 0..2)
 }
 
+fn reshard() -> impl Strategy<Value = Reshard> {
+    let key = "[ab]{1,2}".prop_map(|key| KeyBound::Through(key.into_bytes()));
+    let bound = prop_oneof![Just(KeyBound::Nothing), key, Just(KeyBound::All)];
+    (proptest::array::uniform5(bound), [0..3_u64, 0..3, 0..3]).prop_map(|(bounds, times)| {
+        let [frozen, copied, moved, expiring, cleaned] = bounds;
+        let (since, frozen_at) = (Stamp(times[0]), Timestamp(times[1]));
+        let (expiring, first, shards) = ((expiring, Timestamp(times[2])), 256, 256);
+        Reshard { since, first, shards, frozen, frozen_at, copied, moved, expiring, cleaned }
+    })
+}
+
 fn bucket() -> impl Strategy<Value = BucketRow> {
     let aliases = btree_map("[ab]", lww(any::<bool>()), 0..3);
     let seals = btree_map("[ab]", (0..3_u64).prop_map(Stamp), 0..3);
@@ -229,13 +241,15 @@ fn bucket() -> impl Strategy<Value = BucketRow> {
         lww(any::<bool>()),
         lww(notifications()),
     );
-    let bucket = (fixed, aliases, seals, configured, shared);
-    bucket.prop_map(|((created, shards, deleted), aliases, seals, configured, shared)| {
+    let bucket = ((fixed, option::of(reshard())), aliases, seals, configured, shared);
+    bucket.prop_map(|(fixed, aliases, seals, configured, shared)| {
+        let ((created, shards, deleted), reshard) = fixed;
         let (quotas, website, public_read, cors, versioning, lifecycle, lock) = configured;
         let (acl, ownership, public_access_block, policy, encryption, notifications) = shared;
         BucketRow {
             created: Timestamp(created),
             shards,
+            reshard: reshard.map(Box::new),
             deleted,
             aliases,
             seals,
@@ -459,6 +473,7 @@ proptest! {
         prop_assert_eq!(summary.is_some(), row.content.meta().is_some());
         if let Some((summary, meta)) = summary.zip(row.content.meta()) {
             prop_assert_eq!((summary.written, summary.size, summary.etag), (row.written(), meta.size, &meta.etag[..]));
+            prop_assert_eq!((summary.version, summary.is_inline), (row.version, matches!(row.content, Content::Inline(_))));
             let kind = meta.checksum.as_ref().map(|sum| ChecksumKind { algorithm: sum.algorithm, scope: sum.scope });
             prop_assert_eq!(summary.checksum, kind);
             let header = meta.headers.iter().find(|(name, _)| name == "ab");

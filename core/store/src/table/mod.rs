@@ -15,6 +15,7 @@ pub mod merge;
 pub mod object;
 pub mod public;
 pub mod queue;
+pub mod reshard;
 pub mod summary;
 pub mod token;
 pub mod upload;

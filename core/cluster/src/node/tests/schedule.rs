@@ -1,17 +1,20 @@
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
-use mews_base::time::Timestamp;
+use mews_base::{seed::Seed, time::Timestamp};
 use mews_store::{Answer, Applied, Outcome, StoreError};
 
 use super::super::*;
 use crate::{
     effect::{Completion, Effect, PeerError},
     job::{Job, Verdict},
+    testing,
     view::Config,
 };
 
 fn alone() -> Node {
-    crate::testing::alone(at(Instant(0)))
+    // Resharding is due every ten seconds, which would hide the other jobs in the traces.
+    let config = Config { resharding: None, ..Config::default() };
+    testing::idle(Setup::alone(testing::node(0), 1, config, Seed::new([1; 32])), at(Instant(0)))
 }
 
 /// The next job that the node begins; a node that is alone asks for nothing else.

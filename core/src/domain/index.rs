@@ -1,0 +1,158 @@
+//! The index of a bucket, also while it [moves](crate::table::reshard) to more shards.
+
+use crate::{
+    effect::PeerError,
+    id::{BucketId, Position},
+    quorum,
+    store::{Batch, Entry, From, List, Listing, Op, Read, Table},
+    table::{self, access::BucketRow, key, merge::Row, reshard::KeyBound},
+    task::Cx,
+    time::Instant,
+    view::View,
+};
+
+/// Whether so many shards are too few for the cluster: fewer than two for each storage node.
+pub(crate) fn is_outgrown(view: &View, shards: u16) -> bool {
+    let is_more = view.config.resharding.is_some_and(|config| config.shards > shards);
+    is_more && usize::from(shards) < 2 * view.ring.storage_nodes()
+}
+
+/// Whether this node may have forgotten a move, with other rows.
+pub(crate) fn may_have_forgotten(view: &View) -> bool {
+    view.recovering && is_outgrown(view, view.config.index_shards)
+}
+
+/// Whether a move may have frozen keys, although the bucket's row showed none when it was read at this time. A move first
+/// tells all nodes, and then waits twice as long as this allows.
+pub(crate) fn may_have_begun(view: &View, read: Instant, now: Instant) -> bool {
+    may_have_forgotten(view)
+        || view.config.resharding.is_some_and(|config| now.since(read) > config.notice() / 2)
+}
+
+/// The bucket's row on this node.
+pub(crate) async fn own_row(
+    cx: Cx,
+    view: &View,
+    id: BucketId,
+) -> Result<Option<BucketRow>, PeerError> {
+    let value = quorum::get_local(cx, view, vec![(Table::Bucket, id.0.to_vec())]).await?.pop();
+    let row = value.flatten().map(|value| table::decode(Table::Bucket, &value));
+    row.transpose().map_err(PeerError::Store)
+}
+
+/// The bucket's row as a read quorum of this old shard knows it, merged with `known`. Every step of a move is on a write
+/// quorum of each shard. The own node learns what it has missed.
+pub(crate) async fn known_at(
+    cx: Cx,
+    view: &View,
+    (bucket, known): (BucketId, &BucketRow),
+    shard: u16,
+) -> Result<BucketRow, PeerError> {
+    let read = Read::Get(vec![(Table::Bucket, bucket.0.to_vec())]);
+    let answer = quorum::read(cx, view, Position::of_shard(bucket, shard), read).await?;
+    let Some(value) = answer.into_values().pop().flatten() else { return Ok(known.clone()) };
+    let row: BucketRow = table::decode(Table::Bucket, &value).map_err(PeerError::Store)?;
+    let row = row.merge(known.clone());
+    if row.reshard != known.reshard {
+        cx.commit(view.node, Batch::new(cx.now().wall, vec![Op::merge(bucket.0, &row)])).detach();
+    }
+    Ok(row)
+}
+
+/// The old shard of a key.
+pub(crate) fn old_shard(row: &BucketRow, key: &[u8]) -> u16 {
+    key::shard_of(key, row.shards)
+}
+
+/// The rows that a listing reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Listed {
+    Objects,
+    Versions,
+    Uploads,
+}
+
+impl Listed {
+    pub const ALL: [Self; 3] = [Self::Objects, Self::Versions, Self::Uploads];
+
+    pub fn table(self) -> Table {
+        if self == Self::Uploads { Table::Upload } else { Table::Object }
+    }
+
+    /// The number of a shard in the keys of these rows.
+    pub fn shard(self, shard: u16) -> u16 {
+        if self == Self::Versions { shard | Position::VERSIONS } else { shard }
+    }
+
+    /// The first page of a listing of all keys. [`list`] chooses its shards.
+    pub fn page(self, bucket: BucketId, limit: usize) -> List {
+        let (shards, prefix, delimiter) = Default::default();
+        let (table, from) = (self.table(), From::Start);
+        List { table, bucket, shards, prefix, delimiter, from, limit, merged: false }
+    }
+}
+
+/// One page of a listing, from the shards in which its keys are. During a move, a majority must have confirmed `row`
+/// since the request began.
+pub(crate) async fn list(
+    cx: Cx,
+    view: &View,
+    row: &BucketRow,
+    listed: Listed,
+    page: List,
+) -> Result<Listing, PeerError> {
+    let of = |shards: std::ops::Range<u16>, page| List {
+        shards: shards.map(|shard| listed.shard(shard)).collect(),
+        ..page
+    };
+    match row.reshard.as_ref().map(|reshard| (reshard.new_shards(), &reshard.copied)) {
+        None | Some((_, KeyBound::Nothing)) => {
+            quorum::list(cx, view, of(0..row.shards, page)).await
+        }
+        Some((new, KeyBound::All)) => quorum::list(cx, view, of(new, page)).await,
+        Some((new, KeyBound::Through(last))) => {
+            let (new, old) = (of(new, page.clone()), of(0..row.shards, page));
+            Box::pin(across(cx, view, new, last, old)).await
+        }
+    }
+}
+
+/// A page with the keys up to `last` from the new shards, and later ones from the old shards.
+async fn across(
+    cx: Cx,
+    view: &View,
+    new: List,
+    last: &[u8],
+    old: List,
+) -> Result<Listing, PeerError> {
+    let after = match &old.from {
+        From::Start => None,
+        From::After(key) | From::AfterUpload(key, _) => Some(key.clone()),
+    };
+    if after.as_deref() > Some(last) {
+        return quorum::list(cx, view, old).await;
+    }
+    let Listing { mut entries, truncated } = quorum::list(cx, view, new).await?;
+    let all = entries.len();
+    entries.retain(|entry| entry.key() <= last);
+    if truncated && entries.len() == all {
+        return Ok(Listing { entries, truncated });
+    }
+    let old = List { from: From::After(last.to_vec()), ..old };
+    // The rest of the page skips the common prefix of `last`, which may have only later keys.
+    let is_missing = |prefix: &Vec<u8>| {
+        after.as_ref() < Some(prefix) && entries.last().is_none_or(|entry| entry.key() != prefix)
+    };
+    if let Some(prefix) = old.common_prefix(last).filter(is_missing) {
+        let under = List { prefix: prefix.clone(), delimiter: Vec::new(), limit: 1, ..old.clone() };
+        if !quorum::list(cx, view, under).await?.entries.is_empty() {
+            entries.push(Entry::CommonPrefix { prefix, witnesses: Vec::new() });
+        }
+    }
+    let limit = old.limit;
+    let rest = quorum::list(cx, view, old).await?;
+    entries.extend(rest.entries);
+    let truncated = rest.truncated || entries.len() > limit;
+    entries.truncate(limit);
+    Ok(Listing { entries, truncated })
+}

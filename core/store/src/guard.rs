@@ -1,0 +1,134 @@
+//! Checks the guards of a batch against the state before it.
+
+use mews_base::id::BucketId;
+
+use super::{
+    Batch, Guard, StoreError, Table, Writer,
+    apply::{intent_of, voids},
+    hook, is_damaged,
+    reshard::writes_frozen,
+};
+use crate::table::{
+    self, CounterRow,
+    access::{AccessKeyRow, AliasRow, BucketRow},
+    key,
+    object::{self, ObjectRow, Place},
+    token::AdminTokenRow,
+    upload::UploadRow,
+};
+
+/// The index of the first guard that does not hold.
+pub(super) fn first_failing(
+    batch: &Batch,
+    snapshot: &dyn Writer,
+) -> Result<Option<usize>, StoreError> {
+    let mut buckets = Buckets::default();
+    for (index, guard) in batch.guards.iter().enumerate() {
+        if !holds(guard, batch, snapshot, &mut buckets)? {
+            return Ok(Some(index));
+        }
+    }
+    Ok(None)
+}
+
+/// The bucket of a batch's guards. Several of them need its row, which takes longer to decode than others.
+#[derive(Default)]
+struct Buckets(Option<(Vec<u8>, Option<BucketRow>)>);
+
+impl Buckets {
+    fn get(&mut self, id: &[u8], snapshot: &dyn Writer) -> Result<Option<&BucketRow>, StoreError> {
+        if self.0.as_ref().is_none_or(|(known, _)| known != id) {
+            let row = snapshot.get(Table::Bucket, id)?;
+            let row = row.map(|value| table::decode(Table::Bucket, &value)).transpose()?;
+            self.0 = Some((id.to_vec(), row));
+        }
+        Ok(self.0.as_ref().and_then(|(_, row)| row.as_ref()))
+    }
+}
+
+fn holds(
+    guard: &Guard,
+    Batch { at, ops, .. }: &Batch,
+    snapshot: &dyn Writer,
+    buckets: &mut Buckets,
+) -> Result<bool, StoreError> {
+    match guard {
+        Guard::Live { table: Table::Bucket, key } => {
+            Ok(buckets.get(key, snapshot)?.is_some_and(|row| !row.deleted))
+        }
+        Guard::NotDeleted { table: Table::Bucket, key } => {
+            Ok(buckets.get(key, snapshot)?.is_none_or(|row| !row.deleted))
+        }
+        Guard::Absent { table, key } => Ok(!is_live(*table, key, snapshot)?),
+        Guard::Live { table, key } => is_live(*table, key, snapshot),
+        Guard::NotDeleted { table, key } => {
+            Ok(is_live(*table, key, snapshot)? || snapshot.get(*table, key)?.is_none())
+        }
+        Guard::Before { deadline } => Ok(at < deadline),
+        Guard::After { time } => Ok(time <= at),
+        Guard::Unchanged { table, key, value } => {
+            Ok(snapshot.get(*table, key)?.as_ref() == Some(value))
+        }
+        Guard::Empty { bucket } => {
+            let counter = counter(*bucket, snapshot)?;
+            Ok(counter.is_none_or(|counter| (counter.objects, counter.versions) == (0, 0)))
+        }
+        Guard::Unsealed { bucket } => {
+            Ok(buckets.get(&bucket.0, snapshot)?.is_none_or(|row| !row.is_sealed()))
+        }
+        Guard::Rules { bucket, since } => {
+            let row = buckets.get(&bucket.0, snapshot)?;
+            Ok(row.is_none_or(|row| row.rules_changed() <= *since && !writes_frozen(row, ops)))
+        }
+        Guard::Uncopied { bucket, key } => {
+            let reshard = buckets.get(&bucket.0, snapshot)?.and_then(|row| row.reshard.as_ref());
+            Ok(reshard.is_none_or(|reshard| !reshard.copied.covers(key)))
+        }
+        Guard::Newest { key, version } => match snapshot.get(Table::Object, key)? {
+            Some(value) if is_damaged(Table::Object, &value) => Ok(true),
+            Some(value) => {
+                let row: ObjectRow = table::decode(Table::Object, &value)?;
+                Ok(row.place() < Place::of(*version))
+            }
+            None => Ok(true),
+        },
+        Guard::Wanted { position, data } => {
+            let intent = intent_of(&key::intent(*position, *data), snapshot)?;
+            Ok(!intent.is_some_and(|intent| intent.is_given_up()))
+        }
+        Guard::Held { block } => {
+            Ok(snapshot.get(Table::BlockCount, &key::block_count(*block))?.is_some())
+        }
+    }
+}
+
+fn is_live(table: Table, key: &[u8], snapshot: &dyn Writer) -> Result<bool, StoreError> {
+    let Some(value) = snapshot.get(table, key)? else { return Ok(false) };
+    #[allow(clippy::wildcard_enum_match_arm, reason = "other rows live while they exist")]
+    match table {
+        Table::Alias => {
+            table::decode::<AliasRow>(table, &value).map(|row| row.bucket.value.is_some())
+        }
+        Table::Bucket => table::decode::<BucketRow>(table, &value).map(|row| !row.deleted),
+        Table::AccessKey => table::decode::<AccessKeyRow>(table, &value).map(|row| !row.deleted),
+        Table::AdminToken => table::decode::<AdminTokenRow>(table, &value).map(|row| !row.deleted),
+        Table::Object => object::is_live(&value),
+        Table::Upload => {
+            let row: UploadRow = table::decode(table, &value)?;
+            // An upload closed on another node: the intent that voids its parts may arrive before the closed upload
+            // row.
+            let (position, upload) = hook::upload_of(key)?;
+            let intent = intent_of(&key::intent(position, upload), snapshot)?;
+            Ok(row.is_open() && !voids(Table::Part, intent))
+        }
+        _ => Ok(true),
+    }
+}
+
+pub(super) fn counter(
+    bucket: BucketId,
+    snapshot: &dyn Writer,
+) -> Result<Option<CounterRow>, StoreError> {
+    let value = snapshot.get(Table::Counter, &bucket.0)?;
+    value.map(|value| table::decode(Table::Counter, &value)).transpose()
+}
