@@ -54,6 +54,11 @@ pub fn info(bucket: &Value) -> Page {
     let holds =
         format!("{}, {}", count(&bucket["objects"], "object", "objects"), bytes(&bucket["bytes"]));
     rows.push(vec!["usage".to_owned(), holds]);
+    if bucket["resharding"] == true {
+        let shards = &bucket["indexShards"];
+        let state = format!("moving to {shards} shards; the usage counts moved objects twice");
+        rows.push(vec!["index".to_owned(), state]);
+    }
     let open = &bucket["unfinishedMultipartUploads"];
     if open.as_u64().is_some_and(|open| open > 0) {
         let size = bytes(&bucket["unfinishedMultipartUploadBytes"]);
@@ -266,6 +271,7 @@ mod tests {
             "quotas": { "maxSize": 200_000_000_000_u64, "maxObjects": null },
             "publicRead": { "enabled": true, "prefixes": ["img/", "doc/"] },
             "versioning": "Enabled", "objectLock": true, "lifecycleRules": [{}],
+            "indexShards": 256, "resharding": true,
         })
     }
 
@@ -276,6 +282,7 @@ bucket      photos, pictures
 id          8e1a23f0c4d5b697aaaaaaaa
 created     2026-11-30T01:02:03Z
 usage       1 object, 3.0 MiB
+index       moving to 256 shards; the usage counts moved objects twice
 incomplete  2 uploads, 1.0 KiB
 quotas      at most 200 GB
 versioning  enabled, with object lock
