@@ -94,6 +94,8 @@ pub enum Fault {
     Checksums,
     /// Events that a webhook did not accept count as delivered.
     Deliveries,
+    /// Keys are not frozen while they are copied to their new shards.
+    Freeze,
 }
 
 impl Fault {
@@ -120,7 +122,7 @@ impl Fault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 29] = [
+    pub const CLUSTER: [Self; 30] = [
         Self::QuorumOfOne,
         Self::EarlyAnswer,
         Self::Sync,
@@ -150,6 +152,7 @@ impl Fault {
         Self::CopiedBlocks,
         Self::Checksums,
         Self::Deliveries,
+        Self::Freeze,
     ];
 
     /// The name on the command line and in scenarios.
@@ -200,6 +203,7 @@ impl Fault {
             Self::CopiedBlocks => "copied-blocks",
             Self::Checksums => "checksums",
             Self::Deliveries => "deliveries",
+            Self::Freeze => "freeze",
         }
     }
 

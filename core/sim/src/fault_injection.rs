@@ -11,7 +11,9 @@ use mews_core::{
         digest::{Findings, Question},
     },
     table::{
-        self, CounterRow, key,
+        self, CounterRow,
+        access::BucketRow,
+        key,
         lock::Lock,
         object::{Content, ObjectRow},
         upload::IntentRow,
@@ -43,6 +45,7 @@ pub fn batch(fault: Fault, batch: &mut Batch) {
             batch.ops.retain(|op| !(is_tombstone(op) && is_version(op)));
         }
         Fault::Locks => batch.ops.iter_mut().for_each(forget_lock),
+        Fault::Freeze => batch.ops.iter_mut().for_each(thaw),
         Fault::Collected => unguard(batch, is_count_of_collected),
         Fault::DatabaseSync
         | Fault::JournalSync
@@ -140,6 +143,15 @@ pub fn answer(
         _ => return None,
     };
     Some(Completion::Read(answer.map_err(PeerError::Store)))
+}
+
+fn thaw(op: &mut Op) {
+    let Op::Merge { table: Table::Bucket, value, .. } = op else { return };
+    let Ok(mut row) = table::decode::<BucketRow>(Table::Bucket, value) else { return };
+    if let Some(reshard) = &mut row.reshard {
+        reshard.frozen = reshard.moved.clone();
+    }
+    *value = table::encode(&row);
 }
 
 /// Disables these guards. They are replaced instead of removed, because a refused guard is identified by its index.

@@ -166,6 +166,7 @@ fn describe(met: &Met) -> String {
         (met.absences, "long absences"),
         (met.skews, "clocks set wrong"),
         (met.layouts, "layouts"),
+        (met.moves, "buckets resharded"),
         (met.unavailable, "answers of 503"),
     ];
     let met = numbers.iter().filter(|(number, _)| *number > 0);

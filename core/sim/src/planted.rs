@@ -4,7 +4,7 @@
 //!
 //! | checker | where | proven by |
 //! |---|---|---|
-//! | each key is linearizable, and each write takes effect once | `History::wrong` | quorum-of-one, recovering, starts, outdated, read-repair, copy-place |
+//! | each key is linearizable, and each write takes effect once | `History::wrong` | quorum-of-one, recovering, starts, outdated, read-repair, copy-place, freeze |
 //! | no acknowledged change of tags lost | `TagHistory::wrong` | marks |
 //! | no acknowledged object lost, nothing broken | `stress::read_all` | fencing |
 //! | no resurrection | `History::wrong` | early-forget |
@@ -96,7 +96,7 @@ const fn scripted(fault: Fault, script: Script) -> Planted {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [Planted; 48] = [
+pub const ALL: [Planted; 49] = [
     alone(Fault::DatabaseSync),
     alone(Fault::JournalSync),
     alone(Fault::FileSync),
@@ -212,6 +212,18 @@ pub const ALL: [Planted; 48] = [
     scripted(Fault::HandOver, scripts::LEFT_OUT_AND_ALIVE),
     scripted(Fault::CopiedBlocks, scripts::COPIED_FROM_ONE_FILE),
     struck(Fault::Checksums, Disaster::RowRot, &[("small_only", "yes")]),
+    cluster(
+        Fault::Freeze,
+        &[
+            ("reshard", "yes"),
+            ("faults", ""),
+            ("pause_ms", "5"),
+            ("clients", "10"),
+            ("keys", "3"),
+            ("ops", "400"),
+            ("night", "no"),
+        ],
+    ),
     cluster(Fault::Deliveries, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
 ];
 

@@ -72,7 +72,7 @@ impl Fixed {
         let mut plan = Plan::of(seed, self.ops.unwrap_or(OPS)).with(self.fault);
         plan.options.keep_trace = self.keep_trace;
         for (name, value) in &self.lines {
-            set_plan(&mut plan, name, value)?;
+            set_plan(&mut plan, seed, name, value)?;
         }
         Ok(plan)
     }
@@ -134,7 +134,7 @@ pub fn parse(text: &str) -> Result<Kept, String> {
     let setup = if cluster {
         let mut fixed = Fixed::default();
         for (number, name, value) in lines.into_iter().filter(|(_, name, _)| name != "cluster") {
-            let tried = set_plan(&mut Plan::of(1, OPS), &name, &value);
+            let tried = set_plan(&mut Plan::of(1, OPS), 1, &name, &value);
             tried.map_err(|error| format!("line {number}: {error}"))?;
             fixed = fixed.with(&name, &value);
         }
@@ -150,7 +150,7 @@ pub fn parse(text: &str) -> Result<Kept, String> {
     Ok(Kept { setup, seeds })
 }
 
-fn set_plan(plan: &mut Plan, name: &str, value: &str) -> Result<(), String> {
+fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), String> {
     let number = || value.parse::<u64>().map_err(|error| format!("`{value}`: {error}"));
     let small = || u16::try_from(number()?).map_err(|error| format!("`{value}`: {error}"));
     let size = || number().map(|number| usize::try_from(number).unwrap_or(usize::MAX));
@@ -208,6 +208,7 @@ fn set_plan(plan: &mut Plan, name: &str, value: &str) -> Result<(), String> {
             });
             plan.faults = faults.collect::<Result<_, _>>()?;
         }
+        "reshard" if value == "yes" => plan.reshard(seed),
         "degraded" if value == "yes" => {
             plan.options.config.consistency = Consistency::Degraded;
         }

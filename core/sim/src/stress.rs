@@ -3,6 +3,7 @@
 
 mod calls;
 mod events;
+mod reshard;
 mod start;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -143,6 +144,7 @@ impl Stress {
     fn all(&mut self) -> Result<(), String> {
         self.found()?;
         self.work()?;
+        self.count_moves();
         self.heal()?;
         self.converge()?;
         self.read_all()?;
@@ -213,8 +215,9 @@ impl Stress {
 
     /// Clients work while faults happen.
     fn work(&mut self) -> Result<(), String> {
+        let rest = self.fill_until_move()?;
         self.calm = self.plan.fault_every.is_zero();
-        self.request(0);
+        self.request(rest);
         self.next_trouble();
         self.serve_all()
     }
@@ -295,6 +298,7 @@ impl Stress {
         let ask = if founds { self.founders.ask() } else { self.clients.next(client) };
         let request = self.send(host, &ask);
         let hindered = !self.calm || self.struck || self.cluster.net.weather.reset_every > 0;
+        let hindered = hindered || self.may_move(founds);
         if founds {
             self.founders.sent(request, client, ask, hindered);
         } else {
@@ -372,6 +376,7 @@ impl Stress {
         let now = self.cluster.world.now;
         self.pass(now.after(GRACE))?;
         self.settle_members()?;
+        self.finish_moves()?;
         // Earlier writes are over by now, except for remains on which the replicas disagree.
         self.read_all()?;
         self.abort_uploads()

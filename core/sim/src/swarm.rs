@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mews_core::view::{Config, Consistency};
+use mews_core::view::{Config, Consistency, Resharding};
 
 use crate::{
     clients::Habits, database::Engine, disaster::Disaster, fault::Fault, host::Options,
@@ -156,6 +156,11 @@ fn reports(seed: u64) -> bool {
     [10, 11, 18].contains(&(seed % 19))
 }
 
+/// Whether a seed's buckets move to more shards. Some do, but none of those that were recorded before.
+fn reshards(seed: u64) -> bool {
+    seed > 40 && seed % 11 == 9
+}
+
 /// The disasters of a seed: none for three of four seeds, one or two for the others.
 fn disasters(seed: u64) -> Vec<Disaster> {
     let mut rng = Rng::new(seed ^ 0x6469_7361_7374);
@@ -172,6 +177,28 @@ fn founders(seed: u64) -> u64 {
 impl Plan {
     /// The plan of a seed.
     pub fn of(seed: u64, ops: u64) -> Self {
+        let mut plan = Self::steady(seed, ops);
+        if reshards(seed) {
+            plan.reshard(seed);
+        }
+        plan
+    }
+
+    /// Lets every bucket with an object move to more shards, a few keys at a time, while clients and faults go on.
+    pub fn reshard(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ 0x7368_6172_6473);
+        let config = &mut self.options.config;
+        config.index_shards = rng.pick(&[1, 1, 3]);
+        config.resharding = Some(Resharding {
+            objects: 1,
+            shards: 4,
+            page: rng.pick(&[1, 2, 64]),
+            interval: Duration::from_millis(rng.pick(&[300, 1_000])),
+        });
+    }
+
+    /// The plan of a seed, without moves.
+    fn steady(seed: u64, ops: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x7377_6172_6d00);
         let replication = rng.pick(&[3, 3, 3, 3, 3, 3, 2, 1, 5]);
         let least = usize::from(replication);
@@ -278,6 +305,7 @@ fn config(rng: &mut Rng) -> Config {
         inline_max: rng.pick(&[64, 512]),
         part_min: 1,
         index_shards: rng.pick(&[1, 4, 16]),
+        resharding: None,
         compression: rng.pick(&[None, None, Some(1)]),
         // Longer than a slow client takes for an object.
         block_delay: Duration::from_secs(rng.pick(&[30, 60])),

@@ -59,6 +59,8 @@ pub struct Met {
     /// Clocks that were set wrong.
     pub skews: u64,
     pub layouts: u64,
+    /// Buckets that had moved to more shards when the faults ended.
+    pub moves: u64,
     /// Answers with a temporary error.
     pub unavailable: u64,
 }
@@ -82,6 +84,7 @@ impl std::ops::AddAssign for Met {
         self.absences += more.absences;
         self.skews += more.skews;
         self.layouts += more.layouts;
+        self.moves += more.moves;
         self.unavailable += more.unavailable;
     }
 }

@@ -1,0 +1,81 @@
+//! Buckets that move to more shards during a run.
+
+use std::time::Duration;
+
+use mews_core::{
+    store::Table,
+    table::{
+        access::BucketRow,
+        decode,
+        reshard::{KeyBound, Reshard},
+    },
+};
+
+use super::{CONVERGED_MAX, Stress};
+use crate::client::BUCKET;
+
+impl Stress {
+    /// The rows of the buckets on these hosts.
+    fn buckets(&self, hosts: &[usize]) -> Vec<BucketRow> {
+        let stores = hosts.iter().filter_map(|host| self.cluster.hosts[*host].stores());
+        let rows = stores.filter_map(|(db, _)| {
+            let rows = db.look(|snapshot| {
+                let (mut rows, mut cursor) =
+                    (Vec::new(), snapshot.cursor(Table::Bucket, &[], None)?);
+                while cursor.advance()? {
+                    rows.extend(decode::<BucketRow>(Table::Bucket, cursor.value()).ok());
+                }
+                Ok(rows)
+            });
+            rows.ok()
+        });
+        rows.flatten().collect()
+    }
+
+    /// Whether a request may meet a move, and get 503 for that. The buckets of founders begin theirs at any time.
+    pub(super) fn may_move(&self, founds: bool) -> bool {
+        let has_moved = |row: &BucketRow| row.reshard.is_some() && row.moving().is_none();
+        let is_behind = |row: BucketRow| row.names().any(|name| name == BUCKET) && !has_moved(&row);
+        self.plan.options.config.resharding.is_some()
+            && (founds || self.buckets(&self.members).into_iter().any(is_behind))
+    }
+
+    /// Sends the first requests without faults, and waits for the first slice of a move, so that the others and the faults
+    /// meet it. Returns the number of the others.
+    pub(super) fn fill_until_move(&mut self) -> Result<u64, String> {
+        if self.plan.options.config.resharding.is_none() {
+            return Ok(0);
+        }
+        let rest = self.plan.ops - self.plan.ops / 8;
+        self.plan.ops -= rest;
+        self.request(0);
+        self.serve_all()?;
+        let is_frozen =
+            |row: &BucketRow| row.reshard.as_ref().is_some_and(|it| it.frozen != KeyBound::Nothing);
+        // Some clusters are too small for a move.
+        let end = self.cluster.world.now.after(Duration::from_secs(30));
+        while self.cluster.world.now < end && !self.buckets(&[0]).iter().any(is_frozen) {
+            self.pass(self.cluster.world.now.after(Duration::from_millis(5)))?;
+        }
+        Ok(rest)
+    }
+
+    pub(super) fn count_moves(&mut self) {
+        let rows = self.buckets(&self.members[..1]).into_iter();
+        let moved = rows.filter(|row| row.reshard.is_some() && row.moving().is_none());
+        self.cluster.world.met.moves = moved.count() as u64;
+    }
+
+    /// Waits until every move that has begun is finished, and its old rows are deleted.
+    pub(super) fn finish_moves(&mut self) -> Result<(), String> {
+        if self.plan.options.config.resharding.is_none() {
+            return Ok(());
+        }
+        self.until("a move did not end", CONVERGED_MAX, Duration::from_secs(10), |stress| {
+            let mut moves =
+                stress.buckets(&stress.members).into_iter().filter_map(|row| row.reshard);
+            let unfinished: Option<Box<Reshard>> = moves.find(|reshard| !reshard.is_finished());
+            unfinished.map_or(Ok(()), |reshard| Err(format!("{reshard:?}")))
+        })
+    }
+}
