@@ -111,11 +111,11 @@ impl Upload {
         }
     }
 
-    /// When it was begun, or its last part was.
+    /// When it was begun, or its last part was finished.
     pub async fn last_use(&self, cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
-        let mut last = self.id;
-        self.each_part(cx, view, |_, part| last = last.max(part.data)).await?;
-        Ok(last.stamp().wall())
+        let mut last = self.id.stamp();
+        self.each_part(cx, view, |_, part| last = last.max(part.finished())).await?;
+        Ok(last.wall())
     }
 
     /// Aborts it; `false` if it is over, or never was.

@@ -142,7 +142,7 @@ pub(super) async fn is_moving(cx: Cx, view: &View, bucket: &Bucket) -> Result<bo
 pub(super) fn in_transit() -> S3Error {
     S3Error::new(
         Code::ServiceUnavailable,
-        "This key is moving to another index shard. Please try again.",
+        "The bucket is being resharded, and this key is moving. Please try again.",
     )
 }
 

@@ -219,6 +219,9 @@ fn another_node_finishes_the_slice_of_a_failed_one_and_freezes_no_more() {
         job.step(&mut cluster);
     }
     assert_eq!(get(&mut cluster, GATEWAY, "a"), Err("503 ServiceUnavailable".to_owned()));
+    let keys =
+        Ask::new("POST", "/bucket?delete").body("<Delete><Object><Key>a</Key></Object></Delete>");
+    assert_eq!(cluster.ask(GATEWAY, keys.digested()).outcome(), "503 ServiceUnavailable");
     assert_eq!(get(&mut cluster, GATEWAY, "e"), Ok(bytes(2500)));
     let failed = cluster.hosts[mover].view.node;
     cluster.down(&[mover]);
@@ -303,6 +306,19 @@ fn an_incomplete_object_stops_the_move_and_keeps_no_slice_frozen() {
         ok(&mut cluster, Ask::new("DELETE", "/bucket/k"));
         finish(&mut cluster);
     }
+}
+
+#[test]
+fn lifecycle_rules_expire_objects_in_the_new_shards() {
+    let mut cluster = filled();
+    finish(&mut cluster);
+    let rule = "<Rule><Prefix>b/</Prefix><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>";
+    ok(&mut cluster, Ask::lifecycle(rule));
+    cluster.pass(72 * HOUR);
+    for at in 0..GATEWAY {
+        assert_eq!(cluster.run(at, Job::Lifecycle), Verdict::Done);
+    }
+    assert_eq!(listed(&mut cluster, "", 100), ["a", "c", "d/e/1", "d/f", "e"]);
 }
 
 #[test]

@@ -56,7 +56,7 @@ pub fn info(bucket: &Value) -> Page {
     rows.push(vec!["usage".to_owned(), holds]);
     if bucket["resharding"] == true {
         let shards = &bucket["indexShards"];
-        let state = format!("moving to {shards} shards; the usage counts moved objects twice");
+        let state = format!("resharding to {shards} shards; the usage counts moved objects twice");
         rows.push(vec!["index".to_owned(), state]);
     }
     let open = &bucket["unfinishedMultipartUploads"];
@@ -282,7 +282,7 @@ bucket      photos, pictures
 id          8e1a23f0c4d5b697aaaaaaaa
 created     2026-11-30T01:02:03Z
 usage       1 object, 3.0 MiB
-index       moving to 256 shards; the usage counts moved objects twice
+index       resharding to 256 shards; the usage counts moved objects twice
 incomplete  2 uploads, 1.0 KiB
 quotas      at most 200 GB
 versioning  enabled, with object lock

@@ -3,15 +3,12 @@
 //! Rows keep their IDs, places and locks. Only their block lists get new IDs, with references of their own. Each upload
 //! and each object is one batch, because jobs drop parts and manifests that they find alone.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::{
-    Keys, Move, each, is_complete, s3_key,
+    Keys, Move, STALLED, each, is_complete, s3_key,
     source::{KeyedRow, Source},
 };
 use crate::{
@@ -24,10 +21,10 @@ use crate::{
     },
     effect::PeerError,
     id::{Position, VersionId},
-    job::{PAGE, commit, damaged, scan},
+    job::{PAGE, commit, damaged, proof::ask, scan},
     quorum,
     s3::block_writer,
-    store::{Batch, Guard, Op, Outcome, StoreError, Table},
+    store::{Answer, Batch, Guard, Op, Outcome, Read, Rows, StoreError, Table, is_damaged},
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
@@ -44,9 +41,6 @@ const ROWS: usize = 8;
 
 /// Parts of an object, and references of a block list, that are written at a time.
 const WINDOW: usize = 16;
-
-/// After this time, anti-entropy has brought all rows that any replica has.
-const REPAIRED: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pass {
@@ -77,6 +71,8 @@ pub(super) struct Copier {
 /// The batch that writes the copy of a row.
 struct Copy {
     target: Target,
+    /// The ID of the version or the upload, for messages.
+    id: VersionId,
     ops: Vec<Op>,
     /// The IDs of its data and its upload.
     names: Vec<VersionId>,
@@ -141,7 +137,7 @@ impl Copier {
         if !row.is_open() {
             return Ok(None);
         }
-        let mut copy = Copy::new(mover, old.target.key());
+        let mut copy = Copy::new(mover, old.target.key(), id);
         let new = Upload { target: copy.target.clone(), id };
         let mut parts = Vec::new();
         old.each_part(cx, view, |number, part| parts.push((number, part.clone()))).await?;
@@ -195,7 +191,7 @@ impl Copier {
         payloads: &BTreeMap<VersionId, Bytes>,
         unsettled: &BTreeSet<Vec<u8>>,
     ) -> Result<Copy, PeerError> {
-        let mut copy = Copy::new(mover, &s3_key(Table::Object, row_key)?);
+        let mut copy = Copy::new(mover, &s3_key(Table::Object, row_key)?, row.version);
         let (mut row, mut inline) = (row.clone(), None);
         match &mut row.content {
             Content::Deleted | Content::Marker => {}
@@ -308,9 +304,9 @@ impl Copier {
         let mut offset = 0;
         while offset < size {
             let range = (key::block_list(at, old, offset), until.clone());
-            let page = scan(cx, view, at, Table::BlockList, range, PAGE).await?;
+            let page = list_page(mover, at, range).await?;
             let (mut lines, mut references) = (vec![intent.clone()], Vec::new());
-            for (row_key, value) in page.rows {
+            for (row_key, value) in page {
                 if key::block_list_offset(&row_key) != Some(offset) {
                     break;
                 }
@@ -360,16 +356,36 @@ impl Copier {
     }
 }
 
+/// A page of a block list from a read quorum, or from all replicas before a copy may be incomplete.
+async fn list_page(
+    mover: &Move<'_>,
+    position: Position,
+    (from, until): (Vec<u8>, Option<Vec<u8>>),
+) -> Result<Rows, PeerError> {
+    let (cx, view, table) = (mover.cx, mover.view, Table::BlockList);
+    if !is_stuck(mover) {
+        return Ok(scan(cx, view, position, table, (from, until), PAGE).await?.rows);
+    }
+    let (read, mut all) = (Read::Scan { table, from, until, limit: PAGE }, BTreeMap::new());
+    for node in view.ring.replicas(position).nodes {
+        let Answer::Rows(rows) = ask(cx, view, *node, read.clone()).await? else {
+            return Err(PeerError::Malformed);
+        };
+        all.extend(rows.into_iter().filter(|(_, value)| !is_damaged(table, value)));
+    }
+    Ok(all.into_iter().take(PAGE).collect())
+}
+
 /// Whether a slice has been frozen for long, and all its replicas can be asked.
 fn is_stuck(Move { cx, view, reshard, .. }: &Move<'_>) -> bool {
-    let is_old = reshard.frozen_at.after(REPAIRED) < cx.now().wall;
+    let is_old = reshard.frozen_at.after(STALLED) < cx.now().wall;
     reshard.frozen > reshard.moved && is_old && is_complete(view)
 }
 
 impl Copy {
-    fn new(mover: &Move<'_>, key: &[u8]) -> Self {
+    fn new(mover: &Move<'_>, key: &[u8], id: VersionId) -> Self {
         let target = Target::at(mover.id, mover.reshard.shard_of(key), key);
-        Self { target, ops: Vec::new(), names: Vec::new(), lists: Lists::new() }
+        Self { target, id, ops: Vec::new(), names: Vec::new(), lists: Lists::new() }
     }
 
     /// Lets the batch name the copy of a block list. Returns its ID.
@@ -384,12 +400,17 @@ impl Copy {
     /// unreadable as the original, and clients can delete it.
     fn incomplete(&self, mover: &Move<'_>, table: Table) -> Result<(), PeerError> {
         let (bucket, key) = (self.target.bucket, String::from_utf8_lossy(self.target.key()));
-        let what = format!("{key:?} in bucket {bucket} is incomplete");
+        let what =
+            format!("{key:?} (version or upload {}) in bucket {bucket} is incomplete", self.id);
         if is_stuck(mover) {
             log::error!("{what}, and moves as it is; delete it or upload it again");
             return Ok(());
         }
-        let reason = format!("{what}; if this repeats, delete it so that resharding can continue");
+        let reason = if mover.reshard.frozen > mover.reshard.moved {
+            format!("{what}; unless a replica has the rest, it moves as it is within an hour")
+        } else {
+            format!("{what}; if this repeats, delete it so that resharding can continue")
+        };
         Err(PeerError::Store(StoreError::Damaged { table, reason }))
     }
 

@@ -51,6 +51,9 @@ const KEPT: u32 = 6;
 /// If the preparation of a slice takes longer, it is repeated once, for the objects that clients have added meanwhile.
 const PREPARED: Duration = Duration::from_secs(10);
 
+/// A move is stalled once it has frozen no slice for this long. By then, anti-entropy has repaired what it can.
+const STALLED: Duration = Duration::from_secs(3600);
+
 /// Continues the unfinished moves, or begins one.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let Some(config) = &view.config.resharding else { return Ok(Verdict::Done) };
@@ -63,7 +66,9 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         let id = BucketId::from_slice(&row_key[UNFINISHED.len()..]);
         let Some(id) = id else { continue };
         let Some(row) = index::own_row(cx, view, id).await? else { continue };
-        is_moving |= row.moving().is_some();
+        // Buckets move one after the other, unless one makes no progress.
+        let active = row.moving().map(|reshard| reshard.frozen_at.max(reshard.since.wall()));
+        is_moving |= active.is_some_and(|at| cx.now().wall < at.after(STALLED));
         let Some(reshard) = row.reshard.clone() else { continue };
         let mut mover = Move { cx, view, config, id, row, reshard: *reshard };
         // One bucket that cannot move does not hold up the others.
@@ -281,8 +286,8 @@ impl Move<'_> {
         self.transfer(end, copiers).await
     }
 
-    /// Freezes the keys up to `end`, copies them, and sends requests to the copies. Whoever has frozen them before may
-    /// have reached too few nodes, so it does that again in any case.
+    /// Freezes the keys up to `end`, copies them, and sends requests to the copies. It repeats an earlier freeze, which
+    /// may have reached too few nodes.
     async fn transfer(&mut self, end: KeyBound, mut copiers: Vec<Copier>) -> Result<(), PeerError> {
         if end <= self.reshard.moved {
             return Ok(());

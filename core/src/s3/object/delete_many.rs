@@ -118,7 +118,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
     let refusals = refusals(cx, call, &request.objects).await;
     let mut groups: Vec<(Position, BTreeMap<Vec<u8>, Target>)> = Vec::new();
     let is_moving = moving::is_moving(cx, &call.view, call.bucket()).await?;
-    let alone = delete_alone(cx, call, &request.objects, &refusals, is_moving).await;
+    let alone = delete_alone(cx, call, &request.objects, &refusals, is_moving).await?;
     let accepted = request.objects.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     for (object, _) in accepted {
         let target = call.bucket().target(object.key.as_bytes());
@@ -296,7 +296,7 @@ async fn delete_alone(
     objects: &[Object],
     refusals: &[Option<S3Error>],
     is_moving: bool,
-) -> BTreeMap<usize, Result<Marker, S3Error>> {
+) -> Result<BTreeMap<usize, Result<Marker, S3Error>>, S3Error> {
     let mut window = Window::new(WINDOW);
     let mut results = BTreeMap::new();
     for (at, object) in objects.iter().enumerate().filter(|(at, _)| refusals[*at].is_none()) {
@@ -305,26 +305,31 @@ async fn delete_alone(
             continue;
         }
         if window.is_full() {
-            results.extend(window.next().await);
+            results.extend(window.next().await.transpose()?);
         }
         window.push(Box::pin(async move {
             if is_moving {
-                return (at, Box::pin(delete_moving(cx, call, object)).await);
+                return Ok((at, Box::pin(delete_moving(cx, call, object)).await?));
             }
-            (at, delete_one(cx, call, &target, object).await)
+            Ok::<_, S3Error>((at, delete_one(cx, call, &target, object).await))
         }));
     }
     while let Some(result) = window.next().await {
-        results.extend([result]);
+        results.extend([result?]);
     }
     if !is_moving {
         settle_all(cx, call, objects, &mut results).await;
     }
-    results
+    Ok(results)
 }
 
-/// Deletes an object of a bucket that moves to more shards, like a request of its own.
-async fn delete_moving(cx: Cx, call: &Call, object: &Object) -> Result<Marker, S3Error> {
+/// Deletes an object of a bucket that moves to more shards, like a request of its own. The outer error fails the whole
+/// request, because clients repeat that, but not single entries.
+async fn delete_moving(
+    cx: Cx,
+    call: &Call,
+    object: &Object,
+) -> Result<Result<Marker, S3Error>, S3Error> {
     let (mut call, key) = (Cow::Borrowed(call), object.key.as_bytes());
     moving::wait(cx, &mut call, key).await?;
     let target = call.bucket().target(key);
@@ -332,7 +337,7 @@ async fn delete_moving(cx: Cx, call: &Call, object: &Object) -> Result<Marker, S
     if names_version(&target, object).is_some() {
         settle(cx, &call.view, target.position, &target.row_key).await?;
     }
-    if moving::counts(cx, &mut call, key).await? { deleted } else { Err(moving::in_transit()) }
+    if moving::counts(cx, &mut call, key).await? { Ok(deleted) } else { Err(moving::in_transit()) }
 }
 
 /// Finds the current versions of the objects that have lost some. One step for each object: it passes all deleted versions.

@@ -35,7 +35,7 @@ impl<'a> Summary<'a> {
         let summary = encoded.strip_prefix(&[ROW_VERSION]).and_then(|row| Self::row(Cbor(row)));
         summary.ok_or_else(|| StoreError::Damaged {
             table: Table::Object,
-            reason: "a listed row does not decode".to_owned(),
+            reason: "an object row does not decode".to_owned(),
         })
     }
 
