@@ -212,6 +212,7 @@ pub const ALL: [Planted; 49] = [
     scripted(Fault::HandOver, scripts::LEFT_OUT_AND_ALIVE),
     scripted(Fault::CopiedBlocks, scripts::COPIED_FROM_ONE_FILE),
     struck(Fault::Checksums, Disaster::RowRot, &[("small_only", "yes")]),
+    cluster(Fault::Deliveries, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
     cluster(
         Fault::Freeze,
         &[
@@ -224,7 +225,6 @@ pub const ALL: [Planted; 49] = [
             ("night", "no"),
         ],
     ),
-    cluster(Fault::Deliveries, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
 ];
 
 /// Many clients create and delete one object concurrently.
