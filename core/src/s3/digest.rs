@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crc_fast::CrcAlgorithm;
-use md5::{Digest as _, Md5};
+use fast_md5::Md5;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512};
 use xxhash_rust::{xxh3::Xxh3Default, xxh64::Xxh64};
 
@@ -15,7 +15,6 @@ pub struct Hasher {
     state: State,
 }
 
-#[derive(Clone)]
 enum State {
     Crc(crc_fast::Digest),
     Ring(Context),
@@ -83,7 +82,7 @@ pub fn checksum(algorithm: Algorithm, bytes: &[u8]) -> Checksum {
 }
 
 pub fn md5(bytes: &[u8]) -> [u8; 16] {
-    Md5::digest(bytes).into()
+    fast_md5::digest(bytes)
 }
 
 /// In hexadecimal.

@@ -63,7 +63,7 @@ impl Kind {
             Self::Get => Ask::get("/bucket/k"),
             Self::Create(text) => Ask::put("/bucket/k", text).header("if-none-match", "*"),
             Self::Replace(old, text) => {
-                let etag = hex::encode(<md5::Md5 as md5::Digest>::digest(old));
+                let etag = hex::encode(fast_md5::digest(old.as_bytes()));
                 Ask::put("/bucket/k", text).header("if-match", etag)
             }
         }

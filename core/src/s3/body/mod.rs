@@ -13,7 +13,7 @@ mod tests;
 pub(crate) use open::open;
 
 use bytes::{Bytes, BytesMut};
-use md5::{Digest as _, Md5};
+use fast_md5::Md5;
 use ring::digest::{Context, SHA256};
 
 use crate::{
@@ -162,7 +162,7 @@ impl S3BodyDecoder {
             }
             Framing::Form(file) => file.finish()?,
         }
-        let md5: [u8; 16] = sink.md5.finalize().into();
+        let md5 = sink.md5.finalize();
         if self.expected.md5.is_some_and(|expected| expected != md5) {
             return Err(BodyError::BadDigest);
         }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use md5::{Digest as _, Md5};
+use fast_md5::Md5;
 
 use crate::{
     block::{Payload, encoding::encode_block},
@@ -93,10 +93,7 @@ impl Digests {
     }
 
     pub fn finish(self) -> Sums {
-        Sums {
-            md5: self.md5.map(|md5| md5.finalize().into()),
-            checksum: self.checksum.map(Hasher::finish),
-        }
+        Sums { md5: self.md5.map(Md5::finalize), checksum: self.checksum.map(Hasher::finish) }
     }
 }
 
