@@ -5,9 +5,11 @@ set -eu
 cd "$(dirname "$0")/../.."
 . shell-tokio/packaging/target.sh
 describe "$machine"
-merge=$(command -v llvm-profdata || echo "$(rustc --print sysroot)/lib/rustlib/$target/bin/llvm-profdata")
+# Only the compiler's own version of LLVM reads its records.
+llvm=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+merge=$(command -v "llvm-profdata-$llvm" || echo "$(rustc --print sysroot)/lib/rustlib/$target/bin/llvm-profdata")
 if [ ! -x "$merge" ]; then
-  echo "no llvm-profdata; run: rustup component add llvm-tools" >&2
+  echo "no llvm-profdata of LLVM $llvm; run: rustup component add llvm-tools; or on Debian: apt install llvm-$llvm" >&2
   exit 1
 fi
 dir=$(mktemp -d) pids=
