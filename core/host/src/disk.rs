@@ -9,16 +9,10 @@ use std::{
 };
 
 use mews_core::{
-    block::disk::{DirEntry, Disk, DiskError, Space},
+    block::disk::{DIRECT_ALIGNMENT, DirEntry, Disk, DiskError, SYNCFS_FROM, Space, UNCACHED_FROM},
     daemon::plan,
 };
-use rustix::fs::{Advice, fadvise};
-
-/// From this many files on, one flush of the whole file system is cheaper than one for each.
-const SYNCFS_FROM: usize = 8;
-
-/// Files of at least this size do not stay in the page cache: half of the default size of a block.
-const UNCACHED_FROM: u64 = 512 << 10;
+use rustix::fs::{Advice, OFlags, fadvise};
 
 /// Paths are relative to a directory, or absolute.
 #[derive(Debug)]
@@ -63,10 +57,23 @@ fn entry(name: &std::ffi::OsStr, meta: &fs::Metadata) -> DirEntry {
 /// Drops a large file from the page cache, after its sync. Otherwise one large upload would replace the database and
 /// all small objects there. The next block also gets the same pages, which is cheaper than reclaiming others.
 fn uncache(path: &Path) -> io::Result<()> {
-    if fs::metadata(path)?.len() >= UNCACHED_FROM {
+    if fs::metadata(path)?.len() >= UNCACHED_FROM as u64 {
         fadvise(File::open(path)?, 0, None, Advice::DontNeed)?;
     }
     Ok(())
+}
+
+/// Whether these bytes are large, and aligned for direct IO.
+fn fits_direct(bytes: &[u8]) -> bool {
+    let mut ends = [bytes.as_ptr().addr(), bytes.len()].into_iter();
+    bytes.len() >= UNCACHED_FROM && ends.all(|end| end.is_multiple_of(DIRECT_ALIGNMENT))
+}
+
+/// Creates or truncates a file, with access for the owner only.
+fn write(path: &Path, bytes: &[u8], flags: OFlags) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(plan::SECRET_MODE);
+    options.custom_flags(flags.bits().cast_signed()).open(path)?.write_all(bytes)
 }
 
 /// The directory of a file.
@@ -116,9 +123,15 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 impl Disk for StdDisk {
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(plan::SECRET_MODE);
-        options.open(self.at(path)).and_then(|mut file| file.write_all(bytes)).map_err(failed)
+        write(&self.at(path), bytes, OFlags::empty()).map_err(failed)
+    }
+
+    fn create_direct(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        if fits_direct(bytes) && write(&self.at(path), bytes, OFlags::DIRECT).is_ok() {
+            return Ok(());
+        }
+        // Not all file systems support it. This write begins again, and reports real errors.
+        self.create(path, bytes)
     }
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
@@ -200,5 +213,28 @@ impl Disk for StdDisk {
         let stat = rustix::fs::statvfs(self.at(path)).map_err(|error| failed(error.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(Space { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_direct_write_stores_bytes_of_any_size_and_alignment() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = StdDisk::new(dir.path());
+        let memory: Vec<u8> =
+            (0..=250).cycle().take(UNCACHED_FROM + 2 * DIRECT_ALIGNMENT).collect();
+        let aligned = &memory[memory.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT..];
+        let large = &aligned[..UNCACHED_FROM];
+        assert!(fits_direct(large));
+        for other in [&aligned[..=UNCACHED_FROM], &aligned[1..=UNCACHED_FROM], &large[..4096]] {
+            assert!(!fits_direct(other));
+            disk.create_direct("block", other).unwrap();
+            assert!(disk.read("block").unwrap() == other);
+        }
+        disk.create_direct("block", large).unwrap();
+        assert!(disk.read("block").unwrap() == large);
     }
 }

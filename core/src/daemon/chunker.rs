@@ -3,7 +3,10 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::http::decode::{BodyDecoder, BodyError, Summary};
+use crate::{
+    block::disk::{DIRECT_ALIGNMENT, UNCACHED_FROM},
+    http::decode::{BodyDecoder, BodyError, Summary},
+};
 
 /// Smaller documents need no permit: they take as much memory as the connection's own buffers.
 const FREE: usize = 64 << 10;
@@ -95,7 +98,11 @@ impl Chunker {
     /// Reports that the memory for [`Step::Permit`] is reserved. It lasts until the next piece is returned.
     pub fn grant(&mut self, bytes: usize) {
         self.granted = true;
-        self.plain.reserve(bytes.saturating_sub(self.plain.len()));
+        if bytes < UNCACHED_FROM {
+            return self.plain.reserve(bytes.saturating_sub(self.plain.len()));
+        }
+        let before = std::mem::replace(&mut self.plain, aligned(bytes));
+        self.plain.extend_from_slice(&before);
     }
 
     /// Performs [`Effect::Pull`](crate::effect::Effect::Pull).
@@ -186,6 +193,15 @@ impl Chunker {
     }
 }
 
+/// An empty buffer for this many bytes that is aligned for direct IO.
+fn aligned(bytes: usize) -> BytesMut {
+    let mut buffer = BytesMut::with_capacity(bytes + DIRECT_ALIGNMENT);
+    let gap = buffer.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
+    buffer.resize(gap, 0);
+    buffer.advance(gap);
+    buffer
+}
+
 fn push(
     intake: Option<&mut Box<dyn BodyDecoder>>,
     raw: &[u8],
@@ -254,6 +270,23 @@ mod tests {
             assert_eq!(permits, 0);
         }
         assert!(matches!(cuts(0, true, 1).0[..], [Cut { piece: Piece::None, .. }]));
+    }
+
+    #[test]
+    fn a_large_block_is_aligned_for_direct_io() {
+        let body: Bytes = (0..=250).cycle().take(UNCACHED_FROM).collect();
+        let mut cutter = Chunker::default();
+        cutter.open(Box::new(S3BodyDecoder::plain(Some(body.len() as u64))));
+        // The first bytes arrive before the permit.
+        cutter.feed(body.slice(..5));
+        assert_eq!(cutter.pull(1 << 20, INLINE), Ok(Step::More));
+        cutter.feed(body.slice(5..));
+        cutter.end(Vec::new());
+        assert_eq!(cutter.pull(1 << 20, INLINE), Ok(Step::Permit(body.len())));
+        cutter.grant(body.len());
+        let Ok(Step::Done(cut)) = cutter.pull(1 << 20, INLINE) else { panic!("no block") };
+        assert!(bytes(&cut) == body);
+        assert_eq!(bytes(&cut).as_ptr().addr() % DIRECT_ALIGNMENT, 0);
     }
 
     #[test]

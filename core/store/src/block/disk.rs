@@ -8,6 +8,15 @@ use std::fmt;
 
 pub use super::mem::MemDisk;
 
+/// Direct IO needs bytes that begin and end at multiples of the sector size. No usual device has larger sectors.
+pub const DIRECT_ALIGNMENT: usize = 4 << 10;
+
+/// Blocks of at least this size do not stay in the page cache: half of the default size of a block.
+pub const UNCACHED_FROM: usize = 512 << 10;
+
+/// From this many files on, one flush of the whole file system is cheaper than one for each.
+pub const SYNCFS_FROM: usize = 8;
+
 /// A failure of the disk, in the operating system's words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskError {
@@ -77,6 +86,10 @@ pub struct DirEntry {
 pub trait Disk: Send + Sync {
     /// Creates or truncates a file. Not yet durable.
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError>;
+    /// Like [`Disk::create`], with direct IO where possible. That takes half the CPU time, but waits for the device.
+    fn create_direct(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.create(path, bytes)
+    }
     /// Makes the bytes of these files durable. They are in one data directory, hence on one file system, so that one
     /// flush of the device can serve them all.
     fn sync(&self, paths: &[String]) -> Result<(), DiskError>;

@@ -19,7 +19,7 @@ pub use super::pins::Pin;
 use super::{
     Form, Payload,
     dirs::{CORRUPTED, Dir, Dirs, ORPHANED, Room, leaf_of},
-    disk::{Disk, DiskError},
+    disk::{Disk, DiskError, SYNCFS_FROM},
     encoding::{BLOCK_MAX, decode_block},
     pins::Pins,
 };
@@ -370,12 +370,15 @@ impl Files {
         let mut firsts = BTreeMap::new();
         let mut room = self.dirs.room();
         let mut by_dir: BTreeMap<usize, Vec<Piece>> = BTreeMap::new();
+        // In a small group, each file waits for the device anyway. A slow device gets large groups, and writes their
+        // files in parallel.
+        let is_direct = self.fsync != DataFsync::Off && blocks.len() < SYNCFS_FROM;
         for (index, block) in blocks.iter().enumerate() {
             if firsts.contains_key(&block.hash()) {
                 continue;
             }
             firsts.insert(block.hash(), index);
-            match self.begin(index, block, &mut room) {
+            match self.begin(index, block, &mut room, is_direct) {
                 Ok((dir, piece)) => by_dir.entry(dir).or_default().push(piece),
                 Err(error) => results[index] = Err(error),
             }
@@ -403,6 +406,7 @@ impl Files {
         index: usize,
         block: &Payload,
         room: &mut Room,
+        is_direct: bool,
     ) -> Result<(usize, Piece), PeerError> {
         let hash = block.hash();
         if let Some((dir, file)) = self.held(block) {
@@ -411,7 +415,7 @@ impl Files {
         let (form, bytes) = block.stored();
         let (mut failure, mut refused) = (PeerError::Full, Vec::new());
         while let Some(dir) = room.take(hash, bytes.len() as u64, &refused) {
-            match self.create(index, dir, hash, form, bytes) {
+            match self.create(index, dir, hash, form, bytes, is_direct) {
                 Ok(piece) => return Ok((dir, piece)),
                 // The disk is dead, read-only or full: the next directory takes the block.
                 Err(error) => {
@@ -435,10 +439,12 @@ impl Files {
         hash: Hash,
         form: Form,
         bytes: &[u8],
+        is_direct: bool,
     ) -> Result<Piece, PeerError> {
         let home = &self.dirs.dirs[dir];
         let tmp = format!("{}/{hash}.{}", home.tmp(), self.next_tmp.fetch_add(1, Relaxed));
-        if let Err(error) = self.dirs.disk.create(&tmp, bytes) {
+        let create = if is_direct { Disk::create_direct } else { Disk::create };
+        if let Err(error) = create(&*self.dirs.disk, &tmp, bytes) {
             self.discard(&tmp);
             return Err(failed(&tmp, error));
         }
@@ -543,7 +549,7 @@ impl Files {
         form: Form,
         bytes: &[u8],
     ) -> Result<(), PeerError> {
-        let piece = self.create(0, dir, hash, form, bytes)?;
+        let piece = self.create(0, dir, hash, form, bytes, false)?;
         let mut results = self.settle(dir, vec![piece], true);
         results.pop().map_or(Ok(()), |(_, result)| result)
     }

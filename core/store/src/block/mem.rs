@@ -23,6 +23,7 @@ struct State {
     clock: u64,
     total: Option<u64>,
     steps: u64,
+    direct_writes: usize,
     failure: Option<Failure>,
 }
 
@@ -71,6 +72,11 @@ impl MemDisk {
     /// The number of operations so far that change something, syncs included.
     pub fn steps(&self) -> u64 {
         self.lock().steps
+    }
+
+    /// The number of calls of [`Disk::create_direct`] so far.
+    pub fn direct_writes(&self) -> usize {
+        self.lock().direct_writes
     }
 
     /// Makes the operation fail that starts when [`MemDisk::steps`] is at `step`, and all later ones too if `for_ever`.
@@ -267,6 +273,11 @@ impl Disk for MemDisk {
         state.inodes.insert(number, inode);
         state.names.insert(path.to_owned(), Entry::File(number));
         if fits < bytes.len() { Err(DiskError::NoSpace) } else { Ok(()) }
+    }
+
+    fn create_direct(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.lock().direct_writes += 1;
+        self.create(path, bytes)
     }
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {

@@ -14,7 +14,7 @@ use mews_base::{error::PeerError, id::Hash, seed::Seed, time::Timestamp};
 use super::{
     Payload,
     chore::{Chore, ChoreReport, Soundness},
-    disk::{DirEntry, Disk, DiskError, MemDisk, Space},
+    disk::{DirEntry, Disk, DiskError, MemDisk, SYNCFS_FROM, Space},
     encoding::encode_block,
     files::{DataDir, DataFsync, Files, FilesError, FilesOptions},
 };
@@ -73,6 +73,20 @@ fn none(_: Hash) -> Result<bool, StoreError> {
 fn assert_loads(files: &Files, block: &Payload) {
     let loaded = files.load(block.hash()).unwrap_or_else(|error| panic!("{block:?}: {error}"));
     assert!(loaded.plain() == Some(plain_of(block)), "{block:?} came back different");
+}
+
+#[test]
+fn only_small_groups_that_are_synced_use_direct_io() {
+    let direct_writes = |fsync, count: usize| {
+        let disk = Arc::new(MemDisk::new());
+        let files = Files::open(disk.clone(), vec![dir("data", 1)], options(fsync)).unwrap();
+        stored(&files, &blocks(0..count as u64));
+        disk.direct_writes()
+    };
+    assert_eq!(direct_writes(DataFsync::Batch, SYNCFS_FROM - 1), SYNCFS_FROM - 1);
+    assert_eq!(direct_writes(DataFsync::Batch, SYNCFS_FROM), 0);
+    assert_eq!(direct_writes(DataFsync::Each, SYNCFS_FROM), SYNCFS_FROM);
+    assert_eq!(direct_writes(DataFsync::Off, 1), 0);
 }
 
 #[test]
