@@ -1,6 +1,6 @@
 #!/bin/sh
-# Records what the programs do for clients, so that the compiler optimises that. Programs that build.sh and cross.sh build
-# after this need about a third less CPU time for small requests.
+# Records what the programs do for clients, so that the compiler optimises that (PGO). After this, build.sh and cross.sh
+# build faster programs for the architecture of this machine.
 set -eu
 cd "$(dirname "$0")/../.."
 . shell-tokio/packaging/target.sh
@@ -23,16 +23,14 @@ stop() {
 }
 trap 'stop; rm -rf "$dir"' EXIT
 
-built=${CARGO_TARGET_DIR:-target}/profile
-cargo build --release --locked --target "$target" --target-dir "$built" --bin mewsd --bin mewsd-smol --bin mews \
-  --config "target.$target.rustflags=['-Cprofile-generate=$dir/records']"
-built=$built/$target/release
+records=$dir/records
+compile "$daemon" mews
 port=$((20000 + $$ % 10000))
 umask 077
 echo "$$" | sha256sum | cut -c 1-64 | tee "$dir/secret" > "$dir/token"
 
 mews() {
-  "$built/mews" --admin "http://127.0.0.1:$((port + 1))" --token "$(cat "$dir/token")" "$@"
+  "$programs/mews" --admin "http://127.0.0.1:$((port + 1))" --token "$(cat "$dir/token")" "$@"
 }
 
 # The IDs of the nodes that are up.
@@ -58,45 +56,43 @@ start() {
 	api_bind_addr = "127.0.0.1:$((at + 1))"
 	admin_token_file = "$dir/token"
 END
-  "$built/$daemon" serve --config "$dir/$1/mews.toml" > "$dir/$1/log" 2>&1 &
+  "$programs/$daemon" serve --config "$dir/$1/mews.toml" > "$dir/$1/log" 2>&1 &
   pids="$pids $!"
 }
 
 bench() {
   echo "$daemon: $*"
-  "$built/mews" bench --endpoint "http://127.0.0.1:$((port + 2))" --connections 16 --duration 2s "$@" > /dev/null
+  "$programs/mews" bench --endpoint "http://127.0.0.1:$((port + 2))" --connections 16 --duration 2s "$@" > /dev/null
 }
 
-for daemon in mewsd mewsd-smol; do
-  for count in 1 3; do
-    for node in $(seq "$count"); do
-      start $((node - 1)) "$count"
-    done
-    tries=0
-    until [ "$(nodes | wc -l)" = "$count" ]; do
-      tries=$((tries + 1))
-      [ "$tries" -lt 60 ] || { mews status; cat "$dir"/*/log; exit 1; } >&2
-      sleep 0.5
-    done
-    {
-      for id in $(nodes); do
-        mews layout assign "$id" --zone "$id" --capacity 10G
-      done
-      mews layout apply --wait
-      mews bucket create mews-bench
-      eval "$(mews key create bench --env)"
-      mews bucket allow mews-bench --key bench --read --write --owner
-    } > /dev/null
-    for kind in put get head delete mixed list; do
-      bench "$kind"
-    done
-    for size in 64KiB 16MiB; do
-      bench put --size "$size"
-      bench get --size "$size"
-    done
-    stop
-    rm -rf "$dir"/[0-9]
+for count in 1 3; do
+  for node in $(seq "$count"); do
+    start $((node - 1)) "$count"
   done
+  tries=0
+  until [ "$(nodes | wc -l)" = "$count" ]; do
+    tries=$((tries + 1))
+    [ "$tries" -lt 60 ] || { mews status; cat "$dir"/*/log; exit 1; } >&2
+    sleep 0.5
+  done
+  {
+    for id in $(nodes); do
+      mews layout assign "$id" --zone "$id" --capacity 10G
+    done
+    mews layout apply --wait
+    mews bucket create mews-bench
+    eval "$(mews key create bench --env)"
+    mews bucket allow mews-bench --key bench --read --write --owner
+  } > /dev/null
+  for kind in put get head delete mixed list; do
+    bench "$kind"
+  done
+  for size in 64KiB 16MiB; do
+    bench put --size "$size"
+    bench get --size "$size"
+  done
+  stop
+  rm -rf "$dir"/[0-9]
 done
-"$merge" merge -o "$profile_data" "$dir/records"
+"$merge" merge -o "$profile_data" "$records"
 echo "$profile_data"

@@ -3,9 +3,6 @@
 from=shell-tokio/packaging
 machine=$(uname -m | sed 's/^\(armv[67]\)l$/\1/')
 
-# What profile.sh has recorded.
-profile_data=$(realpath -m "${CARGO_TARGET_DIR:-target}/requests.profdata")
-
 # Sets everything that depends on the architecture.
 describe() {
   # For small boards: it needs less memory.
@@ -32,6 +29,8 @@ describe() {
   esac
   [ "$1" != "$machine" ] || run=
   programs=${CARGO_TARGET_DIR:-target}/$target/$profile
+  # What profile.sh has recorded. It names functions by symbols, which differ for each target and profile of Cargo.
+  profile_data=$(realpath -m "$programs.profdata")
   export arch="$1" daemon run deb rpm oci
 }
 
@@ -52,7 +51,7 @@ obstacle() {
   fi
 }
 
-# Builds static programs: compile NAME...
+# Builds static programs: compile NAME... If `records` is set, they write their profiles into this directory.
 compile() {
   for name in "$@"; do
     set -- "$@" --bin "$name"
@@ -61,8 +60,10 @@ compile() {
   set -- build --config $from/static.toml --profile "$profile" --locked --target "$target" "$@"
   [ -z "$run" ] || set -- "$@" --config "target.$target.linker='$gcc-gcc'"
   if has_library; then
-    if [ -f "$profile_data" ]; then
-      set -- "$@" --config "target.$target.rustflags=['-Cprofile-use=$profile_data','-Cllvm-args=-pgo-warn-missing-function=false']"
+    if [ -n "${records:-}" ]; then
+      set -- "$@" --config "target.$target.rustflags=['-Cprofile-generate=$records']"
+    elif [ -f "$profile_data" ]; then
+      set -- "$@" --config "target.$target.rustflags=['-Cprofile-use=$profile_data']"
     fi
     cargo "$@"
   else
