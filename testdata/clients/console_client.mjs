@@ -45,6 +45,17 @@ page.on("dialog", (dialog) => {
   dialog.dismiss();
 });
 
+// A timeout alone does not tell a slow machine from a request that hangs, or from an error on the page.
+const pending = new Map();
+page.on("request", (request) => pending.set(request, Date.now()));
+for (const end of ["requestfinished", "requestfailed"]) page.on(end, (request) => pending.delete(request));
+process.once("uncaughtException", async (error) => {
+  console.error(error, problems);
+  for (const [request, since] of pending) console.error(`no response for ${Date.now() - since} ms: ${request.method()} ${request.url()}`);
+  console.error(await page.locator("body").innerText({ timeout: 5000 }).catch(String));
+  process.exit(1);
+});
+
 const button = (name, exact = true) => page.getByRole("button", { name, exact });
 const open = (name) => page.getByRole("navigation").getByRole("link", { name }).click();
 const dialog = page.getByRole("dialog").last();

@@ -78,12 +78,12 @@ class Attempt {
     return persistent(this.signal, () => s3(method, bucket, { key, ...parameters }, { signal: this.signal, ...options }));
   }
 
-  async send(parameters, body, size, headers) {
+  async send(parameters, body, headers) {
     const id = {};
     const onprogress = (loaded) => this.inFlight.set(id, loaded);
     try {
       const response = await this.request("PUT", parameters, { body, headers, onprogress });
-      this.stored += size;
+      this.stored += body.size;
       return response;
     } finally {
       this.inFlight.delete(id);
@@ -96,7 +96,7 @@ class Attempt {
     if (file.size > SINGLE_MAX) return this.sendParts(type);
     const send = () => {
       this.upload.state = "running";
-      return this.send({}, file, file.size, { ...type, ...this.condition });
+      return this.send({}, file, { ...type, ...this.condition });
     };
     await limit(this.signal, send);
   }
@@ -134,15 +134,16 @@ class Attempt {
     const { uploadId, parts } = (await this.resume()) ?? (await this.begin(type));
     const size = partSize(file.size);
     const part = async (number) => {
-      const body = await file.slice((number - 1) * size, number * size).arrayBuffer();
+      // The browser sends a slice from the disk. It would copy a buffer, also for its developer tools, and block the page.
+      const body = file.slice((number - 1) * size, number * size);
+      const checksum = crc32(new Uint8Array(await body.arrayBuffer()));
       this.upload.state = "running";
-      const checksum = crc32(new Uint8Array(body));
       if (parts.get(number)?.checksum === checksum) {
         // It is this part of this file, and not of another one of the same name.
-        this.stored += body.byteLength;
+        this.stored += body.size;
         return;
       }
-      const response = await this.send({ uploadId, partNumber: number }, body, body.byteLength, { "x-amz-checksum-crc32": checksum });
+      const response = await this.send({ uploadId, partNumber: number }, body, { "x-amz-checksum-crc32": checksum });
       parts.set(number, { etag: response.getResponseHeader("etag"), checksum });
     };
     const numbers = Array.from({ length: Math.ceil(file.size / size) }, (_, at) => at + 1);
