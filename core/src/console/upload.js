@@ -134,9 +134,11 @@ class Attempt {
     const { uploadId, parts } = (await this.resume()) ?? (await this.begin(type));
     const size = partSize(file.size);
     const part = async (number) => {
-      // The browser sends a slice from the disk. It would copy a buffer, also for its developer tools, and block the page.
+      // The browser sends a slice from the disk. If it got a buffer instead, it would block the page while it copies that.
       const body = file.slice((number - 1) * size, number * size);
       const checksum = crc32(new Uint8Array(await body.arrayBuffer()));
+      // The upload may have been paused meanwhile.
+      this.signal.throwIfAborted();
       this.upload.state = "running";
       if (parts.get(number)?.checksum === checksum) {
         // It is this part of this file, and not of another one of the same name.
