@@ -90,6 +90,14 @@ def bench(addr, *arguments):
     return json.loads(done.stdout)["rows"]
 
 
+def work(addr, *arguments):
+    """The result of one kind of operation. None of them may fail."""
+    row = bench(addr, *arguments)[0]
+    if row["failed"]:
+        raise RuntimeError(f"{row['work']} failed: {row['errors']}")
+    return row
+
+
 def warm_up(addr):
     """Writes some objects. A store may refuse that for some seconds after its start."""
     until = time.monotonic() + START_MAX
