@@ -13,7 +13,7 @@ use bytes::Bytes;
 use hyper::{
     Request, Response, StatusCode, Uri, Version as HttpVersion,
     body::{Body, Frame, Incoming, SizeHint},
-    header::{self, HeaderName, HeaderValue},
+    header::{self, HeaderMap, HeaderName, HeaderValue},
     http::request::Parts,
     service::Service,
 };
@@ -64,11 +64,14 @@ impl<R: Runtime> Service<Request<Incoming>> for Requests<R> {
         let (host, admission) = (Arc::clone(&self.host), Arc::clone(&self.admission));
         let busy = Busy { host, admission, idle: self.idle.clone() };
         let (parts, body) = request.into_parts();
-        let (head, meta) = match self.check(&parts) {
+        let checked = self.check(&parts);
+        let mut fields = parts.headers;
+        fields.clear();
+        let (head, meta) = match checked {
             Ok(checked) => checked,
             Err(reject) => {
                 let (answer, busy) = (Err(reject), Some(busy));
-                return Waiting { busy, answer, serving: None, drains: false };
+                return Waiting { busy, answer, serving: None, drains: false, fields };
             }
         };
         // Reading a short rest of a body keeps the connection open. A body that the client has not begun to send is not
@@ -85,7 +88,7 @@ impl<R: Runtime> Service<Request<Incoming>> for Requests<R> {
         let client = Client::new(reply, pump, down, Arc::clone(&self.admission));
         let (host, api) = (Arc::clone(&self.host), self.api);
         let serving = Some(Box::pin(async move { host.serve(api, head, client).await }) as Serving);
-        Waiting { busy: Some(busy), answer: Ok(answer), serving, drains: drain > 0 }
+        Waiting { busy: Some(busy), answer: Ok(answer), serving, drains: drain > 0, fields }
     }
 }
 
@@ -131,6 +134,8 @@ pub struct Waiting<R: Runtime> {
     serving: Option<Serving>,
     /// Whether an unread rest of the request's body is read at the end.
     drains: bool,
+    /// The request's emptied map. The response reuses its memory, and then hyper does for the next request.
+    fields: HeaderMap,
 }
 
 /// Held from a request's arrival until its response is written. Then the connection waits for the next request.
@@ -171,7 +176,8 @@ impl<R: Runtime> Future for Waiting<R> {
         let busy = self.busy.take().expect("polled after its end");
         // A task that ends without a response has panicked.
         let answer = answer.unwrap_or_else(|| refusal(texts::BROKEN));
-        Poll::Ready(Ok(response(answer, self.drains, busy)))
+        let fields = std::mem::take(&mut self.fields);
+        Poll::Ready(Ok(response(answer, self.drains, busy, fields)))
     }
 }
 
@@ -180,7 +186,12 @@ fn refusal(reject: Reject) -> Answer {
     Answer { head, body: AnswerBody::Full(body), is_read: false }
 }
 
-fn response<R: Runtime>(answer: Answer, drains: bool, busy: Busy<R>) -> Response<Outgoing<R>> {
+fn response<R: Runtime>(
+    answer: Answer,
+    drains: bool,
+    busy: Busy<R>,
+    mut fields: HeaderMap,
+) -> Response<Outgoing<R>> {
     let Answer { head: ResponseHead { status, headers, len }, body, is_read } = answer;
     if status < 400 {
         busy.admission.entry.prove();
@@ -191,8 +202,6 @@ fn response<R: Runtime>(answer: Answer, drains: bool, busy: Busy<R>) -> Response
     }
     *response.status_mut() =
         StatusCode::from_u16(status).expect("the core uses statuses that exist");
-    let fields = response.headers_mut();
-    fields.reserve(headers.len() + 2);
     for (name, value) in headers {
         let name = HeaderName::from_bytes(name.as_bytes());
         let value = HeaderValue::from_maybe_shared(Bytes::from(value));
@@ -207,6 +216,7 @@ fn response<R: Runtime>(answer: Answer, drains: bool, busy: Busy<R>) -> Response
     if !is_read && !drains {
         fields.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+    *response.headers_mut() = fields;
     response
 }
 
