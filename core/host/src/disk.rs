@@ -236,5 +236,9 @@ mod tests {
         }
         disk.create_direct("block", large).unwrap();
         assert!(disk.read("block").unwrap() == large);
+        // These devices refuse direct IO, as some file systems do.
+        assert!(write(Path::new("/dev/null"), large, OFlags::DIRECT).is_err());
+        disk.create_direct("/dev/null", large).unwrap();
+        assert!(matches!(disk.create_direct("/dev/full", large), Err(DiskError::NoSpace)));
     }
 }
