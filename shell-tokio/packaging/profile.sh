@@ -1,6 +1,7 @@
 #!/bin/sh
 # Records what the programs do for clients, so that the compiler optimises that (PGO). After this, build.sh and cross.sh
 # build faster programs for the architecture of this machine.
+#   profile.sh [DAEMON...]      default: the daemon of this architecture's packages
 set -eu
 cd "$(dirname "$0")/../.."
 . shell-tokio/packaging/target.sh
@@ -24,7 +25,8 @@ stop() {
 trap 'stop; rm -rf "$dir"' EXIT
 
 records=$dir/records
-compile "$daemon" mews
+[ "$#" -gt 0 ] || set -- "$daemon"
+compile "$@" mews
 port=$((20000 + $$ % 10000))
 umask 077
 echo "$$" | sha256sum | cut -c 1-64 | tee "$dir/secret" > "$dir/token"
@@ -65,7 +67,9 @@ bench() {
   "$programs/mews" bench --endpoint "http://127.0.0.1:$((port + 2))" --connections 16 --duration 2s "$@" > /dev/null
 }
 
-for count in 1 3; do
+# Runs the work on a cluster of this many nodes.
+train() {
+  count=$1
   for node in $(seq "$count"); do
     start $((node - 1)) "$count"
   done
@@ -93,6 +97,11 @@ for count in 1 3; do
   done
   stop
   rm -rf "$dir"/[0-9]
+}
+
+for daemon in "$@"; do
+  train 1
+  train 3
 done
 "$merge" merge -o "$profile_data" "$records"
 echo "$profile_data"
