@@ -20,6 +20,8 @@ pub struct Bounds {
     pub scans: usize,
     /// Threads of the runtime.
     pub worker_threads: usize,
+    /// Whether a few MiB matter more than speed: on boards with 1 GiB or less.
+    pub is_memory_scarce: bool,
 }
 
 /// Open files besides connections: the database, the lock, listeners, standard streams, those of the runtime, and the
@@ -38,9 +40,11 @@ pub fn bounds(open_files: u64, memory: u64, cores: usize) -> Bounds {
     let connections = open_files.saturating_sub(RESERVED_FILES).clamp(CONNECTIONS_MIN as u64, 8192);
     // A 64th of the memory per direction, and at least 16 blocks of 1 MiB: these keep the disk of a small board busy.
     let buffers = (memory / 64).clamp(16 * MIB, 256 * MIB);
+    // Between the usual sizes, because the kernel reports less than a machine has.
+    let is_memory_scarce = memory < 1536 * MIB;
     // For the upper levels of the database's trees. Written leaves fill whatever is left, so it is small: the kernel's page
     // cache has them too, and gives its memory back.
-    let cache = (memory / 1024).clamp(8 * MIB, 64 * MIB);
+    let cache = if is_memory_scarce { 4 * MIB } else { (memory / 1024).clamp(8 * MIB, 64 * MIB) };
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     // Most threads wait for a disk, some compute.
     let blocking_threads = (cores * 4).clamp(8, 64);
@@ -54,6 +58,7 @@ pub fn bounds(open_files: u64, memory: u64, cores: usize) -> Bounds {
         // Listings must leave threads for blocks.
         scans: blocking_threads / 2,
         worker_threads: cores.clamp(1, 32),
+        is_memory_scarce,
     }
 }
 
@@ -66,7 +71,9 @@ mod tests {
         let board = bounds(1024, 1 << 30, 4);
         assert_eq!(board.connections, 1024 - 128);
         assert_eq!(board.upload_bytes, 16 << 20);
-        assert_eq!(board.cache_bytes, 8 << 20);
+        assert_eq!((board.cache_bytes, board.is_memory_scarce), (4 << 20, true));
+        let larger = bounds(1024, 1800 << 20, 4);
+        assert_eq!((larger.cache_bytes, larger.is_memory_scarce), (8 << 20, false));
         let server = bounds(1 << 20, 64 << 30, 16);
         assert_eq!(server.connections, 8192);
         assert_eq!((server.download_bytes, server.load_bytes), (192 << 20, 64 << 20));
