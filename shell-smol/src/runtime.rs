@@ -23,28 +23,29 @@ use signal_hook::{
     low_level::pipe,
 };
 use smol::{
-    Async, Executor, Task, Timer,
-    future::{self, FutureExt},
+    Async, Task, Timer,
     io::{AsyncRead, AsyncWrite},
     lock::Semaphore,
 };
 
-/// Runs every task of the process.
-pub static EXECUTOR: Executor<'static> = Executor::new();
+use crate::workers::Workers;
 
 thread_local! {
     /// A read buffer for each thread instead of each connection, because the length of a read is unknown beforehand.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ]);
 }
 
-/// The executor, and a bounded number of threads for blocking work. These start on demand and end soon after.
+/// The worker threads, and a bounded number of threads for blocking work. These start on demand and end soon after.
 #[derive(Clone)]
-pub struct Smol(Arc<Semaphore>);
+pub struct Smol {
+    workers: &'static Workers,
+    blocking: Arc<Semaphore>,
+}
 
 impl Smol {
     /// Uses at most `threads` threads for blocking work.
-    pub fn new(threads: usize) -> Self {
-        Self(Arc::new(Semaphore::new(threads)))
+    pub fn new(workers: &'static Workers, threads: usize) -> Self {
+        Self { workers, blocking: Arc::new(Semaphore::new(threads)) }
     }
 }
 
@@ -60,16 +61,19 @@ impl Runtime for Smol {
         self.spawn_cancellable(task).detach();
     }
 
+    fn spawn_connection(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.workers.spawn_on_next(task).detach();
+    }
+
     fn spawn_cancellable(&self, task: impl Future<Output = ()> + Send + 'static) -> Task<()> {
-        // The panic has been logged already.
-        EXECUTOR.spawn(async { drop(AssertUnwindSafe(task).catch_unwind().await) })
+        self.workers.spawn_here(task)
     }
 
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PeerError> {
-        let permit = self.0.acquire_arc().await;
+        let permit = self.blocking.acquire_arc().await;
         let result = smol::unblock(move || {
             // Held by the work and not by the waiting task, because cancelling the wait does not stop the thread.
             let _permit = permit;
@@ -176,14 +180,5 @@ impl Write for Stream {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(self.0.get_ref().shutdown(Shutdown::Write))
-    }
-}
-
-/// Runs the executor on this thread for ever, through panics.
-pub fn run_executor() {
-    loop {
-        // The task that has panicked is gone, and the panic is logged. All others continue.
-        let run = AssertUnwindSafe(|| smol::block_on(EXECUTOR.run(future::pending::<()>())));
-        drop(std::panic::catch_unwind(run));
     }
 }

@@ -172,7 +172,7 @@ pub(crate) fn dial<R: Runtime>(
     let link = Arc::new(Link::new(host, Connection::dial(&host.identity, expected, seed, now)));
     host.links.lock().insert(id, Arc::clone(&link));
     let host = Arc::clone(host);
-    host.runtime.clone().spawn(async move {
+    host.runtime.clone().spawn_connection(async move {
         let mut run = Run::new(&host, &link, End::dialled(id, address));
         match run.connect().await {
             Ok(mut stream) => run.run_until_over(&mut stream).await,
@@ -221,7 +221,7 @@ fn accept<R: Runtime>(
     }
     let end = End::accepted(peer.to_string(), handshake, open);
     let host = Arc::clone(host);
-    host.runtime.clone().spawn(async move {
+    host.runtime.clone().spawn_connection(async move {
         let mut run = Run::new(&host, &link, end);
         run.run_until_over(&mut stream).await;
     });

@@ -36,6 +36,12 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Runs a task to its end. A panic ends only this task.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static);
 
+    /// Like [`Runtime::spawn`], for the task of a connection. A runtime that keeps tasks on the thread that has started
+    /// them must spread these over its threads.
+    fn spawn_connection(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn(task);
+    }
+
     /// Like [`Runtime::spawn`], for a task that can be cancelled.
     fn spawn_cancellable(&self, task: impl Future<Output = ()> + Send + 'static) -> Self::Task;
 

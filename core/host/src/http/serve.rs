@@ -133,7 +133,7 @@ impl<R: Runtime> Server<R> {
                         let admission = Admission { entry, close, _permit: permit, _open };
                         let server = Arc::clone(self);
                         let connection = server.connection(stream, peer, admission, stop.clone());
-                        self.host.runtime.spawn(connection);
+                        self.host.runtime.spawn_connection(connection);
                     }
                     Err(_) => {
                         self.host.with_node(|node| node.crowded(self.api));
