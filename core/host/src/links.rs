@@ -34,7 +34,7 @@ use crate::{
     machine::{random, tcp_buffer},
     peers::{self, ACCEPTED, HANDSHAKES, Over, note, reply},
     room::Room,
-    runtime::{Deadline, Runtime, either, sleep},
+    runtime::{Deadline, Runtime, either, sleep, yield_now},
     shared_connection::{News, SharedConnection},
     unproven::{Entrance, Entry},
 };
@@ -228,6 +228,10 @@ fn accept<R: Runtime>(
     Ok(())
 }
 
+/// Steps of a connection before it lets other tasks run: it reads 1 MiB at most in these. If the network is faster than the
+/// cipher, the socket never makes it wait.
+const STEPS: usize = 16;
+
 /// The loop of a connection.
 struct Run<'a, R: Runtime> {
     host: &'a Arc<Host<R>>,
@@ -277,19 +281,26 @@ impl<'a, R: Runtime> Run<'a, R> {
 
     async fn run(&mut self, stream: &mut R::Stream) -> Result<Infallible, Over> {
         SockRef::from(&R::socket(stream)).set_tcp_nodelay(true)?;
-        let link = self.link;
         loop {
-            let timeout = self.turn()?;
-            let woken = async {
-                link.wake.notified().await;
-                Ok(())
-            };
-            let moved = poll_fn(|cx| match self.poll_move(cx, stream) {
-                Poll::Pending => self.deadline.poll(cx, timeout).map(Ok),
-                moved @ Poll::Ready(_) => moved,
-            });
-            either(moved, woken).await?;
+            for _ in 0..STEPS {
+                self.step(stream).await?;
+            }
+            yield_now().await;
         }
+    }
+
+    /// Handles events, and waits for bytes to move, a new event or a deadline.
+    async fn step(&mut self, stream: &mut R::Stream) -> Result<(), Over> {
+        let (link, timeout) = (self.link, self.turn()?);
+        let woken = async {
+            link.wake.notified().await;
+            Ok(())
+        };
+        let moved = poll_fn(|cx| match self.poll_move(cx, stream) {
+            Poll::Pending => self.deadline.poll(cx, timeout).map(Ok),
+            moved @ Poll::Ready(_) => moved,
+        });
+        either(moved, woken).await
     }
 
     /// Writes and reads without blocking; ready if any bytes were moved.

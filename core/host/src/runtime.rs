@@ -104,6 +104,19 @@ pub async fn either<T>(first: impl Future<Output = T>, second: impl Future<Outpu
     .await
 }
 
+/// Lets the other tasks of this thread run.
+pub async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 /// The result of `future`; `None` if it takes longer than `patience`.
 pub async fn timeout<R: Runtime, T>(
     patience: Duration,
