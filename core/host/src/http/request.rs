@@ -65,8 +65,7 @@ impl<R: Runtime> Service<Request<Incoming>> for Requests<R> {
         let busy = Busy { host, admission, idle: self.idle.clone() };
         let (parts, body) = request.into_parts();
         let checked = self.check(&parts);
-        let mut fields = parts.headers;
-        fields.clear();
+        let fields = emptied(parts.headers);
         let (head, meta) = match checked {
             Ok(checked) => checked,
             Err(reject) => {
@@ -115,6 +114,17 @@ impl<R: Runtime> Requests<R> {
     }
 }
 
+/// An empty map, with the memory of this one if it has a usual size. An idle connection keeps that memory.
+fn emptied(mut fields: HeaderMap) -> HeaderMap {
+    /// The capacity for a request of an SDK: about 2.5 KiB.
+    const USUAL: usize = 24;
+    if fields.capacity() > USUAL {
+        return HeaderMap::new();
+    }
+    fields.clear();
+    fields
+}
+
 /// The request target as sent, as far as hyper preserves it.
 fn target(uri: &Uri) -> std::borrow::Cow<'_, str> {
     match uri.path_and_query() {
@@ -134,7 +144,7 @@ pub struct Waiting<R: Runtime> {
     serving: Option<Serving>,
     /// Whether an unread rest of the request's body is read at the end.
     drains: bool,
-    /// The request's emptied map. The response reuses its memory, and then hyper does for the next request.
+    /// The request's emptied map. The response reuses its memory, and hyper then reuses it for the next request.
     fields: HeaderMap,
 }
 
@@ -202,6 +212,7 @@ fn response<R: Runtime>(
     }
     *response.status_mut() =
         StatusCode::from_u16(status).expect("the core uses statuses that exist");
+    fields.reserve(headers.len() + 2);
     for (name, value) in headers {
         let name = HeaderName::from_bytes(name.as_bytes());
         let value = HeaderValue::from_maybe_shared(Bytes::from(value));
