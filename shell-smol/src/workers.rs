@@ -1,7 +1,7 @@
 //! The worker threads, each with an executor of its own.
 //!
 //! A task stays on its worker. A shared executor would often wake a second thread for a request that the first one can
-//! serve, which takes half as much CPU time again for a single client.
+//! serve, which takes 50 % more CPU time for a single client.
 
 use std::{
     cell::Cell,
@@ -18,7 +18,7 @@ use smol::{
 };
 
 thread_local! {
-    /// The index of this thread's executor. Threads that are no workers use the first one.
+    /// The index of this thread's executor. Threads that are not workers use the first one.
     static WORKER: Cell<usize> = const { Cell::new(0) };
 }
 

@@ -20,7 +20,7 @@ pub struct Bounds {
     pub scans: usize,
     /// Threads of the runtime.
     pub worker_threads: usize,
-    /// Whether a few MiB matter more than speed: on boards with 1 GiB or less.
+    /// Whether a few MiB matter more than speed: below 1.5 GiB.
     pub is_memory_scarce: bool,
 }
 
