@@ -163,6 +163,7 @@ async fn is_named(cx: Cx, view: &View, listed: Listed, row_key: &[u8]) -> Result
     let versions = key::versions(&current);
     // First the current version: once another one replaces it, it is among the others.
     let version = key::is_version(row_key).then(|| row_key.to_vec());
+    let null_version = key::version(&current, None);
     for key in [current].into_iter().chain(version) {
         // Read as a client does. Then the row that has replaced this version is on a write quorum, and no client sees
         // this version again. Before, only this node may have known the replacement.
@@ -176,17 +177,32 @@ async fn is_named(cx: Cx, view: &View, listed: Listed, row_key: &[u8]) -> Result
         }
     }
     let (mut from, until) = (versions.clone(), key::after_prefix(&versions));
+    let mut has_versions = false;
     loop {
         let range = (from, until.clone());
         let page = scan(cx, view, listed.position, Table::Object, range, PAGE).await?;
         for (_, value) in &page.rows {
+            has_versions = true;
             if is_named(value)? {
                 return Ok(true);
             }
         }
-        let Some(next) = page.next else { return Ok(false) };
+        let Some(next) = page.next else { break };
         from = next;
     }
+    if key::is_version(row_key) || !has_versions {
+        return Ok(false);
+    }
+    // An object from before versioning gets a version row only on the replicas that had it, which may be a single one.
+    for holder in view.ring.keepers(listed.position) {
+        let read = Read::Get(vec![(Table::Object, null_version.clone())]);
+        for value in proof::ask(cx, view, holder, read).await?.into_values().into_iter().flatten() {
+            if is_named(&value)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Removes this node's rows under an id that is dropped.

@@ -92,3 +92,56 @@ fn the_data_of_an_object_stays_while_a_replica_shows_it() {
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     assert_eq!(reply.body.len(), 9000);
 }
+
+/// The job that drops the data of the only object, unless a row names it.
+fn make_drop_of_current(host: &Host) -> QueueItem {
+    let mut rows = host.store.rows(Table::Object);
+    let (row_key, value) = rows.find(|(row_key, _)| !key::is_version(row_key)).unwrap();
+    let row: ObjectRow = table::decode(Table::Object, value).unwrap();
+    let Content::Blocks(_, blocks) = row.content else { panic!("{row:?}") };
+    let position = position(Table::Object, row_key).unwrap();
+    QueueItem::DropData { position, data: blocks.data, unless: Some(row_key.to_vec()) }
+}
+
+/// Release 0.1.0 queues this for each replaced object, and then looks at the current version alone.
+#[test]
+fn a_queued_drop_keeps_the_data_of_an_older_version() {
+    let mut cluster = Cluster::replicated(3);
+    assert_eq!(cluster.ask(0, enable()).outcome(), "200");
+    // The node with the queued item has no row of the version.
+    cluster.down(&[2]);
+    let body = vec![7; 9000];
+    let first = version(&cluster.ask(0, Ask::put("/bucket/k", body.clone())));
+    let job = make_drop_of_current(&cluster.hosts[0]);
+    assert_eq!(cluster.ask(0, Ask::put("/bucket/k", "new")).outcome(), "200");
+    cluster.down(&[]);
+    cluster.hosts[2].change(vec![Op::Enqueue { due: Timestamp(0), job }]);
+    assert_eq!(cluster.run(2, Job::Queue), Verdict::Done);
+    cluster.settle();
+    let reply = cluster.ask(1, Ask::get(&format!("/bucket/k?versionId={first}")));
+    assert_eq!(reply.outcome(), "200", "{}", reply.text());
+    assert!(reply.body == body);
+}
+
+#[test]
+fn the_data_of_a_null_version_stays_while_its_only_row_is_away() {
+    let mut cluster = Cluster::replicated(3);
+    let body = vec![7; 9000];
+    cluster.down(&[2]);
+    assert_eq!(cluster.ask(0, Ask::put("/bucket/k", body.clone())).outcome(), "200");
+    let job = make_drop_of_current(&cluster.hosts[0]);
+    // Only node 1 has the object when a version replaces it.
+    cluster.down(&[0]);
+    assert_eq!(cluster.ask(2, enable()).outcome(), "200");
+    assert_eq!(cluster.ask(2, Ask::put("/bucket/k", "version")).outcome(), "200");
+    // Node 0 has missed all that. Its write is refused, but replaces its own row.
+    cluster.down(&[1]);
+    assert_eq!(cluster.ask(0, Ask::put("/bucket/k", "late")).outcome(), "503 ServiceUnavailable");
+    cluster.hosts[0].change(vec![Op::Enqueue { due: Timestamp(0), job }]);
+    cluster.run(0, Job::Queue);
+    cluster.down(&[]);
+    cluster.settle();
+    let reply = cluster.ask(1, Ask::get("/bucket/k?versionId=null"));
+    assert_eq!(reply.outcome(), "200", "{}", reply.text());
+    assert!(reply.body == body);
+}
