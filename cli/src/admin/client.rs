@@ -186,7 +186,12 @@ impl Client {
     /// The server's error, with advice that the server cannot give.
     fn refused(&self, status: u16, document: &Value) -> Failure {
         let message = document["message"].as_str().unwrap_or("no message");
+        let is_unknown = document["code"] == "NoSuchCall"
+            || ["unknown field", "unknown variant"].iter().any(|words| message.contains(words));
         let hint = match status {
+            400 | 404 if is_unknown && !self.is_source => {
+                ". If the daemon is older than this `mews`, upgrade it; `mews status` shows its version"
+            }
             401 | 403 if self.is_source => ". Check --token",
             401 | 403 => ". Check the admin token: --token, MEWS_ADMIN_TOKEN or --dir",
             _ => "",

@@ -23,6 +23,10 @@ const NAME: &str = "console link";
 pub fn console(client: &Client) -> Result<Done, Failure> {
     let url = format!("{}console/", client.url());
     let status = client.get("GetClusterStatus", &[])?;
+    if status["advice"].is_null() {
+        let reason = "the daemon runs 0.1.0, which has no web console; upgrade it first";
+        return Err(Failure::Failed(reason.to_owned()));
+    }
     if status["layoutVersion"] == 0 {
         // No node stores tokens yet.
         let words =

@@ -107,10 +107,15 @@ impl Teller {
 /// The progress of a layout change, which includes copying all blocks.
 fn look_at_transition(client: &Client) -> Result<Stage, Failure> {
     let history = client.get("GetClusterLayoutHistory", &[])?;
-    if let Some(end) = transition_end(&history) {
+    let end = transition_end(&history);
+    if let Some(end) = end.clone().filter(|_| history["copying"].is_object()) {
         return Ok(Stage::Through(end));
     }
     let workers = find::at_nodes(client, "ListWorkers", "*", Some(&json!({})))?;
+    // Release 0.1.0 does not count missing copies. Only its queues tell of them.
+    if let Some(end) = end.filter(|_| blocks_left(&workers).is_none()) {
+        return Ok(Stage::Through(end));
+    }
     let changing = !list(&history["waitingFor"]).is_empty();
     let steps = if changing { layout::waiting(&history) } else { layout::copying(&history) };
     let steps = steps.trim_end().replace('\n', " ");

@@ -121,12 +121,15 @@ fn permit(
         return Err(Failure::Usage(reason.to_owned()));
     }
     let (bucket, key) = (find::bucket(client, bucket)?, find::key(client, key)?);
-    let body = json!({
+    let mut body = json!({
         "bucketId": bucket,
         "accessKeyId": key,
         "permissions": { "read": read, "write": write, "owner": owner },
-        "prefix": prefix,
     });
+    // Daemons refuse fields that they do not know, even if they are null.
+    if let Some(prefix) = prefix {
+        body["prefix"] = json!(prefix);
+    }
     let json = client.post(call, &body)?;
     Ok(Done::new(json, move |bucket| {
         let grant = list(&bucket["keys"]).iter().find(|it| it["accessKeyId"] == key.as_str());
