@@ -14,6 +14,7 @@ use std::{io::Write, process::ExitCode};
 
 use admin::Failure;
 use command::{Command, TopLevel};
+use mews_core::release::Build;
 use page::Screen;
 
 /// Exit code of a success.
@@ -37,7 +38,7 @@ fn main() -> ExitCode {
         Err(exit) if exit.status.is_ok() => say(&mut std::io::stdout(), &exit.output, DONE),
         Err(exit) => misused(&program, &exit.output),
         Ok(TopLevel { version: true, .. }) => {
-            let text = format!("{program} {}\n", env!("CARGO_PKG_VERSION"));
+            let text = format!("{program} {}\n", Build::current(option_env!("MEWS_COMMIT")));
             say(&mut std::io::stdout(), &text, DONE)
         }
         Ok(TopLevel { command: None, .. }) => {

@@ -64,7 +64,9 @@ pub use mews_store as store;
 pub use mews_store::{block, table};
 pub use mews_wire as wire;
 
-pub use mews_base::{api, checksum, error, id, metrics, seed, size, span, spelling, time};
+pub use mews_base::{
+    api, checksum, error, id, level, metrics, release, seed, size, span, spelling, time,
+};
 
 pub mod admin;
 pub mod daemon;

@@ -11,7 +11,7 @@ use runtime::Smol;
 use workers::Workers;
 
 fn main() -> ExitCode {
-    process::main("mewsd-smol", run)
+    process::main("mewsd-smol", option_env!("MEWS_COMMIT"), run)
 }
 
 fn run(setup: &Setup, bounds: &Bounds) -> Result<(), StartupError> {

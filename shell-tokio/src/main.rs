@@ -11,7 +11,7 @@ use runtime::Tokio;
 use tokio::runtime::Builder;
 
 fn main() -> ExitCode {
-    process::main("mewsd", run)
+    process::main("mewsd", option_env!("MEWS_COMMIT"), run)
 }
 
 fn run(setup: &Setup, bounds: &Bounds) -> Result<(), StartupError> {

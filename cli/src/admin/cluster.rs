@@ -1,7 +1,10 @@
 //! `mews status`, `mews health`, `mews stats`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::advice::{self, Advice};
+use mews_core::{
+    admin::advice::{self, Advice},
+    release::Build,
+};
 use serde_json::Value;
 
 use super::{
@@ -87,6 +90,7 @@ pub(super) fn show_status(status: &Value) -> Page {
     for node in list(&status["nodes"]) {
         let role = &node["role"];
         let state = match (&node["isUp"], &node["lastSeenSecsAgo"]) {
+            _ if node["refusal"].is_string() => "refused".to_owned(),
             (Value::Bool(true), _) if node["recovering"] == true => "recovering".to_owned(),
             (Value::Bool(true), _) => "up".to_owned(),
             (_, Value::Null) => "down".to_owned(),
@@ -105,10 +109,19 @@ pub(super) fn show_status(status: &Value) -> Page {
             zone,
             capacity,
             bytes(&node["dataPartition"]["available"]),
-            text(&node["garageVersion"]),
+            Build { version: &text(&node["garageVersion"]), commit: node["commit"].as_str() }
+                .to_string(),
         ]);
     }
-    advice::of_status(status).into_iter().fold(Page::new().table(rows).gap(), advise)
+    read_advice(status).into_iter().fold(Page::new().table(rows).gap(), advise)
+}
+
+/// The daemon's advice, because a later release knows of more problems than this program. Release 0.1.0 gives none.
+fn read_advice(status: &Value) -> Vec<Advice> {
+    let Some(given) = status["advice"].as_array() else { return advice::of_status(status) };
+    let read =
+        |line: &Value| Advice { is_warning: line["isWarning"] == true, text: text(&line["text"]) };
+    given.iter().map(read).collect()
 }
 
 fn advise(page: Page, Advice { is_warning, text }: Advice) -> Page {

@@ -55,6 +55,34 @@ The job queue failed 2 times in a row; see `mews worker list`.
 }
 
 #[test]
+fn the_status_shows_commits_refused_nodes_and_an_unfinished_upgrade() {
+    let mut status = a_status();
+    status["nodes"][0]["garageVersion"] = json!("0.3.0");
+    status["nodes"][0]["commit"] = json!("1a2b3c4");
+    let waiting = json!([{ "node": TWO, "reason": "node cellar runs 0.2.0; upgrade it first" }]);
+    status["level"] = json!({ "release": "0.2.0", "waitingFor": waiting });
+    let text = plain(cluster::show_status(&status));
+    assert!(text.contains("931 GiB  0.3.0 (1a2b3c4)\n"), "{text}");
+    let note =
+        "Only the features of 0.2.0 are available: node cellar runs 0.2.0; upgrade it first.";
+    assert!(text.contains(note), "{text}");
+    status["nodes"][1]["refusal"] = json!("node cellar runs 0.1.0");
+    let text = plain(cluster::show_status(&status));
+    assert!(
+        text.contains(" refused ") && text.contains("Refused: node cellar runs 0.1.0."),
+        "{text}"
+    );
+    assert!(!text.contains(note), "{text}");
+}
+
+#[test]
+fn the_status_shows_the_advice_of_a_later_release() {
+    let mut status = a_status();
+    status["advice"] = json!([{ "isWarning": true, "text": "A problem that is new." }]);
+    assert!(plain(cluster::show_status(&status)).ends_with("\n\nA problem that is new.\n"));
+}
+
+#[test]
 fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
     let mut status = a_status();
     let missing =

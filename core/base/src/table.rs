@@ -1,9 +1,9 @@
 //! The tables of a node's database.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(into = "u8", try_from = "u8")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(try_from = "u8")]
 pub enum Table {
     /// Format marker and version, boot counter: a handful of local rows.
     Meta,
@@ -116,6 +116,13 @@ impl Table {
             Self::Event => "event",
             Self::Delivered => "delivered",
         }
+    }
+}
+
+/// Encodes as its number. The name of the type is not encoded: by it, the simulator finds the tables in a message.
+impl Serialize for Table {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_struct("Table", &u8::from(*self))
     }
 }
 

@@ -19,6 +19,7 @@ pub use quorums::{Consistency, Quorums, Replicas};
 use crate::placement::layout::Layout;
 use mews_base::{
     id::{NodeId, Position},
+    level::{Item, Level, LevelTooLow},
     metrics::Metrics,
     time::Timestamp,
 };
@@ -39,6 +40,10 @@ pub struct View {
     pub recovering: bool,
     /// The newest layout of which the own database has all rows, as it says itself; 0 for a new one.
     pub complete: u64,
+    /// The level of the cluster.
+    pub level: Level,
+    /// What keeps the level below that of this node, and what to do about it.
+    pub level_obstacle: Option<String>,
     pub config: Config,
     /// The counters of all events. The only mutable part of a view; no decision depends on it.
     pub metrics: Arc<Metrics>,
@@ -48,7 +53,31 @@ impl View {
     /// The view of a single-node cluster.
     pub fn single(node: NodeId, boot: u64, config: Config) -> Self {
         let (ring, peers, metrics) = (Ring::single(node), BTreeMap::new(), Arc::default());
-        Self { node, boot, ring, peers, recovering: false, complete: 1, config, metrics }
+        let (level, level_obstacle) = (Level::CURRENT, None);
+        Self {
+            node,
+            boot,
+            ring,
+            peers,
+            recovering: false,
+            complete: 1,
+            level,
+            level_obstacle,
+            config,
+            metrics,
+        }
+    }
+
+    /// Checks that the cluster has the level that an item needs.
+    ///
+    /// # Errors
+    /// The refusal, which names the node to upgrade.
+    pub fn check_level(&self, item: Item<'_>) -> Result<(), LevelTooLow> {
+        if self.level >= Level::CURRENT || item.level() <= self.level {
+            return Ok(());
+        }
+        let obstacle = self.level_obstacle.as_deref().unwrap_or("see `mews status`, then retry");
+        Err(LevelTooLow { needed: item.level(), obstacle: obstacle.to_owned() })
     }
 
     /// The same view for jobs that delete data. Its quorums overlap in every consistency mode. A weaker mode may cost a

@@ -348,7 +348,7 @@ impl<'a, R: Runtime> Run<'a, R> {
 
     fn handle(&mut self, news: News<Waiter, R::Task>) {
         match news {
-            News::Up(peer) => self.up(peer),
+            News::Up { peer, protocol } => self.up(peer, protocol),
             News::Measured(rtt) => {
                 let now = self.host.clock.now();
                 let (end, peer) = (&self.end, self.peer);
@@ -379,11 +379,11 @@ impl<'a, R: Runtime> Run<'a, R> {
         }
     }
 
-    fn up(&mut self, peer: NodeId) {
+    fn up(&mut self, peer: NodeId, protocol: u8) {
         self.peer = Some(peer);
         let now = self.host.clock.now();
         let enter = |id| drop(self.host.links.lock().insert(id, Arc::clone(self.link)));
-        self.host.with_node(|node| self.end.up(node, now, peer, enter));
+        self.host.with_node(|node| self.end.up(node, now, peer, protocol, enter));
         self.host.nudge.notify_one();
     }
 
@@ -412,7 +412,7 @@ impl<R: Runtime> Drop for Run<'_, R> {
         let (closed, news) = self.link.line.close();
         for news in news {
             match news {
-                News::Up(_) | News::Measured(_) | News::Asked(..) => {}
+                News::Up { .. } | News::Measured(_) | News::Asked(..) => {}
                 News::Answered(waiter, answer) => drop(waiter.send(answer)),
                 News::Cancelled(serving) => drop(serving),
             }

@@ -115,12 +115,19 @@ impl<H, P> End<H, P> {
 
     /// Reports the end of the handshake. `enter` registers a new id in the same step in which the node learns it, so
     /// that the first call through it finds the connection.
-    pub fn up(&mut self, node: &mut Node, now: Now, peer: NodeId, enter: impl FnOnce(LinkId)) {
+    pub fn up(
+        &mut self,
+        node: &mut Node,
+        now: Now,
+        peer: NodeId,
+        protocol: u8,
+        enter: impl FnOnce(LinkId),
+    ) {
         self.handshake = None;
         match self.id {
-            Some(id) => node.link_up(now, id, peer, self.address.clone()),
+            Some(id) => node.link_up(now, id, peer, protocol, self.address.clone()),
             None => {
-                let id = node.link_accepted(now, peer, self.address.clone());
+                let id = node.link_accepted(now, peer, protocol, self.address.clone());
                 enter(id);
                 self.id = Some(id);
             }
@@ -159,6 +166,7 @@ mod tests {
         node::{Contact, NodeEffect, Setup},
         seed::Seed,
         view::Config,
+        wire::VERSIONS,
     };
 
     use super::*;
@@ -199,7 +207,7 @@ mod tests {
         assert_eq!((end.id(), end.address()), (None, "10.0.0.2:50000"));
         end.measured(&mut node, now, Duration::from_millis(1));
         let mut entered = None;
-        end.up(&mut node, now, PEER, |link| entered = Some(link));
+        end.up(&mut node, now, PEER, VERSIONS.1, |link| entered = Some(link));
         assert!(entered.is_some() && end.id() == entered);
         assert_eq!(node.link_to(PEER), entered);
         end.measured(&mut node, now, Duration::from_millis(7));
@@ -213,7 +221,7 @@ mod tests {
         let mut node = node();
         let mut end = dialled(&mut node);
         let link = end.id();
-        end.up(&mut node, Now::default(), PEER, |_| panic!("it has one"));
+        end.up(&mut node, Now::default(), PEER, VERSIONS.1, |_| panic!("it has one"));
         assert!(link.is_some() && node.link_to(PEER) == link);
         assert_eq!(trouble(&node), None);
     }

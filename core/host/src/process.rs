@@ -14,6 +14,7 @@ use mews_core::daemon::{
     startup::StartupError,
     texts::{self, Ready},
 };
+use mews_core::release::Build;
 
 use crate::{
     clock::Clock,
@@ -23,7 +24,12 @@ use crate::{
 };
 
 /// The `main` of the daemon `name`: reads the command line, starts the log, and runs the daemon until it ends.
-pub fn main(name: &str, run: impl FnOnce(&Setup, &Bounds) -> Result<(), StartupError>) -> ExitCode {
+/// `commit` is the commit that it was built from.
+pub fn main(
+    name: &str,
+    commit: Option<&'static str>,
+    run: impl FnOnce(&Setup, &Bounds) -> Result<(), StartupError>,
+) -> ExitCode {
     let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let program = words.next().unwrap_or_else(|| name.to_owned());
     let words: Vec<String> = words.collect();
@@ -34,7 +40,7 @@ pub fn main(name: &str, run: impl FnOnce(&Setup, &Bounds) -> Result<(), StartupE
         Err(text) => return say(&mut io::stderr(), &format!("{text}\n"), args::EXIT_USAGE),
     };
     logger::start(logging);
-    let setup = match args::parse(&program, &words, |name| std::env::var(name).ok()) {
+    let mut setup = match args::parse(&program, &words, |name| std::env::var(name).ok()) {
         Invocation::Quickstart(quickstart) => Setup::from(quickstart),
         Invocation::Serve { config, adopt_data } => match config::read(&config) {
             Ok(Checked { setup, notes }) => {
@@ -47,9 +53,14 @@ pub fn main(name: &str, run: impl FnOnce(&Setup, &Bounds) -> Result<(), StartupE
         },
         Invocation::Check { config } => return check(name, &config),
         Invocation::Restore { from, store } => return restore(name, &from, store),
+        Invocation::Version => {
+            let text = format!("{name} {}\n", Build::current(commit));
+            return say(&mut io::stdout(), &text, args::EXIT_DONE);
+        }
         Invocation::Say(text) => return say(&mut io::stdout(), &text, args::EXIT_DONE),
         Invocation::Misused(text) => return say(&mut io::stderr(), &text, args::EXIT_USAGE),
     };
+    setup.config.commit = commit;
     match run(&setup, &machine::measure()) {
         Ok(()) => ExitCode::from(args::EXIT_DONE),
         Err(error) => say(&mut io::stderr(), &format!("{name}: {error}\n"), args::EXIT_FAILED),

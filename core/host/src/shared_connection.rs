@@ -36,7 +36,7 @@ struct State<W, S> {
 /// Events for the loop of a connection.
 pub enum News<W, S> {
     /// The peer is authenticated, and requests may flow.
-    Up(NodeId),
+    Up { peer: NodeId, protocol: u8 },
     /// The smoothed round-trip time has changed.
     Measured(Duration),
     /// A request of the peer. Requires a [`SharedConnection::respond`].
@@ -165,7 +165,7 @@ impl<W, S> State<W, S> {
         let mut news = Vec::new();
         while let Some(event) = self.connection.poll_event() {
             news.extend(match event {
-                Event::Established { peer } => Some(News::Up(peer)),
+                Event::Established { peer, protocol } => Some(News::Up { peer, protocol }),
                 Event::Request { stream, message, .. } => {
                     self.serving.insert(stream, None);
                     Some(News::Asked(stream, message))
@@ -216,7 +216,7 @@ mod tests {
 
         fn tell(told: &mut Vec<String>, asked: &mut Vec<StreamId>, news: News<&str, &str>) {
             told.push(match news {
-                News::Up(_) => "up".to_owned(),
+                News::Up { .. } => "up".to_owned(),
                 News::Measured(rtt) => format!("{rtt:?} away"),
                 News::Asked(stream, message) => {
                     asked.push(stream);

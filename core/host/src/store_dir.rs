@@ -24,6 +24,7 @@ use mews_core::{
     },
     id::{ClusterId, DatabaseId, NodeId},
     job::variables,
+    level::Level,
     node::{self, Api, Node, Saved, SetupError, StateFile, layouts},
     seed::Seed,
     service::Service,
@@ -191,6 +192,7 @@ impl StoreDir {
         let node = node::Setup {
             id,
             boot: db.boot(),
+            level: Level::CURRENT,
             config,
             seed: Seed::new(random()?),
             hostname: machine::hostname(),

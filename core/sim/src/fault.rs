@@ -96,6 +96,8 @@ pub enum Fault {
     Deliveries,
     /// Keys are not frozen while they are copied to their new shards.
     Freeze,
+    /// Nodes of the release before claim the level of this one.
+    Levels,
 }
 
 impl Fault {
@@ -122,7 +124,7 @@ impl Fault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 30] = [
+    pub const CLUSTER: [Self; 31] = [
         Self::QuorumOfOne,
         Self::EarlyAnswer,
         Self::Sync,
@@ -153,6 +155,7 @@ impl Fault {
         Self::Checksums,
         Self::Deliveries,
         Self::Freeze,
+        Self::Levels,
     ];
 
     /// The name on the command line and in scenarios.
@@ -204,6 +207,7 @@ impl Fault {
             Self::Checksums => "checksums",
             Self::Deliveries => "deliveries",
             Self::Freeze => "freeze",
+            Self::Levels => "levels",
         }
     }
 

@@ -75,7 +75,8 @@ pub fn batch(fault: Fault, batch: &mut Batch) {
         | Fault::HandOver
         | Fault::CopiedBlocks
         | Fault::Checksums
-        | Fault::Deliveries => {}
+        | Fault::Deliveries
+        | Fault::Levels => {}
     }
 }
 

@@ -18,6 +18,7 @@ pub mod fault_injection;
 pub mod founders;
 pub mod history;
 pub mod host;
+mod level_check;
 pub mod linearizability;
 pub mod matrix;
 pub mod name_history;

@@ -166,6 +166,7 @@ fn describe(met: &Met) -> String {
         (met.absences, "long absences"),
         (met.skews, "clocks set wrong"),
         (met.layouts, "layouts"),
+        (met.upgrades, "releases installed"),
         (met.moves, "buckets resharded"),
         (met.unavailable, "answers of 503"),
     ];

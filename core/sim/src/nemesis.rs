@@ -106,6 +106,7 @@ impl Stress {
             Disruption::Wipe => self.wipe(),
             Disruption::Layout => self.change_layout(),
             Disruption::PutBack => self.put_back(),
+            Disruption::Upgrade => self.change_release(),
         }
         Ok(())
     }
@@ -115,7 +116,7 @@ impl Stress {
         self.cluster.wake_in(wait, WHOLE);
     }
 
-    fn down(&self) -> usize {
+    pub(crate) fn down(&self) -> usize {
         self.cluster.hosts.iter().filter(|host| !host.is_up()).count()
     }
 
@@ -129,7 +130,8 @@ impl Stress {
         Some(host)
     }
 
-    fn end(&mut self, host: usize, how: Crash) {
+    /// Ends the process of a host, which starts again after some time.
+    pub(crate) fn end(&mut self, host: usize, how: Crash) {
         self.stop(host, how);
         let wait = self.some_time();
         self.cluster.wake_in(wait, BOOT + host as u64);

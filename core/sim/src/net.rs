@@ -450,13 +450,15 @@ impl Net {
         self.next += 1;
         let port = 40_000 + number % 20_000;
         let (dialler, answerer) = (hosts[host].node, hosts[to].node);
-        let theirs = hosts[to].link_accepted(world, dialler, format!("host-{host}:{port}"));
+        let protocol = hosts[host].protocol().min(hosts[to].protocol());
+        let theirs =
+            hosts[to].link_accepted(world, dialler, protocol, format!("host-{host}:{port}"));
         let end = |host, link| End { host, link, alive: true, rtt: None };
         let ends = [end(host, link), end(to, theirs)];
         self.ends.insert((host, link), (number, 0));
         self.ends.insert((to, theirs), (number, 1));
         self.conns.insert(number, Conn { ends, calls: BTreeMap::new(), held: Vec::new() });
-        hosts[host].link_up(world, link, answerer, address);
+        hosts[host].link_up(world, link, answerer, protocol, address);
         world.trace.mark(world.now, &[2, host as u64, to as u64], || {
             format!("host {host} is connected to {to} by connection {number}")
         });

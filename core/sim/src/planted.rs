@@ -12,6 +12,7 @@
 //! | references equal to blocks | `check::references`, `local` | references, fetch |
 //! | counters equal to a recount | `check::counters` | counters |
 //! | each acknowledged write has an event | `stress::events` | deliveries |
+//! | a node of the release before gets only what it understands | `level_check` | levels |
 //! | a name has one winner; a deleted bucket takes nothing with it | `name_history::find` | promises, seal |
 //!
 //! Bugs that have lost acknowledged data, and the faults that reproduce them:
@@ -96,7 +97,7 @@ const fn scripted(fault: Fault, script: Script) -> Planted {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [Planted; 49] = [
+pub const ALL: [Planted; 50] = [
     alone(Fault::DatabaseSync),
     alone(Fault::JournalSync),
     alone(Fault::FileSync),
@@ -212,6 +213,7 @@ pub const ALL: [Planted; 49] = [
     scripted(Fault::HandOver, scripts::LEFT_OUT_AND_ALIVE),
     scripted(Fault::CopiedBlocks, scripts::COPIED_FROM_ONE_FILE),
     struck(Fault::Checksums, Disaster::RowRot, &[("small_only", "yes")]),
+    cluster(Fault::Levels, &[("faults", ""), ("upgrade", "yes"), ("night", "no")]),
     cluster(Fault::Deliveries, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
     cluster(
         Fault::Freeze,

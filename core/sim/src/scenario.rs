@@ -209,6 +209,7 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
             plan.faults = faults.collect::<Result<_, _>>()?;
         }
         "reshard" if value == "yes" => plan.reshard(seed),
+        "upgrade" if value == "yes" => plan.upgrade(),
         "degraded" if value == "yes" => {
             plan.options.config.consistency = Consistency::Degraded;
         }

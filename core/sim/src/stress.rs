@@ -5,6 +5,7 @@ mod calls;
 mod events;
 mod reshard;
 mod start;
+mod upgrade;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -147,6 +148,7 @@ impl Stress {
         self.count_moves();
         self.heal()?;
         self.converge()?;
+        self.await_level()?;
         self.read_all()?;
         self.events()?;
         self.disasters()?;
@@ -365,6 +367,7 @@ impl Stress {
         self.calm = true;
         self.cluster.net.heal(&mut self.cluster.world);
         self.cluster.net.weather.reset_every = 0;
+        self.upgrade_remaining_hosts();
         for host in 0..self.cluster.hosts.len() {
             self.cluster.hosts[host].set_slow(1);
             self.cluster.hosts[host].set_skew(0);

@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use mews_core::view::{Config, Consistency, Resharding};
+use mews_core::{
+    level::Level,
+    view::{Config, Consistency, Resharding},
+};
 
 use crate::{
     clients::Habits, database::Engine, disaster::Disaster, fault::Fault, host::Options,
@@ -78,6 +81,8 @@ pub enum Disruption {
     Layout,
     /// A host's database is restored from a copy.
     PutBack,
+    /// A host gets this release, or goes back to the one before. Only by [`Plan::upgrade`].
+    Upgrade,
 }
 
 impl Disruption {
@@ -113,6 +118,7 @@ impl Disruption {
             Self::Wipe => "wipe",
             Self::Layout => "layout",
             Self::PutBack => "put-back",
+            Self::Upgrade => "upgrade",
         }
     }
 
@@ -161,6 +167,11 @@ fn reshards(seed: u64) -> bool {
     seed > 40 && seed % 11 == 9
 }
 
+/// Whether a seed's cluster is upgraded. Some are, but none of those that were recorded before.
+fn upgrades(seed: u64) -> bool {
+    seed > 40 && [2, 14].contains(&(seed % 23))
+}
+
 /// The disasters of a seed: none for three of four seeds, one or two for the others.
 fn disasters(seed: u64) -> Vec<Disaster> {
     let mut rng = Rng::new(seed ^ 0x6469_7361_7374);
@@ -181,7 +192,17 @@ impl Plan {
         if reshards(seed) {
             plan.reshard(seed);
         }
+        if upgrades(seed) {
+            plan.upgrade();
+        }
         plan
+    }
+
+    /// Starts all hosts with the release before, and upgrades them while clients and faults go on.
+    pub fn upgrade(&mut self) {
+        self.options.level = Level::OLDEST_PEER;
+        // About every third fault, so that most runs upgrade their last host before the faults end.
+        self.faults.extend(vec![Disruption::Upgrade; 1 + self.faults.len() / 2]);
     }
 
     /// Lets every bucket with an object move to more shards, a few keys at a time, while clients and faults go on.
@@ -241,7 +262,7 @@ impl Plan {
         // Some runs are so long that tombstones from their start are collected before their end.
         let slow = Rng::new(seed ^ 0x736c_6f77).one_in(10);
         Self {
-            options: Options { config, engine, alone: false, fault: None, keep_trace: false },
+            options: Options { config, engine, alone: false, ..Options::default() },
             zones,
             spare,
             gateways,

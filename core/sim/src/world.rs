@@ -59,6 +59,8 @@ pub struct Met {
     /// Clocks that were set wrong.
     pub skews: u64,
     pub layouts: u64,
+    /// Hosts that got another release.
+    pub upgrades: u64,
     /// Buckets that had moved to more shards when the faults ended.
     pub moves: u64,
     /// Answers with a temporary error.
@@ -84,6 +86,7 @@ impl std::ops::AddAssign for Met {
         self.absences += more.absences;
         self.skews += more.skews;
         self.layouts += more.layouts;
+        self.upgrades += more.upgrades;
         self.moves += more.moves;
         self.unavailable += more.unavailable;
     }

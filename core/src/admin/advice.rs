@@ -88,8 +88,22 @@ pub fn of_status(status: &Value) -> Vec<Advice> {
             text(&job["failures"])
         ))
     });
-    let all = of_layout(status).into_iter().chain(nodes);
+    let all = of_layout(status).into_iter().chain(of_level(status)).chain(nodes);
     all.chain(of_certificates(status)).chain(failing).collect()
+}
+
+/// An unfinished upgrade, and the nodes that are refused because of their release.
+fn of_level(status: &Value) -> Vec<Advice> {
+    let refused: Vec<&Value> =
+        list(&status["nodes"]).iter().filter(|node| node["refusal"].is_string()).collect();
+    let refusals = refused.iter().map(|node| format!("Refused: {}.", text(&node["refusal"])));
+    let release = text(&status["level"]["release"]);
+    let waiting = list(&status["level"]["waitingFor"]).iter();
+    let waiting = waiting.filter(|each| refused.iter().all(|node| node["id"] != each["node"]));
+    let waiting = waiting.map(|each| {
+        note(format!("Only the features of {release} are available: {}.", text(&each["reason"])))
+    });
+    refusals.map(warning).chain(waiting).collect()
 }
 
 /// TLS certificates that expire soon. Nodes with the same certificate share a line.

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     id::NodeId,
+    level::Level,
     node::{
         Contact,
         control::{Command, Report},
@@ -90,6 +91,15 @@ pub(super) fn get_status(view: &View, status: &Status) -> Value {
             Consistency::Dangerous => "dangerous",
         },
         "copying": copying_json(&status.copying()),
+        "level": {
+            "current": status.history.level().0,
+            "supported": Level::CURRENT.0,
+            "release": status.history.level().release(),
+            "waitingFor": status.obstacles.iter().map(|obstacle| json!({
+                "node": obstacle.node.to_string(),
+                "reason": obstacle.reason,
+            })).collect::<Vec<_>>(),
+        },
         "nodes": nodes,
         "jobs": status.jobs.iter().map(|job| json!({
             "name": job.job.name(),
@@ -113,6 +123,8 @@ fn node_json(status: &Status, node: &NodeStatus) -> Value {
     json!({
         "id": node.id.to_string(),
         "garageVersion": node.version,
+        "commit": node.commit,
+        "refusal": node.refusal,
         "addr": node.address,
         "hostname": node.hostname,
         "isUp": node.up,

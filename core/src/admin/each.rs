@@ -89,6 +89,7 @@ pub(super) async fn here(cx: Cx, view: &View, call: Call, body: &[u8]) -> Result
         Call::GetNodeInfo => Ok(json!({
             "nodeId": view.node.to_string(),
             "garageVersion": env!("CARGO_PKG_VERSION"),
+            "commit": view.config.commit,
             "garageFeatures": [],
             "rustVersion": env!("CARGO_PKG_RUST_VERSION"),
             "dbEngine": "redb",

@@ -22,8 +22,9 @@ use super::{
 use crate::{
     effect::ResponseBody,
     http::{RequestHead, ResponseHead},
+    level::Item,
     metrics::page::CONTENT_TYPE,
-    s3::body::S3BodyDecoder,
+    s3::{body::S3BodyDecoder, error::S3Error},
     task::Cx,
     view::View,
     visit::Visit,
@@ -161,6 +162,7 @@ async fn answer(
     }
     let call = call(&head.method, path)?;
     let holder = admit(cx, view, tokens, head.get("authorization"), call.name()).await?;
+    view.check_level(Item::Call(call.name())).map_err(S3Error::from)?;
     let query = Query::parse(call, head.path_and_query().1.unwrap_or_default())?;
     let body = match head.body_len {
         Some(0) => Bytes::new(),

@@ -129,7 +129,9 @@ fn the_status_of_a_node_alone_has_this_shape() {
         "waitingFor": [],
         "consistencyMode": "consistent",
         "copying": { "complete": false, "blocks": 0, "failed": 0, "bytes": 0, "unknown": [id] },
+        "level": { "current": 3, "supported": 3, "release": "0.3.0", "waitingFor": [] },
         "nodes": [{
+            "commit": null, "refusal": null,
             "id": id, "garageVersion": "x", "addr": "127.0.0.1:3901", "hostname": "", "isUp": true,
             "lastSeenSecsAgo": null,
             "role": { "zone": "default", "capacity": null, "tags": [] },
@@ -267,7 +269,7 @@ fn whether_a_node_was_met_is_told() {
     let refused = meeting(&node, now(2)).expect_err("nobody is there");
     assert!(refused.contains("host:3901: connection refused"), "{refused}");
     let second = dial(&mut node, now(9));
-    node.link_up(now(9), second, NodeId([9; 32]), contact.address.clone());
+    node.link_up(now(9), second, NodeId([9; 32]), crate::wire::VERSIONS.1, contact.address.clone());
     assert_eq!(meeting(&node, now(9)), Ok(NodeId([9; 32])));
     let own = "127.0.0.1:3901".parse::<Contact>().expect("it is an address");
     node.connect(now(9), own.clone());

@@ -29,6 +29,7 @@ const usage = async (options) => {
 const KINDS = { healthy: "good", degraded: "warning", unavailable: "bad" };
 
 export function nodeState(node) {
+  if (node.refusal) return badge("refused", "bad");
   if (!node.isUp) return badge(node.lastSeenSecsAgo ? `down for ${node.lastSeenSecsAgo}` : "down", "bad");
   return node.recovering ? badge("recovering", "warning") : badge("up", "good");
 }
@@ -45,7 +46,7 @@ function nodeCard(node, own) {
       h("dt", {}, "ID"), h("dd", {}, h("code", {}, shortId(node.id))),
       h("dt", {}, "Address"), h("dd", {}, node.addr ?? "–"),
       h("dt", {}, "Capacity"), h("dd", {}, role ? (role.capacity === null ? "gateway" : givenBytes(role.capacity)) : "no role"),
-      h("dt", {}, "Version"), h("dd", {}, node.garageVersion ?? "–")));
+      h("dt", {}, "Version"), h("dd", {}, node.commit ? `${node.garageVersion} (${node.commit})` : node.garageVersion ?? "–")));
 }
 
 function view({ health, space, layoutVersion, nodes, advice, node }) {

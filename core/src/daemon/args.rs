@@ -33,7 +33,9 @@ pub enum Invocation {
         /// The store.
         store: Store,
     },
-    /// Print this on stdout and exit with 0: `--help`, `--version`, `config-reference`.
+    /// Print version and commit.
+    Version,
+    /// Print this on stdout and exit with 0: `--help`, `config-reference`.
     Say(String),
     /// Print this on stderr and exit with [`EXIT_USAGE`].
     Misused(String),
@@ -181,9 +183,7 @@ pub fn parse(
     match TopLevel::from_args(&[program], &args) {
         Err(exit) if exit.status.is_ok() => Invocation::Say(exit.output),
         Err(exit) => Invocation::Misused(with_hint(program, &exit.output)),
-        Ok(TopLevel { version: true, .. }) => {
-            Invocation::Say(format!("{program} {}\n", env!("CARGO_PKG_VERSION")))
-        }
+        Ok(TopLevel { version: true, .. }) => Invocation::Version,
         Ok(TopLevel { command: Some(Command::Quickstart(args)), .. }) => {
             match args.completed(environment) {
                 Ok(args) => Invocation::Quickstart(args),
@@ -394,7 +394,7 @@ mod tests {
 
     #[test]
     fn version_and_help_go_to_stdout() {
-        let version = Invocation::Say(format!("mewsd {}\n", env!("CARGO_PKG_VERSION")));
+        let version = Invocation::Version;
         assert_eq!(run("--version"), version);
         let Invocation::Say(help) = run("--help") else { panic!("help is an error") };
         assert!(help.contains("mewsd quickstart --dir /srv/mews"), "no example in:\n{help}");

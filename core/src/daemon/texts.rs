@@ -74,7 +74,7 @@ pub fn connectable(address: SocketAddr) -> SocketAddr {
 pub fn ready(ready: &Ready<'_>, private: bool) -> String {
     let Ready { setup, bound, node, prepared } = *ready;
     let dir = setup.home.as_deref();
-    let version = env!("CARGO_PKG_VERSION");
+    let version = crate::release::Build::current(setup.config.commit);
     let from = dir.unwrap_or(&setup.meta);
     let mut text = format!("Mews {version} is running. Data directory: {from}\n\n");
     let apis = |wanted| {

@@ -277,6 +277,13 @@ impl From<LiftError> for S3Error {
     }
 }
 
+/// Not a 503: a retry does not help before the operator has acted.
+impl From<crate::level::LevelTooLow> for S3Error {
+    fn from(refusal: crate::level::LevelTooLow) -> Self {
+        Self::new(Code::NotImplemented, refusal.to_string())
+    }
+}
+
 impl From<PeerError> for S3Error {
     fn from(error: PeerError) -> Self {
         let cause = error.to_string();

@@ -27,6 +27,7 @@ use super::{
 use crate::{
     effect::{PeerError, ResponseBody},
     http::RequestHead,
+    level::Item,
     node::{
         control::{Command, Report},
         lookups::Lookup,
@@ -304,6 +305,7 @@ async fn answer(
 
 /// Runs the operation of an allowed request.
 async fn run(cx: Cx, call: &Call, learned: &mut Learned) -> Result<Response, S3Error> {
+    call.view.check_level(Item::Operation(call.request.op.name()))?;
     if call.allowed == Allowed::Everything {
         learned.allowed(call);
         return moving::run(cx, call).await;

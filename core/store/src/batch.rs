@@ -210,7 +210,7 @@ pub struct Applied {
     pub superseded_by: Option<Stamp>,
     /// Blocks that are now forgotten, for the shell to unlink.
     pub reaped: Vec<Hash>,
-    /// The object rows of the batch that were superseded, in order. Older releases omit it.
+    /// The object rows of the batch that were superseded, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub superseded: Vec<Superseded>,
     /// The answer to the batch's [`Op::Claim`].
@@ -245,10 +245,7 @@ impl Applied {
 
     /// The later version that superseded the object row at this index of [`Batch::ops`].
     pub fn superseded(&self, op: usize) -> Option<Superseded> {
-        match (self.superseded_by, &self.superseded[..]) {
-            // Older releases do not say which row was superseded.
-            (Some(by), []) => Some(Superseded { op, by, stood: None }),
-            (_, rows) => rows.binary_search_by_key(&op, |row| row.op).ok().map(|at| rows[at]),
-        }
+        let at = self.superseded.binary_search_by_key(&op, |row| row.op).ok()?;
+        Some(self.superseded[at])
     }
 }

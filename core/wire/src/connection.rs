@@ -136,8 +136,8 @@ impl Connection {
             let mut plain = open.open(&mut input[LENGTH..LENGTH + len])?;
             pulse.heard();
             if session.unproven.take().is_some() {
-                let peer = session.peer;
-                self.events.push_back(Event::Established { peer }.into());
+                let (peer, protocol) = (session.peer, session.version);
+                self.events.push_back(Event::Established { peer, protocol }.into());
             }
             while !plain.is_empty() {
                 self.handle_frame(now, frame::next(&mut plain)?)?;
@@ -155,7 +155,7 @@ impl Connection {
         self.outbox.open(hello);
         let pulse = Pulse::new(now);
         if !self.dialer {
-            self.events.push_back(Event::Established { peer }.into());
+            self.events.push_back(Event::Established { peer, protocol: version }.into());
         }
         let unproven = self.dialer.then_some(deadline);
         self.stage =

@@ -95,13 +95,15 @@ pub struct Identity {
     pub secret: [u8; 32],
     /// Whether this machine has instructions for AES. If both ends have them, AES-GCM is used.
     pub aes: bool,
+    /// The oldest and the newest protocol version to offer.
+    pub versions: (u8, u8),
 }
 
 impl Identity {
     pub fn new(key: [u8; 32], secret: [u8; 32], aes: bool) -> Self {
         // RFC 7748 §5: the base point times the clamped scalar.
         let id = NodeId(MontgomeryPoint::mul_base_clamped(key).to_bytes());
-        Self { key, id, secret, aes }
+        Self { key, id, secret, aes, versions: VERSIONS }
     }
 }
 
@@ -118,7 +120,11 @@ pub struct StreamId(pub(crate) u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The peer is authenticated and knows the secret. The first event, and only once.
-    Established { peer: NodeId },
+    Established {
+        peer: NodeId,
+        /// The newest protocol version of both ends.
+        protocol: u8,
+    },
     /// A request of the peer. Requires one [`Connection::respond`], unless [`Event::Cancelled`] comes first.
     Request {
         stream: StreamId,

@@ -50,7 +50,7 @@ impl Opening {
         seed: Seed,
         pending: &mut BytesMut,
     ) -> Self {
-        pending.extend_from_slice(&Preamble::new(identity.aes).encode());
+        pending.extend_from_slice(&Preamble::new(identity.versions, identity.aes).encode());
         Self { identity: identity.clone(), dialer, expected, seed, shaking: None }
     }
 
@@ -82,7 +82,7 @@ impl Opening {
     }
 
     fn begin(&self, theirs: Preamble, pending: &mut BytesMut) -> Result<Shaking, WireError> {
-        let ours = Preamble::new(self.identity.aes);
+        let ours = Preamble::new(self.identity.versions, self.identity.aes);
         let (version, cipher) = ours.agree(theirs)?;
         let (first, second) = if self.dialer { (ours, theirs) } else { (theirs, ours) };
         let prologue = [first.encode(), second.encode()].concat();

@@ -4,10 +4,13 @@
 //! AES-GCM), and one reserved byte, which is ignored. Both preambles are the prologue of the handshake, so it fails if
 //! either was changed on the way.
 
+use mews_base::level::Level;
+
 use super::{WireError, noise::Cipher};
 
-/// The oldest and the newest protocol version of this release.
-pub const VERSIONS: (u8, u8) = (1, 1);
+/// The oldest and the newest protocol version of this release. They have the same frames: a version tells the
+/// [level](Level::of_protocol) of the peer.
+pub const VERSIONS: (u8, u8) = (Level::OLDEST_PEER.protocol(), Level::CURRENT.protocol());
 
 pub(super) const PREAMBLE: usize = 8;
 const MAGIC: &[u8; 4] = b"MEWS";
@@ -22,9 +25,9 @@ pub(super) struct Preamble {
 }
 
 impl Preamble {
-    pub fn new(aes: bool) -> Self {
+    pub fn new(versions: (u8, u8), aes: bool) -> Self {
         let ciphers = if aes { CHACHA | AES } else { CHACHA };
-        Self { versions: VERSIONS, ciphers, later: 0 }
+        Self { versions, ciphers, later: 0 }
     }
 
     pub fn encode(self) -> [u8; PREAMBLE] {
@@ -66,7 +69,7 @@ mod tests {
 
     #[test]
     fn the_newest_common_version_and_the_fastest_common_cipher_win() {
-        let offer = |versions, aes| Preamble { versions, ..Preamble::new(aes) };
+        let offer = Preamble::new;
         let agree = |a: Preamble, b: Preamble| {
             assert_eq!(a.agree(b).ok(), b.agree(a).ok(), "both ends must come to the same");
             a.agree(b).ok()
@@ -74,10 +77,10 @@ mod tests {
         assert_eq!(agree(offer((1, 2), true), offer((1, 1), true)), Some((1, Cipher::AesGcm)));
         assert_eq!(agree(offer((1, 3), true), offer((2, 4), false)), Some((3, Cipher::ChaChaPoly)));
         assert_eq!(agree(offer((1, 1), true), offer((2, 3), true)), None);
-        let none = Preamble { ciphers: 0, ..Preamble::new(true) };
-        assert_eq!(agree(none, Preamble::new(true)), None);
+        let none = Preamble { ciphers: 0, ..Preamble::new(VERSIONS, true) };
+        assert_eq!(agree(none, Preamble::new(VERSIONS, true)), None);
         let nonsense = offer((9, 0), true);
-        assert_eq!(agree(nonsense, Preamble::new(true)), None);
+        assert_eq!(agree(nonsense, Preamble::new(VERSIONS, true)), None);
     }
 
     #[test]
@@ -86,7 +89,7 @@ mod tests {
         assert_eq!(Preamble::decode(b"MEW"), Ok(None));
         assert_eq!(Preamble::decode(b"G"), Err(WireError::NotMews));
         assert_eq!(Preamble::decode(b"MEX"), Err(WireError::NotMews));
-        let offer = Preamble::new(true);
+        let offer = Preamble::new(VERSIONS, true);
         assert_eq!(Preamble::decode(&offer.encode()), Ok(Some(offer)));
     }
 }

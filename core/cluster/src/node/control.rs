@@ -117,6 +117,8 @@ pub enum Refusal {
     Myself,
     /// This node has never heard of that one. The id may be mistyped.
     Unknown(NodeId),
+    /// A node below the level of the cluster is to get a role. The text says what to do.
+    BelowLevel(String),
     /// No version in force names that node, so nothing waits for it.
     NoMember(NodeId),
     /// These nodes are not dead: this node is connected to them, or was until recently.
@@ -145,6 +147,7 @@ impl std::fmt::Display for Refusal {
                 f,
                 "node {node} has never connected, and layout changes would wait for it; connect it first, or use --force"
             ),
+            Self::BelowLevel(reason) => f.write_str(reason),
             Self::NoMember(node) => write!(f, "node {node} has no role in an active layout"),
             Self::Alive(nodes) => {
                 let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
@@ -196,8 +199,12 @@ impl Node {
                 }
             }
             Command::Stage { roles, parameters, force } => {
-                let given = roles.iter().filter(|(_, role)| role.is_some() && !force);
-                given.map(|(node, _)| *node).try_for_each(|node| self.is_known(node))?;
+                for (node, _) in roles.iter().filter(|(_, role)| role.is_some()) {
+                    self.check_may_get_role(*node)?;
+                    if !force {
+                        self.is_known(*node)?;
+                    }
+                }
                 let first = self.first_parameters();
                 let old = first.unwrap_or_else(|| self.history().proposed().1);
                 let parameters = parameters.map(|change| change.upon(old)).or(first);
@@ -212,6 +219,7 @@ impl Node {
             Command::Drain(node) => self.stage(now, |history| history.drain(node, wall))?,
             Command::Replace { old, new } => {
                 self.is_known(new)?;
+                self.check_may_get_role(new)?;
                 self.stage(now, |history| history.replace(old, new, wall))?;
             }
             Command::Forget(node) if node == self.view.node => return Err(Refusal::Myself),
@@ -221,6 +229,8 @@ impl Node {
             }
             Command::Apply(draft) => {
                 self.are_gone(&draft.lost)?;
+                // The level may have risen since the roles were staged.
+                draft.layout.roles.keys().try_for_each(|node| self.check_may_get_role(*node))?;
                 let fresh = ClusterId(self.seed.bytes());
                 let plan = self.change_layout(now, |history| history.apply(*draft, fresh, wall));
                 return plan.map(|plan| Report::Applied(Box::new(plan))).map_err(Refusal::Apply);
@@ -253,6 +263,14 @@ impl Node {
             || self.membership.peers.contains_key(&node)
             || self.history().members().contains(&node);
         if known { Ok(()) } else { Err(Refusal::Unknown(node)) }
+    }
+
+    /// Checks that a node may get a role. One that has a role already may keep it until its upgrade.
+    fn check_may_get_role(&self, node: NodeId) -> Result<(), Refusal> {
+        match self.membership.explain_refusal(node) {
+            Some(reason) if self.history().role(node).is_none() => Err(Refusal::BelowLevel(reason)),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// The configured parameters, if the cluster's first layout is being staged. They are staged too, so that all nodes

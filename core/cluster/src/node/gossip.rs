@@ -2,6 +2,7 @@
 
 use mews_base::{
     id::{ClusterId, Hash, NodeId},
+    level::Level,
     time::Timestamp,
 };
 use mews_store::block::disk;
@@ -55,6 +56,7 @@ pub struct NodeInfo {
     pub boot: u64,
     #[serde(rename = "h")]
     pub hostname: String,
+    /// Its [`Build`](mews_base::release::Build). Release 0.2.0 calls itself 0.1.0.
     #[serde(rename = "v")]
     pub version: String,
     /// The public address, if the operator has set one.
@@ -74,8 +76,8 @@ pub struct NodeInfo {
     /// [`Verdict::Kept`](crate::job::Verdict::Kept).
     #[serde(rename = "k", default, skip_serializing_if = "is_zero")]
     pub unconfirmed: u64,
-    /// The newest layout version for which the present holders have all rows that the node no longer holds. `None` in an
-    /// earlier release.
+    /// The newest layout version for which the present holders have all rows that the node no longer holds. `None` in
+    /// release 0.1.0.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     pub handed_over: Option<u64>,
     /// A counter that increases while the node is in use. It is on disk before it is sent.
@@ -95,6 +97,13 @@ pub struct NodeInfo {
     /// Its TLS certificate that ends first, or that it cannot get.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateInfo>,
+}
+
+impl NodeInfo {
+    /// The level of a node that speaks only protocol 1.
+    pub(super) fn level_of_protocol_1(&self) -> Level {
+        if self.handed_over.is_some() { Level(2) } else { Level(1) }
+    }
 }
 
 /// A TLS certificate as operators see it.

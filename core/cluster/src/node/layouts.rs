@@ -17,6 +17,7 @@ use std::{
 use bytes::Bytes;
 use mews_base::{
     id::{ClusterId, Hash, NodeId, RequestId},
+    level::Level,
     time::{Instant, Now},
 };
 
@@ -47,6 +48,7 @@ pub fn default_role(capacity: u64) -> Role {
 /// The saved layout of a new cluster with `node` as its only member.
 pub fn found(node: NodeId, role: Role, cluster: ClusterId) -> Vec<u8> {
     let mut history = History::new(cluster, Layout::single(node, role));
+    history.raise_level(Level::CURRENT);
     // No other node has any data, so there is nothing to wait for.
     for step in [Step::Ack, Step::Sync, Step::Read, Step::Offload] {
         history.reach(step, node, 1);
@@ -115,11 +117,13 @@ pub(super) struct Layouts {
 impl Layouts {
     pub(super) fn load(
         me: NodeId,
+        level: Level,
         saved: Option<&[u8]>,
         complete: u64,
         lost: bool,
     ) -> Result<Self, String> {
         let mut history = saved.map_or(Ok(History::default()), History::decode)?;
+        history.cap_levels(level);
         if lost && history.members().contains(&me) {
             // As in `remember`. Repeated at each start until the rows have been fetched.
             history.reach(Step::Sync, me, history.read_version());
@@ -149,7 +153,6 @@ impl Layouts {
     }
 
     /// The saved history, which this node uses.
-    #[cfg(test)]
     pub(super) fn saved(&self) -> &Arc<History> {
         &self.saved
     }
@@ -389,17 +392,11 @@ impl Layouts {
         (is_member && self.synced < version).then_some(version)
     }
 
-    /// Applies an operator's change to the history.
-    pub(super) fn change<T, E>(
-        &mut self,
-        change: impl FnOnce(&mut History) -> Result<T, E>,
-    ) -> Result<T, E> {
-        let mut changed = self.working.clone();
-        let result = change(&mut changed)?;
+    /// Replaces the working history by a changed copy of it.
+    pub(super) fn replace(&mut self, changed: History) {
         if changed != self.working {
             (self.working, self.dirty) = (changed, true);
         }
-        Ok(result)
     }
 
     /// Claims this node's progress, retires unused versions, and saves all changes.

@@ -12,6 +12,8 @@ pub struct LinkId(pub u64);
 #[derive(Clone, Debug)]
 pub(super) struct Link {
     pub(super) peer: NodeId,
+    /// The version of the protocol.
+    pub(super) protocol: u8,
     /// Whether this node has dialled.
     pub(super) outbound: bool,
     /// `HOST:PORT` of the other end: the dialled address, or the source of the connection.
@@ -28,8 +30,23 @@ pub(super) struct Link {
 
 impl Link {
     /// A connection that is established now.
-    pub(super) fn new(peer: NodeId, outbound: bool, address: String, now: Instant) -> Self {
-        Self { peer, outbound, address, since: now, boot: None, used: now, answered: None }
+    pub(super) fn new(
+        peer: NodeId,
+        protocol: u8,
+        outbound: bool,
+        address: String,
+        now: Instant,
+    ) -> Self {
+        Self {
+            peer,
+            protocol,
+            outbound,
+            address,
+            since: now,
+            boot: None,
+            used: now,
+            answered: None,
+        }
     }
 }
 
@@ -171,7 +188,7 @@ mod tests {
         let mut links = Links::default();
         let ids = [links.fresh(), links.fresh()];
         for id in ids {
-            links.insert(id, Link::new(peer, outbound, "host:1".to_owned(), at(1)));
+            links.insert(id, Link::new(peer, 1, outbound, "host:1".to_owned(), at(1)));
         }
         (links, ids)
     }
@@ -186,7 +203,7 @@ mod tests {
             assert_eq!(links.to(me, peer), Some(older));
             // The other end has found that one dead, and has dialled again.
             let newest = links.fresh();
-            links.insert(newest, Link::new(peer, false, "host:1".to_owned(), at(3)));
+            links.insert(newest, Link::new(peer, 1, false, "host:1".to_owned(), at(3)));
             assert_eq!(links.to(me, peer), Some(newest));
         }
     }

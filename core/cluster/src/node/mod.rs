@@ -22,11 +22,17 @@ mod setup;
 pub mod status;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use mews_base::{
     id::NodeId,
+    release::Build,
     seed::Seed,
     time::{Instant, Now},
 };
@@ -51,10 +57,12 @@ use lookups::Lookups;
 use membership::{Heard, Membership};
 use pace::Pacer;
 use schedule::Schedule;
+use upgrade::Upgrade;
 
 pub use links::LinkId;
 pub use service::{Service, Unserved};
 pub use setup::{Contact, Saved, Setup, SetupError, StateFile};
+pub use upgrade::Obstacle;
 
 /// The maximum number of client requests in flight. The next one gets 503 SlowDown, upon which S3 clients retry more
 /// slowly. At 10 ms each, this many are 200,000 per second, more than a node can serve: further ones would only wait
@@ -148,6 +156,7 @@ pub struct Node {
     served: usize,
     membership: Membership,
     layouts: Layouts,
+    upgrade: Upgrade,
     schedule: Schedule,
     pacer: Pacer,
     service: Arc<dyn Service>,
@@ -173,12 +182,12 @@ impl Node {
     /// The layout saved by an earlier run is damaged.
     pub fn new(mut setup: Setup, service: Arc<dyn Service>, now: Now) -> Result<Self, SetupError> {
         let Saved { layout, peers, synced, lost } = setup.saved;
-        let layouts = Layouts::load(setup.id, layout.as_deref(), synced, lost)
+        let layouts = Layouts::load(setup.id, setup.level, layout.as_deref(), synced, lost)
             .map_err(|reason| SetupError::Damaged(StateFile::Layout, reason))?;
         let card = NodeInfo {
             boot: setup.boot,
             hostname: setup.hostname,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: Build::current(setup.config.commit).to_semver(),
             address: setup.public,
             port: setup.listen,
             disk: setup.disk,
@@ -207,6 +216,7 @@ impl Node {
             served: 0,
             membership,
             layouts,
+            upgrade: Upgrade { own_level: setup.level, exempt: BTreeSet::new() },
             schedule,
             pacer: Pacer::new(now.mono),
             service,
@@ -220,7 +230,7 @@ impl Node {
             failed_at: now.mono,
             effects: Effects::default(),
         };
-        this.publish(now);
+        this.use_saved_history(now);
         Ok(this)
     }
 
@@ -230,14 +240,21 @@ impl Node {
     }
 
     /// Reports a dialled connection to `address` whose handshake is done, with this peer at the other end.
-    pub fn link_up(&mut self, now: Now, link: LinkId, peer: NodeId, address: String) {
-        self.membership.link_up(now, link, peer, address, &mut self.effects);
+    /// `protocol` is the version that the handshake has agreed on.
+    pub fn link_up(&mut self, now: Now, link: LinkId, peer: NodeId, protocol: u8, address: String) {
+        self.membership.link_up(now, link, peer, protocol, address, &mut self.effects);
         self.settle(now);
     }
 
     /// Reports a connection from a peer whose handshake is done. `address` is its source, `HOST:PORT`.
-    pub fn link_accepted(&mut self, now: Now, peer: NodeId, address: String) -> LinkId {
-        let link = self.membership.link_accepted(now, peer, &address);
+    pub fn link_accepted(
+        &mut self,
+        now: Now,
+        peer: NodeId,
+        protocol: u8,
+        address: String,
+    ) -> LinkId {
+        let link = self.membership.link_accepted(now, peer, protocol, &address, &mut self.effects);
         self.settle(now);
         link
     }
@@ -274,7 +291,7 @@ impl Node {
 
     /// The connection for requests to `peer`.
     pub fn link_to(&self, peer: NodeId) -> Option<LinkId> {
-        self.membership.link_to(peer)
+        self.membership.link_to(peer).filter(|_| self.membership.is_up(peer))
     }
 
     /// Looks for a node at this address from now on.
@@ -292,7 +309,8 @@ impl Node {
         if rpc::is_gossip(&message) {
             return Served::Reply(self.hear(now, link, peer, &message));
         }
-        if self.served >= SERVED_MAX {
+        // A peer that is not admitted yet retries after this error. After `Unreachable`, it would wait for a new connection.
+        if !self.membership.is_up(peer) || self.served >= SERVED_MAX {
             return Served::Reply(rpc::failed(PeerError::Busy));
         }
         self.served += 1;
@@ -323,7 +341,11 @@ impl Node {
         if let Some(heard) = heard {
             self.take_in(now, heard);
         }
-        let reply = self.membership.reply(peer, now, self.layouts.brief());
+        let reply = match self.membership.peer_of(link) {
+            Some(_) => self.membership.reply(peer, now, self.layouts.brief()),
+            // A refused peer gets no layouts.
+            None => rpc::failed(PeerError::Unreachable),
+        };
         self.settle(now);
         reply
     }
@@ -341,6 +363,7 @@ impl Node {
             self.layouts.lose_rows();
             self.schedule.hasten(now.mono, Job::Sync);
         }
+        self.review_level(now);
         self.layouts.advance(now, &mut self.effects);
         self.membership.answer_back(heard.peer, self.layouts.brief());
     }
@@ -374,14 +397,26 @@ impl Node {
         now: Now,
         change: impl FnOnce(&mut History) -> Result<T, E>,
     ) -> Result<T, E> {
-        let result = self.layouts.change(change);
+        let mut changed = self.history().clone();
+        let result = change(&mut changed);
+        if result.is_ok() {
+            if self.history().version() == 0 {
+                self.set_first_level(&mut changed);
+            }
+            self.layouts.replace(changed);
+        }
         self.settle(now);
         result
     }
 
     /// Forgets a peer without a role. If it is still running, it reconnects by itself.
     pub fn forget(&mut self, now: Now, peer: NodeId) {
+        // A node that is up comes back at once, and may still have data to hand over.
+        if !self.membership.is_up(peer) {
+            self.upgrade.exempt.insert(peer);
+        }
         self.membership.forget(peer, now, &mut self.effects);
+        self.review_level(now);
         self.settle(now);
     }
 
@@ -475,7 +510,7 @@ impl Node {
             NodeEvent::Saved(result) => match self.layouts.handle_saved(now, id, &result) {
                 Some(changed) => {
                     if changed {
-                        self.publish(now);
+                        self.use_saved_history(now);
                         self.membership.tell_all(now, self.layouts.brief());
                     }
                 }
@@ -483,6 +518,14 @@ impl Node {
             },
         }
         self.handle_timeout(now);
+    }
+
+    /// Puts the saved history into force.
+    fn use_saved_history(&mut self, now: Now) {
+        let required = self.layouts.saved().required_level();
+        self.membership.require_level(required, now, &mut self.effects);
+        self.publish(now);
+        self.review_level(now);
     }
 
     /// Applies the consequences of a change.

@@ -4,8 +4,9 @@ use std::{net::SocketAddr, time::Duration};
 
 use mews_base::{
     id::{ClusterId, Hash},
+    level::Level,
     seed::Seed,
-    time::{Instant, Timestamp},
+    time::{Instant, Now, Timestamp},
 };
 
 use super::gossip::{Digest, NodeInfo};
@@ -22,7 +23,7 @@ const BACKOFF: Duration = Duration::from_secs(1);
 
 /// The longest wait between attempts. A home line that was cut is in use again within a minute of its recovery, and
 /// fifty disconnected nodes cost two attempts per second.
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// A connection that has lived this long was a good one. Longer than it takes to notice a silent peer.
 const STEADY: Duration = Duration::from_secs(30);
@@ -100,6 +101,10 @@ fn half_millis(wait: Duration) -> u64 {
 pub(super) struct Peer {
     /// Its latest description of itself.
     pub(super) card: Option<NodeInfo>,
+    /// Its level at its latest connection, or this node's if that is lower.
+    pub(super) level: Option<Level>,
+    /// It is connected, and known to have the required level. Until then, only gossip passes.
+    pub(super) is_admitted: bool,
     /// The greatest [`NodeInfo::progress`] ever received from it.
     pub(super) progress: u64,
     /// How far its clock is ahead of this node's, in milliseconds.
@@ -134,6 +139,11 @@ pub(super) struct Peer {
 }
 
 impl Peer {
+    /// A peer of which this node has just heard.
+    pub(super) fn new(now: Now) -> Self {
+        Self { seen: now.wall, lost: now.mono, ..Self::default() }
+    }
+
     /// How far its clock is ahead of this node's, zero if it is behind. `None` if it is not known yet.
     pub(super) fn ahead(&self) -> Option<Duration> {
         self.skew.map(|skew| Duration::from_millis(u64::try_from(skew).unwrap_or(0)))

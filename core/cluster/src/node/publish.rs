@@ -89,6 +89,11 @@ impl Node {
         let recovering = self.is_recovering(now);
         self.membership.card.recovering = self.layouts.is_recovering();
         let complete = self.layouts.complete();
-        self.view = Arc::new(View { ring, peers, recovering, complete, ..View::clone(&self.view) });
+        let level = self.layouts.saved().level();
+        if level > self.view.level {
+            log::info!("the cluster has level {level}: all features of {} work", level.release());
+        }
+        let view = View { ring, peers, recovering, complete, level, ..View::clone(&self.view) };
+        self.view = Arc::new(view);
     }
 }

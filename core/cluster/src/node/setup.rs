@@ -4,6 +4,7 @@ use std::{fmt, str::FromStr};
 
 use mews_base::{
     id::{ClusterId, NodeId},
+    level::Level,
     seed::Seed,
 };
 
@@ -16,6 +17,8 @@ pub struct Setup {
     pub id: NodeId,
     /// The number of this start of the process.
     pub boot: u64,
+    /// The level of this node: [`Level::CURRENT`], except where a test imitates an earlier release.
+    pub level: Level,
     pub config: Config,
     /// New at every start, because version ids come from it.
     pub seed: Seed,
@@ -41,6 +44,7 @@ impl Setup {
         Self {
             id,
             boot,
+            level: Level::CURRENT,
             config,
             seed,
             hostname: String::new(),

@@ -4,11 +4,13 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use mews_base::{
     id::NodeId,
+    level::Level,
+    release::Build,
     time::{Instant, Now, Timestamp},
 };
 
 use super::{
-    Contact, Node,
+    Contact, Node, Obstacle,
     gossip::{CertificateInfo, Condition, MissingBlocks, Space},
     links::LinkId,
     pace::PaceStatus,
@@ -33,6 +35,8 @@ pub struct Status {
     pub saved: u64,
     /// All known nodes, including this one, in order of id.
     pub nodes: Vec<NodeStatus>,
+    /// The nodes that keep the level of the cluster below that of the queried node.
+    pub obstacles: Vec<Obstacle>,
     /// The addresses at which the queried node looks for others.
     pub places: Vec<PlaceStatus>,
     pub jobs: Vec<JobStatus>,
@@ -103,9 +107,7 @@ impl Status {
         self.history.waiting_for().is_empty()
             && self.copying().is_complete()
             && node.unconfirmed == 0
-            // Without a version, this node has not heard from it yet.
-            && node.version.is_some()
-            && node.handed_over.is_none_or(|version| version > left)
+            && node.handed_over.is_some_and(|version| version > left)
     }
 }
 
@@ -138,7 +140,14 @@ pub struct NodeStatus {
     /// listens.
     pub address: Option<String>,
     pub hostname: Option<String>,
+    /// Its release.
     pub version: Option<String>,
+    /// The commit that it was built from.
+    pub commit: Option<String>,
+    /// Its level at its latest connection, or that of the queried node if that is lower.
+    pub level: Option<Level>,
+    /// Why it is refused as a peer, and what to do.
+    pub refusal: Option<String>,
     /// When the connection to it ended; `None` while it is up, or if there never was one.
     pub seen: Option<Timestamp>,
     /// The round-trip time.
@@ -162,6 +171,21 @@ pub struct NodeStatus {
     pub certificate: Option<CertificateInfo>,
     /// The IDs of its keys for encrypted objects. The first one encrypts.
     pub encryption_keys: Vec<u64>,
+}
+
+impl NodeStatus {
+    pub(super) fn name(&self) -> String {
+        name_node(self.id, self.hostname.as_deref())
+    }
+}
+
+/// A node in a message: its host name if that is known, and the beginning of its ID, which commands accept.
+pub(super) fn name_node(id: NodeId, hostname: Option<&str>) -> String {
+    let id = id.to_string();
+    match hostname.filter(|hostname| !hostname.is_empty()) {
+        Some(hostname) => format!("{hostname} ({id:.16})"),
+        None => format!("{id:.16}"),
+    }
 }
 
 /// The result of looking for a node at an address.
@@ -203,17 +227,20 @@ impl Node {
     /// Reports that the attempt of a [`NodeEffect::Dial`](super::NodeEffect::Dial) has reached this node itself.
     pub fn link_to_self(&mut self, now: Now, link: LinkId, address: String) {
         let me = self.view.node;
-        self.link_up(now, link, me, address);
+        self.link_up(now, link, me, self.upgrade.own_level.protocol(), address);
     }
 
     pub fn status(&self, now: Now) -> Status {
         let card = &self.membership.card;
+        let build = Build::from_semver(&card.version);
         let me = NodeStatus {
             id: self.view.node,
             up: true,
             address: card.address.as_ref().or(self.membership.listens_at.as_ref()).cloned(),
             hostname: Some(card.hostname.clone()),
-            version: Some(card.version.clone()),
+            version: Some(build.version.to_owned()),
+            commit: build.commit.map(str::to_owned),
+            level: Some(self.upgrade.own_level),
             disk: card.disk,
             recovering: card.recovering,
             unconfirmed: card.unconfirmed,
@@ -228,12 +255,20 @@ impl Node {
         let peers = self.membership.peers.iter().map(|(id, peer)| {
             let up = self.membership.is_up(*id);
             let card = peer.card.as_ref();
+            let build = card.map(|card| match peer.level {
+                // It calls itself 0.1.0.
+                Some(level @ Level(2)) => Build { version: level.release(), commit: None },
+                Some(_) | None => Build::from_semver(&card.version),
+            });
             NodeStatus {
                 id: *id,
                 up,
                 address: peer.addresses.first().cloned(),
                 hostname: card.map(|card| card.hostname.clone()),
-                version: card.map(|card| card.version.clone()),
+                version: build.map(|build| build.version.to_owned()),
+                commit: build.and_then(|build| build.commit).map(str::to_owned),
+                level: peer.level,
+                refusal: self.membership.explain_refusal(*id),
                 seen: (!up && card.is_some()).then_some(peer.seen),
                 rtt: peer.rtt.filter(|_| up),
                 skew: peer.skew.filter(|_| up),
@@ -258,20 +293,23 @@ impl Node {
         nodes.sort_by_key(|node| node.id);
         let (save, saved) = self.layouts.saves();
         let current = self.history().current().map(|layout| layout.parameters);
-        Status {
+        let mut status = Status {
             node: self.view.node,
             history: Arc::new(self.history().clone()),
             parameters: current.unwrap_or_else(|| self.configured_parameters()),
             save,
             saved,
             nodes,
+            obstacles: Vec::new(),
             places: self.membership.places().collect(),
             jobs: self.schedule.lines().collect(),
             pace: self.pacer.status(self.view.config.tuning.pace),
             requests: self.requests,
             served: self.served,
             now,
-        }
+        };
+        status.obstacles = self.upgrade.find_obstacles(&status);
+        status
     }
 }
 

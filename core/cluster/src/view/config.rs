@@ -89,6 +89,8 @@ pub const PART_MIN: u64 = 5 << 20;
 /// The checked configuration, with defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
+    /// The commit that the program was built from, if known.
+    pub commit: Option<&'static str>,
     pub region: String,
     /// Whether to refuse signatures for another region.
     pub region_strict: bool,
@@ -152,6 +154,7 @@ impl Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
+            commit: None,
             region: "mews".to_owned(),
             region_strict: false,
             signature_v2: true,

@@ -7,6 +7,7 @@
 
 mod peers;
 mod perform;
+mod release;
 mod run;
 
 use std::{
@@ -26,6 +27,7 @@ use mews_core::{
     effect::{Completion, Effect, EffectId},
     http::{RequestHead, ResponseHead},
     id::{DatabaseId, Hash, NodeId},
+    level::Level,
     node::{Contact, Node, Saved, Setup, StateFile, layouts},
     rpc::{self, Origin},
     service::Service,
@@ -64,6 +66,8 @@ pub struct Options {
     pub engine: Engine,
     /// Whether it is a single-node cluster.
     pub alone: bool,
+    /// The level of its release.
+    pub level: Level,
     /// A fault to plant.
     pub fault: Option<Fault>,
     /// Whether to keep the trace's text.
@@ -84,7 +88,14 @@ impl Default for Options {
             tombstone_delay: Duration::from_secs(6),
             ..Config::default()
         };
-        Self { config, engine: Engine::Redb, alone: true, fault: None, keep_trace: false }
+        Self {
+            config,
+            engine: Engine::Redb,
+            alone: true,
+            level: Level::CURRENT,
+            fault: None,
+            keep_trace: false,
+        }
     }
 }
 
@@ -364,6 +375,7 @@ impl Host {
         Setup {
             id: self.node,
             boot,
+            level: self.level(),
             config,
             seed,
             hostname: format!("host-{}", self.number),

@@ -17,6 +17,7 @@ use mews_core::{
 use super::{Event, Host, Kind};
 use crate::{
     fault::Fault,
+    level_check,
     net::{Caller, Out, Token},
     world::World,
 };
@@ -51,18 +52,31 @@ impl Host {
     }
 
     /// Reports a connection that the node has dialled.
-    pub fn link_up(&mut self, world: &mut World, link: LinkId, peer: NodeId, address: String) {
+    pub fn link_up(
+        &mut self,
+        world: &mut World,
+        link: LinkId,
+        peer: NodeId,
+        protocol: u8,
+        address: String,
+    ) {
         let now = self.now(world);
         if let Some(process) = &mut self.process {
-            process.node.link_up(now, link, peer, address);
+            process.node.link_up(now, link, peer, protocol, address);
             self.drain_node(world);
         }
     }
 
     /// Reports an incoming connection.
-    pub fn link_accepted(&mut self, world: &mut World, peer: NodeId, address: String) -> LinkId {
+    pub fn link_accepted(
+        &mut self,
+        world: &mut World,
+        peer: NodeId,
+        protocol: u8,
+        address: String,
+    ) -> LinkId {
         let now = self.now(world);
-        let link = self.process().node.link_accepted(now, peer, address);
+        let link = self.process().node.link_accepted(now, peer, protocol, address);
         self.drain_node(world);
         link
     }
@@ -87,6 +101,7 @@ impl Host {
 
     /// Handles a peer's request.
     pub fn serve(&mut self, world: &mut World, link: LinkId, token: Token, message: Message) {
+        self.check_level(world, |level| level_check::check_request(&message, level));
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
         match process.node.serve(now, link, message) {
@@ -118,6 +133,9 @@ impl Host {
         expect: Option<Expect>,
         result: Result<Message, PeerError>,
     ) {
+        if let Ok(message) = &result {
+            self.check_level(world, |level| level_check::check_reply(message, level));
+        }
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
         match (caller, expect) {

@@ -21,6 +21,9 @@ impl Host {
         let given = self.process().given.remove(&(task, id));
         let Some((effect, origin)) = given else { return };
         world.met.effects += 1;
+        if let Effect::Commit { batch, .. } | Effect::StoreBlock { then: batch, .. } = &effect {
+            self.check_level(world, |level| crate::level_check::check_batch(batch, level));
+        }
         let digest = fault_injection::weigh_effect(&effect);
         world.trace.mark(world.now, &[0, self.number as u64, task, id.0, digest], || {
             let what = fault_injection::describe(&effect);

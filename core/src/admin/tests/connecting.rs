@@ -64,7 +64,9 @@ impl Asked {
             self.dials.push(address.clone());
             match meets(&address) {
                 None => {}
-                Some(Ok(peer)) => self.node.link_up(self.now, link, peer, address),
+                Some(Ok(peer)) => {
+                    self.node.link_up(self.now, link, peer, crate::wire::VERSIONS.1, address)
+                }
                 Some(Err(reason)) => self.node.link_down(self.now, link, reason),
             }
         }

@@ -246,6 +246,7 @@ fn config(
     let strict = s3.and_then(|table| reader.bool(table, "s3_region_strict"));
     let version2 = s3.and_then(|table| reader.bool(table, "s3_signature_v2"));
     Config {
+        commit: defaults.commit,
         region: region.unwrap_or(defaults.region),
         region_strict: strict.unwrap_or(defaults.region_strict),
         signature_v2: version2.unwrap_or(defaults.signature_v2),

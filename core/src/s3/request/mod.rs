@@ -8,9 +8,7 @@ mod route;
 #[cfg(test)]
 mod tests;
 
-pub use operation::Operation;
-#[cfg(test)]
-pub(super) use operation::operations;
+pub use operation::{Operation, operations};
 pub use query::Query;
 pub(super) use query::is_auth;
 pub(super) use refuse::makes_object;

@@ -22,8 +22,7 @@ pub(super) struct Route {
 }
 
 /// Every operation with a route.
-#[cfg(test)]
-pub(in crate::s3) fn operations() -> impl Iterator<Item = Operation> {
+pub fn operations() -> impl Iterator<Item = Operation> {
     ROUTES.iter().map(|route| route.operation)
 }
 

@@ -7,6 +7,7 @@ mod copy;
 mod cors;
 mod delete;
 mod get;
+mod levels;
 mod lifecycle;
 mod list;
 mod lock;

@@ -6,7 +6,7 @@ const GOLDEN: &str = include_str!("../../../../testdata/wire/version-1.txt");
 
 /// All bytes of both ends, from fixed keys and seeds, up to one answered request.
 fn conversation(aes: bool) -> String {
-    let (one, other) = (Identity { aes, ..identity(1) }, Identity { aes, ..identity(2) });
+    let [one, other] = [1, 2].map(|name| Identity { aes, versions: (1, 1), ..identity(name) });
     let mut pair = Pair::of(&one, &other, Some(other.id));
     let mut text = String::new();
     let asked = pair.ask(Priority::Request, message(b"head", 6));
@@ -40,4 +40,16 @@ fn version_1_is_spoken_as_it_was_released() {
         conversation(false)
     );
     assert_eq!(found, GOLDEN, "neighbouring releases would no longer understand each other");
+}
+
+#[test]
+fn a_peer_with_only_version_1_is_connected_with_that_version() {
+    let old = Identity { versions: (1, 1), ..identity(2) };
+    for (dialer, acceptor) in [(&identity(1), &old), (&old, &identity(1))] {
+        let mut pair = Pair::of(dialer, acceptor, None);
+        pair.settle().expect("they have a version in common");
+        let established = |peer| Some(Event::Established { peer, protocol: 1 });
+        assert_eq!(pair.dialer.poll_event(), established(acceptor.id));
+        assert_eq!(pair.acceptor.poll_event(), established(dialer.id));
+    }
 }

@@ -59,7 +59,7 @@ impl Pair {
     pub fn open() -> Self {
         let mut pair = Self::of(&identity(1), &identity(2), Some(identity(2).id));
         pair.settle().expect("an honest pair");
-        let established = |peer| Some(Event::Established { peer });
+        let established = |peer| Some(Event::Established { peer, protocol: crate::VERSIONS.1 });
         assert_eq!(pair.dialer.poll_event(), established(identity(2).id));
         assert_eq!(pair.acceptor.poll_event(), established(identity(1).id));
         pair

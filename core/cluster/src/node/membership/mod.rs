@@ -4,6 +4,7 @@
 //! other nodes. A node whose address has changed dials the others itself, and they tell the rest. Every second, a node
 //! exchanges its state with a few others; after a layout change, it does so at once.
 
+mod admission;
 mod places;
 mod progress;
 mod talk;
@@ -29,6 +30,7 @@ use super::{
 use crate::effect::EffectId;
 use mews_base::{
     id::{ClusterId, Hash, NodeId},
+    level::Level,
     seed::Seed,
     time::{Instant, Now},
 };
@@ -135,6 +137,8 @@ pub(super) struct Membership {
     pub(super) listens_at: Option<String>,
     pub(super) links: Links,
     pub(super) peers: BTreeMap<NodeId, Peer>,
+    /// Peers below this level are refused.
+    required_level: Level,
     bootstrap: Vec<Bootstrap>,
     attempts: BTreeMap<LinkId, Attempt>,
     exchanges: BTreeMap<EffectId, Exchange>,
@@ -167,6 +171,7 @@ impl Membership {
             listens_at: None,
             links: Links::default(),
             peers: BTreeMap::new(),
+            required_level: Level::OLDEST_PEER,
             bootstrap: Vec::new(),
             attempts: BTreeMap::new(),
             exchanges: BTreeMap::new(),
@@ -215,8 +220,7 @@ impl Membership {
         {
             return;
         }
-        let fresh = || Peer { seen: now.wall, lost: now.mono, ..Peer::default() };
-        let peer = self.peers.entry(known.id).or_insert_with(fresh);
+        let peer = self.peers.entry(known.id).or_insert_with(|| Peer::new(now));
         peer.progress = peer.progress.max(known.progress);
         let mut news = false;
         for address in known.addresses.iter().take(NAMED_ADDRESSES) {
@@ -231,21 +235,21 @@ impl Membership {
         self.save_at.get_or_insert(now.mono.after(SAVE_AFTER));
     }
 
-    /// The connected peers of this cluster.
+    /// The admitted peers of this cluster.
     pub(super) fn up(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
-        let mut is_up = self.links.are_up();
-        let up = self.peers.iter().filter(move |(id, peer)| peer.foreign.is_none() && is_up(id));
+        let up = self.peers.iter().filter(|(_, peer)| peer.is_admitted && peer.foreign.is_none());
         up.map(|(id, peer)| (*id, peer))
     }
 
+    /// Whether a peer is connected and admitted.
     pub(super) fn is_up(&self, peer: NodeId) -> bool {
-        self.links.is_up(peer)
+        self.peers.get(&peer).is_some_and(|peer| peer.is_admitted)
     }
 
-    /// Whether attempts at all known addresses of a peer have failed.
+    /// Whether a peer is refused, or attempts at all its known addresses have failed.
     pub(super) fn is_away(&self, peer: NodeId) -> bool {
         let failed = |peer: &Peer| peer.backoff.failures as usize >= peer.addresses.len().max(1);
-        self.peers.get(&peer).is_some_and(failed)
+        self.peers.get(&peer).is_some_and(failed) || self.explain_refusal(peer).is_some()
     }
 
     pub(super) fn link_to(&self, peer: NodeId) -> Option<LinkId> {
@@ -279,6 +283,7 @@ impl Membership {
         now: Now,
         link: LinkId,
         peer: NodeId,
+        protocol: u8,
         address: String,
         effects: &mut Effects,
     ) {
@@ -301,7 +306,7 @@ impl Membership {
                 bootstrap.trouble = None;
             }
         }
-        self.insert(now, link, peer, address.clone(), true);
+        self.insert(link, Link::new(peer, protocol, true, address.clone(), now.mono), now, effects);
         if self.peers.get_mut(&peer).is_some_and(|peer| peer.reached(&address)) {
             self.save_soon(now);
         }
@@ -322,27 +327,42 @@ impl Membership {
     }
 
     /// Handles an incoming connection.
-    pub(super) fn link_accepted(&mut self, now: Now, peer: NodeId, address: &str) -> LinkId {
+    pub(super) fn link_accepted(
+        &mut self,
+        now: Now,
+        peer: NodeId,
+        protocol: u8,
+        address: &str,
+        effects: &mut Effects,
+    ) -> LinkId {
         let link = self.links.fresh();
         if peer != self.me {
-            self.insert(now, link, peer, canonical(address), false);
+            self.insert(
+                link,
+                Link::new(peer, protocol, false, canonical(address), now.mono),
+                now,
+                effects,
+            );
         }
         link
     }
 
-    fn insert(&mut self, now: Now, id: LinkId, peer: NodeId, address: String, outbound: bool) {
-        let was_up = self.is_up(peer);
-        log::debug!("connected to {peer} at {address}");
-        self.links.insert(id, Link::new(peer, outbound, address, now.mono));
-        let entry = self.peers.entry(peer).or_default();
+    fn insert(&mut self, id: LinkId, link: Link, now: Now, effects: &mut Effects) {
+        self.close_links_of_other_release(&link, now, effects);
+        let Link { peer, protocol, .. } = link;
+        let was_up = self.links.is_up(peer);
+        log::debug!("connected to {peer} at {}", link.address);
+        self.links.insert(id, link);
+        let entry = self.peers.entry(peer).or_insert_with(|| Peer::new(now));
         entry.turn = 0;
         let expected = self.bootstrap.iter_mut().filter(|place| place.expected == Some(peer));
         expected.for_each(|place| place.trouble = None);
         if !was_up {
-            log::info!("node {peer} is up");
             // It may have restarted without its state.
             (entry.digest, entry.sent, entry.introduced) = (None, None, false);
-            self.behind = true;
+        }
+        if let Some(level) = Level::of_protocol(protocol) {
+            self.record_level(peer, level);
         }
         self.urgent.insert(peer);
     }
@@ -374,11 +394,13 @@ impl Membership {
         }
         let Some(Link { peer, address, since, .. }) = self.links.remove(link) else { return };
         log::debug!("connection to {peer} at {address} closed: {reason}");
-        if !self.is_up(peer)
+        if !self.links.is_up(peer)
             && let Some(entry) = self.peers.get_mut(&peer)
         {
-            log::info!("node {peer} is down: {reason}");
-            (entry.seen, entry.lost) = (now.wall, now.mono);
+            if std::mem::take(&mut entry.is_admitted) {
+                log::info!("node {peer} is down: {reason}");
+                (entry.seen, entry.lost) = (now.wall, now.mono);
+            }
             (entry.rtt, entry.skew, entry.call) = (None, None, None);
             let (lived, seed) = (now.mono.since(since), &mut self.seed);
             entry.backoff.fell(lived, now.mono, seed);
@@ -388,15 +410,20 @@ impl Membership {
         }
     }
 
-    /// Logs a refused incoming connection. If the secrets differ, only this end knows the reason. Not every attempt is
-    /// logged.
+    /// Logs a refused incoming connection. If the secrets differ, only this end knows the reason.
     pub(super) fn link_refused(&mut self, now: Now, address: &str, error: &WireError) {
         let by_mistake = matches!(error, WireError::Secret | WireError::Version { .. });
+        let line = format_args!("refused a connection from {address}: {error}");
+        self.log_refusal(now, by_mistake, line);
+    }
+
+    /// Logs a refusal. Refused nodes retry, so only some that the operator can mend are warnings.
+    fn log_refusal(&mut self, now: Now, by_mistake: bool, line: std::fmt::Arguments<'_>) {
         if by_mistake && self.refused_at <= now.mono {
-            log::warn!("refused a connection from {address}: {error}");
+            log::warn!("{line}");
             self.refused_at = now.mono.after(REFUSED);
         } else {
-            log::debug!("refused a connection from {address}: {error}");
+            log::debug!("{line}");
         }
     }
 
@@ -531,7 +558,7 @@ impl Membership {
         }
         // By the monotonic clock: a board without a battery starts in 1970, and then jumps to the present.
         let gone = self.peers.iter().filter(|(id, peer)| {
-            peer.lost < before(FORGET) && !brief.members.contains(id) && !self.is_up(**id)
+            peer.lost < before(FORGET) && !brief.members.contains(id) && !self.links.is_up(**id)
         });
         let gone: Vec<NodeId> = gone.map(|(id, _)| *id).collect();
         for id in gone {

@@ -72,7 +72,7 @@ impl Membership {
         // expected node that is known as a peer is dialled as such.
         let peer = place.expected.and_then(|id| self.peers.get(&id));
         let known = peer.is_some_and(|peer| peer.addresses.contains(&place.address));
-        let there = place.expected.or(place.met).is_some_and(|id| self.is_up(id));
+        let there = place.expected.or(place.met).is_some_and(|id| self.links.is_up(id));
         !place.dialling && !self.is_own(&place.address) && !known && !there
     }
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use mews_base::{
     id::{ClusterId, NodeId},
+    level::Level,
     time::{Now, Timestamp},
 };
 use mews_wire::{Message, Priority};
@@ -16,6 +17,7 @@ use crate::{
         LinkId, NodeEffect,
         effects::Effects,
         gossip::{Gossip, Known},
+        links::Link,
         peers::Peer,
     },
     rpc::{self, Reply, Request},
@@ -73,8 +75,9 @@ impl Membership {
     pub(super) fn tell_urgent(&mut self, now: Now, brief: &Brief, effects: &mut Effects) {
         let lacks = |peer: &Peer| peer.skew.is_none() || peer.layouts != brief.layouts;
         let mut urgent: Vec<NodeId> = self.urgent.iter().copied().collect();
-        let first =
-            urgent.iter().filter(|id| self.is_up(**id) && self.peers.get(id).is_some_and(lacks));
+        let first = urgent
+            .iter()
+            .filter(|id| self.links.is_up(**id) && self.peers.get(id).is_some_and(lacks));
         let first: Vec<NodeId> = first.copied().collect();
         let rounds = if first.is_empty() { self.up().count().div_ceil(URGENT_FANOUT) } else { 1 };
         self.urgent_at = now.mono.after(URGENT_GAP * rounds.max(1) as u32);
@@ -157,7 +160,7 @@ impl Membership {
         (gossip, Bytes::new())
     }
 
-    /// Handles gossip that came through `link`. Returns its news; `None` if the peer belongs to another cluster.
+    /// Handles gossip that came through `link`. Returns its news; `None` if the peer belongs to another cluster, or is refused.
     pub(in crate::node) fn hear(
         &mut self,
         now: Now,
@@ -167,7 +170,7 @@ impl Membership {
         brief: &Brief,
         effects: &mut Effects,
     ) -> Option<Heard> {
-        let (peer, from) = self.links.get(link).map(|link| (link.peer, link.address.clone()))?;
+        let Link { peer, protocol, outbound, address: from, .. } = self.links.get(link)?.clone();
         if let (Some(ours), Some(theirs)) = (brief.cluster, gossip.cluster)
             && ours != theirs
         {
@@ -177,13 +180,19 @@ impl Membership {
         for dead in self.links.booted(link, gossip.card.boot) {
             effects.push(NodeEffect::Close { link: dead });
         }
-        let outbound = self.links.get(link).is_some_and(|link| link.outbound);
         let guess = gossip.card.port.filter(|_| !outbound).and_then(|port| {
             let (host, _) = from.rsplit_once(':')?;
             Some(format!("{host}:{port}"))
         });
         let told = gossip.card.address.clone().into_iter().chain(guess).collect();
         self.learn(&Known { id: peer, addresses: told, progress: gossip.card.progress }, now);
+        let level = Level::of_protocol(protocol).unwrap_or(gossip.card.level_of_protocol_1());
+        self.peers.get_mut(&peer)?.card = Some(gossip.card);
+        self.record_level(peer, level);
+        if !self.is_up(peer) {
+            self.refuse_peer(peer, now, effects);
+            return None;
+        }
         for known in &gossip.peers {
             self.learn(known, now);
         }
@@ -191,7 +200,6 @@ impl Membership {
         self.behind |= gossip.missed;
         (entry.foreign, entry.digest) = (None, Some(gossip.layout));
         entry.layouts = gossip.layouts;
-        entry.card = Some(gossip.card);
         let lost = self.progress.hear(gossip.yours);
         Some(Heard { peer, history, lost })
     }

@@ -3,6 +3,7 @@
 
 mod first_layout;
 mod layouts;
+mod levels;
 mod mesh;
 mod missing;
 mod net;

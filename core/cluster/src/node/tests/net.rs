@@ -7,6 +7,7 @@ use std::{
 
 use mews_base::{
     id::NodeId,
+    level::Level,
     seed::Seed,
     time::{Instant, Now, Timestamp},
 };
@@ -50,6 +51,8 @@ pub(super) struct Machine {
     pub(super) address: String,
     pub(super) bootstrap: Vec<Contact>,
     pub(super) saved: Saved,
+    /// The level of its release.
+    pub(super) level: Level,
     pub(super) skew: Duration,
     pub(super) disk_fails: bool,
     /// It closes every connection as soon as it is up.
@@ -95,6 +98,7 @@ impl Net {
                 address: format!("host-{number}:1"),
                 bootstrap: if number == 0 { vec![] } else { vec![contact] },
                 saved: Saved::default(),
+                level: Level::CURRENT,
                 skew: Duration::ZERO,
                 disk_fails: false,
                 hangs_up: false,
@@ -140,6 +144,7 @@ impl Net {
         let setup = Setup {
             id: machine.id,
             boot: machine.boot,
+            level: machine.level,
             config: Config::default(),
             seed: Seed::new(key),
             hostname: format!("host-{host}"),
@@ -149,7 +154,13 @@ impl Net {
             bootstrap: machine.bootstrap.clone(),
             saved: machine.saved.clone(),
         };
-        machine.node = Some(crate::testing::idle(setup, now));
+        let mut node = crate::testing::idle(setup, now);
+        if machine.level == Level(1) {
+            // Its gossip is all that it has of release 0.1.0.
+            node.membership.card.handed_over = None;
+            node.membership.card.version = "0.1.0".to_owned();
+        }
+        machine.node = Some(node);
         machine.syncing = None;
     }
 
@@ -350,11 +361,14 @@ impl Net {
         let (me, peer) = (self.machines[from.0].id, self.machines[host].id);
         let (name, _) = self.machines[from.0].address.rsplit_once(':').unwrap();
         let seen = format!("{name}:50000");
-        let link = self.with(host, |node, now| node.link_accepted(now, me, seen));
+        let protocol = self.machines[host].level.min(self.machines[from.0].level).protocol();
+        let link = self.with(host, |node, now| node.link_accepted(now, me, protocol, seen));
         self.wires.insert(from, (host, link));
         self.wires.insert((host, link), from);
         self.drain(host);
-        self.with(from.0, |node, now| node.link_up(now, from.1, peer, address.to_owned()));
+        self.with(from.0, |node, now| {
+            node.link_up(now, from.1, peer, protocol, address.to_owned())
+        });
         for end in [from, (host, link)] {
             self.post(LATENCY * 2, end.0, Event::Measured { end, rtt: LATENCY * 2 });
         }

@@ -1,5 +1,6 @@
 //! How a node notices that it lacks rows.
 
+use mews_base::level::Level;
 use std::time::Duration;
 
 use mews_base::{api::Api, id::ClusterId, time::Timestamp};
@@ -19,7 +20,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn a_member_recovers_what_its_database_lost_before_it_ever_said_that_it_had_it() {
     let first = History::new(ClusterId([7; 16]), Layout::single(id(1), role(1))).encode();
     let recovers = |node, lost| {
-        let loaded = Layouts::load(node, Some(&first), 0, lost);
+        let loaded = Layouts::load(node, Level::CURRENT, Some(&first), 0, lost);
         loaded.map(|layouts| layouts.is_recovering())
     };
     assert_eq!(recovers(id(1), true), Ok(true));
@@ -32,7 +33,7 @@ fn a_member_recovers_what_its_database_lost_before_it_ever_said_that_it_had_it()
 fn a_member_that_had_no_role_for_a_while_recovers_before_it_is_read_from() {
     let mut history = History::new(ClusterId([7; 16]), Layout::single(id(0), role(0)));
     let recovers = |history: &History, node, complete| {
-        let loaded = Layouts::load(node, Some(&history.encode()), complete, false);
+        let loaded = Layouts::load(node, Level::CURRENT, Some(&history.encode()), complete, false);
         loaded.map(|layouts| layouts.is_recovering())
     };
     for version in 2..=4 {
@@ -43,7 +44,8 @@ fn a_member_that_had_no_role_for_a_while_recovers_before_it_is_read_from() {
         }
         history.advance();
         if version == 4 {
-            let mut layouts = Layouts::load(id(1), Some(&history.encode()), 3, false).unwrap();
+            let mut layouts =
+                Layouts::load(id(1), Level::CURRENT, Some(&history.encode()), 3, false).unwrap();
             layouts.synced(9, 9);
             assert_eq!(layouts.complete(), 3, "it holds nothing by a layout without it");
         }

@@ -23,7 +23,10 @@ use super::{
     staging::Staged,
     trackers::{Step, Trackers},
 };
-use mews_base::id::{ClusterId, NodeId};
+use mews_base::{
+    id::{ClusterId, NodeId},
+    level::Level,
+};
 
 /// The number of retired layouts to keep. Blocks may still be on their nodes. For rows, see [`History::hoarders`].
 pub const RETIRED_MAX: usize = 5;
@@ -51,6 +54,10 @@ pub struct History {
     forced: u64,
     /// Permanently lost nodes, each with the first version that does not need it; see [`History::is_lost`].
     lost: BTreeMap<NodeId, u64>,
+    /// See [`History::required_level`].
+    required_level: Level,
+    /// See [`History::level`].
+    level: Level,
 }
 
 /// The changes made by a merge.
@@ -62,6 +69,8 @@ pub struct Merged {
     pub trackers: bool,
     /// Staged changes differ.
     pub staged: bool,
+    /// The level or the required level has risen.
+    pub levels: bool,
     /// The lowest version for which the two sides had different layouts. The same layout wins on every node, and all
     /// claims about the other one are void. The operator should check the layout and apply a new version.
     pub conflict: Option<u64>,
@@ -69,7 +78,7 @@ pub struct Merged {
 
 impl Merged {
     pub fn any(self) -> bool {
-        self.layouts || self.trackers || self.staged
+        self.layouts || self.trackers || self.staged || self.levels
     }
 }
 
@@ -187,6 +196,31 @@ impl History {
     /// after that side's last one.
     pub fn forced(&self) -> u64 {
         self.forced
+    }
+
+    /// The level of the cluster: nodes may send and store its items.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// The level below which nodes are refused as peers. It rises before the [level](Self::level) does.
+    pub fn required_level(&self) -> Level {
+        self.required_level
+    }
+
+    pub fn raise_required_level(&mut self, level: Level) {
+        self.required_level = self.required_level.max(level);
+    }
+
+    pub fn raise_level(&mut self, level: Level) {
+        self.raise_required_level(level);
+        self.level = self.level.max(level);
+    }
+
+    /// Forgets levels above that of this node, which has gone back to an earlier release. Only a single node can: in a
+    /// cluster, the others refuse it.
+    pub fn cap_levels(&mut self, own: Level) {
+        (self.required_level, self.level) = (self.required_level.min(own), self.level.min(own));
     }
 
     /// Versions in force with two different layouts. One of these won; the next version ends the conflict.
@@ -354,6 +388,8 @@ impl History {
         self.conflicts.extend(&other.conflicts);
         self.staged.merge(&other.staged);
         self.forced = self.forced.max(other.forced);
+        self.raise_required_level(other.required_level);
+        self.raise_level(other.level);
         for (node, since) in &other.lost {
             let ours = self.lost.entry(*node).or_insert(0);
             *ours = (*ours).max(*since);
@@ -374,6 +410,7 @@ impl History {
                 || self.lost != before.lost,
             trackers: self.trackers != before.trackers || self.forced != before.forced,
             staged: self.staged != before.staged,
+            levels: (self.required_level, self.level) != (before.required_level, before.level),
             conflict,
         })
     }

@@ -6,8 +6,11 @@ use std::{
     sync::Arc,
 };
 
-use mews_base::id::{ClusterId, Hash, NodeId};
-use serde::{Deserialize, Serialize};
+use mews_base::{
+    id::{ClusterId, Hash, NodeId},
+    level::Level,
+};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::History;
 use crate::placement::{
@@ -63,6 +66,8 @@ impl History {
             trackers: self.trackers.clone(),
             forced: self.forced,
             lost: self.lost.clone(),
+            required_level: self.required_level,
+            level: self.level,
         };
         let mut bytes = vec![FORMAT];
         ciborium::into_writer(&stored, &mut bytes).expect("plain data, and memory does not fail");
@@ -81,15 +86,7 @@ impl History {
         bytes: &[u8],
         known: impl FnOnce(Hash) -> Option<&'a Self>,
     ) -> Result<Option<Self>, String> {
-        let Some((&FORMAT, mut body)) = bytes.split_first() else {
-            let format = bytes.first().map_or("none".to_owned(), u8::to_string);
-            return Err(format!("layout history: unknown format {format}, expected {FORMAT}"));
-        };
-        let stored: Stored =
-            ciborium::from_reader(&mut body).map_err(|error| format!("layout history: {error}"))?;
-        if !body.is_empty() {
-            return Err("layout history: bytes after its end".to_owned());
-        }
+        let stored = Stored::decode(bytes)?;
         let layouts = match stored.same {
             None => None,
             Some(hash) => match known(hash) {
@@ -100,9 +97,12 @@ impl History {
         let checked = stored.checked(layouts);
         checked.map(Some).map_err(|error| format!("layout history: {error}"))
     }
-}
 
-impl History {
+    /// Passes the fields of an encoded history to a serializer. With this, the simulator checks their levels.
+    pub fn serialize_encoded<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        Stored::decode(bytes).map_err(serde::ser::Error::custom)?.serialize(to)
+    }
+
     /// Checks the invariants that the rest of the program relies on. Layouts and staged changes have been checked
     /// separately. Call this for the result of a merge too: one confused member must not stop all others.
     pub fn check(&self) -> Result<(), String> {
@@ -138,6 +138,12 @@ impl History {
                 "nodes were lost before version {version}, and the last is {last}"
             ));
         }
+        if !(Level::default()..=self.required_level).contains(&self.level) {
+            return Err(format!(
+                "it has level {}, and requires {}",
+                self.level, self.required_level
+            ));
+        }
         if self.lost.len() > TRACKERS_MAX {
             return Err(format!("{} nodes are lost", self.lost.len()));
         }
@@ -171,6 +177,15 @@ struct Stored<'a> {
     forced: u64,
     #[serde(rename = "o", default, skip_serializing_if = "BTreeMap::is_empty")]
     lost: BTreeMap<NodeId, u64>,
+    #[serde(rename = "q", default, skip_serializing_if = "is_unrecorded")]
+    required_level: Level,
+    #[serde(rename = "v", default, skip_serializing_if = "is_unrecorded")]
+    level: Level,
+}
+
+/// Histories are compared by their hashes. So at level 2, they must have the bytes that release 0.2.0 writes.
+fn is_unrecorded(level: &Level) -> bool {
+    *level == Level::default()
 }
 
 fn is_zero(version: &u64) -> bool {
@@ -178,6 +193,20 @@ fn is_zero(version: &u64) -> bool {
 }
 
 impl Stored<'_> {
+    fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let Some((&FORMAT, mut body)) = bytes.split_first() else {
+            let format = bytes.first().map_or("none".to_owned(), u8::to_string);
+            return Err(format!("layout history: unknown format {format}, expected {FORMAT}"));
+        };
+        let stored =
+            ciborium::from_reader(&mut body).map_err(|error| format!("layout history: {error}"))?;
+        if body.is_empty() {
+            Ok(stored)
+        } else {
+            Err("layout history: bytes after its end".to_owned())
+        }
+    }
+
     /// The history, checked. `known` are its layouts, if they were omitted.
     fn checked(self, known: Option<BTreeMap<u64, Arc<Layout>>>) -> Result<History, String> {
         let mut layouts = known.unwrap_or_default();
@@ -199,6 +228,8 @@ impl Stored<'_> {
             trackers: self.trackers,
             forced: self.forced,
             lost: self.lost,
+            required_level: self.required_level,
+            level: self.level,
         };
         history.check()?;
         Ok(history)
@@ -265,6 +296,8 @@ mod tests {
             trackers: Trackers::default(),
             forced: 0,
             lost: BTreeMap::new(),
+            required_level: Level::default(),
+            level: Level::default(),
         };
         ciborium::into_writer(&stored, &mut twice).expect("it encodes");
         assert!(History::decode(&twice).is_err_and(|error| error.contains("duplicate")));

@@ -1,6 +1,8 @@
 //! The house rules that no compiler checks: which rooms may wait, what may be named, how long a file may be.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod levels;
+
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -1,0 +1,124 @@
+//! Levels: what the nodes of a release understand.
+//!
+//! A cluster has the lowest level of its nodes. A node sends and stores an item only once the cluster has its level,
+//! and understands all items up to its own level at any time.
+//!
+//! [`ADDED`] is the one place that gives an item a level. All other items are those of level 2, which
+//! `testdata/encodings/level-2.txt` lists. A test fails for an item that is in neither.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::table::Table;
+
+/// The level that each item needs, if release 0.2.0 does not understand it.
+pub const ADDED: &[(Item<'static>, Level)] = &[
+    // The level itself, in the layout history.
+    (Item::Field { of: "Stored", name: "q" }, Level(3)),
+    (Item::Field { of: "Stored", name: "v" }, Level(3)),
+];
+
+/// The release that has introduced each level, from level 1 on.
+const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+
+/// Something that nodes send, store or offer, and that an earlier release may lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Item<'a> {
+    Table(Table),
+    /// A field or a variant of a message or a row: the name of its type, and its encoded name. For a field of a
+    /// variant, that is `variant.field`.
+    Field {
+        of: &'a str,
+        name: &'a str,
+    },
+    /// An S3 operation.
+    Operation(&'a str),
+    /// A call of the Admin API.
+    Call(&'a str),
+}
+
+impl Item<'_> {
+    /// The lowest level of a cluster that may use it.
+    pub fn level(self) -> Level {
+        let added = ADDED.iter().find(|(item, _)| *item == self);
+        added.map_or(Level::OLDEST_PEER, |(_, level)| *level)
+    }
+}
+
+/// See the [module](self).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Level(pub u8);
+
+impl Level {
+    /// The level of this release.
+    pub const CURRENT: Self = Self(3);
+
+    /// The lowest level of a node that this release works with.
+    pub const OLDEST_PEER: Self = Self(2);
+
+    /// The newest protocol version that nodes of this level speak. From level 3 on, it is the level.
+    pub const fn protocol(self) -> u8 {
+        if self.0 < 3 { 1 } else { self.0 }
+    }
+
+    /// The level that both ends of a connection have at least. `None` for protocol 1, which levels 1 and 2 share.
+    pub fn of_protocol(version: u8) -> Option<Self> {
+        (version >= 3).then_some(Self(version))
+    }
+
+    /// The release that has introduced this level.
+    pub fn release(self) -> &'static str {
+        let known = usize::from(self.0).checked_sub(1).and_then(|at| RELEASES.get(at));
+        known.copied().unwrap_or("an unknown release")
+    }
+}
+
+/// The level of a cluster that has not recorded one.
+impl Default for Level {
+    fn default() -> Self {
+        Self(2)
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The refusal of an item that needs a higher level than the cluster has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LevelTooLow {
+    pub needed: Level,
+    /// What keeps the level from rising, and what to do about it.
+    pub obstacle: String,
+}
+
+impl fmt::Display for LevelTooLow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "this feature needs {} on all nodes: {}", self.needed.release(), self.obstacle)
+    }
+}
+
+impl std::error::Error for LevelTooLow {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::release::VERSION;
+
+    #[test]
+    fn the_current_level_belongs_to_this_release() {
+        let minor = |version: &'static str| version.rsplit_once('.').map(|(minor, _)| minor);
+        assert_eq!(minor(Level::CURRENT.release()), minor(VERSION));
+        assert!(ADDED.iter().all(|(_, level)| *level <= Level::CURRENT));
+    }
+
+    #[test]
+    fn items_need_level_2_unless_they_were_added() {
+        assert_eq!(Item::Field { of: "Stored", name: "v" }.level(), Level(3));
+        assert_eq!(Item::Operation("PutObject").level(), Level(2));
+    }
+}

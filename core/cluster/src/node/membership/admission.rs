@@ -1,0 +1,84 @@
+//! Admits peers that have the required level, and refuses the others.
+//!
+//! The handshake tells the level of a peer from release 0.3.0 on. For earlier ones, the first gossip does.
+
+use mews_base::{id::NodeId, level::Level, time::Now};
+
+use super::Membership;
+use crate::node::{
+    effects::Effects,
+    links::{Link, LinkId},
+    peers::{BACKOFF_MAX, Peer},
+    status::name_node,
+};
+
+impl Membership {
+    /// Closes the connections to a peer with another protocol version than its newest one. They belong to the process of
+    /// another release, which has ended.
+    pub(super) fn close_links_of_other_release(
+        &mut self,
+        newest: &Link,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let others =
+            self.links.of(newest.peer).filter(|(_, link)| link.protocol != newest.protocol);
+        for link in others.map(|(link, _)| link).collect::<Vec<_>>() {
+            self.close(link, now, effects);
+        }
+    }
+
+    /// Records the level of a connected peer, and admits it if that is enough.
+    pub(super) fn record_level(&mut self, id: NodeId, level: Level) {
+        let peer = self.peers.entry(id).or_default();
+        let is_admitted = level >= self.required_level;
+        if is_admitted && !peer.is_admitted {
+            log::info!("node {id} is up");
+            self.behind = true;
+        }
+        (peer.level, peer.is_admitted) = (Some(level), is_admitted);
+    }
+
+    /// Refuses peers below this level from now on.
+    pub(in crate::node) fn require_level(&mut self, level: Level, now: Now, effects: &mut Effects) {
+        self.required_level = level;
+        let lower = self.up().filter(|(_, peer)| self.is_below_level(peer));
+        for id in lower.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.refuse_peer(id, now, effects);
+        }
+    }
+
+    fn is_below_level(&self, peer: &Peer) -> bool {
+        peer.level.is_some_and(|level| level < self.required_level)
+    }
+
+    /// Why a peer is refused, and what to do; `None` if it is not refused.
+    pub(in crate::node) fn explain_refusal(&self, id: NodeId) -> Option<String> {
+        let peer = self.peers.get(&id).filter(|peer| self.is_below_level(peer))?;
+        let name = name_node(id, peer.card.as_ref().map(|card| card.hostname.as_str()));
+        let (level, required) = (peer.level?, self.required_level);
+        let advice = if level < Level::OLDEST_PEER {
+            "which cannot share a cluster with later releases; stop all nodes, upgrade them, then start them".to_owned()
+        } else {
+            format!("but this cluster needs {} or later; upgrade it first", required.release())
+        };
+        Some(format!("node {name} runs {}, {advice}", level.release()))
+    }
+
+    /// Disconnects a peer below the required level. After its upgrade, it dials this node or is dialled again.
+    pub(super) fn refuse_peer(&mut self, id: NodeId, now: Now, effects: &mut Effects) {
+        let reason = self.explain_refusal(id).expect("only peers below the level are refused");
+        self.log_refusal(now, true, format_args!("refused a peer: {reason}"));
+        let links: Vec<LinkId> = self.links.of(id).map(|(link, _)| link).collect();
+        for link in links {
+            self.close(link, now, effects);
+        }
+        let again = now.mono.after(BACKOFF_MAX);
+        self.peers.entry(id).and_modify(|peer| peer.backoff.at = again);
+        for place in &mut self.bootstrap {
+            if place.expected.or(place.met) == Some(id) {
+                (place.backoff.at, place.trouble) = (again, Some(reason.clone()));
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Raises the [level](mews_base::level) of the cluster after the upgrade of its last node.
+//!
+//! The nodes that *count* are those with a role in any layout in force, and former storage nodes until they are drained
+//! or the operator forgets them. A node that is down may have gone back to its earlier release. So each of two steps
+//! needs all of them connected to this node, with its level and with its saved history:
+//!
+//! 1. The *required level* rises. A node that has saved it disconnects all peers below it.
+//! 2. The level rises. By their histories, all nodes that count have taken the first step.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use mews_base::{id::NodeId, level::Level, time::Now};
+
+use super::{
+    Node,
+    status::{NodeStatus, Status},
+};
+use crate::{placement::history::History, view::View};
+
+/// A node that keeps the level of the cluster from rising.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    pub node: NodeId,
+    /// Why, and what to do about it.
+    pub reason: String,
+}
+
+/// The part of this node in an upgrade of the cluster.
+pub(super) struct Upgrade {
+    /// The level of this node.
+    pub(super) own_level: Level,
+    /// Former storage nodes that no longer count.
+    pub(super) exempt: BTreeSet<NodeId>,
+}
+
+impl Upgrade {
+    /// The nodes that count, if the cluster is below the level of this node.
+    pub(super) fn counted_nodes(&self, status: &Status) -> BTreeSet<NodeId> {
+        if status.history.level() >= self.own_level {
+            return BTreeSet::new();
+        }
+        let mut nodes = status.history.members();
+        nodes.extend(status.former_holders().difference(&self.exempt));
+        nodes
+    }
+
+    /// The nodes that count and are not connected with the level of this node. Those that need an upgrade come first.
+    pub(super) fn find_obstacles(&self, status: &Status) -> Vec<Obstacle> {
+        let (counted, members) = (self.counted_nodes(status), status.history.members());
+        let (mut older, mut down) = (Vec::new(), Vec::new());
+        for id in counted {
+            // This node forgets a removed one that is down for long.
+            let forgotten = NodeStatus { id, ..NodeStatus::default() };
+            let node = status.nodes.iter().find(|node| node.id == id).unwrap_or(&forgotten);
+            let obstacle = |state: &str| Obstacle {
+                node: node.id,
+                reason: format!("node {} {state}", node.name()),
+            };
+            match node.level.filter(|level| *level < self.own_level) {
+                _ if !node.up && !members.contains(&node.id) => down.push(obstacle(&format!(
+                    "was removed, and may have data to hand over; start it, or if it is gone for good, run `mews node forget {id}`"
+                ))),
+                Some(level) => {
+                    older.push(obstacle(&format!("runs {}; upgrade it first", level.release())));
+                }
+                None if !node.up => down.push(obstacle("is down; start it first")),
+                None => {}
+            }
+        }
+        [older, down].concat()
+    }
+}
+
+impl Node {
+    /// Takes the next step towards the level of this node, if the other nodes allow it.
+    pub(super) fn review_level(&mut self, now: Now) {
+        let own = self.upgrade.own_level;
+        if self.history().level() >= own || self.history().version() == 0 {
+            return;
+        }
+        let status = self.status(now);
+        let former = status.former_holders();
+        for node in status.nodes.iter().filter(|node| node.up) {
+            if status.is_drained(node) {
+                self.upgrade.exempt.insert(node.id);
+            } else {
+                self.upgrade.exempt.remove(&node.id);
+            }
+        }
+        self.upgrade.exempt.retain(|node| former.contains(node));
+        let obstacle = self.upgrade.find_obstacles(&status).into_iter().next();
+        let obstacle = obstacle.map(|obstacle| obstacle.reason);
+        if obstacle != self.view.level_obstacle {
+            self.view = Arc::new(View { level_obstacle: obstacle, ..View::clone(&self.view) });
+        }
+        if self.view.level_obstacle.is_some() || !self.is_history_shared(&status) {
+            return;
+        }
+        let mut history = self.history().clone();
+        if history.required_level() < own {
+            history.raise_required_level(own);
+        } else {
+            history.raise_level(own);
+        }
+        self.layouts.replace(history);
+    }
+
+    /// Whether this node has no unsaved change, and all others that count have saved the same history.
+    fn is_history_shared(&self, status: &Status) -> bool {
+        let digest = self.layouts.brief().digest;
+        let has_it = |node: &NodeId| {
+            let peer = self.membership.peers.get(node);
+            *node == self.view.node || peer.is_some_and(|peer| peer.digest == Some(digest))
+        };
+        status.save == status.saved && self.upgrade.counted_nodes(status).iter().all(has_it)
+    }
+
+    /// Gives the first layout of a cluster the level of its nodes at once: nothing is stored yet.
+    pub(super) fn set_first_level(&self, history: &mut History) {
+        let own = self.upgrade.own_level;
+        let has_level = |node: &NodeId| {
+            let peer = self.membership.peers.get(node);
+            *node == self.view.node
+                || peer.is_some_and(|peer| peer.is_admitted && peer.level == Some(own))
+        };
+        if history.version() > 0 && history.members().iter().all(has_level) {
+            history.raise_level(own);
+        }
+    }
+}

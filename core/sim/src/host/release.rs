@@ -1,0 +1,50 @@
+//! The release that a host runs: this one, or the one before, which is this code with a lower level.
+
+use mews_core::level::Level;
+
+use super::Host;
+use crate::{fault::Fault, level_check::TooNew, world::World};
+
+impl Host {
+    pub fn level(&self) -> Level {
+        self.options.level
+    }
+
+    /// Installs the release of this level.
+    pub fn install(&mut self, world: &mut World, level: Level) {
+        assert!(self.process.is_none(), "it is running");
+        world.met.upgrades += 1;
+        world.trace.note(world.now, format_args!("host {} gets level {level}", self.number));
+        self.options.level = level;
+    }
+
+    /// The newest protocol version that the host offers.
+    pub fn protocol(&self) -> u8 {
+        let lies = self.options.fault == Some(Fault::Levels);
+        if lies { Level::CURRENT } else { self.level() }.protocol()
+    }
+
+    /// The level below which the running node refuses its peers, or will once it is saved.
+    pub fn required_level(&self) -> Option<Level> {
+        self.process.as_ref().map(|process| process.node.history().required_level())
+    }
+
+    /// The level of the cluster as the running node uses it.
+    pub fn cluster_level(&self) -> Option<Level> {
+        self.view().map(|view| view.level)
+    }
+
+    /// Runs a check of [`level_check`](crate::level_check) if this host has an earlier release.
+    pub(super) fn check_level(
+        &self,
+        world: &mut World,
+        check: impl FnOnce(Level) -> Result<(), TooNew>,
+    ) {
+        let level = self.level();
+        if level < Level::CURRENT
+            && let Err(item) = check(level)
+        {
+            world.wrong.push(format!("host {} has level {level}, but {item}", self.number));
+        }
+    }
+}

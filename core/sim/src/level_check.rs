@@ -1,0 +1,304 @@
+//! Checks that a node of an earlier release gets and stores only what it understands.
+//!
+//! Such a node is today's code with a lower level, and would understand everything. So a serializer walks through each
+//! message and row, and looks up the level of each table, field and variant that is encoded.
+
+use std::fmt;
+
+use mews_core::{
+    level::{Item, Level},
+    placement::history::History,
+    rpc,
+    store::{Batch, Op, Table},
+    table::{
+        self,
+        access::{AccessKeyRow, AliasRow, BucketRow, SettingRow},
+        ballot::BallotRow,
+        block::{BlockListRow, BlockRefRow},
+        event::EventRow,
+        object::ObjectRow,
+        token::AdminTokenRow,
+        upload::{IntentRow, ManifestRow, PartRow, UploadRow},
+    },
+    wire::Message,
+};
+use serde::{Serialize, de::DeserializeOwned, ser};
+
+/// An item above the level of its receiver.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct TooNew(String);
+
+impl fmt::Display for TooNew {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for TooNew {}
+
+impl ser::Error for TooNew {
+    fn custom<T: fmt::Display>(reason: T) -> Self {
+        Self(reason.to_string())
+    }
+}
+
+type Checked<T = ()> = Result<T, TooNew>;
+
+pub(crate) fn check_request(message: &Message, level: Level) -> Checked {
+    rpc::decode_request(message).map_err(ser::Error::custom)?.serialize(Walk::of(level))?;
+    check_history(message, level)
+}
+
+pub(crate) fn check_reply(message: &Message, level: Level) -> Checked {
+    rpc::decode_reply(message).map_err(ser::Error::custom)?.serialize(Walk::of(level))?;
+    check_history(message, level)
+}
+
+/// Checks the layout history that comes with gossip.
+fn check_history(message: &Message, level: Level) -> Checked {
+    if !rpc::is_gossip(message) || message.payload.is_empty() {
+        return Ok(());
+    }
+    History::serialize_encoded(&message.payload, Walk::of(level))
+}
+
+/// Checks a batch, and the rows in it that other nodes may have written or may read.
+pub(crate) fn check_batch(batch: &Batch, level: Level) -> Checked {
+    fn check_row<R: Serialize + DeserializeOwned>(table: Table, row: &[u8], walk: Walk) -> Checked {
+        table::decode::<R>(table, row).map_err(ser::Error::custom)?.serialize(walk)
+    }
+    let walk = Walk::of(level);
+    batch.serialize(walk)?;
+    batch.ops.iter().try_for_each(|op| {
+        let Op::Merge { table, value, .. } = op else { return Ok(()) };
+        let check = match table {
+            Table::Alias => check_row::<AliasRow>,
+            Table::Bucket => check_row::<BucketRow>,
+            Table::AccessKey => check_row::<AccessKeyRow>,
+            Table::AdminToken => check_row::<AdminTokenRow>,
+            Table::Setting => check_row::<SettingRow>,
+            Table::Object => check_row::<ObjectRow>,
+            Table::Upload => check_row::<UploadRow>,
+            Table::Part => check_row::<PartRow>,
+            Table::Manifest => check_row::<ManifestRow>,
+            Table::Intent => check_row::<IntentRow>,
+            Table::BlockList => check_row::<BlockListRow>,
+            Table::BlockRef => check_row::<BlockRefRow>,
+            Table::Ballot => check_row::<BallotRow>,
+            Table::Event => check_row::<EventRow>,
+            Table::Meta
+            | Table::Inline
+            | Table::BlockCount
+            | Table::Counter
+            | Table::Queue
+            | Table::Fetch
+            | Table::BlockError
+            | Table::Fingerprint
+            | Table::OpenUpload
+            | Table::Claim
+            | Table::Delivered => return Ok(()),
+        };
+        check(*table, value, walk)
+    })
+}
+
+/// A serializer that writes nothing, and fails at the first item above `level`.
+#[derive(Clone, Copy)]
+struct Walk {
+    level: Level,
+    /// The type and the variant whose fields follow.
+    of: &'static str,
+    variant: Option<&'static str>,
+}
+
+impl Walk {
+    fn of(level: Level) -> Self {
+        Self { level, of: "", variant: None }
+    }
+
+    fn check(self, item: Item<'_>) -> Checked {
+        if item.level() <= self.level {
+            return Ok(());
+        }
+        Err(TooNew(format!("{item:?} needs level {}", item.level())))
+    }
+
+    fn enter_variant(self, of: &'static str, name: &'static str) -> Checked<Self> {
+        self.check(Item::Field { of, name })?;
+        Ok(Self { of, variant: Some(name), ..self })
+    }
+
+    fn check_field<T: ?Sized + Serialize>(self, name: &str, value: &T) -> Checked {
+        let name = self.variant.map_or(name.to_owned(), |variant| format!("{variant}.{name}"));
+        self.check(Item::Field { of: self.of, name: &name })?;
+        value.serialize(Self::of(self.level))
+    }
+}
+
+macro_rules! accept_scalars {
+    ($($method:ident: $scalar:ty),*) => {
+        $(fn $method(self, _: $scalar) -> Checked { Ok(()) })*
+    };
+}
+
+impl ser::Serializer for Walk {
+    type Ok = ();
+    type Error = TooNew;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    accept_scalars!(
+        serialize_bool: bool, serialize_char: char, serialize_str: &str, serialize_bytes: &[u8],
+        serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64,
+        serialize_i128: i128, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64,
+        serialize_u128: u128, serialize_f32: f32, serialize_f64: f64, serialize_unit_struct: &'static str
+    );
+
+    fn serialize_u8(self, number: u8) -> Checked {
+        if self.of != "Table" {
+            return Ok(());
+        }
+        self.check(Item::Table(Table::try_from(number).map_err(TooNew)?))
+    }
+
+    fn serialize_none(self) -> Checked {
+        Ok(())
+    }
+
+    fn serialize_unit(self) -> Checked {
+        Ok(())
+    }
+
+    fn serialize_some<T: ?Sized + Serialize>(self, value: &T) -> Checked {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_struct<T: ?Sized + Serialize>(
+        self,
+        of: &'static str,
+        value: &T,
+    ) -> Checked {
+        value.serialize(Self { of, ..self })
+    }
+
+    fn serialize_unit_variant(self, of: &'static str, _: u32, name: &'static str) -> Checked {
+        self.enter_variant(of, name).map(drop)
+    }
+
+    fn serialize_newtype_variant<T: ?Sized + Serialize>(
+        self,
+        of: &'static str,
+        _: u32,
+        name: &'static str,
+        value: &T,
+    ) -> Checked {
+        value.serialize(self.enter_variant(of, name)?)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        of: &'static str,
+        _: u32,
+        name: &'static str,
+        _: usize,
+    ) -> Checked<Self> {
+        self.enter_variant(of, name)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        of: &'static str,
+        _: u32,
+        name: &'static str,
+        _: usize,
+    ) -> Checked<Self> {
+        self.enter_variant(of, name)
+    }
+
+    fn serialize_struct(self, of: &'static str, _: usize) -> Checked<Self> {
+        Ok(Self { of, variant: None, ..self })
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Checked<Self> {
+        Ok(self)
+    }
+
+    fn serialize_tuple(self, _: usize) -> Checked<Self> {
+        Ok(self)
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Checked<Self> {
+        Ok(self)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Checked<Self> {
+        Ok(self)
+    }
+}
+
+macro_rules! walk_elements {
+    ($($compound:ident: $($method:ident)*;)*) => {
+        $(impl ser::$compound for Walk {
+            type Ok = ();
+            type Error = TooNew;
+
+            $(fn $method<T: ?Sized + Serialize>(&mut self, value: &T) -> Checked {
+                value.serialize(*self)
+            })*
+
+            fn end(self) -> Checked {
+                Ok(())
+            }
+        })*
+    };
+}
+
+walk_elements! {
+    SerializeSeq: serialize_element;
+    SerializeTuple: serialize_element;
+    SerializeTupleStruct: serialize_field;
+    SerializeTupleVariant: serialize_field;
+    SerializeMap: serialize_key serialize_value;
+}
+
+macro_rules! walk_fields {
+    ($($compound:ident)*) => {
+        $(impl ser::$compound for Walk {
+            type Ok = ();
+            type Error = TooNew;
+
+            fn serialize_field<T: ?Sized + Serialize>(&mut self, name: &'static str, value: &T) -> Checked {
+                self.check_field(name, value)
+            }
+
+            fn end(self) -> Checked {
+                Ok(())
+            }
+        })*
+    };
+}
+
+walk_fields!(SerializeStruct SerializeStructVariant);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_variants_and_their_fields_are_checked() {
+        let below = Walk::of(Level(1));
+        let found = |checked: Checked| checked.expect_err("everything needs level 2").0;
+        assert_eq!(found([Table::Part].serialize(below)), "Table(Part) needs level 2");
+        let field = r#"Field { of: "Op", name: "Remove.key" } needs level 2"#;
+        let variant = Walk { of: "Op", variant: Some("Remove"), ..below };
+        assert_eq!(found(variant.check_field("key", &())), field);
+        let op = Op::Remove { table: Table::Part, key: Vec::new() };
+        assert_eq!(found(op.serialize(below)), field.replace(".key", ""));
+        assert_eq!(op.serialize(Walk::of(Level(2))), Ok(()));
+    }
+}

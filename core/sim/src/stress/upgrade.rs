@@ -1,0 +1,47 @@
+//! The upgrade of a cluster from the release before.
+
+use std::time::Duration;
+
+use mews_core::level::Level;
+
+use super::{GRACE, Stress};
+use crate::host::{Crash, Host};
+
+impl Stress {
+    /// Restarts a host with this release. Sometimes, one goes back instead, as long as no node would refuse it.
+    pub(crate) fn change_release(&mut self) {
+        let hosts = &self.cluster.hosts;
+        let may_go_back = hosts.iter().all(|host| host.required_level() != Some(Level::CURRENT));
+        let goes_back = may_go_back && self.rng.one_in(5);
+        let level = if goes_back { Level::OLDEST_PEER } else { Level::CURRENT };
+        let others = hosts.iter().filter(|host| host.is_up() && host.level() != level);
+        let others: Vec<usize> = others.map(|host| host.number).collect();
+        if others.is_empty() || self.down() >= self.plan.down_max {
+            return;
+        }
+        let (host, how) = (self.rng.pick(&others), self.rng.pick(&[Crash::Kill, Crash::Power]));
+        self.end(host, how);
+        self.cluster.hosts[host].install(&mut self.cluster.world, level);
+    }
+
+    /// Stops the hosts that still have the release before, and installs this one.
+    pub(super) fn upgrade_remaining_hosts(&mut self) {
+        for host in 0..self.cluster.hosts.len() {
+            if self.cluster.hosts[host].level() < Level::CURRENT {
+                if self.cluster.hosts[host].is_up() {
+                    self.stop(host, Crash::Kill);
+                }
+                self.cluster.hosts[host].install(&mut self.cluster.world, Level::CURRENT);
+            }
+        }
+    }
+
+    /// Waits until the level has risen on all hosts.
+    pub(super) fn await_level(&mut self) -> Result<(), String> {
+        self.until("the level did not rise", GRACE, Duration::from_secs(1), |stress| {
+            let is_behind = |host: &&Host| host.cluster_level() != Some(Level::CURRENT);
+            let behind = stress.cluster.hosts.iter().find(is_behind);
+            behind.map_or(Ok(()), |host| Err(format!("host {} lacks it", host.number)))
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! Every table, field, variant, S3 operation and call of the Admin API has a level: see `mews_core::level`.
+
+use std::{collections::BTreeSet, fs, path::Path};
+
+use mews_core::{
+    admin::call::Call,
+    level::{ADDED, Item},
+    s3::request::{Operation, operations},
+    store::Table,
+};
+use syn::{Attribute, Fields, LitStr};
+
+/// The folders with the types of messages and rows.
+const FOLDERS: [&str; 5] = ["base/src", "store/src", "cluster/src", "src/domain", "src/job"];
+
+/// An item as in `level-2.txt`: its kind or its type, and its name.
+type Name = (String, String);
+
+fn name_item(item: Item<'_>) -> Name {
+    let (group, name) = match item {
+        Item::Table(table) => ("table", table.name()),
+        Item::Field { of, name } => (of, name),
+        Item::Operation(name) => ("operation", name),
+        Item::Call(name) => ("call", name),
+    };
+    (group.to_owned(), name.to_owned())
+}
+
+/// The words of the attributes with this name, such as `derive`, each with its value if that is a string.
+fn list_options(attributes: &[Attribute], name: &str) -> Vec<(String, Option<String>)> {
+    let mut options = Vec::new();
+    for attribute in attributes.iter().filter(|attribute| attribute.path().is_ident(name)) {
+        let parsed = attribute.parse_nested_meta(|meta| {
+            let word = meta.path.segments.last().expect("a path").ident.to_string();
+            let value = meta.value().and_then(|value| value.parse::<LitStr>()).ok();
+            options.push((word, value.map(|value| value.value())));
+            Ok(())
+        });
+        parsed.expect("words, or words with strings");
+    }
+    options
+}
+
+/// The name that serde encodes; `None` if it skips the field.
+fn find_encoded_name(attributes: &[Attribute], own: String) -> Option<String> {
+    let options = list_options(attributes, "serde");
+    let renamed = options.iter().find(|(word, _)| word == "rename");
+    let name = renamed.and_then(|(_, name)| name.clone()).unwrap_or(own);
+    options.iter().all(|(word, _)| word != "skip").then_some(name)
+}
+
+/// The encoded names of fields. Those of a tuple have their positions; a single one is not encoded as a field.
+fn list_fields(fields: &Fields) -> Vec<String> {
+    if matches!(fields, Fields::Unnamed(_)) && fields.len() == 1 {
+        return Vec::new();
+    }
+    let name = |(at, field): (usize, &syn::Field)| {
+        let own = field.ident.as_ref().map_or(at.to_string(), ToString::to_string);
+        find_encoded_name(&field.attrs, own)
+    };
+    fields.iter().enumerate().filter_map(name).collect()
+}
+
+/// The fields and variants of all types in a source file that derive `Serialize`.
+fn find_fields(source: &str) -> BTreeSet<Name> {
+    let is_encoded = |attributes: &[Attribute]| {
+        list_options(attributes, "derive").iter().any(|(word, _)| word == "Serialize")
+    };
+    let mut found = BTreeSet::new();
+    for item in syn::parse_file(source).expect("Rust").items {
+        if let syn::Item::Struct(item) = &item
+            && is_encoded(&item.attrs)
+        {
+            let fields = list_fields(&item.fields).into_iter();
+            found.extend(fields.map(|field| (item.ident.to_string(), field)));
+        }
+        if let syn::Item::Enum(item) = &item
+            && is_encoded(&item.attrs)
+        {
+            for variant in &item.variants {
+                let name = find_encoded_name(&variant.attrs, variant.ident.to_string());
+                let Some(name) = name else { continue };
+                let fields = list_fields(&variant.fields).into_iter();
+                let names = fields.map(|field| format!("{name}.{field}")).chain([name.clone()]);
+                found.extend(names.map(|name| (item.ident.to_string(), name)));
+            }
+        }
+    }
+    found
+}
+
+fn find_items() -> BTreeSet<Name> {
+    let core = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let files = FOLDERS.iter().flat_map(|folder| super::sources(&core.join(folder)));
+    let files = files.filter(|file| {
+        !file.strip_prefix(core).unwrap_or(file).to_string_lossy().contains("tests")
+    });
+    let fields = files.flat_map(|file| find_fields(&fs::read_to_string(file).expect("a source")));
+    // An operation that is refused, or answered as never set, stores nothing.
+    let is_supported =
+        |op: &Operation| !matches!(op, Operation::Unsupported { .. } | Operation::ReadUnset { .. });
+    let operations = operations().filter(is_supported).map(|op| Item::Operation(op.name()));
+    let calls = Call::ALL.iter().map(|call| Item::Call(call.name()));
+    let others = Table::ALL.into_iter().map(Item::Table).chain(operations).chain(calls);
+    fields.chain(others.map(name_item)).collect()
+}
+
+fn list_items_with_a_level() -> BTreeSet<Name> {
+    let released = include_str!("../../../testdata/encodings/level-2.txt");
+    let lines = released.lines().filter(|line| !line.starts_with('#'));
+    let released = lines.flat_map(|line| {
+        let (group, names) = line.split_once(": ").expect("group: names");
+        names.split(' ').map(move |name| (group.to_owned(), name.to_owned()))
+    });
+    released.chain(ADDED.iter().map(|(item, _)| name_item(*item))).collect()
+}
+
+#[test]
+fn every_item_has_a_level() {
+    let (found, listed) = (find_items(), list_items_with_a_level());
+    let new: Vec<_> = found.difference(&listed).collect();
+    assert!(new.is_empty(), "give these a level in `ADDED` of core/base/src/level.rs: {new:?}");
+    let gone: Vec<_> = listed.difference(&found).collect();
+    assert!(gone.is_empty(), "nodes of an earlier release still send or store these: {gone:?}");
+}
+
+#[test]
+fn fields_and_variants_are_found_by_their_encoded_names() {
+    let source = r#"
+        #[derive(Clone, serde::Serialize)]
+        struct Row { #[serde(rename = "s", default)] size: u64, #[serde(skip)] cached: bool }
+        #[derive(Serialize)]
+        enum Guard { Always, #[serde(rename = "r")] Rules { since: u64 }, Pair(u8, u8) }
+        #[derive(Clone)]
+        struct Local { field: u8 }
+    "#;
+    let found = find_fields(source).into_iter().map(|(of, name)| format!("{of} {name}"));
+    let expected =
+        "Guard Always, Guard Pair, Guard Pair.0, Guard Pair.1, Guard r, Guard r.since, Row s";
+    assert_eq!(found.collect::<Vec<_>>().join(", "), expected);
+}
