@@ -17,6 +17,9 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     // The level itself, in the layout history.
     (Item::Field { of: "Stored", name: "q" }, Level(3)),
     (Item::Field { of: "Stored", name: "v" }, Level(3)),
+    // A local row of format 3.
+    (Item::Field { of: "MigrationRow", name: "k" }, Level(3)),
+    (Item::Field { of: "MigrationRow", name: "t" }, Level(3)),
 ];
 
 /// The release that has introduced each level, from level 1 on.

@@ -55,7 +55,7 @@ impl Snapshots {
                     Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
                     Err(TryLockError::WouldBlock) => return Err(PeerError::Busy),
                 };
-                self.take(db, at, rest)?;
+                self.take(db, &plan::snapshot_name(at), rest)?;
             }
             SnapshotCommand::Remove { at } => {
                 let path = self.dir.join(plan::snapshot_name(at));
@@ -66,23 +66,17 @@ impl Snapshots {
     }
 
     fn list(&self) -> io::Result<Vec<Timestamp>> {
-        let entries = match fs::read_dir(&self.dir) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error),
-        };
-        let mut found = Vec::new();
-        for entry in entries {
-            found.extend(plan::snapshot_of(&entry?.file_name().to_string_lossy()));
-        }
+        let names = list_names(&self.dir)?;
+        let mut found: Vec<_> = names.iter().filter_map(|name| plan::snapshot_of(name)).collect();
         found.sort_unstable();
         Ok(found)
     }
 
-    fn take(&self, db: &Db, at: Timestamp, rest: u32) -> Result<(), PeerError> {
+    /// Copies the database. After each piece, it rests `rest` times as long as the piece took.
+    pub(crate) fn take(&self, db: &Db, name: &str, rest: u32) -> Result<(), PeerError> {
         let dir = |error: io::Error| told(&self.dir, &error);
         disk::create_dirs(&self.dir).map_err(dir)?;
-        let path = self.dir.join(plan::snapshot_name(at));
+        let path = self.dir.join(name);
         // Not a valid name of a snapshot, so that the remains of a crash are never taken for one.
         let partial = self.dir.join(plan::SNAPSHOT_PARTIAL);
         remove(&partial).map_err(|error| told(&partial, &error))?;
@@ -153,17 +147,23 @@ fn told(path: &Path, error: &io::Error) -> PeerError {
 /// The names of all databases that can be restored: the snapshots in `dir`, and those that a restore has kept beside
 /// `database`.
 pub(crate) fn names(dir: &Path, database: &Path) -> io::Result<Vec<String>> {
-    let all = Snapshots::new(dir.to_owned(), PathBuf::new()).list()?;
-    let mut names: Vec<String> = all.into_iter().map(plan::snapshot_name).collect();
-    let entries = match fs::read_dir(disk::parent(database)) {
+    let mut names = list_names(dir)?;
+    names.retain(|name| plan::snapshot_of(name).is_some() || plan::is_upgrade_snapshot(name));
+    let beside = list_names(disk::parent(database))?;
+    names.extend(beside.into_iter().filter(|name| plan::is_set_aside(name)));
+    Ok(names)
+}
+
+/// The sorted names in a directory, which need not exist.
+fn list_names(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(names),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
-    for entry in entries {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        names.extend(plan::is_set_aside(&name).then_some(name));
-    }
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let mut names = names.collect::<io::Result<Vec<String>>>()?;
+    names.sort_unstable();
     Ok(names)
 }
 

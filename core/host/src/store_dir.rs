@@ -32,7 +32,7 @@ use mews_core::{
         StoreError,
         apply::Delays,
         read,
-        redb::{Db, OpenError},
+        redb::{Db, Format, OpenError},
         reserve::Reserve,
     },
     time::Timestamp,
@@ -170,6 +170,8 @@ impl StoreDir {
         };
         let known = owners.database().filter(|_| !is_new);
         let identity = owned(&db, &owners, known, setup.adopt_data, database)?;
+        let (clock, snapshots) = (Clock::start(), self.snapshots(setup));
+        migrate_database(&mut db, &snapshots, clock.now().wall)?;
         let look = db.snapshot().and_then(|rows| {
             Ok((read::holds_blocks(&rows)?, (read::synced(&rows)?, read::lost(&rows)?)))
         });
@@ -184,11 +186,10 @@ impl StoreDir {
         }
         let tuned = db.snapshot().and_then(|rows| variables::restore(&rows, &mut config.tuning));
         tuned.map_err(database)?;
-        let (replication, snapshots) = (config.replication_factor, self.snapshots(setup));
+        let replication = config.replication_factor;
         let files = open_files(setup, used_before)?;
         owners.save(db.boot(), Some(identity))?;
         let reserve = Arc::new(Reserve::new(Arc::new(here()), &setup.meta, None));
-        let clock = Clock::start();
         let node = node::Setup {
             id,
             boot: db.boot(),
@@ -366,6 +367,27 @@ impl StoreDir {
     }
 }
 
+/// Converts a database of an earlier format, after a snapshot that its release can restore. The journal must be replayed,
+/// so that the snapshot has every acknowledged write.
+fn migrate_database(
+    db: &mut Db,
+    snapshots: &Snapshots,
+    now: Timestamp,
+) -> Result<(), StartupError> {
+    if db.format() == Format::CURRENT {
+        return Ok(());
+    }
+    let name = plan::upgrade_snapshot_name(now);
+    log::info!("upgrading: taking a snapshot of the metadata database");
+    snapshots.take(db, &name, 0).map_err(|error| StartupError::Data {
+        reason: texts::no_upgrade_snapshot(&error.to_string()),
+    })?;
+    log::info!("{}", texts::migration_begins(db.format(), &name));
+    db.migrate(now).map_err(|error| StartupError::Data {
+        reason: format!("{error}. The next start continues the upgrade"),
+    })
+}
+
 fn snapshots_dir(setup: &Setup) -> PathBuf {
     let default = || Path::new(&setup.meta).join(plan::SNAPSHOTS);
     setup.snapshots.as_ref().map_or_else(default, PathBuf::from)
@@ -391,7 +413,7 @@ fn inspect(home: &Path) -> Result<(), StartupError> {
 }
 
 /// The database's id, after a check that all data directories belong to the database. With `adopt`, they do from now
-/// on. A database of an earlier release has no id, and takes the one in the directories, which were written later.
+/// on. A database of format 1 has no id, and takes the one in the directories, which were written later.
 fn owned(
     db: &Db,
     owners: &Owners,

@@ -1,6 +1,6 @@
 //! File names in the daemon's directories, and their permissions.
 
-use crate::{daemon::startup::StartupError, s3::date, time::Timestamp};
+use crate::{daemon::startup::StartupError, release::VERSION, s3::date, time::Timestamp};
 
 /// In quickstart's directory: metadata.
 pub const META: &str = "meta";
@@ -62,6 +62,17 @@ pub fn snapshot_of(name: &str) -> Option<Timestamp> {
     let (day, time) = name.split_once('T')?;
     let at = date::parse_iso8601(format!("{day}T{}", time.replace('-', ":")).as_bytes())?;
     (snapshot_name(at) == name).then_some(at)
+}
+
+/// The name of the snapshot that precedes a migration: `2026-03-01T12-00-00.000Z-before-0.3.0`. It is not one of
+/// [`snapshot_of`], so later snapshots do not replace it.
+pub fn upgrade_snapshot_name(at: Timestamp) -> String {
+    format!("{}-before-{VERSION}", snapshot_name(at))
+}
+
+/// Whether [`upgrade_snapshot_name`] returned this name, in any release.
+pub fn is_upgrade_snapshot(name: &str) -> bool {
+    name.split_once("-before-").and_then(|(at, _)| snapshot_of(at)).is_some()
 }
 
 /// The name of a database that a restored snapshot replaced at this time.

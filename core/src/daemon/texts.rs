@@ -10,6 +10,7 @@ use crate::{
     http::reject::Reject,
     id::NodeId,
     node::Api,
+    store::redb::Format,
     view::{Ports, Web},
 };
 
@@ -259,6 +260,21 @@ pub fn unusable_journal(path: &str, reason: &str) -> String {
 /// Why a start could not write to its database.
 pub fn unwritable_database(path: &str, reason: &str) -> String {
     format!("cannot write {path}: {reason}. Check the disk and its free space")
+}
+
+/// The log line before a migration of the database.
+pub fn migration_begins(from: Format, snapshot: &str) -> String {
+    format!(
+        "converting the metadata database from format {from} to {}. To go back, run `mewsd restore --from {snapshot}` with the earlier release; see core/docs/upgrades.md",
+        Format::CURRENT
+    )
+}
+
+/// Why a start has not migrated its database.
+pub fn no_upgrade_snapshot(reason: &str) -> String {
+    format!(
+        "cannot take the snapshot that precedes an upgrade: {reason}. Free space, or set metadata_snapshots_dir to another disk. The database has its earlier format, so the earlier release still starts"
+    )
 }
 
 /// The output of a restore, with the next steps.

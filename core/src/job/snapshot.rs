@@ -17,26 +17,19 @@ use crate::{
     view::{Pace, View},
 };
 
-/// The key prefix of snapshots in [`Table::Meta`]. The time of the snapshot follows.
-const PREFIX: &[u8] = b"snapshot/";
-
 /// Snapshots that are read: more than are ever kept.
 const ROWS: usize = 2000;
 
 /// Tolerated difference between clocks. Another node may date the drop of a block before a snapshot that precedes it.
 const SKEW: Duration = Duration::from_secs(3600);
 
-fn row_key(at: Timestamp) -> Vec<u8> {
-    [PREFIX, &at.0.to_be_bytes()].concat()
-}
-
-/// The times of snapshots that have a row, oldest first.
-async fn rows(cx: Cx, view: &View) -> Result<Vec<Timestamp>, PeerError> {
-    let until = key::after_prefix(PREFIX);
-    let page = scan_local(cx, view, Table::Meta, PREFIX.to_vec(), until, ROWS).await?;
-    let at = |(key, _): (Vec<u8>, _)| {
-        let bytes = key.get(PREFIX.len()..)?.try_into().ok()?;
-        Some(Timestamp(u64::from_be_bytes(bytes)))
+/// The times of snapshots that have a row, oldest first. Those from before upgrades only `with_upgrades`.
+async fn rows(cx: Cx, view: &View, with_upgrades: bool) -> Result<Vec<Timestamp>, PeerError> {
+    let (from, until) = (key::SNAPSHOT_PREFIX.to_vec(), key::after_prefix(key::SNAPSHOT_PREFIX));
+    let page = scan_local(cx, view, Table::Meta, from, until, ROWS).await?;
+    let at = |(row_key, _): (Vec<u8>, _)| {
+        let (at, suffix) = row_key.strip_prefix(key::SNAPSHOT_PREFIX)?.split_first_chunk()?;
+        (with_upgrades || suffix.is_empty()).then_some(Timestamp(u64::from_be_bytes(*at)))
     };
     Ok(page.rows.into_iter().filter_map(at).collect())
 }
@@ -51,7 +44,7 @@ pub async fn list(cx: Cx) -> Result<Vec<Timestamp>, PeerError> {
 pub async fn take(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
     let (at, kept) = (cx.now().wall, view.config.tuning.snapshots_kept);
     let value = table::encode(&());
-    let op = Op::Merge { table: Table::Meta, key: row_key(at), value, inline: None };
+    let op = Op::Merge { table: Table::Meta, key: key::snapshot(at), value, inline: None };
     commit_local(cx, view, vec![op]).await?;
     let rest = match view.config.tuning.pace {
         Pace::Idle => 9,
@@ -61,7 +54,7 @@ pub async fn take(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
     match cx.snapshot(SnapshotCommand::Take { at, rest }).await {
         Ok(_) => {}
         Err(error) => {
-            commit_local(cx, view, vec![remove(Table::Meta, row_key(at))]).await?;
+            commit_local(cx, view, vec![remove(Table::Meta, key::snapshot(at))]).await?;
             return Err(error);
         }
     }
@@ -75,9 +68,9 @@ async fn prune(cx: Cx, view: &View, last: Timestamp, kept: u32) -> Result<(), Pe
     while there.len() > usize::try_from(kept).unwrap_or(usize::MAX) {
         there = cx.snapshot(SnapshotCommand::Remove { at: there[0] }).await?;
     }
-    let rows = rows(cx, view).await?.into_iter();
+    let rows = rows(cx, view, false).await?.into_iter();
     let gone = rows.filter(|at| *at <= last && !there.contains(at));
-    let ops: Vec<Op> = gone.map(|at| remove(Table::Meta, row_key(at))).collect();
+    let ops: Vec<Op> = gone.map(|at| remove(Table::Meta, key::snapshot(at))).collect();
     if ops.is_empty() { Ok(()) } else { commit_local(cx, view, ops).await }
 }
 
@@ -92,7 +85,7 @@ pub async fn tidy(cx: Cx, view: &View, kept: u32) -> Result<(), PeerError> {
 /// Makes a snapshot if one is due.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let now = cx.now().wall;
-    let known = rows(cx, view).await?;
+    let known = rows(cx, view, false).await?;
     let due = view.config.snapshot_interval.is_some_and(|every| {
         // Also if the clock was set back to before the last snapshot.
         known.last().is_none_or(|last| now < *last || now >= last.after(every))
@@ -116,7 +109,7 @@ pub(super) struct Hold {
 impl Hold {
     pub(super) async fn load(cx: Cx, view: &View) -> Result<Self, PeerError> {
         let (now, hold) = (cx.now().wall, view.config.tuning.snapshot_hold);
-        let mut snapshots = rows(cx, view).await?;
+        let mut snapshots = rows(cx, view, true).await?;
         snapshots.retain(|at| now < at.after(hold));
         Ok(Self { snapshots, hold })
     }

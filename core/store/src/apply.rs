@@ -455,8 +455,7 @@ impl Body<'_> {
             return Ok(());
         }
         self.change_counter(bucket, |row| {
-            // An earlier release drops this count when it changes the row. Clamped at zero, it is right again once the
-            // open uploads end.
+            // Clamped at zero, a wrong count is right again once the open uploads end.
             let parts = (i128::from(row.parts) + by).max(0);
             row.parts = u64::try_from(parts).unwrap_or(u64::MAX);
             Ok(())

@@ -3,8 +3,8 @@
 use ::redb::{Builder, Database, ReadableDatabase, StorageBackend};
 
 use super::{
-    BOOT_KEY, COPY_KEY, FORMAT_KEY, JOURNAL_KEY, NO_JOURNAL, StoreError, Table,
-    redb::{DbSnapshot, OpenError, check_format, definition, engine, guarded},
+    BOOT_KEY, COPY_KEY, JOURNAL_KEY, NO_JOURNAL, StoreError, Table,
+    redb::{DbSnapshot, Format, OpenError, definition, engine, guarded},
 };
 
 /// Bytes of rows in a commit. It bounds the dirty pages in memory, and the disk rests after each commit.
@@ -34,19 +34,31 @@ pub fn copy(
             rest();
         }
     }
-    mark(&database).map_err(engine)?;
+    match snapshot.format {
+        Format(1) => {
+            rewind_boot(&database).map_err(|error| StoreError::Engine(error.to_string()))?
+        }
+        format => mark(&database, format).map_err(engine)?,
+    }
     Ok(rows)
 }
 
-/// Marks a database as a copy. It needs no journal: changes after the copy may be what the operator wants to undo.
-fn mark(database: &Database) -> Result<(), ::redb::Error> {
+/// Makes a copy of format 1 older than the start that has made it, so that a start notices its restore. Release 0.1.0
+/// would never remove a [`mark`].
+fn rewind_boot(database: &Database) -> Result<(), OpenError> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
-    {
-        let mut meta = transaction.open_table(definition(Table::Meta))?;
-        meta.insert(COPY_KEY, &b"1"[..])?;
-        meta.insert(JOURNAL_KEY, &NO_JOURNAL[..])?;
-    }
+    let boot = Format(1).read_boot(&transaction.open_table(definition(Table::Meta))?)?;
+    Format(1).put_meta(&transaction, BOOT_KEY, &boot.saturating_sub(1).to_be_bytes())?;
+    Ok(transaction.commit()?)
+}
+
+/// Marks a database as a copy. It needs no journal: changes after the copy may be what the operator wants to undo.
+fn mark(database: &Database, format: Format) -> Result<(), ::redb::Error> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_quick_repair(true);
+    format.put_meta(&transaction, COPY_KEY, b"1")?;
+    format.put_meta(&transaction, JOURNAL_KEY, &NO_JOURNAL)?;
     transaction.commit()?;
     Ok(())
 }
@@ -76,7 +88,7 @@ fn chunk(
     Ok((rows > 0).then_some(rows))
 }
 
-/// Checks that `backend` has a complete database of this format, and marks it as a copy. Repairs a database that was not
+/// Checks that `backend` has a complete database of a known format, and marks it as a copy. Repairs a database that was not
 /// closed cleanly.
 pub fn adopt(backend: impl StorageBackend) -> Result<(), OpenError> {
     let empty = backend.len().map_err(|error| OpenError::Disk(error.to_string()))? == 0;
@@ -87,15 +99,13 @@ pub fn adopt(backend: impl StorageBackend) -> Result<(), OpenError> {
         let mut builder = Builder::new();
         builder.set_cache_size(CACHE);
         let database = builder.create_with_backend(backend)?;
-        {
+        let format = {
             let transaction = database.begin_read()?;
             let meta = transaction.open_table(definition(Table::Meta))?;
-            let marker = meta.get(FORMAT_KEY)?;
-            check_format(marker.as_ref().map(::redb::AccessGuard::value))?;
-            if meta.get(BOOT_KEY)?.is_none() {
-                return Err(OpenError::Damaged("it has no boot counter".to_owned()));
-            }
-        }
-        mark(&database).map_err(|error| OpenError::Disk(error.to_string()))
+            let format = Format::read(&meta)?;
+            format.read_boot(&meta)?;
+            format
+        };
+        mark(&database, format).map_err(|error| OpenError::Disk(error.to_string()))
     })
 }

@@ -5,13 +5,13 @@
 //! requests the ranges' fingerprints. Then it requests the hashes of the rows in ranges that differ, and at last the
 //! rows whose hashes it lacks. This is a search tree over hashes (Merkle, 1987) that is built only where it is needed.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use mews_base::{id::Position, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Snapshot, StoreError, Table, Writer, is_damaged, read, versions};
+use super::{Snapshot, StoreError, Table, is_damaged, read, versions};
 use crate::table::{
     self,
     block::BlockRefRow,
@@ -118,41 +118,6 @@ pub fn counted_at(table: Table, row_key: &[u8]) -> Result<Option<Position>, Stor
 pub fn fingerprint_key(table: Table, position: Position) -> [u8; 3] {
     let [high, low] = position.0.to_be_bytes();
     [u8::from(table), high, low]
-}
-
-/// Rebuilds all fingerprints, and returns the number of rows that they include.
-pub(super) fn rebuild(writer: &mut dyn Writer) -> Result<u64, StoreError> {
-    // At most 65,536 positions of each sharded table, of 43 bytes.
-    let mut found: BTreeMap<[u8; 3], Fingerprint> = BTreeMap::new();
-    let mut rows = 0;
-    for table in SHARDED.into_iter().chain(FULL_COPY) {
-        let mut cursor = writer.cursor(table, &[], None)?;
-        while cursor.advance()? {
-            match counted_at(table, cursor.key()) {
-                Ok(Some(position)) => {
-                    let fingerprint = found.entry(fingerprint_key(table, position)).or_default();
-                    fingerprint.add(RowHash::of(cursor.key(), cursor.value()));
-                    rows += 1;
-                }
-                Ok(None) => {}
-                // A row without a position is never compared.
-                Err(error) => log::error!("{error}"),
-            }
-        }
-    }
-    let mut stale = Vec::new();
-    let mut cursor = writer.cursor(Table::Fingerprint, &[], None)?;
-    while cursor.advance()? {
-        stale.push(cursor.key().to_vec());
-    }
-    drop(cursor);
-    for key in stale {
-        writer.delete(Table::Fingerprint, &key)?;
-    }
-    for (key, fingerprint) in found {
-        writer.put(Table::Fingerprint, &key, &table::encode(&fingerprint))?;
-    }
-    Ok(rows)
 }
 
 /// A question about rows of the tables that are compared.

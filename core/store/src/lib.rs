@@ -42,7 +42,7 @@ pub use claim::Claimed;
 pub use counts::{count_commit, count_read};
 pub use replaced::Replaced;
 
-/// Key in [`Table::Meta`] of the format marker, the text `mews 2`.
+/// Key in [`Table::Meta`] of the format marker, such as `mews 3`. The only value without a checksum.
 pub const FORMAT_KEY: &[u8] = b"format";
 
 /// Key in [`Table::Meta`] of the boot counter, a big-endian `u64`.
@@ -51,16 +51,8 @@ pub const BOOT_KEY: &[u8] = b"boot";
 /// Key in [`Table::Meta`] that marks a [`copy`] of a database, until its node has noticed that it was restored.
 pub const COPY_KEY: &[u8] = b"copy";
 
-/// Key in [`Table::Meta`] of the [`DatabaseId`](mews_base::id::DatabaseId). Databases of earlier releases have none.
+/// Key in [`Table::Meta`] of the [`DatabaseId`](mews_base::id::DatabaseId). Format 1 has none.
 pub const DATABASE_KEY: &[u8] = b"database";
-
-/// Key in [`Table::Meta`] that marks a database whose fingerprints count every row. Databases of earlier releases get
-/// fingerprints when they are opened.
-pub const FINGERPRINTED_KEY: &[u8] = b"fingerprinted";
-
-/// Key in [`Table::Meta`] that marks a database whose counters include the parts of open uploads. Added at open, like
-/// [`FINGERPRINTED_KEY`].
-pub const UPLOADS_KEY: &[u8] = b"uploads_counted";
 
 /// Key in [`Table::Meta`] of the layout version up to which the database has all rows of this node: a big-endian `u64`,
 /// written by the first sync. If it is missing although other nodes regard this node as synced, the database has lost

@@ -216,7 +216,7 @@ fn bucket(snapshot: &dyn Snapshot, bucket: BucketId, shards: u16) -> Result<Reco
     Ok(result)
 }
 
-/// Counts the parts of all open uploads, in a database of a release that did not.
+/// Counts the parts of all open uploads, which format 1 did not.
 pub(super) fn count_uploads(writer: &mut dyn Writer, delays: &Delays) -> Result<(), StoreError> {
     let mut open = Vec::new();
     let mut cursor = writer.cursor(Table::Upload, &[], None)?;

@@ -5,7 +5,9 @@
 //! their [journal](super::journal), and redb's only at a checkpoint. Without a journal, as in a start, each commit is one.
 
 mod error;
+mod format;
 mod journaled;
+mod migration;
 mod room;
 mod sum;
 
@@ -23,19 +25,14 @@ use ::redb::{
     WriteTransaction,
 };
 
-pub use self::error::OpenError;
 use self::journaled::Journal;
-pub use self::journaled::Replayed;
+pub use self::{error::OpenError, format::Format, journaled::Replayed};
 use super::{
-    BOOT_KEY, Batch, COPY_KEY, Cursor, DATABASE_KEY, FINGERPRINTED_KEY, FORMAT_KEY, LOST, Outcome,
-    Replaced, SYNCED_KEY, Snapshot, StoreError, Table, UPLOADS_KEY, Writer,
+    BOOT_KEY, Batch, COPY_KEY, Cursor, DATABASE_KEY, LOST, Outcome, Replaced, SYNCED_KEY, Snapshot,
+    StoreError, Table, Writer,
     apply::{Delays, apply},
-    digest, recount,
 };
 use mews_base::{id::DatabaseId, metrics::Metrics};
-
-/// The value of [`FORMAT_KEY`]: name and number of the format.
-const FORMAT: (&str, u32) = ("mews", 2);
 
 type Bytes = &'static [u8];
 
@@ -55,6 +52,7 @@ pub(super) fn engine(error: impl Into<::redb::Error>) -> StoreError {
 /// An open database. Any thread may read; only the shell's writer thread commits.
 pub struct Db {
     database: Database,
+    format: Format,
     delays: Delays,
     boot: u64,
     /// The snapshot of the last commit, once it was requested. Opening a snapshot and its tables costs more than a read
@@ -67,9 +65,10 @@ pub struct Db {
 }
 
 impl Db {
-    /// Opens the database on `backend`, or creates it if the backend is empty, and increments the boot counter.
+    /// Opens the database on `backend`, or creates it if the backend is empty, and increments the boot counter. A database
+    /// of an earlier [format](Self::format) keeps it until [`Db::migrate`]. An interrupted migration is finished.
     ///
-    /// `cache_bytes` bounds redb's own page cache; everything else in memory is small. On an error, the database is
+    /// `cache_bytes` bounds redb's own page cache; everything else in memory is small. A database that is refused is
     /// left as it was.
     pub fn open(
         backend: impl StorageBackend,
@@ -87,11 +86,12 @@ impl Db {
                 log::warn!("checking the metadata database after an unclean shutdown: {done:.0} %");
             });
             let database = builder.create_with_backend(backend)?;
-            let boot = count_boot(&database)?;
-            complete(&database, &delays)?;
+            let (format, boot) = count_boot(&database)?;
             let (latest, journal) = (Mutex::default(), Mutex::default());
             let (replaced, metrics) = (Mutex::default(), Arc::default());
-            Ok(Self { database, delays, boot, latest, journal, replaced, metrics })
+            let db = Self { database, format, delays, boot, latest, journal, replaced, metrics };
+            db.finish_migration()?;
+            Ok(db)
         };
         guarded(open)
     }
@@ -104,6 +104,17 @@ impl Db {
 
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
+    }
+
+    pub fn format(&self) -> Format {
+        self.format
+    }
+
+    /// A transaction whose commit is durable by itself, without the journal.
+    fn begin_durable(&self) -> Result<WriteTransaction, StoreError> {
+        let mut transaction = self.database.begin_write().map_err(engine)?;
+        transaction.set_quick_repair(true);
+        Ok(transaction)
     }
 
     /// The number of times this database was opened, including this one.
@@ -119,12 +130,8 @@ impl Db {
                 reason: format!("{} bytes instead of the database's id", id.len()),
             });
         }
-        let mut transaction = self.database.begin_write().map_err(engine)?;
-        transaction.set_quick_repair(true);
-        {
-            let mut meta = transaction.open_table(definition(Table::Meta)).map_err(engine)?;
-            meta.insert(DATABASE_KEY, &fresh.0[..]).map_err(engine)?;
-        }
+        let transaction = self.begin_durable()?;
+        self.format.put_meta(&transaction, DATABASE_KEY, &fresh.0).map_err(engine)?;
         transaction.commit().map_err(engine)?;
         self.committed();
         Ok(fresh)
@@ -139,14 +146,14 @@ impl Db {
     /// an older database, put back. With `incomplete`, also records that it has lost rows.
     pub fn count_on(&mut self, before: u64, incomplete: bool) -> Result<(), StoreError> {
         let boot = self.boot.max(before.saturating_add(1));
-        let mut transaction = self.database.begin_write().map_err(engine)?;
-        transaction.set_quick_repair(true);
+        let transaction = self.begin_durable()?;
         {
-            let mut meta = transaction.open_table(definition(Table::Meta)).map_err(engine)?;
-            meta.insert(BOOT_KEY, &boot.to_be_bytes()[..]).map_err(engine)?;
-            meta.remove(COPY_KEY).map_err(engine)?;
+            let replaced = &mut Replaced::default();
+            let mut tables = Transaction::new(&transaction, self, replaced);
+            tables.put(Table::Meta, BOOT_KEY, &boot.to_be_bytes())?;
+            tables.delete(Table::Meta, COPY_KEY)?;
             if incomplete {
-                meta.insert(SYNCED_KEY, &LOST.to_be_bytes()[..]).map_err(engine)?;
+                tables.put(Table::Meta, SYNCED_KEY, &LOST.to_be_bytes())?;
             }
         }
         transaction.commit().map_err(engine)?;
@@ -159,7 +166,7 @@ impl Db {
     pub fn snapshot(&self) -> Result<DbSnapshot, StoreError> {
         let transaction = self.database.begin_read().map_err(engine)?;
         let metrics = Arc::clone(&self.metrics);
-        Ok(DbSnapshot { transaction, tables: Default::default(), metrics })
+        Ok(DbSnapshot { transaction, tables: Default::default(), format: self.format, metrics })
     }
 
     /// Like [`Db::snapshot`], but shared by all readers until the next commit.
@@ -247,10 +254,8 @@ impl Db {
         transaction: &WriteTransaction,
         damaged: &BTreeMap<usize, StoreError>,
     ) -> Result<Vec<Result<Outcome, StoreError>>, (usize, StoreError)> {
-        let metrics = Some(&*self.metrics);
         let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
-        let tables = Default::default();
-        let mut tables = Transaction { transaction, tables, replaced: &mut replaced, metrics };
+        let mut tables = Transaction::new(transaction, self, &mut replaced);
         let outcomes = batches.iter().enumerate().map(|(at, batch)| match damaged.get(&at) {
             Some(error) => Ok(Err(error.clone())),
             None => match apply(batch, &mut tables, &self.delays) {
@@ -305,7 +310,7 @@ fn is_begun_only(backend: &impl StorageBackend) -> std::io::Result<bool> {
 }
 
 /// Checks the format marker and increments the boot counter. In an empty database, creates marker and tables.
-fn count_boot(database: &Database) -> Result<u64, OpenError> {
+fn count_boot(database: &Database) -> Result<(Format, u64), OpenError> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
     let empty = transaction.list_tables()?.next().is_none();
@@ -314,85 +319,22 @@ fn count_boot(database: &Database) -> Result<u64, OpenError> {
         transaction.abort()?;
         return Err(OpenError::Foreign("a redb file of another program".to_owned()));
     }
-    let boot = {
-        let mut meta = transaction.open_table(definition(Table::Meta))?;
-        if !empty {
-            let marker = meta.get(FORMAT_KEY)?;
-            check_format(marker.as_ref().map(AccessGuard::value))?;
-        }
-        // Also replaces the marker of an earlier format: its release cannot read the rows that this one writes.
-        let marker = format!("{} {}", FORMAT.0, FORMAT.1);
-        meta.insert(FORMAT_KEY, marker.as_bytes())?;
-        let boot = match meta.get(BOOT_KEY)? {
-            Some(value) => {
-                let bytes = value.value().try_into();
-                let bytes = bytes
-                    .map_err(|_| OpenError::Damaged("the boot counter is no number".into()))?;
-                u64::from_be_bytes(bytes)
-            }
-            None if empty => 0,
-            None => return Err(OpenError::Damaged("the boot counter is missing".to_owned())),
-        };
-        let boot = boot + 1;
-        meta.insert(BOOT_KEY, &boot.to_be_bytes()[..])?;
-        boot
+    let (format, last) = if empty {
+        Format::CURRENT.write_marker(&transaction)?;
+        (Format::CURRENT, 0)
+    } else {
+        let meta = transaction.open_table(definition(Table::Meta))?;
+        let format = Format::read(&meta)?;
+        (format, format.read_boot(&meta)?)
     };
+    let boot = last + 1;
+    format.put_meta(&transaction, BOOT_KEY, &boot.to_be_bytes())?;
     for table in Table::ALL {
-        // Creates tables that a later release of this format has added.
+        // Creates the tables that an earlier format lacks. Its release ignores them.
         transaction.open_table(definition(table))?;
     }
     transaction.commit()?;
-    Ok(boot)
-}
-
-/// Adds what databases of earlier releases lack. Without fingerprints, other nodes would take the database for empty.
-/// Without the sizes of parts, open uploads would not count towards quotas.
-fn complete(database: &Database, delays: &Delays) -> Result<(), OpenError> {
-    let mut transaction = database.begin_write()?;
-    transaction.set_quick_repair(true);
-    let failed = |error: StoreError| match error {
-        StoreError::Damaged { .. } => OpenError::Damaged(error.to_string()),
-        StoreError::Engine(_) | StoreError::Closed => OpenError::Disk(error.to_string()),
-    };
-    let (tables, replaced) = (Default::default(), &mut Replaced::default());
-    let mut tables = Transaction { transaction: &transaction, tables, replaced, metrics: None };
-    let lacks = |tables: &Transaction<'_>, key| {
-        tables.get(Table::Meta, key).map(|value| value.is_none()).map_err(failed)
-    };
-    let (fingerprints, uploads) =
-        (lacks(&tables, FINGERPRINTED_KEY)?, lacks(&tables, UPLOADS_KEY)?);
-    if fingerprints {
-        let rows = digest::rebuild(&mut tables).map_err(failed)?;
-        if rows > 0 {
-            log::info!("computed the fingerprints of {rows} rows for anti-entropy");
-        }
-        tables.put(Table::Meta, FINGERPRINTED_KEY, b"1").map_err(failed)?;
-    }
-    if uploads {
-        recount::count_uploads(&mut tables, delays).map_err(failed)?;
-        tables.put(Table::Meta, UPLOADS_KEY, b"1").map_err(failed)?;
-    }
-    drop(tables);
-    if fingerprints || uploads {
-        transaction.commit()?
-    } else {
-        transaction.abort()?
-    }
-    Ok(())
-}
-
-pub(super) fn check_format(marker: Option<&[u8]>) -> Result<(), OpenError> {
-    let foreign = || OpenError::Foreign("it has no format marker of ours".to_owned());
-    let marker = marker.and_then(|bytes| std::str::from_utf8(bytes).ok()).ok_or_else(foreign)?;
-    let (name, number) = marker.split_once(' ').ok_or_else(foreign)?;
-    let format: u32 = number.parse().map_err(|_| foreign())?;
-    if name != FORMAT.0 {
-        Err(foreign())
-    } else if format > FORMAT.1 {
-        Err(OpenError::Newer { format })
-    } else {
-        Ok(())
-    }
+    Ok((format, boot))
 }
 
 type TableCells<T> = [T; Table::ALL.len()];
@@ -402,6 +344,7 @@ pub struct DbSnapshot {
     transaction: ReadTransaction,
     /// Opened on first use, since most reads need one or two.
     tables: TableCells<OnceLock<ReadOnlyTable<Bytes, Bytes>>>,
+    pub(super) format: Format,
     metrics: Arc<Metrics>,
 }
 
@@ -427,7 +370,7 @@ impl DbSnapshot {
 impl Snapshot for DbSnapshot {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let value = self.table(table)?.get(key).map_err(engine)?;
-        let checks = Checks { table, metrics: Some(&self.metrics) };
+        let checks = Checks { table, format: self.format, metrics: &self.metrics };
         Ok(value.map(|value| checks.sound(key, value.value()).to_vec()))
     }
 
@@ -437,7 +380,12 @@ impl Snapshot for DbSnapshot {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        cursor(self.table(table)?, Checks { table, metrics: Some(&self.metrics) }, from, until)
+        cursor(
+            self.table(table)?,
+            Checks { table, format: self.format, metrics: &self.metrics },
+            from,
+            until,
+        )
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
@@ -449,17 +397,18 @@ impl Snapshot for DbSnapshot {
 #[derive(Clone, Copy)]
 struct Checks<'a> {
     table: Table,
-    metrics: Option<&'a Metrics>,
+    format: Format,
+    metrics: &'a Metrics,
 }
 
 impl Checks<'_> {
     /// The value without its checksum; empty if it [is damaged](super::is_damaged).
     fn sound<'v>(&self, key: &[u8], stored: &'v [u8]) -> &'v [u8] {
-        let len = sum::verify(self.table, key, stored);
-        if let (None, Some(metrics)) = (len, self.metrics) {
-            metrics.table(self.table).damaged.increment();
-        }
-        &stored[..len.unwrap_or(0)]
+        self.format.verify(self.table, key, stored).unwrap_or_else(|| {
+            log::error!("damaged row {} in table {}", hex::encode(key), self.table.name());
+            self.metrics.table(self.table).damaged.increment();
+            &[]
+        })
     }
 }
 
@@ -512,10 +461,16 @@ struct Transaction<'t> {
     transaction: &'t WriteTransaction,
     tables: TableCells<OnceCell<::redb::Table<'t, Bytes, Bytes>>>,
     replaced: &'t mut Replaced,
-    metrics: Option<&'t Metrics>,
+    format: Format,
+    metrics: &'t Metrics,
 }
 
 impl<'t> Transaction<'t> {
+    fn new(transaction: &'t WriteTransaction, db: &'t Db, replaced: &'t mut Replaced) -> Self {
+        let (format, metrics) = (db.format, &*db.metrics);
+        Self { transaction, tables: Default::default(), replaced, format, metrics }
+    }
+
     fn table(&self, table: Table) -> Result<&::redb::Table<'t, Bytes, Bytes>, StoreError> {
         let cell = &self.tables[index(table)];
         if let Some(open) = cell.get() {
@@ -537,7 +492,7 @@ impl<'t> Transaction<'t> {
 impl Snapshot for Transaction<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let value = self.table(table)?.get(key).map_err(engine)?;
-        let checks = Checks { table, metrics: self.metrics };
+        let checks = Checks { table, format: self.format, metrics: self.metrics };
         Ok(value.map(|value| checks.sound(key, value.value()).to_vec()))
     }
 
@@ -547,7 +502,12 @@ impl Snapshot for Transaction<'_> {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        cursor(self.table(table)?, Checks { table, metrics: self.metrics }, from, until)
+        cursor(
+            self.table(table)?,
+            Checks { table, format: self.format, metrics: self.metrics },
+            from,
+            until,
+        )
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
@@ -557,18 +517,16 @@ impl Snapshot for Transaction<'_> {
 
 impl Writer for Transaction<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let stored = sum::stored(key, value);
+        let stored = self.format.stored(key, value);
         self.table_mut(table)?.insert(key, &stored[..]).map_err(engine)?;
-        if let Some(metrics) = self.metrics {
-            metrics.table(table).updates.increment();
-        }
+        self.metrics.table(table).updates.increment();
         Ok(())
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
         let removed = self.table_mut(table)?.remove(key).map_err(engine)?.is_some();
-        if let Some(metrics) = self.metrics.filter(|_| removed) {
-            metrics.table(table).deletes.increment();
+        if removed {
+            self.metrics.table(table).deletes.increment();
         }
         Ok(())
     }

@@ -1,3 +1,6 @@
+#[path = "redb/migration_tests.rs"]
+mod migration;
+
 use std::{
     io,
     sync::{Arc, Mutex, MutexGuard},
@@ -11,12 +14,11 @@ use mews_base::{
 
 use super::*;
 use crate::{
-    Answer, Guard, Op, Read,
+    Answer, FORMAT_KEY, Guard, Op, Read,
     read::read,
     table::{
-        CounterRow, encode, key,
+        encode, key,
         object::{Content, Meta, ObjectRow},
-        upload::{PartRow, UploadRow},
     },
 };
 
@@ -282,8 +284,8 @@ fn a_creation_that_a_crash_broke_off_is_done_again() {
 
 #[test]
 fn a_newer_format_is_refused_by_name() {
-    let error = Db::open(marked(Some("mews 3")), CACHE, DELAYS).expect_err("it is newer");
-    assert_eq!(error, OpenError::Newer { format: 3 });
+    let error = Db::open(marked(Some("mews 4")), CACHE, DELAYS).expect_err("it is newer");
+    assert_eq!(error, OpenError::Newer { format: 4 });
     assert!(error.to_string().contains("Use the newer version"), "{error}");
 }
 
@@ -342,18 +344,30 @@ fn a_row_with_a_flipped_bit_is_reported_and_breaks_no_other() {
 }
 
 #[test]
-fn rows_from_before_there_were_checksums_are_read() {
-    let db = open(&Disk::default());
-    db.commit(&[put("a", 1)]).expect("committed");
-    let value = db.snapshot().unwrap().get(Table::Object, &key("a")).unwrap().unwrap();
+fn a_row_with_damage_in_any_byte_of_its_checksum_can_be_replaced() {
+    for from_end in 1..=8 {
+        let db = open(&Disk::default());
+        db.commit(&[put("a", 1)]).expect("committed");
+        change_stored(&db, Table::Object, &key("a"), |stored| {
+            let at = stored.len() - from_end;
+            stored[at] ^= 1;
+        });
+        assert_eq!(db.snapshot().unwrap().get(Table::Object, &key("a")), Ok(Some(Vec::new())));
+        db.commit(&[put("a", 2)]).expect("committed");
+        assert_eq!(payload(&db, "a").as_deref(), Some("a 2"));
+    }
+}
+
+/// Changes the bytes of a row as they are on disk.
+fn change_stored(db: &Db, table: Table, row_key: &[u8], change: impl FnOnce(&mut Vec<u8>)) {
     let transaction = db.database.begin_write().expect("a transaction");
-    let mut table = transaction.open_table(definition(Table::Object)).expect("a table");
-    table.insert(&key("a")[..], &value[..]).expect("a row");
-    drop(table);
+    {
+        let mut rows = transaction.open_table(definition(table)).expect("a table");
+        let mut stored = rows.get(row_key).expect("readable").expect("a row").value().to_vec();
+        change(&mut stored);
+        rows.insert(row_key, &stored[..]).expect("a row");
+    }
     transaction.commit().expect("committed");
-    assert_eq!(payload(&db, "a").as_deref(), Some("a 1"));
-    db.commit(&[put("a", 2)]).expect("committed");
-    assert_eq!(payload(&db, "a").as_deref(), Some("a 2"));
 }
 
 #[test]
@@ -382,100 +396,6 @@ fn databases_and_snapshots_are_shared_by_threads() {
     fn shared<T: Send + Sync + 'static>() {}
     shared::<Db>();
     shared::<DbSnapshot>();
-}
-
-#[test]
-fn a_database_from_before_there_were_fingerprints_gets_them_when_it_is_opened() {
-    let disk = Disk::default();
-    let fingerprints = |db: &Db| {
-        let snapshot = db.snapshot().expect("a snapshot");
-        let mut cursor = snapshot.cursor(Table::Fingerprint, &[], None).expect("a cursor");
-        let mut rows = Vec::new();
-        while cursor.advance().expect("a row") {
-            rows.push((cursor.key().to_vec(), cursor.value().to_vec()));
-        }
-        rows
-    };
-    let db = Db::open(disk.clone(), CACHE, DELAYS).expect("a database");
-    let bucket = BucketId([7; 16]);
-    let row = ObjectRow::new(
-        mews_base::id::VersionId::new(Stamp::from_wall(Timestamp(1)), [1; 8]),
-        Content::Deleted,
-    );
-    let ops = (0..3_u8).map(|name| Op::Merge {
-        table: Table::Object,
-        key: key::object(bucket, u16::from(name), b"k"),
-        value: encode(&row),
-        inline: None,
-    });
-    let batch = Batch::new(Timestamp(1), ops.collect());
-    assert!(matches!(db.commit(&[batch]).expect("a commit")[..], [Ok(Outcome::Applied(_))]));
-    let before = fingerprints(&db);
-    assert_eq!(before.len(), 3);
-    // As an earlier release would have left it, and with a stale fingerprint.
-    let transaction = db.database.begin_write().expect("a transaction");
-    {
-        let mut table = transaction.open_table(definition(Table::Fingerprint)).expect("a table");
-        for (key, _) in &before {
-            table.remove(&key[..]).expect("removed");
-        }
-        table.insert(&[0xff; 3][..], &b"stale"[..]).expect("a row");
-        let mut meta = transaction.open_table(definition(Table::Meta)).expect("a table");
-        meta.remove(FINGERPRINTED_KEY).expect("removed");
-    }
-    transaction.commit().expect("committed");
-    drop(db);
-    let db = Db::open(disk.clone(), CACHE, DELAYS).expect("a database");
-    assert_eq!(fingerprints(&db), before);
-    // The second start does not rebuild them.
-    let transaction = db.database.begin_write().expect("a transaction");
-    let mut table = transaction.open_table(definition(Table::Fingerprint)).expect("a table");
-    table.remove(&before[0].0[..]).expect("removed");
-    drop(table);
-    transaction.commit().expect("committed");
-    drop(db);
-    let db = Db::open(disk, CACHE, DELAYS).expect("a database");
-    assert_eq!(fingerprints(&db).len(), 2);
-}
-
-#[test]
-fn open_uploads_of_an_earlier_release_are_counted_at_the_first_start() {
-    let disk = Disk::default();
-    let db = Db::open(disk.clone(), CACHE, DELAYS).expect("a database");
-    let (bucket, id) = (BucketId([7; 16]), mews_base::id::VersionId::new(Stamp(1), [1; 8]));
-    let open = UploadRow::Open(Default::default());
-    let part = PartRow {
-        data: id,
-        size: 20,
-        block_max: 8,
-        etag: String::new(),
-        checksum: None,
-        salt: None,
-        finished: None,
-    };
-    let merge = |table, key, value| Op::Merge { table, key, value, inline: None };
-    let position = mews_base::id::Position::of_shard(bucket, 0);
-    let ops = vec![
-        merge(Table::Upload, key::upload(bucket, 0, b"k", id), encode(&open)),
-        merge(Table::Part, key::part(position, id, 1), encode(&part)),
-    ];
-    let batch = Batch::new(Timestamp(1), ops);
-    assert!(matches!(db.commit(&[batch]).expect("a commit")[..], [Ok(Outcome::Applied(_))]));
-    // As an earlier release would have left it.
-    let old = CounterRow { uploads: 1, ..CounterRow::default() };
-    let transaction = db.database.begin_write().expect("a transaction");
-    transaction.delete_table(definition(Table::OpenUpload)).expect("deleted");
-    let mut counters = transaction.open_table(definition(Table::Counter)).expect("a table");
-    counters.insert(&bucket.0[..], &sum::stored(&bucket.0, &encode(&old))[..]).expect("a row");
-    let mut meta = transaction.open_table(definition(Table::Meta)).expect("a table");
-    meta.remove(UPLOADS_KEY).expect("removed");
-    drop((counters, meta));
-    transaction.commit().expect("committed");
-    drop(db);
-    let db = Db::open(disk, CACHE, DELAYS).expect("a database");
-    let counted = db.snapshot().expect("a snapshot").get(Table::Counter, &bucket.0);
-    let counted = counted.expect("read").expect("a row");
-    assert_eq!(counted, encode(&CounterRow { uploads: 1, parts: 20, ..CounterRow::default() }));
 }
 
 #[test]

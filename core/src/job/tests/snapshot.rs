@@ -74,3 +74,22 @@ fn the_newest_are_kept_and_one_is_made_when_it_is_due() {
     }
     assert_eq!(rows, 2, "a row for each");
 }
+
+#[test]
+fn the_snapshot_of_an_upgrade_holds_blocks_while_later_ones_are_removed() {
+    let mut world = world(4);
+    world.put_data(HERE, id(1), &[block(1)]);
+    let (key, value) = (key::upgrade_snapshot(world.now.wall), table::encode(&()));
+    world.change(vec![Op::Merge { table: Table::Meta, key, value, inline: None }]);
+    drop_data(&mut world, id(1));
+    world.view_mut().config.tuning.snapshots_kept = 1;
+    for _ in 0..2 {
+        world.pass(DAY);
+        world.run(Job::Snapshot);
+        world.run(Job::Queue);
+    }
+    assert_eq!(world.blocks(), [block(1).hash()].into());
+    world.pass(DAY + HOUR);
+    world.run(Job::Queue);
+    assert_eq!(world.blocks(), BTreeSet::new());
+}

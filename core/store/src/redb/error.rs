@@ -2,7 +2,8 @@
 
 use ::redb::{DatabaseError, StorageError};
 
-use super::FORMAT;
+use super::Format;
+use crate::StoreError;
 
 /// Why a database does not open. The text says what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,8 +28,8 @@ impl std::fmt::Display for OpenError {
             ),
             Self::Newer { format } => write!(
                 f,
-                "the metadata database has format {format}, but this version of Mews supports only up to {}. Use the newer version that wrote it. Nothing was changed",
-                FORMAT.1
+                "the metadata database has format {format}, but this version of Mews supports only up to {}. Use the newer version that wrote it, or restore the snapshot from before the upgrade. Nothing was changed",
+                Format::CURRENT
             ),
             Self::Damaged(reason) => write!(
                 f,
@@ -47,6 +48,15 @@ impl std::fmt::Display for OpenError {
 }
 
 impl std::error::Error for OpenError {}
+
+impl From<StoreError> for OpenError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Damaged { .. } => Self::Damaged(error.to_string()),
+            StoreError::Engine(_) | StoreError::Closed => Self::Disk(error.to_string()),
+        }
+    }
+}
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "the enum is not ours and may grow")]
 impl From<DatabaseError> for OpenError {

@@ -4,7 +4,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use ::redb::{Durability, StorageBackend, WriteTransaction};
 
-use super::{Bytes, Db, definition, engine};
+use super::{Db, Format, engine};
 use crate::{
     Batch, JOURNAL_KEY, Outcome, Snapshot, StoreError, Table,
     journal::{self, Remains, RunId, Syncs},
@@ -45,7 +45,7 @@ impl Journal {
         transaction: &mut WriteTransaction,
     ) -> Result<(), StoreError> {
         let number = self.number + 1;
-        note(transaction, Place { number, run: Some(self.run) })?;
+        note(transaction, Format::CURRENT, Place { number, run: Some(self.run) })?;
         let applied = journal::applied(batches, outcomes);
         let record = journal::record(&self.run, number, &applied);
         let end = self.end + record.len() as u64;
@@ -93,7 +93,7 @@ impl Journal {
 struct Place {
     /// The number of the last record.
     number: u64,
-    /// `None` if an earlier release has written the database. It did not name its journal.
+    /// `None` in a new database, and in format 1.
     run: Option<RunId>,
 }
 
@@ -118,11 +118,9 @@ impl Place {
     }
 }
 
-fn note(transaction: &WriteTransaction, place: Place) -> Result<(), StoreError> {
-    let mut meta =
-        transaction.open_table::<Bytes, Bytes>(definition(Table::Meta)).map_err(engine)?;
-    meta.insert(JOURNAL_KEY, &place.encode()[..]).map_err(engine)?;
-    Ok(())
+fn note(transaction: &WriteTransaction, format: Format, place: Place) -> Result<(), StoreError> {
+    let place = Place { run: place.run.filter(|_| format.names_journals()), ..place };
+    format.put_meta(transaction, JOURNAL_KEY, &place.encode()).map_err(engine)
 }
 
 /// The result of a replay.
@@ -148,6 +146,7 @@ impl Db {
         run: RunId,
         syncs: Syncs<'_>,
     ) -> Result<(), StoreError> {
+        assert_eq!(self.format, Format::CURRENT, "a database is migrated before it is used");
         let number = self.place()?.number;
         let len = file.len().map_err(|error| StoreError::Engine(error.to_string()))?;
         self.sync(Place { number, run: Some(run) })?;
@@ -207,7 +206,7 @@ impl Db {
                 StoreError::Engine(reason)
             })?;
             let outcomes = self.transact(&batches, |transaction, _| {
-                note(transaction, Place { number, ..place })?;
+                note(transaction, self.format, Place { number, ..place })?;
                 transaction.set_durability(Durability::None).map_err(engine)
             })?;
             if journal::applied(&batches, &outcomes).len() < batches.len() {
@@ -292,9 +291,8 @@ impl Db {
 
     /// A durable commit, which makes earlier ones durable too.
     fn sync(&self, place: Place) -> Result<(), StoreError> {
-        let mut transaction = self.database.begin_write().map_err(engine)?;
-        transaction.set_quick_repair(true);
-        note(&transaction, place)?;
+        let transaction = self.begin_durable()?;
+        note(&transaction, self.format, place)?;
         transaction.commit().map_err(engine)
     }
 }

@@ -1,7 +1,10 @@
 //! Row keys. Every sharded row begins with its ring position, so that a partition is a range. Rows that change together
 //! are adjacent.
 
-use mews_base::id::{BucketId, Hash, Position, VersionId};
+use mews_base::{
+    id::{BucketId, Hash, Position, VersionId},
+    time::Timestamp,
+};
 
 use crate::Table;
 
@@ -201,4 +204,16 @@ fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
         }
     }
     Some(key)
+}
+
+/// The prefix of the keys in [`Table::Meta`] for which blocks are held: one for each snapshot of the metadata.
+pub const SNAPSHOT_PREFIX: &[u8] = b"snapshot/";
+
+pub fn snapshot(at: Timestamp) -> Vec<u8> {
+    concat(&[SNAPSHOT_PREFIX, &at.0.to_be_bytes()])
+}
+
+/// The key of a snapshot from before an upgrade, which later snapshots do not replace.
+pub fn upgrade_snapshot(at: Timestamp) -> Vec<u8> {
+    concat(&[&snapshot(at), b"/upgrade"])
 }

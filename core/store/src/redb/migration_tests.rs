@@ -1,0 +1,244 @@
+//! Databases of formats 1 and 2. `testdata/releases` has some that their releases have written.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use mews_base::id::{Position, VersionId};
+
+use super::*;
+use crate::{
+    DAMAGED_KEY, JOURNAL_KEY, is_damaged,
+    table::{
+        CounterRow,
+        upload::{PartRow, UploadRow},
+    },
+};
+
+const UPGRADED: Timestamp = Timestamp(1_800_000_000_000);
+
+/// More than one chunk.
+const OBJECTS: u8 = 20;
+
+fn version(n: u8) -> VersionId {
+    VersionId::new(Stamp(1), [n; 8])
+}
+
+fn object_key(n: u8) -> Vec<u8> {
+    key(&format!("{n:02}"))
+}
+
+fn payload_key(n: u8) -> Vec<u8> {
+    key::inline(Position::of_shard(BucketId([5; 16]), 0), version(n))
+}
+
+/// An object of `n` bytes.
+fn put_object(n: u8) -> Batch {
+    let meta = Meta { size: n.into(), ..Meta::default() };
+    let value = encode(&ObjectRow::new(version(n), Content::Inline(meta)));
+    let inline = Some(vec![n; n.into()].into());
+    let op = Op::Merge { table: Table::Object, key: object_key(n), value, inline };
+    Batch::new(Timestamp(1), vec![op])
+}
+
+fn list_stored(db: &Db, table: Table) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let snapshot = db.snapshot().unwrap();
+    let rows = snapshot.stored(table).unwrap().map(Result::unwrap);
+    rows.map(|(row_key, stored)| (row_key.value().to_vec(), stored.value().to_vec())).collect()
+}
+
+/// All rows but those of `Meta`, as they are on disk.
+fn list_all_stored(db: &Db) -> Vec<Vec<(Vec<u8>, Vec<u8>)>> {
+    Table::ALL[1..].iter().map(|table| list_stored(db, *table)).collect()
+}
+
+/// A database with some objects, in this release's format.
+fn fill(disk: &Disk) -> Db {
+    let db = open(disk);
+    db.commit(&(0..OBJECTS).map(put_object).collect::<Vec<_>>()).expect("committed");
+    db
+}
+
+/// Closes a database as the release of this format would have left it. In format 2, every second row is from format 1.
+fn close_in_format(db: Db, format: u32) {
+    for table in Table::ALL {
+        for (at, (row_key, _)) in list_stored(&db, table).into_iter().enumerate() {
+            if row_key != FORMAT_KEY && (format == 1 || table == Table::Meta || at % 2 == 0) {
+                change_stored(&db, table, &row_key, |stored| stored.truncate(stored.len() - 8));
+            }
+        }
+    }
+    change_stored(&db, Table::Meta, FORMAT_KEY, |marker| *marker = format!("mews {format}").into());
+}
+
+fn migrate(disk: &Disk) -> Db {
+    let mut db = open(disk);
+    db.migrate(UPGRADED).expect("migrated");
+    db
+}
+
+fn read_object(db: &Db, n: u8) -> Result<Answer, StoreError> {
+    read(&Read::Object { key: object_key(n), payload: true }, &db.snapshot().unwrap())
+}
+
+fn is_damage_noted(db: &Db) -> bool {
+    db.snapshot().unwrap().get(Table::Meta, DAMAGED_KEY).unwrap().is_some()
+}
+
+#[test]
+fn migration_gives_every_row_its_checksum() {
+    for format in [1, 2] {
+        let disk = Disk::default();
+        let db = fill(&disk);
+        let expected = list_all_stored(&db);
+        close_in_format(db, format);
+        assert_eq!(open(&disk).format(), Format(format), "opening alone changes no format");
+        drop(migrate(&disk));
+        let db = open(&disk);
+        assert_eq!((db.format(), db.boot()), (Format::CURRENT, 4));
+        assert_eq!(list_all_stored(&db), expected);
+        let meta = list_stored(&db, Table::Meta);
+        let bare = meta.iter().filter(|(row_key, stored)| sum::verify(row_key, stored).is_none());
+        assert_eq!(bare.collect::<Vec<_>>(), [&(FORMAT_KEY.to_vec(), b"mews 3".to_vec())]);
+        assert!(!is_damage_noted(&db));
+    }
+}
+
+#[test]
+fn migration_gives_no_checksum_to_a_damaged_row() {
+    let flip_last: fn(&mut Vec<u8>) = |stored| *stored.last_mut().unwrap() ^= 1;
+    let zero_checksum: fn(&mut Vec<u8>) =
+        |stored| stored.iter_mut().rev().take(8).for_each(|byte| *byte = 0);
+    let cut: fn(&mut Vec<u8>) = |stored| stored.truncate(stored.len() - 9);
+    for (table, row_key) in [(Table::Object, object_key(3)), (Table::Inline, payload_key(3))] {
+        for damage in [flip_last, zero_checksum, cut] {
+            let disk = Disk::default();
+            close_in_format(fill(&disk), 2);
+            change_stored(&open(&disk), table, &row_key, damage);
+            let db = migrate(&disk);
+            assert_eq!(db.snapshot().unwrap().get(table, &row_key), Ok(Some(Vec::new())));
+            assert!(is_damage_noted(&db));
+            let damaged = (0..OBJECTS).filter(|n| read_object(&db, *n).is_err());
+            assert_eq!(damaged.collect::<Vec<_>>(), [3]);
+            db.commit(&[put_object(3)]).expect("committed");
+            assert!(read_object(&db, 3).is_ok(), "another replica's row replaces it");
+        }
+    }
+}
+
+#[test]
+fn migration_refuses_a_row_of_another_table() {
+    let disk = Disk::default();
+    close_in_format(fill(&disk), 1);
+    let counter = encode(&CounterRow::default());
+    change_stored(&open(&disk), Table::Object, &object_key(3), |stored| *stored = counter);
+    let value = migrate(&disk).snapshot().unwrap().get(Table::Object, &object_key(3));
+    assert!(is_damaged(Table::Object, &value.unwrap().unwrap()));
+}
+
+/// A disk that fails for good at its sync with this number, and loses what that should have synced.
+#[derive(Debug)]
+struct FailingDisk {
+    disk: Disk,
+    synced: Disk,
+    syncs_left: AtomicUsize,
+}
+
+impl StorageBackend for FailingDisk {
+    fn len(&self) -> io::Result<u64> {
+        self.disk.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.disk.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.disk.set_len(len)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.disk.write(offset, data)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        if self.syncs_left.fetch_sub(1, Ordering::Relaxed) == 0 {
+            self.disk.bytes().1 = true;
+        }
+        self.synced.bytes().0 = self.disk.working()?.0.clone();
+        Ok(())
+    }
+}
+
+#[test]
+fn an_interrupted_migration_is_finished_by_the_next_start() {
+    let old = Disk::default();
+    let db = fill(&old);
+    let expected = list_all_stored(&db);
+    close_in_format(db, 1);
+    let copy = || Disk(Arc::new(Mutex::new(old.bytes().clone())));
+    let mut resumed = 0;
+    for syncs in 0.. {
+        let synced = copy();
+        let disk = FailingDisk { disk: copy(), synced: synced.clone(), syncs_left: syncs.into() };
+        if Db::open(disk, CACHE, DELAYS).and_then(|mut db| db.migrate(UPGRADED)).is_ok() {
+            break;
+        }
+        let mut db = open(&synced);
+        if db.format() == Format::CURRENT {
+            resumed += 1;
+        } else {
+            db.migrate(UPGRADED).expect("migrated");
+        }
+        assert_eq!(list_all_stored(&db), expected, "after {syncs} syncs");
+    }
+    assert!(resumed > Table::ALL.len(), "{resumed}");
+}
+
+#[test]
+fn a_snapshot_before_the_migration_has_the_earlier_format() {
+    let disk = Disk::default();
+    close_in_format(fill(&disk), 1);
+    let db = open(&disk);
+    // As the replay of a journal does.
+    db.commit(&[put_object(OBJECTS)]).expect("committed");
+    db.end_journal().expect("ended");
+    let copied = Disk::default();
+    crate::copy::copy(&db.snapshot().unwrap(), copied.clone(), &mut || {}).expect("copied");
+    let snapshot = open(&copied);
+    assert_eq!(snapshot.format(), Format(1));
+    assert_eq!(snapshot.boot(), db.boot(), "by that, a start notices the restore");
+    let mut rows = Table::ALL.into_iter().flat_map(|table| list_stored(&snapshot, table));
+    assert!(rows.all(|(_, stored)| !stored.ends_with(&sum::MARK)));
+    let journal = snapshot.snapshot().unwrap().get(Table::Meta, JOURNAL_KEY);
+    assert_eq!(journal, Ok(Some(vec![0; 8])), "release 0.1.0 reads only a number there");
+    assert!(read_object(&snapshot, OBJECTS).is_ok_and(|found| found.into_object().is_some()));
+}
+
+#[test]
+fn migration_from_format_1_counts_the_parts_of_open_uploads() {
+    let disk = Disk::default();
+    let db = open(&disk);
+    let (bucket, id) = (BucketId([7; 16]), version(1));
+    let part = PartRow {
+        data: id,
+        size: 20,
+        block_max: 8,
+        etag: String::new(),
+        checksum: None,
+        salt: None,
+        finished: None,
+    };
+    let ops = vec![
+        Op::merge(key::upload(bucket, 0, b"k", id), &UploadRow::Open(Default::default())),
+        Op::merge(key::part(Position::of_shard(bucket, 0), id, 1), &part),
+    ];
+    db.commit(&[Batch::new(Timestamp(1), ops)]).expect("committed");
+    let expected = list_all_stored(&db);
+    let old = sum::stored(&bucket.0, &encode(&CounterRow { uploads: 1, ..CounterRow::default() }));
+    change_stored(&db, Table::Counter, &bucket.0, |stored| *stored = old);
+    let transaction = db.database.begin_write().expect("a transaction");
+    transaction.delete_table(definition(Table::OpenUpload)).expect("deleted");
+    transaction.open_table(definition(Table::OpenUpload)).expect("an empty table");
+    transaction.commit().expect("committed");
+    close_in_format(db, 1);
+    assert_eq!(list_all_stored(&migrate(&disk)), expected);
+}
