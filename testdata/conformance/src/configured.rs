@@ -1,30 +1,19 @@
 //! `serve --config` and `check`.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path, thread};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 use crate::{
     daemon::Daemon,
-    events,
     lifecycle::{output, refusal},
-    signed, tls,
+    signed,
 };
 
-/// Runs all tests against `binary`.
-pub(crate) fn run(binary: &Path) {
-    // A new certificate is noticed after some seconds, and failed deliveries are repeated after some.
-    thread::scope(|scope| {
-        scope.spawn(|| tls::run(binary));
-        scope.spawn(|| events::run(binary));
-        served_from_files(binary);
-    });
-}
-
-fn served_from_files(binary: &Path) {
-    what_quickstart_began_is_served_from_a_file(binary);
-    a_killed_process_loses_no_change(binary);
-    every_option_is_explained(binary);
-    mistakes_are_all_said_and_nothing_is_started(binary);
-    directories_are_looked_at(binary);
+test_both_daemons! {
+    serve_continues_the_store_of_quickstart,
+    a_killed_process_loses_no_change,
+    config_reference_matches_the_documentation,
+    all_mistakes_are_reported_and_nothing_starts,
+    check_reports_unusable_directories,
 }
 
 fn write(path: &Path, text: &str, mode: u32) {
@@ -32,7 +21,7 @@ fn write(path: &Path, text: &str, mode: u32) {
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("its mode");
 }
 
-fn what_quickstart_began_is_served_from_a_file(binary: &Path) {
+fn serve_continues_the_store_of_quickstart(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     assert_eq!(signed::put(&daemon, "kept", b"from quickstart").status, 200);
     let dir = daemon.dir().display().to_string();
@@ -86,13 +75,13 @@ fn a_killed_process_loses_no_change(binary: &Path) {
     assert_eq!(signed::get(&daemon, "3-19").body, b"acknowledged");
 }
 
-fn every_option_is_explained(binary: &Path) {
+fn config_reference_matches_the_documentation(binary: &Path) {
     let printed = output(binary, &["config-reference"]);
     let reference = include_str!("../../../core/CONFIGURATION.md");
     assert!(printed.status.success() && String::from_utf8_lossy(&printed.stdout) == reference);
 }
 
-fn mistakes_are_all_said_and_nothing_is_started(binary: &Path) {
+fn all_mistakes_are_reported_and_nothing_starts(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = dir.path().join("mews.toml");
     let named = config.display().to_string();
@@ -116,7 +105,7 @@ fn mistakes_are_all_said_and_nothing_is_started(binary: &Path) {
     assert!(said.contains("/nowhere/mews.toml"), "{said}");
 }
 
-fn directories_are_looked_at(binary: &Path) {
+fn check_reports_unusable_directories(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (config, file) = (dir.path().join("mews.toml"), dir.path().join("file"));
     write(&file, "not a directory", 0o600);

@@ -27,7 +27,7 @@ const START_MAX: Duration = Duration::from_secs(30);
 /// The daemon gives requests in flight ten seconds. The rest of its shutdown must be short.
 const STOP_MAX: Duration = Duration::from_secs(15);
 
-/// A running daemon with its own directory. Killed when dropped.
+/// A running daemon with its own directory. Killed when dropped, and the test fails if the daemon has panicked.
 #[derive(Debug)]
 pub struct Daemon {
     binary: PathBuf,
@@ -274,6 +274,11 @@ impl Drop for Daemon {
         // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
+        let output = self.output();
+        assert!(
+            thread::panicking() || !output.contains("panicked"),
+            "the daemon panicked:\n{output}"
+        );
     }
 }
 

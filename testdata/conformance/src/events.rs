@@ -34,8 +34,11 @@ const ANSWERS: [&str; 3] = [
 /// The head and the document of a request to a webhook.
 type Request = (String, Value);
 
-/// Runs all tests against `binary`.
-pub(crate) fn run(binary: &Path) {
+test_both_daemons! {
+    webhooks_over_http_and_https_get_events_after_retries,
+}
+
+fn webhooks_over_http_and_https_get_events_after_retries(binary: &Path) {
     let certificate = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
     let certificate = certificate.expect("a certificate");
     let key = PrivateKeyDer::from_pem_slice(certificate.signing_key.serialize_pem().as_bytes());

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{
     daemon::{ACCESS_KEY, BUCKET, Daemon, SECRET_KEY},
+    programs,
     signed::{self, Access},
 };
 
@@ -20,38 +21,45 @@ const OBJECTS: usize = 300;
 /// The least length of a part that another one follows.
 const PART: usize = 5 << 20;
 
-/// Imports everything from `source` into `target`.
-pub fn run(mews: &Path, source: &Daemon, target: &Daemon) {
-    let store = Stores { mews, source, target };
-    store.fill();
-    store.a_preview_changes_nothing();
-    store.an_interrupted_import_continues();
-    store.clients_only_change_the_endpoint();
-    store.only_differences_are_copied();
-    store.newer_objects_stay();
+test_both_daemons! {
+    a_preview_changes_nothing,
+    an_interrupted_import_continues,
+    a_repeated_import_copies_only_differences,
+    a_repeated_import_keeps_newer_objects,
 }
 
-struct Stores<'a> {
-    mews: &'a Path,
-    source: &'a Daemon,
-    target: &'a Daemon,
+struct Stores {
+    source: Daemon,
+    target: Daemon,
 }
 
-impl Stores<'_> {
+impl Stores {
+    /// A filled source and an empty target.
+    fn start(binary: &Path) -> Self {
+        let stores = Self { source: Daemon::start(binary), target: Daemon::start(binary) };
+        stores.fill();
+        stores
+    }
+
+    /// Imports everything. Returns the summary.
+    fn import_all(&self) -> Value {
+        summary(&self.garage(&["--yes", "--json"]).output().expect("it runs"))
+    }
+
     fn command(&self, daemon: &Daemon, words: &[&str]) -> Command {
-        let mut command = Command::new(self.mews);
+        let mut command = Command::new(programs::mews());
         command.env_clear().arg("--dir").arg(daemon.dir()).args(words).stdin(Stdio::null());
         command
     }
 
     /// Runs a command at the source.
     fn source(&self, words: &[&str]) {
-        let output = self.command(self.source, words).output().expect("it runs");
+        let output = self.command(&self.source, words).output().expect("it runs");
         assert!(output.status.success(), "{words:?}: {output:?}");
     }
 
     fn import(&self, words: &[&str]) -> Command {
-        let mut command = self.command(self.target, &["import"]);
+        let mut command = self.command(&self.target, &["import"]);
         command.args(words).args(["--endpoint", &format!("http://{}", self.target.s3())]);
         command
     }
@@ -80,11 +88,11 @@ impl Stores<'_> {
         for index in 0..OBJECTS {
             let body = format!("object {index}");
             assert_eq!(
-                signed::put(self.source, &format!("all/{index}"), body.as_bytes()).status,
+                signed::put(&self.source, &format!("all/{index}"), body.as_bytes()).status,
                 200
             );
         }
-        let begun = PHONE.send(self.source, "POST", "large?uploads=", b"");
+        let begun = PHONE.send(&self.source, "POST", "large?uploads=", b"");
         let text = String::from_utf8(begun.body).expect("text");
         let upload = text.split("UploadId>").nth(1).expect("an upload").trim_end_matches("</");
         let parts: String = [vec![1; PART], vec![2; 10]]
@@ -92,84 +100,85 @@ impl Stores<'_> {
             .zip(1..)
             .map(|(part, number)| {
                 let target = format!("large?partNumber={number}&uploadId={upload}");
-                let etag = PHONE.send(self.source, "PUT", &target, part);
+                let etag = PHONE.send(&self.source, "PUT", &target, part);
                 let etag = etag.header("etag").expect("a tag").to_owned();
                 format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
             })
             .collect();
         let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         let target = format!("large?uploadId={upload}");
-        let done = PHONE.send(self.source, "POST", &target, document.as_bytes());
+        let done = PHONE.send(&self.source, "POST", &target, document.as_bytes());
         assert_eq!(done.status, 200, "{done:?}");
     }
+}
 
-    fn a_preview_changes_nothing(&self) {
-        let output = self.garage(&["--diff"]).output().expect("it runs");
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-        for part in
-            ["+ key AKIAPHONE (phone)", "+ bucket photos", "copy 300 objects", "copy 1 object,"]
-        {
-            assert!(text.contains(part), "`{part}` is missing:\n{text}");
-        }
-        assert_eq!(PHONE.send(self.target, "GET", "large", b"").status, 403);
-        let output = self.garage(&[]).output().expect("it runs");
-        assert_eq!(output.status.code(), Some(2), "without a confirmation: {output:?}");
+fn a_preview_changes_nothing(binary: &Path) {
+    let stores = Stores::start(binary);
+    let output = stores.garage(&["--diff"]).output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    for part in ["+ key AKIAPHONE (phone)", "+ bucket photos", "copy 300 objects", "copy 1 object,"]
+    {
+        assert!(text.contains(part), "`{part}` is missing:\n{text}");
     }
+    assert_eq!(PHONE.send(&stores.target, "GET", "large", b"").status, 403);
+    let output = stores.garage(&[]).output().expect("it runs");
+    assert_eq!(output.status.code(), Some(2), "without a confirmation: {output:?}");
+}
 
-    fn an_interrupted_import_continues(&self) {
-        let mut command = self.garage(&["--yes", "--connections", "1"]);
-        let mut child =
-            command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
-        let began = Instant::now();
-        // Listings are sorted, so `all/0` comes first.
-        while signed::get(self.target, "all/0").status != 200 {
-            assert!(began.elapsed() < Duration::from_secs(60), "nothing is copied");
-            thread::sleep(Duration::from_millis(2));
-        }
-        child.kill().expect("the child is ours");
-        child.wait().expect("the child can be waited for");
-        let rest = summary(&self.garage(&["--yes", "--json"]).output().expect("it runs"));
-        let copied = rest["objects"].as_u64().expect("a number");
-        assert!((1..=OBJECTS as u64).contains(&copied), "{rest}");
+fn an_interrupted_import_continues(binary: &Path) {
+    let stores = Stores::start(binary);
+    let mut command = stores.garage(&["--yes", "--connections", "1"]);
+    let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
+    let began = Instant::now();
+    // Listings are sorted, so `all/0` comes first.
+    while signed::get(&stores.target, "all/0").status != 200 {
+        assert!(began.elapsed() < Duration::from_secs(60), "nothing is copied");
+        thread::sleep(Duration::from_millis(2));
     }
+    child.kill().expect("the child is ours");
+    child.wait().expect("the child can be waited for");
+    let rest = stores.import_all();
+    let copied = rest["objects"].as_u64().expect("a number");
+    assert!((1..=OBJECTS as u64).contains(&copied), "{rest}");
+    // Clients only change the endpoint.
+    for key in ["all/0", "all/299"] {
+        let [one, other] = [&stores.source, &stores.target].map(|it| signed::get(it, key));
+        assert_eq!((other.status, &other.body), (200, &one.body), "{key}");
+    }
+    let [one, other] =
+        [&stores.source, &stores.target].map(|it| PHONE.send(it, "GET", "large", b""));
+    assert_eq!((other.status, other.body.len()), (200, PART + 10));
+    assert!(other.body == one.body && one.header("etag") == other.header("etag"));
+    assert!(one.header("etag").is_some_and(|etag| etag.ends_with("-2\"")), "{:?}", one.headers);
+}
 
-    fn clients_only_change_the_endpoint(&self) {
-        for key in ["all/0", "all/299"] {
-            let [one, other] = [self.source, self.target].map(|it| signed::get(it, key));
-            assert_eq!((other.status, &other.body), (200, &one.body), "{key}");
-        }
-        let [one, other] = [self.source, self.target].map(|it| PHONE.send(it, "GET", "large", b""));
-        assert_eq!((other.status, other.body.len()), (200, PART + 10));
-        assert!(other.body == one.body && one.header("etag") == other.header("etag"));
-        assert!(one.header("etag").is_some_and(|etag| etag.ends_with("-2\"")), "{:?}", one.headers);
-    }
+fn a_repeated_import_copies_only_differences(binary: &Path) {
+    let stores = Stores::start(binary);
+    stores.import_all();
+    assert_eq!(stores.import_all()["objects"], 0);
+    // Some stores round times, so a change within two seconds after the copy counts as part of it.
+    thread::sleep(Duration::from_millis(2100));
+    assert_eq!(signed::put(&stores.source, "all/7", b"changed").status, 200);
+    assert_eq!(signed::put(&stores.source, "new", b"new").status, 200);
+    let found = summary(&stores.s3(&["--bucket", BUCKET, "--yes", "--json"]));
+    assert_eq!((&found["objects"], &found["failed"]), (&json!(2), &json!(0)), "{found}");
+    assert_eq!(signed::get(&stores.target, "all/7").body, b"changed");
+}
 
-    fn only_differences_are_copied(&self) {
-        assert_eq!(
-            summary(&self.garage(&["--yes", "--json"]).output().expect("it runs"))["objects"],
-            0
-        );
-        // Some stores round times, so a change within two seconds after the copy counts as part of it.
-        thread::sleep(Duration::from_millis(2100));
-        assert_eq!(signed::put(self.source, "all/7", b"changed").status, 200);
-        assert_eq!(signed::put(self.source, "new", b"new").status, 200);
-        let found = summary(&self.s3(&["--bucket", BUCKET, "--yes", "--json"]));
-        assert_eq!((&found["objects"], &found["failed"]), (&json!(2), &json!(0)), "{found}");
-        assert_eq!(signed::get(self.target, "all/7").body, b"changed");
-    }
-
-    /// Somebody who repeats an import after the move must not lose what was written since.
-    fn newer_objects_stay(&self) {
-        thread::sleep(Duration::from_millis(2100));
-        assert_eq!(signed::put(self.target, "new", b"newer").status, 200);
-        let found = summary(&self.s3(&["--bucket", BUCKET, "--yes", "--json"]));
-        assert_eq!(found["objects"], 0, "{found}");
-        assert_eq!(signed::get(self.target, "new").body, b"newer");
-        let found = summary(&self.s3(&["--bucket", BUCKET, "--yes", "--json", "--overwrite"]));
-        assert_eq!(found["objects"], 1, "{found}");
-        assert_eq!(signed::get(self.target, "new").body, b"new");
-    }
+/// Somebody who repeats an import after the move must not lose what was written since.
+fn a_repeated_import_keeps_newer_objects(binary: &Path) {
+    let stores = Stores::start(binary);
+    assert_eq!(signed::put(&stores.source, "new", b"new").status, 200);
+    stores.import_all();
+    thread::sleep(Duration::from_millis(2100));
+    assert_eq!(signed::put(&stores.target, "new", b"newer").status, 200);
+    let found = summary(&stores.s3(&["--bucket", BUCKET, "--yes", "--json"]));
+    assert_eq!(found["objects"], 0, "{found}");
+    assert_eq!(signed::get(&stores.target, "new").body, b"newer");
+    let found = summary(&stores.s3(&["--bucket", BUCKET, "--yes", "--json", "--overwrite"]));
+    assert_eq!(found["objects"], 1, "{found}");
+    assert_eq!(signed::get(&stores.target, "new").body, b"new");
 }
 
 /// The key that the source has and the target gets.

@@ -1,24 +1,39 @@
-//! Black-box tests that both Mews daemons must pass. The suite starts a daemon's binary and knows nothing of its
-//! internals. Each daemon's test is one line that names its binary.
+//! Black-box tests that both Mews daemons must pass. They start the programs and know nothing of their internals.
 //!
-//! Failures are panics, because these are tests.
+//! All of them are in one test program, so that the waiting times of some overlap with the work of others.
 
-pub mod admin;
-pub mod clients;
-pub mod cluster;
-pub mod commands;
-pub mod configured;
-pub mod daemon;
+#![cfg(any(test, doc))]
+
+/// Makes two tests of each function `fn(binary: &Path)`: `tokio::NAME` with `mewsd`, and `smol::NAME` with `mewsd-smol`.
+macro_rules! test_both_daemons {
+    ($($(#[$attribute:meta])* $case:ident,)+) => {
+        mod tokio {
+            $(#[test] $(#[$attribute])* fn $case() { super::$case(&crate::programs::mewsd()) })+
+        }
+        mod smol {
+            $(#[test] $(#[$attribute])* fn $case() { super::$case(&crate::programs::mewsd_smol()) })+
+        }
+    };
+}
+
+mod admin;
+mod clients;
+mod cluster;
+mod commands;
+mod configured;
+mod daemon;
 mod events;
-pub mod http_cases;
+mod http_cases;
 mod imports;
-pub mod kill9;
-pub mod lifecycle;
-pub mod metrics;
-pub mod signed;
-pub mod slow_clients;
+mod kill9;
+mod lifecycle;
+mod metrics;
+mod programs;
+mod shared;
+mod signed;
+mod slow_clients;
 mod tls;
-pub mod tools;
-pub mod transfers;
-pub mod websites;
-pub mod wire;
+mod tools;
+mod transfers;
+mod websites;
+mod wire;

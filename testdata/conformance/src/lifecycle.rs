@@ -14,7 +14,6 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
-    configured,
     daemon::{ACCESS_KEY, BUCKET, Daemon},
     signed::{self, Access},
     wire::Wire,
@@ -22,19 +21,16 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs all tests against `binary`.
-pub fn run(binary: impl AsRef<Path>) {
-    let binary = binary.as_ref();
-    started_again_it_serves_what_is_there(binary);
-    a_second_daemon_is_refused(binary);
-    requests_in_flight_end_before_it_stops(binary);
-    a_port_in_use_is_named(binary);
-    what_is_not_a_store_is_left_alone(binary);
-    another_secret_for_a_known_key_is_refused(binary);
-    a_first_start_makes_a_key_that_stays(binary);
-    a_connection_beyond_the_bound_is_told_so(binary);
-    the_command_line_is_checked(binary);
-    configured::run(binary);
+test_both_daemons! {
+    objects_and_secrets_survive_a_restart,
+    a_second_daemon_is_refused,
+    a_stop_completes_requests_in_flight,
+    a_port_in_use_is_named,
+    quickstart_refuses_a_foreign_directory,
+    another_secret_for_a_known_key_is_refused,
+    a_first_start_makes_a_key_that_stays,
+    a_connection_beyond_the_limit_gets_503,
+    usage_errors_exit_with_2_and_help_with_0,
 }
 
 /// A quickstart with free ports, except for the S3 API's.
@@ -68,7 +64,7 @@ fn secrets(dir: &Path) -> Vec<String> {
     names.map(read).to_vec()
 }
 
-fn started_again_it_serves_what_is_there(binary: &Path) {
+fn objects_and_secrets_survive_a_restart(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     assert_eq!(signed::put(&daemon, "kept", b"what was stored").status, 200);
     let before = secrets(daemon.dir());
@@ -90,7 +86,7 @@ fn a_second_daemon_is_refused(binary: &Path) {
     assert_eq!(signed::put(&daemon, "k", b"v").status, 200, "the first one serves on");
 }
 
-fn requests_in_flight_end_before_it_stops(binary: &Path) {
+fn a_stop_completes_requests_in_flight(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     let mut idle = Wire::connect(daemon.s3());
     assert!(idle.send(b"GET / HTTP/1.1\r\nhost: h\r\n\r\n"));
@@ -127,7 +123,7 @@ fn a_port_in_use_is_named(binary: &Path) {
     assert!(text.contains("--s3-addr"), "{text}");
 }
 
-fn what_is_not_a_store_is_left_alone(binary: &Path) {
+fn quickstart_refuses_a_foreign_directory(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     fs::write(dir.path().join("thesis.txt"), "years").expect("a writable directory");
     let name = dir.path().display().to_string();
@@ -207,7 +203,7 @@ fn stop(mut child: Running) {
     assert!(child.0.wait().expect("the child can be waited for").success());
 }
 
-fn a_connection_beyond_the_bound_is_told_so(binary: &Path) {
+fn a_connection_beyond_the_limit_gets_503(binary: &Path) {
     // With this limit of descriptors, the daemon allows sixteen connections.
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("sh");
@@ -255,7 +251,7 @@ fn listing(dir: &Path, address: SocketAddr) -> String {
     format!("GET {target} HTTP/1.1\r\nhost: {address}\r\n\r\n")
 }
 
-fn the_command_line_is_checked(binary: &Path) {
+fn usage_errors_exit_with_2_and_help_with_0(binary: &Path) {
     for args in [&[][..], &["serv"], &["quickstart", "--s3-addr", "here"]] {
         refusal(binary, args, 2);
     }

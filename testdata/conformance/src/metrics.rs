@@ -17,9 +17,8 @@ use serde_json::Value;
 
 use crate::{
     clients::promtool,
-    cluster::sibling,
     daemon::{Daemon, SECRET_KEY},
-    signed, websites,
+    programs, signed, websites,
     wire::{Response, Wire},
 };
 
@@ -29,21 +28,15 @@ const METRICS_TOKEN: &str = "for-prometheus-and-for-nobody-else";
 
 const LARGE: usize = (5 << 20) / 2;
 
-/// Runs all tests against `binary`.
-pub fn run(binary: impl AsRef<Path>) {
-    let binary = binary.as_ref();
-    let daemon = logging(binary);
-    let request = workload(&daemon);
-    let page = page(&daemon);
-    every_documented_metric_is_there(&page);
-    what_happened_was_counted(&page);
-    promtool_accepts_them(binary, &page);
-    what_mews_prints_is_made_of_them(binary, &page);
-    the_log_tells_of_each_request_and_gives_no_secret_away(&daemon, &request);
-    a_damaged_block_is_counted(&daemon);
-    refused::run(&daemon);
-    drop(daemon);
-    a_token_is_asked_for_where_one_is_configured(binary);
+test_both_daemons! {
+    every_documented_metric_is_exported,
+    requests_bytes_and_blocks_are_counted,
+    #[ignore = "needs promtool, or Debian's packages"]
+    promtool_accepts_the_metrics,
+    dashboard_and_alerts_use_only_exported_metrics,
+    the_access_log_has_each_request_and_no_secret,
+    a_damaged_block_is_counted,
+    a_configured_metrics_token_is_required,
 }
 
 /// A daemon that logs each request as JSON.
@@ -65,6 +58,13 @@ fn workload(daemon: &Daemon) -> String {
     assert_eq!(admin(daemon, "/v2/NoSuchCall", None).status, 404);
     assert_eq!(admin(daemon, "/health", None).status, 200);
     stored.header("x-amz-request-id").expect("every answer has one").to_owned()
+}
+
+/// The metrics of a new daemon after the workload.
+fn page_after_workload(binary: &Path) -> String {
+    let daemon = logging(binary);
+    workload(&daemon);
+    page(&daemon)
 }
 
 /// Incompressible bytes.
@@ -135,7 +135,8 @@ fn value(page: &str, series: &str) -> f64 {
     text.parse().unwrap_or_else(|_| panic!("{series} is {text}"))
 }
 
-fn every_documented_metric_is_there(page: &str) {
+fn every_documented_metric_is_exported(binary: &Path) {
+    let page = &page_after_workload(binary);
     let mut told = BTreeSet::new();
     for (series, value) in samples(page) {
         let name = series.split('{').next().unwrap_or(series);
@@ -150,7 +151,8 @@ fn every_documented_metric_is_there(page: &str) {
     }
 }
 
-fn what_happened_was_counted(page: &str) {
+fn requests_bytes_and_blocks_are_counted(binary: &Path) {
+    let page = &page_after_workload(binary);
     let api = |series: &str| value(page, &format!("api_s3_{series}"));
     assert_eq!(api("request_counter{api_endpoint=\"PutObject\"}"), 2.0);
     assert_eq!(api("request_counter{api_endpoint=\"GetObject\"}"), 2.0);
@@ -192,8 +194,9 @@ fn check(promtool: &Path, args: &[&str], text: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&said).into_owned())
 }
 
-fn promtool_accepts_them(binary: &Path, page: &str) {
-    let Some(promtool) = promtool(binary) else { return };
+fn promtool_accepts_the_metrics(binary: &Path) {
+    let page = &page_after_workload(binary);
+    let promtool = promtool();
     let (code, said) = check(&promtool, &["check", "metrics"], page);
     // 3: it can read everything, but recommends other names for some.
     assert!(matches!(code, Some(0 | 3)), "{code:?}: {said}\n{page}");
@@ -210,8 +213,8 @@ fn is_histogram(name: &str) -> bool {
     family::of_series(&format!("{name}_count")).is_some()
 }
 
-fn printed(binary: &Path, what: &str) -> String {
-    let output = Command::new(sibling(binary, "mews")).args(["metrics", what]).output();
+fn printed(what: &str) -> String {
+    let output = Command::new(programs::mews()).args(["metrics", what]).output();
     let output = output.expect("mews runs");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
@@ -231,10 +234,11 @@ fn named(expression: &str) -> BTreeSet<&str> {
     words.filter(ours).collect()
 }
 
-fn what_mews_prints_is_made_of_them(binary: &Path, page: &str) {
+fn dashboard_and_alerts_use_only_exported_metrics(binary: &Path) {
+    let page = &page_after_workload(binary);
     let there: BTreeSet<&str> =
         samples(page).map(|(series, _)| series.split('{').next().unwrap_or(series)).collect();
-    let dashboard = printed(binary, "dashboard");
+    let dashboard = printed("dashboard");
     let dashboard: Value = serde_json::from_str(&dashboard).expect("a dashboard is JSON");
     let expressions = expressions_of(&dashboard);
     for expression in &expressions {
@@ -245,7 +249,7 @@ fn what_mews_prints_is_made_of_them(binary: &Path, page: &str) {
             "{expression} names what is not there"
         );
     }
-    let alerts = printed(binary, "alerts");
+    let alerts = printed("alerts");
     let rules = alerts.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
     let mut count = 0;
     for expression in rules {
@@ -260,7 +264,15 @@ fn what_mews_prints_is_made_of_them(binary: &Path, page: &str) {
     }
     assert_eq!(count, alerts.matches("- alert: ").count(), "an alert without an expression");
     assert!(count > 8 && expressions.len() > 20);
-    let Some(promtool) = promtool(binary) else { return };
+}
+
+#[test]
+#[ignore = "needs promtool, or Debian's packages"]
+fn promtool_accepts_the_alerts_and_the_dashboard_queries() {
+    let promtool = promtool();
+    let alerts = printed("alerts");
+    let dashboard = serde_json::from_str(&printed("dashboard")).expect("a dashboard is JSON");
+    let expressions = expressions_of(&dashboard);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("alerts.yml");
     let queries = dir.path().join("queries.yml");
@@ -310,7 +322,9 @@ fn expressions_of(dashboard: &Value) -> Vec<String> {
     expressions
 }
 
-fn the_log_tells_of_each_request_and_gives_no_secret_away(daemon: &Daemon, request: &str) {
+fn the_access_log_has_each_request_and_no_secret(binary: &Path) {
+    let daemon = &logging(binary);
+    let request = &workload(daemon);
     let began = Instant::now();
     let line = loop {
         let mut about = daemon.logged(request).into_iter();
@@ -342,7 +356,9 @@ fn the_log_tells_of_each_request_and_gives_no_secret_away(daemon: &Daemon, reque
     }
 }
 
-fn a_damaged_block_is_counted(daemon: &Daemon) {
+fn a_damaged_block_is_counted(binary: &Path) {
+    let daemon = &logging(binary);
+    workload(daemon);
     let mut folders = vec![daemon.dir().to_owned()];
     let mut block: Option<PathBuf> = None;
     while let Some(folder) = folders.pop() {
@@ -368,7 +384,7 @@ fn a_damaged_block_is_counted(daemon: &Daemon) {
     assert_eq!(value(&page(daemon), "block_corruption_counter"), 1.0);
 }
 
-fn a_token_is_asked_for_where_one_is_configured(binary: &Path) {
+fn a_configured_metrics_token_is_required(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     let dir = daemon.dir().display().to_string();
     let admin_api = format!(

@@ -22,15 +22,14 @@ const MIB: usize = 1 << 20;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs all tests against `binary`; panics if one fails.
-pub fn run(binary: impl AsRef<Path>) {
-    let daemon = Daemon::start(binary);
-    a_refused_request_ends_before_its_body(&daemon);
-    silent_connections_make_room_for_nodes(&daemon);
-    stalled_clients_make_room_for_others(&daemon);
+test_both_daemons! {
+    a_refused_request_ends_before_its_body,
+    silent_connections_make_room_for_nodes,
+    stalled_clients_make_room_for_others,
 }
 
-fn a_refused_request_ends_before_its_body(daemon: &Daemon) {
+fn a_refused_request_ends_before_its_body(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     // Includes the request for the metrics.
     let idle = told(daemon, "mews_requests_in_flight");
     let mut wire = Wire::connect(daemon.s3());
@@ -46,7 +45,8 @@ fn a_refused_request_ends_before_its_body(daemon: &Daemon) {
     drop(wire);
 }
 
-fn silent_connections_make_room_for_nodes(daemon: &Daemon) {
+fn silent_connections_make_room_for_nodes(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let connect = || {
         let stream = TcpStream::connect(daemon.rpc()).expect("the daemon listens");
         stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
@@ -73,7 +73,8 @@ fn silent_connections_make_room_for_nodes(daemon: &Daemon) {
 }
 
 /// As many clients stall as there are buffers. Without a limit to that, no other client would be served for 30 s.
-fn stalled_clients_make_room_for_others(daemon: &Daemon) {
+fn stalled_clients_make_room_for_others(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let body = vec![7; MIB];
     assert_eq!(signed::put(daemon, "read-slowly", &vec![7; 4 * MIB]).status, 200);
     let buffers = told(daemon, "block_ram_buffer_free_kb") as usize / 1024;

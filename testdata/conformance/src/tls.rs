@@ -4,7 +4,7 @@ use std::{
     fs,
     io::{ErrorKind, Read, Write},
     net::{SocketAddr, TcpStream},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     sync::Arc,
     thread,
@@ -17,12 +17,18 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, ServerName, pem::PemObject},
 };
 
-use crate::{cluster::sibling, daemon::Daemon, signed};
+use crate::{daemon::Daemon, programs, signed};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Runs all tests against `binary`.
-pub(crate) fn run(binary: &Path) {
+test_both_daemons! {
+    mews_connects_only_with_a_trusted_certificate,
+    a_replaced_certificate_is_used_without_a_restart,
+    answers_are_complete_after_a_stop,
+}
+
+/// Starts a daemon with a self-signed certificate and the object `kept`. Returns it, and its address for HTTPS.
+fn start_with_tls(binary: &Path) -> (Daemon, SocketAddr) {
     let mut daemon = Daemon::start(binary);
     let dir = daemon.dir().display().to_string();
     let with_tls = format!(
@@ -37,28 +43,43 @@ pub(crate) fn run(binary: &Path) {
     );
     daemon.restart_with("", &with_tls);
     assert_eq!(signed::put(&daemon, "kept", b"over plain HTTP").status, 200);
-
     let address = secure(&daemon, "endpoint").parse().expect("an address");
-    let [certificate, key] =
-        ["certificate", "key"].map(|file| daemon.dir().join(format!("meta/tls-{file}.pem")));
-    let first = fs::read_to_string(&certificate).expect("the daemon has written it");
-    let mut open = connect(address, &first).expect("the certificate is valid for the address");
-    assert_eq!(get(&mut open, &daemon, address), "over plain HTTP");
+    (daemon, address)
+}
 
+fn certificate_file(daemon: &Daemon) -> PathBuf {
+    daemon.dir().join("meta/tls-certificate.pem")
+}
+
+fn read_certificate(daemon: &Daemon) -> String {
+    fs::read_to_string(certificate_file(daemon)).expect("the daemon has written it")
+}
+
+fn mews_connects_only_with_a_trusted_certificate(binary: &Path) {
+    let (daemon, _) = start_with_tls(binary);
+    let dir = daemon.dir().display().to_string();
     let ask = |trusted: &str| {
-        let mut mews = Command::new(sibling(binary, "mews"));
+        let mut mews = Command::new(programs::mews());
         mews.args(["--admin", &format!("https://{}", secure(&daemon, "admin")), "--dir", &dir]);
         mews.arg("status").env("SSL_CERT_FILE", trusted).output().expect("mews runs")
     };
-    let status = ask(&certificate.display().to_string());
+    let status = ask(&certificate_file(&daemon).display().to_string());
     assert!(status.status.success(), "{}", String::from_utf8_lossy(&status.stderr));
     let unknown = ask("/dev/null");
     let said = String::from_utf8_lossy(&unknown.stderr);
     assert!(!unknown.status.success() && said.contains("SSL_CERT_FILE"), "{said}");
+}
+
+fn a_replaced_certificate_is_used_without_a_restart(binary: &Path) {
+    let (daemon, address) = start_with_tls(binary);
+    let first = read_certificate(&daemon);
+    let mut open = connect(address, &first).expect("the certificate is valid for the address");
+    assert_eq!(get(&mut open, &daemon, address), "over plain HTTP");
 
     let next = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
-    fs::write(key, next.signing_key.serialize_pem()).expect("written");
-    fs::write(&certificate, next.cert.pem()).expect("written");
+    fs::write(daemon.dir().join("meta/tls-key.pem"), next.signing_key.serialize_pem())
+        .expect("written");
+    fs::write(certificate_file(&daemon), next.cert.pem()).expect("written");
     let began = Instant::now();
     let mut second = loop {
         match connect(address, &next.cert.pem()) {
@@ -70,11 +91,12 @@ pub(crate) fn run(binary: &Path) {
     assert_eq!(get(&mut second, &daemon, address), "over plain HTTP");
     assert_eq!(get(&mut open, &daemon, address), "over plain HTTP", "it has stayed open");
     assert!(connect(address, &first).is_err(), "the old certificate is still in use");
-    answers_are_complete_after_a_stop(daemon, address, &next.cert.pem());
 }
 
 /// TLS keeps bytes that hyper takes for sent. And a connection that never begins TLS delayed each stop by ten seconds.
-fn answers_are_complete_after_a_stop(mut daemon: Daemon, address: SocketAddr, trusted: &str) {
+fn answers_are_complete_after_a_stop(binary: &Path) {
+    let (mut daemon, address) = start_with_tls(binary);
+    let trusted = &read_certificate(&daemon);
     let lengths = [530_000, 534_000, 540_000, 545_000, 560_000];
     let clients = lengths.map(|length| {
         let key = format!("of-{length}");

@@ -1,4 +1,4 @@
-//! `mews doctor`, `mews bench` and `mews import`, the tools for any S3 endpoint, against a daemon.
+//! `mews doctor` and `mews bench`, the tools for any S3 endpoint, against a daemon.
 
 use std::{
     path::Path,
@@ -8,9 +8,8 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    cluster::sibling,
     daemon::{ACCESS_KEY, Daemon, SECRET_KEY},
-    imports,
+    programs,
 };
 
 /// Features that quickstart's daemon refuses. It only has to report that.
@@ -26,17 +25,13 @@ const REFUSED: [&str; 9] = [
     "bucket-encryption",
 ];
 
-/// Runs all tests against `binary`.
-pub fn run(binary: impl AsRef<Path>) {
-    let mews = sibling(binary.as_ref(), "mews");
-    let (one, two) = (Daemon::start(&binary), Daemon::start(&binary));
-    nothing_is_silently_ignored(&mews, &one);
-    two_endpoints_are_compared(&mews, &one, &two);
-    imports::run(&mews, &one, &two);
+test_both_daemons! {
+    doctor_finds_no_silently_ignored_feature,
+    bench_compares_two_endpoints,
 }
 
-fn tool(mews: &Path, daemon: &Daemon, words: &[&str]) -> Output {
-    let mut command = Command::new(mews);
+fn tool(daemon: &Daemon, words: &[&str]) -> Output {
+    let mut command = Command::new(programs::mews());
     command.args(words).args(["--endpoint", &format!("http://{}", daemon.s3())]).env_clear();
     command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
     command.output().expect("it runs")
@@ -46,8 +41,9 @@ fn document(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-fn nothing_is_silently_ignored(mews: &Path, daemon: &Daemon) {
-    let output = tool(mews, daemon, &["doctor", "s3", "--json"]);
+fn doctor_finds_no_silently_ignored_feature(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    let output = tool(daemon, &["doctor", "s3", "--json"]);
     let found = document(&output);
     assert!(output.status.success(), "{found:#}");
     let features = found["features"].as_array().expect("a list");
@@ -60,15 +56,16 @@ fn nothing_is_silently_ignored(mews: &Path, daemon: &Daemon) {
         assert!(verdict == "honoured" || refusable && verdict == "refused", "{line}");
     }
     assert!(features.len() > 50, "{} features", features.len());
-    let listed = tool(mews, daemon, &["doctor", "s3", "--json"]);
+    let listed = tool(daemon, &["doctor", "s3", "--json"]);
     assert!(listed.status.success(), "a second time, on what the first has left behind");
 }
 
-fn two_endpoints_are_compared(mews: &Path, one: &Daemon, two: &Daemon) {
+fn bench_compares_two_endpoints(binary: &Path) {
+    let (one, two) = (&Daemon::start(binary), &Daemon::start(binary));
     let other = format!("http://{}", two.s3());
     let pid = one.process().to_string();
     let words = ["bench", "put", "--count", "60", "--compare", &other, "--pid", &pid, "--json"];
-    let output = tool(mews, one, &words);
+    let output = tool(one, &words);
     assert!(output.status.success(), "{output:?}");
     let found = document(&output);
     for rows in [&found["rows"], &found["compared"]["rows"]] {
@@ -86,10 +83,10 @@ fn two_endpoints_are_compared(mews: &Path, one: &Daemon, two: &Daemon) {
     assert!(ratio.is_some_and(|ratio| (ratio / expected - 1.0).abs() < 1e-6), "{found:#}");
     // Compares a daemon with itself, too: both sides share a bucket then.
     let itself = format!("http://{}", one.s3());
-    let output = tool(mews, one, &["bench", "put", "--count", "8", "--compare", &itself]);
+    let output = tool(one, &["bench", "put", "--count", "8", "--compare", &itself]);
     assert!(output.status.success(), "{output:?}");
     let table =
-        tool(mews, one, &["bench", "head", "--count", "20", "--objects", "5", "--compare", &other]);
+        tool(one, &["bench", "head", "--count", "20", "--objects", "5", "--compare", &other]);
     let text = String::from_utf8_lossy(&table.stdout);
     assert!(table.status.success() && text.contains("ratio"), "{text}");
 }

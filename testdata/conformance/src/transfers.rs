@@ -20,19 +20,13 @@ const MIB: usize = 1 << 20;
 /// The maximum memory of a daemon during sequential large transfers.
 const MEMORY_MAX: u64 = 64 << 20;
 
-/// Runs all tests against `binary`; panics if one fails.
-pub fn run(binary: impl AsRef<Path>) {
-    let mut daemon = Daemon::start(binary);
-    large_objects_come_back_as_they_went(&daemon);
-    ranges_across_blocks_are_exact(&daemon);
-    chunked_bodies_of_many_blocks_are_joined(&daemon);
-    let (_, most) = daemon.memory();
-    assert!(most < MEMORY_MAX, "the daemon took {} MiB of memory", most >> 20);
-    clients_that_break_off_leave_nothing(&daemon);
-    clients_that_stall_keep_nobody_waiting(&daemon);
-    acknowledged_objects_survive_a_kill(&mut daemon);
-    let output = daemon.output();
-    assert!(!output.contains("panicked"), "the daemon panicked:\n{output}");
+test_both_daemons! {
+    large_objects_round_trip,
+    ranges_across_blocks_are_exact,
+    chunked_bodies_of_many_blocks_are_joined,
+    aborted_transfers_change_nothing,
+    stalled_transfers_delay_no_other_client,
+    acknowledged_objects_survive_a_kill,
 }
 
 /// Bytes that neither compress nor repeat, determined by `seed`.
@@ -65,7 +59,20 @@ fn expect_object(daemon: &Daemon, key: &str, body: &[u8]) {
     assert!(response.body == body, "{key} came back different");
 }
 
-fn large_objects_come_back_as_they_went(daemon: &Daemon) {
+fn assert_memory_is_bounded(daemon: &Daemon) {
+    let (_, most) = daemon.memory();
+    assert!(most < MEMORY_MAX, "the daemon took {} MiB of memory", most >> 20);
+}
+
+/// Stores an object that exceeds all buffers of a connection. Returns its key and its content.
+fn put_large_object(daemon: &Daemon) -> (&'static str, Vec<u8>) {
+    let body = noise(4, 24 * MIB + 17);
+    put(daemon, "large", &body);
+    ("large", body)
+}
+
+fn large_objects_round_trip(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     for (seed, len) in [(1, MIB - 1), (2, MIB), (3, MIB + 1), (4, 24 * MIB + 17)] {
         let (key, body) = (format!("large-{len}"), noise(seed, len));
         put(daemon, &key, &body);
@@ -75,17 +82,18 @@ fn large_objects_come_back_as_they_went(daemon: &Daemon) {
     let body = b"all work and no play ".repeat(200_000);
     put(daemon, "compressible", &body);
     expect_object(daemon, "compressible", &body);
+    assert_memory_is_bounded(daemon);
 }
 
-fn ranges_across_blocks_are_exact(daemon: &Daemon) {
-    let body = noise(4, 24 * MIB + 17);
-    let key = format!("large-{}", body.len());
+fn ranges_across_blocks_are_exact(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    let (key, body) = put_large_object(daemon);
     for (start, end) in
         [(0, 0), (MIB - 1, MIB), (5 * MIB - 3, 9 * MIB + 3), (24 * MIB, 24 * MIB + 16)]
     {
         let head = format!(
             "GET {} HTTP/1.1\r\nHost: {}\r\nRange: bytes={start}-{end}\r\n\r\n",
-            presigned(daemon, "GET", &key, &[]),
+            presigned(daemon, "GET", key, &[]),
             daemon.s3()
         );
         let mut wire = Wire::connect(daemon.s3());
@@ -94,9 +102,11 @@ fn ranges_across_blocks_are_exact(daemon: &Daemon) {
         expect(&response, 206);
         assert!(response.body == body[start..=end], "{start}-{end} came back different");
     }
+    assert_memory_is_bounded(daemon);
 }
 
-fn chunked_bodies_of_many_blocks_are_joined(daemon: &Daemon) {
+fn chunked_bodies_of_many_blocks_are_joined(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let body = noise(5, 3 * MIB + 5);
     let length = body.len().to_string();
     let target =
@@ -120,6 +130,7 @@ fn chunked_bodies_of_many_blocks_are_joined(daemon: &Daemon) {
     wire.send(&sent);
     expect(&wire.response(false, Duration::from_secs(20)).expect("a response"), 200);
     expect_object(daemon, "chunked-large", &body);
+    assert_memory_is_bounded(daemon);
 }
 
 fn begin_put(daemon: &Daemon, key: &str, len: usize, body: &[u8]) -> TcpStream {
@@ -142,7 +153,9 @@ fn begin_get(daemon: &Daemon, key: &str) -> TcpStream {
     stream
 }
 
-fn clients_that_break_off_leave_nothing(daemon: &Daemon) {
+fn aborted_transfers_change_nothing(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    let (large, _) = put_large_object(daemon);
     put(daemon, "kept", b"before");
     let part = noise(6, 3 * MIB);
     for how in [Shutdown::Write, Shutdown::Both] {
@@ -150,18 +163,19 @@ fn clients_that_break_off_leave_nothing(daemon: &Daemon) {
         stream.shutdown(how).expect("it is connected");
     }
     for _ in 0..4 {
-        drop(begin_get(daemon, &format!("large-{}", 24 * MIB + 17)));
+        drop(begin_get(daemon, large));
     }
     expect_object(daemon, "kept", b"before");
 }
 
-fn clients_that_stall_keep_nobody_waiting(daemon: &Daemon) {
+fn stalled_transfers_delay_no_other_client(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    let (large, _) = put_large_object(daemon);
     let (_, before) = daemon.memory();
     let part = noise(7, MIB / 2);
     let writers: Vec<TcpStream> =
         (0..6).map(|n| begin_put(daemon, &format!("stalled-{n}"), 5 * MIB, &part)).collect();
-    let key = format!("large-{}", 24 * MIB + 17);
-    let readers: Vec<TcpStream> = (0..6).map(|_| begin_get(daemon, &key)).collect();
+    let readers: Vec<TcpStream> = (0..6).map(|_| begin_get(daemon, large)).collect();
     // Long enough for the daemon to fill all buffers.
     thread::sleep(Duration::from_millis(500));
     let began = Instant::now();
@@ -175,7 +189,8 @@ fn clients_that_stall_keep_nobody_waiting(daemon: &Daemon) {
     drop((writers, readers));
 }
 
-fn acknowledged_objects_survive_a_kill(daemon: &mut Daemon) {
+fn acknowledged_objects_survive_a_kill(binary: &Path) {
+    let daemon = &mut Daemon::start(binary);
     let objects: Vec<(String, Vec<u8>)> = (0..20)
         .map(|n| (format!("survives-{n}"), noise(100 + n, if n % 2 == 0 { 100 } else { 2 * MIB })))
         .collect();

@@ -22,21 +22,16 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs all tests against `binary`.
-pub fn run(binary: impl AsRef<Path>) {
-    let binary = binary.as_ref();
-    let mut daemon = Daemon::start(binary);
-    nothing_is_shown_that_is_not_allowed(&daemon);
-    pages_and_folders_are_shown(&daemon);
-    many_pages_come_by_one_connection(&daemon);
-    errors_have_a_page(&daemon);
-    a_large_page_is_whole_and_comes_in_parts(&daemon);
-    domains_are_known(&daemon);
-    what_is_shown_is_counted(&daemon);
-    rules::run(&daemon);
-    cors::run(&daemon);
-    a_file_says_where_websites_are(&mut daemon);
-    a_node_without_websites_has_none(&mut daemon);
+test_both_daemons! {
+    only_enabled_websites_are_served,
+    pages_and_folder_indexes_are_served,
+    connections_are_kept_alive,
+    errors_have_a_page,
+    a_large_page_is_served_whole_and_in_ranges,
+    the_domain_check_accepts_only_websites,
+    website_requests_are_counted,
+    root_domain_and_index_follow_the_configuration,
+    a_node_without_s3_web_serves_no_websites,
 }
 
 /// The host of the website in the common bucket.
@@ -71,13 +66,27 @@ fn put(daemon: &Daemon, key: &str, body: &[u8]) {
     assert_eq!(signed::put(daemon, key, body).status, 200);
 }
 
-fn nothing_is_shown_that_is_not_allowed(daemon: &Daemon) {
-    put(daemon, "index.html", b"<h1>home</h1>");
-    assert_eq!(get(daemon, "/").status, 404);
+fn enable_website(daemon: &Daemon) {
     allow(
         daemon,
         json!({ "enabled": true, "indexDocument": "index.html", "errorDocument": "404.html" }),
     );
+}
+
+/// Starts a daemon whose bucket is a website with the pages `/` and `/blog/`. Its error document does not exist yet.
+fn start_website(binary: &Path) -> Daemon {
+    let daemon = Daemon::start(binary);
+    put(&daemon, "index.html", b"<h1>home</h1>");
+    put(&daemon, "blog/index.html", b"blog");
+    enable_website(&daemon);
+    daemon
+}
+
+fn only_enabled_websites_are_served(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    put(daemon, "index.html", b"<h1>home</h1>");
+    assert_eq!(get(daemon, "/").status, 404);
+    enable_website(daemon);
     assert_eq!(get(daemon, "/").body, b"<h1>home</h1>");
     for host in ["none.web.localhost", "localhost", "127.0.0.1:3902", "conformance"] {
         let shown = ask(daemon, "GET", host, "/", "").status;
@@ -86,8 +95,8 @@ fn nothing_is_shown_that_is_not_allowed(daemon: &Daemon) {
     }
 }
 
-fn pages_and_folders_are_shown(daemon: &Daemon) {
-    put(daemon, "blog/index.html", b"blog");
+fn pages_and_folder_indexes_are_served(binary: &Path) {
+    let daemon = &start_website(binary);
     put(daemon, "blog/a page.html", b"page");
     assert_eq!(get(daemon, "/blog/").body, b"blog");
     assert_eq!(get(daemon, "/blog/a%20page.html").body, b"page");
@@ -100,7 +109,8 @@ fn pages_and_folders_are_shown(daemon: &Daemon) {
     assert_eq!(again.status, 304);
 }
 
-fn many_pages_come_by_one_connection(daemon: &Daemon) {
+fn connections_are_kept_alive(binary: &Path) {
+    let daemon = &start_website(binary);
     let mut wire = Wire::connect(web(daemon));
     let host = site();
     for path in ["/", "/none", "/blog/", "/blog"] {
@@ -110,7 +120,8 @@ fn many_pages_come_by_one_connection(daemon: &Daemon) {
     }
 }
 
-fn errors_have_a_page(daemon: &Daemon) {
+fn errors_have_a_page(binary: &Path) {
+    let daemon = &start_website(binary);
     let ours = get(daemon, "/%3Cscript%3E");
     let text = String::from_utf8(ours.body.clone()).expect("UTF-8");
     assert_eq!((ours.status, ours.header("content-type")), (404, Some("text/html; charset=utf-8")));
@@ -125,7 +136,8 @@ fn errors_have_a_page(daemon: &Daemon) {
     assert_eq!(get(daemon, "/").status, 200);
 }
 
-fn a_large_page_is_whole_and_comes_in_parts(daemon: &Daemon) {
+fn a_large_page_is_served_whole_and_in_ranges(binary: &Path) {
+    let daemon = &start_website(binary);
     let page: Vec<u8> = (0..3 << 20).map(|i: u32| u8::try_from(i % 251).expect("small")).collect();
     put(daemon, "large", &page);
     let whole = get(daemon, "/large");
@@ -134,13 +146,17 @@ fn a_large_page_is_whole_and_comes_in_parts(daemon: &Daemon) {
     assert_eq!((part.status, &part.body[..]), (206, &page[1_048_570..1_048_590]));
 }
 
-fn domains_are_known(daemon: &Daemon) {
+fn the_domain_check_accepts_only_websites(binary: &Path) {
+    let daemon = &start_website(binary);
     let ask = |domain: &str| admin::get(daemon, &format!("/check?domain={domain}")).0;
     assert_eq!(ask(&site()), 200);
     assert_eq!(ask("none.web.localhost"), 400);
 }
 
-fn what_is_shown_is_counted(daemon: &Daemon) {
+fn website_requests_are_counted(binary: &Path) {
+    let daemon = &start_website(binary);
+    assert_eq!(get(daemon, "/none").status, 404);
+    assert_eq!(ask(daemon, "HEAD", &site(), "/", "").status, 200);
     let samples = [
         "web_error_counter{method=\"GET\",status_code=\"404\"}",
         "web_request_counter{method=\"HEAD\"} 1\n",
@@ -157,7 +173,8 @@ fn what_is_shown_is_counted(daemon: &Daemon) {
     }
 }
 
-fn a_file_says_where_websites_are(daemon: &mut Daemon) {
+fn root_domain_and_index_follow_the_configuration(binary: &Path) {
+    let daemon = &mut start_website(binary);
     let dir = daemon.dir().display().to_string();
     let config = daemon.dir().join("web.toml");
     let text = format!(
@@ -179,7 +196,8 @@ fn a_file_says_where_websites_are(daemon: &mut Daemon) {
     assert_eq!((shown.status, &shown.body[..]), (200, &b"start"[..]));
 }
 
-fn a_node_without_websites_has_none(daemon: &mut Daemon) {
+fn a_node_without_s3_web_serves_no_websites(binary: &Path) {
+    let daemon = &mut start_website(binary);
     let dir = daemon.dir().display().to_string();
     let config = daemon.dir().join("bare.toml");
     let text = format!(

@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeSet,
     fs::File,
-    io::Write,
     path::Path,
     process::{Command, Stdio},
     time::Duration,
@@ -18,37 +17,37 @@ use crate::{
     daemon::Daemon,
 };
 
-/// The Python programs and their requirements.
-const PROGRAMS: [&str; 2] = ["generated_client.py", "described.py"];
+/// The requirements of the Python programs.
 const REQUIREMENTS: &str = include_str!("../../../admin/requirements.txt");
 const PROGRAM_MAX: Duration = Duration::from_secs(480);
 
-/// Runs all tests against `binary`; panics with the failures. Without access to PyPI, skips the programs with a line on
-/// stderr. In CI, that is a failure.
-pub fn run(binary: &Path) {
-    let daemon = Daemon::start(binary);
-    let (status, document) = get(&daemon, "/v2/openapi.json");
-    assert_eq!(status, 200, "{document}");
-    what_is_required_cannot_be_left_out(&daemon, &document);
-    bodies_have_the_fields_that_the_calls_take(&daemon, &document);
-    domains(&daemon);
-    // target/PROFILE/NAME
-    let target = binary.ancestors().nth(2).expect("a binary that cargo built");
-    match python_for(target, "python-admin", REQUIREMENTS) {
-        Ok(python) => PROGRAMS.iter().for_each(|name| program(&daemon, &python, name)),
-        Err(reason) => {
-            let line = format!("{} left out: {reason}", PROGRAMS.join(", "));
-            let ci = std::env::var_os("CI").is_some_and(|ci| !ci.is_empty() && ci != "false");
-            assert!(!ci, "{line}");
-            // Not eprintln!, because the test harness hides its output if the test passes.
-            let _ = writeln!(std::io::stderr(), "{line}");
-        }
-    }
-    let output = daemon.output();
-    assert!(!output.contains("panicked"), "the daemon panicked:\n{output}");
+test_both_daemons! {
+    the_domain_check_hides_private_buckets,
+    calls_require_the_documented_parameters,
+    calls_accept_the_documented_fields,
+    #[ignore = "needs Python"]
+    a_generated_client_works,
+    #[ignore = "needs Python"]
+    generated_requests_get_documented_answers,
 }
 
-fn program(daemon: &Daemon, python: &Path, name: &str) {
+fn fetch_document(daemon: &Daemon) -> Value {
+    let (status, document) = get(daemon, "/v2/openapi.json");
+    assert_eq!(status, 200, "{document}");
+    document
+}
+
+fn a_generated_client_works(binary: &Path) {
+    run_python_program(binary, "generated_client.py");
+}
+
+fn generated_requests_get_documented_answers(binary: &Path) {
+    run_python_program(binary, "described.py");
+}
+
+fn run_python_program(binary: &Path, name: &str) {
+    let python = python_for("python-admin", REQUIREMENTS);
+    let daemon = &Daemon::start(binary);
     let work = TempDir::with_prefix("mews-admin-").expect("a temporary directory");
     let log = work.path().join("log");
     let out = File::create(&log).expect("a file in a directory of ours");
@@ -70,7 +69,8 @@ fn program(daemon: &Daemon, python: &Path, name: &str) {
 }
 
 /// `/check` must not distinguish private buckets from absent ones.
-fn domains(daemon: &Daemon) {
+fn the_domain_check_hides_private_buckets(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let ask = |query: &str| get(daemon, &format!("/check{query}")).0;
     let root = mews_core::daemon::quickstart::ROOT_DOMAIN;
     for name in [&format!("{}.", crate::daemon::BUCKET), "nosuchbucket.", ""] {
@@ -117,7 +117,9 @@ fn path(operation: &Value) -> String {
 }
 
 /// The calls require exactly the parameters that the document says are required.
-fn what_is_required_cannot_be_left_out(daemon: &Daemon, document: &Value) {
+fn calls_require_the_documented_parameters(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    let document = &fetch_document(daemon);
     for (method, operation) in operations(document) {
         let parameters = operation["parameters"].as_array().into_iter().flatten();
         let needed: Vec<&str> = parameters
@@ -177,7 +179,9 @@ fn compare(
 }
 
 /// The request bodies in the document have the fields that the calls accept.
-fn bodies_have_the_fields_that_the_calls_take(daemon: &Daemon, document: &Value) {
+fn calls_accept_the_documented_fields(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    let document = &fetch_document(daemon);
     for (method, operation) in operations(document) {
         let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
         if schema.is_object() {

@@ -5,21 +5,13 @@ mod snapshots;
 mod tokens;
 mod workers;
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, time::Duration};
 
 use serde_json::Value;
 
 use crate::{daemon::Daemon, wire::Wire};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Runs all tests against `binary`.
-pub fn run(binary: impl AsRef<Path>) {
-    let binary = binary.as_ref();
-    tokens::run(binary);
-    workers::run(binary);
-    snapshots::run(binary);
-}
 
 /// The token created by quickstart.
 pub fn root(daemon: &Daemon) -> String {
@@ -74,9 +66,4 @@ pub fn done(daemon: &Daemon, text: &str, body: Option<Value>) -> Value {
     let (status, answer) = call(daemon, Some(&root(daemon)), text, body);
     assert_eq!(status, 200, "{text}: {answer}");
     answer
-}
-
-/// Tests the OpenAPI document, and programs that use it, against `binary`.
-pub fn described(binary: impl AsRef<Path>) {
-    described::run(binary.as_ref());
 }

@@ -21,13 +21,19 @@ use crate::{
 /// The number of objects that the snapshot must contain.
 const OBJECTS: usize = 24;
 
+test_both_daemons! {
+    a_snapshot_under_load_restores_a_lost_database,
+    automatic_snapshots_follow_the_configuration,
+    only_the_newest_snapshots_are_kept,
+}
+
 /// Some are stored in rows, most in blocks.
 fn content(n: usize) -> Vec<u8> {
     let len = if n.is_multiple_of(4) { 100 } else { 20_000 * (n + 1) };
     (0..len).map(|at| u8::try_from((at * 31 + n * 7 + at / 251) % 256).expect("a byte")).collect()
 }
 
-pub(super) fn run(binary: &Path) {
+fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     for n in 0..OBJECTS {
         assert_eq!(signed::put(&daemon, &format!("kept-{n}"), &content(n)).status, 200);
@@ -66,8 +72,6 @@ pub(super) fn run(binary: &Path) {
     }
     assert_eq!(signed::put(&daemon, "after", &content(5)).status, 200);
     assert!(signed::get(&daemon, "after").body == content(5));
-    as_many_are_kept_as_was_said(&daemon);
-    they_are_made_as_configured(binary, &mut daemon);
 }
 
 /// The arguments of the documented command that restores a snapshot.
@@ -80,7 +84,9 @@ fn as_documented(dir: &str, snapshot: &str) -> Vec<String> {
 }
 
 /// Automatic snapshots follow the configuration file. An earlier setting determines how many are kept.
-fn they_are_made_as_configured(binary: &Path, daemon: &mut Daemon) {
+fn automatic_snapshots_follow_the_configuration(binary: &Path) {
+    let daemon = &mut Daemon::start(binary);
+    keep_one_snapshot(daemon);
     let copies = daemon.dir().join("copies");
     let options = format!(
         r#"
@@ -153,7 +159,8 @@ fn snapshots(dir: &Path) -> Vec<String> {
     names
 }
 
-fn as_many_are_kept_as_was_said(daemon: &Daemon) {
+fn only_the_newest_snapshots_are_kept(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let take = || {
         let answer = done(daemon, "POST CreateMetadataSnapshot", None);
         here(&answer)["snapshot"].as_str().expect("a name").to_owned()
@@ -161,7 +168,11 @@ fn as_many_are_kept_as_was_said(daemon: &Daemon) {
     let made = [take(), take(), take()];
     let snapshots = || snapshots(&daemon.dir().join("meta/snapshots"));
     assert_eq!(snapshots(), made[1..], "two, if nothing was said");
+    keep_one_snapshot(daemon);
+    assert_eq!(snapshots(), made[2..]);
+}
+
+fn keep_one_snapshot(daemon: &Daemon) {
     let body = json!({ "variable": "metadata-snapshots-kept", "value": "1" });
     done(daemon, "POST SetWorkerVariable", Some(body));
-    assert_eq!(snapshots(), made[2..]);
 }

@@ -8,14 +8,11 @@ use serde_json::{Value, json};
 use super::{call, done, root};
 use crate::daemon::Daemon;
 
-pub(super) fn run(binary: &Path) {
-    let mut daemon = Daemon::start(binary);
-    nobody_else_is_let_in(&daemon);
-    let token = a_token_does_what_its_scope_names(&daemon);
-    an_expired_token_does_nothing(&daemon);
-    daemon.kill_and_restart();
-    assert_eq!(get(&daemon, &token), 200, "a token outlives the process");
-    a_deleted_token_stays_dead(&daemon, &token);
+test_both_daemons! {
+    missing_and_wrong_tokens_are_refused,
+    a_token_allows_exactly_its_scope,
+    an_expired_token_is_refused,
+    a_deleted_token_is_refused_and_unknown,
 }
 
 /// The status of a call that is in the scope of the token made here.
@@ -23,7 +20,8 @@ fn get(daemon: &Daemon, token: &str) -> u16 {
     call(daemon, Some(token), "GET GetClusterHealth", None).0
 }
 
-fn nobody_else_is_let_in(daemon: &Daemon) {
+fn missing_and_wrong_tokens_are_refused(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let root = root(daemon);
     let twisted = format!("{}x", &root[..root.len() - 1]);
     let unknown = format!("{}.{}", "0".repeat(24), "x".repeat(43));
@@ -39,7 +37,8 @@ fn nobody_else_is_let_in(daemon: &Daemon) {
     }
 }
 
-fn a_token_does_what_its_scope_names(daemon: &Daemon) -> String {
+fn a_token_allows_exactly_its_scope(binary: &Path) {
+    let daemon = &mut Daemon::start(binary);
     let scope =
         json!({ "name": "probe", "scope": ["GetClusterHealth", "GetCurrentAdminTokenInfo"] });
     let made = done(daemon, "POST CreateAdminToken", Some(scope));
@@ -76,10 +75,12 @@ fn a_token_does_what_its_scope_names(daemon: &Daemon) -> String {
     assert_eq!(get(daemon, &token), 403, "its scope has changed");
     assert_eq!(update(json!({ "scope": ["*"] })).0, 200);
     assert_eq!(get(daemon, &token), 200);
-    token
+    daemon.kill_and_restart();
+    assert_eq!(get(daemon, &token), 200, "a token outlives the process");
 }
 
-fn an_expired_token_does_nothing(daemon: &Daemon) {
+fn an_expired_token_is_refused(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now = u64::try_from(now.expect("it is past 1970").as_millis()).expect("before 9999");
     let at = |wait: u64| date::iso8601(Timestamp(now + wait));
@@ -103,7 +104,12 @@ fn an_expired_token_does_nothing(daemon: &Daemon) {
     assert_eq!(get(daemon, token), 200);
 }
 
-fn a_deleted_token_stays_dead(daemon: &Daemon, token: &str) {
+fn a_deleted_token_is_refused_and_unknown(binary: &Path) {
+    let daemon = &Daemon::start(binary);
+    let made =
+        done(daemon, "POST CreateAdminToken", Some(json!({ "name": "probe", "scope": ["*"] })));
+    let token = made["secretToken"].as_str().expect("it is told once");
+    assert_eq!(get(daemon, token), 200);
     let id = token.split('.').next().expect("an id");
     done(daemon, &format!("POST DeleteAdminToken?id={id}"), None);
     assert_eq!(get(daemon, token), 403);

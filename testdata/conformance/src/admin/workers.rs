@@ -7,14 +7,18 @@ use serde_json::{Value, json};
 use super::{call, done, here, root};
 use crate::daemon::Daemon;
 
-pub(super) fn run(binary: &Path) {
+test_both_daemons! {
+    only_valid_worker_variables_are_stored,
+    every_worker_is_found_by_its_id,
+    the_scrub_pauses_and_resumes,
+}
+
+fn only_valid_worker_variables_are_stored(binary: &Path) {
     let mut daemon = Daemon::start(binary);
-    every_worker_is_told_by_its_number(&daemon);
-    the_scrub_is_told_what_to_do(&daemon);
     assert_eq!(variable(&daemon, "pace"), "normal");
     set(&daemon, "pace", "fast");
     set(&daemon, "scrub-interval", "10 days");
-    what_makes_no_sense_is_refused(&daemon);
+    assert_invalid_variables_are_refused(&daemon);
     daemon.kill_and_restart();
     assert_eq!(variable(&daemon, "pace"), "fast", "it outlives the process");
     assert_eq!(variable(&daemon, "scrub-interval"), "10d");
@@ -32,7 +36,8 @@ fn set(daemon: &Daemon, variable: &str, value: &str) {
     assert_eq!(here(&answer), body);
 }
 
-fn every_worker_is_told_by_its_number(daemon: &Daemon) {
+fn every_worker_is_found_by_its_id(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let workers = here(&done(daemon, "POST ListWorkers?node=self", Some(json!({}))));
     let workers = workers.as_array().expect("a list");
     let names: Vec<&str> = workers.iter().filter_map(|worker| worker["name"].as_str()).collect();
@@ -56,7 +61,8 @@ fn scrub(daemon: &Daemon) -> Value {
     found.expect("there is a scrub")
 }
 
-fn the_scrub_is_told_what_to_do(daemon: &Daemon) {
+fn the_scrub_pauses_and_resumes(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let tell = |mut body: Value, command: &str| {
         body["repairType"] = json!({ "scrub": command });
         call(daemon, Some(&root(daemon)), "POST LaunchRepairOperation?node=self", Some(body))
@@ -71,7 +77,7 @@ fn the_scrub_is_told_what_to_do(daemon: &Daemon) {
     assert_eq!(tell(json!({}), "resume").0, 400, "it is not paused");
 }
 
-fn what_makes_no_sense_is_refused(daemon: &Daemon) {
+fn assert_invalid_variables_are_refused(daemon: &Daemon) {
     let ask = |text: &str, body: Value| {
         let (status, answer) = call(daemon, Some(&root(daemon)), text, Some(body));
         (status, answer["message"].as_str().expect("a message").to_owned())

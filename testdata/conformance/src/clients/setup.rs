@@ -1,8 +1,8 @@
 //! Fetches the clients from package registries into the build folder. Nothing is installed on the machine.
 //!
 //! `requirements.txt` and `package-lock.json` in `testdata/clients` pin the versions; those of Debian's packages depend
-//! on its release. Each kind is fetched once for each set of pins. A lock protects this, because the tests of both
-//! daemons may run concurrently.
+//! on its release. Each kind is fetched once for each set of pins. A lock protects this, because tests run
+//! concurrently. A test fails if its client cannot be fetched.
 
 use std::{
     fs::{self, File},
@@ -13,6 +13,8 @@ use std::{
 use ring::digest;
 use rustix::fs::{FlockOperation, flock};
 
+use crate::programs;
+
 const REQUIREMENTS: &str = include_str!("../../../clients/requirements.txt");
 const PACKAGE: &str = include_str!("../../../clients/package.json");
 const PACKAGE_LOCK: &str = include_str!("../../../clients/package-lock.json");
@@ -21,76 +23,61 @@ const DEBIAN: [&str; 2] = ["rclone", "restic"];
 /// The package with promtool.
 const PROMETHEUS: &str = "prometheus";
 
-/// The folder of each kind of clients, or a one-line error.
-#[derive(Debug)]
-pub struct Toolbox {
-    /// A virtual environment.
-    pub python: Result<PathBuf, String>,
-    /// A folder with `node_modules`.
-    pub node: Result<PathBuf, String>,
-    /// A folder with the contents of Debian packages.
-    pub debian: Result<PathBuf, String>,
-    /// The browser of the machine.
-    pub chromium: Result<PathBuf, String>,
-}
-
-impl Toolbox {
-    /// Fetches the missing clients into a folder under the build's `target`.
-    pub fn prepare(target: &Path) -> Self {
-        let (folder, _lock) = locked(target);
-        Self {
-            python: once(&folder, "python", REQUIREMENTS, python),
-            node: once(&folder, "node", &[PACKAGE, PACKAGE_LOCK].concat(), node),
-            debian: once(&folder, "debian", &DEBIAN.join(" "), debian),
-            chromium: chromium(),
-        }
-    }
+/// A virtual environment with the Python clients.
+pub fn python_clients() -> PathBuf {
+    python_for("python", REQUIREMENTS)
 }
 
 /// A virtual environment of this kind with these requirements.
-pub(crate) fn python_for(target: &Path, kind: &str, requirements: &str) -> Result<PathBuf, String> {
-    let (folder, _lock) = locked(target);
-    once(&folder, kind, requirements, |folder| install(folder, requirements))
+pub fn python_for(kind: &str, requirements: &str) -> PathBuf {
+    fetch_once(kind, requirements, |folder| install(folder, requirements))
 }
 
-/// The folder of all kinds, and the lock for fetching them.
-fn locked(target: &Path) -> (PathBuf, File) {
-    let folder = target.join("clients");
+/// A folder with `node_modules`.
+pub fn node_clients() -> PathBuf {
+    fetch_once("node", &[PACKAGE, PACKAGE_LOCK].concat(), node)
+}
+
+/// A folder with the programs of Debian's packages.
+pub fn debian_clients() -> PathBuf {
+    fetch_once("debian", &DEBIAN.join(" "), |folder| packages(folder, &DEBIAN)).join("usr/bin")
+}
+
+/// Prometheus's own checker.
+pub fn promtool() -> PathBuf {
+    find_installed("promtool").unwrap_or_else(|| {
+        let fetch = |folder: &Path| packages(folder, &[PROMETHEUS]);
+        fetch_once(PROMETHEUS, PROMETHEUS, fetch).join("usr/bin/promtool")
+    })
+}
+
+/// Chromium is too large to be fetched for a test.
+pub fn chromium() -> PathBuf {
+    find_installed("chromium").expect("chromium is missing; install it: apt install chromium")
+}
+
+fn find_installed(program: &str) -> Option<PathBuf> {
+    let paths = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&paths).map(|folder| folder.join(program)).find(|file| file.exists())
+}
+
+/// The folder for these pins. If it is not complete, `fetch` fills it.
+fn fetch_once(kind: &str, pins: &str, fetch: impl Fn(&Path) -> Result<(), String>) -> PathBuf {
+    let folder = programs::target_dir().join("clients");
     fs::create_dir_all(&folder).expect("a folder under target");
-    let lock = File::create(folder.join("lock")).expect("a file under target");
+    let lock = File::create(folder.join(format!("{kind}.lock"))).expect("a file under target");
     flock(&lock, FlockOperation::LockExclusive).expect("a lock on a file of ours");
-    (folder, lock)
-}
-
-/// The folder for these pins. If it does not exist, `make` creates it. It gets its name only when it is complete.
-fn once(
-    folder: &Path,
-    kind: &str,
-    pins: &str,
-    make: impl Fn(&Path) -> Result<(), String>,
-) -> Result<PathBuf, String> {
     let hash = digest::digest(&digest::SHA256, pins.as_bytes());
     let ready = folder.join(format!("{kind}-{}", &hex::encode(hash)[..16]));
     let complete = ready.join("complete");
     if !complete.exists() {
         // A virtual environment contains its own path, so it must be created in its final place.
         let _ = fs::remove_dir_all(&ready);
-        fs::create_dir_all(&ready).map_err(|error| format!("{}: {error}", ready.display()))?;
-        make(&ready)?;
-        fs::write(&complete, pins).map_err(|error| format!("{}: {error}", complete.display()))?;
+        fs::create_dir_all(&ready).expect("a folder under target");
+        fetch(&ready).unwrap_or_else(|error| panic!("{error}"));
+        fs::write(&complete, pins).expect("a file under target");
     }
-    Ok(ready)
-}
-
-/// Chromium is too large to be fetched for a test.
-fn chromium() -> Result<PathBuf, String> {
-    let paths = std::env::var_os("PATH").unwrap_or_default();
-    let mut installed = std::env::split_paths(&paths).map(|folder| folder.join("chromium"));
-    installed.find(|file| file.exists()).ok_or_else(|| "chromium is not installed".to_owned())
-}
-
-fn python(folder: &Path) -> Result<(), String> {
-    install(folder, REQUIREMENTS)
+    ready
 }
 
 fn install(folder: &Path, requirements: &str) -> Result<(), String> {
@@ -107,20 +94,6 @@ fn node(folder: &Path) -> Result<(), String> {
     let mut npm = Command::new("npm");
     npm.args(["ci", "--no-audit", "--no-fund", "--loglevel=error"]).current_dir(folder);
     run(&mut npm, "the npm registry (npm ci)")
-}
-
-/// The path of Prometheus's own checker, or a one-line error.
-pub fn promtool(target: &Path) -> Result<PathBuf, String> {
-    let folder = target.join("clients");
-    fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let lock = File::create(folder.join("lock")).expect("a file under target");
-    flock(&lock, FlockOperation::LockExclusive).expect("a lock on a file of ours");
-    let make = |folder: &Path| packages(folder, &[PROMETHEUS]);
-    Ok(once(&folder, PROMETHEUS, PROMETHEUS, make)?.join("usr/bin/promtool"))
-}
-
-fn debian(folder: &Path) -> Result<(), String> {
-    packages(folder, &DEBIAN)
 }
 
 /// Unpacks Debian packages into a folder.

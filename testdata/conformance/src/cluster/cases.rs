@@ -1,82 +1,65 @@
 //! The behaviour of a cluster, as seen by its clients.
 
-use std::{
-    path::{Path, PathBuf},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Duration};
 
 use super::{
-    Cluster,
+    Cluster, More,
     load::{UNCERTAIN, Written},
-    restarts, sibling,
+    mixed_nodes,
 };
 use crate::{
-    clients::Suite,
+    clients::{self, Client},
     daemon::Daemon,
     metrics::told,
+    programs,
     signed::{self, Session},
 };
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// `binary` twice and the other daemon once, each in its own zone.
-pub(super) fn mixed(binary: &Path) -> Vec<(PathBuf, &'static str)> {
-    let other = if binary.ends_with("mewsd") { "mewsd-smol" } else { "mewsd" };
-    vec![(binary.to_owned(), "a"), (sibling(binary, other), "b"), (binary.to_owned(), "c")]
-}
-
-/// Three nodes in three zones. No request fails during a rolling restart. Each node sees all acknowledged writes of the
-/// others: while one is dead, while one is partitioned, and after both.
-pub fn heals(binary: impl AsRef<Path>) {
-    let began = Instant::now();
-    let mut cluster = Cluster::start(&mixed(binary.as_ref()));
-    println!("started: {:?}", began.elapsed());
+/// Starts three nodes, and writes objects through each.
+fn start_with_objects() -> (Cluster, Written) {
+    let cluster = Cluster::start(&mixed_nodes());
     let mut written = Written::default();
     written.write(&cluster, "calm", &[0, 1, 2]);
     written.check(&cluster, &[0, 1, 2]);
-    one_client_gets_a_lock(&cluster, &[0, 1, 2]);
+    (cluster, written)
+}
 
-    println!("calm: {:?}", began.elapsed());
-    restarts::roll(&mut cluster);
-    println!("each restarted: {:?}", began.elapsed());
+#[test]
+#[ignore = "runs a cluster"]
+fn a_killed_node_catches_up_after_its_restart() {
+    let (mut cluster, mut written) = start_with_objects();
     cluster.kill(2);
     written.write(&cluster, "one-dead", &[0, 1]);
     written.check(&cluster, &[0, 1]);
     cluster.start_again(2);
     written.check(&cluster, &[0, 1, 2]);
-
-    println!("one dead and back: {:?}", began.elapsed());
-    // Takes effect at the next start, which follows for all of them.
-    for node in &mut cluster.nodes {
-        let rules = ("MEWS_LOG", "info,access=debug,peers=debug");
-        node.set_variables(&[rules, ("MEWS_LOG_FORMAT", "json")]);
-    }
     cluster.wait_until_healed(2);
-    println!("healed: {:?}", began.elapsed());
     has_all_by_itself(&mut cluster, 2, &written);
     written.check(&cluster, &[0, 1, 2]);
+}
 
-    println!("all dead and back: {:?}", began.elapsed());
+#[test]
+#[ignore = "runs a cluster"]
+fn a_partitioned_node_answers_503_while_the_others_serve() {
+    let (cluster, mut written) = start_with_objects();
     cluster.net.cut(1, true);
     written.write(&cluster, "one-cut-off", &[0, 2]);
     written.check(&cluster, &[0, 2]);
-    println!("one cut off: {:?}", began.elapsed());
     alone(&cluster.nodes[1]);
-    println!("and alone: {:?}", began.elapsed());
     cluster.net.cut(1, false);
     written.check(&cluster, &[0, 1, 2]);
     written.write(&cluster, "healed", &[0, 1, 2]);
     written.check(&cluster, &[0, 1, 2]);
-    one_id_is_in_all_logs(&cluster);
-    keeps_strangers_out(&mut cluster, binary.as_ref());
-    written.check(&cluster, &[0, 1, 2]);
-    recovers(&mut cluster, &mut written);
-    println!("two lost: {:?}", began.elapsed());
 }
 
-/// Of clients that create an object at the same time, each at one of these nodes, one succeeds.
-fn one_client_gets_a_lock(cluster: &Cluster, nodes: &[usize]) {
+/// Of clients that create an object at the same time, each at another node, one succeeds.
+#[test]
+#[ignore = "runs a cluster"]
+fn one_of_concurrent_conditional_writes_succeeds() {
+    let cluster = Cluster::start(&mixed_nodes());
+    let nodes = [0, 1, 2];
     let ask = |node: usize, method: &str, headers: &[(&str, &str)]| {
         let mut session = Session::open(&cluster.nodes[node]).expect("it listens");
         session.ask(method, "lock", headers, b"", PATIENCE).expect("an answer").status
@@ -93,7 +76,10 @@ fn one_client_gets_a_lock(cluster: &Cluster, nodes: &[usize]) {
 }
 
 /// Two of three nodes are permanently lost. The third has all data, and continues alone.
-fn recovers(cluster: &mut Cluster, written: &mut Written) {
+#[test]
+#[ignore = "runs a cluster"]
+fn the_last_node_recovers_from_the_loss_of_two() {
+    let (mut cluster, mut written) = start_with_objects();
     cluster.kill(1);
     cluster.kill(2);
     cluster.wait(|| {
@@ -104,15 +90,20 @@ fn recovers(cluster: &mut Cluster, written: &mut Written) {
     });
     cluster.lead(0, &["layout", "recover", &cluster.id(1), &cluster.id(2), "--yes"]);
     cluster.settle(3);
-    written.check(cluster, &[0]);
-    written.write(cluster, "alone", &[0]);
+    written.check(&cluster, &[0]);
+    written.write(&cluster, "alone", &[0]);
     cluster.start_again(1);
     cluster.wait_for(&[0, 1]);
-    written.check(cluster, &[0]);
+    written.check(&cluster, &[0]);
 }
 
 /// Every node that a request has reached logs it with the id that the client got.
-fn one_id_is_in_all_logs(cluster: &Cluster) {
+#[test]
+#[ignore = "runs a cluster"]
+fn all_nodes_log_the_same_request_id() {
+    let variables = [("MEWS_LOG", "info,access=debug,peers=debug"), ("MEWS_LOG_FORMAT", "json")];
+    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let cluster = Cluster::start_with(&mixed_nodes(), More { variables, ..More::default() });
     let stored = signed::put(&cluster.nodes[0], "traced", b"three copies");
     assert_eq!(stored.status, 200);
     let request = stored.header("x-amz-request-id").expect("every answer has one");
@@ -128,8 +119,11 @@ fn one_id_is_in_all_logs(cluster: &Cluster) {
 }
 
 /// A node with another secret learns nothing and serves nothing. Both ends report the reason.
-fn keeps_strangers_out(cluster: &mut Cluster, binary: &Path) {
-    let stranger = cluster.add_stranger(binary);
+#[test]
+#[ignore = "runs a cluster"]
+fn a_node_with_another_secret_is_refused() {
+    let (mut cluster, written) = start_with_objects();
+    let stranger = cluster.add_stranger(&programs::mewsd_smol());
     for (node, said) in [
         (0, "has a different rpc_secret"),
         (stranger, "check that both nodes have the same rpc_secret"),
@@ -149,6 +143,7 @@ fn keeps_strangers_out(cluster: &mut Cluster, binary: &Path) {
     assert_eq!(up, [&*cluster.id(stranger)], "{status}");
     alone(&cluster.nodes[stranger]);
     cluster.kill(stranger);
+    written.check(&cluster, &[0, 1, 2]);
 }
 
 /// With all others dead, and in a mode that uses only its own copies, this node has all data.
@@ -173,9 +168,20 @@ fn alone(node: &Daemon) {
 }
 
 /// Real clients, each using another node of a mixed cluster, get the same answers as from a single node.
-pub fn serves_clients(binary: impl AsRef<Path>) {
-    let binary = binary.as_ref();
-    let Some(suite) = Suite::for_cluster(binary) else { return };
-    let cluster = Cluster::start(&mixed(binary));
-    suite.run(&cluster.nodes.iter().collect::<Vec<_>>());
+#[test]
+#[ignore = "needs Python and Node"]
+fn each_node_serves_a_real_client() {
+    // Other clients than the SDKs would test nothing more here.
+    let sdks = [
+        Client::Python("boto3_client.py"),
+        Client::Node("js_client.mjs"),
+        Client::Python("minio_client.py"),
+    ];
+    let cluster = Cluster::start(&mixed_nodes());
+    clients::fill(&cluster.nodes.iter().collect::<Vec<_>>());
+    thread::scope(|scope| {
+        for (client, node) in sdks.into_iter().zip(&cluster.nodes) {
+            scope.spawn(move || client.run(node));
+        }
+    });
 }

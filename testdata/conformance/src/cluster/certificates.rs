@@ -4,7 +4,6 @@ use std::{
     fs,
     io::{Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
-    path::Path,
     process::{Child, Command, Stdio},
     thread,
     time::{Duration, Instant},
@@ -14,7 +13,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::{Cluster, More, cases::mixed, free_port};
+use super::{Cluster, More, NODES_MAX, Subnet, mixed_nodes};
 use crate::tls::{Secure, handshake};
 
 /// The domain of the S3 API in clusters with TLS.
@@ -26,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 struct Pebble {
     dir: TempDir,
     /// For HTTPS: that of the directory, and that for its root certificate.
-    ports: [u16; 2],
+    addresses: [SocketAddr; 2],
     processes: Vec<Child>,
 }
 
@@ -40,12 +39,11 @@ impl Drop for Pebble {
     }
 }
 
-/// A port that is free at these addresses of the machine: 127.0.0.N.
-fn shared_port(nodes: std::ops::Range<usize>) -> u16 {
+/// A port that is free at the addresses of the first three nodes.
+fn shared_port(subnet: Subnet) -> u16 {
     loop {
-        let port = free_port(nodes.start).port();
-        let mut others = nodes.clone().map(|node| SocketAddr::new(free_port(node).ip(), port));
-        if others.all(|address| TcpListener::bind(address).is_ok()) {
+        let port = subnet.free_ports::<1>(0)[0].port();
+        if [1, 2].iter().all(|node| TcpListener::bind((subnet.address(*node), port)).is_ok()) {
             return port;
         }
     }
@@ -53,16 +51,18 @@ fn shared_port(nodes: std::ops::Range<usize>) -> u16 {
 
 impl Pebble {
     /// Starts the authority, which checks domains at this port for TLS.
-    fn start(port: u16) -> Self {
+    fn start(subnet: Subnet, port: u16) -> Self {
+        // At an address that no node has.
+        let [directory, roots, names, control] = subnet.free_ports(NODES_MAX);
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("its own");
+        let own =
+            rcgen::generate_simple_self_signed([directory.ip().to_string()]).expect("its own");
         let file = |name: &str| dir.path().join(name);
         fs::write(file("own.pem"), own.cert.pem()).expect("written");
         fs::write(file("own.key"), own.signing_key.serialize_pem()).expect("written");
-        let [directory, roots, names, control] = [(); 4].map(|()| shared_port(0..1));
         let config = json!({ "pebble": {
-            "listenAddress": format!("127.0.0.1:{directory}"),
-            "managementListenAddress": format!("127.0.0.1:{roots}"),
+            "listenAddress": directory.to_string(),
+            "managementListenAddress": roots.to_string(),
             "certificate": file("own.pem"),
             "privateKey": file("own.key"),
             "httpPort": 80,
@@ -74,18 +74,18 @@ impl Pebble {
             started.unwrap_or_else(|error| panic!("{error}; install it: apt install pebble"))
         };
         let mut dns = Command::new("pebble-challtestsrv");
-        dns.args(["-dns01", &format!("127.0.0.1:{names}")]);
-        dns.args(["-management", &format!("127.0.0.1:{control}")]);
-        dns.args(["-defaultIPv4", &free_port(2).ip().to_string(), "-defaultIPv6", ""]);
+        dns.args(["-dns01", &names.to_string()]);
+        dns.args(["-management", &control.to_string()]);
+        dns.args(["-defaultIPv4", &subnet.address(2).to_string(), "-defaultIPv6", ""]);
         dns.args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
         let mut pebble = Command::new("pebble");
         pebble.arg("-config").arg(file("config.json"));
-        pebble.args(["-strict", "-dnsserver", &format!("127.0.0.1:{names}")]);
+        pebble.args(["-strict", "-dnsserver", &names.to_string()]);
         pebble.env("PEBBLE_VA_NOSLEEP", "1");
         let processes = vec![start(&mut dns), start(&mut pebble)];
-        let pebble = Self { dir, ports: [directory, roots], processes };
+        let pebble = Self { dir, addresses: [directory, roots], processes };
         let began = Instant::now();
-        while TcpStream::connect(("127.0.0.1", directory)).is_err() {
+        while TcpStream::connect(directory).is_err() {
             assert!(began.elapsed() < PATIENCE, "pebble does not start");
             thread::sleep(Duration::from_millis(20));
         }
@@ -100,8 +100,9 @@ impl Pebble {
     /// The certificate that signs all others.
     fn root(&self) -> String {
         let own = fs::read_to_string(self.own()).expect("it is written");
-        let stream = TcpStream::connect(("127.0.0.1", self.ports[1])).expect("pebble runs");
-        let mut stream = handshake(stream, name("localhost"), &own).expect("its certificate");
+        let stream = TcpStream::connect(self.addresses[1]).expect("pebble runs");
+        let mut stream =
+            handshake(stream, self.addresses[1].ip().into(), &own).expect("its certificate");
         stream.write_all(b"GET /roots/0 HTTP/1.0\r\n\r\n").expect("it is open");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("an answer");
@@ -119,16 +120,20 @@ fn shown(stream: &Secure) -> Vec<u8> {
 }
 
 /// One of three nodes orders a certificate, another one answers the authority, and all have it.
-pub fn share_certificates(binary: impl AsRef<Path>) {
-    let port = shared_port(0..3);
-    let pebble = Pebble::start(port);
-    let directory = format!("https://localhost:{}/dir", pebble.ports[0]);
+#[test]
+#[ignore = "needs the package pebble"]
+fn nodes_share_their_acme_certificates() {
+    let subnet = Subnet::default();
+    let port = shared_port(subnet);
+    let pebble = Pebble::start(subnet, port);
+    let directory = format!("https://{}/dir", pebble.addresses[0]);
     let more = More {
+        subnet,
         tls: Some(port),
         sections: format!("[tls.acme]\ndomains = [\"{DOMAIN}\"]\ndirectory = \"{directory}\"\n"),
         variables: vec![("SSL_CERT_FILE".to_owned(), pebble.own())],
     };
-    let cluster = Cluster::start_with(&mixed(binary.as_ref()), more);
+    let cluster = Cluster::start_with(&mixed_nodes(), more);
     let root = pebble.root();
     let connect = |node: usize, domain: &str| {
         let stream = TcpStream::connect((cluster.nodes[node].s3().ip(), port))?;

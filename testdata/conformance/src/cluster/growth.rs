@@ -1,22 +1,15 @@
 //! Layout changes under load.
 
-use std::path::{Path, PathBuf};
-
-use super::{Cluster, load::Written, sibling};
+use super::{Cluster, load::Written};
+use crate::programs;
 
 /// Five nodes in three zones. One loses its disks, and a new one replaces it. Then a zone is added. Clients continue
 /// meanwhile, and afterwards every node has all data.
-pub fn grows(binary: impl AsRef<Path>) {
-    let binary = binary.as_ref();
-    let other = sibling(binary, if binary.ends_with("mewsd") { "mewsd-smol" } else { "mewsd" });
-    let one = |own: bool| if own { binary.to_owned() } else { other.clone() };
-    let nodes: Vec<(PathBuf, &str)> = vec![
-        (one(true), "a"),
-        (one(false), "b"),
-        (one(true), "c"),
-        (one(false), "a"),
-        (one(true), "b"),
-    ];
+#[test]
+#[ignore = "runs a cluster"]
+fn nodes_are_replaced_and_added_under_load() {
+    let (tokio, smol) = (programs::mewsd, programs::mewsd_smol);
+    let nodes = [(tokio(), "a"), (smol(), "b"), (tokio(), "c"), (smol(), "a"), (tokio(), "b")];
     let mut cluster = Cluster::start(&nodes);
     let mut written = Written::default();
     written.write(&cluster, "calm", &[0, 1, 2, 3, 4]);
@@ -29,7 +22,7 @@ pub fn grows(binary: impl AsRef<Path>) {
             if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
         removed.expect("it can be removed");
     }
-    let new = cluster.add(&other);
+    let new = cluster.add(&smol());
     cluster.wait_for(&[0, 1, 2, 3, new]);
     let load = [&cluster.nodes[0], &cluster.nodes[1], &cluster.nodes[2]];
     written.under_load(&load, "replaced", || {
@@ -42,7 +35,7 @@ pub fn grows(binary: impl AsRef<Path>) {
     });
     written.check(&cluster, &[0, 3, new]);
 
-    let added = cluster.add(binary);
+    let added = cluster.add(&tokio());
     cluster.wait_for(&[0, 1, 2, 3, new, added]);
     let load = [&cluster.nodes[0], &cluster.nodes[1], &cluster.nodes[new]];
     written.under_load(&load, "added", || {

@@ -14,7 +14,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     process::Command,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -27,12 +27,9 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub use cases::{heals, serves_clients};
-pub use certificates::share_certificates;
-pub use growth::grows;
 pub use net::Net;
 
-use crate::daemon::Daemon;
+use crate::{daemon::Daemon, programs};
 
 /// The maximum time until a cluster has settled. A sync begins within seconds, and there is hardly any data.
 const SETTLE_MAX: Duration = Duration::from_secs(90);
@@ -41,9 +38,6 @@ const SETTLE_MAX: Duration = Duration::from_secs(90);
 const NODES_MAX: usize = 8;
 
 const TOKEN: &str = "the-operator-of-the-conformance-suite";
-
-/// Only one cluster runs at a time. Measurements and timeouts assume a machine for each.
-static TURN: Mutex<()> = Mutex::new(());
 
 #[derive(Debug)]
 pub struct Cluster {
@@ -54,13 +48,12 @@ pub struct Cluster {
     secret: String,
     /// More of the configuration of each node.
     more: More,
-    mews: PathBuf,
-    _turn: MutexGuard<'static, ()>,
 }
 
 /// A part of the configuration that only some clusters have.
 #[derive(Debug, Default)]
 struct More {
+    subnet: Subnet,
     /// The port for HTTPS, if there is one.
     tls: Option<u16>,
     /// The end of the file.
@@ -86,13 +79,31 @@ fn random<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// A free port at the node's own address. Connections come from 127.0.0.1, where only the proxies listen. So a node
-/// that guesses the address of another one from its connection and its port finds nothing.
-fn free_port(node: usize) -> SocketAddr {
-    let last = u8::try_from(node + 2).expect("few nodes");
-    let ip = IpAddr::V4(Ipv4Addr::new(127, 0, 0, last));
-    let listener = TcpListener::bind((ip, 0)).expect("a port");
-    listener.local_addr().expect("bound")
+/// The loopback addresses of one cluster, 127.A.B.0/24. No other test takes their ports while a node is down.
+#[derive(Clone, Copy, Debug)]
+struct Subnet([u8; 2]);
+
+impl Default for Subnet {
+    fn default() -> Self {
+        let [a, b] = random();
+        Self([a.clamp(1, 254), b])
+    }
+}
+
+impl Subnet {
+    /// A node's own address. Connections come from 127.0.0.1, where only the proxies listen. So a node that guesses the
+    /// address of another one from its connection and its port finds nothing.
+    fn address(self, node: usize) -> IpAddr {
+        let last = u8::try_from(node + 1).expect("few nodes");
+        IpAddr::V4(Ipv4Addr::new(127, self.0[0], self.0[1], last))
+    }
+
+    /// Different free ports at a node's address.
+    fn free_ports<const N: usize>(self, node: usize) -> [SocketAddr; N] {
+        let listeners =
+            [(); N].map(|()| TcpListener::bind((self.address(node), 0)).expect("a port"));
+        listeners.map(|listener| listener.local_addr().expect("bound"))
+    }
 }
 
 fn write_secret(path: &Path, text: &str) {
@@ -102,27 +113,9 @@ fn write_secret(path: &Path, text: &str) {
         .expect("there is space");
 }
 
-/// Another binary of the workspace, built in the same way and into the same folder.
-pub fn sibling(binary: &Path, name: &str) -> PathBuf {
-    let dir = binary.parent().expect("a binary is in a directory");
-    let profile = match dir.file_name().and_then(|name| name.to_str()) {
-        Some("debug") => "dev",
-        Some(profile) => profile,
-        None => panic!("{} is in no profile's directory", binary.display()),
-    };
-    let mut build = Command::new(std::env::var_os("CARGO").expect("tests are run by cargo"));
-    build.args(["build", "--quiet", "--bins", "--profile", profile, "--package", name]);
-    // Cargo passes variables about its package to a test. A build script that reads them would find them changed, and
-    // cause a rebuild of all its dependents.
-    let of_package =
-        |name: &str| ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|of| name.starts_with(of));
-    for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(of_package) {
-            build.env_remove(name);
-        }
-    }
-    assert!(build.status().expect("cargo runs").success(), "{name} does not build");
-    dir.join(name)
+/// Three nodes with both daemons, each in its own zone.
+fn mixed_nodes() -> [(PathBuf, &'static str); 3] {
+    [(programs::mewsd(), "a"), (programs::mewsd_smol(), "b"), (programs::mewsd(), "c")]
 }
 
 impl Cluster {
@@ -133,16 +126,12 @@ impl Cluster {
     }
 
     fn start_with(nodes: &[(PathBuf, &str)], more: More) -> Self {
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        let mews = sibling(&nodes[0].0, "mews");
         let mut cluster = Self {
             nodes: Vec::new(),
             net: Net::new(NODES_MAX),
             plans: Vec::new(),
             secret: hex::encode(random::<32>()),
             more,
-            mews,
-            _turn: turn,
         };
         // First a single-node cluster, which creates the bucket and the key.
         let mut first = Daemon::start(&nodes[0].0);
@@ -178,7 +167,7 @@ impl Cluster {
 
     fn launch(&mut self, binary: &Path, dir: Arc<TempDir>) {
         let index = self.nodes.len();
-        let plan = Plan::new(index, binary, dir, &self.net);
+        let plan = Plan::new(index, binary, dir, &self.net, self.more.subnet);
         let first = self.plans.first().unwrap_or(&plan);
         let bootstrap = format!("{}@{}", first.id, first.public);
         let args = plan.configure(&self.secret, &bootstrap, "consistent", &self.more);
@@ -196,7 +185,7 @@ impl Cluster {
     /// Runs `mews` against a node. Returns its output.
     pub fn lead(&self, node: usize, args: &[&str]) -> String {
         let admin = format!("http://{}", self.nodes[node].admin());
-        let mut command = Command::new(&self.mews);
+        let mut command = Command::new(programs::mews());
         command.args(["--admin", &admin, "--token", TOKEN]).args(args);
         let output = command.output().expect("mews runs");
         assert!(output.status.success(), "mews {args:?}: {output:?}");
@@ -306,7 +295,7 @@ impl Drop for Cluster {
 }
 
 impl Plan {
-    fn new(index: usize, binary: &Path, dir: Arc<TempDir>, net: &Net) -> Self {
+    fn new(index: usize, binary: &Path, dir: Arc<TempDir>, net: &Net, subnet: Subnet) -> Self {
         let meta = dir.path().join(plan::META);
         fs::create_dir_all(&meta).expect("a writable directory");
         let path = meta.join(plan::NODE_KEY);
@@ -314,9 +303,8 @@ impl Plan {
             write_secret(&path, &NodeKey::from_random(random()).to_text());
         }
         let key = NodeKey::from_text(&fs::read_to_string(&path).expect("a key")).expect("a key");
-        let rpc = free_port(index);
+        let [rpc, s3] = subnet.free_ports(index);
         let public = net.proxy(index, rpc);
-        let s3 = free_port(index);
         Self { binary: binary.to_owned(), dir, id: key.id(), rpc, public, s3 }
     }
 

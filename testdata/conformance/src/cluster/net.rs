@@ -103,7 +103,7 @@ impl Net {
 
     /// The node that has opened this connection.
     fn owner(&self, client: &TcpStream) -> Option<usize> {
-        let inode = inode(client.peer_addr().ok()?)?;
+        let inode = inode(client.peer_addr().ok()?, client.local_addr().ok()?)?;
         let nodes = self.lock().clone();
         let link = format!("socket:[{inode}]");
         nodes.iter().position(|node| {
@@ -115,12 +115,14 @@ impl Net {
     }
 }
 
-/// The inode of the socket that is bound to this loopback address.
-fn inode(address: SocketAddr) -> Option<u64> {
+/// The inode of the socket from one address of 127.0.0.1 to another. Connections to other addresses may have the same port.
+fn inode(from: SocketAddr, to: SocketAddr) -> Option<u64> {
     let table = fs::read_to_string("/proc/net/tcp").expect("Linux has such a table");
-    let local = format!("0100007F:{:04X}", address.port());
+    let ends = [from, to].map(|address| format!("0100007F:{:04X}", address.port()));
     table.lines().skip(1).find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        (*fields.get(1)? == local).then(|| fields.get(9)?.parse().ok())?.filter(|inode| *inode != 0)
+        (*fields.get(1..3)? == ends)
+            .then(|| fields.get(9)?.parse().ok())?
+            .filter(|inode| *inode != 0)
     })
 }

@@ -7,7 +7,11 @@ use std::{
     time::Duration,
 };
 
-use super::{Cluster, load::blob};
+use super::{
+    Cluster,
+    load::{Written, blob},
+    mixed_nodes,
+};
 use crate::{signed, wire::Response};
 
 /// The maximum number of attempts of a client, as in boto3 and the AWS CLI by default.
@@ -17,7 +21,12 @@ const ATTEMPTS: u32 = 5;
 const BACKOFF: Duration = Duration::from_millis(500);
 
 /// Restarts each node in turn while each has a client. No request fails.
-pub(super) fn roll(cluster: &mut Cluster) {
+#[test]
+#[ignore = "runs a cluster"]
+fn no_request_fails_during_a_rolling_restart() {
+    let mut cluster = Cluster::start(&mixed_nodes());
+    let mut written = Written::default();
+    written.write(&cluster, "calm", &[0, 1, 2]);
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.s3()).collect();
     let over = AtomicBool::new(false);
     // Also after a panic. Otherwise the scope would wait for ever.
@@ -47,6 +56,7 @@ pub(super) fn roll(cluster: &mut Cluster) {
             assert_eq!(signed::get(&cluster.nodes[node], "?list-type=2&max-keys=1").status, 200);
         }
     });
+    written.check(&cluster, &[0, 1, 2]);
 }
 
 /// Retries after a connection error or a 503, as clients do by default.

@@ -30,7 +30,15 @@ public = { prefixes = ["trailers/"] }
 allow = { camera = ["read", "write"], moved = ["read"] }
 "#;
 
-pub fn run(keeper: &Keeper) {
+test_both_daemons! {
+    apply_makes_only_the_missing_changes,
+    apply_creates_the_first_layout,
+}
+
+fn apply_makes_only_the_missing_changes(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["layout", "config", "--redundancy", "1"]);
+    keeper.says(&["layout", "apply", "--wait"]);
     let id = keeper.json(&["node", "id"])["id"].as_str().expect("an id").to_owned();
     let path = keeper.daemon.dir().join("cluster.toml");
     let file = path.display().to_string();
@@ -103,7 +111,7 @@ pub fn run(keeper: &Keeper) {
 }
 
 /// On a node without a cluster, the first layout comes before the keys and the buckets.
-pub fn begins_a_cluster(binary: &Path) {
+fn apply_creates_the_first_layout(binary: &Path) {
     let dir = Arc::new(tempfile::tempdir().expect("a temporary directory"));
     let place = dir.path().display().to_string();
     let (config, cluster) = (format!("{place}/mews.toml"), format!("{place}/cluster.toml"));
@@ -123,7 +131,7 @@ pub fn begins_a_cluster(binary: &Path) {
     fs::write(&config, text).expect("written");
     fs::write(dir.path().join("admin.token"), "0123456789abcdef").expect("written");
     let arguments = ["serve", "--config", &config].map(str::to_owned);
-    let keeper = Keeper::of(Daemon::launch(binary, dir, arguments.into()), binary);
+    let keeper = Keeper { daemon: Daemon::launch(binary, dir, arguments.into()) };
     let id = keeper.json(&["node", "id"])["id"].as_str().expect("an id").to_owned();
     let text =
         FILE.replace("NODE", &id[..8]).replace("[layout]", "[layout]\nreplication_factor = 1");

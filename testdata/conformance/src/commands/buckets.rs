@@ -1,6 +1,6 @@
 //! Buckets and their contents.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use serde_json::{Value, json};
 
@@ -9,16 +9,19 @@ use crate::{daemon::BUCKET, signed, wire::Wire};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-pub fn run(keeper: &Keeper) {
-    buckets_are_made_and_named(keeper);
-    keys_are_let_in_and_shut_out(keeper);
-    buckets_are_configured(keeper);
-    buckets_are_public(keeper);
-    objects_are_inspected(keeper);
-    buckets_are_deleted(keeper);
+test_both_daemons! {
+    buckets_are_created_and_aliased,
+    permissions_are_allowed_and_denied,
+    versioning_quotas_and_websites_are_configured,
+    website_changes_keep_other_settings,
+    public_buckets_allow_only_anonymous_reads,
+    objects_are_inspected_and_uploads_aborted,
+    only_empty_buckets_are_deleted_after_confirmation,
 }
 
-fn buckets_are_made_and_named(keeper: &Keeper) {
+fn buckets_are_created_and_aliased(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["key", "create", "phone"]);
     keeper.hears(&["bucket", "create", "photos"], "mews bucket allow photos --key KEY");
     keeper.is_refused(&["bucket", "create", "photos"], 1, "photos");
     keeper.hears(&["bucket", "list"], "photos");
@@ -36,7 +39,10 @@ fn buckets_are_made_and_named(keeper: &Keeper) {
     keeper.is_refused(&["bucket", "info", "fotos"], 1, "Did you mean photos?");
 }
 
-fn keys_are_let_in_and_shut_out(keeper: &Keeper) {
+fn permissions_are_allowed_and_denied(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["bucket", "create", "photos"]);
+    keeper.says(&["key", "create", "phone"]);
     let allow = ["bucket", "allow", "photos", "--key", "phone"];
     keeper.is_refused(&allow, 2, "missing permission: --read");
     keeper.hears(&[&allow[..], &["--read", "--write"]].concat(), "(phone): read, write.");
@@ -52,7 +58,9 @@ fn keys_are_let_in_and_shut_out(keeper: &Keeper) {
     keeper.is_refused(&nobody, 1, "no access key matches nobody. See `mews key list`");
 }
 
-fn buckets_are_configured(keeper: &Keeper) {
+fn versioning_quotas_and_websites_are_configured(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["bucket", "create", "photos"]);
     let versioning = ["bucket", "versioning", "photos"];
     keeper.is_refused(&versioning, 2, "use either --enable or --suspend");
     keeper.hears(&[&versioning[..], &["--enable"]].concat(), "photos: enabled.");
@@ -70,10 +78,11 @@ fn buckets_are_configured(keeper: &Keeper) {
     keeper.hears(&["bucket", "info", "photos"], "yes, index index.html, error document 404.html");
     keeper.hears(&[&website[..], &["--deny"]].concat(), "for bucket photos: disabled.");
     keeper.is_refused(&website, 2, "use either --allow");
-    websites_keep_what_is_not_named(keeper);
 }
 
-fn websites_keep_what_is_not_named(keeper: &Keeper) {
+fn website_changes_keep_other_settings(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["bucket", "create", "photos"]);
     let website = ["bucket", "website", "photos"];
     let info = keeper.json(&["bucket", "info", "photos"]);
     let set = |access: Value| {
@@ -113,7 +122,8 @@ fn unsigned(keeper: &Keeper, method: &str, target: &str) -> u16 {
     wire.response(method == "HEAD", PATIENCE).expect("a response").status
 }
 
-fn buckets_are_public(keeper: &Keeper) {
+fn public_buckets_allow_only_anonymous_reads(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     let (object, other) = (format!("/{BUCKET}/img/cat"), format!("/{BUCKET}/cat"));
     assert_eq!(signed::put(&keeper.daemon, "img/cat", b"miaow").status, 200);
     assert_eq!(signed::put(&keeper.daemon, "cat", b"miaow").status, 200);
@@ -139,7 +149,9 @@ fn buckets_are_public(keeper: &Keeper) {
     }
 }
 
-fn objects_are_inspected(keeper: &Keeper) {
+fn objects_are_inspected_and_uploads_aborted(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["bucket", "create", "photos"]);
     assert_eq!(signed::put(&keeper.daemon, "a//b", &[3; 1 << 20]).status, 200);
     let object = ["bucket", "inspect-object", BUCKET, "a//b"];
     keeper.hears(&object, "1.0 MiB");
@@ -155,7 +167,12 @@ fn objects_are_inspected(keeper: &Keeper) {
     keeper.hears(&[&clean_up[..], &["--older-than", "0s"]].concat(), ": 1 uploads aborted.\n");
 }
 
-fn buckets_are_deleted(keeper: &Keeper) {
+fn only_empty_buckets_are_deleted_after_confirmation(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["bucket", "create", "photos"]);
+    for key in ["one", "two"] {
+        assert_eq!(signed::put(&keeper.daemon, key, b"x").status, 200);
+    }
     keeper.is_refused(&["bucket", "delete", "photos"], 2, "permanently deletes the bucket photos");
     keeper.is_refused(&["bucket", "delete", "phot", "--yes"], 1, "need the full name");
     keeper.is_refused(&["bucket", "delete", BUCKET, "--yes"], 1, "2 objects");

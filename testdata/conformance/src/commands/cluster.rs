@@ -2,6 +2,7 @@
 
 use std::{
     io::Write,
+    path::Path,
     process::Stdio,
     time::{Duration, Instant},
 };
@@ -9,21 +10,22 @@ use std::{
 use super::Keeper;
 use crate::signed;
 
-pub fn run(keeper: &Keeper) {
-    it_says_how_things_are(keeper);
-    nodes_are_managed(keeper);
-    the_layout_is_managed(keeper);
-    background_work_is_managed(keeper);
-    blocks_are_looked_at(keeper);
-    any_call_can_be_made(keeper);
-    it_says_where_it_looks(keeper);
+test_both_daemons! {
+    status_and_health_report_a_healthy_node,
+    nodes_are_managed,
+    layout_changes_are_staged_and_applied,
+    workers_and_repairs_are_controlled,
+    blocks_are_inspected_and_purged,
+    json_api_makes_any_call,
+    connection_errors_name_the_option_to_check,
 }
 
 fn id(keeper: &Keeper) -> String {
     keeper.json(&["node", "id"])["id"].as_str().expect("an id").to_owned()
 }
 
-fn it_says_how_things_are(keeper: &Keeper) {
+fn status_and_health_report_a_healthy_node(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     keeper.hears(&["status"], "All data can be read and written");
     keeper.hears(&["status"], "Layout version 1.\n");
     assert_eq!(keeper.json(&["status"])["layoutVersion"], 1);
@@ -33,7 +35,8 @@ fn it_says_how_things_are(keeper: &Keeper) {
     assert!(!keeper.says(&["stats"]).is_empty());
 }
 
-fn nodes_are_managed(keeper: &Keeper) {
+fn nodes_are_managed(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     let id = id(keeper);
     keeper.hears(&["node", "id"], &format!("{id}@127.0.0.1:"));
     let asked = Instant::now();
@@ -47,7 +50,8 @@ fn nodes_are_managed(keeper: &Keeper) {
     keeper.is_refused(&["node", "drain", "nobody"], 1, "no node matches nobody");
 }
 
-fn the_layout_is_managed(keeper: &Keeper) {
+fn layout_changes_are_staged_and_applied(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     let id = id(keeper);
     let node = &id[..8];
     keeper.hears(&["layout", "show"], "Layout version 1: 1 copy");
@@ -72,7 +76,8 @@ fn the_layout_is_managed(keeper: &Keeper) {
     keeper.is_refused(&["layout", "config"], 2, "nothing to change");
 }
 
-fn background_work_is_managed(keeper: &Keeper) {
+fn workers_and_repairs_are_controlled(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     keeper.hears(&["worker", "list"], "scrub");
     keeper.hears(&["worker", "list", "--errors"], "None.");
     keeper.hears(&["worker", "info", "scrub"], "progress");
@@ -95,7 +100,8 @@ fn background_work_is_managed(keeper: &Keeper) {
     keeper.is_refused(&["repair", "tables", "pause"], 2, "does not support pause");
 }
 
-fn blocks_are_looked_at(keeper: &Keeper) {
+fn blocks_are_inspected_and_purged(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     assert_eq!(signed::put(&keeper.daemon, "commands", &[7; 100_000]).status, 200);
     keeper.hears(&["block", "list-errors"], "No block errors.");
     keeper.hears(&["block", "retry-now", "--all"], "Retrying 0 blocks.");
@@ -107,7 +113,8 @@ fn blocks_are_looked_at(keeper: &Keeper) {
     keeper.hears(&["block", "purge", &hash, "--yes"], "0 objects deleted");
 }
 
-fn any_call_can_be_made(keeper: &Keeper) {
+fn json_api_makes_any_call(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     keeper.hears(&["json-api", "GetClusterHealth"], "\"status\": \"healthy\"");
     keeper.hears(&["json-api", "GetNodeInfo", "{\"node\": \"*\"}"], "\"success\"");
     keeper.hears(&["json-api", "GetNodeInfo", "--node", "self"], "\"success\"");
@@ -123,7 +130,8 @@ fn any_call_can_be_made(keeper: &Keeper) {
     assert!(output.status.success() && text.contains("\"scrub\""), "{text}");
 }
 
-fn it_says_where_it_looks(keeper: &Keeper) {
+fn connection_errors_name_the_option_to_check(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     let nowhere = ["status", "--admin", "http://127.0.0.1:1", "--token", "t"];
     keeper.is_refused(&nowhere, 1, "set --admin or MEWS_ADMIN_URL");
     let s3 = format!("http://{}", keeper.daemon.s3());

@@ -1,16 +1,19 @@
 //! Access keys.
 
+use std::path::Path;
+
 use super::Keeper;
 
-pub fn run(keeper: &Keeper) {
-    keys_are_made_and_shown(keeper);
-    keys_are_changed(keeper);
-    keys_are_imported(keeper);
-    keys_are_imported_from_minio(keeper);
-    keys_are_deleted(keeper);
+test_both_daemons! {
+    keys_are_created_and_shown,
+    keys_are_changed,
+    keys_are_imported,
+    import_minio_needs_both_credentials,
+    keys_are_deleted_permanently_after_confirmation,
 }
 
-fn keys_are_made_and_shown(keeper: &Keeper) {
+fn keys_are_created_and_shown(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     let made = keeper.json(&["key", "create", "phone"]);
     let id = made["accessKeyId"].as_str().expect("an id");
     let secret = made["secretAccessKey"].as_str().expect("a secret");
@@ -32,7 +35,10 @@ fn keys_are_made_and_shown(keeper: &Keeper) {
     keeper.is_refused(&["key", "create", "k", "--expires-in", "soon"], 2, "invalid duration");
 }
 
-fn keys_are_changed(keeper: &Keeper) {
+fn keys_are_changed(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["key", "create", "phone"]);
+    keeper.says(&["key", "create", "tablet", "--expires-in", "30d"]);
     keeper.hears(&["key", "rename", "tablet", "old tablet"], "to old tablet");
     keeper.hears(&["key", "set", "old tablet", "--never-expires"], "expires: never");
     keeper.hears(&["key", "set", "old tablet", "--expires-in", "1d"], "expires: 20");
@@ -42,7 +48,8 @@ fn keys_are_changed(keeper: &Keeper) {
     keeper.is_refused(&["key", "allow", "phone"], 2, "--create-bucket");
 }
 
-fn keys_are_imported(keeper: &Keeper) {
+fn keys_are_imported(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     let words = ["key", "import", "AKIAIOSFODNN7EXAMPLE", "a-foreign-secret", "--name", "foreign"];
     keeper.hears(&words, "Imported AKIAIOSFODNN7EXAMPLE (foreign).");
     keeper.hears(&["key", "info", "foreign", "--show-secret"], "a-foreign-secret");
@@ -50,12 +57,22 @@ fn keys_are_imported(keeper: &Keeper) {
 }
 
 /// The rest needs a MinIO.
-fn keys_are_imported_from_minio(keeper: &Keeper) {
+fn import_minio_needs_both_credentials(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     let words = ["import", "minio", "http://127.0.0.1:1", "--access-key", "a", "--yes"];
     keeper.is_refused(&words, 2, "--access-key and --secret-key must be used together");
 }
 
-fn keys_are_deleted(keeper: &Keeper) {
+fn keys_are_deleted_permanently_after_confirmation(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&[
+        "key",
+        "import",
+        "AKIAIOSFODNN7EXAMPLE",
+        "a-foreign-secret",
+        "--name",
+        "foreign",
+    ]);
     let whole = "no access key has the exact name fore. Destructive commands need the full name; did you mean foreign?";
     keeper.is_refused(&["key", "delete", "fore", "--yes"], 1, whole);
     keeper.is_refused(&["key", "delete", "foreign"], 2, "add --yes to confirm");

@@ -11,58 +11,31 @@ mod tokens;
 mod words;
 
 use std::{
-    cell::RefCell,
-    collections::BTreeSet,
     fs,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Output, Stdio},
 };
 
 use serde_json::Value;
 
-use crate::{cluster::sibling, daemon::Daemon};
+use crate::{daemon::Daemon, programs};
 
-/// Commands for any S3 endpoint, which [`tools`](crate::tools) runs against both daemons.
+/// Commands for any S3 endpoint, which [`tools`](crate::tools) and [`imports`](crate::imports) run against both daemons.
 const TOOLS: [&str; 4] = ["bench", "doctor s3", "import garage", "import s3"];
-
-/// Runs every command against `binary`.
-pub fn run(binary: impl AsRef<Path>) {
-    let binary = binary.as_ref();
-    let keeper = Keeper::start(binary);
-    cluster::run(&keeper);
-    keys::run(&keeper);
-    buckets::run(&keeper);
-    tokens::run(&keeper);
-    apply::run(&keeper);
-    words::run(&keeper);
-    terminal::run(&keeper);
-    keeper.has_run_everything();
-    path::run(binary);
-    place::run(keeper);
-    apply::begins_a_cluster(binary);
-}
 
 /// Runs `mews` beside a daemon.
 struct Keeper {
     daemon: Daemon,
-    mews: PathBuf,
-    /// The commands run so far.
-    said: RefCell<BTreeSet<String>>,
 }
 
 impl Keeper {
     fn start(binary: &Path) -> Self {
-        Self::of(Daemon::start(binary), binary)
-    }
-
-    fn of(daemon: Daemon, binary: &Path) -> Self {
-        Self { daemon, mews: sibling(binary, "mews"), said: RefCell::default() }
+        Self { daemon: Daemon::start(binary) }
     }
 
     /// `mews` with these arguments, without a terminal.
     fn command(&self, words: &[&str]) -> Command {
-        self.said.borrow_mut().insert(words.join(" "));
-        let mut command = Command::new(&self.mews);
+        let mut command = Command::new(programs::mews());
         // The directory alone suffices to find the API.
         command.env_remove("MEWS_ADMIN_URL").env_remove("MEWS_ADMIN_TOKEN");
         command.arg("--dir").arg(self.daemon.dir()).args(words).stdin(Stdio::null());
@@ -100,24 +73,27 @@ impl Keeper {
         assert_eq!(output.status.code(), Some(code), "mews {words:?}: {output:?}");
         assert!(text.contains(part), "mews {words:?} does not say `{part}`:\n{text}");
     }
+}
 
-    /// Checks that each command with a help text was run.
-    fn has_run_everything(&self) {
-        let help = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cli/help");
-        let said = self.said.borrow();
-        for entry in fs::read_dir(help).expect("the help texts are there") {
-            let text = fs::read_to_string(entry.expect("an entry").path()).expect("text");
-            let usage = text.lines().next().expect("a usage");
-            if text.contains("\nCommands:\n") {
-                continue;
-            }
-            let words = usage.trim_start_matches("Usage: mews ").split(' ');
-            let words = words.take_while(|word| word.starts_with(|c: char| c.is_ascii_lowercase()));
-            let command = words.collect::<Vec<_>>().join(" ");
-            let is_it =
-                |line: &String| *line == command || line.starts_with(&format!("{command} "));
-            let was_run = said.iter().any(is_it) || TOOLS.contains(&command.as_str());
-            assert!(was_run, "nothing here runs `mews {command}`");
-        }
+/// The contents of the files in a folder, relative to this package.
+fn read_files(folder: &str) -> Vec<String> {
+    let entries = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).expect(folder);
+    entries
+        .map(|entry| fs::read_to_string(entry.expect("an entry").path()).expect("text"))
+        .collect()
+}
+
+/// Each command with a help text begins a list of arguments in this module.
+#[test]
+fn every_command_has_a_test() {
+    let tests: String = read_files("src/commands").concat().split_whitespace().collect();
+    for help in read_files("../cli/help").iter().filter(|help| !help.contains("\nCommands:\n")) {
+        let usage = help.lines().next().expect("a usage");
+        let words = usage.trim_start_matches("Usage: mews ").split(' ');
+        let words = words.take_while(|word| word.starts_with(|c: char| c.is_ascii_lowercase()));
+        let command = words.collect::<Vec<_>>().join(" ");
+        let arguments = format!("[\"{}\"", command.replace(' ', "\",\""));
+        let is_tested = tests.contains(&arguments) || TOOLS.contains(&command.as_str());
+        assert!(is_tested, "no test runs `mews {command}`");
     }
 }

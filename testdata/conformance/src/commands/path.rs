@@ -2,12 +2,16 @@
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
-use crate::{cluster::sibling, daemon::Daemon, signed::Access};
+use crate::{daemon::Daemon, programs, signed::Access};
 
 /// The heading in the README.
 const HEADING: &str = "## A second key";
 
-pub fn run(binary: &Path) {
+test_both_daemons! {
+    the_readme_creates_a_read_only_key,
+}
+
+fn the_readme_creates_a_read_only_key(binary: &Path) {
     let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md");
     let readme = fs::read_to_string(readme).expect("there is a README");
     let section = readme.split_once(HEADING).expect("the README shows it").1;
@@ -27,12 +31,11 @@ pub fn run(binary: &Path) {
         args.extend([address, "127.0.0.1:0"].map(str::to_owned));
     }
     let daemon = Daemon::launch(binary, Arc::new(dir), args);
-    let mews = sibling(binary, "mews");
     let mut said = Vec::new();
     for line in rest {
         let mut words = line.split(' ');
         assert_eq!(words.next(), Some("mews"), "{line}");
-        let mut command = Command::new(&mews);
+        let mut command = Command::new(programs::mews());
         command.args(words).current_dir(daemon.dir());
         command.env_remove("MEWS_ADMIN_URL").env_remove("MEWS_ADMIN_TOKEN");
         let output = command.output().expect("mews runs");

@@ -1,10 +1,15 @@
 //! `mews` finds the Admin API at the address that the daemon has saved in its directory.
 
-use std::fs;
+use std::{fs, path::Path};
 
 use super::Keeper;
 
-pub fn run(mut keeper: Keeper) {
+test_both_daemons! {
+    mews_uses_the_saved_admin_address,
+}
+
+fn mews_uses_the_saved_admin_address(binary: &Path) {
+    let mut keeper = Keeper::start(binary);
     let dir = keeper.daemon.dir().to_owned();
     let left = dir.join("meta/admin.url");
     let said = fs::read_to_string(&left).expect("the daemon left it");
@@ -29,7 +34,7 @@ pub fn run(mut keeper: Keeper) {
     fs::write(&config, format!("{text}api_bind_addr = \"[::1]:0\"\n")).expect("written");
     keeper.daemon.restart_as_configured(&config);
     assert!(keeper.daemon.admin().is_ipv6());
-    keeper.hears(&["status"], "All data can be read and written");
+    keeper.hears(&["status"], "Layout version 1.\n");
     let port = keeper.daemon.admin().port();
 
     keeper.daemon.kill();

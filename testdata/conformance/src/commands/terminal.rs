@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{Read, Write},
+    path::Path,
     process::Stdio,
 };
 
@@ -16,7 +17,12 @@ use super::Keeper;
 /// End of input, as typed at a terminal.
 const CONTROL_D: &str = "\x04";
 
-pub fn run(keeper: &Keeper) {
+test_both_daemons! {
+    destructive_commands_ask_for_confirmation,
+}
+
+fn destructive_commands_ask_for_confirmation(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     keeper.says(&["bucket", "create", "asked"]);
     keeper.says(&["key", "create", "asked"]);
     keeper.says(&["token", "create", "asked", "--scope", "GetClusterHealth"]);
@@ -43,10 +49,13 @@ pub fn run(keeper: &Keeper) {
 
 /// Runs a command at a terminal with this input. Returns the exit code and the output.
 fn answered(keeper: &Keeper, words: &[&str], answer: &str) -> (Option<i32>, String) {
-    let person = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
+    // Without CLOEXEC, the daemons of other tests would inherit the terminal and keep it open.
+    let person =
+        openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a terminal");
     grantpt(&person).and_then(|()| unlockpt(&person)).expect("it is ours");
     let name = ptsname(&person, Vec::new()).expect("it has a name");
-    let program = rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty());
+    let program =
+        rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty());
     let program = File::from(program.expect("its other side"));
     let mut person = File::from(person);
     person.write_all(answer.as_bytes()).expect("somebody types");

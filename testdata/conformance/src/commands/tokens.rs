@@ -1,8 +1,15 @@
 //! Admin tokens.
 
+use std::path::Path;
+
 use super::Keeper;
 
-pub fn run(keeper: &Keeper) {
+test_both_daemons! {
+    tokens_are_created_changed_and_deleted,
+}
+
+fn tokens_are_created_changed_and_deleted(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     let words = ["token", "create", "monitoring", "--scope", "GetClusterHealth,Metrics"];
     let made = keeper.json(&words);
     let secret = made["secretToken"].as_str().expect("a secret").to_owned();

@@ -1,8 +1,17 @@
 //! The command line itself.
 
-use super::Keeper;
+use std::{path::Path, process::Command};
 
-pub fn run(keeper: &Keeper) {
+use super::Keeper;
+use crate::programs;
+
+test_both_daemons! {
+    completions_manuals_and_hints_are_printed,
+    bucket_and_key_names_are_completed,
+}
+
+fn completions_manuals_and_hints_are_printed(binary: &Path) {
+    let keeper = &Keeper::start(binary);
     for shell in ["bash", "zsh", "fish"] {
         keeper.hears(&["completions", shell], "__complete");
     }
@@ -11,7 +20,6 @@ pub fn run(keeper: &Keeper) {
     keeper.hears(&["metrics", "alerts"], "groups:");
     keeper.hears(&["metrics", "dashboard"], "\"panels\"");
     keeper.hears(&["metrics", "list"], "cluster_healthy");
-    names_are_completed(keeper);
     keeper.is_refused(&["bucket", "lst"], 2, "did you mean `mews bucket list`?");
     keeper.is_refused(&["bucket"], 2, "commands of `mews bucket`: list, info");
     for words in [&["status"][..], &["layout", "show"], &["bucket", "list"]] {
@@ -20,10 +28,13 @@ pub fn run(keeper: &Keeper) {
     }
 }
 
-fn names_are_completed(keeper: &Keeper) {
+fn bucket_and_key_names_are_completed(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["bucket", "create", "videos"]);
+    keeper.says(&["key", "create", "camera"]);
     let dir = keeper.daemon.dir().display().to_string();
     let asked = |words: &[&str]| {
-        let mut command = std::process::Command::new(&keeper.mews);
+        let mut command = Command::new(programs::mews());
         let globals = ["__complete", "--dir", &dir];
         let output = command.args(globals).args(words).output().expect("mews runs");
         String::from_utf8(output.stdout).expect("text")

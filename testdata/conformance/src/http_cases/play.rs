@@ -9,7 +9,7 @@ use crate::{
     wire::{Response, Silence, Wire},
 };
 
-/// The timeout of immediate answers. The build is unoptimised, and a dozen cases run concurrently.
+/// The timeout of immediate answers. The build is unoptimised, and other tests run concurrently.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 struct Player<'a> {

@@ -18,7 +18,7 @@ use std::{
 use model::{Key, Random};
 use rustix::process::Signal;
 
-use crate::{daemon::Daemon, signed};
+use crate::{daemon::Daemon, programs, signed};
 
 const WRITERS: usize = 16;
 
@@ -32,8 +32,27 @@ pub(crate) struct Tally {
     unanswered: AtomicUsize,
 }
 
+impl Tally {
+    fn is_enough_for(&self, rounds: usize) -> bool {
+        self.acknowledged.load(Ordering::Relaxed) > rounds * WRITERS / 2
+            && self.unanswered.load(Ordering::Relaxed) > rounds
+    }
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn tokio_loses_no_acknowledged_write_in_fifty_kills() {
+    kill_under_load(&programs::mewsd(), 50);
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn smol_loses_no_acknowledged_write_in_twenty_five_kills() {
+    kill_under_load(&programs::mewsd_smol(), 25);
+}
+
 /// Kills `binary` this many times; panics if an acknowledged write is lost.
-pub fn run(binary: impl AsRef<Path>, rounds: usize) {
+fn kill_under_load(binary: &Path, rounds: usize) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is past 1970");
     let seed = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
     let mut random = Random::new(seed);
@@ -42,7 +61,10 @@ pub fn run(binary: impl AsRef<Path>, rounds: usize) {
         .map(|writer| (0..KEYS).map(|key| Key::new(format!("w{writer:02}/k{key}"))).collect())
         .collect();
     let tally = Tally::default();
-    for round in 0..rounds {
+    // A slow machine needs more rounds for enough writes. With too few, the test would prove nothing.
+    let mut round = 0;
+    while round < rounds || !tally.is_enough_for(rounds) {
+        assert!(round < 10 * rounds, "too few writes in {round} rounds: {tally:?}");
         let patience = Duration::from_millis(random.within(10, 500));
         thread::scope(|scope| {
             for keys in &mut writers {
@@ -59,17 +81,13 @@ pub fn run(binary: impl AsRef<Path>, rounds: usize) {
             daemon.false_start(Duration::from_millis(random.within(0, 60)));
         }
         daemon.kill_and_restart();
-        // Most rounds read only changed keys; the last one and some others read all.
-        let all = round + 1 == rounds || round % 10 == 9;
+        // Most rounds read only changed keys; the last ones and some others read all.
+        let all = round + 1 >= rounds || round % 10 == 9;
         let wrong = check(&daemon, &mut writers, all);
         assert!(wrong.is_empty(), "round {round} of seed {seed}:\n{}", wrong.join("\n"));
+        round += 1;
     }
     check_listing(&daemon, &writers);
-    let count = |count: &AtomicUsize| count.load(Ordering::Relaxed);
-    let (acknowledged, unanswered) = (count(&tally.acknowledged), count(&tally.unanswered));
-    // Otherwise, the test has proven nothing.
-    assert!(acknowledged > rounds * WRITERS / 2, "{acknowledged} writes in {rounds} rounds");
-    assert!(unanswered > rounds, "{unanswered} unanswered writes in {rounds} rounds");
 }
 
 /// Reads the keys concurrently. Returns all errors.

@@ -1,6 +1,7 @@
 //! Refused connections are counted by reason.
 
 use std::{
+    path::Path,
     thread,
     time::{Duration, Instant},
 };
@@ -14,9 +15,9 @@ use crate::{
     wire::{Response, Wire},
 };
 
-pub(super) fn run(daemon: &Daemon) {
-    who_speaks_another_language_is_counted(daemon);
-    one_too_many_is_told_so_and_counted(daemon);
+test_both_daemons! {
+    a_failed_rpc_handshake_is_counted,
+    an_admin_connection_beyond_the_limit_gets_503_and_is_counted,
 }
 
 fn counted(daemon: &Daemon, api: &str, reason: &str) -> f64 {
@@ -24,7 +25,8 @@ fn counted(daemon: &Daemon, api: &str, reason: &str) -> f64 {
     told(daemon, &format!("mews_connections_refused_total{labels}"))
 }
 
-fn who_speaks_another_language_is_counted(daemon: &Daemon) {
+fn a_failed_rpc_handshake_is_counted(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     assert_eq!(counted(daemon, "rpc", "handshake"), 0.0);
     let mut wire = Wire::connect(daemon.rpc());
     wire.send("GET / HTTP/1.1\r\nHost: node\r\n\r\n".repeat(10).as_bytes());
@@ -57,7 +59,8 @@ fn served(daemon: &Daemon) -> Wire {
     }
 }
 
-fn one_too_many_is_told_so_and_counted(daemon: &Daemon) {
+fn an_admin_connection_beyond_the_limit_gets_503_and_is_counted(binary: &Path) {
+    let daemon = &Daemon::start(binary);
     let all: Vec<Wire> = (0..ADMIN_CONNECTIONS).map(|_| served(daemon)).collect();
     for _ in 0..2 {
         let (_, response) = opened(daemon);

@@ -1,8 +1,10 @@
 //! CORS, through the S3 API and on the website.
 
+use std::path::Path;
+
 use serde_json::json;
 
-use super::{PATIENCE, ask, site};
+use super::{PATIENCE, ask, site, start_website};
 use crate::{
     admin::done,
     daemon::{BUCKET, Daemon},
@@ -11,8 +13,12 @@ use crate::{
 
 const PAGE: &str = "https://app.example";
 
-/// Runs all tests against a daemon whose bucket is a website with an `index.html`.
-pub(super) fn run(daemon: &Daemon) {
+test_both_daemons! {
+    cors_rules_apply_to_s3_and_to_the_website,
+}
+
+fn cors_rules_apply_to_s3_and_to_the_website(binary: &Path) {
+    let daemon = &start_website(binary);
     let found = done(daemon, &format!("GET GetBucketInfo?globalAlias={BUCKET}"), None);
     let update = format!("POST UpdateBucket?id={}", found["id"].as_str().expect("an id"));
     let before = preflight(daemon, "/k");

@@ -1,6 +1,8 @@
 //! Website settings that the bucket's owner makes through the S3 API, and their effects.
 
-use super::{BUCKET, allow, ask, get, put, site};
+use std::path::Path;
+
+use super::{BUCKET, ask, get, put, site, start_website};
 use crate::{daemon::Daemon, signed};
 
 /// The query of a bucket's website settings.
@@ -20,15 +22,11 @@ const RULES: &str = "<RoutingRules>\
         <Redirect><HostName>www.example.org</HostName><Protocol>https</Protocol></Redirect></RoutingRule>\
     </RoutingRules>";
 
-pub(super) fn run(daemon: &Daemon) {
-    rules_are_followed(daemon);
-    a_wrong_document_changes_nothing(daemon);
-    everything_is_redirected(daemon);
-    a_website_ends_over_s3(daemon);
-    allow(
-        daemon,
-        serde_json::json!({ "enabled": true, "indexDocument": "index.html", "errorDocument": "404.html" }),
-    );
+test_both_daemons! {
+    routing_rules_are_followed,
+    a_wrong_document_changes_nothing,
+    redirect_all_applies_to_every_path,
+    delete_bucket_website_disables_the_website,
 }
 
 /// Sets the website configuration. Returns the status and the answer.
@@ -49,7 +47,9 @@ fn is_sent(daemon: &Daemon, path: &str, status: u16, location: &str) {
     assert_eq!((sent.status, sent.header("location")), (status, Some(location)), "{path}");
 }
 
-fn rules_are_followed(daemon: &Daemon) {
+fn routing_rules_are_followed(binary: &Path) {
+    let daemon = &start_website(binary);
+    put(daemon, "404.html", b"nothing here");
     put(daemon, "app/start.html", b"the app");
     assert_eq!(set(daemon, &format!("{DOCUMENTS}{RULES}")), (200, String::new()));
     let (status, document) = told(daemon);
@@ -67,7 +67,9 @@ fn rules_are_followed(daemon: &Daemon) {
     assert_eq!(get(daemon, "/blog/").body, b"blog");
 }
 
-fn a_wrong_document_changes_nothing(daemon: &Daemon) {
+fn a_wrong_document_changes_nothing(binary: &Path) {
+    let daemon = &start_website(binary);
+    assert_eq!(set(daemon, &format!("{DOCUMENTS}{RULES}")).0, 200);
     let before = told(daemon);
     for (content, code) in [
         ("<IndexDocument><Suffix>a/b</Suffix></IndexDocument>", "InvalidArgument"),
@@ -79,14 +81,18 @@ fn a_wrong_document_changes_nothing(daemon: &Daemon) {
     assert_eq!(told(daemon), before);
 }
 
-fn everything_is_redirected(daemon: &Daemon) {
+fn redirect_all_applies_to_every_path(binary: &Path) {
+    let daemon = &start_website(binary);
+    assert_eq!(set(daemon, &format!("{DOCUMENTS}{RULES}")).0, 200);
     let all = "<RedirectAllRequestsTo><HostName>www.example.org</HostName></RedirectAllRequestsTo>";
     assert_eq!(set(daemon, all).0, 200);
     is_sent(daemon, "/blog/a%20page.html", 301, "//www.example.org/blog/a%20page.html");
     is_sent(daemon, "/", 301, "//www.example.org/");
 }
 
-fn a_website_ends_over_s3(daemon: &Daemon) {
+fn delete_bucket_website_disables_the_website(binary: &Path) {
+    let daemon = &start_website(binary);
+    assert_eq!(set(daemon, &format!("{DOCUMENTS}{RULES}")).0, 200);
     for _ in 0..2 {
         assert_eq!(signed::send(daemon, "DELETE", SETTINGS, b"").status, 204);
     }
