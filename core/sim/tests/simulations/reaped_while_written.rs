@@ -3,7 +3,7 @@
 use mews_sim::{host::Options, race};
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
+#[ignore = "slow without `--profile sim`"]
 fn a_block_written_again_while_it_is_reaped_stays() {
     for seed in 1..=4 {
         match race::reaped_and_written(seed, &Options::default()) {

@@ -1,7 +1,7 @@
 //! The costs of a cluster that is larger than those of the random runs.
 
 #[test]
-#[ignore = "takes half a minute: see `Tests` in core/ARCHITECTURE.md"]
+#[ignore = "slow without `--profile sim`"]
 fn twelve_nodes_share_a_bucket_at_a_bounded_cost() {
     let costs = mews_sim::scale::run(12, 1500, || ()).expect("all answers are right");
     // A request and an answer for each of three copies, and for two of them.

@@ -26,58 +26,73 @@ fn holds(case: Case) {
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn put_small() {
+#[ignore = "slow without `--profile sim`"]
+fn put_small_survives_every_crash() {
     holds(Case::PutSmall);
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn put_one_block() {
+#[ignore = "slow without `--profile sim`"]
+fn put_one_block_survives_every_crash() {
     holds(Case::PutBlock);
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn put_large() {
+#[ignore = "slow without `--profile sim`"]
+fn put_large_survives_every_crash() {
     holds(Case::PutLarge);
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn overwrite() {
+#[ignore = "slow without `--profile sim`"]
+fn overwrite_survives_every_crash() {
     holds(Case::Overwrite);
+}
+
+#[test]
+#[ignore = "slow without `--profile sim`"]
+fn overwrite_small_survives_every_crash() {
     holds(Case::OverwriteSmall);
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn delete() {
+#[ignore = "slow without `--profile sim`"]
+fn delete_survives_every_crash() {
     holds(Case::Delete);
+}
+
+#[test]
+#[ignore = "slow without `--profile sim`"]
+fn delete_small_survives_every_crash() {
     holds(Case::DeleteSmall);
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn copy() {
+#[ignore = "slow without `--profile sim`"]
+fn copy_survives_every_crash() {
     holds(Case::Copy);
+}
+
+#[test]
+#[ignore = "slow without `--profile sim`"]
+fn copy_small_survives_every_crash() {
     holds(Case::CopySmall);
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn upload_part() {
+#[ignore = "slow without `--profile sim`"]
+fn upload_part_survives_every_crash() {
     holds(Case::Part);
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn complete_multipart_upload() {
+#[ignore = "slow without `--profile sim`"]
+fn complete_multipart_upload_survives_every_crash() {
     holds(Case::Complete);
 }
 
 #[test]
-#[ignore = "takes a minute or more: see `Tests` in core/ARCHITECTURE.md"]
-fn abort_multipart_upload() {
+#[ignore = "slow without `--profile sim`"]
+fn abort_multipart_upload_survives_every_crash() {
     holds(Case::Abort);
 }

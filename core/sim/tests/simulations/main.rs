@@ -1,0 +1,13 @@
+//! The tests of whole simulations, in one program. The ignored ones need optimisation:
+//!
+//! `cargo test --profile sim -p mews-sim -- --ignored`
+
+mod crash_matrix;
+mod deterministic;
+mod first_start;
+mod journal;
+mod planted_faults;
+mod reaped_while_written;
+mod scale;
+mod scenarios;
+mod workload;

@@ -1,0 +1,82 @@
+//! Regression tests: runs each file in `testdata/scenarios` with its seeds.
+
+use std::fs;
+
+use mews_sim::scenario;
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/scenarios");
+
+/// Makes a test of each scenario. Its name is that of the file, with underscores.
+macro_rules! test_scenarios {
+    ($($name:ident,)+) => {
+        const LISTED: &[&str] = &[$(stringify!($name)),+];
+        $(
+            #[test]
+            #[ignore = "slow without `--profile sim`"]
+            fn $name() {
+                run_scenario(stringify!($name));
+            }
+        )+
+    };
+}
+
+test_scenarios! {
+    asked_of_the_other_copy,
+    closed_while_used_at_the_other_end,
+    damaged_row_on_a_slow_disk,
+    deleted_under_a_fast_clock,
+    deleted_while_a_clock_stood_still,
+    dialled_by_a_process_that_is_gone,
+    disk_full_for_a_day,
+    dropped_by_a_former_holder,
+    dropped_by_the_new_holder,
+    failed_writes_of_a_replaced_node,
+    forgot_that_its_data_was_dropped,
+    half_created_bucket,
+    healed_and_left_over,
+    killed_between_block_and_line,
+    last_on_a_new_disk,
+    left_behind_by_a_layout,
+    line_without_its_intent,
+    losses_one_after_another,
+    manifest_without_an_object,
+    named_on_a_lost_disk_alone,
+    names_of_a_saved_bucket,
+    only_host_away,
+    orphans_without_a_role,
+    overwritten_while_read,
+    proposed_before_a_collected_tombstone,
+    put_back_after_tombstones,
+    put_back_before_the_first_sync,
+    read_while_its_bucket_is_deleted,
+    rebalance_of_20_gib,
+    referred_to_and_not_listed,
+    removed_while_away,
+    replaced_on_one_of_two_copies,
+    timer_not_looked_at,
+    wiped_in_the_first_seconds,
+    written_again_after_a_copy,
+}
+
+fn to_file_name(test: &str) -> String {
+    format!("{}.txt", test.replace('_', "-"))
+}
+
+fn run_scenario(test: &str) {
+    let file = to_file_name(test);
+    let text = fs::read_to_string(format!("{FOLDER}/{file}")).expect("a readable file");
+    let kept = scenario::parse(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
+    for seed in kept.seeds {
+        let report = kept.setup.run(seed);
+        assert!(report.wrong.is_empty(), "{file}, seed {seed}: {}", report.wrong.join("\n"));
+    }
+}
+
+#[test]
+fn every_scenario_has_a_test() {
+    for entry in fs::read_dir(FOLDER).expect("the scenarios are in the repository") {
+        let file = entry.expect("a readable folder").file_name();
+        let is_listed = LISTED.iter().any(|test| file == *to_file_name(test));
+        assert!(is_listed, "{file:?} has no test; add it to `test_scenarios!`");
+    }
+}
