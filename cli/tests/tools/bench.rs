@@ -1,7 +1,5 @@
 //! Runs `mews bench` against a small S3 server that verifies every signature.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::{
     collections::BTreeMap,
     io::{BufRead, BufReader, Read, Write},

@@ -1,7 +1,5 @@
 //! Runs `mews doctor s3` against a small server that lies: it accepts everything and verifies nothing.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::{
     collections::BTreeMap,
     io::{BufRead, BufReader, Write},
