@@ -278,7 +278,9 @@ fn the_command_line_explains_itself() {
     assert_eq!(help.status.code(), Some(0));
     assert!(text(&help.stdout).contains("--suite --pid $(pidof mewsd)"), "{}", text(&help.stdout));
     let version = mews(&["--version"], None);
-    assert_eq!(text(&version.stdout), format!("mews {}\n", env!("CARGO_PKG_VERSION")));
+    let commit = option_env!("MEWS_COMMIT").map(|commit| format!(" ({commit})"));
+    let expected = format!("mews {}{}\n", env!("CARGO_PKG_VERSION"), commit.unwrap_or_default());
+    assert_eq!(text(&version.stdout), expected);
     for args in [
         &[][..],
         &["bench"],

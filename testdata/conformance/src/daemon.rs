@@ -133,6 +133,11 @@ impl Daemon {
         }
     }
 
+    /// Sets the program from the next start on.
+    pub fn set_binary(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.binary);
+    }
+
     /// Sets the environment variables from the next start on.
     pub fn set_variables(&mut self, variables: &[(&str, &str)]) {
         self.variables = owned(variables);

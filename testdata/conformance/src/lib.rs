@@ -35,5 +35,6 @@ mod slow_clients;
 mod tls;
 mod tools;
 mod transfers;
+mod upgrade;
 mod websites;
 mod wire;

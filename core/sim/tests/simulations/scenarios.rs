@@ -54,6 +54,7 @@ test_scenarios! {
     removed_while_away,
     replaced_on_one_of_two_copies,
     timer_not_looked_at,
+    upgraded_during_faults,
     wiped_in_the_first_seconds,
     written_again_after_a_copy,
 }

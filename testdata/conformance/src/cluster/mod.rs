@@ -7,6 +7,7 @@ mod growth;
 mod load;
 mod net;
 mod restarts;
+mod upgrade;
 
 use std::{
     fs, mem,

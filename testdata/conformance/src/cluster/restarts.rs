@@ -27,6 +27,20 @@ fn no_request_fails_during_a_rolling_restart() {
     let mut cluster = Cluster::start(&mixed_nodes());
     let mut written = Written::default();
     written.write(&cluster, "calm", &[0, 1, 2]);
+    keep_clients_busy(&mut cluster, |cluster| {
+        for node in 0..3 {
+            let address = cluster.nodes[node].s3();
+            cluster.restart(node);
+            assert_eq!(cluster.nodes[node].s3(), address);
+            // The node answers once it is connected to the others. Then the next one may stop.
+            assert_eq!(signed::get(&cluster.nodes[node], "?list-type=2&max-keys=1").status, 200);
+        }
+    });
+    written.check(&cluster, &[0, 1, 2]);
+}
+
+/// Writes and reads at each node while `meanwhile` runs. No request may fail after its retries.
+pub(super) fn keep_clients_busy(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) {
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.s3()).collect();
     let over = AtomicBool::new(false);
     // Also after a panic. Otherwise the scope would wait for ever.
@@ -49,14 +63,8 @@ fn no_request_fails_during_a_rolling_restart() {
             });
         }
         let _end = End(&over);
-        for (node, address) in addresses.iter().enumerate() {
-            cluster.restart(node);
-            assert_eq!(cluster.nodes[node].s3(), *address);
-            // The node answers once it is connected to the others. Then the next one may stop.
-            assert_eq!(signed::get(&cluster.nodes[node], "?list-type=2&max-keys=1").status, 200);
-        }
+        meanwhile(cluster);
     });
-    written.check(&cluster, &[0, 1, 2]);
 }
 
 /// Retries after a connection error or a 503, as clients do by default.

@@ -1,0 +1,313 @@
+//! What each release can store, and how a client finds it afterwards.
+//!
+//! A change that adds a message, a table or a field adds its feature to [`FEATURES`], with the new level.
+
+use std::{net::SocketAddr, thread, time::Duration};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use mews_core::{level::Level, s3::digest::md5};
+
+use crate::{
+    signed::{self, Access},
+    wire::{Response, Wire},
+};
+
+/// A feature, which uses a bucket of its own name.
+pub struct Feature {
+    name: &'static str,
+    /// The level of the first release that has it.
+    level: Level,
+    store: fn(&Bucket),
+    verify: fn(&Bucket),
+}
+
+const FEATURES: [Feature; 10] = [
+    Feature { name: "objects", level: Level(1), store: store_objects, verify: verify_objects },
+    Feature { name: "uploads", level: Level(1), store: store_uploads, verify: verify_uploads },
+    Feature { name: "website", level: Level(1), store: store_website, verify: verify_website },
+    Feature { name: "versions", level: Level(2), store: store_versions, verify: verify_versions },
+    Feature { name: "locks", level: Level(2), store: store_lock, verify: verify_lock },
+    Feature { name: "tags", level: Level(2), store: store_tags, verify: verify_tags },
+    Feature { name: "policy", level: Level(2), store: store_policy, verify: verify_policy },
+    Feature { name: "lifecycle", level: Level(2), store: store_rules, verify: verify_rules },
+    Feature { name: "encryption", level: Level(2), store: store_secrets, verify: verify_secrets },
+    Feature { name: "conditions", level: Level(2), store: store_once, verify: verify_once },
+];
+
+/// Stores all features up to this level, in buckets whose names begin with `prefix`.
+pub fn store_all(address: SocketAddr, prefix: &str, level: Level) {
+    for feature in FEATURES.iter().filter(|feature| feature.level <= level) {
+        let bucket = Bucket { address, name: format!("{prefix}-{}", feature.name) };
+        bucket.expect(200, "PUT", "", &[], b"");
+        (feature.store)(&bucket);
+    }
+}
+
+/// Checks all that [`store_all`] has stored.
+pub fn verify_all(address: SocketAddr, prefix: &str, level: Level) {
+    for feature in FEATURES.iter().filter(|feature| feature.level <= level) {
+        (feature.verify)(&Bucket { address, name: format!("{prefix}-{}", feature.name) });
+    }
+}
+
+type Headers<'a> = &'a [(&'a str, &'a str)];
+
+/// A bucket at one node.
+struct Bucket {
+    address: SocketAddr,
+    name: String,
+}
+
+impl Bucket {
+    /// How often a request is repeated after a 503. A node that has just got its role refuses locks for a minute.
+    const RETRIES: usize = 240;
+
+    /// Sends a signed request, and checks the status of its answer. `headers` are in order.
+    #[track_caller]
+    fn expect(
+        &self,
+        status: u16,
+        method: &str,
+        key: &str,
+        headers: Headers<'_>,
+        body: &[u8],
+    ) -> Response {
+        let access = Access { bucket: &self.name, ..signed::FIRST };
+        let mut retries = 0;
+        let response = loop {
+            let target = access.presigned_at(self.address, method, key, headers);
+            let response = self.send(method, &target, headers, body);
+            if response.status != 503 || retries == Self::RETRIES {
+                break response;
+            }
+            retries += 1;
+            thread::sleep(Duration::from_millis(500));
+        };
+        let text = String::from_utf8_lossy(&response.body[..response.body.len().min(500)]);
+        assert_eq!(response.status, status, "{method} {}/{key}: {text}", self.name);
+        response
+    }
+
+    fn send(&self, method: &str, target: &str, headers: Headers<'_>, body: &[u8]) -> Response {
+        let lines: String =
+            headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let digest = if body.is_empty() {
+            String::new()
+        } else {
+            format!("Content-MD5: {}\r\n", STANDARD.encode(md5(body)))
+        };
+        let (host, length) = (self.address, body.len());
+        let head = format!(
+            "{method} {target} HTTP/1.1\r\nHost: {host}\r\n{lines}{digest}Content-Length: {length}\r\nConnection: close\r\n\r\n"
+        );
+        let mut wire = Wire::connect(self.address);
+        wire.send(&[head.as_bytes(), body].concat());
+        let response = wire.response(false, Duration::from_secs(120));
+        response.unwrap_or_else(|silence| panic!("{method} {target}: {silence:?}"))
+    }
+
+    #[track_caller]
+    fn put(&self, key: &str, body: impl AsRef<[u8]>) -> Response {
+        self.expect(200, "PUT", key, &[], body.as_ref())
+    }
+
+    #[track_caller]
+    fn get_text(&self, key: &str) -> String {
+        String::from_utf8(self.expect(200, "GET", key, &[], b"").body).expect("text")
+    }
+
+    #[track_caller]
+    fn check_body(&self, key: &str, body: &[u8]) {
+        assert!(self.expect(200, "GET", key, &[], b"").body == body, "{}/{key} differs", self.name);
+    }
+
+    #[track_caller]
+    fn check_contains(&self, key: &str, part: &str) {
+        let text = self.get_text(key);
+        assert!(text.contains(part), "{}/{key} lacks {part}: {text}", self.name);
+    }
+}
+
+/// The texts of all XML elements with this name.
+fn find_texts(document: &str, name: &str) -> Vec<String> {
+    let open = format!("<{name}>");
+    let rests = document.split(&open).skip(1);
+    rests.filter_map(|rest| Some(rest.split_once('<')?.0.to_owned())).collect()
+}
+
+/// Bytes that differ from block to block, and compress well: the stores are in the repository.
+fn make_content(len: usize) -> Vec<u8> {
+    (0..len).map(|at| (at % 251 + at / 65_536 + len).to_le_bytes()[0]).collect()
+}
+
+/// Empty, in a row, in one block, in two.
+const SIZES: [usize; 4] = [0, 100, 9000, (1 << 20) + 1];
+
+fn store_objects(bucket: &Bucket) {
+    for size in SIZES {
+        bucket.put(&format!("size/{size}"), make_content(size));
+    }
+    bucket.expect(200, "PUT", "ünï code", &[("x-amz-meta-colour", "blue")], b"named");
+    let source = format!("{}/size/9000", bucket.name);
+    bucket.expect(200, "PUT", "copy", &[("x-amz-copy-source", &source)], b"");
+    bucket.put("replaced", make_content(20_000));
+    bucket.put("replaced", "second");
+    bucket.put("deleted", make_content(30_000));
+    bucket.expect(204, "DELETE", "deleted", &[], b"");
+}
+
+fn verify_objects(bucket: &Bucket) {
+    for size in SIZES {
+        bucket.check_body(&format!("size/{size}"), &make_content(size));
+    }
+    let named = bucket.expect(200, "GET", "ünï code", &[], b"");
+    assert_eq!(named.header("x-amz-meta-colour"), Some("blue"));
+    bucket.check_body("copy", &make_content(9000));
+    bucket.check_body("replaced", b"second");
+    bucket.expect(404, "GET", "deleted", &[], b"");
+    let keys = find_texts(&bucket.get_text("?list-type=2"), "Key").join(" ");
+    assert_eq!(keys, "copy replaced size/0 size/100 size/1048577 size/9000 ünï code");
+}
+
+/// Begins an upload with one part. Returns its ID, and the document that completes it.
+fn begin_upload(bucket: &Bucket, key: &str) -> (String, String) {
+    let begun = bucket.expect(200, "POST", &format!("{key}?uploads="), &[], b"");
+    let id = find_texts(&String::from_utf8_lossy(&begun.body), "UploadId").remove(0);
+    let part = bucket.put(&format!("{key}?partNumber=1&uploadId={id}"), make_content(40_000));
+    let etag = part.header("etag").expect("an ETag");
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>");
+    (id, format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>"))
+}
+
+fn store_uploads(bucket: &Bucket) {
+    let (id, document) = begin_upload(bucket, "completed");
+    bucket.expect(200, "POST", &format!("completed?uploadId={id}"), &[], document.as_bytes());
+    begin_upload(bucket, "open");
+}
+
+fn verify_uploads(bucket: &Bucket) {
+    bucket.check_body("completed", &make_content(40_000));
+    let ids = find_texts(&bucket.get_text("?uploads="), "UploadId");
+    let [id] = &ids[..] else { panic!("one upload is open, not {ids:?}") };
+    bucket.check_contains(&format!("open?uploadId={id}"), "<Size>40000</Size>");
+}
+
+fn store_website(bucket: &Bucket) {
+    let index = "<IndexDocument><Suffix>start.html</Suffix></IndexDocument>";
+    bucket.put("?website=", format!("<WebsiteConfiguration>{index}</WebsiteConfiguration>"));
+    let rule =
+        "<AllowedOrigin>https://example.org</AllowedOrigin><AllowedMethod>GET</AllowedMethod>";
+    bucket.put(
+        "?cors=",
+        format!("<CORSConfiguration><CORSRule>{rule}</CORSRule></CORSConfiguration>"),
+    );
+}
+
+fn verify_website(bucket: &Bucket) {
+    bucket.check_contains("?website=", "start.html");
+    bucket.check_contains("?cors=", "https://example.org");
+}
+
+fn enable_versioning(bucket: &Bucket) {
+    let status = "<Status>Enabled</Status>";
+    bucket.put(
+        "?versioning=",
+        format!("<VersioningConfiguration>{status}</VersioningConfiguration>"),
+    );
+}
+
+fn store_versions(bucket: &Bucket) {
+    bucket.put("k", make_content(SIZES[2]));
+    enable_versioning(bucket);
+    bucket.put("k", make_content(10_000));
+    bucket.put("k", make_content(10));
+    bucket.expect(204, "DELETE", "k", &[], b"");
+}
+
+fn verify_versions(bucket: &Bucket) {
+    bucket.expect(404, "GET", "k", &[], b"");
+    // The first is the delete marker.
+    let ids = find_texts(&bucket.get_text("?versions="), "VersionId");
+    assert_eq!(ids.len(), 4, "{ids:?}");
+    for (id, size) in ids[1..].iter().zip([10, 10_000, SIZES[2]]) {
+        bucket.check_body(&format!("k?versionId={id}"), &make_content(size));
+    }
+}
+
+fn store_lock(bucket: &Bucket) {
+    enable_versioning(bucket);
+    let enabled = "<ObjectLockEnabled>Enabled</ObjectLockEnabled>";
+    bucket.put(
+        "?object-lock=",
+        format!("<ObjectLockConfiguration>{enabled}</ObjectLockConfiguration>"),
+    );
+    let until = ("x-amz-object-lock-retain-until-date", "2100-01-01T00:00:00Z");
+    bucket.expect(200, "PUT", "k", &[("x-amz-object-lock-mode", "COMPLIANCE"), until], b"kept");
+}
+
+fn verify_lock(bucket: &Bucket) {
+    bucket.check_body("k", b"kept");
+    bucket.check_contains("k?retention=", "<Mode>COMPLIANCE</Mode>");
+    bucket.expect(409, "DELETE", "", &[], b"");
+}
+
+fn store_tags(bucket: &Bucket) {
+    bucket.expect(200, "PUT", "k", &[("x-amz-tagging", "colour=blue")], b"tagged");
+    let tags = b"<Tagging><TagSet><Tag><Key>team</Key><Value>cats</Value></Tag></TagSet></Tagging>";
+    bucket.expect(204, "PUT", "?tagging=", &[], tags);
+}
+
+fn verify_tags(bucket: &Bucket) {
+    bucket.check_contains("k?tagging=", "<Value>blue</Value>");
+    bucket.check_contains("?tagging=", "<Value>cats</Value>");
+}
+
+fn store_policy(bucket: &Bucket) {
+    let resource = format!("arn:aws:s3:::{}/*", bucket.name);
+    let statement = |effect, action| serde_json::json!({ "Effect": effect, "Principal": "*", "Action": action, "Resource": resource });
+    let statements = [statement("Allow", "s3:GetObject"), statement("Deny", "s3:DeleteObject")];
+    let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": statements });
+    bucket.expect(204, "PUT", "?policy=", &[], policy.to_string().as_bytes());
+    bucket.put("k", "public");
+}
+
+fn verify_policy(bucket: &Bucket) {
+    bucket.expect(403, "DELETE", "k", &[], b"");
+    assert_eq!(bucket.send("GET", &format!("/{}/k", bucket.name), &[], b"").body, b"public");
+}
+
+fn store_rules(bucket: &Bucket) {
+    let rule = "<Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter><Expiration><Days>7</Days></Expiration>";
+    bucket.put(
+        "?lifecycle=",
+        format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>"),
+    );
+}
+
+fn verify_rules(bucket: &Bucket) {
+    bucket.check_contains("?lifecycle=", "<Days>7</Days>");
+}
+
+fn store_secrets(bucket: &Bucket) {
+    for size in [100, 9000] {
+        let encrypted = [("x-amz-server-side-encryption", "AES256")];
+        bucket.expect(200, "PUT", &size.to_string(), &encrypted, &make_content(size));
+    }
+}
+
+fn verify_secrets(bucket: &Bucket) {
+    for size in [100, 9000] {
+        let response = bucket.expect(200, "GET", &size.to_string(), &[], b"");
+        assert_eq!(response.header("x-amz-server-side-encryption"), Some("AES256"));
+        assert!(response.body == make_content(size), "{size} bytes differ");
+    }
+}
+
+fn store_once(bucket: &Bucket) {
+    bucket.expect(200, "PUT", "k", &[("if-none-match", "*")], b"first");
+}
+
+fn verify_once(bucket: &Bucket) {
+    bucket.expect(412, "PUT", "k", &[("if-none-match", "*")], b"second");
+    bucket.check_body("k", b"first");
+}

@@ -1,0 +1,76 @@
+//! Upgrades from earlier releases: the stores that they have written, and their programs.
+
+pub mod features;
+pub mod stores;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::{Mutex, PoisonError},
+};
+
+use mews_core::level::Level;
+
+use crate::programs;
+
+/// A row of the table of releases in `core/docs/upgrades.md`.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    pub level: Level,
+    pub commit: &'static str,
+}
+
+pub const FIRST: Release = Release { level: Level(1), commit: "728e1c5" };
+
+/// The release before this one.
+pub const PREVIOUS: Release = Release { level: Level(2), commit: "f93ced2" };
+
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+impl Release {
+    pub fn version(self) -> &'static str {
+        self.level.release()
+    }
+
+    /// Builds the daemon and `mews` from the release's commit, unless that was done before. Returns their folder.
+    pub fn build(self) -> PathBuf {
+        static TURN: Mutex<()> = Mutex::new(());
+        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let home = programs::target_dir().join("releases").join(self.version());
+        let built = home.join("target/debug");
+        if ["mewsd", "mews"].iter().all(|program| built.join(program).exists()) {
+            return built;
+        }
+        fs::create_dir_all(&home).expect("a writable folder");
+        let archive = home.join("sources.tar");
+        let run = |command: &mut Command| {
+            let status = command.status().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+            assert!(status.success(), "{command:?} failed. This test needs a full Git clone");
+        };
+        let mut git = Command::new("git");
+        run(git.current_dir(repository()).args(["archive", self.commit, "--output"]).arg(&archive));
+        run(Command::new("tar").current_dir(&home).arg("-xf").arg(&archive));
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.current_dir(&home).env("CARGO_TARGET_DIR", home.join("target"));
+        cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
+        run(cargo.args(["build", "--quiet", "--locked", "--bin", "mewsd", "--bin", "mews"]));
+        built
+    }
+}
+
+#[test]
+fn the_table_of_releases_has_their_commits_and_levels() {
+    let page = include_str!("../../../../core/docs/upgrades.md");
+    assert_eq!(PREVIOUS.level.0 + 1, Level::CURRENT.0);
+    for release in [FIRST, PREVIOUS] {
+        let begins = format!("| {} | `{}` |", release.version(), release.commit);
+        let row = page.lines().find(|line| line.starts_with(&begins));
+        assert!(
+            row.is_some_and(|row| row.ends_with(&format!("| {} |", release.level))),
+            "{begins}"
+        );
+    }
+}

@@ -1,0 +1,154 @@
+//! The stores in `testdata/releases`: each release has written one, and was then killed. Each file is compressed.
+//!
+//! `BLESS=1` writes a missing store with the release's own daemon. An existing one is never rewritten.
+
+use std::{
+    fs,
+    io::Write,
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use mews_core::{daemon::plan, level::Level, release::VERSION};
+use tempfile::TempDir;
+
+use super::{FIRST, PREVIOUS, Release, features, repository};
+use crate::{
+    admin,
+    daemon::Daemon,
+    lifecycle::{output, refusal},
+};
+
+/// The beginning of the names of the stored buckets.
+const PREFIX: &str = "old";
+
+test_both_daemons! {
+    the_store_of_the_first_release_opens_whole,
+    the_store_of_the_previous_release_opens_whole,
+    a_start_without_room_for_its_snapshot_converts_nothing,
+}
+
+/// The files below a folder, relative to it.
+fn list_files(folder: &Path) -> Vec<PathBuf> {
+    let (mut files, mut folders) = (Vec::new(), vec![folder.to_owned()]);
+    while let Some(next) = folders.pop() {
+        for entry in fs::read_dir(next).expect("a readable folder") {
+            let path = entry.expect("a readable folder").path();
+            if path.is_dir() {
+                folders.push(path);
+            } else {
+                files.push(path.strip_prefix(folder).expect("it is below").to_owned());
+            }
+        }
+    }
+    files
+}
+
+fn write_private(path: &Path, bytes: &[u8]) {
+    fs::create_dir_all(path.parent().expect("a folder")).expect("a writable folder");
+    let mut options = fs::OpenOptions::new();
+    let file = options.write(true).create(true).truncate(true).mode(plan::SECRET_MODE).open(path);
+    file.expect("a writable folder").write_all(bytes).expect("there is space");
+}
+
+/// Lets a release write its store, and packs that into `packed`.
+fn record_store(release: Release, packed: &Path) {
+    let mut daemon = Daemon::start(release.build().join("mewsd"));
+    features::store_all(daemon.s3(), PREFIX, release.level);
+    features::verify_all(daemon.s3(), PREFIX, release.level);
+    daemon.kill();
+    for file in list_files(daemon.dir()) {
+        let bytes = fs::read(daemon.dir().join(&file)).expect("a readable file");
+        let compressed = zstd::encode_all(&bytes[..], 19).expect("bytes in memory");
+        write_private(&packed.join(file).with_added_extension("zst"), &compressed);
+    }
+}
+
+fn unpack_store(release: Release) -> Arc<TempDir> {
+    let packed = repository().join("testdata/releases").join(release.version());
+    if !packed.exists() {
+        assert!(std::env::var_os("BLESS").is_some(), "{packed:?} is missing; BLESS=1 writes it");
+        record_store(release, &packed);
+    }
+    let dir = tempfile::Builder::new().prefix("mews-").tempdir().expect("a directory");
+    for file in list_files(&packed) {
+        let compressed = fs::read(packed.join(&file)).expect("a readable file");
+        let bytes = zstd::decode_all(&compressed[..]).expect("a compressed file");
+        write_private(&dir.path().join(file.with_extension("")), &bytes);
+    }
+    Arc::new(dir)
+}
+
+/// Writes a configuration with these further options. Returns the arguments that start a daemon with it.
+fn configure(dir: &Path, options: &str) -> Vec<String> {
+    let (home, config) = (dir.display(), dir.join("mews.toml"));
+    let text = format!(
+        r#"
+        metadata_dir = "{home}/meta"
+        data_dir = "{home}/data"
+        replication_factor = 1
+        rpc_bind_addr = "127.0.0.1:0"
+        # The open upload gets older with each day.
+        abort_idle_uploads_after = "never"
+        {options}
+        [s3_api]
+        api_bind_addr = "127.0.0.1:0"
+        [admin]
+        api_bind_addr = "127.0.0.1:0"
+        admin_token_file = "{home}/admin.token"
+        "#
+    );
+    write_private(&config, text.as_bytes());
+    vec!["serve".to_owned(), "--config".to_owned(), config.display().to_string()]
+}
+
+/// The names of the snapshots that starts of this release have taken before a migration.
+pub fn list_upgrade_snapshots(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir.join(plan::META).join(plan::SNAPSHOTS)).expect("snapshots");
+    let names = entries.map(|entry| entry.expect("readable").file_name().display().to_string());
+    names.filter(|name| name.ends_with(&format!("-before-{VERSION}"))).collect()
+}
+
+fn check_store_opens_whole(binary: &Path, release: Release) {
+    let dir = unpack_store(release);
+    let args = configure(dir.path(), "");
+    let mut daemon = Daemon::launch(binary, Arc::clone(&dir), args.clone());
+    features::verify_all(daemon.s3(), PREFIX, release.level);
+    assert!(!daemon.output().contains("ERROR"), "{}", daemon.output());
+    let status = admin::done(&daemon, "GET GetClusterStatus", None);
+    assert_eq!(status["level"]["current"], Level::CURRENT.0, "{status}");
+    let usage = admin::done(&daemon, "GET GetBucketInfo?globalAlias=old-uploads", None);
+    assert_eq!(usage["unfinishedMultipartUploadBytes"], 40_000, "{usage}");
+
+    daemon.kill_and_restart();
+    let snapshots = list_upgrade_snapshots(dir.path());
+    let [snapshot] = &snapshots[..] else { panic!("one migration, but {snapshots:?}") };
+    features::verify_all(daemon.s3(), PREFIX, release.level);
+
+    // The snapshot has the writes that only the journal had.
+    daemon.kill();
+    let restored = output(binary, &["restore", "--config", &args[2], "--from", snapshot]);
+    assert!(restored.status.success(), "{restored:?}");
+    daemon.start_again();
+    features::verify_all(daemon.s3(), PREFIX, release.level);
+}
+
+fn the_store_of_the_first_release_opens_whole(binary: &Path) {
+    check_store_opens_whole(binary, FIRST);
+}
+
+fn the_store_of_the_previous_release_opens_whole(binary: &Path) {
+    check_store_opens_whole(binary, PREVIOUS);
+}
+
+fn a_start_without_room_for_its_snapshot_converts_nothing(binary: &Path) {
+    let dir = unpack_store(PREVIOUS);
+    let file = dir.path().join(plan::CREDENTIALS);
+    let args = configure(dir.path(), &format!("metadata_snapshots_dir = {:?}", file.join("x")));
+    let said = refusal(binary, &args.iter().map(String::as_str).collect::<Vec<_>>(), 1);
+    assert!(said.contains("the earlier release still starts"), "{said}");
+    let daemon = Daemon::launch(binary, Arc::clone(&dir), configure(dir.path(), ""));
+    features::verify_all(daemon.s3(), PREFIX, PREVIOUS.level);
+    assert_eq!(list_upgrade_snapshots(dir.path()).len(), 1, "this start has found the old format");
+}
