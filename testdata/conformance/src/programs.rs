@@ -42,8 +42,9 @@ fn build_programs() -> PathBuf {
     build.args(["build", "--quiet", "--workspace", "--bins", "--examples", "--profile", profile]);
     // Cargo passes variables about its package to a test. A build script that reads them would find them changed, and
     // cause a rebuild of all its dependents.
-    let of_package =
-        |name: &str| ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|of| name.starts_with(of));
+    let of_package = |name: &str| {
+        ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|of| name.starts_with(of))
+    };
     for (name, _) in env::vars_os() {
         if name.to_str().is_some_and(of_package) {
             build.env_remove(name);
