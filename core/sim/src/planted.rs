@@ -213,7 +213,6 @@ pub const ALL: [Planted; 50] = [
     scripted(Fault::HandOver, scripts::LEFT_OUT_AND_ALIVE),
     scripted(Fault::CopiedBlocks, scripts::COPIED_FROM_ONE_FILE),
     struck(Fault::Checksums, Disaster::RowRot, &[("small_only", "yes")]),
-    cluster(Fault::Levels, &[("faults", ""), ("upgrade", "yes"), ("night", "no")]),
     cluster(Fault::Deliveries, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
     cluster(
         Fault::Freeze,
@@ -227,6 +226,7 @@ pub const ALL: [Planted; 50] = [
             ("night", "no"),
         ],
     ),
+    cluster(Fault::Levels, &[("faults", ""), ("upgrade", "yes"), ("night", "no")]),
 ];
 
 /// Many clients create and delete one object concurrently.
