@@ -1,5 +1,6 @@
 //! The data that every task may read: an immutable view of the cluster and of the configuration. Changes replace it.
 
+mod clocks;
 mod config;
 mod encryption_key;
 mod pace;
@@ -11,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+pub use clocks::PeerClock;
 pub use config::{Config, PART_MIN, Ports, Resharding, Tuning, Web};
 pub use encryption_key::EncryptionKey;
 pub use pace::Pace;
@@ -21,7 +23,6 @@ use mews_base::{
     id::{NodeId, Position},
     level::{Item, Level, LevelTooLow},
     metrics::Metrics,
-    time::Timestamp,
 };
 
 /// The cluster and the configuration at one moment. Shared as `Arc<View>`.
@@ -88,22 +89,6 @@ impl View {
         Self { ring, ..self.clone() }
     }
 
-    /// The time by the clocks of most nodes, or by this node's own, whichever is later. Decides whether a row is so old that
-    /// its tombstone may have been collected: a node without a clock of its own starts with an old time.
-    pub fn by_most_clocks(&self, now: Timestamp) -> Timestamp {
-        let up = self.peers.values().filter(|peer| peer.up).filter_map(|peer| peer.ahead);
-        let mut ahead: Vec<Duration> = up.chain([Duration::ZERO]).collect();
-        ahead.sort_unstable();
-        now.after(ahead[ahead.len() / 2])
-    }
-
-    /// Whether the clocks of half of the nodes that are up are still unknown, a moment after a start.
-    pub fn lacks_clocks(&self) -> bool {
-        let up = || self.peers.values().filter(|peer| peer.up);
-        let unknown = up().filter(|peer| peer.ahead.is_none()).count();
-        unknown > 0 && unknown * 2 >= up().count()
-    }
-
     /// Whether a row that this node does not find never existed. The reader knows that all storage nodes of layout
     /// `version` have vouched for its data.
     ///
@@ -123,8 +108,8 @@ pub struct Peer {
     pub up: bool,
     /// The smoothed round-trip time; `None` before the first measurement.
     pub rtt: Option<Duration>,
-    /// How far its clock is ahead of the clock of this node, zero if it is behind. `None` before the first comparison.
-    pub ahead: Option<Duration>,
+    /// `None` before the first comparison.
+    pub clock: Option<PeerClock>,
 }
 
 /// The nodes that hold each position.

@@ -394,7 +394,7 @@ impl HandOver<'_> {
     ) -> Result<Row, PeerError> {
         let delay = self.view.config.tombstone_delay;
         // An eighth less, because clocks differ.
-        let now = self.view.by_most_clocks(self.cx.now().wall);
+        let now = self.view.by_most_clocks(self.cx.now());
         let is_young = |made: Timestamp| made.after(delay - delay / 8) > now;
         let Made { row, data, completion } = made(table, key, &value)?;
         let is_row_young = row.is_none_or(is_young);
@@ -423,7 +423,7 @@ impl HandOver<'_> {
     ) -> BTreeMap<NodeId, T> {
         let View { node: me, peers, .. } = self.view;
         let has_clock =
-            |node: &NodeId| node == me || peers.get(node).is_some_and(|peer| peer.ahead.is_some());
+            |node: &NodeId| node == me || peers.get(node).is_some_and(|peer| peer.clock.is_some());
         let nodes = sets.into_iter().flat_map(|set| set.nodes.iter().copied());
         let nodes: BTreeSet<NodeId> = nodes.filter(has_clock).collect();
         let calls: Vec<_> =

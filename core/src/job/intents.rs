@@ -14,7 +14,7 @@ use crate::{
         upload::{IntentRow, RowRef},
     },
     task::Cx,
-    time::Timestamp,
+    time::Now,
     view::View,
 };
 
@@ -28,7 +28,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         let began = cx.now().mono;
         let page = scan_local(cx, view, Table::Intent, from, None, PAGE).await?;
         for (row_key, value) in page.rows {
-            match stale(view, cx.now().wall, &row_key, &value) {
+            match stale(view, cx.now(), &row_key, &value) {
                 Ok(None) => {}
                 Ok(Some(Left { listed, named_by })) => {
                     match void::abandon(cx, view, listed, Kind::Data(named_by.as_ref())).await {
@@ -69,12 +69,7 @@ struct Left {
 }
 
 /// The data of an intent, if its writer is gone and this node may decide.
-fn stale(
-    view: &View,
-    now: Timestamp,
-    row_key: &[u8],
-    value: &[u8],
-) -> Result<Option<Left>, PeerError> {
+fn stale(view: &View, now: Now, row_key: &[u8], value: &[u8]) -> Result<Option<Left>, PeerError> {
     let (position, id) = parse(row_key).ok_or_else(|| damaged(Table::Intent, row_key))?;
     let intent = table::decode(Table::Intent, value).map_err(PeerError::Store)?;
     // Only holders decide: rows that are left on a former holder may be outdated.
@@ -86,14 +81,14 @@ fn stale(
 /// the intent.
 pub(super) fn left_by(
     view: &View,
-    now: Timestamp,
+    now: Now,
     id: VersionId,
     intent: IntentRow,
 ) -> Option<Option<RowRef>> {
     match intent {
         IntentRow::Writing { boot, node, named_by, abandoned } => {
             let own = node == view.node || node == NodeId::default();
-            let is_old = id.stamp().wall().after(void::foreign(view)) < now;
+            let is_old = view.has_reached(id.stamp().wall().after(void::foreign(view)), now);
             // An abandoned intent is left from an interrupted search for rows that refer to the data.
             let gone = abandoned || if own { boot != view.boot } else { is_old };
             gone.then_some(named_by)

@@ -84,7 +84,8 @@ async fn reason(
     if bucket.deleted {
         return Ok(Some("the bucket is deleted"));
     }
-    let (now, since) = (cx.now().wall, upload.id.stamp().wall());
+    let Some(now) = view.agreed_time(cx.now()) else { return Ok(None) };
+    let since = upload.id.stamp().wall();
     let key = upload.target.key();
     if !bucket.is_home(upload.target.shard, key) {
         return Ok(None);

@@ -25,7 +25,7 @@ use crate::{
     },
     task::Task,
     time::{Instant, Now},
-    view::{Consistency, Peer, Ring, View},
+    view::{Consistency, Peer, PeerClock, Ring, View},
     web,
     wire::Message,
 };
@@ -187,7 +187,8 @@ impl Cluster {
             let me = node(index);
             let near = |other: NodeId| (u64::from(other != me), other);
             let others = (0..count).filter(|other| *other != index);
-            let peer = Peer { up: true, rtt: Some(RTT), ahead: Some(Duration::ZERO) };
+            let clock = Some(PeerClock::new(self.now.wall, self.now.mono));
+            let peer = Peer { up: true, rtt: Some(RTT), clock };
             let ring = Ring::new(active, read, &retired, self.mode, &near);
             // Who holds nothing yet has not fetched anything.
             let stores = self.layouts[&read].storage.contains(&me);
@@ -271,6 +272,18 @@ impl Cluster {
     fn set_clock(&mut self, at: usize) {
         let ahead = Duration::from_millis(self.skew[at]);
         self.hosts[at].set_clock(Now { mono: self.now.mono, wall: self.now.wall.after(ahead) });
+    }
+
+    /// Tells every node the clocks of the others, as gossip does.
+    pub fn compare_clocks(&mut self) {
+        for (at, skew) in self.skew.iter().enumerate() {
+            let time = self.now.wall.after(Duration::from_millis(*skew));
+            for host in &mut self.hosts {
+                if let Some(peer) = host.view_mut().peers.get_mut(&node(at)) {
+                    peer.clock = Some(PeerClock::new(time, self.now.mono));
+                }
+            }
+        }
     }
 
     /// Lets time pass.

@@ -10,7 +10,7 @@ use mews_base::{
 };
 
 use super::gossip::{Digest, NodeInfo};
-use crate::effect::EffectId;
+use crate::{effect::EffectId, view::PeerClock};
 
 /// The maximum number of addresses of a node: the operator's, some that peers have seen, and some outdated ones.
 pub(super) const ADDRESSES_MAX: usize = 8;
@@ -109,6 +109,8 @@ pub(super) struct Peer {
     pub(super) progress: u64,
     /// How far its clock is ahead of this node's, in milliseconds.
     pub(super) skew: Option<i64>,
+    /// Its clock at the same comparison.
+    pub(super) clock: Option<PeerClock>,
     /// The smoothed round-trip time of the connection in use.
     pub(super) rtt: Option<Duration>,
     /// Possible addresses, best first.
@@ -142,11 +144,6 @@ impl Peer {
     /// A peer of which this node has just heard.
     pub(super) fn new(now: Now) -> Self {
         Self { seen: now.wall, lost: now.mono, ..Self::default() }
-    }
-
-    /// How far its clock is ahead of this node's, zero if it is behind. `None` if it is not known yet.
-    pub(super) fn ahead(&self) -> Option<Duration> {
-        self.skew.map(|skew| Duration::from_millis(u64::try_from(skew).unwrap_or(0)))
     }
 
     /// Adds an address. Returns whether it was new.

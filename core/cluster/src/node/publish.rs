@@ -13,7 +13,7 @@ const RTT_SHARE: u32 = 4;
 /// See [`RTT_SHARE`].
 const RTT_STEP: Duration = Duration::from_millis(1);
 
-/// A clock that is ahead must change by this much before the view does. Tombstones are kept for much longer.
+/// The clock of a peer must jump or drift by this much before the view changes. The ages that it decides are much longer.
 const CLOCK_STEP: Duration = Duration::from_secs(60);
 
 impl Node {
@@ -24,8 +24,8 @@ impl Node {
             (a, b) => a.is_some() != b.is_some(),
         };
         let same = |old: &Peer, peer: &peers::Peer| {
-            let clocks = match (old.ahead, peer.ahead()) {
-                (Some(old), Some(new)) => old.abs_diff(new) < CLOCK_STEP,
+            let clocks = match (old.clock, peer.clock) {
+                (Some(old), Some(new)) => old.distance_to(new) < CLOCK_STEP,
                 (old, new) => old == new,
             };
             clocks && !differs(old.rtt, peer.rtt)
@@ -59,12 +59,12 @@ impl Node {
     pub(super) fn publish(&mut self, now: Now) {
         let me = self.view.node;
         let members = self.layouts.brief().members.iter().filter(|id| **id != me);
-        let down = Peer { up: false, rtt: None, ahead: None };
+        let down = Peer { up: false, rtt: None, clock: None };
         let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down)).collect();
         peers.extend(
             self.membership
                 .up()
-                .map(|(id, peer)| (id, Peer { up: true, rtt: peer.rtt, ahead: peer.ahead() })),
+                .map(|(id, peer)| (id, Peer { up: true, rtt: peer.rtt, clock: peer.clock })),
         );
         let near = |id: NodeId| {
             let far = match peers.get(&id) {

@@ -77,10 +77,16 @@ impl Place {
 
 /// Continues the pass of this day, if it is not complete.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
+    let Some(now) = view.agreed_time(cx.now()) else {
+        log::warn!(
+            "lifecycle: rules wait until a majority of the storage nodes is up, to agree on the time"
+        );
+        return Ok(Verdict::Done);
+    };
     let before = load(cx, view).await?;
-    let today = cx.now().wall.0 / DAY;
+    let today = now.0 / DAY;
     let (progress, walk) = (before.clone(), Walk::default());
-    let mut pass = Pass { cx, view, progress, walk, removed: 0, skipped: 0 };
+    let mut pass = Pass { cx, view, now, progress, walk, removed: 0, skipped: 0 };
     if before.next.is_none() && before.day != today {
         pass.progress = Progress { day: today, next: Some(Place::default()) };
     }
@@ -113,6 +119,8 @@ async fn load(cx: Cx, view: &View) -> Result<Progress, PeerError> {
 struct Pass<'a> {
     cx: Cx,
     view: &'a View,
+    /// The [agreed time](View::agreed_time) at the start of the run. It decides what is due.
+    now: Timestamp,
     progress: Progress,
     /// The versions read last.
     walk: Walk,
@@ -212,7 +220,6 @@ impl Pass<'_> {
         rows: Vec<(Vec<u8>, Vec<u8>)>,
         is_last: bool,
     ) -> Result<Vec<Found>, PeerError> {
-        let now = self.cx.now().wall;
         let mut found = Vec::new();
         for (row_key, value) in rows {
             // The repair of tables replaces damaged rows.
@@ -232,7 +239,7 @@ impl Pass<'_> {
         }
         let is_home = |(shard, key): (u16, Vec<u8>)| bucket.row.is_home(shard, &key);
         found.retain(|found| {
-            bucket.is_due(found, now)
+            bucket.is_due(found, self.now)
                 && key::located(Table::Object, &found.row_key).is_some_and(is_home)
         });
         Ok(found)
@@ -242,7 +249,7 @@ impl Pass<'_> {
         for some in found.chunks(WINDOW) {
             let mut window = Window::new(WINDOW);
             some.iter().for_each(|found| {
-                window.push(remove::remove(self.cx, self.view, bucket, found));
+                window.push(remove::remove(self.cx, self.view, bucket, found, self.now));
             });
             while let Some(ended) = window.next().await {
                 match ended {

@@ -20,7 +20,7 @@ use crate::{
         object::{Content, ObjectRow},
     },
     task::Cx,
-    time::Stamp,
+    time::{Stamp, Timestamp},
     view::View,
 };
 
@@ -33,10 +33,13 @@ pub(super) async fn remove(
     view: &View,
     bucket: &Bucket,
     found: &Found,
+    now: Timestamp,
 ) -> Result<bool, PeerError> {
     match found.kind {
-        Kind::Current => expire(cx, view, bucket, found).await,
-        Kind::Noncurrent { .. } | Kind::Marker => delete_version(cx, view, bucket, found).await,
+        Kind::Current => expire(cx, view, bucket, found, now).await,
+        Kind::Noncurrent { .. } | Kind::Marker => {
+            delete_version(cx, view, bucket, found, now).await
+        }
         Kind::Upload => Ok(false),
     }
 }
@@ -46,17 +49,23 @@ pub(super) async fn remove(
 /// The tombstone's place is directly after the expired version ([`ObjectRow::copy_of`]). So every write that this node does
 /// not know of replaces it. That includes copies of the object onto itself, whose places differ by their dates only: the
 /// tombstone has an earlier date than any that is in flight.
-async fn expire(cx: Cx, view: &View, bucket: &Bucket, found: &Found) -> Result<bool, PeerError> {
+async fn expire(
+    cx: Cx,
+    view: &View,
+    bucket: &Bucket,
+    found: &Found,
+    now: Timestamp,
+) -> Result<bool, PeerError> {
     let target = bucket.target(key::object_key(&found.row_key));
     let Some(row) = read(cx, view, bucket, target.position, &target.row_key).await? else {
         return Ok(false);
     };
     let found = Found { since: row.written(), row, ..found.clone() };
-    if found.row.content.meta().is_none() || !bucket.is_due(&found, cx.now().wall) {
+    if found.row.content.meta().is_none() || !bucket.is_due(&found, now) {
         return Ok(false);
     }
     let seen = found.row.version.stamp().max(found.row.place().stamp());
-    let stamp = Stamp::past(cx.now().wall.before(IN_FLIGHT), seen);
+    let stamp = Stamp::past(now.before(IN_FLIGHT), seen);
     let version = VersionId::new(stamp, cx.random());
     let tombstone = ObjectRow::copy_of(&found.row, version, Content::Deleted);
     let tombstone = ObjectRow { slot: target.slot, ..tombstone };
@@ -70,6 +79,7 @@ async fn delete_version(
     view: &View,
     bucket: &Bucket,
     found: &Found,
+    now: Timestamp,
 ) -> Result<bool, PeerError> {
     let row_key = key::current(&found.row_key);
     let row_key = row_key.ok_or_else(|| damaged(Table::Object, &found.row_key))?;
@@ -84,7 +94,6 @@ async fn delete_version(
     let is_current = current.as_ref().is_some_and(|current| current.version == row.version);
     let found = Found { row, ..found.clone() };
     // Without this check, each locked version would cost an agreement every day.
-    let now = cx.now().wall;
     let is_locked = found.row.lock.is_some_and(|lock| lock.forbids_deletion(now, false));
     if !is_same || is_current || is_locked || !bucket.is_due(&found, now) {
         return Ok(false);

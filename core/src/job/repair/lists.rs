@@ -110,7 +110,7 @@ async fn gather(
         at = Some(position);
         let id = row_key.get(2..18).and_then(VersionId::from_slice).ok_or_else(malformed)?;
         row.checked += 1;
-        if id.stamp().wall().after(AGE) < cx.now().wall {
+        if view.has_reached(id.stamp().wall().after(AGE), cx.now()) {
             ids.insert(id);
         }
         // No key follows those of the greatest id.

@@ -220,6 +220,11 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
             log::debug!("repair {}: waiting for the repair of damaged rows", repair.name());
             continue;
         }
+        // Without it, no data would count as old, and the repair would end without having checked any.
+        if repair.drops() && view.agreed_time(cx.now()).is_none() {
+            log::debug!("repair {}: waiting for the clocks of a majority", repair.name());
+            continue;
+        }
         match work(cx, view, slice, repair, row).await {
             Ok(true) => {}
             Ok(false) => return Ok(Verdict::Paused),

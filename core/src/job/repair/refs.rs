@@ -53,7 +53,7 @@ async fn references(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, Pe
     for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1)) {
         let (block, data) = parse(row_key)?;
         let reference = table::decode(Table::BlockRef, value).map_err(PeerError::Store)?;
-        let old = data.stamp().wall().after(AGE) < cx.now().wall;
+        let old = view.has_reached(data.stamp().wall().after(AGE), cx.now());
         if let BlockRefRow::Live { owner: Some(owner) } = reference
             && old
             && is_first(view, Position::of_block(block))
@@ -99,7 +99,7 @@ async fn is_dropped(cx: Cx, view: &View, listed: Listed) -> Result<bool, PeerErr
     let Listed { position, id } = listed;
     match remains(cx, view, &view.ring.keepers(position), position, id).await? {
         Remains::Nothing => Ok(true),
-        Remains::Unfinished(intent) => match intents::left_by(view, cx.now().wall, id, intent) {
+        Remains::Unfinished(intent) => match intents::left_by(view, cx.now(), id, intent) {
             Some(named_by) => void::abandon(cx, view, listed, Kind::Data(named_by.as_ref())).await,
             None => Ok(false),
         },
@@ -168,7 +168,7 @@ async fn lists(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerErr
         let position = row_key.first_chunk().map(|bytes| Position(u16::from_be_bytes(*bytes)));
         let position = position.ok_or_else(malformed)?;
         let data = row_key.get(2..18).and_then(VersionId::from_slice).ok_or_else(malformed)?;
-        let old = data.stamp().wall().after(AGE) < cx.now().wall;
+        let old = view.has_reached(data.stamp().wall().after(AGE), cx.now());
         if !old || !is_first(view, position) {
             continue;
         }

@@ -203,7 +203,7 @@ impl Run<'_> {
 
     /// See [`View::by_most_clocks`].
     fn now(&self) -> Timestamp {
-        self.view.by_most_clocks(self.cx.now().wall)
+        self.view.by_most_clocks(self.cx.now())
     }
 
     /// Whether this node had all rows of the newest layout before this run.

@@ -262,11 +262,8 @@ fn a_slow_clock_does_not_make_old_rows_young() {
     let mut cluster = Cluster::before();
     cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
     cluster.set_layouts(&[&layouts().1], 2);
-    let ahead = 7 * DAY;
-    for peer in cluster.hosts[0].view_mut().peers.values_mut() {
-        peer.ahead = Some(ahead);
-    }
-    cluster.skew[1..].fill(ahead.as_millis() as u64);
+    cluster.skew[1..].fill((7 * DAY).as_millis() as u64);
+    cluster.compare_clocks();
     assert_eq!(cluster.run(0, Job::Offload), Verdict::Done);
     assert_eq!(cluster.rows(Table::Object), [0, 1, 0, 0, 0]);
 }
@@ -278,7 +275,7 @@ fn rows_wait_for_the_clocks_of_their_holders() {
     cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
     cluster.set_layouts(&[&layouts().1], 2);
     for peer in cluster.hosts[0].view_mut().peers.values_mut() {
-        (peer.up, peer.ahead) = (false, None);
+        (peer.up, peer.clock) = (false, None);
     }
     cluster.skew[1..].fill((7 * DAY).as_millis() as u64);
     assert_eq!(cluster.run(0, Job::Offload), Verdict::Failed);

@@ -3,6 +3,7 @@
 #![allow(clippy::wildcard_enum_match_arm)]
 
 mod certificates;
+mod clocks;
 mod fetch;
 mod hand_over;
 mod handlers;

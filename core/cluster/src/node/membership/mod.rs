@@ -401,7 +401,7 @@ impl Membership {
                 log::info!("node {peer} is down: {reason}");
                 (entry.seen, entry.lost) = (now.wall, now.mono);
             }
-            (entry.rtt, entry.skew, entry.call) = (None, None, None);
+            (entry.rtt, entry.skew, entry.clock, entry.call) = (None, None, None, None);
             let (lived, seed) = (now.mono.since(since), &mut self.seed);
             entry.backoff.fell(lived, now.mono, seed);
             for place in self.bootstrap.iter_mut().filter(|place| place.met == Some(peer)) {

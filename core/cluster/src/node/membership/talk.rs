@@ -21,6 +21,7 @@ use crate::{
         peers::Peer,
     },
     rpc::{self, Reply, Request},
+    view::PeerClock,
 };
 
 /// The timeout of an exchange.
@@ -250,7 +251,7 @@ impl Membership {
         self.links.answered(link, sent);
         // Half of the round trip is a guess, but good enough to detect wrong clocks.
         let theirs = gossip.clock.after(now.mono.since(sent) / 2);
-        self.compare_clocks(peer, theirs, now.wall);
+        self.compare_clocks(peer, theirs, now);
         let heard = self.hear(now, link, gossip, history, brief, effects);
         if heard.is_none() && self.peers.get(&peer).is_some_and(|peer| peer.foreign.is_some()) {
             // The peer learns from this node's message what this node learns from the answer.
@@ -259,10 +260,11 @@ impl Membership {
         heard
     }
 
-    fn compare_clocks(&mut self, peer: NodeId, theirs: Timestamp, ours: Timestamp) {
+    fn compare_clocks(&mut self, peer: NodeId, theirs: Timestamp, now: Now) {
         let Some(entry) = self.peers.get_mut(&peer) else { return };
         let signed = |time: Timestamp| i64::try_from(time.0).unwrap_or(i64::MAX);
-        let skew = signed(theirs).saturating_sub(signed(ours));
+        let skew = signed(theirs).saturating_sub(signed(now.wall));
+        entry.clock = Some(PeerClock::new(theirs, now.mono));
         let before = entry.skew.replace(skew);
         if skew.abs() > SKEW_MAX && before.is_none_or(|before| before.abs() <= SKEW_MAX) {
             let seconds = skew.abs() / 1000;

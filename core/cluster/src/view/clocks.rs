@@ -1,0 +1,75 @@
+//! The time according to the cluster. A node cannot tell whether its own clock is right.
+
+use std::time::Duration;
+
+use mews_base::{
+    id::NodeId,
+    time::{Instant, Now, Timestamp},
+};
+
+use super::View;
+
+/// The wall clock of another node. It is continued by this node's monotonic clock, so a jump of this node's wall clock
+/// does not move it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerClock {
+    /// Its time at the origin of the monotonic clock.
+    origin: Timestamp,
+}
+
+impl PeerClock {
+    /// The clock that showed `time` at the instant `at`.
+    pub fn new(time: Timestamp, at: Instant) -> Self {
+        Self { origin: time.before(at.since(Instant(0))) }
+    }
+
+    fn read(self, at: Instant) -> Timestamp {
+        self.origin.after(at.since(Instant(0)))
+    }
+
+    pub(crate) fn distance_to(self, other: Self) -> Duration {
+        Duration::from_millis(self.origin.0.abs_diff(other.origin.0))
+    }
+}
+
+impl View {
+    /// The latest time that the clocks of this node and of a majority of all storage nodes have reached. `None` if too
+    /// few are known: a node that is down agrees to nothing.
+    pub fn agreed_time(&self, now: Now) -> Option<Timestamp> {
+        let storage = &self.ring.writes.last()?.storage.nodes;
+        let mut times: Vec<Timestamp> =
+            storage.iter().filter_map(|node| self.read_clock(*node, now)).collect();
+        times.sort_unstable();
+        times.iter().rev().nth(storage.len() / 2).map(|time| now.wall.min(*time))
+    }
+
+    /// Whether `time` has come by the [agreed time](Self::agreed_time). Jobs ask this before they delete something
+    /// because of a date that another node may have set.
+    pub fn has_reached(&self, time: Timestamp, now: Now) -> bool {
+        self.agreed_time(now).is_some_and(|agreed| time <= agreed)
+    }
+
+    /// The time by the clocks of most nodes, or by this node's own, whichever is later. Decides whether a row is so old that
+    /// its tombstone may have been collected: a node without a clock of its own starts with an old time.
+    pub fn by_most_clocks(&self, now: Now) -> Timestamp {
+        let others = self.peers.keys().filter_map(|node| self.read_clock(*node, now));
+        let mut times: Vec<Timestamp> = others.chain([now.wall]).collect();
+        times.sort_unstable();
+        times[times.len() / 2].max(now.wall)
+    }
+
+    /// Whether the clocks of half of the nodes that are up are still unknown, a moment after a start.
+    pub fn lacks_clocks(&self) -> bool {
+        let up = || self.peers.values().filter(|peer| peer.up);
+        let unknown = up().filter(|peer| peer.clock.is_none()).count();
+        unknown > 0 && unknown * 2 >= up().count()
+    }
+
+    fn read_clock(&self, node: NodeId, now: Now) -> Option<Timestamp> {
+        if node == self.node {
+            return Some(now.wall);
+        }
+        let peer = self.peers.get(&node).filter(|peer| peer.up)?;
+        Some(peer.clock?.read(now.mono))
+    }
+}

@@ -1,0 +1,73 @@
+//! Jobs that delete by age go by the clocks of a majority.
+
+use super::*;
+use crate::testing::Ask;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// A cluster with an object that expires after 30 days, and an open upload.
+fn cluster_with_young_data(nodes: usize) -> Cluster {
+    let mut cluster = Cluster::replicated(nodes);
+    let rule =
+        "<Rule><Prefix/><Status>Enabled</Status><Expiration><Days>30</Days></Expiration></Rule>";
+    let upload = Ask::new("POST", "/bucket/open?uploads");
+    for ask in [Ask::lifecycle(rule), Ask::put("/bucket/k", "x"), upload] {
+        assert_eq!(cluster.ask(0, ask).outcome(), "200");
+    }
+    cluster
+}
+
+/// Runs the jobs on all nodes, and counts the objects and uploads that are left.
+fn count_survivors(cluster: &mut Cluster) -> [usize; 2] {
+    for at in cluster.up() {
+        for job in [Job::Lifecycle, Job::Uploads] {
+            assert_eq!(cluster.run(at, job), Verdict::Done);
+        }
+    }
+    ["/bucket", "/bucket?uploads"].map(|list| {
+        let reply = cluster.ask(0, Ask::get(list));
+        assert_eq!(reply.outcome(), "200");
+        reply.elements("Key").len()
+    })
+}
+
+#[test]
+fn one_fast_clock_expires_no_object_and_aborts_no_upload() {
+    // The holders take turns by day.
+    for days in 40..43 {
+        for has_told_others in [false, true] {
+            let mut cluster = cluster_with_young_data(3);
+            cluster.skew[2] = (DAY * days).as_millis() as u64;
+            if has_told_others {
+                cluster.compare_clocks();
+            }
+            assert_eq!(count_survivors(&mut cluster), [1, 1], "{days} days ahead");
+        }
+    }
+}
+
+#[test]
+fn one_wrong_clock_does_not_delay_expiration() {
+    for days in 40..43 {
+        let mut cluster = cluster_with_young_data(3);
+        cluster.skew[2] = (DAY * 400).as_millis() as u64;
+        cluster.compare_clocks();
+        cluster.pass(DAY * days);
+        assert_eq!(count_survivors(&mut cluster), [0, 0], "after {days} days");
+    }
+}
+
+#[test]
+fn an_absent_node_does_not_agree_on_the_time() {
+    let mut cluster = cluster_with_young_data(5);
+    cluster.skew[1..3].fill((DAY * 40).as_millis() as u64);
+    cluster.compare_clocks();
+    let agree = |cluster: &mut Cluster| {
+        cluster.flow(1, |cx, view| async move { view.agreed_time(cx.now()) })
+    };
+    for (absent, expected) in [(4, Some(cluster.now.wall)), (3, Some(cluster.now.wall)), (0, None)]
+    {
+        cluster.hosts[1].view_mut().peers.get_mut(&node(absent)).unwrap().up = false;
+        assert_eq!(agree(&mut cluster), expected, "without node {absent}");
+    }
+}
