@@ -10,7 +10,7 @@ use std::time::Duration;
 use mews_base::{id::VersionId, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{CLAIMS_KEY, Found, Op, Snapshot, StoreError, Table, Writer, is_damaged, read};
+use super::{CLAIMS_KEY, Found, Op, StoreError, Table, Writer, is_damaged, read};
 use crate::table::{
     self,
     object::{Content, ObjectRow, Place},
@@ -58,7 +58,7 @@ pub(super) fn claim(
     proposal: Option<&Found>,
     tombstone: Duration,
 ) -> Result<Claimed, StoreError> {
-    if suspended_until(&*writer)?.is_some_and(|from| at < from) {
+    if check_suspension(writer, at)? {
         return Ok(Claimed::Unable);
     }
     let stored = writer.get(Table::Claim, key)?;
@@ -84,7 +84,8 @@ pub(super) fn claim(
     for (accepted, found) in known.into_iter().chain(proposal.map(|found| (at, found.clone()))) {
         let place = place(&found)?;
         if Some(place) > current && latest.as_ref().is_none_or(|(latest, _)| place > *latest) {
-            latest = Some((place, (accepted, found)));
+            // A date in the future is from a clock that has been corrected since.
+            latest = Some((place, (accepted.min(at), found)));
         }
     }
     let accepted = latest.map(|(_, accepted)| accepted);
@@ -153,9 +154,15 @@ pub fn suspension(at: Timestamp) -> Op {
     Op::Merge { table: Table::Meta, key, value, inline: None }
 }
 
-fn suspended_until(snapshot: &dyn Snapshot) -> Result<Option<Timestamp>, StoreError> {
-    let value = snapshot.get(Table::Meta, CLAIMS_KEY)?;
-    Ok(value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes).map(Timestamp))
+/// Whether this replica is suspended. If the clock has gone back since, the suspension begins anew: it would otherwise
+/// last for as long as the clock was ahead.
+fn check_suspension(writer: &mut dyn Writer, at: Timestamp) -> Result<bool, StoreError> {
+    let value = writer.get(Table::Meta, CLAIMS_KEY)?.and_then(|value| value.try_into().ok());
+    let Some(end) = value.map(u64::from_be_bytes).map(Timestamp) else { return Ok(false) };
+    if end > at.after(LONGEST_WRITE * 2) {
+        writer.put(Table::Meta, CLAIMS_KEY, &at.after(LONGEST_WRITE).0.to_be_bytes())?;
+    }
+    Ok(at < end)
 }
 
 fn place(found: &Found) -> Result<Place, StoreError> {
@@ -166,7 +173,7 @@ fn place(found: &Found) -> Result<Place, StoreError> {
 mod tests {
     use super::*;
     use crate::{
-        Applied, Batch, Outcome,
+        Applied, Batch, Outcome, Snapshot,
         apply::{Delays, apply},
         map::MapStore,
         table::object::Meta,
@@ -298,5 +305,28 @@ mod tests {
         let later = run(&mut store, AT.after(LONGEST_WRITE), claim);
         let granted = Claimed::Granted { row: None, proposal: None, abandoned: false };
         assert_eq!(later.claimed, Some(Box::new(granted)));
+    }
+
+    #[test]
+    fn a_suspension_by_a_fast_clock_ends_a_minute_after_the_correction() {
+        let mut store = MapStore::default();
+        run(&mut store, AT.after(DAY), suspension(AT.after(DAY)));
+        assert_eq!(claimed(&mut store, 1, None), Claimed::Unable);
+        let claim = Op::Claim { key: KEY.to_vec(), ballot: ballot(1), proposal: None };
+        let later = run(&mut store, AT.after(LONGEST_WRITE), claim);
+        let granted = Claimed::Granted { row: None, proposal: None, abandoned: false };
+        assert_eq!(later.claimed, Some(Box::new(granted)));
+    }
+
+    #[test]
+    fn a_proposal_accepted_by_a_fast_clock_is_abandoned_a_minute_after_the_correction() {
+        let mut store = MapStore::default();
+        let row = found(&write(None, 1));
+        let claim = |by, proposal| Op::Claim { key: KEY.to_vec(), ballot: ballot(by), proposal };
+        run(&mut store, AT.after(DAY), claim(1, Some(row.clone())));
+        for (by, at, abandoned) in [(2, AT, false), (3, AT.after(LONGEST_WRITE), true)] {
+            let granted = Claimed::Granted { row: None, proposal: Some(row.clone()), abandoned };
+            assert_eq!(run(&mut store, at, claim(by, None)).claimed, Some(Box::new(granted)));
+        }
     }
 }
