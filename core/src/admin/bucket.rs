@@ -266,7 +266,7 @@ pub(super) async fn update(cx: Cx, view: &View, id: &str, update: Update) -> Res
                     "the bucket has object lock, so its versioning cannot be suspended",
                 ));
             }
-            bucket.versioning.set(versioning, now);
+            bucket.versioning.set(versioning, bucket.date_rule_change(now));
         }
         if removes_rules {
             bucket.lifecycle.set(Vec::new(), now);

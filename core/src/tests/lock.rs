@@ -108,6 +108,25 @@ fn a_node_that_was_away_knows_the_lock() {
 }
 
 #[test]
+fn a_node_that_was_away_applies_a_default_retention_set_by_a_slow_clock() {
+    let mut cluster = Cluster::replicated(3);
+    cluster.skew[0] = 60_000;
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    assert_eq!(cluster.ask(0, Ask::put("/bucket?versioning", versioning)).outcome(), "200");
+    cluster.down(&[2]);
+    let retention = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    let set = Ask::put("/bucket?object-lock", retention).digested();
+    assert_eq!(cluster.ask(1, set).outcome(), "200");
+    cluster.down(&[]);
+    let put = Ask::put("/bucket/k", "a").digested();
+    assert_eq!(cluster.ask(2, put.clone()).outcome(), "503 ServiceUnavailable");
+    // The node has learned the new rules.
+    let reply = cluster.ask(2, put);
+    let id = reply.header("x-amz-version-id").expect("an id");
+    assert_eq!(cluster.ask(1, delete(id)).outcome(), "403 AccessDenied");
+}
+
+#[test]
 fn one_wrong_clock_ends_no_retention() {
     let mut cluster = Cluster::replicated(3);
     enable(&mut cluster);

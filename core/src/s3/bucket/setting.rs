@@ -16,6 +16,7 @@ use crate::{
         merge::Row,
     },
     task::Cx,
+    time::Timestamp,
 };
 
 /// A bucket setting. [`get`], [`put`] and [`delete`] implement its three operations.
@@ -57,6 +58,11 @@ pub(crate) trait SettingsRow: Row {
 
     /// Returns the row to read or change, given the stored one.
     fn live(bucket: &Bucket, row: Option<Self>) -> Result<Self, S3Error>;
+
+    /// The date for a change of a setting.
+    fn date_change(&self, now: Timestamp) -> Timestamp {
+        now
+    }
 }
 
 impl SettingsRow for BucketRow {
@@ -66,6 +72,10 @@ impl SettingsRow for BucketRow {
 
     fn live(bucket: &Bucket, row: Option<Self>) -> Result<Self, S3Error> {
         row.filter(|row| !row.deleted).ok_or_else(|| no_such_bucket(&bucket.name))
+    }
+
+    fn date_change(&self, now: Timestamp) -> Timestamp {
+        self.date_rule_change(now)
     }
 }
 
@@ -136,7 +146,8 @@ pub(super) async fn set<S: Setting>(cx: Cx, call: &Call, value: S::Value) -> Res
     let live = |row| S::Row::live(bucket, row);
     let change = |row: &mut S::Row| {
         S::check(row, &value)?;
-        S::register(row).set(value.clone(), now);
+        let date = if S::RULES_WRITES { row.date_change(now) } else { now };
+        S::register(row).set(value.clone(), date);
         Ok(())
     };
     let key = S::Row::key(bucket, S::NAME);

@@ -323,6 +323,12 @@ impl BucketRow {
         self.versioning.at.max(self.lock.at).max(self.notifications.at).max(moved)
     }
 
+    /// The date for a change of these rules. It is later than [`Self::rules_changed`] even by a slow clock, because
+    /// replicas recognise an outdated writer by that stamp alone.
+    pub fn date_rule_change(&self, now: Timestamp) -> Timestamp {
+        now.max(Timestamp(self.rules_changed().wall().0.saturating_add(1)))
+    }
+
     /// Whether a deletion is in progress, so that the bucket accepts no objects.
     pub fn is_sealed(&self) -> bool {
         let stands = |(name, at): (&String, &Stamp)| {
