@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Verdict, rest, scan_local};
+use super::{Verdict, lifecycle::confirm_rules, rest, scan_local};
 use crate::{
     domain::{
         data::Target,
@@ -18,7 +18,7 @@ use crate::{
     node::pace::Work,
     quorum,
     store::{Table, is_damaged},
-    table::{self, access::BucketRow, key, upload::UploadRow},
+    table::{self, access::BucketRow, key, lifecycle::LifecycleRule, upload::UploadRow},
     task::Cx,
     view::View,
 };
@@ -91,7 +91,10 @@ async fn reason(
         return Ok(None);
     }
     let item = Item { kind: Kind::Upload, key, size: None, tags: None, since };
-    if due(&bucket.lifecycle.value, &item).is_some_and(|due| due.at <= now) {
+    let is_due = |rules: &[LifecycleRule]| due(rules, &item).is_some_and(|due| due.at <= now);
+    if is_due(&bucket.lifecycle.value)
+        && is_due(&confirm_rules(cx, view, upload.target.bucket).await?)
+    {
         return Ok(Some("a lifecycle rule"));
     }
     let is_idle = match view.config.upload_idle_max {

@@ -25,7 +25,9 @@ use crate::{
     node::pace::Work,
     quorum,
     store::{Op, StoreError, Table, is_damaged},
-    table::{self, access::BucketRow, event::Cause, key, object::ObjectRow},
+    table::{
+        self, access::BucketRow, event::Cause, key, lifecycle::LifecycleRule, object::ObjectRow,
+    },
     task::Cx,
     time::Timestamp,
     view::View,
@@ -116,6 +118,16 @@ async fn load(cx: Cx, view: &View) -> Result<Progress, PeerError> {
     Ok(progress.map_err(PeerError::Store)?.unwrap_or_default())
 }
 
+/// The rules of a bucket as a majority has them. This node may have missed that one was withdrawn.
+pub(super) async fn confirm_rules(
+    cx: Cx,
+    view: &View,
+    bucket: BucketId,
+) -> Result<Vec<LifecycleRule>, PeerError> {
+    let row = quorum::confirmed::<BucketRow>(cx, view, &bucket.0).await?;
+    Ok(row.map(|row| row.lifecycle.value).unwrap_or_default())
+}
+
 struct Pass<'a> {
     cx: Cx,
     view: &'a View,
@@ -132,11 +144,19 @@ struct Pass<'a> {
 impl Pass<'_> {
     async fn run(&mut self) -> Result<Verdict, PeerError> {
         let slice = Slice::begin(self.cx, self.view);
+        let start = self.progress.next.clone();
         while let Some(place) = self.progress.next.clone() {
+            if place.from.is_empty() {
+                self.walk = Walk::default();
+            }
             if slice.is_over(self.cx) {
-                // The next run reads the last object's versions again from the newest on.
-                self.progress.next = Some(Place { from: self.walk.resume(place.from), ..place });
-                return Ok(Verdict::Paused);
+                // The next run reads the last object's versions again from the newest on. If this run began there, it
+                // finishes the object: no later run would get further.
+                let resumed = Some(Place { from: self.walk.resume(place.from.clone()), ..place });
+                if resumed != start {
+                    self.progress.next = resumed;
+                    return Ok(Verdict::Paused);
+                }
             }
             let began = self.cx.now().mono;
             if let Err(error) = self.step(place.clone()).await {
@@ -190,10 +210,13 @@ impl Pass<'_> {
             }
             None => Page { rows: Vec::new(), next: None },
         };
-        let bucket = bucket.reported(self.cx, self.view);
+        let mut bucket = bucket.reported(self.cx, self.view);
         let is_last = page.next.is_none();
         let found = self.due(&bucket, page.rows, is_last)?;
-        self.remove(&bucket, &found).await?;
+        if !found.is_empty() {
+            bucket.row.lifecycle.value = confirm_rules(self.cx, self.view, id).await?;
+            self.remove(&bucket, &found).await?;
+        }
         if let Some(next) = page.next {
             let from = next[key::SHARD_PREFIX_LEN..].to_vec();
             self.progress.next = Some(Place { from, ..place });
@@ -305,6 +328,11 @@ impl Bucket {
 
     fn is_due(&self, found: &Found, now: Timestamp) -> bool {
         let Found { row_key, row, kind, since } = found;
+        // A current version only gets a delete marker, which its lock allows.
+        if *kind != Kind::Current && row.lock.is_some_and(|lock| lock.forbids_deletion(now, false))
+        {
+            return false;
+        }
         let current = key::current(row_key).filter(|_| key::is_version(row_key));
         let meta = row.content.meta();
         let item = Item {

@@ -93,9 +93,7 @@ async fn delete_version(
     let is_same = row.version == found.row.version && row.content != Content::Deleted;
     let is_current = current.as_ref().is_some_and(|current| current.version == row.version);
     let found = Found { row, ..found.clone() };
-    // Without this check, each locked version would cost an agreement every day.
-    let is_locked = found.row.lock.is_some_and(|lock| lock.forbids_deletion(now, false));
-    if !is_same || is_current || is_locked || !bucket.is_due(&found, now) {
+    if !is_same || is_current || !bucket.is_due(&found, now) {
         return Ok(false);
     }
     if found.kind == Kind::Marker

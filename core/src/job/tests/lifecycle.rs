@@ -138,6 +138,66 @@ fn versions_are_counted_from_page_to_page() {
     assert_eq!(listed.elements("VersionId").len(), 101);
 }
 
+/// Writes versions of one object, which are due three days later. Each call between the nodes then takes a second.
+fn slow_cluster_with_versions(count: usize, is_locked: bool) -> Cluster {
+    let mut cluster = Cluster::replicated(3);
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    let due = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>";
+    let mut asks = vec![Ask::put("/bucket?versioning", enabled), Ask::lifecycle(&rule("", due))];
+    asks.extend(is_locked.then(|| Ask::put("/bucket?object-lock", lock).digested()));
+    asks.extend(vec![Ask::put("/bucket/k", "x").digested(); count]);
+    for ask in asks {
+        assert_eq!(cluster.ask(0, ask).outcome(), "200");
+    }
+    cluster.pass(DAY * 3);
+    cluster.network(|_| Fate::Slow(Duration::from_secs(1)));
+    cluster
+}
+
+#[test]
+fn many_locked_versions_of_one_object_do_not_stall_the_pass() {
+    let mut cluster = slow_cluster_with_versions(PAGE + 10, true);
+    for at in 0..3 {
+        assert_eq!(cluster.run(at, Job::Lifecycle), Verdict::Done);
+    }
+}
+
+#[test]
+fn a_run_that_begins_at_an_object_finishes_it() {
+    let mut cluster = slow_cluster_with_versions(2 * PAGE + 10, false);
+    for at in 0..3 {
+        cluster.run(at, Job::Lifecycle);
+    }
+    for at in 0..3 {
+        cluster.run(at, Job::Lifecycle);
+    }
+    assert_eq!(cluster.ask(0, Ask::get("/bucket?versions")).elements("VersionId").len(), 1);
+}
+
+#[test]
+fn a_node_that_has_missed_the_deletion_of_a_rule_removes_nothing() {
+    let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
+    for away in 0..3 {
+        let mut cluster = Cluster::replicated(3);
+        let rules = Ask::lifecycle(&rule("", &format!("{EXPIRE}{abort}")));
+        for ask in [rules, Ask::put("/bucket/k", "x"), Ask::new("POST", "/bucket/open?uploads")] {
+            assert_eq!(cluster.ask(0, ask).outcome(), "200");
+        }
+        cluster.down(&[away]);
+        let other = (away + 1) % 3;
+        assert_eq!(cluster.ask(other, Ask::new("DELETE", "/bucket?lifecycle")).outcome(), "204");
+        cluster.down(&[]);
+        cluster.pass(DAY * 3);
+        for job in [Job::Lifecycle, Job::Uploads] {
+            assert_eq!(cluster.run(away, job), Verdict::Done);
+        }
+        for list in ["/bucket", "/bucket?uploads"] {
+            assert_eq!(cluster.ask(other, Ask::get(list)).elements("Key").len(), 1, "{list}");
+        }
+    }
+}
+
 /// The same holder reads a shard for a day, unless it is away.
 #[test]
 fn each_holder_stands_in_for_the_others() {
