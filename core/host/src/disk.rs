@@ -14,6 +14,8 @@ use mews_core::{
 };
 use rustix::fs::{Advice, OFlags, fadvise};
 
+use crate::file_system::FileSystem;
+
 /// Paths are relative to a directory, or absolute.
 #[derive(Debug)]
 pub struct StdDisk {
@@ -27,6 +29,12 @@ impl StdDisk {
 
     fn at(&self, path: &str) -> PathBuf {
         self.root.join(path)
+    }
+
+    /// Whether one sync of the whole file system is cheaper than one for each of these paths, and as safe.
+    fn prefers_syncfs(&self, paths: &[String]) -> Result<bool, DiskError> {
+        Ok(paths.len() >= SYNCFS_FROM
+            && FileSystem::detect(&self.at(&paths[0])).map_err(failed)? == FileSystem::Native)
     }
 
     /// Syncs the whole file system of a file or directory.
@@ -89,6 +97,17 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
+/// On FUSE, syncs files of one file system again after their renaming, because [`sync_dir`] may do nothing there. ext4,
+/// XFS and btrfs below it then store the new names, too.
+fn sync_renamed(paths: &[PathBuf]) -> io::Result<()> {
+    match paths.first() {
+        Some(first) if FileSystem::detect(first)? == FileSystem::Fuse => {
+            paths.iter().try_for_each(|path| File::open(path)?.sync_all())
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// Creates a directory and its parents, durably, with access for the owner only.
 pub fn create_dirs(path: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(plan::DIR_MODE).create(path) {
@@ -118,6 +137,7 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     bytes.chunks(4 << 10).try_for_each(|piece| file.write_all(piece))?;
     file.sync_all()?;
     fs::rename(&tmp, path)?;
+    sync_renamed(&[path.to_owned()])?;
     sync_dir(parent(path))
 }
 
@@ -135,7 +155,7 @@ impl Disk for StdDisk {
     }
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
-        if paths.len() >= SYNCFS_FROM {
+        if self.prefers_syncfs(paths)? {
             self.sync_all(&paths[0])?;
         } else {
             let sync = |path: &String| File::open(self.at(path))?.sync_data();
@@ -153,8 +173,13 @@ impl Disk for StdDisk {
         fs::rename(self.at(from), self.at(to)).map_err(failed)
     }
 
+    fn sync_renamed(&self, paths: &[String]) -> Result<(), DiskError> {
+        let paths: Vec<PathBuf> = paths.iter().map(|path| self.at(path)).collect();
+        sync_renamed(&paths).map_err(failed)
+    }
+
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
-        if paths.len() >= SYNCFS_FROM {
+        if self.prefers_syncfs(paths)? {
             return self.sync_all(&paths[0]);
         }
         paths.iter().try_for_each(|path| sync_dir(&self.at(path)).map_err(failed))

@@ -16,6 +16,7 @@ pub mod daemon;
 mod database_file;
 mod disk;
 mod drive;
+mod file_system;
 mod host;
 mod http;
 mod journal;

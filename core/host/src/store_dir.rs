@@ -44,6 +44,7 @@ use crate::{
     clock::Clock,
     database_file::{DatabaseFile, Misses},
     disk::{self, StdDisk},
+    file_system::warn_of_fuse,
     journal::{self, Left},
     logger,
     machine::{self, random},
@@ -188,6 +189,8 @@ impl StoreDir {
         tuned.map_err(database)?;
         let replication = config.replication_factor;
         let files = open_files(setup, used_before)?;
+        warn_of_fuse(&self.meta);
+        setup.data.iter().for_each(|dir| warn_of_fuse(Path::new(&dir.path)));
         owners.save(db.boot(), Some(identity))?;
         let reserve = Arc::new(Reserve::new(Arc::new(here()), &setup.meta, None));
         let node = node::Setup {

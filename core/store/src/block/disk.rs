@@ -96,6 +96,11 @@ pub trait Disk: Send + Sync {
     /// Renames a file within its file system, and replaces an existing one. Atomic; not yet durable.
     /// [`DiskError::NotFound`] if the file, or the directory of its new name, does not exist.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
+    /// Precedes [`Disk::sync_dirs`], with the new names of files in one data directory. It is for file systems that
+    /// cannot sync a directory.
+    fn sync_renamed(&self, _paths: &[String]) -> Result<(), DiskError> {
+        Ok(())
+    }
     /// Makes the names in these directories durable. The root is the empty path. All directories of one call are on one
     /// file system, except a data directory and its parent.
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError>;

@@ -521,6 +521,8 @@ impl Files {
     /// writer, or an earlier process, may have created a folder without syncing it.
     fn sync_folders(&self, dir: usize, pieces: &[Piece]) -> Result<(), PeerError> {
         let home = &self.dirs.dirs[dir];
+        let files: Vec<String> = pieces.iter().map(|piece| piece.file.clone()).collect();
+        self.dirs.disk.sync_renamed(&files).map_err(|error| failed(&home.path, error))?;
         let mut leaves: Vec<u16> = pieces.iter().map(|piece| leaf_of(piece.hash)).collect();
         leaves.sort_unstable();
         leaves.dedup();
