@@ -10,7 +10,7 @@ use mews_core::placement::explain::Bytes;
 use serde_json::{Value, json};
 
 use super::{
-    Client, Failure, find, layout,
+    Client, Failure, errors, find, layout,
     value::{duration, fields, list, short, text},
 };
 
@@ -29,6 +29,8 @@ enum Stage {
     Working(String),
     /// The operation is complete, with this message.
     Through(String),
+    /// Ended without success, for this reason.
+    Failed(String),
 }
 
 /// Waits for the end of a layout change. Returns the final message.
@@ -40,13 +42,32 @@ pub(super) fn transition(client: &Client) -> Result<String, Failure> {
 /// Waits for the end of a repair on these nodes. Returns the final message.
 pub(super) fn repair(client: &Client, node: &str, what: &str) -> Result<String, Failure> {
     eprintln!("Waiting for the repair. Ctrl-C does not stop it.");
-    let name = format!("repair {what}");
     until_through(|| {
         let workers = find::at_nodes(client, "ListWorkers", node, Some(&json!({})))?;
-        Ok(match repair_left(&workers, &name) {
-            Some(left) => Stage::Working(left),
-            None => Stage::Through("Repair complete.\n".to_owned()),
-        })
+        judge_repair(&workers, what)
+    })
+}
+
+/// The stage of a repair, from the answer of `ListWorkers`.
+fn judge_repair(answer: &Value, what: &str) -> Result<Stage, Failure> {
+    if let Some(left) = repair_left(answer, &format!("repair {what}")) {
+        return Ok(Stage::Working(left));
+    }
+    if let Some(errors) = errors(answer) {
+        return Err(Failure::Failed(format!(
+            "cannot tell whether the repair is complete; see `mews worker list`\n{errors}"
+        )));
+    }
+    let nodes = fields(&answer["success"]);
+    let failures = nodes.iter().filter_map(|(node, workers)| {
+        let left = list(workers).iter().find_map(|worker| worker["unrepaired"][what].as_str())?;
+        Some(format!("node {}: {left}", short(node)))
+    });
+    let failures: Vec<String> = failures.collect();
+    Ok(if failures.is_empty() {
+        Stage::Through("Repair complete.\n".to_owned())
+    } else {
+        Stage::Failed(format!("the repair is incomplete\n{}", failures.join("\n")))
     })
 }
 
@@ -57,6 +78,10 @@ fn until_through(mut look: impl FnMut() -> Result<Stage, Failure>) -> Result<Str
             Ok(Stage::Through(words)) => {
                 teller.end();
                 return Ok(words);
+            }
+            Ok(Stage::Failed(reason)) => {
+                teller.end();
+                return Err(Failure::Failed(reason));
             }
             Ok(Stage::Working(left)) => {
                 failures = 0;
@@ -188,6 +213,19 @@ mod tests {
         let two = json!({ "success": { "aa": [tables], "bb": [tables] } });
         let text = repair_left(&two, "repair tables").expect("it goes on");
         assert!(text.starts_with("aa: 42.0 %") && text.contains("; bb: 42.0 %"), "{text}");
+    }
+
+    #[test]
+    fn a_repair_is_complete_only_if_every_node_has_answered_and_left_nothing() {
+        let worker = json!({ "name": "repair", "unrepaired": { "rebalance": "23 blocks" } });
+        let answer = json!({ "success": { "aa": [worker] }, "error": {} });
+        assert!(matches!(judge_repair(&answer, "tables"), Ok(Stage::Through(_))));
+        let Ok(Stage::Failed(reason)) = judge_repair(&answer, "rebalance") else {
+            panic!("blocks are left");
+        };
+        assert_eq!(reason, "the repair is incomplete\nnode aa: 23 blocks");
+        let answer = json!({ "success": { "aa": [worker] }, "error": { "bb": "not connected" } });
+        assert!(judge_repair(&answer, "tables").is_err());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Calls about background jobs and repairs: list, launch, configure.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -154,6 +154,18 @@ pub(super) struct Filter {
     error_only: bool,
 }
 
+fn describe_failures(repair: Repair, count: u64) -> String {
+    if repair == Repair::Rebalance {
+        format!(
+            "blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or see the log of the node; then run `mews repair rebalance` again"
+        )
+    } else {
+        format!(
+            "damaged rows that no other node could replace: {count}. The log of the node names them; upload these objects again, or restore a snapshot"
+        )
+    }
+}
+
 /// Without a filter, lists everything.
 pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<Value, Error> {
     let filter = filter.unwrap_or_default();
@@ -161,6 +173,13 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
     let resync = blocks::resync(cx, view).await?;
     let scrub = scrub::status(cx, view).await?;
     let (waiting, webhooks) = webhooks(cx, view).await?;
+    // In this order, a repair that ends meanwhile is in one of the two.
+    let repairs = repair::list(cx, view).await?;
+    let failures = repair::list_failures(cx, view).await?;
+    let unrepaired: BTreeMap<&str, String> = failures
+        .into_iter()
+        .map(|(repair, count)| (repair.name(), describe_failures(repair, count)))
+        .collect();
     let now = cx.now();
     let jobs = status.jobs.iter().map(|job| {
         let busy = job.due.is_none();
@@ -177,6 +196,8 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
             freeform.extend(resync_text(&resync));
         } else if job.job == Job::Events {
             freeform.extend(webhooks.iter().cloned());
+        } else if job.job == Job::Repair {
+            freeform.extend(unrepaired.values().cloned());
         } else if job.job == Job::Scrub {
             left = scrub.left;
             freeform.extend(scrub_text(&scrub, now.wall));
@@ -197,9 +218,9 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
             // Not in Garage's API: what is still to be fetched, extrapolated from the blocks checked so far.
             "bytesLeft": (job.job == Job::Fetch).then_some(resync.bytes_left),
             "secsLeft": left.map(|left| left.as_secs()),
+            "unrepaired": (job.job == Job::Repair).then_some(&unrepaired),
         })
     });
-    let repairs = repair::list(cx, view).await?;
     let repairs = repairs.iter().map(|(repair, row)| {
         let left = row.time_left(now.wall).map(|left| format!("{} s left", left.as_secs()));
         let done = format!("{} checked, {} repaired", row.checked, row.repaired);

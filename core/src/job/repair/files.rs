@@ -19,6 +19,9 @@ const SAMPLE: usize = 32;
 /// Files that are moved between two rests. Each is read and written as a whole.
 const MOVES: usize = 16;
 
+/// Failed moves that a rebalance logs as errors.
+const ERRORS_LOGGED: u64 = 10;
+
 /// Checks that the next referenced blocks have files, and queues missing blocks to be fetched.
 pub(super) async fn look_for(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
     let from = row.after.clone();
@@ -111,7 +114,13 @@ pub(super) async fn rebalance(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerE
                 other @ (ChoreReport::Checked(_) | ChoreReport::Orphan(_) | ChoreReport::Files(_)),
             ) => panic!("the block store answered Rebalance with {other:?}"),
             // The file stays in place, where reads still find it.
-            Err(error) => log::error!("rebalance: block {file}: {error}"),
+            Err(error) => {
+                // A full or dead disk would fill the log with a line for each block.
+                let level =
+                    if row.failed < ERRORS_LOGGED { log::Level::Error } else { log::Level::Debug };
+                log::log!(level, "rebalance: cannot move block {file}: {error}");
+                row.failed += 1;
+            }
         }
     }
     Ok(row.go_on(files.last().map(|last| last.0.to_vec())))

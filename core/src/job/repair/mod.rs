@@ -22,7 +22,7 @@ use crate::{
     id::Position,
     node::pace::Work,
     quorum,
-    store::{Batch, Guard, Op, Outcome, Read, Table},
+    store::{Batch, DAMAGED_KEY, Guard, Op, Outcome, Read, Table},
     table::{self, key::after_prefix},
     task::Cx,
     time::Timestamp,
@@ -88,6 +88,18 @@ impl Repair {
         [PREFIX, self.name().as_bytes()].concat()
     }
 
+    /// The key in [`Table::Meta`] of the number of items that its last run left unrepaired. `None` if it
+    /// does not count them.
+    fn failures_key(self) -> Option<&'static [u8]> {
+        match self {
+            Self::Tables => Some(DAMAGED_KEY),
+            Self::Rebalance => Some(UNMOVED_KEY),
+            Self::Blocks | Self::Versions | Self::Uploads | Self::BlockRefs | Self::Counters => {
+                None
+            }
+        }
+    }
+
     fn ended_key(self) -> Vec<u8> {
         [ENDED, self.name().as_bytes()].concat()
     }
@@ -112,6 +124,9 @@ const AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 
 /// The key prefix in [`Table::Meta`] of the times at which repairs last ended.
 const ENDED: &[u8] = b"repaired/";
+
+/// The key in [`Table::Meta`] of the number of blocks that the last rebalance could not move.
+const UNMOVED_KEY: &[u8] = b"unmoved";
 
 /// The key prefix of [`RepairRow`]s in [`Table::Meta`].
 const PREFIX: &[u8] = b"repair/";
@@ -201,6 +216,25 @@ pub async fn list(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerE
     Ok(repairs)
 }
 
+/// The repairs whose last run on this node left something unrepaired, with the number of items.
+pub async fn list_failures(cx: Cx, view: &View) -> Result<Vec<(Repair, u64)>, PeerError> {
+    let mut failures = Vec::new();
+    for repair in Repair::ALL {
+        let Some(key) = repair.failures_key() else { continue };
+        let value = quorum::get_local(cx, view, vec![(Table::Meta, key.to_vec())]).await?;
+        let count =
+            value.into_iter().flatten().next().map(|value| table::decode(Table::Meta, &value));
+        let count = count.transpose().map_err(PeerError::Store)?;
+        failures.extend(count.filter(|count| *count > 0).map(|count| (repair, count)));
+    }
+    Ok(failures)
+}
+
+fn record_failures(repair: Repair, count: u64) -> Option<Op> {
+    let key = repair.failures_key()?.to_vec();
+    Some(if count == 0 { remove(Table::Meta, key) } else { meta(key, &count) })
+}
+
 /// Continues the launched repairs for one time slice.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let slice = Slice::begin(cx, view);
@@ -267,9 +301,11 @@ async fn work(
                 row.checked,
                 row.repaired
             );
-            let damaged = rows::damaged(repair, &row);
             let ended = meta(repair.ended_key(), &cx.now().wall);
-            [vec![remove(Table::Meta, repair.key()), ended], damaged].concat()
+            [remove(Table::Meta, repair.key()), ended]
+                .into_iter()
+                .chain(record_failures(repair, row.failed))
+                .collect()
         };
         // If the row has changed, the repair was cancelled.
         let value = table::encode(&before);

@@ -3,10 +3,10 @@
 use super::{super::PAGE, Repair, RepairRow, meta};
 use crate::{
     effect::PeerError,
-    job::{commit_local, position, remove, scan_local},
+    job::{commit_local, position, scan_local},
     quorum,
     store::{
-        Answer, DAMAGED_KEY, Op, Read, Table,
+        Answer, DAMAGED_KEY, Read, Table,
         digest::{FULL_COPY, SHARDED},
         is_damaged,
     },
@@ -83,15 +83,6 @@ pub(in crate::job) async fn report_lost(cx: Cx, view: &View, rows: u64) -> Resul
     let repair = RepairRow { failed: rows, ..RepairRow::new(cx.now().wall) };
     let ops = vec![meta(DAMAGED_KEY.to_vec(), &rows), meta(Repair::Tables.key(), &repair)];
     commit_local(cx, view, ops).await
-}
-
-/// Stores the result of a finished repair for [`known_damage`].
-pub(super) fn damaged(repair: Repair, row: &RepairRow) -> Vec<Op> {
-    match (repair, row.failed) {
-        (Repair::Tables, 0) => vec![remove(Table::Meta, DAMAGED_KEY.to_vec())],
-        (Repair::Tables, _) => vec![meta(DAMAGED_KEY.to_vec(), &row.failed)],
-        (_, _) => Vec::new(),
-    }
 }
 
 /// The keys of inline objects whose payload is damaged. A page has at most 2 MiB of payloads.

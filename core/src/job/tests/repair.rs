@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::{
+    block::files::{DataDir, DataFsync, Files, FilesOptions},
     id::BucketId,
     job::{
         blocks::resync,
-        repair::{Repair, cancel, launch, list},
+        repair::{Repair, cancel, launch, list, list_failures},
     },
     store::{DAMAGED_KEY, Writer as _, digest::Question},
     table::{
@@ -549,5 +550,29 @@ fn a_block_that_is_given_up_takes_its_objects_with_it_and_no_others() {
         let keys: Vec<Vec<u8>> =
             live.map(|(row_key, _)| key::object_key(row_key).to_vec()).collect();
         assert_eq!(keys, [b"c"]);
+    }
+}
+
+#[test]
+fn a_rebalance_reports_the_blocks_that_it_could_not_move_until_one_succeeds() {
+    let mut cluster = replicated(1);
+    let host = &mut cluster.hosts[0];
+    let open = |dirs: &[(&str, bool)]| {
+        let dir = |(path, read_only): &(&str, bool)| DataDir {
+            path: (*path).to_owned(),
+            capacity: 1,
+            read_only: *read_only,
+        };
+        let options =
+            FilesOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before: false };
+        Arc::new(Files::open(host.disk.clone(), dirs.iter().map(dir).collect(), options).unwrap())
+    };
+    assert_eq!(open(&[("old", false)]).store(&[block(1), block(2)]), [Ok(()), Ok(())]);
+    host.files = open(&[("old", true), ("new", false)]);
+    for (total, expected) in [(0, vec![(Repair::Rebalance, 2)]), (1 << 30, vec![])] {
+        cluster.hosts[0].disk.set_total(total);
+        repair(&mut cluster, 0, Repair::Rebalance);
+        let failures = cluster.flow(0, |cx, view| async move { list_failures(cx, &view).await });
+        assert_eq!(failures, Ok(expected));
     }
 }

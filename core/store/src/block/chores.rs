@@ -117,6 +117,8 @@ impl Files {
                     self.put_copy(dir, hash, first.form, &first.stored)?;
                     dir
                 }
+                // The operator is about to remove this disk.
+                None if self.dirs.dirs[first.dir].read_only => return Err(PeerError::Full),
                 Some(_) | None => return Ok(false),
             }
         };

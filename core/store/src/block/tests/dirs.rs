@@ -69,6 +69,16 @@ fn a_read_only_directory_is_read_and_reaped_and_drained_but_not_written() {
 }
 
 #[test]
+fn a_block_that_cannot_leave_a_read_only_directory_fails_its_rebalance() {
+    let disk = Arc::new(MemDisk::new());
+    stored(&open(&disk, vec![dir("a", 1)]), &blocks(0..1));
+    let files = open(&disk, vec![DataDir { read_only: true, ..dir("a", 1) }, dir("b", 1)]);
+    disk.set_total(0);
+    assert_eq!(files.chore(&Chore::Rebalance(block(0).hash()), &none), Err(PeerError::Full));
+    assert_loads(&files, &block(0));
+}
+
+#[test]
 fn nothing_but_read_only_directories_means_full() {
     let disk = Arc::new(MemDisk::new());
     stored(&one(&disk), &blocks(0..1));
