@@ -11,7 +11,7 @@ use super::{
     digest::SHARDED,
     is_damaged,
     read::{payload_of, position_of},
-    versions::{is_current, is_shared, is_shown, look_for_null, promote},
+    versions::{is_current, is_shared, look_for_null, needs_promotion, promote},
 };
 use crate::table::{
     self,
@@ -88,7 +88,9 @@ pub(super) fn object(
         won(body, row_key, position, merged, inline)?;
         if let (Content::Deleted, Some(tombstone)) = (&after.content, write) {
             collect(body, Table::Object, row_key, tombstone)?;
-            if key::is_version(row_key) && is_shown(&*body.writer, row_key, after)? {
+            if key::is_version(row_key)
+                && needs_promotion(&*body.writer, row_key, before.as_ref(), after)?
+            {
                 promote(body, row_key)?;
             }
         }

@@ -6,7 +6,7 @@ use super::{Snapshot, StoreError, Table, apply::Body, hook::short_key, is_damage
 use crate::table::{
     self, key,
     merge::Merged,
-    object::{self, ObjectRow, Slot},
+    object::{self, Content, ObjectRow, Slot},
     queue::QueueItem,
 };
 
@@ -68,6 +68,22 @@ fn is_row(
         Some(value) => table::decode(Table::Object, &value).map(test),
         None => Ok(false),
     }
+}
+
+/// Whether the version that a tombstone has deleted may have been the current one, so that another must replace it.
+pub(super) fn needs_promotion(
+    snapshot: &dyn Snapshot,
+    version_key: &[u8],
+    deleted: Option<&ObjectRow>,
+    tombstone: &ObjectRow,
+) -> Result<bool, StoreError> {
+    let row_key = key::current(version_key).ok_or_else(|| short_key(Table::Object, version_key))?;
+    // In the object row, a current delete marker is a tombstone, which is collected after a day.
+    let is_marker = deleted.is_some_and(|row| row.content == Content::Marker);
+    if is_marker && snapshot.get(Table::Object, &row_key)?.is_none() {
+        return Ok(true);
+    }
+    is_shown(snapshot, version_key, tombstone)
 }
 
 /// Whether the object row still has the version that the tombstone at this key has deleted.

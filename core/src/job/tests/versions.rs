@@ -26,6 +26,30 @@ fn tags_of_an_older_version_leave_the_object_deleted() {
     assert_eq!(host.ask(Ask::get("/bucket/k")).outcome(), "404 NoSuchKey");
 }
 
+#[test]
+fn an_interrupted_deletion_of_an_old_delete_marker_is_completed() {
+    for steps in 0.. {
+        let mut host = Host::new();
+        host.ask(enable());
+        host.ask(Ask::put("/bucket/k", "a"));
+        let marker = version(&host.ask(Ask::new("DELETE", "/bucket/k")));
+        // The tombstone in the object row is collected.
+        host.settle();
+        let mut running = host.begin(Ask::new("DELETE", &format!("/bucket/k?versionId={marker}")));
+        for _ in 0..steps {
+            if running.is_done() {
+                return;
+            }
+            running.advance(&mut host, 0);
+        }
+        drop(running);
+        host.settle();
+        let has_marker = host.ask(Ask::get("/bucket?versions")).text().contains("<DeleteMarker>");
+        let expected = if has_marker { "404 NoSuchKey" } else { "200" };
+        assert_eq!(host.ask(Ask::get("/bucket/k")).outcome(), expected, "after {steps} steps");
+    }
+}
+
 /// A completion that reached one node seems to have failed, and is repeated. Each makes a version of the same parts.
 #[test]
 fn an_upload_stays_while_any_version_has_it() {
