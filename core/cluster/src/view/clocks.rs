@@ -9,6 +9,10 @@ use mews_base::{
 
 use super::View;
 
+/// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions would also get dates that
+/// are too early by this much.
+const LEAD_MAX: Duration = Duration::from_secs(3600);
+
 /// The wall clock of another node. It is continued by this node's monotonic clock, so a jump of this node's wall clock
 /// does not move it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,14 +37,15 @@ impl PeerClock {
 }
 
 impl View {
-    /// The latest time that the clocks of this node and of a majority of all storage nodes have reached. `None` if too
-    /// few are known: a node that is down agrees to nothing.
+    /// The latest time that the clocks of this node and of a majority of all storage nodes have reached. `None` if that
+    /// is long ago by this node's clock, or if too few clocks are known: a node that is down agrees to nothing.
     pub fn agreed_time(&self, now: Now) -> Option<Timestamp> {
         let storage = &self.ring.writes.last()?.storage.nodes;
         let mut times: Vec<Timestamp> =
             storage.iter().filter_map(|node| self.read_clock(*node, now)).collect();
         times.sort_unstable();
-        times.iter().rev().nth(storage.len() / 2).map(|time| now.wall.min(*time))
+        let majority = *times.iter().rev().nth(storage.len() / 2)?;
+        (now.wall <= majority.after(LEAD_MAX)).then(|| now.wall.min(majority))
     }
 
     /// Whether `time` has come by the [agreed time](Self::agreed_time). Jobs ask this before they delete something

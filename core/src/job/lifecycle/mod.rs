@@ -81,7 +81,7 @@ impl Place {
 pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let Some(now) = view.agreed_time(cx.now()) else {
         log::warn!(
-            "lifecycle: rules wait until a majority of the storage nodes is up, to agree on the time"
+            "this node deletes nothing by age until a majority of the storage nodes is up and agrees with its clock; see `mews status`"
         );
         return Ok(Verdict::Done);
     };

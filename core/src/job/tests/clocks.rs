@@ -47,12 +47,14 @@ fn one_fast_clock_expires_no_object_and_aborts_no_upload() {
 }
 
 #[test]
-fn one_wrong_clock_does_not_delay_expiration() {
+fn one_wrong_clock_delays_expiration_by_a_day_at_most() {
     for days in 40..43 {
         let mut cluster = cluster_with_young_data(3);
         cluster.skew[2] = (DAY * 400).as_millis() as u64;
         cluster.compare_clocks();
         cluster.pass(DAY * days);
+        count_survivors(&mut cluster);
+        cluster.pass(DAY);
         assert_eq!(count_survivors(&mut cluster), [0, 0], "after {days} days");
     }
 }
@@ -60,14 +62,12 @@ fn one_wrong_clock_does_not_delay_expiration() {
 #[test]
 fn an_absent_node_does_not_agree_on_the_time() {
     let mut cluster = cluster_with_young_data(5);
-    cluster.skew[1..3].fill((DAY * 40).as_millis() as u64);
+    let ahead = DAY * 40;
+    cluster.skew[..3].fill(ahead.as_millis() as u64);
     cluster.compare_clocks();
-    let agree = |cluster: &mut Cluster| {
-        cluster.flow(1, |cx, view| async move { view.agreed_time(cx.now()) })
-    };
-    for (absent, expected) in [(4, Some(cluster.now.wall)), (3, Some(cluster.now.wall)), (0, None)]
-    {
+    for (absent, expected) in [(4, Some(cluster.now.wall.after(ahead))), (0, None)] {
         cluster.hosts[1].view_mut().peers.get_mut(&node(absent)).unwrap().up = false;
-        assert_eq!(agree(&mut cluster), expected, "without node {absent}");
+        let agreed = cluster.flow(1, |cx, view| async move { view.agreed_time(cx.now()) });
+        assert_eq!(agreed, expected, "without node {absent}");
     }
 }
