@@ -39,7 +39,7 @@ impl FileSystem {
 pub fn warn_of_fuse(dir: &Path) {
     match FileSystem::detect(dir) {
         Ok(FileSystem::Fuse) => log::warn!(
-            "{} is on a FUSE file system, which may lose acknowledged writes in a power cut. If it is a pool, use its disks directly: data_dir takes a list",
+            "{} is on a FUSE file system, which may lose acknowledged writes in a power cut. If it is a pool, use its disks directly",
             dir.display()
         ),
         Ok(FileSystem::Native | FileSystem::Other) => {}
