@@ -155,14 +155,11 @@ pub(super) struct Filter {
 }
 
 fn describe_failures(repair: Repair, count: u64) -> String {
-    if repair == Repair::Rebalance {
-        format!(
-            "blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or see the log of the node; then run `mews repair rebalance` again"
-        )
-    } else {
-        format!(
-            "damaged rows that no other node could replace: {count}. The log of the node names them; upload these objects again, or restore a snapshot"
-        )
+    match (repair == Repair::Rebalance, count) {
+        (true, 0) => "the last rebalance did not finish. Keep all disks in data_dir, and run `mews repair rebalance` again".to_owned(),
+        (true, _) => format!("blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or see the log of the node; then run `mews repair rebalance` again"),
+        (false, 0) => "a damaged row was found; the repair of tables begins by itself".to_owned(),
+        (false, _) => format!("damaged rows that no other node could replace: {count}. The log of the node names them; upload these objects again, or restore a snapshot"),
     }
 }
 

@@ -125,7 +125,8 @@ const AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 /// The key prefix in [`Table::Meta`] of the times at which repairs last ended.
 const ENDED: &[u8] = b"repaired/";
 
-/// The key in [`Table::Meta`] of the number of blocks that the last rebalance could not move.
+/// The key in [`Table::Meta`] of the number of blocks that the last rebalance could not move. Zero if it was
+/// cancelled.
 const UNMOVED_KEY: &[u8] = b"unmoved";
 
 /// The key prefix of [`RepairRow`]s in [`Table::Meta`].
@@ -190,7 +191,9 @@ pub async fn launch(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerErr
 pub async fn cancel(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
     let running = load(cx, view, repair).await?.is_some();
     if running {
-        commit_local(cx, view, vec![remove(Table::Meta, repair.key())]).await?;
+        let mut ops = vec![remove(Table::Meta, repair.key())];
+        ops.extend((repair == Repair::Rebalance).then(|| meta(UNMOVED_KEY.to_vec(), &0_u64)));
+        commit_local(cx, view, ops).await?;
     }
     Ok(running)
 }
@@ -216,16 +219,15 @@ pub async fn list(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerE
     Ok(repairs)
 }
 
-/// The repairs whose last run on this node left something unrepaired, with the number of items.
+/// The repairs whose last run on this node left something unrepaired, with the number of items; zero if that is unknown.
 pub async fn list_failures(cx: Cx, view: &View) -> Result<Vec<(Repair, u64)>, PeerError> {
     let mut failures = Vec::new();
     for repair in Repair::ALL {
         let Some(key) = repair.failures_key() else { continue };
         let value = quorum::get_local(cx, view, vec![(Table::Meta, key.to_vec())]).await?;
-        let count =
-            value.into_iter().flatten().next().map(|value| table::decode(Table::Meta, &value));
-        let count = count.transpose().map_err(PeerError::Store)?;
-        failures.extend(count.filter(|count| *count > 0).map(|count| (repair, count)));
+        let Some(value) = value.into_iter().flatten().next() else { continue };
+        // A damaged row proves no success, and must not hide the other jobs.
+        failures.push((repair, table::decode(Table::Meta, &value).unwrap_or(0)));
     }
     Ok(failures)
 }

@@ -576,3 +576,13 @@ fn a_rebalance_reports_the_blocks_that_it_could_not_move_until_one_succeeds() {
         assert_eq!(failures, Ok(expected));
     }
 }
+
+#[test]
+fn a_cancelled_rebalance_counts_as_unfinished() {
+    let failures = replicated(1).flow(0, |cx, view| async move {
+        launch(cx, &view, Repair::Rebalance).await?;
+        cancel(cx, &view, Repair::Rebalance).await?;
+        list_failures(cx, &view).await
+    });
+    assert_eq!(failures, Ok(vec![(Repair::Rebalance, 0)]));
+}
