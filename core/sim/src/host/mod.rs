@@ -5,6 +5,7 @@
 //! in groups before their rows, and files are unlinked after the commit that reaped them. Each stage is an event. A
 //! crash may come before any event, or during it.
 
+mod disks;
 mod peers;
 mod perform;
 mod release;
@@ -17,6 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
+pub use disks::Image;
 use mews_core::{
     block::{
         Payload,
@@ -206,14 +208,6 @@ struct Process {
     blocks: Vec<(Payload, Pin, Batch, Waiter)>,
     storing: bool,
     old: Option<Box<dyn Snapshot>>,
-}
-
-/// The state of all disks of a host at one moment, as in a virtual machine snapshot.
-pub struct Image {
-    medium: Medium,
-    disk: SimDisk,
-    saved: Saved,
-    starts: u64,
 }
 
 /// A simulated machine.
@@ -413,47 +407,6 @@ impl Host {
         drop(process);
     }
 
-    /// Replaces all disks by empty ones.
-    pub fn wipe(&mut self, world: &mut World) {
-        assert!(self.process.is_none(), "it is running");
-        world.met.wipes += 1;
-        world.trace.note(world.now, format_args!("host {} loses all it had", self.number));
-        self.medium = medium(&self.options, self.starts + 1);
-        if self.options.fault != Some(Fault::Recovering) {
-            self.saved = Saved::default();
-        }
-        (self.starts, self.copy) = (0, None);
-        self.disk = Arc::new(SimDisk::new(self.options.fault));
-    }
-
-    /// Makes a backup of the database.
-    pub fn copy_database(&mut self) {
-        self.copy = Some(self.medium.copy());
-    }
-
-    pub fn has_copy(&self) -> bool {
-        self.copy.is_some()
-    }
-
-    /// Restores the database from the backup, as `mewsd restore` does; the other data on the disks stays. Only a start
-    /// that the database does not know of tells it from the latest one.
-    pub fn put_back(&mut self, world: &mut World) {
-        assert!(self.process.is_none(), "it is running");
-        if let Some(copy) = self.copy.take() {
-            world.met.put_back += 1;
-            let number = self.number;
-            world
-                .trace
-                .note(world.now, format_args!("host {number}: an older database is put back"));
-            self.medium = copy;
-            if self.options.fault == Some(Fault::Starts) {
-                self.starts = 0;
-            } else {
-                self.starts += 1;
-            }
-        }
-    }
-
     /// The data directories. A new disk gets its marker file from the operator, as the error of the refused start
     /// demands.
     fn open_files(&self, dirs: Vec<DataDir>, options: &FilesOptions) -> Result<Files, FilesError> {
@@ -466,72 +419,6 @@ impl Host {
             }
             opened => opened,
         }
-    }
-
-    /// Deletes the database, but neither the small files beside it nor the block files. The operator knows that, and
-    /// confirms it.
-    pub fn lose_database(&mut self, world: &mut World) {
-        assert!(self.process.is_none(), "it is running");
-        world.met.losses += 1;
-        world.trace.note(world.now, format_args!("host {} loses its database", self.number));
-        self.adopts = true;
-        self.medium = medium(&self.options, self.starts + 1);
-    }
-
-    /// Replaces the database by an empty one. Returns the right one.
-    pub fn move_database_away(&mut self, world: &mut World) -> Medium {
-        let right = self.medium.clone();
-        self.lose_database(world);
-        self.adopts = false;
-        right
-    }
-
-    /// Restores the right database.
-    pub fn move_database_back(&mut self, right: Medium) {
-        assert!(self.process.is_none(), "it is running");
-        self.medium = right;
-    }
-
-    /// Swaps the data disks of two hosts.
-    pub fn swap_data(&mut self, other: &mut Self) {
-        assert!(self.process.is_none() && other.process.is_none(), "they are running");
-        std::mem::swap(&mut self.disk, &mut other.disk);
-    }
-
-    /// Flips a bit in every fourth small object.
-    pub fn rot_rows(&mut self, world: &mut World, seed: u64) {
-        world.met.rot += 1;
-        world.trace.note(world.now, format_args!("rows of host {} rot", self.number));
-        let unnoticed = self.options.fault == Some(Fault::Checksums);
-        self.medium.rot(&mut Rng::new(seed), unnoticed);
-    }
-
-    /// Replaces the disk with the block files by an empty one.
-    pub fn lose_data(&mut self, world: &mut World) {
-        assert!(self.process.is_none(), "it is running");
-        world.met.losses += 1;
-        world.trace.note(world.now, format_args!("host {} loses its data disk", self.number));
-        self.disk = Arc::new(SimDisk::new(self.options.fault));
-    }
-
-    /// Takes a snapshot of all disks.
-    pub fn image(&self) -> Image {
-        Image {
-            medium: self.medium.copy(),
-            disk: self.disk.copy(),
-            saved: self.saved.clone(),
-            starts: self.starts,
-        }
-    }
-
-    /// Restores all disks from a snapshot.
-    pub fn roll_back(&mut self, world: &mut World, image: Image) {
-        assert!(self.process.is_none(), "it is running");
-        world.met.losses += 1;
-        world.trace.note(world.now, format_args!("host {} is rolled back", self.number));
-        let Image { medium, disk, saved, starts } = image;
-        (self.medium, self.saved, self.starts) = (medium, saved, starts);
-        self.disk = Arc::new(disk);
     }
 
     /// Sets the lead of the wall clock over true time, in milliseconds.
