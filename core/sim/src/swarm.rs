@@ -168,7 +168,7 @@ fn reshards(seed: u64) -> bool {
 }
 
 /// Whether a seed's cluster is upgraded. Some are, but none of those that were recorded before.
-fn upgrades(seed: u64) -> bool {
+fn has_upgrade(seed: u64) -> bool {
     seed > 40 && [2, 14].contains(&(seed % 23))
 }
 
@@ -192,7 +192,7 @@ impl Plan {
         if reshards(seed) {
             plan.reshard(seed);
         }
-        if upgrades(seed) {
+        if has_upgrade(seed) {
             plan.upgrade();
         }
         plan

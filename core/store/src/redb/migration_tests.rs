@@ -18,7 +18,7 @@ const UPGRADED: Timestamp = Timestamp(1_800_000_000_000);
 /// More than one chunk.
 const OBJECTS: u8 = 20;
 
-fn version(n: u8) -> VersionId {
+fn make_version(n: u8) -> VersionId {
     VersionId::new(Stamp(1), [n; 8])
 }
 
@@ -27,13 +27,13 @@ fn object_key(n: u8) -> Vec<u8> {
 }
 
 fn payload_key(n: u8) -> Vec<u8> {
-    key::inline(Position::of_shard(BucketId([5; 16]), 0), version(n))
+    key::inline(Position::of_shard(BucketId([5; 16]), 0), make_version(n))
 }
 
 /// An object of `n` bytes.
 fn put_object(n: u8) -> Batch {
     let meta = Meta { size: n.into(), ..Meta::default() };
-    let value = encode(&ObjectRow::new(version(n), Content::Inline(meta)));
+    let value = encode(&ObjectRow::new(make_version(n), Content::Inline(meta)));
     let inline = Some(vec![n; n.into()].into());
     let op = Op::Merge { table: Table::Object, key: object_key(n), value, inline };
     Batch::new(Timestamp(1), vec![op])
@@ -51,7 +51,7 @@ fn list_all_stored(db: &Db) -> Vec<Vec<(Vec<u8>, Vec<u8>)>> {
 }
 
 /// A database with some objects, in this release's format.
-fn fill(disk: &Disk) -> Db {
+fn fill_database(disk: &Disk) -> Db {
     let db = open(disk);
     db.commit(&(0..OBJECTS).map(put_object).collect::<Vec<_>>()).expect("committed");
     db
@@ -69,7 +69,7 @@ fn close_in_format(db: Db, format: u32) {
     change_stored(&db, Table::Meta, FORMAT_KEY, |marker| *marker = format!("mews {format}").into());
 }
 
-fn migrate(disk: &Disk) -> Db {
+fn migrate_database(disk: &Disk) -> Db {
     let mut db = open(disk);
     db.migrate(UPGRADED).expect("migrated");
     db
@@ -87,11 +87,11 @@ fn is_damage_noted(db: &Db) -> bool {
 fn migration_gives_every_row_its_checksum() {
     for format in [1, 2] {
         let disk = Disk::default();
-        let db = fill(&disk);
+        let db = fill_database(&disk);
         let expected = list_all_stored(&db);
         close_in_format(db, format);
         assert_eq!(open(&disk).format(), Format(format), "opening alone changes no format");
-        drop(migrate(&disk));
+        drop(migrate_database(&disk));
         let db = open(&disk);
         assert_eq!((db.format(), db.boot()), (Format::CURRENT, 4));
         assert_eq!(list_all_stored(&db), expected);
@@ -111,9 +111,9 @@ fn migration_gives_no_checksum_to_a_damaged_row() {
     for (table, row_key) in [(Table::Object, object_key(3)), (Table::Inline, payload_key(3))] {
         for damage in [flip_last, zero_checksum, cut] {
             let disk = Disk::default();
-            close_in_format(fill(&disk), 2);
+            close_in_format(fill_database(&disk), 2);
             change_stored(&open(&disk), table, &row_key, damage);
-            let db = migrate(&disk);
+            let db = migrate_database(&disk);
             assert_eq!(db.snapshot().unwrap().get(table, &row_key), Ok(Some(Vec::new())));
             assert!(is_damage_noted(&db));
             let damaged = (0..OBJECTS).filter(|n| read_object(&db, *n).is_err());
@@ -127,10 +127,10 @@ fn migration_gives_no_checksum_to_a_damaged_row() {
 #[test]
 fn migration_refuses_a_row_of_another_table() {
     let disk = Disk::default();
-    close_in_format(fill(&disk), 1);
+    close_in_format(fill_database(&disk), 1);
     let counter = encode(&CounterRow::default());
     change_stored(&open(&disk), Table::Object, &object_key(3), |stored| *stored = counter);
-    let value = migrate(&disk).snapshot().unwrap().get(Table::Object, &object_key(3));
+    let value = migrate_database(&disk).snapshot().unwrap().get(Table::Object, &object_key(3));
     assert!(is_damaged(Table::Object, &value.unwrap().unwrap()));
 }
 
@@ -171,7 +171,7 @@ impl StorageBackend for FailingDisk {
 #[test]
 fn an_interrupted_migration_is_finished_by_the_next_start() {
     let old = Disk::default();
-    let db = fill(&old);
+    let db = fill_database(&old);
     let expected = list_all_stored(&db);
     close_in_format(db, 1);
     let copy = || Disk(Arc::new(Mutex::new(old.bytes().clone())));
@@ -196,7 +196,7 @@ fn an_interrupted_migration_is_finished_by_the_next_start() {
 #[test]
 fn a_snapshot_before_the_migration_has_the_earlier_format() {
     let disk = Disk::default();
-    close_in_format(fill(&disk), 1);
+    close_in_format(fill_database(&disk), 1);
     let db = open(&disk);
     // As the replay of a journal does.
     db.commit(&[put_object(OBJECTS)]).expect("committed");
@@ -217,7 +217,7 @@ fn a_snapshot_before_the_migration_has_the_earlier_format() {
 fn migration_from_format_1_counts_the_parts_of_open_uploads() {
     let disk = Disk::default();
     let db = open(&disk);
-    let (bucket, id) = (BucketId([7; 16]), version(1));
+    let (bucket, id) = (BucketId([7; 16]), make_version(1));
     let part = PartRow {
         data: id,
         size: 20,
@@ -240,5 +240,5 @@ fn migration_from_format_1_counts_the_parts_of_open_uploads() {
     transaction.open_table(definition(Table::OpenUpload)).expect("an empty table");
     transaction.commit().expect("committed");
     close_in_format(db, 1);
-    assert_eq!(list_all_stored(&migrate(&disk)), expected);
+    assert_eq!(list_all_stored(&migrate_database(&disk)), expected);
 }

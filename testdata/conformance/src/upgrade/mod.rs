@@ -26,7 +26,7 @@ pub const FIRST: Release = Release { level: Level(1), commit: "728e1c5" };
 /// The release before this one.
 pub const PREVIOUS: Release = Release { level: Level(2), commit: "f93ced2" };
 
-fn repository() -> PathBuf {
+fn find_repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
@@ -51,7 +51,10 @@ impl Release {
             assert!(status.success(), "{command:?} failed. This test needs a full Git clone");
         };
         let mut git = Command::new("git");
-        run(git.current_dir(repository()).args(["archive", self.commit, "--output"]).arg(&archive));
+        run(git
+            .current_dir(find_repository())
+            .args(["archive", self.commit, "--output"])
+            .arg(&archive));
         run(Command::new("tar").current_dir(&home).arg("-xf").arg(&archive));
         let mut cargo = Command::new(env!("CARGO"));
         cargo.current_dir(&home).env("CARGO_TARGET_DIR", home.join("target"));

@@ -13,7 +13,7 @@ use std::{
 use mews_core::{daemon::plan, level::Level, release::VERSION};
 use tempfile::TempDir;
 
-use super::{FIRST, PREVIOUS, Release, features, repository};
+use super::{FIRST, PREVIOUS, Release, features, find_repository};
 use crate::{
     admin,
     daemon::Daemon,
@@ -66,7 +66,7 @@ fn record_store(release: Release, packed: &Path) {
 }
 
 fn unpack_store(release: Release) -> Arc<TempDir> {
-    let packed = repository().join("testdata/releases").join(release.version());
+    let packed = find_repository().join("testdata/releases").join(release.version());
     if !packed.exists() {
         assert!(std::env::var_os("BLESS").is_some(), "{packed:?} is missing; BLESS=1 writes it");
         record_store(release, &packed);
@@ -81,7 +81,7 @@ fn unpack_store(release: Release) -> Arc<TempDir> {
 }
 
 /// Writes a configuration with these further options. Returns the arguments that start a daemon with it.
-fn configure(dir: &Path, options: &str) -> Vec<String> {
+fn write_config(dir: &Path, options: &str) -> Vec<String> {
     let (home, config) = (dir.display(), dir.join("mews.toml"));
     let text = format!(
         r#"
@@ -112,7 +112,7 @@ pub fn list_upgrade_snapshots(dir: &Path) -> Vec<String> {
 
 fn check_store_opens_whole(binary: &Path, release: Release) {
     let dir = unpack_store(release);
-    let args = configure(dir.path(), "");
+    let args = write_config(dir.path(), "");
     let mut daemon = Daemon::launch(binary, Arc::clone(&dir), args.clone());
     features::verify_all(daemon.s3(), PREFIX, release.level);
     assert!(!daemon.output().contains("ERROR"), "{}", daemon.output());
@@ -145,10 +145,10 @@ fn the_store_of_the_previous_release_opens_whole(binary: &Path) {
 fn a_start_without_room_for_its_snapshot_converts_nothing(binary: &Path) {
     let dir = unpack_store(PREVIOUS);
     let file = dir.path().join(plan::CREDENTIALS);
-    let args = configure(dir.path(), &format!("metadata_snapshots_dir = {:?}", file.join("x")));
+    let args = write_config(dir.path(), &format!("metadata_snapshots_dir = {:?}", file.join("x")));
     let said = refusal(binary, &args.iter().map(String::as_str).collect::<Vec<_>>(), 1);
     assert!(said.contains("the earlier release still starts"), "{said}");
-    let daemon = Daemon::launch(binary, Arc::clone(&dir), configure(dir.path(), ""));
+    let daemon = Daemon::launch(binary, Arc::clone(&dir), write_config(dir.path(), ""));
     features::verify_all(daemon.s3(), PREFIX, PREVIOUS.level);
     assert_eq!(list_upgrade_snapshots(dir.path()).len(), 1, "this start has found the old format");
 }

@@ -40,7 +40,7 @@ fn start_old_cluster(count: usize) -> Net {
     net
 }
 
-fn install(net: &mut Net, hosts: &[usize], level: Level) {
+fn install_release(net: &mut Net, hosts: &[usize], level: Level) {
     for host in hosts {
         net.stop(*host);
         net.machines[*host].level = level;
@@ -49,17 +49,17 @@ fn install(net: &mut Net, hosts: &[usize], level: Level) {
     }
 }
 
-fn levels(net: &Net, hosts: &[usize]) -> Vec<Level> {
+fn list_levels(net: &Net, hosts: &[usize]) -> Vec<Level> {
     hosts.iter().map(|host| net.node(*host).view().level).collect()
 }
 
 /// Why a host refuses an item of the new level.
-fn refusal(net: &Net, host: usize) -> String {
+fn read_refusal(net: &Net, host: usize) -> String {
     let checked = net.node(host).view().check_level(Item::Field { of: "Stored", name: "v" });
     checked.expect_err("the level is too low").to_string()
 }
 
-fn name(host: usize) -> String {
+fn name_host(host: usize) -> String {
     format!("host-{host} ({:.16})", id(host).to_string())
 }
 
@@ -78,37 +78,41 @@ fn a_single_node_raises_its_level_at_its_start() {
     net.start(0);
     apply(&mut net, 0, &[0], 1);
     net.run(10 * SECOND);
-    install(&mut net, &[0], NEW);
-    assert_eq!(levels(&net, &[0]), [NEW]);
-    install(&mut net, &[0], OLD);
-    assert_eq!(levels(&net, &[0]), [OLD], "it can go back");
+    install_release(&mut net, &[0], NEW);
+    assert_eq!(list_levels(&net, &[0]), [NEW]);
+    install_release(&mut net, &[0], OLD);
+    assert_eq!(list_levels(&net, &[0]), [OLD], "it can go back");
 }
 
 #[test]
 fn the_level_rises_with_the_last_node_and_outlives_restarts() {
     let mut net = start_old_cluster(3);
     let saved = net.machines[0].saved.layout.clone();
-    install(&mut net, &[0, 1], NEW);
+    install_release(&mut net, &[0, 1], NEW);
     assert!(net.is_mesh(&[0, 1, 2]));
-    assert_eq!(levels(&net, &[0, 1, 2]), [OLD; 3]);
+    assert_eq!(list_levels(&net, &[0, 1, 2]), [OLD; 3]);
     assert_eq!(net.machines[0].saved.layout, saved, "the release before has the same bytes");
-    let expected = format!("node {} runs 0.2.0; upgrade it first", name(2));
-    assert_eq!(refusal(&net, 0), format!("this feature needs 0.3.0 on all nodes: {expected}"));
-    install(&mut net, &[2], NEW);
-    assert_eq!(levels(&net, &[0, 1, 2]), [NEW; 3]);
+    let expected = format!("node {} runs 0.2.0; upgrade it first", name_host(2));
+    assert_eq!(read_refusal(&net, 0), format!("this feature needs 0.3.0 on all nodes: {expected}"));
+    install_release(&mut net, &[2], NEW);
+    assert_eq!(list_levels(&net, &[0, 1, 2]), [NEW; 3]);
     (0..3).for_each(|host| net.stop(host));
     net.start(1);
-    assert_eq!(levels(&net, &[1]), [NEW]);
+    assert_eq!(list_levels(&net, &[1]), [NEW]);
 }
 
 #[test]
 fn a_node_that_is_down_holds_the_level_back_because_it_may_go_back() {
     let mut net = start_old_cluster(3);
-    install(&mut net, &[0, 1], NEW);
+    install_release(&mut net, &[0, 1], NEW);
     net.stop(0);
-    install(&mut net, &[2], NEW);
-    assert_eq!(levels(&net, &[1, 2]), [OLD; 2]);
-    assert!(refusal(&net, 1).ends_with("is down; start it first"), "{}", refusal(&net, 1));
+    install_release(&mut net, &[2], NEW);
+    assert_eq!(list_levels(&net, &[1, 2]), [OLD; 2]);
+    assert!(
+        read_refusal(&net, 1).ends_with("is down; start it first"),
+        "{}",
+        read_refusal(&net, 1)
+    );
     net.machines[0].level = OLD;
     net.start(0);
     net.until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
@@ -120,9 +124,9 @@ fn a_node_of_an_earlier_layout_in_force_holds_the_level_back() {
     net.machines[0].stuck = true;
     apply(&mut net, 0, &[0, 1], 2);
     net.run(SECOND);
-    install(&mut net, &[0, 1], NEW);
+    install_release(&mut net, &[0, 1], NEW);
     assert_eq!(net.node(0).history().active().count(), 2);
-    assert!(refusal(&net, 0).contains(&name(2)));
+    assert!(read_refusal(&net, 0).contains(&name_host(2)));
 }
 
 /// A cluster whose third node was removed, and whose other nodes were upgraded.
@@ -130,7 +134,7 @@ fn remove_old_node() -> Net {
     let mut net = start_old_cluster(3);
     apply(&mut net, 0, &[0, 1], 2);
     net.until(30 * SECOND, |net| net.node(0).history().oldest() == 2);
-    install(&mut net, &[0, 1], NEW);
+    install_release(&mut net, &[0, 1], NEW);
     net
 }
 
@@ -144,10 +148,10 @@ fn a_removed_node_holds_the_level_back_until_its_hand_over() {
     // It is up, so it comes back.
     net.with(0, |node, now| node.control(now, Command::Forget(id(2)))).unwrap();
     net.run(10 * SECOND);
-    assert!(refusal(&net, 0).contains(&name(2)));
+    assert!(read_refusal(&net, 0).contains(&name_host(2)));
     net.with(2, |node, _| node.membership.card.handed_over = Some(2));
     net.run(10 * SECOND);
-    assert_eq!(levels(&net, &[0, 1]), [NEW; 2]);
+    assert_eq!(list_levels(&net, &[0, 1]), [NEW; 2]);
 }
 
 #[test]
@@ -155,30 +159,30 @@ fn a_removed_node_that_is_down_holds_the_level_back_until_it_is_forgotten() {
     let mut net = remove_old_node();
     net.stop(2);
     net.run(3700 * SECOND);
-    assert!(refusal(&net, 0).contains("mews node forget"), "{}", refusal(&net, 0));
+    assert!(read_refusal(&net, 0).contains("mews node forget"), "{}", read_refusal(&net, 0));
     net.with(0, |node, now| node.control(now, Command::Forget(id(2)))).unwrap();
     net.run(10 * SECOND);
-    assert_eq!(levels(&net, &[0, 1]), [NEW; 2]);
+    assert_eq!(list_levels(&net, &[0, 1]), [NEW; 2]);
 }
 
 #[test]
 fn all_nodes_disconnect_lower_ones_before_the_level_rises() {
     let mut net = start_old_cluster(4);
-    install(&mut net, &[0, 1], NEW);
+    install_release(&mut net, &[0, 1], NEW);
     // This node cannot save that the new level is required, so it stays connected to the node without a role.
     net.machines[1].disk_fails = true;
-    install(&mut net, &[2], NEW);
+    install_release(&mut net, &[2], NEW);
     let links = |net: &Net| [0, 1, 2].map(|host| net.node(host).link_to(id(3)).is_some());
-    assert_eq!((links(&net), levels(&net, &[0, 1, 2])), ([false, true, false], vec![OLD; 3]));
+    assert_eq!((links(&net), list_levels(&net, &[0, 1, 2])), ([false, true, false], vec![OLD; 3]));
     net.machines[1].disk_fails = false;
     net.run(10 * SECOND);
-    assert_eq!((links(&net), levels(&net, &[0, 1, 2])), ([false; 3], vec![NEW; 3]));
+    assert_eq!((links(&net), list_levels(&net, &[0, 1, 2])), ([false; 3], vec![NEW; 3]));
 }
 
 /// What host 0 says of a machine of this level that tries to join.
 fn try_to_join(net: &mut Net, host: usize, level: Level) -> String {
     net.machines[host].saved = Default::default();
-    install(net, &[host], level);
+    install_release(net, &[host], level);
     assert_eq!(net.node(0).link_to(id(host)), None);
     assert_eq!(net.node(host).history().version(), 0, "it has got no layout");
     let status = net.node(0).status(net.clock(0));
@@ -192,20 +196,20 @@ fn a_node_below_the_level_cannot_join_until_its_upgrade() {
     let mut net = grown(2);
     let reason = try_to_join(&mut net, 1, OLD);
     let expected = "runs 0.2.0, but this cluster needs 0.3.0 or later; upgrade it first";
-    assert_eq!(reason, format!("node {} {expected}", name(1)));
+    assert_eq!(reason, format!("node {} {expected}", name_host(1)));
     let stage =
         Command::Stage { roles: vec![(id(1), Some(role(1)))], parameters: None, force: true };
     let staged = net.with(0, |node, now| node.control(now, stage));
     assert_eq!(staged.unwrap_err(), Refusal::BelowLevel(reason));
-    install(&mut net, &[1], NEW);
+    install_release(&mut net, &[1], NEW);
     assert!(net.is_mesh(&[0, 1]));
-    assert_eq!(levels(&net, &[1]), [NEW]);
+    assert_eq!(list_levels(&net, &[1]), [NEW]);
 }
 
 #[test]
 fn a_node_of_the_first_release_is_refused_with_the_advice_to_stop_all() {
     let mut net = start_old_cluster(4);
-    install(&mut net, &[0], NEW);
+    install_release(&mut net, &[0], NEW);
     let reason = try_to_join(&mut net, 3, Level(1));
     assert!(reason.contains("runs 0.1.0") && reason.contains("stop all nodes"), "{reason}");
 }
