@@ -25,10 +25,11 @@ pub fn usage(pid: u32) -> io::Result<Usage> {
 
 /// The total usage of these processes.
 pub fn sum(pids: &[u32]) -> io::Result<Usage> {
-    pids.iter().try_fold(Usage::default(), |sum, pid| {
-        let Usage { cpu, peak } = usage(*pid)?;
-        Ok(Usage { cpu: sum.cpu.saturating_add(cpu), peak: sum.peak.saturating_add(peak) })
-    })
+    pids.iter().map(|pid| usage(*pid)).try_fold(Usage::default(), |sum, usage| Ok(add_usage(sum, usage?)))
+}
+
+fn add_usage(a: Usage, b: Usage) -> Usage {
+    Usage { cpu: a.cpu.saturating_add(b.cpu), peak: a.peak.saturating_add(b.peak) }
 }
 
 /// `utime` and `stime`, the 14th and 15th field. The second field is the command's name in parentheses, which may
@@ -67,7 +68,14 @@ mod tests {
         assert!(usage.peak > 100_000, "{usage:?}");
         assert!(super::usage(u32::MAX).is_err());
         let this = std::process::id();
-        assert!(sum(&[this, this]).unwrap().peak >= 2 * usage.peak);
+        // Two readings cannot be compared: the kernel's count of resident pages is approximate, so even the peak may fall.
+        assert!(sum(&[this, this]).unwrap().peak > 200_000);
         assert!(sum(&[this, u32::MAX]).is_err());
+    }
+
+    #[test]
+    fn usage_of_several_processes_adds_up() {
+        let usage_of = |seconds, peak| Usage { cpu: Duration::from_secs(seconds), peak };
+        assert_eq!(add_usage(usage_of(1, 30), usage_of(2, 40)), usage_of(3, 70));
     }
 }
