@@ -119,8 +119,13 @@ fn objects(samples: &mut Samples) {
     check(samples, object, "object.inline", &row(Content::Inline(meta())));
     let data = Data { data: version(2), block_max: 1 << 20 };
     check(samples, object, "object.blocks", &row(Content::Blocks(meta(), data)));
-    let parts =
-        Parts { upload: version(3), count: 600, pages: vec![0, 500 * (5 << 20)], completion: None };
+    let parts = Parts {
+        upload: version(3),
+        count: 600,
+        pages: vec![0, 500 * (5 << 20)],
+        completion: None,
+        has_own_pages: false,
+    };
     check(samples, object, "object.parts", &row(Content::Parts(meta(), parts.clone())));
     let parts = Parts { completion: Some(version(4)), ..parts };
     check(samples, object, "object.parts.completion", &row(Content::Parts(meta(), parts)));

@@ -25,7 +25,9 @@ pub fn usage(pid: u32) -> io::Result<Usage> {
 
 /// The total usage of these processes.
 pub fn sum(pids: &[u32]) -> io::Result<Usage> {
-    pids.iter().map(|pid| usage(*pid)).try_fold(Usage::default(), |sum, usage| Ok(add_usage(sum, usage?)))
+    pids.iter()
+        .map(|pid| usage(*pid))
+        .try_fold(Usage::default(), |sum, usage| Ok(add_usage(sum, usage?)))
 }
 
 fn add_usage(a: Usage, b: Usage) -> Usage {

@@ -17,6 +17,14 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     // The level itself, in the layout history.
     (Item::Field { of: "Stored", name: "q" }, Level(3)),
     (Item::Field { of: "Stored", name: "v" }, Level(3)),
+    // Manifests that belong to one completion.
+    (Item::Field { of: "Parts", name: "k" }, Level(3)),
+    // The writer of a proposal.
+    (Item::Field { of: "Op", name: "Claim.writer" }, Level(3)),
+    (Item::Field { of: "Claimed", name: "Granted.writer" }, Level(3)),
+    (Item::Field { of: "ClaimRow", name: "w" }, Level(3)),
+    (Item::Field { of: "Process", name: "n" }, Level(3)),
+    (Item::Field { of: "Process", name: "b" }, Level(3)),
     // A local row of format 3.
     (Item::Field { of: "MigrationRow", name: "k" }, Level(3)),
     (Item::Field { of: "MigrationRow", name: "t" }, Level(3)),

@@ -124,7 +124,7 @@ impl Check<'_> {
                     }
                 }
                 Content::Parts(meta, parts) => {
-                    manifests.insert((position, parts.upload), (what, meta.size));
+                    manifests.insert(parts.page_key(position, 0), (what, meta.size));
                 }
             }
         }
@@ -141,38 +141,43 @@ impl Check<'_> {
         for (what, _) in inline.into_values() {
             self.wrong.push(format!("{what}: its payload is missing"));
         }
-        self.manifests(&mut manifests, &mut named)?;
+        self.manifests(&manifests, &mut named)?;
         Ok(named)
     }
 
+    /// `objects` has the key of the first page of each object's manifest, and the object's name and size.
     fn manifests(
         &mut self,
-        objects: &mut BTreeMap<(Position, VersionId), (String, u64)>,
+        objects: &BTreeMap<Vec<u8>, (String, u64)>,
         named: &mut Named,
     ) -> Result<(), StoreError> {
         let pages = self.each(Table::Manifest, |key, value| {
             Ok((key.to_vec(), decode::<ManifestRow>(Table::Manifest, value)?))
         })?;
-        let mut sizes: BTreeMap<(Position, VersionId), u64> = BTreeMap::new();
-        for (row_key, page) in pages {
-            let of =
-                (position(&row_key), VersionId::from_slice(&row_key[2..18]).unwrap_or_default());
-            if !objects.contains_key(&of) {
-                self.wrong.push(format!("manifest of {:?} is nobody's", of.1));
+        let mut sizes: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
+        for (mut first, page) in pages {
+            let upload = VersionId::from_slice(&first[2..18]).unwrap_or_default();
+            first[18..20].fill(0);
+            // The manifests of all completions stay until the upload is dropped.
+            if !objects.keys().any(|key| key[..18] == first[..18]) {
+                self.wrong.push(format!("manifest of {upload:?} is nobody's"));
             }
             for part in page.parts {
-                let size = sizes.entry(of).or_default();
+                let size = sizes.entry(first.clone()).or_default();
                 if part.offset != *size {
-                    self.wrong
-                        .push(format!("manifest of {:?}: part {} is misplaced", of.1, part.number));
+                    let number = part.number;
+                    self.wrong.push(format!("manifest of {upload:?}: part {number} is misplaced"));
                 }
                 *size += part.part.size;
-                named.insert((of.0, part.part.data), part.part.size);
+                // The parts that only an unused completion names may be dropped.
+                let len = if objects.contains_key(&first) { part.part.size } else { u64::MAX };
+                let known = named.entry((position(&first), part.part.data)).or_insert(len);
+                *known = len.min(*known);
             }
         }
-        for (of, (what, size)) in std::mem::take(objects) {
-            let found = sizes.get(&of).copied().unwrap_or(0);
-            if found != size {
+        for (first, (what, size)) in objects {
+            let found = sizes.get(first).copied().unwrap_or(0);
+            if found != *size {
                 self.wrong.push(format!("{what}: {size} bytes, and its parts have {found}"));
             }
         }

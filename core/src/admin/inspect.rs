@@ -7,7 +7,8 @@ use crate::{
     domain, quorum,
     s3::{
         call::Target,
-        egress::{Pieces, Source, manifest_page},
+        egress::{Pieces, Source},
+        manifest::Manifest,
         object::row as object,
     },
     store::{Entry, From, List, Table},
@@ -49,11 +50,9 @@ async fn version(cx: Cx, view: &View, target: &Target, row: &ObjectRow) -> Resul
             blocks(cx, view, target, meta, &Source::Blocks(*data, None), &[]).await?
         }
         Content::Parts(meta, parts) => {
-            let mut all: Vec<ManifestPart> = Vec::new();
-            for page in 0..u16::try_from(parts.pages.len()).unwrap_or(u16::MAX) {
-                all.extend(manifest_page(cx, view, target.position, parts, page).await?);
-            }
-            let source = Source::Parts(parts.clone());
+            let manifest = Manifest::new(meta, parts);
+            let all = manifest.read_all(cx, view, target.position).await?;
+            let source = Source::Parts(manifest);
             blocks(cx, view, target, meta, &source, &all).await?
         }
     };

@@ -15,7 +15,7 @@ use crate::{
     id::{Position, VersionId},
     node::pace::Work,
     quorum,
-    store::{Op, Read, Table},
+    store::{Batch, Op, Read, Table},
     table::{
         self, key,
         queue::QueueItem,
@@ -87,7 +87,15 @@ pub(super) async fn tidy_upload(
             // The object is already deleted, and so is the upload.
             return Ok(true);
         }
-        if named.is_empty() || has_others(cx, view, listed, &named).await? {
+        let has_unused_parts = !named.is_empty() && has_others(cx, view, listed, &named).await?;
+        if has_unused_parts {
+            // From now on, no holder accepts another completion, which might name these parts.
+            for holder in view.ring.holders(position) {
+                let done = intent_row(position, upload, IntentRow::Done);
+                cx.commit(holder, Batch::new(cx.now().wall, vec![done])).await?;
+            }
+        }
+        if named.is_empty() || has_unused_parts {
             // The completion may have been applied on replicas that were not asked.
             named = named_anywhere(cx, view, listed).await?;
         }

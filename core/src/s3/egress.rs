@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{
     error::S3Error,
     in_flight::Trip,
+    manifest::Manifest,
     object::row::torn,
     sse::{Opener, Salt},
 };
@@ -16,14 +17,8 @@ use crate::{
     flow::{Either, Window, either},
     id::{Hash, Position, VersionId},
     quorum,
-    store::{Answer, Read, Table},
-    table::{
-        self,
-        block::BlockListRow,
-        key,
-        object::{Data, Parts},
-        upload::{ManifestPart, ManifestRow},
-    },
+    store::{Read, Table},
+    table::{self, block::BlockListRow, key, object::Data, upload::ManifestPart},
     task::{Cx, Reason, Wait},
     time::Instant,
     view::View,
@@ -44,7 +39,7 @@ const PAGE: usize = 256;
 pub enum Source {
     /// In blocks under one data ID. With a salt, they are encrypted.
     Blocks(Data, Option<Salt>),
-    Parts(Parts),
+    Parts(Manifest),
 }
 
 /// The part of a block within a range.
@@ -88,7 +83,7 @@ struct Run {
 
 #[derive(Debug)]
 struct PartList {
-    of: Parts,
+    of: Manifest,
     pages: u16,
     next_page: u16,
     parts: VecDeque<ManifestPart>,
@@ -111,11 +106,12 @@ impl Pieces {
                 run.learn(known);
                 (Some(run), None)
             }
-            Source::Parts(parts) => {
+            Source::Parts(manifest) => {
+                let parts = &manifest.parts;
                 // The page that contains the part of the first byte.
                 let page = parts.pages.partition_point(|begin| *begin <= range.start);
                 let list = PartList {
-                    of: parts.clone(),
+                    of: manifest.clone(),
                     pages: u16::try_from(parts.pages.len()).unwrap_or(u16::MAX),
                     next_page: u16::try_from(page.saturating_sub(1)).unwrap_or(u16::MAX),
                     parts: VecDeque::new(),
@@ -154,7 +150,7 @@ impl Pieces {
                 if list.next_page >= list.pages {
                     return Err(short());
                 }
-                let page = manifest_page(cx, view, self.position, &list.of, list.next_page);
+                let page = list.of.read_page(cx, view, self.position, list.next_page);
                 list.parts = page.await?.into();
                 list.next_page += 1;
             }
@@ -229,36 +225,6 @@ impl Run {
         let salt = self.salt.map(|salt| (salt, from - self.base));
         Ok(Some(Piece { block: row.block, len: row.len, skip, take, salt }))
     }
-}
-
-/// Reads one page of the parts of a completed upload.
-pub async fn manifest_page(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    parts: &Parts,
-    page: u16,
-) -> Result<Vec<ManifestPart>, PeerError> {
-    let read = Read::Get(vec![(Table::Manifest, key::manifest(position, parts.upload, page))]);
-    let fits = |row: &ManifestRow| parts.completion.is_none() || row.completion == parts.completion;
-    let mut row = manifest_row(quorum::read(cx, view, position, read.clone()).await?)?;
-    if !row.as_ref().is_some_and(fits) {
-        // An unacknowledged completion may be known to only one of two replicas, and the other one answered. Or this
-        // page belongs to a newer, acknowledged completion with other parts.
-        row = manifest_row(quorum::read_from_write_quorum(cx, view, position, read).await?)?;
-    }
-    let row = row.ok_or_else(|| torn(Table::Manifest, "a page of the manifest is missing"))?;
-    if !fits(&row) {
-        // The object's row changed before its manifest was read.
-        return Err(PeerError::Busy);
-    }
-    Ok(row.parts)
-}
-
-fn manifest_row(answer: Answer) -> Result<Option<ManifestRow>, PeerError> {
-    let value = answer.into_values().pop().flatten();
-    let row = value.map(|value| table::decode(Table::Manifest, &value));
-    row.transpose().map_err(PeerError::Store)
 }
 
 pub(crate) async fn scan(

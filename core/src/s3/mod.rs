@@ -19,6 +19,7 @@ pub(crate) mod event;
 mod health;
 mod in_flight;
 pub mod list;
+pub mod manifest;
 pub(crate) mod moving;
 pub mod multipart;
 pub mod object;

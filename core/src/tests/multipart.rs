@@ -6,6 +6,8 @@ use super::{bytes, get, put, spread};
 use crate::{
     domain::data::intent_row,
     id::{Position, VersionId},
+    job::{Job, Verdict},
+    level::Level,
     store::Table,
     table::upload::IntentRow,
     testing::{
@@ -176,13 +178,40 @@ fn a_completion_with_other_parts_is_not_mixed_with_one_before_it() {
     for at in 0..3 {
         assert_eq!(get(&mut cluster, at, "big"), Ok(bytes(3000)), "at {at}");
     }
-    let rows = |at: usize| {
-        let rows = cluster.hosts[at].store.rows(Table::Manifest);
-        rows.map(|(_, value)| value.to_vec()).collect::<Vec<_>>()
-    };
-    let merged =
-        crate::table::merge::encoded(Table::Manifest, rows(2).remove(0), rows(0).remove(0));
-    assert_eq!(merged.as_ref(), Ok(&rows(0)[0]), "the acknowledged one stays, in whatever order");
+}
+
+/// Completes an upload twice in a bucket with versioning. The first completion has a part of 2500 bytes and reaches one
+/// replica. Returns the result of a GET of each version, newest first.
+fn complete_twice(level: Level, second_len: usize) -> Vec<Result<Vec<u8>, String>> {
+    let mut cluster = Cluster::replicated(3);
+    cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = level);
+    super::versions::enable(&mut cluster);
+    let (id, _) = half_completed(&mut cluster);
+    cluster.down(&[2]);
+    let second = etag(&part(&mut cluster, 0, &id, 1, bytes(second_len)));
+    assert_eq!(complete(&mut cluster, 1, &id, &[second]).outcome(), "200");
+    cluster.down(&[]);
+    for job in [Job::Sync, Job::Queue] {
+        (0..3).for_each(|at| assert_ne!(cluster.run(at, job), Verdict::Failed));
+    }
+    let listing = cluster.ask(0, Ask::get("/bucket?versions"));
+    let ids = listing.elements("VersionId").into_iter().take(2);
+    ids.map(|id| get(&mut cluster, 0, &format!("big?versionId={id}"))).collect()
+}
+
+#[test]
+fn each_completion_of_an_upload_leaves_a_readable_version() {
+    for len in [2500, 3000] {
+        assert_eq!(complete_twice(Level::CURRENT, len), [Ok(bytes(len)), Ok(bytes(2500))]);
+    }
+}
+
+/// As release 0.2.0 has stored them.
+#[test]
+fn versions_that_share_a_manifest_are_readable_if_their_parts_are_equal() {
+    assert_eq!(complete_twice(Level(2), 2500), [Ok(bytes(2500)), Ok(bytes(2500))]);
+    let lost = Err("500 InternalError".to_owned());
+    assert_eq!(complete_twice(Level(2), 3000), [Ok(bytes(3000)), lost]);
 }
 
 /// A client that is told that its upload is complete finds the object.

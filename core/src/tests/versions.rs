@@ -10,7 +10,7 @@ use crate::testing::{
     cluster::{Cluster, Fate, layout},
 };
 
-fn enable(cluster: &mut Cluster) {
+pub(super) fn enable(cluster: &mut Cluster) {
     set(cluster, "Enabled");
 }
 

@@ -152,7 +152,13 @@ fn a_row_that_comes_late_is_told_whether_it_stood_here() {
 #[test]
 fn what_a_loser_had_is_dropped_whichever_comes_first() {
     let winner = || object(9, Content::Inline(meta(1)));
-    let parts = Parts { upload: version(3), count: 1, pages: vec![0], completion: None };
+    let parts = Parts {
+        upload: version(3),
+        count: 1,
+        pages: vec![0],
+        completion: None,
+        has_own_pages: false,
+    };
     let losers = [
         (
             blocks(10, 4),

@@ -369,9 +369,7 @@ pub async fn whole(
 /// The read of the manifest and the closed upload, if the object has parts.
 fn parts_read(position: Position, row_key: &[u8], row: &ObjectRow) -> Option<Read> {
     let Content::Parts(_, parts) = &row.content else { return None };
-    let pages = (0..).zip(&parts.pages);
-    let pages =
-        pages.map(|(page, _)| (Table::Manifest, key::manifest(position, parts.upload, page)));
+    let pages = parts.page_keys(position).map(|key| (Table::Manifest, key));
     let current = key::current(row_key).filter(|_| key::is_version(row_key));
     let row_key = current.as_deref().unwrap_or(row_key);
     let upload = (Table::Upload, key::upload_beside(row_key, parts.upload));

@@ -239,7 +239,7 @@ impl Copier {
         let old = Target::at(mover.id, self.shard, copy.target.key());
         let new = Upload { target: copy.target.clone(), id: parts.upload };
         let numbers = || (0..).take(parts.pages.len());
-        let page = |page| (Table::Manifest, key::manifest(old.position, parts.upload, page));
+        let page = |page| (Table::Manifest, parts.page_key(old.position, page));
         let upload = (Table::Upload, key::upload_beside(&old.row_key, parts.upload));
         let mut values = source.get(numbers().map(page).chain([upload]).collect()).await?;
         if values.pop().flatten().is_some() {
@@ -257,7 +257,7 @@ impl Copier {
         self.parts(mover, copy, named).await?;
         let position = new.target.position;
         for (number, page) in &pages {
-            copy.ops.push(Op::merge(key::manifest(position, parts.upload, *number), page));
+            copy.ops.push(Op::merge(parts.page_key(position, *number), page));
         }
         copy.ops.push(intent_row(position, parts.upload, IntentRow::Done));
         copy.names.push(parts.upload);

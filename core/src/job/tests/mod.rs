@@ -244,7 +244,8 @@ fn completion(object: Vec<u8>, upload: VersionId, made: VersionId) -> Vec<Op> {
     let part = part_of(made);
     let parts = vec![ManifestPart { number: 1, offset: 0, part }];
     let page = ManifestRow { parts, completion: Some(made) };
-    let parts = Parts { upload, count: 1, pages: vec![0], completion: Some(made) };
+    let parts =
+        Parts { upload, count: 1, pages: vec![0], completion: Some(made), has_own_pages: false };
     let content = Content::Parts(Meta { size: 1, ..Meta::default() }, parts);
     let row = ObjectRow::new(made, content);
     vec![Op::merge(key::manifest(position, upload, 0), &page), Op::merge(object, &row)]

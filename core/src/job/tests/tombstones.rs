@@ -292,7 +292,8 @@ pub(super) fn part(number: u64) -> PartRow {
 /// An upload of two parts, of which the object is made of the first.
 pub(super) fn completed() -> Vec<Op> {
     let named = ManifestPart { number: 1, offset: 0, part: part(5) };
-    let parts = Parts { upload: id(3), count: 1, pages: vec![0], completion: None };
+    let parts =
+        Parts { upload: id(3), count: 1, pages: vec![0], completion: None, has_own_pages: false };
     let meta = Meta { size: 2, ..Meta::default() };
     vec![
         merge(

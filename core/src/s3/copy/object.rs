@@ -18,9 +18,10 @@ use crate::{
     s3::{
         access, acl, block_writer,
         call::{Call, Response, Target},
-        egress::{Pieces, Source, manifest_page},
+        egress::{Pieces, Source},
         error::{Code, S3Error},
         event,
+        manifest::Manifest,
         multipart::{
             ChecksumXml,
             parts::{self, PART_LEN_MAX},
@@ -185,10 +186,7 @@ async fn checksum(
     if !algorithm.allows(scope) {
         return Ok((None, Some(algorithm)));
     }
-    let mut all = Vec::with_capacity(usize::from(parts.count));
-    for page in (0..).take(parts.pages.len()) {
-        all.extend(manifest_page(cx, &call.view, from.position, parts, page).await?);
-    }
+    let all = Manifest::new(source, parts).read_all(cx, &call.view, from.position).await?;
     let combined = parts::checksum(&all, ChecksumKind { algorithm, scope });
     let compute = combined.is_none().then_some(algorithm);
     Ok((combined, compute))
@@ -268,7 +266,7 @@ async fn attempt(
             copy.refer(pieces, new, compute).await?
         }
         (Content::Parts(_, parts), _) if new.size > 0 => {
-            let source = Source::Parts(parts.clone());
+            let source = Source::Parts(Manifest::new(&new, parts));
             let pieces = Pieces::new(from.position, &source, new.size, 0..new.size, &[]);
             copy.refer(pieces, new, compute).await?
         }

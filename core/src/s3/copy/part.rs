@@ -20,6 +20,7 @@ use crate::{
         call::{Call, Response, Target},
         egress::{Pieces, Source},
         error::{Code, S3Error},
+        manifest::Manifest,
         multipart::{
             ChecksumXml, named,
             parts::PART_LEN_MAX,
@@ -97,7 +98,7 @@ async fn attempt(
     let position = upload.target.position;
     let source = match &stored.row.content {
         Content::Blocks(_, data) => Some(Source::Blocks(*data, salt)),
-        Content::Parts(_, parts) => Some(Source::Parts(parts.clone())),
+        Content::Parts(meta, parts) => Some(Source::Parts(Manifest::new(meta, parts))),
         Content::Inline(_) | Content::Deleted | Content::Marker => None,
     };
     let ingested = match source {

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
     domain::{data::intent_row, upload::Upload},
+    level::Item,
     quorum,
     s3::{
         access,
@@ -30,7 +31,6 @@ use crate::{
     },
     store::Guard,
     table::{
-        key,
         object::{Content, MarkValues, Meta, ObjectRow, Parts},
         upload::{IntentRow, ManifestPart, PartRow, RowRef, UploadOptions, UploadRow},
     },
@@ -145,15 +145,14 @@ fn batch(
     }
     let count = u16::try_from(chosen.len()).expect("numbers ascend and end at 10,000");
     let closed = UploadRow::Closed { etag: Some(meta.etag.clone()) };
-    let (rows, pages) = parts::pages(chosen);
-    let key = |page| key::manifest(position, upload.id, page);
-    let manifest = rows.into_iter().zip(0..).map(|(row, page)| (key(page), row)).collect();
+    let (manifest, pages) = parts::pages(chosen);
     let mut ops = vec![upload.merge(&closed)];
     if !sole {
         // From now on rows of its parts are void, also where this batch comes late.
         ops.push(intent_row(position, upload.id, IntentRow::Done));
     }
-    let parts = Parts { upload: upload.id, count, pages, completion: None };
+    let has_own_pages = view.check_level(Item::Field { of: "Parts", name: "k" }).is_ok();
+    let parts = Parts { upload: upload.id, count, pages, completion: None, has_own_pages };
     let content = Content::Parts(meta, parts);
     Write { content, marks, inline: None, guards, ops, manifest, request: None }
 }

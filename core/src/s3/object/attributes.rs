@@ -8,8 +8,8 @@ use crate::{
     s3::{
         call::{Call, Response, Target},
         date,
-        egress::manifest_page,
         error::S3Error,
+        manifest::Manifest,
         multipart::ChecksumXml,
         object::{
             conditions::{self, Current, Verdict},
@@ -20,7 +20,7 @@ use crate::{
         sse, xml,
     },
     table::{
-        object::{Content, Parts},
+        object::Content,
         upload::{ManifestPart, ManifestRow},
     },
     task::Cx,
@@ -88,7 +88,9 @@ pub(crate) async fn get_object_attributes(cx: Cx, call: &Call) -> Result<Respons
         Content::Deleted | Content::Marker | Content::Inline(_) | Content::Blocks(..) => None,
     };
     let object_parts = match parts {
-        Some(parts) if wants("ObjectParts") => Some(page_of_parts(cx, call, &target, parts).await?),
+        Some(parts) if wants("ObjectParts") => {
+            Some(page_of_parts(cx, call, &target, &Manifest::new(meta, parts)).await?)
+        }
         Some(_) | None => None,
     };
     let checksum = meta.checksum.as_ref().filter(|_| wants("Checksum"));
@@ -125,8 +127,9 @@ async fn page_of_parts(
     cx: Cx,
     call: &Call,
     target: &Target,
-    parts: &Parts,
+    manifest: &Manifest,
 ) -> Result<PartsElement, S3Error> {
+    let parts = &manifest.parts;
     let max_parts = number(call, "x-amz-max-parts", MAX_PARTS)?.min(MAX_PARTS);
     let marker = number(call, "x-amz-part-number-marker", 0)?;
     let mut element = PartsElement {
@@ -144,7 +147,7 @@ async fn page_of_parts(
         let (page, at) =
             (usize::from(number) / ManifestRow::PAGE, usize::from(number) % ManifestRow::PAGE);
         let page = u16::try_from(page).expect("20 pages hold all parts");
-        let rows = manifest_page(cx, &call.view, target.position, parts, page).await?;
+        let rows = manifest.read_page(cx, &call.view, target.position, page).await?;
         for part in rows.iter().skip(at).take(usize::from(end - number)) {
             number += 1;
             element.parts.push(part_element(number, part));

@@ -30,11 +30,7 @@ use crate::{
         },
     },
     store::{Guard, Read, Table},
-    table::{
-        self,
-        object::{Content, Marks, ObjectRow},
-        upload::ManifestRow,
-    },
+    table::object::{Content, Marks, ObjectRow},
     task::Cx,
     time::{Stamp, Timestamp},
     view::View,
@@ -364,13 +360,11 @@ impl Attempt<'_> {
     }
 
     fn proposal(&self, base: Option<&ObjectRow>, ballot: VersionId) -> Proposal {
-        let Write { mut content, marks, inline: payload, manifest, .. } = self.write.clone();
+        let Write { mut content, marks, inline: payload, manifest: pages, .. } = self.write.clone();
+        let mut manifest = Vec::new();
         if let Content::Parts(_, parts) = &mut content {
-            parts.completion = Some(self.id);
+            manifest = parts.mark_completion(self.register.target.position, self.id, &pages);
         }
-        let page =
-            |(key, page)| (key, table::encode(&ManifestRow { completion: Some(self.id), ..page }));
-        let manifest = manifest.into_iter().map(page).collect();
         let oldest = self.register.oldest(ballot);
         let row = ObjectRow::conditional(self.id, content, base, ballot, oldest);
         let mut row = row.by_request(self.condition.request);

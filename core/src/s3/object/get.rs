@@ -10,6 +10,7 @@ use crate::{
         call::{Body, Call, Response, Target},
         egress::{Egress, Pieces, Source},
         error::{Code, S3Error},
+        manifest::Manifest,
         object::{
             conditions::{self, Current, Verdict},
             expiration, lock, meta,
@@ -245,7 +246,7 @@ async fn body(
             }));
         }
         Content::Blocks(_, data) => Source::Blocks(*data, meta.sse.map(|sse| sse.salt)),
-        Content::Parts(_, parts) => Source::Parts(parts.clone()),
+        Content::Parts(_, parts) => Source::Parts(Manifest::new(meta, parts)),
     };
     let pieces = Pieces::new(target.position, &source, meta.size, range, &stored.blocks);
     let egress = Egress::begin(cx, &call.view, pieces, call.signer.is_none(), opener).await?;

@@ -5,11 +5,11 @@ use std::ops::Range;
 use crate::{
     s3::{
         call::{Call, Target},
-        egress::manifest_page,
         error::{Code, S3Error},
+        manifest::Manifest,
     },
     table::{
-        object::{Content, Parts},
+        object::Content,
         upload::{ManifestPart, ManifestRow},
     },
     task::Cx,
@@ -67,8 +67,10 @@ pub async fn find(
         Content::Deleted | Content::Marker | Content::Inline(_) | Content::Blocks(..) => {
             (number == 1).then_some(AskedPart::Whole)
         }
-        Content::Parts(_, parts) => {
-            in_manifest(cx, view, target, parts, number).await?.map(AskedPart::Of)
+        Content::Parts(meta, parts) => {
+            in_manifest(cx, view, target, &Manifest::new(meta, parts), number)
+                .await?
+                .map(AskedPart::Of)
         }
     };
     found.ok_or_else(|| {
@@ -81,15 +83,15 @@ async fn in_manifest(
     cx: Cx,
     view: &View,
     target: &Target,
-    parts: &Parts,
+    manifest: &Manifest,
     number: u16,
 ) -> Result<Option<ManifestPart>, S3Error> {
     // The parts of an object are counted. Those of its upload may have had other numbers.
     let at = usize::from(number - 1);
-    if number > parts.count {
+    if number > manifest.parts.count {
         return Ok(None);
     }
     let page = u16::try_from(at / ManifestRow::PAGE).expect("20 pages hold all parts");
-    let rows = manifest_page(cx, view, target.position, parts, page).await?;
+    let rows = manifest.read_page(cx, view, target.position, page).await?;
     Ok(rows.into_iter().nth(at % ManifestRow::PAGE))
 }

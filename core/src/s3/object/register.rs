@@ -149,8 +149,7 @@ impl Register<'_> {
     pub(super) async fn publish(&self, proposal: Proposal) -> Result<(), S3Error> {
         let target = self.target;
         let Proposal { row, payload, manifest } = proposal;
-        let page = |(key, value)| Op::Merge { table: Table::Manifest, key, value, inline: None };
-        let mut ops: Vec<Op> = manifest.into_iter().map(page).collect();
+        let mut ops: Vec<Op> = manifest.into_iter().map(row::merge_page).collect();
         match &row.content {
             Content::Deleted | Content::Marker | Content::Inline(_) => {}
             Content::Blocks(_, data) => {

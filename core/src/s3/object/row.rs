@@ -118,9 +118,8 @@ pub struct Write {
     pub guards: Vec<Guard>,
     /// Changes committed in the same batch.
     pub ops: Vec<Op>,
-    /// The manifest pages and their keys, for [`Content::Parts`] of an upload that is being completed. The write marks
-    /// pages and content with the version of this completion.
-    pub manifest: Vec<(Vec<u8>, ManifestRow)>,
+    /// The manifest pages, for [`Content::Parts`] of an upload that is being completed.
+    pub manifest: Vec<ManifestRow>,
     /// Identifies the client's request, if it has a condition.
     pub request: Option<u64>,
 }
@@ -400,15 +399,18 @@ fn batch(cx: Cx, target: &Target, attempt: Attempt, guards: Vec<Guard>, write: &
     let row = attempt.row(target, write.content.clone());
     let (version, mut row) = (attempt.version, row.checked_for(write.request));
     row.marks = Marks::new(version.stamp(), write.marks.clone());
+    let mut ops = Vec::new();
     if let (Content::Parts(_, parts), false) = (&mut row.content, write.manifest.is_empty()) {
-        parts.completion = Some(version);
+        let pages = parts.mark_completion(target.position, version, &write.manifest);
+        ops.extend(pages.into_iter().map(merge_page));
     }
-    let manifest = write.manifest.iter().map(|(key, page)| {
-        Op::merge(key.clone(), &ManifestRow { completion: Some(version), ..page.clone() })
-    });
-    let mut ops: Vec<Op> = manifest.chain(write.ops.iter().cloned()).collect();
+    ops.extend(write.ops.iter().cloned());
     ops.extend(attempt.ops(target, &row, write.inline.clone()));
     Batch { guards, ..Batch::new(cx.now().wall, ops) }
+}
+
+pub(super) fn merge_page((key, value): (Vec<u8>, Vec<u8>)) -> Op {
+    Op::Merge { table: Table::Manifest, key, value, inline: None }
 }
 
 async fn commit(

@@ -331,7 +331,10 @@ fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
     }
     let count = listed.len() as u16;
     let meta = Meta { size: all.len() as u64, etag: format!("e-{count}"), ..Meta::default() };
-    let content = Content::Parts(meta, Parts { upload, count, pages, completion: None });
+    let content = Content::Parts(
+        meta,
+        Parts { upload, count, pages, completion: None, has_own_pages: false },
+    );
     let version = VersionId::new(Stamp::from_wall(host.now.wall), [0; 8]);
     ops.extend(merges(&target.row_key, &ObjectRow::new(version, content), None));
     host.change(ops);

@@ -136,6 +136,16 @@ pub fn manifest(position: Position, upload: VersionId, page: u16) -> Vec<u8> {
     concat(&[&position.0.to_be_bytes(), &upload.0, &page.to_be_bytes()])
 }
 
+/// `Manifest`, for a page that belongs to one completion alone.
+pub fn completion_page(
+    position: Position,
+    upload: VersionId,
+    page: u16,
+    completion: VersionId,
+) -> Vec<u8> {
+    concat(&[&manifest(position, upload, page), &completion.0])
+}
+
 /// `Intent`: position and the id of the data being written.
 pub fn intent(position: Position, data: VersionId) -> Vec<u8> {
     concat(&[&position.0.to_be_bytes(), &data.0])

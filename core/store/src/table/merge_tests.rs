@@ -51,7 +51,10 @@ fn object() -> impl Strategy<Value = ObjectRow> {
         (meta(), version(), 0..2_u32)
             .prop_map(|(meta, data, block_max)| Content::Blocks(meta, Data { data, block_max })),
         (meta(), version()).prop_map(|(meta, upload)| {
-            Content::Parts(meta, Parts { upload, count: 1, pages: vec![0], completion: None })
+            Content::Parts(
+                meta,
+                Parts { upload, count: 1, pages: vec![0], completion: None, has_own_pages: false },
+            )
         }),
     ];
     let tags = lww(btree_map("[ab]", "[ab]?", 0..3));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mews_base::{
     checksum::Checksum,
-    id::VersionId,
+    id::{Position, VersionId},
     time::{Stamp, Timestamp},
 };
 use serde::{
@@ -12,7 +12,7 @@ use serde::{
     de::{IgnoredAny, MapAccess, Visitor},
 };
 
-use super::{access::Lww, key, lock::Lock, public::Acl};
+use super::{access::Lww, key, lock::Lock, public::Acl, upload::ManifestRow};
 use crate::{StoreError, Table};
 
 /// The value of a row in [`Table::Object`].
@@ -410,6 +410,39 @@ pub struct Parts {
     /// releases.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub completion: Option<VersionId>,
+    /// Whether the keys of the pages end with the completion, so that no other one replaces them. Below level 3, all
+    /// completions of an upload share their keys.
+    #[serde(rename = "k", default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_pages: bool,
+}
+
+impl Parts {
+    /// The key of a page of the manifest.
+    pub fn page_key(&self, position: Position, page: u16) -> Vec<u8> {
+        match self.completion.filter(|_| self.has_own_pages) {
+            Some(completion) => key::completion_page(position, self.upload, page, completion),
+            None => key::manifest(position, self.upload, page),
+        }
+    }
+
+    /// The keys of all pages of the manifest.
+    pub fn page_keys(&self, position: Position) -> impl Iterator<Item = Vec<u8>> {
+        (0..).take(self.pages.len()).map(move |page| self.page_key(position, page))
+    }
+
+    /// Records the completion that writes these pages, here and in them. Returns the encoded pages with their keys.
+    pub fn mark_completion(
+        &mut self,
+        position: Position,
+        completion: VersionId,
+        pages: &[ManifestRow],
+    ) -> Vec<(Vec<u8>, Vec<u8>)> {
+        self.completion = Some(completion);
+        let encode = |page: &ManifestRow| {
+            super::encode(&ManifestRow { completion: self.completion, ..page.clone() })
+        };
+        self.page_keys(position).zip(pages.iter().map(encode)).collect()
+    }
 }
 
 impl Content {

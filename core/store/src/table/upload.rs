@@ -98,8 +98,8 @@ pub struct OpenUploadRow {
 
 /// One page of a completed object's parts, in order: a row of [`Table::Manifest`].
 ///
-/// A completion that was never answered may have been applied on some replicas, and be retried with other parts. The
-/// later version wins, as it does in the object's row.
+/// An upload may be completed more than once, also with other parts. Each completion has pages of its own, which never
+/// change ([`Parts::has_own_pages`](super::object::Parts::has_own_pages)). Of shared pages, the later one wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestRow {
     /// At most [`ManifestRow::PAGE`].
