@@ -5,9 +5,12 @@ use std::time::Duration;
 use super::{
     bytes, contest::asked_through_gateways, get, orders::by_chance, put, superseded::delete_many,
 };
-use crate::testing::{
-    Ask,
-    cluster::{Cluster, Fate, layout},
+use crate::{
+    job::{Job, Verdict},
+    testing::{
+        Ask,
+        cluster::{Cluster, Fate, layout},
+    },
 };
 
 pub(super) fn enable(cluster: &mut Cluster) {
@@ -281,6 +284,39 @@ fn a_node_that_has_missed_the_change_replaces_no_version() {
         assert!(["200", "204"].contains(&&*cluster.ask(2, ask).outcome()));
         let versions = list(&mut cluster, 1);
         assert!(versions.contains(&b) && versions.contains(&"null".to_owned()), "{versions:?}");
+        assert_first_version_stays(&mut cluster, b"a");
+    }
+}
+
+/// Compares all replicas. Then each has the version with these bytes.
+fn assert_first_version_stays(cluster: &mut Cluster, body: &[u8]) {
+    for job in [Job::Sync, Job::Sync, Job::Queue] {
+        (0..3).for_each(|at| assert_ne!(cluster.run(at, job), Verdict::Failed));
+        cluster.pass(Duration::from_secs(3600));
+    }
+    for at in 0..3 {
+        let ids = list(cluster, at);
+        let mut bodies = ids.iter().map(|id| get(cluster, at, &format!("k?versionId={id}")));
+        assert!(bodies.any(|found| found.as_deref() == Ok(body)), "node {at} lists {ids:?}");
+    }
+}
+
+#[test]
+fn a_failed_write_of_a_node_that_was_cut_off_replaces_no_version() {
+    for ask in [Ask::put("/bucket/k", "refused"), Ask::new("DELETE", "/bucket/k")] {
+        for (len, is_written_again) in [(1, false), (1, true), (9000, false), (9000, true)] {
+            let mut cluster = Cluster::replicated(3);
+            put(&mut cluster, 0, "k", bytes(len));
+            cluster.down(&[2]);
+            enable(&mut cluster);
+            assert_eq!(cluster.ask(2, ask.clone()).status, 503);
+            cluster.pass(Duration::from_secs(1));
+            cluster.down(&[]);
+            if is_written_again {
+                write(&mut cluster, 0, "b");
+            }
+            assert_first_version_stays(&mut cluster, &bytes(len));
+        }
     }
 }
 

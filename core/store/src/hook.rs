@@ -11,7 +11,7 @@ use super::{
     digest::SHARDED,
     is_damaged,
     read::{payload_of, position_of},
-    versions::{is_current, is_shared, look_for_null, needs_promotion, promote},
+    versions::{is_current, is_shared, keep_loser, look_for_null, needs_promotion, promote},
 };
 use crate::table::{
     self,
@@ -161,7 +161,7 @@ fn lost(
     winner: &ObjectRow,
     inline: Option<&[u8]>,
 ) -> Result<(), StoreError> {
-    match loser.kept(row_key, winner.slot.is_some() || winner.leaves_none()) {
+    match keep_loser(&*body.writer, row_key, loser, winner)? {
         Some((version_key, version)) => {
             body.merge(Table::Object, &version_key, &table::encode(&version), inline)
         }

@@ -4,22 +4,71 @@ use std::time::Duration;
 
 use super::{Snapshot, StoreError, Table, apply::Body, hook::short_key, is_damaged};
 use crate::table::{
-    self, key,
+    self,
+    access::BucketRow,
+    key,
     merge::Merged,
     object::{self, Content, ObjectRow, Slot},
     queue::QueueItem,
 };
 
-/// Makes a version with an ID of a row without a slot that has replaced one with a slot. Its writer has missed that the
-/// bucket has versioning, so most replicas have refused the write. It must not take the place of the null version.
+/// Whether the writer of a row has missed that versioning is enabled: the row is younger than that, and has no ID. Most
+/// replicas have refused such a write. It must not cost the version that it replaces.
+pub(super) fn has_missed_versioning(
+    snapshot: &dyn Snapshot,
+    row_key: &[u8],
+    row: &ObjectRow,
+) -> Result<bool, StoreError> {
+    let deletes_by_id = row.content == Content::Deleted && row.ballot().is_some();
+    if row.slot == Some(Slot::Id) || deletes_by_id {
+        return Ok(false);
+    }
+    let id = key::bucket_of(row_key).ok_or_else(|| short_key(Table::Object, row_key))?;
+    let value = snapshot.get(Table::Bucket, &id.0)?;
+    let Some(value) = value.filter(|value| !is_damaged(Table::Bucket, value)) else {
+        return Ok(false);
+    };
+    let bucket: BucketRow = table::decode(Table::Bucket, &value)?;
+    Ok(bucket.slot() == Some(Slot::Id) && row.version.stamp().wall() > bucket.versioning.at.wall())
+}
+
+/// The row that keeps a version which has lost against `winner`, and its key. `None` if the version is gone.
+pub(super) fn keep_loser(
+    snapshot: &dyn Snapshot,
+    row_key: &[u8],
+    loser: &ObjectRow,
+    winner: &ObjectRow,
+) -> Result<Option<(Vec<u8>, ObjectRow)>, StoreError> {
+    let kept = loser.kept(row_key, winner.slot.is_some() || winner.leaves_none());
+    let is_lost =
+        kept.is_none() && loser.content.meta().is_some() && loser.version != winner.version;
+    if !is_lost || !has_missed_versioning(snapshot, row_key, winner)? {
+        return Ok(kept);
+    }
+    if !key::is_version(row_key) {
+        return Ok(loser.kept(row_key, true));
+    }
+    // The refused write has become the null version on a replica that knew no better.
+    let current = key::current(row_key).ok_or_else(|| short_key(Table::Object, row_key))?;
+    Ok(ObjectRow { slot: Some(Slot::Id), ..loser.clone() }.kept(&current, true))
+}
+
+/// Makes a version with an ID of a row without a slot that has replaced another one in a bucket with versioning. It must
+/// not take the place of the null version.
 pub(super) fn give_slot(
     body: &mut Body<'_>,
     row_key: &[u8],
     Merged { before, incoming, after, .. }: &Merged<ObjectRow>,
 ) -> Result<(), StoreError> {
-    let is_versioned = |row: &ObjectRow| row.slot.is_some();
-    let needs_slot = !key::is_version(row_key) && !is_versioned(after) && !after.leaves_none();
-    if !needs_slot || !(is_versioned(incoming) || before.as_ref().is_some_and(is_versioned)) {
+    let Some(before) = before else { return Ok(()) };
+    if key::is_version(row_key) || after.slot.is_some() || after.leaves_none() {
+        return Ok(());
+    }
+    let is_versioned = incoming.slot.is_some()
+        || before.slot.is_some()
+        || (before.version != incoming.version
+            && has_missed_versioning(&*body.writer, row_key, after)?);
+    if !is_versioned {
         return Ok(());
     }
     let row = ObjectRow { slot: Some(Slot::Id), ..after.clone() };
