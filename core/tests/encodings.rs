@@ -174,7 +174,12 @@ fn uploads(samples: &mut Samples) {
     let open = UploadRow::Open(Default::default());
     check(samples, Table::Upload, "upload.open.plain", &open);
     check(samples, Table::OpenUpload, "open_upload", &OpenUploadRow { bucket: BUCKET });
-    let claim = ClaimRow { at: Timestamp(1_700_000_000_000), promised: version(6), accepted: None };
+    let claim = ClaimRow {
+        at: Timestamp(1_700_000_000_000),
+        promised: version(6),
+        accepted: None,
+        writer: None,
+    };
     check(samples, Table::Claim, "claim.promised", &claim);
     let content = Content::Inline(Meta::default());
     let row = ObjectRow::conditional(version(7), content, None, version(6), Timestamp(0));

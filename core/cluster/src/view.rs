@@ -24,6 +24,7 @@ use mews_base::{
     level::{Item, Level, LevelTooLow},
     metrics::Metrics,
 };
+use mews_store::claim::Process;
 
 /// The cluster and the configuration at one moment. Shared as `Arc<View>`.
 #[derive(Clone, Debug)]
@@ -81,6 +82,12 @@ impl View {
         Err(LevelTooLow { needed: item.level(), obstacle: obstacle.to_owned() })
     }
 
+    /// Whether a process has surely ended, because its node has started another one.
+    pub fn has_ended(&self, process: Process) -> bool {
+        let peer = self.peers.get(&process.node).map_or(0, |peer| peer.boot);
+        process.boot < if process.node == self.node { self.boot } else { peer }
+    }
+
     /// The same view for jobs that delete data. Its quorums overlap in every consistency mode. A weaker mode may cost a
     /// reader the latest write, but must never cost data.
     #[must_use]
@@ -110,6 +117,8 @@ pub struct Peer {
     pub rtt: Option<Duration>,
     /// `None` before the first comparison.
     pub clock: Option<PeerClock>,
+    /// The number of the start of its process; 0 if that is unknown.
+    pub boot: u64,
 }
 
 /// The nodes that hold each position.

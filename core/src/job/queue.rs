@@ -120,6 +120,13 @@ fn is_held(view: &View, row_key: &[u8]) -> bool {
 /// What has become of a conditional write.
 async fn fate(cx: Cx, view: &View, row_key: &[u8], claim: &[u8]) -> Result<Fate, PeerError> {
     let claim: ClaimRow = table::decode(Table::Claim, claim).map_err(PeerError::Store)?;
+    if claim.at > cx.now().wall.after(claim::LONGEST_WRITE) {
+        // Its date is from a clock that has been corrected since. A greater promise is always safe, and dates it anew.
+        let (key, ballot) = (row_key.to_vec(), claim.promised.next(claim.promised));
+        commit_local(cx, view, vec![Op::Claim { key, ballot, proposal: None, writer: None }])
+            .await?;
+        return Ok(Fate::Open);
+    }
     let row = quorum::get_local(cx, view, vec![(Table::Object, row_key.to_vec())]).await?;
     let row = row.first().and_then(Option::as_deref);
     claim.fate(cx.now().wall, row, view.config.tombstone_delay).map_err(PeerError::Store)

@@ -188,7 +188,7 @@ impl Cluster {
             let near = |other: NodeId| (u64::from(other != me), other);
             let others = (0..count).filter(|other| *other != index);
             let clock = Some(PeerClock::new(self.now.wall, self.now.mono));
-            let peer = Peer { up: true, rtt: Some(RTT), clock };
+            let peer = Peer { up: true, rtt: Some(RTT), clock, boot: 0 };
             let ring = Ring::new(active, read, &retired, self.mode, &near);
             // Who holds nothing yet has not fetched anything.
             let stores = self.layouts[&read].storage.contains(&me);

@@ -8,7 +8,7 @@ use crate::{
     store::{Table, claim::LONGEST_WRITE},
     testing::{
         Ask,
-        cluster::{Cluster, Session},
+        cluster::{Cluster, Session, node},
     },
 };
 
@@ -102,3 +102,28 @@ fn data_of_conditional_writes_stays_exactly_while_an_object_has_it() {
 
 /// If jobs ignore proposals, they drop the data of the final object with one seed in thirty.
 const SEEDS: u64 = 60;
+
+#[test]
+fn a_restart_of_its_writer_ends_the_wait_for_a_proposal() {
+    for has_restarted in [false, true] {
+        let mut cluster = asked_through_gateways(3);
+        let create = |body| Ask::put("/bucket/k", body).header("if-none-match", "*");
+        let mut writer = cluster.begin(3, create("first"));
+        // The process ends before it writes the accepted row.
+        while let Some((id, _)) =
+            writer.calls().into_iter().find(|(_, call)| !call.what.contains("object"))
+        {
+            writer.deliver(&mut cluster, id);
+        }
+        assert_eq!(get(&mut cluster, 4, "k"), Err("404 NoSuchKey".to_owned()));
+        let boot = cluster.hosts[3].view.boot + u64::from(has_restarted);
+        cluster.hosts[4].view_mut().peers.get_mut(&node(3)).unwrap().boot = boot;
+        let second = cluster.ask(4, create("second")).outcome();
+        if has_restarted {
+            assert_eq!(second, "412 PreconditionFailed");
+            assert_eq!(get(&mut cluster, 4, "k"), Ok(b"first".to_vec()));
+        } else {
+            assert_eq!(second, "503 SlowDown");
+        }
+    }
+}

@@ -111,13 +111,13 @@ impl Body<'_> {
             Op::Collect { table, key, value } => self.collect(*table, key, value),
             Op::Enqueue { due, job } => self.enqueue(*due, job),
             Op::Reap { block } => self.reap(*block),
-            Op::Claim { key, ballot, proposal } => {
+            Op::Claim { key, ballot, proposal, writer } => {
                 let claimed = claim::claim(
                     self.writer,
                     self.at,
                     key,
                     *ballot,
-                    proposal.as_ref(),
+                    proposal.as_ref().map(|found| (found, *writer)),
                     self.delays.tombstone,
                 )?;
                 self.applied.claimed = Some(Box::new(claimed));

@@ -93,6 +93,9 @@ pub enum Op {
         ballot: VersionId,
         /// The object row to accept, with its payload. `None` asks for a promise.
         proposal: Option<Found>,
+        /// The process that proposes it. `None` below level 3.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        writer: Option<crate::claim::Process>,
     },
     /// Corrects a count by the difference that [`Read::Recount`](super::Read::Recount) has found. Only on the own node.
     Correct(recount::Correction),

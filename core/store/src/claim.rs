@@ -7,7 +7,10 @@
 
 use std::time::Duration;
 
-use mews_base::{id::VersionId, time::Timestamp};
+use mews_base::{
+    id::{NodeId, VersionId},
+    time::Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{CLAIMS_KEY, Found, Op, StoreError, Table, Writer, is_damaged, read};
@@ -20,6 +23,16 @@ use crate::table::{
 /// this time, a lost promise does no harm, and another writer may complete a proposal.
 pub const LONGEST_WRITE: Duration = Duration::from_secs(60);
 
+/// One run of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Process {
+    #[serde(rename = "n")]
+    pub node: NodeId,
+    /// The number of its start.
+    #[serde(rename = "b")]
+    pub boot: u64,
+}
+
 /// A replica's answer to [`Op::Claim`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Claimed {
@@ -30,6 +43,9 @@ pub enum Claimed {
         proposal: Option<Found>,
         /// Whether the writer of the proposal has ended, without writing the row to a quorum.
         abandoned: bool,
+        /// The writer of the proposal. If its node has started again, it has ended, too.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        writer: Option<Process>,
     },
     /// This replica has promised to refuse ballots smaller than this one.
     Refused { promised: VersionId },
@@ -48,6 +64,9 @@ pub struct ClaimRow {
     /// The last accepted proposal, and when it was accepted.
     #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
     pub accepted: Option<(Timestamp, Found)>,
+    /// The writer of that proposal.
+    #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
+    pub writer: Option<Process>,
 }
 
 pub(super) fn claim(
@@ -55,7 +74,7 @@ pub(super) fn claim(
     at: Timestamp,
     key: &[u8],
     ballot: VersionId,
-    proposal: Option<&Found>,
+    proposal: Option<(&Found, Option<Process>)>,
     tombstone: Duration,
 ) -> Result<Claimed, StoreError> {
     if check_suspension(writer, at)? {
@@ -75,26 +94,27 @@ pub(super) fn claim(
     }
     let row = read::object(key, false, &*writer)?;
     let current = row.as_ref().map(place).transpose()?;
-    let known = stored.and_then(|stored| stored.accepted);
-    let known = match known {
-        Some((_, found)) if is_void(&found, ballot.stamp().wall(), tombstone)? => None,
+    let known = match stored.and_then(|stored| Some((stored.accepted?, stored.writer))) {
+        Some(((_, found), _)) if is_void(&found, ballot.stamp().wall(), tombstone)? => None,
         known => known,
     };
-    let mut latest = None;
-    for (accepted, found) in known.into_iter().chain(proposal.map(|found| (at, found.clone()))) {
-        let place = place(&found)?;
-        if Some(place) > current && latest.as_ref().is_none_or(|(latest, _)| place > *latest) {
+    let proposed = proposal.map(|(found, proposer)| ((at, found.clone()), proposer));
+    let (mut claim, mut latest) =
+        (ClaimRow { at, promised: ballot, accepted: None, writer: None }, current);
+    for ((accepted, found), proposer) in known.into_iter().chain(proposed) {
+        let place = Some(place(&found)?);
+        if place > latest {
             // A date in the future is from a clock that has been corrected since.
-            latest = Some((place, (accepted.min(at), found)));
+            (claim.accepted, claim.writer) = (Some((accepted.min(at), found)), proposer);
+            latest = place;
         }
     }
-    let accepted = latest.map(|(_, accepted)| accepted);
-    let claim = ClaimRow { at, promised: ballot, accepted };
     writer.put(Table::Claim, key, &table::encode(&claim))?;
     let reported = claim.accepted.filter(|_| proposal.is_none());
     let abandoned =
         reported.as_ref().is_some_and(|(accepted, _)| accepted.after(LONGEST_WRITE) <= at);
-    Ok(Claimed::Granted { row, proposal: reported.map(|(_, found)| found), abandoned })
+    let writer = claim.writer.filter(|_| reported.is_some());
+    Ok(Claimed::Granted { row, proposal: reported.map(|(_, found)| found), abandoned, writer })
 }
 
 /// Whether a proposal is so old that nobody may complete it: its row may have been written and deleted again, and the
@@ -197,7 +217,12 @@ mod tests {
     }
 
     fn claimed(store: &mut MapStore, by: u64, proposal: Option<&Found>) -> Claimed {
-        let op = Op::Claim { key: KEY.to_vec(), ballot: ballot(by), proposal: proposal.cloned() };
+        let op = Op::Claim {
+            key: KEY.to_vec(),
+            ballot: ballot(by),
+            proposal: proposal.cloned(),
+            writer: None,
+        };
         *run(store, AT, op).claimed.expect("an answer to the claim")
     }
 
@@ -215,15 +240,17 @@ mod tests {
         let mut store = MapStore::default();
         assert_eq!(
             claimed(&mut store, 5, None),
-            Claimed::Granted { row: None, proposal: None, abandoned: false }
+            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None }
         );
         let refused = Claimed::Refused { promised: ballot(5) };
         assert_eq!(claimed(&mut store, 5, None), refused, "two writers never share a ballot");
         let (early, row) = (found(&write(None, 4)), found(&write(None, 5)));
         assert_eq!(claimed(&mut store, 4, Some(&early)), refused);
-        let granted = Claimed::Granted { row: None, proposal: None, abandoned: false };
+        let granted =
+            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None };
         assert_eq!(claimed(&mut store, 5, Some(&row)), granted);
-        let granted = Claimed::Granted { row: None, proposal: Some(row), abandoned: false };
+        let granted =
+            Claimed::Granted { row: None, proposal: Some(row), abandoned: false, writer: None };
         assert_eq!(claimed(&mut store, 6, None), granted);
     }
 
@@ -235,7 +262,8 @@ mod tests {
         let plain = ObjectRow::new(ballot(2), Content::Deleted);
         run(&mut store, AT, Op::merge(KEY, &plain));
         let stored = Found { row: table::encode(&plain), inline: None, blocks: Vec::new() };
-        let granted = Claimed::Granted { row: Some(stored), proposal: None, abandoned: false };
+        let granted =
+            Claimed::Granted { row: Some(stored), proposal: None, abandoned: false, writer: None };
         assert_eq!(claimed(&mut store, 3, None), granted);
     }
 
@@ -253,8 +281,9 @@ mod tests {
         assert_eq!(claim.fate(later, None, DAY), Ok(Fate::Unfinished));
         assert_eq!(claim.fate(later, Some(&row.row), DAY), Ok(Fate::Over));
         assert_eq!(claim.fate(AT, Some(&row.row), DAY), Ok(Fate::Open));
-        let op = Op::Claim { key: KEY.to_vec(), ballot: ballot(3), proposal: None };
-        let granted = Claimed::Granted { row: None, proposal: Some(row), abandoned: true };
+        let op = Op::Claim { key: KEY.to_vec(), ballot: ballot(3), proposal: None, writer: None };
+        let granted =
+            Claimed::Granted { row: None, proposal: Some(row), abandoned: true, writer: None };
         assert_eq!(run(&mut store, later, op).claimed, Some(Box::new(granted)));
     }
 
@@ -265,18 +294,28 @@ mod tests {
         claimed(&mut store, 1, Some(&found(&write(None, 1))));
         let later = AT.after(DAY);
         let ballot_then = VersionId::new(Stamp::from_wall(later), [0; 8]);
-        let op = Op::Claim { key: KEY.to_vec(), ballot: ballot_then, proposal: None };
-        let granted = Claimed::Granted { row: None, proposal: None, abandoned: false };
+        let op = Op::Claim { key: KEY.to_vec(), ballot: ballot_then, proposal: None, writer: None };
+        let granted =
+            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None };
         assert_eq!(run(&mut store, later, op).claimed, Some(Box::new(granted)));
-        let claim =
-            ClaimRow { at: AT, promised: ballot(1), accepted: Some((AT, found(&write(None, 1)))) };
+        let claim = ClaimRow {
+            at: AT,
+            promised: ballot(1),
+            accepted: Some((AT, found(&write(None, 1)))),
+            writer: None,
+        };
         assert_eq!(claim.fate(later, None, DAY), Ok(Fate::Over));
     }
 
     #[test]
     fn the_promise_for_a_deletion_ends_after_its_tombstone() {
         let row = ObjectRow::conditional(ballot(1), Content::Deleted, None, ballot(1), AT);
-        let claim = ClaimRow { at: AT, promised: ballot(1), accepted: Some((AT, found(&row))) };
+        let claim = ClaimRow {
+            at: AT,
+            promised: ballot(1),
+            accepted: Some((AT, found(&row))),
+            writer: None,
+        };
         assert_eq!(claim.fate(AT.after(LONGEST_WRITE), None, DAY), Ok(Fate::Over));
     }
 
@@ -301,9 +340,11 @@ mod tests {
         let mut store = MapStore::default();
         run(&mut store, AT, suspension(AT));
         assert_eq!(claimed(&mut store, 1, None), Claimed::Unable);
-        let claim = Op::Claim { key: KEY.to_vec(), ballot: ballot(1), proposal: None };
+        let claim =
+            Op::Claim { key: KEY.to_vec(), ballot: ballot(1), proposal: None, writer: None };
         let later = run(&mut store, AT.after(LONGEST_WRITE), claim);
-        let granted = Claimed::Granted { row: None, proposal: None, abandoned: false };
+        let granted =
+            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None };
         assert_eq!(later.claimed, Some(Box::new(granted)));
     }
 
@@ -312,9 +353,11 @@ mod tests {
         let mut store = MapStore::default();
         run(&mut store, AT.after(DAY), suspension(AT.after(DAY)));
         assert_eq!(claimed(&mut store, 1, None), Claimed::Unable);
-        let claim = Op::Claim { key: KEY.to_vec(), ballot: ballot(1), proposal: None };
+        let claim =
+            Op::Claim { key: KEY.to_vec(), ballot: ballot(1), proposal: None, writer: None };
         let later = run(&mut store, AT.after(LONGEST_WRITE), claim);
-        let granted = Claimed::Granted { row: None, proposal: None, abandoned: false };
+        let granted =
+            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None };
         assert_eq!(later.claimed, Some(Box::new(granted)));
     }
 
@@ -322,10 +365,20 @@ mod tests {
     fn a_proposal_accepted_by_a_fast_clock_is_abandoned_a_minute_after_the_correction() {
         let mut store = MapStore::default();
         let row = found(&write(None, 1));
-        let claim = |by, proposal| Op::Claim { key: KEY.to_vec(), ballot: ballot(by), proposal };
+        let claim = |by, proposal| Op::Claim {
+            key: KEY.to_vec(),
+            ballot: ballot(by),
+            proposal,
+            writer: None,
+        };
         run(&mut store, AT.after(DAY), claim(1, Some(row.clone())));
         for (by, at, abandoned) in [(2, AT, false), (3, AT.after(LONGEST_WRITE), true)] {
-            let granted = Claimed::Granted { row: None, proposal: Some(row.clone()), abandoned };
+            let granted = Claimed::Granted {
+                row: None,
+                proposal: Some(row.clone()),
+                abandoned,
+                writer: None,
+            };
             assert_eq!(run(&mut store, at, claim(by, None)).claimed, Some(Box::new(granted)));
         }
     }

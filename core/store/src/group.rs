@@ -74,7 +74,7 @@ fn size(batch: &Batch) -> usize {
             key.len() + value.len() + inline.as_ref().map_or(0, |payload| payload.len())
         }
         Op::Collect { key, value, table: _ } => key.len() + value.len(),
-        Op::Claim { key, proposal, ballot: _ } => {
+        Op::Claim { key, proposal, ballot: _, writer: _ } => {
             let payload = |found: &Found| found.inline.as_ref().map_or(0, |payload| payload.len());
             key.len()
                 + proposal.as_ref().map_or(SMALL_ROW, |found| found.row.len() + payload(found))

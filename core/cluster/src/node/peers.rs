@@ -141,6 +141,11 @@ pub(super) struct Peer {
 }
 
 impl Peer {
+    /// The number of the start of its process; 0 if that is unknown.
+    pub(super) fn boot(&self) -> u64 {
+        self.card.as_ref().map_or(0, |card| card.boot)
+    }
+
     /// A peer of which this node has just heard.
     pub(super) fn new(now: Now) -> Self {
         Self { seen: now.wall, lost: now.mono, ..Self::default() }

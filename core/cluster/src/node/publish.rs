@@ -28,7 +28,7 @@ impl Node {
                 (Some(old), Some(new)) => old.distance_to(new) < CLOCK_STEP,
                 (old, new) => old == new,
             };
-            clocks && !differs(old.rtt, peer.rtt)
+            clocks && old.boot == peer.boot() && !differs(old.rtt, peer.rtt)
         };
         let mut up = self.membership.up();
         let mut before = self.view.peers.iter().filter(|(_, peer)| peer.up);
@@ -59,13 +59,11 @@ impl Node {
     pub(super) fn publish(&mut self, now: Now) {
         let me = self.view.node;
         let members = self.layouts.brief().members.iter().filter(|id| **id != me);
-        let down = Peer { up: false, rtt: None, clock: None };
+        let down = Peer { up: false, rtt: None, clock: None, boot: 0 };
         let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down)).collect();
-        peers.extend(
-            self.membership
-                .up()
-                .map(|(id, peer)| (id, Peer { up: true, rtt: peer.rtt, clock: peer.clock })),
-        );
+        peers.extend(self.membership.up().map(|(id, peer)| {
+            (id, Peer { up: true, rtt: peer.rtt, clock: peer.clock, boot: peer.boot() })
+        }));
         let near = |id: NodeId| {
             let far = match peers.get(&id) {
                 _ if id == me => 0,

@@ -2,9 +2,13 @@
 //! replica's part.
 
 use bytes::Bytes;
-use mews_base::id::{NodeId, Position, VersionId};
+use mews_base::{
+    id::{NodeId, Position, VersionId},
+    level::Item,
+};
 use mews_store::{
     Answer, Batch, Claimed, Found, Guard, Op, Outcome, Read, Table,
+    claim::Process,
     table::{self, merge::Row, object::ObjectRow},
 };
 
@@ -93,7 +97,7 @@ pub async fn claim(
     guards: Vec<Guard>,
 ) -> Result<Claims, PeerError> {
     let sets = view.ring.write_sets(position);
-    let op = Op::Claim { key: key.to_vec(), ballot, proposal: None };
+    let op = Op::Claim { key: key.to_vec(), ballot, proposal: None, writer: None };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
     let answers = ask(cx, view, &sets, batch, grant).await;
     if !answers.are_enough(&sets, grant) {
@@ -172,7 +176,9 @@ pub async fn propose(
     let sets = view.ring.write_sets(position);
     let proposal =
         Found { row: table::encode(row), inline: payload.clone(), blocks: manifest.clone() };
-    let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal) };
+    let is_understood = view.check_level(Item::Field { of: "Op", name: "Claim.writer" }).is_ok();
+    let writer = is_understood.then_some(Process { node: view.node, boot: view.boot });
+    let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal), writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
     let answers = ask(cx, view, &sets, batch, Grant::Majority).await;
     if answers.is_majority(&sets) {
@@ -238,7 +244,9 @@ async fn ask(cx: Cx, view: &View, sets: &[Replicas<'_>], batch: Batch, grant: Gr
         let (node, answer) = open.next().await;
         let error = match answer {
             Ok(Outcome::Applied(applied)) => match applied.claimed.map(|claimed| *claimed) {
-                Some(Claimed::Granted { row, proposal, abandoned }) => {
+                Some(Claimed::Granted { row, proposal, abandoned, writer }) => {
+                    let abandoned =
+                        abandoned || writer.is_some_and(|writer| view.has_ended(writer));
                     answers.granted.push((node, row, proposal, abandoned));
                     continue;
                 }

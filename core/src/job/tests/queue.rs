@@ -135,7 +135,7 @@ fn a_damaged_object_with_a_claim_does_not_keep_the_queue() {
     let object = key::object(BucketId([1; 16]), 0, b"key");
     crate::store::Writer::put(&mut world.store, Table::Object, &object, b"?").unwrap();
     let promised = VersionId::new(Stamp::from_wall(world.now.wall), [1; 8]);
-    let claim = ClaimRow { at: world.now.wall, promised, accepted: None };
+    let claim = ClaimRow { at: world.now.wall, promised, accepted: None, writer: None };
     crate::store::Writer::put(&mut world.store, Table::Claim, &object, &encode(&claim)).unwrap();
     world.pass(DELAYS.tombstone);
     world.put_data(HERE, id(1), &[block(1)]);
@@ -153,8 +153,9 @@ fn a_tombstone_stays_until_no_conditional_write_of_its_object_can_be_completed()
     let version = VersionId::new(Stamp::from_wall(world.now.wall), [2; 8]);
     let row = ObjectRow::new(version, Content::Deleted);
     world.change(vec![Op::merge(key.clone(), &row)]);
-    let ahead = world.now.wall.after(DELAYS.tombstone * 3);
-    let claim = ClaimRow { at: ahead, promised: version, accepted: None };
+    // By a fast clock, which must not keep it for ever.
+    let ahead = world.now.wall.after(DELAYS.tombstone * 300);
+    let claim = ClaimRow { at: ahead, promised: version, accepted: None, writer: None };
     crate::store::Writer::put(&mut world.store, Table::Claim, &key, &encode(&claim)).unwrap();
     for left in [1, 0] {
         world.pass(DELAYS.tombstone * 2);
@@ -172,6 +173,7 @@ fn a_former_holder_has_no_part_in_conditional_writes() {
     let row = encode(&ObjectRow::new(version, Content::Inline(Meta::default())));
     let found = Found { row, inline: Some("".into()), blocks: Vec::new() };
     let claim = ClaimRow {
+        writer: None,
         at: cluster.now.wall,
         promised: version,
         accepted: Some((cluster.now.wall, found)),

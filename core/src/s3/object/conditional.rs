@@ -423,7 +423,7 @@ fn fate(tried: &ObjectRow, current: Option<&ObjectRow>) -> Fate {
 fn unfinished() -> S3Error {
     S3Error::new(
         Code::SlowDown,
-        "An earlier conditional write to this key has not ended. If its node has failed, it is completed after a minute. Please try again.",
+        "An earlier conditional write to this key has not ended. If its node has failed, it is completed when that is back, or after a minute. Please try again.",
     )
 }
 
