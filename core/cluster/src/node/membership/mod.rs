@@ -5,6 +5,7 @@
 //! exchanges its state with a few others; after a layout change, it does so at once.
 
 mod admission;
+mod file;
 mod places;
 mod progress;
 mod talk;
@@ -84,15 +85,6 @@ const FOREIGN: Duration = Duration::from_secs(5);
 
 /// What is said of an attempt that has reached this very node.
 const OWN_ADDRESS: &str = "this is the address of this node itself";
-
-/// The delay before changed addresses are saved, to save several at once.
-const SAVE_AFTER: Duration = Duration::from_secs(5);
-
-/// The wait after a failed save.
-const SAVE_AGAIN: Duration = Duration::from_secs(60);
-
-/// The first byte of the file of peers.
-const FORMAT: u8 = 1;
 
 /// The summary of the layouts that peers get.
 #[derive(Clone, Debug, Default)]
@@ -186,7 +178,7 @@ impl Membership {
         };
         // The file only saves time, because peers send the same. A damaged one must not prevent a start. The next save
         // replaces it.
-        match saved.map_or(Ok(Vec::new()), decode) {
+        match saved.map_or(Ok(Vec::new()), file::decode_peers) {
             Ok(known) => {
                 let own = known.iter().find(|known| known.id == me);
                 this.progress.saved_before(own.map_or(0, |own| own.progress));
@@ -221,7 +213,6 @@ impl Membership {
             return;
         }
         let peer = self.peers.entry(known.id).or_insert_with(|| Peer::new(now));
-        peer.progress = peer.progress.max(known.progress);
         let mut news = false;
         for address in known.addresses.iter().take(NAMED_ADDRESSES) {
             news |= peer.learn(address);
@@ -229,10 +220,7 @@ impl Membership {
         if news {
             self.save_soon(now);
         }
-    }
-
-    fn save_soon(&mut self, now: Now) {
-        self.save_at.get_or_insert(now.mono.after(SAVE_AFTER));
+        self.remember_progress(known.id, known.progress, now);
     }
 
     /// The admitted peers of this cluster.
@@ -265,15 +253,6 @@ impl Membership {
     pub(super) fn missed(&mut self, peer: NodeId) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.missed = true;
-        }
-    }
-
-    /// Handles the end of a save of the file of peers.
-    pub(super) fn handle_saved(&mut self, now: Now, save: EffectId, result: Result<(), String>) {
-        self.progress_saved(save, result.is_ok());
-        if let Err(reason) = result {
-            log::warn!("cannot save the peer list: {reason}");
-            self.save_at = Some(now.mono.after(SAVE_AGAIN));
         }
     }
 
@@ -566,29 +545,6 @@ impl Membership {
             self.forget(id, now, effects);
         }
     }
-
-    /// The contents of the file of peers.
-    fn encode(&self) -> Vec<u8> {
-        let known = self.peers.iter().filter(|(_, peer)| !peer.addresses.is_empty());
-        let known = known.map(|(id, peer)| Known {
-            id: *id,
-            addresses: peer.addresses.clone(),
-            progress: peer.progress,
-        });
-        let me = Known { id: self.me, addresses: Vec::new(), progress: self.progress.count() };
-        let me = Some(me).filter(|me| me.progress > 0);
-        let mut bytes = vec![FORMAT];
-        ciborium::into_writer(&known.chain(me).collect::<Vec<_>>(), &mut bytes)
-            .expect("plain data, and memory does not fail");
-        bytes
-    }
-}
-
-fn decode(bytes: &[u8]) -> Result<Vec<Known>, String> {
-    let Some((&FORMAT, mut body)) = bytes.split_first() else {
-        return Err("unknown format; it may be from a newer version of Mews".to_owned());
-    };
-    ciborium::from_reader(&mut body).map_err(|error| error.to_string())
 }
 
 fn nanos(time: Duration) -> u64 {

@@ -1,12 +1,15 @@
 //! Detects that all directories of a node were restored from a virtual machine snapshot or a backup. Such a node lacks rows, but nothing on
 //! its own disks shows it.
 //!
-//! A node in use increments a counter, saves it beside its database, and only then sends it to its peers. The peers remember the greatest
+//! A node increments a counter after its start and while it is in use, saves it beside its database, and only then sends it to its peers. The peers remember the greatest
 //! value and send it back. A node that receives a greater value than its own has lost rows.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mews_base::time::{Instant, Now};
+use mews_base::{
+    id::NodeId,
+    time::{Instant, Now},
+};
 
 use super::Membership;
 use crate::{
@@ -14,7 +17,8 @@ use crate::{
     node::{NodeEffect, StateFile, effects::Effects},
 };
 
-/// Time between two increments, each of which writes a small file. A restore to a state that is younger than this is not noticed.
+/// Time between two increments, each of which writes a small file. A restore to a state of the same run that is younger than this is
+/// not noticed.
 const EVERY: Duration = Duration::from_secs(30);
 
 /// How long a node that has just started waits for a peer's value before it trusts its own rows. Longer than a connection takes. Without
@@ -26,6 +30,8 @@ pub(in crate::node) struct Progress {
     count: u64,
     /// There may have been writes since the last increment.
     pub(in crate::node) used: bool,
+    /// The count that the last run has left.
+    at_start: u64,
     /// The time of the next increment.
     due: Instant,
     /// The counts in files that are being saved.
@@ -38,7 +44,7 @@ pub(in crate::node) struct Progress {
 
 impl Progress {
     pub(super) fn saved_before(&mut self, count: u64) {
-        self.count = count;
+        (self.count, self.at_start) = (count, count);
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -60,21 +66,31 @@ impl Membership {
     /// Increments the counter if it is time to. Not while rows are missing, because a restart must detect that again.
     pub(super) fn count_progress(&mut self, now: Now) {
         let progress = &self.progress;
-        if progress.used && progress.due <= now.mono && progress.lost.is_none() {
-            // Without peers, nobody would remember it.
-            if self.up().next().is_some() {
-                self.progress.count += 1;
-                self.progress.due = now.mono.after(EVERY);
-                self.progress.used = false;
-                self.save_at = Some(now.mono);
-            }
+        let is_due =
+            (progress.used || progress.count == progress.at_start) && progress.due <= now.mono;
+        // Without peers, nobody would remember it.
+        if is_due && progress.heard && progress.lost.is_none() && self.up().next().is_some() {
+            self.progress.count += 1;
+            self.progress.due = now.mono.after(EVERY);
+            self.progress.used = false;
+            self.save_at = Some(now.mono);
         }
+    }
+
+    /// Remembers the count of a peer. That of a start is saved at once. Later ones wait for others, to spare the disk.
+    pub(super) fn remember_progress(&mut self, id: NodeId, count: u64, now: Now) {
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| count > peer.progress) else {
+            return;
+        };
+        peer.progress = count;
+        let is_new = self.links.of(id).any(|(_, link)| now.mono < link.since.after(EVERY));
+        self.save_by(if is_new { now.mono } else { now.mono.after(EVERY) });
     }
 
     /// Saves the file of peers.
     pub(super) fn save(&mut self, effects: &mut Effects) {
         self.save_at = None;
-        let (file, bytes) = (StateFile::Peers, self.encode());
+        let (file, bytes) = (StateFile::Peers, self.encode_peers());
         let save = effects.push(NodeEffect::Save { file, bytes });
         self.progress.saving.insert(save, self.progress.count);
     }
@@ -82,8 +98,12 @@ impl Membership {
     /// Handles the end of a save. A count on disk may be sent.
     pub(super) fn progress_saved(&mut self, save: EffectId, saved: bool) {
         let count = self.progress.saving.remove(&save);
-        if let Some(count) = count.filter(|_| saved) {
-            self.card.progress = self.card.progress.max(count);
+        if let Some(count) = count.filter(|count| saved && *count > self.card.progress) {
+            self.card.progress = count;
+            if count == self.progress.at_start + 1 {
+                let up: Vec<NodeId> = self.up().map(|(id, _)| id).collect();
+                self.urgent.extend(up);
+            }
         }
     }
 

@@ -117,6 +117,23 @@ fn a_node_whose_disks_were_all_put_back_learns_it_from_its_peers() {
 }
 
 #[test]
+fn peers_remember_a_start_at_once_and_across_their_own_restart() {
+    let mut net = grown(3);
+    apply(&mut net, 0, &[0, 1, 2], 3);
+    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
+    net.run(SECOND * 60);
+    net.stop(2);
+    let backup = net.machines[2].saved.clone();
+    net.start(2);
+    net.run(SECOND * 2);
+    (0..3).for_each(|host| net.stop(host));
+    net.machines[2].saved = backup;
+    [1, 2].into_iter().for_each(|host| net.start(host));
+    net.run(SECOND * 2);
+    assert!(net.node(2).view().peers[&id(1)].up && net.node(2).view().recovering);
+}
+
+#[test]
 fn a_node_that_finds_no_peer_trusts_its_rows_after_a_while() {
     let mut net = grown(2);
     apply(&mut net, 0, &[0, 1], 2);

@@ -1,0 +1,63 @@
+//! The file of peers: their addresses and counters of progress.
+
+use std::time::Duration;
+
+use mews_base::time::{Instant, Now};
+
+use super::Membership;
+use crate::{effect::EffectId, node::gossip::Known};
+
+/// The delay before changed addresses are saved, to save several at once.
+const SAVE_AFTER: Duration = Duration::from_secs(5);
+
+/// The wait after a failed save.
+const SAVE_AGAIN: Duration = Duration::from_secs(60);
+
+/// The first byte of the file.
+const FORMAT: u8 = 1;
+
+impl Membership {
+    pub(super) fn save_soon(&mut self, now: Now) {
+        self.save_by(now.mono.after(SAVE_AFTER));
+    }
+
+    pub(super) fn save_by(&mut self, at: Instant) {
+        self.save_at = Some(self.save_at.map_or(at, |planned| planned.min(at)));
+    }
+
+    /// Handles the end of a save.
+    pub(in crate::node) fn handle_saved(
+        &mut self,
+        now: Now,
+        save: EffectId,
+        result: Result<(), String>,
+    ) {
+        self.progress_saved(save, result.is_ok());
+        if let Err(reason) = result {
+            log::warn!("cannot save the peer list: {reason}");
+            self.save_at = Some(now.mono.after(SAVE_AGAIN));
+        }
+    }
+
+    pub(super) fn encode_peers(&self) -> Vec<u8> {
+        let known = self.peers.iter().filter(|(_, peer)| !peer.addresses.is_empty());
+        let known = known.map(|(id, peer)| Known {
+            id: *id,
+            addresses: peer.addresses.clone(),
+            progress: peer.progress,
+        });
+        let me = Known { id: self.me, addresses: Vec::new(), progress: self.progress.count() };
+        let me = Some(me).filter(|me| me.progress > 0);
+        let mut bytes = vec![FORMAT];
+        ciborium::into_writer(&known.chain(me).collect::<Vec<_>>(), &mut bytes)
+            .expect("plain data, and memory does not fail");
+        bytes
+    }
+}
+
+pub(super) fn decode_peers(bytes: &[u8]) -> Result<Vec<Known>, String> {
+    let Some((&FORMAT, mut body)) = bytes.split_first() else {
+        return Err("unknown format; it may be from a newer version of Mews".to_owned());
+    };
+    ciborium::from_reader(&mut body).map_err(|error| error.to_string())
+}
