@@ -143,7 +143,12 @@ async fn delete(
         change::delete(cx, view, &target, Version::of(row)).await?
     } else {
         let id = cx.version_past(row.stamp());
-        let tombstone = table::encode(&ObjectRow::new(id, Content::Deleted));
+        // A plain one would keep the object as a version if the bucket has versioning by now.
+        let tombstone = match version_of {
+            None => ObjectRow::copy_of(row, id, Content::Deleted),
+            Some(_) => ObjectRow::new(id, Content::Deleted),
+        };
+        let tombstone = table::encode(&tombstone);
         replace(cx, view, position, Table::Object, row_key, value, tombstone).await?
     };
     if let Some(current) = version_of {

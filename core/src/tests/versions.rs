@@ -309,6 +309,7 @@ fn a_failed_write_of_a_node_that_was_cut_off_replaces_no_version() {
             put(&mut cluster, 0, "k", bytes(len));
             cluster.down(&[2]);
             enable(&mut cluster);
+            cluster.pass(Duration::from_secs(180));
             assert_eq!(cluster.ask(2, ask.clone()).status, 503);
             cluster.pass(Duration::from_secs(1));
             cluster.down(&[]);

@@ -11,7 +11,9 @@ use super::{
     digest::SHARDED,
     is_damaged,
     read::{payload_of, position_of},
-    versions::{is_current, is_shared, keep_loser, look_for_null, needs_promotion, promote},
+    versions::{
+        is_current, is_shared, keep_loser, keep_replaced, look_for_null, needs_promotion, promote,
+    },
 };
 use crate::table::{
     self,
@@ -97,15 +99,21 @@ pub(super) fn object(
         count(body, row_key, before.as_ref(), Some(after))?;
     }
     let Some(before) = before else { return Ok(()) };
-    let (loser, inline) = match before.place().cmp(&incoming.place()) {
+    let (loser, inline, kept) = match before.place().cmp(&incoming.place()) {
         Ordering::Equal => return Ok(()),
-        Ordering::Greater => (incoming, inline),
-        Ordering::Less => (before, None),
+        // Its data may be gone, so it is kept only if every replica keeps it.
+        Ordering::Greater => (incoming, inline, keep_loser(row_key, incoming, after)),
+        Ordering::Less => (before, None, keep_replaced(&*body.writer, row_key, before, after)?),
     };
     if !key::is_version(row_key) {
         note_replaced(body, row_key, before, incoming);
     }
-    lost(body, row_key, position, loser, after, inline)?;
+    match kept {
+        Some((key, version)) => {
+            body.merge(Table::Object, &key, &table::encode(&version), inline)?
+        }
+        None => drop_content(body, row_key, position, loser, Some(after))?,
+    }
     look_for_null(body, row_key, after)?;
     // That may have merged another row.
     body.is_counted = is_counted;
@@ -149,23 +157,6 @@ fn won(
             table: Table::Object,
             reason: "a payload came with an object that is not inline".to_owned(),
         }),
-    }
-}
-
-/// Keeps a row that lost as a version, if its bucket has versioning. Otherwise, drops its data.
-fn lost(
-    body: &mut Body<'_>,
-    row_key: &[u8],
-    position: Position,
-    loser: &ObjectRow,
-    winner: &ObjectRow,
-    inline: Option<&[u8]>,
-) -> Result<(), StoreError> {
-    match keep_loser(&*body.writer, row_key, loser, winner)? {
-        Some((version_key, version)) => {
-            body.merge(Table::Object, &version_key, &table::encode(&version), inline)
-        }
-        None => drop_content(body, row_key, position, loser, Some(winner)),
     }
 }
 

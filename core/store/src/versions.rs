@@ -12,15 +12,21 @@ use crate::table::{
     queue::QueueItem,
 };
 
-/// Whether the writer of a row has missed that versioning is enabled: the row is younger than that, and has no ID. Most
-/// replicas have refused such a write. It must not cost the version that it replaces.
+/// A write that is this much younger than the start of versioning was not in flight beside it, even if clocks differ.
+const ENABLING_MAX: Duration = Duration::from_secs(120);
+
+/// Whether the writer of a row has missed that versioning is enabled: the row is clearly younger than that, and has no ID.
+/// Most replicas have refused such a write. It must not cost the version that it replaces.
+///
+/// It must be false for acknowledged writes: the replicas that have accepted one drop the data that it replaces.
 pub(super) fn has_missed_versioning(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
     row: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    let deletes_by_id = row.content == Content::Deleted && row.ballot().is_some();
-    if row.slot == Some(Slot::Id) || deletes_by_id {
+    let deletes_known_row =
+        row.content == Content::Deleted && (row.ballot().is_some() || row.base.is_some());
+    if row.slot == Some(Slot::Id) || deletes_known_row {
         return Ok(false);
     }
     let id = key::bucket_of(row_key).ok_or_else(|| short_key(Table::Object, row_key))?;
@@ -29,20 +35,37 @@ pub(super) fn has_missed_versioning(
         return Ok(false);
     };
     let bucket: BucketRow = table::decode(Table::Bucket, &value)?;
-    Ok(bucket.slot() == Some(Slot::Id) && row.version.stamp().wall() > bucket.versioning.at.wall())
+    // Resharding deletes the old rows of keys that have moved.
+    let is_home = key::located(Table::Object, row_key)
+        .is_some_and(|(shard, key)| bucket.is_home(shard, &key));
+    Ok(is_home
+        && bucket.slot() == Some(Slot::Id)
+        && row.version.stamp().wall() > bucket.versioning.at.wall().after(ENABLING_MAX))
 }
 
 /// The row that keeps a version which has lost against `winner`, and its key. `None` if the version is gone.
 pub(super) fn keep_loser(
+    row_key: &[u8],
+    loser: &ObjectRow,
+    winner: &ObjectRow,
+) -> Option<(Vec<u8>, ObjectRow)> {
+    loser.kept(row_key, winner.slot.is_some() || winner.leaves_none())
+}
+
+/// The same for a version that this replica has stored. It also stays if the winner has missed versioning.
+pub(super) fn keep_replaced(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
     loser: &ObjectRow,
     winner: &ObjectRow,
 ) -> Result<Option<(Vec<u8>, ObjectRow)>, StoreError> {
-    let kept = loser.kept(row_key, winner.slot.is_some() || winner.leaves_none());
+    let kept = keep_loser(row_key, loser, winner);
     let is_lost =
         kept.is_none() && loser.content.meta().is_some() && loser.version != winner.version;
-    if !is_lost || !has_missed_versioning(snapshot, row_key, winner)? {
+    // Nothing but its deletion replaces a version with an ID.
+    let is_write = !key::is_version(row_key)
+        || winner.slot == Some(Slot::Null) && row_key.ends_with(&key::NULL);
+    if !is_lost || !is_write || !has_missed_versioning(snapshot, row_key, winner)? {
         return Ok(kept);
     }
     if !key::is_version(row_key) {

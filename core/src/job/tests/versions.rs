@@ -169,3 +169,14 @@ fn the_data_of_a_null_version_stays_while_its_only_row_is_away() {
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     assert!(reply.body == body);
 }
+
+#[test]
+fn a_purge_deletes_an_object_from_before_versioning() {
+    let mut host = Host::new();
+    host.ask(Ask::put("/bucket/k", vec![7; 9000]));
+    host.ask(enable());
+    host.pass(Duration::from_secs(60));
+    let block = host.blocks().pop_first().expect("a block");
+    host.flow(move |cx, view| async move { purge::purge(cx, &view, block).await }).unwrap();
+    assert_eq!(host.ask(Ask::get("/bucket?versions")).elements("Key"), [""; 0]);
+}
