@@ -81,7 +81,8 @@ impl Page {
 
     /// Appends a table, whose first row contains the headings.
     pub fn table(mut self, rows: Vec<Vec<String>>) -> Self {
-        self.0.push(Part::Table(rows));
+        let escape_row = |row: &Vec<String>| row.iter().map(|cell| escape_controls(cell)).collect();
+        self.0.push(Part::Table(rows.iter().map(escape_row).collect()));
         self
     }
 
@@ -124,6 +125,13 @@ impl From<&str> for Page {
     fn from(text: &str) -> Self {
         Self::new().text(text)
     }
+}
+
+/// Names of objects can contain characters that a terminal would obey.
+fn escape_controls(text: &str) -> String {
+    let escape =
+        |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    text.chars().map(escape).collect()
 }
 
 /// A row of a table.
@@ -226,6 +234,12 @@ photos  8e1a23f0c4d5b697  2026-11-30T00:00:00Z
 music   -                 2026-11-29T00:00:00Z
 ";
         assert_eq!(a_table().render(Screen::default()), expected);
+    }
+
+    #[test]
+    fn a_table_sends_no_control_characters_to_the_terminal() {
+        let page = Page::new().table(vec![row(&["a\x1b[2J\nb"])]);
+        assert_eq!(page.render(Screen::default()), "a\\u{1b}[2J\\nb\n");
     }
 
     #[test]
