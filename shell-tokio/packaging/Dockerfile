@@ -22,6 +22,6 @@ VOLUME /var/lib/mews
 # S3 and websites. Other nodes (3901) and operators (3903) are let in by name: `-p 127.0.0.1:3903:3903`.
 EXPOSE 3900 3902
 # The admin token is in the volume; with `serve`, in MEWS_ADMIN_TOKEN.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=10s CMD ["/mews", "--dir", "/var/lib/mews", "health", "-q"]
+HEALTHCHECK --interval=10s --timeout=5s --start-period=10s CMD ["/mews", "--dir", "/var/lib/mews", "health", "-q", "--serving"]
 ENTRYPOINT ["/mewsd"]
 CMD ["quickstart", "--dir", "/var/lib/mews", "--s3-addr", "0.0.0.0:3900", "--rpc-addr", "0.0.0.0:3901", "--web-addr", "0.0.0.0:3902", "--admin-addr", "0.0.0.0:3903"]

@@ -47,7 +47,7 @@ fn the_image_starts_a_store_that_can_be_reached_and_asked_for_its_health() {
     assert_eq!(words(behind(file, "EXPOSE ")), published, "clients only");
     assert_eq!(behind(file, "VOLUME "), store.dir);
     let (_, health) = behind(file, "HEALTHCHECK ").split_once("CMD ").expect("a command");
-    assert_eq!(list(health), ["/mews", "--dir", &store.dir, "health", "-q"]);
+    assert_eq!(list(health), ["/mews", "--dir", &store.dir, "health", "-q", "--serving"]);
 }
 
 #[test]

@@ -26,6 +26,9 @@ pub struct Health {
     /// print nothing; only set the exit code
     #[argh(switch, short = 'q')]
     pub quiet: bool,
+    /// succeed although single objects cannot be read; for health checks that take a node out of service
+    #[argh(switch)]
+    pub serving: bool,
 }
 
 /// Show disk usage.
@@ -69,7 +72,8 @@ pub fn health(client: &Client, args: &Health) -> Result<Done, Failure> {
     let full = health["partitionsWritable"]
         .as_u64()
         .is_some_and(|n| Some(n) < health["partitions"].as_u64());
-    let fails = unavailable || full;
+    let unreadable = health["nodesWithUnreadableData"].as_u64().is_some_and(|nodes| nodes > 0);
+    let fails = unavailable || full || (unreadable && !args.serving);
     if args.quiet {
         return Ok(Done::text(String::new()).but(fails.then(String::new)));
     }

@@ -7,6 +7,7 @@ mod client;
 pub mod cluster;
 pub mod confirm;
 pub mod console;
+pub mod encryption;
 mod expire;
 mod find;
 pub mod json_api;

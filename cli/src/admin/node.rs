@@ -3,10 +3,10 @@
 use argh::{ArgsInfo, FromArgs};
 use serde_json::json;
 
-use super::{Client, Done, Failure, find, layout::staged};
+use super::{Client, Done, Failure, confirm, find, layout::staged, value::text};
 use crate::page::Page;
 
-/// Manage nodes: connect, drain, replace, forget.
+/// Manage nodes: connect, drain, replace, forget, confirm.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "node")]
 pub struct Node {
@@ -22,6 +22,7 @@ pub enum NodeCommand {
     Drain(NodeDrain),
     Replace(NodeReplace),
     Forget(NodeForget),
+    Confirm(NodeConfirm),
 }
 
 /// Print ID@ADDRESS of this node, for `mews node connect` on another one.
@@ -68,6 +69,42 @@ pub struct NodeForget {
     pub node: String,
 }
 
+/// Answer a warning of `mews status` that does not end by itself.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "confirm",
+    example = "  {command_name} clock\n  {command_name} loss --node 9011"
+)]
+pub struct NodeConfirm {
+    /// clock (it is right), loss (you know of it), or deletion (of the rows that the node holds back)
+    #[argh(positional)]
+    pub warning: String,
+    /// node: an ID prefix, self, or * for all nodes
+    #[argh(option, default = "String::from(\"self\")")]
+    pub node: String,
+    /// do not ask before a deletion
+    #[argh(switch)]
+    pub yes: bool,
+}
+
+fn confirm_warning(client: &Client, args: &NodeConfirm) -> Result<Done, Failure> {
+    match args.warning.as_str() {
+        "clock" | "loss" => {}
+        "deletion" => confirm::confirm(
+            args.yes,
+            "This deletes the objects and uploads that the node holds back",
+        )?,
+        other => {
+            let reason = format!("unknown warning `{other}`; available: clock, loss, deletion");
+            return Err(Failure::Usage(reason));
+        }
+    }
+    let body = json!({ "warning": args.warning });
+    let json = find::at_nodes(client, "ConfirmNodeWarning", &args.node, Some(&body))?;
+    Ok(Done::each(json, |answer| Page::new().line(text(&answer["message"]))))
+}
+
 /// `mews node`.
 pub fn node(client: &Client, args: Node) -> Result<Done, Failure> {
     match args.command {
@@ -111,6 +148,7 @@ pub fn node(client: &Client, args: Node) -> Result<Done, Failure> {
             let (old, new) = (find::node(client, &args.old)?, find::node(client, &args.new)?);
             staged(client.post("ReplaceNode", &json!({ "old": old, "new": new }))?)
         }
+        NodeCommand::Confirm(args) => confirm_warning(client, &args),
         NodeCommand::Forget(args) => {
             let node = find::node(client, &args.node)?;
             let json = client.post("ForgetNode", &json!({ "node": node }))?;

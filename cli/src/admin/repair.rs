@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{Client, Done, Failure, errors, find, wait};
 use crate::page::Page;
 
-/// Start a repair: tables, blocks, versions, uploads, block-refs, counters, rebalance, hand-over, or scrub.
+/// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, rebalance, hand-over, or scrub.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -29,13 +29,14 @@ pub struct Repair {
 }
 
 /// The kinds of repairs, with their names in the Admin API.
-pub const KINDS: [(&str, &str); 9] = [
+pub const KINDS: [(&str, &str); 10] = [
     ("tables", "tables"),
     ("blocks", "blocks"),
     ("versions", "versions"),
     ("uploads", "multipartUploads"),
     ("block-refs", "blockRefs"),
     ("counters", "blockRc"),
+    ("objects", "objects"),
     ("rebalance", "rebalance"),
     ("hand-over", "handOver"),
     ("scrub", "scrub"),
@@ -67,6 +68,7 @@ pub fn repair(client: &Client, args: &Repair) -> Result<Done, Failure> {
     let body = json!({ "repairType": kind, "cancel": cancel });
     let json = find::at_nodes(client, "LaunchRepairOperation", &args.node, Some(&body))?;
     let said = match (what, action) {
+        ("hand-over", _) => "The other nodes get the rows within about ten minutes.",
         ("scrub", "pause") => "Scrub paused for one day. To resume: mews repair scrub resume",
         ("scrub", "resume") => "Scrub resumed.",
         ("scrub", "cancel") => "Scrub cancelled. The next one starts on schedule.",

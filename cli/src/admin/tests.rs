@@ -285,7 +285,8 @@ fn an_unavailable_cluster_fails_the_command_and_a_degraded_one_does_not() {
         let body = format!("{{\"status\": \"{status}\"}}");
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         let (client, server) = once(answer.leak());
-        let done = health(&client, &cluster::Health { quiet: true }).expect("an answer");
+        let done =
+            health(&client, &cluster::Health { quiet: true, serving: false }).expect("an answer");
         let (text, failed) = done.outcome(false, Screen::default());
         assert_eq!((text.as_str(), failed.is_some()), ("", fails), "{status}");
         let request = server.join().expect("served");

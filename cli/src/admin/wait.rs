@@ -59,16 +59,42 @@ fn judge_repair(answer: &Value, what: &str) -> Result<Stage, Failure> {
         )));
     }
     let nodes = fields(&answer["success"]);
-    let failures = nodes.iter().filter_map(|(node, workers)| {
-        let left = list(workers).iter().find_map(|worker| worker["unrepaired"][what].as_str())?;
-        Some(format!("node {}: {left}", short(node)))
-    });
-    let failures: Vec<String> = failures.collect();
-    Ok(if failures.is_empty() {
+    if let Some(left) = blocks_left(answer).filter(|_| what == "blocks") {
+        return Ok(Stage::Working(left));
+    }
+    let describe = |(node, workers): (&String, &Value)| {
+        Some(format!("node {}: {}", short(node), find_leftovers(list(workers), what)?))
+    };
+    let failures: Vec<String> = nodes.iter().filter_map(describe).collect();
+    Ok(if !failures.is_empty() {
+        Stage::Failed(format!("the repair is incomplete\n{}", failures.join("\n")))
+    } else if nodes.values().all(|workers| reports_leftovers(list(workers))) {
         Stage::Through("Repair complete.\n".to_owned())
     } else {
-        Stage::Failed(format!("the repair is incomplete\n{}", failures.join("\n")))
+        Stage::Through(
+            "Repair ended. Nodes of earlier releases tell only their log what is left.\n"
+                .to_owned(),
+        )
     })
+}
+
+/// Releases before 0.3.0 do not.
+fn reports_leftovers(workers: &[Value]) -> bool {
+    workers.iter().any(|worker| worker["unrepaired"].is_object())
+}
+
+/// What an ended repair has left on a node with these workers.
+fn find_leftovers(workers: &[Value], what: &str) -> Option<String> {
+    let unfetched: u64 =
+        workers.iter().filter_map(|worker| worker["persistentErrors"].as_u64()).sum();
+    if what == "blocks" && unfetched > 0 {
+        Some(format!("{unfetched} blocks could not be fetched; see `mews block list-errors`"))
+    } else if what == "rebalance" && !reports_leftovers(workers) {
+        // The next step would be to remove a disk.
+        Some("its release does not tell whether all blocks have moved; upgrade it before you remove a disk".to_owned())
+    } else {
+        workers.iter().find_map(|worker| worker["unrepaired"][what].as_str()).map(str::to_owned)
+    }
 }
 
 fn until_through(mut look: impl FnMut() -> Result<Stage, Failure>) -> Result<String, Failure> {
@@ -179,7 +205,11 @@ fn repair_left(answer: &Value, name: &str) -> Option<String> {
     let at = |(node, workers): (&String, &Value)| {
         let worker = list(workers).iter().find(|worker| worker["name"] == name)?;
         let said = list(&worker["freeform"]).iter().map(text);
-        let parts: Vec<String> = [text(&worker["progress"])].into_iter().chain(said).collect();
+        let job = list(workers).iter().find(|worker| worker["name"] == "repair");
+        let stall = job.into_iter().flat_map(|job| list(&job["freeform"])).map(text);
+        let stall = stall.filter(|line| line.starts_with("no progress"));
+        let parts: Vec<String> =
+            [text(&worker["progress"])].into_iter().chain(said).chain(stall).collect();
         Some((short(node), parts.join(", ")))
     };
     let left: Vec<(String, String)> = nodes.iter().filter_map(at).collect();
@@ -226,6 +256,27 @@ mod tests {
         assert_eq!(reason, "the repair is incomplete\nnode aa: 23 blocks");
         let answer = json!({ "success": { "aa": [worker] }, "error": { "bb": "not connected" } });
         assert!(judge_repair(&answer, "tables").is_err());
+    }
+
+    #[test]
+    fn a_repair_of_blocks_is_complete_once_they_are_fetched() {
+        let judge = |queued: u64, errors: u64| {
+            let fetch =
+                json!({ "name": "fetch", "queueLength": queued, "persistentErrors": errors });
+            judge_repair(&json!({ "success": { "aa": [fetch, { "unrepaired": {} }] } }), "blocks")
+        };
+        assert!(matches!(judge(3, 0), Ok(Stage::Working(_))));
+        assert!(matches!(judge(0, 3), Ok(Stage::Failed(_))));
+        assert!(matches!(judge(0, 0), Ok(Stage::Through(words)) if words.contains("complete")));
+    }
+
+    #[test]
+    fn no_repair_of_an_earlier_release_is_called_complete() {
+        let answer = json!({ "success": { "aa": [{ "name": "repair" }] } });
+        assert!(matches!(judge_repair(&answer, "rebalance"), Ok(Stage::Failed(_))));
+        assert!(
+            matches!(judge_repair(&answer, "tables"), Ok(Stage::Through(words)) if !words.contains("complete"))
+        );
     }
 
     #[test]

@@ -31,6 +31,14 @@ groups:
           summary: "Some data is read-only"
           description: "{{ $labels.instance }} reports too few storage nodes that are up and have free disk space. See `mews status`."
 
+      - alert: MewsNeedsAttention
+        expr: mews_nodes_with_problems > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} nodes need attention"
+          description: "Data is lost or unreadable, or a decision is due. `mews status` says what to do."
+
       - alert: MewsDegraded
         expr: cluster_healthy == 0
         for: 15m

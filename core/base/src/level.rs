@@ -25,7 +25,24 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "ClaimRow", name: "w" }, Level(3)),
     (Item::Field { of: "Process", name: "n" }, Level(3)),
     (Item::Field { of: "Process", name: "b" }, Level(3)),
-    // A local row of format 3.
+    // What nodes have found out about their data, and the calls for it.
+    (Item::Field { of: "NodeInfo", name: "n" }, Level(3)),
+    (Item::Field { of: "Notices", name: "b" }, Level(3)),
+    (Item::Field { of: "Notices", name: "c" }, Level(3)),
+    (Item::Field { of: "Notices", name: "k" }, Level(3)),
+    (Item::Field { of: "Notices", name: "p" }, Level(3)),
+    (Item::Field { of: "Problem", name: "c" }, Level(3)),
+    (Item::Field { of: "Problem", name: "i" }, Level(3)),
+    (Item::Field { of: "Problem", name: "l" }, Level(3)),
+    (Item::Field { of: "Problem", name: "u" }, Level(3)),
+    (Item::Call("ConfirmNodeWarning"), Level(3)),
+    (Item::Call("ListObjectsWithOldKey"), Level(3)),
+    // Local rows of format 3.
+    (Item::Field { of: "ClockRow", name: "b" }, Level(3)),
+    (Item::Field { of: "ClockRow", name: "d" }, Level(3)),
+    (Item::Field { of: "ClockRow", name: "m" }, Level(3)),
+    (Item::Field { of: "ClockRow", name: "t" }, Level(3)),
+    (Item::Field { of: "RepairRow", name: "n" }, Level(3)),
     (Item::Field { of: "MigrationRow", name: "k" }, Level(3)),
     (Item::Field { of: "MigrationRow", name: "t" }, Level(3)),
 ];

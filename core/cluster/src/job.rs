@@ -35,6 +35,8 @@ pub enum Job {
     Events,
     /// Moves large buckets to more index shards.
     Reshard,
+    /// Reports known loss, a jump of the clock, and the encryption keys in use.
+    Watch,
 }
 
 impl Job {
@@ -55,6 +57,7 @@ impl Job {
             Self::Certificates => "certificates",
             Self::Events => "events",
             Self::Reshard => "reshard",
+            Self::Watch => "watch",
         }
     }
 
@@ -75,7 +78,8 @@ impl Job {
             | Self::Sync
             | Self::Snapshot
             | Self::Certificates
-            | Self::Events => false,
+            | Self::Events
+            | Self::Watch => false,
         }
     }
 }
@@ -88,6 +92,8 @@ pub enum Verdict {
     Failed,
     /// Something is left. Continue at once, with the newest view.
     Paused,
+    /// Work is left, and the job cannot get on with it, for this reason. The status shows that. Retry soon.
+    Stalled(&'static str),
     /// [`Job::Sync`] only: this node's database has all rows that the node is to have under this layout version. Its
     /// [`SYNCED_KEY`](mews_store::SYNCED_KEY) row records that. The layout's tracker counts this only if every node had
     /// acknowledged the version before the run began. Otherwise, a writer that did not know the version may have
@@ -113,7 +119,7 @@ impl Verdict {
     pub fn and(self, other: Self) -> Self {
         match self {
             Self::Done | Self::Synced { .. } | Self::Kept { .. } => other,
-            Self::Failed | Self::Paused | Self::Vouched { .. } => self,
+            Self::Failed | Self::Paused | Self::Stalled(_) | Self::Vouched { .. } => self,
         }
     }
 }

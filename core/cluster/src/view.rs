@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-pub use clocks::PeerClock;
+pub use clocks::{JUMP_MAX, PeerClock};
 pub use config::{Config, PART_MIN, Ports, Resharding, Tuning, Web};
 pub use encryption_key::EncryptionKey;
 pub use pace::Pace;
@@ -46,6 +46,9 @@ pub struct View {
     pub level: Level,
     /// What keeps the level below that of this node, and what to do about it.
     pub level_obstacle: Option<String>,
+    /// The time that this node has stored last, continued by its uptime. The only storage node of a cluster has no other
+    /// clock to compare its own with. `None` turns that check off.
+    pub trusted_clock: Option<PeerClock>,
     pub config: Config,
     /// The counters of all events. The only mutable part of a view; no decision depends on it.
     pub metrics: Arc<Metrics>,
@@ -65,6 +68,7 @@ impl View {
             complete: 1,
             level,
             level_obstacle,
+            trusted_clock: None,
             config,
             metrics,
         }

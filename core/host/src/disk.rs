@@ -84,6 +84,17 @@ fn write(path: &Path, bytes: &[u8], flags: OFlags) -> io::Result<()> {
     options.custom_flags(flags.bits().cast_signed()).open(path)?.write_all(bytes)
 }
 
+/// The free inodes beyond the reserve. File systems without a limit, such as btrfs, report a total of zero.
+pub fn subtract_inode_reserve(total: u64, free: u64) -> u64 {
+    /// More than all concurrent writes of blocks can overdraw.
+    const RESERVE_MAX: u64 = 1024;
+    if total == 0 { u64::MAX } else { free.saturating_sub(RESERVE_MAX.min(total / 8)) }
+}
+
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// The directory of a file.
 pub fn parent(path: &Path) -> &Path {
     match path.parent() {
@@ -139,6 +150,20 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::rename(&tmp, path)?;
     sync_renamed(&[path.to_owned()])?;
     sync_dir(parent(path))
+}
+
+/// Like [`replace`]. On a full disk, it overwrites the file in place, which needs no inode and usually no space. A crash may
+/// then damage the file.
+pub fn replace_or_overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    match replace(path, bytes) {
+        Err(error) if is_full(&error) && path.exists() => {
+            let mut file = OpenOptions::new().write(true).open(path)?;
+            file.write_all(bytes)?;
+            file.set_len(bytes.len() as u64)?;
+            file.sync_all()
+        }
+        replaced => replaced,
+    }
 }
 
 impl Disk for StdDisk {
@@ -239,11 +264,30 @@ impl Disk for StdDisk {
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(Space { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) })
     }
+
+    fn count_spare_inodes(&self, path: &str) -> Result<u64, DiskError> {
+        let stat = rustix::fs::statvfs(self.at(path)).map_err(|error| failed(error.into()))?;
+        Ok(subtract_inode_reserve(stat.f_files, stat.f_favail))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Like FUSE, `/proc` answers `syncfs` with success and does nothing. Unlike it, it refuses the sync of a file.
+    #[test]
+    fn a_group_is_synced_file_by_file_where_syncfs_may_do_nothing() {
+        let group = vec!["version".to_owned(); SYNCFS_FROM];
+        assert!(StdDisk::new(Path::new("/proc")).sync(&group).is_err());
+    }
+
+    #[test]
+    fn blocks_leave_some_inodes_free_where_their_number_is_limited() {
+        assert_eq!(subtract_inode_reserve(2048, 256), 0);
+        assert_eq!(subtract_inode_reserve(1 << 20, 1030), 6);
+        assert_eq!(subtract_inode_reserve(0, 0), u64::MAX);
+    }
 
     #[test]
     fn a_direct_write_stores_bytes_of_any_size_and_alignment() {

@@ -14,7 +14,7 @@ use mews_core::{
     id::NodeId,
     node::{Api, Node, NodeEffect, NodeEvent},
     rpc::{self, Origin},
-    store::{Answer, Read, redb::Db},
+    store::{Answer, Outcome, Read, redb::Db},
     task::Task,
     wire::Identity,
 };
@@ -71,6 +71,17 @@ pub struct Host<R: Runtime> {
 }
 
 impl<R: Runtime> Host<R> {
+    fn finish_write(
+        self: &Arc<Self>,
+        outcome: Result<Outcome, PeerError>,
+        is_replicated: bool,
+    ) -> Completion {
+        if is_replicated && !matches!(outcome, Ok(Outcome::Applied(_))) {
+            self.with_node(Node::note_unstored);
+        }
+        Completion::Committed(outcome)
+    }
+
     /// Performs an effect that needs no client, on this node or on another one. At a busy node, it is given up when
     /// `unwanted` is ready.
     pub async fn perform(
@@ -86,16 +97,11 @@ impl<R: Runtime> Host<R> {
         match effect {
             Effect::Read { read, .. } => Completion::Read(self.read(read).await),
             Effect::Commit { batch, .. } => {
-                Completion::Committed(self.writer.commit(batch, None).await)
+                let is_replicated = batch.is_replicated();
+                self.finish_write(self.writer.commit(batch, None).await, is_replicated)
             }
             Effect::StoreBlock { block, then, .. } => {
-                let stored = self.blocks.store(block, then, &self.writer).await;
-                if stored.is_err() {
-                    // Other replicas may have the block. Then this node lacks it.
-                    let now = self.clock.now();
-                    self.with_node(|node| node.note_missed(now, self.id));
-                }
-                Completion::Committed(stored)
+                self.finish_write(self.blocks.store(block, then, &self.writer).await, true)
             }
             Effect::LoadBlock { hash, .. } => Completion::Loaded(self.blocks.load(hash).await),
             Effect::Holds { blocks, .. } => Completion::Held(self.blocks.holds(blocks).await),

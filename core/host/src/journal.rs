@@ -127,9 +127,7 @@ pub fn begin(db: &Arc<Db>, meta: &Path, fsync: bool) -> Result<(), StartupError>
     remove(meta)?;
     match create(journal::BYTES) {
         // Then each commit is a checkpoint, which is slow, but deletions work.
-        Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-            create(0)
-        }
+        Err(error) if disk::is_full(&error) => create(0),
         created => created,
     }
     .map_err(file(&path))?;

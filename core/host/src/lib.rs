@@ -5,6 +5,7 @@
 
 mod abort;
 mod acme;
+mod ballast;
 mod blocks;
 mod body_reader;
 mod buffers;
@@ -22,6 +23,7 @@ mod http;
 mod journal;
 mod links;
 mod logger;
+pub mod loss;
 pub mod machine;
 mod owner;
 pub mod peers;
@@ -34,6 +36,7 @@ mod shared_connection;
 mod snapshots;
 mod space;
 mod start;
+mod state_files;
 mod store_dir;
 #[cfg(test)]
 mod store_dir_tests;

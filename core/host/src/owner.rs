@@ -107,7 +107,7 @@ impl Owners {
         let text = Owner { node: self.node, start, database }.to_text();
         let save = |dir: &Path| {
             let file = dir.join(plan::OWNER);
-            disk::replace(&file, text.as_bytes()).map_err(startup_error(&file))
+            disk::replace_or_overwrite(&file, text.as_bytes()).map_err(startup_error(&file))
         };
         save(&self.meta)?;
         for DataDir { path, read_only, .. } in &self.data {

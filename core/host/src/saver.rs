@@ -8,7 +8,7 @@ use std::{
 
 use mews_core::{effect::EffectId, node::StateFile};
 
-use crate::{abort::AbortOnPanic, store_dir::State};
+use crate::{abort::AbortOnPanic, state_files::State};
 
 /// The queue of the thread. It needs no bound here: the node saves its layout only after the last save has ended. It
 /// saves its peers every few seconds at most, which is a few KiB each, even while a disk hangs.

@@ -21,7 +21,7 @@ use mews_core::{
 };
 use rustix::fs::StatVfsMountFlags;
 
-use crate::commits::Commits;
+use crate::{ballast::adjust_ballast, commits::Commits, disk::subtract_inode_reserve};
 
 /// A small disk fills within minutes, and a check costs microseconds.
 const EVERY: Duration = Duration::from_secs(10);
@@ -69,6 +69,7 @@ impl Watch {
         let thread = thread::Builder::new().name("space".to_owned());
         thread.spawn(move || {
             loop {
+                adjust_ballast(Path::new(&self.meta));
                 measured(self.look());
                 self.find_free_pages();
                 thread::sleep(EVERY);
@@ -98,7 +99,10 @@ impl Watch {
             }
         }
         let unwritable = self.unwritable.len() as u64 + u64::from(self.stalled);
-        Disks { data, metadata, unwritable }
+        let dirs = self.data.iter().filter(|dir| !dir.read_only).map(|dir| &dir.path);
+        let lacks_inodes =
+            dirs.chain([&self.meta]).any(|dir| measure(dir).is_ok_and(|found| found.lacks_inodes));
+        Disks { data, metadata, unwritable, lacks_inodes }
     }
 
     /// Finds out whether the metadata disk hardly completes writes. Then requests time out, as if it were unwritable.
@@ -129,13 +133,13 @@ impl Watch {
                     continue;
                 }
             };
-            let fails = !found.writable || self.files.fails(&dir.path);
+            let fails = !found.writable || (!found.lacks_inodes && self.files.fails(&dir.path));
             if fails && !dir.read_only {
                 unwritable.insert(dir.path.clone());
             }
             if seen.insert(found.device) {
                 all.total = all.total.saturating_add(found.space.total);
-                if !dir.read_only && !fails {
+                if !dir.read_only && !fails && !found.lacks_inodes {
                     all.available = all.available.saturating_add(found.space.available);
                 }
             }
@@ -196,6 +200,8 @@ struct Found {
     device: u64,
     space: Space,
     writable: bool,
+    /// It takes no more blocks.
+    lacks_inodes: bool,
 }
 
 fn measure(dir: &str) -> io::Result<Found> {
@@ -203,5 +209,11 @@ fn measure(dir: &str) -> io::Result<Found> {
     let stat = rustix::fs::statvfs(dir)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     let space = Space { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) };
-    Ok(Found { device, space, writable: !stat.f_flag.contains(StatVfsMountFlags::RDONLY) })
+    let lacks_inodes = subtract_inode_reserve(stat.f_files, stat.f_favail) < disk::INODES_PER_BLOCK;
+    Ok(Found {
+        device,
+        space,
+        writable: !stat.f_flag.contains(StatVfsMountFlags::RDONLY),
+        lacks_inodes,
+    })
 }

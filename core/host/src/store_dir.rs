@@ -23,7 +23,7 @@ use mews_core::{
         texts::{self, Bound},
     },
     id::{ClusterId, DatabaseId, NodeId},
-    job::variables,
+    job::{founding_rows, variables},
     level::Level,
     node::{self, Api, Node, Saved, SetupError, StateFile, layouts},
     seed::Seed,
@@ -31,6 +31,7 @@ use mews_core::{
     store::{
         StoreError,
         apply::Delays,
+        key_use::{self, KeyId},
         read,
         redb::{Db, Format, OpenError},
         reserve::Reserve,
@@ -41,15 +42,18 @@ use mews_core::{
 use rustix::fs::FlockOperation;
 
 use crate::{
+    ballast::adjust_ballast,
     clock::Clock,
     database_file::{DatabaseFile, Misses},
     disk::{self, StdDisk},
     file_system::warn_of_fuse,
     journal::{self, Left},
     logger,
+    loss::{check_data_dirs, record_loss},
     machine::{self, random},
     owner::{self, Owners},
     snapshots::{self, Snapshots},
+    state_files::State,
 };
 
 /// The daemon's directories, locked for this process.
@@ -106,6 +110,9 @@ impl StoreDir {
         let meta = PathBuf::from(&setup.meta);
         disk::create_dirs(&meta).map_err(startup_error(&meta))?;
         let name = setup.home.as_ref().unwrap_or(&setup.meta);
+        if meta.join(plan::BALLAST).exists() {
+            adjust_ballast(&meta);
+        }
         let mut locks = vec![lock(name, &meta.join(plan::LOCK))?];
         locks.extend(owner::lock_data(setup)?);
         Ok(Self { home, meta, misses: Arc::default(), _locks: locks })
@@ -180,15 +187,14 @@ impl StoreDir {
         let mut config = config.clone();
         config.s3_ports = bound.ports(Api::S3);
         config.web_ports = bound.ports(Api::Web);
-        for key in self.encryption_keys()? {
-            if !config.encryption_keys.contains(&key) {
-                config.encryption_keys.push(key);
-            }
-        }
+        let used = db.snapshot().and_then(|rows| key_use::list_used(&rows)).map_err(database)?;
+        self.add_encryption_keys(&mut config.encryption_keys, &used)?;
         let tuned = db.snapshot().and_then(|rows| variables::restore(&rows, &mut config.tuning));
         tuned.map_err(database)?;
         let replication = config.replication_factor;
         let files = open_files(setup, used_before)?;
+        let has_only_copies = layouts::has_one_copy(state.load()?.layout.as_deref());
+        check_data_dirs(&db, &files, setup, has_only_copies)?;
         warn_of_fuse(&self.meta);
         setup.data.iter().for_each(|dir| warn_of_fuse(Path::new(&dir.path)));
         owners.save(db.boot(), Some(identity))?;
@@ -204,7 +210,7 @@ impl StoreDir {
             public: setup.rpc_public.clone(),
             disk: None,
             bootstrap: setup.bootstrap.clone(),
-            saved: saved(id, setup, &state, synced)?,
+            saved: saved(id, setup, &state, &db, synced)?,
         };
         let tokens = Tokens::new(token.as_deref(), setup.metrics_token.as_deref());
         let service = Service::new(tokens.metrics_need_token(setup.metrics_require_token));
@@ -296,21 +302,37 @@ impl StoreDir {
         secret.ok_or_else(|| StartupError::RpcSecret { path: path.display().to_string() })
     }
 
-    /// The keys in the metadata directory. With the option `encryption_key`, they still decrypt what they have encrypted.
-    fn encryption_keys(&self) -> Result<Vec<EncryptionKey>, StartupError> {
-        let path = self.meta.join(plan::ENCRYPTION_KEY);
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound && self.home.is_none() => {
-                return Ok(Vec::new());
-            }
-            Err(_) => secret_file(&path, &identity::secret_text(random()?))?,
+    /// Adds the keys in the metadata directory: beside the option `encryption_key`, they still decrypt what they have
+    /// encrypted. Quickstart creates one, but not in place of a lost one that objects need.
+    fn add_encryption_keys(
+        &self,
+        keys: &mut Vec<EncryptionKey>,
+        used: &[KeyId],
+    ) -> Result<(), StartupError> {
+        let list_missing = |keys: &[EncryptionKey]| {
+            let missing = used.iter().filter(|id| keys.iter().all(|key| key.id() != **id));
+            missing
+                .map(|id| format!("{:016x}", u64::from_be_bytes(*id)))
+                .collect::<Vec<_>>()
+                .join(", ")
         };
-        identity::encryption_keys(&text).ok_or_else(|| {
-            let reason =
-                format!("{} does not contain a key of 64 hexadecimal digits", path.display());
-            StartupError::System { reason }
-        })
+        let path = self.meta.join(plan::ENCRYPTION_KEY);
+        let may_create = self.home.is_some() && list_missing(keys).is_empty();
+        if may_create || path.try_exists().map_err(startup_error(&path))? {
+            let text = secret_file(&path, &identity::secret_text(random()?))?;
+            let mut found = identity::encryption_keys(&text).ok_or_else(|| {
+                let reason =
+                    format!("{} does not contain a key of 64 hexadecimal digits", path.display());
+                StartupError::System { reason }
+            })?;
+            found.retain(|key| !keys.contains(key));
+            keys.extend(found);
+        }
+        let missing = list_missing(keys);
+        if !missing.is_empty() {
+            log::error!("{}", texts::encryption_keys_missing(&missing));
+        }
+        Ok(())
     }
 
     /// Adds the changes that only the journal has. If others are missing, the database remembers that until this node has
@@ -334,6 +356,10 @@ impl StoreDir {
         };
         if let Some(text) = missing {
             log::warn!("{text}");
+            // With other members, the recovery finds out whether something is lost.
+            if alone {
+                record_loss(db, text).map_err(failed)?;
+            }
             db.count_on(last, !alone).map_err(failed)?;
         }
         journal::settle(db, &self.meta, left)
@@ -457,6 +483,7 @@ fn saved(
     id: NodeId,
     setup: &Setup,
     state: &State,
+    db: &Db,
     (synced, lost): (u64, bool),
 ) -> Result<Saved, StartupError> {
     let mut saved = state.load()?;
@@ -470,43 +497,16 @@ fn saved(
         let space = space.map_err(|error| StartupError::Data { reason: error.to_string() })?;
         let role = layouts::default_role(space.map_or(0, |space| space.total));
         let bytes = layouts::found(id, role, ClusterId(random()?));
+        if db.boot() == 1 {
+            let written =
+                founding_rows().iter().try_for_each(|(key, value)| db.set_meta(key, value));
+            written.map_err(|error| StartupError::Data { reason: error.to_string() })?;
+        }
         state.save(StateFile::Layout, &bytes).map_err(startup_error(&path))?;
         // A new cluster has no rows that could be missing.
         (saved.layout, saved.synced, saved.lost) = (Some(bytes), synced.max(1), false);
     }
     Ok(saved)
-}
-
-#[derive(Clone, Debug)]
-pub struct State {
-    meta: PathBuf,
-}
-
-impl State {
-    fn path(&self, file: StateFile) -> PathBuf {
-        self.meta.join(match file {
-            StateFile::Layout => plan::LAYOUT,
-            StateFile::Peers => plan::PEERS,
-        })
-    }
-
-    /// Replaces a file, durably.
-    pub fn save(&self, file: StateFile, bytes: &[u8]) -> std::io::Result<()> {
-        disk::replace(&self.path(file), bytes)
-    }
-
-    fn load(&self) -> Result<Saved, StartupError> {
-        let read = |file| {
-            let path = self.path(file);
-            match fs::read(&path) {
-                Ok(bytes) => Ok(Some(bytes)),
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(startup_error(&path)(error)),
-            }
-        };
-        let (layout, peers) = (read(StateFile::Layout)?, read(StateFile::Peers)?);
-        Ok(Saved { layout, peers, synced: 0, lost: false })
-    }
 }
 
 fn open_files(setup: &Setup, used_before: bool) -> Result<Files, StartupError> {
@@ -531,6 +531,9 @@ pub(crate) fn lock(dir: &str, path: &Path) -> Result<File, StartupError> {
         return Err(StartupError::Locked { dir: dir.to_owned(), by });
     }
     file.set_len(0).map_err(&startup_error)?;
-    writeln!(file, "{}", std::process::id()).map_err(&startup_error)?;
-    Ok(file)
+    match writeln!(file, "{}", std::process::id()) {
+        // The number is only for messages, and a node with a full disk must start.
+        Err(error) if !disk::is_full(&error) => Err(startup_error(error)),
+        Ok(()) | Err(_) => Ok(file),
+    }
 }

@@ -14,7 +14,8 @@ use mews_core::{
     id::{ClusterId, NodeId},
     node::{Api, StateFile, layouts},
     placement::{history::History, layout::Parameters, trackers::Step},
-    store::{Batch, Op, SYNCED_KEY, Table},
+    store::{Batch, Op, SYNCED_KEY, Table, key_use},
+    table,
     time::Timestamp,
     view::EncryptionKey,
 };
@@ -127,6 +128,18 @@ fn the_key_for_encrypted_objects_outlives_a_move_to_a_configuration_file() {
     let new = EncryptionKey::new([1; 32]);
     setup.config.encryption_keys = vec![new];
     assert_eq!(keys(&open(&setup).expect("it starts").1), [new, first[0]]);
+}
+
+#[test]
+fn no_key_is_created_in_place_of_a_lost_one_that_objects_need() {
+    let home = Home::new("lost-key");
+    let first = home.started();
+    let key = first.node.view().config.encryption_keys[0];
+    first.db.set_meta(&key_use::row_key(key.id()), &table::encode(&true)).expect("written");
+    drop(first);
+    fs::remove_file(home.meta(plan::ENCRYPTION_KEY)).expect("removed");
+    assert_eq!(home.started().node.view().config.encryption_keys, []);
+    assert!(!home.meta(plan::ENCRYPTION_KEY).exists());
 }
 
 #[test]

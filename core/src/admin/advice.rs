@@ -37,6 +37,9 @@ pub fn of_health(health: &Value) -> Advice {
         Some("healthy") => note(format!(
             "All data can be read and written, and all replicas are available: {nodes}."
         )),
+        Some("degraded") if number("nodesWithUnreadableData") > 0 => {
+            warning(format!("Some objects cannot be read; {nodes}."))
+        }
         Some("degraded") if number("storageNodesFull") > 0 => warning(format!(
             "{}, but {} of {} storage nodes reject writes: {}.",
             if number("partitionsWritable") < all {
@@ -60,6 +63,22 @@ pub fn of_health(health: &Value) -> Advice {
             "{} recent requests failed; {nodes}. See the logs of the nodes.",
             number("failedRequests")
         )),
+        Some("degraded") if whole == all && number("blocksFailed") > 0 => warning(format!(
+            "{} copies of blocks could not be fetched from any node, so their objects may be unreadable. See `mews block list-errors --node '*'`.",
+            number("blocksFailed")
+        )),
+        Some("degraded") if whole == all && number("nodesWithProblems") > 0 => warning(format!(
+            "Requests are served, but {} nodes need attention; {nodes}.",
+            number("nodesWithProblems")
+        )),
+        Some("degraded")
+            if whole == all && number("blocksMissing") == 0 && number("nodesCatchingUp") > 0 =>
+        {
+            note(format!(
+                "All data can be read and written, and {} nodes are checking for writes that they have missed: {nodes}.",
+                number("nodesCatchingUp")
+            ))
+        }
         Some("degraded") if whole == all => warning(format!(
             "All data can be read and written, but {} blocks (about {}) lack a replica and are being fetched.",
             number("blocksMissing"),
@@ -88,8 +107,12 @@ pub fn of_status(status: &Value) -> Vec<Advice> {
             text(&job["failures"])
         ))
     });
+    let stalled = list(&status["jobs"]).iter().filter_map(|job| {
+        let reason = job["stall"].as_str()?;
+        Some(warning(format!("The job {} makes no progress: {reason}.", text(&job["name"]))))
+    });
     let all = of_layout(status).into_iter().chain(of_level(status)).chain(nodes);
-    all.chain(of_certificates(status)).chain(failing).collect()
+    all.chain(of_certificates(status)).chain(failing).chain(stalled).collect()
 }
 
 /// An unfinished upgrade, and the nodes that are refused because of their release.
@@ -220,11 +243,10 @@ fn of_node(node: &Value) -> Vec<Advice> {
             "{name} has {damaged} damaged rows without a replica; their objects are unreadable. Find them in its log. Upload them again or restore a snapshot, then run `mews repair tables --node {name}`."
         )));
     }
-    if node["lacksEncryptionKey"] == true {
-        all.push(warning(format!(
-            "{name} cannot read objects that other nodes encrypt. Set the same encryption_key on all nodes; the first node may have it in meta/encryption_key."
-        )));
+    for problem in list(&node["problems"]) {
+        all.push(warning(format!("{name}: {}", text(&problem["text"]))));
     }
+    all.extend(describe_keys(node).map(warning));
     all.extend(of_blocks(node));
     let skew = node["clockSkewMillis"].as_i64().unwrap_or(0);
     if skew.abs() > 3000 {
@@ -237,6 +259,28 @@ fn of_node(node: &Value) -> Vec<Advice> {
     all
 }
 
+/// Encryption keys that a node lacks, or that would leave with it.
+fn describe_keys(node: &Value) -> Option<String> {
+    let name = id(&node["id"]);
+    let join = |field: &str| {
+        let ids: Vec<String> = list(&node["encryptionKeys"][field]).iter().map(text).collect();
+        (!ids.is_empty()).then(|| ids.join(", "))
+    };
+    if let Some(keys) = join("onlyHere") {
+        Some(format!(
+            "Only {name} has the key {keys}, which encrypted objects may need. Before you shut it down, add its key to encryption_key on the other nodes; it may be in meta/encryption_key."
+        ))
+    } else if let Some(keys) = join("missing") {
+        Some(format!(
+            "{name} cannot read encrypted objects that need the key {keys}. Add it to encryption_key; `mews encryption status` shows which nodes have it."
+        ))
+    } else {
+        (node["lacksEncryptionKey"] == true).then(|| format!(
+            "{name} cannot read objects that other nodes encrypt. Set the same encryption_key on all nodes; the first node may have it in meta/encryption_key."
+        ))
+    }
+}
+
 /// The state of a node's blocks: how many it lacks, and whether other nodes still need its own.
 fn of_blocks(node: &Value) -> Vec<Advice> {
     let (name, missing) = (id(&node["id"]), &node["missingBlocks"]);
@@ -244,6 +288,9 @@ fn of_blocks(node: &Value) -> Vec<Advice> {
     match node["mayBeSwitchedOff"].as_bool() {
         // The operator decides about these rows; another line says so.
         Some(false) if number(node, "unconfirmedRows") > 0 => Vec::new(),
+        Some(false) if !is_down && !list(&node["encryptionKeys"]["onlyHere"]).is_empty() => {
+            Vec::new()
+        }
         Some(true) if is_down => Vec::new(),
         Some(false) if is_down => vec![warning(format!(
             "{name} is down and may hold data that is not replicated yet. Start it, unless it is permanently lost."

@@ -119,6 +119,10 @@ calls! {
     SetWorkerVariable: Post ("node"),
     /// Create a snapshot of the metadata database.
     CreateMetadataSnapshot: Post ("node"),
+    /// Confirm the clock of a node, its known loss, or the deletion of the rows that it holds back. Not in Garage.
+    ConfirmNodeWarning: Post ("node"),
+    /// List a page of the objects that need another encryption key than the first one of a node. Not in Garage.
+    ListObjectsWithOldKey: Post ("node"),
     /// List blocks with fetch errors.
     ListBlockErrors: Get ("node"),
     /// Get a block and its references.

@@ -3,7 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use super::{
-    block, call::Call, cluster, document::document, error::Error, history, stored, worker,
+    block, call::Call, cluster, document::document, encryption, error::Error, history, stored,
+    warning, worker,
 };
 use crate::{id::NodeId, rpc::AdminCall, task::Cx, view::View};
 
@@ -116,6 +117,8 @@ pub(super) async fn here(cx: Cx, view: &View, call: Call, body: &[u8]) -> Result
         Call::GetWorkerVariable => worker::variables(cx, view, document(body)?).await,
         Call::SetWorkerVariable => worker::set_variable(cx, view, document(body)?).await,
         Call::CreateMetadataSnapshot => worker::take_snapshot(cx, view).await,
+        Call::ConfirmNodeWarning => warning::confirm_warning(cx, view, document(body)?).await,
+        Call::ListObjectsWithOldKey => encryption::list_objects(cx, view, document(body)?).await,
         Call::ListBlockErrors => block::errors(cx, view).await,
         Call::GetBlockInfo => block::info(cx, view, document(body)?).await,
         Call::RetryBlockResync => block::retry(cx, view, document(body)?).await,

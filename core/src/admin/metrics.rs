@@ -94,7 +94,7 @@ fn node(page: &mut Page, view: &View, status: &Status) {
 }
 
 fn health(page: &mut Page, view: &View, status: &Status) {
-    let health = cluster::health(status, view.config.consistency);
+    let health = super::health::health(status, view.config.consistency);
     let healthy = !health.storage.is_empty() && health.up == health.storage.len();
     page.flag(&family::CLUSTER_HEALTHY, &[], healthy);
     page.flag(&family::CLUSTER_AVAILABLE, &[], health.is_available());
@@ -107,6 +107,7 @@ fn health(page: &mut Page, view: &View, status: &Status) {
     page.sample(&family::CLUSTER_PARTITIONS_QUORUM, &[], health.quorum);
     page.sample(&family::CLUSTER_PARTITIONS_ALL_OK, &[], health.all);
     page.flag(&family::CLUSTER_WRITABLE, &[], health.is_writable());
+    page.sample(&family::NODES_WITH_PROBLEMS, &[], health.troubled);
     let me = status.nodes.iter().find(|node| node.id == status.node);
     let unwritable = me.map_or(0, |me| me.condition.unwritable);
     page.sample(&family::UNWRITABLE_DIRECTORIES, &[], unwritable);

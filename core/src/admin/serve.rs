@@ -15,7 +15,7 @@ use super::{
     document::document,
     each,
     error::Error,
-    inspect, key, layout, metrics, objects, openapi, permission,
+    health, inspect, key, layout, metrics, objects, openapi, permission,
     query::Query,
     recovery, share, ticket, token, upload,
 };
@@ -140,7 +140,7 @@ async fn answer(
         ("OPTIONS", _) => return Ok(Answered::Text(200, String::new())),
         ("GET" | "HEAD", HEALTH) => {
             let mode = view.config.consistency;
-            let (well, text) = cluster::health_line(&cluster::status(cx).await?, mode);
+            let (well, text) = health::health_line(&cluster::status(cx).await?, mode);
             return Ok(Answered::Text(if well { 200 } else { 503 }, text));
         }
         ("GET" | "HEAD", metrics::PATH) => {
@@ -234,7 +234,7 @@ async fn dispatch(
     match call {
         Call::GetClusterStatus => Ok(cluster::get_status(view, &cluster::status(cx).await?)),
         Call::GetClusterHealth => {
-            Ok(cluster::get_health(&cluster::status(cx).await?, view.config.consistency))
+            Ok(health::get_health(&cluster::status(cx).await?, view.config.consistency))
         }
         Call::GetClusterStatistics => Ok(cluster::get_statistics(&cluster::status(cx).await?)),
         Call::ConnectClusterNodes => cluster::connect(cx, document(body)?).await,
@@ -287,6 +287,8 @@ async fn dispatch(
         | Call::GetWorkerVariable
         | Call::SetWorkerVariable
         | Call::CreateMetadataSnapshot
+        | Call::ConfirmNodeWarning
+        | Call::ListObjectsWithOldKey
         | Call::ListBlockErrors
         | Call::GetBlockInfo
         | Call::RetryBlockResync

@@ -139,6 +139,8 @@ fn the_status_of_a_node_alone_has_this_shape() {
             "clockSkewMillis": null, "recovering": false, "unconfirmedRows": 0,
             "damagedRows": 0, "unwritableDirectories": 0, "failedRequests": 0, "lacksEncryptionKey": false,
             "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null,
+            "encryptionKeys": { "configured": [], "inUse": [], "isCounted": false, "missing": [], "onlyHere": [] },
+            "mayLackWrites": false, "problems": [],
         }],
         "jobs": [],
         "advice": [
@@ -159,8 +161,9 @@ fn the_health_and_the_history_of_a_node_alone_have_this_shape() {
         "storageNodesUp": 1, "storageNodesOk": 1, "storageNodesFull": 0, "unwritableDirectories": 0,
         "failedRequests": 0, "partitions": 256, "partitionsWritable": 256,
         "partitionsQuorum": 256, "partitionsAllOk": 256, "blocksMissing": 0, "blocksFailed": 0, "bytesMissing": 0,
+        "nodesWithProblems": 0, "nodesWithUnreadableData": 0, "nodesCatchingUp": 0,
     });
-    assert_eq!(cluster::get_health(&status, Consistency::Consistent), health);
+    assert_eq!(super::health::get_health(&status, Consistency::Consistent), health);
     let history = layout::history(&status);
     assert_eq!(history["currentVersion"], 1);
     assert_eq!(history["waitingFor"], json!([]));
@@ -187,10 +190,10 @@ fn the_health_is_that_of_the_requests_by_the_mode() {
         (Consistency::Degraded, "unavailable", 0),
         (Consistency::Dangerous, "degraded", 256),
     ] {
-        let health = cluster::get_health(&status, mode);
+        let health = super::health::get_health(&status, mode);
         assert_eq!(health["status"], state, "{mode:?}");
         assert_eq!(health["partitionsQuorum"], quorum, "{mode:?}");
-        assert_eq!(cluster::health_line(&status, mode).0, quorum > 0, "{mode:?}");
+        assert_eq!(super::health::health_line(&status, mode).0, quorum > 0, "{mode:?}");
     }
 }
 
@@ -199,22 +202,22 @@ fn a_cluster_that_lacks_copies_is_degraded() {
     let (_, mut status) = node();
     let missing = MissingBlocks { version: 1, queued: 3, failed: 2, bytes: 4096 };
     status.nodes[0].missing = Some(missing);
-    let health = cluster::get_health(&status, Consistency::Consistent);
+    let health = super::health::get_health(&status, Consistency::Consistent);
     let told = ["status", "blocksMissing", "blocksFailed", "bytesMissing"].map(|key| &health[key]);
     assert_eq!(told, [&json!("degraded"), &json!(5), &json!(2), &json!(4096)]);
-    assert!(cluster::health_line(&status, Consistency::Consistent).0, "everything is served");
+    assert!(super::health::health_line(&status, Consistency::Consistent).0, "everything is served");
     status.nodes[0].missing = Some(MissingBlocks { version: 1, ..MissingBlocks::default() });
-    assert_eq!(cluster::get_health(&status, Consistency::Consistent)["status"], "healthy");
+    assert_eq!(super::health::get_health(&status, Consistency::Consistent)["status"], "healthy");
 }
 
 #[test]
 fn a_cluster_with_a_full_disk_is_degraded() {
     let (_, mut status) = node();
     status.nodes[0].disk = Some(Space { total: 100 << 30, available: 1 << 30 });
-    let health = cluster::get_health(&status, Consistency::Consistent);
+    let health = super::health::get_health(&status, Consistency::Consistent);
     assert_eq!((&health["status"], &health["storageNodesFull"]), (&json!("degraded"), &json!(1)));
     assert_eq!(health["partitionsWritable"], 0);
-    assert!(cluster::health_line(&status, Consistency::Consistent).0, "it can be read");
+    assert!(super::health::health_line(&status, Consistency::Consistent).0, "it can be read");
 }
 
 #[test]
@@ -227,7 +230,7 @@ fn a_cluster_is_degraded_by_what_its_clients_feel() {
     ] {
         let (_, mut status) = node();
         status.nodes[0].condition = condition;
-        let health = cluster::get_health(&status, Consistency::Consistent);
+        let health = super::health::get_health(&status, Consistency::Consistent);
         let told = ["status", field, "partitionsWritable"].map(|key| &health[key]);
         assert_eq!(told, [&json!("degraded"), &json!(1), &json!(writable)]);
     }
@@ -237,7 +240,7 @@ fn a_cluster_is_degraded_by_what_its_clients_feel() {
 fn a_node_without_its_rows_is_no_copy() {
     let (_, mut status) = node();
     status.nodes[0].recovering = true;
-    let health = cluster::get_health(&status, Consistency::Consistent);
+    let health = super::health::get_health(&status, Consistency::Consistent);
     assert_eq!((&health["partitionsAllOk"], &health["status"]), (&json!(0), &json!("unavailable")));
 }
 

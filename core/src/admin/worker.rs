@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{cluster, error::Error};
+use super::{cluster, encryption, error::Error};
 use crate::{
     daemon::plan,
     effect::PeerError,
     job::{
         Job, Resync, blocks, events, offload,
-        repair::{self, Repair},
+        repair::{self, Leftovers, Repair},
         scrub, snapshot,
         variables::{self, SetError, Variable},
     },
@@ -47,6 +47,10 @@ enum RepairType {
     Rebalance,
     /// Not in Garage's API.
     HandOver,
+    /// Not in Garage's API.
+    Objects,
+    /// Not in Garage's API.
+    Encryption,
     Scrub(ScrubCommand),
 }
 
@@ -107,6 +111,11 @@ async fn hand_over(cx: Cx, view: &View, what: &Launch) -> Result<Value, Error> {
     if what.cancel || what.pause_secs.is_some() {
         return Err(Error::bad("the repair handOver supports only start"));
     }
+    if view.recovering {
+        return Err(Error::bad(
+            "this node is still fetching rows; retry when `mews status` shows it as up",
+        ));
+    }
     if !offload::restore(cx, view).await? {
         return Err(Error::bad("this node has no rows to hand over"));
     }
@@ -123,6 +132,8 @@ pub(super) async fn launch(cx: Cx, view: &View, what: Launch) -> Result<Value, E
         RepairType::BlockRefs => Repair::BlockRefs,
         RepairType::BlockRc => Repair::Counters,
         RepairType::Rebalance => Repair::Rebalance,
+        RepairType::Objects => Repair::Objects,
+        RepairType::Encryption => Repair::Encryption,
         RepairType::HandOver => return hand_over(cx, view, &what).await,
         RepairType::Scrub(command) => {
             return tell_scrub(cx, view, command, what.cancel, what.pause_secs).await;
@@ -130,6 +141,9 @@ pub(super) async fn launch(cx: Cx, view: &View, what: Launch) -> Result<Value, E
     };
     if what.pause_secs.is_some() {
         return Err(Error::bad("pauseSecs requires the scrub command pause"));
+    }
+    if repair == Repair::Encryption && !what.cancel {
+        encryption::check_same_key(cx, view).await?;
     }
     let changed = if what.cancel {
         repair::cancel(cx, view, repair).await?
@@ -154,12 +168,16 @@ pub(super) struct Filter {
     error_only: bool,
 }
 
-fn describe_failures(repair: Repair, count: u64) -> String {
-    match (repair == Repair::Rebalance, count) {
-        (true, 0) => "the last rebalance did not finish. Keep all disks in data_dir, and run `mews repair rebalance` again".to_owned(),
-        (true, _) => format!("blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or see the log of the node; then run `mews repair rebalance` again"),
-        (false, 0) => "a damaged row was found; the repair of tables begins by itself".to_owned(),
-        (false, _) => format!("damaged rows that no other node could replace: {count}. The log of the node names them; upload these objects again, or restore a snapshot"),
+fn describe_failures(repair: Repair, Leftovers { count, names }: Leftovers) -> String {
+    let (name, names) = (repair.name(), names.join(", "));
+    match (repair, count) {
+        (Repair::Rebalance, 0) => "the last rebalance did not finish. Keep all disks in data_dir, and run `mews repair rebalance` again".to_owned(),
+        (Repair::Rebalance, _) => format!("blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or see the log of the node; then run `mews repair rebalance` again"),
+        (Repair::Tables, 0) => "the last repair of tables was cancelled, or a damaged row was found since; in that case, it begins by itself".to_owned(),
+        (Repair::Tables, _) => format!("damaged rows that no other node could replace: {count}. The log of the node names them; upload these objects again, or restore a snapshot"),
+        (_, 0) => format!("the last repair {name} was cancelled; run `mews repair {name}` again"),
+        (Repair::Objects, _) => format!("objects or versions that cannot be read: {count}. The log of the node names all: {names}"),
+        (_, _) => format!("objects that the repair {name} has left: {count}. The log of the node names all, and says why: {names}"),
     }
 }
 
@@ -175,7 +193,7 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
     let failures = repair::list_failures(cx, view).await?;
     let unrepaired: BTreeMap<&str, String> = failures
         .into_iter()
-        .map(|(repair, count)| (repair.name(), describe_failures(repair, count)))
+        .map(|(repair, left)| (repair.name(), describe_failures(repair, left)))
         .collect();
     let now = cx.now();
     let jobs = status.jobs.iter().map(|job| {
@@ -187,6 +205,7 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
         let pace = busy.then(|| pace_text(&status.pace)).flatten();
         let wait = wait.map(|secs| format!("next run in {secs} s"));
         let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
+        freeform.extend(job.stall.map(|reason| format!("no progress: {reason}")));
         let (mut left, mut progress) = (None, Value::Null);
         if job.job == Job::Fetch {
             left = resync.time_left;
@@ -360,7 +379,7 @@ async fn webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> 
 /// Whether the rests of a job depend on the latency of requests. The copy of a snapshot depends only on the configured
 /// pace, and certificates on their authority.
 fn rests(job: Job) -> bool {
-    !matches!(job, Job::Snapshot | Job::Certificates)
+    !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch)
 }
 
 /// Why background jobs are slow, if they yield to requests.

@@ -116,7 +116,7 @@ struct Serve {
     /// configuration file (default mews.toml)
     #[argh(option, default = "String::from(\"mews.toml\")")]
     config: String,
-    /// adopt data directories of another node or of a lost metadata database; needed for one start only
+    /// adopt data directories of another node or of a lost metadata database, or give up a missing one; needed for one start only
     #[argh(switch)]
     adopt_data: bool,
 }

@@ -37,6 +37,10 @@ pub const LAYOUT: &str = "cluster_layout";
 /// In the metadata directory: the peers, in the format of [`crate::node::StateFile::Peers`].
 pub const PEERS: &str = "peers";
 
+/// In the metadata directory: a folder of files without contents. They keep space and inodes for the time when another
+/// program has filled the disk.
+pub const BALLAST: &str = "ballast";
+
 /// In each data directory: the lock that keeps a second daemon out. Its name differs from [`LOCK`], because one
 /// directory may be both.
 pub const DATA_LOCK: &str = "mews-data.lock";

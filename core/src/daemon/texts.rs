@@ -234,6 +234,27 @@ pub fn journal_lost(alone: bool) -> &'static str {
     }
 }
 
+/// The refusal of a start without these data directories.
+pub fn data_dir_missing(paths: &str) -> String {
+    format!(
+        "data_dir no longer lists {paths}, and blocks are missing of which there is no other copy. List it again with read_only = true, and empty it with `mews repair rebalance --wait`. If the disk is dead, start once with --adopt-data: its objects are lost"
+    )
+}
+
+/// The loss after a start without these data directories.
+pub fn data_dir_given_up(paths: &str) -> String {
+    format!(
+        "{paths} was removed from data_dir with the only copies of some blocks. `mews block list-errors` shows them"
+    )
+}
+
+/// Logged at a start without the keys with these IDs.
+pub fn encryption_keys_missing(ids: &str) -> String {
+    format!(
+        "stored objects need the encryption key {ids}, which this node lacks. Add it to encryption_key, or restore the file encryption_key in the metadata directory"
+    )
+}
+
 /// Logged for a connection to a distant node, if the kernel's buffers of `buffer` bytes make it slower than
 /// a gigabit line.
 pub fn slow_connection(address: &str, rtt: Duration, buffer: u64) -> Option<String> {

@@ -270,7 +270,7 @@ impl Queue<'_> {
             let position = position(Table::Event, &event.row_key)?;
             let arrived = event.arrived.unwrap_or_default();
             let age = Duration::from_millis(cx.now().wall.0.saturating_sub(arrived.0));
-            if age > EXPIRY {
+            if age > EXPIRY && view.has_reached(arrived.after(EXPIRY), cx.now()) {
                 expired += 1;
                 ops.push(remove(Table::Event, row_key));
             } else if !view.ring.holds(view.node, position) {

@@ -14,7 +14,9 @@ mod data;
 pub mod events;
 mod fetch;
 mod hand_over;
+pub mod held;
 mod intents;
+pub mod keys;
 mod lifecycle;
 pub mod offload;
 mod orphans;
@@ -33,10 +35,12 @@ mod upload;
 mod uploads;
 pub mod variables;
 mod void;
+pub mod watch;
 
 use std::{sync::Arc, time::Duration};
 
 pub use mews_cluster::job::{Ended, Job, Offloaded, Resync, Slot, Verdict};
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     effect::PeerError,
@@ -47,7 +51,7 @@ use crate::{
     },
     quorum,
     seed::Seed,
-    store::{Batch, Op, Outcome, Read, StoreError, Table, is_damaged},
+    store::{Batch, Op, Outcome, Read, SYNCED_KEY, StoreError, Table, is_damaged},
     table::{self, block::BlockCountRow, key},
     task::{Cx, Reason, Task},
     time::Instant,
@@ -61,6 +65,7 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
     let result = Arc::clone(&slot);
     let view = view.for_deletion();
     let task = Task::new(job.name(), seed, |cx| async move {
+        let before = read_progress(cx, &view, job).await;
         let verdict = match job {
             Job::Queue => queue::run(cx, &view).await,
             Job::Intents => intents::run(cx, &view).await,
@@ -76,7 +81,12 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
             Job::Certificates => certificates::run(cx, &view).await,
             Job::Events => events::run(cx, &view).await,
             Job::Reshard => reshard::run(cx, &view).await,
+            Job::Watch => watch::run(cx, &view).await,
         };
+        let is_stalled = verdict == Ok(Verdict::Paused)
+            && before.is_some()
+            && before == read_progress(cx, &view, job).await;
+        let verdict = if is_stalled { Ok(Verdict::Stalled(SAME_STEP)) } else { verdict };
         let missing = match job {
             Job::Fetch | Job::Repair => missing(cx, &view).await,
             Job::Queue
@@ -90,7 +100,8 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
             | Job::Snapshot
             | Job::Certificates
             | Job::Events
-            | Job::Reshard => None,
+            | Job::Reshard
+            | Job::Watch => None,
         };
         let offloaded = if job == Job::Offload { offloaded(cx, &view).await } else { None };
         let ended = match verdict {
@@ -104,6 +115,44 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
         slot.set(ended).expect("a job ends once");
     });
     (task, result)
+}
+
+/// Why a job makes no progress.
+const SAME_STEP: &str = "each run begins with the same step again; see the log";
+const NO_AGREED_TIME: &str = "it deletes nothing by age until a majority of the storage nodes is up and its clock is confirmed";
+
+/// The rows in which a job that works in slices records where it continues. `None` for other jobs, and if the database
+/// fails: the job then reports that itself.
+async fn read_progress(cx: Cx, view: &View, job: Job) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+    let prefixes = [(Job::Lifecycle, lifecycle::KEY), (Job::Repair, repair::PREFIX)];
+    let (_, prefix) = prefixes.into_iter().find(|(each, _)| *each == job)?;
+    scan_meta(cx, view, prefix, PAGE).await.ok().map(|page| page.rows)
+}
+
+/// The first rows of [`Table::Meta`] with this prefix.
+async fn scan_meta(cx: Cx, view: &View, prefix: &[u8], limit: usize) -> Result<Page, PeerError> {
+    scan_local(cx, view, Table::Meta, prefix.to_vec(), key::after_prefix(prefix), limit).await
+}
+
+/// A row of [`Table::Meta`], if it exists. A damaged one is `Some(None)`.
+async fn read_meta<T: DeserializeOwned>(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+) -> Result<Option<Option<T>>, PeerError> {
+    let values = quorum::get_local(cx, view, vec![(Table::Meta, row_key.to_vec())]).await?;
+    let value = values.into_iter().flatten().next();
+    Ok(value.map(|value| table::decode(Table::Meta, &value).ok()))
+}
+
+fn set_meta<T: Serialize>(row_key: impl Into<Vec<u8>>, row: &T) -> Op {
+    Op::Merge { table: Table::Meta, key: row_key.into(), value: table::encode(row), inline: None }
+}
+
+/// The rows of [`Table::Meta`] with which a new database founds a cluster: it lacks nothing, and has never lost anything.
+pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
+    let witness = table::encode(&sync::Witness::default());
+    [(sync::WITNESS_KEY, witness), (SYNCED_KEY, 1_u64.to_be_bytes().to_vec())]
 }
 
 /// The blocks that this node lacks. `None` if the database fails.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Offloaded, PAGE, Page, Verdict, commit_local, damaged,
     hand_over::{HandOver, Progress},
+    held,
     pace::Slice,
     repair, scan_local, sync,
 };
@@ -82,6 +83,10 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     if version == 0 || view.recovering {
         return Ok(Verdict::Done);
     }
+    // Their data would go, and the operator may still want them.
+    if held::count_rows(cx, view).await? > 0 {
+        return Ok(Verdict::Done);
+    }
     let mut row = load(cx, view).await?;
     let oldest = view.ring.oldest();
     if (row.version, row.oldest) != (version, oldest) {
@@ -121,13 +126,21 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     verdict
 }
 
-/// Makes the next run also hand over rows that may have been deleted elsewhere. Returns false if there are none.
+/// Publishes the rows that may have been deleted elsewhere, or makes the next run hand them over. Returns false if there are none.
 pub async fn restore(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let published = held::publish_rows(cx, view).await?;
     let mut row = load(cx, view).await?;
-    if row.unconfirmed.is_none() {
+    if published == 0 && row.unconfirmed.is_none() {
         return Ok(false);
     }
-    row.restore = true;
+    if row.version != view.ring.version() {
+        row = OffloadRow {
+            version: view.ring.version(),
+            settled: row.settled,
+            ..OffloadRow::default()
+        };
+    }
+    (row.restore, row.ended) = (true, None);
     save(cx, view, &row).await?;
     Ok(true)
 }

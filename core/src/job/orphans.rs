@@ -57,8 +57,8 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     if too_many && orphans > FEW {
         return Err(PeerError::Disk(suspicious(view, blocks, orphans)));
     }
-    let all = found.len() == DUE_MAX || expired.len() == DUE_MAX;
-    let kept = if too_many { 0 } else { expired.len() };
+    let kept = if too_many || view.agreed_time(cx.now()).is_none() { 0 } else { expired.len() };
+    let all = found.len() == DUE_MAX || kept == DUE_MAX;
     let failed = deal_with(cx, view, found).await
         + deal_with(cx, view, expired.into_iter().take(kept).collect()).await;
     if orphans > 0 {

@@ -104,14 +104,16 @@ pub(super) struct Hold {
     /// The times of snapshots that hold blocks.
     snapshots: Vec<Timestamp>,
     hold: Duration,
+    /// When to look again at a hold that has ended by this node's clock alone.
+    again: Timestamp,
 }
 
 impl Hold {
     pub(super) async fn load(cx: Cx, view: &View) -> Result<Self, PeerError> {
-        let (now, hold) = (cx.now().wall, view.config.tuning.snapshot_hold);
+        let (now, hold) = (cx.now(), view.config.tuning.snapshot_hold);
         let mut snapshots = rows(cx, view, true).await?;
-        snapshots.retain(|at| now < at.after(hold));
-        Ok(Self { snapshots, hold })
+        snapshots.retain(|at| !hold.is_zero() && !view.has_reached(at.after(hold), now));
+        Ok(Self { snapshots, hold, again: now.wall.after(Duration::from_secs(600)) })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -124,6 +126,6 @@ impl Hold {
         let before = dropped?.after(SKEW);
         let named = |at: &&Timestamp| **at < before;
         // The newest snapshot holds the longest.
-        self.snapshots.iter().filter(named).max().map(|at| at.after(self.hold))
+        self.snapshots.iter().filter(named).max().map(|at| at.after(self.hold).max(self.again))
     }
 }

@@ -72,6 +72,8 @@ pub struct Host {
     /// What goes wrong.
     pub faults: Faults,
     pub authority: TestAuthority,
+    /// The last report of the watch.
+    pub watched: Option<crate::node::Watched>,
     pub seed: Seed,
     lookups: Lookups,
     pacer: Pacer,
@@ -131,6 +133,7 @@ impl Host {
             trace: Vec::new(),
             faults: Faults::default(),
             authority: TestAuthority::default(),
+            watched: None,
             seed,
             lookups: Lookups::default(),
             pacer: Pacer::new(Instant(0)),

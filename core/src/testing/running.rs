@@ -295,6 +295,11 @@ impl Host {
                 self.authority.told = info;
                 Report::Done
             }
+            Command::Watched(watched) => {
+                self.view_mut().trusted_clock = Some(watched.trusted_clock);
+                self.watched = Some(watched);
+                Report::Done
+            }
             Command::Rest(ask) => {
                 Report::Rest(self.pacer.rest(now, self.view.config.tuning.pace, 0, ask))
             }

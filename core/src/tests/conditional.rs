@@ -256,7 +256,7 @@ fn a_write_whose_node_died_before_the_end_is_completed_a_minute_later() {
     cluster.network(|_| Fate::Answered);
     let early = cluster.ask(4, create("b"));
     assert_eq!(early.outcome(), "503 SlowDown", "the first one may still be at work");
-    assert!(early.text().contains("it is completed after a minute"), "{}", early.text());
+    assert!(early.text().contains("or after a minute"), "{}", early.text());
     assert_eq!(cluster.run(1, Job::Queue), Verdict::Done);
     assert_eq!(get(&mut cluster, 0, "k"), Err("404 NoSuchKey".to_owned()));
     cluster.pass(LONGEST_WRITE);

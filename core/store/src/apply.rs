@@ -10,7 +10,7 @@ use mews_base::{
 use super::{
     Applied, Batch, Op, Outcome, StoreError, Table, Writer, claim,
     digest::{self, Fingerprint, RowHash},
-    events, guard, hook, is_damaged, recount, reshard, versions,
+    events, guard, hook, is_damaged, key_use, recount, reshard, versions,
 };
 use crate::table::{
     self, CounterRow,
@@ -117,7 +117,7 @@ impl Body<'_> {
                     self.at,
                     key,
                     *ballot,
-                    proposal.as_ref().map(|found| (found, *writer)),
+                    proposal.as_ref().map(|found| (found, writer.as_deref().copied())),
                     self.delays.tombstone,
                 )?;
                 self.applied.claimed = Some(Box::new(claimed));
@@ -140,11 +140,16 @@ impl Body<'_> {
         match table {
             Table::Object => {
                 let merged = self.merge_row::<ObjectRow>(key, value)?;
+                key_use::record_use(
+                    self.writer,
+                    merged.after.content.meta().and_then(|meta| meta.sse),
+                )?;
                 hook::object(self, key, &merged, inline)?;
                 versions::give_slot(self, key, &merged)
             }
             Table::Upload => {
                 let merged = self.merge_row::<UploadRow>(key, value)?;
+                key_use::record_use(self.writer, merged.after.sse())?;
                 hook::upload(self, key, &merged)
             }
             Table::Part => {

@@ -8,7 +8,9 @@ use mews_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Claimed, Found, Table, recount,
+    Claimed, Found, Table,
+    digest::SHARDED,
+    recount,
     table::{encode, key, merge::Row},
 };
 
@@ -33,6 +35,11 @@ impl Batch {
     /// An unconditional batch.
     pub fn new(at: Timestamp, ops: Vec<Op>) -> Self {
         Self { shard: 0, at, guards: Vec::new(), ops, stored: None }
+    }
+
+    /// Whether it writes rows that other replicas get, too.
+    pub fn is_replicated(&self) -> bool {
+        self.ops.iter().any(|op| matches!(op, Op::Merge { table, .. } if SHARDED.contains(table)))
     }
 
     #[must_use]
@@ -95,7 +102,7 @@ pub enum Op {
         proposal: Option<Found>,
         /// The process that proposes it. `None` below level 3.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        writer: Option<crate::claim::Process>,
+        writer: Option<Box<crate::claim::Process>>,
     },
     /// Corrects a count by the difference that [`Read::Recount`](super::Read::Recount) has found. Only on the own node.
     Correct(recount::Correction),

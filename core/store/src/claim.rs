@@ -77,7 +77,7 @@ pub(super) fn claim(
     proposal: Option<(&Found, Option<Process>)>,
     tombstone: Duration,
 ) -> Result<Claimed, StoreError> {
-    if check_suspension(writer, at)? {
+    if decode_suspension(writer.get(Table::Meta, CLAIMS_KEY)?).is_some_and(|end| at < end) {
         return Ok(Claimed::Unable);
     }
     let stored = writer.get(Table::Claim, key)?;
@@ -174,15 +174,15 @@ pub fn suspension(at: Timestamp) -> Op {
     Op::Merge { table: Table::Meta, key, value, inline: None }
 }
 
-/// Whether this replica is suspended. If the clock has gone back since, the suspension begins anew: it would otherwise
-/// last for as long as the clock was ahead.
-fn check_suspension(writer: &mut dyn Writer, at: Timestamp) -> Result<bool, StoreError> {
-    let value = writer.get(Table::Meta, CLAIMS_KEY)?.and_then(|value| value.try_into().ok());
-    let Some(end) = value.map(u64::from_be_bytes).map(Timestamp) else { return Ok(false) };
-    if end > at.after(LONGEST_WRITE * 2) {
-        writer.put(Table::Meta, CLAIMS_KEY, &at.after(LONGEST_WRITE).0.to_be_bytes())?;
-    }
-    Ok(at < end)
+/// The end of the suspension that is stored under [`CLAIMS_KEY`].
+fn decode_suspension(value: Option<Vec<u8>>) -> Option<Timestamp> {
+    value?.try_into().ok().map(u64::from_be_bytes).map(Timestamp)
+}
+
+/// The change that begins a suspension anew if the clock has gone back since. It would otherwise last for as long as the
+/// clock was ahead. `value` is that of [`CLAIMS_KEY`].
+pub fn shorten_suspension(value: Option<Vec<u8>>, at: Timestamp) -> Option<Op> {
+    (decode_suspension(value)? > at.after(LONGEST_WRITE * 2)).then(|| suspension(at))
 }
 
 fn place(found: &Found) -> Result<Place, StoreError> {
@@ -352,6 +352,9 @@ mod tests {
     fn a_suspension_by_a_fast_clock_ends_a_minute_after_the_correction() {
         let mut store = MapStore::default();
         run(&mut store, AT.after(DAY), suspension(AT.after(DAY)));
+        let stored = store.get(Table::Meta, CLAIMS_KEY).unwrap();
+        assert_eq!(shorten_suspension(stored.clone(), AT.after(DAY)), None);
+        run(&mut store, AT, shorten_suspension(stored, AT).expect("it is a day too long"));
         assert_eq!(claimed(&mut store, 1, None), Claimed::Unable);
         let claim =
             Op::Claim { key: KEY.to_vec(), ballot: ballot(1), proposal: None, writer: None };

@@ -130,11 +130,17 @@ impl Db {
                 reason: format!("{} bytes instead of the database's id", id.len()),
             });
         }
+        self.set_meta(DATABASE_KEY, &fresh.0)?;
+        Ok(fresh)
+    }
+
+    /// Writes a row of [`Table::Meta`] durably. For the start, before the journal has begun.
+    pub fn set_meta(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let transaction = self.begin_durable()?;
-        self.format.put_meta(&transaction, DATABASE_KEY, &fresh.0).map_err(engine)?;
+        self.format.put_meta(&transaction, key, value).map_err(engine)?;
         transaction.commit().map_err(engine)?;
         self.committed();
-        Ok(fresh)
+        Ok(())
     }
 
     /// Whether this database is a restored [copy](super::copy::copy) on which [`count_on`](Self::count_on) has not run.

@@ -60,7 +60,7 @@ impl Reserve {
     pub fn room(&self) -> Result<Space, DiskError> {
         let space = self.disk.space(&self.dir)?;
         let free = self.free_pages.load(Relaxed);
-        let inside = if space.available < self.last(space) {
+        let inside = if space.available < space.floor(self.bytes) {
             // The file cannot grow. So only stretches of four free pages count, which the largest row needs: as many as
             // there are if free pages are anywhere.
             let file = self.file.load(Relaxed).max(1);
@@ -73,12 +73,6 @@ impl Reserve {
         Ok(Space { available: available.min(space.total), ..space })
     }
 
-    /// The last part of the reserve. Deletions leave it to the removal of their tombstones, and to files beside the
-    /// database.
-    fn last(&self, space: Space) -> u64 {
-        space.reserve(self.bytes) / 4
-    }
-
     /// Checks that the batch may be committed, and subtracts what it may use from the free pages.
     ///
     /// # Errors
@@ -89,7 +83,7 @@ impl Reserve {
         if stores || batch.ops.iter().any(deletes) {
             let room = self.room();
             let room = room.map_err(|error| PeerError::Disk(format!("{}: {error}", self.dir)))?;
-            if room.available < self.last(room) || (stores && room.spare(self.bytes) == 0) {
+            if room.available < room.floor(self.bytes) || (stores && room.spare(self.bytes) == 0) {
                 return Err(PeerError::MetadataFull);
             }
         }

@@ -1,10 +1,29 @@
 //! How well a node serves its clients: reported to the other nodes.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use mews_base::time::Now;
 
-use super::{Node, gossip::Disks, pace::Waits};
+use super::{
+    Node,
+    gossip::{Disks, Notices, Problem},
+    pace::Waits,
+    publish::CLOCK_STEP,
+};
+use crate::view::{PeerClock, View};
+
+/// The result of [`Job::Watch`](crate::job::Job::Watch).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Watched {
+    /// Without what only the node knows: its lag and the state of its disks.
+    pub notices: Notices,
+    /// The number of rows that are held back, because they may have been deleted.
+    pub held_rows: u64,
+    /// See [`View::trusted_clock`].
+    pub trusted_clock: PeerClock,
+}
+
+const NO_INODES: &str = "A disk has no free inodes, so it takes no more blocks; see `df -i`. Delete objects or other files, or add a disk.";
 
 /// How long the last failed request stays visible.
 const CALM: Duration = Duration::from_secs(60);
@@ -29,6 +48,28 @@ impl Node {
         if now.mono >= self.failed_at.after(CALM) {
             card.condition.failed = 0;
         }
+        card.notices.problems.remove(&Problem::Inodes);
+        if disks.lacks_inodes {
+            card.notices.problems.insert(Problem::Inodes, NO_INODES.to_owned());
+        }
+    }
+
+    pub(super) fn record_watched(&mut self, watched: Watched) {
+        let Watched { mut notices, held_rows, trusted_clock } = watched;
+        let before = &mut self.membership.card.notices;
+        notices.may_lack_writes = before.may_lack_writes;
+        notices.problems.extend(before.problems.remove_entry(&Problem::Inodes));
+        *before = notices;
+        self.count_unconfirmed((self.unconfirmed.0, held_rows));
+        if self.view.trusted_clock.is_none_or(|old| old.distance_to(trusted_clock) >= CLOCK_STEP) {
+            let trusted_clock = Some(trusted_clock);
+            self.view = Arc::new(View { trusted_clock, ..View::clone(&self.view) });
+        }
+    }
+
+    pub(super) fn count_unconfirmed(&mut self, (kept, held): (u64, u64)) {
+        self.unconfirmed = (kept, held);
+        self.membership.card.unconfirmed = kept.saturating_add(held);
     }
 }
 
@@ -60,7 +101,7 @@ mod tests {
     fn what_is_not_measured_is_remembered() {
         let mut node = crate::testing::alone(Now::default());
         let space = Some(Space { total: 9, available: 4 });
-        node.measured(Now::default(), Disks { data: space, metadata: space, unwritable: 0 });
+        node.measured(Now::default(), Disks { data: space, metadata: space, ..Disks::default() });
         node.measured(Now::default(), Disks { unwritable: 1, ..Disks::default() });
         let status = node.status(Now::default());
         let (disk, condition) = (status.nodes[0].disk, status.nodes[0].condition);

@@ -8,7 +8,7 @@ use mews_base::{
 };
 
 use super::{
-    Contact, Node,
+    Contact, Node, Watched,
     gossip::CertificateInfo,
     history::Sample,
     lookups::Lookup,
@@ -83,6 +83,8 @@ pub enum Command {
     SettleCertificate(String),
     /// Show this certificate in the status → [`Report::Done`].
     Certificate(Option<CertificateInfo>),
+    /// Show these findings in the status → [`Report::Done`].
+    Watched(Watched),
     /// Give a client's request the newest view → [`Report::Renewed`]. From now on, the request only reads an object's
     /// data, which is immutable, and writes nothing. So no new layout has to wait for its end.
     Renew(Origin),
@@ -189,6 +191,7 @@ impl Node {
             }
             Command::SettleCertificate(name) => self.settle_certificate(&name),
             Command::Certificate(info) => self.certificate(now, info),
+            Command::Watched(watched) => self.record_watched(watched),
             Command::Renew(origin) => {
                 let origin = self.renew(now, origin);
                 return Ok(Report::Renewed(Arc::clone(&self.view), origin));

@@ -1,5 +1,7 @@
 //! Gossip messages: the state of nodes and of their cluster.
 
+use std::collections::BTreeMap;
+
 use mews_base::{
     id::{ClusterId, Hash, NodeId},
     level::Level,
@@ -97,6 +99,61 @@ pub struct NodeInfo {
     /// Its TLS certificate that ends first, or that it cannot get.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateInfo>,
+    /// Not sent to nodes below level 3.
+    #[serde(rename = "n", default, skip_serializing_if = "Notices::is_empty")]
+    pub notices: Notices,
+}
+
+/// What a node has found out about its own data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notices {
+    /// Each with sentences that say what is wrong and what to do.
+    #[serde(rename = "p", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub problems: BTreeMap<Problem, String>,
+    /// The IDs of the encryption keys that its objects and uploads need.
+    #[serde(rename = "k", default, skip_serializing_if = "Vec::is_empty")]
+    pub keys_in_use: Vec<u64>,
+    /// It has read all its rows once, so those keys include the ones that earlier releases have used.
+    #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
+    pub are_keys_counted: bool,
+    /// Writes may have missed it since it last compared its rows and blocks.
+    #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_lack_writes: bool,
+}
+
+impl Notices {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A problem of a node that does not end by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Problem {
+    /// Acknowledged writes are lost, or may be.
+    #[serde(rename = "l")]
+    Loss,
+    /// Listed objects or versions cannot be read.
+    #[serde(rename = "u")]
+    Unreadable,
+    /// The clock of the only storage node has jumped ahead.
+    #[serde(rename = "c")]
+    Clock,
+    /// A disk has no free inodes.
+    #[serde(rename = "i")]
+    Inodes,
+}
+
+impl Problem {
+    /// The name in the Admin API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Loss => "loss",
+            Self::Unreadable => "unreadable",
+            Self::Clock => "clock",
+            Self::Inodes => "inodes",
+        }
+    }
 }
 
 impl NodeInfo {
@@ -175,6 +232,8 @@ pub struct Disks {
     pub metadata: Option<Space>,
     /// See [`Condition::unwritable`].
     pub unwritable: u64,
+    /// Whether a directory has no inodes left but the reserve.
+    pub lacks_inodes: bool,
 }
 
 /// Blocks with references on a node, but perhaps without a file. Counted every few seconds.

@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mews_base::time::Now;
+use mews_base::{id::NodeId, time::Now};
 
-use super::{Node, NodeEffect, gossip::MissingBlocks};
+use super::{Lag, Node, NodeEffect, gossip::MissingBlocks};
 use crate::{
     effect::EffectId,
     job::{self, Ended, Job, Offloaded, Resync, Verdict},
@@ -45,11 +45,15 @@ impl Node {
                 self.schedule.end(now.mono, job, Verdict::Done);
                 continue;
             }
+            if job == Job::Sync && std::mem::take(&mut self.membership.behind) {
+                self.lag = Lag::NeedsSync;
+            }
+            self.lag = self.lag.after_start(job);
             let (task, slot) = self.service.job(job, Arc::clone(&self.view), self.seed.child());
             let origin = self.layouts.begin(true);
             let task = self.task(task, origin);
             // These lines would appear every second.
-            let level = if matches!(job, Job::Queue | Job::Events | Job::Reshard) {
+            let level = if matches!(job, Job::Queue | Job::Events | Job::Reshard | Job::Watch) {
                 log::Level::Trace
             } else {
                 log::Level::Debug
@@ -85,9 +89,20 @@ impl Node {
             self.schedule.hasten(now, Job::Sync);
         }
         if self.membership.behind && self.synced_at.after(SYNC_GAP) <= now {
-            self.membership.behind = false;
+            (self.membership.behind, self.lag) = (false, Lag::NeedsSync);
             self.schedule.hasten(now, Job::Sync);
         }
+    }
+
+    /// Tells others whether this node may lack writes. It may while a storage node is out of its reach.
+    pub(super) fn report_lag(&mut self) {
+        let (me, members) = (self.view.node, &self.layouts.brief().members);
+        let is_out_of_reach = |id: &NodeId| *id != me && !self.membership.is_up(*id);
+        let storage = self.view.ring.full_copy().nodes;
+        let may_lack =
+            self.lag != Lag::None || self.membership.behind || storage.iter().any(is_out_of_reach);
+        self.membership.card.notices.may_lack_writes =
+            may_lack && members.len() > 1 && storage.contains(&me);
     }
 
     /// Aborts jobs with an outdated view, because a job that takes hours must not delay the layout. Also aborts jobs
@@ -125,6 +140,8 @@ impl Node {
         let Running { job, slot, origin, acknowledged, synced, lacked_rows, stopped } = ended;
         self.layouts.end(origin);
         let ended = slot.get().cloned();
+        self.lag =
+            self.lag.after_end(job, ended.as_ref().map_or(Verdict::Failed, |ended| ended.verdict));
         if ended.is_none() && stopped {
             return self.schedule.stopped(now.mono, job);
         }
@@ -152,7 +169,7 @@ impl Node {
         }
         if job == Job::Offload {
             let rows = if let Verdict::Kept { rows } = verdict { rows } else { 0 };
-            self.membership.card.unconfirmed = rows;
+            self.count_unconfirmed((rows, self.unconfirmed.1));
         }
         let wait = self.schedule.end(now.mono, job, verdict);
         if matches!(verdict, Verdict::Failed | Verdict::Vouched { .. }) {

@@ -69,6 +69,12 @@ pub fn is_alone(node: NodeId, saved: Option<&[u8]>) -> bool {
     history.is_some_and(|history| history.members() == BTreeSet::from([node]))
 }
 
+/// Whether a saved layout keeps only one copy of each object.
+pub fn has_one_copy(saved: Option<&[u8]>) -> bool {
+    let history = saved.and_then(|saved| History::decode(saved).ok());
+    history.is_some_and(|history| history.active().any(|layout| layout.parameters.replication == 1))
+}
+
 /// The layouts that the tasks of an epoch use.
 #[derive(Clone, Copy, Debug)]
 struct Epoch {

@@ -8,6 +8,7 @@ mod effects;
 pub mod gossip;
 pub mod history;
 mod jobs;
+mod lag;
 pub mod layouts;
 mod links;
 pub mod lookups;
@@ -31,10 +32,10 @@ use std::{
 };
 
 use mews_base::{
-    id::NodeId,
+    id::{NodeId, Position},
     release::Build,
     seed::Seed,
-    time::{Instant, Now},
+    time::{Instant, Now, Timestamp},
 };
 use mews_http::RequestHead;
 use mews_wire::{Message, Priority, WireError};
@@ -45,13 +46,14 @@ use crate::{
     placement::history::History,
     rpc::{self, Origin, Request},
     task::{Reason, Task},
-    view::View,
+    view::{PeerClock, View},
 };
 use certificates::Certificates;
 use effects::Effects;
-use gossip::{Condition, NodeInfo};
+use gossip::NodeInfo;
 use history::MetricsHistory;
 use jobs::{JOB_GRACE, Running};
+use lag::Lag;
 use layouts::Layouts;
 use lookups::Lookups;
 use membership::{Heard, Membership};
@@ -59,6 +61,7 @@ use pace::Pacer;
 use schedule::Schedule;
 use upgrade::Upgrade;
 
+pub use condition::Watched;
 pub use links::LinkId;
 pub use service::{Service, Unserved};
 pub use setup::{Contact, Saved, Setup, SetupError, StateFile};
@@ -168,6 +171,9 @@ pub struct Node {
     synced_at: Instant,
     /// Whether a sync has ended since the start of the process.
     has_synced: bool,
+    lag: Lag,
+    /// Rows that the offload keeps, and rows that are held back.
+    unconfirmed: (u64, u64),
     running: BTreeMap<EffectId, Running>,
     certificates: Certificates,
     /// The time of the last failed client request.
@@ -191,23 +197,19 @@ impl Node {
             address: setup.public,
             port: setup.listen,
             disk: setup.disk,
-            recovering: false,
-            unconfirmed: 0,
             handed_over: Some(0),
-            progress: 0,
-            missing: None,
-            damaged: 0,
-            condition: Condition::default(),
-            certificate: None,
             encryption_keys: {
                 let keys = setup.config.encryption_keys.iter();
                 keys.map(|key| u64::from_be_bytes(key.id())).collect()
             },
+            ..NodeInfo::default()
         };
         let (peers, seed) = (peers.as_deref(), setup.seed.child());
         let membership = Membership::new(setup.id, card, setup.bootstrap, peers, seed, now);
         let schedule = Schedule::new(now.mono, &setup.config);
-        let view = View::single(setup.id, setup.boot, setup.config);
+        // Until the stored time is known, any time is a jump ahead.
+        let trusted_clock = Some(PeerClock::new(Timestamp(0), now.mono));
+        let view = View { trusted_clock, ..View::single(setup.id, setup.boot, setup.config) };
         let mut this = Self {
             view: Arc::new(view),
             epoch: (0, now.mono),
@@ -225,6 +227,8 @@ impl Node {
             hastened: 0,
             synced_at: now.mono,
             has_synced: false,
+            lag: Lag::default(),
+            unconfirmed: (0, 0),
             running: BTreeMap::new(),
             certificates: Certificates::default(),
             failed_at: now.mono,
@@ -376,11 +380,18 @@ impl Node {
         }
     }
 
-    /// Reports a background write that has not reached `peer`. That node now lacks something, and learns of it when it
-    /// is connected again. It may be this node itself, if a full disk has refused a block that others may have stored.
+    /// Reports a write that has not reached `peer`. That node now lacks something, and learns of it when it is connected
+    /// again.
     pub fn note_missed(&mut self, _now: Now, peer: NodeId) {
-        self.membership.behind |= peer == self.view.node;
         self.membership.missed(peer);
+    }
+
+    /// Reports a block or a [replicated](mews_store::Batch::is_replicated) batch that this node has refused or failed to
+    /// store. A quorum of the other replicas may have it.
+    pub fn note_unstored(&mut self) {
+        let sets = self.view.ring.write_sets(Position(0));
+        // The only replica refuses every conditional write that fails.
+        self.membership.behind |= sets.len() > 1 || sets.iter().any(|set| set.nodes.len() > 1);
     }
 
     /// The layouts, as known to this node.
@@ -534,6 +545,7 @@ impl Node {
         if self.peers_changed() || self.database_changed(now) {
             self.publish(now);
         }
+        self.report_lag();
         self.schedule.allow_deletion(self.has_synced && !self.layouts.is_recovering());
     }
 

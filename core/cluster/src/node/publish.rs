@@ -14,7 +14,7 @@ const RTT_SHARE: u32 = 4;
 const RTT_STEP: Duration = Duration::from_millis(1);
 
 /// The clock of a peer must jump or drift by this much before the view changes. The ages that it decides are much longer.
-const CLOCK_STEP: Duration = Duration::from_secs(60);
+pub(super) const CLOCK_STEP: Duration = Duration::from_secs(60);
 
 impl Node {
     /// Whether the peers differ from those of the view.

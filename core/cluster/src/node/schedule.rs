@@ -1,8 +1,9 @@
 //! Schedules background jobs.
 //!
-//! There are seven slots. The queue has its own because deletes wait for it. Fetching and the sync have their own
+//! The queue has a slot of its own because deletes wait for it. Fetching and the sync have their own
 //! because layouts wait for them. Snapshots have one because they rest longer than they work, certificates because they
-//! wait for their authority, events because webhooks may be slow, and resharding because requests wait for it.
+//! wait for their authority, events because webhooks may be slow, resharding because requests wait for it,
+//! and the watch because the status does.
 //! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has waited longest runs first.
 
 use std::time::Duration;
@@ -34,7 +35,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// In order of precedence among jobs that are due at the same time.
-const PLANS: [Plan; 14] = [
+const PLANS: [Plan; 15] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
     Plan {
         job: Job::Queue,
@@ -114,6 +115,14 @@ const PLANS: [Plan; 14] = [
     Plan { job: Job::Events, first: SECOND, every: SECOND, retry: SECOND, retry_max: MINUTE },
     // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
     Plan { job: Job::Reshard, first: MINUTE, every: MINUTE, retry: SECOND, retry_max: MINUTE },
+    // A run costs some reads of single rows.
+    Plan {
+        job: Job::Watch,
+        first: Duration::ZERO,
+        every: Duration::from_secs(5),
+        retry: SECOND,
+        retry_max: MINUTE,
+    },
 ];
 
 struct JobState {
@@ -128,6 +137,8 @@ struct JobState {
     /// The number of failures since the start, regardless of later successes.
     errors: u64,
     last_error: Option<JobError>,
+    /// Why its last run has made no progress.
+    stall: Option<&'static str>,
 }
 
 pub(super) struct Schedule {
@@ -162,6 +173,7 @@ impl Schedule {
             failures: 0,
             errors: 0,
             last_error: None,
+            stall: None,
         };
         let is_needed = |plan: &&Plan| {
             (snapshots.is_some() || plan.job != Job::Snapshot)
@@ -190,7 +202,9 @@ impl Schedule {
     /// Ends a job's run. Returns the wait until its next run.
     pub(super) fn end(&mut self, now: Instant, job: Job, verdict: Verdict) -> Duration {
         let line = self.line(job);
+        line.stall = if let Verdict::Stalled(reason) = verdict { Some(reason) } else { None };
         let wait = match verdict {
+            Verdict::Stalled(_) => line.plan.retry.min(line.every),
             Verdict::Done | Verdict::Synced { .. } | Verdict::Kept { .. } => {
                 line.failures = 0;
                 line.every
@@ -238,6 +252,7 @@ impl Schedule {
             failures: line.failures,
             errors: line.errors,
             last_error: line.last_error.clone(),
+            stall: line.stall,
         })
     }
 
@@ -275,6 +290,7 @@ fn slot(job: Job) -> u8 {
         // It waits for webhooks.
         Job::Events => 6,
         Job::Reshard => 7,
+        Job::Watch => 8,
         Job::Intents
         | Job::Uploads
         | Job::Lifecycle

@@ -11,7 +11,7 @@ use mews_base::{
 
 use super::{
     Contact, Node, Obstacle,
-    gossip::{CertificateInfo, Condition, MissingBlocks, Space},
+    gossip::{CertificateInfo, Condition, MissingBlocks, Notices, Space},
     links::LinkId,
     pace::PaceStatus,
 };
@@ -56,12 +56,39 @@ impl Status {
         self.nodes.iter().any(|other| other.id == node && other.up)
     }
 
-    /// Whether a connected node lacks the key with which another one encrypts objects, so that it cannot read them.
+    /// Whether a connected node lacks the key with which another one encrypts objects, or one that stored objects need.
     pub fn lacks_key(&self, node: &NodeStatus) -> bool {
         let connected = |node: &&NodeStatus| node.up && node.version.is_some();
-        let in_use = self.nodes.iter().filter(connected);
-        let mut in_use = in_use.filter_map(|node| node.encryption_keys.first());
-        connected(&node) && in_use.any(|key| !node.encryption_keys.contains(key))
+        let current = self.nodes.iter().filter(connected);
+        let mut current = current.filter_map(|node| node.encryption_keys.first());
+        let lacks_current =
+            connected(&node) && current.any(|key| !node.encryption_keys.contains(key));
+        lacks_current || !self.list_missing_keys(node).is_empty()
+    }
+
+    /// The encryption keys that stored objects need and a connected node lacks.
+    pub fn list_missing_keys(&self, node: &NodeStatus) -> BTreeSet<u64> {
+        let is_known = node.up && node.version.is_some();
+        self.keys_in_use().filter(|key| is_known && !node.encryption_keys.contains(key)).collect()
+    }
+
+    /// The encryption keys of a node that no node of the newest layout has, and that objects may need.
+    pub fn list_last_keys(&self, node: &NodeStatus) -> BTreeSet<u64> {
+        let members = || self.nodes.iter().filter(|node| self.history.role(node.id).is_some());
+        let is_needed = |key: u64| {
+            self.keys_in_use().any(|used| used == key)
+                || members().any(|member| !member.notices.are_keys_counted)
+        };
+        let is_shared = |key: u64| members().any(|member| member.encryption_keys.contains(&key));
+        let keys = node.encryption_keys.iter().copied();
+        keys.filter(|key| !is_shared(*key) && is_needed(*key)).collect()
+    }
+
+    /// Removed nodes do not count: their rows are on members, too, before they may leave.
+    fn keys_in_use(&self) -> impl Iterator<Item = u64> {
+        let members = self.history.members();
+        let nodes = self.nodes.iter().filter(move |node| members.contains(&node.id));
+        nodes.flat_map(|node| node.notices.keys_in_use.iter().copied())
     }
 
     /// The blocks still to be copied before each storage node of the newest layout has all of its own. Until that is
@@ -107,6 +134,7 @@ impl Status {
         self.history.waiting_for().is_empty()
             && self.copying().is_complete()
             && node.unconfirmed == 0
+            && self.list_last_keys(node).is_empty()
             && node.handed_over.is_some_and(|version| version > left)
     }
 }
@@ -171,6 +199,7 @@ pub struct NodeStatus {
     pub certificate: Option<CertificateInfo>,
     /// The IDs of its keys for encrypted objects. The first one encrypts.
     pub encryption_keys: Vec<u64>,
+    pub notices: Notices,
 }
 
 impl NodeStatus {
@@ -210,6 +239,8 @@ pub struct JobStatus {
     pub errors: u64,
     /// The last failure, regardless of later successes.
     pub last_error: Option<JobError>,
+    /// Why its last run has made no progress.
+    pub stall: Option<&'static str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -250,6 +281,7 @@ impl Node {
             condition: card.condition,
             certificate: card.certificate.clone(),
             encryption_keys: card.encryption_keys.clone(),
+            notices: card.notices.clone(),
             ..NodeStatus::default()
         };
         let peers = self.membership.peers.iter().map(|(id, peer)| {
@@ -281,6 +313,7 @@ impl Node {
                 condition: card.map(|card| card.condition).unwrap_or_default(),
                 certificate: card.and_then(|card| card.certificate.clone()),
                 encryption_keys: card.map(|card| card.encryption_keys.clone()).unwrap_or_default(),
+                notices: card.map(|card| card.notices.clone()).unwrap_or_default(),
             }
         });
         let mut nodes: Vec<NodeStatus> = peers.chain([me]).collect();
@@ -336,5 +369,29 @@ mod tests {
         assert_eq!(lacking(&[node(1, true, &[8, 7]), node(2, true, &[7, 8])]), [false, false]);
         assert_eq!(lacking(&[node(1, true, &[8, 7]), node(2, true, &[7])]), [false, true]);
         assert_eq!(lacking(&[node(1, false, &[8]), node(2, true, &[7])]), [false, false]);
+    }
+
+    #[test]
+    fn a_removed_node_is_needed_while_only_it_has_a_key_in_use() {
+        let mut status = crate::testing::alone(Now::default()).status(Now::default());
+        let removed = NodeStatus { encryption_keys: vec![7], ..NodeStatus::default() };
+        for (has, in_use, are_keys_counted, is_needed) in [
+            (vec![], vec![7], true, true),
+            (vec![8], vec![], false, true),
+            (vec![8], vec![8], true, false),
+            (vec![8, 7], vec![7], true, false),
+        ] {
+            let member = &mut status.nodes[0];
+            member.notices =
+                Notices { keys_in_use: in_use, are_keys_counted, ..Notices::default() };
+            member.encryption_keys = has;
+            assert_eq!(
+                status.list_last_keys(&removed).contains(&7),
+                is_needed,
+                "{:?}",
+                status.nodes
+            );
+            assert_eq!(status.lacks_key(&status.nodes[0]), is_needed && are_keys_counted);
+        }
     }
 }

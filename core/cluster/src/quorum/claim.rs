@@ -177,7 +177,7 @@ pub async fn propose(
     let proposal =
         Found { row: table::encode(row), inline: payload.clone(), blocks: manifest.clone() };
     let is_understood = view.check_level(Item::Field { of: "Op", name: "Claim.writer" }).is_ok();
-    let writer = is_understood.then_some(Process { node: view.node, boot: view.boot });
+    let writer = is_understood.then(|| Box::new(Process { node: view.node, boot: view.boot }));
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal), writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
     let answers = ask(cx, view, &sets, batch, Grant::Majority).await;

@@ -47,6 +47,7 @@ fn gossip() -> Gossip {
             condition: Condition::default(),
             certificate: None,
             encryption_keys: Vec::new(),
+            notices: Default::default(),
         },
         clock: Timestamp(1_750_000_000_000),
         cluster: Some(ClusterId([8; 16])),

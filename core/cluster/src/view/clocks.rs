@@ -13,6 +13,9 @@ use super::View;
 /// are too early by this much.
 const LEAD_MAX: Duration = Duration::from_secs(3600);
 
+/// The only storage node doubts its clock if that is further from its [trusted](View::trusted_clock) one.
+pub const JUMP_MAX: Duration = Duration::from_secs(24 * 3600);
+
 /// The wall clock of another node. It is continued by this node's monotonic clock, so a jump of this node's wall clock
 /// does not move it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +42,13 @@ impl PeerClock {
 impl View {
     /// The latest time that the clocks of this node and of a majority of all storage nodes have reached. `None` if that
     /// is long ago by this node's clock, or if too few clocks are known: a node that is down agrees to nothing.
+    /// Also `None` while the only storage node doubts its clock.
     pub fn agreed_time(&self, now: Now) -> Option<Timestamp> {
         let storage = &self.ring.writes.last()?.storage.nodes;
+        let has_jumped = |trusted: PeerClock| now.wall > trusted.read(now.mono).after(JUMP_MAX);
+        if storage.len() == 1 && self.trusted_clock.is_some_and(has_jumped) {
+            return None;
+        }
         let mut times: Vec<Timestamp> =
             storage.iter().filter_map(|node| self.read_clock(*node, now)).collect();
         times.sort_unstable();

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use self::walk::Walk;
-use super::{PAGE, Page, Verdict, commit_local, pace::Slice, scan_local};
+use super::{NO_AGREED_TIME, PAGE, Page, Verdict, commit_local, pace::Slice, scan_local};
 use crate::{
     domain::{
         data::Target,
@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// The key of the [`Progress`] row in [`Table::Meta`].
-const KEY: &[u8] = b"lifecycle";
+pub(super) const KEY: &[u8] = b"lifecycle";
 
 /// Bucket rows per read. Some have long settings.
 const BUCKETS: usize = 16;
@@ -80,10 +80,7 @@ impl Place {
 /// Continues the pass of this day, if it is not complete.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let Some(now) = view.agreed_time(cx.now()) else {
-        log::warn!(
-            "this node deletes nothing by age until a majority of the storage nodes is up and agrees with its clock; see `mews status`"
-        );
-        return Ok(Verdict::Done);
+        return Ok(Verdict::Stalled(NO_AGREED_TIME));
     };
     let before = load(cx, view).await?;
     let today = now.0 / DAY;
@@ -92,7 +89,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     if before.next.is_none() && before.day != today {
         pass.progress = Progress { day: today, next: Some(Place::default()) };
     }
-    let verdict = pass.run().await;
+    let mut verdict = pass.run().await;
     if pass.removed > 0 {
         log::info!("lifecycle: removed {} objects, versions and delete markers", pass.removed);
     }
@@ -101,6 +98,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         log::warn!(
             "lifecycle: skipped {skipped} index shards until tomorrow: too few nodes answer"
         );
+        verdict = verdict.map(|verdict| verdict.and(Verdict::Failed));
     }
     if pass.progress != before {
         let (key, value) = (KEY.to_vec(), table::encode(&pass.progress));

@@ -11,7 +11,7 @@ use crate::{
     effect::PeerError,
     id::{Position, VersionId},
     job::{
-        commit_local, damaged,
+        commit_local, damaged, held,
         proof::{self, Names},
         queue, scan_local,
         void::{self, Listed},
@@ -134,6 +134,13 @@ async fn take_named(
     ids: &mut BTreeSet<VersionId>,
 ) -> Result<(), PeerError> {
     for holder in view.ring.keepers(position) {
+        // First, because a row that is published meanwhile is then found in its table.
+        if table == Table::Object
+            && !ids.is_empty()
+            && held::has_rows_at(cx, view, holder, position).await?
+        {
+            ids.clear();
+        }
         let rows = (table, proof::all_of(position));
         proof::take_named(cx, view, holder, rows, names, ids).await?;
     }

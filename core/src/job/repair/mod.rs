@@ -7,6 +7,7 @@
 mod counts;
 mod files;
 mod lists;
+mod objects;
 pub(super) mod refs;
 mod rows;
 
@@ -16,7 +17,9 @@ pub(super) use files::sample;
 pub(super) use rows::{known_damage, name, report_lost};
 use serde::{Deserialize, Serialize};
 
-use super::{Verdict, commit_local, pace::Slice, remove};
+use super::{
+    NO_AGREED_TIME, Verdict, commit_local, keys, pace::Slice, read_meta, remove, set_meta,
+};
 use crate::{
     effect::PeerError,
     id::Position,
@@ -46,10 +49,14 @@ pub enum Repair {
     Counters,
     /// Moves every block file to the data directory where it belongs.
     Rebalance,
+    /// Lists objects and versions that cannot be read, finishes interrupted undeletes, and finds the encryption keys in use.
+    Objects,
+    /// Encrypts objects with the current key of the cluster that have an older one.
+    Encryption,
 }
 
 impl Repair {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::Tables,
         Self::Blocks,
         Self::Versions,
@@ -57,6 +64,8 @@ impl Repair {
         Self::BlockRefs,
         Self::Counters,
         Self::Rebalance,
+        Self::Objects,
+        Self::Encryption,
     ];
 
     /// The name on the command line and in the keys of its rows.
@@ -69,6 +78,8 @@ impl Repair {
             Self::BlockRefs => "block-refs",
             Self::Counters => "counters",
             Self::Rebalance => "rebalance",
+            Self::Objects => "objects",
+            Self::Encryption => "encryption",
         }
     }
 
@@ -80,7 +91,12 @@ impl Repair {
     fn drops(self) -> bool {
         match self {
             Self::Versions | Self::Uploads | Self::BlockRefs => true,
-            Self::Tables | Self::Blocks | Self::Counters | Self::Rebalance => false,
+            Self::Tables
+            | Self::Blocks
+            | Self::Counters
+            | Self::Rebalance
+            | Self::Objects
+            | Self::Encryption => false,
         }
     }
 
@@ -88,16 +104,9 @@ impl Repair {
         [PREFIX, self.name().as_bytes()].concat()
     }
 
-    /// The key in [`Table::Meta`] of the number of items that its last run left unrepaired. `None` if it
-    /// does not count them.
-    fn failures_key(self) -> Option<&'static [u8]> {
-        match self {
-            Self::Tables => Some(DAMAGED_KEY),
-            Self::Rebalance => Some(UNMOVED_KEY),
-            Self::Blocks | Self::Versions | Self::Uploads | Self::BlockRefs | Self::Counters => {
-                None
-            }
-        }
+    /// The key in [`Table::Meta`] of the [`Leftovers`] of its last run.
+    pub(super) fn leftovers_key(self) -> Vec<u8> {
+        [b"unrepaired/", self.name().as_bytes()].concat()
     }
 
     fn ended_key(self) -> Vec<u8> {
@@ -108,7 +117,8 @@ impl Repair {
 /// Periodic repairs, with the interval between the end of one and the start of the next. A row that is never read may
 /// rot unnoticed. A lost disk may take the only row that refers to some data: that of a write that was not
 /// acknowledged.
-const BY_ITSELF: [(Repair, Duration); 5] = [
+const BY_ITSELF: [(Repair, Duration); 6] = [
+    (Repair::Objects, MONTH),
     (Repair::Tables, MONTH),
     (Repair::Versions, MONTH),
     (Repair::Uploads, MONTH),
@@ -125,12 +135,22 @@ const AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 /// The key prefix in [`Table::Meta`] of the times at which repairs last ended.
 const ENDED: &[u8] = b"repaired/";
 
-/// The key in [`Table::Meta`] of the number of blocks that the last rebalance could not move. Zero if it was
-/// cancelled.
-const UNMOVED_KEY: &[u8] = b"unmoved";
+pub(super) const DAMAGED_ROWS: &str = "it drops no data while rows are damaged";
+
+/// Unrepaired items whose names are kept. The log has all.
+const NAMES_MAX: usize = 100;
+
+/// What the last run of a repair has left unrepaired.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Leftovers {
+    /// Zero if that is unknown, because the run was cancelled.
+    pub count: u64,
+    /// The first ones, where they are objects.
+    pub names: Vec<String>,
+}
 
 /// The key prefix of [`RepairRow`]s in [`Table::Meta`].
-const PREFIX: &[u8] = b"repair/";
+pub(super) const PREFIX: &[u8] = b"repair/";
 
 /// The progress of a repair: the value of its row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,15 +169,34 @@ pub struct RepairRow {
     pub repaired: u64,
     #[serde(rename = "f", default)]
     pub failed: u64,
+    /// See [`Leftovers::names`].
+    #[serde(rename = "n", default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
 }
 
 impl RepairRow {
     pub fn new(started: Timestamp) -> Self {
-        Self { started, pass: 0, after: Vec::new(), checked: 0, repaired: 0, failed: 0 }
+        Self {
+            started,
+            pass: 0,
+            after: Vec::new(),
+            checked: 0,
+            repaired: 0,
+            failed: 0,
+            names: Vec::new(),
+        }
+    }
+
+    /// Counts an object that stays unrepaired.
+    pub(super) fn leave_object(&mut self, name: String) {
+        self.failed += 1;
+        if self.names.len() < NAMES_MAX {
+            self.names.push(name);
+        }
     }
 
     /// Stores the start of the next page. Returns false if there is none.
-    fn go_on(&mut self, next: Option<Vec<u8>>) -> bool {
+    pub(super) fn go_on(&mut self, next: Option<Vec<u8>>) -> bool {
         let more = next.is_some();
         self.after = next.unwrap_or_default();
         more
@@ -192,7 +231,9 @@ pub async fn cancel(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerErr
     let running = load(cx, view, repair).await?.is_some();
     if running {
         let mut ops = vec![remove(Table::Meta, repair.key())];
-        ops.extend((repair == Repair::Rebalance).then(|| meta(UNMOVED_KEY.to_vec(), &0_u64)));
+        if read_leftovers(cx, view, repair).await?.is_none() {
+            ops.push(set_meta(repair.leftovers_key(), &(0, Vec::<String>::new())));
+        }
         commit_local(cx, view, ops).await?;
     }
     Ok(running)
@@ -219,22 +260,44 @@ pub async fn list(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerE
     Ok(repairs)
 }
 
-/// The repairs whose last run on this node left something unrepaired, with the number of items; zero if that is unknown.
-pub async fn list_failures(cx: Cx, view: &View) -> Result<Vec<(Repair, u64)>, PeerError> {
+/// The repairs whose last run on this node left something unrepaired.
+pub async fn list_failures(cx: Cx, view: &View) -> Result<Vec<(Repair, Leftovers)>, PeerError> {
     let mut failures = Vec::new();
     for repair in Repair::ALL {
-        let Some(key) = repair.failures_key() else { continue };
-        let value = quorum::get_local(cx, view, vec![(Table::Meta, key.to_vec())]).await?;
-        let Some(value) = value.into_iter().flatten().next() else { continue };
-        // A damaged row proves no success, and must not hide the other jobs.
-        failures.push((repair, table::decode(Table::Meta, &value).unwrap_or(0)));
+        failures.extend(read_leftovers(cx, view, repair).await?.map(|left| (repair, left)));
     }
     Ok(failures)
 }
 
-fn record_failures(repair: Repair, count: u64) -> Option<Op> {
-    let key = repair.failures_key()?.to_vec();
-    Some(if count == 0 { remove(Table::Meta, key) } else { meta(key, &count) })
+pub(super) async fn read_leftovers(
+    cx: Cx,
+    view: &View,
+    repair: Repair,
+) -> Result<Option<Leftovers>, PeerError> {
+    // A damaged row proves no success, and must not hide the other jobs.
+    if repair == Repair::Tables
+        && let Some(count) = read_meta::<u64>(cx, view, DAMAGED_KEY).await?
+    {
+        return Ok(Some(Leftovers { count: count.unwrap_or(0), names: Vec::new() }));
+    }
+    let row = read_meta(cx, view, &repair.leftovers_key()).await?.map(Option::unwrap_or_default);
+    Ok(row.map(|(count, names)| Leftovers { count, names }))
+}
+
+/// Whether a repair that begins with the first start has ended once.
+pub(super) async fn has_ended(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
+    Ok(read_meta::<Timestamp>(cx, view, &repair.ended_key()).await?.is_some())
+}
+
+fn record_leftovers(repair: Repair, row: &RepairRow) -> Vec<Op> {
+    let mut ops = vec![remove(Table::Meta, repair.leftovers_key())];
+    match (repair == Repair::Tables, row.failed) {
+        (true, 0) => ops.push(remove(Table::Meta, DAMAGED_KEY.to_vec())),
+        (true, count) => ops.push(set_meta(DAMAGED_KEY, &count)),
+        (false, 0) => {}
+        (false, count) => ops.push(set_meta(repair.leftovers_key(), &(count, &row.names))),
+    }
+    ops
 }
 
 /// Continues the launched repairs for one time slice.
@@ -253,12 +316,12 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     for (repair, row) in repairs {
         // A row with a damaged key exists, but no lookup finds it. Its data would look orphaned.
         if damage.is_some() && repair.drops() {
-            log::debug!("repair {}: waiting for the repair of damaged rows", repair.name());
+            verdict = verdict.and(Verdict::Stalled(DAMAGED_ROWS));
             continue;
         }
         // Without it, no data would count as old, and the repair would end without having checked any.
         if repair.drops() && view.agreed_time(cx.now()).is_none() {
-            log::debug!("repair {}: waiting for the clocks of a majority", repair.name());
+            verdict = verdict.and(Verdict::Stalled(NO_AGREED_TIME));
             continue;
         }
         match work(cx, view, slice, repair, row).await {
@@ -293,9 +356,11 @@ async fn work(
             Repair::BlockRefs => refs::page(cx, view, &mut row).await?,
             Repair::Versions => lists::versions(cx, view, &mut row).await?,
             Repair::Uploads => lists::uploads(cx, view, &mut row).await?,
+            Repair::Objects => objects::check_page(cx, view, &mut row).await?,
+            Repair::Encryption => keys::rewrite_next(cx, view, &mut row).await?,
         };
         let ops = if more {
-            vec![meta(repair.key(), &row)]
+            vec![set_meta(repair.key(), &row)]
         } else {
             log::info!(
                 "repair {}: {} checked, {} repaired",
@@ -303,10 +368,10 @@ async fn work(
                 row.checked,
                 row.repaired
             );
-            let ended = meta(repair.ended_key(), &cx.now().wall);
+            let ended = set_meta(repair.ended_key(), &cx.now().wall);
             [remove(Table::Meta, repair.key()), ended]
                 .into_iter()
-                .chain(record_failures(repair, row.failed))
+                .chain(record_leftovers(repair, &row))
                 .collect()
         };
         // If the row has changed, the repair was cancelled.
@@ -338,21 +403,19 @@ async fn launch_due(cx: Cx, view: &View) -> Result<(), PeerError> {
                     launch(cx, view, repair).await?;
                 }
             }
+            // An earlier release may have stored the rows.
+            None if repair == Repair::Objects => drop(launch(cx, view, repair).await?),
             // The node is new, and its first interval begins now. Or a clock was wrong.
             Some(Ok(_) | Err(_)) | None => {
-                commit_local(cx, view, vec![meta(repair.ended_key(), &now)]).await?;
+                commit_local(cx, view, vec![set_meta(repair.ended_key(), &now)]).await?;
             }
         }
     }
     Ok(())
 }
 
-fn meta<T: Serialize>(key: Vec<u8>, row: &T) -> Op {
-    Op::Merge { table: Table::Meta, key, value: table::encode(row), inline: None }
-}
-
 /// Whether this node is responsible among the holders of a position. The others need not repeat its checks.
-fn is_first(view: &View, position: Position) -> bool {
+pub(super) fn is_first(view: &View, position: Position) -> bool {
     view.ring.holders(position).into_iter().min() == Some(view.node)
 }
 
@@ -362,5 +425,5 @@ async fn load(cx: Cx, view: &View, repair: Repair) -> Result<Option<RepairRow>, 
 }
 
 async fn save(cx: Cx, view: &View, repair: Repair, row: &RepairRow) -> Result<(), PeerError> {
-    commit_local(cx, view, vec![meta(repair.key(), row)]).await
+    commit_local(cx, view, vec![set_meta(repair.key(), row)]).await
 }

@@ -1,9 +1,9 @@
 //! Finds rows that are damaged on disk, and replaces them with those of other replicas.
 
-use super::{super::PAGE, Repair, RepairRow, meta};
+use super::{super::PAGE, Repair, RepairRow};
 use crate::{
     effect::PeerError,
-    job::{commit_local, position, scan_local},
+    job::{commit_local, position, scan_local, set_meta},
     quorum,
     store::{
         Answer, DAMAGED_KEY, Read, Table,
@@ -52,7 +52,7 @@ pub(super) async fn verify(cx: Cx, view: &View, row: &mut RepairRow) -> Result<b
     }
     if row.failed > failed {
         // Reported at once, because the steps after the last table take long.
-        commit_local(cx, view, vec![meta(DAMAGED_KEY.to_vec(), &row.failed)]).await?;
+        commit_local(cx, view, vec![set_meta(DAMAGED_KEY.to_vec(), &row.failed)]).await?;
     }
     if !row.go_on(page.next) {
         row.pass += 1;
@@ -81,7 +81,7 @@ pub(in crate::job) async fn known_damage(cx: Cx, view: &View) -> Result<Option<u
 /// counts that include them. Its next run clears the report.
 pub(in crate::job) async fn report_lost(cx: Cx, view: &View, rows: u64) -> Result<(), PeerError> {
     let repair = RepairRow { failed: rows, ..RepairRow::new(cx.now().wall) };
-    let ops = vec![meta(DAMAGED_KEY.to_vec(), &rows), meta(Repair::Tables.key(), &repair)];
+    let ops = vec![set_meta(DAMAGED_KEY.to_vec(), &rows), set_meta(Repair::Tables.key(), &repair)];
     commit_local(cx, view, ops).await
 }
 

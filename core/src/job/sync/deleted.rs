@@ -17,32 +17,32 @@
 //! References to blocks are removed only if no holder lists their data either, so that no remaining object loses its
 //! blocks.
 //!
-//! With `consistency_mode = "dangerous"`, a write is acknowledged by one node alone, and nothing is removed.
+//! Without that proof, the row may be deleted, or the only copy: the others have lost their databases, or its side has
+//! acknowledged it without them. Such an object or upload is [held back](crate::job::held) for the operator.
 //!
-//! In any other case, the row stays. It may be the only copy: all databases were lost, and this one was restored.
+//! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
+//! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 use super::{
-    Fault, Heard, Run,
+    Fault, Run, WITNESS_KEY, Witness,
     compare::{PositionRange, cut, key_range},
+    compared, is_witnessed,
 };
 use crate::{
     effect::PeerError,
     flow::Window,
     id::{NodeId, Position, VersionId},
     job::{
-        PAGE, commit_local, hand_over, offload, remove,
+        PAGE, hand_over, held, offload, remove,
         repair::refs::{self, Remains},
         rest, scan_local,
     },
     node::pace::Work,
-    quorum,
     rpc::PATIENCE,
     store::{
-        Batch, Guard, Op, Outcome, Read, SYNCED_KEY, Table, claim,
+        Batch, Guard, Op, Outcome, Read, Table,
         digest::{Question, RowHash, RowKey, SHARDED},
     },
     table::{
@@ -53,13 +53,10 @@ use crate::{
         queue::QueueItem,
         upload::UploadRow,
     },
-    task::{Cx, Reason},
+    task::Reason,
     time::Timestamp,
     view::{Consistency, View},
 };
-
-/// The key of this node's [`Witness`] in [`Table::Meta`].
-pub(in crate::job) const WITNESS_KEY: &[u8] = b"witness";
 
 /// Rows that objects and uploads refer to at their own position are removed with them. References to blocks are at
 /// other positions. Where this node is no holder, each row is compared by itself.
@@ -72,67 +69,16 @@ const WINDOW: usize = 16;
 /// Bytes of rows per check, some 50,000 rows. Each check waits as long as writes may be in flight.
 const SUSPECTS: usize = 16 << 20;
 
-/// Since when a database has lost nothing. If it lacks a later row, the row was deleted, or is on a write quorum of the
-/// other holders. The same applies to all rows of a node that has [compared](Self::compared) them since.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::job) struct Witness {
-    #[serde(rename = "s")]
-    since: Timestamp,
-    /// The [forced](crate::view::Ring::forced) version that this takes into account.
-    #[serde(rename = "f")]
-    forced: u64,
-    /// The greatest `since` of the other members when they had last fetched all rows of this node. They had these rows
-    /// after that loss.
-    #[serde(rename = "c", default)]
-    compared: Timestamp,
-    /// Since when others fetch all its rows: its last recovery or layout change.
-    #[serde(rename = "w", default)]
-    whole: Timestamp,
-    /// The beginning of the last run that has fetched the rows of all storage nodes.
-    #[serde(rename = "a", default)]
-    all: Timestamp,
+/// What the other holders prove about rows that they may lack.
+#[derive(Default)]
+struct Judged<'s> {
+    /// Deleted, or never acknowledged.
+    deleted: Vec<&'s Suspect>,
+    /// The keys of deleted rows at which other holders have earlier ones.
+    earlier: BTreeMap<NodeId, Vec<RowKey>>,
+    /// Deleted, or the only copies.
+    doubtful: Vec<&'s Suspect>,
 }
-
-impl Witness {
-    pub(in crate::job) fn decode(value: Option<&Vec<u8>>) -> Option<Self> {
-        value.and_then(|value| table::decode(Table::Meta, value).ok())
-    }
-
-    /// Whether it can tell the fate of a row that was written at this time. An eighth of the tombstone delay is for
-    /// clocks that differ.
-    fn is_of(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
-        self.forced >= view.ring.forced()
-            && (self.since <= compared
-                || self.since.after(view.config.tombstone_delay / 8) <= written)
-    }
-}
-
-/// Whether a read quorum of a position's replicas are witnesses of a row that was written at this time. If none of them
-/// has it, it was deleted or never acknowledged. `compared` is that of the node with the row.
-pub(in crate::job) fn is_witnessed(
-    view: &View,
-    position: Position,
-    witnesses: &[(NodeId, Option<Witness>)],
-    written: Timestamp,
-    compared: Timestamp,
-) -> bool {
-    let replicas = view.ring.replicas(position);
-    let witnesses = witnesses.iter().filter(|(node, witness)| {
-        replicas.nodes.contains(node)
-            && witness.is_some_and(|each| each.is_of(view, written, compared))
-    });
-    witnesses.count() >= replicas.sync_quorum()
-}
-
-/// See [`Witness::compared`].
-pub(in crate::job) async fn compared(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
-    let stored = quorum::get_local(cx, view, vec![(Table::Meta, WITNESS_KEY.to_vec())]).await?;
-    let witness = Witness::decode(stored.first().and_then(Option::as_ref));
-    Ok(witness.map_or(ALWAYS, |witness| witness.compared))
-}
-
-/// The database has never lost anything.
-const ALWAYS: Timestamp = Timestamp(0);
 
 /// A row that another holder lacks.
 struct Suspect {
@@ -174,101 +120,6 @@ impl Suspect {
 }
 
 impl Run<'_> {
-    /// Records in the database that it has all rows that this node should have under this layout version, and since
-    /// when.
-    pub(super) async fn mark(&self, heard: Heard) -> Result<(), PeerError> {
-        let keys = [SYNCED_KEY, WITNESS_KEY].map(|key| (Table::Meta, key.to_vec()));
-        let stored = quorum::get_local(self.cx, self.view, keys.to_vec()).await?;
-        let witness = Witness::decode(stored.get(1).and_then(Option::as_ref));
-        let before = witness.unwrap_or_default();
-        let witness = Witness {
-            since: self.since(heard, witness),
-            forced: self.view.ring.forced(),
-            compared: self.compared(before).await?,
-            whole: if self.is_complete() { before.whole } else { self.now() },
-            all: if self.has_heard_all() { self.began } else { before.all },
-        };
-        let rows = [self.view.ring.version().to_be_bytes().to_vec(), table::encode(&witness)];
-        let rows = keys.into_iter().zip(rows).zip(stored);
-        let changed = rows.filter(|((_, value), stored)| Some(value) != stored.as_ref());
-        let ops =
-            changed.map(|(((table, key), value), _)| Op::Merge { table, key, value, inline: None });
-        // The promises that were lost with the rows do not come back. After a mere restart, the node is complete. A new
-        // member has lost nothing, but cannot be told apart.
-        let lost = self.view.recovering && self.view.complete == 0;
-        let suspension = lost.then(|| claim::suspension(self.cx.now().wall));
-        let ops: Vec<Op> = ops.chain(suspension).collect();
-        if ops.is_empty() { Ok(()) } else { commit_local(self.cx, self.view, ops).await }
-    }
-
-    /// See [`View::by_most_clocks`].
-    fn now(&self) -> Timestamp {
-        self.view.by_most_clocks(self.cx.now())
-    }
-
-    /// Whether this node had all rows of the newest layout before this run.
-    fn is_complete(&self) -> bool {
-        !self.view.recovering && self.view.complete >= self.view.ring.version()
-    }
-
-    /// Whether this run has fetched the rows of all other storage nodes, and none of these has lacked any.
-    fn has_heard_all(&self) -> bool {
-        let sets = self.view.ring.full_copy_write_sets();
-        let mut others =
-            sets.iter().flat_map(|set| set.nodes).filter(|node| **node != self.view.node);
-        others.all(|node| {
-            self.whole.contains_key(node)
-                && !self.partial.contains(node)
-                && !self.lost.contains(node)
-        })
-    }
-
-    /// See [`Witness::compared`].
-    async fn compared(&self, own: Witness) -> Result<Timestamp, PeerError> {
-        let (view, now) = (self.view, self.now());
-        if !self.is_complete()
-            || !self.has_heard_all()
-            || offload::settled(self.cx, view).await? < view.ring.version()
-        {
-            return Ok(own.compared);
-        }
-        // A later time is of a wrong clock, and would cover losses to come.
-        let others = self.whole.values().flatten().filter(|other| other.since <= now);
-        // For clocks that differ.
-        let slack = view.config.tombstone_delay / 8;
-        let have_fetched = others.clone().all(|other| {
-            let whole = own.whole.after(slack).max(other.since);
-            (whole..=now.after(slack)).contains(&other.all)
-        });
-        let losses = others.filter(|_| have_fetched).map(|other| other.since);
-        Ok(losses.chain([own.compared]).max().unwrap_or(own.compared))
-    }
-
-    /// Since when this node has lost nothing, as of the end of a run.
-    fn since(&self, heard: Heard, stored: Option<Witness>) -> Timestamp {
-        let (view, ring, now) = (self.view, &self.view.ring, self.now());
-        let is_new = !view.recovering && view.complete == 0;
-        if is_new && ring.version() == 1 {
-            // Nothing was written before the first layout.
-            return ALWAYS;
-        }
-        if heard < Heard::Quorum {
-            return now;
-        }
-        // The rows that this node has fetched are as complete as those of the others. During a layout change, it may
-        // have been complete for a layout that lost a conflict, and fetch those of other partitions now.
-        let changes = ring.oldest() < ring.version();
-        let fetched = view.recovering || view.complete < ring.version() || changes;
-        let storage = ring.full_copy().nodes;
-        let others = self.whole.iter().filter(|(node, _)| fetched && storage.contains(node));
-        let own = (!view.recovering && !is_new).then_some(stored);
-        let known = others.map(|(_, witness)| *witness).chain(own).map(|witness| {
-            // A database of an earlier release does not know.
-            witness.filter(|each| each.forced >= ring.forced()).map_or(now, |each| each.since)
-        });
-        known.max().unwrap_or(now)
-    }
-
     /// Removes rows that were deleted without this node, once it has fetched those of the others. Returns false if a
     /// peer has stopped answering, and this has to be retried: once this node counts as complete, the others fetch all
     /// its rows.
@@ -276,12 +127,6 @@ impl Run<'_> {
         &self,
         partitions: impl Iterator<Item = (Position, Position)>,
     ) -> Result<bool, PeerError> {
-        let is_alone = self.view.config.consistency == Consistency::Dangerous;
-        if is_alone || self.view.ring.forced() > offload::settled(self.cx, self.view).await? {
-            // One node may have acknowledged these rows without the others: in this mode, or because they continued
-            // without its side.
-            return Ok(true);
-        }
         let mut all = true;
         let mut by_peer: BTreeMap<NodeId, Vec<PositionRange>> = BTreeMap::new();
         for (first, last) in partitions {
@@ -379,35 +224,38 @@ impl Run<'_> {
         }
         // A write in flight may have reached this node first.
         self.cx.sleep(PATIENCE * 2, Reason("writes under way")).await;
-        let mut removed = 0;
+        let (mut removed, mut held) = (0, 0);
         for some in suspects.chunk_by(|a, b| a.at == b.at).flat_map(|rows| rows.chunks(PAGE)) {
             let Some((table, ..)) = some.first().map(|row| row.at) else { continue };
-            let (mut deleted, others) = self.deleted(some).await?;
+            let Judged { mut deleted, earlier, doubtful } = self.judge_rows(some).await?;
             if table == Table::BlockRef {
                 deleted = self.unlisted(deleted).await;
             }
             removed += deleted.len();
             self.remove(&deleted).await.map_err(Fault::Own)?;
-            for (node, keys) in others {
+            let doubtful: Vec<_> =
+                doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
+            held::hold_back(self.cx, self.view, table, &doubtful).await.map_err(Fault::Own)?;
+            held += doubtful.len();
+            for (node, keys) in earlier {
                 self.fetch(node, table, keys).await?;
             }
         }
         if removed > 0 {
             log::info!("sync: removed {removed} rows that were deleted while this node was down");
         }
+        if held > 0 {
+            log::warn!(
+                "sync: holding back {held} rows that may have been deleted while this node was down; see `mews status`"
+            );
+        }
         Ok(())
     }
 
-    /// The rows that were deleted or never acknowledged, and the keys at which other holders have earlier ones. All are
-    /// of one position.
-    async fn deleted<'s>(
-        &self,
-        rows: &'s [Suspect],
-    ) -> Result<(Vec<&'s Suspect>, BTreeMap<NodeId, Vec<RowKey>>), Fault> {
-        let (mut deleted, mut others) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        let Some((table, position, _)) = rows.first().map(|row| row.at) else {
-            return Ok((deleted, others));
-        };
+    /// Asks the other holders about rows of one position.
+    async fn judge_rows<'s>(&self, rows: &'s [Suspect]) -> Result<Judged<'s>, Fault> {
+        let mut judged = Judged::default();
+        let Some((table, position, _)) = rows.first().map(|row| row.at) else { return Ok(judged) };
         let ring = &self.view.ring;
         let keys = rows.iter().map(|row| (table, row.key.clone()));
         let read =
@@ -429,6 +277,18 @@ impl Run<'_> {
             answers.push((node, values.collect::<Vec<_>>()));
         }
         let holds = ring.holds(self.view.node, position);
+        // In this mode, or after the others have continued without its side, this node may have acknowledged rows without them.
+        let is_dangerous = self.view.config.consistency == Consistency::Dangerous;
+        let settled = offload::settled(self.cx, self.view).await.map_err(Fault::Own)?;
+        let has_proof = !is_dangerous && ring.forced() <= settled;
+        let replicas = ring.replicas(position);
+        let reports = answers.iter().filter(|(node, _)| replicas.nodes.contains(node)).count();
+        let may_hold_back = matches!(table, Table::Object | Table::Upload)
+            && if replicas.nodes.contains(&self.view.node) {
+                !is_dangerous && reports >= replicas.sync_quorum()
+            } else {
+                reports > 0
+            };
         for (at, row) in rows.iter().enumerate() {
             let theirs = |(_, values): &(NodeId, Vec<Option<Vec<u8>>>)| values.get(at).cloned();
             let is_unknown = answers.iter().all(|answer| {
@@ -439,17 +299,19 @@ impl Run<'_> {
             // Without an earlier one, a holder removes these with the object or upload.
             let is_alone =
                 !holds || !matches!(table, Table::Part | Table::Manifest) || !earlier.is_empty();
-            if is_unknown
-                && is_alone
-                && is_witnessed(self.view, position, &witnesses, row.written, compared)
-            {
-                deleted.push(row);
+            if !is_unknown || !is_alone {
+                continue;
+            }
+            if has_proof && is_witnessed(self.view, position, &witnesses, row.written, compared) {
+                judged.deleted.push(row);
                 for node in earlier.into_iter().filter(|_| holds) {
-                    others.entry(node).or_default().push(row.key.clone().into());
+                    judged.earlier.entry(node).or_default().push(row.key.clone().into());
                 }
+            } else if may_hold_back && earlier.is_empty() {
+                judged.doubtful.push(row);
             }
         }
-        Ok((deleted, others))
+        Ok(judged)
     }
 
     /// The references whose data no holder lists.

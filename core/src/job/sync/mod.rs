@@ -14,11 +14,12 @@
 
 mod compare;
 mod deleted;
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::compare::FIRST_WINDOW;
-pub(super) use self::deleted::{WITNESS_KEY, Witness, compared, is_witnessed};
+pub(super) use self::witness::{WITNESS_KEY, Witness, compared, is_witnessed};
 use super::{Verdict, rest};
 use crate::{
     effect::PeerError,

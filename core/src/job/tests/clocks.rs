@@ -1,9 +1,10 @@
 //! Jobs that delete by age go by the clocks of a majority.
 
 use super::*;
-use crate::testing::Ask;
+use crate::{node::gossip::Problem, testing::Ask};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
+const STALLED: Verdict = Verdict::Stalled(NO_AGREED_TIME);
 
 /// A cluster with an object that expires after 30 days, and an open upload.
 fn cluster_with_young_data(nodes: usize) -> Cluster {
@@ -21,7 +22,9 @@ fn cluster_with_young_data(nodes: usize) -> Cluster {
 fn count_survivors(cluster: &mut Cluster) -> [usize; 2] {
     for at in cluster.up() {
         for job in [Job::Lifecycle, Job::Uploads] {
-            assert_eq!(cluster.run(at, job), Verdict::Done);
+            let verdict = cluster.run(at, job);
+            let may_doubt = cluster.skew[at] > 0 || cluster.hosts.len() == 1;
+            assert!(verdict == Verdict::Done || may_doubt && verdict == STALLED, "{verdict:?}");
         }
     }
     ["/bucket", "/bucket?uploads"].map(|list| {
@@ -70,4 +73,59 @@ fn an_absent_node_does_not_agree_on_the_time() {
         let agreed = cluster.flow(1, |cx, view| async move { view.agreed_time(cx.now()) });
         assert_eq!(agreed, expected, "without node {absent}");
     }
+}
+
+/// A single node that was off for 41 days, or whose clock has jumped.
+fn node_after_a_jump() -> Cluster {
+    let mut cluster = cluster_with_young_data(1);
+    assert_eq!(read_clock_problem(&mut cluster), None);
+    cluster.pass(DAY * 41);
+    cluster.restart();
+    cluster
+}
+
+fn read_clock_problem(cluster: &mut Cluster) -> Option<String> {
+    assert_eq!(cluster.run(0, Job::Watch), Verdict::Done);
+    cluster.hosts[0].watched.as_mut()?.notices.problems.remove(&Problem::Clock)
+}
+
+#[test]
+fn a_single_node_deletes_nothing_after_a_jump_until_its_clock_is_confirmed() {
+    let mut cluster = node_after_a_jump();
+    let problem = read_clock_problem(&mut cluster).expect("a problem");
+    assert!(
+        problem.contains("24 h of uptime") && problem.contains("mews node confirm clock"),
+        "{problem}"
+    );
+    assert_eq!(cluster.run(0, Job::Lifecycle), STALLED);
+    assert_eq!(count_survivors(&mut cluster), [1, 1]);
+    cluster.flow(0, |cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
+    assert_eq!(read_clock_problem(&mut cluster), None);
+    assert_eq!(count_survivors(&mut cluster), [0, 0]);
+}
+
+#[test]
+fn a_single_node_trusts_its_clock_after_a_day_of_uptime_over_several_starts() {
+    let mut cluster = node_after_a_jump();
+    for _ in 0..2 {
+        assert!(read_clock_problem(&mut cluster).is_some());
+        assert_eq!(count_survivors(&mut cluster), [1, 1]);
+        cluster.pass(DAY / 2);
+        read_clock_problem(&mut cluster);
+        cluster.restart();
+    }
+    assert_eq!(read_clock_problem(&mut cluster), None);
+    assert_eq!(count_survivors(&mut cluster), [0, 0]);
+}
+
+#[test]
+fn a_single_node_needs_no_confirmation_once_its_clock_is_corrected() {
+    let mut cluster = cluster_with_young_data(1);
+    assert_eq!(read_clock_problem(&mut cluster), None);
+    cluster.skew[0] = (DAY * 41).as_millis() as u64;
+    assert!(read_clock_problem(&mut cluster).is_some());
+    cluster.skew[0] = 0;
+    assert_eq!(read_clock_problem(&mut cluster), None);
+    assert_eq!(cluster.run(0, Job::Lifecycle), Verdict::Done);
+    assert_eq!(count_survivors(&mut cluster), [1, 1]);
 }

@@ -62,7 +62,7 @@ fn objects_are_removed_once_their_rule_is_due() {
     // Once a day is enough.
     host.trace.clear();
     assert_eq!(host.run(Job::Lifecycle), Verdict::Done);
-    assert_eq!(host.trace.len(), 1, "{:?}", host.trace);
+    assert_eq!(host.trace, ["Read scan meta", "Read meta"]);
     // Nothing is left of them.
     host.settle();
     assert_eq!((host.count(Table::Object), host.count(Table::BlockRef)), (3, 0));
@@ -238,7 +238,7 @@ fn objects_without_a_quorum_wait_for_the_next_day() {
         cluster.pass(DAY * 2);
         cluster.down(down);
         for at in cluster.up() {
-            assert_eq!(cluster.run(at, Job::Lifecycle), Verdict::Done);
+            assert_eq!(cluster.run(at, Job::Lifecycle) == Verdict::Done, down.is_empty());
         }
         cluster.down(&[]);
         assert_eq!(cluster.ask(0, Ask::get("/bucket/k")).outcome(), outcome, "{down:?}");

@@ -6,7 +6,7 @@ use crate::{
     id::BucketId,
     job::{
         blocks::resync,
-        repair::{Repair, cancel, launch, list, list_failures},
+        repair::{DAMAGED_ROWS, Leftovers, Repair, cancel, launch, list, list_failures},
     },
     store::{DAMAGED_KEY, Writer as _, digest::Question},
     table::{
@@ -19,17 +19,17 @@ use crate::{
 
 const DAYS: Duration = Duration::from_secs(3 * 24 * 3600);
 
-fn repair(cluster: &mut Cluster, index: usize, which: Repair) {
+pub(super) fn repair(cluster: &mut Cluster, index: usize, which: Repair) {
     let launched =
         cluster.flow(index, move |cx, view| async move { launch(cx, &view, which).await });
     assert_eq!(launched, Ok(true));
     run_out(cluster, index);
 }
 
-fn run_out(cluster: &mut Cluster, index: usize) {
+pub(super) fn run_out(cluster: &mut Cluster, index: usize) {
     for _ in 0..10_000 {
         match cluster.run(index, Job::Repair) {
-            Verdict::Done => return,
+            Verdict::Done | Verdict::Stalled(DAMAGED_ROWS) => return,
             verdict => assert_eq!(verdict, Verdict::Paused),
         }
     }
@@ -468,6 +468,7 @@ fn a_manifest_without_an_object_is_dropped() {
 #[test]
 fn a_repair_goes_on_after_a_restart_and_ends_when_called_off() {
     let mut cluster = replicated(1);
+    run_out(&mut cluster, 0);
     cluster.hosts[0].put_data(HERE, id(1), &(0..2000).map(block).collect::<Vec<_>>());
     let start = |cluster: &mut Cluster| {
         cluster.flow(0, |cx, view| async move { launch(cx, &view, Repair::Blocks).await })
@@ -569,7 +570,9 @@ fn a_rebalance_reports_the_blocks_that_it_could_not_move_until_one_succeeds() {
     };
     assert_eq!(open(&[("old", false)]).store(&[block(1), block(2)]), [Ok(()), Ok(())]);
     host.files = open(&[("old", true), ("new", false)]);
-    for (total, expected) in [(0, vec![(Repair::Rebalance, 2)]), (1 << 30, vec![])] {
+    for (total, expected) in
+        [(0, vec![(Repair::Rebalance, Leftovers { count: 2, names: vec![] })]), (1 << 30, vec![])]
+    {
         cluster.hosts[0].disk.set_total(total);
         repair(&mut cluster, 0, Repair::Rebalance);
         let failures = cluster.flow(0, |cx, view| async move { list_failures(cx, &view).await });
@@ -584,5 +587,5 @@ fn a_cancelled_rebalance_counts_as_unfinished() {
         cancel(cx, &view, Repair::Rebalance).await?;
         list_failures(cx, &view).await
     });
-    assert_eq!(failures, Ok(vec![(Repair::Rebalance, 0)]));
+    assert_eq!(failures, Ok(vec![(Repair::Rebalance, Leftovers::default())]));
 }

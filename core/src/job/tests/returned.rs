@@ -1,11 +1,12 @@
 //! A node has old rows: it had no role for a while, or its database was put back from a copy. What was deleted meanwhile stays deleted, and
-//! what may be the only copy stays.
+//! what may be the only copy is held back for the operator.
 
 use super::{
     tombstones::{BUCKET, blocks, data, merge, object, position},
     *,
 };
 use crate::{
+    job::repair::Repair,
     table::{
         object::{Content, Meta, ObjectRow},
         upload::{PartRow, RowRef, UploadRow},
@@ -44,6 +45,14 @@ fn come_back(cluster: &mut Cluster) {
     assert!(matches!(cluster.run(2, Job::Sync), Verdict::Synced { .. }));
     cluster.recover(&[]);
     cluster.settle();
+}
+
+/// Asserts that a node holds one row back, and publishes it as its operator would.
+fn publish_held_row(cluster: &mut Cluster, at: usize) {
+    assert_eq!(cluster.run(at, Job::Watch), Verdict::Done);
+    assert_eq!(cluster.hosts[at].watched.as_ref().map(|watched| watched.held_rows), Some(1));
+    let published = cluster.flow(at, |cx, view| async move { held::publish_rows(cx, &view).await });
+    assert_eq!(published, Ok(1));
 }
 
 #[test]
@@ -245,7 +254,7 @@ fn an_upload_that_was_aborted_after_a_snapshot_stays_aborted() {
 
 /// Nodes 1 and 2 were cut off, and have acknowledged a write.
 #[test]
-fn an_object_that_was_written_on_the_other_side_stays() {
+fn an_object_that_was_written_on_the_other_side_is_held_back() {
     let mut cluster = before();
     let version = VersionId::new(Stamp::from_wall(cluster.now.wall), [7; 8]);
     let content = Content::Inline(Meta { size: 1, ..Meta::default() });
@@ -256,13 +265,17 @@ fn an_object_that_was_written_on_the_other_side_stays() {
     cluster.forced = 2;
     replaced_and_back(&mut cluster);
     come_back(&mut cluster);
+    cluster.has(Table::Object, 1);
+    publish_held_row(&mut cluster, 2);
+    cluster.sync();
     cluster.has(Table::Object, 2);
+    cluster.has(Table::Inline, 1);
 }
 
 /// Node 0 was cut off, and the operator went on with it alone. Nodes 1 and 2 went on, too. They get a role again before anybody has decided
 /// about the rows that only they have.
 #[test]
-fn what_two_nodes_acknowledged_without_the_third_stays_when_they_have_a_role_again() {
+fn what_two_nodes_acknowledged_without_the_third_is_held_back_when_they_have_a_role_again() {
     let mut cluster = before();
     cluster.down = [1, 2].into();
     cluster.forced = 2;
@@ -281,22 +294,42 @@ fn what_two_nodes_acknowledged_without_the_third_stays_when_they_have_a_role_aga
         assert!(matches!(cluster.run(at, Job::Sync), Verdict::Synced { .. }));
         cluster.hosts[at].view_mut().recovering = false;
     }
-    assert_eq!([1, 2].map(|at| cluster.hosts[at].count(Table::Object)), [2, 2]);
-    cluster.run(0, Job::Sync);
+    publish_held_row(&mut cluster, 1);
+    cluster.sync();
     cluster.has(Table::Object, 2);
 }
 
 /// The others have lost their databases meanwhile. That they lack a row does not show that it was deleted.
-#[test]
-fn the_only_copy_stays() {
+fn return_with_the_only_copy() -> Cluster {
     let mut cluster = before();
     for at in [0, 1] {
         cluster.hosts[at].store = MapStore::default();
     }
     replaced_and_back(&mut cluster);
     come_back(&mut cluster);
+    cluster.has(Table::Object, 0);
+    cluster
+}
+
+#[test]
+fn the_only_copy_is_held_back_with_its_data() {
+    let mut cluster = return_with_the_only_copy();
+    (0..3).for_each(|at| super::repair::repair(&mut cluster, at, Repair::Versions));
+    cluster.settle();
+    publish_held_row(&mut cluster, 2);
+    cluster.settle();
     cluster.has(Table::Object, 1);
     cluster.has(Table::BlockList, 2);
+}
+
+#[test]
+fn the_data_of_a_discarded_row_is_dropped() {
+    let mut cluster = return_with_the_only_copy();
+    let discarded = cluster.flow(2, |cx, view| async move { held::discard_rows(cx, &view).await });
+    assert_eq!(discarded, Ok(1));
+    (0..3).for_each(|at| super::repair::repair(&mut cluster, at, Repair::Versions));
+    cluster.settle();
+    cluster.is_empty();
 }
 
 /// The others have not fetched it when its node is cut off and replaced again.
@@ -310,6 +343,7 @@ fn the_only_copy_stays_if_its_node_is_replaced_again() {
         replaced_and_back(&mut cluster);
         assert!(matches!(cluster.run(2, Job::Sync), Verdict::Synced { .. }));
         cluster.recover(&[]);
+        publish_held_row(&mut cluster, 2);
         for _ in 0..2 {
             cluster.pass(DAY);
             if have_fetched {
@@ -339,7 +373,7 @@ fn the_only_copy_stays_if_its_node_is_replaced_again() {
 
 /// The others may have lost rows that only their former replicas had.
 #[test]
-fn an_object_from_before_a_split_stays() {
+fn an_object_from_before_a_split_is_held_back() {
     for split in [false, true] {
         let mut cluster = before();
         cluster.forced = 2 * u64::from(split);
@@ -349,13 +383,14 @@ fn an_object_from_before_a_split_stays() {
             cluster.hosts[at].change(vec![Op::Forget { table, key }]);
         }
         assert!(matches!(cluster.run(2, Job::Sync), Verdict::Synced { .. }));
-        assert_eq!(cluster.hosts[2].count(Table::Object), usize::from(split));
+        let held = cluster.flow(2, |cx, view| async move { held::count_rows(cx, &view).await });
+        assert_eq!((cluster.hosts[2].count(Table::Object), held), (0, Ok(u64::from(split))));
     }
 }
 
 /// Two replicas lose their databases at once, and the third is away. What they had in common is lost, until a copy is put back.
 #[test]
-fn an_object_that_others_lost_together_stays() {
+fn an_object_that_others_lost_together_is_held_back() {
     let mut cluster = before();
     let snapshot = cluster.hosts[2].store.clone();
     let (table, key) = (Table::Object, key::object(BUCKET, 0, b"key"));
@@ -372,6 +407,8 @@ fn an_object_that_others_lost_together_stays() {
     cluster.hosts[2].store = snapshot;
     cluster.hosts[2].view_mut().recovering = true;
     come_back(&mut cluster);
+    publish_held_row(&mut cluster, 2);
+    cluster.sync();
     cluster.has(Table::Object, 1);
     cluster.has(Table::BlockList, 2);
 }

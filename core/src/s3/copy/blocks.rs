@@ -23,7 +23,7 @@ use crate::{
         digest::Hasher,
         egress::{self, Piece, Pieces},
         error::S3Error,
-        sse::{Opener, Seal},
+        sse::{Opener, Salt, Seal},
     },
     store::{Batch, Guard, Op, Outcome},
     table::{
@@ -107,6 +107,13 @@ pub(crate) struct Recode {
 }
 
 impl Recode {
+    /// Decrypts and encrypts the payload of an inline object with this salt.
+    pub(super) fn convert_payload(&self, bytes: Bytes, salt: Option<Salt>) -> Bytes {
+        let opened =
+            self.opener.as_ref().zip(salt).map(|(opener, salt)| opener.open(&salt, 0, &bytes));
+        self.seal(0, opened.unwrap_or(bytes))
+    }
+
     /// Encrypts bytes of the copy that begin at this offset.
     fn seal(&self, offset: u64, bytes: Bytes) -> Bytes {
         let Some(seal) = &self.seal else { return bytes };

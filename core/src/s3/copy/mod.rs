@@ -5,6 +5,7 @@ pub mod blocks;
 pub mod conditions;
 pub mod object;
 pub mod part;
+pub(crate) mod reencrypt;
 pub mod source;
 
 use serde::Serialize;

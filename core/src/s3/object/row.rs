@@ -218,22 +218,34 @@ pub async fn write_copy(
     base: &Base,
 ) -> Result<Written, S3Error> {
     let version = cx.version_past(base.row.version.stamp());
-    let mut row = ObjectRow::copy_of(&base.row, version, write.content);
-    row.marks.set(write.marks, cx.now().wall);
+    let mut row = ObjectRow::copy_of(&base.row, version, write.content.clone());
+    row.marks.set(write.marks.clone(), cx.now().wall);
+    commit_copy(cx, view, target, &row, write, base.read).await
+}
+
+/// Commits the row of a copy onto itself, with the payload, guards and changes of `write`. Its source was read after `read`.
+pub(in crate::s3) async fn commit_copy(
+    cx: Cx,
+    view: &View,
+    target: &Target,
+    row: &ObjectRow,
+    write: Write,
+    read: Timestamp,
+) -> Result<Written, S3Error> {
     let mut guards = write.guards.clone();
     if let Content::Blocks(_, data) = &row.content {
         guards.push(Guard::Wanted { position: target.position, data: data.data });
     }
-    guards.push(Guard::Before { deadline: base.read.after(view.config.tombstone_delay / 2) });
+    guards.push(Guard::Before { deadline: read.after(view.config.tombstone_delay / 2) });
     let mut ops = write.ops;
-    ops.extend(merges(&target.row_key, &row, write.inline).chain(target.event(&row)));
+    ops.extend(merges(&target.row_key, row, write.inline).chain(target.event(row)));
     let send = |guards| {
         let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
         quorum::write(cx, view, target.position, batch)
     };
     let refused = |guard| Outcome::Refused { guard };
     match unsealed(cx, view, target, &row.content, guards, refused, send).await? {
-        Outcome::Applied(_) => Ok(version.into()),
+        Outcome::Applied(_) => Ok(row.version.into()),
         Outcome::Refused { guard } if guard < write.guards.len() => refusal(&write.guards, guard),
         Outcome::Refused { .. } => Err(given_up()),
     }

@@ -177,7 +177,7 @@ pub(super) fn of_new(cx: Cx, call: &Call) -> Result<Option<Seal>, S3Error> {
     }
 }
 
-fn of_cluster(cx: Cx, config: &Config) -> Result<Seal, S3Error> {
+pub(super) fn of_cluster(cx: Cx, config: &Config) -> Result<Seal, S3Error> {
     let key = config.encryption_keys.first().ok_or_else(no_key)?;
     Ok(Seal::new(cx, secret_of(key), |_| SseKey::Cluster(key.id())))
 }
@@ -252,20 +252,22 @@ fn opener(call: &Call, sse: &Sse, prefix: &str) -> Result<Opener, S3Error> {
         (SseKey::Cluster(_), Some(_)) => {
             Err(invalid_request("The encryption parameters are not applicable to this object."))
         }
-        (SseKey::Cluster(id), None) => {
-            let keys = &call.view.config.encryption_keys;
-            let key = keys.iter().find(|key| key.id() == id).ok_or_else(|| {
-                S3Error::new(
-                    Code::InternalError,
-                    format!(
-                        "This object is encrypted with the key {}, which is missing in the option encryption_key of this node.",
-                        hex::encode(id)
-                    ),
-                )
-            })?;
-            Ok(Opener(secret_of(key)))
-        }
+        (SseKey::Cluster(id), None) => find_opener(&call.view.config, id),
     }
+}
+
+/// What decrypts data with this key of the cluster.
+pub(super) fn find_opener(config: &Config, id: [u8; 8]) -> Result<Opener, S3Error> {
+    let key = config.encryption_keys.iter().find(|key| key.id() == id).ok_or_else(|| {
+        S3Error::new(
+            Code::InternalError,
+            format!(
+                "This object is encrypted with the key {}, which is missing in the option encryption_key of this node.",
+                hex::encode(id)
+            ),
+        )
+    })?;
+    Ok(Opener(secret_of(key)))
 }
 
 fn invalid_request(message: &str) -> S3Error {

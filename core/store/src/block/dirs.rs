@@ -15,7 +15,7 @@ use mews_base::id::Hash;
 
 use super::{
     Form,
-    disk::{Disk, DiskError},
+    disk::{Disk, DiskError, INODES_PER_BLOCK},
     files::{DataDir, FilesError},
 };
 
@@ -190,7 +190,8 @@ impl Dirs {
 /// overdraw by threads × one group at most, a few dozen MiB, which the reserve covers.
 pub(super) struct Room<'a> {
     dirs: &'a Dirs,
-    left: Vec<Option<u64>>,
+    /// Bytes and inodes.
+    left: Vec<Option<(u64, u64)>>,
 }
 
 impl Room<'_> {
@@ -200,27 +201,26 @@ impl Room<'_> {
         let mut writable =
             order.filter(|index| !self.dirs.dirs[*index].read_only && !refused.contains(index));
         writable.find(|index| {
-            let left = self.left(*index);
-            let fits = left >= len;
-            if fits {
-                self.left[*index] = Some(left - len);
-            }
-            fits
+            let (bytes, inodes) = self.left(*index);
+            let left = bytes.checked_sub(len).zip(inodes.checked_sub(INODES_PER_BLOCK));
+            self.left[*index] = left.or(self.left[*index]);
+            left.is_some()
         })
     }
 
-    fn left(&mut self, index: usize) -> u64 {
+    fn left(&mut self, index: usize) -> (u64, u64) {
         if let Some(left) = self.left[index] {
             return left;
         }
         let path = &self.dirs.dirs[index].path;
-        let left = match self.dirs.disk.space(path) {
-            Ok(space) => space.spare(self.dirs.reserve),
-            Err(error) => {
-                log::error!("data directory {path}: {error}; no more blocks are written to it");
-                0
-            }
-        };
+        let Dirs { disk, reserve, .. } = self.dirs;
+        let left = disk
+            .space(path)
+            .and_then(|space| Ok((space.spare(*reserve), disk.count_spare_inodes(path)?)));
+        let left = left.unwrap_or_else(|error| {
+            log::error!("data directory {path}: {error}; no more blocks are written to it");
+            (0, 0)
+        });
         self.left[index] = Some(left);
         left
     }

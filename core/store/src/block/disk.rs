@@ -57,7 +57,19 @@ const RESERVE_SHARE: u64 = 20;
 /// MiB.
 const RESERVE_MIN: u64 = 16 << 20;
 
+/// The most that deletions leave to the removal of their tombstones.
+const FLOOR_MAX: u64 = 16 << 20;
+
+/// A block needs a file, and perhaps two new folders.
+pub const INODES_PER_BLOCK: u64 = 3;
+
 impl Space {
+    /// The last part of the [reserve](Self::reserve). Deletions leave it to the removal of their tombstones, and to files
+    /// beside the database.
+    pub fn floor(self, reserve: Option<u64>) -> u64 {
+        FLOOR_MAX.min(self.reserve(reserve) / 4)
+    }
+
     /// The bytes that stay free: `bytes`, or by default 5 % or 1 GiB, whichever is smaller, and more of a tiny file
     /// system.
     pub fn reserve(self, bytes: Option<u64>) -> u64 {
@@ -116,4 +128,8 @@ pub trait Disk: Send + Sync {
     /// The entries of a directory, subdirectories included, in any order. Empty if the directory does not exist.
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError>;
     fn space(&self, path: &str) -> Result<Space, DiskError>;
+    /// The number of files and folders that blocks may still use. Some inodes stay free, because a start needs them.
+    fn count_spare_inodes(&self, _path: &str) -> Result<u64, DiskError> {
+        Ok(u64::MAX)
+    }
 }

@@ -56,6 +56,14 @@ impl UploadRow {
     pub fn is_open(&self) -> bool {
         matches!(self, Self::Open(_))
     }
+
+    /// The encryption of an open upload.
+    pub fn sse(&self) -> Option<Sse> {
+        match self {
+            Self::Open(options) => options.sse,
+            Self::Closed { .. } => None,
+        }
+    }
 }
 
 /// The value of a row in [`Table::Part`]. Of two uploads of a part, the one that was finished last wins.

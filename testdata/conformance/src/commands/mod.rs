@@ -4,6 +4,7 @@ mod apply;
 mod buckets;
 mod cluster;
 mod keys;
+mod losses;
 mod path;
 mod place;
 mod terminal;

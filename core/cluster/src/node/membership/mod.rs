@@ -379,6 +379,8 @@ impl Membership {
             if std::mem::take(&mut entry.is_admitted) {
                 log::info!("node {peer} is down: {reason}");
                 (entry.seen, entry.lost) = (now.wall, now.mono);
+                // It may have ended before its last writes have reached this node.
+                self.behind = true;
             }
             (entry.rtt, entry.skew, entry.clock, entry.call) = (None, None, None, None);
             let (lived, seed) = (now.mono.since(since), &mut self.seed);

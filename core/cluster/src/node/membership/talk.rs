@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use mews_base::{
     id::{ClusterId, NodeId},
-    level::Level,
+    level::{Item, Level},
     time::{Now, Timestamp},
 };
 use mews_wire::{Message, Priority};
@@ -16,7 +16,7 @@ use crate::{
     node::{
         LinkId, NodeEffect,
         effects::Effects,
-        gossip::{Gossip, Known},
+        gossip::{Gossip, Known, Notices},
         links::Link,
         peers::Peer,
     },
@@ -140,8 +140,15 @@ impl Membership {
             let addresses = peer.addresses.iter().take(NAMED_ADDRESSES).cloned().collect();
             Some(Known { id, addresses, progress: peer.progress })
         };
+        let mut card = self.card.clone();
+        // Not the recorded level: the peer may have gone back to the release before.
+        let protocol = self.links.of(to).map(|(_, link)| link.protocol).min();
+        let level = protocol.and_then(Level::of_protocol).unwrap_or_default();
+        if level < (Item::Field { of: "NodeInfo", name: "n" }).level() {
+            card.notices = Notices::default();
+        }
         let gossip = Gossip {
-            card: self.card.clone(),
+            card,
             clock: now.wall,
             cluster: brief.cluster,
             peers: named.into_iter().filter_map(known).collect(),
@@ -188,7 +195,10 @@ impl Membership {
         let told = gossip.card.address.clone().into_iter().chain(guess).collect();
         self.learn(&Known { id: peer, addresses: told, progress: gossip.card.progress }, now);
         let level = Level::of_protocol(protocol).unwrap_or(gossip.card.level_of_protocol_1());
-        self.peers.get_mut(&peer)?.card = Some(gossip.card);
+        let is_recovering = gossip.card.recovering;
+        let before = self.peers.get_mut(&peer)?.card.replace(gossip.card);
+        // Syncs have skipped it until now.
+        self.behind |= !is_recovering && before.is_some_and(|card| card.recovering);
         self.record_level(peer, level);
         if !self.is_up(peer) {
             self.refuse_peer(peer, now, effects);

@@ -131,7 +131,7 @@ fn a_restart_that_tcp_has_not_noticed_gets_the_new_connection() {
     let fresh = net.node(0).link_to(id(1)).unwrap();
     assert_ne!(stale, fresh);
     assert!(net.is_mesh(&[0, 1]));
-    assert_eq!(net.node(0).membership.links.of(id(1)).count(), 1);
+    assert!(net.node(0).membership.links.get(stale).is_none());
 }
 
 #[test]

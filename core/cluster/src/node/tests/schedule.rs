@@ -104,7 +104,7 @@ impl Trace {
 const QUIET: [&str; 3] = ["queue", "scrub", "sync"];
 
 /// Looks for work of their own kind every few seconds or minutes, mostly in vain; not written down.
-const FREQUENT: [&str; 4] = ["events", "fetch", "offload", "repair"];
+const FREQUENT: [&str; 5] = ["events", "fetch", "offload", "repair", "watch"];
 
 #[test]
 fn a_day_of_a_node() {
@@ -161,7 +161,7 @@ fn nothing_is_deleted_before_the_first_sync() {
     let mut trace = Trace::new(true);
     let counts = trace.run(Duration::from_secs(3 * 24 * 3600), &[]);
     let names: Vec<&str> = counts.into_keys().collect();
-    assert_eq!(names, ["events", "fetch", "scrub", "sync"], "every sync fails");
+    assert_eq!(names, ["events", "fetch", "scrub", "sync", "watch"], "every sync fails");
     trace.fails = false;
     let counts = trace.run(Duration::from_secs(24 * 3600), &[]);
     for name in ["queue", "intents", "uploads", "orphans", "offload", "repair"] {
@@ -215,7 +215,10 @@ fn jobs_that_share_a_slot_wait_for_each_other_and_the_queue_waits_for_none() {
         begun
     };
     let first = begin(&mut node, 0);
-    assert_eq!(first.iter().map(|(_, name)| *name).collect::<Vec<_>>(), ["queue", "intents"]);
+    assert_eq!(
+        first.iter().map(|(_, name)| *name).collect::<Vec<_>>(),
+        ["queue", "intents", "watch"]
+    );
     let own: Vec<_> = begin(&mut node, 1000).iter().map(|(_, name)| *name).collect();
     assert_eq!(own, ["fetch", "sync"], "each has a slot of its own");
     let next = |node: &Node| node.poll_timeout().map(|(_, reason)| reason);

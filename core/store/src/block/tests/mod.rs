@@ -278,12 +278,21 @@ fn a_disk_that_fills_up_midway_loses_nothing() {
     assert!(disk.files().iter().all(|file| !file.contains("/tmp/")), "{:?}", disk.files());
 }
 
+#[test]
+fn a_disk_without_spare_inodes_is_full_and_not_failing() {
+    let disk = Arc::new(Wrapped { space: 1 << 30, inodes: Some(4), ..Wrapped::default() });
+    let files = Files::open(disk, vec![dir("d", 1)], options(DataFsync::Batch)).unwrap();
+    assert_eq!(files.store(&[block(1), block(3)]), [Ok(()), Err(PeerError::Full)]);
+    assert!(!files.fails("d"));
+}
+
 /// A disk that records its calls, or reports a wrong amount of free space.
 #[derive(Default)]
 struct Wrapped {
     disk: Arc<MemDisk>,
     log: Mutex<Vec<String>>,
     space: u64,
+    inodes: Option<u64>,
 }
 
 impl Wrapped {
@@ -336,6 +345,9 @@ impl Disk for Wrapped {
     }
     fn space(&self, _: &str) -> Result<Space, DiskError> {
         Ok(Space { total: self.space, available: self.space })
+    }
+    fn count_spare_inodes(&self, _: &str) -> Result<u64, DiskError> {
+        Ok(self.inodes.unwrap_or(u64::MAX))
     }
 }
 

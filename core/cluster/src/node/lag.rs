@@ -1,0 +1,36 @@
+//! Tracks whether this node may lack writes that others have acknowledged. Until it knows that it lacks none, the cluster
+//! is not healthy.
+
+use crate::job::{Job, Verdict};
+
+/// The steps from a possibly missed write to the proof that none is missing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Lag {
+    /// The state after a start, too.
+    #[default]
+    NeedsSync,
+    Syncing,
+    /// It has the rows. Their blocks are not counted as missing yet.
+    NeedsCount,
+    Counting,
+    None,
+}
+
+impl Lag {
+    pub(super) fn after_start(self, job: Job) -> Self {
+        match (self, job) {
+            (Self::NeedsSync, Job::Sync) => Self::Syncing,
+            (Self::NeedsCount, Job::Fetch) => Self::Counting,
+            _ => self,
+        }
+    }
+
+    pub(super) fn after_end(self, job: Job, verdict: Verdict) -> Self {
+        match (self, job, verdict) {
+            (Self::Syncing, Job::Sync, Verdict::Synced { .. }) => Self::NeedsCount,
+            (Self::Syncing, Job::Sync, _) => Self::NeedsSync,
+            (Self::Counting, Job::Fetch, _) => Self::None,
+            _ => self,
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Losses that a start can see: records them for the status, or refuses to cause one.
+
+use std::{collections::BTreeSet, fs};
+
+use mews_core::{
+    block::files::Files,
+    daemon::{setup::Setup, startup::StartupError, texts},
+    id::Hash,
+    job::watch,
+    store::{Snapshot, StoreError, Table, redb::Db},
+    table::{self, block::BlockCountRow},
+};
+
+use crate::clock::Clock;
+
+/// The key in [`Table::Meta`] of the paths of the data directories at the last start.
+const DATA_DIRS_KEY: &[u8] = b"data_dirs";
+
+/// Records a loss, which the status shows until the operator confirms it.
+pub(crate) fn record_loss(db: &Db, cause: &str) -> Result<(), StoreError> {
+    let text = watch::describe_loss(Clock::start().now().wall, cause);
+    db.set_meta(watch::LOSS_KEY, &table::encode(&text))
+}
+
+/// Refuses a start without a data directory of the last one, if blocks are missing that no other node has. A directory that
+/// was emptied or has moved passes.
+pub(crate) fn check_data_dirs(
+    db: &Db,
+    files: &Files,
+    setup: &Setup,
+    has_only_copies: bool,
+) -> Result<(), StartupError> {
+    let failed = |error: String| StartupError::Data {
+        reason: format!("cannot check the data directories: {error}"),
+    };
+    let resolve = |path: &String| {
+        fs::canonicalize(path).map_or(path.clone(), |path| path.display().to_string())
+    };
+    let paths: BTreeSet<String> = setup.data.iter().map(|dir| resolve(&dir.path)).collect();
+    let stored = db.snapshot().and_then(|rows| rows.get(Table::Meta, DATA_DIRS_KEY));
+    let stored = stored.map_err(|error| failed(error.to_string()))?;
+    // The row is only a safeguard, so a damaged one must not prevent a start.
+    let known: BTreeSet<String> =
+        stored.and_then(|value| table::decode(Table::Meta, &value).ok()).unwrap_or_default();
+    if known == paths {
+        return Ok(());
+    }
+    let gone = known.difference(&paths).cloned().collect::<Vec<_>>().join(", ");
+    if has_only_copies && !gone.is_empty() {
+        log::info!(
+            "{gone} is no longer in data_dir; looking for all blocks in the other directories"
+        );
+        if lacks_blocks(db, files).map_err(|error| failed(error.to_string()))? {
+            if !setup.adopt_data {
+                return Err(StartupError::Data { reason: texts::data_dir_missing(&gone) });
+            }
+            record_loss(db, &texts::data_dir_given_up(&gone))
+                .map_err(|error| failed(error.to_string()))?;
+        }
+    }
+    db.set_meta(DATA_DIRS_KEY, &table::encode(&paths)).map_err(|error| failed(error.to_string()))
+}
+
+/// Whether a block in use has no file, other than those that were known to be missing.
+fn lacks_blocks(db: &Db, files: &Files) -> Result<bool, Box<dyn std::error::Error>> {
+    let rows = db.snapshot()?;
+    let mut counts = rows.cursor(Table::BlockCount, &[], None)?;
+    while counts.advance()? {
+        let count = table::decode::<BlockCountRow>(Table::BlockCount, counts.value());
+        let block =
+            Hash::from_slice(counts.key()).filter(|_| count.map_or(true, |row| row.refs > 0));
+        if let Some(block) = block
+            && files.holds(&[block])? == [false]
+            && rows.get(Table::BlockError, counts.key())?.is_none()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,42 @@
+//! The small files that a node keeps beside its database.
+
+use std::{fs, io::ErrorKind, path::PathBuf};
+
+use mews_core::{
+    daemon::{plan, startup::StartupError},
+    node::{Saved, StateFile},
+};
+
+use crate::{disk, store_dir::startup_error};
+
+#[derive(Clone, Debug)]
+pub struct State {
+    pub(crate) meta: PathBuf,
+}
+
+impl State {
+    pub(crate) fn path(&self, file: StateFile) -> PathBuf {
+        self.meta.join(match file {
+            StateFile::Layout => plan::LAYOUT,
+            StateFile::Peers => plan::PEERS,
+        })
+    }
+
+    /// Replaces a file, durably.
+    pub fn save(&self, file: StateFile, bytes: &[u8]) -> std::io::Result<()> {
+        disk::replace(&self.path(file), bytes)
+    }
+
+    pub(crate) fn load(&self) -> Result<Saved, StartupError> {
+        let read = |file| {
+            let path = self.path(file);
+            match fs::read(&path) {
+                Ok(bytes) => Ok(Some(bytes)),
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(startup_error(&path)(error)),
+            }
+        };
+        let (layout, peers) = (read(StateFile::Layout)?, read(StateFile::Peers)?);
+        Ok(Saved { layout, peers, synced: 0, lost: false })
+    }
+}

@@ -1,0 +1,58 @@
+//! Calls about the keys of encrypted objects.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{cluster, error::Error};
+use crate::{job::keys, store::Table, task::Cx, view::View};
+
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Page {
+    /// The value of `next` in the last answer.
+    after: Option<String>,
+}
+
+pub(super) async fn list_objects(cx: Cx, view: &View, page: Option<Page>) -> Result<Value, Error> {
+    let cursor = match page.unwrap_or_default().after {
+        None => (Table::Object, Vec::new()),
+        Some(text) => parse_cursor(&text)
+            .ok_or_else(|| Error::bad("after: expected the value of `next` in the last answer"))?,
+    };
+    let (found, next) = keys::list_old(cx, view, cursor).await?;
+    let objects = found.into_iter().map(|(name, key)| {
+        json!({
+            "bucket": name.bucket,
+            "key": name.key,
+            "versionId": name.version.map(|version| version.to_string()),
+            "uploadId": name.upload.map(|upload| upload.to_string()),
+            "encryptionKey": hex::encode(key),
+        })
+    });
+    let next = next.map(|(table, key)| hex::encode([&[u8::from(table)], &key[..]].concat()));
+    Ok(json!({ "objects": objects.collect::<Vec<_>>(), "next": next }))
+}
+
+fn parse_cursor(text: &str) -> Option<keys::Cursor> {
+    let bytes = hex::decode(text).ok()?;
+    let (table, key) = bytes.split_first()?;
+    let table = Table::try_from(*table).ok()?;
+    matches!(table, Table::Object | Table::Upload).then(|| (table, key.to_vec()))
+}
+
+/// Checks that all members can read what this node is going to write, and write the same.
+pub(super) async fn check_same_key(cx: Cx, view: &View) -> Result<(), Error> {
+    let Some(ours) = view.config.encryption_keys.first().map(|key| u64::from_be_bytes(key.id()))
+    else {
+        return Err(Error::bad("this node has no encryption_key"));
+    };
+    let status = cluster::status(cx).await?;
+    let mut members = status.nodes.iter().filter(|node| status.history.role(node.id).is_some());
+    match members.find(|node| !node.up || node.encryption_keys.first() != Some(&ours)) {
+        None => Ok(()),
+        Some(node) => Err(Error::bad(format!(
+            "node {:.16} is down, or has another first key than {ours:016x}; start all nodes with the same encryption_key",
+            node.id.to_string()
+        ))),
+    }
+}

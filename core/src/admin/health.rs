@@ -1,0 +1,194 @@
+//! The health of the cluster: what can be read and written, and whether all copies are known to exist.
+
+use serde_json::{Value, json};
+
+use super::advice;
+use crate::{
+    id::NodeId,
+    node::{
+        gossip::{Problem, Space},
+        status::{Copying, NodeStatus, Status},
+    },
+    view::Consistency,
+};
+
+/// Whether the status claims that every object has all its copies, and can be read at every node.
+pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
+    health(status, mode).status == "healthy"
+}
+
+pub(super) struct Health {
+    status: &'static str,
+    pub storage: Vec<NodeId>,
+    pub up: usize,
+    /// Nodes that are up and have a full disk, for data or metadata.
+    full: usize,
+    /// Directories that cannot be written, on all nodes that are up.
+    unwritable: u64,
+    /// Requests that have failed lately, on all nodes that are up.
+    failed: u64,
+    /// Nodes that are up and need their operator: they report a problem, or rows that only they have.
+    pub troubled: usize,
+    /// Nodes that are up and know of objects that they cannot read.
+    unreadable: usize,
+    /// Storage nodes that are up and may lack recent writes.
+    lagging: usize,
+    pub partitions: usize,
+    /// Partitions with the quorums that the consistency mode requires, in every layout version in force.
+    pub quorum: usize,
+    /// Those that also have a quorum of nodes with free disk space.
+    writable: usize,
+    /// Partitions whose nodes are all up.
+    pub all: usize,
+    /// Blocks that lack a copy.
+    pub copying: Copying,
+}
+
+impl Health {
+    /// Whether everything can be read, and written where disks have space.
+    pub fn is_available(&self) -> bool {
+        self.partitions > 0 && self.quorum == self.partitions
+    }
+
+    /// Whether everything can be written.
+    pub fn is_writable(&self) -> bool {
+        self.partitions > 0 && self.writable == self.partitions
+    }
+}
+
+pub(super) fn health(status: &Status, mode: Consistency) -> Health {
+    let history = &status.history;
+    let mut storage: Vec<NodeId> =
+        history.active().flat_map(|layout| history.storage(layout)).collect();
+    storage.sort_unstable();
+    storage.dedup();
+    let reachable: Vec<NodeId> =
+        storage.iter().copied().filter(|node| status.is_up(*node)).collect();
+    let is_up = |node: &NodeId| reachable.binary_search(node).is_ok();
+    // A recovering node accepts writes, while others answer reads for it.
+    let recovering = status.nodes.iter().filter(|node| node.recovering).map(|node| node.id);
+    let recovering: Vec<NodeId> = recovering.collect();
+    let is_whole = |node: &NodeId| is_up(node) && !recovering.contains(node);
+    let up = || status.nodes.iter().filter(|node| node.up);
+    let full: Vec<NodeId> = up().filter(|node| is_full(node)).map(|node| node.id).collect();
+    let partitions = history.current().map_or(0, |layout| layout.partitions());
+    let (mut quorum, mut writable, mut all) = (0, 0, 0);
+    for partition in 0..partitions {
+        let (mut has_quorum, mut has_room, mut has_all) = (true, true, true);
+        for layout in history.active() {
+            let nodes = history.replicas(layout, partition);
+            if nodes.is_empty() {
+                // All nodes are lost for good, and the replicas of the next layout have taken over.
+                continue;
+            }
+            let up = nodes.iter().filter(|node| is_up(node)).count();
+            let whole = nodes.iter().filter(|node| is_whole(node)).count();
+            let needed = mode.quorums(nodes.len(), layout.replicas(partition).len());
+            has_quorum &= up >= needed.write && whole >= needed.read;
+            let stores = |node: &&NodeId| is_up(node) && !full.contains(node);
+            has_room &= nodes.iter().filter(stores).count() >= needed.write;
+            has_all &= whole == nodes.len();
+        }
+        quorum += usize::from(has_quorum);
+        writable += usize::from(has_quorum && has_room);
+        all += usize::from(has_all);
+    }
+    let copying = status.copying();
+    let full = full.iter().filter(|node| is_up(node)).count();
+    let unwritable = up().map(|node| node.condition.unwritable).sum();
+    let failed = up().map(|node| node.condition.failed).sum();
+    let cannot_read = |node: &&NodeStatus| {
+        let lacks_key =
+            history.role(node.id).is_some() && !status.list_missing_keys(node).is_empty();
+        lacks_key || node.damaged > 0 || node.notices.problems.contains_key(&Problem::Unreadable)
+    };
+    let unreadable = up().filter(cannot_read).count();
+    let is_troubled = |node: &&NodeStatus| {
+        cannot_read(node) || node.unconfirmed > 0 || !node.notices.problems.is_empty()
+    };
+    let troubled = up().filter(is_troubled).count();
+    let lagging = up().filter(|node| node.notices.may_lack_writes).count();
+    let summary = if partitions == 0 || quorum < partitions {
+        "unavailable"
+    } else if reachable.len() < storage.len()
+        || all < partitions
+        || copying.blocks > 0
+        || full > 0
+        || unwritable > 0
+        || failed > 0
+        || troubled > 0
+        || lagging > 0
+    {
+        "degraded"
+    } else {
+        "healthy"
+    };
+    let (status, up) = (summary, reachable.len());
+    Health {
+        status,
+        storage,
+        up,
+        full,
+        unwritable,
+        failed,
+        troubled,
+        unreadable,
+        lagging,
+        partitions,
+        quorum,
+        writable,
+        all,
+        copying,
+    }
+}
+
+/// Whether the disk for data or metadata is full.
+fn is_full(node: &NodeStatus) -> bool {
+    [node.disk, node.condition.metadata].into_iter().flatten().any(Space::is_full)
+}
+
+pub(super) fn get_health(status: &Status, mode: Consistency) -> Value {
+    let health = health(status, mode);
+    let mut json = json!({
+        "status": health.status,
+        "knownNodes": status.nodes.len(),
+        "connectedNodes": status.nodes.iter().filter(|node| node.up).count(),
+        "storageNodes": health.storage.len(),
+        "storageNodesUp": health.up,
+        // The former name of `storageNodesUp`.
+        "storageNodesOk": health.up,
+        "storageNodesFull": health.full,
+        "unwritableDirectories": health.unwritable,
+        "failedRequests": health.failed,
+        "nodesWithProblems": health.troubled,
+        "nodesWithUnreadableData": health.unreadable,
+        "nodesCatchingUp": health.lagging,
+        "partitions": health.partitions,
+        "partitionsQuorum": health.quorum,
+        "partitionsWritable": health.writable,
+        "partitionsAllOk": health.all,
+        "blocksMissing": health.copying.blocks,
+        "blocksFailed": health.copying.failed,
+        "bytesMissing": health.copying.bytes,
+    });
+    json["message"] = json!(advice::of_health(&json).text);
+    json
+}
+
+/// For load balancers: whether requests can be served, and a line that explains it.
+pub(super) fn health_line(status: &Status, mode: Consistency) -> (bool, String) {
+    let health = health(status, mode);
+    let text = format!(
+        "Mews is {}: {} of {} partitions have a quorum, {} of {} storage nodes are up, {} are full, {} directories are not writable, {} blocks lack a replica, {} recent requests failed.\n",
+        health.status,
+        health.quorum,
+        health.partitions,
+        health.up,
+        health.storage.len(),
+        health.full,
+        health.unwritable,
+        health.copying.blocks,
+        health.failed,
+    );
+    (health.is_available(), text)
+}

@@ -1,0 +1,52 @@
+//! `ConfirmNodeWarning`: the operator's answer to a warning that does not end by itself.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::error::Error;
+use crate::{
+    job::{held, watch},
+    task::Cx,
+    view::View,
+};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Confirmation {
+    warning: Warning,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Warning {
+    /// The clock is right.
+    Clock,
+    /// The operator knows what is lost.
+    Loss,
+    /// The rows that are held back were deleted.
+    Deletion,
+}
+
+pub(super) async fn confirm_warning(
+    cx: Cx,
+    view: &View,
+    asked: Confirmation,
+) -> Result<Value, Error> {
+    let message = match asked.warning {
+        Warning::Clock => {
+            watch::confirm_clock(cx, view).await?;
+            "The node trusts its clock.".to_owned()
+        }
+        Warning::Loss if watch::confirm_loss(cx, view).await? => {
+            "The node no longer reports the loss.".to_owned()
+        }
+        Warning::Loss => "The node knows of no loss.".to_owned(),
+        Warning::Deletion => format!(
+            "Rows that were held back and are deleted now: {}.",
+            held::discard_rows(cx, view).await?
+        ),
+    };
+    // The next status must not show it any more.
+    watch::run(cx, view).await?;
+    Ok(json!({ "message": message }))
+}

@@ -1,0 +1,156 @@
+//! Nodes know which encryption keys their objects need, and rewrite the objects that need an old one.
+
+use super::{repair::repair, *};
+use crate::{
+    job::{keys::list_old, repair::Repair},
+    testing::{Ask, Reply},
+    view::EncryptionKey,
+};
+
+const OLD: u8 = 9;
+const NEW: u8 = 8;
+const OBJECTS: [(&str, usize); 4] =
+    [("blocks", 40_000), ("empty", 0), ("inline", 20), ("parts", 30_000)];
+
+fn set_keys(cluster: &mut Cluster, keys: &[u8]) {
+    for host in &mut cluster.hosts {
+        let config = &mut host.view_mut().config;
+        config.encryption_keys = keys.iter().map(|byte| EncryptionKey::new([*byte; 32])).collect();
+        // Small, because tests encrypt slowly.
+        (config.block_size, config.part_min) = (16 << 10, 1);
+    }
+}
+
+fn succeed(cluster: &mut Cluster, ask: Ask) -> Reply {
+    let reply = cluster.ask(0, ask);
+    assert_eq!(reply.outcome(), "200", "{}", reply.text());
+    reply
+}
+
+fn encrypt(ask: Ask) -> Ask {
+    ask.header("x-amz-server-side-encryption", "AES256")
+        .header("x-amz-meta-a", "b")
+        .header("x-amz-tagging", "c=d")
+}
+
+fn make_body(len: usize) -> Vec<u8> {
+    (0..=250).cycle().take(len).collect()
+}
+
+/// Stores [`OBJECTS`] with the old key, and then adds the new one.
+fn store_objects(cluster: &mut Cluster) {
+    set_keys(cluster, &[OLD]);
+    for (key, len) in &OBJECTS[..3] {
+        succeed(cluster, encrypt(Ask::put(&format!("/bucket/{key}"), make_body(*len))));
+    }
+    let begun = succeed(cluster, encrypt(Ask::new("POST", "/bucket/parts?uploads")));
+    let upload = format!("/bucket/parts?uploadId={}", begun.element("UploadId").unwrap());
+    let mut parts = String::new();
+    for (number, part) in (1..).zip(make_body(30_000).chunks(20_000)) {
+        let stored =
+            succeed(cluster, Ask::put(&format!("{upload}&partNumber={number}"), part.to_vec()));
+        let etag = stored.header("etag").unwrap();
+        parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+    }
+    let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+    succeed(cluster, Ask::new("POST", &upload).body(document));
+    cluster.pass(Duration::from_secs(3600));
+    set_keys(cluster, &[NEW, OLD]);
+}
+
+/// Reads all objects, and returns their headers that must not change.
+fn read_objects(cluster: &mut Cluster) -> Vec<[String; 4]> {
+    let read = |(key, len): (&str, usize)| {
+        let reply = succeed(cluster, Ask::get(&format!("/bucket/{key}")));
+        assert!(reply.body == make_body(len), "{key}");
+        ["etag", "last-modified", "x-amz-meta-a", "x-amz-tagging-count"]
+            .map(|name| reply.header(name).expect(name).to_owned())
+    };
+    OBJECTS.into_iter().map(read).collect()
+}
+
+fn list_objects_with_old_key(cluster: &mut Cluster) -> Vec<String> {
+    let list = |at| {
+        cluster
+            .flow(
+                at,
+                |cx, view| async move { list_old(cx, &view, (Table::Object, Vec::new())).await },
+            )
+            .unwrap()
+            .0
+    };
+    let mut keys: Vec<String> = (0..3).flat_map(list).map(|(name, _)| name.key).collect();
+    keys.sort();
+    keys
+}
+
+/// Those of the old and the new key that a node reports as in use.
+fn list_used_keys(cluster: &mut Cluster) -> Vec<u8> {
+    assert_eq!(cluster.run(0, Job::Watch), Verdict::Done);
+    let used = &cluster.hosts[0].watched.as_ref().unwrap().notices.keys_in_use;
+    let is_used =
+        |byte: &u8| used.contains(&u64::from_be_bytes(EncryptionKey::new([*byte; 32]).id()));
+    [OLD, NEW].into_iter().filter(is_used).collect()
+}
+
+fn repair_everywhere(cluster: &mut Cluster, which: Repair) {
+    (0..3).for_each(|at| repair(cluster, at, which));
+}
+
+#[test]
+fn rewritten_objects_are_the_same_and_need_no_old_key() {
+    let mut cluster = Cluster::replicated(3);
+    repair_everywhere(&mut cluster, Repair::Objects);
+    store_objects(&mut cluster);
+    let before = read_objects(&mut cluster);
+    assert_eq!(list_objects_with_old_key(&mut cluster), OBJECTS.map(|(key, _)| key));
+    assert_eq!(list_used_keys(&mut cluster), [OLD]);
+    repair_everywhere(&mut cluster, Repair::Encryption);
+    assert_eq!(list_objects_with_old_key(&mut cluster), [""; 0]);
+    assert_eq!(list_used_keys(&mut cluster), [OLD, NEW], "nothing has proven it unused");
+    repair_everywhere(&mut cluster, Repair::Objects);
+    assert_eq!(list_used_keys(&mut cluster), [NEW]);
+    set_keys(&mut cluster, &[NEW]);
+    cluster.settle();
+    assert_eq!(read_objects(&mut cluster), before);
+    cluster.has(Table::Manifest, 0);
+}
+
+#[test]
+fn older_versions_keep_their_key_in_use_and_new_ones_get_their_lock() {
+    let mut cluster = Cluster::replicated(3);
+    let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    succeed(&mut cluster, Ask::put("/bucket?versioning", enable));
+    succeed(&mut cluster, Ask::put("/bucket?object-lock", lock).digested());
+    store_objects(&mut cluster);
+    let hold = Ask::put("/bucket/blocks?legal-hold", "<LegalHold><Status>ON</Status></LegalHold>");
+    succeed(&mut cluster, hold.digested());
+    repair_everywhere(&mut cluster, Repair::Encryption);
+    repair_everywhere(&mut cluster, Repair::Objects);
+    assert_eq!(list_objects_with_old_key(&mut cluster), OBJECTS.map(|(key, _)| key));
+    assert_eq!(list_used_keys(&mut cluster), [OLD, NEW]);
+    set_keys(&mut cluster, &[NEW]);
+    read_objects(&mut cluster);
+    assert_eq!(
+        succeed(&mut cluster, Ask::get("/bucket/blocks?legal-hold")).element("Status"),
+        Some("ON")
+    );
+}
+
+#[test]
+fn an_object_whose_key_is_missing_is_named_and_stays() {
+    let mut cluster = Cluster::replicated(3);
+    store_objects(&mut cluster);
+    set_keys(&mut cluster, &[NEW]);
+    repair_everywhere(&mut cluster, Repair::Encryption);
+    let list = |at| {
+        cluster
+            .flow(at, |cx, view| async move { crate::job::repair::list_failures(cx, &view).await })
+            .unwrap()
+    };
+    let names: Vec<String> = (0..3).flat_map(list).flat_map(|(_, left)| left.names).collect();
+    assert!(names.len() == 4 && names.contains(&"\"bucket/parts\"".to_owned()), "{names:?}");
+    set_keys(&mut cluster, &[OLD]);
+    read_objects(&mut cluster);
+}

@@ -1,0 +1,84 @@
+//! Damage that an earlier release has stored is repaired after the upgrade, or listed by name.
+
+use super::{
+    repair::{repair, run_out},
+    *,
+};
+use crate::{job::repair::Repair, node::gossip::Problem, testing::Ask};
+
+const ENABLE: &str = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+
+fn succeed(cluster: &mut Cluster, ask: Ask) -> Option<String> {
+    let reply = cluster.ask(0, ask);
+    assert_eq!(reply.status / 100, 2, "{}", reply.text());
+    reply.header("x-amz-version-id").map(str::to_owned)
+}
+
+/// Removes rows from all replicas, without their hooks.
+fn lose_rows(cluster: &mut Cluster, table: Table, is_lost: impl Fn(&[u8], &[u8]) -> bool) {
+    for host in &mut cluster.hosts {
+        let lost = host.store.rows(table).filter(|(key, value)| is_lost(key, value));
+        let lost = lost.map(|(key, _)| Op::Forget { table, key: key.to_vec() }).collect();
+        host.change(lost);
+    }
+}
+
+fn list_unreadable(cluster: &mut Cluster) -> Vec<String> {
+    let find = |at| {
+        assert_eq!(cluster.run(at, Job::Watch), Verdict::Done);
+        cluster.hosts[at].watched.as_mut()?.notices.problems.remove(&Problem::Unreadable)
+    };
+    (0..3).filter_map(find).collect()
+}
+
+/// Returns the ID of the version.
+fn store_unreadable_version(cluster: &mut Cluster) -> String {
+    succeed(cluster, Ask::put("/bucket?versioning", ENABLE));
+    let id = succeed(cluster, Ask::put("/bucket/lost", vec![7; 9000])).expect("an ID");
+    lose_rows(cluster, Table::BlockList, |_, _| true);
+    succeed(cluster, Ask::put("/bucket/lost", vec![8; 9000]));
+    (0..3).for_each(|at| run_out(cluster, at));
+    id
+}
+
+#[test]
+fn an_unreadable_version_is_named_until_it_is_deleted() {
+    let mut cluster = Cluster::replicated(3);
+    let id = store_unreadable_version(&mut cluster);
+    let [problem] = &list_unreadable(&mut cluster)[..] else { panic!("one node names it") };
+    assert!(problem.contains(&format!("1, such as \"bucket/lost\" (version {id})")), "{problem}");
+    succeed(&mut cluster, Ask::new("DELETE", &format!("/bucket/lost?versionId={id}")));
+    (0..3).for_each(|at| repair(&mut cluster, at, Repair::Objects));
+    assert_eq!(list_unreadable(&mut cluster), [""; 0]);
+}
+
+#[test]
+fn the_operator_can_accept_the_loss_of_a_version() {
+    let mut cluster = Cluster::replicated(3);
+    store_unreadable_version(&mut cluster);
+    let confirm =
+        |at| cluster.flow(at, |cx, view| async move { watch::confirm_loss(cx, &view).await });
+    assert_eq!((0..3).map(confirm).filter(|was_known| *was_known == Ok(true)).count(), 1);
+    assert_eq!(list_unreadable(&mut cluster), [""; 0]);
+}
+
+#[test]
+fn an_unfinished_undelete_is_finished() {
+    let mut cluster = Cluster::replicated(3);
+    succeed(&mut cluster, Ask::put("/bucket?versioning", ENABLE));
+    for key in ["/bucket/undeleted", "/bucket/deleted"] {
+        succeed(&mut cluster, Ask::put(key, "data"));
+        succeed(&mut cluster, Ask::new("DELETE", key));
+    }
+    cluster.settle();
+    lose_rows(&mut cluster, Table::Object, |row_key, value| {
+        let is_marker =
+            table::decode::<ObjectRow>(Table::Object, value).unwrap().content == Content::Marker;
+        is_marker && key::current(row_key).is_some_and(|current| current.ends_with(b"undeleted"))
+    });
+    assert_eq!(cluster.ask(0, Ask::get("/bucket/undeleted")).status, 404);
+    (0..3).for_each(|at| run_out(&mut cluster, at));
+    cluster.settle();
+    assert_eq!(cluster.ask(0, Ask::get("/bucket/undeleted")).text(), "data");
+    assert_eq!(cluster.ask(0, Ask::get("/bucket/deleted")).status, 404);
+}

@@ -1,0 +1,94 @@
+//! Notices a jump of the clock. The only storage node of a cluster has nobody to ask for the time, so it compares its
+//! clock with the time that it has stored last.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    effect::PeerError,
+    job::{commit_local, read_meta, set_meta},
+    s3::date,
+    task::Cx,
+    time::{Instant, Now, Timestamp},
+    view::{JUMP_MAX, PeerClock, View},
+};
+
+/// The key of the [`ClockRow`] in the table `Meta`.
+const KEY: &[u8] = b"clock";
+
+/// The uptime after which a clock counts as right without a confirmation. It adds up over restarts.
+const DOUBT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The interval between writes of the row. Each wakes the disk.
+const STORE_EVERY: Duration = Duration::from_secs(3600);
+
+/// The same while the clock is in doubt. Uptime since the last write is lost with a restart.
+const COUNT_EVERY: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct ClockRow {
+    /// The trusted time when the row was written.
+    #[serde(rename = "t")]
+    time: Timestamp,
+    /// The process that has written it, and its monotonic clock.
+    #[serde(rename = "b")]
+    boot: u64,
+    #[serde(rename = "m")]
+    mono: u64,
+    /// For how many seconds of uptime the clock has been in doubt.
+    #[serde(rename = "d")]
+    doubted: Option<u64>,
+}
+
+impl ClockRow {
+    fn trust(view: &View, now: Now) -> Self {
+        Self { time: now.wall, boot: view.boot, mono: now.mono.0, doubted: None }
+    }
+
+    /// The row as of now, and whether it is time to store it.
+    fn advance(self, view: &View, now: Now) -> (Self, bool) {
+        let is_ours = self.boot == view.boot;
+        let uptime = if is_ours { now.mono.since(Instant(self.mono)) } else { Duration::ZERO };
+        let time = self.time.after(uptime);
+        let has_jumped = now.wall > time.after(JUMP_MAX) || time > now.wall.after(JUMP_MAX);
+        let doubted = self.doubted.map_or(0, |seconds| seconds + uptime.as_secs());
+        let is_new = !is_ours || has_jumped != self.doubted.is_some();
+        if has_jumped && doubted < DOUBT_MAX.as_secs() {
+            let row = Self { time, doubted: Some(doubted), ..Self::trust(view, now) };
+            (row, is_new || uptime >= COUNT_EVERY)
+        } else {
+            (Self::trust(view, now), is_new || has_jumped || uptime >= STORE_EVERY)
+        }
+    }
+}
+
+/// Returns the trusted clock, and sentences about the jump if this node's clock is far ahead of it.
+pub(super) async fn check_clock(
+    cx: Cx,
+    view: &View,
+) -> Result<(PeerClock, Option<String>), PeerError> {
+    let stored = read_meta::<ClockRow>(cx, view, KEY).await?.flatten();
+    let now = cx.now();
+    let (row, is_due) = match stored {
+        Some(stored) => stored.advance(view, now),
+        None => (ClockRow::trust(view, now), true),
+    };
+    if is_due {
+        commit_local(cx, view, vec![set_meta(KEY, &row)]).await?;
+    }
+    let jump = row.doubted.filter(|_| now.wall > row.time).map(|doubted| {
+        let hours = (DOUBT_MAX.as_secs() - doubted).div_ceil(3600);
+        format!(
+            "The clock says {}, but the last known time is {}. Nothing is deleted because of its age for another {hours} h of uptime.",
+            date::iso8601(now.wall),
+            date::iso8601(row.time)
+        )
+    });
+    Ok((PeerClock::new(row.time, now.mono), jump))
+}
+
+/// Trusts the present time, by the operator's word.
+pub async fn confirm_clock(cx: Cx, view: &View) -> Result<(), PeerError> {
+    commit_local(cx, view, vec![set_meta(KEY, &ClockRow::trust(view, cx.now()))]).await
+}

@@ -1,0 +1,93 @@
+//! Reports what the rows of this node say about its data: known loss, unreadable versions, rows that are held back, the
+//! encryption keys in use, and a jump of its clock.
+
+mod clock;
+
+pub use self::clock::confirm_clock;
+use super::{PAGE, Verdict, commit_local, held, read_meta, remove, repair, scan_meta, set_meta};
+use crate::{
+    effect::PeerError,
+    node::{
+        Watched,
+        control::Command,
+        gossip::{Notices, Problem},
+    },
+    quorum,
+    s3::date,
+    store::{CLAIMS_KEY, Op, Table, claim, key_use},
+    task::Cx,
+    time::Timestamp,
+    view::View,
+};
+
+/// The key in [`Table::Meta`] of the text about the last known loss. It stays until the operator confirms it.
+pub const LOSS_KEY: &[u8] = b"loss";
+
+/// Unreadable versions that the status names.
+const NAMES_SHOWN: usize = 3;
+
+/// The value of the row at [`LOSS_KEY`]. `cause` is a sentence of the log.
+pub fn describe_loss(at: Timestamp, cause: &str) -> String {
+    format!("Data loss at {}: {cause}.", date::iso8601(at))
+}
+
+pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
+    set_meta(LOSS_KEY, &describe_loss(at, cause))
+}
+
+/// Forgets the known loss and the unreadable versions. Returns false if there are none.
+pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let is_known = read_meta::<String>(cx, view, LOSS_KEY).await?.is_some()
+        || find_unreadable(cx, view).await?.is_some();
+    let keys = [LOSS_KEY.to_vec(), repair::Repair::Objects.leftovers_key()];
+    if is_known {
+        commit_local(cx, view, keys.map(|key| remove(Table::Meta, key)).to_vec()).await?;
+    }
+    Ok(is_known)
+}
+
+/// Reads the rows, and tells the node.
+pub async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
+    let node = format!("--node {:.16}", view.node.to_string());
+    let mut notices = Notices::default();
+    if let Some(loss) = read_meta::<String>(cx, view, LOSS_KEY).await? {
+        let loss = loss.unwrap_or_else(|| "Data loss; see the log.".to_owned());
+        let advice =
+            format!("Upload what is missing again, then run `mews node confirm loss {node}`.");
+        notices.problems.insert(Problem::Loss, format!("{loss} {advice}"));
+    }
+    if let Some(repair::Leftovers { count, names }) = find_unreadable(cx, view).await? {
+        let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
+        let text = format!(
+            "Objects or versions that cannot be read: {count}, such as {shown}; see `mews worker info repair {node}`. Upload them again or delete them, then run `mews repair objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
+        );
+        notices.problems.insert(Problem::Unreadable, text);
+    }
+    let (trusted_clock, jump) = clock::check_clock(cx, view).await?;
+    let suspension = quorum::get_local(cx, view, vec![(Table::Meta, CLAIMS_KEY.to_vec())])
+        .await?
+        .pop()
+        .flatten();
+    if let Some(shorter) = claim::shorten_suspension(suspension, cx.now().wall) {
+        commit_local(cx, view, vec![shorter]).await?;
+    }
+    if let Some(jump) = jump.filter(|_| view.ring.full_copy().nodes.len() == 1) {
+        let advice = format!("If the clock is right, run `mews node confirm clock {node}`.");
+        notices.problems.insert(Problem::Clock, format!("{jump} {advice}"));
+    }
+    // In this order: the end of the count comes after all its rows.
+    notices.are_keys_counted = repair::has_ended(cx, view, repair::Repair::Objects).await?;
+    let keys = scan_meta(cx, view, key_use::PREFIX, PAGE).await?.rows;
+    let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
+    notices.keys_in_use = keys.map(u64::from_be_bytes).collect();
+    let held_rows = held::count_rows(cx, view).await?;
+    let reported =
+        cx.control(Command::Watched(Watched { notices, held_rows, trusted_clock })).await;
+    reported.expect("the node refuses no report");
+    Ok(Verdict::Done)
+}
+
+async fn find_unreadable(cx: Cx, view: &View) -> Result<Option<repair::Leftovers>, PeerError> {
+    let leftovers = repair::read_leftovers(cx, view, repair::Repair::Objects).await?;
+    Ok(leftovers.filter(|leftovers| leftovers.count > 0))
+}
