@@ -129,7 +129,7 @@ fn common_ring(cluster: &Cluster) -> Result<Ring, String> {
 }
 
 /// The rows of a table on a host.
-fn rows(
+pub(crate) fn rows(
     cluster: &Cluster,
     host: usize,
     table: Table,
@@ -233,7 +233,7 @@ fn union(cluster: &Cluster) -> Result<MapStore, String> {
     Ok(all)
 }
 
-fn position(row_key: &[u8]) -> Position {
+pub(crate) fn position(row_key: &[u8]) -> Position {
     let byte = |at: usize| row_key.get(at).copied().unwrap_or_default();
     Position(u16::from_be_bytes([byte(0), byte(1)]))
 }

@@ -110,6 +110,10 @@ pub enum ClientRequest {
     EnableLock,
     /// PutBucketNotificationConfiguration.
     Report,
+    /// Sets a subresource of the bucket to this document.
+    Configure(&'static str, &'static str),
+    /// PutObject of one byte with a checksum, as a default retention demands.
+    PutChecked(String),
     /// PutObjectLegalHold of a version: key, id, and whether it begins.
     Hold(String, String, bool),
     /// PutObject that replaces this number of the counter by the next one, if it is still the same.
@@ -145,6 +149,18 @@ pub enum ClientRequest {
     DeleteBucket(String),
     /// A request to another bucket.
     In(String, Box<ClientRequest>),
+}
+
+impl ClientRequest {
+    /// PutBucketVersioning that suspends it.
+    pub const SUSPEND: Self = Self::Configure(
+        "versioning",
+        "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>",
+    );
+
+    pub fn is_write(&self) -> bool {
+        !["GET", "HEAD"].contains(&wording(BUCKET, self).0)
+    }
 }
 
 pub struct Client {
@@ -222,6 +238,8 @@ fn fields(number: u64, ask: &ClientRequest, body: &[u8]) -> Vec<(&'static str, S
         ClientRequest::DeleteAll(_)
         | ClientRequest::Tag(..)
         | ClientRequest::EnableLock
+        | ClientRequest::Configure(..)
+        | ClientRequest::PutChecked(_)
         | ClientRequest::Hold(..) => {
             let checksum = digest::checksum(Algorithm::Crc32, body);
             vec![("x-amz-checksum-crc32", checksum.text(None))]
@@ -284,6 +302,10 @@ fn wording(bucket: &str, ask: &ClientRequest) -> (&'static str, String, Vec<u8>)
             let document = format!("<ObjectLockConfiguration>{enabled}</ObjectLockConfiguration>");
             ("PUT", format!("/{bucket}?object-lock="), document.into_bytes())
         }
+        ClientRequest::Configure(name, document) => {
+            ("PUT", format!("/{bucket}?{name}="), document.as_bytes().to_vec())
+        }
+        ClientRequest::PutChecked(key) => ("PUT", at(key), b"x".to_vec()),
         ClientRequest::Hold(key, id, begins) => {
             let status = if *begins { "ON" } else { "OFF" };
             let document = format!("<LegalHold><Status>{status}</Status></LegalHold>");

@@ -39,6 +39,11 @@ impl Counter {
         }
     }
 
+    /// Records that an increment is sent once more.
+    pub fn count_twin(&mut self) {
+        self.sent += 1;
+    }
+
     /// Records the answer to an increment.
     pub fn answered(&mut self, is_acknowledged: bool) {
         if is_acknowledged {

@@ -179,6 +179,7 @@ impl Stress {
             self.cluster.skip(DAY);
         }
         self.converge()?;
+        self.read_listed_versions()?;
         self.read_all()
     }
 
@@ -216,7 +217,7 @@ impl Stress {
                 let image = self.cluster.hosts[host].image();
                 self.request(OPS);
                 self.serve_all()?;
-                // A host does not notice a restore to a state that is younger than 30 s.
+                // A host does not notice a restore to a state of the same process that is younger than 30 s.
                 self.pass(self.cluster.world.now.after(MINUTE))?;
                 self.stop(host, Crash::Power);
                 self.cluster.hosts[host].roll_back(&mut self.cluster.world, image);
@@ -275,6 +276,10 @@ impl Stress {
             self.request(OPS);
             self.serve_all()?;
         }
+        self.days_pass_idly()
+    }
+
+    pub(crate) fn days_pass_idly(&mut self) -> Result<(), String> {
         // Twice the maximum life of tombstones, and the anti-entropy run that finds them on all holders.
         self.pass(self.cluster.world.now.after(20 * MINUTE + SYNC))?;
         self.cluster.skip(DAY);
@@ -344,6 +349,7 @@ impl Stress {
     fn clock_jump(&mut self, host: usize) -> Result<(), String> {
         let days = i64::try_from(self.rng.range(1, 40)).unwrap_or(1);
         let sign = if self.rng.one_in(2) { 1 } else { -1 };
+        let days = if sign > 0 { days + self.days_beyond_rules() } else { days };
         self.serve_all()?;
         self.avoided = vec![host];
         self.cluster.world.met.skews += 1;
@@ -517,7 +523,7 @@ impl Stress {
     }
 
     /// Waits for the end of a layout change.
-    fn one_layout(&mut self) -> Result<(), String> {
+    pub(crate) fn one_layout(&mut self) -> Result<(), String> {
         // The change may not have begun yet.
         self.pass(self.cluster.world.now.after(MINUTE))?;
         self.until("a change of the layout was not over", HOUR, MINUTE, |stress| {

@@ -98,6 +98,8 @@ pub enum Fault {
     Freeze,
     /// Nodes of the release before claim the level of this one.
     Levels,
+    /// The status always says that the cluster is healthy.
+    Health,
 }
 
 impl Fault {
@@ -124,7 +126,7 @@ impl Fault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 31] = [
+    pub const CLUSTER: [Self; 32] = [
         Self::QuorumOfOne,
         Self::EarlyAnswer,
         Self::Sync,
@@ -156,6 +158,7 @@ impl Fault {
         Self::Deliveries,
         Self::Freeze,
         Self::Levels,
+        Self::Health,
     ];
 
     /// The name on the command line and in scenarios.
@@ -208,6 +211,7 @@ impl Fault {
             Self::Deliveries => "deliveries",
             Self::Freeze => "freeze",
             Self::Levels => "levels",
+            Self::Health => "health",
         }
     }
 

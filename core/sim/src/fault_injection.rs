@@ -76,7 +76,8 @@ pub fn batch(fault: Fault, batch: &mut Batch) {
         | Fault::CopiedBlocks
         | Fault::Checksums
         | Fault::Deliveries
-        | Fault::Levels => {}
+        | Fault::Levels
+        | Fault::Health => {}
     }
 }
 

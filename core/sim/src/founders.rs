@@ -135,6 +135,8 @@ impl Founders {
             | ClientRequest::Version(..)
             | ClientRequest::DeleteVersion(..)
             | ClientRequest::EnableLock
+            | ClientRequest::Configure(..)
+            | ClientRequest::PutChecked(_)
             | ClientRequest::Report
             | ClientRequest::Hold(..)
             | ClientRequest::Increment(_)

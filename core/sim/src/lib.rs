@@ -8,6 +8,7 @@ pub mod check;
 pub mod client;
 pub mod clients;
 pub mod cluster;
+mod copies;
 pub mod counter;
 pub mod database;
 pub mod disaster;

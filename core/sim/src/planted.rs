@@ -13,6 +13,7 @@
 //! | counters equal to a recount | `check::counters` | counters |
 //! | each acknowledged write has an event | `stress::events` | deliveries |
 //! | a node of the release before gets only what it understands | `level_check` | levels |
+//! | a healthy cluster has all copies | `copies::check_copies` | health |
 //! | a name has one winner; a deleted bucket takes nothing with it | `name_history::find` | promises, seal |
 //!
 //! Bugs that have lost acknowledged data, and the faults that reproduce them:
@@ -31,6 +32,7 @@
 //! | a move was done before its blocks had moved | offload, fetch |
 //! | a replaced data disk stayed empty | fetch, and `losses-one-after-another.txt` |
 //! | a copy was acknowledged with one file behind it | copied-blocks |
+//! | a file system ignored the sync of block files | file-sync, directory-sync |
 //! | a flipped bit in a small object was served | checksums |
 //! | a database that was put back vouched for rows that it lacked | starts, recovering |
 //!
@@ -97,7 +99,7 @@ const fn scripted(fault: Fault, script: Script) -> Planted {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [Planted; 50] = [
+pub const ALL: [Planted; 51] = [
     alone(Fault::DatabaseSync),
     alone(Fault::JournalSync),
     alone(Fault::FileSync),
@@ -227,6 +229,15 @@ pub const ALL: [Planted; 50] = [
         ],
     ),
     cluster(Fault::Levels, &[("faults", ""), ("upgrade", "yes"), ("night", "no")]),
+    cluster(
+        Fault::Health,
+        &[
+            ("faults", "cut, disk, wipe"),
+            ("small_only", "no"),
+            ("down_ms", "30000"),
+            ("night", "no"),
+        ],
+    ),
 ];
 
 /// Many clients create and delete one object concurrently.

@@ -11,6 +11,7 @@ use mews_core::view::Consistency;
 use crate::{
     disaster::Disaster,
     fault::Fault,
+    scripts::seams,
     stress,
     swarm::{Disruption, Plan},
     workload::{self, Report, Scenario},
@@ -169,9 +170,17 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
         "small_only" => plan.habits.small_only = value == "yes",
         "conditional" => plan.habits.conditional = value == "yes",
         "tags" => plan.habits.tags = value == "yes",
-        "versions" => plan.habits.versions = value == "yes",
+        "versions" => (plan.habits.versions, plan.habits.null_versions) = (value == "yes", false),
         "counts" => plan.habits.counts = value == "yes",
         "holds" => plan.habits.holds = value == "yes",
+        "null_versions" if value == "yes" => plan.toggle_versioning(),
+        "lifecycle" => plan.habits.lifecycle = value == "yes",
+        "twice_every" => plan.habits.twice_every = number()?,
+        "all_features" if value == "yes" => plan.enable_all_features(seed),
+        "script" => {
+            plan.script =
+                Some(seams::find_script(value).ok_or_else(|| format!("no script `{value}`"))?);
+        }
         "events" => plan.habits.events = value == "yes",
         "all_operations" => plan.habits.all = value == "yes",
         "repeat_every" => plan.habits.repeat_every = number()?,

@@ -1,6 +1,8 @@
 //! Runs that force the coincidence which a fault needs to show: they hold back effects of a node until the other events
 //! have happened.
 
+pub(crate) mod seams;
+
 use std::time::Duration;
 
 use mews_core::{
@@ -52,8 +54,10 @@ pub(crate) fn play(script: Script, seed: u64, fault: Option<Fault>) -> Option<St
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Script {
     lines: &'static [(&'static str, &'static str)],
-    play: fn(&mut Stress) -> Result<(), String>,
+    play: Play,
 }
+
+pub(crate) type Play = fn(&mut Stress) -> Result<(), String>;
 
 /// A writer dies when the batch that names an object's data has arrived at the replicas. The batch is committed after
 /// the data was given up.

@@ -3,6 +3,9 @@
 
 mod calls;
 mod events;
+mod health;
+mod lifecycle;
+mod listed;
 mod reshard;
 mod start;
 mod upgrade;
@@ -82,13 +85,19 @@ pub struct Stress {
     pub(crate) struck: bool,
     /// Hosts that clients do not use.
     pub(crate) avoided: Vec<usize>,
+    /// Whether a claim of health has been checked since the last fault.
+    is_health_checked: bool,
     /// The next time at which idle machines are suspended.
     nap_at: Instant,
 }
 
 pub fn run(seed: u64, plan: &Plan) -> Report {
     let mut stress = Stress::new(seed, plan.clone());
-    let done = if plan.fill > 0 { rebalance::run(&mut stress) } else { stress.all() };
+    let done = match plan.script {
+        Some(play) => stress.found().and_then(|()| play(&mut stress)),
+        None if plan.fill > 0 => rebalance::run(&mut stress),
+        None => stress.all(),
+    };
     if let Err(error) = done {
         stress.clients.wrong.push(error);
     }
@@ -138,6 +147,7 @@ impl Stress {
             damaged: false,
             struck: false,
             avoided: Vec::new(),
+            is_health_checked: false,
             nap_at: Instant(0),
         }
     }
@@ -147,9 +157,11 @@ impl Stress {
         self.work()?;
         self.count_moves();
         self.heal()?;
+        self.await_health()?;
         self.converge()?;
         self.await_level()?;
         self.read_all()?;
+        self.read_listed_versions()?;
         self.events()?;
         self.disasters()?;
         if self.plan.night {
@@ -298,6 +310,17 @@ impl Stress {
         };
         let founds = client >= self.plan.clients;
         let ask = if founds { self.founders.ask() } else { self.clients.next(client) };
+        if !founds && self.clients.choose_twin(&ask) {
+            let mut others = self.open_to_clients();
+            others.retain(|other| *other != host);
+            let other = if others.is_empty() { host } else { self.rng.pick(&others) };
+            self.send_for_client(client, other, ask.clone());
+        }
+        self.send_for_client(client, host, ask);
+    }
+
+    fn send_for_client(&mut self, client: u64, host: usize, ask: ClientRequest) {
+        let founds = client >= self.plan.clients;
         let request = self.send(host, &ask);
         let hindered = !self.calm || self.struck || self.cluster.net.weather.reset_every > 0;
         let hindered = hindered || self.may_move(founds);
@@ -357,7 +380,9 @@ impl Stress {
                 .wrong
                 .extend(told.err().map(|wrong| format!("request {request}: {wrong}")));
             self.pause(client);
-        } else if let Some(client) = self.clients.answered(request, received) {
+        } else if let Some(client) = self.clients.answered(request, received)
+            && !self.clients.is_waiting(client)
+        {
             self.pause(client);
         }
     }
@@ -376,8 +401,7 @@ impl Stress {
                 self.boot(host)?;
             }
         }
-        let now = self.cluster.world.now;
-        self.pass(now.after(GRACE))?;
+        self.watch_health_until(self.cluster.world.now.after(GRACE))?;
         self.settle_members()?;
         self.finish_moves()?;
         // Earlier writes are over by now, except for remains on which the replicas disagree.
@@ -465,12 +489,15 @@ impl Stress {
         for host in 0..self.cluster.hosts.len() {
             self.boot(host)?;
         }
+        self.confirm_clock()?;
         // The search for orphaned files begins five minutes after a start, and that for references without data
         // earlier.
         let now = self.cluster.world.now;
         self.pass(now.after(Duration::from_secs(400)))?;
+        self.await_expiry()?;
         self.converge()?;
         self.clients.wrong.extend(agree::at_rest(&self.cluster));
+        self.read_listed_versions()?;
         self.read_all()
     }
 

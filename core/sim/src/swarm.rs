@@ -10,7 +10,7 @@ use mews_core::{
 
 use crate::{
     clients::Habits, database::Engine, disaster::Disaster, fault::Fault, host::Options,
-    net::Weather, rng::Rng,
+    net::Weather, rng::Rng, scripts::Play,
 };
 
 #[derive(Clone, Debug)]
@@ -57,6 +57,8 @@ pub struct Plan {
     pub fill: usize,
     /// Whether the run ends with a night and a check of everything, which cost as much as some hundred requests.
     pub night: bool,
+    /// Replaces the clients and faults.
+    pub(crate) script: Option<Play>,
 }
 
 /// The kinds of faults.
@@ -127,6 +129,9 @@ impl Disruption {
     }
 }
 
+/// See [`Habits::twice_every`].
+const TWICE_EVERY: u64 = 4;
+
 /// Whether a seed restores databases. Some do, but none of those that were recorded before this fault existed.
 fn puts_back(seed: u64) -> bool {
     [6, 7, 11].contains(&(seed % 13))
@@ -172,6 +177,21 @@ fn has_upgrade(seed: u64) -> bool {
     seed > 40 && [2, 14].contains(&(seed % 23))
 }
 
+/// Whether a seed's clients enable and suspend versioning.
+fn has_null_versions(seed: u64) -> bool {
+    seed > 40 && seed % 25 == 13
+}
+
+/// Whether a seed's bucket has lifecycle rules.
+fn has_lifecycle(seed: u64) -> bool {
+    seed > 40 && seed % 7 == 3
+}
+
+/// Whether a seed's clients send requests twice.
+fn sends_twice(seed: u64) -> bool {
+    seed > 40 && seed % 6 == 1
+}
+
 /// The disasters of a seed: none for three of four seeds, one or two for the others.
 fn disasters(seed: u64) -> Vec<Disaster> {
     let mut rng = Rng::new(seed ^ 0x6469_7361_7374);
@@ -195,7 +215,36 @@ impl Plan {
         if has_upgrade(seed) {
             plan.upgrade();
         }
+        if has_null_versions(seed) {
+            plan.toggle_versioning();
+        }
         plan
+    }
+
+    /// Lets clients enable and suspend versioning.
+    pub fn toggle_versioning(&mut self) {
+        (self.habits.versions, self.habits.null_versions, self.habits.holds) = (true, true, false);
+    }
+
+    /// Turns on every feature. Object lock excludes null versions, so a seed has one of them.
+    pub fn enable_all_features(&mut self, seed: u64) {
+        self.habits = Habits {
+            all: true,
+            conditional: true,
+            tags: true,
+            versions: true,
+            null_versions: false,
+            holds: true,
+            counts: true,
+            events: true,
+            lifecycle: true,
+            twice_every: TWICE_EVERY,
+            ..self.habits
+        };
+        if seed.is_multiple_of(2) {
+            self.toggle_versioning();
+        }
+        self.reshard(seed);
     }
 
     /// Starts all hosts with the release before, and upgrades them while clients and faults go on.
@@ -251,11 +300,13 @@ impl Plan {
             all: Rng::new(seed ^ 0x0061_6c6c).below(4) > 0,
             conditional: is_conditional(seed),
             tags: has_tags(seed),
-            // The model of tags knows no versions.
-            versions: keeps_versions(seed) && !has_tags(seed),
+            versions: keeps_versions(seed),
+            null_versions: false,
             counts: counts(seed),
-            holds: has_holds(seed) && !has_tags(seed),
+            holds: has_holds(seed),
             events: reports(seed),
+            lifecycle: has_lifecycle(seed),
+            twice_every: if sends_twice(seed) { TWICE_EVERY } else { 0 },
         };
         let engine = if rng.one_in(24) { Engine::Redb } else { Engine::Map };
         let far = rng.pick(&[500, 2_000, 10_000, 50_000]);
@@ -292,6 +343,7 @@ impl Plan {
             down_max: (least - 1).div_ceil(2).max(1) + rng.index(2),
             fill: 0,
             night: rng.one_in(4),
+            script: None,
         }
     }
 

@@ -59,6 +59,8 @@ impl Model for Register {
 
 #[derive(Debug, Default)]
 pub struct TagHistory {
+    /// With versioning, a copy of an object onto itself is a copy like any other.
+    pub has_versions: bool,
     keys: BTreeMap<String, Vec<Operation<Step>>>,
     /// The changes without an answer, by request.
     open: BTreeMap<u64, (String, usize)>,
@@ -75,7 +77,7 @@ impl TagHistory {
             ClientRequest::PutTagged(key, content) => (key, Step::Write(Some(content.number))),
             ClientRequest::Tag(key, number) => (key, Step::Write(Some(*number))),
             ClientRequest::PutNew(key, _) => (key, Step::Create),
-            ClientRequest::Copy(from, to) if from != to => (to, Step::Copy),
+            ClientRequest::Copy(from, to) if from != to || self.has_versions => (to, Step::Copy),
             _ => return,
         };
         let operations = self.keys.entry(key.clone()).or_default();

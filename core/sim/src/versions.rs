@@ -32,17 +32,6 @@ enum Fate {
     Deleted(Tick),
 }
 
-impl Version {
-    /// Somebody tries to end its hold. Then a deletion that seemed to have failed may succeed.
-    fn loosen(&mut self, now: Tick) {
-        if self.is_held {
-            self.fate = Fate::Unknown;
-        }
-        self.open += 1;
-        (self.is_held, self.loosened) = (false, Some(now));
-    }
-}
-
 /// The acknowledged versions by id.
 #[derive(Debug, Default)]
 pub struct Versions(BTreeMap<String, Version>);
@@ -68,8 +57,8 @@ impl Versions {
         });
         if holds && rng.one_in(3) {
             let begins = rng.one_in(2);
-            if let Some(version) = self.0.get_mut(&id).filter(|_| !begins) {
-                version.loosen(now);
+            if !begins {
+                self.loosen(&id, now);
             }
             return Some(ClientRequest::Hold(key, id, begins));
         }
@@ -83,6 +72,16 @@ impl Versions {
             version.fate = Fate::Unknown;
         }
         Some(ClientRequest::DeleteVersion(key, id))
+    }
+
+    /// Somebody tries to end the hold of a version. Then a deletion that seemed to have failed may succeed.
+    pub fn loosen(&mut self, id: &str, now: Tick) {
+        let Some(version) = self.0.get_mut(id) else { return };
+        if version.is_held {
+            version.fate = Fate::Unknown;
+        }
+        version.open += 1;
+        (version.is_held, version.loosened) = (false, Some(now));
     }
 
     /// Records an acknowledged deletion.

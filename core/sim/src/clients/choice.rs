@@ -10,6 +10,9 @@ impl Clients {
         if let Some(upload) = self.uploads.get(&client).cloned() {
             return self.go_on(&upload);
         }
+        if self.habits.null_versions && self.rng.one_in(40) {
+            return if self.rng.one_in(3) { ClientRequest::SUSPEND } else { ClientRequest::Enable };
+        }
         if self.habits.counts && self.rng.one_in(3) {
             return self.counter.next(client, &mut self.rng);
         }
@@ -41,6 +44,23 @@ impl Clients {
             16 => ClientRequest::List(100, None),
             _ => ClientRequest::Create(key),
         }
+    }
+
+    /// Chooses whether a client sends its request once more, as after a timeout.
+    pub fn choose_twin(&mut self, ask: &ClientRequest) -> bool {
+        // The two could copy different bytes, and the client would not know which the part has.
+        let may_differ = matches!(ask, ClientRequest::PartCopy(.., Some(_)));
+        let every = self.habits.twice_every;
+        if every == 0 || may_differ || !self.rng.one_in(every) || !ask.is_write() {
+            return false;
+        }
+        if let ClientRequest::Hold(_, id, false) = ask {
+            self.versions.loosen(id, self.history.tick());
+        }
+        if let ClientRequest::Increment(_) = ask {
+            self.counter.count_twin();
+        }
+        true
     }
 
     fn key(&mut self) -> String {

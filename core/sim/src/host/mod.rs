@@ -30,7 +30,7 @@ use mews_core::{
     http::{RequestHead, ResponseHead},
     id::{DatabaseId, Hash, NodeId},
     level::Level,
-    node::{Contact, Node, Saved, Setup, StateFile, layouts},
+    node::{Contact, Node, Saved, Setup, StateFile, layouts, status::Status},
     rpc::{self, Origin},
     service::Service,
     store::{
@@ -40,7 +40,7 @@ use mews_core::{
     },
     task::Task,
     time::{Instant, Now},
-    view::{Config, View},
+    view::{Config, EncryptionKey, View},
 };
 
 use crate::{
@@ -120,6 +120,13 @@ pub struct Received {
     pub body: Vec<u8>,
     /// Whether the body has the length that the head declares.
     pub complete: bool,
+}
+
+impl Received {
+    pub fn header(&self, name: &str) -> Option<String> {
+        let found = self.head.headers.iter().find(|(field, _)| field == name);
+        found.map(|(_, value)| String::from_utf8_lossy(value).into_owned())
+    }
 }
 
 /// An event for a client.
@@ -295,6 +302,16 @@ impl Host {
         self.process.as_ref().map(|process| process.node.view().clone())
     }
 
+    pub fn status(&self, world: &World) -> Option<Status> {
+        self.process.as_ref().map(|process| process.node.status(self.now(world)))
+    }
+
+    /// Sets the encryption keys for the next start.
+    pub fn set_keys(&mut self, keys: Vec<EncryptionKey>) {
+        self.options.config.encryption_keys = keys;
+    }
+
+    /// Starts the process.
     ///
     /// # Errors
     /// The error that the operator gets if the store does not open.

@@ -145,7 +145,7 @@ impl Host {
             }
             (Caller::Task(task, id), Some(expect)) => {
                 let completion = rpc::completion(expect, result);
-                self.note(world, peer, task, &completion);
+                self.note(world, peer, &completion);
                 self.handle(world, Event::Complete(task, id, completion));
             }
             (Caller::Task(..), None) => unreachable!("an effect of a task expects something"),
@@ -174,20 +174,19 @@ impl Host {
             }
             None => {
                 let failed = rpc::completion(call.expect, Err(PeerError::Unreachable));
-                self.note(world, call.to, task, &failed);
+                self.note(world, call.to, &failed);
                 self.soon(world, Event::Complete(task, id, failed));
             }
         }
     }
 
     /// Reports a peer's failure to the node.
-    fn note(&mut self, world: &mut World, peer: NodeId, task: u64, completion: &Completion) {
+    fn note(&mut self, world: &mut World, peer: NodeId, completion: &Completion) {
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
         if let Some(error) = failure(completion) {
             process.node.note_failure(now, peer, error);
-            if matches!(completion, Completion::Committed(_)) && !process.tasks.contains_key(&task)
-            {
+            if matches!(completion, Completion::Committed(_)) {
                 process.node.note_missed(now, peer);
             }
             self.drain_node(world);

@@ -204,9 +204,7 @@ impl Host {
                     self.enqueue(world, then, waiter);
                 }
                 Err(error) => {
-                    let now = self.now(world);
-                    let node = &mut self.process().node;
-                    node.note_missed(now, node.view().node);
+                    self.process().node.note_unstored();
                     let failed = Completion::Committed(Err(error));
                     self.soon(world, Event::Complete(waiter.task, waiter.effect, failed));
                 }
@@ -258,6 +256,7 @@ impl Host {
             world.dropped.extend(dropped.into_iter().map(|listed| (self.number, listed)));
         }
         let mut reaped = Vec::new();
+        let are_replicated: Vec<bool> = group.batches().iter().map(Batch::is_replicated).collect();
         for (at, waiter) in group.finish().into_iter().enumerate() {
             let outcome = match &committed {
                 Ok(outcomes) => outcomes[at].clone(),
@@ -265,6 +264,8 @@ impl Host {
             };
             if let Ok(Outcome::Applied(applied)) = &outcome {
                 reaped.extend_from_slice(&applied.reaped);
+            } else if are_replicated[at] {
+                self.process().node.note_unstored();
             }
             let done = Completion::Committed(outcome.map_err(PeerError::Store));
             self.soon(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_core::{
     api::Api,
     effect::{Effect, EffectId, PeerError, ResponseBody},
-    node::{NodeEffect, NodeEvent},
+    node::{NodeEffect, NodeEvent, gossip::Disks},
     rpc::{self, Origin},
     task::Task,
 };
@@ -134,6 +134,8 @@ impl Host {
                 let process = self.process();
                 if process.node_due.is_some_and(|due| due <= now.mono) {
                     process.node_due = None;
+                    // The daemons do this every few seconds. It also ends the report of failed requests.
+                    process.node.measured(now, Disks::default());
                     process.node.handle_timeout(now);
                     self.drain_node(world);
                 }

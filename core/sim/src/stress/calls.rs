@@ -12,6 +12,24 @@ impl Stress {
         self.answer(host, request, ask)
     }
 
+    /// Sends a request that the model of the clients does not know, and demands this status.
+    pub(crate) fn expect_status(
+        &mut self,
+        host: usize,
+        ask: &ClientRequest,
+        status: u16,
+    ) -> Result<Received, String> {
+        let received = self.call(host, ask)?;
+        if received.head.status == status && received.complete {
+            return Ok(received);
+        }
+        let text = String::from_utf8_lossy(&received.body[..received.body.len().min(300)]);
+        Err(format!(
+            "{ask:?} to host {host} was answered {} and not {status}, or broke off: {text}",
+            received.head.status
+        ))
+    }
+
     pub(super) fn answer(
         &mut self,
         host: usize,
@@ -37,7 +55,7 @@ impl Stress {
     }
 
     /// Retries a request until it succeeds.
-    pub(super) fn insist(&mut self, ask: &ClientRequest) -> Result<(), String> {
+    pub(crate) fn insist(&mut self, ask: &ClientRequest) -> Result<(), String> {
         let end = self.cluster.world.now.after(GRACE);
         loop {
             let request = self.send(0, ask);

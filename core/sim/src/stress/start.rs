@@ -26,7 +26,7 @@ impl Stress {
         if self.plan.fill > 0 {
             return Ok(());
         }
-        if self.plan.habits.versions {
+        if self.plan.habits.versions && !self.plan.habits.null_versions {
             self.insist(&ClientRequest::Enable)?;
         }
         if self.plan.habits.holds {
@@ -34,6 +34,9 @@ impl Stress {
         }
         if self.plan.reports() {
             self.insist(&ClientRequest::Report)?;
+        }
+        if self.plan.habits.lifecycle {
+            self.set_lifecycle()?;
         }
         for (key, content) in SOURCES {
             self.insist(&ClientRequest::Put(key.to_owned(), content))?;

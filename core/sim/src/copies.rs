@@ -1,0 +1,125 @@
+//! Checks that every object that a write quorum has is complete on all its holders. Unlike [`agree`](crate::agree), it
+//! allows writes and deletions that were never acknowledged.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mews_core::{
+    id::Position,
+    store::Table,
+    table::{
+        block::BlockListRow,
+        decode, key,
+        object::{Content, ObjectRow},
+        upload::ManifestRow,
+    },
+    view::Ring,
+};
+
+use crate::{
+    agree::{position, rows},
+    cluster::Cluster,
+    host::Host,
+};
+
+type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// Checks the copies by the layout of one host.
+pub(crate) fn check_copies(cluster: &Cluster, by: &Host) -> Result<(), String> {
+    let ring = &by.view().ok_or("it is down")?.ring;
+    let load = |table| -> Result<Vec<Rows>, String> {
+        (0..cluster.hosts.len()).map(|host| rows(cluster, host, table)).collect()
+    };
+    let copies =
+        Copies { cluster, ring, manifests: load(Table::Manifest)?, lists: load(Table::BlockList)? };
+    let objects = load(Table::Object)?;
+    for row_key in objects.iter().flat_map(Rows::keys).collect::<BTreeSet<_>>() {
+        let mut found = Vec::new();
+        for host in copies.list_holders(position(row_key)) {
+            let row = objects[host.number]
+                .get(row_key)
+                .map(|value| decode::<ObjectRow>(Table::Object, value));
+            found.push((host.number, row.transpose().map_err(|error| error.to_string())?));
+        }
+        let newest = found
+            .iter()
+            .filter_map(|(_, row)| row.as_ref())
+            .max_by_key(|row| (row.content.meta().is_none(), row.place()));
+        let Some(newest) = newest.filter(|row| row.content.meta().is_some()) else { continue };
+        let lacks =
+            |row: &Option<ObjectRow>| row.as_ref().is_none_or(|row| row.version != newest.version);
+        let lacking: Vec<usize> =
+            found.iter().filter(|(_, row)| lacks(row)).map(|(host, _)| *host).collect();
+        let name = String::from_utf8_lossy(key::object_key(row_key));
+        if lacking.is_empty() {
+            copies
+                .check_data(position(row_key), &newest.content)
+                .map_err(|lack| format!("{lack} of {name:?}"))?;
+        } else if 2 * lacking.len() < found.len() {
+            return Err(format!(
+                "hosts {lacking:?} lack the row of {name:?}, {:?}",
+                newest.version
+            ));
+        }
+    }
+    Ok(())
+}
+
+struct Copies<'a> {
+    cluster: &'a Cluster,
+    ring: &'a Ring,
+    /// By host.
+    manifests: Vec<Rows>,
+    lists: Vec<Rows>,
+}
+
+impl Copies<'_> {
+    fn list_holders(&self, position: Position) -> impl Iterator<Item = &Host> {
+        self.cluster.hosts.iter().filter(move |host| self.ring.holds(host.node, position))
+    }
+
+    /// The values of the rows with this prefix, which all holders must have.
+    fn read_from_all<'a>(&self, table: &'a [Rows], prefix: &[u8]) -> Result<Vec<&'a [u8]>, String> {
+        let rows = table.iter().flat_map(|rows| {
+            rows.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(prefix))
+        });
+        let rows: BTreeMap<&Vec<u8>, &Vec<u8>> = rows.collect();
+        let lacks = |host: &&Host| rows.keys().any(|key| !table[host.number].contains_key(*key));
+        match self.list_holders(position(prefix)).find(lacks) {
+            Some(host) => Err(format!("host {} lacks a row about the data", host.number)),
+            None => Ok(rows.into_values().map(Vec::as_slice).collect()),
+        }
+    }
+
+    fn check_data(&self, position: Position, content: &Content) -> Result<(), String> {
+        let mut lists = Vec::new();
+        match content {
+            Content::Deleted | Content::Marker | Content::Inline(_) => {}
+            Content::Blocks(_, data) => lists.push(data.data),
+            Content::Parts(_, parts) => {
+                for page_key in parts.page_keys(position) {
+                    for page in self.read_from_all(&self.manifests, &page_key)? {
+                        let page: ManifestRow =
+                            decode(Table::Manifest, page).map_err(|error| error.to_string())?;
+                        lists.extend(page.parts.iter().map(|part| part.part.data));
+                    }
+                }
+            }
+        }
+        for data in lists {
+            // The keys of a block list begin with that of its intent.
+            for line in self.read_from_all(&self.lists, &key::intent(position, data))? {
+                let BlockListRow { block, .. } =
+                    decode(Table::BlockList, line).map_err(|error| error.to_string())?;
+                let lacks = |host: &&Host| {
+                    host.stores().is_none_or(|(_, files)| {
+                        !files.holds(&[block]).is_ok_and(|held| held == [true])
+                    })
+                };
+                if let Some(host) = self.list_holders(Position::of_block(block)).find(lacks) {
+                    return Err(format!("host {} lacks the block {block:?}", host.number));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,250 @@
+//! Sequences of events in which two mechanisms meet. A scenario names one with `script =`.
+
+use std::time::Duration;
+
+use mews_core::{
+    admin,
+    effect::Effect,
+    id::NodeId,
+    node::control::Command,
+    placement::layout::{Parameters, Redundancy},
+    store::{Op, Table},
+    table::key,
+    view::EncryptionKey,
+};
+
+use super::{
+    KEY, MOMENT, PATIENCE, Play, SECOND, answered, ask, blocks, let_go, makes_an_object, put,
+    replace,
+};
+use crate::{
+    client::{ClientRequest, Content},
+    host::{Crash, Received},
+    stress::{SYNC, Stress},
+};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+const SMALL: Content = Content { number: 1_001, len: 21 };
+
+const RETAIN: ClientRequest = ClientRequest::Configure(
+    "object-lock",
+    "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+        <Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule>\
+    </ObjectLockConfiguration>",
+);
+
+const ENCRYPT: ClientRequest = ClientRequest::Configure(
+    "encryption",
+    "<ServerSideEncryptionConfiguration><Rule>\
+        <ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>\
+    </Rule></ServerSideEncryptionConfiguration>",
+);
+
+pub(crate) fn find_script(name: &str) -> Option<Play> {
+    Some(match name {
+        "correct-a-fast-clock" => correct_a_fast_clock,
+        "miss-a-default-retention" => miss_a_default_retention,
+        "kill-an-undelete" => kill_an_undelete,
+        "kill-a-conditional-write" => kill_a_conditional_write,
+        "return-after-joining" => return_after_joining,
+        "roll-back-a-start" => roll_back_a_start,
+        "remove-the-only-key" => remove_the_only_key,
+        "lock-many-versions" => lock_many_versions,
+        _ => return None,
+    })
+}
+
+fn wait_for(stress: &mut Stress, time: Duration) -> Result<(), String> {
+    stress.pass(stress.cluster.world.now.after(time))
+}
+
+fn await_held_effect(stress: &mut Stress, host: usize) -> Result<(), String> {
+    stress.until("nothing is held back", PATIENCE, MOMENT, |stress| {
+        if stress.cluster.hosts[host].holds() > 0 { Ok(()) } else { Err(format!("on host {host}")) }
+    })
+}
+
+fn restart_host(stress: &mut Stress, host: usize) -> Result<(), String> {
+    stress.stop(host, Crash::Kill);
+    let_go(stress);
+    stress.boot(host)?;
+    stress.until("a host is not there again", PATIENCE, MOMENT, Stress::is_mesh)
+}
+
+fn read_version_id(received: &Received) -> Result<String, String> {
+    received.header("x-amz-version-id").ok_or_else(|| "an answer has no version".to_owned())
+}
+
+fn correct_a_fast_clock(stress: &mut Stress) -> Result<(), String> {
+    stress.cluster.hosts[2].copy_database();
+    stress.stop(2, Crash::Power);
+    stress.cluster.hosts[2].put_back(&mut stress.cluster.world);
+    stress.cluster.hosts[2].set_skew(8 * 3_600_000);
+    stress.boot(2)?;
+    wait_for(stress, 20 * SECOND)?;
+    stress.cluster.hosts[2].set_skew(0);
+    wait_for(stress, 300 * SECOND)?;
+    stress.stop(1, Crash::Kill);
+    stress.expect_status(0, &ClientRequest::PutNew(KEY.to_owned(), SMALL), 200).map(drop)
+}
+
+fn miss_a_default_retention(stress: &mut Stress) -> Result<(), String> {
+    stress.cluster.hosts[1].set_skew(-60_000);
+    wait_for(stress, 5 * SECOND)?;
+    stress.stop(2, Crash::Kill);
+    stress.expect_status(1, &RETAIN, 200)?;
+    stress.boot(2)?;
+    let mut versions = Vec::new();
+    for _ in 0..120 {
+        let received = stress.call(2, &ClientRequest::PutChecked(KEY.to_owned()))?;
+        if received.head.status == 200 {
+            versions.push(read_version_id(&received)?);
+        }
+        wait_for(stress, 100 * MOMENT)?;
+    }
+    if versions.is_empty() {
+        return Err("no write has succeeded".to_owned());
+    }
+    for id in versions {
+        stress.expect_status(0, &ClientRequest::DeleteVersion(KEY.to_owned(), id), 403)?;
+    }
+    Ok(())
+}
+
+fn kill_an_undelete(stress: &mut Stress) -> Result<(), String> {
+    stress.expect_status(0, &ClientRequest::Put(KEY.to_owned(), SMALL), 200)?;
+    let marker =
+        read_version_id(&stress.expect_status(0, &ClientRequest::Delete(KEY.to_owned()), 204)?)?;
+    // The tombstone in the object's own row is collected meanwhile.
+    stress.days_pass_idly()?;
+    stress.cluster.hosts[0].hold(Some(writes_current_row));
+    stress.send(0, &ClientRequest::DeleteVersion(KEY.to_owned(), marker));
+    await_held_effect(stress, 0)?;
+    restart_host(stress, 0)?;
+    wait_for(stress, SYNC)?;
+    stress.converge()?;
+    stress.read_listed_versions()
+}
+
+fn writes_current_row(effect: &Effect, _: NodeId) -> bool {
+    let Effect::Commit { batch, .. } = effect else { return false };
+    let is_current = |op: &Op| matches!(op, Op::Merge { table: Table::Object, key, .. } if !key::is_version(key));
+    batch.ops.iter().any(is_current)
+}
+
+fn kill_a_conditional_write(stress: &mut Stress) -> Result<(), String> {
+    let create = ClientRequest::PutNew(KEY.to_owned(), SMALL);
+    stress.cluster.hosts[0].hold(Some(|effect, _| makes_an_object(effect)));
+    stress.send(0, &create);
+    await_held_effect(stress, 0)?;
+    restart_host(stress, 0)?;
+    wait_for(stress, 5 * SECOND)?;
+    // The proposal was accepted, so the next writer completes it.
+    stress.expect_status(1, &create, 412)?;
+    stress.expect_status(2, &ClientRequest::Get(KEY.to_owned()), 200).map(drop)
+}
+
+/// Gives roles to the first `count` of three hosts, and stores a copy on each. Returns the version of the layout.
+fn resize_cluster(stress: &mut Stress, count: u16) -> Result<u64, String> {
+    let parameters =
+        Parameters { replication: count, redundancy: Redundancy::Maximum, ..Parameters::default() };
+    let now = stress.cluster.world.true_time();
+    stress.cluster.change_layout(0, |history| {
+        history.stage_parameters(parameters, now).map_err(|error| error.to_string())
+    })?;
+    stress.members = (0..usize::from(count)).collect();
+    let mut roles = Vec::new();
+    for host in 0..3 {
+        let role = stress.members.contains(&host).then(|| stress.role(host, false));
+        roles.push((stress.cluster.hosts[host].node, role));
+    }
+    stress.apply(0, roles, false)
+}
+
+fn return_after_joining(stress: &mut Stress) -> Result<(), String> {
+    resize_cluster(stress, 3)?;
+    stress.one_layout()?;
+    let written = put(stress, 0, blocks(stress, 3));
+    answered(stress, written)?;
+    wait_for(stress, 2 * SECOND)?;
+    stress.stop(2, Crash::Kill);
+    let version = resize_cluster(stress, 2)?;
+    // Before that, no node counts as dead.
+    wait_for(stress, 90 * SECOND)?;
+    let nodes = vec![stress.cluster.hosts[2].node];
+    stress.cluster.control(0, Command::SkipDead { version, nodes, missing_data: false })?;
+    stress.one_layout()?;
+    stress.insist(&ClientRequest::Delete(KEY.to_owned()))?;
+    stress.days_pass_idly()?;
+    stress.boot(2)?;
+    wait_for(stress, 5 * SECOND)?;
+    resize_cluster(stress, 3)?;
+    stress.one_layout()?;
+    wait_for(stress, SYNC)?;
+    stress.read_all()
+}
+
+fn roll_back_a_start(stress: &mut Stress) -> Result<(), String> {
+    stress.insist(&ClientRequest::Put(KEY.to_owned(), SMALL))?;
+    wait_for(stress, SECOND)?;
+    stress.stop(2, Crash::Kill);
+    let image = stress.cluster.hosts[2].image();
+    stress.boot(2)?;
+    wait_for(stress, 8 * SECOND)?;
+    stress.stop(1, Crash::Kill);
+    stress.insist(&ClientRequest::Put(KEY.to_owned(), Content { number: 1_002, len: 22 }))?;
+    stress.stop(2, Crash::Kill);
+    stress.cluster.hosts[2].roll_back(&mut stress.cluster.world, image);
+    // No running host has the second write.
+    stress.stop(0, Crash::Kill);
+    stress.boot(2)?;
+    stress.boot(1)?;
+    for host in [1, 2].repeat(10) {
+        wait_for(stress, SECOND)?;
+        let read = ask(stress, host, ClientRequest::Get(KEY.to_owned()));
+        answered(stress, read)?;
+    }
+    stress.heal()
+}
+
+fn remove_the_only_key(stress: &mut Stress) -> Result<(), String> {
+    let give_key = |stress: &mut Stress, host: usize| {
+        stress.cluster.hosts[host].set_keys(vec![EncryptionKey::new([9; 32])]);
+        restart_host(stress, host)
+    };
+    // Whether host 0 may be shut down, and whether the cluster is healthy.
+    let judge = |stress: &Stress| {
+        let status = stress.cluster.hosts[1].status(&stress.cluster.world)?;
+        let removed = status.nodes.iter().find(|node| node.id == stress.cluster.hosts[0].node)?;
+        Some((
+            status.is_drained(removed),
+            admin::is_healthy(&status, stress.plan.options.config.consistency),
+        ))
+    };
+    give_key(stress, 0)?;
+    stress.insist(&ENCRYPT)?;
+    stress.insist(&ClientRequest::PutChecked(KEY.to_owned()))?;
+    replace(stress, 0, 1)?;
+    for has_key in [false, true] {
+        if has_key {
+            give_key(stress, 1)?;
+        }
+        wait_for(stress, SYNC)?;
+        if judge(stress) != Some((has_key, has_key)) {
+            return Err(format!(
+                "host 1 has the key: {has_key}; drained and healthy: {:?}",
+                judge(stress)
+            ));
+        }
+    }
+    stress.expect_status(1, &ClientRequest::Get(KEY.to_owned()), 200).map(drop)
+}
+
+fn lock_many_versions(stress: &mut Stress) -> Result<(), String> {
+    stress.insist(&RETAIN)?;
+    // The rules want its versions, too, and find it before the other objects.
+    let locked = ClientRequest::PutChecked("expiring/0".to_owned());
+    (0..1500).try_for_each(|_| stress.insist(&locked))?;
+    stress.cluster.skip(3 * DAY);
+    stress.await_expiry()
+}

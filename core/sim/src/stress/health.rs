@@ -1,0 +1,81 @@
+//! Checks a claim of health as soon as a host makes it: every acknowledged object has all its copies, and can be read at
+//! every host.
+
+use std::time::Duration;
+
+use mews_core::{admin, time::Instant};
+
+use super::{CONVERGED_MAX, Stress};
+use crate::{client::ClientRequest, copies, fault::Fault, host::Host};
+
+/// A status can be this old: a hanging connection times out after 15 s, and the calls on it after another 10 s.
+const STATUS_AGE: Duration = Duration::from_secs(26);
+
+const EVERY: Duration = Duration::from_secs(2);
+
+impl Stress {
+    /// Lets time pass after the last fault.
+    pub(super) fn watch_health_until(&mut self, end: Instant) -> Result<(), String> {
+        self.is_health_checked = false;
+        self.pass(self.cluster.world.now.after(STATUS_AGE))?;
+        while !self.is_health_checked && self.cluster.world.now < end {
+            self.check_health_claim()?;
+            self.pass(self.cluster.world.now.after(EVERY))?;
+        }
+        self.pass(end)
+    }
+
+    /// Waits for a claim of health, unless a host needs its operator. Then reads every object at every host.
+    pub(super) fn await_health(&mut self) -> Result<(), String> {
+        let end = self.cluster.world.now.after(CONVERGED_MAX);
+        while !self.is_health_checked {
+            let status = self.cluster.hosts[self.members[0]]
+                .status(&self.cluster.world)
+                .ok_or("a host is down")?;
+            if status
+                .nodes
+                .iter()
+                .any(|node| node.unconfirmed > 0 || !node.notices.problems.is_empty())
+            {
+                return Ok(());
+            }
+            // The only file of an unacknowledged write may be lost with a disk. Its data is dropped after a day.
+            if status.copying().failed > 0 {
+                return Ok(());
+            }
+            if self.cluster.world.now >= end {
+                return Err(format!(
+                    "a healed cluster does not become healthy: {:?}",
+                    status.nodes
+                ));
+            }
+            self.pass(self.cluster.world.now.after(EVERY))?;
+            self.check_health_claim()?;
+        }
+        for key in self.clients.history.keys() {
+            for host in self.members.clone() {
+                let (ask, began) = (ClientRequest::Get(key.clone()), self.clients.history.tick());
+                let received = self.call(host, &ask)?;
+                self.clients.look(ask, began, &received);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_health_claim(&mut self) -> Result<(), String> {
+        let (options, world) = (&self.plan.options, &self.cluster.world);
+        let claims_health = |host: &&Host| {
+            let status = host.status(world);
+            options.fault == Some(Fault::Health)
+                || status
+                    .is_some_and(|status| admin::is_healthy(&status, options.config.consistency))
+        };
+        let Some(host) = self.cluster.hosts.iter().find(claims_health) else { return Ok(()) };
+        let checked = copies::check_copies(&self.cluster, host);
+        checked.map_err(|lack| {
+            format!("host {} says that the cluster is healthy, but {lack}", host.number)
+        })?;
+        self.is_health_checked = true;
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! Lifecycle rules: one that must remove its objects, and one whose time only a wrong clock reaches.
+
+use std::time::Duration;
+
+use mews_core::{job::watch, task::Task};
+
+use super::Stress;
+use crate::{
+    client::{ClientRequest, texts},
+    clients::EXPIRING,
+};
+
+/// No run lasts for the days of the rule `all`. A clock that is this many days ahead is beyond them.
+const DAYS_BEYOND: i64 = 1000;
+
+const RULES: &str = "<LifecycleConfiguration>\
+    <Rule><ID>all</ID><Status>Enabled</Status><Filter/>\
+        <Expiration><Days>900</Days></Expiration>\
+        <NoncurrentVersionExpiration><NoncurrentDays>900</NoncurrentDays></NoncurrentVersionExpiration>\
+        <AbortIncompleteMultipartUpload><DaysAfterInitiation>900</DaysAfterInitiation></AbortIncompleteMultipartUpload>\
+    </Rule>\
+    <Rule><ID>expiring</ID><Status>Enabled</Status><Filter><Prefix>expiring/</Prefix></Filter>\
+        <Expiration><Days>1</Days></Expiration>\
+        <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
+    </Rule>\
+    </LifecycleConfiguration>";
+
+/// The time in which due objects are removed: the job begins ten minutes after a start.
+const EXPIRED: Duration = Duration::from_secs(3600);
+
+impl Stress {
+    /// Sets the rules, and writes the objects that will expire.
+    pub(super) fn set_lifecycle(&mut self) -> Result<(), String> {
+        self.insist(&ClientRequest::Configure("lifecycle", RULES))?;
+        for name in ["a", "a", "b", "c", "d"] {
+            self.insist(&ClientRequest::PutChecked(format!("{EXPIRING}{name}")))?;
+        }
+        Ok(())
+    }
+
+    /// The days by which a clock must be ahead, so that the rules would remove everything. The only storage host has
+    /// nobody to ask, and believes its clock after a day.
+    pub(crate) fn days_beyond_rules(&self) -> i64 {
+        let has_witness = self.members.len() - self.plan.gateways > 1;
+        if self.plan.habits.lifecycle && has_witness { DAYS_BEYOND } else { 0 }
+    }
+
+    /// Tells the only storage host that its clock is right, as its operator would after a long absence.
+    pub(crate) fn confirm_clock(&mut self) -> Result<(), String> {
+        if self.members.len() - self.plan.gateways > 1 {
+            return Ok(());
+        }
+        for host in self.members.clone() {
+            let view = self.cluster.hosts[host].view().ok_or("it is down")?;
+            let confirm = |cx| async move {
+                watch::confirm_clock(cx, &view).await.expect("its database works")
+            };
+            self.cluster.start(host, Task::new("confirm", self.rng.seed(), confirm));
+        }
+        Ok(())
+    }
+
+    /// Waits until the objects that are days old are removed.
+    pub(crate) fn await_expiry(&mut self) -> Result<(), String> {
+        if !self.plan.habits.lifecycle {
+            return Ok(());
+        }
+        let end = self.cluster.world.now.after(EXPIRED);
+        loop {
+            let page = ClientRequest::Page(EXPIRING.to_owned(), 1, String::new());
+            let page = self.expect_status(self.members[0], &page, 200)?.body;
+            let first = texts(&String::from_utf8_lossy(&page), "Key").concat();
+            if !first.starts_with(EXPIRING) {
+                return Ok(());
+            }
+            if self.cluster.world.now >= end {
+                return Err(format!("{first} has not expired"));
+            }
+            self.pass(self.cluster.world.now.after(Duration::from_secs(120)))?;
+        }
+    }
+}
