@@ -2,7 +2,10 @@
 
 use super::{repair::repair, *};
 use crate::{
-    job::{keys::list_old, repair::Repair},
+    job::{
+        keys::list_old,
+        repair::{Repair, launch},
+    },
     testing::{Ask, Reply},
     view::EncryptionKey,
 };
@@ -25,6 +28,12 @@ fn succeed(cluster: &mut Cluster, ask: Ask) -> Reply {
     let reply = cluster.ask(0, ask);
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     reply
+}
+
+fn set_versioning(cluster: &mut Cluster, status: &str) {
+    let document =
+        format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+    succeed(cluster, Ask::put("/bucket?versioning", document));
 }
 
 fn encrypt(ask: Ask) -> Ask {
@@ -119,9 +128,8 @@ fn rewritten_objects_are_the_same_and_need_no_old_key() {
 #[test]
 fn older_versions_keep_their_key_in_use_and_new_ones_get_their_lock() {
     let mut cluster = Cluster::replicated(3);
-    let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
-    succeed(&mut cluster, Ask::put("/bucket?versioning", enable));
+    set_versioning(&mut cluster, "Enabled");
     succeed(&mut cluster, Ask::put("/bucket?object-lock", lock).digested());
     store_objects(&mut cluster);
     let hold = Ask::put("/bucket/blocks?legal-hold", "<LegalHold><Status>ON</Status></LegalHold>");
@@ -136,6 +144,42 @@ fn older_versions_keep_their_key_in_use_and_new_ones_get_their_lock() {
         succeed(&mut cluster, Ask::get("/bucket/blocks?legal-hold")).element("Status"),
         Some("ON")
     );
+}
+
+#[test]
+fn a_rewrite_replaces_no_null_version_while_versioning_is_suspended() {
+    let mut cluster = Cluster::replicated(3);
+    succeed(&mut cluster, Ask::put("/bucket/inline", "null"));
+    set_versioning(&mut cluster, "Enabled");
+    store_objects(&mut cluster);
+    set_versioning(&mut cluster, "Suspended");
+    let before = read_objects(&mut cluster);
+    repair_everywhere(&mut cluster, Repair::Encryption);
+    set_keys(&mut cluster, &[NEW]);
+    assert_ne!(read_objects(&mut cluster), before, "new versions have a new date");
+    assert_eq!(succeed(&mut cluster, Ask::get("/bucket/inline?versionId=null")).text(), "null");
+}
+
+#[test]
+fn a_version_that_is_deleted_during_its_rewrite_stays_deleted() {
+    let mut cluster = Cluster::replicated(1);
+    set_versioning(&mut cluster, "Enabled");
+    set_keys(&mut cluster, &[OLD]);
+    let stored = succeed(&mut cluster, encrypt(Ask::put("/bucket/k", make_body(40_000))));
+    set_keys(&mut cluster, &[NEW, OLD]);
+    let launched =
+        cluster.flow(0, |cx, view| async move { launch(cx, &view, Repair::Encryption).await });
+    assert_eq!(launched, Ok(true));
+    let files = cluster.hosts[0].blocks().len();
+    let host = &mut cluster.hosts[0];
+    let mut job = host.start(task(Job::Repair, Arc::clone(&host.view), Seed::new([1; 32])).0);
+    while host.blocks().len() == files {
+        assert!(job.step(host), "it stores a block");
+    }
+    let version = stored.header("x-amz-version-id").unwrap();
+    assert_eq!(host.ask(Ask::new("DELETE", &format!("/bucket/k?versionId={version}"))).status, 204);
+    while job.step(host) {}
+    assert_eq!(host.ask(Ask::get("/bucket?versions")).elements("Key"), [""; 0]);
 }
 
 #[test]

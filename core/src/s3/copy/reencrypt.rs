@@ -6,7 +6,9 @@ use super::blocks::{self, DigestOptions, Recode};
 use crate::{
     checksum::Scope,
     domain::data::{Target, Version},
+    effect::PeerError,
     id::VersionId,
+    quorum,
     s3::{
         egress::{Pieces, Source},
         error::S3Error,
@@ -14,8 +16,9 @@ use crate::{
         object::row::{self, Stored, Write, Written},
         sse,
     },
-    store::{Guard, Table, key_use},
+    store::{Found, Guard, Read, Table, key_use},
     table::{
+        self,
         lock::Lock,
         object::{Content, Data, MarkValues, Meta, ObjectRow, Slot},
     },
@@ -30,7 +33,8 @@ const IN_FLIGHT: Duration = Duration::from_secs(600);
 
 /// Rewrites the current version if it has an old key. Returns whether it did.
 ///
-/// The copy keeps entity tag, time, metadata, tags, ACL and lock. It has no parts. With versioning, it is another version.
+/// The copy keeps entity tag, metadata, tags, ACL and lock. It has no parts. It replaces the original and keeps its time, or is
+/// a new version: lifecycle rules count the days of the original from then on.
 pub(crate) async fn reencrypt_object(
     cx: Cx,
     view: &View,
@@ -51,10 +55,19 @@ pub(crate) async fn reencrypt_object(
     let write = copy_content(cx, view, target, &stored, new, &recode).await?;
     let seen = source.version.stamp().max(source.place().stamp());
     let version = VersionId::new(Stamp::past(read.before(IN_FLIGHT), seen), cx.random());
+    // While versioning is suspended, the copy of a version with an ID must not replace the null version.
+    let slot = source.slot.filter(|slot| *slot == Slot::Id).or(target.slot);
+    let is_new_version = slot == Some(Slot::Id);
+    let kept =
+        if is_new_version { read_version_row(cx, view, target, source).await? } else { None };
+    if kept.as_ref().is_some_and(|kept| kept.content == Content::Deleted) {
+        // A client has deleted it meanwhile.
+        return Ok(false);
+    }
     let copy = ObjectRow {
-        slot: target.slot,
-        lock: read_lock(cx, view, target, source).await?,
-        late: Some(Stamp::from_wall(source.written())),
+        slot,
+        lock: kept.and_then(|kept| kept.lock).map(|lock| Lock { ballot: None, ..lock }),
+        late: (!is_new_version).then(|| Stamp::from_wall(source.written())),
         ..ObjectRow::copy_of(source, version, write.content.clone())
     };
     let written = row::commit_copy(cx, view, target, &copy, write, read).await?;
@@ -99,17 +112,15 @@ async fn copy_content(
     Ok(Write { content, marks, inline, guards, ops, manifest, request: None })
 }
 
-/// The present lock of a version, for a new one. Only the row that keeps the version has it.
-async fn read_lock(
+/// The row that keeps a version. Only this has its present lock, or its tombstone.
+async fn read_version_row(
     cx: Cx,
     view: &View,
     target: &Target,
     row: &ObjectRow,
-) -> Result<Option<Lock>, S3Error> {
-    if target.slot != Some(Slot::Id) {
-        return Ok(None);
-    }
-    let own = Target { row_key: target.version_key(Version::of(row)), ..target.clone() };
-    let lock = row::read(cx, view, &own, false).await?.and_then(|stored| stored.row.lock);
-    Ok(lock.map(|lock| Lock { ballot: None, ..lock }))
+) -> Result<Option<ObjectRow>, S3Error> {
+    let read = Read::Object { key: target.version_key(Version::of(row)), payload: false };
+    let found = quorum::read(cx, view, target.position, read).await?.into_object();
+    let decode = |found: Found| table::decode(Table::Object, &found.row).map_err(PeerError::Store);
+    Ok(found.map(decode).transpose()?)
 }
