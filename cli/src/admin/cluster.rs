@@ -72,7 +72,10 @@ pub fn health(client: &Client, args: &Health) -> Result<Done, Failure> {
     let full = health["partitionsWritable"]
         .as_u64()
         .is_some_and(|n| Some(n) < health["partitions"].as_u64());
-    let unreadable = health["nodesWithUnreadableData"].as_u64().is_some_and(|nodes| nodes > 0);
+    let has_any = |field: &str| health[field].as_u64().is_some_and(|count| count > 0);
+    let lacks_blocks =
+        has_any("blocksFailed") && health["storageNodesUp"] == health["storageNodes"];
+    let unreadable = has_any("nodesWithUnreadableData") || lacks_blocks;
     let fails = unavailable || full || (unreadable && !args.serving);
     if args.quiet {
         return Ok(Done::text(String::new()).but(fails.then(String::new)));

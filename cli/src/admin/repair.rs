@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{Client, Done, Failure, errors, find, wait};
 use crate::page::Page;
 
-/// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, rebalance, hand-over, or scrub.
+/// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, encryption, rebalance, hand-over, or scrub.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -29,7 +29,7 @@ pub struct Repair {
 }
 
 /// The kinds of repairs, with their names in the Admin API.
-pub const KINDS: [(&str, &str); 10] = [
+pub const KINDS: [(&str, &str); 11] = [
     ("tables", "tables"),
     ("blocks", "blocks"),
     ("versions", "versions"),
@@ -37,6 +37,7 @@ pub const KINDS: [(&str, &str); 10] = [
     ("block-refs", "blockRefs"),
     ("counters", "blockRc"),
     ("objects", "objects"),
+    ("encryption", "encryption"),
     ("rebalance", "rebalance"),
     ("hand-over", "handOver"),
     ("scrub", "scrub"),

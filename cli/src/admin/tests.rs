@@ -280,6 +280,19 @@ fn the_api_is_where_the_daemon_of_the_directory_has_left_word() {
 }
 
 #[test]
+fn health_fails_for_blocks_that_no_node_has_unless_one_is_down() {
+    for (up, serving, fails) in [(3, false, true), (3, true, false), (2, false, false)] {
+        let body = format!(
+            r#"{{"status": "degraded", "blocksFailed": 1, "storageNodes": 3, "storageNodesUp": {up}}}"#
+        );
+        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let (client, _server) = once(answer.leak());
+        let done = health(&client, &cluster::Health { quiet: true, serving }).expect("an answer");
+        assert_eq!(done.outcome(false, Screen::default()).1.is_some(), fails, "{up} up");
+    }
+}
+
+#[test]
 fn an_unavailable_cluster_fails_the_command_and_a_degraded_one_does_not() {
     for (status, fails) in [("unavailable", true), ("degraded", false), ("healthy", false)] {
         let body = format!("{{\"status\": \"{status}\"}}");

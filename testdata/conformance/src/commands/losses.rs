@@ -7,6 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use serde_json::Value;
+
 use super::Keeper;
 use crate::signed;
 
@@ -21,15 +23,15 @@ static BODY: [u8; 20_000] = [7; 20_000];
 const ADMIN: &str = "[admin]\napi_bind_addr = \"127.0.0.1:0\"";
 
 impl Keeper {
-    /// Waits until the status contains `part`. A job collects these warnings every few seconds.
-    fn await_status(&self, part: &str) {
+    /// Waits until the output of a command is as expected. A job collects what it shows every few seconds.
+    fn await_output(&self, words: &[&str], is_expected: impl Fn(&str) -> bool) {
         let end = Instant::now() + Duration::from_secs(120);
         loop {
-            let status = String::from_utf8_lossy(&self.output(&["status"]).stdout).into_owned();
-            if status.contains(part) {
+            let text = self.says(words);
+            if is_expected(&text) {
                 return;
             }
-            assert!(Instant::now() < end, "the status does not say `{part}`:\n{status}");
+            assert!(Instant::now() < end, "mews {words:?} still says:\n{text}");
             thread::sleep(Duration::from_millis(200));
         }
     }
@@ -58,7 +60,7 @@ fn a_known_loss_is_shown_until_it_is_confirmed(binary: &Path) {
     fs::remove_file(keeper.daemon.dir().join("meta/journal")).expect("a killed daemon leaves it");
     keeper.daemon.start_again();
     keeper.daemon.restart();
-    keeper.await_status("Data loss at ");
+    keeper.await_output(&["status"], |text| text.contains("Data loss at "));
     assert_eq!(keeper.json(&["health"])["status"], "degraded");
     keeper.hears(&["node", "confirm", "loss"], "no longer reports the loss");
     assert_eq!(keeper.json(&["health"])["status"], "healthy");
@@ -103,7 +105,9 @@ fn an_old_encryption_key_is_needed_until_its_objects_are_rewritten(binary: &Path
     let option =
         format!("allow_world_readable_secrets = true\nencryption_key = \"{}\"", "ab".repeat(32));
     keeper.daemon.restart_with(&option, ADMIN);
-    keeper.await_status("cannot read encrypted objects that need the key");
+    keeper.await_output(&["status"], |text| {
+        text.contains("cannot read encrypted objects that need the key")
+    });
     assert!(!keeper.output(&["health"]).status.success());
     keeper.says(&["health", "--serving"]);
     keeper.is_refused(&["encryption", "rewrite"], 1, "/secret");
@@ -112,9 +116,10 @@ fn an_old_encryption_key_is_needed_until_its_objects_are_rewritten(binary: &Path
     keeper.daemon.restart();
     keeper.hears(&["encryption", "list"], "secret");
     keeper.hears(&["encryption", "rewrite"], "No object needs an old key.");
-    let keys = keeper.json(&["encryption", "status"]);
-    let keys = keys.as_array().expect("a list");
-    assert!(keys.len() == 2 && keys.iter().all(|key| key["inUse"] == key["encrypts"]), "{keys:?}");
+    keeper.await_output(&["encryption", "status", "--json"], |text| {
+        let keys: Vec<Value> = serde_json::from_str(text).expect("a list");
+        keys.len() == 2 && keys.iter().all(|key| key["inUse"] == key["encrypts"])
+    });
     fs::remove_file(&file).expect("it is there");
     keeper.daemon.restart();
     assert!(signed::get(&keeper.daemon, "secret").body == BODY);
