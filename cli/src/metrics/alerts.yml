@@ -36,7 +36,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} nodes need attention"
+          summary: "Nodes that need attention: {{ $value }}"
           description: "Data is lost or unreadable, or a decision is due. `mews status` says what to do."
 
       - alert: MewsDegraded

@@ -68,14 +68,14 @@ pub fn of_health(health: &Value) -> Advice {
             number("blocksFailed")
         )),
         Some("degraded") if whole == all && number("nodesWithProblems") > 0 => warning(format!(
-            "Requests are served, but {} nodes need attention; {nodes}.",
+            "Requests are served, but attention is needed at {} of the nodes; {nodes}.",
             number("nodesWithProblems")
         )),
         Some("degraded")
             if whole == all && number("blocksMissing") == 0 && number("nodesCatchingUp") > 0 =>
         {
             note(format!(
-                "All data can be read and written, and {} nodes are checking for writes that they have missed: {nodes}.",
+                "All data can be read and written, and a check for missed writes is under way at {} of the nodes: {nodes}.",
                 number("nodesCatchingUp")
             ))
         }
