@@ -129,3 +129,16 @@ fn a_single_node_needs_no_confirmation_once_its_clock_is_corrected() {
     assert_eq!(cluster.run(0, Job::Lifecycle), Verdict::Done);
     assert_eq!(count_survivors(&mut cluster), [1, 1]);
 }
+
+#[test]
+fn a_confirmation_during_a_check_of_the_clock_stays() {
+    let mut cluster = node_after_a_jump();
+    let host = &mut cluster.hosts[0];
+    let mut check = host.start(task(Job::Watch, Arc::clone(&host.view), Seed::new([1; 32])).0);
+    while check.in_flight("Commit") == 0 {
+        assert!(check.step(host), "it stores the time");
+    }
+    host.flow(|cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
+    while check.step(host) {}
+    assert_eq!(read_clock_problem(&mut cluster), None);
+}

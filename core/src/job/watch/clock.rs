@@ -9,6 +9,8 @@ use crate::{
     effect::PeerError,
     job::{commit_local, read_meta, set_meta},
     s3::date,
+    store::{Batch, Guard, Table},
+    table,
     task::Cx,
     time::{Instant, Now, Timestamp},
     view::{JUMP_MAX, PeerClock, View},
@@ -75,7 +77,15 @@ pub(super) async fn check_clock(
         None => (ClockRow::trust(view, now), true),
     };
     if is_due {
-        commit_local(cx, view, vec![set_meta(KEY, &row)]).await?;
+        let mut batch = Batch::new(now.wall, vec![set_meta(KEY, &row)]);
+        // A confirmation since the read must stay. The next run reports it.
+        let (table, key) = (Table::Meta, KEY.to_vec());
+        batch.guards.extend(stored.map(|row| Guard::Unchanged {
+            table,
+            key,
+            value: table::encode(&row),
+        }));
+        cx.commit(view.node, batch).await?;
     }
     let jump = row.doubted.filter(|_| now.wall > row.time).map(|doubted| {
         let hours = (DOUBT_MAX.as_secs() - doubted).div_ceil(3600);
