@@ -100,7 +100,8 @@ impl Clients {
         }
     }
 
-    /// Checks a single answer, and records what it shows of each key: see [`History::wrong`].
+    /// Checks a single answer, and records what it shows of each key: see
+    /// [`History::wrong`](crate::history::History::wrong).
     fn judge(
         &mut self,
         request: u64,
