@@ -266,6 +266,8 @@ fn a_node_that_has_missed_the_change_replaces_no_version() {
         cluster.down(&[2]);
         enable(&mut cluster);
         let b = write(&mut cluster, 0, "b");
+        // Before that, replicas cannot tell a refused write from one that was in flight.
+        cluster.pass(Duration::from_secs(180));
         cluster.down(&[]);
         (cluster, b)
     };
