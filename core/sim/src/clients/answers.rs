@@ -31,7 +31,6 @@ impl Clients {
             && received.body.starts_with(b"<?xml")
             && String::from_utf8_lossy(&received.body).contains("<Error>");
         if status >= 500 || failed {
-            let late = failed && pending.hindered;
             // Other writers may keep a conditional write from learning its outcome.
             let contended = matches!(
                 pending.ask,
@@ -42,7 +41,7 @@ impl Clients {
             let contended = contended
                 || (self.habits.null_versions && says("has just been changed"))
                 || (self.habits.twice_every > 0 && says("Too many concurrent writes"));
-            if (status == 503 || late) && (pending.hindered || contended) {
+            if (status == 503 || failed) && (pending.hindered || contended) {
                 self.unavailable += 1;
                 // The operation may still have taken effect.
                 self.uploads.remove(&client);
