@@ -279,6 +279,7 @@ async fn answer(
         Err(error) => return Err(error),
     };
     let key = claim.as_ref().map(|claim| claim.key_id().to_owned());
+    let is_bucket_new = refusal.as_ref().is_some_and(|error| error.code == Code::NoSuchBucket);
     if let Some(error) = refusal
         && (key.is_none() || error.code == Code::InvalidAccessKeyId)
     {
@@ -291,6 +292,10 @@ async fn answer(
                 && claim.is_some()
                 && Box::pin(finish(cx, &view, &request)).await? =>
         {
+            Box::pin(confirmed(cx, &view, &request, &claim, &keys, learned)).await
+        }
+        // The key was read first, perhaps before the creation of the bucket gave it its permissions.
+        Err(error) if error.code == Code::AccessDenied && claim.is_some() && is_bucket_new => {
             Box::pin(confirmed(cx, &view, &request, &claim, &keys, learned)).await
         }
         call => call,
