@@ -195,10 +195,11 @@ impl Membership {
         let told = gossip.card.address.clone().into_iter().chain(guess).collect();
         self.learn(&Known { id: peer, addresses: told, progress: gossip.card.progress }, now);
         let level = Level::of_protocol(protocol).unwrap_or(gossip.card.level_of_protocol_1());
-        let is_recovering = gossip.card.recovering;
+        let (boot, is_recovering) = (gossip.card.boot, gossip.card.recovering);
         let before = self.peers.get_mut(&peer)?.card.replace(gossip.card);
-        // Syncs have skipped it until now.
-        self.behind |= !is_recovering && before.is_some_and(|card| card.recovering);
+        // Syncs have skipped it while it was recovering, or during a restart that no connection has shown.
+        self.behind |=
+            before.is_some_and(|card| card.boot != boot || card.recovering && !is_recovering);
         self.record_level(peer, level);
         if !self.is_up(peer) {
             self.refuse_peer(peer, now, effects);
