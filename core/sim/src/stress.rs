@@ -158,6 +158,7 @@ impl Stress {
         self.count_moves();
         self.heal()?;
         self.await_health()?;
+        self.empty_doubtful_hosts()?;
         self.converge()?;
         self.await_level()?;
         self.read_all()?;

@@ -6,7 +6,12 @@ use std::time::Duration;
 use mews_core::{admin, time::Instant};
 
 use super::{CONVERGED_MAX, Stress};
-use crate::{client::ClientRequest, copies, fault::Fault, host::Host};
+use crate::{
+    client::ClientRequest,
+    copies,
+    fault::Fault,
+    host::{Crash, Host},
+};
 
 /// A status can be this old: a hanging connection times out after 15 s, and the calls on it after another 10 s.
 const STATUS_AGE: Duration = Duration::from_secs(26);
@@ -23,6 +28,24 @@ impl Stress {
             self.pass(self.cluster.world.now.after(EVERY))?;
         }
         self.pass(end)
+    }
+
+    /// Empties the removed hosts that keep rows of unknown fate, as their operator would. No acknowledged object may go
+    /// with them.
+    pub(super) fn empty_doubtful_hosts(&mut self) -> Result<(), String> {
+        let status = self.cluster.hosts[self.members[0]]
+            .status(&self.cluster.world)
+            .ok_or("a host is down")?;
+        for host in 0..self.cluster.hosts.len() {
+            let id = self.cluster.hosts[host].node;
+            let has_doubts = status.nodes.iter().any(|node| node.id == id && node.unconfirmed > 0);
+            if has_doubts && !self.members.contains(&host) {
+                self.stop(host, Crash::Kill);
+                self.cluster.hosts[host].wipe(&mut self.cluster.world);
+                self.boot(host)?;
+            }
+        }
+        Ok(())
     }
 
     /// Waits for a claim of health, unless a host needs its operator. Then reads every object at every host.
