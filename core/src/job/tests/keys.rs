@@ -24,7 +24,7 @@ fn set_keys(cluster: &mut Cluster, keys: &[u8]) {
     }
 }
 
-fn succeed(cluster: &mut Cluster, ask: Ask) -> Reply {
+fn send_expecting_success(cluster: &mut Cluster, ask: Ask) -> Reply {
     let reply = cluster.ask(0, ask);
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     reply
@@ -33,10 +33,10 @@ fn succeed(cluster: &mut Cluster, ask: Ask) -> Reply {
 fn set_versioning(cluster: &mut Cluster, status: &str) {
     let document =
         format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
-    succeed(cluster, Ask::put("/bucket?versioning", document));
+    send_expecting_success(cluster, Ask::put("/bucket?versioning", document));
 }
 
-fn encrypt(ask: Ask) -> Ask {
+fn add_encryption_and_metadata(ask: Ask) -> Ask {
     ask.header("x-amz-server-side-encryption", "AES256")
         .header("x-amz-meta-a", "b")
         .header("x-amz-tagging", "c=d")
@@ -50,19 +50,27 @@ fn make_body(len: usize) -> Vec<u8> {
 fn store_objects(cluster: &mut Cluster) {
     set_keys(cluster, &[OLD]);
     for (key, len) in &OBJECTS[..3] {
-        succeed(cluster, encrypt(Ask::put(&format!("/bucket/{key}"), make_body(*len))));
+        send_expecting_success(
+            cluster,
+            add_encryption_and_metadata(Ask::put(&format!("/bucket/{key}"), make_body(*len))),
+        );
     }
-    let begun = succeed(cluster, encrypt(Ask::new("POST", "/bucket/parts?uploads")));
+    let begun = send_expecting_success(
+        cluster,
+        add_encryption_and_metadata(Ask::new("POST", "/bucket/parts?uploads")),
+    );
     let upload = format!("/bucket/parts?uploadId={}", begun.element("UploadId").unwrap());
     let mut parts = String::new();
     for (number, part) in (1..).zip(make_body(30_000).chunks(20_000)) {
-        let stored =
-            succeed(cluster, Ask::put(&format!("{upload}&partNumber={number}"), part.to_vec()));
+        let stored = send_expecting_success(
+            cluster,
+            Ask::put(&format!("{upload}&partNumber={number}"), part.to_vec()),
+        );
         let etag = stored.header("etag").unwrap();
         parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
     }
     let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-    succeed(cluster, Ask::new("POST", &upload).body(document));
+    send_expecting_success(cluster, Ask::new("POST", &upload).body(document));
     cluster.pass(Duration::from_secs(3600));
     set_keys(cluster, &[NEW, OLD]);
 }
@@ -70,7 +78,7 @@ fn store_objects(cluster: &mut Cluster) {
 /// Reads all objects, and returns their headers that must not change.
 fn read_objects(cluster: &mut Cluster) -> Vec<[String; 4]> {
     let read = |(key, len): (&str, usize)| {
-        let reply = succeed(cluster, Ask::get(&format!("/bucket/{key}")));
+        let reply = send_expecting_success(cluster, Ask::get(&format!("/bucket/{key}")));
         assert!(reply.body == make_body(len), "{key}");
         ["etag", "last-modified", "x-amz-meta-a", "x-amz-tagging-count"]
             .map(|name| reply.header(name).expect(name).to_owned())
@@ -130,10 +138,10 @@ fn older_versions_keep_their_key_in_use_and_new_ones_get_their_lock() {
     let mut cluster = Cluster::replicated(3);
     let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
     set_versioning(&mut cluster, "Enabled");
-    succeed(&mut cluster, Ask::put("/bucket?object-lock", lock).digested());
+    send_expecting_success(&mut cluster, Ask::put("/bucket?object-lock", lock).digested());
     store_objects(&mut cluster);
     let hold = Ask::put("/bucket/blocks?legal-hold", "<LegalHold><Status>ON</Status></LegalHold>");
-    succeed(&mut cluster, hold.digested());
+    send_expecting_success(&mut cluster, hold.digested());
     repair_everywhere(&mut cluster, Repair::Encryption);
     repair_everywhere(&mut cluster, Repair::Objects);
     assert_eq!(list_objects_with_old_key(&mut cluster), OBJECTS.map(|(key, _)| key));
@@ -141,7 +149,8 @@ fn older_versions_keep_their_key_in_use_and_new_ones_get_their_lock() {
     set_keys(&mut cluster, &[NEW]);
     read_objects(&mut cluster);
     assert_eq!(
-        succeed(&mut cluster, Ask::get("/bucket/blocks?legal-hold")).element("Status"),
+        send_expecting_success(&mut cluster, Ask::get("/bucket/blocks?legal-hold"))
+            .element("Status"),
         Some("ON")
     );
 }
@@ -149,7 +158,7 @@ fn older_versions_keep_their_key_in_use_and_new_ones_get_their_lock() {
 #[test]
 fn a_rewrite_replaces_no_null_version_while_versioning_is_suspended() {
     let mut cluster = Cluster::replicated(3);
-    succeed(&mut cluster, Ask::put("/bucket/inline", "null"));
+    send_expecting_success(&mut cluster, Ask::put("/bucket/inline", "null"));
     set_versioning(&mut cluster, "Enabled");
     store_objects(&mut cluster);
     set_versioning(&mut cluster, "Suspended");
@@ -157,7 +166,10 @@ fn a_rewrite_replaces_no_null_version_while_versioning_is_suspended() {
     repair_everywhere(&mut cluster, Repair::Encryption);
     set_keys(&mut cluster, &[NEW]);
     assert_ne!(read_objects(&mut cluster), before, "new versions have a new date");
-    assert_eq!(succeed(&mut cluster, Ask::get("/bucket/inline?versionId=null")).text(), "null");
+    assert_eq!(
+        send_expecting_success(&mut cluster, Ask::get("/bucket/inline?versionId=null")).text(),
+        "null"
+    );
 }
 
 #[test]
@@ -165,7 +177,10 @@ fn a_version_that_is_deleted_during_its_rewrite_stays_deleted() {
     let mut cluster = Cluster::replicated(1);
     set_versioning(&mut cluster, "Enabled");
     set_keys(&mut cluster, &[OLD]);
-    let stored = succeed(&mut cluster, encrypt(Ask::put("/bucket/k", make_body(40_000))));
+    let stored = send_expecting_success(
+        &mut cluster,
+        add_encryption_and_metadata(Ask::put("/bucket/k", make_body(40_000))),
+    );
     set_keys(&mut cluster, &[NEW, OLD]);
     let launched =
         cluster.flow(0, |cx, view| async move { launch(cx, &view, Repair::Encryption).await });

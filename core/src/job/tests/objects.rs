@@ -8,7 +8,7 @@ use crate::{job::repair::Repair, node::gossip::Problem, testing::Ask};
 
 const ENABLE: &str = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 
-fn succeed(cluster: &mut Cluster, ask: Ask) -> Option<String> {
+fn send_expecting_success(cluster: &mut Cluster, ask: Ask) -> Option<String> {
     let reply = cluster.ask(0, ask);
     assert_eq!(reply.status / 100, 2, "{}", reply.text());
     reply.header("x-amz-version-id").map(str::to_owned)
@@ -33,10 +33,11 @@ fn list_unreadable(cluster: &mut Cluster) -> Vec<String> {
 
 /// Returns the ID of the version.
 fn store_unreadable_version(cluster: &mut Cluster) -> String {
-    succeed(cluster, Ask::put("/bucket?versioning", ENABLE));
-    let id = succeed(cluster, Ask::put("/bucket/lost", vec![7; 9000])).expect("an ID");
+    send_expecting_success(cluster, Ask::put("/bucket?versioning", ENABLE));
+    let id =
+        send_expecting_success(cluster, Ask::put("/bucket/lost", vec![7; 9000])).expect("an ID");
     lose_rows(cluster, Table::BlockList, |_, _| true);
-    succeed(cluster, Ask::put("/bucket/lost", vec![8; 9000]));
+    send_expecting_success(cluster, Ask::put("/bucket/lost", vec![8; 9000]));
     (0..3).for_each(|at| run_out(cluster, at));
     id
 }
@@ -47,7 +48,10 @@ fn an_unreadable_version_is_named_until_it_is_deleted() {
     let id = store_unreadable_version(&mut cluster);
     let [problem] = &list_unreadable(&mut cluster)[..] else { panic!("one node names it") };
     assert!(problem.contains(&format!("1, such as \"bucket/lost\" (version {id})")), "{problem}");
-    succeed(&mut cluster, Ask::new("DELETE", &format!("/bucket/lost?versionId={id}")));
+    send_expecting_success(
+        &mut cluster,
+        Ask::new("DELETE", &format!("/bucket/lost?versionId={id}")),
+    );
     (0..3).for_each(|at| repair(&mut cluster, at, Repair::Objects));
     assert_eq!(list_unreadable(&mut cluster), [""; 0]);
 }
@@ -65,10 +69,10 @@ fn the_operator_can_accept_the_loss_of_a_version() {
 #[test]
 fn an_unfinished_undelete_is_finished() {
     let mut cluster = Cluster::replicated(3);
-    succeed(&mut cluster, Ask::put("/bucket?versioning", ENABLE));
+    send_expecting_success(&mut cluster, Ask::put("/bucket?versioning", ENABLE));
     for key in ["/bucket/undeleted", "/bucket/deleted"] {
-        succeed(&mut cluster, Ask::put(key, "data"));
-        succeed(&mut cluster, Ask::new("DELETE", key));
+        send_expecting_success(&mut cluster, Ask::put(key, "data"));
+        send_expecting_success(&mut cluster, Ask::new("DELETE", key));
     }
     cluster.settle();
     lose_rows(&mut cluster, Table::Object, |row_key, value| {
