@@ -192,7 +192,7 @@ async fn side_by_side(
 enum Looked {
     /// This node has no reference to it.
     NotNeeded,
-    /// Its file is sound.
+    /// Its file is sound and durable.
     Sound,
     /// It was fetched, with `len` bytes uncompressed, and stored. Its row is removed from the queue.
     Fetched { len: u32 },
@@ -265,12 +265,12 @@ async fn look(
         return Ok(Looked::NotNeeded);
     }
     let mut damaged = false;
-    match cx.chore(Chore::Verify(block)).await {
+    match cx.chore(Chore::VerifyAndSync(block)).await {
         Ok(ChoreReport::Checked(Soundness::Sound)) => return Ok(Looked::Sound),
         Ok(ChoreReport::Checked(Soundness::Damaged)) => damaged = true,
         Ok(ChoreReport::Checked(Soundness::Missing)) => {}
         Ok(other) => panic!("the block store answered Verify with {other:?}"),
-        // The disk cannot read the file. A fetched file replaces it.
+        // The disk cannot read or sync the file. A fetched file replaces it.
         Err(PeerError::Disk(reason)) => log::error!("block {block}: {reason}"),
         Err(error) => return Err(error),
     }

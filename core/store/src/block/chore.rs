@@ -16,6 +16,8 @@ pub enum Chore {
     /// Verify one block against its hash. A damaged file is set aside. Files that were set aside are removed if the
     /// block is sound again → [`ChoreReport::Checked`].
     Verify(Hash),
+    /// As `Verify`, and makes the name of a sound file durable: it may be from a write that failed before its last sync.
+    VerifyAndSync(Hash),
     /// Find out whether the files of a block are orphans: no row counts it, and it was not written recently →
     /// [`ChoreReport::Orphan`].
     Orphan {

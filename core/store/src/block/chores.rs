@@ -11,7 +11,7 @@ use super::{
     dirs::{LEAVES, leaf_of, parse_name},
     disk::DiskError,
     encoding::{self, BLOCK_MAX},
-    files::{Counted, Files, failed},
+    files::{Counted, DataFsync, Files, failed},
 };
 
 impl Files {
@@ -20,6 +20,7 @@ impl Files {
         match chore {
             Chore::List { after, limit } => self.list(*after, *limit).map(ChoreReport::Files),
             Chore::Verify(hash) => self.verify(*hash).map(ChoreReport::Checked),
+            Chore::VerifyAndSync(hash) => self.verify_and_sync(*hash).map(ChoreReport::Checked),
             Chore::Orphan { block, now, keep, act } => {
                 self.orphan(*block, *now, *keep, *act, counted).map(ChoreReport::Orphan)
             }
@@ -94,6 +95,19 @@ impl Files {
             Err(PeerError::Missing) => Ok(Soundness::Missing),
             Err(error) => Err(error),
         }
+    }
+
+    fn verify_and_sync(&self, hash: Hash) -> Result<Soundness, PeerError> {
+        let soundness = self.verify(hash)?;
+        if soundness != Soundness::Sound || self.fsync == DataFsync::Off {
+            return Ok(soundness);
+        }
+        for (dir, _, file) in self.dirs.places(hash) {
+            if self.dirs.disk.stat(&file).map_err(|error| failed(&file, error))?.is_some() {
+                self.make_durable(dir, hash, &file)?;
+            }
+        }
+        Ok(soundness)
     }
 
     /// Moves a block to the first directory of its order that has room: copied durably, then unlinked in the old

@@ -105,7 +105,7 @@ pub type Counted<'a> = &'a dyn Fn(Hash) -> Result<bool, StoreError>;
 pub struct Files {
     pub(super) dirs: Dirs,
     pub(super) pins: Arc<Pins>,
-    fsync: DataFsync,
+    pub(super) fsync: DataFsync,
     /// Makes the names of temporary files unique.
     next_tmp: AtomicU64,
     metrics: Arc<Metrics>,

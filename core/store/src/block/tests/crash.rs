@@ -192,3 +192,22 @@ fn a_block_found_from_a_time_without_syncs_is_made_durable() {
         world.restart(true);
     }
 }
+
+#[test]
+fn a_file_of_an_interrupted_write_is_durable_once_it_is_verified_and_synced() {
+    let hash = cached(0).0.hash();
+    let mut leftovers = 0;
+    for (step, seed) in (0..12).flat_map(|step| (0..8).map(move |seed| (step, seed))) {
+        let mut world = World::new(DataFsync::Batch, seed);
+        world.disk.fail_at(world.disk.steps() + step, true);
+        world.run(&Step::Store(vec![0]));
+        world.restart(false);
+        let report = world.files.chore(&Chore::VerifyAndSync(hash), &none).unwrap();
+        if report == ChoreReport::Checked(Soundness::Sound) {
+            leftovers += usize::from(world.acknowledged.insert(0));
+        }
+        world.restart(true);
+        assert_eq!(world.files.load(hash).is_ok(), world.acknowledged.contains(&0), "step {step}");
+    }
+    assert!(leftovers > 0, "no write failed after its rename");
+}
