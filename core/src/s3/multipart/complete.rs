@@ -72,7 +72,18 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &Call) -> Result<Res
         let stored = all_parts(cx, call, &upload).await?;
         let chosen = parts::chosen(&listed, call.view.config.part_min, |number| {
             Some(&stored.get(&number)?.0)
-        })?;
+        });
+        let chosen = match chosen {
+            Ok(chosen) => chosen,
+            Err(error) => {
+                // A completion or an abort since the upload was read has removed its parts.
+                row = upload.row(cx, &call.view).await?;
+                if row.is_open() {
+                    return Err(error);
+                }
+                continue;
+            }
+        };
         let meta = Meta {
             size: parts::len(&chosen),
             etag: parts::etag(listed.iter().map(|part| &part.etag[..])).ok_or_else(no_md5)?,

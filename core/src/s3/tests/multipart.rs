@@ -474,3 +474,18 @@ fn ten_thousand_parts_are_one_commit() {
         assert_eq!(head.header("content-range"), Some(&range[..]));
     }
 }
+
+#[test]
+fn a_completion_succeeds_if_its_twin_ends_the_upload_before_the_parts_are_read() {
+    let mut host = host();
+    let upload = create(&mut host, "/bucket/k");
+    let etag = part(&mut host, "/bucket/k", &upload, 1, b"hello");
+    let complete = || complete_ask("/bucket/k", &upload, &[(1, &etag)]);
+    let mut slow = host.begin(complete());
+    slow.run_until(&mut host, "Collect");
+    assert_eq!(host.ask(complete()).outcome(), "200");
+    let parts: Vec<_> = host.store.rows(Table::Part).map(|(key, _)| key.to_vec()).collect();
+    parts.iter().for_each(|key| host.store.delete(Table::Part, key).expect("a map"));
+    while slow.step(&mut host) {}
+    assert_eq!(slow.reply.outcome(), "200");
+}
