@@ -295,7 +295,7 @@ async fn answer(
             Box::pin(confirmed(cx, &view, &request, &claim, &keys, learned)).await
         }
         // The key was read first, perhaps before the creation of the bucket gave it its permissions.
-        Err(error) if error.code == Code::AccessDenied && claim.is_some() && is_bucket_new => {
+        call if claim.is_some() && is_bucket_new && may_be_denied(&call) => {
             Box::pin(confirmed(cx, &view, &request, &claim, &keys, learned)).await
         }
         call => call,
@@ -306,6 +306,13 @@ async fn answer(
         cx.control(Command::Absent(key)).detach();
     }
     run(cx, &call?, learned).await
+}
+
+fn may_be_denied(call: &Result<Call, S3Error>) -> bool {
+    match call {
+        Ok(call) => call.allowed != Allowed::Everything,
+        Err(error) => error.code == Code::AccessDenied,
+    }
 }
 
 /// Runs the operation of an allowed request.

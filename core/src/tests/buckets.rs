@@ -4,9 +4,9 @@ use serde_json::json;
 
 use super::{get, put, spread};
 use crate::{
-    store::{Table, Writer},
+    store::{Snapshot, Table, Writer},
     testing::{
-        Ask,
+        Ask, KEY_ID, SECRET,
         cluster::{Cluster, Fate, layout},
     },
 };
@@ -40,6 +40,26 @@ fn a_node_that_lags_behind_asks_before_it_refuses() {
         let stranger = Ask::get("/bucket/k").key("stranger", "secret");
         assert_eq!(cluster.ask(at, stranger).outcome(), "403 InvalidAccessKeyId");
     }
+}
+
+#[test]
+fn a_key_may_use_its_bucket_whose_creation_arrives_during_the_request() {
+    let mut cluster = Cluster::replicated(3);
+    put(&mut cluster, 0, "k", "hello");
+    let id = KEY_ID.as_bytes();
+    let granted = cluster.hosts[0].store.get(Table::AccessKey, id).expect("a map").expect("a key");
+    forget(&mut cluster, 2);
+    for host in &mut cluster.hosts {
+        host.store.delete(Table::AccessKey, id).expect("a map");
+        host.add_key(KEY_ID, SECRET, true);
+    }
+    let mut request = cluster.begin(2, Ask::get("/bucket/k"));
+    while !request.calls().iter().any(|(_, call)| call.what == "Read bucket") {
+        assert!(request.step(&mut cluster), "the bucket is never confirmed");
+    }
+    cluster.hosts.iter_mut().for_each(|host| host.merge(Table::AccessKey, id, granted.clone()));
+    request.run(&mut cluster);
+    assert_eq!(request.running.reply.outcome(), "200");
 }
 
 #[test]
