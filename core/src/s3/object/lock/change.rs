@@ -88,7 +88,9 @@ pub(crate) async fn change(
             Some(row) => row,
             None => changed(&current, change, bypass, ballot, cx.now().wall)?,
         };
-        let proposal = Proposal { row, payload: None, manifest: Vec::new() };
+        // A job that completes the proposal may write it to a replica that has missed the version.
+        let payload = stored.inline.clone().filter(|_| matches!(row.content, Content::Inline(_)));
+        let proposal = Proposal { row, payload, manifest: Vec::new() };
         match register.propose(ballot, &proposal, conditions.clone()).await {
             Proposed::Accepted => {
                 publish(register, proposal.row, &stored).await?;
