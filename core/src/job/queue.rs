@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     PAGE, Verdict,
     collect::{self, Tombstone},
-    commit_local, position, remove, rest, scan_local,
+    commit_local, position, remove, rest, scan_local, scan_meta,
     snapshot::Hold,
     upload,
     void::{self, Listed},
@@ -79,6 +79,8 @@ async fn end_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
     let mut from = Vec::new();
     loop {
         let page = scan_local(cx, view, Table::Claim, from, None, PAGE).await?;
+        let mut forgotten =
+            if page.rows.is_empty() { None } else { read_forgotten(cx, view).await? };
         for (key, value) in page.rows {
             let mut ops = vec![remove(Table::Claim, key.clone())];
             if is_damaged(Table::Claim, &value) {
@@ -101,7 +103,11 @@ async fn end_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
                         continue;
                     }
                     // Or its present holders complete it.
-                    Ok(Fate::Unfinished | Fate::Over) => {}
+                    Ok(Fate::Unfinished | Fate::Over) => {
+                        let row: ClaimRow =
+                            table::decode(Table::Claim, &value).map_err(PeerError::Store)?;
+                        ops.extend(claim::forget_promise(&mut forgotten, row.promised, now));
+                    }
                 }
             }
             // A new claim may have replaced it meanwhile.
@@ -111,6 +117,13 @@ async fn end_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
         let Some(next) = page.next else { return Ok(()) };
         from = next;
     }
+}
+
+/// The greatest ballot among the deleted promises. A damaged row counts as none, and is replaced.
+async fn read_forgotten(cx: Cx, view: &View) -> Result<Option<VersionId>, PeerError> {
+    let value =
+        scan_meta(cx, view, claim::FORGOTTEN_KEY, 1).await?.rows.pop().map(|(_, value)| value);
+    Ok(claim::decode_forgotten(value, cx.now().wall))
 }
 
 fn is_held(view: &View, row_key: &[u8]) -> bool {

@@ -23,6 +23,14 @@ use crate::table::{
 /// this time, a lost promise does no harm, and another writer may complete a proposal.
 pub const LONGEST_WRITE: Duration = Duration::from_secs(60);
 
+/// The key in [`Table::Meta`] of the greatest ballot among the promises that this replica has deleted. A proposal under
+/// such a ballot may wait at an absent replica. It would replace the write of a node whose clock is behind.
+pub const FORGOTTEN_KEY: &[u8] = b"forgotten-ballot";
+
+/// The greatest difference between clocks for which that ballot counts. Beyond it, a node refuses its clients as well.
+/// Otherwise, one wrong clock would date all conditional writes.
+const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
+
 /// One run of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
@@ -87,7 +95,11 @@ pub(super) fn claim(
     }
     let stored: Option<ClaimRow> =
         stored.map(|stored| table::decode(Table::Claim, &stored)).transpose()?;
-    if let Some(promised) = stored.as_ref().map(|stored| stored.promised)
+    let promised = match &stored {
+        Some(stored) => Some(stored.promised),
+        None => decode_forgotten(writer.get(Table::Meta, FORGOTTEN_KEY)?, ballot.stamp().wall()),
+    };
+    if let Some(promised) = promised
         && (ballot < promised || (ballot == promised && proposal.is_none()))
     {
         return Ok(Claimed::Refused { promised });
@@ -174,6 +186,26 @@ pub fn suspension(at: Timestamp) -> Op {
     Op::Merge { table: Table::Meta, key, value, inline: None }
 }
 
+/// The ballot that is stored under [`FORGOTTEN_KEY`], unless it is far ahead of this time.
+pub fn decode_forgotten(value: Option<Vec<u8>>, at: Timestamp) -> Option<VersionId> {
+    VersionId::from_slice(&value?).filter(|ballot| is_plausible(*ballot, at))
+}
+
+/// The change that goes with the deletion of a promise, if any. Raises `forgotten`.
+pub fn forget_promise(
+    forgotten: &mut Option<VersionId>,
+    promised: VersionId,
+    at: Timestamp,
+) -> Option<Op> {
+    *forgotten = (*forgotten).max(Some(promised).filter(|ballot| is_plausible(*ballot, at)));
+    let (key, value) = (FORGOTTEN_KEY.to_vec(), forgotten.as_ref()?.0.to_vec());
+    Some(Op::Merge { table: Table::Meta, key, value, inline: None })
+}
+
+fn is_plausible(ballot: VersionId, at: Timestamp) -> bool {
+    ballot.stamp().wall() <= at.after(SKEW_MAX)
+}
+
 /// The end of the suspension that is stored under [`CLAIMS_KEY`].
 fn decode_suspension(value: Option<Vec<u8>>) -> Option<Timestamp> {
     value?.try_into().ok().map(u64::from_be_bytes).map(Timestamp)
@@ -252,6 +284,23 @@ mod tests {
         let granted =
             Claimed::Granted { row: None, proposal: Some(row), abandoned: false, writer: None };
         assert_eq!(claimed(&mut store, 6, None), granted);
+    }
+
+    #[test]
+    fn a_deleted_promise_still_refuses_the_ballot_of_a_slow_clock() {
+        let mut store = MapStore::default();
+        run(&mut store, AT, forget_promise(&mut None, ballot(5), AT).expect("a change"));
+        assert_eq!(claimed(&mut store, 4, None), Claimed::Refused { promised: ballot(5) });
+        assert!(matches!(claimed(&mut store, 6, None), Claimed::Granted { .. }));
+    }
+
+    #[test]
+    fn a_deleted_promise_of_a_very_fast_clock_refuses_nothing() {
+        let ahead = VersionId::new(Stamp::from_wall(AT.after(DAY)), [0; 8]);
+        assert!(forget_promise(&mut None, ahead, AT).is_none());
+        let mut store = MapStore::default();
+        run(&mut store, AT, forget_promise(&mut None, ahead, AT.after(DAY)).expect("a change"));
+        assert!(matches!(claimed(&mut store, 1, None), Claimed::Granted { .. }));
     }
 
     #[test]
