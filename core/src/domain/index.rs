@@ -17,15 +17,16 @@ pub(crate) fn is_outgrown(view: &View, shards: u16) -> bool {
     is_more && usize::from(shards) < 2 * view.ring.storage_nodes()
 }
 
-/// Whether this node may have forgotten a move, with other rows.
-pub(crate) fn may_have_forgotten(view: &View) -> bool {
-    view.recovering && is_outgrown(view, view.config.index_shards)
+/// Whether this node may not know of a move: it has lost rows, or had no role when the move was announced.
+pub(crate) fn may_have_missed(view: &View) -> bool {
+    let lacks_rows = view.recovering || view.complete < view.ring.version();
+    lacks_rows && is_outgrown(view, view.config.index_shards)
 }
 
 /// Whether a move may have frozen keys, although the bucket's row showed none when it was read at this time. A move first
 /// tells all nodes, and then waits twice as long as this allows.
 pub(crate) fn may_have_begun(view: &View, read: Instant, now: Instant) -> bool {
-    may_have_forgotten(view)
+    may_have_missed(view)
         || view.config.resharding.is_some_and(|config| now.since(read) > config.notice() / 2)
 }
 

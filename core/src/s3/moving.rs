@@ -133,7 +133,7 @@ pub(super) async fn is_moving(cx: Cx, view: &View, bucket: &Bucket) -> Result<bo
     if !bucket.may_move(cx, view) {
         return Ok(false);
     }
-    if bucket.row.reshard.is_some() || index::may_have_forgotten(view) {
+    if bucket.row.reshard.is_some() || index::may_have_missed(view) {
         return Ok(true);
     }
     Ok(index::own_row(cx, view, bucket.id).await?.is_none_or(|row| row.reshard.is_some()))

@@ -212,6 +212,19 @@ fn a_node_that_has_missed_the_progress_finds_the_new_shards() {
 }
 
 #[test]
+fn a_node_that_got_its_role_after_the_move_began_finds_the_new_shards() {
+    let mut cluster = filled();
+    let before = row(&cluster, GATEWAY);
+    let rows = cluster.hosts[GATEWAY].store.clone();
+    finish(&mut cluster);
+    put(&mut cluster, 0, "a", "new");
+    cluster.hosts[GATEWAY].store = rows;
+    cluster.hosts[GATEWAY].view_mut().complete = 0;
+    assert_eq!(row(&cluster, GATEWAY), before);
+    assert_eq!(get(&mut cluster, GATEWAY, "a"), Ok(b"new".to_vec()));
+}
+
+#[test]
 fn another_node_finishes_the_slice_of_a_failed_one_and_freezes_no_more() {
     let mut cluster = filled();
     let (mut job, mover) = moving_until(&mut cluster, in_transit("a"));
