@@ -65,7 +65,7 @@ pub use mews_store::{block, table};
 pub use mews_wire as wire;
 
 pub use mews_base::{
-    api, checksum, error, id, level, metrics, release, seed, size, span, spelling, time,
+    api, checksum, error, id, level, metrics, release, seed, shell, size, span, spelling, time,
 };
 
 pub mod admin;

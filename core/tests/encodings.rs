@@ -84,7 +84,7 @@ fn lock() -> Lock {
 }
 
 fn checksum(algorithm: Algorithm, scope: Scope, len: usize) -> Checksum {
-    Checksum { algorithm, scope, value: vec![0x44; len] }
+    Checksum::new(algorithm, scope, vec![0x44; len])
 }
 
 fn part(checksum: Option<Checksum>) -> PartRow {

@@ -180,9 +180,16 @@ pub struct Checksum {
     /// Big-endian, not in Base64.
     #[serde(rename = "v", with = "serde_bytes")]
     pub value: Vec<u8>,
+    /// Whether the value is encrypted with the client's key of its object. It would reveal the content otherwise.
+    #[serde(rename = "e", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_encrypted: bool,
 }
 
 impl Checksum {
+    pub fn new(algorithm: Algorithm, scope: Scope, value: Vec<u8>) -> Self {
+        Self { algorithm, scope, value, is_encrypted: false }
+    }
+
     /// The value in Base64, as in headers and documents. A composite one of `parts` parts ends with their number.
     pub fn text(&self, parts: Option<u16>) -> String {
         let value = STANDARD.encode(&self.value);

@@ -19,6 +19,8 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "Stored", name: "v" }, Level(3)),
     // Manifests that belong to one completion.
     (Item::Field { of: "Parts", name: "k" }, Level(3)),
+    // Encrypted checksums.
+    (Item::Field { of: "Checksum", name: "e" }, Level(3)),
     // The writer of a proposal.
     (Item::Field { of: "Op", name: "Claim.writer" }, Level(3)),
     (Item::Field { of: "Claimed", name: "Granted.writer" }, Level(3)),

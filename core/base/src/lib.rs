@@ -12,6 +12,7 @@ pub mod level;
 pub mod metrics;
 pub mod release;
 pub mod seed;
+pub mod shell;
 pub mod size;
 pub mod span;
 pub mod spelling;

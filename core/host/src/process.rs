@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, IsTerminal, Write},
+    path::Path,
     process::ExitCode,
 };
 
@@ -10,6 +11,7 @@ use mews_core::daemon::{
     bounds::Bounds,
     config::Checked,
     log::Logging,
+    plan,
     setup::Setup,
     startup::StartupError,
     texts::{self, Ready},
@@ -43,7 +45,13 @@ pub fn main(
     let mut setup = match args::parse(&program, &words, |name| std::env::var(name).ok()) {
         Invocation::Quickstart(quickstart) => Setup::from(quickstart),
         Invocation::Serve { config, adopt_data } => match config::read(&config) {
-            Ok(Checked { setup, notes }) => {
+            Ok(Checked { setup, notes, mistakes }) => {
+                if let Some(mistakes) = mistakes {
+                    if !Path::new(&setup.meta).join(plan::DATABASE).exists() {
+                        return say(&mut io::stderr(), &format!("{mistakes}\n"), args::EXIT_FAILED);
+                    }
+                    mistakes.to_string().lines().for_each(|line| log::warn!("{line}"));
+                }
                 notes.iter().for_each(|note| log::warn!("{config}: {note}"));
                 Setup { adopt_data, ..setup }
             }
@@ -87,7 +95,10 @@ fn restore(name: &str, from: &str, store: Store) -> ExitCode {
 
 /// Checks a configuration and the files that it refers to, and prints the result.
 fn check(name: &str, path: &str) -> ExitCode {
-    let Checked { setup, notes } = match config::read(path) {
+    let Checked { setup, notes, .. } = match config::read(path) {
+        Ok(Checked { mistakes: Some(mistakes), .. }) => {
+            return say(&mut io::stderr(), &format!("{mistakes}\n"), args::EXIT_FAILED);
+        }
         Ok(checked) => checked,
         Err(error) => return say(&mut io::stderr(), &refused(name, &error), args::EXIT_FAILED),
     };

@@ -5,6 +5,7 @@
 
 use super::{
     auth::{Tokens, bearer, hashed, same},
+    call::Call,
     error::Error,
 };
 use crate::{
@@ -28,6 +29,9 @@ pub(super) const READ_OBJECTS: &str = "ReadObjects";
 
 /// Writing and deleting objects by this API, in the scope of a token.
 pub(super) const WRITE_OBJECTS: &str = "WriteObjects";
+
+/// GetKeyInfo without `showSecretKey`, in the scope of a token.
+pub(super) const KEY_INFO_WITHOUT_SECRET: &str = "GetKeyInfoWithoutSecret";
 
 /// The token that has authorized a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,6 +137,9 @@ fn checked(
     }
     match &row.scope.value {
         scope if scope.covers(name) => Ok(row),
+        scope if name == Call::GetKeyInfo.name() && scope.covers(KEY_INFO_WITHOUT_SECRET) => {
+            Ok(row)
+        }
         Scope::Calls(names) if names.is_empty() => {
             Err(Error::denied(format!("this token has no access to {name}: its scope is empty")))
         }

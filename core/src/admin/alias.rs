@@ -1,9 +1,8 @@
 //! Aliases of buckets: global ones, and local ones of an access key.
 
 use serde::Deserialize;
-use serde_json::Value;
 
-use super::{bucket, error::Error, row};
+use super::{error::Error, row};
 use crate::{
     domain::bucket::{alias, name},
     id::BucketId,
@@ -33,21 +32,21 @@ impl Alias {
     }
 }
 
-pub(super) async fn add(cx: Cx, view: &View, body: Alias) -> Result<Value, Error> {
+pub(super) async fn add(cx: Cx, view: &View, body: Alias) -> Result<BucketId, Error> {
     let (id, name, key) = body.parse()?;
     name::check(&name)?;
     match key {
         Some(key) => alias::add_local(cx, view, id, &key, &name).await?,
         None => alias::add(cx, view, id, &name).await?,
     }
-    bucket::info(cx, view, id).await
+    Ok(id)
 }
 
-pub(super) async fn remove(cx: Cx, view: &View, body: Alias) -> Result<Value, Error> {
+pub(super) async fn remove(cx: Cx, view: &View, body: Alias) -> Result<BucketId, Error> {
     let (id, name, key) = body.parse()?;
     match key {
         Some(key) => alias::remove_local(cx, view, id, &key, &name).await?,
         None => alias::remove(cx, view, id, &name).await?,
     }
-    bucket::info(cx, view, id).await
+    Ok(id)
 }

@@ -10,7 +10,7 @@ use super::{
     lifecycle, permission,
     query::{Page, Query},
     row,
-    website::{self, WebsiteAccess},
+    website::{self, WebsiteAccess, WebsiteChange},
 };
 use crate::{
     domain::{
@@ -26,7 +26,15 @@ use crate::{
     },
     id::BucketId,
     quorum,
-    s3::{access::policy, acl, cors::config, request::KEY_MAX},
+    s3::{
+        access::{
+            policy,
+            public::{self, Opening, PublicAccess},
+        },
+        acl,
+        cors::config,
+        request::KEY_MAX,
+    },
     table::access::{AccessKeyRow, BucketRow, Permissions, PublicRead, Quotas, Versioning},
     task::Cx,
     view::View,
@@ -34,10 +42,36 @@ use crate::{
 
 type Keys = BTreeMap<String, AccessKeyRow>;
 
+/// Access keys with their IDs.
+type KeysOfBucket<'a> = Vec<(&'a String, &'a AccessKeyRow)>;
+
+/// For each bucket, the keys that have permissions or a local alias for it.
+fn group_by_bucket(keys: &Keys) -> BTreeMap<BucketId, KeysOfBucket<'_>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (key_id, key) in keys {
+        for bucket in key::list_buckets(key) {
+            groups.entry(bucket).or_default().push((key_id, key));
+        }
+    }
+    groups
+}
+
+fn describe_public_access(view: &View, bucket: &BucketRow) -> Value {
+    let public = PublicAccess::of(bucket, &view.config);
+    let describe =
+        |opening: &Opening| json!({ "setting": opening.name(), "text": opening.describe() });
+    json!({
+        "isPublic": public.is_public(),
+        "openings": public.openings.iter().map(describe).collect::<Vec<_>>(),
+        "objectAcls": public.has_object_acls,
+    })
+}
+
 pub(super) async fn list(cx: Cx, view: &View, page: Page) -> Result<Value, Error> {
     let (buckets, keys) = (bucket::all(cx, view).await?, key::all(cx, view).await?);
+    let keys = group_by_bucket(&keys);
     let line = |(id, bucket): (&BucketId, &BucketRow)| {
-        let local = keys.iter().flat_map(|(key_id, key)| {
+        let local = keys.get(id).into_iter().flatten().flat_map(|(key_id, key)| {
             let alias = move |name| json!({ "accessKeyId": key_id, "alias": name });
             key.local_names(*id).map(alias)
         });
@@ -46,6 +80,7 @@ pub(super) async fn list(cx: Cx, view: &View, page: Page) -> Result<Value, Error
             "created": row::date(bucket.created),
             "globalAliases": bucket.names().collect::<Vec<_>>(),
             "localAliases": local.collect::<Vec<_>>(),
+            "publicAccess": describe_public_access(view, bucket),
         })
     };
     Ok(page.of(buckets.iter()).map(line).collect())
@@ -53,9 +88,9 @@ pub(super) async fn list(cx: Cx, view: &View, page: Page) -> Result<Value, Error
 
 pub(super) async fn list_info(cx: Cx, view: &View, page: Page) -> Result<Value, Error> {
     let (buckets, keys) = (bucket::all(cx, view).await?, key::all(cx, view).await?);
-    let mut infos = Vec::new();
+    let (mut keys, mut infos) = (group_by_bucket(&keys), Vec::new());
     for (id, bucket) in page.of(buckets.iter()) {
-        infos.push(info_among(cx, view, *id, bucket, &keys).await?);
+        infos.push(info_among(cx, view, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
     }
     Ok(json!(infos))
 }
@@ -72,7 +107,7 @@ pub(super) async fn get(cx: Cx, view: &View, query: &Query) -> Result<Value, Err
 /// The answer of GetBucketInfo.
 pub(super) async fn info(cx: Cx, view: &View, id: BucketId) -> Result<Value, Error> {
     let (bucket, keys) = (bucket::get(cx, view, id).await?, key::all(cx, view).await?);
-    info_among(cx, view, id, &bucket, &keys).await
+    info_among(cx, view, id, &bucket, keys.iter().collect()).await
 }
 
 async fn info_among(
@@ -80,7 +115,7 @@ async fn info_among(
     view: &View,
     id: BucketId,
     bucket: &BucketRow,
-    keys: &Keys,
+    keys: KeysOfBucket<'_>,
 ) -> Result<Value, Error> {
     let usage = quorum::usage(cx, view, id, &bucket.all_shards()).await?;
     let open = match usage.uploads {
@@ -113,7 +148,7 @@ async fn info_among(
         "websiteConfig": website,
         "corsRules": (!cors.is_empty()).then_some(cors),
         "lifecycleRules": lifecycle::show(&bucket.lifecycle.value),
-        "keys": keys.iter().filter_map(key).collect::<Vec<_>>(),
+        "keys": keys.into_iter().filter_map(key).collect::<Vec<_>>(),
         "objects": usage.objects,
         "bytes": usage.bytes,
         "unfinishedUploads": open.uploads,
@@ -127,6 +162,7 @@ async fn info_among(
         "resharding": bucket.reshard.as_ref().is_some_and(|reshard| !reshard.is_finished()),
         "acl": acl::name(bucket.acl.value),
         "policy": policy::is_public(bucket).map(|is_public| if is_public { "public" } else { "private" }),
+        "publicAccess": describe_public_access(view, bucket),
         "publicRead": {
             "enabled": public.is_some(),
             "prefixes": public.map(|public| &public.prefixes).into_iter().flatten().collect::<Vec<_>>(),
@@ -151,7 +187,7 @@ struct Local {
     allow: Option<permission::Flags>,
 }
 
-pub(super) async fn create(cx: Cx, view: &View, new: Option<New>) -> Result<Value, Error> {
+pub(super) async fn create(cx: Cx, view: &View, new: Option<New>) -> Result<BucketId, Error> {
     let New { global_alias, local_alias } = new.unwrap_or_default();
     global_alias.as_deref().map_or(Ok(()), name::check)?;
     let owner = match &local_alias {
@@ -162,6 +198,7 @@ pub(super) async fn create(cx: Cx, view: &View, new: Option<New>) -> Result<Valu
             if alias::local(cx, view, &key, &local.alias).await?.is_some() {
                 return Err(domain::Error::NameTaken(local.alias.clone()).into());
             }
+            key::check_bucket_limit(cx, view, &key, None).await?;
             Some((local, key))
         }
     };
@@ -173,7 +210,7 @@ pub(super) async fn create(cx: Cx, view: &View, new: Option<New>) -> Result<Valu
     });
     let wanted = NewBucket { name: global_alias.as_deref(), owner, settings: Default::default() };
     match create::create(cx, view, wanted).await? {
-        Created::New(id) => info(cx, view, id).await,
+        Created::New(id) => Ok(id),
         Created::Taken(_) => Err(domain::Error::NameTaken(global_alias.unwrap_or_default()).into()),
     }
 }
@@ -188,6 +225,8 @@ pub(super) struct Update {
     cors_rules: Option<Vec<config::Rule>>,
     lifecycle_rules: Option<Vec<Value>>,
     versioning: Option<String>,
+    /// Removes every setting that makes the bucket public.
+    close_public_access: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -231,7 +270,12 @@ fn unless_empty(rules: Option<Vec<Value>>, what: &str) -> Result<(), Error> {
     }
 }
 
-pub(super) async fn update(cx: Cx, view: &View, id: &str, update: Update) -> Result<Value, Error> {
+pub(super) async fn update(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    update: Update,
+) -> Result<BucketId, Error> {
     let removes_rules = update.lifecycle_rules.is_some();
     unless_empty(update.lifecycle_rules, "`lifecycleRules`")?;
     let site = update.website_access.map(WebsiteAccess::parse).transpose()?;
@@ -239,6 +283,13 @@ pub(super) async fn update(cx: Cx, view: &View, id: &str, update: Update) -> Res
     if matches!(public, Some(Some(_))) && !view.config.allow_public_access {
         return Err(Error::bad(
             "the configuration of this node has allow_public_access = false, so no bucket can be public",
+        ));
+    }
+    let closes = update.close_public_access == Some(true);
+    if closes && (matches!(public, Some(Some(_))) || matches!(site, Some(WebsiteChange::On { .. })))
+    {
+        return Err(Error::bad(
+            "`closePublicAccess` contradicts an enabled `publicRead` or `websiteAccess`",
         ));
     }
     let status = |name: String| {
@@ -268,6 +319,9 @@ pub(super) async fn update(cx: Cx, view: &View, id: &str, update: Update) -> Res
             }
             bucket.versioning.set(versioning, bucket.date_rule_change(now));
         }
+        if closes {
+            public::close_bucket(bucket, now).map_err(Error::internal)?;
+        }
         if removes_rules {
             bucket.lifecycle.set(Vec::new(), now);
         }
@@ -277,7 +331,7 @@ pub(super) async fn update(cx: Cx, view: &View, id: &str, update: Update) -> Res
     if versioning.is_some() {
         bucket::bind_writes(cx, view, (bucket, &row), bucket.0.to_vec(), &row).await?;
     }
-    info(cx, view, bucket).await
+    Ok(bucket)
 }
 
 pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<Value, Error> {

@@ -20,6 +20,7 @@ use crate::{
         status::{Copying, NodeStatus, PlaceStatus, Status},
     },
     placement::{explain::Bytes, layout::Role},
+    s3::access::policy::denials,
     task::{Cx, Reason},
     view::{Consistency, View},
 };
@@ -69,6 +70,19 @@ pub(super) fn node_id(text: &str) -> Result<NodeId, Error> {
     id.ok_or_else(|| {
         Error::bad(format!("invalid node ID `{text}`: expected 64 hexadecimal digits"))
     })
+}
+
+/// The answer of GetClusterStatus, which also warns of bucket policies that deny nothing.
+pub(super) async fn get_status_with_policies(cx: Cx, view: &View) -> Result<Value, Error> {
+    let mut json = get_status(view, &status(cx).await?);
+    // The status is needed most when the database fails.
+    let warnings = denials::describe_void(cx, view).await;
+    let warnings =
+        warnings.unwrap_or_else(|error| vec![format!("Cannot check bucket policies: {error}.")]);
+    if let Some(advice) = json["advice"].as_array_mut() {
+        advice.extend(warnings.iter().map(|text| json!({ "isWarning": true, "text": text })));
+    }
+    Ok(json)
 }
 
 pub(super) fn get_status(view: &View, status: &Status) -> Value {

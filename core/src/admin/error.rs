@@ -108,6 +108,12 @@ impl From<domain::Error> for Error {
                 "cannot remove the last alias of a bucket; add another alias first, or delete the bucket"
                     .to_owned(),
             ),
+            E::BroaderGrant(prefix) => {
+                let scope = prefix.map_or("the whole bucket".to_owned(), |prefix| format!("the prefix `{prefix}`"));
+                let remedy = "deny it there and allow single prefixes, or add a Deny to the bucket's policy";
+                (400, "InvalidRequest", format!("the key has this permission for {scope}; {remedy}"))
+            }
+            E::Limit(message) => (400, "InvalidRequest", message),
             E::Contended(id) => (
                 409,
                 "OperationAborted",

@@ -4,6 +4,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
+    admit::Holder,
+    call::Call,
     error::Error,
     query::{Page, Query},
     row,
@@ -15,7 +17,7 @@ use crate::{
         key::{self, Settings},
     },
     id::BucketId,
-    table::access::{AccessKeyRow, BucketRow, Permissions},
+    table::access::{AccessKeyRow, BucketRow},
     task::Cx,
     time::Timestamp,
     view::View,
@@ -56,7 +58,7 @@ impl Update {
             }
             (allow, deny) => (allow || deny).then_some(allow),
         };
-        Ok(Settings { name: self.name, expiration, create_bucket })
+        Ok(Settings { name: row::check_name(self.name)?, expiration, create_bucket })
     }
 }
 
@@ -84,8 +86,18 @@ pub(super) async fn list_info(cx: Cx, view: &View, page: Page) -> Result<Value, 
     Ok(json!(infos))
 }
 
-pub(super) async fn get(cx: Cx, view: &View, query: &Query) -> Result<Value, Error> {
+pub(super) async fn get(
+    cx: Cx,
+    view: &View,
+    holder: &Holder,
+    query: &Query,
+) -> Result<Value, Error> {
     let secret = query.is_set("showSecretKey")?;
+    if secret && !holder.covers(Call::GetKeyInfo.name()) {
+        return Err(Error::denied(
+            "this token has no access to secret keys; that needs the scope GetKeyInfo",
+        ));
+    }
     let (id, key) = match query.one_of(&["id", "search"])? {
         ("id", id) => (id.to_owned(), key::get(cx, view, id).await?),
         (_, text) => key::find(cx, view, text).await?,
@@ -100,14 +112,7 @@ async fn info(
     key: &AccessKeyRow,
     secret: bool,
 ) -> Result<Value, Error> {
-    let granted = key.buckets.iter().filter(|(_, each)| each.value != Permissions::default());
-    let mut ids: Vec<BucketId> = granted.map(|(id, _)| *id).collect();
-    let in_part = key.prefixes.iter().filter(|(_, each)| !each.value.is_empty());
-    ids.extend(in_part.map(|(id, _)| *id));
-    ids.extend(key.aliases.values().filter_map(|alias| alias.value));
-    ids.sort_unstable();
-    ids.dedup();
-    let buckets = bucket::some(cx, view, ids).await?;
+    let buckets = bucket::some(cx, view, key::list_buckets(key).into_iter().collect()).await?;
     let bucket = |(id, bucket): (&BucketId, &BucketRow)| {
         json!({
             "id": id.to_string(),
@@ -147,7 +152,7 @@ pub(super) struct Import {
 pub(super) async fn import(cx: Cx, view: &View, import: Import) -> Result<Value, Error> {
     let Import { access_key_id: id, secret_access_key: secret, name } = import;
     key::check(&id, &secret).map_err(Error::bad)?;
-    let settings = Settings { name, ..Settings::default() };
+    let settings = Settings { name: row::check_name(name)?, ..Settings::default() };
     let key = key::create(cx, view, &id, secret, &settings).await?;
     info(cx, view, &id, &key, false).await
 }

@@ -41,7 +41,7 @@ pub(super) fn document() -> Result<Value, serde_json::Error> {
         "openapi": "3.1.0",
         "info": {
             "title": "Mews Admin API",
-            "description": "Manage the nodes, layout, access keys, buckets and tokens of a Mews cluster.",
+            "description": "Manage the nodes, layout, access keys, buckets and tokens of a Mews cluster. With the header `Prefer: return=minimal`, calls that change a bucket, its aliases or its permissions answer only its `id`.",
             "version": env!("CARGO_PKG_VERSION"),
         },
         "servers": [{ "url": "http://localhost:3903" }],

@@ -1,11 +1,11 @@
 //! What access keys may do with buckets.
 
 use serde::Deserialize;
-use serde_json::Value;
 
-use super::{bucket, error::Error, row};
+use super::{error::Error, row};
 use crate::{
     domain::{key, limits::KEY_MAX},
+    id::BucketId,
     table::access::Permissions,
     task::Cx,
     view::View,
@@ -56,18 +56,22 @@ impl From<Flags> for Permissions {
     }
 }
 
-pub(super) async fn allow(cx: Cx, view: &View, change: PermissionChange) -> Result<Value, Error> {
+pub(super) async fn allow(
+    cx: Cx,
+    view: &View,
+    change: PermissionChange,
+) -> Result<BucketId, Error> {
     let bucket = row::bucket_id(&change.bucket_id)?;
     let prefix = change.prefix()?;
     let permissions = change.permissions.into();
     key::allow(cx, view, bucket, &change.access_key_id, prefix, permissions).await?;
-    bucket::info(cx, view, bucket).await
+    Ok(bucket)
 }
 
-pub(super) async fn deny(cx: Cx, view: &View, change: PermissionChange) -> Result<Value, Error> {
+pub(super) async fn deny(cx: Cx, view: &View, change: PermissionChange) -> Result<BucketId, Error> {
     let bucket = row::bucket_id(&change.bucket_id)?;
     let prefix = change.prefix()?;
     let permissions = change.permissions.into();
     key::deny(cx, view, bucket, &change.access_key_id, prefix, permissions).await?;
-    bucket::info(cx, view, bucket).await
+    Ok(bucket)
 }

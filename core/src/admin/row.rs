@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::error::Error;
 use crate::{
-    domain,
+    domain::{self, limits::NAME_MAX},
     id::BucketId,
     s3::date,
     table::access::{Permissions, Prefixes},
@@ -14,6 +14,14 @@ use crate::{
 /// The ID of a bucket as a request names it.
 pub(super) fn bucket_id(text: &str) -> Result<BucketId, Error> {
     BucketId::from_hex(text).ok_or_else(|| domain::Error::NoSuchBucket(text.to_owned()).into())
+}
+
+/// Refuses a name of an access key or a token that is too long.
+pub(super) fn check_name(name: Option<String>) -> Result<Option<String>, Error> {
+    if name.as_ref().is_some_and(|name| name.len() > NAME_MAX) {
+        return Err(Error::bad(format!("`name` is longer than {NAME_MAX} bytes")));
+    }
+    Ok(name)
 }
 
 /// When something expires, if ever. The outer `None` leaves it as it is.

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     effect::ResponseBody,
     http::{RequestHead, ResponseHead},
+    id::BucketId,
     level::Item,
     metrics::page::CONTENT_TYPE,
     s3::{body::S3BodyDecoder, error::S3Error},
@@ -120,7 +121,7 @@ pub(super) fn response(request: &RequestHead, status: u16, len: u64) -> Response
     }
     head.header("allow", METHODS)
         .header("access-control-allow-methods", METHODS)
-        .header("access-control-allow-headers", "authorization, content-type")
+        .header("access-control-allow-headers", "authorization, content-type, prefer")
 }
 
 enum Answered {
@@ -177,7 +178,8 @@ async fn answer(
     let answer = if call.is_about_nodes() {
         each::fan_out(cx, view, call, query.get("node"), &body).await?
     } else {
-        let asked = ClusterRequest { query, body, holder, tokens };
+        let asked =
+            ClusterRequest { query, body, holder, tokens, is_minimal: prefers_minimal(head) };
         Box::pin(dispatch(cx, view, call, &asked)).await?
     };
     Ok(Answered::Json(200, answer))
@@ -222,6 +224,13 @@ struct ClusterRequest<'a> {
     body: Bytes,
     holder: Holder,
     tokens: &'a Tokens,
+    is_minimal: bool,
+}
+
+/// Whether the request has `Prefer: return=minimal` (RFC 7240).
+fn prefers_minimal(head: &RequestHead) -> bool {
+    let mut preferences = head.all("prefer").flat_map(|value| value.split(|byte| *byte == b','));
+    preferences.any(|each| each.trim_ascii().eq_ignore_ascii_case(b"return=minimal"))
 }
 
 async fn dispatch(
@@ -231,8 +240,13 @@ async fn dispatch(
     asked: &ClusterRequest<'_>,
 ) -> Result<Value, Error> {
     let (query, body) = (&asked.query, &*asked.body);
+    // The whole answer needs every access key, so many changes in a row would be quadratic.
+    let changed = async |id: BucketId| match asked.is_minimal {
+        true => Ok(json!({ "id": id.to_string() })),
+        false => bucket::info(cx, view, id).await,
+    };
     match call {
-        Call::GetClusterStatus => Ok(cluster::get_status(view, &cluster::status(cx).await?)),
+        Call::GetClusterStatus => cluster::get_status_with_policies(cx, view).await,
         Call::GetClusterHealth => {
             Ok(health::get_health(&cluster::status(cx).await?, view.config.consistency))
         }
@@ -257,7 +271,7 @@ async fn dispatch(
         Call::DeleteAdminToken => token::delete(cx, view, query).await,
         Call::ListKeys => key::list(cx, view, query.page(key::LIST_MAX)?).await,
         Call::ListKeysInfo => key::list_info(cx, view, query.page(key::INFO_MAX)?).await,
-        Call::GetKeyInfo => key::get(cx, view, query).await,
+        Call::GetKeyInfo => key::get(cx, view, &asked.holder, query).await,
         Call::CreateKey => key::create(cx, view, document(body)?).await,
         Call::ImportKey => key::import(cx, view, document(body)?).await,
         Call::UpdateKey => key::update(cx, view, query.need("id")?, document(body)?).await,
@@ -265,13 +279,15 @@ async fn dispatch(
         Call::ListBuckets => bucket::list(cx, view, query.page(key::LIST_MAX)?).await,
         Call::ListBucketsInfo => bucket::list_info(cx, view, query.page(key::INFO_MAX)?).await,
         Call::GetBucketInfo => bucket::get(cx, view, query).await,
-        Call::CreateBucket => bucket::create(cx, view, document(body)?).await,
-        Call::UpdateBucket => bucket::update(cx, view, query.need("id")?, document(body)?).await,
+        Call::CreateBucket => changed(bucket::create(cx, view, document(body)?).await?).await,
+        Call::UpdateBucket => {
+            changed(bucket::update(cx, view, query.need("id")?, document(body)?).await?).await
+        }
         Call::DeleteBucket => bucket::delete(cx, view, query.need("id")?).await,
-        Call::AllowBucketKey => permission::allow(cx, view, document(body)?).await,
-        Call::DenyBucketKey => permission::deny(cx, view, document(body)?).await,
-        Call::AddBucketAlias => alias::add(cx, view, document(body)?).await,
-        Call::RemoveBucketAlias => alias::remove(cx, view, document(body)?).await,
+        Call::AllowBucketKey => changed(permission::allow(cx, view, document(body)?).await?).await,
+        Call::DenyBucketKey => changed(permission::deny(cx, view, document(body)?).await?).await,
+        Call::AddBucketAlias => changed(alias::add(cx, view, document(body)?).await?).await,
+        Call::RemoveBucketAlias => changed(alias::remove(cx, view, document(body)?).await?).await,
         Call::CleanupIncompleteUploads => upload::cleanup(cx, view, document(body)?).await,
         Call::InspectObject => {
             inspect::get(cx, view, query.need("bucketId")?, query.need("key")?).await

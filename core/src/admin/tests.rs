@@ -4,10 +4,12 @@ mod connecting;
 mod deletion;
 mod inspection;
 mod keys;
+mod limits;
 mod listings;
 mod objects;
 mod openapi;
 mod permissions;
+mod public;
 mod uploads;
 mod websites;
 

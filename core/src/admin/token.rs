@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    admit::{Holder, METRICS, READ_OBJECTS, WRITE_OBJECTS, is_id},
+    admit::{Holder, KEY_INFO_WITHOUT_SECRET, METRICS, READ_OBJECTS, WRITE_OBJECTS, is_id},
     auth::{Tokens, hashed},
     call::Call,
     error::Error,
@@ -58,14 +58,14 @@ impl TokenChange {
     fn parse(self) -> Result<Parsed, Error> {
         let expires = row::expiration(self.expiration, self.never_expires.unwrap_or(false))?;
         let scope = self.scope.map(|names| scope(&names)).transpose()?;
-        Ok(Parsed { name: self.name, expires, scope })
+        Ok(Parsed { name: row::check_name(self.name)?, expires, scope })
     }
 }
 
 /// All names that a scope may contain.
 fn names() -> impl Iterator<Item = &'static str> {
     let calls = Call::ALL.iter().map(|call| call.name());
-    calls.chain([METRICS, READ_OBJECTS, WRITE_OBJECTS])
+    calls.chain([METRICS, READ_OBJECTS, WRITE_OBJECTS, KEY_INFO_WITHOUT_SECRET])
 }
 
 fn scope(given: &[String]) -> Result<Scope, Error> {

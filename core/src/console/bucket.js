@@ -18,11 +18,22 @@ function setting(title, state, label, change) {
   return h("div", { class: "setting" }, h("h3", {}, title), h("div", {}, state), label && button(label, change, { "aria-label": `${label}: ${title}` }));
 }
 
+/** What stays public after a change that has closed one way. */
+function remainingAccess(before, after) {
+  const { openings } = after.publicAccess;
+  const hasClosed = (before.publicRead.enabled && !after.publicRead.enabled) || (before.websiteAccess && !after.websiteAccess);
+  return hasClosed ? openings.map(({ text }) => text).join("; ") : "";
+}
+
 function edit(context, bucket, title, body, changes, action = "Save") {
-  const submit = async (values, form) => post("UpdateBucket", changes(values, form), { id: bucket.id });
+  let remaining = "";
+  const submit = async (values, form) => {
+    remaining = remainingAccess(bucket, await post("UpdateBucket", changes(values, form), { id: bucket.id }));
+  };
   return dialog({ title, body, action, submit }).then((saved) => {
     if (!saved) return;
-    toast("Saved.");
+    if (remaining) toast(`Saved, but the bucket is still public: ${remaining}.`, "warning");
+    else toast("Saved.");
     context.refresh();
   });
 }
@@ -66,13 +77,19 @@ function keys(context, bucket) {
 
 function publicAccess(context, bucket) {
   const { enabled, prefixes } = bucket.publicRead;
+  const { openings, objectAcls } = bucket.publicAccess;
+  const others = openings.filter(({ setting }) => setting !== "prefixes").map(({ text }) => text);
   const body = [
     checkbox("Everybody can read objects without a key", "enabled", enabled),
     field("Only objects below these prefixes", h("textarea", { name: "prefixes", rows: 3, value: prefixes.join("\n") }), "One per line. Without any, all objects."),
+    others.length > 0 && h("p", { class: "warning" }, `Whatever you choose above, ${others.join("; ")}.`),
+    checkbox("Close all public access instead: prefixes, policy, ACLs and website", "close"),
   ];
-  const changes = ({ enabled, prefixes }) => ({ publicRead: { enabled: !!enabled, prefixes: enabled ? prefixLines(prefixes) : [] } });
-  const detail = enabled && prefixes.length > 0 && ` below ${prefixes.join(", ")}`;
-  return setting("Public access", [audience(bucket), detail], "Change", () => edit(context, bucket, "Public access", body, changes));
+  const changes = ({ enabled, prefixes, close }) =>
+    (close ? { closePublicAccess: true } : { publicRead: { enabled: !!enabled, prefixes: enabled ? prefixLines(prefixes) : [] } });
+  const notes = [...openings.map(({ text }) => text), ...(objectAcls ? ["objects with a public ACL of their own are readable"] : [])];
+  const state = [audience(bucket), notes.length > 0 && h("ul", {}, notes.map((text) => h("li", {}, text)))];
+  return setting("Public access", state, "Change", () => edit(context, bucket, "Public access", body, changes));
 }
 
 function website(context, bucket, endpoints) {

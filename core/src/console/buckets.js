@@ -12,11 +12,11 @@ export function bucketName(bucket) {
 
 /** Who can read a bucket without an access key. */
 export function audience(bucket) {
-  const { enabled, prefixes } = bucket.publicRead;
-  const isPublic = (enabled && prefixes.length === 0) || bucket.acl.startsWith("public") || bucket.policy === "public";
-  if (isPublic) return badge("public", "warning");
-  if (enabled) return badge("partly public", "warning");
-  return bucket.websiteAccess ? badge("public as a website", "warning") : badge("private");
+  const { isPublic, openings } = bucket.publicAccess;
+  if (!isPublic) return badge("private");
+  if (openings.length > 1) return badge("public", "warning");
+  if (openings[0].setting === "website") return badge("public as a website", "warning");
+  return badge(openings[0].setting === "prefixes" && bucket.publicRead.prefixes.length > 0 ? "partly public" : "public", "warning");
 }
 
 export function size(bucket) {

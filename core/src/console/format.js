@@ -123,13 +123,17 @@ export function localHint(endpoint) {
   return isLocal ? "Other devices cannot reach this address: open the console by the name or address of the node, or set public_url." : "";
 }
 
+/** Quotes a text, so that a shell takes it as one word, unchanged. */
+const quoteForShell = (text) => (/^[\w+/=.:@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+
 /** Settings for clients, by the name of the program. */
 export function clientSettings({ endpoint, region, id, secret, bucket = "BUCKET" }) {
+  const exports = `export AWS_ACCESS_KEY_ID=${quoteForShell(id)}
+export AWS_SECRET_ACCESS_KEY=${quoteForShell(secret)}
+export AWS_DEFAULT_REGION=${quoteForShell(region)}`;
   return {
-    "aws-cli": `export AWS_ACCESS_KEY_ID=${id}
-export AWS_SECRET_ACCESS_KEY=${secret}
-export AWS_DEFAULT_REGION=${region}
-aws --endpoint-url ${endpoint} s3 ls s3://${bucket}`,
+    "aws-cli": `${exports}
+aws --endpoint-url ${quoteForShell(endpoint)} s3 ls ${quoteForShell(`s3://${bucket}`)}`,
     rclone: `# ~/.config/rclone/rclone.conf
 [mews]
 type = s3
@@ -138,15 +142,13 @@ endpoint = ${endpoint}
 region = ${region}
 access_key_id = ${id}
 secret_access_key = ${secret}`,
-    restic: `export AWS_ACCESS_KEY_ID=${id}
-export AWS_SECRET_ACCESS_KEY=${secret}
-export AWS_DEFAULT_REGION=${region}
-restic -r s3:${endpoint}/${bucket} init`,
-    ".env": `S3_ENDPOINT=${endpoint}
-S3_REGION=${region}
-S3_BUCKET=${bucket}
-AWS_ACCESS_KEY_ID=${id}
-AWS_SECRET_ACCESS_KEY=${secret}`,
+    restic: `${exports}
+restic -r ${quoteForShell(`s3:${endpoint}/${bucket}`)} init`,
+    ".env": `S3_ENDPOINT=${quoteForShell(endpoint)}
+S3_REGION=${quoteForShell(region)}
+S3_BUCKET=${quoteForShell(bucket)}
+AWS_ACCESS_KEY_ID=${quoteForShell(id)}
+AWS_SECRET_ACCESS_KEY=${quoteForShell(secret)}`,
   };
 }
 

@@ -15,7 +15,8 @@ export function permissionText({ read, write, owner }) {
 export function permissionDialog(bucket, accessKeyId, name, granted) {
   const change = async (values) => {
     const wanted = { read: !!values.read, write: !!values.write, owner: !!values.owner };
-    const revoked = Object.fromEntries(Object.entries(wanted).map(([key, value]) => [key, !value]));
+    // A denial also takes the permission from all prefixes, so it names only what was switched off.
+    const revoked = Object.fromEntries(Object.entries(wanted).map(([key, value]) => [key, !value && !!granted[key]]));
     const target = { bucketId: bucket.id, accessKeyId };
     if (Object.values(wanted).includes(true)) await post("AllowBucketKey", { ...target, permissions: wanted });
     if (Object.values(revoked).includes(true)) await post("DenyBucketKey", { ...target, permissions: revoked });

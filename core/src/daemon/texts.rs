@@ -10,6 +10,7 @@ use crate::{
     http::reject::Reject,
     id::NodeId,
     node::Api,
+    shell,
     store::redb::Format,
     view::{Ports, Web},
 };
@@ -138,9 +139,12 @@ pub fn fine(path: &str, notes: &[String]) -> String {
 fn to_try(dir: &str, endpoint: &str, region: &str, bucket: Option<&str>) -> String {
     let bucket = bucket.unwrap_or("BUCKET");
     let credentials = credentials_file(dir);
+    let (file, region) = (shell::quote(&credentials), shell::quote(region));
+    // Shells take the brackets of an IPv6 address for a pattern.
+    let endpoint = shell::quote(endpoint);
     format!(
         "Try it (credentials in {credentials}):\n\n  \
-         export AWS_SHARED_CREDENTIALS_FILE={credentials} AWS_DEFAULT_REGION={region}\n  \
+         export AWS_SHARED_CREDENTIALS_FILE={file} AWS_DEFAULT_REGION={region}\n  \
          echo hello | aws --endpoint-url {endpoint} s3 cp - s3://{bucket}/hello.txt\n  \
          aws --endpoint-url {endpoint} s3 ls s3://{bucket}/\n  \
          aws --endpoint-url {endpoint} s3 cp s3://{bucket}/hello.txt -\n"

@@ -1,14 +1,20 @@
 //! Access keys, and what they may do with buckets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Error, bucket};
+use super::{
+    Error, bucket,
+    limits::{BUCKETS_OF_KEY_MAX, GRANTED_PREFIXES_MAX},
+};
 use crate::{
     effect::PeerError,
     id::BucketId,
     quorum,
     store::{Batch, Guard, Op, Table},
-    table::access::{AccessKeyRow, Permissions},
+    table::{
+        self,
+        access::{AccessKeyRow, BucketRow, Permissions, Prefixes},
+    },
     task::Cx,
     time::Timestamp,
     view::View,
@@ -156,7 +162,43 @@ pub async fn delete(cx: Cx, view: &View, id: &str) -> Result<(), Error> {
     Ok(write(cx, view, id, &key, Vec::new()).await?)
 }
 
-/// Grants permissions on a bucket, beside those granted before.
+/// The buckets for which a key has permissions or local aliases. Some may be deleted.
+pub fn list_buckets(key: &AccessKeyRow) -> BTreeSet<BucketId> {
+    let whole = key.buckets.iter().filter(|(_, each)| each.value != Permissions::default());
+    let in_part = key.prefixes.iter().filter(|(_, each)| !each.value.is_empty());
+    let named = key.aliases.values().filter_map(|alias| alias.value);
+    whole.map(|(id, _)| *id).chain(in_part.map(|(id, _)| *id)).chain(named).collect()
+}
+
+/// Fails if a key has too many buckets to get this one, or a new one.
+pub async fn check_bucket_limit(
+    cx: Cx,
+    view: &View,
+    key: &AccessKeyRow,
+    bucket: Option<BucketId>,
+) -> Result<(), Error> {
+    if key.buckets.len() + key.prefixes.len() + key.aliases.len() < BUCKETS_OF_KEY_MAX {
+        return Ok(());
+    }
+    let ids = list_buckets(key);
+    if bucket.is_some_and(|id| ids.contains(&id)) {
+        return Ok(());
+    }
+    let keys: Vec<_> = ids.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
+    let mut live = 0;
+    for page in keys.chunks(quorum::FULL_COPY_PAGE) {
+        for value in quorum::get_local(cx, view, page.to_vec()).await?.into_iter().flatten() {
+            live += usize::from(!table::decode::<BucketRow>(Table::Bucket, &value)?.deleted);
+        }
+    }
+    if live < BUCKETS_OF_KEY_MAX {
+        return Ok(());
+    }
+    Err(Error::Limit(format!(
+        "an access key can have at most {BUCKETS_OF_KEY_MAX} buckets; delete some, or use another key"
+    )))
+}
+
 /// Adds permissions for a bucket, or for its objects with a prefix.
 pub async fn allow(
     cx: Cx,
@@ -166,15 +208,29 @@ pub async fn allow(
     prefix: Option<&str>,
     granted: Permissions,
 ) -> Result<(), Error> {
-    let after = |before: Permissions| Permissions {
-        read: before.read || granted.read,
-        write: before.write || granted.write,
-        owner: before.owner || granted.owner,
+    check_bucket_limit(cx, view, &get(cx, view, id).await?, Some(bucket)).await?;
+    let change = |whole: &mut Permissions, prefixes: &mut Prefixes| {
+        let permissions = match prefix {
+            None => whole,
+            Some(prefix)
+                if prefixes.len() < GRANTED_PREFIXES_MAX || prefixes.contains_key(prefix) =>
+            {
+                prefixes.entry(prefix.to_owned()).or_default()
+            }
+            Some(_) => {
+                return Err(Error::Limit(format!(
+                    "an access key can have at most {GRANTED_PREFIXES_MAX} prefixes in a bucket; use a shorter prefix that covers several"
+                )));
+            }
+        };
+        *permissions = permissions.union(granted);
+        Ok(())
     };
-    permit(cx, view, bucket, id, prefix, after).await
+    edit_permissions(cx, view, bucket, id, change).await
 }
 
-/// Removes permissions.
+/// Removes permissions for a bucket, or for its objects with a prefix, with all grants for parts of these. Fails if a
+/// broader grant would keep them.
 pub async fn deny(
     cx: Cx,
     view: &View,
@@ -183,40 +239,45 @@ pub async fn deny(
     prefix: Option<&str>,
     revoked: Permissions,
 ) -> Result<(), Error> {
-    let after = |before: Permissions| Permissions {
-        read: before.read && !revoked.read,
-        write: before.write && !revoked.write,
-        owner: before.owner && !revoked.owner,
+    let change = |whole: &mut Permissions, prefixes: &mut Prefixes| {
+        let keeps = |granted: Permissions| granted.without(revoked) != granted;
+        match prefix {
+            None => *whole = whole.without(revoked),
+            Some(_) if keeps(*whole) => return Err(Error::BroaderGrant(None)),
+            Some(_) => {}
+        }
+        let prefix = prefix.unwrap_or_default();
+        for (each, granted) in prefixes {
+            if each.starts_with(prefix) {
+                *granted = granted.without(revoked);
+            } else if prefix.starts_with(each.as_str()) && keeps(*granted) {
+                return Err(Error::BroaderGrant(Some(each.clone())));
+            }
+        }
+        Ok(())
     };
-    permit(cx, view, bucket, id, prefix, after).await
+    edit_permissions(cx, view, bucket, id, change).await
 }
 
-async fn permit(
+/// Changes the permissions of a key for the whole bucket, and those for prefixes.
+async fn edit_permissions(
     cx: Cx,
     view: &View,
     bucket: BucketId,
     id: &str,
-    prefix: Option<&str>,
-    after: impl Fn(Permissions) -> Permissions,
+    change: impl Fn(&mut Permissions, &mut Prefixes) -> Result<(), Error>,
 ) -> Result<(), Error> {
     bucket::get(cx, view, bucket).await?;
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
-        if let Some(prefix) = prefix {
-            let mut prefixes = key.prefixes(bucket);
-            let granted = after(prefixes.remove(prefix).unwrap_or_default());
-            if granted != Permissions::default() {
-                prefixes.insert(prefix.to_owned(), granted);
-            }
-            if prefixes != key.prefixes(bucket) {
-                key.prefixes.entry(bucket).or_default().set(prefixes, now);
-            }
-            return Ok(());
+        let (mut whole, mut prefixes) = (key.permissions(bucket), key.prefixes(bucket));
+        change(&mut whole, &mut prefixes)?;
+        prefixes.retain(|_, granted| *granted != Permissions::default());
+        if whole != key.permissions(bucket) {
+            key.buckets.entry(bucket).or_default().set(whole, now);
         }
-        let before = key.permissions(bucket);
-        let after = after(before);
-        if after != before {
-            key.buckets.entry(bucket).or_default().set(after, now);
+        if prefixes != key.prefixes(bucket) {
+            key.prefixes.entry(bucket).or_default().set(prefixes, now);
         }
         Ok(())
     };

@@ -4,6 +4,18 @@
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-keys.html>
 pub const KEY_MAX: usize = 1024;
 
+/// The most bytes in the name of an access key or an admin token.
+pub const NAME_MAX: usize = 1024;
+
+/// The most global aliases of a bucket, and the most local ones that it has for one access key.
+pub const ALIASES_MAX: usize = 100;
+
+/// The most prefixes of one bucket for which an access key has permissions.
+pub const GRANTED_PREFIXES_MAX: usize = 1000;
+
+/// The most buckets for which an access key has permissions or local aliases. Each of its requests reads them all.
+pub const BUCKETS_OF_KEY_MAX: usize = 10_000;
+
 /// Whether every character of `text` can stand in an XML 1.0 document.
 pub fn is_representable(text: &str) -> bool {
     // Without branches, many bytes are compared at a time: a listing has hundreds of kilobytes. 0xEF begins the encoding

@@ -22,8 +22,11 @@ use crate::{
     view::View,
 };
 
-/// Version rows per read, of some 300 bytes.
+/// Version rows in the first reads of a search, of some 300 bytes.
 const PAGE: usize = 100;
+
+/// The same once these were all tombstones.
+const LONG_PAGE: usize = 1000;
 
 /// Limits the retries of [`settle`]. Each means that another version was deleted or written at the same time.
 const ROUNDS: usize = 64;
@@ -47,7 +50,10 @@ fn oldest(view: &View, ballot: VersionId) -> Timestamp {
 /// there.
 ///
 /// Of two concurrent deletions, at least one finds what the other has written, because each writes its tombstone before
-/// it reads. If the node fails in between, a queued job does the same.
+/// it reads. If the node fails in between, a queued job does the same: see [`settle_thoroughly`].
+///
+/// Tombstones of versions stay for a day. So that deleting them from the newest on is not quadratic, this reads the newest
+/// rows, and goes on at the current version.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer; [`PeerError::Busy`] if others write too fast.
@@ -56,6 +62,36 @@ pub async fn settle(
     view: &View,
     position: Position,
     row_key: &[u8],
+) -> Result<(), PeerError> {
+    promote_newest(cx, view, position, row_key, Search::FromCurrent).await
+}
+
+/// Like [`settle`], but also finds a version among many deleted ones that are newer than the current one. Only a write
+/// that has failed or lost a race leaves it there.
+///
+/// # Errors
+/// As [`settle`]'s.
+pub async fn settle_thoroughly(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    row_key: &[u8],
+) -> Result<(), PeerError> {
+    promote_newest(cx, view, position, row_key, Search::AllRows).await
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Search {
+    FromCurrent,
+    AllRows,
+}
+
+async fn promote_newest(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    row_key: &[u8],
+    search: Search,
 ) -> Result<(), PeerError> {
     for _ in 0..ROUNDS {
         let current = read(cx, view, position, row_key.to_vec(), false).await?.map(|(row, _)| row);
@@ -69,7 +105,9 @@ pub async fn settle(
             // A write came after all versions. To look for them would take long if many were deleted.
             return Ok(());
         }
-        let newest = newest(cx, view, position, row_key).await?;
+        let resume = current.as_ref().filter(|_| search == Search::FromCurrent && !is_absent);
+        let newest =
+            find_newest(cx, view, position, row_key, resume.map(|row| row.version)).await?;
         let is_live = newest.as_ref().is_some_and(|row| row.content.meta().is_some());
         // A conditional write has followed the deleted version, too, and lost to an earlier round of this loop.
         let later =
@@ -179,8 +217,19 @@ pub async fn newest(
     position: Position,
     row_key: &[u8],
 ) -> Result<Option<ObjectRow>, PeerError> {
-    let first = first(cx, view, position, row_key).await?;
-    Ok(first.into_iter().max_by_key(|row| row.version))
+    find_newest(cx, view, position, row_key, None).await
+}
+
+async fn find_newest(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    row_key: &[u8],
+    resume: Option<VersionId>,
+) -> Result<Option<ObjectRow>, PeerError> {
+    let has_id = |rows: &[ObjectRow]| rows.iter().any(|row| Version::of(row) != Version::Null);
+    let rows = read_versions(cx, view, position, row_key, resume, has_id).await?;
+    Ok(rows.into_iter().max_by_key(|row| row.version))
 }
 
 /// Whether the object has exactly one version with a row of its own, delete markers included.
@@ -193,36 +242,35 @@ pub async fn is_only(
     position: Position,
     row_key: &[u8],
 ) -> Result<bool, PeerError> {
-    Ok(first(cx, view, position, row_key).await?.len() == 1)
+    Ok(read_versions(cx, view, position, row_key, None, |rows| rows.len() > 1).await?.len() == 1)
 }
 
-/// The first two versions in the order of their rows. The null version comes first, whatever its age, and then the newest
-/// one.
-async fn first(
+/// Versions in the order of their rows, until they are enough. The null version comes first, whatever its age, and then
+/// the newest one. After the first page, skips the versions that are newer than `resume`.
+async fn read_versions(
     cx: Cx,
     view: &View,
     position: Position,
     row_key: &[u8],
+    resume: Option<VersionId>,
+    are_enough: impl Fn(&[ObjectRow]) -> bool,
 ) -> Result<Vec<ObjectRow>, PeerError> {
     let mut from = key::versions(row_key);
     let until = key::after_prefix(&from);
-    let mut first = Vec::new();
-    loop {
-        let read = Read::Scan { table: Table::Object, from, until: until.clone(), limit: PAGE };
+    let resume = resume.map(|id| key::version(row_key, Some(id))).unwrap_or_default();
+    let mut versions = Vec::new();
+    for limit in [PAGE, PAGE].into_iter().chain(std::iter::repeat(LONG_PAGE)) {
+        let read = Read::Scan { table: Table::Object, from, until: until.clone(), limit };
         let rows = quorum::read(cx, view, position, read).await?.into_rows();
-        let last = rows.last().map(|(key, _)| key.clone()).filter(|_| rows.len() == PAGE);
-        for (_, value) in rows {
-            let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
-            if row.content != Content::Deleted {
-                first.push(row);
-            }
-            if first.len() == 2 {
-                return Ok(first);
+        for (_, value) in &rows {
+            let row: ObjectRow = table::decode(Table::Object, value).map_err(PeerError::Store)?;
+            versions.extend(Some(row).filter(|row| row.content != Content::Deleted));
+            if are_enough(&versions) {
+                return Ok(versions);
             }
         }
-        match last {
-            Some(last) => from = [&last[..], &[0]].concat(),
-            None => return Ok(first),
-        }
+        let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) else { break };
+        from = [&last[..], &[0]].concat().max(resume.clone());
     }
+    Ok(versions)
 }

@@ -1,6 +1,6 @@
 //! Processes the jobs of the queue that are due, oldest first.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     PAGE, Verdict,
@@ -196,11 +196,29 @@ async fn range(
         }
         reap(cx, view, reaps).await?;
         forget(cx, view, tombstones).await?;
+        let others = remove_repeated_promotions(cx, view, others).await?;
         side_by_side(cx, view, others).await?;
         let Some(next) = page.next else { return Ok(verdict) };
         from = next;
         rest(cx, Work::Owed, began, 1).await;
     }
+}
+
+/// Leaves one promotion for each object. Each deletion of a current version queues one, and each reads all tombstones.
+async fn remove_repeated_promotions(
+    cx: Cx,
+    view: &View,
+    entries: Vec<Entry>,
+) -> Result<Vec<Entry>, PeerError> {
+    let mut objects = BTreeSet::new();
+    let (repeated, others): (Vec<Entry>, _) = entries.into_iter().partition(
+        |(_, job)| matches!(job, QueueItem::Promote { key } if !objects.insert(key.clone())),
+    );
+    if !repeated.is_empty() {
+        let ops = repeated.into_iter().map(|(row_key, _)| remove(Table::Queue, row_key));
+        commit_local(cx, view, ops.collect()).await?;
+    }
+    Ok(others)
 }
 
 /// Deletes unreferenced blocks in one transaction. If a row is damaged, tries each block alone to find it.
@@ -344,7 +362,7 @@ async fn one(cx: Cx, view: &View, row_key: Vec<u8>, mut job: QueueItem) -> Resul
             })
         }
         QueueItem::Promote { key } => {
-            version::settle(cx, view, position(Table::Object, key)?, key).await
+            version::settle_thoroughly(cx, view, position(Table::Object, key)?, key).await
         }
         QueueItem::Collect { .. } => panic!("tombstones are collected by the page"),
         QueueItem::Reap { .. } => panic!("blocks are reaped by the page"),

@@ -106,6 +106,7 @@ pub(crate) async fn get_object_acl(cx: Cx, call: &Call) -> Result<Response, S3Er
 
 pub(crate) async fn put_bucket_acl(cx: Cx, call: &Call) -> Result<Response, S3Error> {
     let (acl, now) = (requested(cx, call).await?, cx.now().wall);
+    let call = &authorize_document(cx, call, acl)?;
     let change = |row: &mut BucketRow| {
         check(row, acl)?;
         row.acl.set(acl, now);
@@ -117,9 +118,20 @@ pub(crate) async fn put_bucket_acl(cx: Cx, call: &Call) -> Result<Response, S3Er
 
 pub(crate) async fn put_object_acl(cx: Cx, call: &Call) -> Result<Response, S3Error> {
     let acl = requested(cx, call).await?;
+    let call = &authorize_document(cx, call, acl)?;
     check(&call.bucket().row, acl)?;
     marks::change(cx, call, None, |marks, now| marks.acl.set(acl, now)).await?;
     Ok(Response::empty(200))
+}
+
+/// Decides about the request again, with the ACL of its document in the header. Conditions of the policy refer to that.
+fn authorize_document(cx: Cx, call: &Call, acl: Acl) -> Result<Call, S3Error> {
+    let mut call = call.clone();
+    if of_header(&call.request)?.is_none() {
+        call.request.replace_header(HEADER, name(acl));
+        call.allowed = call.access(cx).decide()?;
+    }
+    Ok(call)
 }
 
 /// The ACL in the header or in the body of a request.

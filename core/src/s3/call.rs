@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    access::{Access, Allowed},
+    access::{Access, Allowed, policy::STEPS_MAX},
     auth::{self, Verified},
     body::S3BodyDecoder,
     egress::Egress,
@@ -88,7 +88,7 @@ impl Call {
             key: self.request.key.as_deref(),
             op: self.request.op,
             version: self.request.version(),
-            policy: None,
+            steps: STEPS_MAX,
         }
     }
 

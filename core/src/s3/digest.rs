@@ -65,7 +65,7 @@ impl Hasher {
             }
             State::XxHash3(state) => state.digest().to_be_bytes().to_vec(),
         };
-        Checksum { algorithm: self.algorithm, scope: Scope::FullObject, value }
+        Checksum::new(self.algorithm, Scope::FullObject, value)
     }
 }
 
@@ -150,7 +150,7 @@ pub fn full_object<'a>(
         whole = crc_fast::checksum_combine(crc, whole, part, len);
     }
     let value = crc_bytes(algorithm, whole);
-    Some(Checksum { algorithm, scope: Scope::FullObject, value })
+    Some(Checksum::new(algorithm, Scope::FullObject, value))
 }
 
 fn crc_bytes(algorithm: Algorithm, value: u64) -> Vec<u8> {

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The ID of the operator where responses and policies name an access key.
-const ID: &str = "operator";
+pub(super) const ID: &str = "operator";
 
 /// Whether operators can use an operation. They create and delete buckets by calls of the Admin API.
 pub(crate) fn is_for_operators(op: Operation) -> bool {

@@ -23,3 +23,14 @@ impl<K, V: Clone> Recent<K, V> {
         self.0.push_front((key, value));
     }
 }
+
+impl<K: AsRef<[u8]>, V> Recent<K, V> {
+    /// Forgets the oldest results until their arguments have at most this size.
+    pub fn limit_bytes(&mut self, max: usize) {
+        let mut bytes = 0;
+        self.0.retain(|(key, _)| {
+            bytes += key.as_ref().len();
+            bytes <= max
+        });
+    }
+}

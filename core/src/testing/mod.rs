@@ -38,6 +38,7 @@ use crate::{
     web,
 };
 
+pub use admin::Answer;
 pub use ask::{Ask, Reply};
 pub use authority::TestAuthority;
 use body_reader::BodyReader;

@@ -86,3 +86,13 @@ fn many_keys_on_many_nodes_are_deleted_in_one() {
         assert_eq!(get(&mut cluster, 5, &key), Err("404 NoSuchKey".to_owned()));
     }
 }
+
+#[test]
+fn a_short_listing_passes_a_thousand_deleted_keys_in_each_round_trip() {
+    let mut cluster = Cluster::replicated(3);
+    put(&mut cluster, 0, "z", "x");
+    let keys: String = (0..1000).map(|n| format!("<Object><Key>{n}</Key></Object>")).collect();
+    let delete = Ask::new("POST", "/bucket?delete").body(format!("<Delete>{keys}</Delete>"));
+    assert_eq!(cluster.ask(0, delete.digested()).status, 200);
+    assert_eq!(cluster.timed(0, Ask::get("/bucket?max-keys=1")), ("200".to_owned(), 2));
+}

@@ -23,6 +23,9 @@ const WINDOW: usize = 8;
 /// The minimum page size of a replica's answer: after many deletions, a page contains mostly tombstones.
 const PAGE_MIN: usize = 100;
 
+/// The size of further pages if the first one has too few live rows: as large as any client can ask for.
+const PAGE_MAX: usize = 1001;
+
 /// One page of a bucket's listing, over the shards in `list`: live rows and common prefixes, as a read quorum of each
 /// shard has them.
 ///
@@ -85,7 +88,10 @@ async fn several(
         }
         let more = entries.len() > limit;
         match merged.next {
-            Some(next) if !more => asked.from = next,
+            Some(next) if !more => {
+                asked.from = next;
+                asked.limit = page.max(PAGE_MAX);
+            }
             Some(_) | None => {
                 entries.truncate(limit);
                 return Ok(Listing { entries, truncated: more });

@@ -42,6 +42,7 @@ fn a_bucket_has_this_shape() {
         "unfinishedMultipartUploadBytes": 0,
         "quotas": { "maxSize": null, "maxObjects": null },
         "publicRead": { "enabled": false, "prefixes": [] },
+        "publicAccess": { "isPublic": false, "objectAcls": true, "openings": [] },
         "versioning": null,
         "objectLock": false,
         "indexShards": 16,

@@ -49,6 +49,7 @@ fn buckets_are_listed_with_all_their_names() {
         "created": photos["created"],
         "globalAliases": ["photos"],
         "localAliases": [{ "accessKeyId": KEY_ID, "alias": "mine" }],
+        "publicAccess": photos["publicAccess"],
     });
     assert!(list.as_array().is_some_and(|list| list.contains(&line)), "{list}");
     let infos = host.admin("ListBucketsInfo", &Value::Null).ok();

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::buckets::id_of;
 use crate::testing::{
-    Ask, Host,
+    Answer, Ask, Host, KEY_ID,
     cluster::{Cluster, Fate},
 };
 
@@ -87,5 +87,46 @@ fn what_is_taken_at_one_node_is_taken_at_all() {
     cluster.admin(0, "DenyBucketKey", &change(&id, json!({ "write": true }))).ok();
     for at in 0..3 {
         assert_eq!(cluster.ask(at, put()).outcome(), "403 AccessDenied", "at {at}");
+    }
+}
+
+fn change_read(host: &mut Host, call: &str, prefix: Option<&str>) -> Answer {
+    let mut body = change(&id_of(host, "bucket"), json!({ "read": true }));
+    body["prefix"] = json!(prefix);
+    host.admin(call, &body)
+}
+
+#[test]
+fn a_denial_removes_narrower_grants_and_fails_under_a_broader_one() {
+    for (allowed, denied, is_removed) in [
+        (Some("p/"), None, true),
+        (Some("p/a"), Some("p/"), true),
+        (None, Some("p/"), false),
+        (Some("p"), Some("p/"), false),
+    ] {
+        let mut host = Host::new();
+        host.add_key("other", "other secret", false);
+        change_read(&mut host, "AllowBucketKey", allowed).ok();
+        let status = change_read(&mut host, "DenyBucketKey", denied).status;
+        let read = host.ask(Ask::get("/bucket/p/a").key("other", "other secret")).status;
+        assert_eq!(
+            (status, read),
+            if is_removed { (200, 403) } else { (400, 404) },
+            "{allowed:?} {denied:?}"
+        );
+    }
+}
+
+#[test]
+fn a_token_can_read_keys_without_their_secrets() {
+    let mut cluster = Cluster::replicated(1);
+    for (scope, status) in [("GetKeyInfo", 200), ("GetKeyInfoWithoutSecret", 403)] {
+        let token = cluster.admin(0, "CreateAdminToken", &json!({ "scope": [scope] })).ok();
+        let token = token["secretToken"].as_str().expect("a secret");
+        let mut read = |more: &str| {
+            cluster.admin_as(token, &format!("GetKeyInfo?id={KEY_ID}{more}"), &Value::Null)
+        };
+        assert_eq!(read("").ok()["secretAccessKey"], Value::Null);
+        assert_eq!(read("&showSecretKey=true").status, status, "{scope}");
     }
 }

@@ -3,6 +3,7 @@
 //! Pure: the caller reads the file, the environment and the files with secrets.
 
 mod keys;
+mod placeholders;
 mod reader;
 mod reference;
 mod secrets;
@@ -76,6 +77,9 @@ pub struct Checked {
     pub setup: Setup,
     /// Warnings about valid but risky settings.
     pub notes: Vec<String>,
+    /// Values that cannot be meant as they are, such as `${TOKEN}`. They keep a new store from starting. An existing one
+    /// has run with them, and only warns.
+    pub mistakes: Option<Problems>,
 }
 
 /// All errors of a configuration; never empty.
@@ -113,7 +117,12 @@ pub fn read(source: &Source<'_>) -> Result<Checked, Problems> {
     };
     let mut list = reader.problems;
     match setup {
-        Some(setup) if list.is_empty() => Ok(Checked { notes: notes(&setup), setup }),
+        Some(setup) if list.is_empty() => {
+            reader.mistakes.sort();
+            let mistakes = Problems { path: source.path.to_owned(), list: reader.mistakes };
+            let mistakes = Some(mistakes).filter(|mistakes| !mistakes.list.is_empty());
+            Ok(Checked { notes: notes(&setup), setup, mistakes })
+        }
         Some(_) | None => {
             list.sort();
             list.dedup();
@@ -154,8 +163,12 @@ fn setup(reader: &mut Reader<'_>, source: &Source<'_>, top: Table<'_, '_>) -> Op
     if metrics_token.is_some() && metrics_token == admin_token {
         reader.lacks("admin_token and metrics_token are equal, which gives metrics readers full access; use different tokens");
     }
-    let metrics_require_token =
-        admin.and_then(|table| reader.bool(table, "metrics_require_token")).unwrap_or(false);
+    let is_required = admin.and_then(|table| reader.bool(table, "metrics_require_token"));
+    // Metrics stay closed if their token is disabled.
+    let metrics_require_token = is_required.unwrap_or(false)
+        || metrics_token.as_deref().is_some_and(placeholders::is_placeholder);
+    let admin_token = disable_placeholder(reader, "admin_token", admin_token);
+    let metrics_token = disable_placeholder(reader, "metrics_token", metrics_token);
     let console = admin.and_then(|table| reader.bool(table, "console"));
     let rpc = reader.address(top, "rpc_bind_addr");
     let rpc = rpc.map_or_else(|| RPC_ADDRESS.parse().ok(), |rpc| Some(rpc.value));
@@ -373,10 +386,28 @@ fn token(
 ) -> Option<String> {
     let token = secrets.read(reader, admin, key)?;
     // The token must fit into an `Authorization` header, and must be hard to guess.
-    if token.len() < 16 || !token.bytes().all(|b| b.is_ascii_graphic()) {
+    let is_valid = token.len() >= 16 && token.bytes().all(|b| b.is_ascii_graphic());
+    if !is_valid && !placeholders::is_placeholder(&token) {
         reader.lacks(format!("{key} must be at least 16 visible ASCII characters; create one with `openssl rand -hex 32`"));
     }
     Some(token)
+}
+
+/// Anybody could guess a token such as `${TOKEN}`.
+fn disable_placeholder(
+    reader: &mut Reader<'_>,
+    key: &str,
+    token: Option<String>,
+) -> Option<String> {
+    if !token.as_deref().is_some_and(placeholders::is_placeholder) {
+        return token;
+    }
+    let text = format!(
+        "{key} looks like a variable, which is not expanded, so this token is disabled; remove it and set the environment variable MEWS_{}, or write the token itself",
+        key.to_ascii_uppercase()
+    );
+    reader.mistakes.push(Problem { line: None, text });
+    None
 }
 
 /// A path without a trailing slash.
@@ -404,7 +435,10 @@ fn data_dirs(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Vec<DataDir> {
             reader.wrong(line, "data_dir is empty");
             return Vec::new();
         }
-        Ok(path) => return vec![DataDir { path: trimmed(&path), capacity: 1, read_only: false }],
+        Ok(path) => {
+            reader.check_literal("data_dir", &At { line, value: path.clone() });
+            return vec![DataDir { path: trimmed(&path), capacity: 1, read_only: false }];
+        }
         Err(tables) => tables,
     };
     if tables.is_empty() {
@@ -458,6 +492,7 @@ fn data_dir(
 
 fn rpc_public(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Option<String> {
     let At { line, value } = reader.string(top, "rpc_public_addr")?;
+    check_no_scheme(reader, "rpc_public_addr", line, &value);
     match value.parse::<Contact>() {
         Ok(Contact { id: None, address }) => Some(address),
         Ok(Contact { id: Some(_), .. }) | Err(_) => {
@@ -470,12 +505,20 @@ fn rpc_public(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Option<String> {
 fn bootstrap(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Vec<Contact> {
     let mut contacts = Vec::new();
     for At { line, value } in reader.strings(top, "bootstrap_peers") {
+        check_no_scheme(reader, "bootstrap_peers", line, &value);
         match value.parse() {
             Ok(contact) => contacts.push(contact),
             Err(why) => reader.wrong(line, format!("bootstrap_peers: \"{value}\": {why}")),
         }
     }
     contacts
+}
+
+fn check_no_scheme(reader: &mut Reader<'_>, key: &str, line: usize, address: &str) {
+    if let Some((scheme, _)) = address.split_once("://") {
+        let text = format!("{key}: \"{address}\": nodes do not talk HTTP; remove {scheme}://");
+        reader.mistakes.push(Problem { line: Some(line), text });
+    }
 }
 
 /// The proxies in front of this node; `None` without the option.

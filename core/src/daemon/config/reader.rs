@@ -7,7 +7,10 @@ use toml::{
     de::{DeArray, DeTable, DeValue},
 };
 
-use super::keys::{Section, full, unknown};
+use super::{
+    keys::{Section, full, unknown},
+    placeholders,
+};
 use crate::{size, span};
 
 /// An error in the configuration.
@@ -23,6 +26,8 @@ pub struct Problem {
 pub(super) struct Reader<'a> {
     text: &'a str,
     pub problems: Vec<Problem>,
+    /// See [`Checked::mistakes`](super::Checked::mistakes).
+    pub mistakes: Vec<Problem>,
 }
 
 #[derive(Clone, Copy)]
@@ -45,7 +50,7 @@ impl Table<'_, '_> {
 
 impl<'a> Reader<'a> {
     pub fn new(text: &'a str) -> Self {
-        Self { text, problems: Vec::new() }
+        Self { text, problems: Vec::new(), mistakes: Vec::new() }
     }
 
     /// Parses the whole file; `None` if it is not TOML.
@@ -71,6 +76,14 @@ impl<'a> Reader<'a> {
     /// Records a missing key, or an error outside the file.
     pub fn lacks(&mut self, text: impl Into<String>) {
         self.problems.push(Problem { line: None, text: text.into() });
+    }
+
+    /// Records a value that looks as if it should be expanded.
+    pub fn check_literal(&mut self, name: &str, At { line, value }: &At<String>) {
+        if let Some(why) = placeholders::find_mistake(value) {
+            self.mistakes
+                .push(Problem { line: Some(*line), text: format!("{name}: \"{value}\": {why}") });
+        }
     }
 
     /// Wraps a table, and reports unknown keys.
@@ -130,6 +143,13 @@ impl<'a> Reader<'a> {
 
     /// Reads a non-empty text.
     pub fn string(&mut self, table: Table<'_, '_>, key: &str) -> Option<At<String>> {
+        let found = self.secret(table, key)?;
+        self.check_literal(&full(table.section, key), &found);
+        Some(found)
+    }
+
+    /// The same for a text that no message may show.
+    pub fn secret(&mut self, table: Table<'_, '_>, key: &str) -> Option<At<String>> {
         let text = |value: &DeValue<'_>| value.as_str().map(str::to_owned);
         let found = self.value(table, key, "a quoted string", text)?;
         if found.value.is_empty() {
@@ -249,6 +269,7 @@ impl<'a> Reader<'a> {
                 None => self.wrong(line, format!("{} must be {must}", full(table.section, key))),
             }
         }
+        found.iter().for_each(|each| self.check_literal(&full(table.section, key), each));
         found
     }
 

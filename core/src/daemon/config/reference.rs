@@ -15,6 +15,8 @@ start. `mewsd check --config mews.toml` validates a file. Sizes: `\"2T\"` is 2 x
 Secrets can be in this file, in a separate file (`KEY_file`) or in the environment (`MEWS_KEY`, or a file name in `MEWS_KEY_FILE`). The
 environment takes precedence. World-readable files with secrets are rejected.
 
+Values are taken literally: `~` and variables such as `${HOME}` are not expanded. `mewsd check` and a first start refuse them.
+
 `mewsd config-reference` prints this page.
 ";
 

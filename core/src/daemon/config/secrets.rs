@@ -59,7 +59,7 @@ impl Secrets<'_> {
         table: Option<Table<'_, '_>>,
         key: &str,
     ) -> Option<String> {
-        let inline = table.and_then(|table| reader.string(table, key));
+        let inline = table.and_then(|table| reader.secret(table, key));
         let by_file = table.and_then(|table| reader.string(table, &format!("{key}_file")));
         let name = table.map_or_else(|| key.to_owned(), |table| full(table.section, key));
         match (inline, by_file) {

@@ -1,7 +1,9 @@
 //! Reads the webhooks for event notifications.
 
 use super::{
+    Problem,
     keys::WEBHOOK,
+    placeholders,
     reader::{At, Reader, Table},
     secrets::Secrets,
 };
@@ -39,6 +41,12 @@ pub(super) fn read(
         }
         if token.as_ref().is_some_and(|token| !token.bytes().all(|b| matches!(b, b' '..=b'~'))) {
             reader.wrong(line, format!("the token of the webhook {name} must be visible ASCII"));
+        }
+        if token.as_deref().is_some_and(placeholders::is_placeholder) {
+            let text = format!(
+                "the token of the webhook {name} looks like a variable, which is not expanded; use token_file"
+            );
+            reader.mistakes.push(Problem { line: Some(line), text });
         }
         let authorization = token.as_deref().map(authorization);
         match url.value.parse() {

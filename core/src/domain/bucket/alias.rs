@@ -6,7 +6,7 @@ use super::{
     get, some,
 };
 use crate::{
-    domain::{Error, key},
+    domain::{Error, key, limits::ALIASES_MAX},
     effect::PeerError,
     id::BucketId,
     quorum,
@@ -42,10 +42,21 @@ fn seen(row: &BucketRow, name: &str, current: Stamp) -> Stamp {
     row.aliases.get(name).map_or(current, |used| used.at.max(current))
 }
 
+fn check_alias_limit<'a>(names: impl Iterator<Item = &'a str>, new: &str) -> Result<(), Error> {
+    let names: Vec<&str> = names.collect();
+    if names.len() < ALIASES_MAX || names.contains(&new) {
+        return Ok(());
+    }
+    Err(Error::Limit(format!(
+        "a bucket can have at most {ALIASES_MAX} such aliases; remove one first"
+    )))
+}
+
 /// Gives a bucket a global alias. The name has been checked.
 pub async fn add(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
     let (row, now) = (&get(cx, view, id).await?, cx.now().wall);
     let taken = || Err(Error::NameTaken(name.to_owned()));
+    check_alias_limit(row.names(), name)?;
     let gone = || Err(Error::NoSuchBucket(id.to_string()));
     if quorum::is_sole_copy(view) {
         let alias = read_alias(cx, view, name).await?.unwrap_or_default();
@@ -115,6 +126,8 @@ pub async fn add_local(
     if local(cx, view, &key, name).await?.is_some_and(|other| other != id) {
         return taken();
     }
+    check_alias_limit(key.local_names(id), name)?;
+    key::check_bucket_limit(cx, view, &key, Some(id)).await?;
     let before = key.local(name);
     let change = |key: &mut AccessKeyRow| match key.local(name) {
         Some(other) if other != id && Some(other) != before => taken(),

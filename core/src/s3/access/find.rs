@@ -4,7 +4,7 @@ use std::{cell::RefCell, sync::Arc, thread::LocalKey};
 
 use serde::de::DeserializeOwned;
 
-use super::others;
+use super::{others, public::PublicAccess};
 use crate::{
     effect::PeerError,
     id::BucketId,
@@ -25,8 +25,8 @@ const KEY_ID_MAX: usize = 128;
 /// Decoded rows by their encoding. Most requests use the same few keys and buckets.
 type Decoded<R> = RefCell<Recent<Vec<u8>, Arc<R>>>;
 
-/// Longer rows are decoded for each request: remembering them would need too much memory.
-const REMEMBERED_MAX: usize = 4 << 10;
+/// The size of the rows of one table that a thread remembers. A longer row is decoded for each request.
+const REMEMBERED_MAX: usize = 512 << 10;
 
 fn decode<R: DeserializeOwned>(
     recent: &'static LocalKey<Decoded<R>>,
@@ -38,7 +38,10 @@ fn decode<R: DeserializeOwned>(
     }
     let row = Arc::new(table::decode(table, value).map_err(PeerError::Store)?);
     if value.len() <= REMEMBERED_MAX {
-        recent.with_borrow_mut(|rows| rows.add(value.to_vec(), Arc::clone(&row)));
+        recent.with_borrow_mut(|rows| {
+            rows.add(value.to_vec(), Arc::clone(&row));
+            rows.limit_bytes(REMEMBERED_MAX);
+        });
     }
     Ok(row)
 }
@@ -77,12 +80,19 @@ impl Rows {
         table: Table,
         key: Vec<u8>,
     ) -> Result<Option<Vec<u8>>, PeerError> {
-        let keys = vec![(table, key)];
-        let rows = match self {
-            Self::Own => quorum::get_local(cx, view, keys).await?,
-            Self::Confirmed => quorum::confirm(cx, view, keys).await?,
-        };
-        Ok(rows.into_iter().next().flatten())
+        Ok(self.get_all(cx, view, vec![(table, key)]).await?.into_iter().next().flatten())
+    }
+
+    pub(super) async fn get_all(
+        self,
+        cx: Cx,
+        view: &View,
+        keys: Vec<(Table, Vec<u8>)>,
+    ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
+        match self {
+            Self::Own => quorum::get_local(cx, view, keys).await,
+            Self::Confirmed => quorum::confirm(cx, view, keys).await,
+        }
     }
 }
 
@@ -205,8 +215,10 @@ pub async fn website_named(
 
 /// Finds a bucket with public objects or a website by its global alias.
 pub async fn public_named(cx: Cx, view: &View, name: &str) -> Result<Option<Bucket>, PeerError> {
-    let is_public =
-        |bucket: &Bucket| others::is_public(&bucket.row) || others::has_open_website(&bucket.row);
+    let is_public = |bucket: &Bucket| {
+        PublicAccess::of(&bucket.row, &view.config).is_public()
+            || others::has_open_website(&bucket.row)
+    };
     Ok(sought(cx, view, &nobody(), name, is_public).await?.filter(is_public))
 }
 

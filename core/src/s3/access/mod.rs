@@ -1,8 +1,11 @@
 //! Access control: the permission that each operation needs, and AccessDenied for requests without it.
 
 mod find;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod others;
 pub(crate) mod policy;
+pub(crate) mod public;
 
 pub(super) use find::{Rows, check_owner, is_owned_by, known, live_key, resolve, shared};
 pub use find::{bucket_named, public_named, website_named};
@@ -19,12 +22,13 @@ use super::{
 use crate::{
     table::{
         access::{AccessKeyRow, Permissions},
-        object::Tags,
+        object::{Marks, Tags},
+        public::Acl,
     },
     time::Timestamp,
     view::View,
 };
-use policy::{Context, Decision, KnownTags, Policy, action};
+use policy::{Budget, Context, Decision, KnownTags, Policy, action};
 
 /// The permission that an operation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,8 +86,8 @@ pub(super) struct Access<'a> {
     pub(super) op: Operation,
     /// The version that it names.
     pub(super) version: Option<Version>,
-    /// The policy of the bucket, if it is parsed already.
-    pub(super) policy: Option<&'a Policy>,
+    /// The steps that each decision of the policy may take.
+    pub(super) steps: usize,
 }
 
 impl Access<'_> {
@@ -95,7 +99,7 @@ impl Access<'_> {
             return Ok(Allowed::ByObject);
         }
         match self.by_policy(KnownTags::Unread, KnownTags::Unread) {
-            Decision::Deny => Err(self.refused_by_policy()),
+            refusal @ (Decision::Deny | Decision::TooCostly) => Err(describe_refusal(refusal)),
             Decision::Open => Ok(Allowed::ByObject),
             Decision::Allow | Decision::Silent if self.has_permission() => Ok(Allowed::Everything),
             // Whoever may not list the bucket does not learn whether an object exists.
@@ -130,7 +134,7 @@ impl Access<'_> {
         };
         let tags = KnownTags::Read(Some(&stored.row.marks.tags.value));
         match self.by_policy(tags, KnownTags::Read(document)) {
-            Decision::Deny => Err(self.refused_by_policy()),
+            refusal @ (Decision::Deny | Decision::TooCostly) => Err(describe_refusal(refusal)),
             Decision::Allow => Ok(stored),
             Decision::Silent | Decision::Open if allowed == Allowed::Website => Ok(stored),
             Decision::Silent | Decision::Open
@@ -144,21 +148,65 @@ impl Access<'_> {
         }
     }
 
-    /// Decides about one key of DeleteObjects.
+    /// Decides about one key of DeleteObjects. `compares`: the entry has a condition that reveals more than that the
+    /// object exists.
     pub(super) fn check_deletion(
         &self,
         key: &str,
         version: Option<Version>,
+        compares: bool,
     ) -> Result<(), S3Error> {
-        let (op, key) = (Operation::DeleteObject, Some(key.as_bytes()));
-        Access { op, key, version, ..*self }.decide().map(drop)
+        let deletion =
+            Access { op: Operation::DeleteObject, key: Some(key.as_bytes()), version, ..*self };
+        deletion.decide()?;
+        if compares && !deletion.may_read(None) && !deletion.may_list() {
+            return Err(denied("a condition reveals the object, so it needs permission to read."));
+        }
+        Ok(())
+    }
+
+    /// Fails if a change of the ACL or the tags of an object may let others read it, and the sender may not read it
+    /// itself. A policy can allow the change by its own action, and an owner could set such a policy.
+    pub(super) fn check_sharing(&self, before: &Marks, after: &Marks) -> Result<(), S3Error> {
+        let (acl, tags) = (after.acl.value, &before.tags.value);
+        let tags_decide = || {
+            let policy = self.bucket.row.policy.value.as_deref().map(policy::read_stored);
+            policy.is_some_and(|policy| {
+                policy.as_ref().as_ref().is_ok_and(Policy::depends_on_object_tags)
+            })
+        };
+        let may_share = (self.op == Operation::PutObjectAcl && acl != Acl::Private)
+            || (self.op != Operation::PutObjectAcl && tags_decide());
+        let new_tags = KnownTags::Read(Some(&after.tags.value));
+        if !may_share
+            || self.bucket.permissions.owner
+            || self.may_read(Some(tags))
+            || self.by_policy(KnownTags::Read(Some(tags)), new_tags) == Decision::Allow
+        {
+            return Ok(());
+        }
+        Err(denied(
+            "this change can make the object readable, so it needs permission to read it. A key that only writes can set ACL and tags with its upload.",
+        ))
+    }
+
+    /// Whether the sender may read the object with these tags, whatever its ACL is.
+    fn may_read(&self, tags: Option<&Tags>) -> bool {
+        let read = Access { op: Operation::GetObject, ..*self };
+        match read.by_policy(KnownTags::Read(tags), KnownTags::Read(None)) {
+            Decision::Allow => true,
+            Decision::Deny | Decision::TooCostly => false,
+            Decision::Silent | Decision::Open => {
+                read.has_permission() || others::allows(&read) == Some(Allowed::Everything)
+            }
+        }
     }
 
     /// Decides whether a copy may have these tags of its source.
     pub(super) fn check_copied_tags(&self, tags: &Tags) -> Result<(), S3Error> {
         let tagging = Access { op: Operation::PutObjectTagging, ..*self };
         match tagging.by_policy(KnownTags::Read(None), KnownTags::Read(Some(tags))) {
-            Decision::Deny => Err(self.refused_by_policy()),
+            refusal @ (Decision::Deny | Decision::TooCostly) => Err(describe_refusal(refusal)),
             Decision::Allow => Ok(()),
             Decision::Silent | Decision::Open
                 if self.has_permission() || others::allows(self) == Some(Allowed::Everything) =>
@@ -169,42 +217,46 @@ impl Access<'_> {
         }
     }
 
-    /// The policy of the bucket. `None`: it has none.
-    pub(super) fn parsed_policy(&self) -> Option<Result<Policy, String>> {
-        self.bucket.row.policy.value.as_ref().map(|text| Policy::parse(text, |_| true))
+    /// Whether the request names a version that need not be the object itself, as the null version is without
+    /// versioning.
+    fn names_version(&self) -> bool {
+        self.version
+            .is_some_and(|version| version != Version::Null || self.bucket.row.slot().is_some())
     }
 
     fn has_permission(&self) -> bool {
+        let (needs, permissions) = (self.op.needs(), self.collect_permissions());
+        let has_any_prefix =
+            matches!(needs, Needs::Any | Needs::CreateBucket) && !self.bucket.prefixes.is_empty();
         self.sender.is_some()
-            && (self.is_met_by(self.bucket.permissions) || self.is_within_prefix())
+            && (needs.met_by(permissions) || has_any_prefix)
+            && (permissions.read || !self.compares_object())
     }
 
-    fn is_met_by(&self, permissions: Permissions) -> bool {
-        self.op.needs().met_by(permissions)
-            && (!self.compares_object() || Needs::Read.met_by(permissions))
+    /// The permissions for the bucket, and those for each prefix that covers the object or the listing.
+    fn collect_permissions(&self) -> Permissions {
+        let is_listing = others::is_listing(self.op) && self.op == self.request.op;
+        let listed = is_listing.then(|| self.request.query.get("prefix").unwrap_or_default());
+        let text = self.key.or(listed.map(str::as_bytes)).unwrap_or_default();
+        let covering =
+            self.bucket.prefixes.iter().filter(|(prefix, _)| text.starts_with(prefix.as_bytes()));
+        covering.fold(self.bucket.permissions, |all, (_, more)| all.union(*more))
     }
 
-    /// Whether the request is a write with `If-Match`. Its answer reveals the entity tag of the object, so it needs read
+    /// Whether the answer to a write or a deletion reveals the entity tag, size or date of the object. Then it needs read
     /// permission, too.
     fn compares_object(&self) -> bool {
-        let is_write = makes_object(self.op) || self.op == Operation::CompleteMultipartUpload;
-        is_write && self.op == self.request.op && self.request.header("if-match").is_some()
-    }
-
-    /// Whether the key has the permission for the objects with a prefix that the request is about.
-    fn is_within_prefix(&self) -> bool {
-        let (needs, prefixes) = (self.op.needs(), &self.bucket.prefixes);
-        let allows = |text: &[u8]| {
-            prefixes.iter().any(|(prefix, permissions)| {
-                text.starts_with(prefix.as_bytes()) && self.is_met_by(*permissions)
-            })
-        };
-        match self.key {
-            Some(key) => allows(key),
-            None if others::is_listing(self.op) && self.op == self.request.op => {
-                allows(self.request.query.get("prefix").unwrap_or_default().as_bytes())
-            }
-            None => matches!(needs, Needs::Any | Needs::CreateBucket) && !prefixes.is_empty(),
+        let head = &self.request.head;
+        let names_tag = |name| head.all(name).any(|value| value != b"*");
+        if self.op != self.request.op {
+            false
+        } else if self.op == Operation::DeleteObject {
+            names_tag("if-match")
+                || head.get("x-amz-if-match-size").is_some()
+                || head.get("x-amz-if-match-last-modified-time").is_some()
+        } else {
+            (makes_object(self.op) || self.op == Operation::CompleteMultipartUpload)
+                && (head.get("if-match").is_some() || names_tag("if-none-match"))
         }
     }
 
@@ -228,10 +280,12 @@ impl Access<'_> {
     fn by_policy(&self, existing: KnownTags<'_>, document: KnownTags<'_>) -> Decision {
         let decision = self.judge(&self.actions(), existing, document);
         // Without versioning, the null version is the object itself. So a denial for objects counts, too.
-        let is_object = self.version == Some(Version::Null) && self.bucket.row.slot().is_none();
-        let object = Access { version: None, ..*self };
-        if is_object && object.judge(&object.actions(), existing, document) == Decision::Deny {
-            return Decision::Deny;
+        if self.version.is_some() && !self.names_version() {
+            let object = Access { version: None, ..*self };
+            let of_object = object.judge(&object.actions(), existing, document);
+            if matches!(of_object, Decision::Deny | Decision::TooCostly) {
+                return of_object;
+            }
         }
         decision
     }
@@ -243,22 +297,15 @@ impl Access<'_> {
         existing: KnownTags<'_>,
         document: KnownTags<'_>,
     ) -> Decision {
-        if self.bucket.row.policy.value.is_none() {
-            return Decision::Silent;
-        }
+        let Some(text) = &self.bucket.row.policy.value else { return Decision::Silent };
         let is_owner = self.sender.is_some() && self.bucket.permissions.owner;
         if is_owner && is_of_policy(self.op) {
             return Decision::Silent;
         }
-        let parsed;
-        let policy = match (self.policy, self.parsed_policy()) {
-            (Some(policy), _) => policy,
-            (None, None) => return Decision::Silent,
-            (None, Some(Ok(policy))) => {
-                parsed = policy;
-                &parsed
-            }
-            (None, Some(Err(error))) => {
+        let parsed = policy::read_stored(text);
+        let policy = match &*parsed {
+            Ok(policy) => policy,
+            Err(error) => {
                 // Written by a later release. Its owner can still replace it.
                 log::warn!("the policy of bucket {} cannot be read: {error}", self.bucket.id);
                 return Decision::Deny;
@@ -274,6 +321,7 @@ impl Access<'_> {
             sender: self.sender,
             existing,
             document,
+            budget: &Budget::new(self.steps),
         };
         let key = self.key.map(String::from_utf8_lossy);
         let decisions =
@@ -315,10 +363,6 @@ impl Access<'_> {
         actions
     }
 
-    fn refused_by_policy(&self) -> S3Error {
-        denied("the policy of the bucket denies this request.")
-    }
-
     fn refused(&self) -> S3Error {
         if self.sender.is_none() {
             return unsigned();
@@ -328,6 +372,15 @@ impl Access<'_> {
             self.op.name()
         ))
     }
+}
+
+fn describe_refusal(decision: Decision) -> S3Error {
+    if decision == Decision::TooCostly {
+        return denied(
+            "the policy of the bucket takes too many steps for this request. Send shorter headers or fewer keys, or simplify its wildcards.",
+        );
+    }
+    denied("the policy of the bucket denies this request.")
 }
 
 /// Whether the owner of the bucket may run this operation whatever the policy says.
@@ -383,7 +436,7 @@ pub(super) fn check(
         key: request.key.as_deref(),
         op: request.op,
         version: request.version(),
-        policy: None,
+        steps: policy::STEPS_MAX,
     };
     let allowed = access.decide()?;
     if key.is_none() {

@@ -1,7 +1,7 @@
 //! What a bucket and its objects allow to others than the keys with permission: by their ACLs, and by the public prefixes
 //! of the bucket.
 
-use super::{Access, Allowed, policy};
+use super::{Access, Allowed};
 use crate::{
     s3::{
         error::Code,
@@ -36,12 +36,6 @@ fn lets_read(acl: Acl, is_signed: bool) -> bool {
 /// Whether the bucket closes what its public settings would allow.
 pub(in crate::s3) fn is_restricted(row: &BucketRow) -> bool {
     row.public_access_block.value.is_some_and(|block| block.restrict)
-}
-
-/// Whether everybody may read some objects, or list the bucket. Objects with public ACLs do not count.
-pub(super) fn is_public(row: &BucketRow) -> bool {
-    let is_open = row.public_read.value.is_some() || policy::is_public(row) == Some(true);
-    (is_open && !is_restricted(row)) || lets_read(effective(row, row.acl.value), false)
 }
 
 /// Whether the bucket's website is open.
@@ -109,8 +103,10 @@ fn is_write(op: Operation) -> bool {
 /// What a request may do whose sender has no permission for the operation. `None`: nothing.
 pub(super) fn allows(access: &Access<'_>) -> Option<Allowed> {
     let (op, row, is_signed) = (access.op, &access.bucket.row, access.sender.is_some());
+    // The settings of a bucket are about its present objects. A version may have been deleted or replaced on purpose.
+    let is_current = !access.names_version();
     if is_object_read(op) {
-        let public = row.public_read.value.as_ref().filter(|_| !is_restricted(row));
+        let public = row.public_read.value.as_ref().filter(|_| is_current && !is_restricted(row));
         if public.zip(access.key).is_some_and(|(public, key)| public.covers(key)) {
             return Some(Allowed::Everything);
         }
@@ -120,6 +116,7 @@ pub(super) fn allows(access: &Access<'_>) -> Option<Allowed> {
     let locks = |(name, _): &(String, _)| name.starts_with("x-amz-object-lock-");
     let allowed = (is_bucket_read(op) && lets_read(acl, is_signed))
         || (is_write(op)
+            && is_current
             && acl == Acl::PublicReadWrite
             // Nobody may oblige the owner to keep an object.
             && !access.request.head.headers.iter().any(locks));

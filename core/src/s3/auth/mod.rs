@@ -122,7 +122,7 @@ pub fn claim(request: &Request, now: Timestamp, config: &Config) -> Result<Claim
     let mut headers = request.sent_headers().iter().filter(|(name, _)| name == "authorization");
     let authorization = headers.next().map(|(_, value)| &value[..]);
     let presigned = request.query.is_presigned();
-    let version2 = request.query.has("AWSAccessKeyId") && request.query.has("Signature");
+    let version2 = request.query.is_version_2();
     if headers.next().is_some() || (authorization.is_some() && (presigned || version2)) {
         return Err(S3Error::invalid_argument(
             "Authorization",

@@ -55,8 +55,34 @@ pub(super) fn claim(request: &Request, now: Timestamp) -> Result<Claim, S3Error>
         }
         mode => mode.unwrap_or(PayloadMode::Unsigned),
     };
+    check_separators(request)?;
     let (text, signature) = (string_to_sign(request, expires), signature.to_owned());
     Ok(Claim { key_id: key_id.to_owned(), mode, proof: Proof::V2 { text, signature } })
+}
+
+fn is_signed_parameter(name: &str) -> bool {
+    SIGNED.contains(&name) || selects(name)
+}
+
+/// The string to sign does not escape its separators. So the holder of a URL could hide a signed field in the name or
+/// the value of another one.
+fn check_separators(request: &Request) -> Result<(), S3Error> {
+    let hides_field = |(name, value): &(&str, &str)| {
+        if is_signed_parameter(name) {
+            let mut hidden = value.split('&').skip(1);
+            return hidden.any(|pair| is_signed_parameter(pair.split('=').next().unwrap_or(pair)));
+        }
+        let name = name.to_ascii_lowercase();
+        let is_field = name.starts_with("x-amz-") || name.starts_with("content-");
+        is_field && (name.contains([':', '\n']) || value.contains('\n'))
+    };
+    match request.query.iter().find(hides_field) {
+        None => Ok(()),
+        Some((name, _)) => Err(denied(&format!(
+            "The parameter {} contains a separator of Signature Version 2. Remove it, or use Signature Version 4.",
+            name.escape_debug()
+        ))),
+    }
 }
 
 fn denied(message: &str) -> S3Error {
@@ -80,7 +106,7 @@ fn string_to_sign(request: &Request, expires: &str) -> String {
             fields.entry(name.clone()).or_default().push(value);
         }
     }
-    // Checksums in parameters are signed, and otherwise ignored.
+    // The name of the checksum algorithm is signed, and otherwise ignored.
     for (name, value) in request.query.iter() {
         let name = name.to_ascii_lowercase();
         if name.starts_with("x-amz-") {
@@ -99,7 +125,7 @@ fn string_to_sign(request: &Request, expires: &str) -> String {
         text.push('/');
     }
     let mut parameters: Vec<(&str, &str)> =
-        request.query.iter().filter(|(name, _)| SIGNED.contains(name) || selects(name)).collect();
+        request.query.iter().filter(|(name, _)| is_signed_parameter(name)).collect();
     parameters.sort_unstable();
     for (at, (name, value)) in parameters.into_iter().enumerate() {
         text.push(if at == 0 { '?' } else { '&' });

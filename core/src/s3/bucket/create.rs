@@ -9,6 +9,7 @@ use crate::{
         create::{Created, NewBucket, NewSettings, Owner, create},
         name,
     },
+    domain::{self, key, limits::BUCKETS_OF_KEY_MAX},
     id::BucketId,
     quorum,
     s3::{
@@ -47,6 +48,9 @@ pub(crate) async fn create_bucket(cx: Cx, call: &Call) -> Result<Response, S3Err
         return taken(&call.signer().key, bucket_name, Some(mine.id));
     }
     let signer = call.signer();
+    if call.bucket.is_none() {
+        key::check_bucket_limit(cx, &call.view, &signer.key, None).await.map_err(describe_limit)?;
+    }
     let owner =
         Owner { id: &signer.id, key: &signer.key, permissions: Permissions::ALL, alias: None };
     let lock = call.request.header("x-amz-bucket-object-lock-enabled");
@@ -66,6 +70,16 @@ pub(crate) async fn create_bucket(cx: Cx, call: &Call) -> Result<Response, S3Err
             taken(key.as_ref().unwrap_or(&signer.key), bucket_name, owner)
         }
     }
+}
+
+fn describe_limit(error: domain::Error) -> S3Error {
+    if let domain::Error::Peer(error) = error {
+        return error.into();
+    }
+    let message = format!(
+        "An access key can have at most {BUCKETS_OF_KEY_MAX} buckets. Delete some, or use another key."
+    );
+    S3Error::new(Code::TooManyBuckets, message)
 }
 
 fn created(name: &str) -> Response {

@@ -8,8 +8,8 @@ use super::setting;
 use crate::{
     s3::{
         access::{
-            denied,
-            policy::{Policy, SIZE_MAX, is_public},
+            Rows, denied,
+            policy::{Policy, SIZE_MAX, denials, is_public},
         },
         call::{Call, Response},
         error::{Code, S3Error},
@@ -56,6 +56,9 @@ pub(crate) async fn put_bucket_policy(cx: Cx, call: &Call) -> Result<Response, S
              addresses of the proxies in front of them, or an empty list"
                 .to_owned(),
         ));
+    }
+    if let Some(fault) = denials::find_void(cx, &call.view, &policy, Rows::Confirmed).await? {
+        return Err(malformed(fault));
     }
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {

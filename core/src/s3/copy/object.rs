@@ -35,7 +35,7 @@ use crate::{
         },
         quota,
         request::Request,
-        sse::{self, Salt},
+        sse::{self, Opener, Salt},
         tagging,
     },
     store::{Guard, Op, Table},
@@ -174,7 +174,7 @@ async fn checksum(
     call: &Call,
     from: &Target,
     content: &Content,
-    source: &Meta,
+    (source, opener): (&Meta, Option<&Opener>),
 ) -> Result<(Option<Checksum>, Option<Algorithm>), S3Error> {
     let (Some(checksum), Content::Parts(_, parts)) = (&source.checksum, content) else {
         return Ok((whole(source).cloned(), None));
@@ -186,7 +186,9 @@ async fn checksum(
     if !algorithm.allows(scope) {
         return Ok((None, Some(algorithm)));
     }
-    let all = Manifest::new(source, parts).read_all(cx, &call.view, from.position).await?;
+    let mut all = Manifest::new(source, parts).read_all(cx, &call.view, from.position).await?;
+    all.iter_mut()
+        .for_each(|each| each.part.checksum = sse::open_part_checksum(opener, &each.part));
     let combined = parts::checksum(&all, ChecksumKind { algorithm, scope });
     let compute = combined.is_none().then_some(algorithm);
     Ok((combined, compute))
@@ -205,6 +207,7 @@ async fn attempt(
     let meta = stored.row.content.meta().expect("not a tombstone").clone();
     let modified = stored.row.written();
     let opener = sse::to_copy(call, &meta)?;
+    let meta = Meta { checksum: sse::open_checksum(opener.as_ref(), &meta), ..meta };
     conditions::check(
         &call.request.head,
         Current { etag: &meta.etag, modified, now: cx.now().wall },
@@ -233,13 +236,13 @@ async fn attempt(
     if let Some(condition) = &condition {
         condition.foresee(cx, &call.view, target).await?;
     }
-    let recode = Recode { opener, seal };
+    let recode = Recode { opener: opener.clone(), seal };
     let recode = Some(recode).filter(|recode| recode.opener.is_some() || recode.seal.is_some());
     let sse = recode.as_ref().and_then(|recode| recode.seal.as_ref()).map(|seal| seal.stored);
     let salt = meta.sse.map(|sse| sse.salt);
     let (checksum, compute) = match base {
         Some(_) => (whole(&meta).cloned(), None),
-        None => checksum(cx, call, from, &stored.row.content, &meta).await?,
+        None => checksum(cx, call, from, &stored.row.content, (&meta, opener.as_ref())).await?,
     };
     let new = Meta { headers: asked.headers(&meta), checksum, sse, ..meta };
     let compute = asked.to_compute(&new).or(compute.filter(|_| asked.algorithm.is_none()));
@@ -387,7 +390,7 @@ impl Copy<'_> {
         let copied = blocks::copy(cx, view, into, pieces, wanted, Stamp(0), self.recode).await?;
         let new = self.described(new, copied.digests.clone());
         let listed = Data { data: copied.data, block_max: copied.block_max };
-        let content = Content::Blocks(new.clone(), listed);
+        let content = Content::Blocks(self.seal_checksum(&new), listed);
         let ops = vec![blocks::close(position, copied.data)];
         let Ended { result, unused } = self.write(content, None, ops).await;
         if unused {
@@ -402,6 +405,13 @@ impl Copy<'_> {
         let md5 = digests.md5.map(|md5| seal.map_or(md5, |seal| seal.entity_tag(md5)));
         let etag = md5.map_or(new.etag, hex::encode);
         Meta { checksum: digests.checksum.or(new.checksum), etag, ..new }
+    }
+
+    /// The properties of the copy as they are stored.
+    fn seal_checksum(&self, new: &Meta) -> Meta {
+        let seal = self.recode.and_then(|recode| recode.seal.as_ref());
+        let checksum = sse::seal_checksum(&self.call.view, seal, &new.etag, new.checksum.clone());
+        Meta { checksum, ..new.clone() }
     }
 
     async fn inline(
@@ -421,7 +431,8 @@ impl Copy<'_> {
         if let Some(Recode { seal: Some(seal), .. }) = self.recode {
             bytes = seal.seal(&bytes);
         }
-        let ended = self.write(Content::Inline(new.clone()), Some(bytes), Vec::new()).await;
+        let content = Content::Inline(self.seal_checksum(&new));
+        let ended = self.write(content, Some(bytes), Vec::new()).await;
         Ok((ended.result?, new))
     }
 }

@@ -129,8 +129,9 @@ async fn attempt(
             small(cx, call, (upload, number), bytes, wanted, opened.seen, recode.as_ref()).await?
         }
     };
-    let row = upload_part::commit(cx, call, upload, number, &ingested, sse.as_ref()).await?;
-    let checksum = ChecksumXml::of_part(row.checksum.as_ref());
+    let seal = recode.as_ref().and_then(|recode| recode.seal.as_ref());
+    let row = upload_part::commit(cx, call, upload, number, &ingested, seal).await?;
+    let checksum = ChecksumXml::of_part(ingested.summary.checksum.as_ref());
     let response = answer("CopyPartResult", &row.etag, checksum, row.data.stamp().wall())?;
     let response = source::tell(response, from, &stored.row);
     Ok(sse::tell(response, call, sse.as_ref()))

@@ -160,7 +160,7 @@ async fn lines(
         return Ok((Vec::new(), false));
     }
     let after = From::After(key.as_bytes().to_vec());
-    let resumed = resumed(cx, call, key, version).await?;
+    let resumed = resumed(cx, call, asked, key, version).await?;
     let (current_from, versions_from) = match (&resumed, key) {
         (_, "") => (From::Start, From::Start),
         (None, _) => (after.clone(), after),
@@ -187,6 +187,7 @@ async fn lines(
 async fn resumed(
     cx: Cx,
     call: &Call,
+    asked: &ListRequest<'_>,
     key: &str,
     version: &str,
 ) -> Result<Option<Resumed>, S3Error> {
@@ -196,6 +197,11 @@ async fn resumed(
     let version = Version::parse(version).ok_or_else(|| {
         S3Error::invalid_argument("version-id-marker", version, "Invalid version id specified")
     })?;
+    // The permission is for what the prefix and the delimiter show, and the marker can be any key.
+    let is_listed = |rest: &str| asked.delimiter.is_empty() || !rest.contains(asked.delimiter);
+    if key.len() > KEY_MAX || !key.strip_prefix(asked.prefix).is_some_and(is_listed) {
+        return Ok(None);
+    }
     let target = call.bucket().target(key.as_bytes());
     let null = Target { row_key: target.version_key(Version::Null), ..target.clone() };
     let (current, null) = flow::join(

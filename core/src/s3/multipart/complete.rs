@@ -27,7 +27,8 @@ use crate::{
         },
         quota,
         request::Request,
-        sse, xml,
+        sse::{self, Opener},
+        xml,
     },
     store::Guard,
     table::{
@@ -58,21 +59,29 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &Call) -> Result<Res
         return Err(no_such_upload());
     }
     call.open(cx)?;
-    let listed = listed(cx, call).await?;
+    let mut listed = listed(cx, call).await?;
     let condition = Condition::of(call);
     for _ in 0..ROUNDS {
         let (headers, marks, kind, sse) = match row {
             UploadRow::Open(UploadOptions { headers, tags, acl, checksum, lock, sse, .. }) => {
-                sse::check_sent(call, sse.as_ref())?;
                 upload.target = lock::locked(cx, call, upload.target, lock).await?;
                 (headers, MarkValues { tags, acl }, checksum, sse)
             }
             UploadRow::Closed { etag } => return again(cx, call, &upload, etag, &listed).await,
         };
+        let opener = sse::find_sent_key(call, sse.as_ref())?;
         let stored = all_parts(cx, call, &upload).await?;
-        let chosen = parts::chosen(&listed, call.view.config.part_min, |number| {
-            Some(&stored.get(&number)?.0)
-        });
+        let is_encrypted = |(part, _): &(PartRow, _)| {
+            part.checksum.as_ref().is_some_and(|checksum| checksum.is_encrypted)
+        };
+        let lacks_key = opener.is_none() && stored.values().any(is_encrypted);
+        if lacks_key {
+            // The entity tags identify the parts, whose checksums were verified with their upload.
+            listed.iter_mut().for_each(|part| part.checksum = None);
+        }
+        let opened = open_checksums(opener.as_ref(), &stored);
+        let chosen =
+            parts::chosen(&listed, call.view.config.part_min, |number| opened.get(&number));
         let chosen = match chosen {
             Ok(chosen) => chosen,
             Err(error) => {
@@ -84,17 +93,23 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &Call) -> Result<Res
                 continue;
             }
         };
-        let meta = Meta {
+        let mut meta = Meta {
             size: parts::len(&chosen),
             etag: parts::etag(listed.iter().map(|part| &part.etag[..])).ok_or_else(no_md5)?,
             headers,
-            checksum: wanted.check(&chosen, kind)?,
+            checksum: if lacks_key {
+                wanted.check_without_key(&chosen)?
+            } else {
+                wanted.check(&chosen, kind)?
+            },
             sse,
         };
         // The bytes of its parts are counted already.
         quota::check(cx, call, &upload.target, 0).await?;
         let response = Response::xml(200, document(call, &meta, chosen.len())?);
         let response = expiration::tell(response, call, meta.size, &marks.tags, cx.now().wall);
+        let seal = opener.zip(sse).map(|(opener, sse)| opener.to_seal(sse));
+        meta.checksum = sse::seal_checksum(&call.view, seal.as_ref(), &meta.etag, meta.checksum);
         let write = batch(call, &upload, (meta, marks), chosen, &stored);
         let written = match &condition {
             Some(condition) => {
@@ -135,9 +150,13 @@ fn batch(
     call: &Call,
     upload: &Upload,
     (meta, marks): (Meta, MarkValues),
-    chosen: Vec<ManifestPart>,
+    mut chosen: Vec<ManifestPart>,
     stored: &StoredParts,
 ) -> Write {
+    for part in &mut chosen {
+        // As it is stored, which may be encrypted.
+        part.part.checksum.clone_from(&stored[&part.number].0.checksum);
+    }
     let (view, position) = (&call.view, upload.target.position);
     let sole = quorum::is_sole(view, position);
     let mut guards = vec![call.bucket().alive(view, position), upload.alive(view)];
@@ -170,6 +189,14 @@ fn batch(
 
 /// Parts by number: the decoded and the encoded row.
 type StoredParts = BTreeMap<u16, (PartRow, Vec<u8>)>;
+
+fn open_checksums(opener: Option<&Opener>, stored: &StoredParts) -> BTreeMap<u16, PartRow> {
+    let open = |part: &PartRow| PartRow {
+        checksum: sse::open_part_checksum(opener, part),
+        ..part.clone()
+    };
+    stored.iter().map(|(number, (part, _))| (*number, open(part))).collect()
+}
 
 async fn all_parts(cx: Cx, call: &Call, upload: &Upload) -> Result<StoredParts, S3Error> {
     let mut stored = StoredParts::new();
@@ -206,6 +233,8 @@ async fn again(
     };
     event::report(cx, &call.view, &upload.target, &row).await?;
     let meta = row.content.meta().expect("an object");
+    let opener = sse::find_sent_key(call, meta.sse.as_ref())?;
+    let meta = &Meta { checksum: sse::open_checksum(opener.as_ref(), meta), ..meta.clone() };
     let response = Response::xml(200, document(call, meta, listed.len())?);
     let response = version::tell(response, &upload.target, row.version);
     let tags = &row.marks.tags.value;
@@ -244,6 +273,15 @@ impl ExpectedObject {
             }
         }
         Ok(Self { size, checksum, scope })
+    }
+
+    /// Checks parts whose checksums cannot be decrypted. The object gets none.
+    fn check_without_key(&self, parts: &[ManifestPart]) -> Result<Option<Checksum>, S3Error> {
+        if self.checksum.is_some() {
+            let message = "The checksums of the parts are encrypted. Send the x-amz-server-side-encryption-customer-* headers of the upload, too.";
+            return Err(S3Error::new(Code::InvalidRequest, message));
+        }
+        Self { size: self.size, ..Self::default() }.check(parts, None)
     }
 
     /// Checks the parts, and returns the object's checksum.

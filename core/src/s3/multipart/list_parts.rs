@@ -4,14 +4,18 @@ use serde::Serialize;
 
 use super::{ChecksumXml, PersonXml, count, key_text, named, no_such_upload, parts::PARTS_MAX};
 use crate::{
+    checksum::Checksum,
     s3::{
         call::{Call, Response},
         date,
         error::S3Error,
         object::{expiration, meta::class},
-        xml,
+        sse, xml,
     },
-    table::upload::{PartRow, UploadOptions, UploadRow},
+    table::{
+        object::SseKey,
+        upload::{PartRow, UploadOptions, UploadRow},
+    },
     task::Cx,
 };
 
@@ -63,13 +67,13 @@ struct PartXml {
 }
 
 impl PartXml {
-    fn new(number: u16, row: &PartRow) -> Self {
+    fn new(number: u16, row: &PartRow, checksum: Option<Checksum>) -> Self {
         Self {
             number,
             modified: date::iso8601(row.finished().wall()),
             etag: format!("\"{}\"", row.etag),
             size: row.size,
-            checksum: ChecksumXml::of_part(row.checksum.as_ref()),
+            checksum: ChecksumXml::of_part(checksum.as_ref()),
         }
     }
 }
@@ -79,11 +83,16 @@ pub(crate) async fn list_parts(cx: Cx, call: &Call) -> Result<Response, S3Error>
     let max = count(call, "max-parts")?
         .map_or(PAGE_MAX, |max| u16::try_from(max).unwrap_or(PAGE_MAX).min(PAGE_MAX));
     let marker = count(call, "part-number-marker")?.unwrap_or(0);
-    let UploadRow::Open(UploadOptions { headers, checksum, initiator, .. }) =
+    let UploadRow::Open(UploadOptions { headers, checksum, initiator, sse, .. }) =
         upload.row(cx, &call.view).await?
     else {
         return Err(no_such_upload());
     };
+    let opener = sse::find_sent_key(call, sse.as_ref())?;
+    // Parts of earlier releases have checksums that are not encrypted.
+    let lacks_key =
+        opener.is_none() && sse.is_some_and(|sse| matches!(sse.key, SseKey::Customer(_)));
+    let open = |row| sse::open_part_checksum(opener.as_ref(), row).filter(|_| !lacks_key);
     let first = u16::try_from(marker).ok().and_then(|marker| marker.checked_add(1));
     let first = first.filter(|first| *first <= PARTS_MAX && max > 0);
     let mut rows = match first {
@@ -101,7 +110,7 @@ pub(crate) async fn list_parts(cx: Cx, call: &Call) -> Result<Response, S3Error>
         next_marker: rows.last().map_or(0, |(number, ..)| *number),
         max,
         truncated,
-        parts: rows.iter().map(|(number, row, _)| PartXml::new(*number, row)).collect(),
+        parts: rows.iter().map(|(number, row, _)| PartXml::new(*number, row, open(row))).collect(),
         initiator: PersonXml::initiator(call, &initiator),
         owner: PersonXml::owner(call),
         class: class(&headers),

@@ -334,7 +334,7 @@ mod tests {
         );
         let mut stored_with = |value: u8| {
             let (scope, value) = (Scope::FullObject, vec![0, 0, 0, value]);
-            let checksum = Some(Checksum { algorithm: Algorithm::Crc32, scope, value });
+            let checksum = Some(Checksum::new(Algorithm::Crc32, scope, value));
             stored.insert(1, PartRow { checksum, ..row(MD5_A, 1) });
             chosen(std::slice::from_ref(&with), PART_MIN, |number| stored.get(&number))
         };

@@ -10,7 +10,8 @@ use crate::{
         call::{Call, Response},
         error::S3Error,
         object::{put, row},
-        quota, sse,
+        quota,
+        sse::{self, Seal},
     },
     store::{Guard, Op, Outcome},
     table::{
@@ -32,7 +33,7 @@ pub(crate) async fn upload_part(cx: Cx, call: &Call) -> Result<Response, S3Error
     let seal = sse::of_part(cx, call, sse.as_ref())?;
     // The completion needs this checksum, even if the client does not send it.
     call.open_data(cx, seal.as_ref(), kind.map(|kind| kind.algorithm))?;
-    let sse = seal.map(|seal| seal.stored);
+    let sse = seal.as_ref().map(|seal| seal.stored);
     let view = &call.view;
     let first = cx.pull(view.config.block_size, view.config.inline_max).await?;
     let (position, part) = (upload.target.position, upload.part(number));
@@ -43,10 +44,10 @@ pub(crate) async fn upload_part(cx: Cx, call: &Call) -> Result<Response, S3Error
         block_writer::discard(cx, view, position, &ingested).await;
         return Err(error);
     }
-    let row = commit(cx, call, &upload, number, &ingested, sse.as_ref()).await?;
+    let row = commit(cx, call, &upload, number, &ingested, seal.as_ref()).await?;
     let response = Response::empty(200).header("etag", format!("\"{}\"", row.etag));
     let response = sse::tell(response, call, sse.as_ref());
-    Ok(match &row.checksum {
+    Ok(match &ingested.summary.checksum {
         Some(checksum) => response.header(checksum.algorithm.header(), checksum.text(None)),
         None => response,
     })
@@ -104,15 +105,16 @@ pub(crate) async fn commit(
     upload: &Upload,
     number: u16,
     ingested: &Ingested,
-    sse: Option<&Sse>,
+    seal: Option<&Seal>,
 ) -> Result<PartRow, S3Error> {
+    let etag = hex::encode(ingested.summary.md5);
     let row = PartRow {
         data: ingested.data,
         size: ingested.summary.len,
         block_max: ingested.block_max,
-        etag: hex::encode(ingested.summary.md5),
-        checksum: ingested.summary.checksum.clone(),
-        salt: sse.map(|sse| sse.salt),
+        checksum: sse::seal_checksum(&call.view, seal, &etag, ingested.summary.checksum.clone()),
+        etag,
+        salt: seal.map(|seal| seal.stored.salt),
         // The data is later than the part that it replaces.
         finished: Some(Stamp::past(cx.now().wall, ingested.data.stamp())),
     };

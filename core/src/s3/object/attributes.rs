@@ -17,7 +17,8 @@ use crate::{
             meta::class,
             version,
         },
-        sse, xml,
+        sse::{self, Opener},
+        xml,
     },
     table::{
         object::Content,
@@ -75,7 +76,7 @@ pub(crate) async fn get_object_attributes(cx: Cx, call: &Call) -> Result<Respons
     let stored = get::current(cx, call, &target, false).await?;
     let content = &stored.row.content;
     let meta = content.meta().expect("not a tombstone");
-    sse::to_read(call, meta)?;
+    let opener = sse::to_read(call, meta)?;
     let modified = stored.row.written();
     let current = Current { etag: &meta.etag, modified, now: cx.now().wall };
     match conditions::evaluate(&call.request.head, conditions::OBJECT, current) {
@@ -88,16 +89,17 @@ pub(crate) async fn get_object_attributes(cx: Cx, call: &Call) -> Result<Respons
         Content::Deleted | Content::Marker | Content::Inline(_) | Content::Blocks(..) => None,
     };
     let object_parts = match parts {
-        Some(parts) if wants("ObjectParts") => {
-            Some(page_of_parts(cx, call, &target, &Manifest::new(meta, parts)).await?)
-        }
+        Some(parts) if wants("ObjectParts") => Some(
+            page_of_parts(cx, call, &target, &Manifest::new(meta, parts), opener.as_ref()).await?,
+        ),
         Some(_) | None => None,
     };
-    let checksum = meta.checksum.as_ref().filter(|_| wants("Checksum"));
+    let checksum = sse::open_checksum(opener.as_ref(), meta).filter(|_| wants("Checksum"));
     let document = AttributesXml {
         etag: wants("ETag").then(|| meta.etag.clone()),
-        checksum: checksum
-            .map(|checksum| ChecksumXml::of_object(Some(checksum), parts.map(|parts| parts.count))),
+        checksum: checksum.map(|checksum| {
+            ChecksumXml::of_object(Some(&checksum), parts.map(|parts| parts.count))
+        }),
         object_parts,
         storage_class: wants("StorageClass").then(|| class(&meta.headers)),
         object_size: wants("ObjectSize").then_some(meta.size),
@@ -128,6 +130,7 @@ async fn page_of_parts(
     call: &Call,
     target: &Target,
     manifest: &Manifest,
+    opener: Option<&Opener>,
 ) -> Result<PartsElement, S3Error> {
     let parts = &manifest.parts;
     let max_parts = number(call, "x-amz-max-parts", MAX_PARTS)?.min(MAX_PARTS);
@@ -150,7 +153,7 @@ async fn page_of_parts(
         let rows = manifest.read_page(cx, &call.view, target.position, page).await?;
         for part in rows.iter().skip(at).take(usize::from(end - number)) {
             number += 1;
-            element.parts.push(part_element(number, part));
+            element.parts.push(part_element(number, part, opener));
         }
         if rows.len() <= at {
             break;
@@ -161,11 +164,11 @@ async fn page_of_parts(
     Ok(element)
 }
 
-fn part_element(part_number: u16, part: &ManifestPart) -> PartElement {
+fn part_element(part_number: u16, part: &ManifestPart, opener: Option<&Opener>) -> PartElement {
     PartElement {
         part_number,
         size: part.part.size,
-        checksum: ChecksumXml::of_part(part.part.checksum.as_ref()),
+        checksum: ChecksumXml::of_part(sse::open_part_checksum(opener, &part.part).as_ref()),
     }
 }
 

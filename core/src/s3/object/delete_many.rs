@@ -13,7 +13,7 @@ use crate::{
     id::{Position, VersionId},
     quorum::{self, Last},
     s3::{
-        access::{Access, Allowed},
+        access::{Access, Allowed, policy::STEPS_MAX},
         call::{Call, Response, Target, Version},
         error::{Code, S3Error},
         event, moving,
@@ -237,25 +237,32 @@ fn wrong_number() -> S3Error {
     xml::malformed("it must name 1 to 1000 objects")
 }
 
-/// Keys that are checked by the policy of the bucket until the thread is yielded: some milliseconds.
-const CHECKED: usize = 50;
+/// The steps of the bucket's policy for all keys together, in those of single requests.
+const STEPS_IN_ALL: usize = 32;
+
+/// The steps after which the thread is yielded.
+const STEPS_AT_A_TIME: usize = 2 * STEPS_MAX;
 
 async fn refusals(cx: Cx, call: &Call, objects: &[Object]) -> Vec<Option<S3Error>> {
-    let access = call.access(cx);
-    let policy = access.parsed_policy().and_then(Result::ok);
-    let access = Access { policy: policy.as_ref(), ..access };
+    let steps = STEPS_MAX.min(STEPS_MAX * STEPS_IN_ALL / objects.len());
+    let access = Access { steps, ..call.access(cx) };
+    let is_divided = call.allowed == Allowed::ByObject;
     let mut refusals = Vec::with_capacity(objects.len());
-    for (at, object) in objects.iter().enumerate() {
-        if call.allowed == Allowed::ByObject && at % CHECKED == CHECKED - 1 {
+    for some in objects.chunks(STEPS_AT_A_TIME / steps) {
+        if is_divided && !refusals.is_empty() {
             // A task can only yield its thread by sleeping.
             cx.sleep(Duration::from_nanos(1), Reason("checking many keys")).await;
         }
-        let by_policy = || {
+        refusals.extend(some.iter().map(|object| {
             let version = object.version_id.as_deref().and_then(Version::parse);
-            access.check_deletion(&object.key, version).err()
-        };
-        let is_open = call.allowed == Allowed::ByObject;
-        refusals.push(refusal(object).or_else(|| if is_open { by_policy() } else { None }));
+            let compares = object.etag.as_deref().is_some_and(|etag| etag != "*")
+                || object.size.is_some()
+                || object.last_modified_time.is_some();
+            refusal(object).or_else(|| {
+                let needs_check = is_divided || version.is_some() || compares;
+                needs_check.then(|| access.check_deletion(&object.key, version, compares).err())?
+            })
+        }));
     }
     refusals
 }

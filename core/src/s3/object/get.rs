@@ -137,7 +137,13 @@ async fn answer(
     if tags > 0 && call.signer.is_some() && call.access(cx).may_see("GetObjectTagging") {
         head = head.header("x-amz-tagging-count", tags.to_string());
     }
-    head = tell_parts_and_checksum(head, call, &stored.row.content, meta, &selection);
+    head = tell_parts_and_checksum(
+        head,
+        call,
+        &stored.row.content,
+        (meta, opener.as_ref()),
+        &selection,
+    );
     let body = if payload {
         body(cx, call, target, &stored, (meta, opener), selection.range).await?
     } else {
@@ -187,7 +193,7 @@ fn tell_parts_and_checksum(
     mut head: ResponseHead,
     call: &Call,
     content: &Content,
-    meta: &Meta,
+    (meta, opener): (&Meta, Option<&Opener>),
     selection: &Selection,
 ) -> ResponseHead {
     let count = match content {
@@ -202,7 +208,7 @@ fn tell_parts_and_checksum(
         return head;
     }
     match &selection.part {
-        Some(AskedPart::Of(part)) => match &part.part.checksum {
+        Some(AskedPart::Of(part)) => match sse::open_part_checksum(opener, &part.part) {
             // The checksum of a part covers exactly its bytes, but the type is that of the object.
             Some(checksum) => {
                 let scope = meta.checksum.as_ref().map_or(checksum.scope, |whole| whole.scope);
@@ -211,7 +217,7 @@ fn tell_parts_and_checksum(
             }
             None => head,
         },
-        Some(AskedPart::Whole) | None => match &meta.checksum {
+        Some(AskedPart::Whole) | None => match &sse::open_checksum(opener, meta) {
             // The checksum covers the whole object, so responses with a range omit it.
             Some(checksum) if selection.part.is_some() || !selection.partial => {
                 meta::checksum(head, checksum, count)

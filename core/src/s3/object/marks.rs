@@ -42,6 +42,7 @@ pub(crate) async fn change(
     }
     let mut marks = stored.row.marks.clone();
     change(&mut marks, cx.now().wall);
+    call.access(cx).check_sharing(&stored.row.marks, &marks)?;
     // The row that keeps the version may be locked. It only takes marks from a row with a lock.
     let is_locked = call.bucket().row.lock.value.is_some() && stored.row.slot == Some(Slot::Id);
     let lock = stored.row.lock.or(is_locked.then(Lock::default));

@@ -12,9 +12,10 @@ use crate::{
         date,
         error::{Code, S3Error},
         request::Request,
+        sse::Seal,
         tagging,
     },
-    table::object::{MarkValues, Meta, Sse},
+    table::object::{MarkValues, Meta},
     time::Timestamp,
 };
 
@@ -111,14 +112,14 @@ pub struct Options {
     pub headers: Vec<(String, ByteBuf)>,
     pub marks: MarkValues,
     /// Set once the data is encrypted.
-    pub sse: Option<Sse>,
+    pub(crate) seal: Option<Seal>,
 }
 
 impl Options {
     pub fn of(call: &Call) -> Result<Self, S3Error> {
         let headers = stored_headers(&call.request)?;
         let (tags, acl) = (tagging::of_header(&call.request)?, acl::of_new_object(call)?);
-        Ok(Self { headers, marks: MarkValues { tags, acl }, sse: None })
+        Ok(Self { headers, marks: MarkValues { tags, acl }, seal: None })
     }
 }
 

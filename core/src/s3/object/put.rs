@@ -21,12 +21,14 @@ use crate::{
             row::{self, Write, Written},
             version,
         },
-        quota, sse,
+        quota,
+        sse::{self, Seal},
     },
     store::Guard,
-    table::object::{Content, Data, Meta, Sse},
+    table::object::{Content, Data, Meta},
     task::Cx,
     time::Stamp,
+    view::View,
 };
 
 /// The maximum size of one PUT: 5 GiB. <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
@@ -50,8 +52,10 @@ pub(crate) async fn put_object(cx: Cx, call: &Call) -> Result<Response, S3Error>
         condition.foresee(cx, view, &target).await?;
     }
     quota::check(cx, call, &target, len).await?;
-    let sse = open(cx, call)?;
-    let options = Options { sse, ..options };
+    let seal = sse::of_new(cx, call)?;
+    call.open_data(cx, seal.as_ref(), None)?;
+    let sse = seal.as_ref().map(|seal| seal.stored);
+    let options = Options { seal, ..options };
     let pulled = cx.pull(view.config.block_size, view.config.inline_max).await?;
     if let Some(summary) = &pulled.end {
         check_form(call, summary.len)?;
@@ -67,7 +71,7 @@ pub(crate) async fn put_object(cx: Cx, call: &Call) -> Result<Response, S3Error>
     };
     let (written, summary) = match (bytes, pulled.end) {
         (Some(bytes), Some(summary)) => {
-            let write = inline(bytes, options, &summary, guards);
+            let write = inline(view, bytes, options, &summary, guards);
             let written = match &condition {
                 Some(condition) => {
                     Box::pin(conditional::write(cx, call, &target, condition, write)).await.result
@@ -100,13 +104,6 @@ pub(crate) async fn put_object(cx: Cx, call: &Call) -> Result<Response, S3Error>
         }
         Written::Refused(_) => Err(access::no_such_bucket(&call.bucket().name)),
     }
-}
-
-/// Begins to read the body. Returns how it is encrypted.
-fn open(cx: Cx, call: &Call) -> Result<Option<Sse>, S3Error> {
-    let seal = sse::of_new(cx, call)?;
-    call.open_data(cx, seal.as_ref(), None)?;
-    Ok(seal.map(|seal| seal.stored))
 }
 
 /// Checks the length of an object whose blocks are stored.
@@ -146,7 +143,7 @@ async fn put_blocks(
     };
     let summary = data.summary.clone();
     let listed = Data { data: data.data, block_max: data.block_max };
-    let content = Content::Blocks(meta_of(options.headers, options.sse, &summary), listed);
+    let content = Content::Blocks(meta_of(view, options.headers, options.seal, &summary), listed);
     let (marks, ops, manifest) = (options.marks, Vec::new(), Vec::new());
     let write = Write { content, marks, inline: None, guards, ops, manifest, request: None };
     let Ended { result, unused } = match condition {
@@ -183,7 +180,10 @@ async fn put_blocks_if(
         blocks.discard().await;
         return Err(error);
     }
-    let content = Content::Blocks(meta_of(options.headers, options.sse, &summary), blocks.listed());
+    let content = Content::Blocks(
+        meta_of(&call.view, options.headers, options.seal, &summary),
+        blocks.listed(),
+    );
     let (marks, ops, manifest) = (options.marks, Vec::new(), Vec::new());
     let write = Write { content, marks, inline: None, guards, ops, manifest, request: None };
     let Ended { result, unused } =
@@ -226,22 +226,25 @@ pub(crate) fn check_length(call: &Call) -> Result<u64, S3Error> {
 }
 
 fn meta_of(
+    view: &View,
     headers: Vec<(String, serde_bytes::ByteBuf)>,
-    sse: Option<Sse>,
+    seal: Option<Seal>,
     summary: &Summary,
 ) -> Meta {
-    Meta {
-        size: summary.len,
-        etag: hexadecimal(&summary.md5),
-        headers,
-        checksum: summary.checksum.clone(),
-        sse,
-    }
+    let etag = hexadecimal(&summary.md5);
+    let checksum = sse::seal_checksum(view, seal.as_ref(), &etag, summary.checksum.clone());
+    Meta { size: summary.len, etag, headers, checksum, sse: seal.map(|seal| seal.stored) }
 }
 
-fn inline(bytes: Bytes, options: Options, summary: &Summary, guards: Vec<Guard>) -> Write {
+fn inline(
+    view: &View,
+    bytes: Bytes,
+    options: Options,
+    summary: &Summary,
+    guards: Vec<Guard>,
+) -> Write {
     Write {
-        content: Content::Inline(meta_of(options.headers, options.sse, summary)),
+        content: Content::Inline(meta_of(view, options.headers, options.seal, summary)),
         marks: options.marks,
         inline: Some(bytes),
         guards,

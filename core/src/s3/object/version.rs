@@ -62,7 +62,7 @@ pub(crate) async fn missing(
 ) -> Result<S3Error, S3Error> {
     let Some(version) = target.version else {
         let no_such_key = no_such_key(target);
-        if target.slot.is_none() {
+        if target.slot.is_none() || stored.as_ref().is_some_and(|stored| stored.row.leaves_none()) {
             return Ok(no_such_key);
         }
         // The object row does not keep a delete marker for long.

@@ -4,6 +4,8 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/RESTObjectPOST.html>
 
 mod form;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod policy;
 
 use core::ops::RangeInclusive;

@@ -52,7 +52,14 @@ pub(super) fn check(
         let (holds, shown) = match condition {
             Condition::Equals(name, wanted) => (value(name) == wanted, format!("eq ${name}")),
             Condition::StartsWith(name, prefix) => {
-                (value(name).starts_with(prefix), format!("starts-with ${name}"))
+                let holds = match name.as_str() {
+                    // Browsers use the last type of a list.
+                    "content-type" => {
+                        value(name).split(',').all(|kind| kind.trim_start().starts_with(prefix))
+                    }
+                    _ => value(name).starts_with(prefix),
+                };
+                (holds, format!("starts-with ${name}"))
             }
             Condition::Length(range) => {
                 let (low, high) = lengths.map_or((0, u64::MAX), RangeInclusive::into_inner);

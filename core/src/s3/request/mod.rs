@@ -8,6 +8,8 @@ mod route;
 #[cfg(test)]
 mod tests;
 
+#[cfg(test)]
+pub(super) use operation::list_routes;
 pub use operation::{Operation, operations};
 pub use query::Query;
 pub(super) use query::is_auth;
@@ -100,6 +102,13 @@ impl Request {
     /// Removes the range and the conditions of the request.
     pub(crate) fn unconditional(&mut self) {
         self.head.headers.retain(|(name, _)| name != "range" && !name.starts_with("if-"));
+        self.sent = self.head.headers.len();
+    }
+
+    /// Sets a field of a request whose signature is verified.
+    pub(super) fn replace_header(&mut self, name: &str, value: &'static str) {
+        self.head.headers.retain(|(each, _)| each != name);
+        self.head.headers.push((name.to_owned(), Bytes::from_static(value.as_bytes())));
         self.sent = self.head.headers.len();
     }
 
@@ -203,21 +212,22 @@ pub fn bucket_of_host(host: &str, config: &Config) -> Option<String> {
 /// Appends the `x-amz-*` parameters of a presigned URL to the header fields. Signers move them there, because a browser
 /// that follows the URL sends no such headers. The signature covers them like the rest of the URL.
 ///
-/// Checksums are excepted: signers add that of an empty body to URLs whose body they do not know, and AWS ignores it.
+/// With Signature V4, checksums are excepted: signers add that of an empty body to URLs whose body they do not know, and
+/// AWS ignores it. Signature V2 does not tell a header from a parameter, so all that it signs must count in both places.
 fn hoist(head: &mut RequestHead, query: &Query) {
-    // Signature Version 2 also covers these two, and its signers move them, too.
-    let is_version_2 = query.has("Signature");
+    let is_version_2 = query.is_version_2();
     if !query.is_presigned() && !is_version_2 {
         return;
     }
     let sent = head.headers.len();
     for (name, value) in query.iter() {
         let name = name.to_ascii_lowercase();
-        let is_field = (name.starts_with("x-amz-")
-            && !is_auth(&name)
-            && Algorithm::from_header(&name).is_none()
-            && name != "x-amz-sdk-checksum-algorithm")
-            || (is_version_2 && matches!(name.as_str(), "content-md5" | "content-type"));
+        let is_field = match name.as_str() {
+            "x-amz-sdk-checksum-algorithm" => false,
+            "content-md5" | "content-type" => is_version_2,
+            name if is_auth(name) || Algorithm::from_header(name).is_some() => is_version_2,
+            name => name.starts_with("x-amz-"),
+        };
         if is_field && !head.headers[..sent].iter().any(|(each, _)| *each == name) {
             let value = Bytes::copy_from_slice(value.trim().as_bytes());
             head.headers.push((name, value));

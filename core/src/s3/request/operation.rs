@@ -26,6 +26,15 @@ pub fn operations() -> impl Iterator<Item = Operation> {
     ROUTES.iter().map(|route| route.operation)
 }
 
+/// For each supported operation: its method, whether it is about an object, and its parameter.
+#[cfg(test)]
+pub(in crate::s3) fn list_routes()
+-> impl Iterator<Item = (&'static str, bool, Option<&'static str>)> {
+    let routes =
+        ROUTES.iter().filter(|route| !matches!(route.operation, Operation::Unsupported { .. }));
+    routes.map(|route| (route.method, route.resource == Resource::Object, route.parameter))
+}
+
 macro_rules! operations {
     (
         supported { $($name:ident $on:ident $method:ident $parameter:tt $needs:ident $($document_max:ident)?;)* }

@@ -53,6 +53,11 @@ impl Query {
         self.iter().find(|(each, _)| each.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     }
 
+    /// Whether the query contains a Signature V2.
+    pub(crate) fn is_version_2(&self) -> bool {
+        self.has("AWSAccessKeyId") && self.has("Signature")
+    }
+
     /// Whether the query contains a Signature V4.
     pub fn is_presigned(&self) -> bool {
         self.get_any_case("x-amz-algorithm").is_some()

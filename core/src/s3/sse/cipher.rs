@@ -40,6 +40,12 @@ impl Secret {
         Cipher(Ctr128BE::<Aes256>::new(&self.derive(b"data", salt).into(), &[0; 16].into()))
     }
 
+    /// For the checksum of data with this salt and entity tag. All completions of an upload have one salt.
+    pub(in crate::s3) fn checksum_cipher(&self, salt: &Salt, etag: &str) -> Cipher {
+        let key = self.derive(b"checksum", &[salt, etag.as_bytes()].concat());
+        Cipher(Ctr128BE::<Aes256>::new(&key.into(), &[0; 16].into()))
+    }
+
     fn derive(&self, purpose: &[u8], input: &[u8]) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         let tag = hmac::sign(&key, &[purpose, b"\0", input].concat());

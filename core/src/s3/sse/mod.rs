@@ -3,14 +3,17 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/serv-side-encryption.html>
 
+mod checksum;
 mod cipher;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{Bytes, BytesMut};
 
+pub(super) use checksum::{open_checksum, open_part_checksum, seal_checksum};
 pub(super) use cipher::{Cipher, Salt, Secret};
 
 use super::{
+    access::policy::{self, Policy},
     call::{Bucket, Call, Response},
     digest,
     egress::Piece,
@@ -83,6 +86,11 @@ impl Seal {
 pub(crate) struct Opener(Secret);
 
 impl Opener {
+    /// The encryption of the object that an upload with this key becomes.
+    pub(super) fn to_seal(&self, upload: Sse) -> Seal {
+        Seal { stored: upload, secret: self.0.clone() }
+    }
+
     /// Decrypts bytes that begin at this offset in their data.
     pub(super) fn open(&self, salt: &Salt, offset: u64, bytes: &Bytes) -> Bytes {
         let mut bytes = BytesMut::from(&bytes[..]);
@@ -114,7 +122,10 @@ pub(super) async fn has_sealed_upload(
         Operation::UploadPart | Operation::UploadPartCopy | Operation::CompleteMultipartUpload
     );
     let bucket = bucket.filter(|bucket| {
-        is_step && bucket.row.policy.value.as_ref().is_some_and(|text| text.contains(HEADER))
+        let policy =
+            bucket.row.policy.value.as_deref().filter(|_| is_step).map(policy::read_stored);
+        policy
+            .is_some_and(|policy| policy.as_ref().as_ref().is_ok_and(Policy::depends_on_encryption))
     });
     let id = request.query.get("uploadId").and_then(VersionId::from_hex);
     let (Some(bucket), Some(key), Some(id)) = (bucket, &request.key, id) else { return Ok(false) };
@@ -203,8 +214,7 @@ pub(super) fn of_part(cx: Cx, call: &Call, upload: Option<&Sse>) -> Result<Optio
             }
         };
     };
-    let Opener(secret) = opener(call, upload, CUSTOMER)?;
-    Ok(Some(Seal { stored: *upload, secret }.again(cx)))
+    Ok(Some(opener(call, upload, CUSTOMER)?.to_seal(*upload).again(cx)))
 }
 
 /// What decrypts an object for this request. `None`: it is not encrypted. Fails if the request lacks the key, or has
@@ -213,15 +223,15 @@ pub(super) fn to_read(call: &Call, meta: &Meta) -> Result<Option<Opener>, S3Erro
     to_open(call, meta.sse.as_ref(), CUSTOMER)
 }
 
-/// Checks the key for the completion of an upload, which does not need one.
-pub(super) fn check_sent(call: &Call, upload: Option<&Sse>) -> Result<(), S3Error> {
+/// The client's key in a request that completes or lists an upload, if any. Only the checksums need it.
+pub(super) fn find_sent_key(call: &Call, upload: Option<&Sse>) -> Result<Option<Opener>, S3Error> {
     match customer_key(&call.request, CUSTOMER)? {
-        Some(_) => to_open(call, upload, CUSTOMER).map(drop),
-        None => Ok(()),
+        Some(_) => to_open(call, upload, CUSTOMER),
+        None => Ok(None),
     }
 }
 
-/// The same for the source of a copy.
+/// Like [`to_read`], for the source of a copy.
 pub(super) fn to_copy(call: &Call, meta: &Meta) -> Result<Option<Opener>, S3Error> {
     to_open(call, meta.sse.as_ref(), OF_SOURCE)
 }
@@ -349,6 +359,7 @@ pub(super) fn accepts(op: Operation, name: &str) -> bool {
                 | Operation::GetObjectAttributes
                 | Operation::UploadPart
                 | Operation::CompleteMultipartUpload
+                | Operation::ListParts
         );
     let is_key = |prefix| {
         name.strip_prefix(prefix).is_some_and(|end| ["algorithm", "key", "key-md5"].contains(&end))

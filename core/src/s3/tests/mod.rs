@@ -2,9 +2,11 @@
 
 mod access;
 mod acl;
+mod authority;
 mod buckets;
 mod copy;
 mod cors;
+mod cost;
 mod delete;
 mod get;
 mod levels;
@@ -18,6 +20,7 @@ mod post;
 mod put;
 mod quotas;
 mod race;
+mod rules;
 mod size;
 mod sse;
 mod tagging;

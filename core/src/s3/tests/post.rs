@@ -188,3 +188,63 @@ fn a_url_can_be_signed_with_version_2() {
     let refused = url("GET", "/bucket/a%20b", "/bucket/a%20b", "");
     assert_eq!(host.ask(refused).outcome(), "400 InvalidRequest");
 }
+
+#[test]
+fn each_type_of_a_list_must_meet_the_condition() {
+    let mut host = Host::new();
+    let policy = policy(r#", ["starts-with", "$Content-Type", "image/"]"#);
+    let mut post = |types: &[&str]| {
+        let fields: Vec<_> =
+            types.iter().map(|kind| ("Content-Type", *kind)).chain([("key", "in/k")]).collect();
+        host.ask(signed(&policy, &fields, b"x")).outcome()
+    };
+    assert_eq!(post(&["image/png, image/gif"]), "204");
+    assert_eq!(post(&["image/png,text/html"]), DENIED);
+    assert_eq!(post(&["image/png", "text/html"]), DENIED);
+}
+
+/// A URL of Signature V2 with this query, whose signer has signed these fields and parameters.
+fn presign(method: &str, query: &str, fields: &str, parameters: &str) -> Ask {
+    let text = format!("{method}\n\n\n1900000000\n{fields}/bucket/k{parameters}");
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, SECRET.as_bytes());
+    let signature = STANDARD.encode(hmac::sign(&key, text.as_bytes())).replace('+', "%2B");
+    let target = format!(
+        "/bucket/k?AWSAccessKeyId={KEY_ID}&Expires=1900000000&Signature={signature}&{query}"
+    );
+    Ask::new(method, &target).anonymous()
+}
+
+#[test]
+fn the_holder_of_a_version_2_url_cannot_hide_a_signed_field_in_another() {
+    let mut host = Host::new();
+    let fields = "x-amz-meta-a:1\nx-amz-tagging:b=c:d\n";
+    for (query, expected) in [
+        ("x-amz-meta-a=1%0Ax-amz-tagging:b=c:d", DENIED),
+        ("x-amz-meta-a=1&x-amz-tagging:b%3Dc=d", DENIED),
+        ("x-amz-meta-a=1&x-amz-tagging=b=c:d", "200"),
+    ] {
+        assert_eq!(
+            host.ask(presign("PUT", query, fields, "").body("x")).outcome(),
+            expected,
+            "{query}"
+        );
+    }
+    let parameters = "?response-content-type=a&b&versionId=null";
+    for (query, expected) in [
+        ("response-content-type=a%26b%26versionId%3Dnull", DENIED),
+        ("response-content-type=a%26b&versionId=null", "200"),
+    ] {
+        assert_eq!(host.ask(presign("GET", query, "", parameters)).outcome(), expected, "{query}");
+    }
+}
+
+#[test]
+fn a_checksum_that_version_2_signs_also_counts_as_a_parameter() {
+    let mut host = Host::new();
+    let mut put = |body: &'static str| {
+        let ask =
+            presign("PUT", "x-amz-checksum-crc32=y/Q5Jg==", "x-amz-checksum-crc32:y/Q5Jg==\n", "");
+        host.ask(ask.body(body)).outcome()
+    };
+    assert_eq!([put("123456789"), put("other")], ["200", "400 BadDigest"]);
+}

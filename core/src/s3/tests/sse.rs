@@ -4,6 +4,8 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::{get, put};
 use crate::{
+    checksum::Algorithm,
+    level::Level,
     s3::digest,
     store::Table,
     testing::{Ask, Host, KEY_ID, Reply},
@@ -260,4 +262,99 @@ fn each_part_of_an_upload_is_encrypted() {
     assert_eq!(ask(&mut host, sealed(Ask::get("/bucket/k"))).body, whole);
     let range = Ask::get("/bucket/k").header("range", "bytes=19990-20010");
     assert_eq!(ask(&mut host, sealed(range)).body, whole[19_990..=20_010]);
+}
+
+fn compute_checksum(algorithm: Algorithm, bytes: &[u8]) -> (Vec<u8>, String) {
+    let checksum = digest::checksum(algorithm, bytes);
+    (checksum.value.clone(), checksum.text(None))
+}
+
+fn is_stored(host: &Host, wanted: &[u8]) -> bool {
+    let rows = [Table::Object, Table::Part, Table::Manifest]
+        .into_iter()
+        .flat_map(|table| host.store.rows(table));
+    rows.into_iter().any(|(_, value)| value.windows(wanted.len()).any(|window| window == wanted))
+}
+
+fn read_checksum(host: &mut Host, ask: Ask, algorithm: Algorithm) -> Option<String> {
+    let reply = host.ask(ask.header("x-amz-checksum-mode", "ENABLED"));
+    reply.header(algorithm.header()).map(str::to_owned)
+}
+
+#[test]
+fn checksums_of_objects_with_a_clients_key_are_stored_encrypted() {
+    for body in [object(10), object(40_000)] {
+        let (mut host, algorithm) = (host(), Algorithm::Sha256);
+        let (value, text) = compute_checksum(algorithm, &body);
+        let put = sealed(Ask::put("/bucket/k", body)).header(algorithm.header(), &text);
+        assert_eq!(host.ask(put).header(algorithm.header()), Some(&*text));
+        let copy = |to: &str| {
+            with_key(Ask::put(to, "").header("x-amz-copy-source", "bucket/k"), SOURCE, 5)
+        };
+        let copied = host.ask(with_key(copy("/bucket/copy"), CUSTOMER, 6));
+        assert_eq!(copied.element("ChecksumSHA256"), Some(&*text));
+        assert!(!is_stored(&host, &value));
+        assert_eq!(host.ask(copy("/bucket/plain")).outcome(), "200");
+        for ask in [
+            sealed(Ask::get("/bucket/k")),
+            with_key(Ask::get("/bucket/copy"), CUSTOMER, 6),
+            Ask::get("/bucket/plain"),
+        ] {
+            assert_eq!(read_checksum(&mut host, ask, algorithm).as_ref(), Some(&text));
+        }
+    }
+}
+
+#[test]
+fn a_copy_onto_itself_encrypts_a_checksum_from_before_the_upgrade() {
+    let (mut host, algorithm) = (host(), Algorithm::Sha256);
+    let (value, text) = compute_checksum(algorithm, PLAIN);
+    host.view_mut().level = Level(2);
+    host.ask(sealed(Ask::put("/bucket/k", PLAIN)).header(algorithm.header(), &text));
+    assert!(is_stored(&host, &value), "nodes of 0.2.0 need it so");
+    host.view_mut().level = Level::CURRENT;
+    let copy =
+        with_key(Ask::put("/bucket/k", "").header("x-amz-copy-source", "bucket/k"), SOURCE, 5);
+    assert_eq!(host.ask(sealed(copy)).outcome(), "200");
+    assert!(!is_stored(&host, &value));
+    assert_eq!(read_checksum(&mut host, sealed(Ask::get("/bucket/k")), algorithm), Some(text));
+}
+
+#[test]
+fn checksums_of_parts_need_the_clients_key() {
+    let algorithm = Algorithm::Crc64Nvme;
+    let (value, text) = compute_checksum(algorithm, PLAIN);
+    for has_key in [true, false] {
+        let mut host = host();
+        let create = sealed(Ask::new("POST", "/bucket/k?uploads"))
+            .header("x-amz-checksum-algorithm", algorithm.name());
+        let upload =
+            format!("/bucket/k?uploadId={}", host.ask(create).element("UploadId").expect("an ID"));
+        let part = host.ask(sealed(Ask::put(&format!("{upload}&partNumber=1"), PLAIN)));
+        assert_eq!(part.header(algorithm.header()), Some(&*text));
+        let send = |ask: Ask| if has_key { sealed(ask) } else { ask };
+        let expected = has_key.then_some(&*text);
+        assert_eq!(host.ask(send(Ask::get(&upload))).element(algorithm.element()), expected);
+        let complete = Ask::new("POST", &upload).body(format!(
+            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag>\
+             <ChecksumCRC64NVME>{text}</ChecksumCRC64NVME></Part></CompleteMultipartUpload>",
+            part.header("etag").expect("a tag")
+        ));
+        assert_eq!(
+            host.ask(complete.clone().header(algorithm.header(), &text)).outcome(),
+            "400 InvalidRequest"
+        );
+        for _ in ["first", "repeated"] {
+            let reply = host.ask(send(complete.clone()));
+            assert_eq!((reply.status, reply.element(algorithm.element())), (200, expected));
+        }
+        assert!(!is_stored(&host, &value));
+        assert_eq!(
+            read_checksum(&mut host, sealed(Ask::get("/bucket/k")), algorithm).as_deref(),
+            expected
+        );
+        let of_part =
+            read_checksum(&mut host, sealed(Ask::get("/bucket/k?partNumber=1")), algorithm);
+        assert_eq!(of_part.as_ref(), Some(&text));
+    }
 }

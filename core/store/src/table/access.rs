@@ -426,4 +426,22 @@ pub struct Permissions {
 
 impl Permissions {
     pub const ALL: Self = Self { read: true, write: true, owner: true };
+
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self {
+            read: self.read || other.read,
+            write: self.write || other.write,
+            owner: self.owner || other.owner,
+        }
+    }
+
+    #[must_use]
+    pub fn without(self, other: Self) -> Self {
+        Self {
+            read: self.read && !other.read,
+            write: self.write && !other.write,
+            owner: self.owner && !other.owner,
+        }
+    }
 }

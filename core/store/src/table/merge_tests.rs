@@ -456,8 +456,7 @@ fn full_meta() -> impl Strategy<Value = Meta> {
     let size = (any::<u64>(), 0..64).prop_map(|(size, shift)| size >> shift);
     let headers = vec(("[ab]{1,2}", vec(any::<u8>(), 0..300).prop_map(Into::into)), 0..30);
     let kind = (select(&Algorithm::ALL[..]), select(&[Scope::FullObject, Scope::Composite][..]));
-    let checksum =
-        kind.prop_map(|(algorithm, scope)| Checksum { algorithm, scope, value: vec![1] });
+    let checksum = kind.prop_map(|(algorithm, scope)| Checksum::new(algorithm, scope, vec![1]));
     let sse = Just(Sse { key: SseKey::Cluster([1; 8]), salt: [2; 16] });
     (size, ".{0,40}", headers, option::of(checksum), option::of(sse)).prop_map(
         |(size, etag, headers, checksum, sse)| Meta { size, etag, headers, checksum, sse },

@@ -170,8 +170,38 @@ pub(in crate::s3) fn of(op: Operation, names_version: bool) -> &'static str {
     if names_version { renamed(action, OF_VERSIONS) } else { action }
 }
 
+/// A set of actions: a bit for each of [`all`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Actions(u128);
+
+const _: () = assert!(OF_OBJECTS.len() + OF_BUCKETS.len() <= u128::BITS as usize);
+
+impl Actions {
+    pub(super) fn select(is_member: impl Fn(&str, Scope) -> bool) -> Self {
+        let members = all().enumerate().filter(|(_, (name, scope))| is_member(name, *scope));
+        Self(members.fold(0, |set, (at, _)| set | 1 << at))
+    }
+
+    /// The action with this name, without `s3:`, in any case.
+    pub(super) fn named(wanted: &str) -> Self {
+        Self::select(|name, _| name.eq_ignore_ascii_case(wanted))
+    }
+
+    pub(super) fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    pub(super) fn complement(self) -> Self {
+        Self(!self.0)
+    }
+
+    pub(super) fn overlap(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+}
+
 /// All actions, with their scopes.
-pub(super) fn all() -> impl Iterator<Item = (&'static str, Scope)> {
+fn all() -> impl Iterator<Item = (&'static str, Scope)> {
     let of_objects = OF_OBJECTS.iter().map(|name| (*name, Scope::Object));
     of_objects.chain(OF_BUCKETS.iter().map(|name| (*name, Scope::Bucket)))
 }

@@ -150,6 +150,28 @@ impl Condition {
         }
     }
 
+    /// The senders that the condition names exactly, as IDs or ARNs, if it holds for them (`holds`) or for all others.
+    pub(super) fn list_senders(&self, holds: bool) -> Vec<String> {
+        if !matches!(self.key, Key::Username | Key::PrincipalArn) || self.is_negated == holds {
+            return Vec::new();
+        }
+        let join = |parts: &[Pattern]| {
+            let texts: Option<Vec<&str>> = parts.iter().map(Pattern::fixed_text).collect();
+            texts.map(|texts| texts.join(":"))
+        };
+        match &self.test {
+            Test::Text(values) => values.chunks(1).filter_map(join).collect(),
+            Test::Arn(values) => values.iter().filter_map(|parts| join(parts)).collect(),
+            Test::TextAnyCase(_)
+            | Test::Number(..)
+            | Test::Date(..)
+            | Test::Bool(_)
+            | Test::Binary(_)
+            | Test::Address(_)
+            | Test::Null(_) => Vec::new(),
+        }
+    }
+
     pub(super) fn holds(&self, context: &Context<'_>) -> Truth {
         let Values::Known(values) = context.values(&self.key) else { return Truth::Unknown };
         if let Test::Null(wanted) = self.test {
@@ -216,11 +238,13 @@ impl Test {
             Self::TextAnyCase(wanted) => {
                 wanted.iter().any(|pattern| pattern.fits_any_case(found, context))
             }
-            Self::Arn(wanted) => wanted.iter().any(|parts| {
+            Self::Arn(wanted) => {
                 let found: Vec<&str> = found.splitn(6, ':').collect();
-                found.len() == parts.len()
-                    && parts.iter().zip(found).all(|(part, found)| part.fits(found, context))
-            }),
+                wanted.iter().any(|parts| {
+                    found.len() == parts.len()
+                        && parts.iter().zip(&found).all(|(part, found)| part.fits(found, context))
+                })
+            }
             Self::Number(order, wanted) => {
                 let found = found.parse::<f64>();
                 found.is_ok_and(|found| wanted.iter().any(|wanted| order.holds(&found, wanted)))

@@ -2,7 +2,7 @@
 
 use core::net::{IpAddr, SocketAddr};
 
-use super::key::Key;
+use super::{budget::Budget, key::Key};
 use crate::{
     s3::{
         access::others::is_listing,
@@ -42,6 +42,7 @@ pub(in crate::s3) struct Context<'a> {
     pub(in crate::s3) existing: KnownTags<'a>,
     /// The tags in the document of PutObjectTagging, or those that a copy takes over.
     pub(in crate::s3) document: KnownTags<'a>,
+    pub(in crate::s3) budget: &'a Budget,
 }
 
 /// The values of a key.
@@ -61,13 +62,20 @@ impl Values {
     }
 }
 
+/// The cost of finding and copying a short value, in bytes of a [`Budget`].
+const LOOKUP_BYTES: usize = 64;
+
 /// The ARN of an access key.
 pub(super) fn arn(key: &str) -> String {
     format!("arn:aws:iam:::user/{key}")
 }
 
 impl Context<'_> {
+    /// The values of a key, as the operation uses them. None once the budget is exceeded.
     pub(super) fn values(&self, key: &Key) -> Values {
+        if self.budget.spend(LOOKUP_BYTES + self.measure_source(key)).is_none() {
+            return Values::Known(Vec::new());
+        }
         let one = |value: Option<String>| Values::Known(value.into_iter().collect());
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
         match key {
@@ -85,10 +93,19 @@ impl Context<'_> {
             Key::VersionId => one(self.version.map(|version| version.to_string())),
             // Parameters and fields without a meaning for the operation could be made up to fulfil a condition.
             Key::Listing(name) if is_listing(self.op) && self.op == self.request.op => {
-                one(self.request.query.get(name).map(str::to_owned))
+                let value = self.request.query.get(name);
+                match *name {
+                    "max-keys" => {
+                        one(value.and_then(|text| Some(text.parse::<i32>().ok()?.to_string())))
+                    }
+                    _ => one(value.map(str::to_owned)),
+                }
+            }
+            Key::Write("x-amz-copy-source" | "x-amz-metadata-directive") if !self.is_copy() => {
+                one(None)
             }
             // The header may be encoded in several ways.
-            Key::Write("x-amz-copy-source") if !self.is_read() && self.op == self.request.op => {
+            Key::Write("x-amz-copy-source") => {
                 let source = self.request.header("x-amz-copy-source").map(source::parse);
                 let path = |source: Source| format!("{}/{}", source.bucket, text(&source.key));
                 one(source.and_then(Result::ok).map(path))
@@ -97,11 +114,13 @@ impl Context<'_> {
                 one(Some("AES256".to_owned()))
             }
             Key::Write(name) if !self.is_read() && self.op == self.request.op => {
-                let value = self.request.header(name);
+                let lines: Vec<_> = self.request.head.all(name).map(text).collect();
+                let value = Some(lines.join(",")).filter(|value| !value.is_empty());
                 // A condition on an entity tag does not keep an object from being overwritten.
-                one(value.filter(|value| *name != "if-none-match" || *value == b"*").map(text))
+                one(value.filter(|value| *name != "if-none-match" || value == "*"))
             }
             Key::Listing(_) | Key::Write(_) | Key::OtherSender | Key::Absent => one(None),
+            Key::Header("x-amz-content-sha256") => one(self.find_payload_hash()),
             Key::Header(name) => one(self.request.header(name).map(text)),
             Key::ExistingTag(tag) => match self.existing {
                 KnownTags::Unread => Values::Unread,
@@ -118,6 +137,44 @@ impl Context<'_> {
         }
     }
 
+    /// The bytes of the request from which the values of a key are made.
+    fn measure_source(&self, key: &Key) -> usize {
+        let measure = |name: &str| self.request.head.all(name).map(<[u8]>::len).sum();
+        match key {
+            Key::Header(name) | Key::Write(name) => measure(name),
+            Key::Listing(name) => self.request.query.get(name).map_or(0, str::len),
+            Key::SourceIp | Key::SecureTransport => measure("x-forwarded-for"),
+            Key::RequestTag(_) | Key::RequestTagKeys => measure("x-amz-tagging"),
+            Key::CurrentTime
+            | Key::EpochTime
+            | Key::Username
+            | Key::PrincipalArn
+            | Key::SignatureVersion
+            | Key::AuthType
+            | Key::ObjectCreation
+            | Key::VersionId
+            | Key::ExistingTag(_)
+            | Key::OtherSender
+            | Key::Absent => 0,
+        }
+    }
+
+    /// In a presigned URL, a parameter has precedence, and the default is not to sign the body.
+    fn find_payload_hash(&self) -> Option<String> {
+        const NAME: &str = "x-amz-content-sha256";
+        let query = &self.request.query;
+        let header = self.request.header(NAME).map(String::from_utf8_lossy);
+        if !query.is_presigned() && !query.is_version_2() {
+            return header.map(String::from);
+        }
+        let value = query.get_any_case(NAME).or(header.as_deref());
+        Some(value.unwrap_or("UNSIGNED-PAYLOAD").to_owned())
+    }
+
+    fn is_copy(&self) -> bool {
+        matches!(self.op, Operation::CopyObject | Operation::UploadPartCopy)
+    }
+
     fn is_read(&self) -> bool {
         matches!(self.request.head.method.as_str(), "GET" | "HEAD")
     }
@@ -125,7 +182,7 @@ impl Context<'_> {
     fn signature_version(&self) -> &'static str {
         let is_version_2 = match &self.request.form {
             Some(form) => form.field("x-amz-algorithm").is_none(),
-            None => self.request.query.has("Signature"),
+            None => self.request.query.is_version_2(),
         };
         if is_version_2 { "AWS" } else { "AWS4-HMAC-SHA256" }
     }
@@ -133,7 +190,7 @@ impl Context<'_> {
     fn auth_type(&self) -> &'static str {
         if self.request.form.is_some() {
             "POST"
-        } else if self.request.query.is_presigned() || self.request.query.has("Signature") {
+        } else if self.request.query.is_presigned() || self.request.query.is_version_2() {
             "REST-QUERY-STRING"
         } else {
             "REST-HEADER"

@@ -2,7 +2,7 @@
 //!
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_elements.html>
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use serde::{
     Deserialize, Deserializer,
@@ -11,7 +11,7 @@ use serde::{
 
 use super::{
     Effect, Policy, Principals, Statement,
-    action::{self, Scope},
+    action::{Actions, Scope},
     condition::Condition,
     pattern::{Pattern, Wildcards},
 };
@@ -68,9 +68,9 @@ impl<'de> Deserialize<'de> for Json {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
-                let mut members: Vec<(String, Json)> = Vec::new();
+                let (mut members, mut names) = (Vec::new(), BTreeSet::new());
                 while let Some((name, value)) = map.next_entry::<String, Json>()? {
-                    if members.iter().any(|(each, _)| *each == name) {
+                    if !names.insert(name.clone()) {
                         return Err(serde::de::Error::custom(format!("{name} is there twice")));
                     }
                     members.push((name, value));
@@ -164,7 +164,8 @@ fn statement(
                 set(&mut principals, &name, (is_negated, self::principals(value)?))?;
             }
             "Action" | "NotAction" => {
-                set(&mut actions, &name, (is_negated, self::actions(value.texts(&name)?)?))?;
+                let named = self::actions(value.texts(&name)?)?;
+                set(&mut actions, &name, if is_negated { named.complement() } else { named })?;
             }
             "Resource" | "NotResource" => {
                 let found = self::resources(value.texts(&name)?, is_own, has_variables)?;
@@ -202,7 +203,7 @@ fn principals(value: Json) -> Result<Principals, String> {
         Json::Text(text) if text == "*" => return Ok(Principals::Everybody),
         Json::Text(_) | Json::List(_) | Json::Object(_) => value.object("Principal")?,
     };
-    let (mut keys, mut all) = (Vec::new(), false);
+    let (mut keys, mut foreign, mut all) = (Vec::new(), Vec::new(), false);
     for (family, names) in members {
         if family != "AWS" {
             return Err(format!("principals of the kind {family} do not exist in this store"));
@@ -220,12 +221,16 @@ fn principals(value: Json) -> Result<Principals, String> {
                 Some((account, user)) if user.strip_prefix("user/").is_some_and(is_key) => {
                     if account.is_empty() {
                         keys.push(user["user/".len()..].to_owned());
+                    } else {
+                        foreign.push(name);
                     }
                 }
-                // Other accounts and roles, which nobody here belongs to.
                 Some((account, who))
-                    if !account.is_empty() && (who == "root" || who.starts_with("role/")) => {}
-                _ if is_account(&name) => {}
+                    if !account.is_empty() && (who == "root" || who.starts_with("role/")) =>
+                {
+                    foreign.push(name);
+                }
+                _ if is_account(&name) => foreign.push(name),
                 _ => {
                     return Err(format!(
                         "the principal {name} is unknown; name an access key as arn:aws:iam:::user/KEY"
@@ -234,25 +239,28 @@ fn principals(value: Json) -> Result<Principals, String> {
             }
         }
     }
-    Ok(if all { Principals::Account } else { Principals::Keys(keys) })
+    Ok(if all { Principals::Account } else { Principals::Named { keys, foreign } })
 }
 
 /// Parses actions. Their case does not matter.
-fn actions(names: Vec<String>) -> Result<Vec<Pattern>, String> {
-    let parse = |name: String| {
+fn actions(names: Vec<String>) -> Result<Actions, String> {
+    let add = |all: Actions, name: String| {
         let rest = match name.split_once(':') {
             None if name == "*" => "*",
             Some((service, rest)) if service.eq_ignore_ascii_case("s3") => rest,
             Some(_) | None => return Err(format!("the action {name} is not one of S3")),
         };
         let pattern = Pattern::parse(&rest.to_ascii_lowercase(), Wildcards::Yes, false)?;
-        let mut known = action::all().map(|(known, _)| known.to_ascii_lowercase());
-        if !known.any(|known| pattern.may_fit(&known)) {
+        let named = match pattern.fixed_text() {
+            Some(text) => Actions::named(text),
+            None => Actions::select(|known, _| pattern.may_fit(&known.to_ascii_lowercase())),
+        };
+        if named == Actions::default() {
             return Err(format!("the action {name} is unknown"));
         }
-        Ok(pattern)
+        Ok(all.union(named))
     };
-    names.into_iter().map(parse).collect()
+    BTreeSet::from_iter(names).into_iter().try_fold(Actions::default(), add)
 }
 
 /// Parses resources. The patterns are without the name of the bucket, because it may have several.
@@ -284,8 +292,9 @@ fn check_scopes(statement: &Statement) -> Result<(), String> {
             Scope::Object => !resource.is_fixed() || !resource.may_fit(""),
         })
     };
-    let mut scopes = action::all().filter(|(name, _)| statement.acts(name)).map(|(_, scope)| scope);
-    if scopes.any(covers) {
+    let has_action =
+        |wanted| statement.actions.overlap(Actions::select(|_, scope| scope == wanted));
+    if [Scope::Bucket, Scope::Object].into_iter().any(|scope| has_action(scope) && covers(scope)) {
         return Ok(());
     }
     Err("no action is for its resources; actions on objects need a resource such as arn:aws:s3:::BUCKET/*".to_owned())

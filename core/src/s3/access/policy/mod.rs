@@ -5,22 +5,30 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-policies.html>
 
 pub(super) mod action;
+mod budget;
 mod condition;
 mod context;
+pub(crate) mod denials;
 mod document;
 mod key;
 mod pattern;
 #[cfg(test)]
 mod tests;
 
+use std::{cell::RefCell, sync::Arc};
+
+pub(super) use budget::Budget;
+pub(in crate::s3) use budget::STEPS_MAX;
 pub(crate) use condition::network;
 pub(in crate::s3) use context::client;
 pub(super) use context::{Context, KnownTags};
 
+use action::Actions;
 use condition::Condition;
+use key::Key;
 use pattern::Pattern;
 
-use crate::table::access::BucketRow;
+use crate::{s3::recent::Recent, table::access::BucketRow};
 
 /// The maximum size of a document.
 pub(in crate::s3) const SIZE_MAX: usize = 20 << 10;
@@ -36,13 +44,12 @@ enum Effect {
     Deny,
 }
 
-/// Actions, resources and principals have a flag: whether the statement is for all others.
+/// Resources and principals have a flag: whether the statement is for all others.
 #[derive(Clone, Debug, PartialEq)]
 struct Statement {
     effect: Effect,
     principals: (bool, Principals),
-    /// In lower case, without `s3:`.
-    actions: (bool, Vec<Pattern>),
+    actions: Actions,
     /// After the name of the bucket: empty for the bucket itself, and `/KEY` for an object.
     resources: (bool, Vec<Pattern>),
     conditions: Vec<Condition>,
@@ -54,8 +61,12 @@ enum Principals {
     Everybody,
     /// Every access key.
     Account,
-    /// The IDs of access keys.
-    Keys(Vec<String>),
+    Named {
+        /// The IDs of access keys.
+        keys: Vec<String>,
+        /// Accounts, roles and users of other accounts. No request is from them.
+        foreign: Vec<String>,
+    },
 }
 
 /// What a policy says about an action.
@@ -67,6 +78,8 @@ pub(super) enum Decision {
     Silent,
     /// It depends on tags that are not read yet.
     Open,
+    /// The request exceeds the [`Budget`].
+    TooCostly,
 }
 
 impl Decision {
@@ -74,6 +87,7 @@ impl Decision {
     pub(super) fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Deny, _) | (_, Self::Deny) => Self::Deny,
+            (Self::TooCostly, _) | (_, Self::TooCostly) => Self::TooCostly,
             (Self::Open, _) | (_, Self::Open) => Self::Open,
             (Self::Silent, _) | (_, Self::Silent) => Self::Silent,
             (Self::Allow, Self::Allow) => Self::Allow,
@@ -85,6 +99,42 @@ impl Decision {
 pub(crate) fn is_public(row: &BucketRow) -> Option<bool> {
     let text = row.policy.value.as_ref()?;
     Some(Policy::parse(text, |_| true).is_ok_and(|policy| policy.is_public()))
+}
+
+/// The document without the statements that allow something to everybody; `None` if no other one is left.
+pub(super) fn remove_public_statements(text: &str) -> Result<Option<String>, String> {
+    let policy = Policy::parse(text, |_| true)?;
+    if policy.statements.iter().all(Statement::is_public) {
+        return Ok(None);
+    }
+    let mut document: serde_json::Value =
+        serde_json::from_str(text).map_err(|error| error.to_string())?;
+    if let Some(list) = document["Statement"].as_array_mut() {
+        let mut statements = policy.statements.iter();
+        list.retain(|_| !statements.next().is_some_and(Statement::is_public));
+    }
+    Ok(Some(document.to_string()))
+}
+
+/// A stored policy, or why this release cannot read it.
+type Parsed = Arc<Result<Policy, String>>;
+
+/// The size of the documents whose policies a thread remembers.
+const REMEMBERED_BYTES: usize = 128 << 10;
+
+/// Parses the policy of a bucket, unless this thread has done so lately.
+pub(in crate::s3) fn read_stored(text: &str) -> Parsed {
+    thread_local! {
+        static POLICIES: RefCell<Recent<String, Parsed>> = const { RefCell::new(Recent::new()) };
+    }
+    POLICIES.with_borrow_mut(|policies| {
+        policies.get(|known| known == text).unwrap_or_else(|| {
+            let parsed = Arc::new(Policy::parse(text, |_| true));
+            policies.add(text.to_owned(), Arc::clone(&parsed));
+            policies.limit_bytes(REMEMBERED_BYTES);
+            parsed
+        })
+    })
 }
 
 /// The result of a condition, which may depend on tags that are not read yet.
@@ -119,6 +169,7 @@ impl Policy {
         context: &Context<'_>,
     ) -> Decision {
         let resource = key.map(|key| format!("/{key}")).unwrap_or_default();
+        let action = Actions::named(action);
         let applies = |effect| {
             let statements = self.statements.iter().filter(move |each| each.effect == effect);
             let mut applies = Truth::False;
@@ -132,6 +183,7 @@ impl Policy {
             applies
         };
         match (applies(Effect::Deny), applies(Effect::Allow)) {
+            _ if context.budget.is_exceeded() => Decision::TooCostly,
             (Truth::True, _) => Decision::Deny,
             (Truth::Unknown, _) | (Truth::False, Truth::Unknown) => Decision::Open,
             (Truth::False, Truth::True) => Decision::Allow,
@@ -141,25 +193,43 @@ impl Policy {
 
     /// Whether the policy allows something to everybody, without a condition that fixes the senders.
     pub(in crate::s3) fn is_public(&self) -> bool {
-        self.statements.iter().any(|statement| {
-            statement.effect == Effect::Allow
-                && statement.principals.1 == Principals::Everybody
-                && !statement.conditions.iter().any(Condition::fixes_sender)
-        })
+        self.statements.iter().any(Statement::is_public)
     }
 
     /// Whether a condition depends on facts that only a proxy in front of the store may know.
     pub(in crate::s3) fn needs_proxies(&self) -> bool {
+        self.has_condition_on(Key::is_of_connection)
+    }
+
+    /// Whether the tags of an object can decide who may use it.
+    pub(super) fn depends_on_object_tags(&self) -> bool {
+        self.has_condition_on(|key| matches!(key, Key::ExistingTag(_)))
+    }
+
+    /// Whether a condition is about encryption with a key of the cluster.
+    pub(in crate::s3) fn depends_on_encryption(&self) -> bool {
+        self.has_condition_on(|key| *key == Key::Write("x-amz-server-side-encryption"))
+    }
+
+    fn has_condition_on(&self, is_meant: impl Fn(&Key) -> bool) -> bool {
         let mut conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
-        conditions.any(|condition| condition.key().is_of_connection())
+        conditions.any(|condition| is_meant(condition.key()))
     }
 }
 
 impl Statement {
-    fn applies(&self, action: &str, resource: &str, context: &Context<'_>) -> Truth {
+    fn is_public(&self) -> bool {
+        self.effect == Effect::Allow
+            && self.principals.1 == Principals::Everybody
+            && !self.conditions.iter().any(Condition::fixes_sender)
+    }
+
+    fn applies(&self, action: Actions, resource: &str, context: &Context<'_>) -> Truth {
         let (others, resources) = &self.resources;
-        let names_resource = resources.iter().any(|pattern| pattern.fits(resource, context));
-        if !self.is_about(context.sender) || !self.acts(action) || names_resource == *others {
+        if !self.actions.overlap(action)
+            || !self.is_about(context.sender)
+            || resources.iter().any(|pattern| pattern.fits(resource, context)) == *others
+        {
             return Truth::False;
         }
         let mut holds = Truth::True;
@@ -178,16 +248,10 @@ impl Statement {
         let is_named = match principals {
             Principals::Everybody => true,
             Principals::Account => sender.is_some(),
-            Principals::Keys(keys) => {
+            Principals::Named { keys, .. } => {
                 sender.is_some_and(|sender| keys.iter().any(|key| key == sender))
             }
         };
         is_named != *others
-    }
-
-    fn acts(&self, action: &str) -> bool {
-        let (others, actions) = &self.actions;
-        let action = action.to_ascii_lowercase();
-        actions.iter().any(|pattern| pattern.may_fit(&action)) != *others
     }
 }

@@ -1,6 +1,8 @@
 //! Texts of a policy with wildcards and variables.
 
-use super::{context::Context, key::Key};
+use std::borrow::Cow;
+
+use super::{budget::Budget, context::Context, key::Key};
 
 /// A text in which `*` stands for any characters, `?` for one, and `${KEY}` for a value of the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -8,13 +10,13 @@ pub(super) struct Pattern(Vec<Piece>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
-    Char(char),
+    Text(String),
     /// `?`
     One,
     /// `*`
     Any,
     /// The value of a key, or this text if the request has none.
-    Value(Key, Option<String>),
+    Value(Box<(Key, Option<String>)>),
 }
 
 /// Whether `*` and `?` are wildcards.
@@ -36,74 +38,93 @@ impl Pattern {
             if has_variables && let Some(variable) = rest.strip_prefix("${") {
                 let (inside, after) =
                     variable.split_once('}').ok_or_else(|| format!("{text}: `}}` is missing"))?;
-                pieces.push(variable_piece(inside)?);
+                match inside {
+                    "*" | "?" | "$" => push_text(&mut pieces, inside),
+                    _ => pieces.push(parse_variable(inside)?),
+                }
                 rest = after;
                 continue;
             }
-            pieces.push(match (next, wildcards) {
-                ('*', Wildcards::Yes) => Piece::Any,
-                ('?', Wildcards::Yes) => Piece::One,
-                (other, _) => Piece::Char(other),
-            });
-            rest = &rest[next.len_utf8()..];
+            let (character, after) = rest.split_at(next.len_utf8());
+            match (next, wildcards) {
+                ('*', Wildcards::Yes) => pieces.push(Piece::Any),
+                ('?', Wildcards::Yes) => pieces.push(Piece::One),
+                _ => push_text(&mut pieces, character),
+            }
+            rest = after;
         }
         Ok(Self(pieces))
     }
 
-    /// Whether the pattern is only text.
+    /// The text of a pattern without wildcards and variables.
+    pub(super) fn fixed_text(&self) -> Option<&str> {
+        read_fixed_text(&self.0)
+    }
+
     pub(super) fn is_fixed(&self) -> bool {
-        self.0.iter().all(|piece| matches!(piece, Piece::Char(_)))
+        self.fixed_text().is_some()
     }
 
     /// Whether the whole text fits. A variable without a value fits nothing.
     pub(super) fn fits(&self, text: &str, context: &Context<'_>) -> bool {
-        self.expanded(context).is_some_and(|pieces| matches(&pieces, text))
+        let pieces = self.insert_values(context, text.len());
+        pieces.is_some_and(|pieces| match_pieces(&pieces, text, context.budget).is_some())
     }
 
-    /// Like [`Pattern::fits`], but ignores case.
+    /// Like [`Pattern::fits`] for a pattern without wildcards, but ignores case.
     pub(super) fn fits_any_case(&self, text: &str, context: &Context<'_>) -> bool {
-        let lower = |piece| match piece {
-            Piece::Char(each) => Piece::Char(each.to_ascii_lowercase()),
-            other @ (Piece::One | Piece::Any | Piece::Value(..)) => other,
-        };
-        let pieces = self.expanded(context).map(|pieces| pieces.into_iter().map(lower).collect());
-        pieces.is_some_and(|pieces: Vec<_>| matches(&pieces, &text.to_ascii_lowercase()))
+        let pieces =
+            self.insert_values(context, text.len()).unwrap_or(Cow::Borrowed(&[Piece::Any]));
+        read_fixed_text(&pieces).is_some_and(|wanted| wanted.eq_ignore_ascii_case(text))
     }
 
-    /// The pattern with the values of its variables; `None` if one has no value.
-    fn expanded(&self, context: &Context<'_>) -> Option<Vec<Piece>> {
+    /// The pieces with the values of their variables. `None` if one has no value, or if the values are longer than
+    /// `len`, the length of the text that has to fit.
+    fn insert_values(&self, context: &Context<'_>, mut len: usize) -> Option<Cow<'_, [Piece]>> {
+        if !self.0.iter().any(|piece| matches!(piece, Piece::Value(_))) {
+            return Some(Cow::Borrowed(&self.0));
+        }
         let mut pieces = Vec::with_capacity(self.0.len());
         for piece in &self.0 {
+            context.budget.spend(size_of::<Piece>())?;
             match piece {
-                Piece::Value(key, default) => {
-                    let value = context
-                        .values(key)
-                        .into_known()
-                        .and_then(|mut values| (values.len() == 1).then(|| values.remove(0)));
-                    let value = value.or_else(|| default.clone())?;
-                    pieces.extend(value.chars().map(Piece::Char));
+                Piece::Value(variable) => {
+                    let (key, default) = &**variable;
+                    let values = context.values(key).into_known().filter(|all| all.len() == 1);
+                    let value = values.as_ref().map(|all| &all[0]).or(default.as_ref())?;
+                    len = len.checked_sub(value.len())?;
+                    push_text(&mut pieces, value);
                 }
-                Piece::Char(_) | Piece::One | Piece::Any => pieces.push(piece.clone()),
+                Piece::Text(text) => push_text(&mut pieces, text),
+                Piece::One | Piece::Any => pieces.push(piece.clone()),
             }
         }
-        Some(pieces)
+        Some(Cow::Owned(pieces))
     }
 
-    /// Whether some text fits both, if variables are taken for any text.
+    /// Whether a short text of the program can fit, if variables are taken for any text.
     pub(super) fn may_fit(&self, text: &str) -> bool {
-        let any = |piece: &Piece| match piece {
-            Piece::Value(..) => Piece::Any,
-            Piece::Char(_) | Piece::One | Piece::Any => piece.clone(),
-        };
-        matches(&self.0.iter().map(any).collect::<Vec<_>>(), text)
+        match_pieces(&self.0, text, &Budget::new(usize::MAX)).is_some()
     }
 }
 
-/// Parses the inside of `${…}`: a key, a key with a default, or an escaped character.
-fn variable_piece(inside: &str) -> Result<Piece, String> {
-    if let "*" | "?" | "$" = inside {
-        return Ok(Piece::Char(inside.chars().next().unwrap_or('$')));
+fn push_text(pieces: &mut Vec<Piece>, text: &str) {
+    match pieces.last_mut() {
+        Some(Piece::Text(before)) => before.push_str(text),
+        Some(_) | None => pieces.push(Piece::Text(text.to_owned())),
     }
+}
+
+fn read_fixed_text(pieces: &[Piece]) -> Option<&str> {
+    match pieces {
+        [] => Some(""),
+        [Piece::Text(text)] => Some(text),
+        _ => None,
+    }
+}
+
+/// Parses the inside of `${…}`: a key, or a key with a default.
+fn parse_variable(inside: &str) -> Result<Piece, String> {
     let (name, default) = match inside.split_once(',') {
         Some((name, default)) => {
             let default = default.trim();
@@ -118,33 +139,56 @@ fn variable_piece(inside: &str) -> Result<Piece, String> {
     if key.is_of_tags() {
         return Err(format!("${{{inside}}}: tags cannot be variables in this store"));
     }
-    Ok(Piece::Value(key, default))
+    Ok(Piece::Value(Box::new((key, default))))
 }
 
-/// Matches without recursion: after a mismatch, the last `*` takes one more character.
-fn matches(pieces: &[Piece], text: &str) -> bool {
-    let text: Vec<char> = text.chars().collect();
-    let (mut at, mut read) = (0, 0);
-    let mut retry = None;
-    loop {
-        match (pieces.get(at), text.get(read)) {
-            (Some(Piece::Any), _) => {
-                retry = Some((at, read));
-                at += 1;
-            }
-            (None, None) => return true,
-            (Some(Piece::One), Some(_)) => (at, read) = (at + 1, read + 1),
-            (Some(Piece::Char(wanted)), Some(found)) if wanted == found => {
-                (at, read) = (at + 1, read + 1);
-            }
-            _ => match retry {
-                Some((star, from)) if from < text.len() => {
-                    retry = Some((star, from + 1));
-                    (at, read) = (star + 1, from + 1);
-                }
-                Some(_) | None => return false,
-            },
+/// `None` if the text does not fit, or the budget is exceeded. The segments before the first `*` and after the last one
+/// have their places. For each other one, the earliest place is the best.
+fn match_pieces(pieces: &[Piece], text: &str, budget: &Budget) -> Option<()> {
+    budget.spend(0)?;
+    let mut segments = pieces.split(|piece| matches!(piece, Piece::Any | Piece::Value(_)));
+    let mut rest = strip_start(segments.next()?, text, budget)?;
+    let Some(last) = segments.next_back() else { return rest.is_empty().then_some(()) };
+    for piece in last.iter().rev() {
+        budget.spend(0)?;
+        rest = match piece {
+            Piece::Text(end) => rest.strip_suffix(end.as_str())?,
+            Piece::One | Piece::Any | Piece::Value(_) => rest.strip_suffix(|_| true)?,
+        };
+    }
+    segments.try_fold(rest, |rest, segment| skip_past(segment, rest, budget)).map(drop)
+}
+
+/// The text after a segment at its start.
+fn strip_start<'a>(segment: &[Piece], text: &'a str, budget: &Budget) -> Option<&'a str> {
+    segment.iter().try_fold(text, |rest, piece| match piece {
+        Piece::Text(start) => {
+            let rest = rest.strip_prefix(start.as_str())?;
+            budget.spend(start.len()).map(|()| rest)
         }
+        Piece::One | Piece::Any | Piece::Value(_) => {
+            budget.spend(0)?;
+            rest.strip_prefix(|_| true)
+        }
+    })
+}
+
+/// The text after the first occurrence of a segment.
+fn skip_past<'a>(segment: &[Piece], mut text: &'a str, budget: &Budget) -> Option<&'a str> {
+    // A failed comparison may have read all texts of the segment.
+    let texts = segment.chunks(1).filter_map(read_fixed_text);
+    let len: usize = texts.map(str::len).sum();
+    loop {
+        budget.spend(len)?;
+        if let Some(Piece::Text(start)) = segment.first() {
+            let found = text.find(start.as_str());
+            budget.spend(found.unwrap_or(text.len()))?;
+            text = &text[found?..];
+        }
+        if let Some(rest) = strip_start(segment, text, budget) {
+            return Some(rest);
+        }
+        text = text.strip_prefix(|_| true)?;
     }
 }
 
@@ -176,9 +220,33 @@ mod tests {
         }
     }
 
+    /// The definition of the wildcards.
+    fn fits_by_recursion(pattern: &[char], text: &[char]) -> bool {
+        match pattern.split_first() {
+            None => text.is_empty(),
+            Some(('*', rest)) => (0..=text.len()).any(|at| fits_by_recursion(rest, &text[at..])),
+            Some((wanted, rest)) => text.split_first().is_some_and(|(found, text)| {
+                (*wanted == '?' || wanted == found) && fits_by_recursion(rest, text)
+            }),
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn matching_agrees_with_the_definition(pattern in "[aé*?]{0,8}", text in "[aé]{0,8}") {
+            let split = |text: &str| text.chars().collect::<Vec<_>>();
+            assert_eq!(fits(&pattern, &text), fits_by_recursion(&split(&pattern), &split(&text)));
+        }
+    }
+
     #[test]
-    fn matching_takes_little_time() {
-        assert!(!fits(&"*a".repeat(500), &"a".repeat(499)));
-        assert!(!fits(&format!("{}b", "a*".repeat(500)), &"a".repeat(5000)));
+    fn the_steps_of_a_pattern_with_stars_grow_with_the_text() {
+        let text = "a".repeat(16_000);
+        for pattern in ["*a".repeat(500) + "*b*", format!("*{}b*", "a".repeat(5000))] {
+            let Pattern(pieces) = Pattern::parse(&pattern, Wildcards::Yes, false).expect("valid");
+            let budget = Budget::new(text.len());
+            assert_eq!(match_pieces(&pieces, &text, &budget), None);
+            assert!(!budget.is_exceeded());
+        }
     }
 }

@@ -37,6 +37,7 @@ fn decide(policy: &str, action: &str, key: Option<&str>, sent: Sent) -> Decision
         sender: sent.sender,
         existing: sent.tags.as_ref().map_or(KnownTags::Unread, |tags| KnownTags::Read(Some(tags))),
         document: KnownTags::Unread,
+        budget: &Budget::new(STEPS_MAX),
     };
     parse(policy).unwrap_or_else(|error| panic!("{policy}: {error}")).decide(action, key, &context)
 }
@@ -376,7 +377,7 @@ mod more_denials {
             };
             let key = (action != "ListBucket").then_some("k");
             let rank = |decision| match decision {
-                Decision::Deny => 0,
+                Decision::Deny | Decision::TooCostly => 0,
                 Decision::Silent => 1,
                 // It may become any other.
                 Decision::Open => 2,

@@ -1,0 +1,103 @@
+//! Finds statements that are meant to keep somebody out, and name nobody whom this store knows.
+
+use std::collections::BTreeSet;
+
+use super::{Effect, Key, Policy, Principals, context};
+use crate::{
+    effect::PeerError,
+    quorum,
+    s3::{access::Rows, operator},
+    store::{Read, Table},
+    table::{self, access::BucketRow},
+    task::Cx,
+    view::View,
+};
+
+/// Says how to mend such a statement.
+const REMEDY: &str = "name an access key by its ID, as arn:aws:iam:::user/ID";
+
+/// The names of those whom a policy keeps out.
+#[derive(Default)]
+struct Excluded {
+    /// These may be IDs of access keys.
+    keys: BTreeSet<String>,
+    /// These are not.
+    foreign: Vec<String>,
+}
+
+fn list_excluded(policy: &Policy) -> Excluded {
+    let mut excluded = Excluded::default();
+    for statement in &policy.statements {
+        let is_denial = statement.effect == Effect::Deny;
+        if is_denial && let (false, Principals::Named { keys, foreign }) = &statement.principals {
+            excluded.keys.extend(keys.iter().cloned());
+            excluded.foreign.extend(foreign.iter().cloned());
+            if keys.is_empty() && foreign.is_empty() {
+                excluded.foreign.push("an empty list".to_owned());
+            }
+        }
+        for condition in &statement.conditions {
+            for name in condition.list_senders(is_denial) {
+                match name.strip_prefix(&context::arn("")) {
+                    _ if *condition.key() == Key::Username => drop(excluded.keys.insert(name)),
+                    Some(key) => drop(excluded.keys.insert(key.to_owned())),
+                    None => excluded.foreign.push(name),
+                }
+            }
+        }
+    }
+    excluded
+}
+
+/// Describes a statement that keeps nobody out, if there is one. A deleted key is known: its ID is never used again.
+pub(in crate::s3) async fn find_void(
+    cx: Cx,
+    view: &View,
+    policy: &Policy,
+    whose: Rows,
+) -> Result<Option<String>, PeerError> {
+    let Excluded { mut keys, mut foreign } = list_excluded(policy);
+    keys.remove(operator::ID);
+    if foreign.is_empty() && !keys.is_empty() {
+        let row_keys = keys.iter().map(|id| (Table::AccessKey, id.as_bytes().to_vec())).collect();
+        let rows = whose.get_all(cx, view, row_keys).await?;
+        foreign
+            .extend(keys.into_iter().zip(rows).filter(|(_, row)| row.is_none()).map(|(id, _)| id));
+    }
+    Ok(foreign
+        .first()
+        .map(|name| format!("it denies access to {name}, which matches no access key; {REMEDY}")))
+}
+
+/// Buckets that the status names.
+const BUCKETS_SHOWN: usize = 20;
+
+/// A sentence for each bucket whose stored policy has such a statement. Reads this node's copy only.
+pub(crate) async fn describe_void(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
+    let (mut found, mut from) = (Vec::new(), Vec::new());
+    loop {
+        let limit = quorum::FULL_COPY_PAGE;
+        let read = Read::Scan { table: Table::Bucket, from, until: None, limit };
+        let rows = quorum::read_local(cx, view, read).await?.into_rows();
+        for (id, value) in &rows {
+            // The status reports damaged rows by themselves.
+            let Ok(row) = table::decode::<BucketRow>(Table::Bucket, value) else { continue };
+            let Some(text) = row.policy.value.as_ref().filter(|_| !row.deleted) else { continue };
+            let fault = match Policy::parse(text, |_| true) {
+                Ok(policy) => find_void(cx, view, &policy, Rows::Own).await?,
+                Err(error) => Some(format!("it cannot be read, so it denies everything: {error}")),
+            };
+            let name = row.names().next().map_or_else(|| hex::encode(id), str::to_owned);
+            found.extend(fault.map(|fault| format!("Check the policy of bucket {name}: {fault}.")));
+        }
+        match rows.last() {
+            Some((last, _)) if rows.len() == limit => from = [&last[..], &[0]].concat(),
+            Some(_) | None => break,
+        }
+    }
+    if found.len() > BUCKETS_SHOWN {
+        let more = found.drain(BUCKETS_SHOWN..).count();
+        found.push(format!("Further buckets with such a policy: {more}."));
+    }
+    Ok(found)
+}

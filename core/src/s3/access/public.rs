@@ -1,0 +1,109 @@
+//! Whether a bucket is public, and by which of its settings. The Admin API, `mews` and the console show this one answer.
+
+use super::{
+    others::{effective, has_open_website, is_restricted},
+    policy,
+};
+use crate::{
+    table::{
+        access::{BucketRow, PublicRead},
+        public::{Acl, PublicAccessBlock},
+    },
+    time::Timestamp,
+    view::Config,
+};
+
+/// A setting that opens a bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Opening {
+    Prefixes(PublicRead),
+    Policy,
+    Acl(Acl),
+    Website,
+}
+
+/// What the settings of a bucket allow to those who have no permission for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PublicAccess {
+    pub(crate) openings: Vec<Opening>,
+    /// Whether single objects are public if their own ACL says so.
+    pub(crate) has_object_acls: bool,
+}
+
+impl Opening {
+    /// The name of the setting.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Prefixes(_) => "prefixes",
+            Self::Policy => "policy",
+            Self::Acl(_) => "acl",
+            Self::Website => "website",
+        }
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::Prefixes(PublicRead { prefixes }) if !prefixes.is_empty() => {
+                let prefixes: Vec<&str> = prefixes.iter().map(String::as_str).collect();
+                return format!(
+                    "everybody can read objects with the prefix {}",
+                    prefixes.join(", ")
+                );
+            }
+            Self::Prefixes(_) => "everybody can read all objects",
+            Self::Policy => "the policy allows something to everybody",
+            Self::Acl(Acl::PublicReadWrite) => {
+                "the ACL lets everybody list, write and delete objects"
+            }
+            Self::Acl(Acl::AuthenticatedRead) => "the ACL lets every access key list objects",
+            Self::Acl(Acl::PublicRead | Acl::Private) => "the ACL lets everybody list objects",
+            Self::Website => "the website serves all objects to everybody",
+        }
+        .to_owned()
+    }
+}
+
+impl PublicAccess {
+    pub(crate) fn of(row: &BucketRow, config: &Config) -> Self {
+        let is_open = config.allow_public_access && !is_restricted(row);
+        let prefixes = row.public_read.value.clone().filter(|_| is_open).map(Opening::Prefixes);
+        let policy = (is_open && policy::is_public(row) == Some(true)).then_some(Opening::Policy);
+        let acl = match effective(row, row.acl.value) {
+            Acl::Private => None,
+            Acl::PublicRead | Acl::PublicReadWrite if !config.allow_public_access => None,
+            acl @ (Acl::PublicRead | Acl::PublicReadWrite | Acl::AuthenticatedRead) => {
+                Some(Opening::Acl(acl))
+            }
+        };
+        let website = config.allow_public_access && has_open_website(row) && serves_objects(row);
+        let openings = [prefixes, policy, acl, website.then_some(Opening::Website)];
+        let has_object_acls =
+            config.allow_public_access && effective(row, Acl::PublicRead) == Acl::PublicRead;
+        Self { openings: openings.into_iter().flatten().collect(), has_object_acls }
+    }
+
+    pub(crate) fn is_public(&self) -> bool {
+        !self.openings.is_empty()
+    }
+}
+
+/// Whether the bucket has a website that does more than redirect.
+fn serves_objects(row: &BucketRow) -> bool {
+    row.website.value.as_ref().is_some_and(|site| site.redirect_all.is_none())
+}
+
+/// Removes every setting that opens the bucket, and ignores the ACLs of its objects. The other statements of its policy
+/// stay. Fails if the policy cannot be read.
+pub(crate) fn close_bucket(row: &mut BucketRow, now: Timestamp) -> Result<(), String> {
+    if let (Some(text), Some(true)) = (&row.policy.value, policy::is_public(row)) {
+        row.policy.set(policy::remove_public_statements(text)?, now);
+    }
+    if serves_objects(row) {
+        row.website.set(None, now);
+    }
+    row.public_read.set(None, now);
+    row.acl.set(Acl::Private, now);
+    let block = row.public_access_block.value.unwrap_or_default();
+    row.public_access_block.set(Some(PublicAccessBlock { ignore_acls: true, ..block }), now);
+    Ok(())
+}

@@ -1,0 +1,24 @@
+//! The parsers of forms, for fuzzing.
+
+use super::{Upload, form, policy};
+use crate::{
+    s3::{auth, body::S3BodyDecoder, error::S3Error, request::Request},
+    time::Timestamp,
+};
+
+/// Parses the fields of a form and checks its policy. Returns the decoder of its file, and where the file begins.
+///
+/// # Errors
+/// [`S3Error`] if the form is malformed.
+pub fn open_form(mut request: Request, body: &[u8]) -> Result<(S3BodyDecoder, usize), S3Error> {
+    let boundary = form::boundary(request.header("content-type").unwrap_or_default())?;
+    let form::Form { fields, file_at, .. } = form::parse(body, &boundary, true)?;
+    request.head.body_len = None;
+    request.describe(Upload { fields, allowed: Ok(None), boundary, unread: [][..].into() });
+    Ok((auth::unsigned_intake(&request)?, file_at))
+}
+
+/// Whether the policy of a form, in Base64, allows these fields.
+pub fn is_allowed(encoded: &str, fields: &[(String, String)]) -> bool {
+    policy::check(encoded, fields, Timestamp(0)).is_ok()
+}
