@@ -1,4 +1,9 @@
 //! `mews`: the command line of Mews, with commands for operators, a load generator and a test of S3 endpoints.
+#![deny(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "`terminal` escapes what users have written"
+)]
 
 mod admin;
 mod bench;
@@ -8,9 +13,10 @@ mod import;
 mod manual;
 mod metrics;
 mod page;
+mod terminal;
 mod words;
 
-use std::{io::Write, process::ExitCode};
+use std::{io, process::ExitCode};
 
 use admin::Failure;
 use command::{Command, TopLevel};
@@ -32,14 +38,14 @@ fn main() -> ExitCode {
     if let Some((manual::ASKED_BY_SHELLS, words)) =
         words.split_first().map(|(word, rest)| (word.as_str(), rest))
     {
-        return say(&mut std::io::stdout(), &manual::complete(words), DONE);
+        return exit_after(terminal::print_lines(&manual::complete(words)), DONE);
     }
     match words::parse(&program, words) {
-        Err(exit) if exit.status.is_ok() => say(&mut std::io::stdout(), &exit.output, DONE),
+        Err(exit) if exit.status.is_ok() => exit_after(terminal::print_lines(&exit.output), DONE),
         Err(exit) => misused(&program, &exit.output),
         Ok(TopLevel { version: true, .. }) => {
             let text = format!("{program} {}\n", Build::current(option_env!("MEWS_COMMIT")));
-            say(&mut std::io::stdout(), &text, DONE)
+            exit_after(terminal::print_lines(&text), DONE)
         }
         Ok(TopLevel { command: None, .. }) => {
             misused(&program, "missing command, for example `status`")
@@ -57,30 +63,28 @@ fn run(program: &str, command: Command, target: admin::Target, json: bool) -> Ex
             let (text, reason) = done.outcome(json, Screen::of_stdout());
             let code = if reason.is_some() { FAILED } else { DONE };
             if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
-                // If this fails, the exit code still reports the error.
-                let _unheard = writeln!(std::io::stderr(), "{program}: {reason}");
+                terminal::print_message(&format!("{program}: {reason}"));
             }
-            say(&mut std::io::stdout(), &text, code)
+            exit_after(terminal::print_escaped(&text), code)
         }
         Err(Failure::Usage(reason)) => misused(program, &reason),
-        Err(Failure::Unconfirmed(reason)) => {
-            say(&mut std::io::stderr(), &format!("{program}: {reason}\n"), USAGE)
-        }
-        Err(Failure::Failed(reason)) => failed(program, &reason),
+        Err(Failure::Unconfirmed(reason)) => report_failure(program, &reason, USAGE),
+        Err(Failure::Failed(reason)) => report_failure(program, &reason, FAILED),
     }
 }
 
 fn misused(program: &str, reason: &str) -> ExitCode {
-    let hint = format!("See `{program} --help`.");
-    say(&mut std::io::stderr(), &format!("{program}: {}\n{hint}\n", reason.trim_end()), USAGE)
+    let code = report_failure(program, reason, USAGE);
+    terminal::print_message(&format!("See `{program} --help`."));
+    code
 }
 
-fn failed(program: &str, reason: &str) -> ExitCode {
-    say(&mut std::io::stderr(), &format!("{program}: {reason}\n"), FAILED)
+fn report_failure(program: &str, reason: &str, code: u8) -> ExitCode {
+    terminal::print_message(&format!("{program}: {reason}"));
+    ExitCode::from(code)
 }
 
-/// Writes a text. Returns the exit code, which is 1 if that fails.
-fn say(to: &mut impl Write, text: &str, code: u8) -> ExitCode {
-    let written = to.write_all(text.as_bytes()).and_then(|()| to.flush());
-    ExitCode::from(if written.is_ok() { code } else { FAILED })
+/// The exit code, which is 1 if the output has failed.
+fn exit_after(printed: io::Result<()>, code: u8) -> ExitCode {
+    ExitCode::from(if printed.is_ok() { code } else { FAILED })
 }

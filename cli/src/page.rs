@@ -4,6 +4,8 @@ use std::io::IsTerminal;
 
 use rustix::termios::tcgetwinsize;
 
+use crate::terminal::{escape, escape_lines};
+
 /// The minimum width of a shortened column.
 const CELL_MIN: usize = 6;
 
@@ -33,13 +35,12 @@ impl Screen {
     }
 }
 
-/// The output of a command for people.
+/// The output of a command for people. It escapes control characters, and line breaks within a line or a cell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page(Vec<Part>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
-    /// Unchanged lines.
     Text(String),
     /// Lines that require an action.
     Warning(String),
@@ -54,18 +55,18 @@ impl Page {
         Self::default()
     }
 
-    /// Appends a text, which must end with a newline.
+    /// Appends lines, the last of which must end with a newline. Texts of users belong into [`Page::line`].
     pub fn text(mut self, text: impl Into<String>) -> Self {
         let text = text.into();
         if !text.is_empty() {
-            self.0.push(Part::Text(text));
+            self.0.push(Part::Text(escape_lines(&text)));
         }
         self
     }
 
     /// Appends a line.
     pub fn line(self, line: impl std::fmt::Display) -> Self {
-        self.text(format!("{line}\n"))
+        self.text(escape(&line.to_string()) + "\n")
     }
 
     /// Appends an empty line.
@@ -75,21 +76,20 @@ impl Page {
 
     /// Appends a warning.
     pub fn warning(mut self, line: impl std::fmt::Display) -> Self {
-        self.0.push(Part::Warning(format!("{line}\n")));
+        self.0.push(Part::Warning(escape(&line.to_string()) + "\n"));
         self
     }
 
     /// Appends a table, whose first row contains the headings.
     pub fn table(mut self, rows: Vec<Vec<String>>) -> Self {
-        let escape_row = |row: &Vec<String>| row.iter().map(|cell| escape_controls(cell)).collect();
-        self.0.push(Part::Table(rows.iter().map(escape_row).collect()));
+        self.0.push(Part::Table(escape_cells(&rows)));
         self
     }
 
     /// Appends names and values.
     pub fn pairs(mut self, rows: Vec<Vec<String>>) -> Self {
         if !rows.is_empty() {
-            self.0.push(Part::Pairs(rows));
+            self.0.push(Part::Pairs(escape_cells(&rows)));
         }
         self
     }
@@ -127,11 +127,8 @@ impl From<&str> for Page {
     }
 }
 
-/// Names of objects can contain characters that a terminal would obey.
-fn escape_controls(text: &str) -> String {
-    let escape =
-        |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    text.chars().map(escape).collect()
+fn escape_cells(rows: &[Vec<String>]) -> Vec<Vec<String>> {
+    rows.iter().map(|row| row.iter().map(|cell| escape(cell)).collect()).collect()
 }
 
 /// A row of a table.
@@ -237,9 +234,15 @@ music   -                 2026-11-29T00:00:00Z
     }
 
     #[test]
-    fn a_table_sends_no_control_characters_to_the_terminal() {
-        let page = Page::new().table(vec![row(&["a\x1b[2J\nb"])]);
-        assert_eq!(page.render(Screen::default()), "a\\u{1b}[2J\\nb\n");
+    fn no_part_sends_control_characters_or_forged_lines_to_the_terminal() {
+        let (text, new) = ("a\x1b[2J\nb", Page::new);
+        let cell = || vec![row(&[text])];
+        for page in
+            [new().table(cell()), new().pairs(cell()), new().line(text), new().warning(text)]
+        {
+            assert_eq!(page.render(Screen::default()), "a\\u{1b}[2J\\nb\n");
+        }
+        assert_eq!(new().text(text).render(Screen::default()), "a\\u{1b}[2J\nb");
     }
 
     #[test]

@@ -17,7 +17,8 @@ use smol::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
 };
 
-use super::{Failure, tls};
+use super::{Failure, tls, value::list};
+use crate::terminal;
 
 /// The timeout of a connection attempt.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -29,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const ANSWER_MAX: u64 = 64 << 20;
 
 /// The address of the Admin API, and the token.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Client {
     /// `http://HOST:PORT/` or `https://HOST:PORT/`.
     url: Url,
@@ -39,6 +40,8 @@ pub struct Client {
     patience: Duration,
     /// Whether this is another cluster than the one that the options select.
     is_source: bool,
+    /// Whether changes of buckets are answered with the ID alone.
+    is_minimal: bool,
 }
 
 /// The options for finding the API.
@@ -60,6 +63,12 @@ const SYSTEM_DIR: &str = "/var/lib/mews";
 
 /// The default Admin API address of quickstart.
 const URL: &str = "http://127.0.0.1:3903";
+
+/// The items in a page of `ListKeys` and `ListBuckets`.
+pub const LIST_PAGE: usize = 10_000;
+
+/// The same of `ListKeysInfo` and `ListBucketsInfo`.
+pub const INFO_PAGE: usize = 1000;
 
 /// The default port of the S3 API, in Mews and in Garage.
 const S3_PORT: u16 = 3900;
@@ -112,7 +121,7 @@ impl Client {
                 "the admin token is empty or has invalid characters".to_owned(),
             ));
         }
-        Ok(Self { url, said_by, token, patience: PATIENCE, is_source: false })
+        Ok(Self { url, said_by, token, patience: PATIENCE, is_source: false, is_minimal: false })
     }
 
     /// A client for the Admin API of a cluster to import from.
@@ -136,6 +145,24 @@ impl Client {
     pub fn hasty(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
+    }
+
+    /// The same client for many changes of buckets, whose answers then have only the `id`. Earlier releases ignore that.
+    pub fn with_minimal_answers(&self) -> Self {
+        Self { is_minimal: true, ..self.clone() }
+    }
+
+    /// All pages of a list, each with at most `page` items.
+    pub fn get_all(&self, call: &str, page: usize) -> Result<Value, Failure> {
+        // Earlier releases have no pages, and refuse the parameter.
+        let mut all = list(&self.get(call, &[])?).to_vec();
+        let mut is_full = all.len() == page;
+        while is_full {
+            let more = self.get(call, &[("offset", &all.len().to_string())])?;
+            is_full = list(&more).len() == page;
+            all.extend_from_slice(list(&more));
+        }
+        Ok(Value::Array(all))
     }
 
     /// A read-only call.
@@ -185,7 +212,7 @@ impl Client {
 
     /// The server's error, with advice that the server cannot give.
     fn refused(&self, status: u16, document: &Value) -> Failure {
-        let message = document["message"].as_str().unwrap_or("no message");
+        let message = terminal::escape(document["message"].as_str().unwrap_or("no message"));
         let is_unknown = document["code"] == "NoSuchCall"
             || ["unknown field", "unknown variant"].iter().any(|words| message.contains(words));
         let hint = match status {
@@ -221,6 +248,9 @@ impl Client {
         let mut request = Request::new(method, url);
         request.insert_header("authorization", format!("Bearer {}", self.token));
         request.insert_header("connection", "close");
+        if self.is_minimal {
+            request.insert_header("prefer", "return=minimal");
+        }
         if let Some(body) = body {
             request.set_body(body.to_string());
             request.insert_header("content-type", "application/json");

@@ -1,8 +1,9 @@
 //! Confirmation of destructive commands.
 
-use std::io::{IsTerminal, Write, stderr, stdin};
+use std::io::{IsTerminal, stdin};
 
 use super::Failure;
+use crate::terminal;
 
 /// Whether the answer means yes.
 fn is_yes(answer: &str) -> bool {
@@ -14,18 +15,29 @@ pub fn confirm(yes: bool, what: &str) -> Result<(), Failure> {
     if yes {
         return Ok(());
     }
-    if !stdin().is_terminal() || !stderr().is_terminal() {
+    if !can_ask() {
         return Err(Failure::Unconfirmed(format!("{what}; add --yes to confirm")));
     }
-    eprint!("{what}. Continue? [y/N] ");
-    // Only for the eye.
-    let _shown = stderr().flush();
+    terminal::print_question(&format!("{what}. Continue? [y/N] "));
     let mut answer = String::new();
     let read = stdin().read_line(&mut answer);
     if read.is_ok() && is_yes(&answer) {
         return Ok(());
     }
     Err(Failure::Failed("aborted; nothing was changed".to_owned()))
+}
+
+/// Asks at a terminal, and only warns elsewhere: scripts of earlier releases have no flag for this.
+pub fn confirm_or_warn(what: &str) -> Result<(), Failure> {
+    if can_ask() {
+        return confirm(false, what);
+    }
+    terminal::print_message(&format!("mews: warning: {what}"));
+    Ok(())
+}
+
+fn can_ask() -> bool {
+    stdin().is_terminal() && terminal::is_interactive()
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use mews_core::spelling;
 use serde_json::Value;
 
 use super::{
-    Client, Failure,
+    Client, Failure, LIST_PAGE,
+    confirm::confirm_or_warn,
     value::{list, text},
 };
 
@@ -65,6 +66,28 @@ pub fn exactly<'a>(kind: Kind, all: &'a [Named], wanted: &str) -> Result<&'a Nam
     )))
 }
 
+/// A shorter prefix of an ID may be the beginning of a name, or a mistyped one.
+const ID_PREFIX_MIN: usize = 8;
+
+/// As [`one`], for commands that grant access. An abbreviation needs a confirmation.
+pub fn resolve_for_grant(kind: Kind, all: &[Named], wanted: &str) -> Result<String, Failure> {
+    let found = one(kind, all, wanted)?;
+    let is_id = found.id == wanted || (wanted.len() >= ID_PREFIX_MIN && begins(&found.id, wanted));
+    if !is_id && !found.names.iter().any(|name| name == wanted) {
+        let name = found.names.first().unwrap_or(&found.id);
+        confirm_or_warn(&format!("no {} is named {wanted}; this applies to {name}", kind.one))?;
+    }
+    Ok(found.id.clone())
+}
+
+pub fn bucket_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {
+    resolve_for_grant(BUCKETS, &buckets(client)?, wanted)
+}
+
+pub fn key_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {
+    resolve_for_grant(KEYS, &keys(client)?, wanted)
+}
+
 /// Hexadecimal ids are case-insensitive.
 fn begins(id: &str, wanted: &str) -> bool {
     id.get(..wanted.len()).is_some_and(|start| start.eq_ignore_ascii_case(wanted))
@@ -114,7 +137,7 @@ fn named(all: &Value, name: &str) -> Vec<Named> {
 }
 
 pub fn keys(client: &Client) -> Result<Vec<Named>, Failure> {
-    Ok(named(&client.get("ListKeys", &[])?, "name"))
+    Ok(named(&client.get_all("ListKeys", LIST_PAGE)?, "name"))
 }
 
 pub fn key(client: &Client, wanted: &str) -> Result<String, Failure> {
@@ -128,7 +151,7 @@ pub fn tokens(client: &Client) -> Result<Vec<Named>, Failure> {
 
 /// All buckets. Their names are the global aliases, or else the local ones.
 pub fn buckets(client: &Client) -> Result<Vec<Named>, Failure> {
-    Ok(list(&client.get("ListBuckets", &[])?).iter().map(bucket_names).collect())
+    Ok(list(&client.get_all("ListBuckets", LIST_PAGE)?).iter().map(bucket_names).collect())
 }
 
 fn bucket_names(bucket: &Value) -> Named {

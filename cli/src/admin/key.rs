@@ -3,16 +3,20 @@
 use std::{io::Read, time::Duration};
 
 use argh::{ArgsInfo, FromArgs};
+use mews_core::shell;
 use serde_json::{Map, Value, json};
 
 use super::{
-    Client, Done, Failure,
+    Client, Done, Failure, LIST_PAGE,
     bucket::granted,
     confirm::confirm,
     expire, find,
     value::{expiry, id, list, moment, span, text},
 };
-use crate::page::{Page, row};
+use crate::{
+    page::{Page, row},
+    terminal,
+};
 
 /// Manage access keys for S3.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -161,7 +165,7 @@ struct KeyDeny {
 /// `mews key`.
 pub fn key(client: &Client, args: Key) -> Result<Done, Failure> {
     match args.command {
-        KeyCommand::List(_) => Ok(Done::new(client.get("ListKeys", &[])?, keys)),
+        KeyCommand::List(_) => Ok(Done::new(client.get_all("ListKeys", LIST_PAGE)?, keys)),
         KeyCommand::Info(args) => {
             let id = find::key(client, &args.key)?;
             let secret = if args.show_secret { "true" } else { "false" };
@@ -180,7 +184,7 @@ pub fn key(client: &Client, args: Key) -> Result<Done, Failure> {
             let validity = validity.ok_or_else(|| {
                 Failure::Usage("missing --expires-in or --never-expires".to_owned())
             })?;
-            let id = find::key(client, &args.key)?;
+            let id = find::key_for_grant(client, &args.key)?;
             let json = update(client, &id, &Value::Object(validity))?;
             let said = format!("{} expires: {}.", named(&json), expiry(&json));
             Ok(Done::said(json, Page::new().line(said)))
@@ -238,7 +242,8 @@ fn permit(client: &Client, key: &str, how: &str, create_bucket: bool) -> Result<
                 .to_owned(),
         ));
     }
-    let id = find::key(client, key)?;
+    let id =
+        if how == "allow" { find::key_for_grant(client, key)? } else { find::key(client, key)? };
     let mut body = Map::new();
     body.insert(how.to_owned(), json!({ "createBucket": true }));
     let json = update(client, &id, &Value::Object(body))?;
@@ -249,9 +254,12 @@ fn permit(client: &Client, key: &str, how: &str, create_bucket: bool) -> Result<
 }
 
 fn what_next(key: &Value) -> String {
+    let name = text(&key["name"]);
+    let can_be_typed = !name.is_empty() && !name.contains(terminal::is_control);
+    let word = if can_be_typed { name } else { text(&key["accessKeyId"]) };
     format!(
         "Grant access to a bucket: mews bucket allow BUCKET --key {} --read",
-        quoted(&text(&key["name"]))
+        shell::quote(&word)
     )
 }
 
@@ -272,19 +280,10 @@ fn created(key: &Value) -> Page {
 /// Formats the answer of `CreateKey` as shell commands.
 fn environment(key: &Value) -> Page {
     let line = |page: Page, name: &str, value: &Value| {
-        page.line(format!("export {name}={}", quoted(&text(value))))
+        page.line(format!("export {name}={}", shell::quote(&text(value))))
     };
     let page = line(Page::new(), "AWS_ACCESS_KEY_ID", &key["accessKeyId"]);
     line(page, "AWS_SECRET_ACCESS_KEY", &key["secretAccessKey"])
-}
-
-/// Quotes a word for a shell.
-fn quoted(word: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=_-.:@".contains(&byte);
-    if !word.is_empty() && word.bytes().all(plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', "'\\''"))
 }
 
 /// Formats the answer of `ListKeys`.
@@ -402,6 +401,5 @@ Grant access to a bucket: mews bucket allow BUCKET --key 'it'\\''s' --read
         assert_eq!(plain(created(&key)), expected);
         let expected = "export AWS_ACCESS_KEY_ID=GK1f\nexport AWS_SECRET_ACCESS_KEY=5e/c+2\n";
         assert_eq!(plain(environment(&key)), expected);
-        assert_eq!(quoted("a'b c"), "'a'\\''b c'");
     }
 }

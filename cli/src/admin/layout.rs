@@ -11,7 +11,10 @@ use super::{
     value::{fields, given, id, list, short, text},
     wait,
 };
-use crate::page::{Page, row};
+use crate::{
+    page::{Page, row},
+    terminal,
+};
 
 /// Manage the cluster layout: roles, capacities and replication.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -245,9 +248,9 @@ fn recover(client: &Client, args: &LayoutRecover) -> Result<Done, Failure> {
     let lost = args.node.iter().map(|name| find::node(client, name));
     let lost: Vec<String> = lost.collect::<Result<_, _>>()?;
     let plan = client.post("RecoverClusterLayout", &json!({ "lostNodes": lost }))?;
-    let lines: Vec<String> = list(&plan["message"]).iter().map(text).collect();
+    let page = list(&plan["message"]).iter().map(text).fold(Page::new(), Page::line);
     // The plan goes to stderr, because the operator needs it before the question. Only the result goes to stdout.
-    eprintln!("{}", lines.join("\n"));
+    terminal::print_aside(&page);
     let warning = "this removes the given nodes and loses all data that only they have. Make sure that they are shut down";
     confirm(args.yes, warning)?;
     let body = json!({ "lostNodes": lost, "version": plan["version"] });

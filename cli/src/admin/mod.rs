@@ -27,11 +27,13 @@ pub mod worker;
 use serde_json::Value;
 
 pub use client::{Client, Target};
+use client::{INFO_PAGE, LIST_PAGE};
 pub use find::{Named, buckets, keys, nodes_of, tokens};
 
 use crate::{
     bench,
     page::{Page, Screen},
+    terminal,
 };
 
 /// The reason for which a command fails.
@@ -92,7 +94,7 @@ impl Done {
     /// The text to print, and the reason for a failure, if any.
     pub fn outcome(self, as_json: bool, screen: Screen) -> (String, Option<String>) {
         let text = match self.json.filter(|_| as_json) {
-            Some(json) => format!("{json:#}\n"),
+            Some(json) => terminal::escape_json(&format!("{json:#}\n")),
             None => self.page.render(screen),
         };
         (text, self.failed)

@@ -4,7 +4,7 @@ use argh::{ArgsInfo, FromArgs};
 use serde_json::json;
 
 use super::{Client, Done, Failure, confirm, find, layout::staged, value::text};
-use crate::page::Page;
+use crate::{page::Page, terminal};
 
 /// Manage nodes: connect, drain, replace, forget, confirm.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -123,8 +123,8 @@ pub fn node(client: &Client, args: Node) -> Result<Done, Failure> {
                 address.is_some_and(|address| address.ip().is_loopback())
             });
             if local {
-                eprintln!(
-                    "mews: warning: other machines cannot reach this address; set rpc_bind_addr and rpc_public_addr"
+                terminal::print_message(
+                    "mews: warning: other machines cannot reach this address; set rpc_bind_addr and rpc_public_addr",
                 );
             }
             Ok(Done::said(json!({ "id": id, "addr": address }), text))

@@ -11,7 +11,10 @@ use super::{
     expire, find,
     value::{expiry, list, moment, span, text, words},
 };
-use crate::page::{Page, row};
+use crate::{
+    page::{Page, row},
+    terminal,
+};
 
 /// Manage tokens for the Admin API.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -123,7 +126,7 @@ pub fn token(client: &Client, args: Token) -> Result<Done, Failure> {
         }
         TokenCommand::Set(args) => {
             let body = change(&args)?;
-            let id = find_one(client, &args.token)?;
+            let id = find::resolve_for_grant(find::TOKENS, &find::tokens(client)?, &args.token)?;
             let json = client.post_at("UpdateAdminToken", &[("id", &id)], &Value::Object(body))?;
             Ok(Done::new(json, info))
         }
@@ -143,10 +146,22 @@ fn find_one(client: &Client, wanted: &str) -> Result<String, Failure> {
     Ok(find::one(find::TOKENS, &find::tokens(client)?, wanted)?.id.clone())
 }
 
+/// Calls that give more than their names say.
+const BROAD_CALLS: [(&str, &str); 3] = [
+    ("GetKeyInfo", "can read all secret keys; GetKeyInfoWithoutSecret cannot"),
+    ("CreateAdminToken", "can get any other scope"),
+    ("UpdateAdminToken", "can get any other scope"),
+];
+
 fn scope(text: &str) -> Result<Value, Failure> {
     let calls: Vec<&str> = text.split(',').map(str::trim).filter(|call| !call.is_empty()).collect();
     if calls.is_empty() {
         return Err(Failure::Usage("--scope: expected at least one call, or *".to_owned()));
+    }
+    let broad =
+        BROAD_CALLS.iter().filter(|(call, _)| calls.contains(call) && !calls.contains(&"*"));
+    for (call, effect) in broad {
+        terminal::print_message(&format!("mews: warning: a token with {call} {effect}"));
     }
     Ok(json!(calls))
 }

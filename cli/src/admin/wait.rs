@@ -1,7 +1,6 @@
 //! Waits for the end of long operations, and reports their progress on stderr.
 
 use std::{
-    io::{IsTerminal, Write, stderr},
     thread,
     time::{Duration, Instant},
 };
@@ -13,6 +12,8 @@ use super::{
     Client, Failure, errors, find, layout,
     value::{duration, fields, list, short, text},
 };
+
+use crate::terminal;
 
 /// The interval between checks.
 const EVERY: Duration = Duration::from_millis(500);
@@ -35,13 +36,13 @@ enum Stage {
 
 /// Waits for the end of a layout change. Returns the final message.
 pub(super) fn transition(client: &Client) -> Result<String, Failure> {
-    eprintln!("Waiting for the nodes. Ctrl-C does not stop the layout change.");
+    terminal::print_message("Waiting for the nodes. Ctrl-C does not stop the layout change.");
     until_through(|| look_at_transition(client))
 }
 
 /// Waits for the end of a repair on these nodes. Returns the final message.
 pub(super) fn repair(client: &Client, node: &str, what: &str) -> Result<String, Failure> {
-    eprintln!("Waiting for the repair. Ctrl-C does not stop it.");
+    terminal::print_message("Waiting for the repair. Ctrl-C does not stop it.");
     until_through(|| {
         let workers = find::at_nodes(client, "ListWorkers", node, Some(&json!({})))?;
         judge_repair(&workers, what)
@@ -102,11 +103,11 @@ fn until_through(mut look: impl FnMut() -> Result<Stage, Failure>) -> Result<Str
     loop {
         match look() {
             Ok(Stage::Through(words)) => {
-                teller.end();
+                terminal::clear_progress();
                 return Ok(words);
             }
             Ok(Stage::Failed(reason)) => {
-                teller.end();
+                terminal::clear_progress();
                 return Err(Failure::Failed(reason));
             }
             Ok(Stage::Working(left)) => {
@@ -129,7 +130,7 @@ struct Teller {
 
 impl Teller {
     fn new() -> Self {
-        Self { terminal: stderr().is_terminal(), said: String::new(), last: None }
+        Self { terminal: terminal::is_interactive(), said: String::new(), last: None }
     }
 
     fn tell(&mut self, line: &str) {
@@ -137,21 +138,9 @@ impl Teller {
         if line == self.said || (early && !self.terminal) {
             return;
         }
-        if self.terminal {
-            eprint!("\r\x1b[K{line}");
-            // Errors do not matter here.
-            let _shown = stderr().flush();
-        } else {
-            eprintln!("{line}");
-        }
+        terminal::print_progress(line);
         line.clone_into(&mut self.said);
         self.last = Some(Instant::now());
-    }
-
-    fn end(&self) {
-        if self.terminal {
-            eprint!("\r\x1b[K");
-        }
     }
 }
 

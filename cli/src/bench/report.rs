@@ -1,13 +1,13 @@
 //! Prints the results: a table, line by line, or JSON.
 
-use std::{
-    io::{self, Write},
-    time::Duration,
-};
+use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::bench::{Failure, load::Outcome, work::Work};
+use crate::{
+    bench::{Failure, load::Outcome, work::Work},
+    terminal,
+};
 
 /// Collects and prints results.
 pub struct Report {
@@ -192,7 +192,7 @@ impl Report {
         });
         let document = ReportJson { version, endpoint: &self.endpoint, rows: &self.rows, compared };
         let text = serde_json::to_string_pretty(&document).map_err(Failure::failed)?;
-        print(&format!("{text}\n"))
+        print(&terminal::escape_json(&format!("{text}\n")))
     }
 
     fn head(&self) -> String {
@@ -252,6 +252,5 @@ fn micros(value: f64) -> String {
 }
 
 fn print(text: &str) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(Failure::failed)
+    terminal::print_lines(text).map_err(Failure::failed)
 }

@@ -1,13 +1,12 @@
 //! Prints findings: line by line, or as JSON at the end.
 
-use std::io::Write;
-
 use serde::Serialize;
 
 use super::{
     Failure,
     session::{Answer, RequestError},
 };
+use crate::terminal;
 
 /// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -103,7 +102,7 @@ impl Report {
             };
             let head =
                 if self.lines.is_empty() { format!("{}\n", self.endpoint) } else { String::new() };
-            print(&format!("{head}{word:<9} {feature:<28} {detail}\n"))?;
+            print(&format!("{head}{word:<9} {feature:<28} {}\n", terminal::escape(&detail)))?;
         }
         self.lines.push(ReportLine { feature, verdict, detail });
         Ok(())
@@ -133,11 +132,10 @@ impl Report {
         let document =
             ReportJson { version, endpoint, features, honoured, refused, ignored, wrong };
         let text = serde_json::to_string_pretty(&document).map_err(Failure::failed)?;
-        print(&format!("{text}\n"))
+        print(&terminal::escape_json(&format!("{text}\n")))
     }
 }
 
 fn print(text: &str) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
-    out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(Failure::failed)
+    terminal::print_lines(text).map_err(Failure::failed)
 }

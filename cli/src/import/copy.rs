@@ -143,7 +143,7 @@ pub fn run(pairs: Vec<(Pair, Option<Survey>)>, options: Options) -> Summary {
         };
         smol::block_on(executor.run(work.or(progress.show())));
     }
-    progress.clear();
+    crate::terminal::clear_progress();
     let mut summary = summary.into_inner();
     summary.bytes = progress.bytes();
     summary

@@ -2,14 +2,13 @@
 
 use std::{
     cell::Cell,
-    io::{IsTerminal, Write, stderr},
     time::{Duration, Instant},
 };
 
 use mews_core::placement::explain::Bytes;
 use smol::Timer;
 
-use crate::admin::value::duration;
+use crate::{admin::value::duration, terminal};
 
 /// How often to rewrite the line of a terminal, and how often to write a line elsewhere.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
@@ -78,23 +77,10 @@ impl Progress {
 
     /// Writes to stderr, for as long as it is polled.
     pub async fn show(&self) {
-        let is_terminal = stderr().is_terminal();
+        let is_terminal = terminal::is_interactive();
         loop {
             Timer::after(if is_terminal { INTERVALS.0 } else { INTERVALS.1 }).await;
-            let line = self.line(self.begun.elapsed());
-            // Only for the eye.
-            let _shown = match is_terminal {
-                true => write!(stderr(), "\r{line}\x1b[K"),
-                false => writeln!(stderr(), "{line}"),
-            };
-        }
-    }
-
-    /// Removes the line from a terminal.
-    pub fn clear(&self) {
-        if stderr().is_terminal() {
-            // Only for the eye.
-            let _cleared = write!(stderr(), "\r\x1b[K");
+            terminal::print_progress(&self.line(self.begun.elapsed()));
         }
     }
 }

@@ -11,7 +11,8 @@ use super::{
 };
 use crate::{
     admin::{Done, value},
-    page::{Page, Screen},
+    page::Page,
+    terminal,
 };
 
 /// What an import will do.
@@ -83,7 +84,7 @@ impl Preview {
 
     /// Prints the preview where it does not mix with the result.
     pub fn show(&self) {
-        eprint!("{}", self.page.render(Screen::default()));
+        terminal::print_aside(&self.page);
     }
 
     pub fn question(&self, cluster: &str) -> String {

@@ -2,8 +2,9 @@
 
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
-/// The maximum size of a file: a million users.
-const FILE_MAX: usize = 256 << 20;
+/// The maximum size of all files with their names: a million users. Entries may share their data, so the size of the
+/// archive does not limit that.
+const FILES_MAX: usize = 256 << 20;
 
 /// The record at the end, and the entry of a file in the directory before it.
 const END: &[u8] = b"PK\x05\x06";
@@ -26,7 +27,7 @@ fn files(archive: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     let end = archive.windows(END.len()).rposition(|bytes| bytes == END)?;
     let count = number(archive, end + 10, 2)?;
     let mut at = number(archive, end + 16, 4)?;
-    let mut files = Vec::new();
+    let (mut files, mut left) = (Vec::new(), FILES_MAX);
     for _ in 0..count {
         let entry = archive.get(at..).filter(|entry| entry.starts_with(ENTRY))?;
         let (method, size) = (number(entry, 10, 2)?, number(entry, 20, 4)?);
@@ -39,9 +40,11 @@ fn files(archive: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
         let data = archive.get(start..start.checked_add(size)?)?;
         let content = match method {
             STORED => data.to_vec(),
-            DEFLATED => decompress_to_vec_with_limit(data, FILE_MAX).ok()?,
+            DEFLATED => decompress_to_vec_with_limit(data, left).ok()?,
             _ => return None,
         };
+        // Deflated data may be long, and have no content.
+        left = left.checked_sub(name.len() + content.len().max(size))?;
         files.push((name, content));
         at += 46 + name_len + number(entry, 30, 2)? + number(entry, 32, 2)?;
     }

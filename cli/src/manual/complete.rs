@@ -9,6 +9,7 @@ use super::Shell;
 use crate::{
     admin::{self, Client, Named, Target},
     command::TopLevel,
+    terminal,
     words::{self, Path},
 };
 
@@ -48,8 +49,10 @@ pub fn complete(words: &[String]) -> String {
         Next::Name(thing) => names(thing, target(&top, before)),
         Next::File => return "files\n".to_owned(),
     };
-    let fitting = candidates.iter().filter(|(word, _)| word.starts_with(last.as_str()));
-    let line = |(word, meaning): &(String, String)| format!("{word}\t{meaning}\n");
+    let fits = |word: &str| word.starts_with(last.as_str()) && !word.contains(terminal::is_control);
+    let fitting = candidates.iter().filter(|(word, _)| fits(word));
+    let line =
+        |(word, meaning): &(String, String)| format!("{word}\t{}\n", terminal::escape(meaning));
     ["words\n".to_owned()].into_iter().chain(fitting.map(line)).collect()
 }
 

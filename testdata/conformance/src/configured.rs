@@ -1,11 +1,12 @@
 //! `serve --config` and `check`.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
 use crate::{
     daemon::Daemon,
     lifecycle::{output, refusal},
     signed,
+    wire::Wire,
 };
 
 test_both_daemons! {
@@ -14,6 +15,8 @@ test_both_daemons! {
     config_reference_matches_the_documentation,
     all_mistakes_are_reported_and_nothing_starts,
     check_reports_unusable_directories,
+    placeholders_stop_a_check_and_a_first_start,
+    an_existing_store_starts_with_its_placeholder_token_disabled,
 }
 
 fn write(path: &Path, text: &str, mode: u32) {
@@ -122,4 +125,59 @@ fn check_reports_unusable_directories(binary: &Path) {
     ] {
         assert!(said.contains(&part), "no {part:?} in\n{said}");
     }
+}
+
+fn placeholders_stop_a_check_and_a_first_start(binary: &Path) {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (config, meta) = (dir.path().join("mews.toml"), dir.path().join("meta"));
+    let text = format!(
+        r#"
+        metadata_dir = "{}"
+        data_dir = "~/mews"
+        bootstrap_peers = ["http://127.0.0.1:1"]
+        rpc_secret = "{}"
+        [admin]
+        api_bind_addr = "127.0.0.1:0"
+        admin_token = "${{MEWS_ADMIN_TOKEN}}"
+        "#,
+        meta.display(),
+        "5e".repeat(32),
+    );
+    write(&config, &text, 0o600);
+    for command in ["check", "serve"] {
+        let said = refusal(binary, &[command, "--config", &config.display().to_string()], 1);
+        for part in ["`~` is not expanded", "remove http://", "admin_token looks like a variable"] {
+            assert!(said.contains(part), "{command}: no {part:?} in\n{said}");
+        }
+        assert!(!meta.exists(), "{command} has begun to start");
+    }
+}
+
+fn an_existing_store_starts_with_its_placeholder_token_disabled(binary: &Path) {
+    const TOKEN: &str = "${MEWS_ADMIN_TOKEN}";
+    let mut daemon = Daemon::start(binary);
+    assert_eq!(signed::put(&daemon, "kept", b"bytes").status, 200);
+    let dir = daemon.dir().display().to_string();
+    let text = format!(
+        r#"
+        metadata_dir = "{dir}/meta"
+        data_dir = "{dir}/data"
+        rpc_bind_addr = "127.0.0.1:0"
+        [s3_api]
+        api_bind_addr = "127.0.0.1:0"
+        [admin]
+        api_bind_addr = "127.0.0.1:0"
+        admin_token = "{TOKEN}"
+        "#
+    );
+    let config = daemon.dir().join("mews.toml");
+    write(&config, &text, 0o600);
+    daemon.restart_as_configured(&config);
+    assert_eq!(signed::get(&daemon, "kept").body, b"bytes");
+    assert!(daemon.output().contains("this token is disabled"), "{}", daemon.output());
+    let mut wire = Wire::connect(daemon.admin());
+    let head =
+        format!("GET /v2/ListKeys HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {TOKEN}\r\n\r\n");
+    wire.send(head.as_bytes());
+    assert_eq!(wire.response(false, Duration::from_secs(20)).expect("a response").status, 403);
 }

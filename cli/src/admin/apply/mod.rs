@@ -3,7 +3,10 @@
 mod file;
 mod plan;
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use argh::{ArgsInfo, FromArgs};
 use serde_json::{Map, Value, json};
@@ -13,7 +16,7 @@ use self::{
     plan::{Change, Documents, Found},
 };
 use super::{
-    Client, Done, Failure, find,
+    Client, Done, Failure, INFO_PAGE, LIST_PAGE, find,
     value::{list, text},
     wait,
 };
@@ -51,7 +54,7 @@ pub fn apply(client: &Client, args: &Apply) -> Result<Done, Failure> {
     let found = look(client, &wanted)?;
     let changes = plan::changes(&wanted, &found)?;
     if !args.diff {
-        Maker::new(client, path, &found).make(&changes)?;
+        Maker::new(&client.with_minimal_answers(), path, &found).make(&changes)?;
     }
     let json = json!({ "applied": !args.diff, "changes": json!(changes) });
     let done = Done::said(json, told(&changes, args.diff));
@@ -85,21 +88,29 @@ fn look(client: &Client, wanted: &DesiredState) -> Result<Found, Failure> {
             return Ok(found);
         }
     }
+    found.keys = read_keys(client, wanted)?;
+    found.buckets = read_buckets(client, wanted)?;
+    Ok(found)
+}
+
+fn read_keys(client: &Client, wanted: &DesiredState) -> Result<BTreeMap<String, Value>, Failure> {
     let keys = find::keys(client)?;
+    let mut by_name: BTreeMap<&String, BTreeSet<&String>> = BTreeMap::new();
+    for key in &keys {
+        for name in key.names.iter().chain([&key.id]) {
+            by_name.entry(name).or_default().insert(&key.id);
+        }
+    }
     let granted = wanted.buckets.values().flat_map(|bucket| bucket.keys());
-    for name in wanted.keys.keys().chain(granted) {
-        let import = wanted.keys.get(name).and_then(|key| key.import.as_ref());
-        let meant = |key: &&find::Named| match import {
-            Some((id, _)) => key.id == *id,
-            None => key.id == *name || key.names.contains(name),
-        };
-        let meant: Vec<&find::Named> = keys.iter().filter(meant).collect();
-        match &meant[..] {
+    let mut found = BTreeMap::new();
+    for name in wanted.keys.keys().chain(granted).collect::<BTreeSet<_>>() {
+        let imported = wanted.keys.get(name).and_then(|key| Some(&key.import.as_ref()?.0));
+        let ids = by_name.get(imported.unwrap_or(name)).into_iter().flatten().copied();
+        match &ids.filter(|id| imported.is_none_or(|imported| imported == *id)).collect::<Vec<_>>()
+            [..]
+        {
             [] => {}
-            [key] => {
-                let info = client.get("GetKeyInfo", &[("id", &key.id)])?;
-                found.keys.insert(name.clone(), info);
-            }
+            [id] => drop(found.insert(name.clone(), client.get("GetKeyInfo", &[("id", id)])?)),
             several => {
                 return Err(Failure::Failed(format!(
                     "{} access keys have the name {name}; rename all but one with `mews key rename`",
@@ -108,14 +119,28 @@ fn look(client: &Client, wanted: &DesiredState) -> Result<Found, Failure> {
             }
         }
     }
-    let buckets = client.get("ListBuckets", &[])?;
-    for name in wanted.buckets.keys() {
-        let called = |bucket: &&Value| {
-            list(&bucket["globalAliases"]).iter().any(|alias| alias == name.as_str())
-        };
-        if let Some(bucket) = list(&buckets).iter().find(called) {
-            let info = client.get("GetBucketInfo", &[("id", &text(&bucket["id"]))])?;
-            found.buckets.insert(name.clone(), info);
+    Ok(found)
+}
+
+/// From this number of buckets on, all are read at once: each `GetBucketInfo` reads every access key.
+const MANY_BUCKETS: usize = 32;
+
+fn read_buckets(
+    client: &Client,
+    wanted: &DesiredState,
+) -> Result<BTreeMap<String, Value>, Failure> {
+    // The token or the daemon may lack this call. Other failures repeat below.
+    let infos = (wanted.buckets.len() >= MANY_BUCKETS)
+        .then(|| client.get_all("ListBucketsInfo", INFO_PAGE).ok())
+        .flatten();
+    let has_details = infos.is_some();
+    let buckets = infos.map_or_else(|| client.get_all("ListBuckets", LIST_PAGE), Ok)?;
+    let mut found = BTreeMap::new();
+    for bucket in list(&buckets) {
+        let names = list(&bucket["globalAliases"]).iter().map(text);
+        for name in names.filter(|name| wanted.buckets.contains_key(name)) {
+            let read = || client.get("GetBucketInfo", &[("id", &text(&bucket["id"]))]);
+            found.insert(name, if has_details { bucket.clone() } else { read()? });
         }
     }
     Ok(found)

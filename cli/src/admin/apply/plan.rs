@@ -266,7 +266,9 @@ fn grant<'a>(bucket: &'a Value, key: Option<&Value>) -> Option<&'a Value> {
 fn permissions(bucket: &str, key: &str, may: [bool; 3], grant: Option<&Value>) -> Vec<Change> {
     let has = PERMISSIONS.map(|what| grant.is_some_and(|it| it["permissions"][what] == true));
     let gets = std::array::from_fn(|at| may[at] && !has[at]);
-    let loses = std::array::from_fn(|at| has[at] && !may[at]);
+    let prefixes = grant.map(|it| list(&it["prefixes"])).unwrap_or_default();
+    let has_in_part = PERMISSIONS.map(|what| prefixes.iter().any(|it| it[what] == true));
+    let loses = std::array::from_fn(|at| (has[at] || has_in_part[at]) && !may[at]);
     let (bucket, key) = (bucket.to_owned(), key.to_owned());
     let mut changes = Vec::new();
     if gets != [false; 3] {

@@ -219,7 +219,7 @@ pub struct BucketVersioning {
 #[argh(
     subcommand,
     name = "public",
-    example = "  {command_name} photos --read --prefix shared/\n  {command_name} photos --off"
+    example = "  {command_name} photos --read --prefix shared/\n  {command_name} photos --off --all"
 )]
 pub struct BucketPublic {
     /// bucket name or ID, or a unique prefix
@@ -231,9 +231,12 @@ pub struct BucketPublic {
     /// limit public access to this prefix; replaces earlier prefixes; can be repeated
     #[argh(option)]
     pub prefix: Vec<String>,
-    /// disable public access
+    /// remove the public prefixes, and show what stays public
     #[argh(switch)]
     pub off: bool,
+    /// with --off: also remove the website and public policy statements, and ignore ACLs
+    #[argh(switch)]
+    pub all: bool,
 }
 
 /// Abort incomplete multipart uploads.

@@ -1,20 +1,22 @@
 //! `mews bucket`.
 
 mod args;
+mod public;
 mod show;
 pub mod site;
 
+use mews_core::shell;
 use serde_json::{Map, Value, json};
 
 pub use args::Bucket;
 use args::{
-    BucketAlias, BucketCleanup, BucketCommand, BucketDelete, BucketInspect, BucketPublic,
-    BucketSetQuotas, BucketUnalias, BucketVersioning, BucketWebsite,
+    BucketAlias, BucketCleanup, BucketCommand, BucketDelete, BucketInspect, BucketSetQuotas,
+    BucketUnalias, BucketVersioning, BucketWebsite,
 };
 pub use show::granted;
 
 use super::{
-    Client, Done, Failure,
+    Client, Done, Failure, LIST_PAGE,
     confirm::confirm,
     find,
     value::{list, text},
@@ -24,7 +26,9 @@ use crate::page::Page;
 /// `mews bucket`.
 pub fn bucket(client: &Client, args: Bucket) -> Result<Done, Failure> {
     match args.command {
-        BucketCommand::List(_) => Ok(Done::new(client.get("ListBuckets", &[])?, show::buckets)),
+        BucketCommand::List(_) => {
+            Ok(Done::new(client.get_all("ListBuckets", LIST_PAGE)?, show::buckets))
+        }
         BucketCommand::Info(args) => {
             let id = find::bucket(client, &args.bucket)?;
             Ok(Done::new(client.get("GetBucketInfo", &[("id", &id)])?, show::info))
@@ -50,7 +54,7 @@ pub fn bucket(client: &Client, args: Bucket) -> Result<Done, Failure> {
         }
         BucketCommand::Website(args) => website(client, &args),
         BucketCommand::SetQuotas(args) => set_quotas(client, &args),
-        BucketCommand::Public(args) => public(client, &args),
+        BucketCommand::Public(args) => public::change_public_access(client, &args),
         BucketCommand::Versioning(args) => versioning(client, &args),
         BucketCommand::CleanupIncompleteUploads(args) => clean_up(client, &args),
         BucketCommand::InspectObject(args) => inspect(client, &args),
@@ -85,7 +89,7 @@ fn alias(client: &Client, args: &BucketAlias) -> Result<Done, Failure> {
 }
 
 fn unalias(client: &Client, args: &BucketUnalias) -> Result<Done, Failure> {
-    let buckets = client.get("ListBuckets", &[])?;
+    let buckets = client.get_all("ListBuckets", LIST_PAGE)?;
     let key = args.local.as_ref().map(|key| find::key(client, key)).transpose()?;
     let called = |bucket: &&Value| match &key {
         None => list(&bucket["globalAliases"]).iter().any(|alias| alias == args.name.as_str()),
@@ -120,7 +124,11 @@ fn permit(
         let reason = "missing permission: --read, --write or --owner";
         return Err(Failure::Usage(reason.to_owned()));
     }
-    let (bucket, key) = (find::bucket(client, bucket)?, find::key(client, key)?);
+    let is_grant = call == "AllowBucketKey";
+    let (bucket, key) = match is_grant {
+        true => (find::bucket_for_grant(client, bucket)?, find::key_for_grant(client, key)?),
+        false => (find::bucket(client, bucket)?, find::key(client, key)?),
+    };
     let mut body = json!({
         "bucketId": bucket,
         "accessKeyId": key,
@@ -135,8 +143,22 @@ fn permit(
         let grant = list(&bucket["keys"]).iter().find(|it| it["accessKeyId"] == key.as_str());
         let may = grant.map_or("nothing".to_owned(), show::granted);
         let name = grant.map_or(key.clone(), |it| format!("{key} ({})", text(&it["name"])));
-        Page::new().line(format!("Permissions on bucket {} for {name}: {may}.", show::name(bucket)))
+        let said = format!("Permissions on bucket {} for {name}: {may}.", show::name(bucket));
+        let page = Page::new().line(said);
+        if is_grant { page } else { page.then(warn_of_other_access(bucket, grant)) }
     }))
+}
+
+/// The ways in which a key can still use a bucket after a denial.
+fn warn_of_other_access(bucket: &Value, grant: Option<&Value>) -> Page {
+    let mut page = public::warn_if_public(bucket);
+    if bucket["policy"] == "private" {
+        page = page.warning("The bucket has a policy, which may also give this key access.");
+    }
+    if grant.is_some_and(|grant| grant["permissions"]["owner"] == true) {
+        page = page.warning("The key owns the bucket, so it can give itself access by a policy.");
+    }
+    page
 }
 
 fn website(client: &Client, args: &BucketWebsite) -> Result<Done, Failure> {
@@ -145,7 +167,8 @@ fn website(client: &Client, args: &BucketWebsite) -> Result<Done, Failure> {
         let reason = "use either --allow, with optional --index and --error, or --deny";
         return Err(Failure::Usage(reason.to_owned()));
     }
-    let id = find::bucket(client, &args.bucket)?;
+    let resolve = if args.allow { find::bucket_for_grant } else { find::bucket };
+    let id = resolve(client, &args.bucket)?;
     let before = client.get("GetBucketInfo", &[("id", &id)])?["websiteConfig"].take();
     let access = if args.deny {
         json!({ "enabled": false })
@@ -153,7 +176,7 @@ fn website(client: &Client, args: &BucketWebsite) -> Result<Done, Failure> {
         if let Some(host) = site::moved(&before) {
             return Err(Failure::Failed(format!(
                 "the website redirects all requests to {host}. Remove the redirect first: mews bucket website {} --deny",
-                args.bucket
+                shell::quote(&args.bucket)
             )));
         }
         // The call sets both documents, so the omitted one must be sent unchanged. The rules are kept anyway.
@@ -169,21 +192,10 @@ fn website(client: &Client, args: &BucketWebsite) -> Result<Done, Failure> {
         })
     };
     let json = update(client, &id, &json!({ "websiteAccess": access }))?;
-    Ok(Done::new(json, |bucket| Page::new().line(site::changed(bucket, &before))))
-}
-
-fn public(client: &Client, args: &BucketPublic) -> Result<Done, Failure> {
-    let change = match (args.read, args.off) {
-        (true, false) => json!({ "enabled": true, "prefixes": args.prefix }),
-        (false, true) if args.prefix.is_empty() => json!({ "enabled": false }),
-        (true, true) | (false, true) | (false, false) => {
-            let reason = "use either --read, with optional --prefix, or --off";
-            return Err(Failure::Usage(reason.to_owned()));
-        }
-    };
-    let id = find::bucket(client, &args.bucket)?;
-    let json = update(client, &id, &json!({ "publicRead": change }))?;
-    Ok(Done::new(json, |bucket| Page::new().line(show::public(bucket))))
+    Ok(Done::new(json, |bucket| {
+        let page = Page::new().line(site::changed(bucket, &before));
+        if args.deny { page.then(public::warn_if_public(bucket)) } else { page }
+    }))
 }
 
 fn versioning(client: &Client, args: &BucketVersioning) -> Result<Done, Failure> {

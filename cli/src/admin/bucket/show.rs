@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::site;
+use super::{public, site};
 use crate::{
     admin::{
         key::permissions,
@@ -17,6 +17,11 @@ pub fn name(bucket: &Value) -> String {
     global.or_else(|| local_names(bucket).into_iter().next()).unwrap_or_else(|| id(&bucket["id"]))
 }
 
+/// The bucket as a word of a command: its first global alias, or else its id.
+pub fn name_for_command(bucket: &Value) -> String {
+    list(&bucket["globalAliases"]).first().map_or_else(|| id(&bucket["id"]), text)
+}
+
 /// The bucket's local aliases, with their keys.
 fn local_names(bucket: &Value) -> Vec<String> {
     let of_key =
@@ -29,14 +34,20 @@ pub fn buckets(buckets: &Value) -> Page {
     if list(buckets).is_empty() {
         return Page::new().line("No buckets. Create one: mews bucket create NAME");
     }
-    let mut rows = vec![row(&["bucket", "id", "created", "aliases"])];
+    let mut rows = vec![row(&["bucket", "id", "created", "aliases", "public"])];
     for bucket in list(buckets) {
         let global = list(&bucket["globalAliases"]).iter().map(text);
         let mut names = global.chain(local_names(bucket));
         let first = names.next().unwrap_or_else(|| "-".to_owned());
         let others: Vec<String> = names.collect();
         let others = if others.is_empty() { "-".to_owned() } else { others.join(", ") };
-        rows.push(vec![first, id(&bucket["id"]), moment(&bucket["created"]), others]);
+        rows.push(vec![
+            first,
+            id(&bucket["id"]),
+            moment(&bucket["created"]),
+            others,
+            public::summarize(bucket),
+        ]);
     }
     Page::new().table(rows)
 }
@@ -73,7 +84,7 @@ pub fn info(bucket: &Value) -> Page {
     }
     rows.push(vec!["website".to_owned(), site::summary(bucket)]);
     rows.extend(site::rule_rows(bucket));
-    rows.push(vec!["public".to_owned(), readable(bucket)]);
+    rows.push(vec!["public".to_owned(), public::describe(bucket)]);
     // Older daemons have neither.
     if let Some(acl) = bucket["acl"].as_str().filter(|acl| *acl != "private") {
         rows.push(vec!["acl".to_owned(), acl.to_owned()]);
@@ -89,7 +100,7 @@ pub fn info(bucket: &Value) -> Page {
     if list(&bucket["keys"]).is_empty() {
         return page.line(format!(
             "No key has permissions. Grant access: mews bucket allow {} --key KEY --read",
-            name(bucket)
+            name_for_command(bucket)
         ));
     }
     let mut rows = vec![row(&["access key", "name", "permissions", "local alias"])];
@@ -152,15 +163,6 @@ pub fn quotas(bucket: &Value) -> String {
     }
 }
 
-fn readable(bucket: &Value) -> String {
-    let public = &bucket["publicRead"];
-    match (public["enabled"] == true, list(&public["prefixes"])) {
-        (false, _) => "no objects".to_owned(),
-        (true, []) => "all objects".to_owned(),
-        (true, _) => format!("objects with the prefix {}", words(&public["prefixes"])),
-    }
-}
-
 /// The permissions of a CORS rule.
 fn pages(rule: &Value) -> String {
     let (methods, origins) = (words(&rule["AllowedMethod"]), words(&rule["AllowedOrigin"]));
@@ -176,11 +178,6 @@ fn pages(rule: &Value) -> String {
         None => String::new(),
     };
     format!("{methods} from {origins}{sent}{read}{again}")
-}
-
-/// A bucket's public access, in a sentence.
-pub fn public(bucket: &Value) -> String {
-    format!("Public read access to bucket {}: {}.", name(bucket), readable(bucket))
 }
 
 /// Formats the answer of `InspectObject`.
@@ -270,6 +267,10 @@ mod tests {
             "unfinishedMultipartUploadBytes": 1024,
             "quotas": { "maxSize": 200_000_000_000_u64, "maxObjects": null },
             "publicRead": { "enabled": true, "prefixes": ["img/", "doc/"] },
+            "publicAccess": {
+                "isPublic": true, "objectAcls": true,
+                "openings": [{ "setting": "website", "text": "the website serves all objects" }],
+            },
             "versioning": "Enabled", "objectLock": true, "lifecycleRules": [{}],
             "indexShards": 256, "resharding": true,
         })
@@ -289,7 +290,7 @@ versioning  enabled, with object lock
 lifecycle   1 rule
 website     yes, index index.html, error document 404.html
 rule 1      old/...: redirect to /new/... (302)
-public      objects with the prefix img/, doc/
+public      yes: the website serves all objects
 
 access key  name   permissions  local alias
 GK1f        phone  read         mine
@@ -313,9 +314,9 @@ GK1f        phone  read         mine
             },
         ]);
         let expected = "\
-bucket          id                created               aliases
-photos          8e1a23f0c4d5b697  2026-11-30T01:02:03Z  pictures
-tmp (key GK1f)  1234              2026-11-30T01:02:03Z  -
+bucket          id                created               aliases   public
+photos          8e1a23f0c4d5b697  2026-11-30T01:02:03Z  pictures  yes (website)
+tmp (key GK1f)  1234              2026-11-30T01:02:03Z  -         -
 ";
         assert_eq!(plain(buckets(&answer)), expected);
         assert!(plain(buckets(&json!([]))).contains("mews bucket create"));
@@ -349,10 +350,6 @@ tmp (key GK1f)  1234              2026-11-30T01:02:03Z  -
         assert_eq!(quotas(&bucket), "Quotas of bucket photos: at most 1 object.");
         bucket["quotas"] = Value::Null;
         assert_eq!(quotas(&bucket), "Quotas of bucket photos: none.");
-        bucket["publicRead"] = json!({ "enabled": true, "prefixes": [] });
-        assert_eq!(public(&bucket), "Public read access to bucket photos: all objects.");
-        bucket["publicRead"] = json!({ "enabled": false, "prefixes": [] });
-        assert_eq!(public(&bucket), "Public read access to bucket photos: no objects.");
     }
 
     #[test]

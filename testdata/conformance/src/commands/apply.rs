@@ -33,6 +33,7 @@ allow = { camera = ["read", "write"], moved = ["read"] }
 test_both_daemons! {
     apply_makes_only_the_missing_changes,
     apply_creates_the_first_layout,
+    apply_of_many_buckets_for_one_key_leaves_no_difference,
 }
 
 fn apply_makes_only_the_missing_changes(binary: &Path) {
@@ -139,4 +140,18 @@ fn apply_creates_the_first_layout(binary: &Path) {
     fs::write(format!("{place}/moved.secret"), "a-moved-secret\n").expect("written");
     keeper.hears(&["apply", "-f", &cluster], "+ bucket videos\n");
     keeper.hears(&["apply", "-f", &cluster], "No changes.");
+}
+
+/// So many buckets are read in pages, and not one by one.
+fn apply_of_many_buckets_for_one_key_leaves_no_difference(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    let bucket = |number| format!("[buckets.site-{number}]\nallow = {{ deploy = [\"write\"] }}\n");
+    let path = keeper.daemon.dir().join("cluster.toml");
+    let buckets: String = (0..60).map(bucket).collect();
+    fs::write(&path, format!("[keys.deploy]\n{buckets}")).expect("written");
+    let file = path.display().to_string();
+    keeper.says(&["apply", "-f", &file]);
+    assert_eq!(keeper.json(&["apply", "-f", &file, "--diff"])["changes"], json!([]));
+    let key = keeper.json(&["key", "info", "deploy"]);
+    assert_eq!(key["buckets"].as_array().map(Vec::len), Some(60));
 }

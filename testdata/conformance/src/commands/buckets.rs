@@ -15,6 +15,7 @@ test_both_daemons! {
     versioning_quotas_and_websites_are_configured,
     website_changes_keep_other_settings,
     public_buckets_allow_only_anonymous_reads,
+    a_bucket_is_called_public_until_every_way_is_closed,
     objects_are_inspected_and_uploads_aborted,
     only_empty_buckets_are_deleted_after_confirmation,
 }
@@ -132,7 +133,10 @@ fn public_buckets_allow_only_anonymous_reads(binary: &Path) {
     keeper.is_refused(&public, 2, "use either --read, with optional --prefix, or --off");
     let prefix = ["--read", "--prefix", "img/"];
     keeper.hears(&[&public[..], &prefix].concat(), ": objects with the prefix img/");
-    keeper.hears(&["bucket", "info", BUCKET], "public      objects with the prefix img/");
+    keeper.hears(
+        &["bucket", "info", BUCKET],
+        "public      yes: everybody can read objects with the prefix img/",
+    );
     assert_eq!(unsigned(keeper, "GET", &object), 200);
     assert_eq!(unsigned(keeper, "HEAD", &object), 200);
     assert_eq!(unsigned(keeper, "GET", &format!("{object}?response-content-type=a")), 400);
@@ -147,6 +151,26 @@ fn public_buckets_allow_only_anonymous_reads(binary: &Path) {
     for key in ["img/cat", "cat"] {
         assert_eq!(signed::send(&keeper.daemon, "DELETE", key, b"").status, 204);
     }
+}
+
+fn a_bucket_is_called_public_until_every_way_is_closed(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    let policy = json!({ "Statement": [
+        { "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": format!("arn:aws:s3:::{BUCKET}/*") },
+        { "Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": format!("arn:aws:s3:::{BUCKET}/*") },
+    ]});
+    assert_eq!(signed::put(&keeper.daemon, "cat", b"miaow").status, 200);
+    assert_eq!(signed::put(&keeper.daemon, "?policy=", policy.to_string().as_bytes()).status, 204);
+    keeper.says(&["bucket", "website", BUCKET, "--allow"]);
+    keeper.says(&["bucket", "public", BUCKET, "--read"]);
+    keeper.hears(&["bucket", "public", BUCKET, "--off"], "The bucket is still public: ");
+    keeper.hears(&["bucket", "list"], "yes (policy, website)");
+    assert_eq!(unsigned(keeper, "GET", &format!("/{BUCKET}/cat")), 200);
+
+    keeper.hears(&["bucket", "public", BUCKET, "--off", "--all"], "is private.");
+    keeper.hears(&["bucket", "info", BUCKET], "public      no\n");
+    assert_eq!(unsigned(keeper, "GET", &format!("/{BUCKET}/cat")), 403);
+    assert_eq!(signed::send(&keeper.daemon, "DELETE", "cat", b"").status, 403);
 }
 
 fn objects_are_inspected_and_uploads_aborted(binary: &Path) {

@@ -1,4 +1,4 @@
-//! Confirmation of destructive commands at a terminal.
+//! What `mews` asks at a terminal, and what it lets reach one.
 
 use std::{
     fs::File,
@@ -13,12 +13,15 @@ use rustix::{
 };
 
 use super::Keeper;
+use crate::{daemon::BUCKET, signed};
 
 /// End of input, as typed at a terminal.
 const CONTROL_D: &str = "\x04";
 
 test_both_daemons! {
     destructive_commands_ask_for_confirmation,
+    a_grant_by_an_abbreviated_name_asks_or_warns,
+    control_characters_in_names_are_shown_as_text,
 }
 
 fn destructive_commands_ask_for_confirmation(binary: &Path) {
@@ -45,6 +48,36 @@ fn destructive_commands_ask_for_confirmation(binary: &Path) {
     let purge = ["block", "purge", &"ab".repeat(32)];
     assert_eq!(answered(keeper, &purge, "n\n").0, Some(1));
     assert_eq!(answered(keeper, &purge, "Y\n").0, Some(0));
+}
+
+fn a_grant_by_an_abbreviated_name_asks_or_warns(binary: &Path) {
+    let keeper = &Keeper::start(binary);
+    keeper.says(&["bucket", "create", "logs-archive"]);
+    let is_public = || keeper.json(&["bucket", "info", "logs"])["publicAccess"]["isPublic"] == true;
+    let open = ["bucket", "public", "logs", "--read"];
+    let (code, shown) = answered(keeper, &open, "n\n");
+    assert!(code == Some(1) && shown.contains("this applies to logs-archive"), "{shown}");
+    assert!(!is_public());
+    let output = keeper.output(&open);
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(warning.contains("warning: no bucket is named logs"), "{warning}");
+    assert!(output.status.success() && is_public());
+    let (code, shown) = answered(keeper, &["bucket", "public", "logs-archive", "--read"], "");
+    assert!(code == Some(0) && !shown.contains("Continue?"), "{shown}");
+}
+
+fn control_characters_in_names_are_shown_as_text(binary: &Path) {
+    const KEY: &str = "a\u{9b}2J\nforged\u{202e}";
+    let keeper = &Keeper::start(binary);
+    assert_eq!(signed::put(&keeper.daemon, KEY, b"bytes").status, 200);
+    let inspect = ["bucket", "inspect-object", BUCKET, KEY];
+    let missing = keeper.output(&["bucket", "info", KEY]).stderr;
+    let json = keeper.says(&[&inspect[..], &["--json"]].concat());
+    for shown in [keeper.says(&inspect), String::from_utf8_lossy(&missing).into_owned(), json] {
+        assert!(shown.contains("forged") && !shown.contains("\nforged"), "{shown:?}");
+        assert!(!shown.contains(['\u{9b}', '\u{202e}']), "{shown:?}");
+    }
+    assert_eq!(keeper.json(&inspect)["key"], KEY);
 }
 
 /// Runs a command at a terminal with this input. Returns the exit code and the output.

@@ -1,0 +1,108 @@
+//! The only place where `mews` prints. Names, keys and metadata come from users, and a terminal obeys the control characters
+//! in them.
+
+use std::io::{self, IsTerminal, Write};
+
+/// Whether a terminal would act on a character, or reorder the text around it.
+pub fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// A text as a part of one line.
+pub fn escape(text: &str) -> String {
+    replace_controls(text, |c| c.escape_default().to_string())
+}
+
+/// Like [`escape`], but keeps the line breaks and tabs of the program's own texts.
+pub fn escape_lines(text: &str) -> String {
+    replace_controls(text, |c| match c {
+        '\n' | '\t' => c.to_string(),
+        _ => c.escape_default().to_string(),
+    })
+}
+
+/// Escapes a formatted document without a change of its meaning. JSON itself only escapes the controls of ASCII.
+pub fn escape_json(json: &str) -> String {
+    replace_controls(json, |c| match c {
+        '\n' => c.to_string(),
+        _ => format!("\\u{:04x}", u32::from(c)),
+    })
+}
+
+fn replace_controls(text: &str, replace: impl Fn(char) -> String) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_control(c) { shown.push_str(&replace(c)) } else { shown.push(c) }
+    }
+    shown
+}
+
+/// Writes a [page](crate::page::Page::render) or a [document](escape_json) to stdout.
+pub fn print_escaped(text: &str) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
+}
+
+/// Writes lines to stdout.
+pub fn print_lines(text: &str) -> io::Result<()> {
+    print_escaped(&escape_lines(text))
+}
+
+/// Writes a message to stderr. Its further lines are indented, so that none can pass for a message of its own.
+pub fn print_message(text: &str) {
+    write_stderr(&format!("{}\n", escape_lines(text.trim_end()).replace('\n', "\n  ")));
+}
+
+/// Writes a page to stderr, where it does not mix with the result.
+pub fn print_aside(page: &crate::page::Page) {
+    write_stderr(&page.render(crate::page::Screen::default()));
+}
+
+/// Writes a question to stderr, and leaves the cursor behind it.
+pub fn print_question(text: &str) {
+    write_stderr(&escape(text));
+}
+
+/// Writes a line to stderr. On a terminal, the next one replaces it.
+pub fn print_progress(line: &str) {
+    let line = escape(line);
+    write_stderr(&if is_interactive() { format!("\r\x1b[K{line}") } else { format!("{line}\n") });
+}
+
+pub fn clear_progress() {
+    if is_interactive() {
+        write_stderr("\r\x1b[K");
+    }
+}
+
+/// Whether stderr is a terminal.
+pub fn is_interactive() -> bool {
+    io::stderr().is_terminal()
+}
+
+fn write_stderr(text: &str) {
+    // There is no other place to report that.
+    let _unreported = io::stderr().write_all(text.as_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const HOSTILE: &str = "é\x1b[2J\n\u{9b}\u{202e}\x7f";
+
+    #[test]
+    fn control_characters_are_shown_as_text() {
+        assert_eq!(escape(HOSTILE), "é\\u{1b}[2J\\n\\u{9b}\\u{202e}\\u{7f}");
+        assert_eq!(escape_lines("a\tb\r\n"), "a\tb\\r\n");
+    }
+
+    #[test]
+    fn json_keeps_its_values_and_has_no_control_characters() {
+        let text = escape_json(&json!(HOSTILE).to_string());
+        assert!(!text.trim_end().contains(is_control), "{text}");
+        assert_eq!(serde_json::from_str::<Value>(&text).expect("JSON"), HOSTILE);
+    }
+}
