@@ -495,7 +495,7 @@ impl Connection {
     }
 
     /// The key that this end seals with, for tests that break the protocol.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "fuzz"))]
     pub(super) fn into_seal(self) -> Half {
         match self.stage {
             Stage::Open(session) => session.encrypt,

@@ -21,6 +21,8 @@ mod cipher;
 mod connection;
 mod error;
 mod frame;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod incoming;
 pub mod limits;
 mod noise;

@@ -1,0 +1,41 @@
+//! The journal. Its records have consecutive numbers.
+//!
+//! The input is taken as a file, and as the body of a record. No fuzzer would find the checksum of that.
+
+use mews_core::store::journal::{self, Syncs};
+
+use crate::decode_lines;
+
+const RUN: journal::RunId = [7; 16];
+
+/// A record's length, number and checksum.
+const HEAD_LEN: usize = 4 + 8 + 16;
+
+pub fn check_input(input: &[u8]) {
+    count_records(input);
+    assert_eq!(count_records(&wrap_in_journal(input)), 1);
+}
+
+fn count_records(file: &[u8]) -> usize {
+    let Ok(remains) = journal::open(file, "machine") else { return 0 };
+    let numbers: Vec<u64> = remains.records.map(|(number, _)| number).collect();
+    assert!(numbers.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1])));
+    numbers.len()
+}
+
+fn wrap_in_journal(body: &[u8]) -> Vec<u8> {
+    let (len, number) = (u32::try_from(body.len()).expect("a short input"), 1u64.to_be_bytes());
+    let checksum = blake3::hash(&[&RUN[..], &number, body].concat());
+    let header = journal::blank(&RUN, Syncs::Each, 0);
+    [&header[..], &len.to_be_bytes(), &number, &checksum.as_bytes()[..16], body].concat()
+}
+
+pub fn list_samples() -> Vec<Vec<u8>> {
+    let mut samples = Vec::new();
+    for file in decode_lines(include_str!("../../encodings/journal-1.txt")) {
+        let first = file.iter().position(|byte| *byte == b'\n').expect("a header") + 1;
+        let body = &file[first + HEAD_LEN..];
+        samples.extend([body.to_vec(), wrap_in_journal(body), file.clone()]);
+    }
+    samples
+}
