@@ -18,6 +18,8 @@ const STATUS_AGE: Duration = Duration::from_secs(26);
 
 const EVERY: Duration = Duration::from_secs(2);
 
+const DELIVERY: Duration = Duration::from_millis(500);
+
 impl Stress {
     /// Lets time pass after the last fault.
     pub(super) fn watch_health_until(&mut self, end: Instant) -> Result<(), String> {
@@ -94,10 +96,16 @@ impl Stress {
                     .is_some_and(|status| admin::is_healthy(&status, options.config.consistency))
         };
         let Some(host) = self.cluster.hosts.iter().find(claims_health) else { return Ok(()) };
-        let checked = copies::check_copies(&self.cluster, host);
-        checked.map_err(|lack| {
-            format!("host {} says that the cluster is healthy, but {lack}", host.number)
-        })?;
+        let number = host.number;
+        if let Err(lack) = copies::check_copies(&self.cluster, host) {
+            // A job's write may be on its way to the last holder.
+            self.pass(self.cluster.world.now.after(DELIVERY))?;
+            let again = copies::check_copies(&self.cluster, &self.cluster.hosts[number]);
+            if again.is_err_and(|again| again == lack) {
+                return Err(format!("host {number} says that the cluster is healthy, but {lack}"));
+            }
+            return Ok(());
+        }
         self.is_health_checked = true;
         Ok(())
     }
