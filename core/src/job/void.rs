@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::{
-    PAGE, commit, commit_local, damaged, data, proof, remove, rest, scan, scan_local, upload,
+    PAGE, Page, commit, commit_local, damaged, data, proof, remove, rest, scan, scan_local, upload,
 };
 use crate::{
     domain::data::{Target, intent_row, unrefer},
@@ -190,16 +190,23 @@ async fn is_named(cx: Cx, view: &View, listed: Listed, row_key: &[u8]) -> Result
         let Some(next) = page.next else { break };
         from = next;
     }
-    if key::is_version(row_key) || !has_versions {
+    let is_null = row_key == null_version || !key::is_version(row_key) && has_versions;
+    if !is_null {
         return Ok(false);
     }
-    // An object from before versioning gets a version row only on the replicas that had it, which may be a single one.
+    // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
     for holder in view.ring.keepers(listed.position) {
-        let read = Read::Get(vec![(Table::Object, null_version.clone())]);
-        for value in proof::ask(cx, view, holder, read).await?.into_values().into_iter().flatten() {
-            if is_named(&value)? {
-                return Ok(true);
+        let mut from = Some(versions.clone());
+        while let Some(first) = from {
+            let read =
+                Read::Scan { table: Table::Object, from: first, until: until.clone(), limit: PAGE };
+            let page = Page::new(proof::ask(cx, view, holder, read).await?.into_rows(), PAGE);
+            for (_, value) in &page.rows {
+                if is_named(value)? {
+                    return Ok(true);
+                }
             }
+            from = page.next;
         }
     }
     Ok(false)

@@ -324,6 +324,36 @@ fn a_failed_write_of_a_node_that_was_cut_off_replaces_no_version() {
 }
 
 #[test]
+fn a_null_version_that_one_outdated_replica_keeps_does_not_lose_its_data() {
+    let mut cluster = Cluster::replicated(3);
+    put(&mut cluster, 0, "k", bytes(9000));
+    enable(&mut cluster);
+    write(&mut cluster, 0, "a");
+    cluster.down(&[2]);
+    set(&mut cluster, "Suspended");
+    cluster.pass(Duration::from_secs(180));
+    cluster.down(&[]);
+    // Node 2 takes this for the write of a node that has missed versioning.
+    put(&mut cluster, 0, "k", "new");
+    cluster.pass(Duration::from_secs(3600));
+    for away in [&[2][..], &[]] {
+        cluster.down(away);
+        for at in [0, 1, 0, 1] {
+            cluster.run(at, Job::Queue);
+        }
+    }
+    for job in [Job::Sync, Job::Queue] {
+        cluster.run(2, job);
+    }
+    let listing = cluster.ask(2, Ask::get("/bucket?versions"));
+    let versions = listing.elements("VersionId");
+    assert_eq!(versions.len(), 3);
+    for id in versions {
+        assert_eq!(cluster.ask(2, Ask::get(&format!("/bucket/k?versionId={id}"))).status, 200);
+    }
+}
+
+#[test]
 fn rules_that_only_one_replica_has_are_learned_from_it() {
     let mut cluster = Cluster::new(5, &layout(1, 5, |_| vec![3, 4]));
     cluster.network(|call| {

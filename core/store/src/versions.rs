@@ -190,6 +190,6 @@ pub(super) fn is_shared(
     if key::is_version(row_key) {
         return is_current(snapshot, row_key, row);
     }
-    let Some((version_key, _)) = row.kept(row_key, false) else { return Ok(false) };
+    let Some((version_key, _)) = row.kept(row_key, true) else { return Ok(false) };
     is_row(snapshot, &version_key, |kept| kept.version == row.version)
 }

@@ -159,6 +159,18 @@ fn a_node_that_forgets_a_current_row_keeps_the_payload_of_its_version() {
 }
 
 #[test]
+fn a_null_version_keeps_its_payload_when_its_outdated_object_row_goes() {
+    let (table, key) = (Table::Object, row_key());
+    for removal in [Op::Remove { table, key: key.clone() }, Op::Forget { table, key }] {
+        let mut store = MapStore::default();
+        run(&mut store, put(10, None));
+        run(&mut store, put(10, Some(Slot::Null)).split_off(1));
+        run(&mut store, vec![removal]);
+        assert_eq!(payload(&store, &key::version(&row_key(), None)).as_deref(), Some("10"));
+    }
+}
+
+#[test]
 fn an_object_whose_payload_is_lost_can_be_replaced() {
     let mut store = MapStore::default();
     run(&mut store, put(10, None));
