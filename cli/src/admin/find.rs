@@ -8,6 +8,7 @@ use super::{
     confirm::confirm_or_warn,
     value::{list, text},
 };
+use crate::terminal;
 
 /// An item that a user can name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +75,7 @@ pub fn resolve_for_grant(kind: Kind, all: &[Named], wanted: &str) -> Result<Stri
     let found = one(kind, all, wanted)?;
     let is_id = found.id == wanted || (wanted.len() >= ID_PREFIX_MIN && begins(&found.id, wanted));
     if !is_id && !found.names.iter().any(|name| name == wanted) {
-        let name = found.names.first().unwrap_or(&found.id);
+        let name = terminal::escape(found.names.first().unwrap_or(&found.id));
         confirm_or_warn(&format!("no {} is named {wanted}; this applies to {name}", kind.one))?;
     }
     Ok(found.id.clone())
@@ -104,14 +105,14 @@ fn only<'a>(
         [] => {
             let names = all.iter().flat_map(|it| it.names.iter().map(String::as_str));
             let meant = spelling::probable(names, wanted);
-            let meant = meant.map(|name| format!(" Did you mean {name}?")).unwrap_or_default();
+            let meant = meant.map(|name| format!(" Did you mean {}?", terminal::escape(name))).unwrap_or_default();
             Err(Failure::Failed(format!(
                 "no {} matches {wanted}.{meant} See `{}`",
                 kind.one, kind.list
             )))
         }
         several => {
-            let names: Vec<String> = several.iter().map(|it| shown(it)).collect();
+            let names: Vec<String> = several.iter().map(|it| terminal::escape(&shown(it))).collect();
             Err(Failure::Failed(format!(
                 "{wanted} is ambiguous: {} {} match: {}. Use a longer prefix",
                 several.len(),

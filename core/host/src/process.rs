@@ -47,7 +47,7 @@ pub fn main(
         Invocation::Serve { config, adopt_data } => match config::read(&config) {
             Ok(Checked { setup, notes, mistakes }) => {
                 if let Some(mistakes) = mistakes {
-                    if !Path::new(&setup.meta).join(plan::DATABASE).exists() {
+                    if !has_store(&setup) {
                         return say(&mut io::stderr(), &format!("{mistakes}\n"), args::EXIT_FAILED);
                     }
                     mistakes.to_string().lines().for_each(|line| log::warn!("{line}"));
@@ -95,19 +95,27 @@ fn restore(name: &str, from: &str, store: Store) -> ExitCode {
 
 /// Checks a configuration and the files that it refers to, and prints the result.
 fn check(name: &str, path: &str) -> ExitCode {
-    let Checked { setup, notes, .. } = match config::read(path) {
-        Ok(Checked { mistakes: Some(mistakes), .. }) => {
-            return say(&mut io::stderr(), &format!("{mistakes}\n"), args::EXIT_FAILED);
-        }
+    let Checked { setup, notes, mistakes } = match config::read(path) {
         Ok(checked) => checked,
         Err(error) => return say(&mut io::stderr(), &refused(name, &error), args::EXIT_FAILED),
     };
+    if let Some(mistakes) = mistakes {
+        // Service managers run this check before each start, so it is no stricter than that.
+        if !has_store(&setup) {
+            return say(&mut io::stderr(), &format!("{mistakes}\n"), args::EXIT_FAILED);
+        }
+        mistakes.to_string().lines().for_each(|line| log::warn!("{line}"));
+    }
     let wrong = config::check(&setup);
     if wrong.is_empty() {
         return say(&mut io::stdout(), &texts::fine(path, &notes), args::EXIT_DONE);
     }
     let lines = wrong.iter().map(|wrong| format!("{path}: {wrong}\n")).collect::<String>();
     say(&mut io::stderr(), &lines, args::EXIT_FAILED)
+}
+
+fn has_store(setup: &Setup) -> bool {
+    Path::new(&setup.meta).join(plan::DATABASE).exists()
 }
 
 /// The text for an unusable configuration. Each mistake names the configuration file. If that is unreadable, the

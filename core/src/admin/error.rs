@@ -108,10 +108,13 @@ impl From<domain::Error> for Error {
                 "cannot remove the last alias of a bucket; add another alias first, or delete the bucket"
                     .to_owned(),
             ),
-            E::BroaderGrant(prefix) => {
+            E::BroaderGrant(prefix, kept) => {
+                let names = [(kept.read, "read"), (kept.write, "write"), (kept.owner, "owner")];
+                let kept: Vec<_> = names.into_iter().filter_map(|(has, name)| has.then_some(name)).collect();
+                let kept = kept.join(" and ");
                 let scope = prefix.map_or("the whole bucket".to_owned(), |prefix| format!("the prefix `{prefix}`"));
                 let remedy = "deny it there and allow single prefixes, or add a Deny to the bucket's policy";
-                (400, "InvalidRequest", format!("the key has this permission for {scope}; {remedy}"))
+                (400, "InvalidRequest", format!("removed for this prefix, but the key still has {kept} permission for {scope}; {remedy}"))
             }
             E::Limit(message) => (400, "InvalidRequest", message),
             E::Contended(id) => (

@@ -17,8 +17,8 @@ pub enum Error {
     OtherName(String),
     /// A bucket keeps its last name: without one, nobody could reach its objects.
     LastName,
-    /// The key keeps a permission for a prefix, because it has it for this shorter one, or for the whole bucket.
-    BroaderGrant(Option<String>),
+    /// The key keeps these permissions for a prefix, because it has them for this shorter one, or for the whole bucket.
+    BroaderGrant(Option<String>, crate::table::access::Permissions),
     /// A collection is full. The text names the limit, and what to do.
     Limit(String),
     /// Others undo the change to this row as often as it is made.

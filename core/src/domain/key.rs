@@ -229,8 +229,8 @@ pub async fn allow(
     edit_permissions(cx, view, bucket, id, change).await
 }
 
-/// Removes permissions for a bucket, or for its objects with a prefix, with all grants for parts of these. Fails if a
-/// broader grant would keep them.
+/// Removes permissions for a bucket, or for its objects with a prefix, with all grants for parts of these. Then fails if a
+/// broader grant still gives one of them.
 pub async fn deny(
     cx: Cx,
     view: &View,
@@ -240,23 +240,28 @@ pub async fn deny(
     revoked: Permissions,
 ) -> Result<(), Error> {
     let change = |whole: &mut Permissions, prefixes: &mut Prefixes| {
-        let keeps = |granted: Permissions| granted.without(revoked) != granted;
-        match prefix {
-            None => *whole = whole.without(revoked),
-            Some(_) if keeps(*whole) => return Err(Error::BroaderGrant(None)),
-            Some(_) => {}
+        if prefix.is_none() {
+            *whole = whole.without(revoked);
         }
-        let prefix = prefix.unwrap_or_default();
         for (each, granted) in prefixes {
-            if each.starts_with(prefix) {
+            if each.starts_with(prefix.unwrap_or_default()) {
                 *granted = granted.without(revoked);
-            } else if prefix.starts_with(each.as_str()) && keeps(*granted) {
-                return Err(Error::BroaderGrant(Some(each.clone())));
             }
         }
         Ok(())
     };
-    edit_permissions(cx, view, bucket, id, change).await
+    edit_permissions(cx, view, bucket, id, change).await?;
+    let Some(prefix) = prefix else { return Ok(()) };
+    let key = get(cx, view, id).await?;
+    let shorter = key.prefixes(bucket).into_iter().filter(|(each, _)| prefix.starts_with(each));
+    let broader = shorter.map(|(each, granted)| (Some(each), granted));
+    for (scope, granted) in [(None, key.permissions(bucket))].into_iter().chain(broader) {
+        let kept = granted.without(granted.without(revoked));
+        if kept != Permissions::default() {
+            return Err(Error::BroaderGrant(scope, kept));
+        }
+    }
+    Ok(())
 }
 
 /// Changes the permissions of a key for the whole bucket, and those for prefixes.

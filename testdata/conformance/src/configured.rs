@@ -172,6 +172,8 @@ fn an_existing_store_starts_with_its_placeholder_token_disabled(binary: &Path) {
     );
     let config = daemon.dir().join("mews.toml");
     write(&config, &text, 0o600);
+    let warned = refusal(binary, &["check", "--config", &config.display().to_string()], 0);
+    assert!(warned.contains("this token is disabled"), "{warned}");
     daemon.restart_as_configured(&config);
     assert_eq!(signed::get(&daemon, "kept").body, b"bytes");
     assert!(daemon.output().contains("this token is disabled"), "{}", daemon.output());

@@ -118,6 +118,20 @@ fn a_denial_removes_narrower_grants_and_fails_under_a_broader_one() {
 }
 
 #[test]
+fn a_denial_under_a_broader_grant_removes_what_it_can_and_names_the_rest() {
+    let mut host = Host::new();
+    host.add_key("other", "other secret", false);
+    change_read(&mut host, "AllowBucketKey", None).ok();
+    let mut body = change(&id_of(&mut host, "bucket"), json!({ "read": true, "write": true }));
+    body["prefix"] = json!("p/");
+    host.admin("AllowBucketKey", &body).ok();
+    let answer = host.admin("DenyBucketKey", &body);
+    let message = answer.json["message"].as_str().unwrap();
+    assert!(message.contains("still has read permission for the whole bucket"), "{message}");
+    assert_eq!(host.ask(Ask::put("/bucket/p/a", "a").key("other", "other secret")).status, 403);
+}
+
+#[test]
 fn a_token_can_read_keys_without_their_secrets() {
     let mut cluster = Cluster::replicated(1);
     for (scope, status) in [("GetKeyInfo", 200), ("GetKeyInfoWithoutSecret", 403)] {

@@ -15,7 +15,7 @@ start. `mewsd check --config mews.toml` validates a file. Sizes: `\"2T\"` is 2 x
 Secrets can be in this file, in a separate file (`KEY_file`) or in the environment (`MEWS_KEY`, or a file name in `MEWS_KEY_FILE`). The
 environment takes precedence. World-readable files with secrets are rejected.
 
-Values are taken literally: `~` and variables such as `${HOME}` are not expanded. `mewsd check` and a first start refuse them.
+Values are taken literally: `~` and variables such as `${HOME}` are not expanded. For a new store, `mewsd check` and the start refuse them; for an existing one, they warn.
 
 `mewsd config-reference` prints this page.
 ";

@@ -53,9 +53,10 @@ pub(super) fn check(
             Condition::Equals(name, wanted) => (value(name) == wanted, format!("eq ${name}")),
             Condition::StartsWith(name, prefix) => {
                 let holds = match name.as_str() {
-                    // Browsers use the last type of a list.
+                    // Browsers use the last type of a list. They skip what has no slash, as in `codecs=vp8,opus`.
                     "content-type" => {
-                        value(name).split(',').all(|kind| kind.trim_start().starts_with(prefix))
+                        let mut types = value(name).split(',').filter(|kind| kind.contains('/'));
+                        value(name).starts_with(prefix) && types.all(|kind| kind.trim_start().starts_with(prefix))
                     }
                     _ => value(name).starts_with(prefix),
                 };

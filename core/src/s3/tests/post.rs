@@ -199,6 +199,7 @@ fn each_type_of_a_list_must_meet_the_condition() {
         host.ask(signed(&policy, &fields, b"x")).outcome()
     };
     assert_eq!(post(&["image/png, image/gif"]), "204");
+    assert_eq!(post(&["image/avif;codecs=av01,mp4a"]), "204");
     assert_eq!(post(&["image/png,text/html"]), DENIED);
     assert_eq!(post(&["image/png", "text/html"]), DENIED);
 }

@@ -155,14 +155,17 @@ impl Condition {
         if !matches!(self.key, Key::Username | Key::PrincipalArn) || self.is_negated == holds {
             return Vec::new();
         }
-        let join = |parts: &[Pattern]| {
-            let texts: Option<Vec<&str>> = parts.iter().map(Pattern::fixed_text).collect();
-            texts.map(|texts| texts.join(":"))
+        let read_arn = |parts: &Vec<Pattern>| {
+            // A wildcard before the last part may stand for what this store has there.
+            let own = ["arn", "aws", "iam", "", ""].map(Some).into_iter().chain([None]);
+            let texts = parts.iter().zip(own).map(|(part, own)| part.fixed_text().or(own));
+            Some(texts.collect::<Option<Vec<_>>>()?.join(":"))
         };
         match &self.test {
-            Test::Text(values) => values.chunks(1).filter_map(join).collect(),
-            Test::Arn(values) => values.iter().filter_map(|parts| join(parts)).collect(),
-            Test::TextAnyCase(_)
+            Test::Text(values) | Test::TextAnyCase(values) => {
+                values.iter().filter_map(Pattern::fixed_text).map(str::to_owned).collect()
+            }
+            Test::Arn(values) => values.iter().filter_map(read_arn).collect(),
             | Test::Number(..)
             | Test::Date(..)
             | Test::Bool(_)

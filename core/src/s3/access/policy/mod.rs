@@ -219,7 +219,9 @@ impl Policy {
 
 impl Statement {
     fn is_public(&self) -> bool {
+        let (others, resources) = &self.resources;
         self.effect == Effect::Allow
+            && (*others || !resources.iter().all(Pattern::needs_username))
             && self.principals.1 == Principals::Everybody
             && !self.conditions.iter().any(Condition::fixes_sender)
     }

@@ -65,6 +65,12 @@ impl Pattern {
         self.fixed_text().is_some()
     }
 
+    /// Whether it fits only for a request with an access key.
+    pub(super) fn needs_username(&self) -> bool {
+        let is_username = |piece: &Piece| matches!(piece, Piece::Value(value) if **value == (Key::Username, None));
+        self.0.iter().any(is_username)
+    }
+
     /// Whether the whole text fits. A variable without a value fits nothing.
     pub(super) fn fits(&self, text: &str, context: &Context<'_>) -> bool {
         let pieces = self.insert_values(context, text.len());

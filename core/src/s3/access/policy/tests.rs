@@ -390,3 +390,10 @@ mod more_denials {
         }
     }
 }
+
+#[test]
+fn a_statement_for_the_own_folder_of_each_key_is_not_public() {
+    let is_public = |resource| parse(&one("Allow", "s3:*", resource, "")).unwrap().is_public();
+    assert!(!is_public("b/home/${aws:username}/*"));
+    assert!(is_public("b/home/${aws:username, 'guest'}/*"));
+}
