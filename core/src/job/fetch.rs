@@ -1,17 +1,16 @@
 //! Fetches blocks from other nodes: those of a new partition, and those whose file is lost or damaged.
 //!
 //! [`Table::Fetch`] lists the blocks to check. Hooks, the scrub, reads and repairs add to it. A block that is needed
-//! here and has no sound file is fetched from the nearest node that has it. If no node provides the block, it gets a
+//! here and has no sound file is fetched from one of its [sources]. If no node provides the block, it gets a
 //! row in [`Table::BlockError`]. It is retried after a minute, then after two, and in the end every hour.
 
-use std::{
-    fmt::Write as _,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
-};
+mod sources;
+
+use std::{sync::OnceLock, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use self::sources::{Sources, Unavailable};
 use super::{Verdict, commit_local, damaged, is_needed, pace::Slice, remove, scan_local};
 use crate::{
     block::{
@@ -21,7 +20,7 @@ use crate::{
     },
     effect::PeerError,
     flow::Window,
-    id::{Hash, NodeId, Position},
+    id::{Hash, Position},
     node::pace::Work,
     quorum,
     store::{Batch, Guard, Op, Outcome, Read, Table, is_damaged},
@@ -58,15 +57,29 @@ pub(super) struct FetchedRow {
     pub bytes: u64,
 }
 
-/// Checks the queued blocks for one time slice. Once the disk is full, it fetches nothing more, and only strikes off the
-/// blocks that are here or not needed. Then the run fails with [`PeerError::Full`].
+/// What the blocks of one run share.
+struct Run {
+    sources: Sources,
+    /// Why no more blocks are fetched. It is no fault of any block, so they stay in the queue.
+    obstacle: OnceLock<PeerError>,
+}
+
+impl Run {
+    fn postpone_rest(&self, obstacle: PeerError) -> Looked {
+        self.obstacle.get_or_init(|| obstacle);
+        Looked::Postponed
+    }
+}
+
+/// Checks the queued blocks for one time slice. Once the disk is full or no other node is reachable, it fetches nothing
+/// more, and only strikes off the blocks that are here or not needed. Then the run fails with that reason.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let slice = Slice::begin(cx, view);
     revive(cx, view, slice).await?;
     let mut from = Vec::new();
     let mut progress = load(cx, view).await?;
-    let is_full = AtomicBool::new(false);
-    let end = || if is_full.load(Relaxed) { Err(PeerError::Full) } else { Ok(()) };
+    let run = Run { sources: Sources::new(view), obstacle: OnceLock::new() };
+    let end = || run.obstacle.get().cloned().map_or(Ok(()), Err);
     loop {
         let began = cx.now().mono;
         let page = scan_local(cx, view, Table::Fetch, from, None, PAGE).await?;
@@ -74,7 +87,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
             if progress.checked == 0 {
                 progress.since = cx.now().wall;
             }
-            let worked = side_by_side(cx, view, slice, page.rows, &is_full, &mut progress).await;
+            let worked = side_by_side(cx, view, slice, page.rows, &run, &mut progress).await;
             save(cx, view, &progress).await?;
             worked?;
         }
@@ -162,7 +175,7 @@ async fn side_by_side(
     view: &View,
     slice: Slice,
     rows: Vec<(Vec<u8>, Vec<u8>)>,
-    is_full: &AtomicBool,
+    run: &Run,
     progress: &mut FetchedRow,
 ) -> Result<(), PeerError> {
     let mut window = Window::new(slice.window());
@@ -180,7 +193,7 @@ async fn side_by_side(
         if slice.is_over(cx) {
             break;
         }
-        window.push(one(cx, view, row_key, value, is_full));
+        window.push(one(cx, view, row_key, value, run));
     }
     while let Some(looked) = window.next().await {
         count(looked?);
@@ -200,8 +213,8 @@ enum Looked {
     Failed { reason: String },
     /// A node provided it, but no data directory could store it.
     Unstored { reason: String },
-    /// There is no room for it. It stays in the queue.
-    NoRoom,
+    /// It stays in the queue, because of [`Run::obstacle`].
+    Postponed,
 }
 
 /// Checks a block and removes it from the queue. If the database or the disk fails, so does the run: blocks that cannot
@@ -211,17 +224,17 @@ async fn one(
     view: &View,
     row_key: Vec<u8>,
     value: Vec<u8>,
-    is_full: &AtomicBool,
+    run: &Run,
 ) -> Result<Looked, PeerError> {
     let block = Hash::from_slice(&row_key).ok_or_else(|| damaged(Table::Fetch, &row_key))?;
     let began = cx.now().mono;
-    let looked = look(cx, view, block, &value, is_full).await?;
+    let looked = look(cx, view, block, &value, run).await?;
     note(view, &looked, cx.now().mono.since(began));
     match &looked {
         Looked::NotNeeded | Looked::Sound => {
             cx.commit(view.node, struck_off(cx, block, value)).await?;
         }
-        Looked::Fetched { .. } | Looked::NoRoom => {}
+        Looked::Fetched { .. } | Looked::Postponed => {}
         Looked::Failed { reason } => fail(cx, view, block, value, reason).await?,
         Looked::Unstored { reason } => {
             // The next run begins with another block, whose data directory may work.
@@ -240,7 +253,7 @@ fn note(view: &View, looked: &Looked, took: Duration) {
     match looked {
         Looked::NotNeeded | Looked::Sound => {}
         Looked::Fetched { .. } => fetches.fetched.increment(),
-        Looked::Failed { .. } | Looked::Unstored { .. } | Looked::NoRoom => {
+        Looked::Failed { .. } | Looked::Unstored { .. } | Looked::Postponed => {
             fetches.failed.increment();
         }
     }
@@ -259,7 +272,7 @@ async fn look(
     view: &View,
     block: Hash,
     value: &[u8],
-    is_full: &AtomicBool,
+    run: &Run,
 ) -> Result<Looked, PeerError> {
     if !is_needed(cx, view, block).await? {
         return Ok(Looked::NotNeeded);
@@ -279,12 +292,13 @@ async fn look(
         let reason = "its partition moved to other nodes; it is removed here once they have it";
         return Ok(Looked::Failed { reason: reason.to_owned() });
     }
-    if is_full.load(Relaxed) {
-        return Ok(Looked::NoRoom);
+    if run.obstacle.get().is_some() {
+        return Ok(Looked::Postponed);
     }
-    let payload = match from_peers(cx, view, block).await {
+    let payload = match run.sources.load_block(cx, view, block).await {
         Ok(payload) => payload,
-        Err(reason) => return Ok(Looked::Failed { reason }),
+        Err(Unavailable::CutOff) => return Ok(run.postpone_rest(PeerError::Unreachable)),
+        Err(Unavailable::Nowhere(reason)) => return Ok(Looked::Failed { reason }),
     };
     let len = payload.len();
     // If the block is no longer needed by now, its file is an orphan, which `job::orphans` finds.
@@ -300,41 +314,9 @@ async fn look(
         }
         Ok(Outcome::Refused { .. }) => Ok(Looked::Fetched { len: 0 }),
         Err(PeerError::Disk(reason)) => Ok(Looked::Unstored { reason }),
-        Err(PeerError::Full) => {
-            is_full.store(true, Relaxed);
-            Ok(Looked::NoRoom)
-        }
+        Err(PeerError::Full) => Ok(run.postpone_rest(PeerError::Full)),
         Err(error) => Err(error),
     }
-}
-
-/// The block from the nearest node that provides it, or the reasons why none does. A node that finds its own copy
-/// damaged or missing repairs it itself.
-///
-/// After the known holders, all other nodes are asked. Of two layouts that were applied at the same time, one is
-/// forgotten, and with it the holders of the blocks that were written under it.
-async fn from_peers(cx: Cx, view: &View, block: Hash) -> Result<Payload, String> {
-    let mut reason = String::new();
-    let mut nodes = view.ring.sources(Position::of_block(block));
-    let others = view.peers.iter().filter(|(node, peer)| peer.up && !nodes.contains(node));
-    let others: Vec<NodeId> = others.map(|(node, _)| *node).collect();
-    nodes.extend(others);
-    for node in nodes {
-        if node == view.node {
-            continue;
-        }
-        let down = view.peers.get(&node).is_some_and(|peer| !peer.up);
-        let loaded =
-            if down { Err(PeerError::Unreachable) } else { cx.load_block(node, block).await };
-        match loaded {
-            Ok(payload) => return Ok(payload),
-            Err(error) => {
-                let comma = if reason.is_empty() { "" } else { ", " };
-                write!(reason, "{comma}{node:?}: {error}").expect("text grows");
-            }
-        }
-    }
-    Err(if reason.is_empty() { "no other node stores it".to_owned() } else { reason })
 }
 
 /// Compresses the block as this node stores blocks, if it arrived uncompressed.

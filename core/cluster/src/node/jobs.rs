@@ -91,6 +91,8 @@ impl Node {
         if self.membership.behind && self.synced_at.after(SYNC_GAP) <= now {
             (self.membership.behind, self.lag) = (false, Lag::NeedsSync);
             self.schedule.hasten(now, Job::Sync);
+            // It has paused without its peers.
+            self.schedule.hasten(now, Job::Fetch);
         }
     }
 

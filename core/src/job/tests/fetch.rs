@@ -117,6 +117,42 @@ fn a_block_that_nobody_gives_waits_longer_each_time_and_comes_back_when_somebody
     assert!(cluster.hosts[0].is_sound(hash));
 }
 
+/// Three nodes, of which the first has lost these blocks and has them in its queue.
+fn lose_blocks(count: u64) -> Cluster {
+    let blocks: Vec<Payload> = (0..count).map(block).collect();
+    let mut cluster = three(&blocks);
+    for block in &blocks {
+        cluster.hosts[0].lose(block.hash());
+        queue_block_repair(&mut cluster, 0, block.hash());
+    }
+    cluster
+}
+
+#[test]
+fn a_node_that_is_cut_off_blames_no_block_and_goes_on_once_it_is_back() {
+    let mut cluster = lose_blocks(10);
+    cluster.down(&[1, 2]);
+    assert_eq!(cluster.run(0, Job::Fetch), Verdict::Failed);
+    let world = &cluster.hosts[0];
+    assert_eq!((world.count(Table::Fetch), world.count(Table::BlockError)), (10, 0));
+    cluster.down(&[]);
+    assert_eq!(cluster.run(0, Job::Fetch), Verdict::Done);
+    assert_eq!(cluster.hosts[0].blocks().len(), 10);
+}
+
+#[test]
+fn blocks_come_from_all_remote_holders_unless_one_is_in_the_same_network() {
+    for (rtts, sources) in [([30, 100], 2), ([30, 1], 1)] {
+        let mut cluster = lose_blocks(20);
+        for (peer, rtt) in cluster.hosts[0].view_mut().peers.values_mut().zip(rtts) {
+            peer.rtt = Some(Duration::from_millis(rtt));
+        }
+        assert_eq!(cluster.run(0, Job::Fetch), Verdict::Done);
+        let traffic = &cluster.traffic.blocks;
+        assert!(traffic.len() == sources && traffic[&(2, 0)] >= 5 * 8, "{traffic:?}");
+    }
+}
+
 #[test]
 fn a_block_of_others_is_not_fetched_until_its_partition_comes_back() {
     let blocks = [block(1), block(2)];

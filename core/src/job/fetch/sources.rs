@@ -1,0 +1,95 @@
+//! Chooses the node from which a block is fetched. The uplinks of all its holders add up.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
+
+use crate::{
+    block::Payload,
+    effect::PeerError,
+    id::{Hash, NodeId, Position},
+    task::Cx,
+    view::View,
+};
+
+/// A node with a shorter round trip is in the same network. It is asked first, because that costs no uplink.
+const LOCAL_RTT: Duration = Duration::from_millis(3);
+
+/// Why a block did not come.
+pub(super) enum Unavailable {
+    /// No other node is reachable.
+    CutOff,
+    /// What each node has answered.
+    Nowhere(String),
+}
+
+/// The loads that are under way, by peer.
+pub(super) struct Sources(BTreeMap<NodeId, AtomicUsize>);
+
+impl Sources {
+    pub(super) fn new(view: &View) -> Self {
+        Self(view.peers.keys().map(|node| (*node, AtomicUsize::new(0))).collect())
+    }
+
+    /// Asks one node after the other. One that finds its own copy damaged or missing repairs it itself.
+    pub(super) async fn load_block(
+        &self,
+        cx: Cx,
+        view: &View,
+        block: Hash,
+    ) -> Result<Payload, Unavailable> {
+        let mut errors = Vec::new();
+        for node in self.rank_nodes(view, Position::of_block(block)) {
+            match self.load_from(cx, view, node, block).await {
+                Ok(payload) => return Ok(payload),
+                Err(error) => errors.push((node, error)),
+            }
+        }
+        if errors.is_empty() {
+            return Err(Unavailable::Nowhere("no other node stores it".to_owned()));
+        }
+        if errors.iter().all(|(_, error)| *error == PeerError::Unreachable) {
+            return Err(Unavailable::CutOff);
+        }
+        let reasons: Vec<_> =
+            errors.iter().map(|(node, error)| format!("{node:?}: {error}")).collect();
+        Err(Unavailable::Nowhere(reasons.join(", ")))
+    }
+
+    /// The holders with the fewest loads come first, so a faster line gets more of them. After the known holders, all
+    /// other nodes follow. Of two layouts that were applied at the same time, one is forgotten, and with it the holders
+    /// of the blocks that were written under it.
+    fn rank_nodes(&self, view: &View, position: Position) -> Vec<NodeId> {
+        let mut nodes = view.ring.sources(position);
+        let holders = view.ring.replicas(position).nodes.len();
+        nodes[..holders].sort_by_key(|node| {
+            let rtt = view.peers.get(node).and_then(|peer| peer.rtt);
+            (
+                rtt.is_none_or(|rtt| rtt >= LOCAL_RTT),
+                self.0.get(node).map(|loads| loads.load(Relaxed)),
+            )
+        });
+        let others = view.peers.iter().filter(|(node, peer)| peer.up && !nodes.contains(node));
+        let others: Vec<NodeId> = others.map(|(node, _)| *node).collect();
+        nodes.into_iter().chain(others).filter(|node| *node != view.node).collect()
+    }
+
+    async fn load_from(
+        &self,
+        cx: Cx,
+        view: &View,
+        node: NodeId,
+        block: Hash,
+    ) -> Result<Payload, PeerError> {
+        if view.peers.get(&node).is_some_and(|peer| !peer.up) {
+            return Err(PeerError::Unreachable);
+        }
+        let loads = self.0.get(&node);
+        loads.map(|loads| loads.fetch_add(1, Relaxed));
+        let loaded = cx.load_block(node, block).await;
+        loads.map(|loads| loads.fetch_sub(1, Relaxed));
+        loaded
+    }
+}
