@@ -105,14 +105,17 @@ fn only<'a>(
         [] => {
             let names = all.iter().flat_map(|it| it.names.iter().map(String::as_str));
             let meant = spelling::probable(names, wanted);
-            let meant = meant.map(|name| format!(" Did you mean {}?", terminal::escape(name))).unwrap_or_default();
+            let meant = meant
+                .map(|name| format!(" Did you mean {}?", terminal::escape(name)))
+                .unwrap_or_default();
             Err(Failure::Failed(format!(
                 "no {} matches {wanted}.{meant} See `{}`",
                 kind.one, kind.list
             )))
         }
         several => {
-            let names: Vec<String> = several.iter().map(|it| terminal::escape(&shown(it))).collect();
+            let names: Vec<String> =
+                several.iter().map(|it| terminal::escape(&shown(it))).collect();
             Err(Failure::Failed(format!(
                 "{wanted} is ambiguous: {} {} match: {}. Use a longer prefix",
                 several.len(),

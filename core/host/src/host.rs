@@ -218,8 +218,14 @@ impl<R: Runtime> Host<R> {
                 self.runtime.spawn(async move {
                     let (links, wanted) = (&host.links, std::future::pending());
                     let memory = message.len();
-                    let answer =
-                        links.ask(host.clock, link, priority, (message, memory), patience, wanted);
+                    let answer = links.ask(
+                        host.clock,
+                        link,
+                        priority,
+                        (message, memory),
+                        patience.into(),
+                        wanted,
+                    );
                     let answer = answer.await;
                     host.tell_node(id, NodeEvent::Answered(answer));
                 });

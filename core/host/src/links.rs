@@ -22,16 +22,15 @@ use mews_core::{
     rpc::{self, Call, Origin, Slot},
     seed::Seed,
     time::Instant,
-    wire::{Connection, Message, Priority, StreamId, WireError},
+    wire::{Connection, Message, Patience, Priority, StreamId, WireError},
 };
-use socket2::SockRef;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::{
     clock::Clock,
     drive::drive,
     host::Host,
-    machine::{random, tcp_buffer},
+    machine::{prepare, random, tcp_buffer},
     peers::{self, ACCEPTED, HANDSHAKES, Over, note, reply},
     room::Room,
     runtime::{Deadline, Runtime, either, sleep, yield_now},
@@ -94,7 +93,7 @@ impl<R: Runtime> Links<R> {
         link: LinkId,
         priority: Priority,
         (message, memory): (Message, usize),
-        patience: Duration,
+        patience: Patience,
         unwanted: impl Future<Output = ()>,
     ) -> Result<Message, PeerError> {
         struct CancelOnDrop<'a, R: Runtime>(Clock, &'a Link<R>, StreamId);
@@ -106,18 +105,23 @@ impl<R: Runtime> Links<R> {
             }
         }
         let link = self.lock().get(&link).cloned().ok_or(PeerError::Unreachable)?;
-        let until = clock.now().mono.after(patience);
+        let began = clock.now().mono;
         let unwanted = async {
             unwanted.await;
             Err(PeerError::Busy)
         };
         let late = async {
-            sleep::<R>(clock, Some(until)).await;
-            Err(PeerError::TimedOut)
+            loop {
+                let until = patience.find_deadline(began, link.line.last_progress());
+                if until <= clock.now().mono {
+                    return Err(PeerError::TimedOut);
+                }
+                sleep::<R>(clock, Some(until)).await;
+            }
         };
         let room = link.room.enter(priority, memory);
         let _room = either(room, either(unwanted, late)).await?;
-        let patience = until.since(clock.now().mono);
+        let patience = patience.deduct(clock.now().mono.since(began));
         let (waiter, answer) = oneshot::channel();
         let stream = link.line.ask(clock.now(), priority, message, patience, waiter)?;
         link.wake.notify_one();
@@ -232,6 +236,9 @@ fn accept<R: Runtime>(
 /// cipher, the socket never makes it wait.
 const STEPS: usize = 16;
 
+/// What the kernel buffers beside the bytes in flight. Urgent frames cannot overtake it.
+const UNSENT: u32 = 64 << 10;
+
 /// The loop of a connection.
 struct Run<'a, R: Runtime> {
     host: &'a Arc<Host<R>>,
@@ -280,7 +287,7 @@ impl<'a, R: Runtime> Run<'a, R> {
     }
 
     async fn run(&mut self, stream: &mut R::Stream) -> Result<Infallible, Over> {
-        SockRef::from(&R::socket(stream)).set_tcp_nodelay(true)?;
+        prepare(&R::socket(stream), UNSENT)?;
         loop {
             for _ in 0..STEPS {
                 self.step(stream).await?;

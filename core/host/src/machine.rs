@@ -4,7 +4,6 @@ use std::{io, os::fd::AsFd, path::Path};
 
 use mews_core::daemon::{
     bounds::{Bounds, bounds},
-    buffers::UNSENT,
     startup::StartupError,
 };
 use ring::rand::{SecureRandom, SystemRandom};
@@ -49,13 +48,13 @@ pub fn has_aes() -> bool {
     return false;
 }
 
-/// Prepares the socket of a client. Small responses are sent at once, and the kernel buffers little of a response that
-/// the client does not read. Fails mostly because the client has disconnected.
-pub fn prepare(socket: &impl AsFd) -> io::Result<()> {
+/// Prepares a connection: small messages are sent at once, and the kernel buffers at most `unsent` bytes beside those in
+/// flight. Fails mostly because the other end has disconnected.
+pub fn prepare(socket: &impl AsFd, unsent: u32) -> io::Result<()> {
     let socket = SockRef::from(socket);
-    // Without this option, a client that stalls is noticed later. Some sandboxes lack it.
-    if let Err(error) = socket.set_tcp_notsent_lowat(UNSENT) {
-        log::debug!("the kernel may keep more of a response than it needs: {error}");
+    // Without this option, a stall is noticed later. Some sandboxes lack it.
+    if let Err(error) = socket.set_tcp_notsent_lowat(unsent) {
+        log::debug!("the kernel may buffer more of a connection than it needs: {error}");
     }
     socket.set_tcp_nodelay(true)
 }

@@ -5,26 +5,36 @@ use mews_core::{
     effect::PeerError,
     wire::{
         Priority,
-        limits::{STREAMS, WINDOWS},
+        limits::{SHORT, STREAMS, WINDOWS},
     },
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::runtime::either;
+
 /// The places of a request without a payload. With fewer, a block of 1 MiB and its head would take the room of two.
 const PLACES: usize = 8;
+
+/// Short blocks of clients that need not wait for long ones.
+const SHORT_BLOCKS: usize = 4;
 
 /// The requests of each class that are queued or not yet answered. Together, they stay within the bounds beyond which a
 /// [`Connection`](mews_core::wire::Connection) refuses requests.
 pub struct Room {
     free: [Semaphore; 4],
     places: [usize; 4],
+    short_blocks: Semaphore,
 }
 
 impl Room {
     /// `uploads` is the memory for the blocks of clients.
     pub fn new(uploads: usize) -> Self {
         let places = Priority::ALL.map(|priority| places(priority, uploads));
-        Self { free: places.map(Semaphore::new), places }
+        Self {
+            free: places.map(Semaphore::new),
+            places,
+            short_blocks: Semaphore::new(SHORT_BLOCKS),
+        }
     }
 
     /// Waits for room for a request of `len` bytes, in order of arrival. It is free again once the permit is dropped.
@@ -35,12 +45,18 @@ impl Room {
     ) -> Result<SemaphorePermit<'_>, PeerError> {
         let wanted = len.div_ceil(place(priority)).clamp(PLACES, self.places[priority as usize]);
         let wanted = u32::try_from(wanted).expect("at most some thousand places");
-        self.free[priority as usize].acquire_many(wanted).await.map_err(|_| PeerError::Unreachable)
+        let in_order = self.free[priority as usize].acquire_many(wanted);
+        let permit = if priority == Priority::Bulk && len <= SHORT {
+            either(in_order, self.short_blocks.acquire()).await
+        } else {
+            in_order.await
+        };
+        permit.map_err(|_| PeerError::Unreachable)
     }
 
     /// Ends all waiting, because the connection has ended.
     pub fn close(&self) {
-        self.free.iter().for_each(Semaphore::close);
+        self.free.iter().chain([&self.short_blocks]).for_each(Semaphore::close);
     }
 }
 
@@ -100,6 +116,15 @@ mod tests {
     }
 
     #[test]
+    fn a_short_block_does_not_wait_for_the_long_ones() {
+        let room = Room::new(256 * MIB);
+        let _all = now(room.enter(Priority::Bulk, usize::MAX));
+        let short: Vec<_> =
+            std::iter::from_fn(|| now(room.enter(Priority::Bulk, 100_000))).collect();
+        assert_eq!(short.len(), SHORT_BLOCKS);
+    }
+
+    #[test]
     fn a_replica_that_lags_behind_has_no_room_before_an_upload_has_no_memory() {
         for memory in [16, 32, 64, 256] {
             let room = Room::new(memory * MIB);
@@ -119,7 +144,7 @@ mod tests {
     fn the_end_of_the_connection_ends_the_wait() {
         let room = Room::new(256 * MIB);
         let all = now(room.enter(Priority::Bulk, usize::MAX));
-        let mut next = Box::pin(room.enter(Priority::Bulk, 1));
+        let mut next = Box::pin(room.enter(Priority::Bulk, MIB));
         assert!(all.is_some() && now(next.as_mut()).is_none());
         room.close();
         assert_eq!(now(next).map(|entered| entered.err()), Some(Some(PeerError::Unreachable)));

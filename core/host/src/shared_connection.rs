@@ -11,7 +11,7 @@ use mews_core::{
     effect::PeerError,
     id::NodeId,
     time::{Instant, Now},
-    wire::{Connection, Event, Message, Priority, StreamId, WireError},
+    wire::{Connection, Event, Message, Patience, Priority, StreamId, WireError},
 };
 
 /// More output stays in the connection, where urgent messages can still overtake it.
@@ -67,13 +67,18 @@ impl<W, S> SharedConnection<W, S> {
         now: Now,
         priority: Priority,
         message: Message,
-        patience: Duration,
+        patience: Patience,
         waiter: W,
     ) -> Result<StreamId, PeerError> {
         let mut state = self.lock();
         let stream = state.connection.request(now, priority, message, patience)?;
         state.waiting.insert(stream, waiter);
         Ok(stream)
+    }
+
+    /// See [`Connection::last_progress`].
+    pub fn last_progress(&self) -> Instant {
+        self.lock().connection.last_progress()
     }
 
     /// Cancels a request. Returns true if it had no result yet; then wake the loop.
@@ -276,7 +281,7 @@ mod tests {
     }
 
     fn ask(end: &End) -> StreamId {
-        let patience = Duration::from_secs(1);
+        let patience = Duration::from_secs(1).into();
         let asked =
             end.line.ask(Now::default(), Priority::Request, message("well?"), patience, "asker");
         asked.unwrap()

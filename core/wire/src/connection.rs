@@ -11,7 +11,7 @@ use mews_base::{
 };
 
 use super::{
-    Event, Identity, Message, Priority, StreamId, WireError,
+    Event, Identity, Message, Patience, Priority, StreamId, WireError,
     cipher::{Half, TAG},
     frame::{
         self, FAILED_TOO_LONG, Frame, HEADER, Kind, put_cancel, put_credit, put_failed, put_ping,
@@ -163,6 +163,9 @@ impl Connection {
     }
 
     fn handle_frame(&mut self, now: Now, frame: Frame<'_>) -> Result<(), WireError> {
+        if let Some(priority) = self.find_priority(&frame) {
+            self.asked.note_received(now, priority);
+        }
         let Stage::Open(session) = &mut self.stage else { return Ok(()) };
         let answered = match frame {
             Frame::Begin { kind: Kind::Request, stream, priority, head, payload, data } => {
@@ -200,6 +203,21 @@ impl Connection {
             self.events.push_back(Told { event, credit: Some((priority, charge)) });
         }
         Ok(())
+    }
+
+    /// The class of the message to which a frame belongs.
+    fn find_priority(&self, frame: &Frame<'_>) -> Option<Priority> {
+        match frame {
+            Frame::Begin { priority, .. } => Some(*priority),
+            Frame::More { kind: Kind::Request, stream, .. } => self.served.find_priority(*stream),
+            Frame::More { kind: Kind::Response, stream, .. } => self.asked.find_priority(*stream),
+            Frame::Cancel { .. }
+            | Frame::Failed { .. }
+            | Frame::Credit { .. }
+            | Frame::Ping { .. }
+            | Frame::Pong { .. }
+            | Frame::Unknown => None,
+        }
     }
 
     fn handle_cancel(&mut self, stream: u64) -> Result<(), WireError> {
@@ -268,11 +286,12 @@ impl Connection {
         } else if let Some((kind, priority, bytes)) = self.windows.credit() {
             put_credit(out, kind, priority, bytes);
         } else if let Some(written) = self.outbox.write(out, room, plain == 0) {
+            self.asked.note_sent(now, written.priority);
             if let Some(number) = written.began {
                 self.asked.began(written.stream, number);
             }
             match written.kind {
-                Kind::Request if written.ended => self.asked.sent(written.stream),
+                Kind::Request if written.ended => self.asked.sent(now, written.stream),
                 Kind::Response if written.ended => self.served.answered(written.stream),
                 Kind::Request | Kind::Response => {}
             }
@@ -292,7 +311,7 @@ impl Connection {
         now: Now,
         priority: Priority,
         message: Message,
-        patience: Duration,
+        patience: impl Into<Patience>,
     ) -> Result<StreamId, PeerError> {
         if matches!(self.stage, Stage::Ended(_)) {
             return Err(PeerError::Unreachable);
@@ -307,7 +326,7 @@ impl Connection {
         if self.asked.count(priority) >= streams || (unsent > 0 && unsent + message.len() > bytes) {
             return Err(PeerError::Busy);
         }
-        let stream = self.asked.begin(now, priority, patience);
+        let stream = self.asked.begin(now, priority, patience.into(), !message.payload.is_empty());
         self.outbox.push(Kind::Request, stream, priority, message);
         Ok(StreamId(stream))
     }
@@ -370,10 +389,7 @@ impl Connection {
     /// Does what is due: sends pings, and lets requests time out. After an error the connection has ended; take its
     /// last events.
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), WireError> {
-        while let Some((deadline, stream)) = self.asked.first_deadline() {
-            if now.mono < deadline {
-                break;
-            }
+        while let Some(stream) = self.asked.find_overdue(now) {
             self.give_up(stream);
             let result = Err(PeerError::TimedOut);
             self.events.push_back(Event::Response { stream: StreamId(stream), result }.into());
@@ -444,6 +460,11 @@ impl Connection {
         for stream in self.served.drain() {
             self.events.push_back(Event::Cancelled { stream }.into());
         }
+    }
+
+    /// When a frame of a class with blocks was last sent or received.
+    pub fn last_progress(&self) -> Instant {
+        self.asked.last_progress()
     }
 
     /// The smoothed round-trip time, once measured.

@@ -75,6 +75,11 @@ impl Served {
         self.more(stream, data)
     }
 
+    /// The class of a request, while it is open.
+    pub fn find_priority(&self, stream: u64) -> Option<Priority> {
+        self.open.get(&stream).map(|serve| serve.priority)
+    }
+
     /// Handles a later frame of a request.
     pub fn more(&mut self, stream: u64, data: &[u8]) -> Result<(), WireError> {
         const STRAY: WireError = WireError::Protocol("bytes for a request that is not arriving");

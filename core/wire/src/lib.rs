@@ -28,6 +28,7 @@ pub mod limits;
 mod noise;
 mod opening;
 mod outgoing;
+mod patience;
 mod preamble;
 mod pulse;
 mod receive;
@@ -40,7 +41,9 @@ use std::fmt;
 use bytes::Bytes;
 use curve25519_dalek::MontgomeryPoint;
 
-pub use self::{connection::Connection, error::WireError, noise::Cipher, preamble::VERSIONS};
+pub use self::{
+    connection::Connection, error::WireError, noise::Cipher, patience::Patience, preamble::VERSIONS,
+};
 use mews_base::{error::PeerError, id::NodeId};
 
 /// Priority classes for sending. They are strict: less urgent classes wait as long as a more urgent one has data to

@@ -63,9 +63,14 @@ pub const STREAMS: [u16; 4] = [32, 256, 32, 32];
 /// it keep the network busy. More would only hide from callers that the peer is slow.
 pub const QUEUE_WINDOWS: usize = 2;
 
-/// Messages up to this size overtake longer ones of their class that have not begun, and need one frame. Rows and
-/// questions are shorter, blocks are longer.
+/// Messages up to this size go first in their class, and need one frame. Rows and questions are shorter, blocks are longer.
 pub const SMALL: usize = 4 << 10;
+
+/// Messages up to this size do not wait for longer ones, each of which takes seconds on a household's uplink.
+pub const SHORT: usize = 256 << 10;
+
+/// The time limit of a request that waits on a moving connection: a full queue takes five minutes at 1 Mbit/s.
+pub const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// What [`poll_output`](super::Connection::poll_output) appends at most, give or take a record: a socket's usual
 /// buffer. More would only delay urgent frames behind bytes that are already sealed.

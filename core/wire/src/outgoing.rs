@@ -1,9 +1,6 @@
 //! Requests of this end. Each ends in exactly one result, unless it is cancelled.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::{
     error::PeerError,
@@ -11,18 +8,23 @@ use mews_base::{
 };
 
 use super::{
-    Message, Priority, StreamId, WireError,
+    Message, Patience, Priority, StreamId, WireError,
     frame::{FAILED_TOO_LONG, Kind},
     receive::{Assembly, Windows},
 };
 
 struct OpenRequest {
     priority: Priority,
+    patience: Patience,
+    began: Instant,
+    /// The earliest time at which it can time out.
     deadline: Instant,
+    /// Whether it brings a payload. Then its response has none, and waits behind no other.
+    has_payload: bool,
     /// Its number on the wire, once its first frame is written.
     number: Option<u64>,
-    /// Whether it has been sent completely. An earlier response breaks the protocol.
-    sent: bool,
+    /// When it has been sent completely. An earlier response breaks the protocol.
+    sent: Option<Instant>,
     /// The response so far, and the credit charged for it.
     answer: Option<(Assembly, u32)>,
 }
@@ -37,6 +39,9 @@ pub(super) struct Outgoing {
     last: u64,
     deadlines: BTreeSet<(Instant, u64)>,
     counts: [usize; 4],
+    /// The last frame of a class with blocks, in each direction.
+    block_sent: Instant,
+    block_received: Instant,
 }
 
 /// A complete response.
@@ -60,6 +65,8 @@ impl Outgoing {
             last: 0,
             deadlines: BTreeSet::new(),
             counts: [0; 4],
+            block_sent: Instant::default(),
+            block_received: Instant::default(),
         }
     }
 
@@ -68,12 +75,20 @@ impl Outgoing {
         self.counts[priority as usize]
     }
 
-    pub fn begin(&mut self, now: Now, priority: Priority, patience: Duration) -> u64 {
-        let (stream, deadline) = (self.next, now.mono.after(patience));
+    pub fn begin(
+        &mut self,
+        now: Now,
+        priority: Priority,
+        patience: Patience,
+        has_payload: bool,
+    ) -> u64 {
+        let (stream, began) = (self.next, now.mono);
+        let deadline = patience.find_deadline(began, began);
         self.next += 2;
+        let (number, sent, answer) = (None, None, None);
         self.open.insert(
             stream,
-            OpenRequest { priority, deadline, number: None, sent: false, answer: None },
+            OpenRequest { priority, patience, began, deadline, has_payload, number, sent, answer },
         );
         self.deadlines.insert((deadline, stream));
         self.counts[priority as usize] += 1;
@@ -90,9 +105,9 @@ impl Outgoing {
     }
 
     /// Records that a request has been sent completely.
-    pub fn sent(&mut self, stream: u64) {
+    pub fn sent(&mut self, now: Now, stream: u64) {
         if let Some(ask) = self.open.get_mut(&stream) {
-            ask.sent = true;
+            ask.sent = Some(now.mono);
         }
     }
 
@@ -114,7 +129,52 @@ impl Outgoing {
         Some(ask)
     }
 
-    /// The request that times out first.
+    /// Records that a frame of any message has been written.
+    pub fn note_sent(&mut self, now: Now, priority: Priority) {
+        if priority >= Priority::Bulk {
+            self.block_sent = now.mono;
+        }
+    }
+
+    /// Records that a frame of any message has arrived.
+    pub fn note_received(&mut self, now: Now, priority: Priority) {
+        if priority >= Priority::Bulk {
+            self.block_received = now.mono;
+        }
+    }
+
+    /// When a block has last moved in either direction.
+    pub fn last_progress(&self) -> Instant {
+        self.block_sent.max(self.block_received)
+    }
+
+    /// The next request that has timed out. Postpones those whose line has moved meanwhile.
+    pub fn find_overdue(&mut self, now: Now) -> Option<u64> {
+        loop {
+            let (deadline, stream) = self.first_deadline().filter(|(at, _)| *at <= now.mono)?;
+            let moved = self.last_progress();
+            let ask = self.open.get_mut(&stream)?;
+            let progress = match ask.sent {
+                None => moved,
+                Some(sent) if ask.has_payload => sent,
+                Some(sent) => sent.max(self.block_received),
+            };
+            let later = ask.patience.find_deadline(ask.began, progress);
+            if later <= now.mono {
+                return Some(stream);
+            }
+            ask.deadline = later;
+            self.deadlines.remove(&(deadline, stream));
+            self.deadlines.insert((later, stream));
+        }
+    }
+
+    /// The class of the request with this number on the wire, while it is open.
+    pub fn find_priority(&self, number: u64) -> Option<Priority> {
+        Some(self.open.get(self.begun.get(&number)?)?.priority)
+    }
+
+    /// The request that may time out first.
     pub fn first_deadline(&self) -> Option<(Instant, u64)> {
         self.deadlines.first().copied()
     }
@@ -153,7 +213,7 @@ impl Outgoing {
             windows.give_back(Kind::Response, priority, charge);
             return Ok(None);
         };
-        if !ask.sent || ask.answer.is_some() || ask.priority != priority {
+        if ask.sent.is_none() || ask.answer.is_some() || ask.priority != priority {
             return Err(UNASKED);
         }
         ask.answer = Some((Assembly::new(head, payload)?, charge));
@@ -180,7 +240,7 @@ impl Outgoing {
     /// Handles a frame that announces a missing response.
     pub fn failed(&mut self, number: u64, code: u8) -> Result<Option<Answered>, WireError> {
         let Some(stream) = self.find(number)? else { return Ok(None) };
-        if !self.open.get(&stream).is_some_and(|ask| ask.sent && ask.answer.is_none()) {
+        if !self.open.get(&stream).is_some_and(|ask| ask.sent.is_some() && ask.answer.is_none()) {
             return Err(UNASKED);
         }
         // Later releases may have other codes. All of them mean that the peer has no response for this node.

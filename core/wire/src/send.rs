@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::{
     Message, Priority,
     frame::{BEGIN, HEADER, Hello, Kind, put_begin, put_more},
-    limits::SMALL,
+    limits::{SHORT, SMALL},
     receive::charge,
 };
 
@@ -16,6 +16,7 @@ const PIECE_MIN: usize = 256;
 
 struct Out {
     kind: Kind,
+    lane: Lane,
     /// Its local id.
     stream: u64,
     /// Its number on the wire. Requests get theirs when they begin, so that the numbers on the wire increase.
@@ -49,23 +50,73 @@ impl Out {
     }
 }
 
-/// The queues of one class: by [`Kind`], small and large messages that have not begun. `begun` has the others, which
-/// take turns.
+/// How a message shares the line with others of its class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    /// One frame, which goes first.
+    Small,
+    /// Takes turns with a long message, frame by frame.
+    Short,
+    Long,
+}
+
+impl Lane {
+    fn of(priority: Priority, message: &Message) -> Self {
+        // Long background messages wait for all uploads. Pages of rows cannot, because their timeout is fixed.
+        let len =
+            if priority == Priority::Background { message.payload.len() } else { message.len() };
+        if message.len() <= SMALL {
+            Self::Small
+        } else if len <= SHORT {
+            Self::Short
+        } else {
+            Self::Long
+        }
+    }
+}
+
+/// Messages that are sent one after the other. If they took turns, they would all end late together.
 #[derive(Default)]
-struct Class {
-    small: [VecDeque<Out>; 2],
-    large: [VecDeque<Out>; 2],
-    begun: VecDeque<Out>,
-    /// Bytes not yet written, by kind.
-    unsent: [usize; 2],
+struct Queue {
+    /// By [`Kind`].
+    waiting: [VecDeque<Out>; 2],
+    begun: Option<Out>,
     /// The kind that begins next if both could.
     turn: usize,
+}
+
+/// The messages of one class.
+#[derive(Default)]
+struct Class {
+    lanes: [Queue; 3],
+    /// Bytes not yet written, by kind.
+    unsent: [usize; 2],
+    /// Whether the next frame is of a long message, if there is a choice.
+    is_turn_of_long: bool,
+}
+
+/// What the peer lets a class begin.
+#[derive(Clone, Copy)]
+struct Allowance {
+    credit: [u32; 2],
+    windows: [u32; 2],
+    may_ask: bool,
+}
+
+impl Allowance {
+    /// The credit for a message, if it may begin now.
+    fn find_charge(self, message: &Out) -> Option<u32> {
+        let charge = charge(message.left(), self.windows[message.kind as usize]);
+        let is_open = message.kind == Kind::Response || self.may_ask;
+        (is_open && charge <= self.credit[message.kind as usize]).then_some(charge)
+    }
 }
 
 /// The frame that was just written.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Written {
     pub kind: Kind,
+    pub priority: Priority,
     pub stream: u64,
     /// The number on the wire, if it was the first frame of a request.
     pub began: Option<u64>,
@@ -83,13 +134,15 @@ pub(super) struct Outbox {
     open: [u16; 4],
     /// The number of the next request: odd from the dialer, even from the acceptor.
     next: u64,
+    /// Whether the last frame was one of [`Priority::Bulk`].
+    was_bulk: bool,
 }
 
 impl Outbox {
     pub fn new(dialer: bool) -> Self {
         let classes = std::array::from_fn(|_| Class::default());
         let next = if dialer { 1 } else { 2 };
-        Self { classes, peer: None, credit: [[0; 4]; 2], open: [0; 4], next }
+        Self { classes, peer: None, credit: [[0; 4]; 2], open: [0; 4], next, was_bulk: false }
     }
 
     /// Sets the limits that the peer has announced.
@@ -107,13 +160,12 @@ impl Outbox {
     pub fn push(&mut self, kind: Kind, stream: u64, priority: Priority, message: Message) {
         let length = |part: &Bytes| u32::try_from(part.len()).expect("below MESSAGE_MAX");
         let lengths = (length(&message.head), length(&message.payload));
+        let lane = Lane::of(priority, &message);
         let Message { head, payload } = message;
-        let out = Out { kind, stream, number: stream, begun: false, head, payload, lengths };
+        let out = Out { kind, lane, stream, number: stream, begun: false, head, payload, lengths };
         let class = &mut self.classes[priority as usize];
         class.unsent[kind as usize] += out.left();
-        let small = out.left() <= SMALL;
-        let queue = if small { &mut class.small } else { &mut class.large };
-        queue[kind as usize].push_back(out);
+        class.lanes[lane as usize].waiting[kind as usize].push_back(out);
     }
 
     /// Bytes of a kind and class that are not yet written.
@@ -124,21 +176,20 @@ impl Outbox {
     /// Drops the unsent rest of a message.
     pub fn take_back(&mut self, kind: Kind, priority: Priority, stream: u64) {
         let class = &mut self.classes[priority as usize];
-        let (small, large) = (&mut class.small[kind as usize], &mut class.large[kind as usize]);
+        let is_it = |out: &Out| out.kind == kind && out.stream == stream;
         // Queues are short: two windows, and twice the open streams.
-        for queue in [small, large, &mut class.begun] {
-            let at = queue.iter().position(|out| out.kind == kind && out.stream == stream);
-            if let Some(out) = at.and_then(|at| queue.remove(at)) {
-                class.unsent[kind as usize] -= out.left();
-                return;
-            }
-        }
+        let taken = class.lanes.iter_mut().find_map(|lane| {
+            let waiting = &mut lane.waiting[kind as usize];
+            let at = waiting.iter().position(is_it);
+            at.and_then(|at| waiting.remove(at)).or_else(|| lane.begun.take_if(|out| is_it(out)))
+        });
+        class.unsent[kind as usize] -= taken.map_or(0, |out| out.left());
     }
 
     /// Bytes in memory: the messages, and the capacity of the queues.
     pub fn footprint(&self) -> usize {
         let class = |class: &Class| {
-            let queues = class.small.iter().chain(&class.large).chain([&class.begun]);
+            let queues = class.lanes.iter().flat_map(|lane| &lane.waiting);
             let places = queues.map(VecDeque::capacity).sum::<usize>();
             places * size_of::<Out>() + class.unsent.iter().sum::<usize>()
         };
@@ -168,74 +219,99 @@ impl Outbox {
     /// Appends the most urgent frame that has credit, of at most `room` bytes with its header. `None` if there is none,
     /// or if it fits better into the next record. `fresh` means that this record is still empty.
     pub fn write(&mut self, out: &mut BytesMut, room: usize, fresh: bool) -> Option<Written> {
+        use Priority::{Background, Bulk, Control, Request};
+        // Background messages that are not long take turns with uploads, or they would time out behind them.
+        let early = self.was_bulk.then_some((Background, false));
+        let order = [(Control, true), (Request, true)].into_iter().chain(early);
+        let mut order = order.chain([(Bulk, true), (Background, true)]);
         let peer = self.peer.as_ref()?;
-        for priority in Priority::ALL {
-            let class = &mut self.classes[priority as usize];
-            let credit = [self.credit[0][priority as usize], self.credit[1][priority as usize]];
-            let windows = [peer.windows[0][priority as usize], peer.windows[1][priority as usize]];
-            let may_ask = self.open[priority as usize] < peer.streams[priority as usize];
-            let next = class.next(credit, windows, may_ask);
-            let Some((mut message, charged)) = next else { continue };
-            let whole = HEADER + BEGIN + message.left();
-            let enough =
-                whole <= room || (message.left() > SMALL && room >= HEADER + BEGIN + PIECE_MIN);
-            if !enough && !fresh {
-                class.put_back(message);
-                return None;
-            }
-            let mut began = None;
-            if !message.begun {
-                self.credit[message.kind as usize][priority as usize] -= charged;
-                if message.kind == Kind::Request {
-                    self.open[priority as usize] += 1;
-                    message.number = self.next;
-                    began = Some(self.next);
-                    self.next += 2;
-                }
-            }
-            let before = message.left();
-            message.write(priority, out, room);
-            class.unsent[message.kind as usize] -= before - message.left();
-            let ended = message.left() == 0;
-            let written = Written { kind: message.kind, stream: message.stream, began, ended };
-            if !ended {
-                class.begun.push_back(message);
-            }
-            return Some(written);
+        let (priority, (mut message, charged)) = order.find_map(|(priority, may_be_long)| {
+            let class = priority as usize;
+            let allowance = Allowance {
+                credit: self.credit.map(|credit| credit[class]),
+                windows: peer.windows.map(|windows| windows[class]),
+                may_ask: self.open[class] < peer.streams[class],
+            };
+            Some((priority, self.classes[class].take_next(allowance, may_be_long)?))
+        })?;
+        let class = &mut self.classes[priority as usize];
+        let whole = HEADER + BEGIN + message.left();
+        let enough =
+            whole <= room || (message.left() > SMALL && room >= HEADER + BEGIN + PIECE_MIN);
+        if !enough && !fresh {
+            class.put_back(message);
+            return None;
         }
-        None
+        let mut began = None;
+        if !message.begun {
+            self.credit[message.kind as usize][priority as usize] -= charged;
+            class.lanes[message.lane as usize].turn = 1 - message.kind as usize;
+            if message.kind == Kind::Request {
+                self.open[priority as usize] += 1;
+                message.number = self.next;
+                began = Some(self.next);
+                self.next += 2;
+            }
+        }
+        let before = message.left();
+        message.write(priority, out, room);
+        class.unsent[message.kind as usize] -= before - message.left();
+        if message.lane != Lane::Small {
+            class.is_turn_of_long = message.lane == Lane::Short;
+        }
+        if matches!(priority, Bulk | Background) {
+            self.was_bulk = priority == Bulk;
+        }
+        let ended = message.left() == 0;
+        let written =
+            Written { kind: message.kind, priority, stream: message.stream, began, ended };
+        if !ended {
+            class.put_back(message);
+        }
+        Some(written)
     }
 }
 
 impl Class {
-    /// Takes the next message from its queue, with the credit for its beginning. Small ones come first. Then those that
-    /// have begun and those that can begin take turns.
-    fn next(&mut self, credit: [u32; 2], windows: [u32; 2], may_ask: bool) -> Option<(Out, u32)> {
-        let fits = |queue: &VecDeque<Out>| {
-            let first = queue.front()?;
-            let charge = charge(first.left(), windows[first.kind as usize]);
-            let open = first.kind == Kind::Response || may_ask;
-            (open && charge <= credit[first.kind as usize]).then_some(charge)
-        };
-        for queues in [&mut self.small, &mut self.large] {
-            for kind in [self.turn, 1 - self.turn] {
-                if let Some(charge) = fits(&queues[kind]) {
-                    self.turn = 1 - kind;
-                    return queues[kind].pop_front().map(|out| (out, charge));
-                }
+    /// Takes the message whose frame is next, with the credit for its beginning.
+    fn take_next(&mut self, allowance: Allowance, may_be_long: bool) -> Option<(Out, u32)> {
+        let [small, short, long] = &mut self.lanes;
+        if let Some(next) = small.take_next(allowance) {
+            return Some(next);
+        }
+        // Credit that a long message waits for is left to it. It may need the whole window.
+        let mut left = allowance;
+        for first in long.waiting.iter().filter_map(VecDeque::front) {
+            if long.begun.is_none() && allowance.find_charge(first).is_none() {
+                left.credit[first.kind as usize] = 0;
             }
         }
-        self.begun.pop_front().map(|out| (out, 0))
+        let mut take_long = || may_be_long.then(|| long.take_next(allowance)).flatten();
+        if self.is_turn_of_long {
+            take_long().or_else(|| short.take_next(left))
+        } else {
+            short.take_next(left).or_else(take_long)
+        }
     }
 
     fn put_back(&mut self, out: Out) {
-        let queue = if out.begun {
-            &mut self.begun
-        } else if out.left() <= SMALL {
-            &mut self.small[out.kind as usize]
+        let lane = &mut self.lanes[out.lane as usize];
+        if out.begun {
+            lane.begun = Some(out);
         } else {
-            &mut self.large[out.kind as usize]
-        };
-        queue.push_front(out);
+            lane.waiting[out.kind as usize].push_front(out);
+        }
+    }
+}
+
+impl Queue {
+    fn take_next(&mut self, allowance: Allowance) -> Option<(Out, u32)> {
+        if let Some(begun) = self.begun.take() {
+            return Some((begun, 0));
+        }
+        [self.turn, 1 - self.turn].into_iter().find_map(|kind| {
+            let charge = allowance.find_charge(self.waiting[kind].front()?)?;
+            Some((self.waiting[kind].pop_front()?, charge))
+        })
     }
 }

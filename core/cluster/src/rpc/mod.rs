@@ -21,7 +21,7 @@ use mews_store::{
     block::{Form, Payload, encoding},
     replaced::WRITER_PATIENCE,
 };
-use mews_wire::{Message, Priority};
+use mews_wire::{Message, Patience, Priority};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -41,7 +41,8 @@ pub const PATIENCE: Duration = Duration::from_secs(10);
 // Replicas remember replaced versions for longer than that.
 const _: () = assert!(PATIENCE.as_secs() < WRITER_PATIENCE.as_secs());
 
-/// Timeout of requests with a block: 1 MiB over a line of 256 kbit/s takes half a minute.
+/// How long a request with a block may make no progress. The rows that go with a block rely on no time limit: a late one
+/// finds its data dropped, or has a guard.
 pub const PATIENCE_BLOCK: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -229,7 +230,7 @@ pub struct Call {
     pub to: NodeId,
     pub priority: Priority,
     /// The timeout of the answer.
-    pub patience: Duration,
+    pub patience: Patience,
     pub message: Message,
     /// The bytes of memory that the call occupies until its answer. A compressed block keeps the buffer of its plain
     /// bytes reserved.
@@ -299,7 +300,8 @@ pub fn call(effect: Effect, origin: Origin) -> Option<Call> {
         | Effect::Cancel(_) => return None,
     };
     let blocks = matches!(request, Request::StoreBlock { .. } | Request::LoadBlock { .. });
-    let patience = if blocks { PATIENCE_BLOCK } else { PATIENCE };
+    let patience =
+        if blocks { Patience::Stalled(PATIENCE_BLOCK) } else { Patience::Total(PATIENCE) };
     let message = encode_request(&request, payload);
     let memory = message.head.len() + message.payload.len().max(plain as usize);
     Some(Call { to, priority, patience, message, memory, expect })

@@ -195,7 +195,10 @@ fn an_answer_to_another_question_is_no_answer() {
     assert!(matches!(lost, Completion::Committed(Err(PeerError::TimedOut))));
     let origin = Origin { background: true, ..Origin::default() };
     let load = call(Effect::LoadBlock { at: HERE, hash: HASH }, origin).unwrap();
-    assert_eq!((load.priority, load.patience), (Priority::Background, Duration::from_secs(60)));
+    assert_eq!(
+        (load.priority, load.patience),
+        (Priority::Background, Patience::Stalled(Duration::from_secs(60)))
+    );
     assert!(call(Effect::Send(Bytes::new()), origin).is_none(), "not another node's business");
 }
 

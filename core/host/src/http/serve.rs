@@ -11,7 +11,7 @@ use std::{
 
 use hyper::server::conn::http1;
 use mews_core::{
-    daemon::{setup::unproven, texts},
+    daemon::{buffers::UNSENT, setup::unproven, texts},
     http::{limits::Limits, reject::Reject},
     node::Api,
 };
@@ -178,7 +178,7 @@ impl<R: Runtime> Server<R> {
         admission: Admission,
         mut stop: watch::Receiver<bool>,
     ) {
-        if let Err(error) = machine::prepare(&R::socket(&stream)) {
+        if let Err(error) = machine::prepare(&R::socket(&stream), UNSENT) {
             log::debug!("{peer}: {error}");
             return;
         }

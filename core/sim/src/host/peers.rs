@@ -168,7 +168,7 @@ impl Host {
         match self.process().node.link_to(call.to) {
             Some(link) => {
                 let (expect, message) = (Some(call.expect), call.message);
-                let patience = call.patience;
+                let patience = call.patience.shortest();
                 let call = Out::Call { host, link, caller, expect, message, patience };
                 world.out.push_back(call);
             }

@@ -56,7 +56,8 @@ pub(super) fn check(
                     // Browsers use the last type of a list. They skip what has no slash, as in `codecs=vp8,opus`.
                     "content-type" => {
                         let mut types = value(name).split(',').filter(|kind| kind.contains('/'));
-                        value(name).starts_with(prefix) && types.all(|kind| kind.trim_start().starts_with(prefix))
+                        value(name).starts_with(prefix)
+                            && types.all(|kind| kind.trim_start().starts_with(prefix))
                     }
                     _ => value(name).starts_with(prefix),
                 };

@@ -70,8 +70,16 @@ fn a_denial_that_names_no_access_key_is_refused() {
         ),
         ("Deny", json!({ "StringNotEquals": { "aws:username": "intern" } }), "204"),
         ("Deny", json!({ "StringEquals": { "aws:username": KEY_ID } }), "204"),
-        ("Deny", json!({ "StringEqualsIgnoreCase": { "aws:username": "intern" } }), "400 MalformedPolicy"),
-        ("Deny", json!({ "ArnLike": { "aws:PrincipalArn": "arn:aws:iam::*:user/intern" } }), "400 MalformedPolicy"),
+        (
+            "Deny",
+            json!({ "StringEqualsIgnoreCase": { "aws:username": "intern" } }),
+            "400 MalformedPolicy",
+        ),
+        (
+            "Deny",
+            json!({ "ArnLike": { "aws:PrincipalArn": "arn:aws:iam::*:user/intern" } }),
+            "400 MalformedPolicy",
+        ),
     ] {
         assert_eq!(set(effect, json!("*"), condition.clone()).outcome(), expected, "{condition}");
     }

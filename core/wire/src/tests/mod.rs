@@ -5,6 +5,7 @@ mod golden;
 mod handshake;
 mod hostile;
 mod keepalive;
+mod slow_line;
 mod streams;
 
 use std::time::Duration;

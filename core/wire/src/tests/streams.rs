@@ -83,29 +83,6 @@ fn urgent_messages_overtake_blocks_that_have_begun() {
 }
 
 #[test]
-fn messages_of_one_class_take_turns() {
-    let mut pair = Pair::open();
-    for name in [b"a", b"b", b"c"] {
-        pair.ask(Priority::Bulk, message(name, 300_000));
-    }
-    pair.ask(Priority::Bulk, message(b"small", 10));
-    let mut rounds = Vec::new();
-    for round in 0..100 {
-        if !pair.dialer.poll_output(pair.now, &mut pair.to_acceptor) {
-            break;
-        }
-        pair.acceptor.handle_input(pair.now, &mut pair.to_acceptor).expect("honest");
-        while let Some(Event::Request { message, .. }) = pair.acceptor.poll_event() {
-            rounds.push((message.head, round));
-        }
-    }
-    let names = rounds.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
-    assert_eq!(names, ["small", "a", "b", "c"]);
-    assert_eq!(rounds[0].1, 0, "a small one goes first");
-    assert!(rounds[3].1 - rounds[1].1 <= 1, "equal ones end together: {rounds:?}");
-}
-
-#[test]
 fn a_response_that_comes_too_late_is_timed_out_and_then_ignored() {
     let mut pair = Pair::open();
     let asked = pair.dialer.request(

@@ -166,7 +166,7 @@ impl Condition {
                 values.iter().filter_map(Pattern::fixed_text).map(str::to_owned).collect()
             }
             Test::Arn(values) => values.iter().filter_map(read_arn).collect(),
-            | Test::Number(..)
+            Test::Number(..)
             | Test::Date(..)
             | Test::Bool(_)
             | Test::Binary(_)
