@@ -443,7 +443,8 @@ impl Stress {
 
     /// Waits until all replicas have the same rows, and every block that these refer to.
     fn equal(&mut self) -> Result<(), String> {
-        self.until("the replicas were not equal", HOUR, MINUTE, |stress| {
+        // The cleanup of an old upload is postponed by an hour if a holder does not answer.
+        self.until("the replicas were not equal", 2 * HOUR, MINUTE, |stress| {
             let lacks = agree::lacks(&stress.cluster);
             if lacks.is_empty() { Ok(()) } else { Err(lacks.join("; ")) }
         })
