@@ -111,7 +111,7 @@ async fn promote_newest(
         let is_live = newest.as_ref().is_some_and(|row| row.content.meta().is_some());
         // A conditional write has followed the deleted version, too, and lost to an earlier round of this loop.
         let later =
-            |row: &ObjectRow| newest.as_ref().is_some_and(|newest| newest.version > row.version);
+            |row: &ObjectRow| newest.as_ref().is_some_and(|newest| newest.rank() > row.rank());
         let is_older = !is_absent && current.as_ref().is_some_and(later);
         let is_wrong = is_gone || is_older || (is_absent && is_live);
         if !is_wrong {
@@ -229,7 +229,7 @@ async fn find_newest(
 ) -> Result<Option<ObjectRow>, PeerError> {
     let has_id = |rows: &[ObjectRow]| rows.iter().any(|row| Version::of(row) != Version::Null);
     let rows = read_versions(cx, view, position, row_key, resume, has_id).await?;
-    Ok(rows.into_iter().max_by_key(|row| row.version))
+    Ok(rows.into_iter().max_by_key(ObjectRow::rank))
 }
 
 /// Whether the object has exactly one version with a row of its own, delete markers included.

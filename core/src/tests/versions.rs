@@ -354,6 +354,19 @@ fn a_null_version_that_one_outdated_replica_keeps_does_not_lose_its_data() {
 }
 
 #[test]
+fn a_conditional_write_from_before_versioning_is_older_than_versions_by_a_slow_clock() {
+    let mut cluster = Cluster::replicated(3);
+    cluster.skew[0] = 30_000;
+    let first = Ask::put("/bucket/k", "null").header("if-none-match", "*");
+    assert_eq!(cluster.ask(0, first).status, 200);
+    enable(&mut cluster);
+    let (a, b) = (write(&mut cluster, 1, "a"), write(&mut cluster, 1, "b"));
+    assert_eq!(list(&mut cluster, 1), [&b[..], &a[..], "null"]);
+    assert_eq!(cluster.ask(1, delete(&b)).status, 204);
+    assert_eq!(get(&mut cluster, 1, "k"), Ok(b"a".to_vec()));
+}
+
+#[test]
 fn rules_that_only_one_replica_has_are_learned_from_it() {
     let mut cluster = Cluster::new(5, &layout(1, 5, |_| vec![3, 4]));
     cluster.network(|call| {

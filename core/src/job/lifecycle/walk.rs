@@ -38,7 +38,7 @@ impl Walk {
             self.null = Some((row_key, row));
             return;
         }
-        if let Some((null_key, null)) = self.null.take_if(|(_, null)| null.version > row.version) {
+        if let Some((null_key, null)) = self.null.take_if(|(_, null)| null.rank() > row.rank()) {
             self.next(null_key, null, found);
         }
         self.next(row_key, row, found);

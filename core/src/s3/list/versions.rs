@@ -94,7 +94,7 @@ pub(crate) async fn list_object_versions(cx: Cx, call: &Call) -> Result<Response
         key_marker: asked.text(key_marker),
         version_id_marker: version_marker,
         next_key_marker: last.map(|line| asked.key(&line.place)),
-        next_version_id_marker: next_version.map(|row| row.version.to_string()),
+        next_version_id_marker: next_version.map(|row| row.rank().to_string()),
         max_keys: asked.max_keys,
         delimiter: asked.delimiter_element(),
         is_truncated,
@@ -215,7 +215,7 @@ async fn resumed(
         Version::Null => {
             let named = current.iter().chain(&null).find(|row| Version::of(row) == version);
             // All versions of the key follow if the null version is gone.
-            named.map_or(VersionId([0xff; 16]), |row| row.version)
+            named.map_or(VersionId([0xff; 16]), ObjectRow::rank)
         }
     };
     Ok(Some(Resumed { key: key.as_bytes().to_vec(), after, current, null }))
@@ -303,7 +303,7 @@ impl Key {
             self.versions.retain(|row| Version::of(row) != Version::Null);
             self.versions.push(current);
         }
-        self.versions.sort_by_key(|row| std::cmp::Reverse(row.version));
+        self.versions.sort_by_key(|row| std::cmp::Reverse(row.rank()));
         let latest = match (&self.current, self.after) {
             (Some(current), _) => Some(current.version),
             // A delete marker, which the listing of objects omits.
@@ -311,8 +311,8 @@ impl Key {
             (None, Some(_)) => None,
         };
         let is_asked = |row: &ObjectRow| {
-            self.after.is_none_or(|after| row.version < after)
-                && end.is_none_or(|end| row.version >= end)
+            self.after.is_none_or(|after| row.rank() < after)
+                && end.is_none_or(|end| row.rank() >= end)
         };
         let rows = self.versions.into_iter().filter(is_asked);
         let line = |row: ObjectRow| Line {

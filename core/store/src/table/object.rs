@@ -315,6 +315,15 @@ impl ObjectRow {
         self.stamp().max(self.marks.changed()).max(locked)
     }
 
+    /// Orders the versions of an object. That is their ID, except for a conditional write or a copy from before versioning:
+    /// its place is earlier, so a version with an earlier ID may have replaced it.
+    pub fn rank(&self) -> VersionId {
+        if self.slot == Some(Slot::Id) || self.late.is_some() {
+            return self.version;
+        }
+        self.version.min(self.place().at.next(self.version))
+    }
+
     pub fn place(&self) -> Place {
         let at = self.base.or(self.behind.map(|behind| behind.at)).unwrap_or(self.version);
         let ballot = self.behind.map(|behind| behind.ballot);
