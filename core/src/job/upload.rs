@@ -103,8 +103,11 @@ pub(super) async fn tidy_upload(
             return drop_unnamed(cx, view, listed).await.map(|()| true);
         }
         if fate != Some(IntentRow::Done) {
-            // From now on, rows of parts are void, whichever replica sends them.
-            commit(cx, view, position, vec![intent_row(position, upload, IntentRow::Done)]).await?;
+            // From now on, rows of parts are void, whichever replica sends them. Others may have got some from this one.
+            let tidy =
+                Op::Enqueue { due: cx.now().wall, job: QueueItem::TidyUpload { position, upload } };
+            commit(cx, view, position, vec![intent_row(position, upload, IntentRow::Done), tidy])
+                .await?;
         }
     }
     Whose { cx, view, position, own }.drop_parts(upload, &named).await.map(|()| true)
