@@ -12,7 +12,8 @@ use super::{
     is_damaged,
     read::{payload_of, position_of},
     versions::{
-        is_current, is_shared, keep_loser, keep_replaced, look_for_null, needs_promotion, promote,
+        is_current, is_kept_under_id, is_shared, keep_loser, keep_replaced, look_for_null,
+        needs_promotion, promote,
     },
 };
 use crate::table::{
@@ -206,6 +207,9 @@ fn drop_content(
     }
     if key::is_version(row_key) && is_current(&*body.writer, row_key, loser)? {
         // The data is dropped when another version replaces the object row.
+        return Ok(());
+    }
+    if is_kept_under_id(&*body.writer, row_key, loser)? {
         return Ok(());
     }
     let due = body.at.after(body.delays.block);

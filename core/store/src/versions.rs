@@ -181,6 +181,19 @@ pub(super) fn is_current(
     is_row(snapshot, &row_key, |row| row.version == version.version)
 }
 
+/// Whether a null version that has lost its place lives on under its ID; see [`keep_replaced`].
+pub(super) fn is_kept_under_id(
+    snapshot: &dyn Snapshot,
+    row_key: &[u8],
+    row: &ObjectRow,
+) -> Result<bool, StoreError> {
+    if !key::is_version(row_key) || !row_key.ends_with(&key::NULL) {
+        return Ok(false);
+    }
+    let current = key::current(row_key).ok_or_else(|| short_key(Table::Object, row_key))?;
+    is_row(snapshot, &key::version(&current, Some(row.version)), |kept| kept.version == row.version)
+}
+
 /// Whether the payload of a row also belongs to another one: the object row, or the row that keeps its version.
 pub(super) fn is_shared(
     snapshot: &dyn Snapshot,

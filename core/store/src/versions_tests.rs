@@ -171,6 +171,15 @@ fn a_null_version_keeps_its_payload_when_its_outdated_object_row_goes() {
 }
 
 #[test]
+fn a_null_version_that_was_given_an_id_keeps_its_payload_when_it_arrives_again() {
+    let mut store = MapStore::default();
+    run(&mut store, put(10, Some(Slot::Id)));
+    run(&mut store, put(11, Some(Slot::Null)));
+    run(&mut store, put(10, Some(Slot::Null)));
+    assert_eq!(payload(&store, &key::version(&row_key(), Some(id(10)))).as_deref(), Some("10"));
+}
+
+#[test]
 fn an_object_whose_payload_is_lost_can_be_replaced() {
     let mut store = MapStore::default();
     run(&mut store, put(10, None));
