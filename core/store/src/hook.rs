@@ -185,8 +185,7 @@ pub(super) fn object_removed(
     row: &ObjectRow,
 ) -> Result<(), StoreError> {
     let position = position_of(Table::Object, row_key)?;
-    // A row from before versioning has its data alone, unless another replica has kept it as the null version.
-    if key::is_version(row_key) || row.slot.is_none() && !is_shared(&*body.writer, row_key, row)? {
+    if key::is_version(row_key) || !is_shared(&*body.writer, row_key, row)? {
         drop_content(body, row_key, position, row, None)?;
     }
     count(body, row_key, Some(row), None)

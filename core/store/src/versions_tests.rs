@@ -180,6 +180,15 @@ fn a_null_version_that_was_given_an_id_keeps_its_payload_when_it_arrives_again()
 }
 
 #[test]
+fn an_outdated_object_row_takes_the_payload_of_its_deleted_version_along() {
+    let mut store = MapStore::default();
+    run(&mut store, put(10, Some(Slot::Id)));
+    run(&mut store, delete(Some(10), 11));
+    run(&mut store, vec![Op::Remove { table: Table::Object, key: row_key() }]);
+    assert_eq!(store.rows(Table::Inline).count(), 0);
+}
+
+#[test]
 fn an_object_whose_payload_is_lost_can_be_replaced() {
     let mut store = MapStore::default();
     run(&mut store, put(10, None));
