@@ -27,26 +27,21 @@ pub(super) async fn verify(cx: Cx, view: &View, row: &mut RepairRow) -> Result<b
     let Some(table) = tables.nth(usize::from(row.pass)) else { return Ok(false) };
     let page = scan_local(cx, view, table, row.after.clone(), None, PAGE).await?;
     row.checked += page.rows.len() as u64;
-    let mut bad: Vec<&Vec<u8>> = Vec::new();
-    bad.extend(page.rows.iter().filter(|(_, value)| is_damaged(table, value)).map(|(key, _)| key));
-    if table == Table::Object {
-        bad.extend(without_payload(cx, view, &page.rows).await?);
-    }
     let failed = row.failed;
-    for row_key in bad {
-        let repaired = if COUNTS.contains(&table) {
-            Ok(())
-        } else {
-            read_elsewhere(cx, view, table, row_key).await
-        };
-        match repaired {
-            Ok(()) => row.repaired += 1,
-            Err(error) => {
-                row.failed += 1;
-                log::error!(
-                    "cannot repair damaged row {}: {error}; upload the object again, or restore a snapshot",
-                    name(table, row_key)
-                );
+    for (row_key, _) in page.rows.iter().filter(|(_, value)| is_damaged(table, value)) {
+        repair_row(cx, view, table, row_key, row).await;
+    }
+    if table == Table::Object {
+        for (row_key, object) in without_payload(cx, view, &page.rows).await? {
+            // At any time, the object may be replaced, and kept as a version with the same payload.
+            let kept = object.kept(row_key, true).map(|(key, _)| key);
+            for key in [row_key].into_iter().chain(&kept) {
+                let read = Read::Object { key: key.clone(), payload: true };
+                if let Err(PeerError::Store(_)) = quorum::read_local(cx, view, read).await
+                    && !repair_row(cx, view, table, key, row).await
+                {
+                    break;
+                }
             }
         }
     }
@@ -58,6 +53,28 @@ pub(super) async fn verify(cx: Cx, view: &View, row: &mut RepairRow) -> Result<b
         row.pass += 1;
     }
     Ok(true)
+}
+
+/// Returns whether it has succeeded, and counts that in `progress`.
+async fn repair_row(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    row_key: &[u8],
+    progress: &mut RepairRow,
+) -> bool {
+    if !COUNTS.contains(&table)
+        && let Err(error) = read_elsewhere(cx, view, table, row_key).await
+    {
+        progress.failed += 1;
+        log::error!(
+            "cannot repair damaged row {}: {error}; upload the object again, or restore a snapshot",
+            name(table, row_key)
+        );
+        return false;
+    }
+    progress.repaired += 1;
+    true
 }
 
 /// The row's key in readable form.
@@ -85,34 +102,27 @@ pub(in crate::job) async fn report_lost(cx: Cx, view: &View, rows: u64) -> Resul
     commit_local(cx, view, ops).await
 }
 
-/// The keys of inline objects whose payload is damaged. A page has at most 2 MiB of payloads.
+/// The inline objects whose payload is damaged or gone. A page has at most 2 MiB of payloads.
 async fn without_payload<'r>(
     cx: Cx,
     view: &View,
     rows: &'r [(Vec<u8>, Vec<u8>)],
-) -> Result<Vec<&'r Vec<u8>>, PeerError> {
+) -> Result<Vec<(&'r Vec<u8>, ObjectRow)>, PeerError> {
     let (mut objects, mut payloads) = (Vec::new(), Vec::new());
     for (row_key, value) in rows {
-        if let Ok(ObjectRow { version, content: Content::Inline(meta), .. }) =
-            table::decode(Table::Object, value)
+        if let Ok(row) = table::decode::<ObjectRow>(Table::Object, value)
+            && let Content::Inline(meta) = &row.content
             && meta.size > 0
         {
-            payloads.push((Table::Inline, key::inline(position(Table::Object, row_key)?, version)));
-            objects.push(row_key);
+            payloads
+                .push((Table::Inline, key::inline(position(Table::Object, row_key)?, row.version)));
+            objects.push((row_key, row));
         }
     }
     let values = quorum::get_local(cx, view, payloads).await?;
-    let mut lost = Vec::new();
-    for (row_key, payload) in objects.into_iter().zip(values) {
-        if payload.is_none_or(|payload| payload.is_empty()) {
-            // Read again, because the object may have been replaced since the page was read.
-            let read = Read::Object { key: row_key.clone(), payload: true };
-            if let Err(PeerError::Store(_)) = quorum::read_local(cx, view, read).await {
-                lost.push(row_key);
-            }
-        }
-    }
-    Ok(lost)
+    let is_lost = |payload: Option<Vec<u8>>| payload.is_none_or(|payload| payload.is_empty());
+    let pairs = objects.into_iter().zip(values);
+    Ok(pairs.filter_map(|(object, payload)| is_lost(payload).then_some(object)).collect())
 }
 
 /// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row on this node.
