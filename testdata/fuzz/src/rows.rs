@@ -1,6 +1,6 @@
 //! Stored rows. In each table that accepts two rows, their merge is a row again, and merging it again changes nothing.
 //!
-//! The input is two rows, with [`SEPARATOR`] between them.
+//! The input is two rows, with a separator between them.
 
 use mews_core::{
     store::Table,
