@@ -62,7 +62,7 @@ pub fn json_api(client: &Client, args: &JsonApi) -> Result<Done, Failure> {
     let query: Vec<(&str, &str)> =
         sent.query.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let json = client.send(method, call.name(), &query, sent.body.as_ref())?;
-    Ok(Done::new(json, |json| Page::new().line(format!("{json:#}"))))
+    Ok(Done::new(json, |json| Page::from(crate::terminal::escape_json(&format!("{json:#}\n")))))
 }
 
 fn document(given: Option<&str>) -> Result<Option<Value>, Failure> {

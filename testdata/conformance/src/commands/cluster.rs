@@ -115,7 +115,10 @@ fn blocks_are_inspected_and_purged(binary: &Path) {
 
 fn json_api_makes_any_call(binary: &Path) {
     let keeper = &Keeper::start(binary);
-    keeper.hears(&["json-api", "GetClusterHealth"], "\"status\": \"healthy\"");
+    let health = keeper.says(&["json-api", "GetClusterHealth"]);
+    let health: serde_json::Value =
+        serde_json::from_str(&health).expect("JSON, also without --json");
+    assert_eq!(health["status"], "healthy");
     keeper.hears(&["json-api", "GetNodeInfo", "{\"node\": \"*\"}"], "\"success\"");
     keeper.hears(&["json-api", "GetNodeInfo", "--node", "self"], "\"success\"");
     keeper.is_refused(&["json-api", "GetClusterHeath"], 2, "did you mean GetClusterHealth?");
