@@ -107,7 +107,12 @@ pub(super) fn health(status: &Status, mode: Consistency) -> Health {
         cannot_read(node) || node.unconfirmed > 0 || !node.notices.problems.is_empty()
     };
     let troubled = up().filter(is_troubled).count();
-    let lagging = up().filter(|node| node.notices.may_lack_writes).count();
+    // Until a node has counted its blocks under a later layout, it does not know what it lacks.
+    let has_moved = storage.len() > 1 && history.version() > 1;
+    let is_lagging = |node: &&NodeStatus| {
+        node.notices.may_lack_writes || (has_moved && copying.unknown.contains(&node.id))
+    };
+    let lagging = up().filter(is_lagging).count();
     let summary = if partitions == 0 || quorum < partitions {
         "unavailable"
     } else if reachable.len() < storage.len()
