@@ -1,0 +1,237 @@
+"""Runs a cluster of Mews or Garage in the sites of `sites.py`, for `lines`. Both stores have the same Admin API."""
+
+import hashlib
+import hmac
+import http.client
+import json
+import os
+import re
+import socket
+import subprocess
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from servers import KEY, SECRET, START_MAX, memory
+from sites import Network, enter_namespace, prefix_command
+
+BUCKET, REGION = "bench", "us-east-1"
+S3, RPC, WEB, ADMIN = range(4)
+BLOCK_NAME = re.compile(r"[0-9a-f]{60,64}(\.zst)?")
+
+
+def wait_until(condition: Callable[[], object], seconds: float) -> bool:
+    until = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > until:
+            return False
+        time.sleep(0.5)
+    return True
+
+
+def require(condition: Callable[[], object], failure: str, seconds: float = 2 * START_MAX) -> None:
+    if not wait_until(condition, seconds):
+        raise RuntimeError(f"{failure} after {seconds:.0f} s")
+
+
+@dataclass
+class Cgroup:
+    """A cgroup v2 with a child for each node. The limit applies to each child, and includes its page cache."""
+
+    folder: Path
+    memory_max: int
+
+    def add_process(self, name: str, pid: int) -> None:
+        child = self.folder / name
+        child.mkdir(exist_ok=True)
+        (child / "memory.max").write_text(str(self.memory_max))
+        with suppress(FileNotFoundError, PermissionError):
+            (child / "memory.swap.max").write_text("0")
+        (child / "cgroup.procs").write_text(str(pid))
+
+
+@dataclass
+class Node:
+    name: str
+    site: str
+    first_port: int
+    folder: Path
+    process: subprocess.Popen[bytes] | None = None
+    id: str = ""
+    peak_mib: float = 0
+
+    @property
+    def log(self) -> Path:
+        return self.folder.with_suffix(".log")
+
+    def count_stored_bytes(self) -> int:
+        total = 0
+        for folder, _, names in os.walk(self.folder / "data"):
+            for name in filter(BLOCK_NAME.fullmatch, names):
+                with suppress(FileNotFoundError):
+                    total += os.path.getsize(f"{folder}/{name}")
+        return total
+
+    def record_peak_memory(self) -> None:
+        if self.process and self.process.poll() is None:
+            self.peak_mib = max(self.peak_mib, memory(self.process, "VmHWM"))
+
+    def stop(self) -> None:
+        self.record_peak_memory()
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+        self.process = None
+
+
+class Cluster:
+    """Keeps three copies. The first letter of a node's name is its site and its zone. The node `g` is a gateway."""
+
+    def __init__(self, store: str, binaries: Path, folder: Path, network: Network, names: list[str], cgroup: Cgroup | None) -> None:
+        self.store, self.binaries, self.network, self.cgroup = store, binaries, network, cgroup
+        self.nodes = {name: Node(name, name[0], 3900 + 10 * at, folder / name) for at, name in enumerate(names)}
+        self.first = self.nodes[names[0]]
+        # Nothing is inherited, so that the clients have their default settings.
+        self.environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "NO_COLOR": "1", "AWS_EC2_METADATA_DISABLED": "true",
+                            "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_DEFAULT_REGION": REGION}
+
+    def lan_address(self, node: Node, api: int) -> str:
+        return f"{self.network.lan_address(node.site)}:{node.first_port + api}"
+
+    def rpc_address(self, node: Node) -> str:
+        return f"{self.network.public_address(node.site)}:{node.first_port + RPC}"
+
+    def start_node(self, node: Node) -> None:
+        # Garage needs the ID of a peer, which is unknown before the peer's first start.
+        peers = [self.rpc_address(peer) if self.store == "mews" else f"{peer.id}@{self.rpc_address(peer)}"
+                 for peer in self.nodes.values() if peer is not node and (self.store == "mews" or peer.id)]
+        node.folder.mkdir(exist_ok=True)
+        config = node.folder / "config.toml"
+        config.write_text(f"""
+            metadata_dir = "{node.folder}/meta"
+            data_dir = "{node.folder}/data"
+            replication_factor = 3
+            rpc_bind_addr = "{self.rpc_address(node)}"
+            rpc_public_addr = "{self.rpc_address(node)}"
+            rpc_secret = "{SECRET}"
+            bootstrap_peers = {peers}
+            s3_api = {{ api_bind_addr = "{self.lan_address(node, S3)}", s3_region = "{REGION}" }}
+            s3_web = {{ bind_addr = "{self.lan_address(node, WEB)}", root_domain = ".web" }}
+            admin = {{ api_bind_addr = "{self.lan_address(node, ADMIN)}", admin_token = "{SECRET}" }}
+        """)
+        command = [f"{self.binaries}/mewsd", "serve", "--config", str(config)] if self.store == "mews" else ["garage", "-c", str(config), "server"]
+        with node.log.open("a") as log:
+            node.process = process = subprocess.Popen([*prefix_command(node.site), *command], env=self.environment,
+                                                      stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        if self.cgroup:
+            self.cgroup.add_process(node.name, process.pid)
+        started = wait_until(lambda: process.poll() is not None or self.read_health(node), START_MAX)
+        if not started or process.poll() is not None:
+            raise RuntimeError(f"node {node.name} did not start: {node.log.read_text()[-500:]}")
+        node.id = next(iter(self.call_admin(node, "GetNodeInfo?node=self")["success"]))
+
+    def form(self, primary_zone: str | None = None) -> None:
+        """Starts the nodes, and creates the layout, the key and a bucket that is also a website."""
+        first = self.first
+        for node in self.nodes.values():
+            self.start_node(node)
+        require(lambda: self.count_reachable_nodes(first) == len(self.nodes), "the nodes are not connected")
+        roles: list[object] = [{"id": node.id, "zone": node.site, "tags": [], "capacity": None if node.name == "g" else 10**11}
+                               for node in self.nodes.values()]
+        self.call_admin(first, "UpdateClusterLayout", {"roles": roles})
+        if primary_zone:
+            self.run_mews(first, "--admin", f"http://{self.lan_address(first, ADMIN)}", "--token", SECRET,
+                          "layout", "config", "--primary-zone", primary_zone)
+        self.call_admin(first, "ApplyClusterLayout", {"version": 1})
+        require(lambda: self.read_health(first) == "healthy", "the new cluster is not healthy")
+        self.call_admin(first, "ImportKey", {"accessKeyId": KEY, "secretAccessKey": SECRET, "name": BUCKET})
+        bucket = self.call_admin(first, "CreateBucket", {"globalAlias": BUCKET})["id"]
+        self.call_admin(first, "AllowBucketKey", {"bucketId": bucket, "accessKeyId": KEY, "permissions": dict(read=True, write=True, owner=True)})
+        self.call_admin(first, f"UpdateBucket?id={bucket}", {"websiteAccess": {"enabled": True, "indexDocument": "index.html"}})
+        require(lambda: all(self.request_s3(node, "PUT", "ready", b"x", 10)[0] == 200 for node in self.nodes.values()), "writes still fail")
+
+    def run_mews(self, node: Node, *arguments: str) -> str:
+        command = [*prefix_command(f"{node.site}-lan"), f"{self.binaries}/mews", *arguments]
+        done = subprocess.run(command, env=self.environment, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        if done.returncode:
+            raise RuntimeError(f"mews failed: {done.stderr or done.stdout}")
+        return done.stdout
+
+    def request_http(self, node: Node, api: int, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float) -> tuple[int, bytes]:
+        """Sends a request from the node's LAN. Status 0 means no answer."""
+        with enter_namespace(f"{node.site}-lan"):
+            client = socket.socket()
+        with client, closing(http.client.HTTPConnection(self.lan_address(node, api))) as connection:
+            try:
+                client.settimeout(max(0.001, timeout))
+                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                client.connect((connection.host, connection.port))
+                connection.sock = client
+                # A server may refuse a request before it has read the body.
+                with suppress(BrokenPipeError, ConnectionResetError):
+                    connection.request(method, path, body, headers)
+                response = connection.getresponse()
+                return response.status, response.read()
+            except (OSError, http.client.HTTPException):
+                return 0, b""
+
+    def request_s3(self, node: Node, method: str, key: str, body: bytes, timeout: float) -> tuple[int, bytes]:
+        """Sends one request, without retries. An empty key names the bucket."""
+        now, path = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), f"/{BUCKET}/{key}".rstrip("/")
+        headers = {"host": self.lan_address(node, S3), "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
+        names, scope = ";".join(headers), f"{now[:8]}/{REGION}/s3/aws4_request"
+        request = "\n".join([method, path, "", *(f"{name}:{value}" for name, value in headers.items()), "", names, "UNSIGNED-PAYLOAD"])
+        secret = f"AWS4{SECRET}".encode()
+        for part in scope.split("/"):
+            secret = hmac.digest(secret, part.encode(), "sha256")
+        signature = hmac.digest(secret, f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(request.encode()).hexdigest()}".encode(), "sha256")
+        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={KEY}/{scope},SignedHeaders={names},Signature={signature.hex()}"
+        return self.request_http(node, S3, method, path, headers, body, timeout)
+
+    def put_object(self, node: Node, key: str, size: int) -> None:
+        """Writes an object that a scenario needs before it begins."""
+        require(lambda: self.request_s3(node, "PUT", key, os.urandom(size), START_MAX)[0] == 200, f"a PUT of {size} bytes still fails")
+
+    def request_admin(self, node: Node, path: str, body: object = None) -> tuple[int, bytes]:
+        method, data = ("GET", b"") if body is None else ("POST", json.dumps(body).encode())
+        return self.request_http(node, ADMIN, method, path, {"authorization": f"Bearer {SECRET}"}, data, 30)
+
+    def call_admin(self, node: Node, call: str, body: object = None) -> Any:
+        until = time.monotonic() + START_MAX
+        status, answer = self.request_admin(node, f"/v2/{call}", body)
+        # A new cluster refuses changes until its first sync is complete.
+        while status == 503 and body is not None and time.monotonic() < until:
+            time.sleep(1)
+            status, answer = self.request_admin(node, f"/v2/{call}", body)
+        if status != 200:
+            raise RuntimeError(f"{call} failed at node {node.name}: {status or 'no answer'} {answer.decode()}")
+        return json.loads(answer)
+
+    def read_health(self, node: Node) -> str | None:
+        with suppress(RuntimeError):
+            return str(self.call_admin(node, "GetClusterHealth")["status"])
+        return None
+
+    def count_reachable_nodes(self, node: Node) -> int:
+        return int(self.call_admin(node, "GetClusterHealth")["connectedNodes"])
+
+    def count_objects(self, node: Node) -> int:
+        """The objects in the node's own database."""
+        statistics = self.call_admin(node, "GetNodeStatistics?node=self")["success"][node.id]
+        if self.store == "mews":
+            return int(statistics["objects"])
+        found = re.search(r"(?m)^\s*object\s+(\d+)", statistics["freeform"])
+        if not found:
+            raise RuntimeError(f"the statistics of node {node.name} have no object table: {statistics}")
+        return int(found[1])
+
+    def count_job_failures(self) -> int:
+        """Failures of background jobs on all nodes, since their start."""
+        answers = [self.call_admin(node, "ListWorkers?node=self", {})["success"] for node in self.nodes.values()]
+        return sum(worker["errors"] for answer in answers for workers in answer.values() for worker in workers)
+
+    def count_log_warnings(self) -> int:
+        return sum(len(re.findall(r"(?m)^.{0,40}\b(?:WARN|ERROR)\b", node.log.read_text(errors="replace"))) for node in self.nodes.values())
