@@ -16,6 +16,10 @@ use crate::{
             FULL_COPY, Findings, Fingerprint, FullRow, KeyRange, Question, RowHash, RowKey, payload,
         },
     },
+    table::{
+        self,
+        object::{Content, ObjectRow},
+    },
 };
 
 /// A range of positions that differs is split into this many parts. A partition of 256 positions takes two rounds.
@@ -67,6 +71,14 @@ struct Pulled {
     next: Option<RowKey>,
 }
 
+/// Joins the ranges that follow each other.
+fn join_ranges(ranges: &[PositionRange]) -> Vec<PositionRange> {
+    let runs = ranges.chunk_by(|(table, _, last), (next_table, first, _)| {
+        table == next_table && last.0.checked_add(1) == Some(first.0)
+    });
+    runs.map(|run| (run[0].0, run[0].1, run[run.len() - 1].2)).collect()
+}
+
 impl Run<'_> {
     /// Fetches the rows that `peer` has and this node lacks in these ranges of positions.
     pub(super) async fn compare(
@@ -75,7 +87,17 @@ impl Run<'_> {
         ranges: &[PositionRange],
     ) -> Result<(), Fault> {
         let lacks = |theirs: &Fingerprint, ours: &Fingerprint| theirs.rows > 0 && theirs != ours;
-        let mut level = self.differing(peer, ranges, lacks).await?;
+        let (joined, mut ranges) = (join_ranges(ranges), ranges.to_vec());
+        if joined.len() < ranges.len() {
+            // Most replicas are equal, and then one fingerprint for each table will do.
+            let unequal = self.differing(peer, &joined, lacks).await?;
+            ranges.retain(|(table, first, _)| {
+                unequal
+                    .iter()
+                    .any(|((of, from, to), _)| of == table && (from..=to).contains(&first))
+            });
+        }
+        let mut level = self.differing(peer, &ranges, lacks).await?;
         while !level.is_empty() {
             let (mut narrower, mut small) = (Vec::new(), Vec::new());
             for (range, theirs) in level {
@@ -337,6 +359,9 @@ impl Run<'_> {
             let ops: Vec<Op> =
                 pairs.filter_map(|(key, row)| Some(merge(table, key, row?))).collect();
             let count = ops.len() as u64;
+            if table == Table::Object {
+                Box::pin(self.fetch_manifests(peer, &ops)).await?;
+            }
             if self.commit(peer, ops, guard).await.map_err(Fault::Own)? {
                 pulled += count;
                 self.view.metrics.table(table).received.add(count);
@@ -345,6 +370,34 @@ impl Run<'_> {
             }
         }
         Ok((pulled, withheld))
+    }
+
+    /// Fetches the missing manifests of these objects. One that was completed after the manifests were compared would be
+    /// unreadable here, and reads would spread its row alone.
+    async fn fetch_manifests(&self, peer: NodeId, objects: &[Op]) -> Result<(), Fault> {
+        let list_pages = |op: &Op| {
+            let Op::Merge { key, value, .. } = op else { return None };
+            let Content::Parts(_, parts) =
+                table::decode::<ObjectRow>(Table::Object, value).ok()?.content
+            else {
+                return None;
+            };
+            let position = Position(u16::from_be_bytes(*key.first_chunk()?));
+            Some(parts.page_keys(position).map(|key| (Table::Manifest, key)).collect::<Vec<_>>())
+        };
+        let pages: Vec<_> = objects.iter().filter_map(list_pages).flatten().collect();
+        for some in pages.chunks(HASHES) {
+            let own =
+                quorum::get_local(self.cx, self.view, some.to_vec()).await.map_err(Fault::Own)?;
+            let absent = some.iter().zip(own).filter(|(_, value)| value.is_none());
+            self.fetch(
+                peer,
+                Table::Manifest,
+                absent.map(|((_, key), _)| key.clone().into()).collect(),
+            )
+            .await?;
+        }
+        Ok(())
     }
 
     /// The guard for rows that are requested from now on: this node has collected no tombstones since. A peer may send

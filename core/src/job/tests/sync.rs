@@ -340,3 +340,16 @@ fn small_positions_are_fetched_side_by_side() {
     assert_eq!(cluster.hosts[1].count(Table::Object), 100);
     assert_eq!(cluster.traffic.side_by_side, 16);
 }
+
+#[test]
+fn an_upload_that_is_completed_during_a_sync_comes_with_its_manifest() {
+    let mut cluster = three();
+    cluster.hosts[1].change(vec![object(0, b"key", 1, true)]);
+    let mut sync = cluster.begin_job(0, Job::Sync);
+    while cluster.traffic.hashes == 0 {
+        assert!(sync.step(&mut cluster));
+    }
+    cluster.hosts[1].change(completion(key::object(bucket(1), 0, b"key"), id(5), id(6)));
+    sync.run(&mut cluster);
+    assert_eq!([Table::Object, Table::Manifest].map(|table| cluster.hosts[0].count(table)), [1, 1]);
+}
