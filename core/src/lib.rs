@@ -65,7 +65,8 @@ pub use mews_store::{block, table};
 pub use mews_wire as wire;
 
 pub use mews_base::{
-    api, checksum, error, id, level, metrics, release, seed, shell, size, span, spelling, time,
+    api, checksum, error, id, level, metrics, rate, release, seed, shell, size, span, spelling,
+    time,
 };
 
 pub mod admin;

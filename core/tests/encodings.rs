@@ -484,7 +484,7 @@ fn blocks(samples: &mut Samples) {
     check(samples, Table::BlockCount, "block_count", &counted);
     let dropped = BlockCountRow { refs: 0, dropped: Some(Timestamp(1_700_000_000_000)) };
     check(samples, Table::BlockCount, "block_count.dropped", &dropped);
-    check(samples, Table::Fetch, "fetch", &FetchRow { queued: Timestamp(5) });
+    check(samples, Table::Fetch, "fetch", &FetchRow { queued: Timestamp(5), writer: None });
     let error = BlockErrorRow {
         errors: 3,
         first: Timestamp(1),

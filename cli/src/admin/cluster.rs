@@ -3,6 +3,7 @@
 use argh::{ArgsInfo, FromArgs};
 use mews_core::{
     admin::advice::{self, Advice},
+    rate,
     release::Build,
 };
 use serde_json::Value;
@@ -120,7 +121,26 @@ pub(super) fn show_status(status: &Value) -> Page {
                 .to_string(),
         ]);
     }
-    read_advice(status).into_iter().fold(Page::new().table(rows).gap(), advise)
+    read_advice(status)
+        .into_iter()
+        .fold(Page::new().table(rows).gap().then(show_lines(status)), advise)
+}
+
+fn show_lines(status: &Value) -> Page {
+    let lines = list(&status["lines"]);
+    if lines.is_empty() {
+        return Page::new();
+    }
+    let rows = lines.iter().map(|line| {
+        let rtt =
+            line["rttMillis"].as_f64().map_or("-".to_owned(), |millis| format!("{millis:.0} ms"));
+        let rate = line["bytesPerSecond"]
+            .as_u64()
+            .map_or("not measured yet".to_owned(), rate::show_roughly);
+        vec![text(&line["from"]), text(&line["to"]), rtt, rate]
+    });
+    let head = row(&["from zone", "to zone", "round trip", "rate"]);
+    Page::new().table([head].into_iter().chain(rows).collect()).gap()
 }
 
 /// The daemon's advice, because a later release knows of more problems than this program. Release 0.1.0 gives none.

@@ -81,7 +81,7 @@ pub struct LayoutRemove {
     pub node: String,
 }
 
-/// Stage the replication factor and the zone redundancy.
+/// Stage the replication factor, the zone redundancy and the primary zone.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "config")]
 pub struct LayoutConfig {
@@ -94,6 +94,12 @@ pub struct LayoutConfig {
     /// number of partitions, 256 to 4096; fixed after the first layout
     #[argh(option)]
     pub partitions: Option<u16>,
+    /// the zone that holds a majority of all copies, and so works alone
+    #[argh(option)]
+    pub primary_zone: Option<String>,
+    /// let no zone be the primary one
+    #[argh(switch)]
+    pub no_primary_zone: bool,
 }
 
 /// Preview the staged changes.
@@ -317,6 +323,12 @@ fn wanted(args: &LayoutConfig) -> Result<Value, Failure> {
     if let Some(partitions) = args.partitions {
         parameters.insert("partitions".to_owned(), json!(partitions));
     }
+    if args.primary_zone.is_some() && args.no_primary_zone {
+        return Err(Failure::Usage("give either --primary-zone or --no-primary-zone".to_owned()));
+    }
+    if args.primary_zone.is_some() || args.no_primary_zone {
+        parameters.insert("primaryZone".to_owned(), json!(args.primary_zone));
+    }
     if parameters.is_empty() {
         return Err(Failure::Usage(
             "nothing to change; add an option, for example --redundancy 2".to_owned(),
@@ -372,7 +384,12 @@ fn parameters(parameters: &Value) -> String {
     };
     let copies = &parameters["replicationFactor"];
     let copies = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
-    format!("{copies} in {zones}, {} partitions", parameters["partitions"])
+    let primary = parameters["primaryZone"].as_str().map(|zone| format!(", primary zone {zone}"));
+    format!(
+        "{copies} in {zones}, {} partitions{}",
+        parameters["partitions"],
+        primary.unwrap_or_default()
+    )
 }
 
 /// Formats the answers of `PreviewClusterLayoutChanges` and `ApplyClusterLayout`.

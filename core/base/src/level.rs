@@ -39,6 +39,30 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "Problem", name: "u" }, Level(3)),
     (Item::Call("ConfirmNodeWarning"), Level(3)),
     (Item::Call("ListObjectsWithOldKey"), Level(3)),
+    // Copies that follow a write.
+    (Item::Field { of: "QueueItem", name: "follow" }, Level(3)),
+    (Item::Field { of: "QueueItem", name: "follow.h" }, Level(3)),
+    (Item::Field { of: "QueueItem", name: "follow.w" }, Level(3)),
+    (Item::Field { of: "FetchRow", name: "w" }, Level(3)),
+    (Item::Field { of: "Request", name: "g.n" }, Level(3)),
+    // Connections through a relay.
+    (Item::Field { of: "Request", name: "t" }, Level(3)),
+    (Item::Field { of: "Reply", name: "t" }, Level(3)),
+    (Item::Field { of: "Meeting", name: "f" }, Level(3)),
+    (Item::Field { of: "Meeting", name: "p" }, Level(3)),
+    (Item::Field { of: "Meeting", name: "t" }, Level(3)),
+    // The lines between nodes.
+    (Item::Field { of: "NodeInfo", name: "x" }, Level(3)),
+    (Item::Field { of: "Network", name: "a" }, Level(3)),
+    (Item::Field { of: "Network", name: "l" }, Level(3)),
+    (Item::Field { of: "Network", name: "t" }, Level(3)),
+    (Item::Field { of: "Line", name: "b" }, Level(3)),
+    (Item::Field { of: "Line", name: "i" }, Level(3)),
+    (Item::Field { of: "Line", name: "m" }, Level(3)),
+    (Item::Field { of: "Line", name: "r" }, Level(3)),
+    (Item::Field { of: "Line", name: "v" }, Level(3)),
+    // The primary zone.
+    (Item::Field { of: "Parameters", name: "p" }, Level(3)),
     // Local rows of format 3.
     (Item::Field { of: "ClockRow", name: "b" }, Level(3)),
     (Item::Field { of: "ClockRow", name: "d" }, Level(3)),

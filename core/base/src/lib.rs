@@ -10,6 +10,7 @@ pub mod error;
 pub mod id;
 pub mod level;
 pub mod metrics;
+pub mod rate;
 pub mod release;
 pub mod seed;
 pub mod shell;

@@ -51,7 +51,12 @@ pub enum Effect {
         then: Batch,
     },
     /// Load a block, verified against its hash → [`Completion::Loaded`].
-    LoadBlock { at: NodeId, hash: Hash },
+    LoadBlock {
+        at: NodeId,
+        hash: Hash,
+        /// A job completes the copies of a new write. That is as urgent as the write, and no background traffic.
+        is_new: bool,
+    },
     /// Ask which of these blocks a node has files of, unverified → [`Completion::Held`].
     Holds { at: NodeId, blocks: Vec<Hash> },
     /// Maintenance of the own node's block files → [`Completion::Chore`].

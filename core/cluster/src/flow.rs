@@ -214,6 +214,20 @@ impl<F: Future> Window<F> {
         })
         .await
     }
+
+    /// Like [`Window::next`], but for the first future to be ready.
+    pub async fn next_ready(&mut self) -> Option<F::Output> {
+        poll_fn(|cx| {
+            self.advance(cx);
+            let ready = self.open.iter().position(|slot| matches!(slot, Slot::Ready(_)));
+            match ready.and_then(|at| self.open.remove(at)) {
+                Some(Slot::Ready(output)) => Poll::Ready(Some(output)),
+                None if self.open.is_empty() => Poll::Ready(None),
+                Some(Slot::Running(_)) | None => Poll::Pending,
+            }
+        })
+        .await
+    }
 }
 
 // `Running` futures are boxed and pinned on their own; the window itself may move.

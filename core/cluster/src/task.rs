@@ -68,6 +68,8 @@ struct TaskContext {
     /// Marks the task's calls to other nodes.
     origin: Origin,
     moved: Moved,
+    /// The declared length of the request's body.
+    body_len: Option<u64>,
     failed: bool,
 }
 
@@ -188,7 +190,12 @@ impl Cx {
 
     /// See [`Effect::LoadBlock`].
     pub fn load_block(self, at: NodeId, hash: Hash) -> Wait<Result<Payload, PeerError>> {
-        self.issue(Effect::LoadBlock { at, hash })
+        self.issue(Effect::LoadBlock { at, hash, is_new: false })
+    }
+
+    /// [`Cx::load_block`] for the remaining copy of a new write.
+    pub fn load_new_block(self, at: NodeId, hash: Hash) -> Wait<Result<Payload, PeerError>> {
+        self.issue(Effect::LoadBlock { at, hash, is_new: true })
     }
 
     /// See [`Effect::Holds`].
@@ -244,7 +251,13 @@ impl Cx {
 
     /// See [`Effect::Open`].
     pub fn open(self, body: impl BodyDecoder + 'static) {
+        inside(|a| a.body_len = body.remaining().map(|len| len.saturating_add(a.moved.received)));
         self.emit(Effect::Open(Box::new(body)));
+    }
+
+    /// The bytes of the request's body that are still to come, if the client has declared its length.
+    pub fn count_unread(self) -> Option<u64> {
+        inside(|a| Some(a.body_len?.saturating_sub(a.moved.received)))
     }
 
     /// See [`Effect::Pull`].
@@ -346,6 +359,7 @@ impl Task {
                 request: None,
                 origin: Origin::default(),
                 moved: Moved::default(),
+                body_len: None,
                 failed: false,
             })),
         }

@@ -91,7 +91,12 @@ pub fn layout(version: u64, count: usize, holders: impl Fn(usize) -> Vec<usize>)
     };
     Layout {
         version,
-        parameters: Parameters { replication, redundancy: Redundancy::AtLeast(1), bits: 8 },
+        parameters: Parameters {
+            replication,
+            redundancy: Redundancy::AtLeast(1),
+            bits: 8,
+            primary_zone: None,
+        },
         assignment: (0..1 << 8).flat_map(indices).collect(),
         roles: (0..count)
             .map(|index| {

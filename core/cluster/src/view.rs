@@ -3,6 +3,7 @@
 mod clocks;
 mod config;
 mod encryption_key;
+mod hours;
 mod pace;
 mod quorums;
 
@@ -15,6 +16,7 @@ use std::{
 pub use clocks::{JUMP_MAX, PeerClock};
 pub use config::{Config, PART_MIN, Ports, Resharding, Tuning, Web};
 pub use encryption_key::EncryptionKey;
+pub use hours::Hours;
 pub use pace::Pace;
 pub use quorums::{Consistency, Quorums, Replicas};
 
@@ -25,6 +27,9 @@ use mews_base::{
     metrics::Metrics,
 };
 use mews_store::claim::Process;
+
+/// A node with a shorter round trip is in the same network.
+pub const LOCAL_RTT: Duration = Duration::from_millis(3);
 
 /// The cluster and the configuration at one moment. Shared as `Arc<View>`.
 #[derive(Clone, Debug)]
@@ -100,6 +105,24 @@ impl View {
         Self { ring, ..self.clone() }
     }
 
+    /// The same view for reads that need no quorum, and so may miss writes.
+    #[must_use]
+    pub fn for_stale_reads(&self) -> Self {
+        let ring = Ring { mode: Consistency::Degraded, ..self.ring.clone() };
+        Self { ring, ..self.clone() }
+    }
+
+    /// Whether this is a view [for stale reads](Self::for_stale_reads) in a consistent cluster.
+    pub fn is_for_stale_reads(&self) -> bool {
+        self.ring.mode == Consistency::Degraded
+            && self.config.consistency == Consistency::Consistent
+    }
+
+    /// Nothing is slow about this node itself.
+    pub fn slow_rates(&self, node: NodeId) -> SlowRates {
+        self.peers.get(&node).map(|peer| peer.slow).unwrap_or_default()
+    }
+
     /// Whether a row that this node does not find never existed. The reader knows that all storage nodes of layout
     /// `version` have vouched for its data.
     ///
@@ -123,6 +146,14 @@ pub struct Peer {
     pub clock: Option<PeerClock>,
     /// The number of the start of its process; 0 if that is unknown.
     pub boot: u64,
+    pub slow: SlowRates,
+}
+
+/// The bytes per second of the line to a peer, in each direction in which it is a bottleneck.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SlowRates {
+    pub incoming: Option<u64>,
+    pub outgoing: Option<u64>,
 }
 
 /// The nodes that hold each position.

@@ -119,7 +119,7 @@ impl<R: Runtime> Driver<'_, R> {
                 Some(answer) => self.done.push((id, Completion::Read(answer))),
                 None => self.perform_by_host(id, Effect::Read { at, read }),
             },
-            Effect::LoadBlock { at, hash } if at == self.host.id && self.has_reserved() => {
+            Effect::LoadBlock { at, hash, .. } if at == self.host.id && self.has_reserved() => {
                 let host = Arc::clone(self.host);
                 self.start(id, async move {
                     (Completion::Loaded(host.blocks.load_reserved(hash).await), None)

@@ -9,11 +9,12 @@ use std::{
 };
 
 use mews_core::{
+    block::Payload,
     effect::{Completion, Effect, EffectId, PeerError},
     http::RequestHead,
-    id::NodeId,
+    id::{Hash, NodeId},
     node::{Api, Node, NodeEffect, NodeEvent},
-    rpc::{self, Origin},
+    rpc::{self, Call, Expect, Origin},
     store::{Answer, Outcome, Read, redb::Db},
     task::Task,
     wire::Identity,
@@ -23,6 +24,7 @@ use tokio::sync::{Notify, Semaphore};
 use crate::{
     abort::AbortOnPanic,
     acme,
+    block_cache::BlockCache,
     blocks::Blocks,
     client::Client,
     clock::Clock,
@@ -30,6 +32,7 @@ use crate::{
     drive::drive,
     http::webhook::Webhooks,
     links::{self, Links},
+    relay::Relay,
     rows,
     runtime::{Runtime, either, sleep},
     saver::Saver,
@@ -57,6 +60,10 @@ pub struct Host<R: Runtime> {
     pub jobs: Mutex<BTreeMap<EffectId, R::Task>>,
     /// Connections to other nodes.
     pub links: Links<R>,
+    /// Where it accepts them.
+    pub rpc_address: std::net::SocketAddr,
+    pub relay: Relay<R>,
+    pub cache: BlockCache,
     pub webhooks: Webhooks,
     /// The node's keys, for connections to other nodes.
     pub identity: Identity,
@@ -92,6 +99,10 @@ impl<R: Runtime> Host<R> {
     ) -> Completion {
         if effect.at().is_some_and(|at| at != self.id) {
             let call = rpc::call(effect, origin).expect("it names a node");
+            // Jobs rely on what other nodes really have.
+            if let (Expect::Loaded(hash), false) = (call.expect, origin.background) {
+                return Completion::Loaded(Box::pin(self.load_for_client(hash, call)).await);
+            }
             return links::call(self, call, unwanted).await;
         }
         match effect {
@@ -134,6 +145,22 @@ impl<R: Runtime> Host<R> {
             | Effect::Waited(_)
             | Effect::Cancel(_)) => panic!("{other:?} is the driver's"),
         }
+    }
+
+    async fn load_for_client(
+        self: &Arc<Self>,
+        hash: Hash,
+        call: Call,
+    ) -> Result<Payload, PeerError> {
+        let from = call.to;
+        let fetch = async {
+            let Completion::Loaded(loaded) = links::call(self, call, std::future::pending()).await
+            else {
+                unreachable!("the call expects a block")
+            };
+            (loaded, self.with_node(|node| node.view().slow_rates(from).incoming.is_some()))
+        };
+        self.cache.load(&self.runtime, (hash, from), fetch).await
     }
 
     /// Answers reads that take microseconds immediately; `None` for others.
@@ -210,8 +237,8 @@ impl<R: Runtime> Host<R> {
                 let saver = self.saver.get().expect("the host is started");
                 saver.save(id, file, bytes);
             }
-            NodeEffect::Dial { link, address, expected } => {
-                links::dial(&host, link, address, expected);
+            NodeEffect::Dial { link, address, expected, leg } => {
+                links::dial(&host, link, address, expected, leg);
             }
             NodeEffect::Close { link } => self.links.close(link),
             NodeEffect::Call { link, priority, message, patience } => {

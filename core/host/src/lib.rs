@@ -6,6 +6,7 @@
 mod abort;
 mod acme;
 mod ballast;
+mod block_cache;
 mod blocks;
 mod body_reader;
 mod buffers;
@@ -28,6 +29,7 @@ pub mod machine;
 mod owner;
 pub mod peers;
 pub mod process;
+mod relay;
 mod room;
 mod rows;
 pub mod runtime;

@@ -18,12 +18,13 @@ use mews_core::{
     daemon::{startup::StartupError, texts},
     effect::{Completion, PeerError},
     id::NodeId,
-    node::{LinkId, Served},
+    node::{Leg, LinkId, Served},
     rpc::{self, Call, Origin, Slot},
     seed::Seed,
     time::Instant,
-    wire::{Connection, Message, Patience, Priority, StreamId, WireError},
+    wire::{Connection, Message, PREAMBLE, Patience, Priority, StreamId, WireError},
 };
+use socket2::SockRef;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::{
@@ -32,6 +33,7 @@ use crate::{
     host::Host,
     machine::{prepare, random, tcp_buffer},
     peers::{self, ACCEPTED, HANDSHAKES, Over, note, reply},
+    relay::{self, Greeting},
     room::Room,
     runtime::{Deadline, Runtime, either, sleep, yield_now},
     shared_connection::{News, SharedConnection},
@@ -137,6 +139,7 @@ pub(crate) async fn call<R: Runtime>(
     unwanted: impl Future<Output = ()>,
 ) -> Completion {
     let Call { to, priority, patience, message, memory, expect } = call;
+    let bytes = message.len();
     let link = host.with_node(|node| node.link_to(to));
     let answer = match link {
         Some(link) => {
@@ -155,7 +158,7 @@ pub(crate) async fn call<R: Runtime>(
     };
     if completion.failure().is_some() {
         let now = host.clock.now();
-        host.with_node(|node| note(node, now, to, expect, &completion));
+        host.with_node(|node| note(node, now, to, (expect, bytes), &completion));
         host.nudge.notify_one();
     }
     completion
@@ -167,22 +170,46 @@ pub(crate) fn dial<R: Runtime>(
     id: LinkId,
     address: String,
     expected: Option<NodeId>,
+    leg: Option<Leg>,
 ) {
     let now = host.clock.now();
     let seed = match random() {
         Ok(seed) => Seed::new(seed),
         Err(error) => return host.with_node(|node| node.link_down(now, id, &error.to_string())),
     };
-    let link = Arc::new(Link::new(host, Connection::dial(&host.identity, expected, seed, now)));
+    let connection = if leg.is_none_or(|leg| leg.is_dialer) {
+        Connection::dial(&host.identity, expected, seed, now)
+    } else {
+        Connection::accept(&host.identity, seed, now)
+    };
+    let link = Arc::new(Link::new(host, connection));
     host.links.lock().insert(id, Arc::clone(&link));
     let host = Arc::clone(host);
     host.runtime.clone().spawn_connection(async move {
         let mut run = Run::new(&host, &link, End::dialled(id, address));
+        if let Some(leg) = leg {
+            (run.output, run.opening) = (relay::encode_greeting(leg.ticket), Opening::OfRelay);
+        }
         match run.connect().await {
-            Ok(mut stream) => run.run_until_over(&mut stream).await,
+            Ok(mut stream) => {
+                report_local_address(&host, &stream);
+                run.run_until_over(&mut stream).await;
+            }
             Err(over) => run.over = over,
         }
     });
+}
+
+/// Tells the node the address at which it has a route to others, if it listens there.
+fn report_local_address<R: Runtime>(host: &Arc<Host<R>>, stream: &R::Stream) {
+    let own = SockRef::from(&R::socket(stream)).local_addr().ok().and_then(|own| own.as_socket());
+    let bound = host.rpc_address.ip();
+    let ip =
+        if bound.is_unspecified() { own.map(|own| own.ip().to_canonical()) } else { Some(bound) };
+    if let Some(ip) = ip.filter(|ip| !ip.is_loopback() && (ip.is_ipv4() || bound.is_ipv6())) {
+        let address = SocketAddr::new(ip, host.rpc_address.port()).to_string();
+        host.with_node(|node| node.record_local_address(address));
+    }
 }
 
 /// Accepts connections of other nodes, for ever.
@@ -227,9 +254,26 @@ fn accept<R: Runtime>(
     let host = Arc::clone(host);
     host.runtime.clone().spawn_connection(async move {
         let mut run = Run::new(&host, &link, end);
+        run.opening = Opening::MayBeLeg;
         run.run_until_over(&mut stream).await;
+        let Over::Leg(ticket) = run.over else { return };
+        let leg = relay::Leg { stream, unsent: std::mem::take(&mut run.input) };
+        drop(run);
+        if let Err(error) = host.relay.join_leg(host.clock, ticket, leg).await {
+            log::debug!("the relayed connection of {peer} has ended: {error}");
+        }
     });
     Ok(())
+}
+
+/// What the first bytes of a connection may be, before those of the wire protocol.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Opening {
+    /// The greeting of a leg, if this node is to be a relay.
+    MayBeLeg,
+    /// The preamble of the relay.
+    OfRelay,
+    Over,
 }
 
 /// Steps of a connection before it lets other tasks run: it reads 1 MiB at most in these. If the network is faster than the
@@ -246,6 +290,7 @@ struct Run<'a, R: Runtime> {
     end: End<R>,
     /// Why it has ended.
     over: Over,
+    opening: Opening,
     input: BytesMut,
     output: BytesMut,
     deadline: Deadline<R>,
@@ -260,7 +305,18 @@ impl<'a, R: Runtime> Run<'a, R> {
         let (input, output) = (BytesMut::new(), BytesMut::new());
         let over = Over::Wire(WireError::Closed);
         let deadline = Deadline::new(host.clock);
-        Self { host, link, end, over, input, output, deadline, peer: None, measured: 0 }
+        Self {
+            host,
+            link,
+            end,
+            over,
+            opening: Opening::Over,
+            input,
+            output,
+            deadline,
+            peer: None,
+            measured: 0,
+        }
     }
 
     /// Opens the TCP connection. Fails if that takes longer than a handshake may, or if the connection is no longer
@@ -332,7 +388,9 @@ impl<'a, R: Runtime> Run<'a, R> {
                 return Poll::Ready(Err(Over::Socket(ErrorKind::UnexpectedEof.into())));
             }
             Poll::Ready(Ok(_)) => {
-                self.link.line.input(self.host.clock.now(), &mut self.input)?;
+                if self.pass_opening()? {
+                    self.link.line.input(self.host.clock.now(), &mut self.input)?;
+                }
                 moved = Poll::Ready(Ok(()));
             }
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
@@ -342,6 +400,32 @@ impl<'a, R: Runtime> Run<'a, R> {
             self.input = BytesMut::new();
         }
         moved
+    }
+
+    /// Whether the input is for the wire protocol by now.
+    fn pass_opening(&mut self) -> Result<bool, Over> {
+        match self.opening {
+            Opening::Over => {}
+            Opening::OfRelay if self.input.len() < PREAMBLE => return Ok(false),
+            Opening::OfRelay => self.input.advance(PREAMBLE),
+            Opening::MayBeLeg => match relay::take_greeting(&mut self.input) {
+                Greeting::Incomplete => return Ok(false),
+                Greeting::Other => {}
+                Greeting::Leg(ticket) => {
+                    let now = self.host.clock.now();
+                    // The leg skips the preamble, so that must have been written.
+                    let is_admitted = self.output.is_empty()
+                        && self.host.with_node(|node| node.admit_leg(now, ticket));
+                    return Err(if is_admitted {
+                        Over::Leg(ticket)
+                    } else {
+                        WireError::NotMews.into()
+                    });
+                }
+            },
+        }
+        self.opening = Opening::Over;
+        Ok(true)
     }
 
     /// Runs timeouts and handles events. Returns the next deadline.
@@ -367,6 +451,12 @@ impl<'a, R: Runtime> Run<'a, R> {
                 // Nodes may have several connections at first. Later measurements include the queues of a busy line.
                 if self.measured == 2 && is_in_use {
                     self.hint(rtt);
+                }
+            }
+            News::Rated(rates) => {
+                if let Some(id) = self.end.id() {
+                    let now = self.host.clock.now();
+                    self.host.with_node(|node| node.record_rates(now, id, rates));
                 }
             }
             News::Asked(stream, message) => self.serve(stream, message),
@@ -419,7 +509,7 @@ impl<R: Runtime> Drop for Run<'_, R> {
         let (closed, news) = self.link.line.close();
         for news in news {
             match news {
-                News::Up { .. } | News::Measured(_) | News::Asked(..) => {}
+                News::Up { .. } | News::Measured(_) | News::Rated(_) | News::Asked(..) => {}
                 News::Answered(waiter, answer) => drop(waiter.send(answer)),
                 News::Cancelled(serving) => drop(serving),
             }

@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use mews_core::{
     effect::{Completion, PeerError},
     id::NodeId,
-    node::{LinkId, Node},
+    node::{LinkId, Node, Ticket},
     rpc::{self, Expect, Slot},
     time::Now,
     wire::{Message, WireError},
@@ -27,12 +27,18 @@ pub const DETACHED: usize = 4096;
 /// Bytes in one read from a peer's socket at most: four records.
 pub const READ: usize = 64 << 10;
 
-/// Reports the outcome of a call to the node.
-pub fn note(node: &mut Node, now: Now, to: NodeId, expect: Expect, completion: &Completion) {
+/// Reports the outcome of a call of some bytes to the node.
+pub fn note(
+    node: &mut Node,
+    now: Now,
+    to: NodeId,
+    (expect, bytes): (Expect, usize),
+    completion: &Completion,
+) {
     if let Some(error) = completion.failure() {
         node.note_failure(now, to, error);
         if expect == Expect::Committed {
-            node.note_missed(now, to);
+            node.note_missed(to, bytes);
         }
     }
 }
@@ -49,6 +55,8 @@ pub enum Over {
     Wire(WireError),
     /// The socket was closed, or has failed.
     Socket(io::Error),
+    /// It goes on as the leg of a relayed connection.
+    Leg(Ticket),
 }
 
 impl Over {
@@ -62,6 +70,7 @@ impl Over {
             // The system's error says that the socket was closed, and more.
             Self::Socket(error) if *closed == WireError::Closed => error.to_string(),
             Self::Socket(error) => format!("{closed} ({error})"),
+            Self::Leg(_) => "it is relayed".to_owned(),
         }
     }
 
@@ -146,6 +155,7 @@ impl<H, P> End<H, P> {
         let Some(id) = self.id else {
             match over {
                 Over::Wire(error) => node.link_refused(now, &self.address, error),
+                Over::Leg(_) => {}
                 Over::Socket(_) => {
                     node.view().metrics.refused.handshakes.increment();
                     log::debug!("connection from {}: {reason}", self.address);

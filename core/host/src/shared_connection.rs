@@ -11,7 +11,7 @@ use mews_core::{
     effect::PeerError,
     id::NodeId,
     time::{Instant, Now},
-    wire::{Connection, Event, Message, Patience, Priority, StreamId, WireError},
+    wire::{Connection, Event, Message, Patience, Priority, Rates, StreamId, WireError},
 };
 
 /// More output stays in the connection, where urgent messages can still overtake it.
@@ -29,8 +29,9 @@ struct State<W, S> {
     /// Bounded by the connection, too. `None` until the task is set.
     serving: BTreeMap<StreamId, Option<S>>,
     closing: bool,
-    /// The last round-trip time reported.
+    /// The last measurements reported.
     rtt: Option<Duration>,
+    rates: Rates,
 }
 
 /// Events for the loop of a connection.
@@ -39,6 +40,8 @@ pub enum News<W, S> {
     Up { peer: NodeId, protocol: u8 },
     /// The smoothed round-trip time has changed.
     Measured(Duration),
+    /// A rate has a new sample.
+    Rated(Rates),
     /// A request of the peer. Requires a [`SharedConnection::respond`].
     Asked(StreamId, Message),
     /// The result of a request, for its waiter.
@@ -53,8 +56,8 @@ type Turn<W, S> = (Vec<News<W, S>>, Option<Instant>);
 impl<W, S> SharedConnection<W, S> {
     pub fn new(connection: Connection) -> Self {
         let (waiting, serving) = (BTreeMap::new(), BTreeMap::new());
-        let (closing, rtt) = (false, None);
-        Self { state: Mutex::new(State { connection, waiting, serving, closing, rtt }) }
+        let (closing, rtt, rates) = (false, None, Rates::default());
+        Self { state: Mutex::new(State { connection, waiting, serving, closing, rtt, rates }) }
     }
 
     fn lock(&self) -> MutexGuard<'_, State<W, S>> {
@@ -188,6 +191,10 @@ impl<W, S> State<W, S> {
         if rtt != std::mem::replace(&mut self.rtt, rtt) {
             news.extend(rtt.map(News::Measured));
         }
+        let rates = self.connection.rates();
+        if rates != std::mem::replace(&mut self.rates, rates) {
+            news.push(News::Rated(rates));
+        }
         news
     }
 }
@@ -223,6 +230,7 @@ mod tests {
             told.push(match news {
                 News::Up { .. } => "up".to_owned(),
                 News::Measured(rtt) => format!("{rtt:?} away"),
+                News::Rated(rates) => format!("{rates:?}"),
                 News::Asked(stream, message) => {
                     asked.push(stream);
                     format!("asked {}", String::from_utf8_lossy(&message.head))

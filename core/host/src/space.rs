@@ -204,6 +204,12 @@ struct Found {
     lacks_inodes: bool,
 }
 
+/// The bytes that can be written to a directory without touching the default reserve.
+pub(crate) fn measure_spare(dir: &std::path::Path) -> io::Result<u64> {
+    let Space { total, available } = measure(&dir.to_string_lossy())?.space;
+    Ok(disk::Space { total, available }.spare(None))
+}
+
 fn measure(dir: &str) -> io::Result<Found> {
     let device = rustix::fs::stat(dir)?.st_dev;
     let stat = rustix::fs::statvfs(dir)?;

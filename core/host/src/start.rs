@@ -19,6 +19,7 @@ use mews_core::{
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::{
+    block_cache::BlockCache,
     blocks::Blocks,
     drive::drive,
     host::Host,
@@ -26,6 +27,7 @@ use crate::{
     links::Links,
     machine::{has_aes, random, system},
     peers::DETACHED,
+    relay::Relay,
     runtime::Runtime,
     saver::Saver,
     space::Watch,
@@ -53,6 +55,9 @@ pub fn host<R: Runtime>(
         Writer::start(Arc::clone(&db), Arc::clone(&files), reserve, commits).map_err(system)?;
     let config = &node.view().config;
     let blocks = Blocks::start(runtime.clone(), files, clock, bounds, config).map_err(system)?;
+    let writable = setup.data.iter().find(|dir| !dir.read_only);
+    let cache =
+        BlockCache::new(writable.map(|dir| dir.path.as_str().into()), config.block_cache_size);
     let host = Host {
         clock,
         id,
@@ -63,6 +68,9 @@ pub fn host<R: Runtime>(
         runtime,
         jobs: Mutex::default(),
         links: Links::default(),
+        rpc_address: std::net::SocketAddr::new(setup.rpc.address.ip(), bound.rpc.port()),
+        relay: Relay::default(),
+        cache,
         webhooks,
         identity: Identity::new(key.to_bytes(), secret, has_aes()),
         saver: OnceLock::new(),

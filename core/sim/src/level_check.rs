@@ -56,7 +56,7 @@ pub(crate) fn check_reply(message: &Message, level: Level) -> Checked {
 
 /// Checks the layout history that comes with gossip.
 fn check_history(message: &Message, level: Level) -> Checked {
-    if !rpc::is_gossip(message) || message.payload.is_empty() {
+    if !rpc::is_for_node(message) || message.payload.is_empty() {
         return Ok(());
     }
     History::serialize_encoded(&message.payload, Walk::of(level))

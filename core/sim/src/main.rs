@@ -156,6 +156,7 @@ fn describe(met: &Met) -> String {
         (met.power, "power failures"),
         (met.gone, "clients gone"),
         (met.resets, "connections broken"),
+        (met.relayed, "connections relayed"),
         (met.partitions, "partitions"),
         (met.slow, "slow links and disks"),
         (met.disk, "disk errors"),

@@ -1,7 +1,11 @@
 //! The network between hosts: connections, message delays and partitions.
 //!
 //! It models TCP with the wire's session on top. Messages arrive complete and once, and requests of one connection may
-//! overtake each other. A lost message eventually breaks its connection.
+//! overtake each other. A lost message eventually breaks its connection. With [`Weather::uplink`], the real wire protocol
+//! runs over lines with a rate and a queue instead.
+
+mod dial;
+mod lines;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,12 +15,14 @@ use std::{
 use mews_core::{
     effect::{EffectId, PeerError},
     id::NodeId,
-    node::LinkId,
+    node::{LinkId, Ticket},
     rpc::Expect,
     time::Instant,
-    wire::Message,
+    wire::{Message, Patience, Priority, Rate, Rates},
 };
 
+pub use self::dial::Dial;
+use self::lines::WireEnd;
 use crate::{
     host::Host,
     rng::Rng,
@@ -26,8 +32,8 @@ use crate::{
 /// The timeout of a silent connection, as in the wire protocol.
 const SILENCE: Duration = Duration::from_secs(15);
 
-/// The timeout of a connection attempt without an answer.
-const DIAL: Duration = Duration::from_secs(10);
+/// The bytes per second of a line without a limit.
+const FAST_RATE: u64 = 100_000_000;
 
 /// The port on which every node listens.
 pub const PORT: u16 = 3901;
@@ -52,29 +58,12 @@ pub struct Token {
 
 /// Output of a host to the network.
 pub enum Out {
-    Dial {
-        host: usize,
-        /// The host's id for the connection.
-        link: LinkId,
-        address: String,
-        /// The node that must answer there.
-        expected: Option<NodeId>,
-    },
+    Dial(Dial),
     Close {
         host: usize,
         link: LinkId,
     },
-    /// Send a request.
-    Call {
-        host: usize,
-        link: LinkId,
-        caller: Caller,
-        /// The kind of answer that a task expects.
-        expect: Option<Expect>,
-        message: Message,
-        /// The timeout of the answer.
-        patience: Duration,
-    },
+    Call(Call),
     Reply(Token, Message),
     /// Stop waiting for the answer to a task's call.
     Cancel {
@@ -83,11 +72,33 @@ pub enum Out {
     },
 }
 
+/// A request to send.
+pub struct Call {
+    pub host: usize,
+    pub link: LinkId,
+    pub caller: Caller,
+    /// The kind of answer that a task expects.
+    pub expect: Option<Expect>,
+    pub message: Message,
+    pub priority: Priority,
+    pub patience: Patience,
+}
+
 /// A scheduled event in the network.
 pub enum Event {
     /// A connection attempt arrives. The number identifies the process that made it: the count of processes that had
     /// ended on its host.
-    Arrive(Out, u64),
+    Arrive(Dial, u64),
+    /// A relay stops waiting for the second leg.
+    Unmet(Ticket),
+    /// The next bytes from one end of a connection have passed a hop.
+    Bytes {
+        conn: u64,
+        from: usize,
+        hop: usize,
+    },
+    /// A timer of the wire protocol at one end of a connection.
+    Timer(u64, usize),
     Request(Token, Message),
     Reply(Token, Message),
     /// A call times out.
@@ -109,11 +120,15 @@ pub struct Weather {
     pub late_every: u64,
     /// One message in this many breaks its connection; 0 for none.
     pub reset_every: u64,
+    /// The bytes per second that can leave each zone, if that is limited.
+    pub uplink: Option<u64>,
+    /// Whether only the first zone accepts connections from others.
+    pub has_nat: bool,
 }
 
 impl Default for Weather {
     fn default() -> Self {
-        Self { far: 5_000, near: 300, late_every: 64, reset_every: 0 }
+        Self { far: 5_000, near: 300, late_every: 64, reset_every: 0, uplink: None, has_nat: false }
     }
 }
 
@@ -153,6 +168,20 @@ struct Conn {
     calls: BTreeMap<u64, Open>,
     /// Messages that are held back by a partition.
     held: Vec<Event>,
+    /// The host through which it goes, if any.
+    relay: Option<usize>,
+    /// The process of that host has ended.
+    is_severed: bool,
+    /// On lines with a rate.
+    wire: Option<Box<[WireEnd; 2]>>,
+}
+
+impl Conn {
+    /// The pairs of hosts that the bytes from one end pass.
+    fn list_hops(&self, from: usize) -> Vec<(usize, usize)> {
+        let (first, last) = (self.ends[from].host, self.ends[1 - from].host);
+        self.relay.map_or(vec![(first, last)], |relay| vec![(first, relay), (relay, last)])
+    }
 }
 
 pub struct Net {
@@ -166,6 +195,12 @@ pub struct Net {
     ended: Vec<u64>,
     /// The connection attempts that their nodes have not given up.
     dials: BTreeSet<(usize, LinkId)>,
+    /// Legs that wait at their relay, each with the number of its process, and with the relay.
+    legs: BTreeMap<Ticket, (Dial, u64, usize)>,
+    /// When the queue of each zone's uplink will be empty.
+    uplinks_free: BTreeMap<usize, Instant>,
+    /// The bytes that have crossed each zone's uplink, if that has a rate.
+    pub uploaded: BTreeMap<usize, u64>,
     conns: BTreeMap<u64, Conn>,
     ends: BTreeMap<(usize, LinkId), (u64, usize)>,
     callers: BTreeMap<(usize, Caller), Token>,
@@ -191,6 +226,9 @@ impl Net {
             zones,
             names,
             dials: BTreeSet::new(),
+            legs: BTreeMap::new(),
+            uplinks_free: BTreeMap::new(),
+            uploaded: BTreeMap::new(),
             conns: BTreeMap::new(),
             ends: BTreeMap::new(),
             callers: BTreeMap::new(),
@@ -224,31 +262,33 @@ impl Net {
         format!("host-{host}:{PORT}")
     }
 
-    fn at(address: &str) -> Option<usize> {
-        let (name, port) = address.rsplit_once(':')?;
-        if port.parse() != Ok(PORT) {
-            return None;
-        }
-        name.strip_prefix("host-")?.parse().ok()
-    }
-
-    /// The delay of a message that is sent now. Payloads of tasks' messages are blocks.
-    fn way(&mut self, from: usize, to: usize, caller: Caller, message: &Message) -> Duration {
+    /// Counts a message that is sent now. Payloads of tasks' messages are blocks.
+    fn count_message(&mut self, token: Token, from: usize, caller: Caller, message: &Message) {
         let is_task = matches!(caller, Caller::Task(..));
         let traffic = if is_task { &mut self.tasks } else { &mut self.gossip };
         traffic.messages += 1;
         traffic.bytes += message.len() as u64;
         if is_task && !message.payload.is_empty() {
-            *self.blocks.entry((from, to)).or_default() += message.payload.len() as u64;
+            let ends = &self.conns[&token.conn].ends;
+            let hosts = (ends[from].host, ends[1 - from].host);
+            *self.blocks.entry(hosts).or_default() += message.payload.len() as u64;
         }
-        self.latency(from, to, message.len())
+    }
+
+    fn draw_delay(&mut self, conn: u64, from: usize, bytes: usize) -> Duration {
+        let hops = self.conns[&conn].list_hops(from);
+        hops.into_iter().map(|(a, b)| self.latency(a, b, bytes)).sum()
+    }
+
+    fn is_cut(&self, conn: &Conn) -> bool {
+        conn.list_hops(0).into_iter().any(|(a, b)| self.is_blocked(a, b))
     }
 
     fn latency(&mut self, from: usize, to: usize, bytes: usize) -> Duration {
         let weather = &self.weather;
         let base = if self.zones[from] == self.zones[to] { weather.near } else { weather.far };
         let late_every = weather.late_every;
-        let mut micros = base + self.rng.below(base / 4 + 2) + bytes as u64 / 100;
+        let mut micros = base + self.rng.below(base / 4 + 2) + bytes as u64 * 1_000_000 / FAST_RATE;
         if self.rng.one_in(late_every) {
             micros += self.rng.below(500_000);
         }
@@ -266,10 +306,7 @@ impl Net {
             self.blocked.extend(to.iter().filter(|b| *b != a).map(|b| (*a, *b)));
         }
         world.trace.note(world.now, format_args!("nothing gets from {from:?} to {to:?}"));
-        let across = self.conns.iter().filter(|(_, conn)| {
-            let [a, b] = &conn.ends;
-            self.is_blocked(a.host, b.host)
-        });
+        let across = self.conns.iter().filter(|(_, conn)| self.is_cut(conn));
         for conn in across.map(|(conn, _)| *conn).collect::<Vec<_>>() {
             world.schedule(SILENCE, world::Event::Net(Event::Silence(conn)));
         }
@@ -320,6 +357,10 @@ impl Net {
         self.callers.retain(|(of, _), _| *of != host);
         let mut gone = Vec::new();
         for (number, conn) in &mut self.conns {
+            if conn.relay == Some(host) {
+                conn.is_severed = true;
+                gone.extend([(*number, 0), (*number, 1)]);
+            }
             for at in [0, 1] {
                 if conn.ends[at].host == host && conn.ends[at].alive {
                     conn.ends[at].alive = false;
@@ -339,17 +380,7 @@ impl Net {
     /// Handles a host's output.
     pub fn take(&mut self, world: &mut World, hosts: &mut [Host], out: Out) {
         match out {
-            Out::Dial { host, link, ref address, .. } => {
-                self.dials.insert((host, link));
-                let to = Self::at(address).filter(|to| *to < self.zones.len());
-                let wait = match to {
-                    Some(to) if !self.is_blocked(host, to) => self.latency(host, to, 0) * 4,
-                    Some(_) | None => DIAL,
-                };
-                world.trace.aside(world.now, || format!("host {host} dials {address}"));
-                let dial = Event::Arrive(out, self.ended[host]);
-                world.schedule(wait, world::Event::Net(dial));
-            }
+            Out::Dial(dial) => self.begin_dial(world, dial),
             Out::Close { host, link } => {
                 self.dials.remove(&(host, link));
                 if let Some((conn, end)) = self.ends.get(&(host, link)).copied() {
@@ -360,15 +391,15 @@ impl Net {
                     world.schedule(SILENCE, world::Event::Net(Event::Gone(conn, 1 - end)));
                 }
             }
-            Out::Call { host, link, caller, expect, message, patience } => {
-                self.call(world, hosts, (host, link, caller, expect), message, patience);
-            }
+            Out::Call(call) => self.call(world, hosts, call),
             Out::Reply(token, message) => {
                 let Some(conn) = self.conns.get(&token.conn) else { return };
                 let Some(open) = conn.calls.get(&token.stream) else { return };
-                let (to, from) = (conn.ends[open.from].host, conn.ends[1 - open.from].host);
-                let caller = open.caller;
-                let wait = self.way(from, to, caller, &message);
+                self.count_message(token, 1 - token.from, open.caller, &message);
+                if self.weather.uplink.is_some() {
+                    return self.respond_by_wire(world, hosts, token, message);
+                }
+                let wait = self.draw_delay(token.conn, 1 - token.from, message.len());
                 world.schedule(wait, world::Event::Net(Event::Reply(token, message)));
             }
             Out::Cancel { host, caller } => {
@@ -378,7 +409,9 @@ impl Net {
                 {
                     // The abandoned request may be aborted there, or not.
                     let there = conn.ends[1 - open.from].host;
-                    if self.rng.one_in(2) {
+                    if conn.wire.is_some() {
+                        self.cancel_by_wire(world, hosts, token);
+                    } else if self.rng.one_in(2) {
                         hosts[there].break_off(world, token);
                     }
                 }
@@ -386,14 +419,8 @@ impl Net {
         }
     }
 
-    fn call(
-        &mut self,
-        world: &mut World,
-        hosts: &mut [Host],
-        (host, link, caller, expect): (usize, LinkId, Caller, Option<Expect>),
-        message: Message,
-        patience: Duration,
-    ) {
+    fn call(&mut self, world: &mut World, hosts: &mut [Host], call: Call) {
+        let Call { host, link, caller, expect, .. } = call;
         let end = self.ends.get(&(host, link)).copied();
         let Some((number, from)) = end else {
             let (peer, gone) = (hosts[host].node, Err(PeerError::Unreachable));
@@ -402,79 +429,45 @@ impl Net {
         world.met.messages += 1;
         let token = Token { conn: number, stream: self.next, from };
         self.next += 1;
-        let to = self.conns[&number].ends[1 - from].host;
-        let wait = self.way(host, to, caller, &message);
+        self.count_message(token, from, caller, &call.message);
         let conn = self.conns.get_mut(&number).expect("its end is known");
         conn.calls.insert(token.stream, Open { from, begun: world.now, caller, expect });
         self.callers.insert((host, caller), token);
-        world.schedule(patience, world::Event::Net(Event::Impatient(token)));
-        world.schedule(wait, world::Event::Net(Event::Request(token, message)));
+        if self.weather.uplink.is_some() {
+            return self.request_by_wire(world, hosts, token, call);
+        }
+        let wait = self.draw_delay(number, from, call.message.len());
+        world.schedule(call.patience.shortest(), world::Event::Net(Event::Impatient(token)));
+        world.schedule(wait, world::Event::Net(Event::Request(token, call.message)));
     }
 
     /// Handles a scheduled event.
     pub fn handle(&mut self, world: &mut World, hosts: &mut [Host], event: Event) {
         match event {
-            Event::Arrive(out, ended) => self.arrive(world, hosts, out, ended),
+            Event::Arrive(dial, ended) => self.end_dial(world, hosts, dial, ended),
+            Event::Unmet(ticket) => self.drop_leg(world, hosts, ticket),
+            Event::Bytes { conn, from, hop } => self.pass_hop(world, hosts, conn, from, hop),
+            Event::Timer(conn, end) => self.drive_wire(world, hosts, conn, end),
             Event::Request(token, message) => self.request(world, hosts, token, message),
             Event::Reply(token, message) => self.reply(world, hosts, token, message),
             Event::Impatient(token) => self.finish(world, hosts, token, Err(PeerError::TimedOut)),
             Event::Silence(number) => {
-                if let Some(conn) = self.conns.get(&number) {
-                    let [a, b] = &conn.ends;
-                    if self.is_blocked(a.host, b.host) {
-                        self.reset(world, hosts, number);
-                    }
+                if self.conns.get(&number).is_some_and(|conn| self.is_cut(conn)) {
+                    self.reset(world, hosts, number);
                 }
             }
             Event::Gone(conn, end) => self.gone(world, hosts, conn, end),
         }
     }
 
-    fn arrive(&mut self, world: &mut World, hosts: &mut [Host], out: Out, ended: u64) {
-        let Out::Dial { host, link, address, expected } = out else { return };
-        if !hosts[host].is_up() || self.ended[host] != ended || !self.dials.remove(&(host, link)) {
-            return;
-        }
-        let refused = match Self::at(&address).filter(|to| *to < hosts.len()) {
-            None => Some("no such host"),
-            Some(to) if self.is_blocked(host, to) => Some("timed out"),
-            Some(to) if !hosts[to].is_up() => Some("refused"),
-            Some(to) if expected.is_some_and(|id| id != hosts[to].node) => Some("somebody else"),
-            Some(_) => None,
-        };
-        if let Some(reason) = refused {
-            return hosts[host].link_down(world, link, reason);
-        }
-        let Some(to) = Self::at(&address) else { return };
-        let number = self.next;
-        self.next += 1;
-        let port = 40_000 + number % 20_000;
-        let (dialler, answerer) = (hosts[host].node, hosts[to].node);
-        let protocol = hosts[host].protocol().min(hosts[to].protocol());
-        let theirs =
-            hosts[to].link_accepted(world, dialler, protocol, format!("host-{host}:{port}"));
-        let end = |host, link| End { host, link, alive: true, rtt: None };
-        let ends = [end(host, link), end(to, theirs)];
-        self.ends.insert((host, link), (number, 0));
-        self.ends.insert((to, theirs), (number, 1));
-        self.conns.insert(number, Conn { ends, calls: BTreeMap::new(), held: Vec::new() });
-        hosts[host].link_up(world, link, answerer, protocol, address);
-        world.trace.mark(world.now, &[2, host as u64, to as u64], || {
-            format!("host {host} is connected to {to} by connection {number}")
-        });
-    }
-
-    /// Holds back a message behind a partition; otherwise returns it.
-    fn hold(&mut self, world: &mut World, from: usize, to: usize, event: Event) -> Option<Event> {
-        let (Event::Request(token, _) | Event::Reply(token, _)) = &event else {
-            return Some(event);
-        };
-        let number = token.conn;
-        if self.blocked.contains(&(from, to)) {
-            if let Some(conn) = self.conns.get_mut(&number) {
-                conn.held.push(event);
-                world.schedule(SILENCE, world::Event::Net(Event::Silence(number)));
-            }
+    /// Holds back what one end has sent behind a partition; otherwise returns it.
+    fn hold(&mut self, world: &mut World, number: u64, from: usize, event: Event) -> Option<Event> {
+        let conn = self.conns.get_mut(&number).filter(|conn| !conn.is_severed)?;
+        if !self.blocked.is_empty()
+            && conn.list_hops(from).iter().any(|hop| self.blocked.contains(hop))
+        {
+            conn.held.push(event);
+            world.schedule(SILENCE, world::Event::Net(Event::Silence(number)));
             return None;
         }
         Some(event)
@@ -484,7 +477,7 @@ impl Net {
         let Some(conn) = self.conns.get(&token.conn) else { return };
         // The caller may have given up by now, but the request still arrives.
         let from = token.from;
-        let (a, b) = (conn.ends[from].host, conn.ends[1 - from].host);
+        let there = conn.ends[1 - from].host;
         let link = conn.ends[1 - from].link;
         if !conn.ends[1 - from].alive {
             return;
@@ -494,23 +487,24 @@ impl Net {
             return self.reset(world, hosts, token.conn);
         }
         let Some(Event::Request(token, message)) =
-            self.hold(world, a, b, Event::Request(token, message))
+            self.hold(world, token.conn, from, Event::Request(token, message))
         else {
             return;
         };
-        hosts[b].serve(world, link, token, message);
+        hosts[there].serve(world, link, token, message);
     }
 
     fn reply(&mut self, world: &mut World, hosts: &mut [Host], token: Token, message: Message) {
         let Some(conn) = self.conns.get(&token.conn) else { return };
-        let Some(open) = conn.calls.get(&token.stream) else { return };
-        let (to, from) = (conn.ends[open.from].host, conn.ends[1 - open.from].host);
+        if !conn.calls.contains_key(&token.stream) {
+            return;
+        }
         let every = self.weather.reset_every;
         if self.rng.one_in(every) {
             return self.reset(world, hosts, token.conn);
         }
         let Some(Event::Reply(token, message)) =
-            self.hold(world, from, to, Event::Reply(token, message))
+            self.hold(world, token.conn, 1 - token.from, Event::Reply(token, message))
         else {
             return;
         };
@@ -530,12 +524,14 @@ impl Net {
         let (host, peer) = (conn.ends[open.from].host, conn.ends[1 - open.from].host);
         self.callers.remove(&(host, open.caller));
         let peer = self.names[peer];
-        if let (Caller::Node(_), Ok(_)) = (open.caller, &result) {
-            // Gossip replaces the wire's pings, which are not simulated.
+        if let (Caller::Node(_), Ok(_), None) = (open.caller, &result, &conn.wire) {
+            // Gossip replaces the wire's measurements.
             let (sample, end) = (world.now.since(open.begun), &mut conn.ends[open.from]);
             let rtt = end.rtt.map_or(sample, |rtt| rtt - rtt / 8 + sample / 8);
             end.rtt = Some(rtt);
             let link = end.link;
+            let rate = Some(Rate { bytes_per_second: FAST_RATE, at: hosts[host].now(world).mono });
+            hosts[host].record_rates(world, link, Rates { incoming: rate, outgoing: rate });
             hosts[host].measured(world, link, rtt);
         }
         hosts[host].answered(world, peer, open.caller, open.expect, result);

@@ -104,7 +104,7 @@ fn plan(nodes: usize) -> Plan {
         gateways: 0,
         replication: 3,
         // Each message takes up to a quarter longer.
-        weather: Weather { far: 45_000, near: 200, late_every: 0, reset_every: 0 },
+        weather: Weather { far: 45_000, near: 200, late_every: 0, ..Weather::default() },
         disasters: Vec::new(),
         ..Plan::of(1, 0)
     }

@@ -11,7 +11,7 @@ use mews_core::view::Consistency;
 use crate::{
     disaster::Disaster,
     fault::Fault,
-    scripts::seams,
+    scripts::{lines, seams},
     stress,
     swarm::{Disruption, Plan},
     workload::{self, Report, Scenario},
@@ -178,8 +178,8 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
         "twice_every" => plan.habits.twice_every = number()?,
         "all_features" if value == "yes" => plan.enable_all_features(seed),
         "script" => {
-            plan.script =
-                Some(seams::find_script(value).ok_or_else(|| format!("no script `{value}`"))?);
+            let script = seams::find_script(value).or_else(|| lines::find_script(value));
+            plan.script = Some(script.ok_or_else(|| format!("no script `{value}`"))?);
         }
         "events" => plan.habits.events = value == "yes",
         "all_operations" => plan.habits.all = value == "yes",
@@ -201,6 +201,9 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
         "spare" => plan.spare = size()?,
         "gateways" => plan.gateways = size()?,
         "far_us" => plan.weather.far = number()?,
+        "household_lines" if value == "yes" => plan.use_household_lines(seed),
+        "uplink_kbit" => plan.weather.uplink = Some(number()?.max(1) * 125),
+        "nat" => plan.weather.has_nat = value == "yes",
         "late_every" => plan.weather.late_every = number()?,
         "reset_every" => plan.weather.reset_every = number()?,
         "fault_every_ms" => plan.fault_every = millis()?,

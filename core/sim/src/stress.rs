@@ -123,6 +123,9 @@ impl Stress {
         if plan.reports() {
             plan.options.config.webhooks = vec!["sim".to_owned()];
         }
+        // Disasters may take the only relays away for good, and the release before has none.
+        plan.weather.has_nat &=
+            plan.disasters.is_empty() && plan.options.level == mews_core::level::Level::CURRENT;
         let mut clients = Clients::new(plan.habits.clone(), rng.child());
         let block = plan.habits.block;
         let founders = Founders::new(Rng::new(seed ^ 0x666f_756e), 3 * block);

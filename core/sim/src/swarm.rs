@@ -192,6 +192,11 @@ fn sends_twice(seed: u64) -> bool {
     seed > 40 && seed % 6 == 1
 }
 
+/// Whether a seed's zones have slow lines and relays.
+fn has_household_lines(seed: u64) -> bool {
+    seed > 40 && seed % 9 == 4
+}
+
 /// The disasters of a seed: none for three of four seeds, one or two for the others.
 fn disasters(seed: u64) -> Vec<Disaster> {
     let mut rng = Rng::new(seed ^ 0x6469_7361_7374);
@@ -218,7 +223,21 @@ impl Plan {
         if has_null_versions(seed) {
             plan.toggle_versioning();
         }
+        if has_household_lines(seed) {
+            plan.use_household_lines(seed);
+        }
         plan
+    }
+
+    /// Gives each zone an uplink of 1 to 20 Mbit/s, and puts all but the first behind NAT.
+    pub fn use_household_lines(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ 0x006c_696e_6573);
+        self.weather.uplink = Some(rng.pick(&[1, 5, 20]) * 125_000);
+        self.weather.far = self.weather.far.max(2_000);
+        self.weather.has_nat = true;
+        if self.zones.iter().all(|zone| *zone == 0) {
+            self.zones = (0..self.zones.len()).map(|host| host % 3).collect();
+        }
     }
 
     /// Lets clients enable and suspend versioning.
@@ -323,6 +342,7 @@ impl Plan {
                 near: 200,
                 late_every: rng.pick(&[0, 16, 200]),
                 reset_every: rng.pick(&[0, 0, 200, 2_000]),
+                ..Weather::default()
             },
             habits,
             clients: rng.range(3, 10),

@@ -40,6 +40,8 @@ pub struct Met {
     pub messages: u64,
     /// Broken connections between nodes.
     pub resets: u64,
+    /// Connections through a relay.
+    pub relayed: u64,
     /// Network partitions.
     pub partitions: u64,
     /// Links and disks that became slow.
@@ -76,6 +78,7 @@ impl std::ops::AddAssign for Met {
         self.power += more.power;
         self.messages += more.messages;
         self.resets += more.resets;
+        self.relayed += more.relayed;
         self.partitions += more.partitions;
         self.slow += more.slow;
         self.disk += more.disk;

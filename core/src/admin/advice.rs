@@ -2,6 +2,8 @@
 //!
 //! They are made from answers of the Admin API, so that `mews` also has them for answers of earlier releases.
 
+mod zones;
+
 use serde_json::Value;
 
 use super::value::{bytes, id, list, text};
@@ -111,7 +113,11 @@ pub fn of_status(status: &Value) -> Vec<Advice> {
         let reason = job["stall"].as_str()?;
         Some(warning(format!("The job {} makes no progress: {reason}.", text(&job["name"]))))
     });
-    let all = of_layout(status).into_iter().chain(of_level(status)).chain(nodes);
+    let all = of_layout(status)
+        .into_iter()
+        .chain(zones::of_zones(status))
+        .chain(of_level(status))
+        .chain(nodes);
     all.chain(of_certificates(status)).chain(failing).chain(stalled).collect()
 }
 
@@ -248,6 +254,12 @@ fn of_node(node: &Value) -> Vec<Advice> {
     }
     all.extend(describe_keys(node).map(warning));
     all.extend(of_blocks(node));
+    if number(node, "lagBytes") > number(&node["missingBlocks"], "bytes") {
+        all.push(warning(format!(
+            "{name} has missed about {} of writes.",
+            bytes(&node["lagBytes"])
+        )));
+    }
     let skew = node["clockSkewMillis"].as_i64().unwrap_or(0);
     if skew.abs() > 3000 {
         all.push(warning(format!(
@@ -303,14 +315,26 @@ fn of_blocks(node: &Value) -> Vec<Advice> {
             let lacking = number(missing, "blocks");
             let fetching = (lacking > 0).then(|| {
                 warning(format!(
-                    "{name} is fetching {lacking} missing blocks (about {}) from other nodes.",
-                    bytes(&missing["bytes"])
+                    "{name} is fetching {lacking} missing blocks (about {}) from other nodes.{}",
+                    bytes(&missing["bytes"]),
+                    describe_catch_up(node).unwrap_or_default(),
                 ))
             });
             fetching.into_iter().chain(of_disks(node)).collect()
         }
         None => of_absence(node),
     }
+}
+
+fn describe_catch_up(node: &Value) -> Option<String> {
+    let seconds = node["catchUpSecs"].as_u64().filter(|seconds| *seconds > 0)?;
+    let time = match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        _ => format!("{} h", seconds / 3600),
+    };
+    let rate = crate::rate::show_roughly(number(&node["missingBlocks"], "bytes") / seconds);
+    Some(format!(" That takes about {time} at {rate}."))
 }
 
 /// A storage node that has been down for days. The others keep the tombstones that it lacks.

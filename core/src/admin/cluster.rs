@@ -8,7 +8,7 @@ use super::{
     advice::{self, Advice},
     error::Error,
     layout::waiting_json,
-    serve,
+    serve, zones,
 };
 use crate::{
     id::NodeId,
@@ -38,6 +38,8 @@ pub(super) async fn status(cx: Cx) -> Result<Status, Error> {
         | Report::Applied(_)
         | Report::Skipped(_)
         | Report::Rest(_)
+        | Report::Admission(_)
+        | Report::Rates(_)
         | Report::Lookup(_)
         | Report::History(_)
         | Report::Names(_)
@@ -116,6 +118,10 @@ pub(super) fn get_status(view: &View, status: &Status) -> Value {
                 "reason": obstacle.reason,
             })).collect::<Vec<_>>(),
         },
+        "copies": status.history.current().map(|layout| layout.parameters.replication),
+        "zones": zones::describe_zones(status, view.config.consistency),
+        "lines": zones::describe_lines(status),
+        "relayed": zones::describe_relayed(status),
         "nodes": nodes,
         "jobs": status.jobs.iter().map(|job| json!({
             "name": job.job.name(),
@@ -165,6 +171,8 @@ fn node_json(status: &Status, node: &NodeStatus) -> Value {
             "missing": format_key_ids(&status.list_missing_keys(node)),
         },
         "mayLackWrites": node.notices.may_lack_writes,
+        "lagBytes": status.count_lag(node),
+        "catchUpSecs": node.network.fetch_seconds.filter(|_| node.up),
         "problems": node.notices.problems.iter().map(|(problem, text)| json!({
             "kind": problem.name(),
             "text": text,

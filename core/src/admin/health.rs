@@ -174,7 +174,7 @@ pub(super) fn get_health(status: &Status, mode: Consistency) -> Value {
         "partitionsAllOk": health.all,
         "blocksMissing": health.copying.blocks,
         "blocksFailed": health.copying.failed,
-        "bytesMissing": health.copying.bytes,
+        "bytesMissing": status.nodes.iter().map(|node| status.count_lag(node)).fold(0, u64::saturating_add),
     });
     json["message"] = json!(advice::of_health(&json).text);
     json

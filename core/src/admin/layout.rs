@@ -15,9 +15,10 @@ use crate::{
         status::Status,
     },
     placement::{
-        explain::{Failures, Plan},
+        explain::{Failures, Given, Plan},
         history::{ApplyError, Draft, History, Waiting},
         layout::{self, Layout, Parameters, Redundancy, Role},
+        solve,
         trackers::Step,
     },
     task::Cx,
@@ -61,6 +62,16 @@ struct ParametersChange {
     /// From 256 to 4096, and only before the first layout. Not in Garage's API.
     #[serde(default)]
     partitions: Option<u16>,
+    /// `null` removes it. Not in Garage's API.
+    #[serde(default, deserialize_with = "read_nullable")]
+    primary_zone: Option<Option<String>>,
+}
+
+/// Tells `null` from a missing field.
+fn read_nullable<'de, D: serde::Deserializer<'de>>(
+    field: D,
+) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(field).map(Some)
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -99,17 +110,22 @@ impl ParametersChange {
                 return Err(Error::bad(format!("{n} partitions: it must be a power of two")));
             }
         };
-        Ok(layout::ParametersChange { replication: self.replication_factor, redundancy, bits })
+        Ok(layout::ParametersChange {
+            replication: self.replication_factor,
+            redundancy,
+            bits,
+            primary_zone: self.primary_zone,
+        })
     }
 }
 
 /// The layout in force, and the staged changes.
 pub(super) fn get(status: &Status) -> Value {
     let layout = status.history.current().map(AsRef::as_ref);
-    layout_json(&status.history, status.parameters, layout)
+    layout_json(&status.history, &status.parameters, layout)
 }
 
-fn layout_json(history: &History, parameters: Parameters, layout: Option<&Layout>) -> Value {
+fn layout_json(history: &History, parameters: &Parameters, layout: Option<&Layout>) -> Value {
     let staged = history.staged();
     let staged_roles = staged.roles().map(|(node, role)| match role {
         Some(role) => with(json!({ "id": node.to_string() }), role_json(role)),
@@ -121,7 +137,7 @@ fn layout_json(history: &History, parameters: Parameters, layout: Option<&Layout
         "parameters": parameters_json(parameters),
         "partitionSize": layout.map_or(0, Layout::partition_size),
         "stagedRoleChanges": staged_roles.collect::<Vec<_>>(),
-        "stagedParameters": staged.parameters().map(parameters_json),
+        "stagedParameters": staged.parameters().as_ref().map(parameters_json),
     })
 }
 
@@ -140,7 +156,7 @@ fn roles_json(layout: &Layout) -> Vec<Value> {
     roles.collect()
 }
 
-fn parameters_json(parameters: Parameters) -> Value {
+fn parameters_json(parameters: &Parameters) -> Value {
     json!({
         "zoneRedundancy": match parameters.redundancy {
             Redundancy::Maximum => json!("maximum"),
@@ -148,6 +164,7 @@ fn parameters_json(parameters: Parameters) -> Value {
         },
         "replicationFactor": parameters.replication,
         "partitions": 1_u32 << parameters.bits,
+        "primaryZone": parameters.primary_zone,
     })
 }
 
@@ -196,9 +213,13 @@ pub(super) async fn preview(cx: Cx, view: &View) -> Result<Value, Error> {
     match status.history.draft() {
         Ok(Draft { layout, mut plan, .. }) => {
             plan.stored = stored::in_all(cx, view, &status).await?;
+            let mut message = lines(&plan, &status);
+            message.extend(
+                describe_proposal(&layout).into_iter().flat_map(|text| [String::new(), text]),
+            );
             Ok(json!({
-                "message": lines(&plan, &status),
-                "newLayout": layout_json(&History::default(), layout.parameters, Some(&layout)),
+                "message": message,
+                "newLayout": layout_json(&History::default(), &layout.parameters, Some(&layout)),
                 "plan": plan_json(&plan),
             }))
         }
@@ -211,6 +232,18 @@ pub(super) async fn preview(cx: Cx, view: &View) -> Result<Value, Error> {
             | ApplyError::Changed),
         ) => Err(Error::bad(error.to_string())),
     }
+}
+
+fn describe_proposal(layout: &Layout) -> Option<String> {
+    let proposed = solve::propose_primary_zone(layout)?;
+    let usable =
+        |layout: &Layout| Given(layout.partition_size().saturating_mul(layout.partitions() as u64));
+    Some(format!(
+        "If the line between the two zones is cut, neither works. With `mews layout config --primary-zone {}`, that zone would work alone, and the usable capacity would be {} instead of {}.",
+        crate::shell::quote(proposed.parameters.primary_zone.as_deref()?),
+        usable(&proposed),
+        usable(layout),
+    ))
 }
 
 /// Describes a plan, and the nodes that it will wait for.
@@ -288,6 +321,8 @@ pub(super) async fn apply(cx: Cx, view: &View, which: Version) -> Result<Value, 
         | Report::Status(_)
         | Report::Skipped(_)
         | Report::Rest(_)
+        | Report::Admission(_)
+        | Report::Rates(_)
         | Report::Lookup(_)
         | Report::History(_)
         | Report::Names(_)
@@ -322,6 +357,8 @@ pub(super) async fn skip_dead(cx: Cx, skip: Skip) -> Result<Value, Error> {
         | Report::Status(_)
         | Report::Applied(_)
         | Report::Rest(_)
+        | Report::Admission(_)
+        | Report::Rates(_)
         | Report::Lookup(_)
         | Report::History(_)
         | Report::Names(_)

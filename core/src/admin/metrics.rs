@@ -169,6 +169,30 @@ fn nodes(page: &mut Page, status: &Status) {
             page.sample(&family::MISSING_BLOCKS, &[&node.id.to_string()], missing.blocks());
         }
     }
+    let storage = || status.nodes.iter().filter(|node| layout.storage.contains(&node.id));
+    for node in storage() {
+        page.sample(&family::LAG_BYTES, &[&node.id.to_string()], status.count_lag(node));
+    }
+    for node in storage().filter(|node| node.up) {
+        page.sample(
+            &family::CATCH_UP,
+            &[&node.id.to_string()],
+            node.network.fetch_seconds.unwrap_or(0),
+        );
+    }
+    page.sample(&family::COPIES, &[], u64::from(layout.parameters.replication));
+    page.sample(&family::RELAYED_PAIRS, &[], super::zones::list_relayed(status).len());
+    let lines = super::zones::list_lines(status);
+    for ((from, to), line) in &lines {
+        if let Some(micros) = line.rtt_micros {
+            page.sample(&family::LINE_ROUND_TRIP, &[from, to], micros as f64 / 1e6);
+        }
+    }
+    for ((from, to), line) in &lines {
+        if let Some(rate) = line.rate {
+            page.sample(&family::LINE_RATE, &[from, to], rate);
+        }
+    }
 }
 
 fn layout(page: &mut Page, view: &View, status: &Status) {
@@ -374,7 +398,9 @@ mod tests {
             .lines()
             .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())
             .collect();
-        let all: Vec<_> = family::ALL.iter().map(|family| family.name).collect();
+        // A single node has no lines.
+        let all = family::ALL.iter().map(|family| family.name);
+        let all: Vec<_> = all.filter(|name| !name.starts_with("mews_line_")).collect();
         assert_eq!(described, all);
         for line in [
             "api_s3_error_counter{api_endpoint=\"Example\",status_code=\"503\"} 1",

@@ -44,6 +44,7 @@ pub mod value;
 mod warning;
 mod website;
 mod worker;
+mod zones;
 
 pub use each::answer_peer;
 pub use health::is_healthy;

@@ -124,6 +124,22 @@ fn the_status_of_a_node_alone_has_this_shape() {
     let capacity = json["nodes"][0]["role"]["capacity"].take();
     assert!(capacity.is_u64());
     let id = ME.to_string();
+    let only_node = json!({
+        "commit": null, "refusal": null,
+        "id": id, "garageVersion": "x", "addr": "127.0.0.1:3901", "hostname": "", "isUp": true,
+        "lastSeenSecsAgo": null,
+        "role": { "zone": "default", "capacity": null, "tags": [] },
+        "draining": false, "dataPartition": null, "metadataPartition": null, "rttMillis": null,
+        "clockSkewMillis": null, "recovering": false, "unconfirmedRows": 0,
+        "damagedRows": 0, "unwritableDirectories": 0, "failedRequests": 0, "lacksEncryptionKey": false,
+        "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null,
+        "encryptionKeys": { "configured": [], "inUse": [], "isCounted": false, "missing": [], "onlyHere": [] },
+        "mayLackWrites": false, "lagBytes": 0, "catchUpSecs": null, "problems": [],
+    });
+    let zone = json!({
+        "name": "default", "isPrimary": false, "hasOnlyCopies": true, "bytesOnlyHere": 0,
+        "without": { "partitions": 256, "partitionsReadable": 0, "partitionsWritable": 0, "canChangeBuckets": false },
+    });
     let expected = json!({
         "layoutVersion": 1,
         "clusterId": null,
@@ -132,22 +148,14 @@ fn the_status_of_a_node_alone_has_this_shape() {
         "consistencyMode": "consistent",
         "copying": { "complete": false, "blocks": 0, "failed": 0, "bytes": 0, "unknown": [id] },
         "level": { "current": 3, "supported": 3, "release": "0.3.0", "waitingFor": [] },
-        "nodes": [{
-            "commit": null, "refusal": null,
-            "id": id, "garageVersion": "x", "addr": "127.0.0.1:3901", "hostname": "", "isUp": true,
-            "lastSeenSecsAgo": null,
-            "role": { "zone": "default", "capacity": null, "tags": [] },
-            "draining": false, "dataPartition": null, "metadataPartition": null, "rttMillis": null,
-            "clockSkewMillis": null, "recovering": false, "unconfirmedRows": 0,
-            "damagedRows": 0, "unwritableDirectories": 0, "failedRequests": 0, "lacksEncryptionKey": false,
-            "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null,
-            "encryptionKeys": { "configured": [], "inUse": [], "isCounted": false, "missing": [], "onlyHere": [] },
-            "mayLackWrites": false, "problems": [],
-        }],
+        "copies": 1, "lines": [], "relayed": [],
+        "zones": [zone],
+        "nodes": [only_node],
         "jobs": [],
         "advice": [
             { "isWarning": false, "text": "Layout version 1." },
             { "isWarning": false, "text": "The missing blocks of 1111111111111111 are not known yet." },
+            { "isWarning": false, "text": "Each object has 1 copy, so a failed disk loses data." },
         ],
     });
     assert_eq!(json, expected);

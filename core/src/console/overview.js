@@ -2,7 +2,7 @@
 
 import { get, getAll } from "./api.js";
 import { bytes, count, duration, givenBytes, millis, number, shortId } from "./format.js";
-import { badge, h, link, meter, section } from "./ui.js";
+import { badge, h, link, meter, section, table } from "./ui.js";
 
 async function load(options) {
   const [health, status, space] = await Promise.all([
@@ -15,8 +15,10 @@ async function load(options) {
     if (node.rttMillis !== null) node.rttMillis = node.rttMillis < 10 ? Math.round(node.rttMillis) : Math.round(node.rttMillis / 5) * 5;
     node.lastSeenSecsAgo = node.lastSeenSecsAgo === null ? null : duration(node.lastSeenSecsAgo);
   }
+  const lines = status.lines.map(({ from, to, rttMillis, bytesPerSecond }) =>
+    [from, to, millis(Number(rttMillis.toPrecision(1))), bytesPerSecond === null ? "not measured yet" : `${Number((bytesPerSecond / 125000).toPrecision(2))} Mbit/s`]);
   const { layoutVersion, nodes, advice, node } = status;
-  return { health, space, layoutVersion, nodes, advice, node };
+  return { health, space, layoutVersion, nodes, advice, node, lines };
 }
 
 const usage = async (options) => {
@@ -46,10 +48,11 @@ function nodeCard(node, own) {
       h("dt", {}, "ID"), h("dd", {}, h("code", {}, shortId(node.id))),
       h("dt", {}, "Address"), h("dd", {}, node.addr ?? "–"),
       h("dt", {}, "Capacity"), h("dd", {}, role ? (role.capacity === null ? "gateway" : givenBytes(role.capacity)) : "no role"),
+      node.lagBytes > 0 && [h("dt", {}, "Behind"), h("dd", {}, bytes(node.lagBytes), node.catchUpSecs ? `, about ${duration(node.catchUpSecs)}` : "")],
       h("dt", {}, "Version"), h("dd", {}, node.commit ? `${node.garageVersion} (${node.commit})` : node.garageVersion ?? "–")));
 }
 
-function view({ health, space, layoutVersion, nodes, advice, node }) {
+function view({ health, space, layoutVersion, nodes, advice, node, lines }) {
   const zones = Map.groupBy(nodes, ({ role }) => role?.zone ?? null);
   const names = [...zones.keys()].sort((a, b) => (a === null) - (b === null) || (a > b ? 1 : -1));
   const isCounted = health.storageNodesUp === health.storageNodes;
@@ -66,6 +69,8 @@ function view({ health, space, layoutVersion, nodes, advice, node }) {
       h("div", {}, h("dt", {}, "Missing copies"), h("dd", {}, missing))),
     h("div", { class: "zones" }, names.map((zone) => section(zone === null ? "Without a role" : `Zone ${zone}`,
       h("div", { class: "cards" }, zones.get(zone).map((each) => nodeCard(each, node)))))),
+    lines.length > 0 && section("Lines between zones",
+      table(["From", "To", "Round trip", "Rate"].map((label, at) => ({ label, cell: (line) => line[at] })), lines)),
   ];
 }
 

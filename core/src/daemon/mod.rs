@@ -3,6 +3,7 @@
 pub mod args;
 pub mod bounds;
 pub mod buffers;
+pub mod cache_index;
 pub mod chunker;
 pub mod config;
 pub mod identity;

@@ -11,7 +11,7 @@ use std::{sync::OnceLock, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use self::sources::{Sources, Unavailable};
-use super::{Verdict, commit_local, damaged, is_needed, pace::Slice, remove, scan_local};
+use super::{Verdict, blocks, commit_local, damaged, is_needed, pace::Slice, remove, scan_local};
 use crate::{
     block::{
         Payload,
@@ -19,13 +19,18 @@ use crate::{
         encoding,
     },
     effect::PeerError,
-    flow::Window,
+    flow::{Either, Window, either},
     id::{Hash, Position},
-    node::pace::Work,
+    node::{control::Command, pace::Work},
     quorum,
     store::{Batch, Guard, Op, Outcome, Read, Table, is_damaged},
-    table::{self, block::BlockErrorRow, key, queue::QueueItem},
-    task::Cx,
+    table::{
+        self,
+        block::{BlockErrorRow, FetchRow},
+        key,
+        queue::QueueItem,
+    },
+    task::{Cx, Reason},
     time::Timestamp,
     view::View,
 };
@@ -38,6 +43,15 @@ pub(super) const RETRY_MAX: Duration = Duration::from_secs(3600);
 
 /// Blocks between two rests, and between two commits of the progress.
 const PAGE: usize = 64;
+
+const REPORT_GAP: Duration = Duration::from_secs(1);
+
+/// The wait after a holder had too much to send.
+const BUSY_WAIT: Duration = Duration::from_secs(5);
+
+/// Blocks in flight for each holder behind a slow line, and for all of them.
+const WINDOW_PER_LINE: usize = 2;
+const WINDOW_OF_LINES: usize = 8;
 
 /// The key of the [`FetchedRow`] in [`Table::Meta`].
 pub(super) const KEY: &[u8] = b"fetched";
@@ -87,7 +101,9 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
             if progress.checked == 0 {
                 progress.since = cx.now().wall;
             }
-            let worked = side_by_side(cx, view, slice, page.rows, &run, &mut progress).await;
+            let work = side_by_side(cx, view, slice, page.rows, &run, &mut progress);
+            let (Either::Left(worked) | Either::Right(worked)) =
+                either(work, report_counts(cx, view)).await;
             save(cx, view, &progress).await?;
             worked?;
         }
@@ -101,6 +117,15 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     end()?;
     end_of_queue(cx, view, progress).await?;
     Ok(Verdict::Done)
+}
+
+/// Keeps the status current during a long page. Ends only with an error.
+async fn report_counts(cx: Cx, view: &View) -> Result<(), PeerError> {
+    loop {
+        cx.sleep(REPORT_GAP, Reason("counting the missing blocks")).await;
+        let missing = blocks::resync(cx, view).await?;
+        cx.control(Command::Missing(missing)).await.expect("a count is never refused");
+    }
 }
 
 /// Once the queue is empty, logs the counts and resets them.
@@ -178,9 +203,12 @@ async fn side_by_side(
     run: &Run,
     progress: &mut FetchedRow,
 ) -> Result<(), PeerError> {
-    let mut window = Window::new(slice.window());
+    let lines = view.peers.values().filter(|peer| peer.slow.incoming.is_some()).count();
+    let for_lines =
+        if slice.window() > 1 { (lines * WINDOW_PER_LINE).min(WINDOW_OF_LINES) } else { 0 };
+    let mut window = Window::new(slice.window().max(for_lines));
     let mut count = |looked: Looked| {
-        progress.checked += 1;
+        progress.checked += u64::from(!matches!(looked, Looked::Postponed));
         if let Looked::Fetched { len } = looked {
             progress.fetched += 1;
             progress.bytes += u64::from(len);
@@ -188,14 +216,14 @@ async fn side_by_side(
     };
     for (row_key, value) in rows {
         if window.is_full() {
-            count(window.next().await.expect("a full window is not empty")?);
+            count(window.next_ready().await.expect("a full window is not empty")?);
         }
         if slice.is_over(cx) {
             break;
         }
         window.push(one(cx, view, row_key, value, run));
     }
-    while let Some(looked) = window.next().await {
+    while let Some(looked) = window.next_ready().await {
         count(looked?);
     }
     Ok(())
@@ -213,7 +241,7 @@ enum Looked {
     Failed { reason: String },
     /// A node provided it, but no data directory could store it.
     Unstored { reason: String },
-    /// It stays in the queue, because of [`Run::obstacle`].
+    /// It stays in the queue, because of [`Run::obstacle`] or a busy holder.
     Postponed,
 }
 
@@ -295,8 +323,14 @@ async fn look(
     if run.obstacle.get().is_some() {
         return Ok(Looked::Postponed);
     }
-    let payload = match run.sources.load_block(cx, view, block).await {
+    // A damaged row only loses this hint.
+    let writer = table::decode::<FetchRow>(Table::Fetch, value).ok().and_then(|row| row.writer);
+    let payload = match run.sources.load_block(cx, view, block, writer).await {
         Ok(payload) => payload,
+        Err(Unavailable::Busy) => {
+            cx.sleep(BUSY_WAIT, Reason("the holders are busy")).await;
+            return Ok(Looked::Postponed);
+        }
         Err(Unavailable::CutOff) => return Ok(run.postpone_rest(PeerError::Unreachable)),
         Err(Unavailable::Nowhere(reason)) => return Ok(Looked::Failed { reason }),
     };

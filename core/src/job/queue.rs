@@ -366,7 +366,9 @@ async fn one(cx: Cx, view: &View, row_key: Vec<u8>, mut job: QueueItem) -> Resul
         }
         QueueItem::Collect { .. } => panic!("tombstones are collected by the page"),
         QueueItem::Reap { .. } => panic!("blocks are reaped by the page"),
-        QueueItem::Fetch { .. } => panic!("blocks to be fetched are in a table of their own"),
+        QueueItem::Fetch { .. } | QueueItem::Follow { .. } => {
+            panic!("blocks to be fetched are in a table of their own")
+        }
     };
     match done {
         Ok(()) => {
@@ -431,6 +433,7 @@ fn upload_of(job: &QueueItem) -> Option<VersionId> {
         | QueueItem::Promote { .. }
         | QueueItem::Collect { .. }
         | QueueItem::Reap { .. }
-        | QueueItem::Fetch { .. } => None,
+        | QueueItem::Fetch { .. }
+        | QueueItem::Follow { .. } => None,
     }
 }

@@ -7,11 +7,11 @@ use super::scrub;
 use crate::{
     effect::PeerError,
     node::control::{Command, Refusal},
-    quorum, span, spelling,
+    quorum, rate, span, spelling,
     store::{Batch, Guard, Op, Outcome, Snapshot, StoreError, Table},
     table,
     task::Cx,
-    view::{Pace, Tuning, View},
+    view::{Hours, Pace, Tuning, View},
 };
 
 /// The key of the row in [`Table::Meta`] with all changed settings, as they were entered: name → value.
@@ -20,6 +20,12 @@ const KEY: &[u8] = b"variables";
 type Row = BTreeMap<String, String>;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
+
+const UNLIMITED: &str = "unlimited";
+const NEVER: &str = "never";
+
+/// 100 kbit/s: about a gigabyte a day.
+const RATE_MIN: u64 = 12_500;
 
 /// A setting, or a value that can only be read. Names are those of Garage, where it has the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,16 +42,22 @@ pub enum Variable {
     SnapshotHold,
     /// The maximum share of orphaned blocks, in percent. If there are more, none is deleted.
     OrphansMax,
+    /// The limit of what this node sends for the heals and moves of others.
+    BackgroundRate,
+    /// When that limit is lifted.
+    BackgroundHours,
 }
 
 impl Variable {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Pace,
         Self::ScrubInterval,
         Self::ScrubCorruptions,
         Self::SnapshotsKept,
         Self::SnapshotHold,
         Self::OrphansMax,
+        Self::BackgroundRate,
+        Self::BackgroundHours,
     ];
 
     pub fn name(self) -> &'static str {
@@ -56,6 +68,8 @@ impl Variable {
             Self::SnapshotsKept => "metadata-snapshots-kept",
             Self::SnapshotHold => "metadata-snapshot-hold",
             Self::OrphansMax => "orphans-max-percent",
+            Self::BackgroundRate => "background-rate",
+            Self::BackgroundHours => "background-hours",
         }
     }
 
@@ -70,8 +84,15 @@ impl Variable {
     }
 
     pub async fn get(self, cx: Cx, view: &View) -> Result<String, PeerError> {
-        let Tuning { pace, scrub_interval, snapshots_kept, snapshot_hold, orphans_max } =
-            view.config.tuning;
+        let Tuning {
+            pace,
+            scrub_interval,
+            snapshots_kept,
+            snapshot_hold,
+            orphans_max,
+            background_rate,
+            background_hours,
+        } = view.config.tuning;
         Ok(match self {
             Self::Pace => pace.name().to_owned(),
             Self::ScrubInterval => span::show(scrub_interval),
@@ -79,6 +100,12 @@ impl Variable {
             Self::SnapshotsKept => snapshots_kept.to_string(),
             Self::SnapshotHold => span::show(snapshot_hold),
             Self::OrphansMax => orphans_max.to_string(),
+            Self::BackgroundRate => {
+                background_rate.map_or_else(|| UNLIMITED.to_owned(), rate::show_exactly)
+            }
+            Self::BackgroundHours => {
+                background_hours.map_or_else(|| NEVER.to_owned(), |hours| hours.to_string())
+            }
         })
     }
 
@@ -111,6 +138,26 @@ impl Variable {
                 let percent = value.parse().ok().filter(|percent| *percent <= 100);
                 tuning.orphans_max =
                     percent.ok_or_else(|| format!("{name} must be a number from 0 to 100"))?;
+            }
+            Self::BackgroundRate if value == UNLIMITED => tuning.background_rate = None,
+            Self::BackgroundRate => {
+                let rate = rate::parse(value).filter(|rate| *rate >= RATE_MIN);
+                let least = rate::show_exactly(RATE_MIN);
+                let wrong = || {
+                    format!(
+                        "{name} must be {UNLIMITED}, or a rate of at least {least}, such as 5Mbit"
+                    )
+                };
+                tuning.background_rate = Some(rate.ok_or_else(wrong)?);
+            }
+            Self::BackgroundHours if value == NEVER => tuning.background_hours = None,
+            Self::BackgroundHours => {
+                let wrong = || {
+                    format!(
+                        "{name} must be {NEVER}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
+                    )
+                };
+                tuning.background_hours = Some(Hours::parse(value).ok_or_else(wrong)?);
             }
         }
         Ok(())
@@ -219,6 +266,9 @@ mod tests {
             (Variable::ScrubInterval, "5min", "from 1d to 366d"),
             (Variable::ScrubInterval, "soon", "such as 30d"),
             (Variable::SnapshotsKept, "-1", "0 to 1000"),
+            (Variable::BackgroundRate, "5", "such as 5Mbit"),
+            (Variable::BackgroundRate, "0Mbit", "at least 100kbit"),
+            (Variable::BackgroundHours, "night", "which is in UTC"),
             (Variable::ScrubCorruptions, "0", "read-only"),
         ] {
             let before = Tuning::default();

@@ -43,6 +43,10 @@ use crate::{
 /// wait for their sync. Only [distant](super::in_flight) nodes need more.
 const WINDOW: usize = 3;
 
+/// The same behind a slow uplink, where the [turns](quorum::take_turn) decide. An upload that waited for its window would
+/// miss its turn.
+const WINDOW_SLOW: usize = 6;
+
 /// A completely received and verified body. Not visible yet; see [`finish`].
 #[derive(Clone, Debug)]
 pub struct Ingested {
@@ -269,17 +273,20 @@ impl<'a> Blocks<'a> {
         }
     }
 
-    async fn push(&mut self, block: Payload) -> Result<(), PeerError> {
+    async fn push(&mut self, block: Payload) -> Result<(), S3Error> {
         let sole = quorum::is_sole_copy(self.view);
         let mut rows = vec![list_row(self.position, self.data, self.offset, &block)];
         if self.offset == 0 || !sole {
             rows.insert(0, intent_row(self.position, self.data, self.intent.clone()));
         }
+        let turn = self.window.during(quorum::take_turn(self.cx, self.view, &block)).await?;
+        let least = if turn.is_some() { WINDOW_SLOW } else { WINDOW };
+        self.window.resize(self.window.max().max(least));
         while self.offset > 0 && ((!self.begun && sole) || self.window.is_full()) {
             let (trip, stored) =
                 self.window.next().await.expect("the first is under way, or all places are taken");
             stored?;
-            trip.adapt(self.cx, self.view, &mut self.window, WINDOW);
+            trip.adapt(self.cx, self.view, &mut self.window, least);
             self.begun = true;
         }
         let reference = ref_row(self.position, self.data, &block);
@@ -287,7 +294,14 @@ impl<'a> Blocks<'a> {
         self.block_max = self.block_max.max(block.len());
         let trip = Trip::begin(self.cx, quorum::store_distance(self.view, block.hash()));
         let stored = store(self.cx, self.view, (self.position, self.data), block, rows, reference);
-        self.window.push(Box::pin(async move { (trip, stored.await) }));
+        let cx = self.cx;
+        self.window.push(Box::pin(async move {
+            let stored = stored.await;
+            if let Some(turn) = turn {
+                quorum::end_turn(cx, turn).await;
+            }
+            (trip, stored)
+        }));
         Ok(())
     }
 

@@ -28,6 +28,9 @@ use crate::{
 /// need more.
 const WINDOW: usize = 2;
 
+/// The same behind slow lines: enough to keep the uplinks of several holders busy.
+const WINDOW_SLOW: usize = 5;
+
 /// The maximum age of a response's view. Most responses end earlier, and never cost the node's machine a renewal.
 const VIEW_AGE: Duration = Duration::from_secs(1);
 
@@ -277,6 +280,7 @@ impl Egress {
         let Self { first, mut rest, public, opener } = self;
         let opener = opener.as_ref();
         let mut window = Window::new(WINDOW);
+        let mut least = WINDOW;
         let mut guide = Guide { cx, view: Arc::clone(view), since: cx.now().mono, renewed: false };
         let mut ready = first;
         // The next piece, which has no memory yet.
@@ -302,13 +306,17 @@ impl Egress {
                     break;
                 }
                 next = None;
+                if quorum::is_behind_slow_lines(&view, piece.block) {
+                    least = WINDOW_SLOW;
+                    window.resize(window.max().max(least));
+                }
                 let trip = Trip::begin(cx, quorum::load_distance(&view, piece.block));
                 window.push(async move { (trip, load(cx, &view, piece, opener).await) });
             }
             window.during(guide.wait_for(cx.send(ready))).await?;
             ready = match (window.next().await, next) {
                 (Some((trip, bytes)), _) => {
-                    trip.adapt(cx, &guide.view, &mut window, WINDOW);
+                    trip.adapt(cx, &guide.view, &mut window, least);
                     bytes?
                 }
                 (None, Some(piece)) => {
@@ -345,7 +353,9 @@ struct Guide {
 
 impl Guide {
     async fn renew(&mut self) {
-        self.view = self.cx.renew().await;
+        let view = self.cx.renew().await;
+        self.view =
+            if self.view.is_for_stale_reads() { Arc::new(view.for_stale_reads()) } else { view };
         (self.since, self.renewed) = (self.cx.now().mono, true);
     }
 
@@ -374,7 +384,7 @@ pub(super) async fn load(
     piece: Piece,
     opener: Option<&Opener>,
 ) -> Result<Bytes, PeerError> {
-    let bytes = match quorum::load_block(cx, view, piece.block).await {
+    let bytes = match quorum::load_block(cx, view, piece.block, piece.len).await {
         Ok(block) => cut(&block, piece).map(|bytes| Opener::piece(opener, &piece, bytes)),
         Err(error) => Err(error),
     };

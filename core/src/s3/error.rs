@@ -324,6 +324,13 @@ impl From<PeerError> for S3Error {
     }
 }
 
+impl From<crate::quorum::UplinkFull> for S3Error {
+    fn from(_: crate::quorum::UplinkFull) -> Self {
+        let message = "The uplink of this node is too slow for so many uploads at once. Send fewer at a time.";
+        Self::new(Code::SlowDown, message)
+    }
+}
+
 impl From<StoreError> for S3Error {
     fn from(error: StoreError) -> Self {
         let cause = error.to_string();

@@ -8,7 +8,11 @@ use crate::{
     admin,
     block::{Payload, encoding},
     effect::PeerError,
-    id::NodeId,
+    id::{Hash, NodeId},
+    node::{
+        control::{Command, Report},
+        uplink::Admission,
+    },
     quorum,
     rpc::{BlockHead, Reply, Request, Slot, decode_request, encode_reply},
     seed::Seed,
@@ -16,7 +20,7 @@ use crate::{
         Answer, Batch, Op, Outcome, Read, Table,
         digest::{Findings, Question},
     },
-    task::{Cx, Task},
+    task::{Cx, Reason, Task},
     view::View,
     wire::Message,
 };
@@ -118,21 +122,48 @@ async fn answer(
             let ops = if view.recovering { then.ops.clone() } else { Vec::new() };
             Reply::Outcome(vouched(view, cx.store_block(at, block, arrived(cx, then)).await?, &ops))
         }
-        Request::LoadBlock { hash, .. } => {
-            let loaded = cx.load_block(at, hash).await;
-            if let Err(PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_)) = loaded {
-                // The peer expects the block here, so its loss needs a repair.
-                quorum::queue_block_repair(cx, view, hash).await;
-            }
-            let (head, bytes) = BlockHead::of(&loaded?);
+        Request::LoadBlock { hash, is_new, request } => {
+            let is_limited =
+                request.is_none() && !is_new && view.config.tuning.background_rate.is_some();
+            let block = if is_limited {
+                load_within_limit(cx, view, hash).await?
+            } else {
+                load_block(cx, view, hash).await?
+            };
+            let (head, bytes) = BlockHead::of(&block);
             return Ok((Reply::Block(head), bytes));
         }
         Request::Holds { blocks, .. } => Reply::Held(cx.holds(at, blocks).await?),
         Request::Admin(call) => Reply::Admin(Box::pin(admin::answer_peer(cx, view, &call)).await),
         // The node's machine answers these without a task.
-        Request::Gossip(_) => return Err(PeerError::Malformed),
+        Request::Gossip(_) | Request::Meet(_) => return Err(PeerError::Malformed),
     };
     Ok((reply, Bytes::new()))
+}
+
+async fn load_block(cx: Cx, view: &View, hash: Hash) -> Result<Payload, PeerError> {
+    let loaded = cx.load_block(view.node, hash).await;
+    if let Err(PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_)) = loaded {
+        // The peer expects the block here, so its loss needs a repair.
+        quorum::queue_block_repair(cx, view, hash).await;
+    }
+    loaded
+}
+
+/// Loads a block for a peer's background job, once `background-rate` allows that.
+async fn load_within_limit(cx: Cx, view: &View, hash: Hash) -> Result<Payload, PeerError> {
+    let block = load_block(cx, view, hash).await?;
+    match cx.control(Command::AdmitBackground(block.stored().1.len() as u64)).await {
+        Ok(Report::Admission(Admission::Now)) => Ok(block),
+        Ok(Report::Admission(Admission::After(wait))) => {
+            // Requests of clients need its memory meanwhile.
+            drop(block);
+            cx.sleep(wait, Reason("the limit of background traffic")).await;
+            load_block(cx, view, hash).await
+        }
+        Ok(Report::Admission(Admission::Refused)) => Err(PeerError::Busy),
+        other => panic!("asked when to send a block, the node answered {other:?}"),
+    }
 }
 
 /// The table whose rows another replica requests because they differ.

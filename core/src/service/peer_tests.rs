@@ -28,7 +28,7 @@ fn batch() -> Batch {
 #[test]
 fn what_is_logged_names_the_client_s_request() {
     for request in [None, Some(RequestId([0xab; 8]))] {
-        let load = Request::LoadBlock { hash: HASH, request };
+        let load = Request::LoadBlock { hash: HASH, is_new: false, request };
         let message = encode_request(&load, Bytes::new());
         let (mut task, _slot) = serve(Arc::new(view()), HERE, message, Seed::new([0; 32]));
         task.start(Now::default());

@@ -73,6 +73,8 @@ type Meanwhile = Box<dyn FnOnce(&mut Cluster)>;
 pub struct Traffic {
     /// Bytes of blocks, by giver and taker.
     pub blocks: BTreeMap<(usize, usize), u64>,
+    /// Blocks that writers have sent.
+    pub stored: usize,
     /// Questions about differences between rows, and the rows and hashes in the answers.
     pub asked: usize,
     pub rows: usize,
@@ -90,6 +92,7 @@ impl Traffic {
             self.pages += 1;
             self.entries += page.entries.len();
         }
+        self.stored += usize::from(call.what.starts_with("StoreBlock"));
         if let Completion::Loaded(Ok(block)) = answer {
             *self.blocks.entry((call.to, call.from)).or_default() += u64::from(block.len());
         }
@@ -188,7 +191,13 @@ impl Cluster {
             let near = |other: NodeId| (u64::from(other != me), other);
             let others = (0..count).filter(|other| *other != index);
             let clock = Some(PeerClock::new(self.now.wall, self.now.mono));
-            let peer = Peer { up: true, rtt: Some(RTT), clock, boot: 0 };
+            let peer = Peer {
+                up: true,
+                rtt: Some(RTT),
+                clock,
+                boot: 0,
+                slow: crate::view::SlowRates::default(),
+            };
             let ring = Ring::new(active, read, &retired, self.mode, &near);
             // Who holds nothing yet has not fetched anything.
             let stores = self.layouts[&read].storage.contains(&me);

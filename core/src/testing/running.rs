@@ -303,6 +303,11 @@ impl Host {
             Command::Rest(ask) => {
                 Report::Rest(self.pacer.rest(now, self.view.config.tuning.pace, 0, ask))
             }
+            Command::TakeTurn(_) | Command::AdmitBackground(_) => {
+                Report::Admission(crate::node::uplink::Admission::Now)
+            }
+            Command::Rates(_) => Report::Rates(crate::wire::Rates::default()),
+            Command::EndTurn(_) | Command::Missing(_) => Report::Done,
             other => panic!("neither a request of S3 nor a job asks for this: {other:?}"),
         }
     }

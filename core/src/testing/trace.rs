@@ -90,6 +90,7 @@ fn change(op: &Op) -> String {
             QueueItem::Promote { .. } => "queue Promote".to_owned(),
             QueueItem::Collect { .. } => "queue Collect".to_owned(),
             QueueItem::Reap { .. } => "queue Reap".to_owned(),
+            QueueItem::Follow { .. } => "queue Follow".to_owned(),
             QueueItem::Fetch { .. } => "queue Fetch".to_owned(),
         },
         Op::Reap { .. } => "reap".to_owned(),

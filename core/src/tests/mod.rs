@@ -20,6 +20,7 @@ mod proposals;
 mod repair;
 mod reshard;
 mod round_trips;
+mod slow_lines;
 mod strangers;
 mod superseded;
 mod tagging;

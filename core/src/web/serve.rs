@@ -16,19 +16,35 @@ use crate::{
         serve::{deliver, log_error},
     },
     task::Cx,
-    view::View,
+    view::{Consistency, View},
     visit::Visit,
 };
 
 /// The methods of websites.
 const METHODS: &str = "GET, HEAD, OPTIONS";
 
+/// Marks a response that was made without a quorum.
+const STALE: &str = "x-mews-stale";
+
 /// Every path through it responds exactly once.
 pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead) {
     let (visit, method) = begin(cx, &head);
-    let answered = Box::pin(answer(cx, &view, head, &visit)).await;
-    let response = answered.unwrap_or_else(|error| refusal(cx, &error, &visit));
+    let may_be_stale =
+        view.config.web.serve_stale && view.config.consistency == Consistency::Consistent;
+    let again = may_be_stale.then(|| head.clone());
+    let mut response = find_response(cx, &view, head, &visit).await;
+    let mut view = view;
+    if let Some(head) = again.filter(|_| response.head.status == Code::ServiceUnavailable.status())
+    {
+        view = Arc::new(view.for_stale_reads());
+        response = find_response(cx, &view, head, &visit).await.header(STALE, "true");
+    }
     finish(cx, &view, visit, method, response).await;
+}
+
+async fn find_response(cx: Cx, view: &Arc<View>, head: RequestHead, visit: &Visit) -> Response {
+    let answered = Box::pin(answer(cx, view, head, visit)).await;
+    answered.unwrap_or_else(|error| refusal(cx, &error, visit))
 }
 
 /// Responds with an error, without reading the request.

@@ -392,8 +392,10 @@ impl Body<'_> {
     /// Queues a job, due at `due` at the earliest. An equal job queued for that time may be running and have read the
     /// state before this change. So this one becomes another row, a millisecond later.
     pub(super) fn enqueue(&mut self, due: Timestamp, job: &QueueItem) -> Result<(), StoreError> {
-        if let QueueItem::Fetch { block } = job {
-            let row = FetchRow { queued: due };
+        if let QueueItem::Fetch { block } | QueueItem::Follow { block, .. } = job {
+            let writer =
+                if let QueueItem::Follow { writer, .. } = job { Some(*writer) } else { None };
+            let row = FetchRow { queued: due, writer };
             return self.writer.put(Table::Fetch, &key::block_count(*block), &table::encode(&row));
         }
         let value = table::encode(job);

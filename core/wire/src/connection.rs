@@ -15,8 +15,9 @@ use super::{
     cipher::{Half, TAG},
     frame::{
         self, FAILED_TOO_LONG, Frame, HEADER, Kind, put_cancel, put_credit, put_failed, put_ping,
-        put_pong,
+        put_pong, put_rate,
     },
+    gauge::{Gauge, Rates},
     incoming::{Cancelled, Served},
     limits::{
         HANDSHAKE_PATIENCE, LENGTH, MESSAGE_MAX, OUTPUT, QUEUE_WINDOWS, RECORD_MAX, STREAMS,
@@ -28,6 +29,7 @@ use super::{
     pulse::Pulse,
     receive::Windows,
     send::Outbox,
+    throttle::Throttle,
 };
 
 /// A connection to one peer: encryption, streams, priorities, credit, keepalive. It uses no socket and no clock.
@@ -58,6 +60,8 @@ struct Session {
     encrypt: Half,
     open: Half,
     pulse: Pulse,
+    gauge: Gauge,
+    throttle: Throttle,
     /// At the dialer, the deadline for the peer's first record. Until then, it is unknown whether the peer accepts the
     /// secret.
     unproven: Option<Instant>,
@@ -139,8 +143,22 @@ impl Connection {
                 let (peer, protocol) = (session.peer, session.version);
                 self.events.push_back(Event::Established { peer, protocol }.into());
             }
+            let mut last_piece = None;
             while !plain.is_empty() {
-                self.handle_frame(now, frame::next(&mut plain)?)?;
+                let frame = frame::next(&mut plain)?;
+                if let Frame::Begin { kind, stream, .. } | Frame::More { kind, stream, .. } = frame
+                {
+                    last_piece = Some((kind, stream));
+                }
+                self.handle_frame(now, frame)?;
+            }
+            let is_more_due = last_piece.is_some_and(|(kind, stream)| match kind {
+                Kind::Request => self.served.is_arriving(stream),
+                // A complete response has ended its request.
+                Kind::Response => self.asked.find_priority(stream).is_some(),
+            });
+            if let Stage::Open(session) = &mut self.stage {
+                session.gauge.note_record(now.mono, LENGTH + len, is_more_due);
             }
             input.advance(LENGTH + len);
         }
@@ -158,8 +176,9 @@ impl Connection {
             self.events.push_back(Event::Established { peer, protocol: version }.into());
         }
         let unproven = self.dialer.then_some(deadline);
-        self.stage =
-            Stage::Open(Box::new(Session { peer, version, encrypt, open, pulse, unproven }));
+        let (gauge, throttle) = (Gauge::default(), Throttle::new(now.mono));
+        let session = Session { peer, version, encrypt, open, pulse, gauge, throttle, unproven };
+        self.stage = Stage::Open(Box::new(session));
     }
 
     fn handle_frame(&mut self, now: Now, frame: Frame<'_>) -> Result<(), WireError> {
@@ -192,7 +211,13 @@ impl Connection {
                 None
             }
             Frame::Pong { token } => {
-                session.pulse.pong(now, token);
+                if let Some(rtt) = session.pulse.pong(now, token) {
+                    session.throttle.end_round(now.mono, rtt);
+                }
+                None
+            }
+            Frame::Rate { bytes_per_second } => {
+                session.gauge.note_report(now.mono, bytes_per_second);
                 None
             }
             Frame::Unknown => None,
@@ -216,6 +241,7 @@ impl Connection {
             | Frame::Credit { .. }
             | Frame::Ping { .. }
             | Frame::Pong { .. }
+            | Frame::Rate { .. }
             | Frame::Unknown => None,
         }
     }
@@ -271,10 +297,15 @@ impl Connection {
         if room < HEADER + 6 {
             return false;
         }
+        if session.throttle.needs_round() {
+            session.pulse.want_ping();
+        }
         if let Some(token) = session.pulse.take_pong() {
             put_pong(out, token);
         } else if let Some(token) = session.pulse.take_ping(now) {
             put_ping(out, token);
+        } else if let Some(rate) = session.gauge.take_report() {
+            put_rate(out, rate);
         } else if let Some(note) = self.notes.pop_front() {
             match note {
                 Note::Cancel(stream) => put_cancel(out, stream),
@@ -285,7 +316,10 @@ impl Connection {
             }
         } else if let Some((kind, priority, bytes)) = self.windows.credit() {
             put_credit(out, kind, priority, bytes);
-        } else if let Some(written) = self.outbox.write(out, room, plain == 0) {
+        } else if let Some(written) =
+            self.outbox.write(out, room, plain == 0, session.throttle.is_open())
+        {
+            session.throttle.note_sent(written.throttled);
             self.asked.note_sent(now, written.priority);
             if let Some(number) = written.began {
                 self.asked.began(written.stream, number);
@@ -470,6 +504,10 @@ impl Connection {
     /// The smoothed round-trip time, once measured.
     pub fn rtt(&self) -> Option<Duration> {
         self.session().and_then(|session| session.pulse.rtt())
+    }
+
+    pub fn rates(&self) -> Rates {
+        self.session().map(|session| session.gauge.rates).unwrap_or_default()
     }
 
     /// The peer's id, once it is authenticated.

@@ -45,6 +45,7 @@ const FAILED: u8 = 6;
 const CREDIT: u8 = 7;
 const PING: u8 = 8;
 const PONG: u8 = 9;
+const RATE: u8 = 10;
 
 /// A decoded frame; `data` borrows from the record.
 #[derive(Debug, PartialEq, Eq)]
@@ -63,6 +64,8 @@ pub(super) enum Frame<'a> {
     Ping { token: u64 },
     /// The response to a ping.
     Pong { token: u64 },
+    /// The bytes per second at which the sender of this frame receives.
+    Rate { bytes_per_second: u64 },
     /// A frame of a later release.
     Unknown,
 }
@@ -98,6 +101,7 @@ pub(super) fn next<'a>(record: &mut &'a [u8]) -> Result<Frame<'a>, WireError> {
         }
         PING => Frame::Ping { token: stream },
         PONG => Frame::Pong { token: stream },
+        RATE => Frame::Rate { bytes_per_second: stream },
         REQUEST | RESPONSE | FAILED | CREDIT => return Err(CUT),
         _ => Frame::Unknown,
     };
@@ -160,6 +164,10 @@ pub(super) fn put_ping(out: &mut BytesMut, token: u64) {
 
 pub(super) fn put_pong(out: &mut BytesMut, token: u64) {
     header(out, PONG, 0, token);
+}
+
+pub(super) fn put_rate(out: &mut BytesMut, bytes_per_second: u64) {
+    header(out, RATE, 0, bytes_per_second);
 }
 
 /// The limits that each end announces in the handshake: how much may be on its way to it. Receivers ignore additional

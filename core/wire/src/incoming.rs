@@ -80,6 +80,11 @@ impl Served {
         self.open.get(&stream).map(|serve| serve.priority)
     }
 
+    /// Whether a request has begun, and more of it is due.
+    pub fn is_arriving(&self, stream: u64) -> bool {
+        self.open.get(&stream).is_some_and(|serve| matches!(serve.phase, Phase::Arriving(_)))
+    }
+
     /// Handles a later frame of a request.
     pub fn more(&mut self, stream: u64, data: &[u8]) -> Result<(), WireError> {
         const STRAY: WireError = WireError::Protocol("bytes for a request that is not arriving");

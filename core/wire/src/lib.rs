@@ -23,6 +23,7 @@ mod error;
 mod frame;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
+mod gauge;
 mod incoming;
 pub mod limits;
 mod noise;
@@ -35,6 +36,7 @@ mod receive;
 mod send;
 #[cfg(test)]
 mod tests;
+mod throttle;
 
 use std::fmt;
 
@@ -42,7 +44,12 @@ use bytes::Bytes;
 use curve25519_dalek::MontgomeryPoint;
 
 pub use self::{
-    connection::Connection, error::WireError, noise::Cipher, patience::Patience, preamble::VERSIONS,
+    connection::Connection,
+    error::WireError,
+    gauge::{Rate, Rates},
+    noise::Cipher,
+    patience::Patience,
+    preamble::{PREAMBLE, VERSIONS},
 };
 use mews_base::{error::PeerError, id::NodeId};
 

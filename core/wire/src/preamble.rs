@@ -12,7 +12,8 @@ use super::{WireError, noise::Cipher};
 /// [level](Level::of_protocol) of the peer.
 pub const VERSIONS: (u8, u8) = (Level::OLDEST_PEER.protocol(), Level::CURRENT.protocol());
 
-pub(super) const PREAMBLE: usize = 8;
+/// The length of a preamble.
+pub const PREAMBLE: usize = 8;
 const MAGIC: &[u8; 4] = b"MEWS";
 const CHACHA: u8 = 1;
 const AES: u8 = 2;

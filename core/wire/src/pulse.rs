@@ -17,6 +17,8 @@ pub(super) struct Pulse {
     left: Option<Instant>,
     /// Whether that ping is still to be sent.
     due: bool,
+    /// Whether its round trip counts for the smoothed one. Extra pings see the queues that they are to measure.
+    is_regular: bool,
     /// Since when data from the peer is due.
     listening: Option<Instant>,
     /// The token of the peer's last ping, if unanswered.
@@ -32,6 +34,7 @@ impl Pulse {
             token: 1,
             left: None,
             due: true,
+            is_regular: true,
             listening: Some(now.mono),
             owed: None,
             rtt: None,
@@ -51,12 +54,18 @@ impl Pulse {
         if now.mono >= self.next_ping {
             self.next_ping = now.mono.after(PING_EVERY);
             self.listening.get_or_insert(now.mono);
-            if !self.due && self.left.is_none() {
-                self.token += 1;
-                self.due = true;
-            }
+            self.is_regular = true;
+            self.want_ping();
         }
         Ok(())
+    }
+
+    /// Creates a ping, unless one is under way.
+    pub fn want_ping(&mut self) {
+        if !self.due && self.left.is_none() {
+            self.token += 1;
+            self.due = true;
+        }
     }
 
     pub fn poll_timeout(&self) -> (Instant, Reason) {
@@ -86,15 +95,14 @@ impl Pulse {
         self.owed.take()
     }
 
-    /// Handles a pong. One that matches no ping is ignored.
-    pub fn pong(&mut self, now: Now, token: u64) {
-        if token != self.token {
-            return;
+    /// Handles a pong, and returns its round trip. One that matches no ping is ignored.
+    pub fn pong(&mut self, now: Now, token: u64) -> Option<Duration> {
+        let sample = now.mono.since(self.left.take_if(|_| token == self.token)?);
+        if std::mem::take(&mut self.is_regular) {
+            // RFC 6298 §2: a new sample has a weight of one eighth.
+            self.rtt = Some(self.rtt.map_or(sample, |rtt| rtt - rtt / 8 + sample / 8));
         }
-        let Some(left) = self.left.take() else { return };
-        let sample = now.mono.since(left);
-        // RFC 6298 §2: a new sample has a weight of one eighth.
-        self.rtt = Some(self.rtt.map_or(sample, |rtt| rtt - rtt / 8 + sample / 8));
+        Some(sample)
     }
 
     pub fn rtt(&self) -> Option<Duration> {

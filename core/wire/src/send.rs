@@ -62,15 +62,17 @@ enum Lane {
 
 impl Lane {
     fn of(priority: Priority, message: &Message) -> Self {
-        // Long background messages wait for all uploads. Pages of rows cannot, because their timeout is fixed.
-        let len =
-            if priority == Priority::Background { message.payload.len() } else { message.len() };
+        // Background blocks wait for all uploads. Pages of rows cannot, because their timeout is fixed.
+        let is_long = match priority {
+            Priority::Background => !message.payload.is_empty(),
+            Priority::Control | Priority::Request | Priority::Bulk => message.len() > SHORT,
+        };
         if message.len() <= SMALL {
             Self::Small
-        } else if len <= SHORT {
-            Self::Short
-        } else {
+        } else if is_long {
             Self::Long
+        } else {
+            Self::Short
         }
     }
 }
@@ -122,6 +124,8 @@ pub(super) struct Written {
     pub began: Option<u64>,
     /// Whether it was the message's last frame.
     pub ended: bool,
+    /// The bytes of a background block in it.
+    pub throttled: usize,
 }
 
 /// All queues of messages to be sent.
@@ -217,13 +221,20 @@ impl Outbox {
     }
 
     /// Appends the most urgent frame that has credit, of at most `room` bytes with its header. `None` if there is none,
-    /// or if it fits better into the next record. `fresh` means that this record is still empty.
-    pub fn write(&mut self, out: &mut BytesMut, room: usize, fresh: bool) -> Option<Written> {
+    /// or if it fits better into the next record. `fresh` means that this record is still empty. Background
+    /// blocks wait unless `is_throttle_open`.
+    pub fn write(
+        &mut self,
+        out: &mut BytesMut,
+        room: usize,
+        fresh: bool,
+        is_throttle_open: bool,
+    ) -> Option<Written> {
         use Priority::{Background, Bulk, Control, Request};
         // Background messages that are not long take turns with uploads, or they would time out behind them.
         let early = self.was_bulk.then_some((Background, false));
         let order = [(Control, true), (Request, true)].into_iter().chain(early);
-        let mut order = order.chain([(Bulk, true), (Background, true)]);
+        let mut order = order.chain([(Bulk, true), (Background, is_throttle_open)]);
         let peer = self.peer.as_ref()?;
         let (priority, (mut message, charged)) = order.find_map(|(priority, may_be_long)| {
             let class = priority as usize;
@@ -263,8 +274,10 @@ impl Outbox {
             self.was_bulk = priority == Bulk;
         }
         let ended = message.left() == 0;
-        let written =
-            Written { kind: message.kind, priority, stream: message.stream, began, ended };
+        let is_throttled = priority == Background && message.lane == Lane::Long;
+        let throttled = if is_throttled { before - message.left() } else { 0 };
+        let (kind, stream) = (message.kind, message.stream);
+        let written = Written { kind, priority, stream, began, ended, throttled };
         if !ended {
             class.put_back(message);
         }

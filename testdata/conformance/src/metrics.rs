@@ -144,8 +144,12 @@ fn every_documented_metric_is_exported(binary: &Path) {
         told.insert(family.unwrap_or_else(|| panic!("{name} is not documented")).name);
         assert!(value.parse::<f64>().is_ok_and(f64::is_finite), "{series} {value}");
     }
-    // This daemon has neither a certificate nor webhooks.
-    told.insert(family::CERTIFICATE_EXPIRY.name);
+    // This daemon has no certificate, webhook or second zone.
+    told.extend([
+        family::CERTIFICATE_EXPIRY.name,
+        family::LINE_ROUND_TRIP.name,
+        family::LINE_RATE.name,
+    ]);
     for Family { name, .. } in family::ALL.iter().filter(|all| !all.labels.contains(&"webhook")) {
         assert!(told.contains(name), "{name} is documented, and not in\n{page}");
     }
@@ -236,8 +240,10 @@ fn named(expression: &str) -> BTreeSet<&str> {
 
 fn dashboard_and_alerts_use_only_exported_metrics(binary: &Path) {
     let page = &page_after_workload(binary);
-    let there: BTreeSet<&str> =
+    let mut there: BTreeSet<&str> =
         samples(page).map(|(series, _)| series.split('{').next().unwrap_or(series)).collect();
+    // It needs a second zone; `cluster::homes` has one.
+    there.insert(family::LINE_ROUND_TRIP.name);
     let dashboard = printed("dashboard");
     let dashboard: Value = serde_json::from_str(&dashboard).expect("a dashboard is JSON");
     let expressions = expressions_of(&dashboard);

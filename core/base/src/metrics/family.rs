@@ -78,6 +78,12 @@ families! {
     PEER_ROUND_TRIP = "mews_peer_round_trip_seconds" Gauge ["id"] "Smoothed round-trip time to a connected node. 0 for the node itself.";
     PEER_CLOCK_SKEW = "mews_peer_clock_skew_seconds" Gauge ["id"] "Clock offset of a connected node. Positive if its clock is ahead of this node.";
     MISSING_BLOCKS = "mews_missing_blocks" Gauge ["id"] "Blocks that a storage node may lack: queued for fetching, or unavailable on all nodes.";
+    LAG_BYTES = "mews_lag_bytes" Gauge ["id"] "Estimate of the bytes that a storage node lacks, also while it is down.";
+    CATCH_UP = "mews_catch_up_seconds" Gauge ["id"] "Estimate of the time in which a connected storage node fetches its missing blocks. 0 without an estimate.";
+    COPIES = "mews_copies" Gauge [] "Copies of each object in the newest layout.";
+    RELAYED_PAIRS = "mews_relayed_pairs" Gauge [] "Pairs of nodes that talk through a relay.";
+    LINE_ROUND_TRIP = "mews_line_round_trip_seconds" Gauge ["from_zone", "to_zone"] "Smoothed round-trip time between two zones.";
+    LINE_RATE = "mews_line_bytes_per_second" Gauge ["from_zone", "to_zone"] "Rate at which blocks have last moved from one zone to another. Absent before any have.";
     LAYOUT_VERSION = "mews_layout_version" Gauge [] "Newest known layout version.";
     LAYOUT_VERSIONS_IN_FORCE = "mews_layout_versions_in_force" Gauge [] "Active layout versions. More than 1 during a layout change.";
     LAYOUT_WAITING = "mews_layout_waiting_nodes" Gauge [] "Nodes that block a layout change.";

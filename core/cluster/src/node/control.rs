@@ -4,8 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use mews_base::{
     id::{ClusterId, NodeId},
+    level::{Item, LevelTooLow},
     time::Now,
 };
+use mews_wire::Rates;
 
 use super::{
     Contact, Node, Watched,
@@ -14,9 +16,10 @@ use super::{
     lookups::Lookup,
     pace::{Ask, Backoff},
     status::Status,
+    uplink::{Admission, Turn},
 };
 use crate::{
-    job::Job,
+    job::{Job, Resync},
     placement::{
         explain::Plan,
         history::{ApplyError, Draft, History, StageError},
@@ -72,6 +75,16 @@ pub enum Command {
     Start(Job),
     /// Return how long a job has to rest now → [`Report::Rest`].
     Rest(Ask),
+    /// Return whether an upload may send its next block over a slow line → [`Report::Admission`].
+    TakeTurn(Turn),
+    /// That block has arrived, or has failed → [`Report::Done`].
+    EndTurn(Turn),
+    /// Return when to send a block of this size for another node's background job → [`Report::Admission`].
+    AdmitBackground(u64),
+    /// Return the latest measurements of the line to a peer → [`Report::Rates`].
+    Rates(NodeId),
+    /// Show this count of the running [`Job::Fetch`] in the status → [`Report::Done`].
+    Missing(Resync),
     /// Return whether to ask the other nodes about an unknown access key, or about a request without a key →
     /// [`Report::Lookup`].
     LookUp(Option<String>),
@@ -102,6 +115,8 @@ pub enum Report {
     /// These nodes are no longer waited for.
     Skipped(Vec<NodeId>),
     Rest(Backoff),
+    Admission(Admission),
+    Rates(Rates),
     Lookup(Lookup),
     Names(Vec<String>),
     /// The request's new view, and the new mark of its calls to other nodes.
@@ -119,7 +134,7 @@ pub enum Refusal {
     Myself,
     /// This node has never heard of that one. The id may be mistyped.
     Unknown(NodeId),
-    /// A node below the level of the cluster is to get a role. The text says what to do.
+    /// A node below the level of the cluster is to get a role, or would not understand the change. The text says what to do.
     BelowLevel(String),
     /// No version in force names that node, so nothing waits for it.
     NoMember(NodeId),
@@ -181,6 +196,19 @@ impl Node {
             Command::Status => return Ok(Report::Status(Box::new(self.status(now)))),
             Command::History => return Ok(Report::History(self.history.samples())),
             Command::Rest(ask) => return Ok(Report::Rest(self.rest(now, ask))),
+            Command::TakeTurn(turn) => {
+                return Ok(Report::Admission(self.uplink.take_turn(now.mono, turn)));
+            }
+            Command::EndTurn(turn) => self.uplink.end_turn(turn),
+            Command::AdmitBackground(bytes) => {
+                let tuning = &self.view.config.tuning;
+                return Ok(Report::Admission(self.uplink.admit_background(now, tuning, bytes)));
+            }
+            Command::Rates(peer) => {
+                let rates = self.membership.peers.get(&peer).map(|peer| peer.rates);
+                return Ok(Report::Rates(rates.unwrap_or_default()));
+            }
+            Command::Missing(missing) => self.record_interim_count(missing),
             Command::LookUp(key) => {
                 let key = key.as_deref().map(str::as_bytes);
                 return Ok(Report::Lookup(self.lookups.begin(now.mono, key)));
@@ -208,8 +236,14 @@ impl Node {
                         self.is_known(*node)?;
                     }
                 }
+                if parameters
+                    .as_ref()
+                    .is_some_and(|change| matches!(change.primary_zone, Some(Some(_))))
+                {
+                    self.check_primary_zone_level()?;
+                }
                 let first = self.first_parameters();
-                let old = first.unwrap_or_else(|| self.history().proposed().1);
+                let old = first.clone().unwrap_or_else(|| self.history().proposed().1);
                 let parameters = parameters.map(|change| change.upon(old)).or(first);
                 self.change_layout(now, |history| {
                     roles
@@ -273,6 +307,29 @@ impl Node {
         match self.membership.explain_refusal(node) {
             Some(reason) if self.history().role(node).is_none() => Err(Refusal::BelowLevel(reason)),
             Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Nodes of release 0.2.0 would drop the primary zone from the layouts.
+    fn check_primary_zone_level(&self) -> Result<(), Refusal> {
+        let item = Item::Field { of: "Parameters", name: "p" };
+        if self.history().version() > 0 {
+            return self
+                .view
+                .check_level(item)
+                .map_err(|error| Refusal::BelowLevel(error.to_string()));
+        }
+        // A cluster has no level before its first layout.
+        let mut peers = self.membership.peers.iter();
+        match peers.find(|(_, peer)| peer.level.is_some_and(|level| level < item.level())) {
+            Some((id, _)) => {
+                let error = LevelTooLow {
+                    needed: item.level(),
+                    obstacle: format!("upgrade node {id} first"),
+                };
+                Err(Refusal::BelowLevel(error.to_string()))
+            }
+            None => Ok(()),
         }
     }
 

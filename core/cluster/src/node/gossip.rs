@@ -102,6 +102,46 @@ pub struct NodeInfo {
     /// Not sent to nodes below level 3.
     #[serde(rename = "n", default, skip_serializing_if = "Notices::is_empty")]
     pub notices: Notices,
+    /// Not sent to nodes below level 3.
+    #[serde(rename = "x", default, skip_serializing_if = "Network::is_empty")]
+    pub network: Network,
+}
+
+/// A node's place in the network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Network {
+    /// In a large cluster, only some: first those with a relay or with missed writes.
+    #[serde(rename = "l", default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<Line>,
+    /// Its addresses in its own network. Only sent through relays: the receiver may be behind the same router.
+    #[serde(rename = "a", default, skip_serializing_if = "Vec::is_empty")]
+    pub local_addresses: Vec<String>,
+    /// An estimate of the time in which it fetches its missing blocks.
+    #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
+    pub fetch_seconds: Option<u64>,
+}
+
+impl Network {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The way from a peer to the node that reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Line {
+    #[serde(rename = "i")]
+    pub peer: NodeId,
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub rtt_micros: Option<u64>,
+    /// The bytes per second at which blocks have last come from the peer.
+    #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u64>,
+    #[serde(rename = "v", default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<NodeId>,
+    /// The bytes of this process's writes that have not reached the peer, until it has caught up.
+    #[serde(rename = "m", default, skip_serializing_if = "is_zero")]
+    pub missed_bytes: u64,
 }
 
 /// What a node has found out about its own data.

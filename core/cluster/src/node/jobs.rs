@@ -137,6 +137,22 @@ impl Node {
         self.has_synced = true;
     }
 
+    pub(super) fn record_interim_count(&mut self, missing: Resync) {
+        if let Some(running) = self.running.values().find(|running| running.job == Job::Fetch) {
+            self.record_missing(missing, running.synced);
+        }
+    }
+
+    /// `version` is the layout that this node had synced before it counted.
+    fn record_missing(&mut self, missing: Resync, version: u64) {
+        let Resync { queued, errors: failed, bytes_left: bytes, damaged_rows, time_left, .. } =
+            missing;
+        let card = &mut self.membership.card;
+        card.missing = Some(MissingBlocks { version, queued, failed, bytes });
+        card.damaged = damaged_rows;
+        card.network.fetch_seconds = time_left.filter(|_| queued > 0).map(|time| time.as_secs());
+    }
+
     pub(super) fn job_done(&mut self, now: Now, id: EffectId) {
         let Some(ended) = self.running.remove(&id) else { return };
         let Running { job, slot, origin, acknowledged, synced, lacked_rows, stopped } = ended;
@@ -152,12 +168,8 @@ impl Node {
             let error = Some("the job panicked".to_owned());
             Ended { verdict: Verdict::Failed, error, missing: None, offloaded: None }
         });
-        if let Some(Resync { queued, errors: failed, bytes_left: bytes, damaged_rows, .. }) =
-            missing
-        {
-            let missing = MissingBlocks { version: synced, queued, failed, bytes };
-            self.membership.card.missing = Some(missing);
-            self.membership.card.damaged = damaged_rows;
+        if let Some(missing) = missing {
+            self.record_missing(missing, synced);
         }
         // A run that began before the loss of rows was known has relied on them. Another run is due.
         if let Verdict::Synced { version } | Verdict::Vouched { version } = verdict

@@ -190,7 +190,10 @@ impl Layouts {
         let before = self.brief.layouts.filter(|_| self.saved.has_layouts_of(&history));
         let layouts = digest.map(|_| before.unwrap_or_else(|| history.layouts_hash()));
         let news = layouts.map(|hash| Bytes::from(history.encode_upon(hash))).unwrap_or_default();
-        self.brief = Brief { cluster, digest, bytes, layouts, news, members };
+        let is_gateway =
+            |id: &NodeId| history.role(*id).is_some_and(|role| role.capacity.is_none());
+        let gateways = members.iter().copied().filter(is_gateway).collect();
+        self.brief = Brief { cluster, digest, bytes, layouts, news, members, gateways };
         self.vouched = history.vouched_version().unwrap_or(0);
         self.saved = history;
         self.begin_epoch();

@@ -14,8 +14,10 @@ pub(super) struct Link {
     pub(super) peer: NodeId,
     /// The version of the protocol.
     pub(super) protocol: u8,
-    /// Whether this node has dialled.
+    /// Whether this node has dialled, or has asked for the relay.
     pub(super) outbound: bool,
+    /// The node through which its bytes go, if any. Then the address is that of the relay.
+    pub(super) relay: Option<NodeId>,
     /// `HOST:PORT` of the other end: the dialled address, or the source of the connection.
     pub(super) address: String,
     pub(super) since: Instant,
@@ -41,6 +43,7 @@ impl Link {
             peer,
             protocol,
             outbound,
+            relay: None,
             address,
             since: now,
             boot: None,
@@ -57,6 +60,8 @@ pub(super) struct Links {
     up: BTreeMap<LinkId, Link>,
     /// The same by peer, for the lookup with every request to another node.
     of: BTreeMap<NodeId, Vec<LinkId>>,
+    /// The number of those with a relay.
+    relayed: usize,
 }
 
 impl Links {
@@ -67,12 +72,14 @@ impl Links {
     }
 
     pub(super) fn insert(&mut self, id: LinkId, link: Link) {
+        self.relayed += usize::from(link.relay.is_some());
         self.of.entry(link.peer).or_default().push(id);
         self.up.insert(id, link);
     }
 
     pub(super) fn remove(&mut self, id: LinkId) -> Option<Link> {
         let link = self.up.remove(&id)?;
+        self.relayed -= usize::from(link.relay.is_some());
         let of = self.of.get_mut(&link.peer).expect("it is indexed");
         of.retain(|other| *other != id);
         if of.is_empty() {
@@ -85,14 +92,19 @@ impl Links {
         self.of.contains_key(&peer)
     }
 
-    /// Like [`Links::is_up`], for peers in ascending order. The node asks about all of them after each event, and a pass
-    /// over both lists is several times faster than a hundred lookups.
-    pub(super) fn are_up(&self) -> impl FnMut(&NodeId) -> bool {
+    /// Whether there is a connection without a relay.
+    pub(super) fn is_direct(&self, peer: NodeId) -> bool {
+        self.of(peer).any(|(_, link)| link.relay.is_none())
+    }
+
+    /// Like [`Links::is_direct`], for peers in ascending order. The node asks about all of them after each event, and a
+    /// pass over both lists is several times faster than a hundred lookups.
+    pub(super) fn are_direct(&self) -> impl FnMut(&NodeId) -> bool {
         let mut up = self.of.keys().peekable();
         move |peer| loop {
             match up.next_if(|next| *next <= peer) {
                 Some(next) if next != peer => {}
-                found => return found.is_some(),
+                found => return found.is_some() && (self.relayed == 0 || self.is_direct(*peer)),
             }
         }
     }
@@ -140,12 +152,12 @@ impl Links {
         }
     }
 
-    /// The connection to use, if there are several. Both ends choose one that the node with the lesser id has dialled.
+    /// The connection to use, if there are several: a direct one, if any. Both ends choose one that the node with the lesser id has dialled.
     /// That node chooses the newest, and the other end the one with the latest request. The order in which they came up
     /// does not help there, because it may differ between the two ends.
     pub(super) fn to(&self, me: NodeId, peer: NodeId) -> Option<LinkId> {
         let best = |(id, link): &(LinkId, &Link)| {
-            (link.outbound != (me < peer), Reverse(link.used), Reverse(*id))
+            (link.relay.is_some(), link.outbound != (me < peer), Reverse(link.used), Reverse(*id))
         };
         self.of(peer).min_by_key(best).map(|(id, _)| id)
     }

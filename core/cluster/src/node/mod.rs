@@ -3,6 +3,7 @@
 
 mod certificates;
 mod condition;
+mod connections;
 pub mod control;
 mod effects;
 pub mod gossip;
@@ -24,6 +25,7 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+pub mod uplink;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,13 +40,13 @@ use mews_base::{
     time::{Instant, Now, Timestamp},
 };
 use mews_http::RequestHead;
-use mews_wire::{Message, Priority, WireError};
+use mews_wire::{Message, Priority};
 
 use crate::{
     effect::{EffectId, PeerError},
     job::Job,
     placement::history::History,
-    rpc::{self, Origin, Request},
+    rpc::{self, Origin, Reply, Request},
     task::{Reason, Task},
     view::{PeerClock, View},
 };
@@ -60,9 +62,11 @@ use membership::{Heard, Membership};
 use pace::Pacer;
 use schedule::Schedule;
 use upgrade::Upgrade;
+use uplink::Uplink;
 
 pub use condition::Watched;
 pub use links::LinkId;
+pub use membership::{Leg, Meeting, Ticket};
 pub use service::{Service, Unserved};
 pub use setup::{Contact, Saved, Setup, SetupError, StateFile};
 pub use upgrade::Obstacle;
@@ -92,6 +96,8 @@ pub enum NodeEffect {
         address: String,
         /// The node that must answer there, if known.
         expected: Option<NodeId>,
+        /// The address is that of a relay, and the node answers through it.
+        leg: Option<Leg>,
     },
     /// Close a connection, or stop dialling it. The node has already forgotten it, so [`Node::link_down`] is
     /// unnecessary, but harmless.
@@ -162,6 +168,7 @@ pub struct Node {
     upgrade: Upgrade,
     schedule: Schedule,
     pacer: Pacer,
+    uplink: Uplink,
     service: Arc<dyn Service>,
     lookups: Lookups,
     history: MetricsHistory,
@@ -221,6 +228,7 @@ impl Node {
             upgrade: Upgrade { own_level: setup.level, exempt: BTreeSet::new() },
             schedule,
             pacer: Pacer::new(now.mono),
+            uplink: Uplink::default(),
             service,
             lookups: Lookups::default(),
             history: MetricsHistory::new(now.mono),
@@ -243,74 +251,13 @@ impl Node {
         &self.view
     }
 
-    /// Reports a dialled connection to `address` whose handshake is done, with this peer at the other end.
-    /// `protocol` is the version that the handshake has agreed on.
-    pub fn link_up(&mut self, now: Now, link: LinkId, peer: NodeId, protocol: u8, address: String) {
-        self.membership.link_up(now, link, peer, protocol, address, &mut self.effects);
-        self.settle(now);
-    }
-
-    /// Reports a connection from a peer whose handshake is done. `address` is its source, `HOST:PORT`.
-    pub fn link_accepted(
-        &mut self,
-        now: Now,
-        peer: NodeId,
-        protocol: u8,
-        address: String,
-    ) -> LinkId {
-        let link = self.membership.link_accepted(now, peer, protocol, &address, &mut self.effects);
-        self.settle(now);
-        link
-    }
-
-    /// Reports a connection that has ended or failed. `reason` is for the log.
-    pub fn link_down(&mut self, now: Now, link: LinkId, reason: &str) {
-        self.membership.link_down(now, link, reason);
-        self.settle(now);
-    }
-
-    /// Reports an incoming connection that ended before the other node had proven that it belongs to the cluster.
-    pub fn link_refused(&mut self, now: Now, address: &str, error: &WireError) {
-        self.view.metrics.refused.handshakes.increment();
-        self.membership.link_refused(now, address, error);
-    }
-
-    /// Reports a connection from this address that led to the closing of one, because there are too many: either
-    /// itself, or one without a finished handshake.
-    pub fn link_crowded(&self, address: &str) {
-        self.view.metrics.refused.rpc.increment();
-        log::debug!("refused a connection from {address}: too many connections from other nodes");
-    }
-
-    /// Reports a refused connection to an API, because there are too many.
-    pub fn crowded(&self, api: Api) {
-        self.view.metrics.refused.of(api).increment();
-    }
-
-    /// Reports the smoothed round-trip time of a connection, as measured by pings. Call this after each change.
-    pub fn link_measured(&mut self, now: Now, link: LinkId, rtt: Duration) {
-        self.membership.link_measured(link, rtt);
-        self.settle(now);
-    }
-
-    /// The connection for requests to `peer`.
-    pub fn link_to(&self, peer: NodeId) -> Option<LinkId> {
-        self.membership.link_to(peer).filter(|_| self.membership.is_up(peer))
-    }
-
-    /// Looks for a node at this address from now on.
-    pub fn connect(&mut self, now: Now, contact: Contact) {
-        self.membership.contact(contact, now);
-        self.settle(now);
-    }
-
     /// Handles a peer's request that came through `link`.
     pub fn serve(&mut self, now: Now, link: LinkId, message: Message) -> Served {
         let Some(peer) = self.membership.peer_of(link) else {
             return Served::Reply(rpc::failed(PeerError::Unreachable));
         };
         self.membership.links.heard(link, now.mono);
-        if rpc::is_gossip(&message) {
+        if rpc::is_for_node(&message) {
             return Served::Reply(self.hear(now, link, peer, &message));
         }
         // A peer that is not admitted yet retries after this error. After `Unreachable`, it would wait for a new connection.
@@ -336,6 +283,11 @@ impl Node {
     fn hear(&mut self, now: Now, link: LinkId, peer: NodeId, message: &Message) -> Message {
         let gossip = match rpc::decode_request(message) {
             Ok(Request::Gossip(gossip)) => *gossip,
+            Ok(Request::Meet(meeting)) => {
+                let served = self.membership.serve_meeting(now, peer, meeting, &mut self.effects);
+                let reply = served.map_or_else(Reply::Failed, |()| Reply::Agreed);
+                return rpc::encode_reply(&reply, bytes::Bytes::new());
+            }
             Ok(_) => return rpc::failed(PeerError::Malformed),
             Err(error) => return rpc::failed(error),
         };
@@ -345,6 +297,7 @@ impl Node {
         if let Some(heard) = heard {
             self.take_in(now, heard);
         }
+        self.report_lag();
         let reply = match self.membership.peer_of(link) {
             Some(_) => self.membership.reply(peer, now, self.layouts.brief()),
             // A refused peer gets no layouts.
@@ -382,8 +335,8 @@ impl Node {
 
     /// Reports a write that has not reached `peer`. That node now lacks something, and learns of it when it is connected
     /// again.
-    pub fn note_missed(&mut self, _now: Now, peer: NodeId) {
-        self.membership.missed(peer);
+    pub fn note_missed(&mut self, peer: NodeId, bytes: usize) {
+        self.membership.missed(peer, bytes);
     }
 
     /// Reports a block or a [replicated](mews_store::Batch::is_replicated) batch that this node has refused or failed to
@@ -467,6 +420,9 @@ impl Node {
     /// Reports the end of a request. Call this once for each [`Node::admit`], with its [`Task::origin`].
     pub fn released(&mut self, now: Now, origin: Origin) {
         self.requests = self.requests.checked_sub(1).expect("each request is released once");
+        if let Some(request) = origin.request {
+            self.uplink.forget_request(request);
+        }
         self.pacer.request(now.mono);
         self.task_ended(now, origin);
     }
@@ -513,6 +469,7 @@ impl Node {
             NodeEvent::Done => self.job_done(now, id),
             NodeEvent::Answered(answer) => {
                 let (brief, effects) = (self.layouts.brief(), &mut self.effects);
+                self.membership.handle_meeting_answer(now, id, &answer, effects);
                 let heard = self.membership.answered(now, id, answer, brief, effects);
                 if let Some(heard) = heard {
                     self.take_in(now, heard);

@@ -9,8 +9,13 @@ use mews_base::{
     time::{Instant, Now, Timestamp},
 };
 
+use mews_wire::Rates;
+
 use super::gossip::{Digest, NodeInfo};
-use crate::{effect::EffectId, view::PeerClock};
+use crate::{
+    effect::EffectId,
+    view::{PeerClock, SlowRates},
+};
 
 /// The maximum number of addresses of a node: the operator's, some that peers have seen, and some outdated ones.
 pub(super) const ADDRESSES_MAX: usize = 8;
@@ -113,6 +118,14 @@ pub(super) struct Peer {
     pub(super) clock: Option<PeerClock>,
     /// The smoothed round-trip time of the connection in use.
     pub(super) rtt: Option<Duration>,
+    /// The latest measurements of the connection in use.
+    pub(super) rates: Rates,
+    pub(super) slow: SlowRates,
+    /// When the next relay may be asked for a connection to it, and how many have been asked in this round.
+    pub(super) relay_at: Instant,
+    pub(super) relays_asked: usize,
+    /// When the latest gossip that it has answered was sent.
+    pub(super) told_at: Option<Instant>,
     /// Possible addresses, best first.
     pub(super) addresses: Vec<String>,
     /// The index of the next address to try.
@@ -134,6 +147,8 @@ pub(super) struct Peer {
     pub(super) foreign: Option<ClusterId>,
     /// A write has not reached it, and it does not know yet.
     pub(super) missed: bool,
+    /// The bytes of such writes, until it has caught up.
+    pub(super) missed_bytes: u64,
     /// When its last connection ended, or when it was first heard of.
     pub(super) seen: Timestamp,
     /// The same by the monotonic clock.

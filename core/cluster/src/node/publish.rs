@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use mews_base::{id::NodeId, time::Now};
 
 use super::{Node, peers};
-use crate::view::{Peer, View};
+use crate::view::{Peer, SlowRates, View};
 
 /// A round-trip time must change by this fraction, and by [`RTT_STEP`], before replicas are reordered.
 const RTT_SHARE: u32 = 4;
@@ -28,7 +28,10 @@ impl Node {
                 (Some(old), Some(new)) => old.distance_to(new) < CLOCK_STEP,
                 (old, new) => old == new,
             };
-            clocks && old.boot == peer.boot() && !differs(old.rtt, peer.rtt)
+            clocks
+                && old.boot == peer.boot()
+                && old.slow == peer.slow
+                && !differs(old.rtt, peer.rtt)
         };
         let mut up = self.membership.up();
         let mut before = self.view.peers.iter().filter(|(_, peer)| peer.up);
@@ -59,10 +62,19 @@ impl Node {
     pub(super) fn publish(&mut self, now: Now) {
         let me = self.view.node;
         let members = self.layouts.brief().members.iter().filter(|id| **id != me);
-        let down = Peer { up: false, rtt: None, clock: None, boot: 0 };
+        let down = Peer { up: false, rtt: None, clock: None, boot: 0, slow: SlowRates::default() };
         let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down)).collect();
         peers.extend(self.membership.up().map(|(id, peer)| {
-            (id, Peer { up: true, rtt: peer.rtt, clock: peer.clock, boot: peer.boot() })
+            (
+                id,
+                Peer {
+                    up: true,
+                    rtt: peer.rtt,
+                    clock: peer.clock,
+                    boot: peer.boot(),
+                    slow: peer.slow,
+                },
+            )
         }));
         let near = |id: NodeId| {
             let far = match peers.get(&id) {

@@ -11,7 +11,7 @@ use mews_base::{
 
 use super::{
     Contact, Node, Obstacle,
-    gossip::{CertificateInfo, Condition, MissingBlocks, Notices, Space},
+    gossip::{CertificateInfo, Condition, MissingBlocks, Network, Notices, Space},
     links::LinkId,
     pace::PaceStatus,
 };
@@ -113,6 +113,20 @@ impl Status {
         copying
     }
 
+    /// About how many bytes a node lacks: by its own count, or by the writes that have not reached it if that is more.
+    pub fn count_lag(&self, node: &NodeStatus) -> u64 {
+        let lines = self.nodes.iter().flat_map(|writer| &writer.network.lines);
+        let missed = lines.filter(|line| line.peer == node.id).map(|line| line.missed_bytes);
+        // A writer that is down does not learn that the node has caught up.
+        let missed = if node.up && !node.notices.may_lack_writes {
+            0
+        } else {
+            missed.fold(0, u64::saturating_add)
+        };
+        let stores = self.history.role(node.id).is_some_and(|role| role.capacity.is_some());
+        if stores { missed.max(node.missing.map_or(0, |missing| missing.bytes)) } else { 0 }
+    }
+
     /// Nodes that held data under an earlier layout, but hold none under the newest. Permanently lost nodes are
     /// excluded, unless they are connected again.
     pub fn former_holders(&self) -> BTreeSet<NodeId> {
@@ -200,6 +214,7 @@ pub struct NodeStatus {
     /// The IDs of its keys for encrypted objects. The first one encrypts.
     pub encryption_keys: Vec<u64>,
     pub notices: Notices,
+    pub network: Network,
 }
 
 impl NodeStatus {
@@ -282,6 +297,7 @@ impl Node {
             certificate: card.certificate.clone(),
             encryption_keys: card.encryption_keys.clone(),
             notices: card.notices.clone(),
+            network: Network { lines: self.membership.list_lines(), ..card.network.clone() },
             ..NodeStatus::default()
         };
         let peers = self.membership.peers.iter().map(|(id, peer)| {
@@ -314,6 +330,7 @@ impl Node {
                 certificate: card.and_then(|card| card.certificate.clone()),
                 encryption_keys: card.map(|card| card.encryption_keys.clone()).unwrap_or_default(),
                 notices: card.map(|card| card.notices.clone()).unwrap_or_default(),
+                network: card.map(|card| card.network.clone()).unwrap_or_default(),
             }
         });
         let mut nodes: Vec<NodeStatus> = peers.chain([me]).collect();
@@ -325,7 +342,7 @@ impl Node {
         }
         nodes.sort_by_key(|node| node.id);
         let (save, saved) = self.layouts.saves();
-        let current = self.history().current().map(|layout| layout.parameters);
+        let current = self.history().current().map(|layout| layout.parameters.clone());
         let mut status = Status {
             node: self.view.node,
             history: Arc::new(self.history().clone()),

@@ -18,6 +18,7 @@ pub struct Plan {
     pub replication: u16,
     /// The number of zones over which each partition is spread.
     pub zones: usize,
+    pub primary_zone: Option<String>,
     pub partitions: u64,
     /// Bytes that a partition can hold, in the old layout and in the new one.
     pub partition_size: (Option<u64>, u64),
@@ -151,6 +152,12 @@ impl std::fmt::Display for Plan {
                 )?,
             }
         }
+        if let Some(zone) = &self.primary_zone {
+            writeln!(
+                f,
+                "The primary zone {zone} works alone, and the other zones follow it. If it is lost, so are the writes that they still lack."
+            )?;
+        }
         writeln!(f)?;
         write!(
             f,
@@ -271,7 +278,8 @@ pub fn explain(old: Option<&Layout>, new: &Layout) -> Plan {
     Plan {
         version: new.version,
         replication: new.parameters.replication,
-        zones: solve::redundancy(new.parameters, zones.len()),
+        zones: solve::redundancy(&new.parameters, zones.len()),
+        primary_zone: new.parameters.primary_zone.clone(),
         partitions: new.partitions() as u64,
         partition_size: (old.map(Layout::partition_size), new.partition_size()),
         nodes: nodes.into_values().collect(),

@@ -463,8 +463,13 @@ fn nodes_that_have_not_offloaded_forgotten_layouts_are_known() {
 #[test]
 fn the_number_of_partitions_is_fixed() {
     let mut history = single();
-    let more = Parameters { replication: 1, redundancy: Redundancy::Maximum, bits: 12 };
-    assert_eq!(history.stage_parameters(more, Timestamp(1)), Err(StageError::BitsAreFixed));
+    let more = Parameters {
+        replication: 1,
+        redundancy: Redundancy::Maximum,
+        bits: 12,
+        primary_zone: None,
+    };
+    assert_eq!(history.stage_parameters(more.clone(), Timestamp(1)), Err(StageError::BitsAreFixed));
     assert_eq!(History::default().stage_parameters(more, Timestamp(1)), Ok(()));
 }
 

@@ -32,7 +32,7 @@ pub enum Redundancy {
 }
 
 /// The parameters of the layout computation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Parameters {
     /// The replication factor.
     #[serde(rename = "r")]
@@ -43,6 +43,9 @@ pub struct Parameters {
     /// life.
     #[serde(rename = "b")]
     pub bits: u8,
+    /// The zone that holds a write quorum of every partition, and so works alone.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub primary_zone: Option<String>,
 }
 
 /// The maximum length of a zone name or of a tag, in bytes.
@@ -144,16 +147,20 @@ impl Parameters {
         if !(8..=12).contains(&self.bits) {
             return Err(LayoutError::Bits(self.bits));
         }
+        if self.primary_zone.as_ref().is_some_and(|zone| !(1..=NAME_MAX).contains(&zone.len())) {
+            return Err(LayoutError::Zone);
+        }
         Ok(())
     }
 }
 
 /// A change of [`Parameters`]; `None` keeps the present value.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ParametersChange {
     pub replication: Option<u16>,
     pub redundancy: Option<Redundancy>,
     pub bits: Option<u8>,
+    pub primary_zone: Option<Option<String>>,
 }
 
 impl ParametersChange {
@@ -163,13 +170,14 @@ impl ParametersChange {
             replication: self.replication.unwrap_or(old.replication),
             redundancy: self.redundancy.unwrap_or(old.redundancy),
             bits: self.bits.unwrap_or(old.bits),
+            primary_zone: self.primary_zone.unwrap_or(old.primary_zone),
         }
     }
 }
 
 impl Default for Parameters {
     fn default() -> Self {
-        Self { replication: 3, redundancy: Redundancy::Maximum, bits: 8 }
+        Self { replication: 3, redundancy: Redundancy::Maximum, bits: 8, primary_zone: None }
     }
 }
 
@@ -199,10 +207,10 @@ impl Layout {
             Parameters { replication: 1, redundancy: Redundancy::Maximum, ..Parameters::default() };
         Self {
             version: 1,
+            assignment: vec![0; 1 << parameters.bits],
             parameters,
             roles: BTreeMap::from([(node, role)]),
             storage: vec![node],
-            assignment: vec![0; 1 << parameters.bits],
         }
     }
 

@@ -13,6 +13,7 @@
 
 mod assign;
 mod exchange;
+mod primary;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use std::collections::BTreeMap;
 
 use mews_base::id::NodeId;
 
+pub use self::primary::{PrimaryError, propose_primary_zone};
 use super::layout::{Layout, LayoutError, NODES_MAX, Parameters, Redundancy, Role};
 
 /// The reason for which no layout exists.
@@ -41,6 +43,8 @@ pub enum SolveError {
     },
     /// The capacities are so small, or so unequal, that a partition could not hold a byte.
     NoCapacity,
+    /// The primary zone is impossible.
+    Primary(String, PrimaryError),
     /// Roles or parameters that are invalid in any layout.
     Invalid(LayoutError),
 }
@@ -57,6 +61,10 @@ impl std::fmt::Display for SolveError {
                 "the zone redundancy {redundancy} needs storage nodes in {redundancy} zones, but there are {zones}; add nodes in other zones, or lower the redundancy"
             ),
             Self::NoCapacity => write!(f, "the capacities of the storage nodes are too small"),
+            Self::Primary(zone, error) => write!(
+                f,
+                "`{zone}` cannot be the primary zone: {error}, or run `mews layout config --no-primary-zone`"
+            ),
             Self::Invalid(error) => error.fmt(f),
         }
     }
@@ -91,23 +99,29 @@ pub fn solve(
     };
     let problem = Problem {
         replication: usize::from(parameters.replication),
-        redundancy: redundancy(parameters, zones.len()),
+        redundancy: redundancy(&parameters, zones.len()),
         zones: zones.len(),
         zone_of,
         capacities,
         before: (0..1 << parameters.bits).map(before).collect(),
     };
-    let assignment = problem.solve()?;
+    let assignment = match &parameters.primary_zone {
+        Some(name) => primary::solve(&problem, name, zones.iter().position(|zone| zone == name))?,
+        None => problem.solve()?,
+    };
     let assignment = assignment.iter().flatten();
     let assignment = assignment.map(|n| u16::try_from(*n).expect("fewer nodes than 65536"));
     Ok(Layout { version, parameters, roles, storage, assignment: assignment.collect() })
 }
 
 /// The number of zones over which each partition is spread, if `zones` have storage.
-pub fn redundancy(parameters: Parameters, zones: usize) -> usize {
+pub fn redundancy(parameters: &Parameters, zones: usize) -> usize {
+    let copies = usize::from(parameters.replication);
+    let in_one_zone =
+        if parameters.primary_zone.is_some() { primary::count_quorum(copies) } else { 1 };
     match parameters.redundancy {
         Redundancy::AtLeast(zones) => usize::from(zones),
-        Redundancy::Maximum => zones.min(usize::from(parameters.replication)),
+        Redundancy::Maximum => zones.min(copies + 1 - in_one_zone),
     }
 }
 

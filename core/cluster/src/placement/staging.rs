@@ -46,7 +46,7 @@ impl Staged {
     }
 
     pub fn parameters(&self) -> Option<Parameters> {
-        self.parameters.as_ref().map(|parameters| parameters.value)
+        self.parameters.as_ref().map(|parameters| parameters.value.clone())
     }
 
     pub fn names(&self, node: NodeId) -> bool {

@@ -9,7 +9,7 @@ use std::{
 
 use mews_base::id::NodeId;
 
-use super::graver;
+use super::{graver, slow_lines::await_silence};
 use crate::{
     effect::PeerError,
     flow::{Either, either},
@@ -66,8 +66,8 @@ pub(super) struct Plan {
     pub need: usize,
     /// The maximum number of concurrent calls.
     pub most: usize,
-    /// The expected time of an answer, in addition to its round trips.
-    pub extra: Duration,
+    /// If the answers are blocks: their time on a fast line, in addition to the round trips.
+    pub block_time: Option<Duration>,
 }
 
 /// Calls in flight, each with a key.
@@ -131,7 +131,7 @@ pub(super) async fn hedged_read<T, F>(
 where
     F: Future<Output = Result<T, PeerError>> + Unpin,
 {
-    let Plan { order, need, most, extra } = plan;
+    let Plan { order, need, most, block_time } = plan;
     if need == 0 || order.len() < need {
         return Err(if view.recovering { PeerError::Syncing } else { PeerError::Unreachable });
     }
@@ -144,8 +144,17 @@ where
     while answers.len() < need {
         let left = others.len();
         let event = if left > 0 && open.len() < most {
-            let patience = hedge(view, open.keys().copied()).saturating_add(extra);
-            let slow = cx.sleep(patience, Reason("asking another replica beside a slow one"));
+            let patience = hedge(view, open.keys().copied()) + block_time.unwrap_or_default();
+            let is_on_slow_line = |node: &NodeId| view.slow_rates(*node).incoming.is_some();
+            let on_slow_line = block_time.and_then(|_| open.keys().copied().find(is_on_slow_line));
+            let slow = async {
+                match on_slow_line {
+                    Some(node) => Box::pin(await_silence(cx, view, node)).await,
+                    None => {
+                        cx.sleep(patience, Reason("asking another replica beside a slow one")).await
+                    }
+                }
+            };
             either(open.next(), slow).await
         } else {
             Either::Left(open.next().await)

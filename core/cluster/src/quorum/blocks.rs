@@ -11,7 +11,7 @@ use mews_store::{
 
 use super::{
     ask::{Plan, farthest, hedged_read, order},
-    get_local,
+    get_local, slow_lines,
     write::{reach, to_sets},
 };
 use crate::{
@@ -23,8 +23,7 @@ use crate::{
 /// The maximum number of concurrent loads of a block: one, and a hedged one if it is slow. More would only hold memory.
 const LOADS: usize = 2;
 
-/// The expected transfer time of a block, in addition to its round trips: 1 MiB over a line of 80 Mbit/s. On a slower
-/// line, a hedged request helps only if the line is slow by accident. The first answer wins.
+/// The expected transfer time of a block on a fast line, in addition to its round trips.
 const TRANSFER: Duration = Duration::from_millis(100);
 
 /// Stores a block on a write quorum of its position, together with the rows of `then`, which must belong to the same
@@ -35,6 +34,11 @@ pub async fn store_block(
     block: Payload,
     then: Batch,
 ) -> Result<Outcome, PeerError> {
+    let slow = slow_lines::list_slow_holders(view, &block);
+    if !slow.is_empty() {
+        let spare = slow.into_iter().map(|(node, _)| node).collect();
+        return Box::pin(slow_lines::store_on_quorum(cx, view, block, then, spare)).await;
+    }
     let sets = view.ring.write_sets(Position::of_block(block.hash()));
     to_sets(&sets, &[], |node| cx.store_block(node, block.clone(), then.clone())).await
 }
@@ -104,12 +108,12 @@ pub async fn write_references(
     Ok((outcome, short.map(|(block, _)| *block).collect()))
 }
 
-/// Fetches a block from the nearest node with a good copy: a replica of any layout in force, or a past one. The next
+/// Fetches a block of `len` bytes from the nearest node with a good copy: a replica of any layout in force, or a past one. The next
 /// source is asked in place of a failed one, and in addition to a slow one.
 ///
 /// # Errors
 /// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a permanent one.
-pub async fn load_block(cx: Cx, view: &View, hash: Hash) -> Result<Payload, PeerError> {
+pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Payload, PeerError> {
     let mut sources = view.ring.sources(Position::of_block(hash));
     if let [node] = sources[..] {
         return cx.load_block(node, hash).await;
@@ -117,10 +121,11 @@ pub async fn load_block(cx: Cx, view: &View, hash: Hash) -> Result<Payload, Peer
     // A node that is recovering its metadata may well have the file.
     let fetching = sources.contains(&view.node) && view.recovering;
     sources = order(view, &sources);
+    slow_lines::choose_source(view, hash, len, &mut sources);
     if fetching {
         sources.push(view.node);
     }
-    let plan = Plan { order: sources, need: 1, most: LOADS, extra: TRANSFER };
+    let plan = Plan { order: sources, need: 1, most: LOADS, block_time: Some(TRANSFER) };
     let mut lost_here = false;
     let loaded = hedged_read(
         cx,

@@ -1,7 +1,5 @@
 //! Full-copy tables: read locally, written to all nodes, settled by a majority.
 
-use std::time::Duration;
-
 use mews_base::id::{NodeId, Position};
 use mews_store::{Answer, Batch, Op, Outcome, Read, Rows, Table, digest::FULL_COPY};
 
@@ -105,7 +103,7 @@ async fn from_quorum(cx: Cx, view: &View, read: &Read) -> Result<Vec<Answer>, Pe
         order: order(view, replicas.nodes),
         need: replicas.read_quorum(),
         most: replicas.nodes.len(),
-        extra: Duration::ZERO,
+        block_time: None,
     };
     let mut damaged = Vec::new();
     let failed = |node, error: &PeerError| damaged.extend(is_damage(error).then_some(node));

@@ -106,12 +106,16 @@ pub(super) async fn send(
         }
     }
     open.into_calls().for_each(Wait::detach);
+    Ok(merge_answers(answers))
+}
+
+pub(super) fn merge_answers(answers: &[(NodeId, Applied)]) -> Outcome {
     let mut merged = Applied::default();
-    for (_, applied) in &*answers {
+    for (_, applied) in answers {
         merged.superseded_by = merged.superseded_by.max(applied.superseded_by);
         merged.reaped.extend_from_slice(&applied.reaped);
     }
-    Ok(Outcome::Applied(merged))
+    Outcome::Applied(merged)
 }
 
 /// The progress of one replica set.

@@ -27,10 +27,10 @@ pub fn decode_reply(message: &Message) -> Result<Reply, PeerError> {
     decode(&message.head)
 }
 
-/// Whether a message is gossip, which the node's state machine answers itself. Its first bytes tell: a map with one
-/// entry, and the entry's key.
-pub fn is_gossip(message: &Message) -> bool {
-    message.head.starts_with(&[FORMAT, 0xa1, 0x61, b'm'])
+/// Whether a request is gossip or a meeting, which the node's state machine answers itself. Its first bytes tell: a map
+/// with one entry, and the entry's key.
+pub fn is_for_node(message: &Message) -> bool {
+    matches!(message.head[..], [FORMAT, 0xa1, 0x61, b'm' | b't', ..])
 }
 
 fn encode<T: Serialize>(value: &T) -> Bytes {

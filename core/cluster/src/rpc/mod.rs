@@ -26,11 +26,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     effect::{Completion, Effect, PeerError},
-    node::gossip::Gossip,
+    node::{Meeting, gossip::Gossip},
     view::Ring,
 };
 
-pub use codec::{decode_reply, decode_request, encode_reply, encode_request, is_gossip};
+pub use codec::{decode_reply, decode_request, encode_reply, encode_request, is_for_node};
 
 /// Receives the reply to a served request when its task is done. A task that ends without a reply has panicked.
 pub type Slot = Arc<OnceLock<Message>>;
@@ -99,6 +99,8 @@ pub enum Request {
     LoadBlock {
         #[serde(rename = "h")]
         hash: Hash,
+        #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
+        is_new: bool,
         /// The client's request that caused this one, if any.
         #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
         request: Option<RequestId>,
@@ -118,6 +120,9 @@ pub enum Request {
     /// A call of the Admin API about the receiving node.
     #[serde(rename = "a")]
     Admin(AdminCall),
+    /// Arranges a connection through a relay.
+    #[serde(rename = "t")]
+    Meet(Meeting),
 }
 
 impl Request {
@@ -131,7 +136,7 @@ impl Request {
             | Self::LoadBlock { request, .. }
             | Self::Holds { request, .. } => *request,
             Self::Admin(call) => call.request,
-            Self::Gossip(_) => None,
+            Self::Gossip(_) | Self::Meet(_) => None,
         }
     }
 
@@ -145,6 +150,7 @@ impl Request {
             Self::Holds { .. } => "Holds",
             Self::Gossip(_) => "Gossip",
             Self::Admin(_) => "Ask",
+            Self::Meet(_) => "Meet",
         }
     }
 }
@@ -198,6 +204,9 @@ pub enum Reply {
     /// JSON, of the answer or of the error.
     #[serde(rename = "a")]
     Admin(Result<String, String>),
+    /// Answers [`Request::Meet`].
+    #[serde(rename = "t")]
+    Agreed,
     /// Answers any request.
     #[serde(rename = "f")]
     Failed(PeerError),
@@ -273,9 +282,10 @@ pub fn call(effect: Effect, origin: Origin) -> Option<Call> {
             let request = Request::StoreBlock { layout, block, then, request: id };
             (at, request, bytes, bulk, Expect::Committed)
         }
-        Effect::LoadBlock { at, hash } => {
-            let request = Request::LoadBlock { hash, request: id };
-            (at, request, Bytes::new(), bulk, Expect::Loaded(hash))
+        Effect::LoadBlock { at, hash, is_new } => {
+            let request = Request::LoadBlock { hash, is_new, request: id };
+            let priority = if is_new { Priority::Bulk } else { bulk };
+            (at, request, Bytes::new(), priority, Expect::Loaded(hash))
         }
         Effect::Holds { at, blocks } => {
             let expect = Expect::Held(blocks.len());

@@ -48,6 +48,7 @@ fn gossip() -> Gossip {
             certificate: None,
             encryption_keys: Vec::new(),
             notices: Default::default(),
+            network: Default::default(),
         },
         clock: Timestamp(1_750_000_000_000),
         cluster: Some(ClusterId([8; 16])),
@@ -79,7 +80,16 @@ fn requests() -> BTreeMap<&'static str, Request> {
             "request store",
             Request::StoreBlock { layout: 4, block: head, then: batch(), request: None },
         ),
-        ("request load", Request::LoadBlock { hash: HASH, request: None }),
+        ("request load", Request::LoadBlock { hash: HASH, is_new: false, request: None }),
+        ("request load new", Request::LoadBlock { hash: HASH, is_new: true, request: None }),
+        (
+            "request meet",
+            Request::Meet(Meeting {
+                ticket: crate::node::Ticket([5; 16]),
+                peer: HERE,
+                is_forwarded: true,
+            }),
+        ),
         ("request holds", Request::Holds { blocks: vec![HASH], request: None }),
         ("request gossip", Request::Gossip(Box::new(gossip()))),
     ])
@@ -99,6 +109,7 @@ fn replies() -> BTreeMap<&'static str, Reply> {
         ("reply block", Reply::Block(BlockHead { hash: HASH, form: Form::Plain })),
         ("reply held", Reply::Held(vec![true, false])),
         ("reply gossip", Reply::Gossip(Box::new(gossip()))),
+        ("reply agreed", Reply::Agreed),
         ("reply outdated", Reply::Failed(PeerError::Outdated)),
         ("reply damaged", Reply::Failed(PeerError::Store(damaged))),
     ])
@@ -133,7 +144,7 @@ fn messages_are_encoded_as_they_are_on_file() {
 #[test]
 fn a_request_carries_the_id_of_the_client_s_for_sixteen_bytes_at_most() {
     let id = RequestId([0xab; 8]);
-    let effect = || Effect::LoadBlock { at: HERE, hash: HASH };
+    let effect = || Effect::LoadBlock { at: HERE, hash: HASH, is_new: false };
     let sent = |request| call(effect(), Origin { request, ..Origin::default() }).unwrap().message;
     let (without, with) = (sent(None), sent(Some(id)));
     let block = encoding::encode_block(Bytes::from_static(b"plain"), None);
@@ -174,10 +185,14 @@ fn a_request_carries_the_id_of_the_client_s_for_sixteen_bytes_at_most() {
 }
 
 #[test]
-fn only_gossip_is_taken_for_gossip() {
+fn the_node_itself_answers_only_gossip_and_meetings() {
     for (name, request) in requests() {
         let message = encode_request(&request, Bytes::new());
-        assert_eq!(is_gossip(&message), name == "request gossip", "{name}");
+        assert_eq!(
+            is_for_node(&message),
+            ["request gossip", "request meet"].contains(&name),
+            "{name}"
+        );
     }
 }
 
@@ -194,7 +209,7 @@ fn an_answer_to_another_question_is_no_answer() {
     let lost = completion(Expect::Committed, Err(PeerError::TimedOut));
     assert!(matches!(lost, Completion::Committed(Err(PeerError::TimedOut))));
     let origin = Origin { background: true, ..Origin::default() };
-    let load = call(Effect::LoadBlock { at: HERE, hash: HASH }, origin).unwrap();
+    let load = call(Effect::LoadBlock { at: HERE, hash: HASH, is_new: false }, origin).unwrap();
     assert_eq!(
         (load.priority, load.patience),
         (Priority::Background, Patience::Stalled(Duration::from_secs(60)))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::{Consistency, EncryptionKey, Pace};
+use super::{Consistency, EncryptionKey, Hours, Pace};
 use crate::acme::Authority;
 
 /// Settings of background work that can change at run time: see `job::variables`.
@@ -20,6 +20,10 @@ pub struct Tuning {
     /// The highest percentage of blocks that may be orphans for their deletion. Above it, the database is probably the
     /// wrong one.
     pub orphans_max: u8,
+    /// The bytes per second that this node sends for the heals and moves of others, at most.
+    pub background_rate: Option<u64>,
+    /// When that limit is lifted.
+    pub background_hours: Option<Hours>,
 }
 
 impl Default for Tuning {
@@ -31,6 +35,8 @@ impl Default for Tuning {
             snapshots_kept: 2,
             snapshot_hold: 3 * DAY,
             orphans_max: 50,
+            background_rate: None,
+            background_hours: None,
         }
     }
 }
@@ -42,6 +48,8 @@ pub struct Web {
     pub root_domain: Option<String>,
     /// The default index document of a website.
     pub index: String,
+    /// Whether to serve pages from the copies within reach if there is no quorum.
+    pub serve_stale: bool,
 }
 
 /// The ports of an API on this node.
@@ -53,7 +61,7 @@ pub struct Ports {
 
 impl Default for Web {
     fn default() -> Self {
-        Self { root_domain: None, index: "index.html".to_owned() }
+        Self { root_domain: None, index: "index.html".to_owned(), serve_stale: false }
     }
 }
 
@@ -107,6 +115,8 @@ pub struct Config {
     pub console: bool,
     /// The size of the blocks that objects are cut into, in bytes.
     pub block_size: u32,
+    /// The bytes of blocks from slow lines that this node keeps for further reads.
+    pub block_cache_size: u64,
     /// Payloads up to this many bytes are stored in a row.
     pub inline_max: u32,
     /// The minimum length of a part, except for the last one: [`PART_MIN`], but for the simulator.
@@ -165,6 +175,7 @@ impl Default for Config {
             web_ports: Ports::default(),
             console: true,
             block_size: 1 << 20,
+            block_cache_size: 256 << 20,
             // Two pages of the database. A larger row would be cheaper as a file.
             inline_max: 8 << 10,
             part_min: PART_MIN,

@@ -6,19 +6,19 @@ use mews_core::{
     effect::{Completion, Effect, EffectId, PeerError},
     id::NodeId,
     node::{
-        LinkId, NodeEvent, Served, StateFile,
+        LinkId, NodeEvent, Served, StateFile, Ticket,
         control::{Command, Report},
     },
     placement::history::History,
     rpc::{self, Expect, Origin},
-    wire::Message,
+    wire::{Message, Rates},
 };
 
 use super::{Event, Host, Kind};
 use crate::{
     fault::Fault,
     level_check,
-    net::{Caller, Out, Token},
+    net::{Call, Caller, Out, Token},
     world::World,
 };
 
@@ -88,6 +88,20 @@ impl Host {
             process.node.link_measured(now, link, rtt);
             self.drain_node(world);
         }
+    }
+
+    pub fn record_rates(&mut self, world: &mut World, link: LinkId, rates: Rates) {
+        let now = self.now(world);
+        if let Some(process) = &mut self.process {
+            process.node.record_rates(now, link, rates);
+            self.drain_node(world);
+        }
+    }
+
+    /// Whether this host relays a connection with this ticket.
+    pub fn admit_leg(&mut self, world: &World, ticket: Ticket) -> bool {
+        let now = self.now(world);
+        self.process.as_mut().is_some_and(|process| process.node.admit_leg(now, ticket))
     }
 
     /// Reports a broken connection.
@@ -168,8 +182,9 @@ impl Host {
         match self.process().node.link_to(call.to) {
             Some(link) => {
                 let (expect, message) = (Some(call.expect), call.message);
-                let patience = call.patience.shortest();
-                let call = Out::Call { host, link, caller, expect, message, patience };
+                let (priority, patience) = (call.priority, call.patience);
+                let call =
+                    Out::Call(Call { host, link, caller, expect, message, priority, patience });
                 world.out.push_back(call);
             }
             None => {
@@ -187,7 +202,7 @@ impl Host {
         if let Some(error) = failure(completion) {
             process.node.note_failure(now, peer, error);
             if matches!(completion, Completion::Committed(_)) {
-                process.node.note_missed(now, peer);
+                process.node.note_missed(peer, 0);
             }
             self.drain_node(world);
         }

@@ -54,9 +54,7 @@ impl Host {
             Effect::StoreBlock { at: _, block, then } => {
                 return self.store_block(world, task, id, block, then);
             }
-            Effect::LoadBlock { at: _, hash } => {
-                Completion::Loaded(self.process().files.load(hash))
-            }
+            Effect::LoadBlock { hash, .. } => Completion::Loaded(self.process().files.load(hash)),
             Effect::Holds { at: _, blocks } => {
                 Completion::Held(self.process().files.holds(&blocks))
             }

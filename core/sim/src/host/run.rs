@@ -14,7 +14,7 @@ use super::{Event, Happened, Host, Kind, Received, Running, Sent};
 use crate::{
     body::Body,
     fault_injection,
-    net::{Caller, Out},
+    net::{Call, Caller, Dial, Out},
     world::World,
 };
 
@@ -170,16 +170,18 @@ impl Host {
                     self.run(world, job, Kind::Job(id));
                 }
                 NodeEffect::Stop(run) => self.stop(world, run),
-                NodeEffect::Dial { link, address, expected } => {
+                NodeEffect::Dial { link, address, expected, leg } => {
                     let host = self.number;
-                    world.out.push_back(Out::Dial { host, link, address, expected });
+                    world.out.push_back(Out::Dial(Dial { host, link, address, expected, leg }));
                 }
                 NodeEffect::Close { link } => {
                     world.out.push_back(Out::Close { host: self.number, link });
                 }
-                NodeEffect::Call { link, priority: _, message, patience } => {
+                NodeEffect::Call { link, priority, message, patience } => {
                     let (host, caller, expect) = (self.number, Caller::Node(id), None);
-                    let call = Out::Call { host, link, caller, expect, message, patience };
+                    let patience = patience.into();
+                    let call =
+                        Out::Call(Call { host, link, caller, expect, message, priority, patience });
                     world.out.push_back(call);
                 }
                 NodeEffect::Save { file, bytes } => {

@@ -22,6 +22,7 @@ macro_rules! test_scenarios {
 
 test_scenarios! {
     all_features,
+    all_features_on_household_lines,
     asked_of_the_other_copy,
     closed_while_used_at_the_other_end,
     completed_twice,
@@ -44,6 +45,14 @@ test_scenarios! {
     last_on_a_new_disk,
     left_behind_by_a_layout,
     line_without_its_intent,
+    lines_behind_nat,
+    lines_chosen_holder_hangs,
+    lines_crowded_uplink,
+    lines_download_at_a_gateway,
+    lines_heal,
+    lines_idle,
+    lines_two_sites,
+    lines_upload_once,
     locked_while_layouts_change,
     losses_one_after_another,
     manifest_without_an_object,

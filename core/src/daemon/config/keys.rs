@@ -147,6 +147,12 @@ pub(super) const TOP: Section = Section {
             "Block size for new objects, from 64KiB to 64MiB.",
         ),
         key(
+            "block_cache_size",
+            Value("\"256MiB\""),
+            "\"1GiB\"",
+            "Disk space for blocks that clients have read from other nodes over slow lines. `0` disables the cache.",
+        ),
+        key(
             "compression_level",
             Value("1"),
             "\"none\"",
@@ -276,6 +282,12 @@ pub(super) const S3_WEB: Section = Section {
             Value("\"index.html\""),
             "\"index.html\"",
             "Default index document of websites.",
+        ),
+        key(
+            "serve_stale",
+            Value("false"),
+            "true",
+            "Without a quorum, serve websites from the copies within reach. Such pages may be outdated or deleted, and have the header `x-mews-stale: true`.",
         ),
     ],
 };

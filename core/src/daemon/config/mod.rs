@@ -270,6 +270,9 @@ fn config(
         web_ports: defaults.web_ports,
         console: defaults.console,
         block_size: block_size(reader, top).unwrap_or(defaults.block_size),
+        block_cache_size: reader
+            .size(top, "block_cache_size")
+            .map_or(defaults.block_cache_size, |size| size.value),
         compression: compression(reader, top).unwrap_or(defaults.compression),
         consistency,
         replication_factor: copies.unwrap_or(defaults.replication_factor),
@@ -342,6 +345,7 @@ fn websites(reader: &mut Reader<'_>, table: Table<'_, '_>) -> Web {
     Web {
         root_domain: root_domain(reader, table, "[s3_web]", "web.example.org"),
         index: index.unwrap_or(defaults.index),
+        serve_stale: reader.bool(table, "serve_stale").unwrap_or(defaults.serve_stale),
     }
 }
 

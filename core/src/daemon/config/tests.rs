@@ -180,6 +180,7 @@ fn every_value_comes_through() {
         web: Web {
             root_domain: Some("web.garage.localhost".to_owned()),
             index: "start.html".to_owned(),
+            serve_stale: false,
         },
         block_size: 4 << 20,
         compression: None,

@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
-    time::Duration,
 };
 
 use crate::{
@@ -11,16 +10,15 @@ use crate::{
     effect::PeerError,
     id::{Hash, NodeId, Position},
     task::Cx,
-    view::View,
+    view::{LOCAL_RTT, View},
 };
-
-/// A node with a shorter round trip is in the same network. It is asked first, because that costs no uplink.
-const LOCAL_RTT: Duration = Duration::from_millis(3);
 
 /// Why a block did not come.
 pub(super) enum Unavailable {
     /// No other node is reachable.
     CutOff,
+    /// A node has too much to send already.
+    Busy,
     /// What each node has answered.
     Nowhere(String),
 }
@@ -33,16 +31,18 @@ impl Sources {
         Self(view.peers.keys().map(|node| (*node, AtomicUsize::new(0))).collect())
     }
 
-    /// Asks one node after the other. One that finds its own copy damaged or missing repairs it itself.
+    /// Asks one node after the other. One that finds its own copy damaged or missing repairs it itself. A
+    /// block with a `writer` is new.
     pub(super) async fn load_block(
         &self,
         cx: Cx,
         view: &View,
         block: Hash,
+        writer: Option<NodeId>,
     ) -> Result<Payload, Unavailable> {
         let mut errors = Vec::new();
-        for node in self.rank_nodes(view, Position::of_block(block)) {
-            match self.load_from(cx, view, node, block).await {
+        for node in self.rank_nodes(view, Position::of_block(block), writer) {
+            match self.load_from(cx, view, node, block, writer.is_some()).await {
                 Ok(payload) => return Ok(payload),
                 Err(error) => errors.push((node, error)),
             }
@@ -53,23 +53,26 @@ impl Sources {
         if errors.iter().all(|(_, error)| *error == PeerError::Unreachable) {
             return Err(Unavailable::CutOff);
         }
+        if errors.iter().any(|(_, error)| *error == PeerError::Busy) {
+            return Err(Unavailable::Busy);
+        }
         let reasons: Vec<_> =
             errors.iter().map(|(node, error)| format!("{node:?}: {error}")).collect();
         Err(Unavailable::Nowhere(reasons.join(", ")))
     }
 
-    /// The holders with the fewest loads come first, so a faster line gets more of them. After the known holders, all
-    /// other nodes follow. Of two layouts that were applied at the same time, one is forgotten, and with it the holders
-    /// of the blocks that were written under it.
-    fn rank_nodes(&self, view: &View, position: Position) -> Vec<NodeId> {
+    /// Holders in the same network come first, because that costs no uplink, and the writer last. Of the others, those
+    /// with the fewest loads come first, so a faster line gets more of them. After the known holders, all other nodes
+    /// follow. Of two layouts that were applied at the same time, one is forgotten, and with it the holders of the
+    /// blocks that were written under it.
+    fn rank_nodes(&self, view: &View, position: Position, writer: Option<NodeId>) -> Vec<NodeId> {
         let mut nodes = view.ring.sources(position);
         let holders = view.ring.replicas(position).nodes.len();
         nodes[..holders].sort_by_key(|node| {
-            let rtt = view.peers.get(node).and_then(|peer| peer.rtt);
-            (
-                rtt.is_none_or(|rtt| rtt >= LOCAL_RTT),
-                self.0.get(node).map(|loads| loads.load(Relaxed)),
-            )
+            let is_local = view.peers.get(node).is_some_and(|peer| {
+                peer.slow.incoming.is_none() && peer.rtt.is_some_and(|rtt| rtt < LOCAL_RTT)
+            });
+            (!is_local, Some(*node) == writer, self.0.get(node).map(|loads| loads.load(Relaxed)))
         });
         let others = view.peers.iter().filter(|(node, peer)| peer.up && !nodes.contains(node));
         let others: Vec<NodeId> = others.map(|(node, _)| *node).collect();
@@ -82,13 +85,16 @@ impl Sources {
         view: &View,
         node: NodeId,
         block: Hash,
+        is_new: bool,
     ) -> Result<Payload, PeerError> {
         if view.peers.get(&node).is_some_and(|peer| !peer.up) {
             return Err(PeerError::Unreachable);
         }
         let loads = self.0.get(&node);
         loads.map(|loads| loads.fetch_add(1, Relaxed));
-        let loaded = cx.load_block(node, block).await;
+        let loaded =
+            if is_new { cx.load_new_block(node, block) } else { cx.load_block(node, block) };
+        let loaded = loaded.await;
         loads.map(|loads| loads.fetch_sub(1, Relaxed));
         loaded
     }

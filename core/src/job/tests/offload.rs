@@ -78,10 +78,15 @@ fn a_rebalance_of_20_gib_moves_what_the_plan_said_and_no_more() {
     let blocks = even(4);
     let stored = blocks.len() as u64 * STANDS_FOR;
     assert_eq!(stored, 20 << 30);
-    let parameters = Parameters { replication: 3, redundancy: Redundancy::AtLeast(1), bits: 8 };
+    let parameters = Parameters {
+        replication: 3,
+        redundancy: Redundancy::AtLeast(1),
+        bits: 8,
+        primary_zone: None,
+    };
     let role = |zone: &str| Role { zone: zone.to_owned(), capacity: Some(1 << 40), tags: vec![] };
     let mut roles: BTreeMap<NodeId, Role> = (0..3).map(|index| (node(index), role("a"))).collect();
-    let old = solve(None, 1, roles.clone(), parameters).unwrap();
+    let old = solve(None, 1, roles.clone(), parameters.clone()).unwrap();
     roles.insert(node(3), role("b"));
     let new = solve(Some(&old), 2, roles, parameters).unwrap();
     let plan = explain(Some(&old), &new);

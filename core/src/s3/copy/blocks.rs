@@ -318,7 +318,7 @@ async fn refer(into: Into<'_>, line: BlockEntry) -> Result<(), PeerError> {
 }
 
 async fn store_again(into: Into<'_>, line: BlockEntry) -> Result<(), PeerError> {
-    let block = quorum::load_block(into.cx, into.view, line.block).await?;
+    let block = quorum::load_block(into.cx, into.view, line.block, line.len).await?;
     store(into, block, line).await
 }
 

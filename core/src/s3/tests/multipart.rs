@@ -293,7 +293,8 @@ fn a_part_replaced_during_completion_is_never_lost() {
             | QueueItem::Promote { .. }
             | QueueItem::Collect { .. }
             | QueueItem::Reap { .. }
-            | QueueItem::Fetch { .. } => None,
+            | QueueItem::Fetch { .. }
+            | QueueItem::Follow { .. } => None,
         });
         let manifest = host.store.rows(Table::Manifest).next().map(|(_, value)| {
             let row: table::upload::ManifestRow =

@@ -85,6 +85,9 @@ pub struct BlockCountRow {
 pub struct FetchRow {
     #[serde(rename = "t")]
     pub queued: Timestamp,
+    /// The node that has just written the block. It is asked last, to spare its uplink.
+    #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
+    pub writer: Option<mews_base::id::NodeId>,
 }
 
 /// The value of a row in [`Table::BlockError`](crate::Table::BlockError), keyed by block. Local.

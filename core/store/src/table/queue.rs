@@ -2,7 +2,7 @@
 //! job may run twice; each is idempotent.
 
 use mews_base::{
-    id::{Hash, Position, VersionId},
+    id::{Hash, NodeId, Position, VersionId},
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
@@ -108,5 +108,13 @@ pub enum QueueItem {
     Fetch {
         #[serde(rename = "h")]
         block: Hash,
+    },
+    /// Like [`QueueItem::Fetch`], for a new block that its writer has sent only to a quorum.
+    #[serde(rename = "follow")]
+    Follow {
+        #[serde(rename = "h")]
+        block: Hash,
+        #[serde(rename = "w")]
+        writer: NodeId,
     },
 }

@@ -198,5 +198,5 @@ fn an_idle_end_is_small() {
 fn an_outbox_without_a_hello_sends_nothing() {
     let mut outbox = Outbox::new(true);
     outbox.push(Kind::Request, 1, Priority::Control, message(b"early", 0));
-    assert_eq!(outbox.write(&mut BytesMut::new(), RECORD_MAX, true), None);
+    assert_eq!(outbox.write(&mut BytesMut::new(), RECORD_MAX, true, true), None);
 }

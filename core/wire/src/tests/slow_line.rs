@@ -168,3 +168,17 @@ fn short_messages_leave_the_credit_to_one_that_needs_the_whole_window() {
     });
     assert_eq!(heads.take(2).collect::<Vec<_>>(), ["short", "long"]);
 }
+
+#[test]
+fn both_ends_learn_the_rate_of_the_line_and_pauses_do_not_lower_it() {
+    let mut line = SlowLine::new();
+    assert_eq!(line.pair.dialer.rates(), crate::Rates::default());
+    for _ in 0..2 {
+        line.store_blocks(1);
+        line.pass_seconds(30);
+        let rates = [line.pair.dialer.rates().outgoing, line.pair.acceptor.rates().incoming];
+        for rate in rates.map(|rate| rate.expect("measured").bytes_per_second) {
+            assert!((110_000..140_000).contains(&rate), "{rate}");
+        }
+    }
+}

@@ -4,6 +4,7 @@
 mod cases;
 mod certificates;
 mod growth;
+mod homes;
 mod load;
 mod net;
 mod restarts;

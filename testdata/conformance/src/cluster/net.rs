@@ -9,6 +9,7 @@ use std::{
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     thread,
+    time::Duration,
 };
 
 const BUFFER: usize = 64 << 10;
@@ -26,6 +27,12 @@ struct Shared {
 struct Node {
     /// Nothing passes from or to it, and connections stay open.
     cut: bool,
+    /// It accepts no connections, as behind NAT.
+    is_hidden: bool,
+    /// At most 16 Mbit/s reach it through each connection.
+    is_slow: bool,
+    /// The bytes that it has got.
+    received: u64,
     /// The process id, while it runs.
     process: Option<u32>,
 }
@@ -54,6 +61,18 @@ impl Net {
         self.0.changed.notify_all();
     }
 
+    pub fn hide_node(&self, node: usize) {
+        self.lock()[node].is_hidden = true;
+    }
+
+    pub fn slow_down(&self, node: usize) {
+        self.lock()[node].is_slow = true;
+    }
+
+    pub fn count_received(&self, node: usize) -> u64 {
+        self.lock()[node].received
+    }
+
     fn wait_for_passage(&self, from: usize, to: usize) {
         let is_cut = |nodes: &mut Vec<Node>| nodes[from].cut || nodes[to].cut;
         drop(self.0.changed.wait_while(self.lock(), is_cut));
@@ -76,6 +95,9 @@ impl Net {
     fn connection(&self, client: &TcpStream, to: usize, target: SocketAddr) {
         // The node may have stopped already.
         let Some(from) = self.owner(client) else { return };
+        if self.lock()[to].is_hidden {
+            return;
+        }
         self.wait_for_passage(from, to);
         let Ok(server) = TcpStream::connect(target) else { return };
         for stream in [client, &server] {
@@ -92,6 +114,10 @@ impl Net {
         let mut buffer = vec![0; BUFFER];
         while let Ok(count @ 1..) = source.read(&mut buffer) {
             self.wait_for_passage(from, to);
+            self.lock()[to].received += count as u64;
+            if self.lock()[to].is_slow {
+                thread::sleep(Duration::from_micros(count as u64 / 2));
+            }
             if sink.write_all(&buffer[..count]).is_err() {
                 break;
             }

@@ -28,6 +28,7 @@ fn status_and_health_report_a_healthy_node(binary: &Path) {
     let keeper = &Keeper::start(binary);
     keeper.hears(&["status"], "All data can be read and written");
     keeper.hears(&["status"], "Layout version 1.\n");
+    keeper.hears(&["status"], "Each object has 1 copy");
     assert_eq!(keeper.json(&["status"])["layoutVersion"], 1);
     keeper.hears(&["health"], "healthy: ");
     assert_eq!(keeper.says(&["health", "-q"]), "");
@@ -61,6 +62,9 @@ fn layout_changes_are_staged_and_applied(binary: &Path) {
     keeper.is_refused(&["layout", "apply", "--version", "7"], 1, "then apply version 2");
     keeper.hears(&["layout", "apply", "--version", "2", "--wait"], "Layout change complete.");
     keeper.hears(&["layout", "history"], "Current");
+    keeper.hears(&["layout", "config", "--primary-zone", "attic"], "primary zone attic");
+    keeper.is_refused(&["layout", "plan"], 1, "`attic` cannot be the primary zone");
+    keeper.hears(&["layout", "config", "--no-primary-zone"], "256 partitions\n");
     keeper.hears(&["layout", "remove", node], "leaves");
     keeper.hears(&["layout", "revert"], "No staged changes.");
     keeper.is_refused(&["layout", "skip-dead-nodes"], 1, "no node with a role is down");

@@ -2,12 +2,16 @@
 //!
 //! Every node keeps a connection to every other one (a full mesh). It starts with one address, where it learns of the
 //! other nodes. A node whose address has changed dials the others itself, and they tell the rest. Every second, a node
-//! exchanges its state with a few others; after a layout change, it does so at once.
+//! exchanges its state with a few others that lack some of it; after a layout change, it does so at once.
 
 mod admission;
+mod dial;
 mod file;
+mod lines;
+mod news;
 mod places;
 mod progress;
+mod relay;
 mod talk;
 
 use std::{
@@ -17,8 +21,12 @@ use std::{
 
 use bytes::Bytes;
 
+use dial::{Attempt, DIAL_MAX, Target};
+use news::News;
 use places::Bootstrap;
 use progress::Progress;
+use relay::Relays;
+pub use relay::{Leg, Meeting, Ticket};
 pub(super) use talk::Heard;
 
 use super::{
@@ -26,7 +34,7 @@ use super::{
     effects::Effects,
     gossip::{Digest, Known, NodeInfo},
     links::{Link, LinkId, Links},
-    peers::{FAILURES_DOWN, Peer, canonical},
+    peers::{Peer, canonical},
 };
 use crate::effect::EffectId;
 use mews_base::{
@@ -40,12 +48,6 @@ use mews_wire::WireError;
 /// The maximum number of nodes to remember. Clusters have a hundred at most; the limit bounds the memory that a faulty
 /// peer can use.
 pub(super) const PEERS_MAX: usize = 512;
-
-/// The maximum number of concurrent connection attempts.
-const DIALS_MAX: usize = 16;
-
-/// The timeout of an attempt without a report from the host. Longer than TCP and the handshake may take together.
-const DIAL_MAX: Duration = Duration::from_secs(30);
 
 /// The minimum time between log lines about refused connections.
 const REFUSED: Duration = Duration::from_secs(60);
@@ -73,10 +75,6 @@ pub(super) const NAMED_ADDRESSES: usize = 4;
 /// then.
 const SUPERFLUOUS: Duration = Duration::from_secs(60);
 
-/// The longest wait before this node retries an address at which it has met itself. A name may stand for all nodes of a
-/// cluster, so another node may answer next time. That happens soon enough, because the first waits are short.
-const MYSELF_MAX: Duration = Duration::from_secs(300);
-
 /// A node without a role is forgotten after it has been disconnected for this long.
 const FORGET: Duration = Duration::from_secs(3600);
 
@@ -98,18 +96,8 @@ pub(super) struct Brief {
     pub(super) news: Bytes,
     /// All nodes with a role.
     pub(super) members: BTreeSet<NodeId>,
-}
-
-/// The target of a connection attempt.
-enum Target {
-    Peer(NodeId),
-    Bootstrap(usize),
-}
-
-struct Attempt {
-    target: Target,
-    address: String,
-    until: Instant,
+    /// Those of them that store nothing.
+    pub(super) gateways: BTreeSet<NodeId>,
 }
 
 struct Exchange {
@@ -118,6 +106,8 @@ struct Exchange {
     sent: Instant,
     /// The peer has been told that it has missed a write.
     told: bool,
+    /// The own progress in it.
+    progress: u64,
 }
 
 /// See the [module](self).
@@ -127,7 +117,11 @@ pub(super) struct Membership {
     pub(super) card: NodeInfo,
     /// The `HOST:PORT` at which this node listens: for people on this machine, if no other address is known.
     pub(super) listens_at: Option<String>,
+    /// Its addresses in its own network, the latest first.
+    local_addresses: Vec<String>,
     pub(super) links: Links,
+    relays: Relays,
+    news: News,
     pub(super) peers: BTreeMap<NodeId, Peer>,
     /// Peers below this level are refused.
     required_level: Level,
@@ -161,7 +155,10 @@ impl Membership {
             started: now.mono,
             card,
             listens_at: None,
+            local_addresses: Vec::new(),
             links: Links::default(),
+            relays: Relays::default(),
+            news: News::default(),
             peers: BTreeMap::new(),
             required_level: Level::OLDEST_PEER,
             bootstrap: Vec::new(),
@@ -250,58 +247,10 @@ impl Membership {
     }
 
     /// Records that a peer lacks rows that others have. It is told once it is connected, and fetches them.
-    pub(super) fn missed(&mut self, peer: NodeId) {
+    pub(super) fn missed(&mut self, peer: NodeId, bytes: usize) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.missed = true;
-        }
-    }
-
-    /// Handles a successful attempt.
-    pub(super) fn link_up(
-        &mut self,
-        now: Now,
-        link: LinkId,
-        peer: NodeId,
-        protocol: u8,
-        address: String,
-        effects: &mut Effects,
-    ) {
-        let Some(attempt) = self.attempts.remove(&link) else {
-            // The attempt had timed out.
-            effects.push(NodeEffect::Close { link });
-            return;
-        };
-        if peer == self.me {
-            effects.push(NodeEffect::Close { link });
-            return self.met_myself(now, attempt);
-        }
-        match attempt.target {
-            Target::Peer(id) => {
-                self.peers.entry(id).and_modify(|peer| peer.dialling = false);
-            }
-            Target::Bootstrap(index) => {
-                let bootstrap = &mut self.bootstrap[index];
-                (bootstrap.dialling, bootstrap.met) = (false, Some(peer));
-                bootstrap.trouble = None;
-            }
-        }
-        self.insert(link, Link::new(peer, protocol, true, address.clone(), now.mono), now, effects);
-        if self.peers.get_mut(&peer).is_some_and(|peer| peer.reached(&address)) {
-            self.save_soon(now);
-        }
-    }
-
-    /// Handles an attempt that has reached this node itself.
-    fn met_myself(&mut self, now: Now, attempt: Attempt) {
-        match attempt.target {
-            // The peer is not there. Keep the address: others that believe in it would send it again and again.
-            Target::Peer(_) => self.failed(now, attempt, OWN_ADDRESS),
-            Target::Bootstrap(index) => {
-                log::debug!("{} is the address of this node itself", attempt.address);
-                let bootstrap = &mut self.bootstrap[index];
-                (bootstrap.dialling, bootstrap.met) = (false, Some(self.me));
-                bootstrap.backoff.fail_up_to(MYSELF_MAX, now.mono, 1, &mut self.seed);
-            }
+            peer.missed_bytes = peer.missed_bytes.saturating_add(bytes as u64);
         }
     }
 
@@ -330,10 +279,13 @@ impl Membership {
         self.close_links_of_other_release(&link, now, effects);
         let Link { peer, protocol, .. } = link;
         let was_up = self.links.is_up(peer);
+        if link.relay.is_none() && !self.links.is_direct(peer) {
+            self.restart_relay_search();
+        }
         log::debug!("connected to {peer} at {}", link.address);
         self.links.insert(id, link);
         let entry = self.peers.entry(peer).or_insert_with(|| Peer::new(now));
-        entry.turn = 0;
+        (entry.turn, entry.relays_asked, entry.told_at) = (0, 0, None);
         let expected = self.bootstrap.iter_mut().filter(|place| place.expected == Some(peer));
         expected.for_each(|place| place.trouble = None);
         if !was_up {
@@ -354,28 +306,19 @@ impl Membership {
         now.mono.since(self.peers.get(&id).map_or(self.started, |peer| peer.lost))
     }
 
-    /// Records the round-trip time of a connection, as measured by pings. Gossip would include the processing time of
-    /// both ends.
-    pub(super) fn link_measured(&mut self, link: LinkId, rtt: Duration) {
-        if let Some(peer) = self.peer_of(link)
-            && self.link_to(peer) == Some(link)
-            && let Some(entry) = self.peers.get_mut(&peer)
-        {
-            entry.rtt = Some(rtt);
-        }
-    }
-
     /// Handles the end of a connection, or a failed attempt.
     pub(super) fn link_down(&mut self, now: Now, link: LinkId, reason: &str) {
         if let Some(attempt) = self.attempts.remove(&link) {
             log::debug!("cannot connect to {}: {reason}", attempt.address);
             self.failed(now, attempt, reason);
         }
-        let Some(Link { peer, address, since, .. }) = self.links.remove(link) else { return };
+        let Some(Link { peer, address, since, relay, .. }) = self.links.remove(link) else {
+            return;
+        };
         log::debug!("connection to {peer} at {address} closed: {reason}");
-        if !self.links.is_up(peer)
-            && let Some(entry) = self.peers.get_mut(&peer)
-        {
+        let Some(entry) = self.peers.get_mut(&peer) else { return };
+        let is_up = self.links.is_up(peer);
+        if !is_up {
             if std::mem::take(&mut entry.is_admitted) {
                 log::info!("node {peer} is down: {reason}");
                 (entry.seen, entry.lost) = (now.wall, now.mono);
@@ -383,6 +326,8 @@ impl Membership {
                 self.behind = true;
             }
             (entry.rtt, entry.skew, entry.clock, entry.call) = (None, None, None, None);
+        }
+        if !is_up || (relay.is_none() && !self.links.is_direct(peer)) {
             let (lived, seed) = (now.mono.since(since), &mut self.seed);
             entry.backoff.fell(lived, now.mono, seed);
             for place in self.bootstrap.iter_mut().filter(|place| place.met == Some(peer)) {
@@ -408,30 +353,6 @@ impl Membership {
         }
     }
 
-    fn failed(&mut self, now: Now, attempt: Attempt, reason: &str) {
-        match attempt.target {
-            Target::Peer(id) => {
-                let Some(peer) = self.peers.get_mut(&id) else { return };
-                peer.dialling = false;
-                let round = peer.addresses.len();
-                peer.backoff.fail(now.mono, round, &mut self.seed);
-                if peer.backoff.failures == FAILURES_DOWN {
-                    let tried = peer.addresses.join(", ");
-                    log::warn!("cannot reach node {id} ({tried}): {reason}; retrying");
-                }
-                self.failed_at(id, &attempt.address, reason);
-            }
-            Target::Bootstrap(index) => {
-                let bootstrap = &mut self.bootstrap[index];
-                (bootstrap.dialling, bootstrap.trouble) = (false, Some(reason.to_owned()));
-                bootstrap.backoff.fail(now.mono, 1, &mut self.seed);
-                if bootstrap.backoff.failures == FAILURES_DOWN {
-                    log::warn!("cannot reach a node at {}: {reason}; retrying", attempt.address);
-                }
-            }
-        }
-    }
-
     fn close(&mut self, link: LinkId, now: Now, effects: &mut Effects) {
         effects.push(NodeEffect::Close { link });
         self.link_down(now, link, "closed by this node");
@@ -450,8 +371,10 @@ impl Membership {
             self.tick = now.mono.after(TICK);
             self.tidy(now, brief, effects);
             self.count_progress(now);
-            let up: Vec<NodeId> = self.up().map(|(id, _)| id).collect();
-            for peer in self.choose(up, FANOUT) {
+            self.classify_lines(now.mono);
+            self.search_relays(now, brief, effects);
+            let due = self.list_untold(now, brief);
+            for peer in self.choose(due, FANOUT) {
                 self.exchange(peer, now, brief, effects);
             }
         }
@@ -467,60 +390,8 @@ impl Membership {
     pub(super) fn next_timeout(&self) -> Instant {
         let attempts = self.attempts.values().map(|attempt| attempt.until);
         let urgent = (!self.urgent.is_empty()).then_some(self.urgent_at);
-        let mut next = attempts.chain(urgent).chain(self.save_at).fold(self.tick, Instant::min);
-        if self.attempts.len() < DIALS_MAX {
-            let bootstrap = self.bootstrap.iter().filter(|place| self.wants_bootstrap(place));
-            let due = self.to_dial().map(|(_, peer)| peer.backoff.at);
-            next = due.chain(bootstrap.map(|place| place.backoff.at)).fold(next, Instant::min);
-        }
-        next
-    }
-
-    /// The peers without a connection or an attempt at one.
-    fn to_dial(&self) -> impl Iterator<Item = (&NodeId, &Peer)> {
-        let mut is_up = self.links.are_up();
-        let peers = self.peers.iter();
-        peers.filter(move |(id, peer)| !is_up(id) && !peer.dialling && !peer.addresses.is_empty())
-    }
-
-    /// Starts the attempts that are due, up to the limit. The one that has waited longest goes first, so that
-    /// unreachable peers do not use up the limit.
-    fn dial(&mut self, now: Now, effects: &mut Effects) {
-        let places = self.bootstrap.iter().enumerate();
-        let places = places.filter(|(_, place)| self.wants_bootstrap(place));
-        let places = places.map(|(at, place)| (place.backoff.at, Target::Bootstrap(at)));
-        let peers = self.to_dial().map(|(id, peer)| (peer.backoff.at, Target::Peer(*id)));
-        let mut due: Vec<_> = places.chain(peers).filter(|(at, _)| *at <= now.mono).collect();
-        due.sort_by_key(|(at, _)| *at);
-        for (_, target) in due.into_iter().take(DIALS_MAX.saturating_sub(self.attempts.len())) {
-            let (address, expected) = match target {
-                Target::Bootstrap(index) => {
-                    let place = &mut self.bootstrap[index];
-                    place.dialling = true;
-                    (place.address.clone(), place.expected)
-                }
-                Target::Peer(id) => {
-                    let peer = self.peers.get_mut(&id).expect("it is due");
-                    peer.dialling = true;
-                    (peer.next_address().expect("it wants to be dialled"), Some(id))
-                }
-            };
-            self.attempt(target, address, expected, now, effects);
-        }
-    }
-
-    fn attempt(
-        &mut self,
-        target: Target,
-        address: String,
-        expected: Option<NodeId>,
-        now: Now,
-        effects: &mut Effects,
-    ) {
-        let link = self.links.fresh();
-        let until = now.mono.after(DIAL_MAX);
-        self.attempts.insert(link, Attempt { target, address: address.clone(), until });
-        effects.push(NodeEffect::Dial { link, address, expected });
+        let timers = attempts.chain(urgent).chain(self.save_at).chain(self.find_next_dial());
+        timers.fold(self.tick, Instant::min)
     }
 
     /// Closes unused connections, and forgets nodes that have long been gone.

@@ -10,13 +10,16 @@ use mews_base::{
 };
 use mews_wire::{Message, Priority};
 
-use super::{Brief, CLAIMS_GAP, Exchange, Membership, NAMED_ADDRESSES, URGENT_FANOUT, URGENT_GAP};
+use super::{
+    Brief, CLAIMS_GAP, Exchange, Membership, NAMED_ADDRESSES, URGENT_FANOUT, URGENT_GAP,
+    news::CLOCK_JUMP,
+};
 use crate::{
     effect::{EffectId, PeerError},
     node::{
         LinkId, NodeEffect,
         effects::Effects,
-        gossip::{Gossip, Known, Notices},
+        gossip::{Gossip, Known, Network, Notices},
         links::Link,
         peers::Peer,
     },
@@ -25,7 +28,7 @@ use crate::{
 };
 
 /// The timeout of an exchange.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A greater clock difference causes a warning. Signatures of requests tolerate 15 minutes, but the last writer wins by
 /// its clock.
@@ -115,17 +118,21 @@ impl Membership {
             return;
         }
         let (gossip, payload) = self.speak(id, now, brief);
-        let told = gossip.missed;
+        let (told, progress) = (gossip.missed, gossip.card.progress);
         let message = rpc::encode_request(&Request::Gossip(Box::new(gossip)), payload);
         let call =
             NodeEffect::Call { link, priority: Priority::Control, message, patience: PATIENCE };
         let effect = effects.push(call);
-        self.exchanges.insert(effect, Exchange { peer: id, link, sent: now.mono, told });
+        self.exchanges.insert(effect, Exchange { peer: id, link, sent: now.mono, told, progress });
         self.peers.entry(id).and_modify(|peer| peer.call = Some(effect));
     }
 
     /// Composes a message to a peer.
     fn speak(&mut self, to: NodeId, now: Now, brief: &Brief) -> (Gossip, Bytes) {
+        let mut card = self.describe_self(now);
+        if !self.links.is_direct(to) {
+            card.network.local_addresses.clone_from(&self.local_addresses);
+        }
         let introduced = self.peers.get(&to).is_some_and(|peer| peer.introduced);
         let worth = self.peers.iter().filter(|(id, peer)| {
             **id != to
@@ -140,12 +147,11 @@ impl Membership {
             let addresses = peer.addresses.iter().take(NAMED_ADDRESSES).cloned().collect();
             Some(Known { id, addresses, progress: peer.progress })
         };
-        let mut card = self.card.clone();
         // Not the recorded level: the peer may have gone back to the release before.
         let protocol = self.links.of(to).map(|(_, link)| link.protocol).min();
         let level = protocol.and_then(Level::of_protocol).unwrap_or_default();
         if level < (Item::Field { of: "NodeInfo", name: "n" }).level() {
-            card.notices = Notices::default();
+            (card.notices, card.network) = (Notices::default(), Network::default());
         }
         let gossip = Gossip {
             card,
@@ -178,7 +184,8 @@ impl Membership {
         brief: &Brief,
         effects: &mut Effects,
     ) -> Option<Heard> {
-        let Link { peer, protocol, outbound, address: from, .. } = self.links.get(link)?.clone();
+        let Link { peer, protocol, outbound, address: from, relay, .. } =
+            self.links.get(link)?.clone();
         if let (Some(ours), Some(theirs)) = (brief.cluster, gossip.cluster)
             && ours != theirs
         {
@@ -188,14 +195,16 @@ impl Membership {
         for dead in self.links.booted(link, gossip.card.boot) {
             effects.push(NodeEffect::Close { link: dead });
         }
-        let guess = gossip.card.port.filter(|_| !outbound).and_then(|port| {
+        let guess = gossip.card.port.filter(|_| !outbound && relay.is_none()).and_then(|port| {
             let (host, _) = from.rsplit_once(':')?;
             Some(format!("{host}:{port}"))
         });
-        let told = gossip.card.address.clone().into_iter().chain(guess).collect();
+        let local = gossip.card.network.local_addresses.iter().cloned();
+        let told = gossip.card.address.clone().into_iter().chain(guess).chain(local).collect();
         self.learn(&Known { id: peer, addresses: told, progress: gossip.card.progress }, now);
         let level = Level::of_protocol(protocol).unwrap_or(gossip.card.level_of_protocol_1());
         let (boot, is_recovering) = (gossip.card.boot, gossip.card.recovering);
+        let may_lack_writes = gossip.card.notices.may_lack_writes;
         let before = self.peers.get_mut(&peer)?.card.replace(gossip.card);
         // Syncs have skipped it while it was recovering, or during a restart that no connection has shown.
         self.behind |=
@@ -210,6 +219,14 @@ impl Membership {
         }
         let entry = self.peers.get_mut(&peer)?;
         self.behind |= gossip.missed;
+        if !may_lack_writes && !entry.missed {
+            entry.missed_bytes = 0;
+        }
+        // Only the end that asks can compare the clocks.
+        let theirs = PeerClock::new(gossip.clock, now.mono);
+        if entry.clock.is_none_or(|known| known.distance_to(theirs) >= CLOCK_JUMP) {
+            entry.told_at = None;
+        }
         (entry.foreign, entry.digest) = (None, Some(gossip.layout));
         entry.layouts = gossip.layouts;
         let lost = self.progress.hear(gossip.yours);
@@ -238,7 +255,7 @@ impl Membership {
         brief: &Brief,
         effects: &mut Effects,
     ) -> Option<Heard> {
-        let Exchange { peer, link, sent, told } = self.exchanges.remove(&effect)?;
+        let Exchange { peer, link, sent, told, progress } = self.exchanges.remove(&effect)?;
         let entry = self.peers.get_mut(&peer)?;
         if entry.call == Some(effect) {
             entry.call = None;
@@ -254,11 +271,16 @@ impl Membership {
             Err(error) => {
                 log::debug!("no answer of node {peer} to gossip: {error}");
                 // What was sent has perhaps not arrived.
-                (entry.sent, entry.introduced) = (None, false);
+                (entry.sent, entry.introduced, entry.told_at) = (None, false, None);
                 return None;
             }
         };
         entry.missed &= !told;
+        entry.told_at = Some(sent);
+        if progress != self.card.progress {
+            // Peers must remember a start at once, and this exchange was in the way.
+            self.ask(peer);
+        }
         self.links.answered(link, sent);
         // Half of the round trip is a guess, but good enough to detect wrong clocks.
         let theirs = gossip.clock.after(now.mono.since(sent) / 2);

@@ -38,7 +38,7 @@ fn the_configuration_says_how_many_copies_the_first_layout_makes() {
     assert_eq!(staged, Parameters { replication: 2, ..Parameters::default() });
     let chosen = Parameters { replication: 1, ..Parameters::default() };
     let change = ParametersChange { replication: Some(1), ..ParametersChange::default() };
-    assert_eq!(stage(&mut fresh, Some(change)), Some(chosen));
+    assert_eq!(stage(&mut fresh, Some(change)), Some(chosen.clone()));
     assert_eq!(stage(&mut fresh, None), Some(chosen), "what somebody chose stays");
 }
 
@@ -50,7 +50,7 @@ fn what_is_staged_first_changes_what_the_configuration_says_and_no_more() {
     let change = ParametersChange { redundancy, ..ParametersChange::default() };
     let changed =
         Parameters { replication: 2, redundancy: Redundancy::AtLeast(1), ..Parameters::default() };
-    assert_eq!(stage(&mut fresh, Some(change)), Some(changed));
+    assert_eq!(stage(&mut fresh, Some(change)), Some(changed.clone()));
     assert_eq!(fresh.status(NOW).parameters.replication, 2, "and after");
     let change = ParametersChange { bits: Some(9), ..ParametersChange::default() };
     assert_eq!(stage(&mut fresh, Some(change)), Some(Parameters { bits: 9, ..changed }));

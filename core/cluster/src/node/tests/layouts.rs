@@ -66,8 +66,12 @@ pub(super) fn apply(net: &mut Net, at: usize, hosts: &[usize], copies: u16) -> u
                 history.stage(id(*host), Some(role(*host)), now.wall).unwrap();
             }
             let bits = Parameters::default().bits;
-            let parameters =
-                Parameters { replication: copies, redundancy: Redundancy::Maximum, bits };
+            let parameters = Parameters {
+                replication: copies,
+                redundancy: Redundancy::Maximum,
+                bits,
+                primary_zone: None,
+            };
             history.stage_parameters(parameters, now.wall).unwrap();
             let draft = history.draft()?;
             history.apply(draft, ClusterId([9; 16]), now.wall)

@@ -276,7 +276,8 @@ impl Net {
                 NodeEffect::Stop(run) => {
                     self.post(Duration::ZERO, host, Event::Done { to: (host, run) });
                 }
-                NodeEffect::Dial { link, address, expected } => {
+                // A leg fails here, because the relay is not the expected node. The simulator has relays.
+                NodeEffect::Dial { link, address, expected, leg: _ } => {
                     self.dials += 1;
                     let from = (host, link);
                     // A name that stands for several is looked up first.

@@ -173,8 +173,9 @@ impl History {
                 None => roles.remove(&node),
             };
         }
-        let current = self.current().map(|layout| layout.parameters);
-        let mut parameters = self.staged.parameters().or(current).unwrap_or_default();
+        let current = self.current().map(|layout| &layout.parameters);
+        let mut parameters =
+            self.staged.parameters().or_else(|| current.cloned()).unwrap_or_default();
         // Parameters may have been staged on a node that did not know the first layout.
         parameters.bits = current.map_or(parameters.bits, |current| current.bits);
         (roles, parameters)
@@ -203,7 +204,7 @@ impl History {
         let stores = roles.values().filter(|role| role.capacity.is_some());
         let zones: BTreeSet<&str> = stores.clone().map(|role| role.zone.as_str()).collect();
         let most = |wanted: u16, there: usize| wanted.min(u16::try_from(there).unwrap_or(u16::MAX));
-        let Parameters { replication, redundancy, bits } = upon.parameters;
+        let Parameters { replication, redundancy, bits, primary_zone } = upon.parameters.clone();
         let replication = most(replication, stores.count()).max(1);
         let redundancy = match redundancy {
             Redundancy::Maximum => redundancy,
@@ -211,9 +212,13 @@ impl History {
                 Redundancy::AtLeast(most(wanted, zones.len()).clamp(1, replication))
             }
         };
-        let (version, parameters) =
-            (self.version() + 1, Parameters { replication, redundancy, bits });
-        let layout = solve::solve(Some(&upon), version, roles, parameters)
+        let solve_with = |primary_zone| {
+            let parameters = Parameters { replication, redundancy, bits, primary_zone };
+            solve::solve(Some(&upon), self.version() + 1, roles.clone(), parameters)
+        };
+        // Too little may be left of the primary zone, or of the others.
+        let layout = solve_with(primary_zone)
+            .or_else(|_| solve_with(None))
             .map_err(ApplyError::Unsolvable)?;
         let plan = explain::explain(Some(&upon), &layout);
         Ok(Draft { upon: Some(upon), staged: self.staged.clone(), lost, layout, plan })

@@ -346,7 +346,7 @@ mod tests {
     fn another_number_of_partitions_staged_elsewhere_before_the_first_layout_is_not_applied() {
         let mut history = history(&[1]);
         let parameters = Parameters { replication: 1, bits: 12, ..Parameters::default() };
-        history.staged.stage_parameters(parameters, Timestamp(1));
+        history.staged.stage_parameters(parameters.clone(), Timestamp(1));
         assert_eq!(history.proposed().1, Parameters { bits: 8, ..parameters });
     }
 }

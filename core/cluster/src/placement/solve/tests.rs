@@ -140,24 +140,37 @@ fn moved(old: &Layout, new: &Layout) -> usize {
 
 #[test]
 fn a_hundred_nodes_and_4096_partitions_are_filled_to_what_fits() {
-    let parameters = Parameters { replication: 3, redundancy: Redundancy::AtLeast(2), bits: 12 };
-    let first = solve(None, 1, hundred(), parameters).expect("a layout");
+    let parameters = Parameters {
+        replication: 3,
+        redundancy: Redundancy::AtLeast(2),
+        bits: 12,
+        primary_zone: None,
+    };
+    let first = solve(None, 1, hundred(), parameters.clone()).expect("a layout");
     assert_eq!(first.check(), Ok(()));
     // No assignment uses more than the sum of capacities. Rounding to whole partitions costs less than one partition
     // per node.
     let all: u64 = hundred().values().filter_map(|role| role.capacity).sum();
     let used = first.partition_size() * 3 * 4096;
     assert!(used <= all && all - used < 100 * first.partition_size(), "{used} of {all}");
-    assert_eq!(solve(None, 1, hundred(), parameters), Ok(first.clone()), "the same every time");
-    assert_eq!(solve(Some(&first), 1, hundred(), parameters), Ok(first.clone()), "nothing to do");
+    assert_eq!(
+        solve(None, 1, hundred(), parameters.clone()),
+        Ok(first.clone()),
+        "the same every time"
+    );
+    assert_eq!(
+        solve(Some(&first), 1, hundred(), parameters.clone()),
+        Ok(first.clone()),
+        "nothing to do"
+    );
 
     let mut fewer = hundred();
     fewer.remove(&node(13));
-    let second = solve(Some(&first), 2, fewer, parameters).expect("a layout");
+    let second = solve(Some(&first), 2, fewer, parameters.clone()).expect("a layout");
     let lost = first.loads()[13];
     assert_eq!(moved(&first, &second) as u64, lost, "only what the lost node had");
 
-    let third = solve(Some(&second), 3, hundred(), parameters).expect("a layout");
+    let third = solve(Some(&second), 3, hundred(), parameters.clone()).expect("a layout");
     let gained = third.loads()[13];
     assert_eq!(moved(&second, &third) as u64, gained, "only what the new node gets");
     assert_eq!(third.partition_size(), first.partition_size(), "the same capacity as before");
@@ -165,12 +178,13 @@ fn a_hundred_nodes_and_4096_partitions_are_filled_to_what_fits() {
 
 #[test]
 fn raising_and_lowering_the_replication_factor_moves_the_least() {
-    let parameters = Parameters { replication: 2, redundancy: Redundancy::Maximum, bits: 8 };
-    let two = solve(None, 1, hundred(), parameters).expect("a layout");
-    let raised = Parameters { replication: 3, ..parameters };
+    let parameters =
+        Parameters { replication: 2, redundancy: Redundancy::Maximum, bits: 8, primary_zone: None };
+    let two = solve(None, 1, hundred(), parameters.clone()).expect("a layout");
+    let raised = Parameters { replication: 3, ..parameters.clone() };
     let three = solve(Some(&two), 2, hundred(), raised).expect("a layout");
     assert!(moved(&two, &three) < 256 + 100, "a copy more of each of 256, and rounding");
-    let back = solve(Some(&three), 3, hundred(), parameters).expect("a layout");
+    let back = solve(Some(&three), 3, hundred(), parameters.clone()).expect("a layout");
     assert!(moved(&three, &back) < 30, "dropping a copy moves next to nothing");
     assert!(back.check().is_ok() && three.check().is_ok());
 }
@@ -184,21 +198,21 @@ fn what_cannot_be_is_refused_with_the_reason() {
     };
     let refused = |roles, parameters| solve(None, 1, roles, parameters).expect_err("impossible");
     assert_eq!(
-        refused(roles(2, 2, Some(1 << 30)), parameters),
+        refused(roles(2, 2, Some(1 << 30)), parameters.clone()),
         SolveError::TooFewNodes { nodes: 2, replication: 3 }
     );
     assert_eq!(
-        refused(roles(3, 3, None), parameters),
+        refused(roles(3, 3, None), parameters.clone()),
         SolveError::TooFewNodes { nodes: 0, replication: 3 },
         "gateways store nothing"
     );
-    let spread = Parameters { redundancy: Redundancy::AtLeast(3), ..parameters };
+    let spread = Parameters { redundancy: Redundancy::AtLeast(3), ..parameters.clone() };
     assert_eq!(
         refused(roles(4, 2, Some(1 << 30)), spread),
         SolveError::TooFewZones { zones: 2, redundancy: 3 }
     );
     assert_eq!(
-        refused(roles(4, 2, Some(9)), parameters),
+        refused(roles(4, 2, Some(9)), parameters.clone()),
         SolveError::Invalid(LayoutError::Capacity(9))
     );
 }

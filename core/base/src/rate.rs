@@ -1,0 +1,48 @@
+//! Rates of lines. People count them in bits per second, the program in bytes.
+
+use crate::size;
+
+/// Parses a rate such as `5Mbit`, `800 kbit/s` or `1.5 Mbps`. `5MB` and `5M` are refused, because they may mean bytes.
+pub fn parse(text: &str) -> Option<u64> {
+    // A capital B stands for bytes.
+    let text = text.trim().replace("bps", "bit").to_ascii_lowercase();
+    let bits = text.strip_suffix("/s").unwrap_or(&text).strip_suffix("bit")?;
+    size::parse(bits).ok().map(|bits| bits / 8)
+}
+
+/// The form that [`parse`] reads.
+pub fn show_exactly(bytes_per_second: u64) -> String {
+    let bits = bytes_per_second.saturating_mul(8);
+    let units = [(1_000_000_000, "G"), (1_000_000, "M"), (1000, "k")];
+    let (unit, prefix) =
+        units.into_iter().find(|(unit, _)| bits.is_multiple_of(*unit)).unwrap_or((1, ""));
+    format!("{}{prefix}bit", bits / unit)
+}
+
+/// A measured rate, for people.
+pub fn show_roughly(bytes_per_second: u64) -> String {
+    match bytes_per_second.saturating_mul(8) {
+        bits @ ..1_000_000 => format!("{} kbit/s", bits / 1000),
+        bits @ ..10_000_000 => format!("{}.{} Mbit/s", bits / 1_000_000, bits / 100_000 % 10),
+        bits => format!("{} Mbit/s", bits / 1_000_000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_read_in_bits_and_never_in_bytes() {
+        for text in ["5Mbit", "5 mbit/s", " 5000kbit ", "5Mbps", "0.005Gbit"] {
+            assert_eq!(parse(text).map(show_exactly).as_deref(), Some("5Mbit"), "{text}");
+        }
+        for text in ["5", "5M", "5MB", "5MB/s", "5MBps", "Mbit", "-5Mbit"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+        assert_eq!(
+            [100_000, 600_000, 2_500_000].map(show_roughly),
+            ["800 kbit/s", "4.8 Mbit/s", "20 Mbit/s"]
+        );
+    }
+}

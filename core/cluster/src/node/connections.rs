@@ -1,0 +1,87 @@
+//! What the host reports about connections.
+
+use std::time::Duration;
+
+use mews_base::{api::Api, id::NodeId, time::Now};
+use mews_wire::{Rates, WireError};
+
+use super::{Contact, LinkId, Node, Ticket};
+
+impl Node {
+    /// Reports a dialled connection to `address` whose handshake is done, with this peer at the other end.
+    /// `protocol` is the version that the handshake has agreed on.
+    pub fn link_up(&mut self, now: Now, link: LinkId, peer: NodeId, protocol: u8, address: String) {
+        self.membership.link_up(now, link, peer, protocol, address, &mut self.effects);
+        self.settle(now);
+    }
+
+    /// Reports a connection from a peer whose handshake is done. `address` is its source, `HOST:PORT`.
+    pub fn link_accepted(
+        &mut self,
+        now: Now,
+        peer: NodeId,
+        protocol: u8,
+        address: String,
+    ) -> LinkId {
+        let link = self.membership.link_accepted(now, peer, protocol, &address, &mut self.effects);
+        self.settle(now);
+        link
+    }
+
+    /// Reports a connection that has ended or failed. `reason` is for the log.
+    pub fn link_down(&mut self, now: Now, link: LinkId, reason: &str) {
+        self.membership.link_down(now, link, reason);
+        self.settle(now);
+    }
+
+    /// Reports an incoming connection that ended before the other node had proven that it belongs to the cluster.
+    pub fn link_refused(&mut self, now: Now, address: &str, error: &WireError) {
+        self.view.metrics.refused.handshakes.increment();
+        self.membership.link_refused(now, address, error);
+    }
+
+    /// Reports a connection from this address that led to the closing of one, because there are too many: either
+    /// itself, or one without a finished handshake.
+    pub fn link_crowded(&self, address: &str) {
+        self.view.metrics.refused.rpc.increment();
+        log::debug!("refused a connection from {address}: too many connections from other nodes");
+    }
+
+    /// Reports a refused connection to an API, because there are too many.
+    pub fn crowded(&self, api: Api) {
+        self.view.metrics.refused.of(api).increment();
+    }
+
+    /// Reports the smoothed round-trip time of a connection, as measured by pings. Call this after each change.
+    pub fn link_measured(&mut self, now: Now, link: LinkId, rtt: Duration) {
+        self.membership.record_rtt(now.mono, link, rtt);
+        self.settle(now);
+    }
+
+    /// Reports the rates of a connection. Call this after each change.
+    pub fn record_rates(&mut self, now: Now, link: LinkId, rates: Rates) {
+        self.membership.record_rates(now.mono, link, rates);
+        self.settle(now);
+    }
+
+    /// Reports a `HOST:PORT` at which other machines in this node's network reach it.
+    pub fn record_local_address(&mut self, address: String) {
+        self.membership.record_local_address(address);
+    }
+
+    /// Whether to join an incoming connection that shows this ticket with the other one that does.
+    pub fn admit_leg(&mut self, now: Now, ticket: Ticket) -> bool {
+        self.membership.admit_leg(now, ticket)
+    }
+
+    /// The connection for requests to `peer`.
+    pub fn link_to(&self, peer: NodeId) -> Option<LinkId> {
+        self.membership.link_to(peer).filter(|_| self.membership.is_up(peer))
+    }
+
+    /// Looks for a node at this address from now on.
+    pub fn connect(&mut self, now: Now, contact: Contact) {
+        self.membership.contact(contact, now);
+        self.settle(now);
+    }
+}

@@ -1,0 +1,206 @@
+//! Connections through a third node, for two nodes that cannot reach each other.
+//!
+//! 1. A node sends a random ticket to a relay, and names the peer that it lacks.
+//! 2. If the relay has a direct connection to that peer, it remembers the ticket and forwards it.
+//! 3. Both nodes open a TCP connection to the relay, a *leg*, and show the ticket. The relay's host joins the two.
+//!
+//! The handshake is between the two ends, so the relay can neither read nor forge anything. Direct attempts go on, and
+//! a direct connection replaces the relayed one.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use mews_base::{
+    id::NodeId,
+    level::{Item, Level},
+    time::{Instant, Now},
+};
+use mews_wire::{Message, Priority, limits::HANDSHAKE_PATIENCE};
+use serde::{Deserialize, Serialize};
+
+use super::{Brief, Membership, Target, dial::DIALS_MAX, talk::PATIENCE};
+use crate::{
+    effect::{EffectId, PeerError},
+    node::{
+        NodeEffect,
+        effects::Effects,
+        links::LinkId,
+        peers::{BACKOFF_MAX, Peer},
+    },
+    rpc::{self, Reply, Request},
+};
+
+/// The time for direct attempts before a relay is asked. The node with the greater ID waits twice as long, so that
+/// usually only one asks.
+const DIRECT_FIRST: Duration = Duration::from_secs(2);
+
+/// Relays that are asked for one peer, one each second, before a pause.
+const ROUND: usize = 8;
+
+/// Tickets that wait for their legs.
+const TICKETS_MAX: usize = 256;
+
+/// Admits two legs to a relay, once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Ticket(#[serde(with = "serde_bytes")] pub [u8; 16]);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Meeting {
+    #[serde(rename = "t")]
+    pub ticket: Ticket,
+    /// The node that the sender looks for. Once forwarded, the node that has asked.
+    #[serde(rename = "p")]
+    pub peer: NodeId,
+    #[serde(rename = "f")]
+    pub is_forwarded: bool,
+}
+
+/// One of the two connections to a relay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leg {
+    pub ticket: Ticket,
+    /// Whether this end begins the handshake.
+    pub is_dialer: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Relays {
+    /// Own meetings without an answer, each with its relay.
+    asked: BTreeMap<EffectId, (NodeId, Meeting)>,
+    /// As a relay: the end of each ticket, and the legs that may still come.
+    tickets: BTreeMap<Ticket, (Instant, u8)>,
+}
+
+impl Membership {
+    /// Asks the next relay for each peer that is out of reach.
+    pub(super) fn search_relays(&mut self, now: Now, brief: &Brief, effects: &mut Effects) {
+        self.relays.tickets.retain(|_, (until, _)| now.mono < *until);
+        let is_due = |(id, peer): &(&NodeId, &Peer)| {
+            let wait = DIRECT_FIRST * if self.me < **id { 1 } else { 2 };
+            !peer.is_admitted
+                && !self.links.is_up(**id)
+                && peer.foreign.is_none()
+                && now.mono >= peer.relay_at.max(peer.lost.after(wait))
+                && !self.is_meeting(**id)
+        };
+        let due = self.peers.iter().filter(is_due).take(DIALS_MAX);
+        let due: Vec<NodeId> = due.map(|(id, _)| *id).collect();
+        if due.is_empty() {
+            return;
+        }
+        // A gateway usually has the best line.
+        let mut relays: Vec<_> = self
+            .up()
+            .filter_map(|(id, peer)| Some((id, peer.rtt, self.find_link_for_meetings(id)?)))
+            .collect();
+        relays.sort_by_key(|(id, rtt, _)| (!brief.gateways.contains(id), *rtt));
+        relays.truncate(ROUND);
+        for id in due {
+            let peer = self.peers.get_mut(&id).expect("it is due");
+            let Some((relay, _, link)) = relays.get(peer.relays_asked).or(relays.first()) else {
+                return;
+            };
+            peer.relays_asked += 1;
+            if peer.relays_asked >= relays.len() {
+                (peer.relays_asked, peer.relay_at) = (0, now.mono.after(BACKOFF_MAX));
+            }
+            let meeting =
+                Meeting { ticket: Ticket(self.seed.bytes()), peer: id, is_forwarded: false };
+            self.relays.asked.insert(send_meeting(*link, meeting, effects), (*relay, meeting));
+        }
+    }
+
+    /// A new connection may lead to the missing peers.
+    pub(super) fn restart_relay_search(&mut self) {
+        self.peers.values_mut().for_each(|peer| peer.relay_at = Instant(0));
+    }
+
+    fn is_meeting(&self, id: NodeId) -> bool {
+        let mut attempts = self.attempts.values();
+        attempts.any(|attempt| matches!(attempt.target, Target::Relayed { peer, .. } if peer == id))
+            || self.relays.asked.values().any(|(_, meeting)| meeting.peer == id)
+    }
+
+    /// The connection to a peer, if it is direct and the peer knows of relays.
+    fn find_link_for_meetings(&self, peer: NodeId) -> Option<LinkId> {
+        let id = self.link_to(peer).filter(|_| self.is_up(peer))?;
+        let link = self.links.get(id)?;
+        let needed = Item::Field { of: "Request", name: "t" }.level();
+        (link.relay.is_none() && Level::of_protocol(link.protocol)? >= needed).then_some(id)
+    }
+
+    /// Handles a meeting from `sender`: as the relay, or as the node that is looked for.
+    pub(in crate::node) fn serve_meeting(
+        &mut self,
+        now: Now,
+        sender: NodeId,
+        meeting: Meeting,
+        effects: &mut Effects,
+    ) -> Result<(), PeerError> {
+        if !self.is_up(sender) || self.relays.tickets.len() >= TICKETS_MAX {
+            return Err(PeerError::Busy);
+        }
+        if meeting.is_forwarded {
+            return self.open_leg(now, sender, meeting, effects);
+        }
+        let link = self.find_link_for_meetings(meeting.peer).ok_or(PeerError::Unreachable)?;
+        self.relays.tickets.insert(meeting.ticket, (now.mono.after(HANDSHAKE_PATIENCE), 2));
+        // Without the second leg, the first one times out. So the answer does not matter.
+        send_meeting(link, Meeting { peer: sender, is_forwarded: true, ..meeting }, effects);
+        Ok(())
+    }
+
+    /// Handles the answer to an effect, if that was a meeting of this node.
+    pub(in crate::node) fn handle_meeting_answer(
+        &mut self,
+        now: Now,
+        effect: EffectId,
+        answer: &Result<Message, PeerError>,
+        effects: &mut Effects,
+    ) {
+        let Some((relay, meeting)) = self.relays.asked.remove(&effect) else { return };
+        let opened = match answer.as_ref().map_err(Clone::clone).and_then(rpc::decode_reply) {
+            Ok(Reply::Agreed) => self.open_leg(now, relay, meeting, effects),
+            Ok(Reply::Failed(error)) | Err(error) => Err(error),
+            Ok(_) => Err(PeerError::Malformed),
+        };
+        if let Err(error) = opened {
+            log::debug!("node {relay} does not relay to node {}: {error}", meeting.peer);
+        }
+    }
+
+    fn open_leg(
+        &mut self,
+        now: Now,
+        relay: NodeId,
+        meeting: Meeting,
+        effects: &mut Effects,
+    ) -> Result<(), PeerError> {
+        if self.attempts.len() >= 2 * DIALS_MAX {
+            return Err(PeerError::Busy);
+        }
+        let address = self.peers.get(&relay).and_then(|relay| relay.addresses.first().cloned());
+        let address = address.ok_or(PeerError::Unreachable)?;
+        let Meeting { ticket, peer, is_forwarded } = meeting;
+        let target = Target::Relayed { peer, relay, leg: Leg { ticket, is_dialer: !is_forwarded } };
+        self.attempt(target, address, Some(peer), now, effects);
+        Ok(())
+    }
+
+    pub(in crate::node) fn admit_leg(&mut self, now: Now, ticket: Ticket) -> bool {
+        let valid = self.relays.tickets.get_mut(&ticket);
+        let valid = valid.filter(|(until, legs)| now.mono < *until && *legs > 0);
+        valid.map(|(_, legs)| *legs -= 1).is_some()
+    }
+}
+
+fn send_meeting(link: LinkId, meeting: Meeting, effects: &mut Effects) -> EffectId {
+    let message = rpc::encode_request(&Request::Meet(meeting), Bytes::new());
+    effects.push(NodeEffect::Call {
+        link,
+        priority: Priority::Control,
+        message,
+        patience: PATIENCE,
+    })
+}

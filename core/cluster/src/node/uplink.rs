@@ -1,0 +1,128 @@
+//! Shares a slow uplink: among uploads, and with the heals and moves of other nodes.
+//!
+//! If ten uploads shared it equally, all would end late together, and their clients would have given up. So only about two
+//! seconds of blocks are under way, and the upload with the least left goes first. The others get a block now and then,
+//! so that their clients see progress.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mews_base::{
+    id::RequestId,
+    time::{Instant, Now},
+};
+
+use crate::view::Tuning;
+
+/// The seconds of the line that may be under way, and the least number of blocks. With fewer, the line would idle while
+/// a holder syncs its disk.
+const SECONDS_IN_FLIGHT: u64 = 2;
+const BLOCKS_IN_FLIGHT: u64 = 3;
+
+/// An upload that has waited this long goes first. Most clients give up after 60 s, and notice progress only once their
+/// kernel has sent a block or two.
+const TRICKLE: Duration = Duration::from_secs(20);
+
+/// A new upload is refused if one block of each waiting upload takes this many seconds. Even patient clients give up then.
+const WAITING_SECONDS_MAX: u64 = 300;
+
+/// The longest wait of a block for the limit of background traffic. Its request times out after a minute.
+const BACKGROUND_WAIT_MAX: Duration = Duration::from_secs(45);
+
+/// An upload's wish to send a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Turn {
+    pub request: RequestId,
+    /// Of all copies that cross slow lines.
+    pub bytes: u64,
+    /// The bytes of the body that are not read yet.
+    pub unread: u64,
+    /// The bytes per second of the line.
+    pub rate: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    Now,
+    /// An upload asks again after this time. A background block is sent then.
+    After(Duration),
+    Refused,
+}
+
+const ASK_AGAIN: Admission = Admission::After(Duration::from_millis(50));
+
+struct Upload {
+    unread: u64,
+    /// The bytes that wait for their turn, and those that are under way.
+    waiting: u64,
+    sending: u64,
+    /// Its last turn, or its arrival.
+    since: Instant,
+}
+
+#[derive(Default)]
+pub struct Uplink {
+    uploads: BTreeMap<RequestId, Upload>,
+    /// Whether the last turn went to an upload because it had waited. Those get every second turn at most.
+    has_trickled: bool,
+    /// When the background blocks that were admitted so far are within the limit.
+    background_free: Instant,
+}
+
+impl Uplink {
+    pub fn take_turn(&mut self, now: Instant, turn: Turn) -> Admission {
+        let Turn { request, bytes, unread, rate } = turn;
+        let waiting: u64 = self.uploads.values().map(|upload| upload.waiting).sum();
+        if !self.uploads.contains_key(&request) && waiting > rate * WAITING_SECONDS_MAX {
+            return Admission::Refused;
+        }
+        let new = Upload { unread, waiting: 0, sending: 0, since: now };
+        let upload = self.uploads.entry(request).or_insert(new);
+        (upload.unread, upload.waiting) = (unread, bytes);
+        let rank = |upload: &Upload| {
+            let is_overdue = !self.has_trickled && now >= upload.since.after(TRICKLE);
+            ((!is_overdue).then_some(upload.unread), upload.since)
+        };
+        let own = (rank(&self.uploads[&request]), request);
+        let ahead = self.uploads.iter().map(|(id, upload)| {
+            upload.sending + if (rank(upload), *id) < own { upload.waiting } else { 0 }
+        });
+        let block = self.uploads.values().map(|upload| upload.waiting).fold(bytes, u64::max);
+        let most = (rate * SECONDS_IN_FLIGHT).max(block * BLOCKS_IN_FLIGHT);
+        if ahead.sum::<u64>() + bytes > most {
+            return ASK_AGAIN;
+        }
+        let ((unread_if_in_order, _), _) = own;
+        self.has_trickled = unread_if_in_order.is_none();
+        let upload = self.uploads.get_mut(&request).expect("inserted above");
+        (upload.waiting, upload.sending, upload.since) = (0, upload.sending + bytes, now);
+        Admission::Now
+    }
+
+    pub fn end_turn(&mut self, turn: Turn) {
+        if let Some(upload) = self.uploads.get_mut(&turn.request) {
+            upload.sending = upload.sending.saturating_sub(turn.bytes);
+        }
+    }
+
+    pub fn forget_request(&mut self, request: RequestId) {
+        self.uploads.remove(&request);
+    }
+
+    /// Admits a block for another node's background job, within the operator's limit.
+    pub fn admit_background(&mut self, now: Now, tuning: &Tuning, bytes: u64) -> Admission {
+        let is_lifted = tuning.background_hours.is_some_and(|hours| hours.contains(now.wall));
+        let Some(rate) = tuning.background_rate.filter(|_| !is_lifted) else {
+            return Admission::Now;
+        };
+        let wait = self.background_free.since(now.mono);
+        if wait > BACKGROUND_WAIT_MAX {
+            return Admission::Refused;
+        }
+        let share = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate.max(1));
+        self.background_free = now.mono.after(wait + share);
+        if wait.is_zero() { Admission::Now } else { Admission::After(wait) }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,86 @@
+use mews_base::time::Timestamp;
+
+use super::*;
+use crate::view::Hours;
+
+const BLOCK: u64 = 1 << 20;
+
+/// 5 Mbit/s.
+const RATE: u64 = 625_000;
+
+fn after_seconds(seconds: u64) -> Instant {
+    Instant(0).after(Duration::from_secs(seconds))
+}
+
+fn want_block(upload: u8, blocks_unread: u64) -> Turn {
+    Turn {
+        request: RequestId([upload; 8]),
+        bytes: BLOCK,
+        unread: blocks_unread * BLOCK,
+        rate: RATE,
+    }
+}
+
+/// An uplink with three blocks of upload 0 under way.
+fn fill_uplink() -> Uplink {
+    let mut uplink = Uplink::default();
+    for _ in 0..3 {
+        assert_eq!(uplink.take_turn(Instant(0), want_block(0, 50)), Admission::Now);
+    }
+    uplink
+}
+
+/// Lets all ask, ends one block, and returns the upload that gets its place.
+fn pass_turn(uplink: &mut Uplink, second: u64, ended: u8, turns: &[Turn]) -> u8 {
+    let now = after_seconds(second);
+    turns.iter().for_each(|turn| assert_eq!(uplink.take_turn(now, *turn), ASK_AGAIN));
+    uplink.end_turn(want_block(ended, 0));
+    let winner = turns.iter().find(|turn| uplink.take_turn(now, **turn) == Admission::Now);
+    winner.expect("a place is free").request.0[0]
+}
+
+#[test]
+fn the_upload_with_the_least_left_goes_first_and_the_others_trickle() {
+    let mut uplink = fill_uplink();
+    let turns = [want_block(1, 9), want_block(2, 8), want_block(3, 2)];
+    assert_eq!(pass_turn(&mut uplink, 1, 0, &turns), 3);
+    let mut winner = 3;
+    let winners = [10, 21, 22, 23, 24, 25].map(|second| {
+        winner = pass_turn(&mut uplink, second, winner, &turns);
+        winner
+    });
+    assert_eq!(winners, [3, 1, 3, 2, 3, 3]);
+}
+
+#[test]
+fn a_request_that_has_ended_frees_its_turns() {
+    let mut uplink = fill_uplink();
+    assert_eq!(uplink.take_turn(Instant(0), want_block(1, 9)), ASK_AGAIN);
+    uplink.forget_request(want_block(0, 0).request);
+    assert_eq!(uplink.take_turn(Instant(0), want_block(1, 9)), Admission::Now);
+}
+
+#[test]
+fn only_new_uploads_are_refused_once_five_minutes_of_blocks_wait() {
+    let mut uplink = fill_uplink();
+    let mut ask = |upload| uplink.take_turn(Instant(0), want_block(upload, 9));
+    let admitted = (1..=255).take_while(|upload| ask(*upload) == ASK_AGAIN).count() as u64;
+    assert_eq!(admitted, (300 * RATE).div_ceil(BLOCK));
+    assert_eq!([ask(255), ask(1)], [Admission::Refused, ASK_AGAIN]);
+}
+
+#[test]
+fn background_blocks_keep_to_the_limit_except_during_its_hours() {
+    let (background_rate, background_hours) = (Some(BLOCK / 20), Hours::parse("1-7"));
+    let tuning = Tuning { background_rate, background_hours, ..Tuning::default() };
+    let mut uplink = Uplink::default();
+    let mut admit = |hour: u64| {
+        let now = Now { mono: Instant(0), wall: Timestamp(hour * 3_600_000) };
+        match uplink.admit_background(now, &tuning, BLOCK) {
+            Admission::Now => Some(0),
+            Admission::After(wait) => Some(wait.as_secs()),
+            Admission::Refused => None,
+        }
+    };
+    assert_eq!([0, 0, 0, 0, 1].map(&mut admit), [Some(0), Some(20), Some(40), None, Some(0)]);
+}

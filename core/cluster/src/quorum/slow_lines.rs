@@ -1,0 +1,268 @@
+//! Blocks on slow lines: each crosses a line once.
+//!
+//! A writer sends a block over slow lines only as often as a write quorum needs. The other holders then get its rows,
+//! and fetch it from a holder other than the writer. A second node is asked only if nothing moves to or from the first.
+
+use std::{cmp::Reverse, time::Duration};
+
+use mews_base::{
+    id::{Hash, NodeId, Position},
+    level::Item,
+};
+use mews_store::{Batch, Op, Outcome, block::Payload, table::queue::QueueItem};
+use mews_wire::{Rate, Rates};
+
+use super::{
+    ask::{Open, hedge},
+    graver,
+    write::{Commit, merge_answers},
+};
+use crate::{
+    effect::PeerError,
+    flow::{Either, either},
+    node::{
+        control::{Command, Report},
+        uplink::{Admission, Turn},
+    },
+    task::{Cx, Reason, Wait},
+    view::{Replicas, View},
+};
+
+/// How long nothing may move on a slow line, in addition to its round trips: TCP's wait after a loss, and a disk's sync.
+const STALL: Duration = Duration::from_secs(1);
+
+/// How long the own disk may take before another copy is worth the uplink.
+const OWN_STALL: Duration = Duration::from_secs(5);
+
+/// Whether a block's time on a slow line matters more than its round trip.
+pub(super) fn is_long(view: &View, len: u32) -> bool {
+    len > view.config.block_size / 4
+}
+
+/// A number that follows from a block, and not from its position.
+fn draw_lot(hash: Hash) -> u64 {
+    u64::from_be_bytes(*hash.0.last_chunk().expect("a hash has 32 bytes"))
+}
+
+/// The holders behind slow lines, with their rates, in the order in which a block goes to them.
+pub(super) fn list_slow_holders(view: &View, block: &Payload) -> Vec<(NodeId, u64)> {
+    let is_any_slow = view.peers.values().any(|peer| peer.slow.outgoing.is_some());
+    if !is_any_slow || view.check_level(Item::Field { of: "QueueItem", name: "follow" }).is_err() {
+        return Vec::new();
+    }
+    let holders = view.ring.holders(Position::of_block(block.hash())).into_iter();
+    let mut slow: Vec<_> =
+        holders.filter_map(|node| Some((node, view.slow_rates(node).outgoing?))).collect();
+    if is_long(view, block.len()) && !slow.is_empty() {
+        // Similar lines take turns, so that their holders share the work of passing the blocks on.
+        let best = slow.iter().map(|(_, rate)| *rate).fold(0, u64::max);
+        let first = draw_lot(block.hash()) % slow.len() as u64;
+        slow.rotate_left(usize::try_from(first).unwrap_or(0));
+        slow.sort_by_key(|(_, rate)| Reverse((*rate).min(best / 3)));
+    }
+    slow
+}
+
+/// Moves the source to ask first to the front: one on a fast line if any. Otherwise, the long blocks of a download are
+/// spread over the slow lines by their rates, because their uplinks add up.
+pub(super) fn choose_source(view: &View, hash: Hash, len: u32, sources: &mut [NodeId]) {
+    let is_holder =
+        |node: NodeId| view.ring.replicas(Position::of_block(hash)).nodes.contains(&node);
+    let is_up =
+        |node: NodeId| node == view.node || view.peers.get(&node).is_some_and(|peer| peer.up);
+    let count = sources.iter().take_while(|node| is_holder(**node) && is_up(**node)).count();
+    let holders = &mut sources[..count];
+    let rate = |node: &NodeId| view.slow_rates(*node).incoming;
+    holders.sort_by_key(|node| rate(node).is_some());
+    if !is_long(view, len) || holders.first().and_then(rate).is_none() {
+        return;
+    }
+    // In a fixed order, so that readers of the same block choose the same node, and share one load.
+    holders.sort_unstable();
+    let total: u64 = holders.iter().filter_map(rate).sum();
+    let mut point =
+        u64::try_from((u128::from(draw_lot(hash)) * u128::from(total)) >> 64).unwrap_or(0);
+    let chosen = holders.iter().filter_map(rate).position(|rate| {
+        let is_hit = point < rate;
+        point = point.saturating_sub(rate);
+        is_hit
+    });
+    holders.rotate_left(chosen.unwrap_or(0));
+}
+
+/// Whether a block can only be loaded over slow lines.
+pub fn is_behind_slow_lines(view: &View, hash: Hash) -> bool {
+    let holders = view.ring.replicas(Position::of_block(hash)).nodes;
+    holders.iter().all(|node| view.slow_rates(*node).incoming.is_some())
+}
+
+/// Whether blocks have moved in one direction between this node and `node` within `time`.
+async fn is_moving(
+    cx: Cx,
+    node: NodeId,
+    direction: fn(Rates) -> Option<Rate>,
+    time: Duration,
+) -> bool {
+    match cx.control(Command::Rates(node)).await {
+        Ok(Report::Rates(rates)) => {
+            direction(rates).is_some_and(|rate| cx.now().mono.since(rate.at) < time)
+        }
+        other => panic!("asked for the rates of a line, the node answered {other:?}"),
+    }
+}
+
+/// Waits until nothing arrives any more from a node behind a slow line.
+pub(super) async fn await_silence(cx: Cx, view: &View, node: NodeId) {
+    let patience = STALL + hedge(view, [node].into_iter());
+    loop {
+        cx.sleep(patience, Reason("a block on a slow line")).await;
+        if !is_moving(cx, node, |rates| rates.incoming, patience).await {
+            return;
+        }
+    }
+}
+
+/// So many uploads wait for the uplink that a further one would time out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UplinkFull;
+
+/// Waits until an upload may store its next block. `None` if its quorum needs no slow line. Otherwise, call
+/// [`end_turn`] once it is stored.
+///
+/// # Errors
+/// Only for the first block of a request.
+pub async fn take_turn(cx: Cx, view: &View, block: &Payload) -> Result<Option<Turn>, UplinkFull> {
+    let slow = list_slow_holders(view, block);
+    let Some(rate) = slow.iter().map(|(_, rate)| *rate).max() else { return Ok(None) };
+    let is_at_hand = |node: &&NodeId| {
+        **node == view.node
+            || view.peers.get(node).is_some_and(|peer| peer.up && peer.slow.outgoing.is_none())
+    };
+    let sets = view.ring.write_sets(Position::of_block(block.hash()));
+    let lacking = sets
+        .iter()
+        .map(|set| set.write_quorum().saturating_sub(set.nodes.iter().filter(is_at_hand).count()));
+    let copies = lacking.fold(0, usize::max);
+    if copies == 0 || !is_long(view, block.len()) {
+        return Ok(None);
+    }
+    let bytes = (copies * block.stored().1.len()) as u64;
+    let turn =
+        Turn { request: cx.request(), bytes, unread: cx.count_unread().unwrap_or(u64::MAX), rate };
+    loop {
+        match cx.control(Command::TakeTurn(turn)).await {
+            Ok(Report::Admission(Admission::Now)) => return Ok(Some(turn)),
+            Ok(Report::Admission(Admission::After(wait))) => {
+                cx.sleep(wait, Reason("other uploads have the uplink")).await;
+            }
+            Ok(Report::Admission(Admission::Refused)) => return Err(UplinkFull),
+            other => panic!("asked for a turn, the node answered {other:?}"),
+        }
+    }
+}
+
+pub async fn end_turn(cx: Cx, turn: Turn) {
+    cx.control(Command::EndTurn(turn)).await.expect("the end of a turn is never refused");
+}
+
+/// A block on its way to a write quorum.
+struct Delivery<'a> {
+    cx: Cx,
+    sets: Vec<Replicas<'a>>,
+    block: Payload,
+    then: Batch,
+    /// Holders behind slow lines that have not been asked.
+    spare: Vec<NodeId>,
+    open: Open<NodeId, Commit>,
+    /// The nodes that have stored it, or probably will.
+    counted: Vec<NodeId>,
+}
+
+impl Delivery<'_> {
+    fn send_to(&mut self, node: NodeId) {
+        self.counted.push(node);
+        self.open.push(node, self.cx.store_block(node, self.block.clone(), self.then.clone()));
+    }
+
+    /// Asks spare holders until each set has a quorum in sight.
+    fn top_up(&mut self) {
+        loop {
+            let short: Vec<_> =
+                self.sets.iter().filter(|set| !has_quorum(set, &self.counted)).collect();
+            let count_sets =
+                |node: &NodeId| short.iter().filter(|set| set.nodes.contains(node)).count();
+            let useful =
+                self.spare.iter().map(count_sets).enumerate().filter(|(_, sets)| *sets > 0);
+            let Some((at, _)) = useful.min_by_key(|(_, sets)| Reverse(*sets)) else { return };
+            let node = self.spare.remove(at);
+            self.send_to(node);
+        }
+    }
+}
+
+fn has_quorum(set: &Replicas<'_>, nodes: &[NodeId]) -> bool {
+    set.nodes.iter().filter(|node| nodes.contains(node)).count() >= set.write_quorum()
+}
+
+/// [`store_block`](super::store_block), where the holders in `spare` get the block only if the quorum needs them.
+pub(super) async fn store_on_quorum(
+    cx: Cx,
+    view: &View,
+    block: Payload,
+    then: Batch,
+    spare: Vec<NodeId>,
+) -> Result<Outcome, PeerError> {
+    let (hash, began) = (block.hash(), cx.now().mono);
+    let holders = view.ring.holders(Position::of_block(hash));
+    let patience = STALL + hedge(view, holders.iter().copied());
+    let at_hand: Vec<NodeId> = holders.into_iter().filter(|node| !spare.contains(node)).collect();
+    let sets = view.ring.write_sets(Position::of_block(hash));
+    let mut delivery =
+        Delivery { cx, sets, block, then, spare, open: Open::new(), counted: Vec::new() };
+    at_hand.into_iter().for_each(|node| delivery.send_to(node));
+    let (mut answers, mut stored, mut refused, mut failure) = (Vec::new(), Vec::new(), None, None);
+    while !delivery.sets.iter().all(|set| has_quorum(set, &stored)) {
+        delivery.top_up();
+        let possible: Vec<NodeId> =
+            stored.iter().chain(delivery.open.keys()).chain(&delivery.spare).copied().collect();
+        if !delivery.sets.iter().all(|set| has_quorum(set, &possible)) {
+            let refused = refused.map(|guard| Outcome::Refused { guard });
+            return refused.ok_or_else(|| failure.unwrap_or(PeerError::Unreachable));
+        }
+        let stall = cx.sleep(patience, Reason("a block on a slow line"));
+        match either(delivery.open.next(), stall).await {
+            Either::Left((node, Ok(Outcome::Applied(applied)))) => {
+                stored.push(node);
+                delivery.counted.push(node);
+                answers.push((node, applied));
+            }
+            Either::Left((node, Ok(Outcome::Refused { guard }))) => {
+                refused.get_or_insert(guard);
+                delivery.counted.retain(|other| *other != node);
+            }
+            Either::Left((node, Err(error))) => {
+                failure = Some(graver(failure.take(), error));
+                delivery.counted.retain(|other| *other != node);
+            }
+            Either::Right(()) => {
+                for node in delivery.open.keys().copied().collect::<Vec<_>>() {
+                    let is_working = if node == view.node {
+                        cx.now().mono.since(began) < OWN_STALL
+                    } else {
+                        is_moving(cx, node, |rates| rates.outgoing, patience).await
+                    };
+                    delivery.counted.retain(|other| is_working || *other != node);
+                }
+            }
+        }
+    }
+    let Delivery { open, spare, mut then, .. } = delivery;
+    open.into_calls().for_each(Wait::detach);
+    // Only now, so that the block is there when they ask for it.
+    let job = QueueItem::Follow { block: hash, writer: view.node };
+    then.ops.push(Op::Enqueue { due: cx.now().wall, job });
+    for node in spare {
+        cx.commit(node, then.clone()).detach();
+    }
+    Ok(merge_answers(&answers))
+}

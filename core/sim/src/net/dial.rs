@@ -1,0 +1,152 @@
+//! Connection attempts: direct ones, and the legs of those through a relay.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mews_core::{
+    id::NodeId,
+    node::{Leg, LinkId, Ticket},
+};
+
+use super::{Conn, End, Event, Net, PORT, lines};
+use crate::{
+    host::Host,
+    world::{self, World},
+};
+
+/// The timeout of a connection attempt without an answer.
+const DIAL: Duration = Duration::from_secs(10);
+
+pub struct Dial {
+    pub host: usize,
+    /// The host's id for the connection.
+    pub link: LinkId,
+    pub address: String,
+    /// The node that must answer.
+    pub expected: Option<NodeId>,
+    pub leg: Option<Leg>,
+}
+
+impl Net {
+    fn find_host(&self, address: &str) -> Option<usize> {
+        let (name, port) = address.rsplit_once(':')?;
+        let host = name.strip_prefix("host-")?.parse().ok()?;
+        (port.parse() == Ok(PORT) && host < self.zones.len()).then_some(host)
+    }
+
+    fn can_dial(&self, from: usize, to: usize) -> bool {
+        let is_hidden =
+            self.weather.has_nat && ![self.zones[0], self.zones[from]].contains(&self.zones[to]);
+        !is_hidden && !self.is_blocked(from, to)
+    }
+
+    pub(super) fn begin_dial(&mut self, world: &mut World, dial: Dial) {
+        let Dial { host, link, ref address, .. } = dial;
+        self.dials.insert((host, link));
+        let to = self.find_host(address).filter(|to| self.can_dial(host, *to));
+        let wait = to.map_or(DIAL, |to| self.latency(host, to, 0) * 4);
+        world.trace.aside(world.now, || format!("host {host} dials {address}"));
+        world.schedule(wait, world::Event::Net(Event::Arrive(dial, self.ended[host])));
+    }
+
+    /// Whether the process that has dialled still waits.
+    fn is_wanted(&self, dial: &Dial, ended: u64) -> bool {
+        self.ended[dial.host] == ended && self.dials.contains(&(dial.host, dial.link))
+    }
+
+    fn fail_dial(&mut self, world: &mut World, hosts: &mut [Host], dial: &Dial, reason: &str) {
+        self.dials.remove(&(dial.host, dial.link));
+        hosts[dial.host].link_down(world, dial.link, reason);
+    }
+
+    pub(super) fn end_dial(
+        &mut self,
+        world: &mut World,
+        hosts: &mut [Host],
+        dial: Dial,
+        ended: u64,
+    ) {
+        if !hosts[dial.host].is_up() || !self.is_wanted(&dial, ended) {
+            return;
+        }
+        let Some(to) = self.find_host(&dial.address) else {
+            return self.fail_dial(world, hosts, &dial, "no such host");
+        };
+        let is_welcome = hosts[to].is_up()
+            && match dial.leg {
+                Some(leg) => hosts[to].admit_leg(world, leg.ticket),
+                None => dial.expected.is_none_or(|id| id == hosts[to].node),
+            };
+        if !self.can_dial(dial.host, to) {
+            self.fail_dial(world, hosts, &dial, "timed out");
+        } else if !is_welcome {
+            self.fail_dial(world, hosts, &dial, "refused");
+        } else if let Some(leg) = dial.leg {
+            self.join_leg(world, hosts, leg.ticket, (dial, ended, to));
+        } else {
+            let (from, protocol) =
+                (dial.host, hosts[dial.host].protocol().min(hosts[to].protocol()));
+            let source = format!("host-{from}:{}", 40_000 + self.next % 20_000);
+            let dialler = hosts[from].node;
+            let theirs = hosts[to].link_accepted(world, dialler, protocol, source);
+            self.add_connection(world, [(from, dial.link), (to, theirs)], None);
+            self.report_link_up(world, hosts, dial, to);
+        }
+    }
+
+    fn join_leg(
+        &mut self,
+        world: &mut World,
+        hosts: &mut [Host],
+        ticket: Ticket,
+        leg: (Dial, u64, usize),
+    ) {
+        let Some((first, ended, relay)) = self.legs.remove(&ticket) else {
+            self.legs.insert(ticket, leg);
+            return world.schedule(DIAL, world::Event::Net(Event::Unmet(ticket)));
+        };
+        let (second, ..) = leg;
+        if !self.is_wanted(&first, ended) {
+            return self.fail_dial(world, hosts, &second, "closed");
+        }
+        let (one, other) = (first.host, second.host);
+        world.met.relayed += 1;
+        self.add_connection(world, [(one, first.link), (other, second.link)], Some(relay));
+        self.report_link_up(world, hosts, first, other);
+        self.report_link_up(world, hosts, second, one);
+    }
+
+    pub(super) fn drop_leg(&mut self, world: &mut World, hosts: &mut [Host], ticket: Ticket) {
+        if let Some((dial, ended, _)) = self.legs.remove(&ticket)
+            && self.is_wanted(&dial, ended)
+        {
+            self.fail_dial(world, hosts, &dial, "timed out");
+        }
+    }
+
+    fn report_link_up(&mut self, world: &mut World, hosts: &mut [Host], dial: Dial, peer: usize) {
+        let Dial { host, link, address, .. } = dial;
+        self.dials.remove(&(host, link));
+        let protocol = hosts[host].protocol().min(hosts[peer].protocol());
+        hosts[host].link_up(world, link, self.names[peer], protocol, address);
+    }
+
+    fn add_connection(
+        &mut self,
+        world: &mut World,
+        ends: [(usize, LinkId); 2],
+        relay: Option<usize>,
+    ) {
+        let number = self.next;
+        self.next += 1;
+        self.ends.extend([(ends[0], (number, 0)), (ends[1], (number, 1))]);
+        let [(from, _), (to, _)] = ends;
+        world.trace.mark(world.now, &[2, from as u64, to as u64], || {
+            let through = relay.map(|relay| format!(" through {relay}")).unwrap_or_default();
+            format!("host {from} is connected to {to}{through} by connection {number}")
+        });
+        let ends = ends.map(|(host, link)| End { host, link, alive: true, rtt: None });
+        let wire = self.weather.uplink.map(|_| lines::open_wire(world, &mut self.rng, number));
+        let (calls, held) = (BTreeMap::new(), Vec::new());
+        self.conns.insert(number, Conn { ends, calls, held, relay, is_severed: false, wire });
+    }
+}

@@ -1,0 +1,72 @@
+//! Sentences about copies, zones and relays. Answers of earlier releases lack these fields.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::{Advice, bytes, id, list, note, number, text, warning};
+
+/// Relayed pairs that a sentence names.
+const PAIRS_NAMED: usize = 3;
+
+pub(super) fn of_zones(status: &Value) -> Vec<Advice> {
+    let mut all = Vec::from_iter(status["copies"].as_u64().map(|copies| match copies {
+        1 => note("Each object has 1 copy, so a failed disk loses data."),
+        _ => note(format!("Each object has {copies} copies.")),
+    }));
+    let zones = list(&status["zones"]);
+    if zones.len() > 1 {
+        let mut by_outcome: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for zone in zones {
+            by_outcome.entry(describe_loss(zone)).or_default().push(text(&zone["name"]));
+        }
+        all.extend(by_outcome.into_iter().map(|(outcome, names)| {
+            note(format!("Without zone {}, {outcome}.", names.join(" or ")))
+        }));
+        for zone in zones.iter().filter(|zone| number(zone, "bytesOnlyHere") > 0) {
+            let (name, lag) = (text(&zone["name"]), bytes(&zone["bytesOnlyHere"]));
+            all.push(warning(format!("Up to {lag} of recent writes exist only in zone {name}.")));
+        }
+    }
+    all.extend(of_relays(status));
+    all
+}
+
+fn describe_loss(zone: &Value) -> String {
+    let without = &zone["without"];
+    let [all, readable, writable] = ["partitions", "partitionsReadable", "partitionsWritable"]
+        .map(|field| number(without, field));
+    let works = if writable == all && without["canChangeBuckets"] == true {
+        "everything still works".to_owned()
+    } else if writable == all {
+        "objects can be read and written, but buckets and keys cannot be changed".to_owned()
+    } else if readable == all {
+        "objects can be read, but writes fail".to_owned()
+    } else if readable == 0 {
+        "nothing can be read or written".to_owned()
+    } else {
+        format!("only {readable} of {all} partitions work, so listings and large objects fail")
+    };
+    if zone["hasOnlyCopies"] == true {
+        format!("{works}; some data has no copy elsewhere")
+    } else {
+        works
+    }
+}
+
+fn of_relays(status: &Value) -> Vec<Advice> {
+    let mut by_relay: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for pair in list(&status["relayed"]) {
+        let nodes = format!("{} and {}", id(&pair["nodes"][0]), id(&pair["nodes"][1]));
+        by_relay.entry(id(&pair["relay"])).or_default().push(nodes);
+    }
+    let describe = |(relay, mut pairs): (String, Vec<String>)| {
+        let more = pairs.split_off(pairs.len().min(PAIRS_NAMED)).len();
+        pairs.extend((more > 0).then(|| format!("{more} more")));
+        note(format!(
+            "Nodes without a direct connection depend on {relay} as their relay: {}.",
+            pairs.join("; ")
+        ))
+    };
+    by_relay.into_iter().map(describe).collect()
+}

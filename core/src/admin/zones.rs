@@ -1,0 +1,243 @@
+//! Zones in the status: the lines between them, and what still works without each.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use crate::{id::NodeId, node::status::Status, view::Consistency};
+
+/// The measurements from the nodes of one zone to those of another.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ZoneLine {
+    /// The shortest, in microseconds.
+    pub rtt_micros: Option<u64>,
+    /// The greatest, in bytes per second. Connections that share the line measure less.
+    pub rate: Option<u64>,
+}
+
+fn find_zone(status: &Status, node: NodeId) -> Option<&str> {
+    status.history.role(node).map(|role| role.zone.as_str())
+}
+
+/// By the zones of sender and receiver.
+pub(super) fn list_lines(status: &Status) -> BTreeMap<(&str, &str), ZoneLine> {
+    let mut lines: BTreeMap<_, ZoneLine> = BTreeMap::new();
+    for node in status.nodes.iter().filter(|node| node.up) {
+        for line in node.network.lines.iter().filter(|line| line.rtt_micros.is_some()) {
+            let zones = find_zone(status, line.peer).zip(find_zone(status, node.id));
+            if let Some(zones) = zones.filter(|(from, to)| from != to) {
+                let known = lines.entry(zones).or_default();
+                known.rtt_micros = known.rtt_micros.into_iter().chain(line.rtt_micros).min();
+                known.rate = known.rate.max(line.rate);
+            }
+        }
+    }
+    lines
+}
+
+pub(super) fn describe_lines(status: &Status) -> Value {
+    let describe = |((from, to), line): ((&str, &str), ZoneLine)| {
+        let rtt = line.rtt_micros.map(|micros| micros as f64 / 1000.0);
+        json!({ "from": from, "to": to, "rttMillis": rtt, "bytesPerSecond": line.rate })
+    };
+    list_lines(status).into_iter().map(describe).collect()
+}
+
+/// The pairs of nodes that talk through a third, with that relay.
+pub(super) fn list_relayed(status: &Status) -> BTreeSet<([NodeId; 2], NodeId)> {
+    let nodes = status.nodes.iter().filter(|node| node.up);
+    let lines = nodes.flat_map(|node| node.network.lines.iter().map(|line| (node.id, line)));
+    let relayed =
+        lines.filter_map(|(id, line)| Some(([id.min(line.peer), id.max(line.peer)], line.relay?)));
+    relayed.collect()
+}
+
+pub(super) fn describe_relayed(status: &Status) -> Value {
+    let describe = |(nodes, relay): ([NodeId; 2], NodeId)| json!({ "nodes": nodes.map(|node| node.to_string()), "relay": relay.to_string() });
+    list_relayed(status).into_iter().map(describe).collect()
+}
+
+/// What a node can do that reaches only some nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Ability {
+    writable: usize,
+    readable: usize,
+    can_change_buckets: bool,
+}
+
+fn judge_ability(status: &Status, mode: Consistency, reached: &BTreeSet<NodeId>) -> Ability {
+    let history = &status.history;
+    let recovering: Vec<NodeId> =
+        status.nodes.iter().filter(|node| node.recovering).map(|node| node.id).collect();
+    let judge_set = |nodes: &[NodeId], before: usize| {
+        let (here, needed) =
+            (nodes.iter().filter(|node| reached.contains(node)), mode.quorums(nodes.len(), before));
+        let can_read =
+            here.clone().filter(|node| !recovering.contains(node)).count() >= needed.read;
+        (can_read, can_read && here.count() >= needed.write)
+    };
+    let can_change_buckets = history.active().all(|layout| {
+        let storage: Vec<NodeId> = history.storage(layout).collect();
+        judge_set(&storage, layout.storage.len()).1
+    });
+    let mut ability = Ability { can_change_buckets, ..Ability::default() };
+    for partition in 0..history.current().map_or(0, |layout| layout.partitions()) {
+        let sets = history.active().map(|layout| {
+            judge_set(&history.replicas(layout, partition), layout.parameters.replication.into())
+        });
+        let (can_read, can_write) =
+            sets.fold((true, true), |all, set| (all.0 && set.0, all.1 && set.1));
+        ability.readable += usize::from(can_read);
+        ability.writable += usize::from(can_write);
+    }
+    ability
+}
+
+/// What the best placed node could still do if this zone failed now.
+fn judge_without(status: &Status, mode: Consistency, zone: &str) -> Ability {
+    let is_left = |node: &NodeId| find_zone(status, *node).is_some_and(|of| of != zone);
+    let left: BTreeSet<NodeId> =
+        status.nodes.iter().filter(|node| node.up).map(|node| node.id).filter(is_left).collect();
+    // Another relay may take over, but nothing proves that.
+    let relayed = list_relayed(status).into_iter();
+    let apart: BTreeSet<[NodeId; 2]> = relayed
+        .filter(|(_, relay)| find_zone(status, *relay) == Some(zone))
+        .map(|(pair, _)| pair)
+        .collect();
+    let list_reached = |from: &NodeId| {
+        left.iter().copied().filter(|to| !apart.contains(&[*from.min(to), *from.max(to)])).collect()
+    };
+    let reaches: BTreeSet<BTreeSet<NodeId>> = left.iter().map(list_reached).collect();
+    reaches.iter().map(|reached| judge_ability(status, mode, reached)).max().unwrap_or_default()
+}
+
+pub(super) fn describe_zones(status: &Status, mode: Consistency) -> Value {
+    let Some(layout) = status.history.current() else { return json!([]) };
+    let zones: BTreeSet<&str> = layout.roles.values().map(|role| role.zone.as_str()).collect();
+    let sets: BTreeSet<Vec<NodeId>> =
+        (0..layout.partitions()).map(|partition| layout.replicas(partition)).collect();
+    let copies = usize::from(layout.parameters.replication);
+    let describe = |zone: &str| {
+        let is_inside = |node: NodeId| find_zone(status, node) == Some(zone);
+        let most_inside = sets
+            .iter()
+            .map(|set| set.iter().filter(|node| is_inside(**node)).count())
+            .fold(0, usize::max);
+        // Only a zone that acknowledges writes by itself can have their only copies.
+        let outside = status.nodes.iter().filter(|node| !is_inside(node.id));
+        let lag = outside.map(|node| status.count_lag(node)).fold(0, u64::saturating_add);
+        let acknowledges_alone = most_inside >= mode.quorums(copies, copies).write;
+        let ability = judge_without(status, mode, zone);
+        json!({
+            "name": zone,
+            "isPrimary": layout.parameters.primary_zone.as_deref() == Some(zone),
+            "hasOnlyCopies": most_inside == copies,
+            "bytesOnlyHere": if acknowledges_alone { lag } else { 0 },
+            "without": {
+                "partitions": layout.partitions(),
+                "partitionsReadable": ability.readable,
+                "partitionsWritable": ability.writable,
+                "canChangeBuckets": ability.can_change_buckets,
+            },
+        })
+    };
+    zones.into_iter().map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{
+        id::ClusterId,
+        node::{Node, Setup, gossip::Line, status::NodeStatus},
+        placement::{
+            history::History,
+            layout::{Parameters, Role},
+        },
+        seed::Seed,
+        time::{Now, Timestamp},
+        view::Config,
+    };
+
+    /// The advice for a cluster with one node for each letter, which is its zone. Capitals are gateways.
+    fn advise_on(
+        zones: &str,
+        primary: Option<&str>,
+        change: impl FnOnce(&mut [NodeStatus]),
+    ) -> String {
+        let setup = Setup::alone(NodeId([0; 32]), 1, Config::default(), Seed::new([1; 32]));
+        let node =
+            Node::new(setup, Arc::new(crate::service::Service::default()), Now::default()).unwrap();
+        let (mut status, mut history) = (node.status(Now::default()), History::default());
+        status.nodes.clear();
+        for (number, zone) in (0..).zip(zones.chars()) {
+            let (id, capacity) = (NodeId([number; 32]), zone.is_lowercase().then_some(1 << 30));
+            history
+                .stage(
+                    id,
+                    Some(Role { zone: zone.to_string(), capacity, tags: vec![] }),
+                    Timestamp(1),
+                )
+                .unwrap();
+            status.nodes.push(NodeStatus { id, up: true, ..NodeStatus::default() });
+        }
+        let parameters =
+            Parameters { primary_zone: primary.map(str::to_owned), ..Parameters::default() };
+        history.stage_parameters(parameters, Timestamp(1)).unwrap();
+        history.apply(history.draft().unwrap(), ClusterId([1; 16]), Timestamp(2)).unwrap();
+        status.history = Arc::new(history);
+        change(&mut status.nodes);
+        super::super::cluster::get_status(node.view(), &status)["advice"].to_string()
+    }
+
+    fn line_to(peer: u8, relay: Option<u8>, missed_bytes: u64) -> Line {
+        let relay = relay.map(|relay| NodeId([relay; 32]));
+        Line { peer: NodeId([peer; 32]), rtt_micros: Some(30_000), rate: None, relay, missed_bytes }
+    }
+
+    #[test]
+    fn the_status_says_what_works_without_each_zone() {
+        let lose_one = |nodes: &mut [NodeStatus]| {
+            nodes[3].up = false;
+            nodes[0].network.lines = vec![line_to(3, None, 5 << 20)];
+        };
+        let relay_all = |nodes: &mut [NodeStatus]| {
+            for (node, peer) in [(0, 1), (1, 2), (2, 0)] {
+                nodes[node].network.lines = vec![line_to(peer, Some(3), 0)];
+            }
+        };
+        for (advice, sentences) in [
+            (
+                advise_on("abc", None, |_| ()),
+                vec!["has 3 copies", "Without zone a or b or c, everything still works."],
+            ),
+            (
+                advise_on("abc", None, |nodes| nodes[2].up = false),
+                vec!["zone a or b, nothing can be read", "zone c, everything"],
+            ),
+            (
+                advise_on("aabb", None, |_| ()),
+                vec!["of 256 partitions work, so listings and large objects fail"],
+            ),
+            (
+                advise_on("aabb", Some("a"), lose_one),
+                vec![
+                    "zone a, nothing can be read",
+                    "zone b, objects can be read and written, but buckets and keys cannot be changed",
+                    "0303030303030303 has missed about 5.0 MiB",
+                    "5.0 MiB of recent writes exist only in zone a",
+                ],
+            ),
+            (
+                advise_on("abcG", None, relay_all),
+                vec!["zone G, nothing can be read", "depend on 0303030303030303 as their relay"],
+            ),
+        ] {
+            for sentence in sentences {
+                assert!(advice.contains(sentence), "{sentence} is not in {advice}");
+            }
+        }
+    }
+}

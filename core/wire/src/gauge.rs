@@ -1,0 +1,78 @@
+//! Measures the rate of a connection, and tells the peer.
+//!
+//! The receiver measures: while a message is incomplete, the sender has more to send, so bytes arrive as fast as the line
+//! allows. A sender would see its kernel's buffers.
+
+use std::time::Duration;
+
+use mews_base::time::Instant;
+
+/// A sample has this many bytes, or takes [`SAMPLE_TIME`].
+const SAMPLE_BYTES: u64 = 256 << 10;
+const SAMPLE_TIME: Duration = Duration::from_millis(250);
+
+/// The least time between two samples, each of which costs a frame.
+const SAMPLE_GAP: Duration = Duration::from_millis(100);
+
+/// A measured rate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rate {
+    pub bytes_per_second: u64,
+    /// Its latest sample. While long messages move, there are several each second.
+    pub at: Instant,
+}
+
+/// The rates of a connection. Connections that use a line at the same time each measure their share.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rates {
+    pub incoming: Option<Rate>,
+    /// Peers of release 0.2.0 do not report it.
+    pub outgoing: Option<Rate>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Sum {
+    bytes: u64,
+    time: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Gauge {
+    /// The arrival of the last record, if it left a message incomplete.
+    due_since: Option<Instant>,
+    sample: Sum,
+    /// All samples. Each new one lowers the weight of the others by a quarter.
+    smoothed: Sum,
+    is_unreported: bool,
+    pub rates: Rates,
+}
+
+impl Gauge {
+    pub fn note_record(&mut self, now: Instant, bytes: usize, is_more_due: bool) {
+        let due_since = std::mem::replace(&mut self.due_since, is_more_due.then_some(now));
+        let Some(since) = due_since else { return };
+        self.sample.bytes += bytes as u64;
+        self.sample.time += now.since(since);
+        let is_enough = self.sample.bytes >= SAMPLE_BYTES || self.sample.time >= SAMPLE_TIME;
+        let is_due = self.rates.incoming.is_none_or(|last| now >= last.at.after(SAMPLE_GAP));
+        if is_enough && is_due {
+            let (old, new) = (self.smoothed, std::mem::take(&mut self.sample));
+            let (bytes, time) = (old.bytes / 4 * 3 + new.bytes, old.time / 4 * 3 + new.time);
+            self.smoothed = Sum { bytes, time };
+            let rate = u128::from(bytes) * 1_000_000 / time.as_micros().max(1);
+            let bytes_per_second = u64::try_from(rate).unwrap_or(u64::MAX);
+            self.rates.incoming = Some(Rate { bytes_per_second, at: now });
+            self.is_unreported = true;
+        }
+    }
+
+    /// The rate to report to the peer now.
+    pub fn take_report(&mut self) -> Option<u64> {
+        let rate = self.rates.incoming.filter(|_| std::mem::take(&mut self.is_unreported));
+        rate.map(|rate| rate.bytes_per_second)
+    }
+
+    pub fn note_report(&mut self, now: Instant, bytes_per_second: u64) {
+        self.rates.outgoing = Some(Rate { bytes_per_second, at: now });
+    }
+}
