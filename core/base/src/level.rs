@@ -54,6 +54,7 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     // The lines between nodes.
     (Item::Field { of: "NodeInfo", name: "x" }, Level(3)),
     (Item::Field { of: "Network", name: "a" }, Level(3)),
+    (Item::Field { of: "Network", name: "c" }, Level(3)),
     (Item::Field { of: "Network", name: "l" }, Level(3)),
     (Item::Field { of: "Network", name: "t" }, Level(3)),
     (Item::Field { of: "Line", name: "b" }, Level(3)),

@@ -16,6 +16,7 @@ use mews_core::{
     store::{Batch, Outcome, redb::Db},
     view::Config,
 };
+use tokio::sync::Semaphore;
 
 use crate::{
     buffers::{self, Client, Duplex, Memory, Permit},
@@ -35,6 +36,8 @@ pub struct Blocks<R> {
     files: Arc<Files>,
     storing: Storing,
     memory: Memory,
+    /// Half of the memory for loads. Background blocks may wait long for a slow line, and others must not wait for them.
+    background_loads: Arc<Semaphore>,
     compression: Option<i32>,
     /// The size of the largest block, uncompressed.
     block_max: usize,
@@ -57,6 +60,9 @@ impl<R: Runtime> Blocks<R> {
             files,
             storing,
             memory: Memory::new(bounds, clock)?,
+            background_loads: Arc::new(Semaphore::new(
+                (bounds.load_bytes / 2 / config.block_size as usize).max(1),
+            )),
             compression: config.compression,
             block_max: config.block_size as usize,
             upload_bytes: bounds.upload_bytes,
@@ -101,9 +107,14 @@ impl<R: Runtime> Blocks<R> {
     }
 
     /// Reads a block and verifies it.
-    pub async fn load(&self, hash: Hash) -> Result<Payload, PeerError> {
+    pub async fn load(&self, hash: Hash, is_background: bool) -> Result<Payload, PeerError> {
+        let share = if is_background {
+            Arc::clone(&self.background_loads).acquire_owned().await.ok()
+        } else {
+            None
+        };
         let permit = self.memory.load(self.block_max).await;
-        Ok(hold(self.load_reserved(hash).await?, permit))
+        Ok(hold(self.load_reserved(hash).await?, (share, permit)))
     }
 
     /// Like [`Blocks::load`], but into memory that the response to a client has reserved.

@@ -114,7 +114,9 @@ impl<R: Runtime> Host<R> {
             Effect::StoreBlock { block, then, .. } => {
                 self.finish_write(self.blocks.store(block, then, &self.writer).await, true)
             }
-            Effect::LoadBlock { hash, .. } => Completion::Loaded(self.blocks.load(hash).await),
+            Effect::LoadBlock { hash, .. } => {
+                Completion::Loaded(self.blocks.load(hash, origin.background).await)
+            }
             Effect::Holds { blocks, .. } => Completion::Held(self.blocks.holds(blocks).await),
             Effect::Chore(chore) => {
                 Completion::Chore(self.blocks.chore(chore, Arc::clone(&self.db)).await)

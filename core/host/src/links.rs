@@ -459,7 +459,7 @@ impl<'a, R: Runtime> Run<'a, R> {
                     self.host.with_node(|node| node.record_rates(now, id, rates));
                 }
             }
-            News::Asked(stream, message) => self.serve(stream, message),
+            News::Asked(stream, priority, message) => self.serve(stream, priority, message),
             // A request without a waiter was cancelled.
             News::Answered(waiter, answer) => drop(waiter.send(answer)),
             News::Cancelled(serving) => drop(serving),
@@ -484,7 +484,7 @@ impl<'a, R: Runtime> Run<'a, R> {
         self.host.nudge.notify_one();
     }
 
-    fn serve(&self, stream: StreamId, message: Message) {
+    fn serve(&self, stream: StreamId, priority: Priority, message: Message) {
         let id = self.end.id().expect("requests come after the handshake");
         let now = self.host.clock.now();
         match self.host.with_node(|node| node.serve(now, id, message)) {
@@ -492,6 +492,8 @@ impl<'a, R: Runtime> Run<'a, R> {
             Served::Run(task, slot) => {
                 let (host, link) = (Arc::clone(self.host), Arc::clone(self.link));
                 let served = Request { host, link, stream, origin: task.origin(), slot };
+                let task = task
+                    .of(Origin { background: priority == Priority::Background, ..served.origin });
                 let serving = self.host.runtime.spawn_cancellable(async move {
                     drive(&served.host, task, None).await;
                     drop(served);

@@ -14,9 +14,6 @@ use mews_core::{
     wire::{Connection, Event, Message, Patience, Priority, Rates, StreamId, WireError},
 };
 
-/// More output stays in the connection, where urgent messages can still overtake it.
-const OUTPUT: usize = 64 << 10;
-
 /// The connection. `W` receives a response. `S` is the task that serves a request; dropping it cancels the task.
 pub struct SharedConnection<W, S> {
     state: Mutex<State<W, S>>,
@@ -43,7 +40,7 @@ pub enum News<W, S> {
     /// A rate has a new sample.
     Rated(Rates),
     /// A request of the peer. Requires a [`SharedConnection::respond`].
-    Asked(StreamId, Message),
+    Asked(StreamId, Priority, Message),
     /// The result of a request, for its waiter.
     Answered(W, Result<Message, PeerError>),
     /// The peer has cancelled a request: drop its task.
@@ -143,7 +140,8 @@ impl<W, S> SharedConnection<W, S> {
             state.connection.handle_timeout(now)?;
         }
         let news = state.news();
-        if output.len() < OUTPUT {
+        // More output stays in the connection, where urgent messages can still overtake it.
+        if output.is_empty() {
             // One call is enough: the rest is polled once this output is written.
             let _ = state.connection.poll_output(now, output);
         }
@@ -174,9 +172,9 @@ impl<W, S> State<W, S> {
         while let Some(event) = self.connection.poll_event() {
             news.extend(match event {
                 Event::Established { peer, protocol } => Some(News::Up { peer, protocol }),
-                Event::Request { stream, message, .. } => {
+                Event::Request { stream, priority, message } => {
                     self.serving.insert(stream, None);
-                    Some(News::Asked(stream, message))
+                    Some(News::Asked(stream, priority, message))
                 }
                 Event::Response { stream, result } => {
                     let waiter = self.waiting.remove(&stream);
@@ -231,7 +229,7 @@ mod tests {
                 News::Up { .. } => "up".to_owned(),
                 News::Measured(rtt) => format!("{rtt:?} away"),
                 News::Rated(rates) => format!("{rates:?}"),
-                News::Asked(stream, message) => {
+                News::Asked(stream, _, message) => {
                     asked.push(stream);
                     format!("asked {}", String::from_utf8_lossy(&message.head))
                 }

@@ -148,7 +148,7 @@ pub(super) fn health(status: &Status, mode: Consistency) -> Health {
 }
 
 /// Whether the disk for data or metadata is full.
-fn is_full(node: &NodeStatus) -> bool {
+pub(super) fn is_full(node: &NodeStatus) -> bool {
     [node.disk, node.condition.metadata].into_iter().flatten().any(Space::is_full)
 }
 

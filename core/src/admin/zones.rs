@@ -4,7 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::{id::NodeId, node::status::Status, view::Consistency};
+use super::health::is_full;
+use crate::{
+    id::NodeId,
+    node::status::{NodeStatus, Status},
+    view::Consistency,
+};
 
 /// The measurements from the nodes of one zone to those of another.
 #[derive(Clone, Copy, Default)]
@@ -67,14 +72,22 @@ struct Ability {
 
 fn judge_ability(status: &Status, mode: Consistency, reached: &BTreeSet<NodeId>) -> Ability {
     let history = &status.history;
-    let recovering: Vec<NodeId> =
-        status.nodes.iter().filter(|node| node.recovering).map(|node| node.id).collect();
+    let list_nodes = |test: fn(&NodeStatus) -> bool| -> Vec<NodeId> {
+        status
+            .nodes
+            .iter()
+            .filter(|node| reached.contains(&node.id) && test(node))
+            .map(|node| node.id)
+            .collect()
+    };
+    let (readers, writers) =
+        (list_nodes(|node| !node.recovering), list_nodes(|node| !is_full(node)));
     let judge_set = |nodes: &[NodeId], before: usize| {
-        let (here, needed) =
-            (nodes.iter().filter(|node| reached.contains(node)), mode.quorums(nodes.len(), before));
-        let can_read =
-            here.clone().filter(|node| !recovering.contains(node)).count() >= needed.read;
-        (can_read, can_read && here.count() >= needed.write)
+        let needed = mode.quorums(nodes.len(), before);
+        let count = |able: &[NodeId]| nodes.iter().filter(|node| able.contains(node)).count();
+        let can_read = count(&readers) >= needed.read;
+        // If all nodes of a set are lost for good, those of the next layout have taken over.
+        (can_read, can_read && (nodes.is_empty() || count(&writers) >= needed.write))
     };
     let can_change_buckets = history.active().all(|layout| {
         let storage: Vec<NodeId> = history.storage(layout).collect();
@@ -151,7 +164,10 @@ mod tests {
     use super::*;
     use crate::{
         id::ClusterId,
-        node::{Node, Setup, gossip::Line, status::NodeStatus},
+        node::{
+            Node, Setup,
+            gossip::{Line, Space},
+        },
         placement::{
             history::History,
             layout::{Parameters, Role},
@@ -216,6 +232,12 @@ mod tests {
             (
                 advise_on("abc", None, |nodes| nodes[2].up = false),
                 vec!["zone a or b, nothing can be read", "zone c, everything"],
+            ),
+            (
+                advise_on("abc", None, |nodes| {
+                    nodes[2].disk = Some(Space { total: 1 << 40, available: 0 })
+                }),
+                vec!["zone a or b, objects can be read, but writes fail"],
             ),
             (
                 advise_on("aabb", None, |_| ()),

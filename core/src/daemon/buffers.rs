@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    net::IpAddr,
     time::Duration,
 };
 
@@ -15,6 +16,18 @@ const PACE: u64 = 128 << 10;
 /// The part of a response that the kernel buffers in addition to the bytes in flight. By default, it buffers up to 4
 /// MiB and then reports no progress until a third of that is sent, which hides a stalled client for long.
 pub const UNSENT: u32 = 512 << 10;
+
+/// The kernel's buffer for the requests of a nearby client while the node's uplink is slow. By default, it takes a whole
+/// part at once. The client would then wait for its answer without any sign of progress, and time out.
+pub const UNREAD_ON_SLOW_UPLINK: usize = 64 << 10;
+
+/// Whether a client is in the node's own network, where a small buffer costs no speed.
+pub fn is_nearby(client: IpAddr) -> bool {
+    match client.to_canonical() {
+        IpAddr::V4(ip) => ip.is_private() || ip.is_loopback() || ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local(),
+    }
+}
 
 /// The maximum delay of a client behind [`PACE`]. The kernel requests more once half of [`UNSENT`] is sent: every 2 s
 /// at that pace.

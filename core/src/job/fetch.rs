@@ -155,7 +155,7 @@ async fn save(cx: Cx, view: &View, row: &FetchedRow) -> Result<(), PeerError> {
     commit_local(cx, view, vec![Op::Merge { table: Table::Meta, key, value, inline: None }]).await
 }
 
-/// Queues failed blocks again whose retry delay is over. While many blocks cannot be fetched, each run reads all their
+/// Queues failed blocks again whose retry delay is over, or whose holder is back. While many blocks cannot be fetched, each run reads all their
 /// rows, of some 200 bytes each, with the rest of the slice after each page.
 async fn revive(cx: Cx, view: &View, slice: Slice) -> Result<(), PeerError> {
     let mut from = Vec::new();
@@ -172,9 +172,15 @@ async fn revive(cx: Cx, view: &View, slice: Slice) -> Result<(), PeerError> {
             } else {
                 table::decode(Table::BlockError, &value).map_err(PeerError::Store)?
             };
+            let is_up = |node: &_| view.peers.get(node).is_some_and(|peer| peer.up);
+            let has_holder_returned =
+                sources::list_unreached(view, block, &row.reason).iter().any(is_up);
             // A date beyond the maximum delay is from a wrong clock.
-            if row.next > now && row.next <= now.after(RETRY_MAX) {
+            if row.next > now && row.next <= now.after(RETRY_MAX) && !has_holder_returned {
                 continue;
+            }
+            if has_holder_returned {
+                row.reason = "a holder is back".to_owned();
             }
             row.next = now.after(backoff(row.errors));
             let value = table::encode(&row);
@@ -379,7 +385,10 @@ async fn fail(
     let now = cx.now().wall;
     let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
     let wait = backoff(errors);
-    let level = if view.ring.holds(view.node, Position::of_block(block)) {
+    // The log has one line for a node that is down, and needs none for each of its blocks.
+    let level = if view.ring.holds(view.node, Position::of_block(block))
+        && sources::list_unreached(view, block, reason).is_empty()
+    {
         log::Level::Error
     } else {
         log::Level::Debug

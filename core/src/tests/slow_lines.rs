@@ -5,7 +5,10 @@ use crate::{
     job::Job,
     level::Level,
     store::Table,
-    testing::{Ask, cluster::Cluster},
+    testing::{
+        Ask,
+        cluster::{Cluster, layout, node},
+    },
     view::SlowRates,
 };
 
@@ -72,4 +75,20 @@ fn only_websites_are_served_without_a_quorum_and_only_if_configured() {
         assert_eq!(page.body == bytes(SIZE), status == 200);
     }
     assert_eq!(get(&mut cluster, 0, "index.html"), Err("503 ServiceUnavailable".to_owned()));
+}
+
+#[test]
+fn a_block_whose_holder_was_out_of_reach_is_fetched_as_soon_as_that_is_back() {
+    let mut cluster = Cluster::new(4, &layout(1, 4, |_| vec![0, 1, 2]));
+    cluster.hosts[0].view_mut().peers.get_mut(&node(2)).expect("a peer").slow.outgoing = Some(1);
+    put(&mut cluster, 0, "key", bytes(SIZE));
+    // The gateway answers, so the node does not count as cut off.
+    for (down, errors) in [(&[0, 1][..], 3), (&[], 0)] {
+        cluster.down(down);
+        cluster.run(2, Job::Fetch);
+        assert_eq!(
+            [Table::Fetch, Table::BlockError].map(|table| cluster.hosts[2].count(table)),
+            [0, errors]
+        );
+    }
 }

@@ -14,6 +14,9 @@ use super::{
 /// A shorter piece of a message is not worth a frame; the record ends instead.
 const PIECE_MIN: usize = 256;
 
+/// Frames of short messages for each one of a long message.
+const SHORT_SHARE: u8 = 7;
+
 struct Out {
     kind: Kind,
     lane: Lane,
@@ -55,7 +58,7 @@ impl Out {
 enum Lane {
     /// One frame, which goes first.
     Small,
-    /// Takes turns with a long message, frame by frame.
+    /// Gets most frames beside a long message.
     Short,
     Long,
 }
@@ -93,8 +96,8 @@ struct Class {
     lanes: [Queue; 3],
     /// Bytes not yet written, by kind.
     unsent: [usize; 2],
-    /// Whether the next frame is of a long message, if there is a choice.
-    is_turn_of_long: bool,
+    /// Frames of short messages since the last one of a long message.
+    short_frames: u8,
 }
 
 /// What the peer lets a class begin.
@@ -267,8 +270,10 @@ impl Outbox {
         let before = message.left();
         message.write(priority, out, room);
         class.unsent[message.kind as usize] -= before - message.left();
-        if message.lane != Lane::Small {
-            class.is_turn_of_long = message.lane == Lane::Short;
+        match message.lane {
+            Lane::Small => {}
+            Lane::Short => class.short_frames = class.short_frames.saturating_add(1),
+            Lane::Long => class.short_frames = 0,
         }
         if matches!(priority, Bulk | Background) {
             self.was_bulk = priority == Bulk;
@@ -300,7 +305,7 @@ impl Class {
             }
         }
         let mut take_long = || may_be_long.then(|| long.take_next(allowance)).flatten();
-        if self.is_turn_of_long {
+        if self.short_frames >= SHORT_SHARE {
             take_long().or_else(|| short.take_next(left))
         } else {
             short.take_next(left).or_else(take_long)

@@ -119,6 +119,9 @@ pub struct Network {
     /// An estimate of the time in which it fetches its missing blocks.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub fetch_seconds: Option<u64>,
+    /// It has not counted yet what it lacks of the writes of the nodes within its reach.
+    #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_comparing: bool,
 }
 
 impl Network {

@@ -101,8 +101,9 @@ impl Node {
         let (me, members) = (self.view.node, &self.layouts.brief().members);
         let is_out_of_reach = |id: &NodeId| *id != me && !self.membership.is_up(*id);
         let storage = self.view.ring.full_copy().nodes;
-        let may_lack =
-            self.lag != Lag::None || self.membership.behind || storage.iter().any(is_out_of_reach);
+        let is_comparing = self.lag != Lag::None || self.membership.behind;
+        let may_lack = is_comparing || storage.iter().any(is_out_of_reach);
+        self.membership.card.network.is_comparing = is_comparing;
         self.membership.card.notices.may_lack_writes =
             may_lack && members.len() > 1 && storage.contains(&me);
     }

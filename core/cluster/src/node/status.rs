@@ -118,7 +118,7 @@ impl Status {
         let lines = self.nodes.iter().flat_map(|writer| &writer.network.lines);
         let missed = lines.filter(|line| line.peer == node.id).map(|line| line.missed_bytes);
         // A writer that is down does not learn that the node has caught up.
-        let missed = if node.up && !node.notices.may_lack_writes {
+        let missed = if node.up && !node.network.is_comparing {
             0
         } else {
             missed.fold(0, u64::saturating_add)

@@ -11,7 +11,11 @@ use std::{
 
 use hyper::server::conn::http1;
 use mews_core::{
-    daemon::{buffers::UNSENT, setup::unproven, texts},
+    daemon::{
+        buffers::{self, UNSENT},
+        setup::unproven,
+        texts,
+    },
     http::{limits::Limits, reject::Reject},
     node::Api,
 };
@@ -171,6 +175,19 @@ impl<R: Runtime> Server<R> {
         }
     }
 
+    fn prepare_socket(&self, stream: &R::Stream, peer: SocketAddr) -> std::io::Result<()> {
+        let socket = R::socket(stream);
+        let is_uplink_slow = || {
+            self.host.with_node(|node| {
+                node.view().peers.values().any(|peer| peer.slow.outgoing.is_some())
+            })
+        };
+        if buffers::is_nearby(peer.ip()) && is_uplink_slow() {
+            socket2::SockRef::from(&socket).set_recv_buffer_size(buffers::UNREAD_ON_SLOW_UPLINK)?;
+        }
+        machine::prepare(&socket, UNSENT)
+    }
+
     async fn connection(
         self: Arc<Self>,
         stream: R::Stream,
@@ -178,7 +195,7 @@ impl<R: Runtime> Server<R> {
         admission: Admission,
         mut stop: watch::Receiver<bool>,
     ) {
-        if let Err(error) = machine::prepare(&R::socket(&stream), UNSENT) {
+        if let Err(error) = self.prepare_socket(&stream, peer) {
             log::debug!("{peer}: {error}");
             return;
         }

@@ -23,6 +23,17 @@ pub(super) enum Unavailable {
     Nowhere(String),
 }
 
+fn describe_failure(node: NodeId, error: &PeerError) -> String {
+    format!("{node:?}: {error}")
+}
+
+/// The holders of a block that were out of reach, by the reason of [`Unavailable::Nowhere`].
+pub(super) fn list_unreached(view: &View, block: Hash, reason: &str) -> Vec<NodeId> {
+    let mut holders = view.ring.holders(Position::of_block(block));
+    holders.retain(|node| reason.contains(&describe_failure(*node, &PeerError::Unreachable)));
+    holders
+}
+
 /// The loads that are under way, by peer.
 pub(super) struct Sources(BTreeMap<NodeId, AtomicUsize>);
 
@@ -57,7 +68,7 @@ impl Sources {
             return Err(Unavailable::Busy);
         }
         let reasons: Vec<_> =
-            errors.iter().map(|(node, error)| format!("{node:?}: {error}")).collect();
+            errors.iter().map(|(node, error)| describe_failure(*node, error)).collect();
         Err(Unavailable::Nowhere(reasons.join(", ")))
     }
 

@@ -14,6 +14,9 @@ use crate::{
 /// 100 Mbit/s. On a faster line, a further copy of each block costs less than fetching it later.
 const FAST: u64 = 12_500_000;
 
+/// 32 Mbit/s. In a local network, busy connections and processors measure far less than it carries.
+const FAST_LOCAL: u64 = 4_000_000;
+
 /// 20 Mbit/s, for a distant peer without a measurement. The first blocks correct that within a second.
 const ASSUMED: u64 = 2_500_000;
 
@@ -67,9 +70,10 @@ impl Membership {
         let is_fast_out = is_any_fast(|rates| rates.outgoing);
         for peer in self.peers.values_mut() {
             let is_far = is_far(peer);
+            let fast = if is_far { FAST } else { FAST_LOCAL };
             let classify = |rate: Option<Rate>, is_own_fast: bool, before: Option<u64>| {
                 let slow = match rate {
-                    Some(rate) if rate.bytes_per_second >= FAST => None,
+                    Some(rate) if rate.bytes_per_second >= fast => None,
                     Some(rate) if now < rate.at.after(SLOW_AGE) => {
                         Some(rate.bytes_per_second.max(1))
                     }

@@ -204,7 +204,7 @@ impl Membership {
         self.learn(&Known { id: peer, addresses: told, progress: gossip.card.progress }, now);
         let level = Level::of_protocol(protocol).unwrap_or(gossip.card.level_of_protocol_1());
         let (boot, is_recovering) = (gossip.card.boot, gossip.card.recovering);
-        let may_lack_writes = gossip.card.notices.may_lack_writes;
+        let is_comparing = gossip.card.network.is_comparing;
         let before = self.peers.get_mut(&peer)?.card.replace(gossip.card);
         // Syncs have skipped it while it was recovering, or during a restart that no connection has shown.
         self.behind |=
@@ -219,7 +219,7 @@ impl Membership {
         }
         let entry = self.peers.get_mut(&peer)?;
         self.behind |= gossip.missed;
-        if !may_lack_writes && !entry.missed {
+        if !is_comparing && !entry.missed {
             entry.missed_bytes = 0;
         }
         // Only the end that asks can compare the clocks.
