@@ -90,8 +90,10 @@ class Node:
 class Cluster:
     """Keeps three copies. The first letter of a node's name is its site and its zone. The node `g` is a gateway."""
 
-    def __init__(self, store: str, binaries: Path, folder: Path, network: Network, names: list[str], cgroup: Cgroup | None) -> None:
+    def __init__(self, store: str, binaries: Path, folder: Path, network: Network, names: list[str], cgroup: Cgroup | None,
+                 memory_max: int | None) -> None:
         self.store, self.binaries, self.network, self.cgroup = store, binaries, network, cgroup
+        self.memory_max = memory_max
         self.nodes = {name: Node(name, name[0], 3900 + 10 * at, folder / name) for at, name in enumerate(names)}
         self.first = self.nodes[names[0]]
         # Nothing is inherited, so that the clients have their default settings.
@@ -123,6 +125,10 @@ class Cluster:
             admin = {{ api_bind_addr = "{self.lan_address(node, ADMIN)}", admin_token = "{SECRET}" }}
         """)
         command = [f"{self.binaries}/mewsd", "serve", "--config", str(config)] if self.store == "mews" else ["garage", "-c", str(config), "server"]
+        if self.store == "mews" and self.memory_max and not self.cgroup:
+            # Nothing enforces this limit, but the daemon sizes its buffers by it.
+            pretend = f'mount -t tmpfs none /sys/fs/cgroup && echo {self.memory_max} > /sys/fs/cgroup/memory.max && exec "$@"'
+            command = ["unshare", "--mount", "sh", "-c", pretend, "sh", *command]
         with node.log.open("a") as log:
             node.process = process = subprocess.Popen([*prefix_command(node.site), *command], env=self.environment,
                                                       stdin=subprocess.DEVNULL, stdout=log, stderr=log)
