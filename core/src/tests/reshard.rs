@@ -348,3 +348,41 @@ fn the_new_shards_are_in_different_partitions() {
     let positions = (256..512).map(|shard| Position::of_shard(BucketId([7; 16]), shard).0 >> 8);
     assert_eq!(positions.collect::<std::collections::BTreeSet<_>>().len(), 256);
 }
+
+#[test]
+fn an_unacknowledged_version_that_a_failed_run_has_copied_is_also_the_current_one() {
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    for holder in 0..3 {
+        let mut cluster = outgrown();
+        ok(&mut cluster, Ask::put("/bucket?versioning", versioning));
+        put(&mut cluster, 0, "a", "old");
+        let mut holders = (0..GATEWAY).filter(|at| cluster.hosts[*at].count(Table::Object) > 0);
+        let holder = holders.nth(holder).expect("three copies");
+        cluster.network(|call| {
+            if call.what.starts_with("Commit") { Fate::Unreachable } else { Fate::Answered }
+        });
+        assert_eq!(cluster.ask(holder, Ask::put("/bucket/a", "newer")).status, 503);
+        cluster.network(|_| Fate::Answered);
+
+        let (mut job, mover) = moving_until(&mut cluster, in_transit("a"));
+        let count_keys = |cluster: &Cluster| {
+            let rows = cluster.hosts.iter().flat_map(|host| host.store.rows(Table::Object));
+            rows.map(|(key, _)| key).collect::<std::collections::BTreeSet<_>>().len()
+        };
+        // The object row and two versions in the old shard, and the first version in the new one.
+        while count_keys(&cluster) < 4 && job.step(&mut cluster) {}
+        let failed = cluster.hosts[holder].view.node;
+        cluster.down(&[holder]);
+        for at in (0..GATEWAY).filter(|at| *at != holder) {
+            cluster.hosts[at].view_mut().peers.get_mut(&failed).unwrap().up = false;
+            cluster.run(at, Job::Reshard);
+            cluster.hosts[at].view_mut().peers.get_mut(&failed).unwrap().up = true;
+        }
+        cluster.down(&[]);
+        finish(&mut cluster);
+        let latest =
+            cluster.ask(GATEWAY, Ask::get("/bucket?versions")).element("Size").map(str::to_owned);
+        let current = get(&mut cluster, GATEWAY, "a").map(|body| body.len().to_string());
+        assert_eq!(current.ok(), latest, "on node {holder}, moved by {mover}");
+    }
+}

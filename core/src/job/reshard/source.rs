@@ -9,11 +9,13 @@ use bytes::Bytes;
 
 use super::{Move, RowRange, each};
 use crate::{
+    domain::bucket::seal::{self, LiftError},
     effect::PeerError,
     id::{NodeId, Position, VersionId},
     job::{PAGE, Page, proof::ask},
+    quorum,
     store::{
-        Answer, Batch, Op, Read, Rows, Snapshot, StoreError, Table,
+        Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Table,
         apply::{Delays, apply},
         digest::{self, Findings, Question, RowKey},
         is_damaged,
@@ -50,7 +52,51 @@ pub(super) struct Versions {
 
 impl<'a> Source<'a> {
     /// Reads the object rows from the first `need` replicas that have them undamaged.
+    ///
+    /// Once the keys are frozen, current versions that some of these lack are written back first. Otherwise, a run that
+    /// fails could leave an unacknowledged version in the new shard, and the next one an older object row beside it.
     pub async fn open(
+        mover: &Move<'a>,
+        position: Position,
+        range: RowRange,
+        need: usize,
+        is_frozen: bool,
+    ) -> Result<Self, PeerError> {
+        let mut written = BTreeSet::new();
+        loop {
+            let source =
+                Self::read_replicas(mover, position, range.clone(), need, is_frozen).await?;
+            let mut disputed = if is_frozen { source.list_disputed()? } else { Vec::new() };
+            disputed.retain(|(_, row_key, value)| written.insert((row_key.clone(), value.clone())));
+            if disputed.is_empty() {
+                return Ok(source);
+            }
+            for (node, row_key, _) in disputed {
+                write_back(mover, position, node, row_key).await?;
+            }
+        }
+    }
+
+    /// The latest object rows with a version that not all replicas have, each with a replica that does.
+    fn list_disputed(&self) -> Result<Vec<DisputedRow>, PeerError> {
+        let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (node, rows) in &self.replicas {
+            for (row_key, value) in rows {
+                let row: ObjectRow =
+                    table::decode(Table::Object, value).map_err(PeerError::Store)?;
+                by_key.entry(row_key).or_default().push((*node, value, row));
+            }
+        }
+        let disputed = by_key.into_iter().filter_map(|(row_key, rows)| {
+            let (node, value, latest) = rows.iter().max_by_key(|(.., row)| row.place())?;
+            let agreeing = rows.iter().filter(|(.., row)| row.place() == latest.place()).count();
+            (latest.slot.is_some() && agreeing < self.replicas.len())
+                .then(|| (*node, row_key.clone(), (*value).clone()))
+        });
+        Ok(disputed.collect())
+    }
+
+    async fn read_replicas(
         mover: &Move<'a>,
         position: Position,
         range: RowRange,
@@ -184,6 +230,33 @@ impl<'a> Source<'a> {
             merged = merge::answers(&read, merged, answer).map_err(PeerError::Store)?;
         }
         Ok(merged.into_values())
+    }
+}
+
+/// A replica, and the key and value of its row.
+type DisputedRow = (NodeId, Vec<u8>, Vec<u8>);
+
+/// Brings the object row of one replica to a write quorum, with all that belongs to it.
+async fn write_back(
+    mover: &Move<'_>,
+    position: Position,
+    node: NodeId,
+    row_key: Vec<u8>,
+) -> Result<(), PeerError> {
+    let Move { cx, view, .. } = *mover;
+    let read = Read::Object { key: row_key.clone(), payload: true };
+    let Answer::Object(found) = ask(cx, view, node, read).await? else {
+        return Err(PeerError::Malformed);
+    };
+    let Some(found) = found else { return Ok(()) };
+    let ops = quorum::whole(cx, view, position, &row_key, &found).await?;
+    let batch = Batch::new(cx.now().wall, ops).guarded(Guard::Unsealed { bucket: mover.id });
+    if let Outcome::Applied(_) = quorum::write(cx, view, position, batch).await? {
+        return Ok(());
+    }
+    match seal::lift(cx, view, mover.id, &[position]).await {
+        Ok(()) | Err(LiftError::Deleted { .. }) => Err(PeerError::Busy),
+        Err(LiftError::Peer(error)) => Err(error),
     }
 }
 

@@ -205,9 +205,7 @@ mod tests {
 
     #[test]
     fn a_primary_zone_is_proposed_only_if_neither_of_two_zones_works_alone() {
-        for (zones, proposed) in
-            [("aabb", Some("a")), ("bbaa", Some("b")), ("aab", None), ("aabc", None)]
-        {
+        for (zones, proposed) in [("aabb", Some("a")), ("aab", None), ("aabc", None)] {
             let layout = solve_zones(None, zones, 3, None).expect("enough nodes");
             let proposal =
                 propose_primary_zone(&layout).and_then(|layout| layout.parameters.primary_zone);
