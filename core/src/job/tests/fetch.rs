@@ -97,6 +97,7 @@ fn a_block_that_nobody_gives_waits_longer_each_time_and_comes_back_when_somebody
     let hash = blocks[0].hash();
     (0..2).for_each(|index| cluster.hosts[index].lose(hash));
     cluster.down(&[2]);
+    cluster.hosts[0].view_mut().peers.get_mut(&node(2)).unwrap().up = false;
     queue_block_repair(&mut cluster, 0, hash);
     let mut wait = RETRY;
     for errors in 1..10 {
@@ -112,6 +113,7 @@ fn a_block_that_nobody_gives_waits_longer_each_time_and_comes_back_when_somebody
         wait = (wait * 2).min(RETRY_MAX);
     }
     cluster.down(&[]);
+    cluster.hosts[0].view_mut().peers.get_mut(&node(2)).unwrap().up = true;
     cluster.run(0, Job::Fetch);
     assert_eq!(error_of(&mut cluster, 0, hash), None);
     assert!(cluster.hosts[0].is_sound(hash));

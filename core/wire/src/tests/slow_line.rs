@@ -158,7 +158,7 @@ fn the_time_limit_for_rows_includes_their_queue() {
 #[test]
 fn short_messages_leave_the_credit_to_one_that_needs_the_whole_window() {
     let mut pair = Pair::open();
-    pair.ask(Priority::Control, message(b"short", 10_000));
+    pair.ask(Priority::Control, message(b"short", 200_000));
     pair.ask(Priority::Control, message(b"long", BLOCK));
     pair.settle().expect("an honest pair");
     pair.ask(Priority::Control, message(b"later", 10_000));
