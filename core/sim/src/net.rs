@@ -122,7 +122,7 @@ pub struct Weather {
     pub reset_every: u64,
     /// The bytes per second that can leave each zone, if that is limited.
     pub uplink: Option<u64>,
-    /// Whether only the first zone accepts connections from others.
+    /// Whether only the hosts of the first zone accept connections at their public addresses.
     pub has_nat: bool,
 }
 

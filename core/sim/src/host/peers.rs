@@ -98,6 +98,10 @@ impl Host {
         }
     }
 
+    pub fn record_local_address(&mut self, address: String) {
+        self.process().node.record_local_address(address);
+    }
+
     /// Whether this host relays a connection with this ticket.
     pub fn admit_leg(&mut self, world: &World, ticket: Ticket) -> bool {
         let now = self.now(world);

@@ -16,6 +16,9 @@ use crate::{
 /// The timeout of a connection attempt without an answer.
 const DIAL: Duration = Duration::from_secs(10);
 
+/// The beginning of addresses that work only within a zone.
+const LOCAL: &str = "local-";
+
 pub struct Dial {
     pub host: usize,
     /// The host's id for the connection.
@@ -27,22 +30,26 @@ pub struct Dial {
 }
 
 impl Net {
+    /// The host at its public address, or at the one in its own network.
     fn find_host(&self, address: &str) -> Option<usize> {
         let (name, port) = address.rsplit_once(':')?;
-        let host = name.strip_prefix("host-")?.parse().ok()?;
+        let host = name.strip_prefix("host-").or(name.strip_prefix(LOCAL))?.parse().ok()?;
         (port.parse() == Ok(PORT) && host < self.zones.len()).then_some(host)
     }
 
-    fn can_dial(&self, from: usize, to: usize) -> bool {
-        let is_hidden =
-            self.weather.has_nat && ![self.zones[0], self.zones[from]].contains(&self.zones[to]);
-        !is_hidden && !self.is_blocked(from, to)
+    fn can_dial(&self, dial: &Dial, to: usize) -> bool {
+        let has_route = if dial.address.starts_with(LOCAL) {
+            self.zones[to] == self.zones[dial.host]
+        } else {
+            !self.weather.has_nat || self.zones[to] == self.zones[0]
+        };
+        has_route && !self.is_blocked(dial.host, to)
     }
 
     pub(super) fn begin_dial(&mut self, world: &mut World, dial: Dial) {
         let Dial { host, link, ref address, .. } = dial;
         self.dials.insert((host, link));
-        let to = self.find_host(address).filter(|to| self.can_dial(host, *to));
+        let to = self.find_host(address).filter(|to| self.can_dial(&dial, *to));
         let wait = to.map_or(DIAL, |to| self.latency(host, to, 0) * 4);
         world.trace.aside(world.now, || format!("host {host} dials {address}"));
         world.schedule(wait, world::Event::Net(Event::Arrive(dial, self.ended[host])));
@@ -76,7 +83,7 @@ impl Net {
                 Some(leg) => hosts[to].admit_leg(world, leg.ticket),
                 None => dial.expected.is_none_or(|id| id == hosts[to].node),
             };
-        if !self.can_dial(dial.host, to) {
+        if !self.can_dial(&dial, to) {
             self.fail_dial(world, hosts, &dial, "timed out");
         } else if !is_welcome {
             self.fail_dial(world, hosts, &dial, "refused");
@@ -126,6 +133,9 @@ impl Net {
     fn report_link_up(&mut self, world: &mut World, hosts: &mut [Host], dial: Dial, peer: usize) {
         let Dial { host, link, address, .. } = dial;
         self.dials.remove(&(host, link));
+        if self.weather.has_nat {
+            hosts[host].record_local_address(format!("{LOCAL}{host}:{PORT}"));
+        }
         let protocol = hosts[host].protocol().min(hosts[peer].protocol());
         hosts[host].link_up(world, link, self.names[peer], protocol, address);
     }

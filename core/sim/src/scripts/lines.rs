@@ -30,6 +30,7 @@ pub(crate) fn find_script(name: &str) -> Option<Play> {
         "download-at-a-gateway" => download_at_a_gateway,
         "heal-a-node" => heal_a_node,
         "write-behind-nat" => write_behind_nat,
+        "share-a-home" => share_a_home,
         "cut-two-sites" => cut_two_sites,
         "stay-idle" => stay_idle,
         _ => return None,
@@ -228,7 +229,11 @@ fn write_behind_nat(stress: &mut Stress) -> Result<(), String> {
     }
     // A direct connection replaces the relayed one.
     stress.cluster.net.weather.has_nat = false;
-    let took = time_until(stress, "the relay is still used", |stress| {
+    check_at_most("seconds until the direct connection", time_end_of_relays(stress)?, 60.0)
+}
+
+fn time_end_of_relays(stress: &mut Stress) -> Result<f64, String> {
+    time_until(stress, "a relay is still used", |stress| {
         let status = read_status(stress, 0)?;
         let lines = status.nodes.iter().flat_map(|node| &node.network.lines);
         check_at_most(
@@ -236,8 +241,17 @@ fn write_behind_nat(stress: &mut Stress) -> Result<(), String> {
             lines.filter(|line| line.relay.is_some()).count() as f64,
             0.0,
         )
-    });
-    check_at_most("seconds until the direct connection", took?, 60.0)
+    })
+}
+
+/// Hosts 1 and 3 are behind the same router, and only know its public address at first.
+fn share_a_home(stress: &mut Stress) -> Result<(), String> {
+    check_at_most("seconds until the direct connection", time_end_of_relays(stress)?, 45.0)?;
+    if stress.cluster.world.met.relayed == 0 {
+        Err("they never had a relay".to_owned())
+    } else {
+        Ok(())
+    }
 }
 
 /// Hosts 0 and 2 are one site, 1 and 3 the other.

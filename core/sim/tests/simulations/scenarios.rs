@@ -51,6 +51,7 @@ test_scenarios! {
     lines_download_at_a_gateway,
     lines_heal,
     lines_idle,
+    lines_shared_home,
     lines_two_sites,
     lines_upload_once,
     locked_while_layouts_change,
