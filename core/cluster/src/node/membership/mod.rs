@@ -173,8 +173,7 @@ impl Membership {
             refused_at: now.mono,
             seed,
         };
-        // The file only saves time, because peers send the same. A damaged one must not prevent a start. The next save
-        // replaces it.
+        // Peers send the same addresses, so a damaged file must not prevent a start. The next save replaces it.
         match saved.map_or(Ok(Vec::new()), file::decode_peers) {
             Ok(known) => {
                 let own = known.iter().find(|known| known.id == me);
@@ -210,11 +209,15 @@ impl Membership {
             return;
         }
         let peer = self.peers.entry(known.id).or_insert_with(|| Peer::new(now));
+        let had_no_address = peer.addresses.is_empty();
         let mut news = false;
         for address in known.addresses.iter().take(NAMED_ADDRESSES) {
             news |= peer.learn(address);
         }
-        if news {
+        if news && had_no_address {
+            // Behind NAT, this peer may be the only way back into the cluster after a restart.
+            self.save_by(now.mono);
+        } else if news {
             self.save_soon(now);
         }
         self.remember_progress(known.id, known.progress, now);

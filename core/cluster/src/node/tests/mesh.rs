@@ -309,6 +309,16 @@ fn peers_that_never_answer_do_not_keep_others_waiting() {
 }
 
 #[test]
+fn a_restart_right_after_a_peer_joins_keeps_its_address() {
+    let mut net = Net::running(3);
+    net.until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
+    net.run(SECOND / 10);
+    (0..2).for_each(|host| net.stop(host));
+    net.start(1);
+    assert!(!net.node(1).membership.peers[&id(2)].addresses.is_empty());
+}
+
+#[test]
 fn a_damaged_file_of_peers_stops_nobody_and_is_replaced() {
     for damage in [&b""[..], b"\xff", b"\x01nonsense", b"\x02"] {
         let mut net = Net::new(2);
