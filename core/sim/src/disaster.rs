@@ -154,6 +154,7 @@ impl Stress {
         let storage = self.members.len() - self.plan.gateways;
         let host = self.members[self.rng.index(storage)];
         self.struck = true;
+        self.founders.unsettle();
         self.clients.history.flickers = self.plan.replication.is_multiple_of(2);
         self.clients.history.degraded = self.plan.is_degraded();
         self.request(OPS);

@@ -255,6 +255,11 @@ impl Founders {
         }
     }
 
+    /// Hosts may lack changes again, until the cluster has converged.
+    pub fn unsettle(&mut self) {
+        self.settled = false;
+    }
+
     /// All answers that are impossible in any order of the requests.
     pub fn wrong(&self) -> Vec<String> {
         let found = self.asked.iter().map(|(name, asked)| name_history::find(name, asked));
