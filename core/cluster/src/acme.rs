@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The longest time before the end of a certificate that leads to a warning.
+/// The earliest that a warning comes before a certificate expires.
 const WARNING: Duration = DAY.saturating_mul(14);
 
 /// The authority that signs certificates, and the domains that always need one.
@@ -23,11 +23,11 @@ pub struct Authority {
     pub domains: Vec<String>,
 }
 
-/// An account that the operator has at the authority, for example as a customer. It pays for that of the cluster.
+/// External account binding: the operator's customer account at the authority, which the cluster's account is tied to.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ExternalAccount {
     pub id: String,
-    /// Base64 for URLs, as authorities show it.
+    /// In base64url, as authorities show it.
     pub key: String,
 }
 
@@ -101,7 +101,7 @@ impl Method {
     }
 }
 
-/// What the authority wants to find at a domain.
+/// The proof of control over a domain that the authority requires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Challenge {
     pub method: Method,
@@ -163,7 +163,7 @@ pub enum AcmeReport {
 pub struct AcmeError {
     pub kind: AcmeErrorKind,
     pub reason: String,
-    /// How long the authority wants to be left alone.
+    /// The authority's `Retry-After`.
     pub retry_after: Option<Duration>,
 }
 

@@ -54,7 +54,7 @@ pub enum Effect {
     LoadBlock {
         at: NodeId,
         hash: Hash,
-        /// A job completes the copies of a new write. That is as urgent as the write, and no background traffic.
+        /// The load completes the copies of a new write, so it has the write's priority, not that of background jobs.
         is_new: bool,
     },
     /// Ask which of these blocks a node has files of, unverified → [`Completion::Held`].

@@ -9,7 +9,7 @@ use std::{
 pub enum Job {
     /// Due items of `Table::Queue`.
     Queue,
-    /// Data whose writer is gone.
+    /// Collects the data of interrupted writes.
     Intents,
     /// Open uploads of deleted buckets, and abandoned ones.
     Uploads,
@@ -88,16 +88,16 @@ impl Job {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Done,
-    /// Something is left. Retry later.
+    /// Work remains after an error. Retry later.
     Failed,
-    /// Something is left. Continue at once, with the newest view.
+    /// Work remains. Continue at once, with the newest view.
     Paused,
-    /// Work is left, and the job cannot get on with it, for this reason. The status shows that. Retry soon.
+    /// The job is blocked for this reason, which the status shows. Retry soon.
     Stalled(&'static str),
     /// [`Job::Sync`] only: this node's database has all rows that the node is to have under this layout version. Its
     /// [`SYNCED_KEY`](mews_store::SYNCED_KEY) row records that. The layout's tracker counts this only if every node had
     /// acknowledged the version before the run began. Otherwise, a writer that did not know the version may have
-    /// written past this node.
+    /// bypassed this node.
     Synced {
         version: u64,
     },
@@ -127,7 +127,7 @@ impl Verdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
     pub verdict: Verdict,
-    /// The error that aborted the run. A run that finishes with something left has logged each of its errors instead.
+    /// The error that aborted the run. A run that finishes with work remaining has logged each of its errors instead.
     pub error: Option<String>,
     /// [`Job::Fetch`], and [`Job::Repair`], which queues blocks for it: the blocks that this node lacks after the run,
     /// also after a failed one.
@@ -136,7 +136,7 @@ pub struct Ended {
     pub offloaded: Option<Offloaded>,
 }
 
-/// Layout versions up to which a node has given up what it no longer holds.
+/// The layout versions up to which a node has offloaded the partitions that it no longer holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Offloaded {
     /// The present holders have all its rows.

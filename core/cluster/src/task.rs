@@ -1,9 +1,9 @@
 //! A request of a client or of a peer as a state machine: an `async fn` inside, plain data in and out.
 //!
 //! A handler is written as a sequence (`read`, then `pull`, then `commit`), but it can await nothing but core effects.
-//! `Task::step` polls it once with a no-op waker. During that poll, the task's *airlock* (outgoing effects, incoming
+//! `Task::step` polls it once with a no-op waker. During that poll, the task's *context* (outgoing effects, incoming
 //! completions, timers) is in a thread-local variable. So [`Cx`] is a zero-sized token: no lock, no `Arc`, no `unsafe`.
-//! The open slots of the airlock are the task's visible state; [`Task::waiting_for`] shows them.
+//! The pending effects in the context are the task's visible state; [`Task::waiting_for`] shows them.
 
 mod meter;
 mod wait;
@@ -65,7 +65,7 @@ struct TaskContext {
     timers: BTreeMap<(Instant, EffectId), Reason>,
     gone: bool,
     request: Option<RequestId>,
-    /// Marks the task's calls to other nodes.
+    /// Goes with the task's calls to other nodes.
     origin: Origin,
     moved: Moved,
     /// The declared length of the request's body.
@@ -93,7 +93,7 @@ fn context<R>(f: impl FnOnce(&mut TaskContext) -> R) -> Option<R> {
 
 /// The id of the request that this thread is serving now, for the log.
 pub fn current_request() -> Option<String> {
-    // Code that logs while the airlock is borrowed, or while the thread ends, gets no id.
+    // Code that logs while the context is borrowed, or while the thread ends, gets no id.
     let request = CONTEXT.try_with(|context| {
         let context = context.try_borrow().ok()?;
         context.as_deref()?.request
@@ -375,7 +375,7 @@ impl Task {
         self
     }
 
-    /// The same task, with `origin` as the mark of its calls to other nodes.
+    /// The same task, whose calls to other nodes carry `origin`.
     #[must_use]
     pub fn of(mut self, origin: Origin) -> Self {
         let context = self.lock();
@@ -389,7 +389,7 @@ impl Task {
         Self { meter: Some(Meter::new(me, metrics)), ..self }
     }
 
-    /// The mark of the task's calls to other nodes. Changes when the task [renews](Cx::renew) its view.
+    /// The origin of the task's calls to other nodes. Changes when the task [renews](Cx::renew) its view.
     pub fn origin(&self) -> Origin {
         self.context.as_deref().expect("not inside a step").origin
     }
@@ -503,11 +503,11 @@ impl Task {
         let Some(flow) = self.flow.as_mut() else { return };
         let mut context = self.context.take().expect("a step is not re-entrant");
         context.now = now;
-        // After a panic, the thread must not keep this task's airlock for its next task.
+        // After a panic, the thread must not keep this task's context for its next task.
         let mut entered = Entered::new(context, &mut self.context);
         let done = flow.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
         if done {
-            // Inside the airlock, so that open waits turn into cancellations.
+            // Drop it while the context is set, so that open waits turn into cancellations.
             self.flow = None;
         }
         entered.leave();

@@ -45,14 +45,14 @@ pub struct View {
     /// The own database lacks rows that it should have, for example after a disk was replaced. Until it has fetched
     /// them, an absent row proves nothing, and reads go to other nodes.
     pub recovering: bool,
-    /// The newest layout of which the own database has all rows, as it says itself; 0 for a new one.
+    /// The newest layout of which the own database has all rows, by its own record; 0 for a new one.
     pub complete: u64,
     /// The level of the cluster.
     pub level: Level,
-    /// What keeps the level below that of this node, and what to do about it.
+    /// Why the cluster's level is below that of this node, and what to do about it.
     pub level_obstacle: Option<String>,
-    /// The time that this node has stored last, continued by its uptime. The only storage node of a cluster has no other
-    /// clock to compare its own with. `None` turns that check off.
+    /// The time that this node has stored last, continued by its uptime. The only storage node of a cluster has no
+    /// other clock to compare its own with. `None` turns that check off.
     pub trusted_clock: Option<PeerClock>,
     pub config: Config,
     /// The counters of all events. The only mutable part of a view; no decision depends on it.
@@ -118,13 +118,13 @@ impl View {
             && self.config.consistency == Consistency::Consistent
     }
 
-    /// Nothing is slow about this node itself.
+    /// The rates of the slow line to a peer. The own node has none.
     pub fn slow_rates(&self, node: NodeId) -> SlowRates {
         self.peers.get(&node).map(|peer| peer.slow).unwrap_or_default()
     }
 
-    /// Whether a row that this node does not find never existed. The reader knows that all storage nodes of layout
-    /// `version` have vouched for its data.
+    /// Whether the absence of a row on this node proves that it never existed. The reader knows that all storage nodes
+    /// of layout `version` have vouched for its data.
     ///
     /// A node that has lost its disks has also lost its knowledge of layouts, and learns of its loss only gradually. A
     /// reader who relies on this node knows better.
@@ -371,7 +371,8 @@ impl Ring {
         Self { hoarders, ..self }
     }
 
-    /// The newest version that went ahead without a write quorum: see [`History::forced`](crate::placement::history::History::forced).
+    /// The newest version that went ahead without a write quorum: see
+    /// [`History::forced`](crate::placement::history::History::forced).
     pub fn forced(&self) -> u64 {
         self.forced
     }
@@ -486,7 +487,8 @@ impl Ring {
         nodes
     }
 
-    /// All nodes that may have rows of `position`, first its holders. Data is deleted only if none of them refers to it.
+    /// All nodes that may have rows of `position`, first its holders. Data is deleted only if none of them refers to
+    /// it.
     pub fn keepers(&self, position: Position) -> Vec<NodeId> {
         let mut nodes = self.holders(position);
         nodes.extend(self.former_holders(position));

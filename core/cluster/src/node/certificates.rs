@@ -21,7 +21,7 @@ const REMIND: Duration = Duration::from_secs(24 * 3600);
 #[derive(Debug, Default)]
 pub(super) struct Certificates {
     wanted: BTreeSet<String>,
-    /// The names since the beginning of this minute.
+    /// The start of the current minute, and the number of new names in it.
     asked: (Instant, u32),
     warned: Option<Instant>,
 }
@@ -59,7 +59,7 @@ impl Node {
         self.certificates.wanted.remove(name);
     }
 
-    /// Reports the certificate that ends first, or that cannot be had. The status of the cluster shows it.
+    /// Reports the certificate that expires first, or whose order has failed. The status of the cluster shows it.
     pub fn certificate(&mut self, now: Now, info: Option<CertificateInfo>) {
         let is_bad = info.as_ref().is_some_and(|info| info.needs_attention(now.wall));
         let is_new = self.certificates.warned.is_none_or(|at| now.mono >= at.after(REMIND));

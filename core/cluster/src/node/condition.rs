@@ -15,7 +15,7 @@ use crate::view::{PeerClock, View};
 /// The result of [`Job::Watch`](crate::job::Job::Watch).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watched {
-    /// Without what only the node knows: its lag and the state of its disks.
+    /// Excludes the node's lag and the state of its disks, which the job does not know.
     pub notices: Notices,
     /// The number of rows that are held back, because they may have been deleted.
     pub held_rows: u64,
@@ -29,7 +29,7 @@ const NO_INODES: &str = "A disk has no free inodes, so it takes no more blocks; 
 const CALM: Duration = Duration::from_secs(60);
 
 impl Node {
-    /// Records how a foreground task has fared: see [`Effect::Waited`](crate::effect::Effect::Waited).
+    /// Records a request's waits and failure: see [`Effect::Waited`](crate::effect::Effect::Waited).
     pub fn waited(&mut self, now: Now, waits: &Waits) {
         self.pacer.waited(now.mono, waits);
         if waits.failed {

@@ -1,4 +1,4 @@
-//! What the host reports about connections.
+//! Connection events that the host reports.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ impl Node {
         self.membership.link_refused(now, address, error);
     }
 
-    /// Reports a connection from this address that led to the closing of one, because there are too many: either
-    /// itself, or one without a finished handshake.
+    /// Reports that a connection from this address exceeded the limit. The host has closed either that connection
+    /// or one without a finished handshake.
     pub fn link_crowded(&self, address: &str) {
         self.view.metrics.refused.rpc.increment();
         log::debug!("refused a connection from {address}: too many connections from other nodes");
@@ -69,7 +69,7 @@ impl Node {
         self.membership.record_local_address(address);
     }
 
-    /// Whether to join an incoming connection that shows this ticket with the other one that does.
+    /// Whether this node, as a relay, may join an incoming connection to the other one with the same ticket.
     pub fn admit_leg(&mut self, now: Now, ticket: Ticket) -> bool {
         self.membership.admit_leg(now, ticket)
     }

@@ -63,7 +63,7 @@ pub enum Command {
     /// Stop waiting for dead nodes → [`Report::Skipped`].
     SkipDead {
         version: u64,
-        /// The dead nodes, by the operator's word. If empty: all nodes with a role that have been disconnected for a
+        /// The nodes that the operator declares dead. If empty: all nodes with a role that have been disconnected for a
         /// while.
         nodes: Vec<NodeId>,
         /// Also give up the data that only these nodes have.
@@ -119,7 +119,7 @@ pub enum Report {
     Rates(Rates),
     Lookup(Lookup),
     Names(Vec<String>),
-    /// The request's new view, and the new mark of its calls to other nodes.
+    /// The request's new view, and the new origin of its calls to other nodes.
     Renewed(Arc<View>, Origin),
 }
 
@@ -134,7 +134,8 @@ pub enum Refusal {
     Myself,
     /// This node has never heard of that one. The id may be mistyped.
     Unknown(NodeId),
-    /// A node below the level of the cluster is to get a role, or would not understand the change. The text says what to do.
+    /// A node below the level of the cluster is to get a role, or would not understand the change. The text says what
+    /// to do.
     BelowLevel(String),
     /// No version in force names that node, so nothing waits for it.
     NoMember(NodeId),

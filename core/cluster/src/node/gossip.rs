@@ -96,7 +96,7 @@ pub struct NodeInfo {
     /// The IDs of its keys for encrypted objects. The first one encrypts.
     #[serde(rename = "e", default, skip_serializing_if = "Vec::is_empty")]
     pub encryption_keys: Vec<u64>,
-    /// Its TLS certificate that ends first, or that it cannot get.
+    /// Its TLS certificate that expires first, or whose order has failed.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateInfo>,
     /// Not sent to nodes below level 3.
@@ -119,7 +119,7 @@ pub struct Network {
     /// An estimate of the time in which it fetches its missing blocks.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub fetch_seconds: Option<u64>,
-    /// It has not counted yet what it lacks of the writes of the nodes within its reach.
+    /// It has not finished comparing its rows and blocks with the reachable nodes.
     #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_comparing: bool,
 }
@@ -130,7 +130,7 @@ impl Network {
     }
 }
 
-/// The way from a peer to the node that reports it.
+/// The network path from a peer to the reporting node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
     #[serde(rename = "i")]
@@ -147,7 +147,7 @@ pub struct Line {
     pub missed_bytes: u64,
 }
 
-/// What a node has found out about its own data.
+/// A node's findings about its own data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notices {
     /// Each with sentences that say what is wrong and what to do.
@@ -159,7 +159,7 @@ pub struct Notices {
     /// It has read all its rows once, so those keys include the ones that earlier releases have used.
     #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
     pub are_keys_counted: bool,
-    /// Writes may have missed it since it last compared its rows and blocks.
+    /// It may have missed writes since it last compared its rows and blocks.
     #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
     pub may_lack_writes: bool,
 }

@@ -26,7 +26,7 @@ pub struct Sample {
     pub sent: u64,
     /// Seconds within which half of the requests were answered; `None` without requests.
     pub median: Option<f64>,
-    /// The same for 99 of 100.
+    /// The 99th percentile.
     pub slow: Option<f64>,
     /// The mean seconds of a commit to the metadata disk.
     pub commit: Option<f64>,
@@ -101,7 +101,7 @@ impl Totals {
             self.durations.iter().enumerate().map(|(at, (limit, n))| (*limit, n - before(at)));
         let all = self.requests().saturating_sub(last.requests());
         let (limit, _) = counts.find(|(_, count)| all > 0 && count * 100 >= all * percent)?;
-        // The last limit is infinite; the one before it is all that is known.
+        // The last limit is infinite, so report the greatest finite one.
         limit.parse().ok().filter(|limit: &f64| limit.is_finite()).or(Some(100.0))
     }
 }

@@ -19,7 +19,7 @@ pub(super) const JOB_GRACE: Duration = Duration::from_secs(2);
 /// for each partition, and an unstable line must not keep the node busy with nothing else.
 const SYNC_GAP: Duration = Duration::from_secs(30);
 
-/// Why a job comes again that was not broken off.
+/// The error in the status for a run that has finished with work remaining.
 const LEFT: &str = "incomplete; see the log of the node";
 
 /// A job in progress.
@@ -91,12 +91,12 @@ impl Node {
         if self.membership.behind && self.synced_at.after(SYNC_GAP) <= now {
             (self.membership.behind, self.lag) = (false, Lag::NeedsSync);
             self.schedule.hasten(now, Job::Sync);
-            // It has paused without its peers.
+            // Fetching pauses while the peers are down.
             self.schedule.hasten(now, Job::Fetch);
         }
     }
 
-    /// Tells others whether this node may lack writes. It may while a storage node is out of its reach.
+    /// Updates the gossiped flags for missed writes. Writes may be missing while any storage node is unreachable.
     pub(super) fn report_lag(&mut self) {
         let (me, members) = (self.view.node, &self.layouts.brief().members);
         let is_out_of_reach = |id: &NodeId| *id != me && !self.membership.is_up(*id);

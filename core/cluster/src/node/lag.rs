@@ -1,16 +1,16 @@
-//! Tracks whether this node may lack writes that others have acknowledged. Until it knows that it lacks none, the cluster
-//! is not healthy.
+//! Tracks whether this node may lack writes that others have acknowledged. Until it knows that it lacks none, the
+//! cluster is not healthy.
 
 use crate::job::{Job, Verdict};
 
 /// The steps from a possibly missed write to the proof that none is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Lag {
-    /// The state after a start, too.
+    /// Also the initial state.
     #[default]
     NeedsSync,
     Syncing,
-    /// It has the rows. Their blocks are not counted as missing yet.
+    /// The rows are synced, but the missing blocks are not counted yet.
     NeedsCount,
     Counting,
     None,

@@ -63,7 +63,7 @@ pub fn may_found(saved: &Saved) -> bool {
     saved.layout.is_none() && saved.peers.is_none() && saved.synced <= 1
 }
 
-/// Whether `node` is the only one with data of the cluster, by this saved layout. Then it cannot fetch what it lacks.
+/// Whether `node` is the only member in this saved layout. Then no peer can replace its lost data.
 pub fn is_alone(node: NodeId, saved: Option<&[u8]>) -> bool {
     let history = saved.and_then(|saved| History::decode(saved).ok());
     history.is_some_and(|history| history.members() == BTreeSet::from([node]))
@@ -110,7 +110,7 @@ pub(super) struct Layouts {
     synced: u64,
     /// The newest version for which this node had nothing to offload. 0 until the first report after a start.
     offloaded: u64,
-    /// The version for which the own database is complete, as it says itself.
+    /// The version for which the own database records that it is complete.
     complete: u64,
     epoch: u64,
     epochs: BTreeMap<u64, Epoch>,
@@ -175,7 +175,7 @@ impl Layouts {
         (begun + u64::from(self.dirty), saved)
     }
 
-    /// The summary that others get.
+    /// The summary of the saved history, for gossip.
     pub(super) fn brief(&self) -> &Brief {
         &self.brief
     }
@@ -344,7 +344,7 @@ impl Layouts {
     }
 
     /// Records the end of a sync, after which the database is complete for `version`. At its start, all nodes had
-    /// acknowledged `acknowledged`. A node that does not know a version may have written past this node.
+    /// acknowledged `acknowledged`. Writes of a node that does not know a version may have bypassed this node.
     ///
     /// Without a role, a node holds nothing under that version, so its rows are as old as before.
     pub(super) fn synced(&mut self, version: u64, acknowledged: u64) {
@@ -370,7 +370,7 @@ impl Layouts {
         self.synced
     }
 
-    /// The version for which the own database is complete, as it says itself.
+    /// The version for which the own database records that it is complete.
     pub(super) fn complete(&self) -> u64 {
         self.complete
     }

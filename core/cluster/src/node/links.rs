@@ -152,9 +152,9 @@ impl Links {
         }
     }
 
-    /// The connection to use, if there are several: a direct one, if any. Both ends choose one that the node with the lesser id has dialled.
-    /// That node chooses the newest, and the other end the one with the latest request. The order in which they came up
-    /// does not help there, because it may differ between the two ends.
+    /// The connection to use, if there are several: a direct one, if any. Both ends choose one that the node with the
+    /// lesser id has dialled. That node chooses the newest, and the other end the one with the latest request. The
+    /// order in which they came up does not help there, because it may differ between the two ends.
     pub(super) fn to(&self, me: NodeId, peer: NodeId) -> Option<LinkId> {
         let best = |(id, link): &(LinkId, &Link)| {
             (link.relay.is_some(), link.outbound != (me < peer), Reverse(link.used), Reverse(*id))

@@ -19,9 +19,9 @@ const RATE: u32 = 50;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lookup {
     Ask,
-    /// No: they were asked recently, and do not know the key either.
+    /// A recent lookup has found no such key.
     Absent,
-    /// Not now: there were too many lookups in this second.
+    /// The rate limit is reached.
     Later,
 }
 

@@ -179,7 +179,7 @@ pub struct Node {
     /// Whether a sync has ended since the start of the process.
     has_synced: bool,
     lag: Lag,
-    /// Rows that the offload keeps, and rows that are held back.
+    /// The numbers of rows that may have been deleted elsewhere: those that the offload keeps, and those held back.
     unconfirmed: (u64, u64),
     running: BTreeMap<EffectId, Running>,
     certificates: Certificates,
@@ -260,7 +260,8 @@ impl Node {
         if rpc::is_for_node(&message) {
             return Served::Reply(self.hear(now, link, peer, &message));
         }
-        // A peer that is not admitted yet retries after this error. After `Unreachable`, it would wait for a new connection.
+        // A peer that is not admitted yet retries after this error. After `Unreachable`, it would wait for a new
+        // connection.
         if !self.membership.is_up(peer) || self.served >= SERVED_MAX {
             return Served::Reply(rpc::failed(PeerError::Busy));
         }
@@ -333,14 +334,14 @@ impl Node {
         }
     }
 
-    /// Reports a write that has not reached `peer`. That node now lacks something, and learns of it when it is connected
-    /// again.
+    /// Reports a write that has not reached `peer`. That node now lacks something, and learns of it when it is
+    /// connected again.
     pub fn note_missed(&mut self, peer: NodeId, bytes: usize) {
         self.membership.missed(peer, bytes);
     }
 
-    /// Reports a block or a [replicated](mews_store::Batch::is_replicated) batch that this node has refused or failed to
-    /// store. A quorum of the other replicas may have it.
+    /// Reports a block or a [replicated](mews_store::Batch::is_replicated) batch that this node has refused or failed
+    /// to store. A quorum of the other replicas may have it.
     pub fn note_unstored(&mut self) {
         let sets = self.view.ring.write_sets(Position(0));
         // The only replica refuses every conditional write that fails.
@@ -496,7 +497,7 @@ impl Node {
         self.review_level(now);
     }
 
-    /// Applies the consequences of a change.
+    /// Brings the trackers, the view and the schedule up to date. Call this after every change.
     fn settle(&mut self, now: Now) {
         self.layouts.advance(now, &mut self.effects);
         if self.peers_changed() || self.database_changed(now) {

@@ -319,7 +319,7 @@ impl Pacer {
         PaceStatus { pace, factor: self.factor, rest: self.rest, waits: waits.collect() }
     }
 
-    /// Judges the windows that have ended by now.
+    /// Adjusts the rest factor for each window that has ended.
     fn pass(&mut self, now: Instant) {
         let window = u64::try_from(WINDOW.as_nanos()).unwrap_or(u64::MAX);
         let over = now.0.saturating_sub(self.window.0) / window;

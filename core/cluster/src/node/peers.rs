@@ -30,7 +30,7 @@ const BACKOFF: Duration = Duration::from_secs(1);
 /// fifty disconnected nodes cost two attempts per second.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// A connection that has lived this long was a good one. Longer than it takes to notice a silent peer.
+/// A connection that has lasted this long counts as stable. Longer than it takes to notice a silent peer.
 const STEADY: Duration = Duration::from_secs(30);
 
 /// The number of consecutive failures after which all addresses of a peer count as outdated, and the log says so.
@@ -70,7 +70,7 @@ impl Backoff {
         self.fail_up_to(BACKOFF_MAX, now, round, seed);
     }
 
-    /// The same, with `most` as the longest wait.
+    /// The same, with a custom limit of the wait.
     pub(super) fn fail_up_to(
         &mut self,
         most: Duration,
@@ -87,8 +87,8 @@ impl Backoff {
         self.at = self.at.max(now.after(wait));
     }
 
-    /// Records the end of a connection that had been up for `lived`. After a good connection, the next attempt is made
-    /// at once. Otherwise it waits as after a first failure, because the cause may end the next connection too.
+    /// Records the end of a connection that had been up for `lived`. After a stable connection, the next attempt is
+    /// made at once. Otherwise it waits as after a first failure, because the cause may end the next connection too.
     pub(super) fn fell(&mut self, lived: Duration, now: Instant, seed: &mut Seed) {
         self.failures = 0;
         match lived >= STEADY {
@@ -175,8 +175,9 @@ impl Peer {
         if self.addresses.len() >= ADDRESSES_MAX {
             self.addresses.pop();
         }
-        // Behind the one that is known to work.
+        // Insert it after the address that is known to work.
         self.addresses.insert(self.addresses.len().min(1), address);
+        debug_assert!(self.addresses.len() <= ADDRESSES_MAX);
         // A new address may be right, so it does not wait for the backoff of the old ones.
         self.turn = self.addresses.len().min(2) - 1;
         self.backoff.at = Instant(0);

@@ -13,7 +13,7 @@ const RTT_SHARE: u32 = 4;
 /// See [`RTT_SHARE`].
 const RTT_STEP: Duration = Duration::from_millis(1);
 
-/// The clock of a peer must jump or drift by this much before the view changes. The ages that it decides are much longer.
+/// The clock of a peer must jump or drift by this much before the view changes. It only decides much longer delays.
 pub(super) const CLOCK_STEP: Duration = Duration::from_secs(60);
 
 impl Node {

@@ -4,7 +4,8 @@
 //! because layouts wait for them. Snapshots have one because they rest longer than they work, certificates because they
 //! wait for their authority, events because webhooks may be slow, resharding because requests wait for it,
 //! and the watch because the status does.
-//! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has waited longest runs first.
+//! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has
+//! waited longest runs first.
 
 use std::time::Duration;
 

@@ -39,7 +39,7 @@ pub trait Service: Send + Sync {
     fn job(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::Slot);
 }
 
-/// The reason for refusing a client's request unseen.
+/// The reason for refusing a client's request without handling it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unserved {
     /// Too many requests are in flight.

@@ -139,8 +139,8 @@ impl Status {
         storage.filter(|node| !current.storage.contains(node)).collect()
     }
 
-    /// Whether the present holders have everything that a [former one](Self::former_holders) had. One that was cut off may
-    /// have the only copies, which it hands over first.
+    /// Whether the present holders have everything that a [former one](Self::former_holders) had. One that was cut off
+    /// may have the only copies, which it hands over first.
     pub fn is_drained(&self, node: &NodeStatus) -> bool {
         let layouts = self.history.active().chain(self.history.retired());
         let held = layouts.filter(|layout| layout.storage.contains(&node.id));
@@ -209,7 +209,7 @@ pub struct NodeStatus {
     /// Damaged rows on it that no other node could replace.
     pub damaged: u64,
     pub condition: Condition,
-    /// Its TLS certificate that ends first, or that it cannot get.
+    /// Its TLS certificate that expires first, or whose order has failed.
     pub certificate: Option<CertificateInfo>,
     /// The IDs of its keys for encrypted objects. The first one encrypts.
     pub encryption_keys: Vec<u64>,

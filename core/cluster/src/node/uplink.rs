@@ -1,8 +1,8 @@
-//! Shares a slow uplink: among uploads, and with the heals and moves of other nodes.
+//! Shares a slow uplink: among uploads, and with repairs and rebalancing of other nodes.
 //!
-//! If ten uploads shared it equally, all would end late together, and their clients would have given up. So only about two
-//! seconds of blocks are under way, and the upload with the least left goes first. The others get a block now and then,
-//! so that their clients see progress.
+//! If ten uploads shared it equally, all would end late together, and their clients would have given up. So only about
+//! two seconds of blocks are under way, and the upload with the least left goes first. The others get a block now and
+//! then, so that their clients see progress.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,17 +22,17 @@ const BLOCKS_IN_FLIGHT: u64 = 3;
 /// kernel has sent a block or two.
 const TRICKLE: Duration = Duration::from_secs(20);
 
-/// A new upload is refused if one block of each waiting upload takes this many seconds. Even patient clients give up then.
+/// A new upload is refused if one block of each waiting upload takes this many seconds. Any client times out by then.
 const WAITING_SECONDS_MAX: u64 = 300;
 
 /// The longest wait of a block for the limit of background traffic. Its request times out after a minute.
 const BACKGROUND_WAIT_MAX: Duration = Duration::from_secs(45);
 
-/// An upload's wish to send a block.
+/// An upload's request to send a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Turn {
     pub request: RequestId,
-    /// Of all copies that cross slow lines.
+    /// The total size of the copies that cross slow lines.
     pub bytes: u64,
     /// The bytes of the body that are not read yet.
     pub unread: u64,

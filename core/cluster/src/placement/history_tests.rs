@@ -432,7 +432,7 @@ fn few_versions_are_in_force_and_few_retired_ones_remembered() {
     assert_eq!(history.trackers().get(Step::Read, node(1)), 29);
 }
 
-/// Node 4 has been slow to offload since version 1, of which nobody knows any more.
+/// Node 3 has not offloaded since version 1, which is pruned from the history.
 #[test]
 fn nodes_that_have_not_offloaded_forgotten_layouts_are_known() {
     let mut history = growing();

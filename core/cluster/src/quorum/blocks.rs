@@ -108,8 +108,8 @@ pub async fn write_references(
     Ok((outcome, short.map(|(block, _)| *block).collect()))
 }
 
-/// Fetches a block of `len` bytes from the nearest node with a good copy: a replica of any layout in force, or a past one. The next
-/// source is asked in place of a failed one, and in addition to a slow one.
+/// Fetches a block of `len` bytes from the nearest node with a good copy: a replica of any layout in force, or a past
+/// one. The next source is asked in place of a failed one, and in addition to a slow one.
 ///
 /// # Errors
 /// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a permanent one.
@@ -144,7 +144,7 @@ pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Pay
     Ok(block)
 }
 
-/// Whether this error of a node means that it has to get the block from another one.
+/// Whether this error means that the node must fetch the block from another one.
 fn is_lost(error: &PeerError) -> bool {
     matches!(error, PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_))
 }

@@ -45,7 +45,7 @@ pub struct Proposal {
     pub manifest: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// What a majority of the replicas has.
+/// The state of the key on a majority of the replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Granted {
     /// The latest object row.
@@ -140,8 +140,8 @@ pub async fn claim(
     })))
 }
 
-/// Writes the latest of these rows back, like a read of these replicas. A read of others may find neither that row nor a
-/// later one. Returns whether the row stands now.
+/// Writes the latest of these rows back, like a read of these replicas. A read of others may find neither that row nor
+/// a later one. Returns whether the row stands now.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer.

@@ -35,7 +35,7 @@ async fn stored<R: Row>(
     Ok(Some((row, value)))
 }
 
-/// All rows of a full-copy table that `keep` takes, as a majority of the nodes has them, in order of their keys.
+/// All rows of a full-copy table that pass `keep`, as a majority of the nodes has them, in order of their keys.
 ///
 /// # Errors
 /// [`PeerError`] if too few nodes answer, or a row cannot be read.
@@ -61,8 +61,8 @@ pub async fn all_confirmed<R: Row>(
     }
 }
 
-/// Changes a row as a majority of the nodes has it. `live` says which row is there to be changed, from what is stored. Once this gives
-/// the row as it is in the end, every node that can be reached goes by it. `None`: others undo the change as often as it is made.
+/// Changes a row as a majority of the nodes has it. The first callback maps the stored row, if any, to the one to
+/// change. Returns the final row once every reachable node has it; `None` if concurrent writers undo every attempt.
 pub async fn edit<R: Row, E: From<PeerError>>(
     cx: Cx,
     view: &View,

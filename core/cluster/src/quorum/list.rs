@@ -77,7 +77,7 @@ async fn several(
         let need = |shard: u16| cover.need(shard);
         let merged = pages::merge(&asked, answered, need).map_err(PeerError::Store)?;
         let wanted = limit + 1 - entries.len();
-        // Check further lines only if some of these turn out not to exist.
+        // Check further entries only if some of these turn out not to exist.
         let mut lines = merged.entries.into_iter();
         while entries.len() <= limit {
             let some: Vec<pages::MergedEntry> = lines.by_ref().take(wanted).collect();
@@ -100,7 +100,7 @@ async fn several(
     }
 }
 
-/// The lines that exist. If the replicas disagree on a prefix, it exists if it has a live key.
+/// The entries that exist. If the replicas disagree on a prefix, it exists if it has a live key.
 async fn verified(
     cx: Cx,
     view: &View,

@@ -56,8 +56,8 @@ pub async fn read_from_write_quorum(
     Ok(answer.expect("no guards, so none is refused"))
 }
 
-/// [`read`], or [`read_from_write_quorum`] if `is_settled`, for callers that must not bring an object to replicas which refuse these
-/// `guards`. `None` if that would have been necessary.
+/// [`read`], or [`read_from_write_quorum`] if `is_settled`, for callers that must not bring an object to replicas which
+/// refuse these `guards`. `None` if that would have been necessary.
 ///
 /// # Errors
 /// As [`read`]'s.

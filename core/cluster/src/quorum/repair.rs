@@ -179,7 +179,7 @@ async fn object(
     whole_object(&from, view, key, (nodes, answers), found, row).await
 }
 
-/// The same for rows of uploads.
+/// The changes that repair rows of uploads, or the outcome if there are none.
 async fn uploads(
     cx: Cx,
     view: &View,
@@ -215,7 +215,7 @@ fn all_heard(view: &View, position: Position, nodes: &[NodeId]) -> bool {
     })
 }
 
-/// The same for rows of the full-copy tables.
+/// Writes rows of the full-copy tables in which `answers` differ back to a write quorum.
 pub(super) async fn full_copy(
     cx: Cx,
     view: &View,
@@ -400,7 +400,7 @@ fn object_ops(position: Position, row_key: &[u8], found: &Found, row: &ObjectRow
     data.map(|data| named(position, data)).into_iter().chain([object]).chain(kept).collect()
 }
 
-/// Marks data, or an upload, as named by a committed row.
+/// Marks the intent of data, or of an upload, as done: a committed row refers to it.
 fn named(position: Position, data: VersionId) -> Op {
     Op::merge(key::intent(position, data), &IntentRow::Done)
 }

@@ -28,7 +28,8 @@ use crate::{
     view::{Replicas, View},
 };
 
-/// How long nothing may move on a slow line, in addition to its round trips: TCP's wait after a loss, and a disk's sync.
+/// How long nothing may move on a slow line, in addition to its round trips: TCP's wait after a loss, and a disk's
+/// sync.
 const STALL: Duration = Duration::from_secs(1);
 
 /// How long the own disk may take before another copy is worth the uplink.
@@ -39,7 +40,7 @@ pub(super) fn is_long(view: &View, len: u32) -> bool {
     len > view.config.block_size / 4
 }
 
-/// A number that follows from a block, and not from its position.
+/// A pseudorandom number from a block's hash, independent of the block's position.
 fn draw_lot(hash: Hash) -> u64 {
     u64::from_be_bytes(*hash.0.last_chunk().expect("a hash has 32 bytes"))
 }
@@ -184,7 +185,7 @@ impl Delivery<'_> {
         self.open.push(node, self.cx.store_block(node, self.block.clone(), self.then.clone()));
     }
 
-    /// Asks spare holders until each set has a quorum in sight.
+    /// Sends to spare holders until each set has enough pending or finished writes for a quorum.
     fn top_up(&mut self) {
         loop {
             let short: Vec<_> =
@@ -258,7 +259,7 @@ pub(super) async fn store_on_quorum(
     }
     let Delivery { open, spare, mut then, .. } = delivery;
     open.into_calls().for_each(Wait::detach);
-    // Only now, so that the block is there when they ask for it.
+    // Notify the spare holders only now, so that the block is stored when they fetch it.
     let job = QueueItem::Follow { block: hash, writer: view.node };
     then.ops.push(Op::Enqueue { due: cx.now().wall, job });
     for node in spare {

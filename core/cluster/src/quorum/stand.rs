@@ -125,7 +125,8 @@ fn outcome(view: &View, sets: &[Replicas<'_>], answers: &[(NodeId, Applied)], ro
     let later = answers.iter().filter_map(|(_, applied)| applied.superseded(row)).map(|by| by.by);
     match later.max().filter(|later| *later > Stamp(0)) {
         _ if stands => Last::Done,
-        // Only its writer's messages bring a row into a replica set. If none of them has made it current, no replica has it.
+        // Only its writer's messages bring a row into a replica set. If none of them has made it current, no replica
+        // has it.
         Some(stamp) if barred || all => Last::Superseded(stamp),
         Some(_) | None => Last::Doubtful,
     }

@@ -41,8 +41,8 @@ pub const PATIENCE: Duration = Duration::from_secs(10);
 // Replicas remember replaced versions for longer than that.
 const _: () = assert!(PATIENCE.as_secs() < WRITER_PATIENCE.as_secs());
 
-/// How long a request with a block may make no progress. The rows that go with a block rely on no time limit: a late one
-/// finds its data dropped, or has a guard.
+/// How long a request with a block may make no progress. The rows that go with a block rely on no time limit: a late
+/// one finds its data dropped, or has a guard.
 pub const PATIENCE_BLOCK: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -212,7 +212,7 @@ pub enum Reply {
     Failed(PeerError),
 }
 
-/// Marks a task's calls to other nodes.
+/// The context that a task's calls to other nodes carry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// The newest layout in the task's view.
@@ -221,7 +221,7 @@ pub struct Origin {
     pub vouched: u64,
     /// The number of the view, as this node counts them.
     pub epoch: u64,
-    /// Nobody waits for the task.
+    /// The task is a background job, so its calls have low priority.
     pub background: bool,
     pub request: Option<RequestId>,
 }

@@ -22,7 +22,7 @@ use crate::{
     node::control::{Refusal, Report},
 };
 
-/// What [`Wait`] can be for.
+/// The result types of [`Wait`].
 trait FromCompletion: Sized {
     fn from_completion(completion: Completion) -> Self;
 }
@@ -94,7 +94,7 @@ impl<T> Wait<T> {
         Self { id, done: false, _answer: PhantomData }
     }
 
-    /// Lets the effect go on without anybody waiting for it, even after the task's end: a write that has its quorum still goes to
+    /// Lets the effect continue in the background, even after the task's end: a write that has its quorum still goes to
     /// the other replicas.
     pub fn detach(mut self) {
         self.done = true;

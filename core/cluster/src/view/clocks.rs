@@ -9,8 +9,8 @@ use mews_base::{
 
 use super::View;
 
-/// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions would also get dates that
-/// are too early by this much.
+/// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions would also get dates
+/// that are too early by this much.
 const LEAD_MAX: Duration = Duration::from_secs(3600);
 
 /// The only storage node doubts its clock if that is further from its [trusted](View::trusted_clock) one.
@@ -62,8 +62,8 @@ impl View {
         self.agreed_time(now).is_some_and(|agreed| time <= agreed)
     }
 
-    /// The time by the clocks of most nodes, or by this node's own, whichever is later. Decides whether a row is so old that
-    /// its tombstone may have been collected: a node without a clock of its own starts with an old time.
+    /// The time by the clocks of most nodes, or by this node's own, whichever is later. Decides whether a row is so old
+    /// that its tombstone may have been collected: a node without a clock of its own starts with an old time.
     pub fn by_most_clocks(&self, now: Now) -> Timestamp {
         let others = self.peers.keys().filter_map(|node| self.read_clock(*node, now));
         let mut times: Vec<Timestamp> = others.chain([now.wall]).collect();

@@ -20,7 +20,7 @@ pub struct Tuning {
     /// The highest percentage of blocks that may be orphans for their deletion. Above it, the database is probably the
     /// wrong one.
     pub orphans_max: u8,
-    /// The bytes per second that this node sends for the heals and moves of others, at most.
+    /// The bytes per second that this node may send for repairs and rebalancing of other nodes.
     pub background_rate: Option<u64>,
     /// When that limit is lifted.
     pub background_hours: Option<Hours>,
@@ -144,8 +144,8 @@ pub struct Config {
     pub upload_idle_max: Option<Duration>,
     /// Whether requests without a signature can be allowed.
     pub allow_public_access: bool,
-    /// The proxies whose `X-Forwarded-*` fields are believed; `None` if the configuration does not say whether there are
-    /// any.
+    /// The proxies whose `X-Forwarded-*` fields are believed; `None` if the configuration does not say whether there
+    /// are any.
     pub trusted_proxies: Option<Vec<IpNet>>,
     /// The cluster's keys for encrypted objects: the first encrypts, all decrypt.
     pub encryption_keys: Vec<EncryptionKey>,

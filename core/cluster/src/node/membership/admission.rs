@@ -13,8 +13,8 @@ use crate::node::{
 };
 
 impl Membership {
-    /// Closes the connections to a peer with another protocol version than its newest one. They belong to the process of
-    /// another release, which has ended.
+    /// Closes the connections to a peer with another protocol version than its newest one. They belong to the process
+    /// of another release, which has ended.
     pub(super) fn close_links_of_other_release(
         &mut self,
         newest: &Link,

@@ -85,7 +85,7 @@ impl Membership {
     /// Handles an attempt that has reached this node itself.
     fn met_myself(&mut self, now: Now, attempt: Attempt) {
         match attempt.target {
-            // The peer is not there. Keep the address: others that believe in it would send it again and again.
+            // The peer is not there. Keep the address: otherwise, gossip would add it again and again.
             Target::Peer(_) | Target::Relayed { .. } => self.failed(now, attempt, OWN_ADDRESS),
             Target::Bootstrap(index) => {
                 log::debug!("{} is the address of this node itself", attempt.address);
@@ -117,7 +117,7 @@ impl Membership {
                     log::warn!("cannot reach a node at {}: {reason}; retrying", attempt.address);
                 }
             }
-            // The next relay is asked.
+            // The next round of the search asks another relay.
             Target::Relayed { .. } => {}
         }
     }

@@ -20,7 +20,7 @@ const FAST_LOCAL: u64 = 4_000_000;
 /// 20 Mbit/s, for a distant peer without a measurement. The first blocks correct that within a second.
 const ASSUMED: u64 = 2_500_000;
 
-/// A slow line gets fewer blocks, and so fewer measurements. After this time, it has another chance.
+/// A slow line gets fewer blocks, and so fewer measurements. So a slow measurement expires after this time.
 const SLOW_AGE: Duration = Duration::from_secs(60);
 
 /// The number of lines in a node's description.

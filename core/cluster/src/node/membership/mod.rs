@@ -58,10 +58,10 @@ const TICK: Duration = Duration::from_secs(1);
 /// The number of peers asked per round.
 const FANOUT: usize = 3;
 
-/// After a change, this many peers are told at a time.
+/// The number of peers per round of urgent gossip, after a change.
 const URGENT_FANOUT: usize = 8;
 
-/// The pause after that. Peers tell others: a hundred nodes know within three such rounds.
+/// The interval between urgent rounds. Peers forward the change, so it reaches a hundred nodes within three rounds.
 const URGENT_GAP: Duration = Duration::from_millis(50);
 
 /// The same for changes without a new layout, which only report the progress of nodes. Many of them happen at once, so
@@ -81,10 +81,10 @@ const FORGET: Duration = Duration::from_secs(3600);
 /// How long a node of another cluster may stay connected, so that it learns of the mistake.
 const FOREIGN: Duration = Duration::from_secs(5);
 
-/// What is said of an attempt that has reached this very node.
+/// The error of a connection attempt that has reached this node itself.
 const OWN_ADDRESS: &str = "this is the address of this node itself";
 
-/// The summary of the layouts that peers get.
+/// The layout history, prepared for gossip.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Brief {
     pub(super) cluster: Option<ClusterId>,
@@ -96,7 +96,7 @@ pub(super) struct Brief {
     pub(super) news: Bytes,
     /// All nodes with a role.
     pub(super) members: BTreeSet<NodeId>,
-    /// Those of them that store nothing.
+    /// The members without storage.
     pub(super) gateways: BTreeSet<NodeId>,
 }
 
@@ -106,7 +106,7 @@ struct Exchange {
     sent: Instant,
     /// The peer has been told that it has missed a write.
     told: bool,
-    /// The own progress in it.
+    /// This node's progress counter in the message.
     progress: u64,
 }
 
@@ -129,7 +129,7 @@ pub(super) struct Membership {
     attempts: BTreeMap<LinkId, Attempt>,
     exchanges: BTreeMap<EffectId, Exchange>,
     tick: Instant,
-    /// The peers to tell at once, and when.
+    /// The peers that get urgent gossip, and the time of its next round.
     urgent: BTreeSet<NodeId>,
     urgent_at: Instant,
     save_at: Option<Instant>,
@@ -346,7 +346,7 @@ impl Membership {
         self.log_refusal(now, by_mistake, line);
     }
 
-    /// Logs a refusal. Refused nodes retry, so only some that the operator can mend are warnings.
+    /// Logs a refusal. Refused nodes retry, so warnings are rate-limited, and only for misconfigurations.
     fn log_refusal(&mut self, now: Now, by_mistake: bool, line: std::fmt::Arguments<'_>) {
         if by_mistake && self.refused_at <= now.mono {
             log::warn!("{line}");

@@ -19,13 +19,13 @@ use crate::{
 /// Without news, a peer gets the exact figures this often, and its clock is compared.
 const IDLE_GAP: Duration = Duration::from_secs(60);
 
-/// A smaller jump of a clock is no news.
+/// A smaller jump of a clock causes no gossip.
 pub(super) const CLOCK_JUMP: Duration = Duration::from_secs(2);
 
 /// Other programs change the free space all the time.
 const SPACE_STEP: u64 = 64 << 20;
 
-/// What peers should know soon, as of its last change.
+/// The state whose changes cause gossip, and the time of its last change.
 #[derive(Default)]
 pub(super) struct News {
     card: NodeInfo,
@@ -36,7 +36,7 @@ pub(super) struct News {
 }
 
 impl Membership {
-    /// The description of this node for others. Notices whether it is news.
+    /// The description of this node for others. Also records whether it has changed enough to cause gossip.
     pub(super) fn describe_self(&mut self, now: Now) -> NodeInfo {
         let mut card = self.card.clone();
         card.network.lines = self.list_lines();
@@ -52,7 +52,8 @@ impl Membership {
 
     pub(super) fn list_untold(&mut self, now: Now, brief: &Brief) -> Vec<NodeId> {
         self.describe_self(now);
-        // An earlier answer of this node may arrive after the news. So it is repeated once none can.
+        // An older reply of this node may arrive after the update. So repeat the update once all replies have timed
+        // out.
         let (changed, settled) = (self.news.changed, self.news.changed.after(PATIENCE));
         let wanted = if now.mono >= settled { settled } else { changed };
         let is_untold = |peer: &Peer| {

@@ -1,4 +1,4 @@
-//! Addresses at which this node looks for the cluster.
+//! Bootstrap addresses, at which this node looks for the cluster.
 
 use mews_base::{id::NodeId, time::Now};
 

@@ -1,8 +1,9 @@
-//! Detects that all directories of a node were restored from a virtual machine snapshot or a backup. Such a node lacks rows, but nothing on
-//! its own disks shows it.
+//! Detects that all directories of a node were restored from a virtual machine snapshot or a backup. Such a node lacks
+//! rows, but nothing on its own disks shows it.
 //!
-//! A node increments a counter after its start and while it is in use, saves it beside its database, and only then sends it to its peers. The peers remember the greatest
-//! value and send it back. A node that receives a greater value than its own has lost rows.
+//! A node increments a counter after its start and while it is in use, saves it beside its database, and only then
+//! sends it to its peers. The peers remember the greatest value and send it back. A node that receives a greater value
+//! than its own has lost rows.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,12 +18,12 @@ use crate::{
     node::{NodeEffect, StateFile, effects::Effects},
 };
 
-/// Time between two increments, each of which writes a small file. A restore to a state of the same run that is younger than this is
-/// not noticed.
+/// Time between two increments, each of which writes a small file. A restore to a state of the same run that is younger
+/// than this is not noticed.
 const EVERY: Duration = Duration::from_secs(30);
 
-/// How long a node that has just started waits for a peer's value before it trusts its own rows. Longer than a connection takes. Without
-/// any peer, reads fail for this time.
+/// How long a node that has just started waits for a peer's value before it trusts its own rows. Longer than a
+/// connection takes. Without any peer, reads fail for this time.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -30,7 +31,7 @@ pub(in crate::node) struct Progress {
     count: u64,
     /// There may have been writes since the last increment.
     pub(in crate::node) used: bool,
-    /// The count that the last run has left.
+    /// The count that the previous process has saved.
     at_start: u64,
     /// The time of the next increment.
     due: Instant,

@@ -73,7 +73,7 @@ impl Membership {
         self.urgent = behind;
     }
 
-    /// Tells some of the urgent peers, first those that are new or lack a layout. If there are none, the pause until
+    /// Sends to some urgent peers, first those that are new or lack a layout. If there are none, the pause until
     /// the next round grows with the cluster, because every node reports its progress. Peers that are told later hear
     /// it from others.
     pub(super) fn tell_urgent(&mut self, now: Now, brief: &Brief, effects: &mut Effects) {
@@ -114,7 +114,7 @@ impl Membership {
     pub(super) fn exchange(&mut self, id: NodeId, now: Now, brief: &Brief, effects: &mut Effects) {
         let Some(link) = self.link_to(id) else { return };
         if self.peers.get(&id).is_none_or(|peer| peer.call.is_some()) {
-            // One at a time. The answer to the present one brings the rest.
+            // One exchange per peer at a time. Its reply starts the next one, if needed.
             return;
         }
         let (gossip, payload) = self.speak(id, now, brief);
@@ -174,7 +174,8 @@ impl Membership {
         (gossip, Bytes::new())
     }
 
-    /// Handles gossip that came through `link`. Returns its news; `None` if the peer belongs to another cluster, or is refused.
+    /// Handles gossip that came through `link`. Returns its news; `None` if the peer belongs to another cluster, or is
+    /// refused.
     pub(in crate::node) fn hear(
         &mut self,
         now: Now,
@@ -270,7 +271,7 @@ impl Membership {
             }
             Err(error) => {
                 log::debug!("no answer of node {peer} to gossip: {error}");
-                // What was sent has perhaps not arrived.
+                // The message may not have arrived.
                 (entry.sent, entry.introduced, entry.told_at) = (None, false, None);
                 return None;
             }
@@ -278,7 +279,7 @@ impl Membership {
         entry.missed &= !told;
         entry.told_at = Some(sent);
         if progress != self.card.progress {
-            // Peers must remember a start at once, and this exchange was in the way.
+            // Peers must learn the counter of a start at once, and this exchange has delayed that.
             self.ask(peer);
         }
         self.links.answered(link, sent);

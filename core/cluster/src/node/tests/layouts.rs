@@ -52,7 +52,7 @@ pub(super) fn grown(count: usize) -> Net {
     net
 }
 
-/// Gives these hosts a role each, with so many copies.
+/// Applies a layout with exactly these hosts and this replication factor. Returns its version.
 pub(super) fn apply(net: &mut Net, at: usize, hosts: &[usize], copies: u16) -> u64 {
     let version = net.node(at).history().version() + 1;
     let result = net.with(at, |node, now| {
@@ -121,7 +121,7 @@ fn a_change_is_on_disk_with_its_own_save_whatever_comes_after_it() {
     assert_eq!(saves(&node), (3, 1), "what could not be saved is saved again");
 }
 
-/// Whether these go by this version alone.
+/// Whether this version is the only active one on these hosts.
 pub(super) fn settled(net: &Net, hosts: &[usize], version: u64) -> bool {
     hosts.iter().all(|host| {
         let ring = &net.node(*host).view().ring;
@@ -129,7 +129,6 @@ pub(super) fn settled(net: &Net, hosts: &[usize], version: u64) -> bool {
     })
 }
 
-/// What must hold at every moment.
 fn check(net: &Net) {
     let decode = |bytes: &Vec<u8>| History::decode(bytes).unwrap();
     let machines = net.machines.iter();
@@ -150,7 +149,7 @@ fn check(net: &Net) {
                 );
             }
         }
-        // Whoever is read from has been written to by everybody.
+        // Reads use only a version that all members write to.
         for other in running().filter(|other| history.members().contains(&id(*other))) {
             let version = net.node(other).view().ring.version();
             let ring = &node.view().ring;
@@ -183,7 +182,7 @@ fn a_sync_claims_no_layout_that_somebody_may_write_past() {
     let goes = |net: &Net, host: usize| net.node(host).view().ring.version();
     run(&mut net, SECOND * 10, |net| (0..3).all(|host| goes(net, host) == version));
     net.run(SECOND * 5);
-    // One node has not said that it goes by the new layout alone: its task may write by the old one. A sync ends meanwhile.
+    // One node has not acknowledged the new layout, because its task may write by the old one. A sync ends meanwhile.
     let acknowledged = net.node(0).layouts.acknowledged();
     assert!(acknowledged < version);
     net.with(0, |node, now| {
@@ -218,7 +217,7 @@ fn a_quickstart_node_grows_to_three() {
         assert_eq!(history.retired().count(), 1);
         assert_eq!(net.node(host).view().ring.everyone().len(), 3);
     }
-    // Nothing more is said than that there is nothing to say.
+    // An idle cluster sends only a few small messages.
     let (messages, bytes) = net.sent;
     net.run(SECOND * 30);
     let each = (net.sent.1 - bytes) / (net.sent.0 - messages);
@@ -255,12 +254,12 @@ fn what_is_under_way_holds_a_layout_up_and_nothing_else() {
         (3, Step::Ack, &[id(1)][..])
     );
     assert_eq!(net.node(0).view().ring.oldest(), 2);
-    // What begins now goes by the new one and is not waited for.
+    // A new request uses the new layout, and does not delay the acknowledgement.
     let new = net.with(1, |node, now| node.admit(Api::S3, now, head()).origin());
     assert_eq!(new.layout, 3);
     net.with(1, |node, now| node.released(now, old));
     run(&mut net, SECOND * 20, |net| net.node(0).history().read_version() == 3);
-    // But it was begun when reads went to the old one.
+    // But it still reads by the old layout, so it delays the read step.
     net.run(SECOND * 20);
     assert_eq!(net.node(0).history().waiting_for()[0].step, Step::Read);
     net.with(1, |node, now| node.released(now, new));
@@ -285,7 +284,7 @@ fn a_long_download_does_not_hold_a_layout_up() {
     let renewed = renew(&mut net, download);
     assert_eq!((renewed.layout, renewed.request), (3, download.request));
     run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 3));
-    // However often it does so, it is released once, by what it began with or by what it has now.
+    // After any number of renewals, the request ends once, with its first origin or its latest.
     renew(&mut net, renewed);
     net.with(1, |node, now| node.released(now, download));
     assert_eq!(net.node(1).requests(), 0);
@@ -293,7 +292,7 @@ fn a_long_download_does_not_hold_a_layout_up() {
     run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 4));
 }
 
-/// Until a node has said that it has what a layout gives it, nobody counts on that; then everybody does, whatever it has heard since.
+/// Readers rely on a node's claimed sync, even after the node has lost its disks and forgotten the claim.
 #[test]
 fn readers_say_whether_they_count_on_a_layout() {
     let mut net = grown(3);
@@ -330,7 +329,7 @@ fn a_dead_node_is_waited_for_until_it_is_skipped() {
     assert_eq!(net.with(3, |node, now| node.admit(Api::S3, now, head()).name()), "refusal");
 }
 
-/// Goes on without these.
+/// Applies a layout without these permanently lost hosts.
 fn recover(net: &mut Net, at: usize, lost: &[usize]) -> Result<u64, Refusal> {
     let lost = lost.iter().map(|host| id(*host)).collect();
     net.with(at, |node, now| {
@@ -348,7 +347,7 @@ fn the_last_of_three_nodes_goes_on_alone() {
     assert_eq!(recover(&mut net, 0, &[1, 2]), Err(Refusal::Alive(vec![id(1), id(2)])));
     net.stop(1);
     net.stop(2);
-    // What an operator tries first.
+    // An operator tries a normal layout change first.
     apply(&mut net, 0, &[0], 1);
     net.run(SECOND * 60);
     assert!(!settled(&net, &[0], 3), "it waits for nodes that are gone");
@@ -490,7 +489,8 @@ fn what_a_change_among_twenty_costs() {
     let version = apply(&mut net, 0, &hosts[1..], 3);
     let took = net.until(SECOND * 60, |net| settled(net, &hosts[1..], version));
     let bytes = net.sent.1 - before;
-    // Each step of each node goes to all others, and a new layout goes once. With the layouts beside each step it would be 20 MB.
+    // Each step of each node goes to all others, and a new layout goes once. With the layouts beside each step it would
+    // be 20 MB.
     assert!(bytes < 10_000_000, "{bytes} bytes");
     assert!(took < SECOND * 4, "two of which are for fetching the data: {took:?}");
 }

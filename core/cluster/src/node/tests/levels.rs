@@ -26,7 +26,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const OLD: Level = Level::OLDEST_PEER;
 const NEW: Level = Level::CURRENT;
 
-/// Machines with the release before. The first three have a role.
+/// Machines with the previous release. The first three have a role.
 fn start_old_cluster(count: usize) -> Net {
     let mut net = Net::new(count);
     for host in 0..count {
@@ -179,7 +179,7 @@ fn all_nodes_disconnect_lower_ones_before_the_level_rises() {
     assert_eq!((links(&net), list_levels(&net, &[0, 1, 2])), ([false; 3], vec![NEW; 3]));
 }
 
-/// What host 0 says of a machine of this level that tries to join.
+/// Starts a fresh machine with this level, and returns host 0's reason for refusing it.
 fn try_to_join(net: &mut Net, host: usize, level: Level) -> String {
     net.machines[host].saved = Default::default();
     install_release(net, &[host], level);

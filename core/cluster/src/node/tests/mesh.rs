@@ -107,7 +107,7 @@ fn peers_are_remembered_across_restarts_without_any_bootstrap_address() {
     net.run(SECOND * 10);
     (0..4).for_each(|host| net.stop(host));
     net.machines.iter_mut().for_each(|machine| machine.bootstrap.clear());
-    // The one whose address they all began with stays away.
+    // The bootstrap node stays down.
     (1..4).for_each(|host| net.start(host));
     let took = net.until(SECOND * 10, |net| net.is_mesh(&[1, 2, 3]));
     assert!(took < SECOND * 2, "{took:?}");
@@ -155,7 +155,7 @@ fn a_node_that_was_named_is_looked_for_however_long_it_is_away() {
     net.run(SECOND * 3 * 3600);
     net.start(1);
     net.until(SECOND * 40, |net| net.is_mesh(&[0, 1]));
-    // Nor does it matter that it was elsewhere in between.
+    // It is also dialled after it has been forgotten as a peer.
     net.stop(1);
     net.with(0, |node, now| node.forget(now, id(1)));
     net.machines[1].saved.peers = None;
@@ -280,7 +280,7 @@ fn connections_that_fall_as_soon_as_they_are_up_do_not_come_in_a_loop() {
     net.machines[0].hangs_up = true;
     (0..2).for_each(|host| net.start(host));
     net.run(SECOND * 60);
-    // One knows the other by a name and by its address, and the other by that alone.
+    // Three dial loops: host 1 has a bootstrap address and a peer address, host 0 only a peer address.
     assert!(net.dials <= 3 * 120, "{} dials in a minute", net.dials);
     net.machines[0].hangs_up = false;
     net.until(SECOND * 40, |net| net.is_mesh(&[0, 1]));
@@ -298,7 +298,7 @@ fn peers_that_never_answer_do_not_keep_others_waiting() {
     net.machines[0].bootstrap = vec![Contact { id: Some(id(1)), address: "host-1:1".to_owned() }];
     net.start(0);
     for hole in 1..=48 {
-        // In the order of ids, all of them come before the one that is there.
+        // All their IDs sort before that of the real peer.
         let low = NodeId(std::array::from_fn(|at| if at == 31 { hole } else { 0 }));
         let contact = Contact { id: Some(low), address: format!("hole-{hole}:1") };
         net.with(0, |node, now| node.connect(now, contact));

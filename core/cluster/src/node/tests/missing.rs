@@ -64,7 +64,7 @@ fn a_data_disk_that_was_replaced_is_noticed_in_the_first_seconds() {
             }
         }
     }
-    // One takes a sample, and the other then looks for all blocks.
+    // This detects a replaced data disk: the scrub takes a sample, and the repair then checks all blocks.
     for job in [Job::Scrub, Job::Repair] {
         assert!(begun.contains(&job.name()), "{begun:?}");
     }

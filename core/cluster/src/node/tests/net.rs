@@ -31,7 +31,7 @@ const SYNC: Duration = Duration::from_secs(2);
 /// How long a connection may be silent.
 const SILENCE: Duration = Duration::from_secs(15);
 
-/// A host, and what it calls one of its connections.
+/// A host, and its ID for one of its connections.
 pub(super) type End = (usize, LinkId);
 
 enum Event {
@@ -59,10 +59,10 @@ pub(super) struct Machine {
     pub(super) hangs_up: bool,
     /// Its data cannot be fetched.
     pub(super) stuck: bool,
-    /// Its jobs end only when they are broken off.
+    /// Its jobs end only when they are cancelled.
     pub(super) jobs_hang: bool,
     boot: u64,
-    /// Events of earlier ones are void.
+    /// The layout version that it is syncing.
     syncing: Option<u64>,
     pub(super) node: Option<Node>,
 }
@@ -75,7 +75,7 @@ pub(super) struct Net {
     next: u64,
     /// Both ends of each connection.
     wires: BTreeMap<End, End>,
-    /// This address leads to each of these in turn.
+    /// An address that resolves to each of these hosts in turn.
     pub(super) alias: (&'static str, Vec<usize>),
     /// Pairs that cannot talk.
     pub(super) cut: BTreeSet<(usize, usize)>,
@@ -89,7 +89,7 @@ pub(super) fn id(number: usize) -> NodeId {
 }
 
 impl Net {
-    /// So many machines, switched off; all but the first know the first one's address.
+    /// Stopped machines; all but the first know the first one's address.
     pub(super) fn new(count: usize) -> Self {
         let machine = |number: usize| {
             let contact = Contact { id: None, address: "host-0:1".to_owned() };
@@ -186,7 +186,7 @@ impl Net {
         }
     }
 
-    /// Cuts or mends the line between two.
+    /// Cuts or restores the line between two hosts.
     pub(super) fn set_cut(&mut self, a: usize, b: usize, cut: bool) {
         let pair = (a.min(b), a.max(b));
         if !cut {
@@ -206,7 +206,7 @@ impl Net {
         self.machines[host].node.as_ref().expect("it is running")
     }
 
-    /// Does something with a node, and what that leads to.
+    /// Calls `act` on a node, then performs the node's effects.
     pub(super) fn with<T>(&mut self, host: usize, act: impl FnOnce(&mut Node, Now) -> T) -> T {
         let now = self.clock(host);
         let node = self.machines[host].node.as_mut().expect("it is running");
@@ -221,7 +221,6 @@ impl Net {
         self.next += 1;
     }
 
-    /// Lets time pass.
     pub(super) fn run(&mut self, time: Duration) {
         let end = self.now.after(time);
         let mut steps = 0;
@@ -252,7 +251,7 @@ impl Net {
         self.now = end;
     }
 
-    /// Lets time pass until something holds; how long that took.
+    /// Runs until the condition holds. Returns the elapsed time.
     pub(super) fn until(&mut self, most: Duration, what: impl Fn(&Self) -> bool) -> Duration {
         let begun = self.now;
         while !what(self) {
@@ -308,7 +307,7 @@ impl Net {
         let wanted = machine.node.as_ref().and_then(|node| node.layouts.to_sync());
         if wanted.is_some() && machine.syncing != wanted && !machine.stuck {
             machine.syncing = wanted;
-            // As the job: for the newest layout, by what everybody has acknowledged when it begins.
+            // Like the sync job: syncs the newest layout, and notes the version acknowledged at its start.
             let node = self.node(host);
             let (version, acknowledged) = (node.view().ring.version(), node.layouts.acknowledged());
             self.post(SYNC, host, Event::Synced { host, version, acknowledged });
@@ -323,7 +322,7 @@ impl Net {
                 self.with(host, |node, now| node.link_down(now, link, "hung up"));
             }
         }
-        // What was asked by it is not answered any more.
+        // Requests in flight on this connection fail.
         let lost = |(_, _, event): &(u64, usize, Event)| match event {
             Event::Request { to, back, .. } if *to == other || *to == end => Some(*back),
             _ => None,
@@ -338,7 +337,7 @@ impl Net {
 
     fn dialled(&mut self, from: End, address: &str, expected: Option<NodeId>) {
         if address.starts_with("hole-") {
-            // Nothing comes back from there.
+            // A black hole: the attempt never ends.
             return;
         }
         let mut there = self.machines.iter().position(|machine| machine.address == address);
@@ -351,7 +350,7 @@ impl Net {
             self.machines[*host].node.is_some() && !self.cut.contains(&pair)
         });
         if there == Some(from.0) {
-            // As the connection does: whoever is expected there.
+            // Like the real host: reports a self-dial, whichever node was expected.
             let address = address.to_owned();
             return self.with(from.0, |node, now| node.link_to_self(now, from.1, address));
         }
@@ -427,7 +426,7 @@ impl Net {
         }
     }
 
-    /// What a connection of a host is called at its other end.
+    /// The host and the link ID at the other end of a connection.
     pub(super) fn other_end(&self, end: End) -> End {
         self.wires[&end]
     }

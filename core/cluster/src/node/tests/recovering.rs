@@ -63,7 +63,7 @@ fn a_member_that_had_no_role_for_a_while_recovers_before_it_is_read_from() {
     }
 }
 
-/// It has never said that it has all, because there was nothing to be had: reads went to it at once.
+/// The node has never claimed a sync: the first layout had no data to fetch, so reads used the node at once.
 #[test]
 fn a_node_that_loses_its_disks_in_the_first_seconds_notices_it() {
     let mut net = Net::running(3);
@@ -81,7 +81,7 @@ fn a_node_that_loses_its_disks_in_the_first_seconds_notices_it() {
     assert_eq!(net.node(1).history().trackers().get(Step::Sync, id(1)), 1);
 }
 
-/// A snapshot of its virtual machine is put back: all that the node has fits together, and is a minute old.
+/// A snapshot of its virtual machine is restored: the node's state is consistent, but a minute old.
 #[test]
 fn a_node_whose_disks_were_all_put_back_learns_it_from_its_peers() {
     let mut net = grown(3);

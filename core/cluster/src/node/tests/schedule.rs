@@ -78,7 +78,7 @@ impl Trace {
         format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
     }
 
-    /// Runs for so long; `quiet` jobs are counted, and not written down.
+    /// Runs for this time. Counts all jobs, but leaves the `quiet` ones out of the trace.
     fn run(&mut self, time: Duration, quiet: &[&str]) -> BTreeMap<&'static str, u32> {
         let end = self.now.after(time);
         let mut counts = BTreeMap::new();
@@ -100,10 +100,10 @@ impl Trace {
     }
 }
 
-/// What is no news in the course of a day.
+/// Jobs that the trace of a day leaves out.
 const QUIET: [&str; 3] = ["queue", "scrub", "sync"];
 
-/// Looks for work of their own kind every few seconds or minutes, mostly in vain; not written down.
+/// Jobs that poll every few seconds or minutes. No trace shows them.
 const FREQUENT: [&str; 5] = ["events", "fetch", "offload", "repair", "watch"];
 
 #[test]
@@ -224,14 +224,14 @@ fn jobs_that_share_a_slot_wait_for_each_other_and_the_queue_waits_for_none() {
     let next = |node: &Node| node.poll_timeout().map(|(_, reason)| reason);
     assert_eq!(next(&node), Some(Reason("peers")), "all slots are taken");
     assert!(begin(&mut node, 1000).is_empty());
-    // The queue's task has left no verdict: it has panicked. It comes again all the same.
+    // The queue's task has left no verdict: it has panicked. It is retried nevertheless.
     let now = at(Instant(0).after(Duration::from_secs(1000)));
     node.handle_event(now, first[0].0, NodeEvent::Done);
     assert_eq!(node.poll_timeout().map(|(at, _)| at), Some(now.mono.after(Duration::from_secs(1))));
     assert!(node.schedule.next().is_some_and(|(_, job)| job == Job::Queue));
     node.handle_event(now, first[1].0, NodeEvent::Done);
     assert_eq!(begin(&mut node, 1000)[0].1, "scrub", "waiting since the first seconds");
-    // An event of no effect of ours changes nothing.
+    // An event for an unknown effect changes nothing.
     node.handle_event(now, EffectId(99), NodeEvent::Done);
     assert!(begin(&mut node, 1000).is_empty());
 }

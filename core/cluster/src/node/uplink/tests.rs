@@ -30,7 +30,7 @@ fn fill_uplink() -> Uplink {
     uplink
 }
 
-/// Lets all ask, ends one block, and returns the upload that gets its place.
+/// Queues all turns, ends one block, and returns the upload that gets the next turn.
 fn pass_turn(uplink: &mut Uplink, second: u64, ended: u8, turns: &[Turn]) -> u8 {
     let now = after_seconds(second);
     turns.iter().for_each(|turn| assert_eq!(uplink.take_turn(now, *turn), ASK_AGAIN));

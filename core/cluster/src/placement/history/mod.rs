@@ -44,7 +44,7 @@ pub struct History {
     layouts: BTreeMap<u64, Arc<Layout>>,
     /// The oldest version in force; older ones are retired. 0 before the first layout.
     floor: u64,
-    /// Lower versions are deleted.
+    /// Lower versions are pruned from the history.
     forgotten: u64,
     /// Versions with two different layouts.
     conflicts: BTreeSet<u64>,
@@ -228,7 +228,7 @@ impl History {
         self.conflicts.range(self.floor..).copied()
     }
 
-    /// Members that may still have rows and blocks of layouts that are forgotten here. Nobody knows of which partitions.
+    /// Members that have not offloaded layouts that are already pruned. They may have rows and blocks of any partition.
     pub fn hoarders(&self) -> BTreeSet<NodeId> {
         let mut members = self.members();
         // The first layout has version 1.

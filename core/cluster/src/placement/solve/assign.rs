@@ -14,6 +14,7 @@ use super::{Problem, exchange::Exchanges};
 
 /// The nodes of each partition, in order, within the quotas. The quotas must admit an assignment.
 pub(super) fn assign(problem: &Problem, quotas: &[usize]) -> Vec<Vec<usize>> {
+    debug_assert!(problem.possible(quotas));
     let mut filling = Filling::new(problem, quotas);
     filling.keep();
     if !filling.keeps_all_it_can() {
