@@ -23,11 +23,8 @@ use command::{Command, TopLevel};
 use mews_core::release::Build;
 use page::Screen;
 
-/// Exit code of a success.
 const DONE: u8 = 0;
-/// Exit code of a failure.
 const FAILED: u8 = 1;
-/// Exit code of a usage error.
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {

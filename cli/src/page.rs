@@ -9,7 +9,6 @@ use crate::terminal::{escape, escape_lines};
 /// The minimum width of a shortened column.
 const CELL_MIN: usize = 6;
 
-/// The gap between columns.
 const GAP: &str = "  ";
 
 /// The properties of the output device.
@@ -69,7 +68,6 @@ impl Page {
         self.text(escape(&line.to_string()) + "\n")
     }
 
-    /// Appends an empty line.
     pub fn gap(self) -> Self {
         self.text("\n")
     }
@@ -94,7 +92,6 @@ impl Page {
         self
     }
 
-    /// Appends another page.
     pub fn then(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self

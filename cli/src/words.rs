@@ -15,7 +15,7 @@ pub struct Path<'a> {
     pub positionals: usize,
     /// The option that expects a value next.
     pub open: Option<&'a FlagInfo<'static>>,
-    /// A word in place of a command that is none.
+    /// An unknown word where a subcommand was expected.
     pub unknown: Option<String>,
 }
 
@@ -122,7 +122,6 @@ pub fn globals<'a>(
     top.flags.iter().filter(here)
 }
 
-/// The help text about global options.
 fn everywhere(top: &CommandInfoWithArgs, path: &Path<'_>) -> String {
     let names: Vec<&str> = globals(top, path.command).map(|flag| flag.long).collect();
     if path.names.is_empty() || names.is_empty() {

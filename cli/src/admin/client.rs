@@ -20,13 +20,12 @@ use smol::{
 use super::{Failure, tls, value::list};
 use crate::terminal;
 
-/// The timeout of a connection attempt.
 const CONNECT: Duration = Duration::from_secs(10);
 
-/// The timeout of an answer. A plan for a hundred nodes takes some seconds, a snapshot of a large database minutes.
+/// A layout plan for a hundred nodes takes some seconds, a snapshot of a large database minutes.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// The maximum length of an answer: 10,000 block errors have about 3 MB.
+/// 10,000 block errors have about 3 MB.
 const ANSWER_MAX: u64 = 64 << 20;
 
 /// The address of the Admin API, and the token.
@@ -38,7 +37,7 @@ pub struct Client {
     said_by: Option<PathBuf>,
     token: String,
     patience: Duration,
-    /// Whether this is another cluster than the one that the options select.
+    /// Whether this is the cluster that `mews import` reads from.
     is_source: bool,
     /// Whether changes of buckets are answered with the ID alone.
     is_minimal: bool,
@@ -58,7 +57,7 @@ pub struct Target {
 /// The default data directory of quickstart.
 const DIR: &str = "./mews-data";
 
-/// The directory of the system's daemon, for folders without one of quickstart.
+/// The directory of the system's daemon. Used if the working directory has no quickstart directory.
 const SYSTEM_DIR: &str = "/var/lib/mews";
 
 /// The default Admin API address of quickstart.
@@ -67,7 +66,7 @@ const URL: &str = "http://127.0.0.1:3903";
 /// The items in a page of `ListKeys` and `ListBuckets`.
 pub const LIST_PAGE: usize = 10_000;
 
-/// The same of `ListKeysInfo` and `ListBucketsInfo`.
+/// The items in a page of `ListKeysInfo` and `ListBucketsInfo`.
 pub const INFO_PAGE: usize = 1000;
 
 /// The default port of the S3 API, in Mews and in Garage.
@@ -141,7 +140,6 @@ impl Client {
         &self.url
     }
 
-    /// Sets the timeout of answers.
     pub fn hasty(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
@@ -175,7 +173,6 @@ impl Client {
         self.send(Method::Post, call, &[], Some(body))
     }
 
-    /// A call with a body and a query.
     pub fn post_at(
         &self,
         call: &str,

@@ -5,7 +5,6 @@ use std::io::{IsTerminal, stdin};
 use super::Failure;
 use crate::terminal;
 
-/// Whether the answer means yes.
 fn is_yes(answer: &str) -> bool {
     matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
 }

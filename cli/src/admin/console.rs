@@ -13,7 +13,6 @@ use super::{Client, Done, Failure, value::text};
 #[argh(subcommand, name = "console", note = "The link works once, for five minutes.")]
 pub struct Console {}
 
-/// How long the token in the link is valid.
 const LIFE: Duration = Duration::from_secs(300);
 
 /// The name by which the console recognises the token, and deletes it after use.

@@ -15,7 +15,6 @@ use crate::terminal;
 pub struct Named {
     /// The id in the Admin API.
     pub id: String,
-    /// The names.
     pub names: Vec<String>,
 }
 
@@ -26,7 +25,6 @@ pub struct Kind {
     pub one: &'static str,
     /// The plural, for sentences.
     pub several: &'static str,
-    /// The command that lists all items.
     pub list: &'static str,
 }
 

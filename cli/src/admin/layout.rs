@@ -199,7 +199,6 @@ pub fn layout(client: &Client, args: Layout) -> Result<Done, Failure> {
     }
 }
 
-/// Applies the staged changes.
 fn apply(client: &Client, args: &LayoutApply) -> Result<Done, Failure> {
     let version = match args.version {
         Some(version) => version,

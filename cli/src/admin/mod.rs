@@ -36,7 +36,7 @@ use crate::{
     terminal,
 };
 
-/// The reason for which a command fails.
+/// Why a command has failed.
 #[derive(Debug)]
 pub enum Failure {
     Usage(String),
@@ -71,7 +71,6 @@ impl Done {
         Self { page: show(&json), json: Some(json), failed: None }
     }
 
-    /// A success with this text.
     pub fn said(json: Value, words: impl Into<Page>) -> Self {
         Self { page: words.into(), json: Some(json), failed: None }
     }

@@ -146,7 +146,7 @@ fn find_one(client: &Client, wanted: &str) -> Result<String, Failure> {
     Ok(find::one(find::TOKENS, &find::tokens(client)?, wanted)?.id.clone())
 }
 
-/// Calls that give more than their names say.
+/// Calls that grant more access than their names suggest.
 const BROAD_CALLS: [(&str, &str); 3] = [
     ("GetKeyInfo", "can read all secret keys; GetKeyInfoWithoutSecret cannot"),
     ("CreateAdminToken", "can get any other scope"),

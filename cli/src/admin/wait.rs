@@ -15,7 +15,6 @@ use super::{
 
 use crate::terminal;
 
-/// The interval between checks.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// The interval between lines that are not on a terminal, so that a log of hours stays readable.
@@ -79,12 +78,12 @@ fn judge_repair(answer: &Value, what: &str) -> Result<Stage, Failure> {
     })
 }
 
-/// Releases before 0.3.0 do not.
+/// Releases before 0.3.0 do not report unrepaired items.
 fn reports_leftovers(workers: &[Value]) -> bool {
     workers.iter().any(|worker| worker["unrepaired"].is_object())
 }
 
-/// What an ended repair has left on a node with these workers.
+/// Describes the items that a finished repair could not fix on one node.
 fn find_leftovers(workers: &[Value], what: &str) -> Option<String> {
     let unfetched: u64 =
         workers.iter().filter_map(|worker| worker["persistentErrors"].as_u64()).sum();
@@ -152,7 +151,7 @@ fn look_at_transition(client: &Client) -> Result<Stage, Failure> {
         return Ok(Stage::Through(end));
     }
     let workers = find::at_nodes(client, "ListWorkers", "*", Some(&json!({})))?;
-    // Release 0.1.0 does not count missing copies. Only its queues tell of them.
+    // Release 0.1.0 does not count missing copies. Only its fetch queues show them.
     if let Some(end) = end.filter(|_| blocks_left(&workers).is_none()) {
         return Ok(Stage::Through(end));
     }

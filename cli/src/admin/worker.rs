@@ -120,7 +120,6 @@ pub fn worker(client: &Client, args: Worker) -> Result<Done, Failure> {
     }
 }
 
-/// The number of the selected worker.
 fn number(answer: &Value, wanted: &str) -> Result<Value, Failure> {
     let nodes = fields(&answer["success"]);
     let mut all = nodes.values().flat_map(list);

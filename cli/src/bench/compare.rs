@@ -1,4 +1,4 @@
-//! Measures a row on one endpoint, or alternately on two, so that other load on the machine affects both.
+//! Runs a workload on one endpoint, or alternately on two, so that other load on the machine affects both.
 
 use crate::bench::{
     Failure,
@@ -7,7 +7,7 @@ use crate::bench::{
     work::{Kind, Work},
 };
 
-/// The number of turns of each endpoint for a row.
+/// The number of turns of each endpoint for a workload.
 const ROUNDS: u32 = 4;
 
 /// An endpoint, and the server's processes.
@@ -16,7 +16,6 @@ pub struct Side<'a> {
     pub pids: &'a [u32],
 }
 
-/// Measures a row on each endpoint.
 pub fn measure(sides: &mut [Side<'_>], row: &Work) -> Result<Vec<Outcome>, Failure> {
     let rounds = if sides.len() == 1 { 1 } else { ROUNDS };
     let mut outcomes = vec![Outcome::default(); sides.len()];
@@ -38,7 +37,6 @@ pub fn measure(sides: &mut [Side<'_>], row: &Work) -> Result<Vec<Outcome>, Failu
     Ok(outcomes)
 }
 
-/// The part of a row that belongs to one round.
 fn share(row: &Work, round: u32, rounds: u32) -> Work {
     let part = |all: u64| {
         let (round, rounds) = (u64::from(round), u64::from(rounds));

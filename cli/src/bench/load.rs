@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(60);
 /// The pause of a connection after an error, so that a server that refuses requests is not flooded.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The result of a row.
+/// The result of a workload.
 #[derive(Clone, Default)]
 pub struct Outcome {
     /// From the first request to the last answer.
@@ -72,12 +72,10 @@ impl Outcome {
     }
 }
 
-/// The objects of a row, and its progress. Shared by all connections.
+/// The objects of a workload, and its progress. Shared by all connections.
 #[derive(Debug, Default)]
 pub struct Keys {
-    /// The key prefix of existing objects.
     pub there: String,
-    /// The key prefix of new objects.
     pub new: String,
     /// The number of operations begun.
     pub begun: AtomicU64,
@@ -92,7 +90,7 @@ impl Keys {
     }
 }
 
-/// Runs a row.
+/// Runs a workload.
 pub fn run(work: &Work, target: &Target, signed: bool, keys: &Keys) -> Result<Outcome, Failure> {
     let ready = Barrier::new(work.threads);
     let shares = (0..work.threads)
@@ -163,7 +161,7 @@ impl<'a> Connection<'a> {
         keys: &'a Keys,
     ) -> Result<Self, Failure> {
         let puts = work.kind == Kind::Put || work.puts > 0;
-        // No two runs, rows or connections send the same bytes, because a store that deduplicates blocks must not
+        // No two runs, workloads or connections send the same bytes, because a store that deduplicates blocks must not
         // benefit.
         let mut hasher = DefaultHasher::new();
         (&keys.new, index).hash(&mut hasher);

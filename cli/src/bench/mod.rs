@@ -25,7 +25,7 @@ use stage::Stage;
 use target::Target;
 use work::{Kind, Work};
 
-/// The reason for which there is no result.
+/// Why `bench` or `doctor` has no result.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Failure {
     Usage(String),
@@ -33,7 +33,6 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// A failure with this reason.
     pub fn failed(reason: impl std::fmt::Display) -> Self {
         Self::Failed(reason.to_string())
     }
@@ -182,7 +181,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
         }
         Err(failure) => Err(failure),
     };
-    // Clean up even if a row has failed.
+    // Clean up even if a workload has failed.
     let clean = |side: &mut Side<'_>| if args.keep { Ok(()) } else { side.stage.clean() };
     // If both endpoints are the same store, the bucket belongs to the first one.
     let cleaned = stages.iter_mut().rev().map(clean).collect::<Vec<_>>();
@@ -195,7 +194,6 @@ pub fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// The rows to measure.
 fn plan(args: &Args) -> Result<Vec<Work>, Failure> {
     let usage = |reason: &str| Err(Failure::Usage(reason.to_owned()));
     if args.connections == 0 || args.connections > 4096 {

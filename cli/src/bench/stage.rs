@@ -1,4 +1,4 @@
-//! Creates the bucket and the objects that rows need, and deletes them afterwards.
+//! Creates the bucket and the objects that workloads need, and deletes them afterwards.
 
 use std::{
     collections::BTreeMap,
@@ -40,7 +40,7 @@ pub struct Stage {
 enum Series {
     /// This number of objects, created in advance.
     There(u64),
-    /// Objects created by a row.
+    /// Objects created by a workload.
     Made(Arc<Keys>),
 }
 
@@ -51,7 +51,7 @@ impl Stage {
         let prefix = format!("bench-{:x}/", wall().0);
         let mut stage =
             Self { target, signed, builder, prefix, series: BTreeMap::new(), made_bucket: false };
-        // The creation of an own bucket succeeds again in some regions, so it cannot tell whose bucket this is.
+        // In some regions, CreateBucket succeeds for an existing own bucket. So only HEAD shows that it exists.
         if stage.ask("HEAD", "", b"", None)?.status == 200 {
             return Ok(stage);
         }
@@ -64,7 +64,7 @@ impl Stage {
         Ok(stage)
     }
 
-    /// Creates the objects that the row needs, and runs it. `servers` are the server's processes.
+    /// Creates the objects that the workload needs, and runs it. `servers` are the server's processes.
     pub fn measure(&mut self, work: &Work, servers: &[u32]) -> Result<Outcome, Failure> {
         let there = self.prepare(work)?;
         let new = format!("{}new{}-", self.prefix, self.series.len());
@@ -88,12 +88,12 @@ impl Stage {
         Ok(outcome)
     }
 
-    /// The series of objects for the row. Created unless an earlier row had the same.
+    /// The series of objects for the workload. Created unless an earlier one had the same.
     fn prepare(&mut self, work: &Work) -> Result<String, Failure> {
         let name = match work.kind {
             Kind::Put => return Ok(String::new()),
             Kind::List => "list".to_owned(),
-            // A deleted series cannot be used by another row.
+            // A deleted series cannot be used by another workload.
             Kind::Delete => format!("delete{}", self.series.len()),
             Kind::Get | Kind::Head | Kind::Mixed => format!("get{}", work.size),
         };
@@ -164,7 +164,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Sends a request outside any measurement, on its own connection: rows last longer than servers keep an idle one.
+    /// Sends a request outside any measurement, on its own connection: workloads outlast a server's idle timeout.
     /// Retries for a while if the server asks for that.
     fn ask(
         &mut self,

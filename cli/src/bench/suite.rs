@@ -1,4 +1,4 @@
-//! The standard rows for comparisons of Mews with other stores.
+//! The standard workloads for comparisons of Mews with other stores.
 
 use crate::bench::{
     Args,
@@ -21,7 +21,7 @@ const ROWS: [(Kind, u64, usize); 12] = [
     (Kind::Delete, 1 << 10, 64),
 ];
 
-/// The rows, with the other parameters from the arguments. `--objects` only applies to rows with small objects: the
+/// Other parameters come from the arguments. `--objects` only applies to workloads with small objects: the
 /// same number of 16 MiB objects would fill a disk.
 pub fn rows(args: &Args) -> Vec<Work> {
     let by_size = Args { objects: None, ..args.clone() };

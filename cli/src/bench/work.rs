@@ -1,4 +1,4 @@
-//! The rows of a benchmark, and their requests.
+//! The workloads of a benchmark, and their requests.
 
 use std::{str::FromStr, time::Duration};
 
@@ -58,13 +58,12 @@ impl FromStr for Kind {
     }
 }
 
-/// A row to measure.
+/// One measurement: a row of the report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Work {
     pub kind: Kind,
     /// The size of the objects, in bytes.
     pub size: u64,
-    /// The number of connections.
     pub connections: usize,
     /// The number of threads that run these.
     pub threads: usize,
@@ -79,7 +78,7 @@ pub struct Work {
 }
 
 impl Work {
-    /// A row of this kind, with the other parameters from the arguments.
+    /// A workload of this kind, with the other parameters from the arguments.
     pub fn new(kind: Kind, size: u64, connections: usize, args: &Args) -> Self {
         let threads = args.threads.unwrap_or(if connections >= 8 { 2 } else { 1 });
         let objects = match kind {

@@ -1,4 +1,4 @@
-//! Conditional requests: writes of which only one may win, and reads that need no answer.
+//! Conditional requests: writes of which only one may win, conditional reads, and ranges.
 
 use super::{
     Probe,
@@ -23,7 +23,7 @@ pub const PROBES: &[Probe] = &[
 
 type Found = Result<Finding, RequestError>;
 
-/// A time before the creation of all objects, and one after it.
+/// A time before the creation of all objects.
 const LONG_AGO: &str = "Mon, 01 Jan 2001 00:00:00 GMT";
 
 const BODY: &[u8] = b"0123456789abcdefghij";

@@ -1,5 +1,5 @@
-//! Headers and documents with an effect. A store may refuse unknown ones. If it accepts them, they must have their
-//! effect.
+//! Optional features: request headers and configuration documents. A store may refuse unknown ones. If it accepts them,
+//! they must take effect.
 
 use super::{
     Probe,
@@ -30,7 +30,7 @@ pub const PROBES: &[Probe] = &[
 
 type Found = Result<Finding, RequestError>;
 
-/// The finding for an error: the store does not support the feature, or it could not even report that.
+/// The finding for an error: refused if the store lacks the feature, wrong for other server errors.
 fn refused(answer: &Answer) -> Finding {
     if answer.status < 500 || answer.not_offered() {
         Finding::refused(answer)

@@ -22,10 +22,9 @@ use crate::bench::{
     target::Target,
 };
 
-/// The timeout of an answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How long to retry if the store asks for it.
+/// How long to retry after a 503.
 const BUSY: Duration = Duration::from_secs(30);
 
 /// The reason for which a probe cannot continue.
@@ -97,7 +96,6 @@ pub struct Ask<'a> {
     form: Form<'a>,
 }
 
-/// The encoding of a body.
 #[derive(Clone, Copy, Debug)]
 enum Form<'a> {
     Plain,
@@ -217,7 +215,6 @@ impl Session {
         exchange(&mut self.client, &self.target, &mut signer, ask)
     }
 
-    /// A signer with the right access key, but a wrong secret.
     pub fn forger(&self) -> Signer {
         self.target.signer.clone().with_secret("another secret than the right one")
     }

@@ -19,7 +19,6 @@ use super::{
 /// compared again for the rest.
 const REMEMBERED: usize = 100_000;
 
-/// How many failures to list.
 const LISTED: usize = 1000;
 
 /// Give up after this number of failures without a success.
@@ -79,7 +78,7 @@ async fn survey(
     let mut comparison = Comparison::new(source, target, None, options.overwrites);
     let mut survey = Survey::default();
     while let Some(item) = comparison.next().await? {
-        // What follows a forgotten object is forgotten, too, because the comparison continues after the last one.
+        // The cached items must have no gaps, because the second comparison resumes after the last one.
         survey.has_more |= left.get() == 0;
         if !survey.has_more {
             left.set(left.get() - 1);
@@ -108,7 +107,6 @@ pub struct Summary {
     pub failed: u64,
     /// The first failures.
     pub failures: Vec<String>,
-    /// Failures since the last success.
     in_row: u64,
 }
 

@@ -46,7 +46,7 @@ pub fn import(args: Garage) -> Result<Inventory, Failure> {
     Ok(inventory)
 }
 
-/// The keys and buckets that the Admin API tells of. `store` is the S3 API.
+/// Reads the keys and buckets from the Admin API. `store` is the S3 API.
 pub fn read(client: &Client, store: &Store) -> Result<Inventory, Failure> {
     let mut answers = Answers::default();
     for key in list(&client.get("ListKeys", &[])?) {
@@ -117,7 +117,7 @@ impl Answers {
                 .iter()
                 .find(|key| key["accessKeyId"] == grant.key.as_str() && key["expired"] != true)?;
             let secret = key["secretAccessKey"].as_str()?;
-            // A key's own name for another bucket hides the global one.
+            // A key's local alias for another bucket hides the global alias.
             let hidden = |name: &&String| {
                 list(&key["buckets"]).iter().any(|other| {
                     other["id"] != bucket.id.as_str()

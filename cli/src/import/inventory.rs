@@ -8,7 +8,7 @@ use super::{settings::Setting, store::Store};
 pub struct Inventory {
     pub keys: Vec<Key>,
     pub buckets: Vec<Bucket>,
-    /// Sentences about what cannot be imported.
+    /// Warnings about items that cannot be imported.
     pub notes: Vec<String>,
 }
 
@@ -31,7 +31,7 @@ pub struct Grant {
     pub permissions: [bool; 3],
     /// Permissions to read and to write objects with a prefix.
     pub prefixes: Vec<(String, [bool; 2])>,
-    /// Names of the bucket for this key alone.
+    /// The key's local aliases for the bucket.
     pub aliases: Vec<String>,
 }
 
@@ -60,7 +60,7 @@ pub struct Access {
 }
 
 impl Bucket {
-    /// The name for people: a global alias, or else one of a key.
+    /// The display name: a global alias, or else a local one.
     pub fn name(&self) -> String {
         let own = self.grants.iter().flat_map(|grant| {
             grant.aliases.iter().map(move |alias| format!("{}:{alias}", grant.key))

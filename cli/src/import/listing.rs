@@ -150,7 +150,7 @@ pub fn judge(source: &Entry, there: Option<&Entry>) -> Verdict {
     if ours.saturating_add(SLACK_MS) >= theirs {
         return Verdict::Changed(there.etag.clone());
     }
-    // The tag of a copy differs if its parts had to be others.
+    // The ETag of a copy differs if it needed other part sizes.
     let has_parts = source.etag.contains('-') || there.etag.contains('-');
     if source.size == there.size && has_parts { Verdict::Same } else { Verdict::Newer }
 }
@@ -163,7 +163,6 @@ pub struct Item {
     pub replaces: Option<String>,
 }
 
-/// What a comparison has found so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub same: u64,
@@ -175,7 +174,6 @@ pub struct Counts {
     pub newer: Sample,
 }
 
-/// How many keys a list for people has.
 const SHOWN: usize = 10;
 
 /// The number of some objects, and the first of them.
@@ -201,7 +199,7 @@ impl fmt::Display for Sample {
     }
 }
 
-/// How many objects to remember that may come later: at most 3 MB.
+/// Bounds the target's objects that are kept because the source may list them out of order: 3 MB.
 const SKIPPED_MAX: usize = 1000;
 
 /// Walks through two buckets, both sorted by key.
@@ -305,7 +303,7 @@ impl Comparison {
 
 /// The objects of a bucket, and where they go.
 pub struct Pair {
-    /// The name for people.
+    /// The display name.
     pub name: String,
     pub source: Access,
     pub target: Access,

@@ -167,7 +167,7 @@ impl Users {
         }
         let own = [filled(&account["sessionPolicy"], &parent)];
         let mut own = policy::map(id, &own, buckets);
-        // Both policies must allow a request. That is the own one only where the parent may do everything.
+        // Both policies must allow a request. The account's policy suffices only if the parent's is unlimited.
         own.creates_buckets &= parents.creates_buckets;
         for bucket in buckets {
             let is_free =
@@ -185,7 +185,7 @@ impl Users {
     }
 }
 
-/// The policy for a user of this name. In Mews, a service account has another one.
+/// In Mews, a service account does not have its parent's name, so the variable is replaced here.
 fn filled(policy: &Value, user: &str) -> Value {
     let user = json!(user).to_string();
     let text = policy.to_string().replace("${aws:username}", user.trim_matches('"'));

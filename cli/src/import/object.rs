@@ -50,7 +50,6 @@ impl From<io::Error> for Fault {
 }
 
 impl Fault {
-    /// The fault that an answer is.
     pub fn of(what: &str, answer: &Answer) -> Self {
         let reason = format!("{what}: {}", answer.error());
         if answer.is_transient() { Self::Transient(reason) } else { Self::Final(reason) }
@@ -78,11 +77,11 @@ pub type Tried = Result<Result<Copy, Outcome>, Fault>;
 /// The connections that copy one object at a time.
 pub struct Copier<'a> {
     pub source: Connection,
-    /// For questions about an object while its bytes arrive.
+    /// A second connection to the source, for HEAD and tags while the first one streams the body.
     pub aside: Connection,
     pub target: Connection,
     pub progress: &'a Progress,
-    /// The bytes of the present object that `progress` has.
+    /// The bytes of the current object that were added to `progress`.
     pub counted: u64,
     /// Whether the source's entity tags are no MD5 sums.
     pub ignores_etags: bool,

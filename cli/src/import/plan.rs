@@ -1,4 +1,4 @@
-//! Computes how the keys and buckets of a store come into the cluster. Nothing there is taken away.
+//! Plans the import of a store's keys and buckets. It removes nothing from the cluster.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::inventory::{Bucket, Grant, Inventory, Key};
 
-/// A necessary change. Buckets go by their names in the source.
+/// A necessary change. Buckets are identified by their names in the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "change", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Change {
@@ -75,11 +75,10 @@ impl fmt::Display for Change {
     }
 }
 
-/// How a store is imported.
 #[derive(Default)]
 pub struct Plan {
     pub changes: Vec<Change>,
-    /// Sentences about what is not imported.
+    /// Warnings about items that are not imported.
     pub notes: Vec<String>,
     /// For each bucket of the source, the index of the bucket that it becomes. `None` if that is a new one.
     pub receivers: Vec<Option<usize>>,

@@ -7,10 +7,9 @@ use serde_json::{Map, Value, json};
 
 use crate::admin::value::text;
 
-/// The beginning of a resource's name.
 const ARN: &str = "arn:aws:s3:::";
 
-/// Actions of MinIO that are no actions of S3, or that need no permission in Mews. An Allow does without them.
+/// Actions of MinIO that are no actions of S3, or that need no permission in Mews. They are dropped from an Allow.
 const NEEDLESS: [&str; 4] = [
     "s3:ListAllMyBuckets",
     "s3:ListenBucketNotification",
@@ -18,7 +17,7 @@ const NEEDLESS: [&str; 4] = [
     "s3:HeadBucket",
 ];
 
-/// What a user's policies become.
+/// The permissions and bucket policy statements that replace a user's policies.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Mapped {
     pub creates_buckets: bool,
@@ -26,7 +25,7 @@ pub struct Mapped {
     pub owned: BTreeSet<String>,
     /// Statements for the policies of other buckets.
     pub statements: BTreeMap<String, Vec<Value>>,
-    /// Sentences about what has no counterpart.
+    /// Warnings about statements without a counterpart in Mews.
     pub notes: BTreeSet<String>,
     /// Buckets without any access, because a Deny for them is lost.
     refused: BTreeSet<String>,
@@ -214,7 +213,7 @@ impl Mapped {
         }
     }
 
-    /// Leaves out a statement. Without a Deny, nothing else may be allowed for these buckets either.
+    /// Skips a statement. If it is a Deny, the user gets no access to these buckets at all.
     fn refuse(&mut self, allows: bool, buckets: &[String], what: &str) {
         self.notes.insert(format!("{what} has no counterpart"));
         if allows {

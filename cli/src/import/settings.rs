@@ -16,7 +16,7 @@ pub struct Setting {
     pub document: String,
 }
 
-/// The name for people, and the query parameter.
+/// The display name, and the query parameter.
 pub type Kind = (&'static str, &'static str);
 
 pub const POLICY: Kind = ("policy", "policy");
@@ -44,7 +44,7 @@ const FOREIGN: [Kind; 3] = [
     ("access logging", "logging"),
 ];
 
-/// The website that the Admin API tells of, which needs no permission for the bucket.
+/// Converts the Admin API's website configuration. Reading that needs no permission for the bucket.
 pub fn website(config: &Value) -> Option<Setting> {
     let index = config["indexDocument"].as_str().filter(|index| !index.is_empty())?;
     let index = format!("<IndexDocument><Suffix>{}</Suffix></IndexDocument>", escaped(index));
@@ -62,7 +62,7 @@ pub fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// The same with sorted lists. MinIO lists the actions of a policy in any order.
+/// MinIO lists the actions of a policy in any order.
 fn sorted(json: Value) -> Value {
     match json {
         Value::Array(list) => {
@@ -146,7 +146,7 @@ pub fn read(access: &Access, settings: &mut Vec<Setting>, notes: &mut Vec<String
     }
 }
 
-/// What is known of the bucket that gets settings.
+/// The state of the target bucket before the import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Receiver {
     New,

@@ -198,7 +198,7 @@ impl Answer {
 
     /// Whether the same request may succeed later.
     pub fn is_transient(&self) -> bool {
-        // SlowDown, InternalError, timeouts. A 501 stays one.
+        // SlowDown, InternalError, timeouts. A 501 is permanent.
         matches!(self.0.status, 408 | 429 | 500 | 502 | 503 | 504)
             || self.code() == "RequestTimeout"
     }

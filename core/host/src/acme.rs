@@ -1,6 +1,6 @@
-//! Talks to an authority that signs TLS certificates (RFC 8555). The core decides what to order.
+//! An ACME client (RFC 8555). The core decides what to order.
 //!
-//! The client of a library would bring a second version of a dependency, and a timer of its own.
+//! An ACME library would bring a second version of a dependency, and a timer of its own.
 
 use std::{
     marker::PhantomData,
@@ -34,10 +34,9 @@ use crate::{
     runtime::{Runtime, timeout},
 };
 
-/// How long a step may take, with the checks of the authority. The core relies on this for its claims.
+/// Includes the validation by the certificate authority. The core relies on this for its claims.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The longest wait between two questions about the progress.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// How often a request is repeated because its nonce was no longer valid.
@@ -53,7 +52,7 @@ fn refused(reason: impl ToString) -> AcmeError {
     AcmeError::new(AcmeErrorKind::Refused, reason.to_string())
 }
 
-/// Takes a step towards a certificate.
+/// Performs one ACME step: registration, order or finalization.
 pub async fn perform<R: Runtime>(
     runtime: &R,
     command: AcmeCommand,
@@ -84,7 +83,6 @@ async fn step<R: Runtime>(runtime: &R, command: AcmeCommand) -> Result<AcmeRepor
     }
 }
 
-/// A conversation with the authority.
 struct Session<R: Runtime> {
     client: Client,
     directory: Value,
@@ -97,7 +95,7 @@ struct Session<R: Runtime> {
     _runtime: PhantomData<R>,
 }
 
-/// The text of a field with this name.
+/// `name` is for the error message.
 fn text(field: &Value, name: &str) -> Result<String, AcmeError> {
     let text = field.as_str().map(str::to_owned);
     text.ok_or_else(|| unavailable(format!("the authority sent no {name}")))
@@ -172,7 +170,7 @@ impl<R: Runtime> Session<R> {
         Ok(body.to_string())
     }
 
-    /// The proof that the owner of another account agrees: our public key, signed with the key of that account.
+    /// External account binding: our public key, signed with the key of the external account.
     fn bound(&self, url: &str, external: &ExternalAccount) -> Result<Value, AcmeError> {
         let key = URL_SAFE_NO_PAD.decode(external.key.trim_end_matches('='));
         let key = key.map_err(|_| refused("external_account_key is not Base64 for URLs"))?;
@@ -272,7 +270,6 @@ impl<R: Runtime> Session<R> {
         Ok((order, Some(Challenge { method, token, answer })))
     }
 
-    /// Reads a document until it has none of these states.
     async fn settled(&mut self, url: &str, open: &[&str]) -> Result<Value, AcmeError> {
         let mut wait = Duration::from_millis(250);
         loop {

@@ -1,6 +1,6 @@
-//! Blocks that clients read from other nodes: equal loads are merged, and blocks from slow lines are kept.
+//! Blocks that clients read from other nodes: concurrent loads are merged, and blocks from slow links are cached.
 //!
-//! The cache is one file without a name in a data directory, so it ends with the process. It is never a copy: jobs and
+//! The cache is one unlinked file in a data directory, so it ends with the process. It is no replica: jobs and
 //! other nodes do not read it. Each block is verified, so neither a race nor a bad disk gives wrong bytes.
 
 use std::{
@@ -67,7 +67,7 @@ impl BlockCache {
     }
 
     /// Takes a block from the cache, from a load from the same node that is under way, or by `fetch`. That also tells
-    /// whether the line is slow.
+    /// whether the link is slow.
     pub async fn load(
         &self,
         runtime: &impl Runtime,
@@ -97,7 +97,7 @@ impl BlockCache {
 }
 
 impl RingFile {
-    /// `None` if the block is not there, or no longer.
+    /// `None` if the block is not cached, or was overwritten.
     fn read_block(&self, hash: Hash) -> Option<Payload> {
         let place = lock_state(&self.index).find_place(hash)?;
         let mut bytes = vec![0; place.len as usize];

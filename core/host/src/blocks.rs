@@ -36,7 +36,7 @@ pub struct Blocks<R> {
     files: Arc<Files>,
     storing: Storing,
     memory: Memory,
-    /// Half of the memory for loads. Background blocks may wait long for a slow line, and others must not wait for them.
+    /// Half of the memory for loads. Background blocks may wait long for a slow link, and must not delay others.
     background_loads: Arc<Semaphore>,
     compression: Option<i32>,
     /// The size of the largest block, uncompressed.
@@ -69,7 +69,6 @@ impl<R: Runtime> Blocks<R> {
         })
     }
 
-    /// The memory of a new connection.
     pub fn client(&self) -> Duplex {
         self.memory.client()
     }

@@ -1,4 +1,4 @@
-//! Cuts a request's body into pieces: from the HTTP server, through the core's cutter.
+//! Cuts a request's body into pieces: from the HTTP server, through the core's chunker.
 
 use std::sync::Arc;
 
@@ -27,7 +27,6 @@ impl<R: Runtime> BodyReader<R> {
         Self { host, body, cutter, permit: None }
     }
 
-    /// Sets the decoder of the body.
     pub(crate) fn open(&mut self, intake: Box<dyn BodyDecoder>) {
         self.cutter.open(intake);
     }

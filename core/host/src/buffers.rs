@@ -153,7 +153,7 @@ struct Holder {
 }
 
 impl Client {
-    /// Waits for this many bytes. `public` if the client has signed nothing.
+    /// Waits for this many bytes. `public` if the request is anonymous.
     pub fn reserve(&self, bytes: usize, public: bool) -> Reserving {
         let bytes = self.0.pool.lock().buffers.size(bytes);
         let wanted = MemoryRequest { client: self.0.id, bytes, public };
@@ -200,7 +200,6 @@ impl Drop for Holder {
     }
 }
 
-/// A future reservation.
 pub struct Reserving {
     client: Client,
     wanted: MemoryRequest,
@@ -275,7 +274,6 @@ impl Drop for Permit {
     }
 }
 
-/// Bytes with the permit for their memory.
 struct Held {
     bytes: Bytes,
     _permit: Box<dyn Send>,

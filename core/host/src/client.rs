@@ -100,7 +100,6 @@ impl<R: Runtime> Client<R> {
         drop(reply.send(Answer { head, body, is_read }));
     }
 
-    /// Waits until the client has disconnected.
     pub(crate) async fn gone(&mut self) {
         match (&mut self.reply, &self.stream) {
             (Some(reply), _) => reply.closed().await,

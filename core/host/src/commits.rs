@@ -13,7 +13,7 @@ pub struct Commits(Mutex<State>);
 struct State {
     /// The start of the commit in progress.
     began: Option<Instant>,
-    /// The longest commit that has ended since the last look.
+    /// The longest commit that has ended since the last call of [`Commits::longest`].
     longest: Duration,
 }
 

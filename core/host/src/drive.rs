@@ -25,10 +25,9 @@ use crate::{
     runtime::{Runtime, either, sleep},
 };
 
-/// The result of an effect, and the pump if the effect has borrowed it.
+/// The result of an effect, and the body reader if the effect has borrowed it.
 type Performed<R> = (Completion, Option<Box<BodyReader<R>>>);
 
-/// An effect in progress.
 struct Flight<R: Runtime> {
     id: EffectId,
     /// `None` once it is cancelled.
@@ -49,7 +48,7 @@ impl<R: Runtime> Future for Flight<R> {
     }
 }
 
-/// What a task waits for.
+/// The effects of one task, and its client.
 struct Driver<'a, R: Runtime> {
     host: &'a Arc<Host<R>>,
     origin: Origin,
@@ -195,7 +194,7 @@ impl<R: Runtime> Driver<'_, R> {
         self.flights.push(Flight { id, performing: Some(Box::pin(performing)), wanted });
     }
 
-    /// Lets go of the effects that the task no longer waits for. A write that has its quorum does not wait until a busy
+    /// Abandons the effects that the task no longer waits for. A write that has its quorum does not wait until a busy
     /// replica has room, because its blocks would fill the memory meanwhile. That replica gets the data later.
     fn release(&mut self, task: &Task) {
         for flight in self.flights.iter_mut() {
@@ -235,7 +234,6 @@ impl<R: Runtime> Driver<'_, R> {
         self.flights.push(Flight { id, performing, wanted: None });
     }
 
-    /// Waits for the first event.
     async fn next(&mut self, timer: Option<Instant>, gone: bool) -> Happened {
         let Self { host, client, flights, .. } = self;
         let landed = async {

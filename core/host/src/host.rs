@@ -60,7 +60,7 @@ pub struct Host<R: Runtime> {
     pub jobs: Mutex<BTreeMap<EffectId, R::Task>>,
     /// Connections to other nodes.
     pub links: Links<R>,
-    /// Where it accepts them.
+    /// The listening address for connections of other nodes.
     pub rpc_address: std::net::SocketAddr,
     pub relay: Relay<R>,
     pub cache: BlockCache,
@@ -99,7 +99,7 @@ impl<R: Runtime> Host<R> {
     ) -> Completion {
         if effect.at().is_some_and(|at| at != self.id) {
             let call = rpc::call(effect, origin).expect("it names a node");
-            // Jobs rely on what other nodes really have.
+            // Jobs bypass the cache: they must learn whether the other node has the block.
             if let (Expect::Loaded(hash), false) = (call.expect, origin.background) {
                 return Completion::Loaded(Box::pin(self.load_for_client(hash, call)).await);
             }
@@ -136,7 +136,7 @@ impl<R: Runtime> Host<R> {
             Effect::Notify { webhook, document } => {
                 Completion::Notified(self.webhooks.post(&self.runtime, &webhook, document).await)
             }
-            // Tasks answer these for the own node.
+            // Tasks answer these themselves for the local node.
             Effect::Ask { .. } => Completion::Asked(Err(PeerError::Unreachable)),
             other @ (Effect::Open(_)
             | Effect::Pull { .. }

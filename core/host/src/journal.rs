@@ -51,7 +51,7 @@ fn unwritable(meta: &Path) -> impl Fn(StoreError) -> StartupError {
     }
 }
 
-/// What the last run has left.
+/// Whether the replay has recovered all changes of the last run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
     Complete,
@@ -62,7 +62,7 @@ pub enum Left {
 }
 
 /// Replays the journal of the last run. If changes are missing, the database has to be marked before [`settle`] makes the
-/// result durable. `older`: the database was put back, so a journal of a later version is not its own.
+/// result durable. `older`: the database was restored, so a journal of a later version is not its own.
 pub fn replay(db: &Db, meta: &Path, older: bool) -> Result<Left, StartupError> {
     let path = meta.join(plan::JOURNAL);
     if db.has_ended().map_err(|error| unusable(&path, &error.to_string()))? {
@@ -123,7 +123,7 @@ pub fn begin(db: &Arc<Db>, meta: &Path, fsync: bool) -> Result<(), StartupError>
     let (run, machine) = (machine::random()?, machine::start_id());
     let syncs = if fsync { Syncs::Each } else { Syncs::Later { machine: &machine } };
     let create = |bytes| disk::replace(&path, &journal::blank(&run, syncs, bytes));
-    // First, because a full disk may have no room for both.
+    // Delete the old journal first: a full disk may not hold two.
     remove(meta)?;
     match create(journal::BYTES) {
         // Then each commit is a checkpoint, which is slow, but deletions work.

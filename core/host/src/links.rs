@@ -200,7 +200,7 @@ pub(crate) fn dial<R: Runtime>(
     });
 }
 
-/// Tells the node the address at which it has a route to others, if it listens there.
+/// Reports the local address of an outgoing connection to the node, if the node listens on it.
 fn report_local_address<R: Runtime>(host: &Arc<Host<R>>, stream: &R::Stream) {
     let own = SockRef::from(&R::socket(stream)).local_addr().ok().and_then(|own| own.as_socket());
     let bound = host.rpc_address.ip();
@@ -220,7 +220,7 @@ pub async fn listen<R: Runtime>(host: Arc<Host<R>>, listener: R::Listener) {
         let (stream, peer) = match R::accept(&listener).await {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of descriptors, or the other end was gone before we looked. Neither gets better at once.
+                // Out of descriptors, or the peer disconnected first. An immediate retry would not help.
                 log::warn!("cannot accept a connection from another node: {error}");
                 R::sleep_until(time::Instant::now() + Duration::from_millis(50)).await;
                 continue;
@@ -288,7 +288,6 @@ struct Run<'a, R: Runtime> {
     host: &'a Arc<Host<R>>,
     link: &'a Arc<Link<R>>,
     end: End<R>,
-    /// Why it has ended.
     over: Over,
     opening: Opening,
     input: BytesMut,
@@ -402,7 +401,7 @@ impl<'a, R: Runtime> Run<'a, R> {
         moved
     }
 
-    /// Whether the input is for the wire protocol by now.
+    /// Returns whether the remaining input belongs to the wire protocol.
     fn pass_opening(&mut self) -> Result<bool, Over> {
         match self.opening {
             Opening::Over => {}
@@ -448,7 +447,7 @@ impl<'a, R: Runtime> Run<'a, R> {
                     peer.and_then(|peer| node.link_to(peer)) == end.id()
                 });
                 self.measured = self.measured.saturating_add(1);
-                // Nodes may have several connections at first. Later measurements include the queues of a busy line.
+                // Nodes may have several connections at first. Later measurements include the queues of a busy link.
                 if self.measured == 2 && is_in_use {
                     self.hint(rtt);
                 }

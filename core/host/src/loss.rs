@@ -1,4 +1,4 @@
-//! Losses that a start can see: records them for the status, or refuses to cause one.
+//! Data loss that is detectable at startup: records it for the status, or refuses to start.
 
 use std::{collections::BTreeSet, fs};
 

@@ -17,7 +17,6 @@ pub fn random<const N: usize>() -> Result<[u8; N], StartupError> {
     Ok(bytes)
 }
 
-/// The machine's name, for users.
 pub fn hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

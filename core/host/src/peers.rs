@@ -27,7 +27,7 @@ pub const DETACHED: usize = 4096;
 /// Bytes in one read from a peer's socket at most: four records.
 pub const READ: usize = 64 << 10;
 
-/// Reports the outcome of a call of some bytes to the node.
+/// Reports a failed call to the node. `bytes` is the size of the request.
 pub fn note(
     node: &mut Node,
     now: Now,
@@ -60,7 +60,7 @@ pub enum Over {
 }
 
 impl Over {
-    /// For the log. `closed` is what the connection makes of a closed socket.
+    /// For the log. `closed` is the wire protocol's error for the closed socket.
     pub fn reason(&self, closed: &WireError) -> String {
         match self {
             Self::Wire(error) => error.to_string(),

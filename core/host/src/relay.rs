@@ -1,4 +1,4 @@
-//! The bytes of connections through a relay. `node::membership::relay` in the core arranges them.
+//! Forwards the bytes of relayed connections. `node::membership::relay` in the core arranges them.
 //!
 //! A leg begins with a greeting: `MEWR` and the ticket. The relay has sent its preamble by then, as on any connection,
 //! and the leg skips that. All further bytes are those of the other end.
@@ -35,7 +35,7 @@ const RELAYED_MAX: usize = 256;
 /// The kernel's buffer for a leg. Urgent frames cannot overtake it if the other leg is slower.
 const RECEIVE_BUFFER: usize = 256 << 10;
 
-/// The ends have given up a connection that is silent for this long.
+/// Both peers have closed a connection that is silent for this long.
 const SILENCE: Duration = PING_EVERY.saturating_add(PONG_PATIENCE);
 
 pub fn encode_greeting(ticket: Ticket) -> BytesMut {

@@ -1,4 +1,4 @@
-//! Room for requests to a peer. Callers wait for it: otherwise, many requests at once would fail if the peer is far
+//! Backpressure for requests to a peer. Callers wait: otherwise, many requests at once would fail if the peer is far
 //! away.
 
 use mews_core::{
@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::runtime::either;
 
-/// The places of a request without a payload. With fewer, a block of 1 MiB and its head would take the room of two.
+/// The slots of a request without a payload. With fewer, a block of 1 MiB and its head would take the room of two.
 const PLACES: usize = 8;
 
 /// Short blocks of clients that need not wait for long ones.
@@ -37,7 +37,7 @@ impl Room {
         }
     }
 
-    /// Waits for room for a request of `len` bytes, in order of arrival. It is free again once the permit is dropped.
+    /// Waits for the slots of a request of `len` bytes, in order of arrival. Dropping the permit frees them.
     pub async fn enter(
         &self,
         priority: Priority,
@@ -60,14 +60,14 @@ impl Room {
     }
 }
 
-/// The bytes for which a request takes one place. A stream's share of the window has [`PLACES`].
+/// A stream's share of the window has [`PLACES`] slots.
 fn place(priority: Priority) -> usize {
     WINDOWS[priority as usize] as usize / usize::from(STREAMS[priority as usize]) / PLACES
 }
 
 /// A window in flight, and a quarter of one behind it, which keeps the network busy. More would hold memory for a
-/// replica that lags behind. Its room has to be full before an upload runs out of memory, because the upload gives up
-/// only the copies that still wait for room.
+/// replica that lags behind. Its slots must run out before an upload runs out of memory, because the upload gives up
+/// only the copies that still wait for slots.
 fn places(priority: Priority, uploads: usize) -> usize {
     let window = PLACES * usize::from(STREAMS[priority as usize]);
     let most = window + window / 4;

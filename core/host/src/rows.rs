@@ -14,7 +14,7 @@ pub fn read(db: &Db, read: &Read) -> Result<Answer, PeerError> {
     answer.map_err(PeerError::Store)
 }
 
-/// Whether a row counts this block now.
+/// Whether the block has a reference count row in the latest state.
 pub fn counted(db: &Db, block: Hash) -> Result<bool, StoreError> {
     let row = db.latest()?.get(Table::BlockCount, &key::block_count(block))?;
     Ok(row.is_some())

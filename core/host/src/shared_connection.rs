@@ -43,7 +43,7 @@ pub enum News<W, S> {
     Asked(StreamId, Priority, Message),
     /// The result of a request, for its waiter.
     Answered(W, Result<Message, PeerError>),
-    /// The peer has cancelled a request: drop its task.
+    /// The peer has cancelled a request. Drop its task.
     Cancelled(S),
 }
 

@@ -27,14 +27,13 @@ use crate::{
     store_dir::startup_error,
 };
 
-/// The longest rest between two pieces of a copy.
+/// The longest pause between two pieces of a copy.
 const REST_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct Snapshots {
     dir: PathBuf,
     database: PathBuf,
-    /// Held while a snapshot is being made.
     making: Mutex<()>,
 }
 
@@ -72,7 +71,7 @@ impl Snapshots {
         Ok(found)
     }
 
-    /// Copies the database. After each piece, it rests `rest` times as long as the piece took.
+    /// Copies the database. After each piece, it pauses `rest` times as long as the piece took.
     pub(crate) fn take(&self, db: &Db, name: &str, rest: u32) -> Result<(), PeerError> {
         let dir = |error: io::Error| told(&self.dir, &error);
         disk::create_dirs(&self.dir).map_err(dir)?;
@@ -176,7 +175,7 @@ pub(crate) fn find(from: &str, dir: &Path, database: &Path) -> Option<PathBuf> {
 }
 
 /// Copies the database in `from` to a file beside the one that it will replace. Repairs the copy if it was not closed
-/// cleanly, and marks it as one.
+/// cleanly, and marks it as a copy.
 pub(crate) fn prepare(from: &Path, database: &Path) -> Result<PathBuf, StartupError> {
     let path = database.with_extension("restored");
     let made = fs::copy(from, &path).map_err(startup_error(&path)).and_then(|_| {

@@ -33,7 +33,7 @@ const STALLED: Duration = Duration::from_secs(5);
 /// last.
 const REST: u32 = 20;
 
-/// The directories of a node and their state.
+/// Monitors the free space and the health of a node's directories.
 pub struct Watch {
     data: Vec<DataDir>,
     meta: String,
@@ -200,7 +200,7 @@ struct Found {
     device: u64,
     space: Space,
     writable: bool,
-    /// It takes no more blocks.
+    /// Too few inodes are free for another block.
     lacks_inodes: bool,
 }
 

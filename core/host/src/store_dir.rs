@@ -67,7 +67,7 @@ pub struct StoreDir {
     _locks: Vec<File>,
 }
 
-/// Everything that a daemon works with.
+/// The state and storage of a node after its directories were opened.
 pub struct Opened {
     pub clock: Clock,
     pub id: NodeId,
@@ -91,7 +91,6 @@ pub(crate) fn startup_error(path: &Path) -> impl Fn(std::io::Error) -> StartupEr
     move |error| StartupError::file(&path, &error)
 }
 
-/// Writes a file, unless it has this text already.
 fn leave(path: &Path, text: &str) -> Result<(), StartupError> {
     if fs::read_to_string(path).is_ok_and(|old| old == text) {
         return Ok(());
@@ -243,7 +242,7 @@ impl StoreDir {
     }
 
     /// Replaces the database by a snapshot, or by a database that an earlier restore has kept. Keeps the current one
-    /// beside it. The next start knows that an older database was put back. Creates missing directories, and returns a
+    /// beside it. The next start knows that an older database was restored. Creates missing directories, and returns a
     /// report. If there is no sound database of that name, nothing changes.
     pub fn restore(setup: &Setup, from: &str, now: Timestamp) -> Result<String, StartupError> {
         let (dir, database) = (snapshots_dir(setup), Path::new(&setup.meta).join(plan::DATABASE));

@@ -129,7 +129,6 @@ impl Reader<'_> {
         wanted
     }
 
-    /// Reports unknown keys in a table.
     fn strangers(&mut self, at: &str, table: &DeTable<'_>, known: &[&str]) {
         for key in table.keys() {
             let name = key.get_ref().as_ref();
@@ -202,7 +201,7 @@ impl Reader<'_> {
         list.iter().filter_map(|text| self.string(name, Some(text))).collect()
     }
 
-    /// A number, or a text that represents one.
+    /// An integer, or a string that `word` parses.
     fn number<T>(
         &mut self,
         name: &str,
@@ -277,7 +276,7 @@ impl Reader<'_> {
         Key { create_bucket, expires, import: id.zip(secret.map(PathBuf::from)) }
     }
 
-    /// A date, or a text that represents one.
+    /// A TOML date, or a string with a date or `never`.
     fn expiry(&mut self, value: Option<&Value<'_>>) -> Option<Option<Timestamp>> {
         let value = value?;
         let written = value.get_ref().as_datetime().map(ToString::to_string);

@@ -210,7 +210,7 @@ impl<'a> Maker<'a> {
         let is_layout =
             |change: &Change| matches!(change, Change::Role { .. } | Change::Parameters { .. });
         if version == 1 && !changes.iter().all(is_layout) {
-            // A new cluster takes keys and buckets once its nodes have compared their tables.
+            // A new cluster accepts keys and buckets only after its nodes have synced their tables.
             wait::transition(self.client)?;
         }
         Ok(())

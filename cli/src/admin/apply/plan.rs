@@ -80,7 +80,6 @@ pub struct Documents {
 }
 
 impl Documents {
-    /// The present documents of a website.
     fn of(config: &Value) -> Self {
         let named = |name: &str| config[name].as_str().map(str::to_owned);
         Self { index: named("indexDocument"), error: named("errorDocument") }
@@ -527,7 +526,7 @@ mod tests {
         found.layout["stagedRoleChanges"] = json!([{ "id": "22", "remove": true }]);
         let Err(Failure::Failed(text)) = changes(&wanted, &found) else { panic!("applied") };
         assert!(text.contains("other staged changes"), "{text}");
-        // What it has staged itself, before it was interrupted, is no obstacle.
+        // Changes that an interrupted `mews apply` has staged are accepted.
         found.layout["roles"] = json!([]);
         found.layout["stagedRoleChanges"] = json!([{
             "id": "1f".repeat(32), "zone": "home", "capacity": 1_000_000_000_000_u64, "tags": [],

@@ -64,7 +64,7 @@ fn close_all(client: &Client, wanted: &str) -> Result<Done, Failure> {
     Ok(Done::said(json, page))
 }
 
-/// What stays open after one way was closed.
+/// Warns of the public access that remains after one setting was disabled.
 pub fn warn_if_public(bucket: &Value) -> Page {
     let openings = list_openings(bucket);
     if openings.is_empty() {
@@ -81,7 +81,7 @@ fn list_openings(bucket: &Value) -> Vec<String> {
     list(&bucket["publicAccess"]["openings"]).iter().map(|opening| text(&opening["text"])).collect()
 }
 
-/// For `bucket list`. Earlier releases do not say.
+/// For `bucket list`. Earlier releases lack the field.
 pub fn summarize(bucket: &Value) -> String {
     let openings = list(&bucket["publicAccess"]["openings"]).iter();
     let settings: Vec<String> = openings.map(|opening| text(&opening["setting"])).collect();

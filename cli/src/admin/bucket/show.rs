@@ -139,7 +139,7 @@ fn limits(bucket: &Value) -> String {
     }
 }
 
-/// Whether older versions are kept. Older daemons do not say.
+/// Older daemons lack the field.
 fn kept(bucket: &Value) -> String {
     let status = match bucket["versioning"].as_str() {
         Some("Enabled") => "enabled",
@@ -163,7 +163,6 @@ pub fn quotas(bucket: &Value) -> String {
     }
 }
 
-/// The permissions of a CORS rule.
 fn pages(rule: &Value) -> String {
     let (methods, origins) = (words(&rule["AllowedMethod"]), words(&rule["AllowedOrigin"]));
     let origins = if origins == "*" { "any origin".to_owned() } else { origins };

@@ -27,12 +27,10 @@ pub fn moved(site: &Value) -> Option<String> {
     all["HostName"].as_str().map(|_| address(all))
 }
 
-/// The number of a website's routing rules.
 pub fn rules(site: &Value) -> usize {
     list(&site["routingRules"]).len()
 }
 
-/// This number of rules, in words.
 pub fn many(rules: usize) -> String {
     count(&rules.into(), "routing rule", "routing rules")
 }

@@ -98,7 +98,6 @@ impl<R: Runtime> IncomingBody<R> {
     }
 }
 
-/// Converts hyper's error.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is not ours")]
 fn fault(error: &hyper::Error) -> BodyError {
     let mut cause: Option<&(dyn Error + 'static)> = Some(error);

@@ -90,7 +90,7 @@ impl Certificates {
         Ok(Some(Arc::new(Self { certificate, key, provider, current: RwLock::new(current) })))
     }
 
-    /// What is wrong with configured files, if anything.
+    /// Checks the configured files.
     pub fn check(tls: &Tls) -> Option<String> {
         let Certificate::Files { certificate, key } = &tls.certificate else { return None };
         load([certificate.as_ref(), key.as_ref()], &cryptography())
@@ -98,7 +98,7 @@ impl Certificates {
             .map(|error| error.to_string())
     }
 
-    /// Takes over changed files, and reports when the certificate ends, for ever.
+    /// Reloads changed files, and reports the certificate's expiry to the node. Runs for ever.
     pub async fn watch<R: Runtime>(self: Arc<Self>, host: Arc<Host<R>>) {
         let mut complaint = None;
         loop {
@@ -230,7 +230,7 @@ fn validity(certificate: &[u8]) -> Result<Validity, ASN1Error> {
     })
 }
 
-/// For clients that know a server by its certificate.
+/// For clients that pin the certificate.
 fn fingerprint(key: &CertifiedKey) -> String {
     let end = key.cert.first().map(|end| digest::digest(&digest::SHA256, end));
     let bytes = end.iter().flat_map(|hash| hash.as_ref().iter().map(|byte| format!("{byte:02X}")));
@@ -265,7 +265,7 @@ fn sign(setup: &Setup, [certificate, key]: &[PathBuf; 2]) -> Result<(), String> 
     };
     let pair = pair.map_err(|error| text(&error))?;
     let signed = params.self_signed(&pair).map_err(|error| text(&error))?;
-    // The certificate comes last, because its file says that both are there.
+    // The certificate comes last, because its existence implies that of the key.
     disk::replace(key, pair.serialize_pem().as_bytes())
         .and_then(|()| disk::replace(certificate, signed.pem().as_bytes()))
         .map_err(|error| text(&error))

@@ -133,14 +133,13 @@ async fn exchange(
         Ok(Response::from_parts(head, bytes.freeze()))
     };
     let driven = async {
-        // The answer contains its error, if any.
+        // The response future reports any error of the connection.
         drop(connection.await);
         pending().await
     };
     either(answer, driven).await
 }
 
-/// A body in one piece.
 struct Whole(Option<Bytes>);
 
 impl Body for Whole {

@@ -144,7 +144,7 @@ impl<R: Runtime> Paced<R> {
         }
     }
 
-    /// Says goodbye on an idle connection, if the client can hear it at once.
+    /// Shuts an idle connection down (TLS `close_notify`), if that is possible without waiting.
     pub async fn end(mut self) {
         poll_fn(|cx| {
             drop(Pin::new(&mut self.stream).poll_shutdown(cx));

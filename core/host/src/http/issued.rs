@@ -31,7 +31,7 @@ use super::{
 };
 use crate::rows;
 
-/// The protocol of an authority that checks a domain (RFC 8737).
+/// The ALPN protocol of the TLS-ALPN-01 challenge (RFC 8737).
 pub const PROTOCOL: &[u8] = b"acme-tls/1";
 
 /// The maximum number of parsed certificates, of some 10 KB each.
@@ -86,7 +86,7 @@ impl Issued {
         Some(key)
     }
 
-    /// The settings for an authority that checks a domain: a certificate that contains the hash of the answer.
+    /// For a TLS-ALPN-01 challenge: a certificate that contains the hash of the key authorization.
     pub fn challenge(&self, name: Option<&str>, now: Timestamp) -> io::Result<Arc<ServerConfig>> {
         let name = name.unwrap_or_default();
         let order = self.row::<OrderState>(ORDERS, name).map_err(io::Error::other)?;

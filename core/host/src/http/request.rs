@@ -136,7 +136,6 @@ fn target(uri: &Uri) -> std::borrow::Cow<'_, str> {
 /// The work for a request.
 type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A future response.
 pub struct Waiting<R: Runtime> {
     busy: Option<Busy<R>>,
     answer: Result<oneshot::Receiver<Answer>, Reject>,
@@ -166,7 +165,7 @@ impl<R: Runtime> Waiting<R> {
     /// on in a task of their own, to their end, even if the client disconnects.
     fn begin(&mut self, cx: &mut Context<'_>) {
         let Some(mut serving) = self.serving.take() else { return };
-        // After a panic, which the log has already, there is no answer.
+        // After a panic, which is logged already, the task sends no response.
         let begun = catch_unwind(AssertUnwindSafe(|| serving.as_mut().poll(cx)));
         if let (Ok(Poll::Pending), Some(busy)) = (begun, &self.busy) {
             busy.host.runtime.spawn(serving);

@@ -48,13 +48,11 @@ pub struct Server<R: Runtime> {
     pub host: Arc<Host<R>>,
     pub api: Api,
     pub limits: Limits,
-    /// The limit of connections.
     pub connections: usize,
     /// `None` for plain HTTP.
     pub tls: Option<Arc<Tls>>,
 }
 
-/// The limits of connections.
 struct Places {
     open: Arc<Semaphore>,
     refusals: Arc<Semaphore>,
@@ -200,7 +198,7 @@ impl<R: Runtime> Server<R> {
             return;
         }
         let close = Arc::clone(&admission.close);
-        // The rare steps have memory of their own, because this task keeps the size of its largest step to its end.
+        // Rare steps are boxed, because a future is as large as its largest step for its whole life.
         let stream = match &self.tls {
             None => Stream::Plain(stream),
             Some(tls) => match Box::pin(self.secure(tls, stream, peer, &close, &mut stop)).await {
@@ -265,7 +263,7 @@ impl<R: Runtime> Server<R> {
 }
 
 impl<R: Runtime> Server<R> {
-    /// Begins TLS. `None` if the client does not, or if its place is needed, or at a stop.
+    /// `None` if the handshake fails, if the connection is evicted for a newer one, or at a stop.
     async fn secure(
         &self,
         tls: &Tls,

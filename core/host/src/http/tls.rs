@@ -27,7 +27,6 @@ use super::{
 };
 use crate::{host::Host, runtime::Runtime};
 
-/// The interval between checks whether a new certificate is there.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// The first byte of each TLS connection: the type of a record with a handshake.
@@ -61,7 +60,7 @@ pub struct Tls {
 pub enum NoTls<R: Runtime> {
     /// The client has sent something else. Its connection is still open, and the first byte is read.
     Plain(R::Stream),
-    /// The authority has checked a domain, and wants nothing more.
+    /// The connection was a TLS-ALPN-01 challenge, which ends with the handshake.
     Checked,
     Failed(io::Error),
 }
@@ -206,7 +205,6 @@ impl<S: Write + Unpin> Write for Opening<S> {
     }
 }
 
-/// A connection with TLS.
 type Secure<R> = TokioIo<TlsStream<TokioIo<Opening<<R as Runtime>::Stream>>>>;
 
 /// A connection, with or without TLS.
