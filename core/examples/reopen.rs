@@ -109,7 +109,7 @@ fn list(db: &Db, what: &str, shards: Vec<u16>, middle: From) -> Result<(), Box<d
     Ok(())
 }
 
-/// The process that is killed: loads, says so, and goes on writing.
+/// The child process: writes the rows, prints `loaded`, and keeps writing until it is killed.
 fn load(path: &Path, rows: u64) -> Result<(), Box<dyn Error>> {
     let db = open(path)?;
     let mut next = 0;
@@ -147,7 +147,7 @@ fn measure(rows: u64) -> Result<(), Box<dyn Error>> {
     let output = child.stdout.take().ok_or("the child has no output")?;
     BufReader::new(output).read_line(&mut line)?;
     println!("{rows} rows loaded in {:.1} s", started.elapsed().as_secs_f64());
-    // In the middle of a commit, as likely as not.
+    // The kill then probably interrupts a commit.
     std::thread::sleep(Duration::from_millis(50));
     child.kill()?;
     child.wait()?;

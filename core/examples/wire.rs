@@ -1,7 +1,7 @@
-//! What the wire costs: `cargo run --release -p mews-core --example wire`.
+//! Measures the cost of the node protocol: `cargo run --release -p mews-core --example wire`.
 //!
-//! Streams messages of 1 MiB from one connection to another in memory, on one thread, for both ciphers; then counts what an idle
-//! connection holds, by its own account and by the kernel's.
+//! Streams messages of 1 MiB from one connection to another in memory, on one thread, for both ciphers. Then measures
+//! the memory of an idle connection, as the connection and as the kernel report it.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an example is a shell")]
 
 use std::{
@@ -18,7 +18,7 @@ use mews_core::{
 
 const BLOCK: usize = 1 << 20;
 const ROUNDS: usize = 1024;
-/// As many as the window of their class holds.
+/// The number of messages that fill the flow-control window of their priority.
 const AT_ONCE: usize = 8;
 
 fn identity(name: u8, aes: bool) -> Identity {
@@ -55,14 +55,13 @@ impl Pair {
     }
 }
 
-/// Time on a processor of this thread, from the kernel's scheduler; zero where it does not say.
+/// The CPU time of this thread; zero if the kernel does not report it.
 fn on_cpu() -> Duration {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = stat.split(' ').next().and_then(|nanos| nanos.parse().ok());
     Duration::from_nanos(nanos.unwrap_or(0))
 }
 
-/// Bytes of this process in memory.
 fn resident() -> usize {
     let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok());

@@ -1,5 +1,5 @@
-//! A sample of every row and job encoding ever released is kept in `testdata/encodings` and must decode for ever; what this
-//! program writes is compared with the newest of them.
+//! `testdata/encodings` keeps a sample of every released encoding of rows and jobs. All samples must stay decodable,
+//! and the current encoding must equal the newest sample.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -234,7 +234,7 @@ fn uploads(samples: &mut Samples) {
     check(samples, Table::Intent, "intent.dropped", &IntentRow::Dropped);
 }
 
-/// A rule with everything, and one with nothing that is optional; the same for events.
+/// Notification rules and events, with and without their optional fields.
 fn events(samples: &mut Samples) {
     let bare = NotificationRule {
         id: "bare".to_owned(),
@@ -286,7 +286,7 @@ fn website(error: Option<&str>) -> Website {
     Website { index: "index.html".to_owned(), error, ..Website::default() }
 }
 
-/// A website with a rule that says everything that one can say, and others that say less.
+/// A website with one rule that sets all fields, and two that set few.
 fn routed() -> Website {
     let whole = RoutingRule {
         prefix: Some("old/".to_owned()),
@@ -302,7 +302,7 @@ fn routed() -> Website {
     Website { rules: vec![whole, some, plain], ..website(None) }
 }
 
-/// A rule that says everything that one can say, and one that says as little as it may.
+/// One rule with all fields, and one with only the required fields.
 fn cors() -> Vec<CorsRule> {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
     use CorsMethod::{Delete, Get, Head, Post, Put};

@@ -54,13 +54,13 @@ byte_id!(
     shows 4
 );
 byte_id!(
-    /// A cluster: drawn when its first layout is applied, so that clusters are never confused.
+    /// A cluster: chosen at random when its first layout is applied, so that clusters are never confused.
     ClusterId,
     16,
     shows 4
 );
 byte_id!(
-    /// A metadata database: drawn when it is created, and kept by its snapshots.
+    /// A metadata database: chosen at random when it is created, and kept by its snapshots.
     DatabaseId,
     16,
     shows 4
@@ -114,7 +114,7 @@ impl VersionId {
         Self(u128::from_be_bytes(self.0).saturating_add(step).to_be_bytes())
     }
 
-    /// The start of this version.
+    /// The time at which this version was created.
     pub fn stamp(self) -> Stamp {
         let mut stamp = [0; 8];
         stamp.copy_from_slice(&self.0[..8]);
@@ -131,7 +131,7 @@ impl VersionId {
 pub struct Position(pub u16);
 
 impl Position {
-    /// In the number of an index shard: its older versions, which are at the same position as the shard.
+    /// Set in a shard number, it selects the shard's version rows. They have the same position as the shard.
     pub const VERSIONS: u16 = 1 << 15;
 
     /// Shards from this number on are those of resharded buckets. They are spread evenly: each 256 of them have one in

@@ -1,4 +1,4 @@
-//! Levels: what the nodes of a release understand.
+//! Compatibility levels: the messages, rows and calls that the nodes of a release support.
 //!
 //! A cluster has the lowest level of its nodes. A node sends and stores an item only once the cluster has its level,
 //! and understands all items up to its own level at any time.
@@ -27,7 +27,7 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "ClaimRow", name: "w" }, Level(3)),
     (Item::Field { of: "Process", name: "n" }, Level(3)),
     (Item::Field { of: "Process", name: "b" }, Level(3)),
-    // What nodes have found out about their data, and the calls for it.
+    // Problems that nodes report about their data, and the related calls.
     (Item::Field { of: "NodeInfo", name: "n" }, Level(3)),
     (Item::Field { of: "Notices", name: "b" }, Level(3)),
     (Item::Field { of: "Notices", name: "c" }, Level(3)),
@@ -51,7 +51,7 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "Meeting", name: "f" }, Level(3)),
     (Item::Field { of: "Meeting", name: "p" }, Level(3)),
     (Item::Field { of: "Meeting", name: "t" }, Level(3)),
-    // The lines between nodes.
+    // Measurements of the links between nodes.
     (Item::Field { of: "NodeInfo", name: "x" }, Level(3)),
     (Item::Field { of: "Network", name: "a" }, Level(3)),
     (Item::Field { of: "Network", name: "c" }, Level(3)),
@@ -101,7 +101,7 @@ impl Item<'_> {
     }
 }
 
-/// See the [module](self).
+/// A compatibility level; see the [module](self).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Level(pub u8);
@@ -147,7 +147,7 @@ impl fmt::Display for Level {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LevelTooLow {
     pub needed: Level,
-    /// What keeps the level from rising, and what to do about it.
+    /// The reason why the level cannot rise, and the remedy.
     pub obstacle: String,
 }
 

@@ -1,4 +1,4 @@
-//! Rates of lines. People count them in bits per second, the program in bytes.
+//! Network rates. Users give them in bits per second; the program uses bytes per second.
 
 use crate::size;
 

@@ -20,7 +20,7 @@ pub fn parse(text: &str) -> Result<u64, String> {
         return Err(format!("invalid size `{text}`; examples: 512KiB, 1.5T"));
     }
     let too_large = || format!("size `{text}` is too large: the maximum is 18446744 T");
-    // Zeros change nothing, and cost digits.
+    // Trailing zeros would count against the limit of decimals.
     let part = part.trim_end_matches('0');
     let bytes = whole.parse::<u64>().ok().and_then(|whole| whole.checked_mul(factor));
     let bytes = bytes.ok_or_else(too_large)?;

@@ -15,8 +15,7 @@ pub trait BodyDecoder: std::fmt::Debug + Send + Sync {
     /// Whether the client has proven who it is.
     fn is_authenticated(&self) -> bool;
 
-    /// Whether it passes on only the beginning of the body, as long as the first piece that is asked for. The rest goes
-    /// through the next decoder.
+    /// Whether it decodes only a prefix of the body: the first requested piece. The next decoder gets the rest.
     fn is_beginning(&self) -> bool {
         false
     }

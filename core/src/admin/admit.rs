@@ -57,7 +57,7 @@ impl Holder {
     }
 }
 
-/// Admits a request whose token covers `name`: a call, or [`METRICS`].
+/// Authorizes a request whose token covers `name`: a call, or [`METRICS`].
 pub(super) async fn admit(
     cx: Cx,
     view: &View,

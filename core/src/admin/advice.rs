@@ -298,7 +298,7 @@ fn of_blocks(node: &Value) -> Vec<Advice> {
     let (name, missing) = (id(&node["id"]), &node["missingBlocks"]);
     let is_down = node["isUp"] == false;
     match node["mayBeSwitchedOff"].as_bool() {
-        // The operator decides about these rows; another line says so.
+        // Unconfirmed rows have their own warning.
         Some(false) if number(node, "unconfirmedRows") > 0 => Vec::new(),
         Some(false) if !is_down && !list(&node["encryptionKeys"]["onlyHere"]).is_empty() => {
             Vec::new()

@@ -21,7 +21,7 @@ fn hash(text: &str) -> Result<Hash, Error> {
 
 pub(super) async fn errors(cx: Cx, view: &View) -> Result<Value, Error> {
     let (mut all, mut after) = (Vec::new(), None);
-    // More than a person would read, and little enough for memory.
+    // Bounds the memory of the response.
     while all.len() < 10 * blocks::ERRORS_MAX {
         let page = blocks::errors(cx, view, after).await?;
         let Some((last, _)) = page.last() else { break };

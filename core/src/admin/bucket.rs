@@ -170,7 +170,6 @@ async fn info_among(
     }))
 }
 
-/// The body of CreateBucket.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct New {
@@ -215,7 +214,7 @@ pub(super) async fn create(cx: Cx, view: &View, new: Option<New>) -> Result<Buck
     }
 }
 
-/// What UpdateBucket may say. What is left out stays as it is.
+/// The body of UpdateBucket. Omitted fields stay unchanged.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Update {
@@ -243,7 +242,7 @@ struct NewPublicRead {
     prefixes: Option<Vec<String>>,
 }
 
-/// More prefixes than anybody needs. Every read of the bucket's row reads them all.
+/// Bounds the size of the bucket's row: every read of the row loads all prefixes.
 const PREFIXES_MAX: usize = 100;
 
 impl NewPublicRead {

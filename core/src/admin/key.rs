@@ -23,13 +23,13 @@ use crate::{
     view::View,
 };
 
-/// How many of a list are told at a time.
+/// Maximum entries per page of ListKeys and ListBuckets.
 pub(super) const LIST_MAX: usize = 10_000;
 
-/// The same of a list with all that is known of each.
+/// Maximum entries per page of ListKeysInfo and ListBucketsInfo.
 pub(super) const INFO_MAX: usize = 1000;
 
-/// What CreateKey and UpdateKey may say.
+/// The body of CreateKey and UpdateKey.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Update {

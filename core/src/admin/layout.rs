@@ -67,7 +67,7 @@ struct ParametersChange {
     primary_zone: Option<Option<String>>,
 }
 
-/// Tells `null` from a missing field.
+/// Distinguishes `null` from a missing field.
 fn read_nullable<'de, D: serde::Deserializer<'de>>(
     field: D,
 ) -> Result<Option<Option<String>>, D::Error> {
@@ -338,7 +338,7 @@ pub(super) struct Skip {
     version: u64,
     #[serde(default)]
     allow_missing_data: bool,
-    /// The nodes that are dead for good; by default, all that have been down for a minute. Not in Garage's API.
+    /// The permanently lost nodes; by default, all that have been down for a minute. Not in Garage's API.
     #[serde(default)]
     nodes: Vec<String>,
 }

@@ -57,7 +57,7 @@ pub(super) async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Ar
             error_response(&error, &visit, "")
         }
     };
-    // The answer to HEAD has nothing to show, and tells the stored type.
+    // A HEAD response has no body that could run, so it keeps the stored content type.
     let is_head = visit.method == "HEAD";
     let head = if is_head { response.head } else { contained(response.head) };
     let response = Response { head, ..response };
@@ -165,7 +165,7 @@ fn shown_type(stored: &[u8]) -> Option<String> {
     let stored = std::str::from_utf8(stored).ok()?.to_ascii_lowercase();
     let essence = stored.split(';').next().unwrap_or_default().trim();
     let (kind, subtype) = essence.split_once('/')?;
-    // Browsers read a list of types differently.
+    // Rejects lists such as `video/x,text/html`: a browser may use another entry.
     let is_plain = subtype.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.+".contains(&b));
     match kind {
         "image" if IMAGES.contains(&subtype) => Some(essence.to_owned()),
@@ -178,7 +178,7 @@ fn shown_type(stored: &[u8]) -> Option<String> {
 
 /// Makes a response harmless: a browser shows media and plain text, and downloads everything else.
 fn contained(mut head: ResponseHead) -> ResponseHead {
-    // Documents of the S3 API have none.
+    // Only objects have `last-modified`; XML responses of the S3 API do not.
     let is_object = head.headers.iter().any(|(name, _)| name == "last-modified");
     let take = |head: &mut ResponseHead, name: &str| {
         let at = head.headers.iter().position(|(other, _)| other == name)?;

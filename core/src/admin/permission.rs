@@ -1,4 +1,4 @@
-//! What access keys may do with buckets.
+//! Grants and revokes the permissions of access keys on buckets.
 
 use serde::Deserialize;
 
@@ -17,13 +17,12 @@ pub(super) struct PermissionChange {
     bucket_id: String,
     access_key_id: String,
     permissions: Flags,
-    /// Limits them to the objects with this prefix.
+    /// Limits the permissions to the objects with this prefix.
     #[serde(default)]
     prefix: Option<String>,
 }
 
 impl PermissionChange {
-    /// The prefix, if any.
     fn prefix(&self) -> Result<Option<&str>, Error> {
         match self.prefix.as_deref() {
             Some("") => Err(Error::bad("the prefix is empty; leave it out for the whole bucket")),
@@ -38,7 +37,7 @@ impl PermissionChange {
     }
 }
 
-/// Permissions; those that are not set are not meant.
+/// The permissions to grant or revoke. Those that are `false` stay unchanged.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Flags {

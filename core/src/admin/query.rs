@@ -45,7 +45,7 @@ impl Query {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
     }
 
-    /// The one of these parameters that is given, with its value. It is an error if none or several are.
+    /// The name and value of the given parameter. Fails unless exactly one of `names` is given.
     pub fn one_of(&self, names: &[&'static str]) -> Result<(&'static str, &str), Error> {
         let mut given = names.iter().filter_map(|name| Some((*name, self.get(name)?)));
         match (given.next(), given.next()) {

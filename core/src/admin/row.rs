@@ -1,4 +1,4 @@
-//! Parts of documents about access keys and buckets.
+//! Parses and formats the JSON fields that access keys, buckets and tokens share.
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,6 @@ use crate::{
     time::Timestamp,
 };
 
-/// The ID of a bucket as a request names it.
 pub(super) fn bucket_id(text: &str) -> Result<BucketId, Error> {
     BucketId::from_hex(text).ok_or_else(|| domain::Error::NoSuchBucket(text.to_owned()).into())
 }
@@ -24,7 +23,7 @@ pub(super) fn check_name(name: Option<String>) -> Result<Option<String>, Error> 
     Ok(name)
 }
 
-/// When something expires, if ever. The outer `None` leaves it as it is.
+/// Returns `None` to keep the current expiration, and `Some(None)` to remove it.
 pub(super) fn expiration(
     text: Option<String>,
     never: bool,

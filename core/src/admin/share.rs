@@ -23,7 +23,6 @@ use crate::{
     view::View,
 };
 
-/// The body of CreateShareLink.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct New {
@@ -64,7 +63,7 @@ pub(super) async fn create(cx: Cx, view: &View, holder: &Holder, new: New) -> Re
             "`endpoint` must be the URL of the S3 API without a path: https://s3.example.org",
         )
     })?;
-    // A global alias that the key uses for another bucket means that one.
+    // Skip global aliases that a local alias of the key shadows.
     let shared = row.names().find(|name| key.local(name).is_none_or(|other| other == id));
     let name = key.local_names(id).next().or(shared).ok_or_else(|| {
         Error::bad("the bucket has no name that this access key can use; add a global alias")
@@ -82,7 +81,7 @@ pub(super) async fn create(cx: Cx, view: &View, holder: &Holder, new: New) -> Re
     let target = signer.presign("GET", host, &target, expires, now)?;
     let millis = u64::try_from(expires.as_millis()).unwrap_or(u64::MAX);
     let until = Timestamp(now.0.saturating_add(millis));
-    // The link also ends with its key.
+    // The link expires with its access key at the latest.
     let until = key.expiration.value.map_or(until, |end| end.min(until));
     Ok(json!({ "url": format!("{endpoint}{target}"), "expiration": date::iso8601(until) }))
 }

@@ -1,4 +1,4 @@
-//! How much is stored: each node counts what it holds, and the sum says what a layout change moves.
+//! Storage usage of nodes. Their sum estimates the bytes that a layout change moves.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ use crate::{
 /// Buckets whose counters are read at a time: some 30 bytes each.
 const PAGE: usize = 1000;
 
-/// What this node holds copies of: objects and their bytes.
+/// The objects, bytes and uploads of which this node has a replica.
 pub(super) async fn here(cx: Cx, view: &View) -> Result<Value, Error> {
     let sum = count(cx, view).await?;
     Ok(json!({
@@ -51,8 +51,8 @@ async fn count(cx: Cx, view: &View) -> Result<CounterRow, Error> {
     }
 }
 
-/// Bytes that are stored in the cluster, each object counted once: from the counts of the nodes that answer, as if what they hold
-/// were an even share. `None` if there is no layout, or none of its nodes answers.
+/// Bytes in the cluster, without replication. Extrapolates from the nodes that respond, assuming partitions of equal
+/// size. `None` if there is no layout, or none of its nodes responds.
 pub(super) async fn in_all(cx: Cx, view: &View, status: &Status) -> Result<Option<u64>, Error> {
     let Some(layout) = status.history.current() else { return Ok(None) };
     let call = AdminCall {
@@ -74,7 +74,7 @@ pub(super) async fn in_all(cx: Cx, view: &View, status: &Status) -> Result<Optio
         };
         match bytes {
             Ok(bytes) => counts.push((node, bytes)),
-            // An estimate without it is still one.
+            // The other nodes are enough for an estimate.
             Err(error) => log::debug!("cannot get the usage of {node}: {error}"),
         }
     }

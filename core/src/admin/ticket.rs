@@ -55,7 +55,6 @@ impl Subject {
     }
 }
 
-/// The body of CreateObjectTicket.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct New {
@@ -69,7 +68,7 @@ pub(super) fn create(cx: Cx, holder: &Holder, new: New) -> Result<Value, Error> 
     let subject = Subject { bucket, key: new.key.into_bytes(), version: new.version_id };
     holder.needs(READ_OBJECTS)?;
     let Holder::Token(id, row) = holder else {
-        // Somebody could guess it from a ticket, because people choose it.
+        // People choose the configured token, so a ticket would allow to guess it offline.
         let advice = "create a token with CreateAdminToken and use that one";
         return Err(Error::bad(format!(
             "the token of the configuration signs no tickets; {advice}"

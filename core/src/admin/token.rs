@@ -1,8 +1,8 @@
 //! Calls about the tokens of this API: create, list, change, delete.
 //!
 //! A token consists of its id, a dot and a secret. The secret is returned once, when the token is created. Only a hash
-//! is stored. A client that may create or change tokens can get any scope. So each of these two calls in a scope is as
-//! much as all calls, as in Garage.
+//! is stored. A client that may create or change tokens can get any scope. So a scope with either call grants full
+//! access, as in Garage.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Multipart uploads that nobody has completed.
+//! CleanupIncompleteUploads: aborts old multipart uploads.
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ pub(super) struct Confirmation {
 enum Warning {
     /// The clock is right.
     Clock,
-    /// The operator knows what is lost.
+    /// The operator has acknowledged the data loss.
     Loss,
     /// The rows that are held back were deleted.
     Deletion,

@@ -188,7 +188,7 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
     let resync = blocks::resync(cx, view).await?;
     let scrub = scrub::status(cx, view).await?;
     let (waiting, webhooks) = webhooks(cx, view).await?;
-    // In this order, a repair that ends meanwhile is in one of the two.
+    // Read running repairs before failures, so that a repair that ends in between is not missed.
     let repairs = repair::list(cx, view).await?;
     let failures = repair::list_failures(cx, view).await?;
     let unrepaired: BTreeMap<&str, String> = failures
@@ -225,7 +225,7 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
             "errors": job.errors,
             "consecutiveErrors": job.failures,
             "lastError": job.last_error.as_ref().map(|error| last_error(error, now.mono)),
-            // The rest after a step, as a multiple of the step's duration.
+            // The pause after a step, as a multiple of the step's duration.
             "tranquility": rests(job.job).then_some(status.pace.times()),
             "progress": progress,
             "queueLength": queue,
@@ -360,7 +360,7 @@ fn resync_text(resync: &Resync) -> Option<String> {
     })
 }
 
-/// The number of events that wait on this node, and a line for each webhook that some wait for.
+/// The number of events queued on this node, and a line for each webhook with queued events or failures.
 async fn webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> {
     let (mut all, mut lines) = (0, Vec::new());
     for name in &view.config.webhooks {
@@ -376,7 +376,7 @@ async fn webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> 
     Ok((all, lines))
 }
 
-/// Whether the rests of a job depend on the latency of requests. The copy of a snapshot depends only on the configured
+/// Whether the pauses of a job depend on the latency of requests. A snapshot depends only on the configured
 /// pace, and certificates on their authority.
 fn rests(job: Job) -> bool {
     !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch)

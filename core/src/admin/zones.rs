@@ -1,4 +1,4 @@
-//! Zones in the status: the lines between them, and what still works without each.
+//! Zones in the status: the links between them, and the availability after the loss of each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +62,7 @@ pub(super) fn describe_relayed(status: &Status) -> Value {
     list_relayed(status).into_iter().map(describe).collect()
 }
 
-/// What a node can do that reaches only some nodes.
+/// The partitions and operations available to a node that reaches only some nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Ability {
     writable: usize,
@@ -106,12 +106,12 @@ fn judge_ability(status: &Status, mode: Consistency, reached: &BTreeSet<NodeId>)
     ability
 }
 
-/// What the best placed node could still do if this zone failed now.
+/// The availability at the best-connected node if this zone failed now.
 fn judge_without(status: &Status, mode: Consistency, zone: &str) -> Ability {
     let is_left = |node: &NodeId| find_zone(status, *node).is_some_and(|of| of != zone);
     let left: BTreeSet<NodeId> =
         status.nodes.iter().filter(|node| node.up).map(|node| node.id).filter(is_left).collect();
-    // Another relay may take over, but nothing proves that.
+    // Assumes the worst case: no other relay takes over.
     let relayed = list_relayed(status).into_iter();
     let apart: BTreeSet<[NodeId; 2]> = relayed
         .filter(|(_, relay)| find_zone(status, *relay) == Some(zone))

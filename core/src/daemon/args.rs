@@ -9,24 +9,24 @@ use crate::{
     domain::{bucket::name, key},
 };
 
-/// What the process was asked to do.
+/// The parsed command line.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Invocation {
     /// `quickstart`, with its arguments checked.
     Quickstart(Quickstart),
-    /// `serve`: run what a configuration file describes.
+    /// `serve`: start a node with a configuration file.
     Serve {
         /// The file.
         config: String,
         /// `--adopt-data`.
         adopt_data: bool,
     },
-    /// `check`: say what is wrong with a configuration file and start nothing.
+    /// `check`: validate a configuration file.
     Check {
         /// The file.
         config: String,
     },
-    /// `restore`: put the database of a snapshot back.
+    /// `restore`: restore the database from a snapshot.
     Restore {
         /// The snapshot.
         from: String,
@@ -41,20 +41,17 @@ pub enum Invocation {
     Misused(String),
 }
 
-/// Which store is meant.
+/// The store whose database is restored.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Store {
-    /// The one that a configuration file describes.
+    /// The path of its configuration file.
     Config(String),
-    /// Quickstart's, by its arguments.
+    /// The arguments of its quickstart.
     Quickstart(Box<Quickstart>),
 }
 
-/// Exit code: done.
 pub const EXIT_DONE: u8 = 0;
-/// Exit code: failed.
 pub const EXIT_FAILED: u8 = 1;
-/// Exit code: the command line makes no sense.
 pub const EXIT_USAGE: u8 = 2;
 
 /// Run a node of Mews, a lightweight, geo-distributed, S3-compatible object store.
@@ -172,7 +169,7 @@ pub struct Quickstart {
     pub adopt_data: bool,
 }
 
-/// Understands the command line. `program` is its first word, `args` the rest. `environment` returns the value of a variable.
+/// `program` is the first word of the command line, `args` the rest. `environment` returns the value of a variable.
 pub fn parse(
     program: &str,
     args: &[String],
@@ -221,7 +218,7 @@ fn with_hint(program: &str, reason: &str) -> String {
 }
 
 impl Quickstart {
-    /// In this directory, and otherwise as usual.
+    /// The default arguments, with this directory.
     fn of(dir: String) -> Self {
         Self {
             dir,
@@ -236,7 +233,6 @@ impl Quickstart {
         }
     }
 
-    /// Where websites are to be.
     pub fn web(&self) -> SocketAddr {
         self.web_addr.unwrap_or_else(|| local(3902))
     }
@@ -244,7 +240,7 @@ impl Quickstart {
     /// Takes the key and the buckets from the environment if the command line has none, as in containers. Then checks
     /// everything.
     fn completed(mut self, environment: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        // A variable that is set to nothing is not set: compose files do that.
+        // An empty variable counts as unset, because Compose files pass unset variables as empty.
         let variable = |name| environment(name).filter(|value| !value.is_empty());
         if self.dir.is_empty() {
             return Err("--dir is empty".to_owned());
@@ -284,7 +280,7 @@ impl Quickstart {
         self.bucket.iter().map(parse).collect()
     }
 
-    /// No two of them may be the same. Port 0 means "any", and never collides.
+    /// The listen addresses must differ. Port 0 selects any free port, so it never conflicts.
     fn check_addresses(&self) -> Result<(), String> {
         let all = [
             ("--s3-addr", self.s3_addr),

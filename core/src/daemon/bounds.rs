@@ -1,6 +1,5 @@
 //! Resource limits of a daemon, derived from the machine.
 
-/// Limits for everything in use at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// Client connections of the S3 API and of websites. Further ones are refused with 503.

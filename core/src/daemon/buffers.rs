@@ -166,6 +166,7 @@ impl Buffers {
 
     pub fn give_back(&mut self, given: MemoryRequest) {
         self.free += given.bytes;
+        debug_assert!(self.free <= self.all, "more memory was released than allocated");
         let holder = self.holders.get_mut(&given.client).expect("it holds what it gives back");
         holder.blocks -= 1;
         holder.bytes -= given.bytes;
@@ -226,7 +227,7 @@ impl Buffers {
     /// Closes clients slower than `PACE`, the slowest first. Closes only as many as hold the memory for overdue
     /// requests and some headroom.
     pub fn relieve(&mut self, now: Instant) -> Vec<ClientId> {
-        // A client that already holds memory waits for itself.
+        // A client that already holds memory can release it itself, so its requests evict no other client.
         let waits = |waiter: &&Waiter| !self.holders.contains_key(&waiter.wanted.client);
         let waiting = || self.queue.iter().filter(waits);
         if !waiting().any(|waiter| now.since(waiter.since) >= WAIT) {

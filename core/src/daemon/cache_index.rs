@@ -1,10 +1,10 @@
-//! The places of blocks in the file of the block cache. The file is a ring: new blocks overwrite the oldest.
+//! The slots of blocks in the file of the block cache. The file is a ring: new blocks overwrite the oldest.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::Hash;
 
-/// Places are multiples of this, which bounds the index to a hundredth of the file.
+/// Slots are multiples of this, which bounds the index to a hundredth of the file.
 const UNIT: u64 = 16 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl CacheIndex {
         self.places.get(&block).copied()
     }
 
-    /// Takes the next place, in a file of at most `size` bytes that may grow by `room`. `None` if the block does not fit.
+    /// Allocates a slot in a file of at most `size` bytes that may grow by `room`. `None` if the block does not fit.
     pub fn take_place(&mut self, block: Hash, len: u32, size: u64, room: u64) -> Option<Place> {
         let (needed, size) =
             (u64::from(len).next_multiple_of(UNIT), size.min(self.end.saturating_add(room)));
@@ -42,19 +42,20 @@ impl CacheIndex {
         self.evict_until(self.next + needed);
         let place = Place { offset: self.next, len };
         self.next += needed;
+        debug_assert!(self.next <= size, "the slot ends beyond the file's limit");
         self.end = self.end.max(self.next);
         self.places.insert(block, place);
         self.order.push_back((block, place.offset));
         Some(place)
     }
 
-    /// Forgets the blocks that begin between the next place and `end`.
+    /// Forgets the blocks that begin between the next slot and `end`.
     fn evict_until(&mut self, end: u64) {
         while let Some(&(block, offset)) =
             self.order.front().filter(|(_, offset)| (self.next..end).contains(offset))
         {
             self.order.pop_front();
-            // It may have got a later place meanwhile.
+            // The block may have got a newer slot meanwhile.
             if self.find_place(block).is_some_and(|place| place.offset == offset) {
                 self.places.remove(&block);
             }

@@ -11,7 +11,6 @@ use crate::{
 /// Smaller documents need no permit: they take as much memory as the connection's own buffers.
 const FREE: usize = 64 << 10;
 
-/// Cuts one body.
 #[derive(Debug, Default)]
 pub struct Chunker {
     intake: Option<Box<dyn BodyDecoder>>,
@@ -66,7 +65,7 @@ enum Flow {
 }
 
 impl Chunker {
-    /// Sets the decoder: [`Effect::Open`](crate::effect::Effect::Open). A second one decodes what the first one has left.
+    /// Sets the decoder: [`Effect::Open`](crate::effect::Effect::Open). A second decoder gets the rest of the body.
     pub fn open(&mut self, mut intake: Box<dyn BodyDecoder>) {
         let unread = intake.take_unread();
         if self.intake.replace(intake).is_none() {

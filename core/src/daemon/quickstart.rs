@@ -205,7 +205,7 @@ async fn ensure(
         Created::New(_) => {}
         Created::Taken(None) => return Err(QuickstartError::Raced),
         Created::Taken(Some(bucket)) => {
-            // An entry that is there already, even a revoked one, is somebody's decision.
+            // Keep an existing entry, even a revoked one: an operator has set it.
             if !row.buckets.contains_key(&bucket) {
                 row.buckets.entry(bucket).or_default().set(Permissions::ALL, cx.now().wall);
                 key::write(cx, view, &key.id, row, Vec::new()).await?;

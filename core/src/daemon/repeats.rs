@@ -10,7 +10,7 @@ use crate::{time::Timestamp, visit::REFUSED};
 /// The field with the kind of a line.
 const KIND: &str = "kind";
 
-/// The time for which a line stands for all others of its kind.
+/// After a line is logged, others of its kind are suppressed for this time.
 const EVERY: Duration = Duration::from_secs(60);
 
 /// The maximum number of separate kinds: more than exist, of about 100 bytes each. Further ones count as one kind.

@@ -81,7 +81,7 @@ impl Setup {
         all.into_iter().filter_map(|(api, listen)| Some((api, listen?)))
     }
 
-    /// The same for TLS.
+    /// The enabled APIs and their addresses for TLS.
     pub fn tls_apis(&self) -> impl Iterator<Item = (Api, Listen)> + '_ {
         self.tls.iter().flat_map(|tls| tls.listen.iter().copied())
     }
@@ -125,7 +125,7 @@ pub struct Listen {
 }
 
 impl Listen {
-    /// Returns `None` if listening failed and the listener is dispensable. Fails if it is not.
+    /// Returns `None` if listening failed and the listener is optional. Fails if it is required.
     pub fn or_without<T>(
         self,
         listener: Result<T, StartupError>,

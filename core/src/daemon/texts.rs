@@ -22,7 +22,7 @@ pub struct Bound {
     pub rpc: SocketAddr,
     /// The enabled APIs, for plain HTTP.
     pub apis: Vec<(Api, SocketAddr)>,
-    /// Those with TLS.
+    /// The enabled APIs, for TLS.
     pub secure: Vec<(Api, SocketAddr)>,
 }
 
@@ -191,15 +191,14 @@ pub fn stopped(left: usize) -> String {
 /// The time for requests in flight after a signal, in seconds.
 pub const STOP_SECONDS: u64 = 10;
 
-/// The answer to a connection beyond the bound.
 pub const CROWDED: Reject = Reject::new(503, "Too many connections. Try again later.");
-/// The answer to a request without TLS on a port for it.
+/// The response to plain HTTP on a TLS port.
 pub const NEEDS_TLS: Reject =
     Reject::new(400, "This port requires TLS. Use a URL that begins with https://");
-/// The answer when the task of a request has panicked.
+/// The response when the task of a request has panicked.
 pub const BROKEN: Reject = Reject::new(500, "Internal error. See the server log.");
 
-/// The end of what is logged when the writer of the database has panicked.
+/// The advice that ends the log line when the writer of the database has panicked.
 pub const DAMAGED_DATABASE: &str = ". If this repeats after a restart, the database is damaged: check the disk, then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. If other nodes have replicas of all data, you can instead move the database away and start once with --adopt-data: this node then fetches its rows from them";
 
 /// Logged at a start with a database older than the files beside it. `alone`: no other node has any data.
@@ -272,7 +271,6 @@ pub fn slow_connection(address: &str, rtt: Duration, buffer: u64) -> Option<Stri
     })
 }
 
-/// The speed of a gigabit line, in MB/s.
 const FAST: u128 = 100;
 
 /// Why a start could not apply its journal.

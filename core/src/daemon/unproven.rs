@@ -20,7 +20,7 @@ impl From<IpAddr> for Network {
     }
 }
 
-/// Up to `max` unproven connections. `C` closes one.
+/// Up to `max` unproven connections. `C` is the handle that closes a connection.
 #[derive(Debug)]
 pub struct Unproven<C> {
     max: usize,

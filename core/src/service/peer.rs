@@ -71,7 +71,7 @@ async fn logged(
     answered
 }
 
-/// The outcome as this node can report it. A node that has lost rows cannot rule out later versions.
+/// A recovering node may have lost later versions of the rows, so its outcome must not rule them out.
 fn vouched(view: &View, outcome: Outcome, ops: &[Op]) -> Outcome {
     match outcome {
         Outcome::Applied(applied) if view.recovering => Outcome::Applied(applied.by_lacking(ops)),
@@ -178,7 +178,7 @@ fn count_sent(view: &View, wanted: Option<Table>, answer: &Answer) {
 }
 
 /// A sender that only knows older layouts than those in force misses replicas that its write must reach. A newer layout
-/// is fine, because this node just does its part.
+/// is accepted, because the sender counts the quorums.
 fn check_layout(view: &View, layout: u64) -> Result<(), PeerError> {
     if layout < view.ring.oldest() { Err(PeerError::Outdated) } else { Ok(()) }
 }

@@ -76,7 +76,7 @@ fn begin(cx: Cx, head: &RequestHead) -> (Visit, &'static str) {
     (Visit::begin(cx, head).at_host(&host(head)), method)
 }
 
-/// The requested host. [`crate::http::check`] requires one, except from clients older than that rule.
+/// The requested host. [`crate::http::check`] requires one, except from HTTP/1.0 clients.
 fn host(head: &RequestHead) -> String {
     String::from_utf8_lossy(head.get("host").unwrap_or_default()).into_owned()
 }

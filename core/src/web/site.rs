@@ -56,7 +56,6 @@ impl Site {
     }
 }
 
-/// Whose domain a host is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     PublicBucket,

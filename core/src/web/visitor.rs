@@ -1,4 +1,4 @@
-//! Serves one page of a website, or its substitute.
+//! Serves one request to a website: an object, a redirect or an error page.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -24,7 +24,6 @@ use crate::{
     visit::Visit,
 };
 
-/// The status of an object's own redirect.
 const MOVED: u16 = 301;
 
 /// The status of the redirect from a folder's name to the same path with a slash.
@@ -54,7 +53,6 @@ impl Visitor {
         Self { call, website, asked: Vec::new(), host }
     }
 
-    /// Returns the page, or its substitute.
     pub(super) async fn answer(mut self, cx: Cx, visit: &Visit) -> Response {
         match self.page(cx).await {
             Ok(response) => response,
@@ -125,7 +123,7 @@ impl Visitor {
         Ok(redirect_of(&meta.headers))
     }
 
-    /// The row of an object, wherever its key is.
+    /// Reads the row of an object, also while its bucket is resharded.
     async fn current(&self, cx: Cx, key: &[u8]) -> Result<Stored, S3Error> {
         let mut call = Cow::Borrowed(&self.call);
         loop {
@@ -192,7 +190,6 @@ impl Visitor {
     }
 }
 
-/// The value of the redirect field.
 fn redirect_of<V: AsRef<[u8]>>(headers: &[(String, V)]) -> Option<Vec<u8>> {
     let found = headers.iter().find(|(name, _)| name == REDIRECT);
     found.map(|(_, location)| location.as_ref().to_vec())

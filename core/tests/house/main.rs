@@ -1,4 +1,4 @@
-//! The house rules that no compiler checks: which rooms may wait, what may be named, how long a file may be.
+//! Source rules that the compiler cannot check: where `async` and IO are banned, module layering, file length.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod levels;
@@ -74,7 +74,7 @@ fn the_core_names_no_clock_thread_socket_or_file() {
     }
 }
 
-/// The folders of `mews-core` that a file names: as `crate::folder`, or in a group of imports.
+/// The folders of `mews-core` that a file uses: as `crate::folder`, or in a group of imports.
 fn named_rooms(file: &Path) -> Vec<String> {
     let code = code(file);
     let mut names: Vec<&str> = code.split("crate::").skip(1).collect();

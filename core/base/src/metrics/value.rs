@@ -186,7 +186,7 @@ impl<K: Copy + Ord, T: Default, const N: usize> Labelled<K, T, N> {
         self.rest.get_or_init(Box::default)
     }
 
-    /// All that exist, in order of key. The shared one is last, without a key.
+    /// All entries, sorted by key. The overflow entry is last, without a key.
     pub fn iter(&self) -> impl Iterator<Item = (Option<K>, &T)> {
         let mut all: Vec<_> = self.slots.iter().filter_map(OnceLock::get).collect();
         all.sort_by_key(|(key, _)| *key);

@@ -14,7 +14,7 @@ const OTHER: NodeId = NodeId([9; 32]);
 /// The result of an attempt; `None` if nobody answers at the address.
 type Met = Option<Result<NodeId, &'static str>>;
 
-/// A node that is told to connect to others.
+/// A node that serves ConnectClusterNodes.
 struct Asked {
     node: Node,
     now: Now,
@@ -27,7 +27,7 @@ impl Asked {
         Self { node, now: status.now, dials: Vec::new() }
     }
 
-    /// The results for these places, and the time until then.
+    /// Returns the result for each address, and the duration of the call.
     fn connect(&mut self, places: &[&str], meets: impl Fn(&str) -> Met) -> (Vec<String>, Duration) {
         let slot = Arc::new(OnceLock::<Result<serde_json::Value, Error>>::new());
         let (result, places) = (Arc::clone(&slot), places.iter().map(|it| (*it).to_owned()));

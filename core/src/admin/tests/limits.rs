@@ -1,4 +1,4 @@
-//! Limits of what operators and clients can grow. They bind new writes only.
+//! Limits on names, aliases, prefixes and buckets per key. They apply to new writes only.
 
 use serde_json::{Value, json};
 

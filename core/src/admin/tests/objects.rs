@@ -70,7 +70,6 @@ fn a_ticket_reads_one_object_on_every_node_until_its_token_ends() {
     assert_eq!(status(&mut cluster, &format!("GET {id}?key=a"), &second), 403);
 }
 
-/// A token that only writes learns nothing of the objects, and breaks no lock.
 #[test]
 fn a_writer_cannot_read_by_copying() {
     let (mut cluster, id, writer) = cluster(json!(["WriteObjects", "CreateShareLink"]));

@@ -77,8 +77,8 @@ pub struct Checked {
     pub setup: Setup,
     /// Warnings about valid but risky settings.
     pub notes: Vec<String>,
-    /// Values that cannot be meant as they are, such as `${TOKEN}`. They keep a new store from starting. An existing one
-    /// has run with them, and only warns.
+    /// Unexpanded variables such as `${TOKEN}`, and similar mistakes. A new store refuses to start with them. An
+    /// existing one has run with them, and only warns.
     pub mistakes: Option<Problems>,
 }
 
@@ -554,7 +554,6 @@ fn distinct(reader: &mut Reader<'_>, all: &[Option<Listen>]) {
     }
 }
 
-/// What is said of `metadata_fsync = false`.
 pub const UNSYNCED: &str = "metadata_fsync = false: a power failure can lose the last second of acknowledged writes on this node";
 
 /// Warnings about valid but risky settings.

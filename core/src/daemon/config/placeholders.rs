@@ -13,7 +13,7 @@ pub(super) fn is_placeholder(text: &str) -> bool {
         || name.is_some_and(is_name)
 }
 
-/// Why a value that is no secret probably does not mean what it says, if so.
+/// The warning for a non-secret value with an unexpanded `~` or variable.
 pub(super) fn find_mistake(text: &str) -> Option<&'static str> {
     if text.starts_with('~') {
         return Some("`~` is not expanded; write the full path");

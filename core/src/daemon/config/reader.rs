@@ -148,7 +148,7 @@ impl<'a> Reader<'a> {
         Some(found)
     }
 
-    /// The same for a text that no message may show.
+    /// Reads a non-empty text that must not appear in any message.
     pub fn secret(&mut self, table: Table<'_, '_>, key: &str) -> Option<At<String>> {
         let text = |value: &DeValue<'_>| value.as_str().map(str::to_owned);
         let found = self.value(table, key, "a quoted string", text)?;

@@ -20,7 +20,7 @@ Values are taken literally: `~` and variables such as `${HOME}` are not expanded
 `mewsd config-reference` prints this page.
 ";
 
-/// What is set outside the file only.
+/// Environment variables without a configuration key: name, default and description.
 const ENVIRONMENT: [(&str, &str, &str); 1] =
     [("MEWS_LOG", "`info`", "Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`.")];
 
@@ -84,7 +84,7 @@ mod tests {
         *,
     };
 
-    /// A file with this in its place, and what else there must be.
+    /// A minimal valid configuration with `assignment` in `section`.
     fn file(section: &Section, assignment: &str) -> String {
         let starts = |name: &str| section.name.is_empty() && assignment.starts_with(name);
         let meta = if starts("metadata_dir") { "" } else { "metadata_dir = \"meta\"\n" };
