@@ -52,12 +52,11 @@ pub fn document<T: DeserializeOwned>(row: &SettingRow) -> Result<Option<T>, Peer
     })
 }
 
-/// The document of a row.
 pub fn print<T: Serialize>(contents: &T) -> Option<String> {
     Some(serde_json::to_string(contents).expect("plain data with text as keys"))
 }
 
-/// Who orders the certificate of a domain, and how earlier attempts went.
+/// The claim on a domain's certificate order, and the outcome of earlier attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OrderState {
@@ -66,7 +65,7 @@ pub struct OrderState {
     pub until: Timestamp,
     /// The beginning of the last attempt.
     pub began: Timestamp,
-    /// What the authority wants to find at the domain.
+    /// The ACME challenge to serve at the domain.
     pub challenge: Option<Challenge>,
     /// The attempts since the last success, the present one included, and the last error.
     pub failures: u32,

@@ -1,4 +1,4 @@
-//! Where objects are, and the rows of their data.
+//! The locations of objects, and the rows that track their data.
 
 use std::{fmt, sync::Arc};
 
@@ -19,26 +19,25 @@ use crate::{
     view::View,
 };
 
-/// Where an object is, or would be.
+/// The location of an object, whether or not it exists, and the bucket settings that apply to its writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub bucket: BucketId,
     /// The index shard that the key falls into.
     pub shard: u16,
-    /// The ring position of the shard, and so of all rows about the object but those that count blocks.
+    /// The ring position of the shard, and of all the object's rows except block references and counts.
     pub position: Position,
     /// The key of its row in [`Table::Object`].
     pub row_key: Vec<u8>,
     /// Where the bucket keeps versions written now, if it has versioning.
     pub slot: Option<Slot>,
-    /// When the bucket's rules for versions were last changed, as far as the writer knows. `None` if it does not go by
-    /// them.
+    /// The last change of the bucket's rules that the writer knows. `None` if the write does not depend on them.
     pub rules: Option<Stamp>,
     /// The lock of versions written now.
     pub lock: Option<Lock>,
     /// The version that the client asks for. `None` for the current one.
     pub version: Option<Version>,
-    /// Why the object changes, in a bucket that reports it.
+    /// Set if writes queue event notifications.
     pub occasion: Option<Arc<Occasion>>,
 }
 
@@ -77,12 +76,11 @@ impl fmt::Display for Version {
 }
 
 impl Target {
-    /// Where a key of a bucket is.
+    /// The location of a key, in the shard that the bucket's row assigns.
     pub fn of(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
         Self::at(bucket, row.shard_of(key), key)
     }
 
-    /// A key in this shard.
     pub fn at(bucket: BucketId, shard: u16, key: &[u8]) -> Self {
         Self {
             bucket,
@@ -97,7 +95,7 @@ impl Target {
         }
     }
 
-    /// The same, for writes by the rules of the bucket.
+    /// For writes that follow the bucket's versioning status and other rules.
     pub fn by_rules(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
         let (slot, rules) = (row.slot(), Some(row.rules_changed()));
         Self { slot, rules, ..Self::of(bucket, row, key) }
@@ -132,7 +130,7 @@ impl Target {
         })
     }
 
-    /// The condition for a write that goes by the bucket's rules.
+    /// A guard that the bucket's rules have not changed since the writer read them.
     pub fn same_rules(&self) -> Option<Guard> {
         self.rules.map(|since| Guard::Rules { bucket: self.bucket, since })
     }
@@ -146,7 +144,7 @@ impl Target {
     }
 }
 
-/// The change that ends a reference: where only one node has ever held it, it is gone; otherwise that is remembered until all know.
+/// Removes a block reference if only one node has ever held it. Otherwise, replaces it with a tombstone.
 pub(crate) fn unrefer(view: &View, block: Hash, data: VersionId) -> Op {
     let key = key::block_ref(block, data);
     if quorum::is_sole_ever(view, Position::of_block(block)) {
@@ -155,7 +153,7 @@ pub(crate) fn unrefer(view: &View, block: Hash, data: VersionId) -> Op {
     Op::merge(key, &BlockRefRow::Dropped)
 }
 
-/// The row that says who is writing data.
+/// Sets the intent of data: being written, done or dropped.
 pub(crate) fn intent_row(position: Position, data: VersionId, row: IntentRow) -> Op {
     Op::merge(key::intent(position, data), &row)
 }

@@ -1,13 +1,13 @@
 use crate::{effect::PeerError, store::StoreError};
 
-/// Why an operation on buckets or access keys is not done.
+/// The error of an operation on buckets or access keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// No bucket has this ID or name, or an ID that begins so.
+    /// No bucket has this ID, ID prefix or name.
     NoSuchBucket(String),
-    /// No access key has this ID or name, or an ID that begins so.
+    /// No access key has this ID, ID prefix or name.
     NoSuchKey(String),
-    /// A search finds several, these two among them.
+    /// The search text, and two of its matches.
     Ambiguous(String, [String; 2]),
     KeyExists(String),
     /// There was an access key with this ID, which is never used again.
@@ -21,7 +21,7 @@ pub enum Error {
     BroaderGrant(Option<String>, crate::table::access::Permissions),
     /// A collection is full. The text names the limit, and what to do.
     Limit(String),
-    /// Others undo the change to this row as often as it is made.
+    /// Concurrent writers overwrote every attempt to change this row.
     Contended(String),
     /// Too few nodes answer.
     Peer(PeerError),

@@ -23,14 +23,13 @@ pub(crate) fn may_have_missed(view: &View) -> bool {
     lacks_rows && is_outgrown(view, view.config.index_shards)
 }
 
-/// Whether a move may have frozen keys, although the bucket's row showed none when it was read at this time. A move first
-/// tells all nodes, and then waits twice as long as this allows.
+/// Whether a move may have frozen keys since the bucket's row was read without one. A move first notifies all nodes,
+/// and then waits twice as long as this function allows.
 pub(crate) fn may_have_begun(view: &View, read: Instant, now: Instant) -> bool {
     may_have_missed(view)
         || view.config.resharding.is_some_and(|config| now.since(read) > config.notice() / 2)
 }
 
-/// The bucket's row on this node.
 pub(crate) async fn own_row(
     cx: Cx,
     view: &View,
@@ -42,7 +41,7 @@ pub(crate) async fn own_row(
 }
 
 /// The bucket's row as a read quorum of this old shard knows it, merged with `known`. Every step of a move is on a write
-/// quorum of each shard. The own node learns what it has missed.
+/// quorum of each shard. Also updates the local row if it is outdated.
 pub(crate) async fn known_at(
     cx: Cx,
     view: &View,

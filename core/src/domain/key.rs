@@ -1,4 +1,4 @@
-//! Access keys, and what they may do with buckets.
+//! Access keys and their bucket permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,11 @@ use crate::{
     view::View,
 };
 
-/// What can be set of a key. `None` leaves it as it is.
+/// Changes to an access key. `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     pub name: Option<String>,
-    /// From when on it signs nothing, if ever.
+    /// `Some(None)` removes the expiry.
     pub expiration: Option<Option<Timestamp>>,
     pub create_bucket: Option<bool>,
 }
@@ -44,12 +44,12 @@ impl Settings {
     }
 }
 
-/// Checks a key from elsewhere: any text will do that survives an `Authorization` header.
+/// Checks an imported key. Accepts any text that fits into an `Authorization` header.
 ///
 /// # Errors
 /// The rule that it breaks.
 pub fn check(id: &str, secret: &str) -> Result<(), &'static str> {
-    // The ID stands between `Credential=` and the first `/`, and ends at a comma or blank.
+    // The ID is between `Credential=` and the first `/`. A comma or space would end it.
     let id_ok = |b: u8| b.is_ascii_graphic() && !matches!(b, b'/' | b',' | b'=');
     if !(1..=128).contains(&id.len()) || !id.bytes().all(id_ok) {
         return Err(
@@ -76,7 +76,7 @@ fn live(id: &str, key: Option<AccessKeyRow>) -> Result<AccessKeyRow, Error> {
     key.filter(|key| !key.deleted).ok_or_else(|| Error::NoSuchKey(id.to_owned()))
 }
 
-/// The key with this ID, or else the only one with this name or an ID that begins so.
+/// Finds a key by its ID, or else by a unique name or ID prefix.
 pub async fn find(cx: Cx, view: &View, text: &str) -> Result<(String, AccessKeyRow), Error> {
     let mut keys = all(cx, view).await?;
     if let Some(exact) = keys.remove_entry(text) {
@@ -110,7 +110,7 @@ pub async fn create(
     let key = settings.row(secret, cx.now().wall);
     let absent = Guard::Absent { table: Table::AccessKey, key: id.as_bytes().to_vec() };
     write(cx, view, id, &key, vec![absent]).await?;
-    // Somebody else may have imported the same at the same moment.
+    // Another request may have imported the same ID concurrently.
     match quorum::confirmed::<AccessKeyRow>(cx, view, id.as_bytes()).await? {
         Some(stored) if !stored.deleted && stored.secret == key.secret => Ok(stored),
         Some(stored) => Err(exists(stored)),
@@ -118,8 +118,7 @@ pub async fn create(
     }
 }
 
-/// Merges the row of a key everywhere: once this is answered, every node that can be reached goes by it. Whether a guard has refused it,
-/// the caller sees when it reads the row again.
+/// Merges a key's row on every reachable node. The caller must read the row again to detect a refusal by a guard.
 pub async fn write(
     cx: Cx,
     view: &View,
@@ -145,7 +144,7 @@ pub async fn update(
     edit(cx, view, id, change).await
 }
 
-/// Changes the row of a key. Gives it as it is in the end.
+/// Changes the row of a key, and returns the result.
 pub(super) async fn edit(
     cx: Cx,
     view: &View,
@@ -156,7 +155,7 @@ pub(super) async fn edit(
     edited.ok_or_else(|| Error::Contended(id.to_owned()))
 }
 
-/// Deletes a key. The row stays, so that the ID is never given to another.
+/// Deletes a key. The row stays, so that the ID is never reused.
 pub async fn delete(cx: Cx, view: &View, id: &str) -> Result<(), Error> {
     let key = AccessKeyRow { deleted: true, ..get(cx, view, id).await? };
     Ok(write(cx, view, id, &key, Vec::new()).await?)
@@ -229,8 +228,8 @@ pub async fn allow(
     edit_permissions(cx, view, bucket, id, change).await
 }
 
-/// Removes permissions for a bucket, or for its objects with a prefix, with all grants for parts of these. Then fails if a
-/// broader grant still gives one of them.
+/// Removes permissions for a bucket or a prefix, and for all longer prefixes. Then fails if a broader grant still gives
+/// one of them.
 pub async fn deny(
     cx: Cx,
     view: &View,

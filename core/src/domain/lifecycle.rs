@@ -1,4 +1,4 @@
-//! What lifecycle rules apply to, and when.
+//! Evaluates lifecycle rules: which items expire, and when.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/intro-lifecycle-rules.html>
 
@@ -10,10 +10,9 @@ use crate::{
     time::Timestamp,
 };
 
-/// In milliseconds.
 pub const DAY: u64 = 24 * 3600 * 1000;
 
-/// Something that a rule may remove.
+/// An object version, delete marker or upload that a rule may remove.
 #[derive(Clone, Copy, Debug)]
 pub struct Item<'a> {
     pub kind: Kind,
@@ -22,7 +21,7 @@ pub struct Item<'a> {
     pub size: Option<u64>,
     /// `None` for delete markers and uploads.
     pub tags: Option<&'a Tags>,
-    /// When the days of a rule begin: when the version was written, or replaced, or the upload was begun.
+    /// The start of a rule's days: the write or replacement of the version, or the creation of the upload.
     pub since: Timestamp,
 }
 
@@ -40,7 +39,7 @@ pub enum Kind {
     Upload,
 }
 
-/// A rule that applies, and from when on.
+/// A matching rule, and the time at which it removes the item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due<'a> {
     pub at: Timestamp,
@@ -83,7 +82,7 @@ fn covers(rule: &LifecycleRule, item: &Item<'_>) -> bool {
         Predicate::Tag(key, value) => item.tags.and_then(|tags| tags.get(key)) == Some(value),
         Predicate::Larger(than) => item.size.is_some_and(|size| size > *than),
         Predicate::Smaller(than) => item.size.is_some_and(|size| size < *than),
-        // `predicates` has its content instead.
+        // Never occurs: `predicates` flattens it.
         Predicate::And(_) => false,
     };
     rule.prefix.as_ref().is_none_or(begins) && rule.predicates().all(holds)

@@ -1,4 +1,4 @@
-//! What names and texts may be, whichever API sets them.
+//! Limits on names and texts, shared by all APIs.
 
 /// The most bytes that a key may have.
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-keys.html>
@@ -16,7 +16,7 @@ pub const GRANTED_PREFIXES_MAX: usize = 1000;
 /// The most buckets for which an access key has permissions or local aliases. Each of its requests reads them all.
 pub const BUCKETS_OF_KEY_MAX: usize = 10_000;
 
-/// Whether every character of `text` can stand in an XML 1.0 document.
+/// Whether XML 1.0 allows every character of `text`.
 pub fn is_representable(text: &str) -> bool {
     // Without branches, many bytes are compared at a time: a listing has hundreds of kilobytes. 0xEF begins the encoding
     // of U+FFFE and U+FFFF, among others.

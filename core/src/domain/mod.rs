@@ -1,4 +1,4 @@
-//! What all APIs do in the same way.
+//! Operations and rules that all APIs share.
 
 pub mod bucket;
 pub mod certificate;

@@ -49,7 +49,7 @@ pub fn is_name(name: &str) -> bool {
     (1..=64).contains(&name.len()) && name.bytes().all(letter)
 }
 
-/// Whether a rule's event stands for the event of this name.
+/// Whether a rule's event pattern, which may end with `*`, matches this event name.
 pub fn covers(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(family) => name.starts_with(family),
@@ -64,7 +64,7 @@ fn matches(rule: &NotificationRule, name: &str, key: &[u8]) -> bool {
         && rule.events.iter().any(|pattern| covers(pattern, name))
 }
 
-/// Why objects change, in a bucket that reports it.
+/// The data of a request or job from which its events are built.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Occasion {
     /// The rules of the bucket.
@@ -73,7 +73,7 @@ pub struct Occasion {
     pub bucket: String,
     /// The event of a new object.
     pub created: &'static str,
-    /// The events of deletions, without the last word.
+    /// The prefix of deletion events, such as `s3:ObjectRemoved`.
     pub removed: &'static str,
     pub cause: Cause,
 }
@@ -82,7 +82,7 @@ pub struct Occasion {
 struct Change<'a> {
     name: String,
     row_key: &'a [u8],
-    /// The version and the row by which all nodes know the event.
+    /// The version and row key that identify the event on all nodes.
     subject: (VersionId, &'a [u8]),
     sequencer: VersionId,
     version: Option<String>,
@@ -111,13 +111,12 @@ impl Occasion {
     }
 }
 
-/// The change that queues an event.
 pub fn queued((key, event): (Vec<u8>, EventRow)) -> Op {
     Op::Merge { table: Table::Event, key, value: table::encode(&event), inline: None }
 }
 
 impl Target {
-    /// Adds the reason for changes of the object, in a bucket that reports them.
+    /// Makes writes to this target queue events.
     #[must_use]
     pub fn on(mut self, occasion: Option<&Arc<Occasion>>) -> Self {
         self.occasion = occasion.cloned();
@@ -142,7 +141,7 @@ impl Target {
         occasion.event(Change { name, row_key, subject, sequencer: row.version, version, meta })
     }
 
-    /// The event of a version that was deleted by its ID, given the row that it had. `at` is later.
+    /// The event of a deletion by version ID. `removed` is the ID in the deleted row; the sequencer `at` is later.
     pub fn event_of_removal(
         &self,
         version: Version,
@@ -162,7 +161,7 @@ impl Target {
         event.map(queued)
     }
 
-    /// Takes back the event of an attempt to write an object, which another one replaces.
+    /// Removes the event of a write attempt that a retry replaces.
     pub fn no_event(&self, attempt: VersionId, content: &Content) -> Option<Op> {
         let (key, _) = self.event_row(&ObjectRow::new(attempt, content.clone()))?;
         Some(Op::Remove { table: Table::Event, key })

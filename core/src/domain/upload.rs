@@ -1,5 +1,5 @@
-//! Multipart uploads. An upload is a row under the object's key; its parts are rows of the same ring position, each with a block list of its
-//! own.
+//! Multipart uploads. An upload is a row under the object's key. Its parts are rows at the same ring position, each
+//! with its own block list.
 
 use std::time::Duration;
 
@@ -24,19 +24,19 @@ use crate::{
     view::View,
 };
 
-/// Uploads that are read at a time: their rows hold the headers of the object to be.
+/// Small, because each row holds the headers of the future object.
 const PAGE: usize = 100;
 
-/// Parts that are read at a time: 1,000 rows are about 150 KiB.
+/// 1,000 part rows are about 150 KiB.
 const PARTS: usize = 1000;
 
-/// Uploads whose parts are counted side by side.
+/// Uploads whose parts are counted concurrently.
 const WINDOW: usize = 8;
 
 /// An upload by its ID, whether or not it exists.
 #[derive(Clone, Debug)]
 pub(crate) struct Upload {
-    /// Where its object is going to be.
+    /// The location of the future object.
     pub target: Target,
     pub id: VersionId,
 }
@@ -46,7 +46,7 @@ impl Upload {
         key::upload_beside(&self.target.row_key, self.id)
     }
 
-    /// The condition that it is still open when a batch is applied. Among several replicas its row may not have come to all.
+    /// A guard that the upload is still open. Among several replicas, some may not have its row yet.
     pub fn alive(&self, view: &View) -> Guard {
         let (table, key) = (Table::Upload, self.row_key());
         if quorum::is_sole(view, self.target.position) {
@@ -60,7 +60,7 @@ impl Upload {
         Op::merge(self.row_key(), row)
     }
 
-    /// Its row. A missing upload counts as aborted.
+    /// A missing upload counts as aborted.
     pub async fn row(&self, cx: Cx, view: &View) -> Result<UploadRow, PeerError> {
         let read = Read::Get(vec![(Table::Upload, self.row_key())]);
         let answer = quorum::read(cx, view, self.target.position, read).await?;
@@ -74,7 +74,7 @@ impl Upload {
         RowRef { table: Table::Part, key: key::part(self.target.position, self.id, number) }
     }
 
-    /// At most `limit` of its parts, in order, from number `first` on: numbers, rows, and rows as they are stored.
+    /// Reads at most `limit` parts from number `first` on, as (number, decoded row, encoded row).
     pub async fn parts(
         &self,
         cx: Cx,
@@ -93,7 +93,7 @@ impl Upload {
         decoded.collect()
     }
 
-    /// Calls `see` with the number and the row of each part.
+    /// Visits the number and the row of each part.
     pub async fn each_part(
         &self,
         cx: Cx,
@@ -111,30 +111,29 @@ impl Upload {
         }
     }
 
-    /// When it was begun, or its last part was finished.
+    /// The time of the upload's creation, or of its latest part.
     pub async fn last_use(&self, cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
         let mut last = self.id.stamp();
         self.each_part(cx, view, |_, part| last = last.max(part.finished())).await?;
         Ok(last.wall())
     }
 
-    /// Aborts it; `false` if it is over, or never was.
+    /// Returns false if the upload is already closed or never existed.
     pub async fn abort(&self, cx: Cx, view: &View) -> Result<bool, PeerError> {
         if quorum::is_sole(view, self.target.position) {
             return self.close(cx, view).await;
         }
-        // A replica that lags behind must not refuse what it has not heard of, so somebody else has to tell what never was.
+        // The guard accepts a missing row, because a replica may lag. So a quorum read must detect unknown uploads.
         if !self.row(cx, view).await?.is_open() {
             return Ok(false);
         }
-        // If that is refused, it was closed meanwhile. Perhaps by this very request: the first replica that had it begins to drop the
-        // upload, and a slow one hears of that before it hears of the request.
+        // A refusal means that the upload was closed meanwhile, perhaps by this request: the first replica begins to
+        // drop the upload, and a slow replica may see that before the request.
         Ok(self.close(cx, view).await?
             || !matches!(self.row(cx, view).await?, UploadRow::Closed { etag: Some(_) }))
     }
 
-    /// Closes it for good, unless somebody has done so; the hook of its row queues the parts to be dropped. A part that is on its way finds
-    /// the upload closed.
+    /// Closes the upload if it is open. The row's hook queues the parts to be dropped. Parts in flight are refused.
     pub async fn close(&self, cx: Cx, view: &View) -> Result<bool, PeerError> {
         let closed = self.merge(&UploadRow::Closed { etag: None });
         let batch = Batch::new(cx.now().wall, vec![closed]).guarded(self.alive(view));
@@ -205,7 +204,7 @@ async fn count(cx: Cx, view: &View, upload: &Upload) -> Result<(u64, u64), PeerE
     Ok((parts, bytes))
 }
 
-/// Aborts the uploads of a bucket that were begun at least so long ago. Gives their number.
+/// Aborts a bucket's uploads of at least this age. Returns their number.
 pub(crate) async fn abort_older(
     cx: Cx,
     view: &View,

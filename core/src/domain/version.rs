@@ -22,10 +22,10 @@ use crate::{
     view::View,
 };
 
-/// Version rows in the first reads of a search, of some 300 bytes.
+/// Version rows in each of the first two reads of a search. A row has about 300 bytes.
 const PAGE: usize = 100;
 
-/// The same once these were all tombstones.
+/// Version rows in each later read, after the first pages held only tombstones.
 const LONG_PAGE: usize = 1000;
 
 /// Limits the retries of [`settle`]. Each means that another version was deleted or written at the same time.
@@ -52,8 +52,8 @@ fn oldest(view: &View, ballot: VersionId) -> Timestamp {
 /// Of two concurrent deletions, at least one finds what the other has written, because each writes its tombstone before
 /// it reads. If the node fails in between, a queued job does the same: see [`settle_thoroughly`].
 ///
-/// Tombstones of versions stay for a day. So that deleting them from the newest on is not quadratic, this reads the newest
-/// rows, and goes on at the current version.
+/// Tombstones of versions stay for a day. The search reads the newest rows and then skips to the current version.
+/// Otherwise, deleting all versions newest first would take quadratic time.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer; [`PeerError::Busy`] if others write too fast.
@@ -102,7 +102,7 @@ async fn promote_newest(
         let is_plain = |row: &ObjectRow| row.content == Content::Deleted && row.slot.is_none();
         let is_absent = current.as_ref().is_none_or(is_plain);
         if !is_gone && !is_absent && !current.as_ref().is_some_and(ObjectRow::is_restored) {
-            // A write came after all versions. To look for them would take long if many were deleted.
+            // An ordinary write is newer than all versions. Skip the search, which is slow if many were deleted.
             return Ok(());
         }
         let resume = current.as_ref().filter(|_| search == Search::FromCurrent && !is_absent);
@@ -189,7 +189,7 @@ async fn successor(
         Version::Null => None,
         Version::Id(id) => Some(id),
     };
-    // Its writer may have reached too few replicas. This read brings it to the others, with all that belongs to it.
+    // Its writer may have reached too few replicas. This read repairs the row and its dependent rows on the others.
     let found = read(cx, view, position, key::version(row_key, id), true).await?;
     Ok(found.filter(|(row, _)| row.version == newest.version))
 }

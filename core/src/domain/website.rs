@@ -1,10 +1,9 @@
-//! What a website's settings may be: rules as both APIs spell them, and the limits of both.
+//! Website configurations: the routing rule format and the limits that the S3 API and the Admin API share.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketWebsite.html>
 //!
-//! What could never be done is refused here, when it is set, not ignored when somebody visits. A rule for a status that a website does
-//! not answer with, such as the 403 that one on AWS gives for what is not there, is taken: the settings of such a one are to be
-//! carried over, and the rule has nothing to do here.
+//! Impossible settings are refused when they are set, not ignored at each visit. A rule for a status that never occurs
+//! here, such as AWS's 403 for missing objects, is accepted and has no effect. So configurations from AWS carry over.
 
 use std::fmt;
 
@@ -13,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::{KEY_MAX, is_representable};
 use crate::table::access::{Protocol, RedirectAll, Replace, RoutingRule, Website};
 
-/// The most rules of a website. Every visit looks through them.
+/// The maximum number of routing rules. Every website request scans them.
 pub const RULES_MAX: usize = 1000;
 
 /// The most bytes of all the texts of a website: every request for the bucket, also over S3, reads its row.
@@ -22,23 +21,23 @@ pub const TEXT_MAX: usize = 64 << 10;
 /// The most bytes of a host: a name of 253, and a port.
 const HOST_MAX: usize = 253 + ":65535".len();
 
-/// The codes that send a visitor elsewhere. AWS takes 304 and 305 too, which send nobody anywhere.
+/// AWS also accepts 304 and 305, which do not redirect.
 const REDIRECTS: &[u16] = &[301, 302, 303, 307, 308];
 
 /// The codes that show another object instead. AWS has none of these.
 const REWRITES: &[u16] = &[200, 404];
 
-/// Whether an answer of this status shows an object, instead of sending the visitor elsewhere.
+/// Whether a response with this status serves an object instead of redirecting.
 pub fn is_rewrite(status: u16) -> bool {
     !(300..400).contains(&status)
 }
 
-/// Whether a text can be the index document: the end of a key, after the slash of the folder that it stands for.
+/// The index document is appended to a folder's key, so it has no slash.
 pub fn is_index(text: &str) -> bool {
     !text.is_empty() && !text.contains('/')
 }
 
-/// A rule, as JSON and XML have it.
+/// A routing rule in its JSON and XML format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Rule {
@@ -71,7 +70,7 @@ struct Redirect {
     replace_key_with: Option<String>,
 }
 
-/// Where everybody is sent, as JSON and XML have it.
+/// `RedirectAllRequestsTo` in its JSON and XML format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Target {
@@ -81,14 +80,14 @@ pub struct Target {
 }
 
 impl Rule {
-    /// With this code, if it says none.
+    /// Sets the redirect code if the rule has none.
     #[must_use]
     pub fn or_code(mut self, code: u16) -> Self {
         self.redirect.http_redirect_code.get_or_insert(code.into());
         self
     }
 
-    /// The rule that is meant, if there can be such a one.
+    /// Validates the rule, and converts it to its stored form.
     pub fn parse(self) -> Result<RoutingRule, Invalid> {
         let Self { condition, redirect } = self;
         let (prefix, error) = match condition {
@@ -147,7 +146,7 @@ impl From<&RoutingRule> for Rule {
 }
 
 impl Target {
-    /// Where that is, if it can be anywhere.
+    /// Validates the target, and converts it to its stored form.
     pub fn parse(self) -> Result<RedirectAll, Invalid> {
         check_host(&self.host_name)?;
         let protocol = self.protocol.as_deref().map(protocol_named).transpose()?;
@@ -162,7 +161,7 @@ impl From<&RedirectAll> for Target {
     }
 }
 
-/// Checks what the parts of a website are together.
+/// Checks the constraints between the settings of a website, and their total size.
 pub fn check(site: &Website) -> Result<(), Invalid> {
     let Website { index, error, redirect_all, rules } = site;
     if redirect_all.is_some() {
@@ -217,7 +216,6 @@ fn protocol_named(name: &str) -> Result<Protocol, Invalid> {
     named.next().ok_or_else(|| Invalid::Protocol(name.to_owned()))
 }
 
-/// A protocol as both APIs have it.
 pub fn protocol_name(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Http => "http",
@@ -225,7 +223,7 @@ pub fn protocol_name(protocol: Protocol) -> &'static str {
     }
 }
 
-/// A host is a name or an address, and may have a port. It stands in a header as it is.
+/// A host is a name or an address, with an optional port. It goes into a header unescaped.
 fn check_host(host: &str) -> Result<(), Invalid> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
     if (1..=HOST_MAX).contains(&host.len()) && host.bytes().all(fits) {
@@ -234,38 +232,33 @@ fn check_host(host: &str) -> Result<(), Invalid> {
     Err(Invalid::Host(host.chars().take(HOST_MAX).collect()))
 }
 
-/// Why there can be no such website.
+/// Why a website configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Invalid {
-    /// It sends everybody elsewhere, and yet has documents or rules.
+    /// `RedirectAllRequestsTo` is combined with documents or rules.
     AllAndMore,
-    /// A condition that says nothing.
     EmptyCondition,
     /// An error document without a key.
     EmptyErrorDocument,
-    /// A redirect to where the visitor comes from.
+    /// A redirect to the requested URL itself.
     EmptyRedirect,
-    /// A condition on a status that no error of a website has.
+    /// A condition on a status outside 400 to 499.
     ErrorCode(i64),
-    /// Not a host.
     Host(String),
-    /// Not the end of a key in a folder.
+    /// An index document that is empty or has a slash.
     Index(String),
-    /// A text longer than any key. It begins so.
+    /// The beginning of a text that is longer than any key.
     LongText(String),
     /// All texts together have this many bytes.
     MuchText(usize),
-    /// Not a protocol.
     Protocol(String),
-    /// Not a status that a rule can answer with.
+    /// A status that is neither a redirect nor a rewrite.
     RedirectCode(i64),
-    /// An object of another host, to be shown here, with this status.
+    /// A rewrite with this status also names a host or protocol.
     RewriteElsewhere(u16),
-    /// So many rules.
     TooManyRules(usize),
-    /// Two new keys at once.
+    /// Both `ReplaceKeyWith` and `ReplaceKeyPrefixWith`.
     TwoReplacements,
-    /// A text with a character that XML has no way to write.
     Unwritable(String),
 }
 

@@ -28,7 +28,7 @@ const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 
 const AUTHENTICATED_USERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 
-/// Gives the owner of the bucket, who owns its objects here, what it has already.
+/// Has no effect, because the owner of a bucket always owns its objects.
 const FOR_OWNER: &str = "bucket-owner-full-control";
 
 /// The canned ACLs, by their names on AWS.
@@ -44,12 +44,10 @@ const CANNED: &[(&str, Acl)] = &[
 /// The canned ACLs of AWS for services that do not exist here.
 const FOR_SERVICES: &[&str] = &["aws-exec-read", "log-delivery-write"];
 
-/// The name of a canned ACL.
 pub(crate) fn name(acl: Acl) -> &'static str {
     CANNED.iter().find(|(_, each)| *each == acl).map_or("private", |(name, _)| *name)
 }
 
-/// Parses the name of a canned ACL.
 pub(crate) fn canned(name: &str) -> Result<Acl, S3Error> {
     if FOR_SERVICES.contains(&name) {
         return Err(S3Error::not_implemented(&format!("The ACL {name}")));
@@ -124,7 +122,7 @@ pub(crate) async fn put_object_acl(cx: Cx, call: &Call) -> Result<Response, S3Er
     Ok(Response::empty(200))
 }
 
-/// Decides about the request again, with the ACL of its document in the header. Conditions of the policy refer to that.
+/// Authorises the request again with the document's ACL as its header, because policy conditions test the header.
 fn authorize_document(cx: Cx, call: &Call, acl: Acl) -> Result<Call, S3Error> {
     let mut call = call.clone();
     if of_header(&call.request)?.is_none() {

@@ -43,8 +43,7 @@ use crate::{
 /// wait for their sync. Only [distant](super::in_flight) nodes need more.
 const WINDOW: usize = 3;
 
-/// The same behind a slow uplink, where the [turns](quorum::take_turn) decide. An upload that waited for its window would
-/// miss its turn.
+/// Behind a slow uplink, [turns](quorum::take_turn) limit an upload. With a smaller window, it would miss its turn.
 const WINDOW_SLOW: usize = 6;
 
 /// A completely received and verified body. Not visible yet; see [`finish`].
@@ -305,7 +304,7 @@ impl<'a> Blocks<'a> {
         Ok(())
     }
 
-    /// Where the blocks are listed.
+    /// The reference to the block list, for the object row.
     pub(crate) fn listed(&self) -> Data {
         Data { data: self.data, block_max: self.block_max }
     }
@@ -319,7 +318,7 @@ impl<'a> Blocks<'a> {
         settled
     }
 
-    /// Drops the data, for which no proposal or batch may have been sent.
+    /// Drops the data. Only valid if no proposal or batch that names it was sent.
     pub(crate) async fn discard(mut self) {
         // A block stored after its data was dropped would never be found again. Whether it was stored does not matter.
         let _ = self.settle().await;

@@ -60,9 +60,9 @@ pub struct Bucket {
     pub read: Instant,
     /// The permissions of the request's key.
     pub permissions: Permissions,
-    /// Those for the objects with a prefix.
+    /// The key's permissions for single prefixes.
     pub prefixes: Prefixes,
-    /// Why the request changes objects, if the bucket reports that.
+    /// Set if the request writes to a bucket with event notifications.
     pub occasion: Option<Arc<Occasion>>,
 }
 
@@ -184,7 +184,7 @@ fn empty_body() -> S3Error {
     S3Error::new(Code::MissingRequestBodyError, "Request Body is empty")
 }
 
-/// A handler's answer. What every response carries (request id, server) is added by [`serve`](super::serve::serve).
+/// A handler's response. [`serve`](super::serve::serve) adds the common headers (request ID, server).
 #[derive(Debug)]
 pub struct Response {
     pub head: ResponseHead,

@@ -33,7 +33,6 @@ const END: &str = "## Differences from AWS
 | requester pays, MFA delete, replication, inventory, access points | refused |
 ";
 
-/// Formats a list of operations.
 fn list(names: &[&str]) -> String {
     let names: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
     format!("{}.\n\n", names.join(", "))

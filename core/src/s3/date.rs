@@ -27,7 +27,7 @@ pub fn iso8601(at: Timestamp) -> String {
     text
 }
 
-/// Appends it. Digit by digit, because a listing has a thousand dates.
+/// Appends an ISO 8601 date. Formats the digits by hand, because a listing has a thousand dates.
 pub fn push_iso8601(text: &mut String, at: Timestamp) {
     text.push_str(str::from_utf8(&iso8601_bytes(at)).expect("ASCII"));
 }
@@ -74,7 +74,7 @@ pub fn parse_http(text: &[u8]) -> Option<Timestamp> {
     Some(Timestamp(since.as_secs().checked_mul(1000)?))
 }
 
-/// Like [`parse_http`]. UTC may also have the form that mail has: `+0000`.
+/// Like [`parse_http`], but also accepts the RFC 5322 form of UTC: `+0000`.
 pub fn parse_mail(text: &[u8]) -> Option<Timestamp> {
     let start = text.strip_suffix(b"+0000").or_else(|| text.strip_suffix(b"-0000"));
     parse_http(&start.map_or(text.to_vec(), |start| [start, b"GMT"].concat()))

@@ -85,12 +85,11 @@ pub fn md5(bytes: &[u8]) -> [u8; 16] {
     fast_md5::digest(bytes)
 }
 
-/// In hexadecimal.
 pub fn sha256_hex(bytes: &[u8]) -> String {
     hexadecimal(ring::digest::digest(&SHA256, bytes).as_ref())
 }
 
-/// Like `hex::encode`, which appends characters one by one.
+/// Faster than `hex::encode`, which appends characters one by one.
 pub fn hexadecimal(bytes: &[u8]) -> String {
     let mut text = vec![0; 2 * bytes.len()];
     hex::encode_to_slice(bytes, &mut text).expect("two digits for each byte");

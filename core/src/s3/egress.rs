@@ -28,10 +28,10 @@ use crate::{
 /// need more.
 const WINDOW: usize = 2;
 
-/// The same behind slow lines: enough to keep the uplinks of several holders busy.
+/// Enough to keep the slow uplinks of several holders busy.
 const WINDOW_SLOW: usize = 5;
 
-/// The maximum age of a response's view. Most responses end earlier, and never cost the node's machine a renewal.
+/// A response renews its view after this time. Most responses end earlier, and need no renewal.
 const VIEW_AGE: Duration = Duration::from_secs(1);
 
 /// Rows of a block list per read: 256 MiB of an object in about 20 KiB.
@@ -249,7 +249,6 @@ pub(crate) async fn scan(
 pub struct Egress {
     first: Bytes,
     rest: Pieces,
-    /// Whether the request is unsigned.
     public: bool,
     /// For encrypted data.
     opener: Option<Opener>,

@@ -87,9 +87,9 @@ codes! {
     InvalidRange = 416,
     /// The website redirect of an object is invalid.
     InvalidRedirectLocation = 400,
-    /// The request is contradictory or incomplete.
     /// The policy of a form is not well-formed.
     InvalidPolicyDocument = 400,
+    /// The request is contradictory or incomplete.
     InvalidRequest = 400,
     /// The default retention of a bucket is shorter than a day or longer than 100 years.
     InvalidRetentionPeriod = 400,

@@ -34,7 +34,7 @@ use crate::{
 /// How long the replicas remember that an event was delivered. Also covers writes that reach one of them late.
 pub(crate) const REMEMBERED: Duration = Duration::from_secs(600);
 
-/// Why this request changes objects, if the bucket reports changes.
+/// `None` unless the request writes to a bucket with event notifications.
 pub(super) fn occasion(
     cx: Cx,
     view: &View,
@@ -68,8 +68,7 @@ pub(super) fn cause(cx: Cx, view: &View, request: &Request, sender: Option<&str>
     Cause { request, node: view.node, sender, address }
 }
 
-/// Reports a change that an earlier try of the same request has made. It may have reached too few replicas. An event that
-/// was reported stays the same.
+/// Queues the event of an earlier try of the same request, which may have reached too few replicas. Idempotent.
 pub(crate) async fn report(
     cx: Cx,
     view: &View,
@@ -79,8 +78,8 @@ pub(crate) async fn report(
     queue(cx, view, target, row.written(), target.event(row)).await
 }
 
-/// Queues the event of a change that was made at this time, but not in the same batch. Replicas have forgotten the
-/// deliveries of older ones, and nobody retries for so long.
+/// Queues the event of a change made `at` this time, in a batch of its own. Skips old changes: replicas have forgotten
+/// their delivery, and no client retries for so long.
 pub(crate) async fn queue(
     cx: Cx,
     view: &View,
@@ -123,7 +122,7 @@ async fn queue_all(
     }
 }
 
-/// Keys are encoded as in forms, but for their slashes.
+/// Keys are form-encoded, except for their slashes.
 const KEY: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'*').remove(b'/').remove(b' ');
 
@@ -151,7 +150,7 @@ pub fn document(event: &EventRow, region: &str) -> Value {
     if let Some(version) = version {
         about["versionId"] = json!(version);
     }
-    // That is what AWS names in events of lifecycle rules.
+    // AWS reports this principal and address in lifecycle events.
     let by_rule = name.starts_with("Lifecycle").then_some("s3.amazonaws.com");
     let sender = by_rule.or(cause.sender.as_deref()).unwrap_or("Anonymous");
     let address = by_rule.or(cause.address.as_deref()).unwrap_or_default();

@@ -6,10 +6,10 @@ use super::{
 };
 use crate::{http::RequestHead, quorum, store::Table, task::Cx, view::View};
 
-/// They are below the name of a bucket.
+/// The paths of the health checks begin with this valid bucket name.
 const BUCKET: &[u8] = b"minio";
 
-/// Answers a health check; `None` if the request is none. A bucket `minio` hides them.
+/// `None` if the request is not a health check. A bucket named `minio` takes precedence.
 pub(super) async fn answer(
     cx: Cx,
     view: &View,

@@ -93,7 +93,7 @@ fn learn(call: &mut Cow<'_, Call>, row: BucketRow) {
     }
 }
 
-/// The bucket's row, once a key in transit has moved.
+/// Waits until a key in transit has moved, and returns the bucket's newer row.
 pub(super) async fn arrival(
     cx: Cx,
     view: &View,
@@ -128,7 +128,7 @@ pub(super) async fn frozen(
     Ok((!row.is_home(shard, key)).then_some(row))
 }
 
-/// Like [`Bucket::may_move`], but a long request first looks whether its node has heard of a move meanwhile.
+/// Like [`Bucket::may_move`], but a long request first re-reads the local bucket row.
 pub(super) async fn is_moving(cx: Cx, view: &View, bucket: &Bucket) -> Result<bool, S3Error> {
     if !bucket.may_move(cx, view) {
         return Ok(false);

@@ -1,4 +1,4 @@
-//! What a thread remembers: the last results of a pure function whose arguments repeat.
+//! A small per-thread cache for the results of a pure function whose arguments repeat.
 
 use std::collections::VecDeque;
 

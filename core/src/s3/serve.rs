@@ -49,7 +49,7 @@ const HEALTH: &str = "Health";
 /// The operation in metrics and logs if a request is refused unread.
 const REFUSED: &str = "Refused";
 
-/// Every path through it responds exactly once. Errors are XML documents, and responses to HEAD have no body.
+/// Responds exactly once on every path. Errors are XML documents, and responses to HEAD have no body.
 pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead) {
     let visit = Visit::begin(cx, &head);
     let mut learned = Learned::of(&head);
@@ -267,7 +267,7 @@ async fn answer(
     // This node's copy may lag behind, so a refusal needs confirmation by other nodes.
     let refusal = match own {
         Ok(call) if call.allowed == Allowed::Everything => return run(cx, &call, learned).await,
-        // It may need the body, which can be read only once.
+        // The body can be read only once, so confirm the permissions before the operation runs.
         Ok(call) if call.request.op.document_is_read() => {
             call.signer.is_none().then(auth::unsigned)
         }
@@ -285,7 +285,7 @@ async fn answer(
     {
         may_ask(cx, key.clone(), error).await?;
     }
-    // Boxed, because most requests do not need it, and would carry it with them.
+    // Boxed to keep this rarely needed future out of every request's task.
     let call = match Box::pin(confirmed(cx, &view, &request, &claim, &keys, learned)).await {
         Err(error)
             if error.code == Code::NoSuchBucket

@@ -23,10 +23,8 @@ use crate::{
     task::Cx,
 };
 
-/// The maximum number of tags of an object.
 const OBJECT_MAX: usize = 10;
 
-/// The maximum number of tags of a bucket.
 const BUCKET_MAX: usize = 50;
 
 /// In characters.

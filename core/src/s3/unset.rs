@@ -9,7 +9,6 @@ use super::{
     xml,
 };
 
-/// The response to such a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
     /// The error for a missing setting.
@@ -22,7 +21,7 @@ enum Answer {
 
 use Answer::{Document, Error, List};
 
-/// The reads, by their names on AWS.
+/// By the name of the operation on AWS.
 const READS: &[(&str, Answer)] = &[
     ("GetBucketAccelerateConfiguration", Document("AccelerateConfiguration", "")),
     ("GetBucketAnalyticsConfiguration", List("ListBucketAnalyticsConfigurationResult")),

@@ -50,7 +50,7 @@ pub fn to_xml<T: Serialize>(root: &str, value: &T) -> Result<Bytes, S3Error> {
     to_xml_with(root, value, "")
 }
 
-/// The same, with `more` elements at its end.
+/// Like [`to_xml`], and appends the preformatted elements `more` inside the root.
 pub fn to_xml_with<T: Serialize>(root: &str, value: &T, more: &str) -> Result<Bytes, S3Error> {
     let mut text = String::with_capacity(1024 + more.len());
     text.push_str(DECLARATION);
@@ -142,7 +142,6 @@ fn without_attributes(text: &str) -> Result<String, quick_xml::Error> {
     }
 }
 
-/// Checks the whole document.
 fn check(text: &str, root: &str) -> Result<(), String> {
     let (mut reader, mut walk) = (Reader::from_str(text), Walk::new(root));
     while !walk.event(&reader.read_event().map_err(|error| error.to_string())?)? {}

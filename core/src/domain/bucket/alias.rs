@@ -1,5 +1,5 @@
-//! Names given to a bucket and taken from it: global aliases, which all share, and local ones, which one access key has for itself. As with
-//! the creation of a bucket, a majority of the nodes settles who has a global one.
+//! Adds and removes bucket aliases. Global aliases are shared; a local alias belongs to one access key. As for a new
+//! bucket, a majority of the nodes decides which bucket gets a global alias.
 
 use super::{
     create::{is_deleted, read_alias},
@@ -21,7 +21,7 @@ use crate::{
     view::View,
 };
 
-/// What goes with a name that a bucket has, or no longer has, from this moment on.
+/// The alias row and the bucket row that set or remove an alias at this stamp.
 fn rows(id: BucketId, row: &BucketRow, name: &str, at: Stamp, has: bool) -> (AliasRow, BucketRow) {
     let alias = AliasRow { bucket: Lww { at, value: has.then_some(id) } };
     let mut row = row.clone();
@@ -37,7 +37,7 @@ fn change(id: BucketId, (alias, row): (AliasRow, BucketRow)) -> quorum::NameChan
     quorum::NameChange { alias, rows: vec![FullCopyRow::new(id.0, &row)] }
 }
 
-/// When a name may be set again: after what it stood for, and after what the bucket knows of it.
+/// The later of an alias's stamps in its own row and in the bucket's row. A change must come after both.
 fn seen(row: &BucketRow, name: &str, current: Stamp) -> Stamp {
     row.aliases.get(name).map_or(current, |used| used.at.max(current))
 }
@@ -52,7 +52,7 @@ fn check_alias_limit<'a>(names: impl Iterator<Item = &'a str>, new: &str) -> Res
     )))
 }
 
-/// Gives a bucket a global alias. The name has been checked.
+/// The caller has validated the name.
 pub async fn add(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
     let (row, now) = (&get(cx, view, id).await?, cx.now().wall);
     let taken = || Err(Error::NameTaken(name.to_owned()));
@@ -86,14 +86,14 @@ pub async fn add(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Er
     if let Some(other) = settled.bucket.value.filter(|other| *other != id)
         && is_deleted(cx, view, other).await?
     {
-        // It was given this name while it was being deleted.
+        // The other bucket got this alias during its deletion.
         quorum::release(cx, view, name, other).await?;
         settled = settle().await?;
     }
     if settled.bucket.value != Some(id) {
         return taken();
     }
-    // A deletion under way has not heard of the name.
+    // A concurrent deletion does not know the new alias, and would not release it.
     if is_deleted(cx, view, id).await? {
         quorum::release(cx, view, name, id).await?;
         return gone();
@@ -101,7 +101,7 @@ pub async fn add(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Er
     Ok(())
 }
 
-/// The bucket that an access key calls so, unless it is deleted.
+/// The bucket with this local alias, unless it is deleted.
 pub async fn local(
     cx: Cx,
     view: &View,
@@ -112,7 +112,7 @@ pub async fn local(
     Ok(buckets.into_keys().next())
 }
 
-/// Gives a bucket a local alias. The name has been checked.
+/// The caller has validated the name.
 pub async fn add_local(
     cx: Cx,
     view: &View,
@@ -159,14 +159,14 @@ pub async fn remove_local(
     key::edit(cx, view, key_id, change).await.map(drop)
 }
 
-/// The row of a bucket that has another name than the one to be taken from it.
+/// Returns the bucket's row. Fails unless the bucket has several aliases, global or local.
 async fn except_last(cx: Cx, view: &View, id: BucketId) -> Result<BucketRow, Error> {
     let (row, keys) = (get(cx, view, id).await?, key::all(cx, view).await?);
     let local: usize = keys.values().map(|key| key.local_names(id).count()).sum();
     if row.names().count() + local > 1 { Ok(row) } else { Err(Error::LastName) }
 }
 
-/// Takes a global alias from a bucket. Nobody who can be reached knows the bucket by it afterwards.
+/// On return, no reachable node resolves the alias any more.
 pub async fn remove(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
     let row = &except_last(cx, view, id).await?;
     let other = || Err(Error::OtherName(name.to_owned()));

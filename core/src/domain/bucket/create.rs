@@ -22,21 +22,20 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Created {
     New(BucketId),
-    /// The name is in use, by this bucket if it is still so.
+    /// The name is in use, by this bucket. `None` if it was released meanwhile.
     Taken(Option<BucketId>),
 }
 
-/// A bucket as it is to be created. Names have been checked.
+/// The specification of a new bucket. The caller has validated its names.
 #[derive(Clone, Copy, Debug)]
 pub struct NewBucket<'a> {
-    /// The name by which everybody calls it.
+    /// The global alias.
     pub name: Option<&'a str>,
-    /// The key that may do something with it.
     pub owner: Option<Owner<'a>>,
     pub settings: NewSettings<'a>,
 }
 
-/// Settings that a request can only, or already, make when it creates the bucket.
+/// The settings that a request can make when it creates a bucket.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewSettings<'a> {
     /// Whether versions can be locked. Then the bucket has versioning, too.
@@ -48,21 +47,21 @@ pub struct NewSettings<'a> {
     pub public: bool,
 }
 
-/// A key that may do something with a bucket to be.
+/// The access key that gets permissions for a new bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct Owner<'a> {
     pub id: &'a str,
     pub key: &'a AccessKeyRow,
     pub permissions: Permissions,
-    /// How it alone calls the bucket.
+    /// The key's local alias for the bucket.
     pub alias: Option<&'a str>,
 }
 
-/// Creates a bucket: in one commit, or where several nodes have a say, as a majority of them settles who has the name.
+/// Creates a bucket: in one commit on a single node, otherwise by a majority's consensus on its name.
 pub async fn create(cx: Cx, view: &View, wanted: NewBucket<'_>) -> Result<Created, PeerError> {
     match (once(cx, view, wanted).await?, wanted.name) {
         (Created::Taken(Some(other)), Some(name)) if is_deleted(cx, view, other).await? => {
-            // It was given this name while it was being deleted.
+            // The other bucket got this alias during its deletion.
             quorum::release(cx, view, name, other).await?;
             once(cx, view, wanted).await
         }
@@ -70,7 +69,7 @@ pub async fn create(cx: Cx, view: &View, wanted: NewBucket<'_>) -> Result<Create
     }
 }
 
-/// Whether a bucket is known to be no more.
+/// False for a bucket without a row.
 pub(super) async fn is_deleted(cx: Cx, view: &View, id: BucketId) -> Result<bool, PeerError> {
     let row: Option<BucketRow> = quorum::confirmed(cx, view, &id.0).await?;
     Ok(row.is_some_and(|row| row.deleted))
@@ -95,16 +94,16 @@ async fn once(cx: Cx, view: &View, wanted: NewBucket<'_>) -> Result<Created, Pee
         rows.into_iter().map(merge)
     };
     let Some(name) = wanted.name else {
-        // Nobody else can know it, so there is nothing to settle.
+        // Without a global alias, no creation can conflict, so no consensus is needed.
         let ops = merges(new.others(Stamp(0))).collect();
         quorum::write_full_copy(cx, view, Batch::new(new.created, ops)).await?;
         return Ok(Created::New(new.id));
     };
     if !quorum::is_sole_copy(view) {
-        // Also where the name is known to be taken: its bucket may be half created, and is then finished.
+        // Even if the name is taken: this finishes an interrupted creation of its bucket.
         return new.agree(cx, view, name).await;
     }
-    // Later than whatever took the name away before.
+    // Must be later than an earlier removal of the alias.
     let at = Stamp::past(new.created, alias.map_or(Stamp(0), |alias| alias.at));
     let alias = Op::merge(name, &new.alias(at));
     let ops = [alias].into_iter().chain(merges(new.others(at))).collect();
@@ -125,7 +124,6 @@ fn shards(least: u16, nodes: usize) -> u16 {
     least.saturating_mul(times as u16)
 }
 
-/// A bucket to be.
 struct New<'a> {
     id: BucketId,
     created: Timestamp,
@@ -138,7 +136,7 @@ impl New<'_> {
         AliasRow { bucket: Lww { at, value: Some(self.id) } }
     }
 
-    /// The bucket's row and its owner's, if its name is set at this moment.
+    /// The rows of the bucket and of its owner's access key. `at` is the stamp of the alias.
     fn others(&self, at: Stamp) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
         let names = self.wanted.name.map(|name| (name.to_owned(), Lww { at, value: true }));
         let at = Stamp::past(self.created, Stamp(0));
@@ -180,7 +178,7 @@ impl New<'_> {
         rows
     }
 
-    /// Creates it if a majority of the nodes agrees that the name is free.
+    /// Creates the bucket if a majority of the nodes agrees that the name is free.
     async fn agree(&self, cx: Cx, view: &View, name: &str) -> Result<Created, PeerError> {
         let settled = quorum::change(cx, view, name, |current| {
             if current.bucket.value.is_some() {
@@ -199,7 +197,7 @@ impl New<'_> {
     }
 }
 
-/// What a name stands for, as the own node has it.
+/// Reads a global alias from this node's copy.
 pub(crate) async fn read_alias(
     cx: Cx,
     view: &View,

@@ -20,17 +20,15 @@ use crate::{
     view::View,
 };
 
-/// How often a deletion begins again because a writer has come in between.
+/// Limits how often a deletion restarts after a concurrent write.
 const ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deletion {
     Done,
-    /// It was not there.
     Gone,
-    /// It has objects, and stays.
     NotEmpty,
-    /// Others were at work on it at the same time; it stays.
+    /// Concurrent changes prevented the deletion.
     Contended,
 }
 
@@ -63,9 +61,9 @@ pub async fn delete(cx: Cx, view: &View, id: BucketId) -> Result<Deletion, PeerE
     Ok(Deletion::Contended)
 }
 
-/// No node counts all objects and versions of a bucket, so listings tell whether there are any: one before the bucket is sealed, so that one
-/// with objects is left alone, and one after. Then it is deleted by agreement on one of its names. The others are given up after that: a
-/// bucket that a writer saves keeps them all.
+/// No node counts all objects and versions of a bucket, so listings check that it is empty: one before sealing, so that
+/// a bucket with objects is never sealed, and one after. Consensus on one alias then deletes the bucket. Its other
+/// aliases are released last, so it keeps them all if a writer cancels the deletion.
 async fn among_several(cx: Cx, view: &View, id: BucketId) -> Result<Deletion, PeerError> {
     for _ in 0..ROUNDS {
         let read = cx.now().mono;
@@ -77,7 +75,7 @@ async fn among_several(cx: Cx, view: &View, id: BucketId) -> Result<Deletion, Pe
         let Some((name, set)) = deciding_name(cx, view, id, &row).await? else { continue };
         let nodes = seal::seal(cx, view, id, &row, &name, set).await?;
         if has_objects(cx, view, id, &row, Some(&nodes)).await? {
-            // If this fails, the next writer does it.
+            // If this fails, the next writer lifts the seal.
             drop(seal::lift(cx, view, id, &[]).await);
             return Ok(Deletion::NotEmpty);
         }
@@ -92,19 +90,19 @@ async fn among_several(cx: Cx, view: &View, id: BucketId) -> Result<Deletion, Pe
             let others = row.aliases.iter().filter(|(other, used)| **other != name && used.value);
             for (other, _) in others {
                 if let Err(error) = quorum::release(cx, view, other, id).await {
-                    // Whoever wants the name finds the bucket deleted.
+                    // The next user of the alias finds the bucket deleted, and releases it.
                     log::info!("cannot remove the alias {other} of a deleted bucket: {error}");
                 }
             }
             return Ok(Deletion::Done);
         }
-        // A writer has taken the seal off, and has probably made an object by now.
+        // A writer has lifted the seal, and has probably created an object by now.
     }
     Ok(Deletion::Contended)
 }
 
-/// A name of the bucket by which its deletion is settled, and when that was set. A bucket that has none gets one that nobody
-/// calls it by. `None` if somebody else is just changing that.
+/// The alias whose ballot decides the deletion, with its stamp. A bucket without a global alias gets a hidden one.
+/// `None` if another request is changing that alias.
 async fn deciding_name(
     cx: Cx,
     view: &View,
@@ -170,7 +168,7 @@ async fn has_objects(
     Ok(false)
 }
 
-/// Has the bucket deleted with its name, if that was not set again since. Whether it is deleted.
+/// Deletes the bucket with its alias, unless the alias has a newer stamp. Returns whether the bucket is deleted.
 async fn agree(
     cx: Cx,
     view: &View,
@@ -192,7 +190,7 @@ async fn agree(
     Ok(settled.bucket.value != Some(id))
 }
 
-/// The row of a bucket that is no more, later than this one.
+/// The row of the deleted bucket, which supersedes `row`.
 fn deleted(row: &BucketRow, now: Timestamp) -> BucketRow {
     let mut row = BucketRow { deleted: true, ..row.clone() };
     row.aliases.values_mut().for_each(|used| used.set(false, now));

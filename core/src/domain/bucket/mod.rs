@@ -1,4 +1,4 @@
-//! Buckets: created, named and deleted.
+//! Creation, lookup, aliases and deletion of buckets.
 
 pub mod alias;
 pub mod create;
@@ -28,7 +28,7 @@ pub async fn all(cx: Cx, view: &View) -> Result<BTreeMap<BucketId, BucketRow>, P
     Ok(rows.into_iter().filter_map(|(id, row)| Some((BucketId::from_slice(&id)?, row))).collect())
 }
 
-/// Those of these buckets that exist.
+/// Omits missing and deleted buckets.
 pub async fn some(
     cx: Cx,
     view: &View,
@@ -50,7 +50,7 @@ pub async fn get(cx: Cx, view: &View, id: BucketId) -> Result<BucketRow, Error> 
     live(id, quorum::confirmed(cx, view, &id.0).await?)
 }
 
-/// Brings a change of the rules that writes of objects go by to a write quorum of each shard. From then on, no write by
+/// Writes changed rules for object writes to a write quorum of each shard. From then on, no write that follows
 /// the earlier rules is acknowledged ([`Guard::Rules`](crate::store::Guard::Rules)).
 pub(crate) async fn bind_writes<R: Row>(
     cx: Cx,
@@ -64,7 +64,7 @@ pub(crate) async fn bind_writes<R: Row>(
     quorum::write_full_copy_at(cx, view, &positions, batch).await.map(drop)
 }
 
-/// Whether a bucket may get this status. With object lock, it has to keep its versions.
+/// A bucket with object lock must keep versioning enabled.
 pub(crate) fn keeps_lock(row: &BucketRow, versioning: Versioning) -> bool {
     row.lock.value.is_none() || versioning == Versioning::Enabled
 }
@@ -79,7 +79,7 @@ pub async fn named(cx: Cx, view: &View, name: &str) -> Result<BucketId, Error> {
     id.ok_or_else(|| Error::NoSuchBucket(name.to_owned()))
 }
 
-/// The bucket with this global alias, or else the only one with this local alias or an ID that begins so.
+/// Finds a bucket by its global alias, or else by a unique local alias or ID prefix.
 pub async fn find(cx: Cx, view: &View, text: &str) -> Result<BucketId, Error> {
     match named(cx, view, text).await {
         Err(Error::NoSuchBucket(_)) => {}
@@ -98,7 +98,7 @@ pub async fn find(cx: Cx, view: &View, text: &str) -> Result<BucketId, Error> {
     }
 }
 
-/// Changes the row of a bucket. Once this is answered, every node that can be reached goes by it.
+/// Changes the row of a bucket. On return, every reachable node has the change.
 pub async fn edit<E: From<Error> + From<PeerError>>(
     cx: Cx,
     view: &View,

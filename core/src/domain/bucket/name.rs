@@ -1,6 +1,5 @@
-//! What a bucket may be called.
+//! Validation of bucket names.
 
-/// Why a bucket cannot be called so.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidName {
     pub name: String,

@@ -1,16 +1,14 @@
-//! A bucket is deleted only while it takes no objects, or an object could be acknowledged after the bucket was found empty.
+//! A seal blocks writes during a bucket's deletion, so that no object is acknowledged after the emptiness check.
 //!
-//! Whoever deletes a bucket first *seals* it: on a write quorum of each index shard's position, and on a majority of all nodes. A
-//! replica with the seal refuses rows that make an object ([`Guard::Unsealed`](crate::store::Guard::Unsealed)), in the
-//! transaction that would store them. Then the deleter lists the bucket among replicas that it has sealed, a write quorum for
-//! each shard. An object that is ever acknowledged is on a write quorum as well, so on one of those replicas: either it was
-//! there before the seal, and is listed, or the replica has refused it.
+//! The deleter first *seals* the bucket on a write quorum of each index shard, and on a majority of all nodes. A sealed
+//! replica refuses rows that create an object ([`Guard::Unsealed`](crate::store::Guard::Unsealed)), in the transaction
+//! that would store them. The deleter then lists the bucket on a write quorum of sealed replicas of each shard. Every
+//! acknowledged write needs one of these replicas. So an object either precedes the seal and is listed, or is refused.
 //!
-//! The seal names the moment at which the bucket's name was set, and stands until the name is set again, or for ever. Both the
-//! deletion and the setting again are agreed on by ballot ([`quorum::change`]), each only if the name still is what it was. So a
-//! writer that meets a seal need not wait for anybody, nor believe in any clock: it takes the seal off, and the deletion that
-//! has set it can no longer be agreed on; or it learns that the bucket is deleted. A deleter that has crashed leaves nothing
-//! behind but this detour for the next writer.
+//! A seal holds the stamp of the bucket's alias, and lasts until that alias is renewed. Ballots ([`quorum::change`])
+//! decide both the deletion and the renewal, each only if the alias is unchanged. So a writer that meets a seal neither
+//! waits nor trusts a clock: it lifts the seal, which cancels the deletion, or learns that the bucket is deleted.
+//! A crashed deleter only costs the next writer this extra step.
 
 use crate::{
     effect::PeerError,
@@ -26,7 +24,7 @@ use crate::{
     view::View,
 };
 
-/// Seals a bucket, by a name that was set at this moment. Gives the nodes that have it sealed.
+/// Seals a bucket under the alias with this stamp. Returns the nodes that have stored the seal.
 pub(super) async fn seal(
     cx: Cx,
     view: &View,
@@ -42,12 +40,11 @@ pub(super) async fn seal(
     quorum::write_full_copy_at(cx, view, &positions(id, &row), batch).await
 }
 
-/// The positions of all shards of a bucket.
 pub(crate) fn positions(id: BucketId, row: &BucketRow) -> Vec<Position> {
     row.all_shards().into_iter().map(|shard| Position::of_shard(id, shard)).collect()
 }
 
-/// Why a seal stays.
+/// Why a seal could not be lifted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LiftError {
     Deleted {
@@ -63,7 +60,7 @@ impl From<PeerError> for LiftError {
     }
 }
 
-/// Takes the seal off a bucket, for a writer of these positions: then no deletion that has begun can succeed.
+/// Lifts a bucket's seal for a writer of these positions. Afterwards, no deletion in progress can succeed.
 ///
 /// # Errors
 /// The bucket is deleted; or too few nodes answer.
@@ -77,7 +74,7 @@ pub(crate) async fn lift(
     let row = row.ok_or(PeerError::Busy)?;
     let used: Vec<_> = row.aliases.iter().filter(|(_, used)| used.value && !row.deleted).collect();
     if used.is_empty() && !row.deleted {
-        // Whoever has sealed it gave it a name for that, which is on its way: the writer comes again.
+        // The deleter has added a hidden alias that has not arrived yet. The writer retries.
         return Ok(());
     }
     let mut renewed = BucketRow { aliases: Default::default(), ..row.clone() };
@@ -92,14 +89,14 @@ pub(crate) async fn lift(
         let mut names = row.aliases.keys().filter(|name| !is_hidden(name));
         return Err(LiftError::Deleted { name: names.next().cloned().unwrap_or_default() });
     }
-    // A majority of all nodes knows by now; those that have refused may not.
+    // A majority of all nodes has the renewal, but the replicas that refused the write may not.
     let op = Op::merge(id.0, &renewed);
     let batch = Batch::new(cx.now().wall, vec![op]);
     quorum::write_full_copy_at(cx, view, positions, batch).await?;
     Ok(())
 }
 
-/// Sets a name to the bucket that it stands for, if it does so still.
+/// Gives an alias a later stamp if it still points to this bucket.
 async fn set_again(
     cx: Cx,
     view: &View,

@@ -100,9 +100,9 @@ impl Digests {
 /// How a copy changes the encryption of the data.
 #[derive(Clone, Debug)]
 pub(crate) struct Recode {
-    /// Of the source.
+    /// Set if the source is encrypted.
     pub opener: Option<Opener>,
-    /// Of the copy.
+    /// Set if the copy is encrypted.
     pub seal: Option<Seal>,
 }
 
@@ -125,7 +125,6 @@ impl Recode {
     }
 }
 
-/// The destination of the copy's rows.
 #[derive(Clone, Copy)]
 struct Into<'a> {
     cx: Cx,
@@ -238,7 +237,6 @@ async fn read(
     Ok((piece, bytes))
 }
 
-/// Stores bytes as a new block.
 async fn cut(into: Into<'_>, offset: u64, bytes: Bytes) -> Result<(), PeerError> {
     let block = encode_block(bytes, into.view.config.compression);
     let line = BlockEntry { offset, block: block.hash(), len: block.len() };
@@ -268,7 +266,7 @@ impl BlockEntry {
     }
 }
 
-/// Lines committed together.
+/// Block list entries that are committed together.
 #[derive(Default)]
 struct Page {
     blocks: Vec<BlockEntry>,
@@ -276,6 +274,7 @@ struct Page {
 
 impl Page {
     fn push(&mut self, offset: u64, piece: Piece) {
+        debug_assert!(self.blocks.len() < PAGE, "a full page is committed first");
         self.blocks.push(BlockEntry { offset, block: piece.block, len: piece.len });
     }
 

@@ -407,7 +407,7 @@ impl Copy<'_> {
         Meta { checksum: digests.checksum.or(new.checksum), etag, ..new }
     }
 
-    /// The properties of the copy as they are stored.
+    /// The metadata to store: with SSE-C, its checksum is encrypted.
     fn seal_checksum(&self, new: &Meta) -> Meta {
         let seal = self.recode.and_then(|recode| recode.seal.as_ref());
         let checksum = sse::seal_checksum(&self.call.view, seal, &new.etag, new.checksum.clone());

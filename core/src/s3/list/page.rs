@@ -99,7 +99,7 @@ pub async fn fetch(
     Ok(index::list(cx, &call.view, &call.bucket().row, listed, page).await?)
 }
 
-/// The question for one page, without its shards.
+/// The store query for one page, without its shards.
 pub fn plan(call: &Call, table: Table, asked: &ListRequest<'_>, from: From) -> List {
     let bucket = call.bucket();
     List {

@@ -7,7 +7,7 @@ use crate::s3::error::S3Error;
 /// The format version, the first byte of every token.
 const FORM: u8 = 1;
 
-/// `of` names the listing, so that a token of one bucket is refused in another. `after` is the last key of the page.
+/// The checksum covers the listing's name, so other buckets refuse the token. `after` is the last key of the page.
 pub fn write(of: &str, after: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(5 + after.len());
     bytes.push(FORM);

@@ -137,7 +137,7 @@ struct Line {
     is_latest: bool,
 }
 
-/// The rows of a key of which an earlier page has the first versions.
+/// The rows of a key whose versions continue from the previous page.
 struct Resumed {
     key: Vec<u8>,
     after: VersionId,
@@ -197,7 +197,7 @@ async fn resumed(
     let version = Version::parse(version).ok_or_else(|| {
         S3Error::invalid_argument("version-id-marker", version, "Invalid version id specified")
     })?;
-    // The permission is for what the prefix and the delimiter show, and the marker can be any key.
+    // The marker can be any key, but the permission only covers keys that prefix and delimiter select.
     let is_listed = |rest: &str| asked.delimiter.is_empty() || !rest.contains(asked.delimiter);
     if key.len() > KEY_MAX || !key.strip_prefix(asked.prefix).is_some_and(is_listed) {
         return Ok(None);
@@ -274,7 +274,7 @@ fn combined(
     Ok((lines, truncated))
 }
 
-/// The last place of a page, and the last version there.
+/// The last key or common prefix of a page, and its last version.
 fn end(entry: &Entry) -> (Vec<u8>, VersionId) {
     match entry {
         Entry::Row { key, upload, .. } => {
@@ -284,7 +284,7 @@ fn end(entry: &Entry) -> (Vec<u8>, VersionId) {
     }
 }
 
-/// What is known of a key.
+/// The rows of one key from both listings.
 #[derive(Default)]
 struct Key {
     current: Option<ObjectRow>,
@@ -299,7 +299,7 @@ impl Key {
         if let Some(current) = self.current.clone().filter(|row| row.content.meta().is_some())
             && Version::of(&current) == Version::Null
         {
-            // It has no row among the versions yet, or replaces that.
+            // The current null version has no version row yet, or replaces an older one.
             self.versions.retain(|row| Version::of(row) != Version::Null);
             self.versions.push(current);
         }

@@ -53,7 +53,7 @@ const ROUNDS: usize = 8;
 pub(crate) async fn complete_multipart_upload(cx: Cx, call: &Call) -> Result<Response, S3Error> {
     let mut upload = named(call)?;
     let wanted = ExpectedObject::of(&call.request)?;
-    // Before the body: a list for no upload costs nothing.
+    // Check the upload first, so that the body of a request for a missing upload is never parsed.
     let mut row = upload.row(cx, &call.view).await?;
     if row == (UploadRow::Closed { etag: None }) {
         return Err(no_such_upload());
@@ -143,7 +143,6 @@ async fn listed(cx: Cx, call: &Call) -> Result<Vec<Listed>, S3Error> {
     list.finish()
 }
 
-/// The index of the bucket's guard.
 const BUCKET: usize = 0;
 
 fn batch(
@@ -154,14 +153,14 @@ fn batch(
     stored: &StoredParts,
 ) -> Write {
     for part in &mut chosen {
-        // As it is stored, which may be encrypted.
+        // The manifest keeps the stored checksum, which may be encrypted.
         part.part.checksum.clone_from(&stored[&part.number].0.checksum);
     }
     let (view, position) = (&call.view, upload.target.position);
     let sole = quorum::is_sole(view, position);
     let mut guards = vec![call.bucket().alive(view, position), upload.alive(view)];
     if !sole {
-        // Nobody may have begun to drop the upload as aborted.
+        // Refuse the completion if a job has begun to drop the upload as aborted.
         guards.push(Guard::Wanted { position, data: upload.id });
     }
     for part in &chosen {
@@ -178,7 +177,7 @@ fn batch(
     let (manifest, pages) = parts::pages(chosen);
     let mut ops = vec![upload.merge(&closed)];
     if !sole {
-        // From now on rows of its parts are void, also where this batch comes late.
+        // Voids the upload's part rows, also on replicas that get this batch late.
         ops.push(intent_row(position, upload.id, IntentRow::Done));
     }
     let has_own_pages = view.check_level(Item::Field { of: "Parts", name: "k" }).is_ok();
@@ -223,7 +222,7 @@ async fn again(
 ) -> Result<Response, S3Error> {
     let same = parts::etag(listed.iter().map(|part| &part.etag[..]));
     let etag = etag.filter(|etag| same.as_ref() == Some(etag)).ok_or_else(no_such_upload)?;
-    // Whoever completed it may have reached too few to be told that it is done.
+    // The first try may have reached fewer replicas than a write quorum.
     let current = row::read_from_write_quorum(cx, &call.view, &upload.target).await?;
     let is_its = |row: &ObjectRow| matches!(&row.content, Content::Parts(_, parts) if parts.upload == upload.id);
     let Some(row) = current.map(|stored| stored.row).filter(is_its) else {

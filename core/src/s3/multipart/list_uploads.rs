@@ -108,7 +108,7 @@ pub(crate) async fn list_multipart_uploads(cx: Cx, call: &Call) -> Result<Respon
     Ok(Response::xml(200, xml::to_xml("ListMultipartUploadsResult", &document)?))
 }
 
-/// Where the page begins. An upload's marker without a key's means nothing, as AWS documents.
+/// Where the page begins. As on AWS, `upload-id-marker` is ignored without `key-marker`.
 fn from(key: &str, upload: &str) -> Result<From, S3Error> {
     if key.is_empty() {
         return Ok(From::Start);
@@ -122,7 +122,7 @@ fn from(key: &str, upload: &str) -> Result<From, S3Error> {
     Ok(From::AfterUpload(key.as_bytes().to_vec(), id))
 }
 
-/// What names this entry as the last of its page.
+/// The key marker and upload ID marker of the page after this entry.
 fn next_marker(entry: &Entry) -> (&[u8], String) {
     match entry {
         Entry::CommonPrefix { prefix, .. } => (prefix, String::new()),

@@ -109,6 +109,7 @@ impl List {
 
     /// Returns the complete list. Fails if it is empty.
     pub fn finish(self) -> Result<Vec<Listed>, S3Error> {
+        debug_assert!(self.0.len() <= usize::from(PARTS_MAX), "part numbers ascend strictly");
         if self.0.is_empty() {
             return Err(S3Error::new(Code::MalformedXML, "You must specify at least one part"));
         }
@@ -116,7 +117,6 @@ impl List {
     }
 }
 
-/// Parses a part number.
 pub fn number(text: &str) -> Result<u16, S3Error> {
     match text.parse() {
         Ok(number) if (1..=PARTS_MAX).contains(&number) => Ok(number),

@@ -57,7 +57,7 @@ pub(crate) fn number_of(call: &Call) -> Result<u16, S3Error> {
     parts::number(call.request.query.get("partNumber").unwrap_or_default())
 }
 
-/// An open upload.
+/// The settings of an open upload, and the part that a new one replaces.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Opened {
     /// The checksum type that its parts need.

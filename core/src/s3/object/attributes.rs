@@ -143,7 +143,7 @@ async fn page_of_parts(
         is_truncated: false,
         parts: Vec::new(),
     };
-    // The parts are counted, as for GetObject.
+    // Parts are renumbered consecutively from 1, as for GetObject.
     let end = marker.saturating_add(max_parts).min(parts.count);
     let mut number = marker;
     while number < end {

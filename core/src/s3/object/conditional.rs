@@ -118,7 +118,7 @@ impl Condition {
         }
     }
 
-    /// Fails if the condition does not hold now. Otherwise, the client sends a long body.
+    /// Fails early if the condition does not hold now, before the client sends a long body.
     pub(crate) async fn foresee(
         &self,
         cx: Cx,
@@ -161,7 +161,7 @@ pub(crate) async fn is_agreed(cx: Cx, view: &View, target: &Target) -> Result<bo
     Ok(claims.into_iter().any(|claim| claim.is_some()))
 }
 
-/// How a conditional write has ended.
+/// The result of a write, and whether its data needs cleanup.
 pub(crate) struct Ended {
     pub result: Result<Written, S3Error>,
     /// Whether no row names the data of the write, and none will. Then the caller drops it.
@@ -199,7 +199,7 @@ pub(crate) async fn agree(
     let (seen, tried, waits) = (Stamp(0), None, false);
     let mut attempt = Attempt { register, condition, write, seen, tried, waits, id };
     let mut result = attempt.run(blocks).await;
-    // Others may have completed the proposal, and they do not know the event.
+    // Another writer may have completed the proposal, and it cannot queue this request's event.
     if let (Ok(Written::Done(version, at)), Some(_)) = (&result, &target.occasion) {
         let event = target.event(&ObjectRow::new(*version, attempt.write.content.clone()));
         if let Err(error) = Box::pin(event::queue(cx, &view, target, *at, event)).await {
@@ -254,7 +254,7 @@ struct Attempt<'a> {
     write: Write,
     /// The latest ballot that another writer has used.
     seen: Stamp,
-    /// Our last proposal, unless it is sure that it never takes effect.
+    /// `None` also if the last proposal can never take effect.
     tried: Option<ObjectRow>,
     /// Whether another writer's proposal was in the way.
     waits: bool,
@@ -397,7 +397,6 @@ impl Attempt<'_> {
     }
 }
 
-/// What became of a proposal.
 enum Fate {
     /// Its base is still current.
     Open,

@@ -179,7 +179,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
     Ok(Response::xml(200, xml::to_xml("DeleteResult", &result)?))
 }
 
-/// The results of the entries that were deleted alone. For the others: the new delete markers and the errors, by row key.
+/// The results of individually deleted entries. For batched entries: the new delete markers and errors, by row key.
 type Results<'a> = (
     &'a BTreeMap<usize, Result<Marker, S3Error>>,
     &'a BTreeMap<&'a Vec<u8>, VersionId>,
@@ -237,10 +237,10 @@ fn wrong_number() -> S3Error {
     xml::malformed("it must name 1 to 1000 objects")
 }
 
-/// The steps of the bucket's policy for all keys together, in those of single requests.
+/// All keys together may take as many steps of policy evaluation as this many single requests.
 const STEPS_IN_ALL: usize = 32;
 
-/// The steps after which the thread is yielded.
+/// The task yields its thread after this many steps of policy evaluation.
 const STEPS_AT_A_TIME: usize = 2 * STEPS_MAX;
 
 async fn refusals(cx: Cx, call: &Call, objects: &[Object]) -> Vec<Option<S3Error>> {
@@ -347,7 +347,7 @@ async fn delete_moving(
     if moving::counts(cx, &mut call, key).await? { Ok(deleted) } else { Err(moving::in_transit()) }
 }
 
-/// Finds the current versions of the objects that have lost some. One step for each object: it passes all deleted versions.
+/// Runs once for each object with deleted versions, because one promotion skips all of them.
 async fn settle_all(
     cx: Cx,
     call: &Call,

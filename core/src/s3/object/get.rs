@@ -77,7 +77,7 @@ pub(crate) async fn current_for(
     call.access(cx).check_object(found, tags, call.allowed)
 }
 
-/// Like [`current`], without that check.
+/// Like [`current`], without the access check.
 pub(crate) async fn found(
     cx: Cx,
     call: &Call,

@@ -1,4 +1,4 @@
-//! Changes of what an object's row has beside its version: tags and ACL.
+//! Updates an object's *marks*: its tags and ACL, which change without a new version.
 
 use super::{get, row};
 use crate::{

@@ -44,8 +44,7 @@ const STORED: &[&str] = &[
 /// The storage class of an object, unless it is the first of [`CLASSES`].
 pub const CLASS: &str = "x-amz-storage-class";
 
-/// The storage classes whose promise holds here: an object is available at once. Objects keep the name, and are all stored
-/// alike.
+/// The storage classes with immediate access. Objects keep the name, and are all stored alike.
 pub const CLASSES: &[&str] = &[
     "STANDARD",
     "STANDARD_IA",

@@ -86,7 +86,7 @@ async fn in_manifest(
     manifest: &Manifest,
     number: u16,
 ) -> Result<Option<ManifestPart>, S3Error> {
-    // The parts of an object are counted. Those of its upload may have had other numbers.
+    // An object's parts are numbered consecutively from 1. The part numbers of its upload may have had gaps.
     let at = usize::from(number - 1);
     if number > manifest.parts.count {
         return Ok(None);

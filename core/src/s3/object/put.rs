@@ -198,7 +198,7 @@ async fn put_blocks_if(
 /// because a client or proxy that loses the body also loses its length, and the PUT would empty the object.
 pub(crate) fn check_length(call: &Call) -> Result<u64, S3Error> {
     if call.request.form.is_some() {
-        // What follows the file in the form may be of any length.
+        // Fields of any length may follow the file, so the form's length does not give the file's.
         return Ok(0);
     }
     let head = &call.request.head;

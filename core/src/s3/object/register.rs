@@ -1,6 +1,6 @@
 //! An object row as a register on which several replicas agree, for conditional writes and for jobs that delete data.
 //!
-//! Whoever writes it claims the key, proposes a row, and writes it once a majority has accepted it. See
+//! A writer claims the key, proposes a row, and writes it once a majority has accepted it. See
 //! [`conditional`](super::conditional).
 
 use std::time::Duration;
@@ -41,7 +41,6 @@ pub(super) struct Register<'a> {
     pub(super) bucket: &'a str,
 }
 
-/// What a claim has found.
 pub(super) struct Claimed {
     /// The current row, which stands.
     pub(super) current: Option<ObjectRow>,
@@ -77,7 +76,7 @@ impl Register<'_> {
         self.claim_if(ballot, grant, seen, guards).await
     }
 
-    /// The same, if these guards hold.
+    /// Claims the key if these guards hold.
     pub(super) async fn claim_if(
         &self,
         ballot: VersionId,
@@ -174,7 +173,7 @@ impl Register<'_> {
         };
         let refused = |guard| Outcome::Refused { guard };
         let alive = Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() };
-        // The replicas have accepted it by the rules of then.
+        // The bucket's rules were checked when the replicas accepted the row.
         let target = &Target { rules: None, ..target.clone() };
         match row::unsealed(cx, view, target, content, vec![alive], refused, send).await? {
             Outcome::Applied(_) => Ok(()),

@@ -96,7 +96,7 @@ async fn current(
     Err(S3Error::aborted())
 }
 
-/// The conditions for an object that a reader writes back.
+/// The guards of a read repair.
 pub(super) fn writable(bucket: BucketId) -> [Guard; 2] {
     let (table, key) = (Table::Bucket, bucket.0.to_vec());
     [Guard::NotDeleted { table, key }, Guard::Unsealed { bucket }]
@@ -152,8 +152,7 @@ pub async fn stamp(cx: Cx, view: &View, target: &Target) -> Result<Stamp, S3Erro
     Ok(current.map_or(Stamp(0), |stored| stored.row.stamp()))
 }
 
-/// Like [`stamp`], for [`write_after`]: runs while the data arrives. `None` where one replica decides, which needs no
-/// stamp.
+/// For [`write_after`]: runs while the data arrives. `None` with a single replica, which needs no stamp.
 pub async fn stamp_beside(cx: Cx, view: &View, target: &Target) -> Result<Option<Stamp>, S3Error> {
     if quorum::is_sole(view, target.position) {
         return Ok(None);
@@ -450,8 +449,8 @@ async fn commit(
     unsealed(cx, view, target, &write.content, guards, refused, send).await
 }
 
-/// Sends a row with these guards, and only by the bucket's present rules. If the bucket's seal refuses it, lifts the seal
-/// and retries.
+/// Sends a row with these guards, and one against outdated bucket rules. If the bucket's seal refuses it, lifts the
+/// seal and retries.
 pub(in crate::s3) async fn unsealed<T: PartialEq, E, F>(
     cx: Cx,
     view: &View,
@@ -486,7 +485,7 @@ where
     Err(S3Error::aborted())
 }
 
-/// The error for a write that has to go by the bucket's rules and the clocks of the replicas.
+/// The error for a write that this guard has refused.
 pub(super) async fn refused(cx: Cx, view: &View, target: &Target, guard: &Guard) -> S3Error {
     if let Guard::Rules { .. } = guard {
         outdated(cx, view, target).await
@@ -497,7 +496,7 @@ pub(super) async fn refused(cx: Cx, view: &View, target: &Target, guard: &Guard)
     }
 }
 
-/// The error for a write by rules that have been replaced. This node learns the new ones, so that a retry succeeds.
+/// Also fetches the bucket's new rules, so that a retry succeeds.
 pub(super) async fn outdated(cx: Cx, view: &View, target: &Target) -> S3Error {
     match learn_rules(cx, view, target).await {
         Ok(()) => changed(),
@@ -511,7 +510,7 @@ async fn learn_rules(cx: Cx, view: &View, target: &Target) -> Result<(), PeerErr
     if row.is_some_and(|row| Some(row.rules_changed()) > target.rules) {
         return Ok(());
     }
-    // Their change has failed halfway, and only these replicas have them.
+    // The change of the rules has failed halfway, and only this shard's replicas have the new ones.
     let read = Read::Get(vec![(Table::Bucket, key.clone())]);
     let known = quorum::read_from_write_quorum(cx, view, target.position, read).await?;
     let merge = |value| Op::Merge { table: Table::Bucket, key, value, inline: None };

@@ -48,7 +48,7 @@ pub(crate) async fn read(
     Ok(found.filter(|stored| stored.row.content != Content::Deleted))
 }
 
-/// The row that keeps a version.
+/// The location of the version row.
 fn kept(target: &Target, version: Version) -> Target {
     Target { row_key: target.version_key(version), ..target.clone() }
 }
@@ -124,7 +124,6 @@ pub(crate) fn to_remove(target: &Target, named: Option<Version>) -> Option<Versi
     named.filter(|version| target.slot.is_some() || *version != Version::Null)
 }
 
-/// What a deletion by id has removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Removed {
     Nothing,

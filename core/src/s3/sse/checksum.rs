@@ -36,7 +36,7 @@ pub(in crate::s3) fn open_checksum(opener: Option<&Opener>, meta: &Meta) -> Opti
     decrypt_checksum(opener, meta.sse.map(|sse| sse.salt), &meta.etag, meta.checksum.clone()?)
 }
 
-/// The same for a part.
+/// The checksum of a part; `None` also if it is encrypted and there is no key.
 pub(in crate::s3) fn open_part_checksum(
     opener: Option<&Opener>,
     part: &PartRow,

@@ -38,15 +38,15 @@ const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 /// The prefix of the fields with the client's key.
 const CUSTOMER: &str = "x-amz-server-side-encryption-customer-";
 
-/// The same for the source of a copy.
+/// The prefix of the fields with the client's key for the source of a copy.
 const OF_SOURCE: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
 const AES256: &str = "AES256";
 
-/// The encryption of new data.
+/// Encrypts new data.
 #[derive(Clone, Debug)]
 pub(crate) struct Seal {
-    /// What is stored with the data.
+    /// The salt and key reference that are stored with the data.
     pub(super) stored: Sse,
     secret: Secret,
 }
@@ -57,7 +57,7 @@ impl Seal {
         Self { stored: Sse { key: key(&salt), salt }, secret }
     }
 
-    /// With a salt of its own, for each part of an upload.
+    /// Each part of an upload has its own salt.
     pub(super) fn again(&self, cx: Cx) -> Self {
         Self { stored: Sse { salt: cx.random(), ..self.stored }, secret: self.secret.clone() }
     }
@@ -193,7 +193,7 @@ pub(super) fn of_cluster(cx: Cx, config: &Config) -> Result<Seal, S3Error> {
     Ok(Seal::new(cx, secret_of(key), |_| SseKey::Cluster(key.id())))
 }
 
-/// The error for encryption without a key. Also for a default that is set.
+/// The error for SSE-S3 without a cluster key, also when a bucket's default encryption is set.
 pub(super) fn no_key() -> S3Error {
     S3Error::not_implemented(
         "Encryption without the option encryption_key in the configuration of this node",
@@ -217,8 +217,7 @@ pub(super) fn of_part(cx: Cx, call: &Call, upload: Option<&Sse>) -> Result<Optio
     Ok(Some(opener(call, upload, CUSTOMER)?.to_seal(*upload).again(cx)))
 }
 
-/// What decrypts an object for this request. `None`: it is not encrypted. Fails if the request lacks the key, or has
-/// another one.
+/// `None` if the object is not encrypted. Fails if the request lacks the key, or has a wrong one.
 pub(super) fn to_read(call: &Call, meta: &Meta) -> Result<Option<Opener>, S3Error> {
     to_open(call, meta.sse.as_ref(), CUSTOMER)
 }
@@ -266,7 +265,7 @@ fn opener(call: &Call, sse: &Sse, prefix: &str) -> Result<Opener, S3Error> {
     }
 }
 
-/// What decrypts data with this key of the cluster.
+/// Fails if this node's configuration lacks the key with this ID.
 pub(super) fn find_opener(config: &Config, id: [u8; 8]) -> Result<Opener, S3Error> {
     let key = config.encryption_keys.iter().find(|key| key.id() == id).ok_or_else(|| {
         S3Error::new(

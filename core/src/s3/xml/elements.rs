@@ -32,7 +32,7 @@ impl Element<'_> {
     }
 }
 
-/// Calls `take` with each element of a document's root.
+/// Visits each child of the root element.
 pub async fn each(
     cx: Cx,
     document: &[u8],

@@ -30,7 +30,7 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// `None` ends it.
+    /// `None` removes the retention.
     Retention(Option<Retention>),
     /// Only an owner of the bucket may end a legal hold. Otherwise, a key that may write could delete what it has written.
     Hold {
@@ -69,7 +69,7 @@ pub(crate) async fn change(
             break;
         }
         let ballot = cx.version_past(seen);
-        // Already the claim has these conditions. So no replica accepts a proposal that others would refuse for ever.
+        // The claim has these guards, too. So no replica accepts a proposal that others would refuse for ever.
         let conditions = guards(target, known, change, cx.now().wall);
         let claimed =
             register.claim_if(ballot, Grant::Majority, &mut seen, conditions.clone()).await?;
@@ -81,7 +81,7 @@ pub(crate) async fn change(
             continue;
         }
         let oldest = register.oldest(ballot);
-        // Nobody knows whether a proposal was accepted. So it takes effect before the next change.
+        // A majority may have accepted a pending proposal, so complete it before this change.
         let earlier = claimed.proposal.map(|proposal| proposal.row.with_ballot(ballot, oldest));
         let is_ours = earlier.is_none();
         let row = match earlier {
@@ -125,14 +125,14 @@ pub(crate) async fn delete(
     }
 }
 
-/// The version, in a row of its own. A null version from before versioning gets that row only now.
+/// Reads the version row. Creates it for a null version from before versioning.
 async fn kept(
     register: Register<'_>,
     target: &Target,
     version: Version,
 ) -> Result<Option<Stored>, S3Error> {
     let Register { cx, view, target: own, .. } = register;
-    // Read first, because a concurrent write moves it from there to the row of its own.
+    // Read the object row first, because a concurrent write moves the null version from there to its version row.
     let current = match version {
         Version::Null => row::read(cx, view, target, true).await?,
         Version::Id(_) => None,
@@ -187,8 +187,7 @@ fn may_replace(before: Retention, after: Option<Retention>, bypass: bool) -> boo
     is_longer || (bypass && before.mode == RetentionMode::Governance)
 }
 
-/// The conditions for a change: the replicas have the same rules, and if it needs a retention to have ended, this is so by
-/// their clocks, too.
+/// The replicas must have the same bucket rules. An expired retention must have expired by their clocks, too.
 fn guards(target: &Target, lock: Option<Lock>, change: Change, now: Timestamp) -> Vec<Guard> {
     let retention = lock.and_then(|lock| lock.retention);
     let ended = retention.filter(|retention| retention.until <= now);

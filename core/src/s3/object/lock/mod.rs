@@ -146,7 +146,6 @@ fn in_future(name: &str, text: &str, date: Timestamp, cx: Cx) -> Result<Timestam
     Err(S3Error::invalid_argument(name, text, message))
 }
 
-/// The lock of the requested version.
 async fn of_object(cx: Cx, call: &Call) -> Result<Lock, S3Error> {
     check_bucket(cx, call).await?;
     let target = call.target();
@@ -154,7 +153,7 @@ async fn of_object(cx: Cx, call: &Call) -> Result<Lock, S3Error> {
     of_version(cx, call, &target, &stored.row).await
 }
 
-/// The lock of this version. Only the row that keeps the version has its present lock, and not the object row.
+/// Reads the version row, because the lock in the object row may be outdated.
 async fn of_version(
     cx: Cx,
     call: &Call,
@@ -214,7 +213,7 @@ pub(crate) async fn tell(
     })
 }
 
-/// The lock that the headers ask for.
+/// Parses the `x-amz-object-lock-*` headers.
 pub(crate) fn of_headers(cx: Cx, request: &Request) -> Result<Option<Lock>, S3Error> {
     let invalid = |name, text: &str, message: &str| S3Error::invalid_argument(name, text, message);
     let retention = match (request.header_text(MODE)?, request.header_text(UNTIL)?) {
