@@ -38,7 +38,6 @@ pub struct BlockInfo {
     pub refs: Option<u64>,
     /// The first [`REFS_MAX`] references.
     pub referrers: Vec<Referrer>,
-    /// Whether this node has its file.
     pub held: bool,
     /// Whether it is queued to be checked and fetched.
     pub queued: bool,
@@ -126,7 +125,7 @@ pub async fn retry_all(cx: Cx, view: &View) -> Result<u64, PeerError> {
     }
 }
 
-/// The progress of fetching the blocks that this node lacks.
+/// The progress of fetching this node's missing blocks, with estimates of the bytes and the time left.
 pub async fn resync(cx: Cx, view: &View) -> Result<Resync, PeerError> {
     let counts = Read::Count(vec![Table::Fetch, Table::BlockError]);
     let counts = quorum::read_local(cx, view, counts).await?.into_counts();

@@ -51,14 +51,13 @@ const PATIENCE: Duration = Duration::from_secs(15);
 
 const FIRST_DELAY: Duration = Duration::from_secs(10);
 
-/// Concurrent orders of a node.
 const ORDERS_MAX: usize = 4;
 
 /// The maximum number of orders per hour and cluster for domains that are not configured. Let's Encrypt allows 100 an
 /// hour for an account.
 const HOURLY: usize = 20;
 
-/// The maximum length of an error in the status.
+/// In characters, for the status.
 const ERROR_MAX: usize = 300;
 
 /// The delay after so many failures: 10 s, 1, 6 and 36 minutes, and so on, up to an hour for configured domains, and a day
@@ -251,7 +250,7 @@ async fn obtain(cx: Cx, view: &View, authority: &Authority, name: &str) -> Resul
     write(cx, view, &row_key(ORDERS, name), Some(&ended)).await
 }
 
-/// The state after a failed attempt.
+/// Logs a failed attempt, and returns the order's new state.
 fn failed(
     cx: Cx,
     name: &str,
@@ -355,7 +354,7 @@ async fn order(
     state: &OrderState,
 ) -> Result<Certificate, Failure> {
     let directory = || authority.directory.clone();
-    // One of both works wherever clients reach the node. The other one is tried next.
+    // Alternate the methods: one of the two works wherever clients reach the node.
     let method = if state.failures.is_multiple_of(2) { Method::Http } else { Method::TlsAlpn };
     let account = account(cx, view, authority).await?;
     let command = AcmeCommand::Order {
@@ -388,7 +387,6 @@ async fn order(
     }
 }
 
-/// The cluster's account at the authority.
 async fn account(cx: Cx, view: &View, authority: &Authority) -> Result<Account, Failure> {
     let row_key = row_key(ACCOUNTS, &authority.directory);
     let row = quorum::confirmed::<SettingRow>(cx, view, &row_key).await?.unwrap_or_default();
@@ -411,7 +409,7 @@ async fn account(cx: Cx, view: &View, authority: &Authority) -> Result<Account, 
     Ok(document(&row.await?)?.unwrap_or(created))
 }
 
-/// Shows the operator the certificate that ends first, or a missing one.
+/// Reports the certificate that expires first, or a missing one, for the status.
 async fn tell(cx: Cx, view: &View, authority: &Authority) -> Result<(), PeerError> {
     let held = all(cx, view, CERTIFICATES, |found: Certificate| found.valid).await?;
     let mut orders = all(cx, view, ORDERS, |order: OrderState| order.error).await?;

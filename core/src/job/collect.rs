@@ -39,7 +39,6 @@ pub(super) struct Tombstone {
     pub(super) value: Vec<u8>,
     /// Since when it has waited for other nodes to have it.
     pub(super) since: Option<Timestamp>,
-    /// The key of its row in the queue.
     pub(super) queued: Vec<u8>,
 }
 
@@ -110,7 +109,7 @@ struct Keepers {
     former: Vec<NodeId>,
 }
 
-/// Does the same for tombstones with the same holders. Returns the changes to this node's rows.
+/// Collects tombstones with the same holders. Returns the changes to this node's rows.
 async fn group(
     cx: Cx,
     view: &View,
@@ -153,7 +152,7 @@ async fn group(
         }
         let forget: Vec<Op> = open.iter().map(Tombstone::op).collect::<Result<_, _>>()?;
         if let Err(error) = cx.commit(*node, Batch::new(cx.now().wall, forget)).await {
-            // It keeps them, and comes to collect them itself; who has forgotten them gets them back from it, and waits again.
+            // That node collects them later. Nodes that have collected them sync them back from it, and wait again.
             log::debug!("cannot collect {} tombstones on {node}: {error}", open.len());
             waiting.append(&mut open);
         }

@@ -50,16 +50,16 @@ const LAST_PART: Duration = Duration::from_secs(15);
 /// Older events are dropped. By then, a webhook needs a new listing of the bucket anyway.
 const EXPIRY: Duration = Duration::from_secs(3 * 24 * 3600);
 
-/// Deliveries to a webhook at a time.
+/// For each webhook.
 const WINDOW: usize = 16;
 
-/// Failures in a row after which a webhook counts as away. A single event that it refuses is not worth the log.
+/// Consecutive failures after which a webhook is logged as down. A single refused event is not worth a log line.
 const AWAY: u32 = 3;
 
 /// The longest pause after failures. The first is a second, and it doubles.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// The longest pause after an answer. It may be about one event, and the others must not wait long for that.
+/// The longest pause after an error status. It may concern one event only, which must not delay the others for long.
 const REFUSED_MAX: Duration = Duration::from_secs(10);
 
 /// The value of a row in [`Table::Meta`], keyed by `state_key`: how this node's deliveries to a webhook went.
@@ -71,10 +71,9 @@ pub struct StateRow {
     /// The last failure.
     #[serde(rename = "e")]
     pub error: String,
-    /// When the next try is due.
     #[serde(rename = "u")]
     pub until: Timestamp,
-    /// Where it begins, so that one event which the webhook refuses does not hold up the others.
+    /// Where the next attempt begins, so that one refused event does not block the others.
     #[serde(rename = "n", with = "serde_bytes")]
     from: Vec<u8>,
     /// Events that were dropped because of their age.
@@ -131,12 +130,11 @@ async fn queued(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
     Ok(webhooks)
 }
 
-/// The beginning of the keys of a webhook's events.
 fn queue_start(webhook: &str) -> Vec<u8> {
     [webhook.as_bytes(), &[0]].concat()
 }
 
-/// Forgets deliveries after a while. A webhook's events are nearly in the order of their deliveries, so a page without old
+/// Removes old delivery records. A webhook's events are nearly in the order of their deliveries, so a page without old
 /// ones is the last.
 async fn forget(cx: Cx, view: &View) -> Result<(), PeerError> {
     let now = cx.now().wall;
@@ -159,7 +157,7 @@ async fn forget(cx: Cx, view: &View) -> Result<(), PeerError> {
     Ok(())
 }
 
-/// Delivers the events of a webhook, and those that arrive meanwhile, until no other webhook is `busy` with its first round.
+/// Delivers the events of a webhook, including new ones, until all webhooks have finished their first round.
 async fn serve(
     cx: Cx,
     view: &View,
@@ -178,7 +176,6 @@ async fn serve(
     Ok(())
 }
 
-/// An event, with its key and position.
 struct Queued {
     key: Vec<u8>,
     position: Position,
@@ -189,9 +186,9 @@ struct Queued {
 
 enum Delivery {
     Done,
-    /// Too few replicas answer, so nobody knows whether the write lasts.
+    /// Too few replicas respond, so it is unknown whether the write is durable.
     Undecided,
-    /// The webhook answered that it does not accept it.
+    /// The webhook responded with an error status.
     Refused(String),
     /// The webhook did not answer.
     Failed(String),
@@ -297,7 +294,7 @@ impl Queue<'_> {
         Ok(due)
     }
 
-    /// Returns whether to go on.
+    /// Returns false if a delivery has failed, which ends the round.
     async fn deliver(self, due: Vec<Queued>, state: &mut StateRow) -> Result<bool, PeerError> {
         // After a failure, one event shows whether the webhook works again.
         let mut window = Window::new(if state.failures > 0 { 1 } else { WINDOW });
@@ -421,7 +418,7 @@ fn turn(view: &View, position: Position, event_key: &[u8], age: Duration) -> Opt
         return Some(false);
     }
     holders.sort_unstable();
-    // The last byte of the key is that of a hash, so the holders share the work.
+    // The key ends with a hash, so the holders share the work.
     let first = usize::from(event_key.last().copied().unwrap_or_default());
     let turns = age.as_millis() / TURN.as_millis();
     let before = usize::try_from(turns % holders.len() as u128).expect("less than their number");

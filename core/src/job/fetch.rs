@@ -38,7 +38,6 @@ use crate::{
 /// The retry delay after the first failure. It doubles with each further one.
 pub(super) const RETRY: Duration = Duration::from_secs(60);
 
-/// The maximum retry delay.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(3600);
 
 /// Blocks between two rests, and between two commits of the progress.
@@ -71,10 +70,10 @@ pub(super) struct FetchedRow {
     pub bytes: u64,
 }
 
-/// What the blocks of one run share.
+/// State that all fetches of one run share.
 struct Run {
     sources: Sources,
-    /// Why no more blocks are fetched. It is no fault of any block, so they stay in the queue.
+    /// It is not specific to any block, so the remaining ones stay in the queue.
     obstacle: OnceLock<PeerError>,
 }
 
@@ -86,7 +85,7 @@ impl Run {
 }
 
 /// Checks the queued blocks for one time slice. Once the disk is full or no other node is reachable, it fetches nothing
-/// more, and only strikes off the blocks that are here or not needed. Then the run fails with that reason.
+/// more, and only dequeues the blocks that are present or not needed. Then the run fails with that reason.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let slice = Slice::begin(cx, view);
     revive(cx, view, slice).await?;
@@ -235,7 +234,6 @@ async fn side_by_side(
     Ok(())
 }
 
-/// The result of checking a block.
 enum Looked {
     /// This node has no reference to it.
     NotNeeded,
@@ -279,7 +277,6 @@ async fn one(
     Ok(looked)
 }
 
-/// Updates the metrics.
 fn note(view: &View, looked: &Looked, took: Duration) {
     let fetches = &view.metrics.fetches;
     fetches.looked_at.increment();
@@ -322,7 +319,7 @@ async fn look(
         Err(error) => return Err(error),
     }
     if !view.ring.holds(view.node, Position::of_block(block)) {
-        // Struck off, it would be missing if a layout gave its partition back before the reference is let go.
+        // Keep an error row: a layout may return the partition before the reference is offloaded.
         let reason = "its partition moved to other nodes; it is removed here once they have it";
         return Ok(Looked::Failed { reason: reason.to_owned() });
     }
@@ -347,7 +344,7 @@ async fn look(
     match cx.store_block(view.node, as_configured(view, payload), then).await {
         Ok(Outcome::Applied(_)) => {
             if damaged && let Err(error) = cx.chore(Chore::Verify(block)).await {
-                // Here the damaged file would have gone; the scrub comes by again.
+                // The verification removes the damaged file. The next scrub does that, too.
                 log::warn!("cannot verify fetched block {block}: {error}");
             }
             Ok(Looked::Fetched { len })

@@ -12,7 +12,7 @@
 //! write quorum were skipped, because these cannot acknowledge a row alone, and if the holders are its
 //! [witnesses](is_witnessed), because they have not lost it. Otherwise its fate is unknown, and this node keeps it.
 //!
-//! *Data without a name.* Where a holder has an earlier row at the same key, nothing was deleted, and even an old row is
+//! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and even an old row is
 //! sent. But then its data must be there. If no holder's row names old data, the write was not acknowledged by a write
 //! quorum of the holders. They may have dropped the data, and forgotten that they did. The same applies to parts that are
 //! only in another completion of an upload, however young.
@@ -55,7 +55,6 @@ const SENT: usize = 32;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
-    /// The number of finished tables.
     #[serde(rename = "t")]
     tables: usize,
     /// The key up to which the next table is finished.
@@ -439,7 +438,7 @@ impl HandOver<'_> {
     }
 }
 
-/// Finds rows whose data may be gone, because no holder names it. These are not whole.
+/// Marks rows as incomplete if their data may have been dropped, because no holder refers to it.
 fn find_unnamed(
     table: Table,
     rows: &mut [Option<Row>],
@@ -488,7 +487,7 @@ struct Row {
 enum Sent {
     /// The holder has it, or something later.
     Needless,
-    /// Sent if this guard holds there.
+    /// The holder applies it only if the guard holds.
     If(Option<Guard>, Op),
     /// The row might revive a deleted one, or lack rows that it refers to.
     Never,

@@ -22,7 +22,7 @@ use crate::{
 /// The prefix of the keys of held rows. The row's own key follows, and the number of its table.
 const PREFIX: &[u8] = b"held/";
 
-/// The key of their number.
+/// The key of the number of held rows.
 const COUNT_KEY: &[u8] = b"held";
 
 /// Rows per batch: at most some 1 MiB with their payloads.

@@ -61,7 +61,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     Ok(verdict)
 }
 
-/// Data whose writer is gone.
+/// The intent of data whose writer is gone.
 struct Left {
     listed: Listed,
     /// The row that was to refer to the data, if known.

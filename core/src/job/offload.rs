@@ -83,7 +83,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     if version == 0 || view.recovering {
         return Ok(Verdict::Done);
     }
-    // Their data would go, and the operator may still want them.
+    // Offloading would drop the data of held rows, which the operator may still publish.
     if held::count_rows(cx, view).await? > 0 {
         return Ok(Verdict::Done);
     }
@@ -194,7 +194,6 @@ async fn walk(
     references(cx, view, slice, strange, row).await
 }
 
-/// The progress of this node.
 pub(super) async fn offloaded(cx: Cx, view: &View) -> Result<Offloaded, PeerError> {
     let row = load(cx, view).await?;
     let has_handed_over = row.ended.is_some() || row.handed.is_over();
@@ -320,12 +319,11 @@ struct Strange {
     needed: usize,
     /// Holders that need the block and have its file.
     held: usize,
-    /// Whether a holder has not answered.
     unknown: bool,
 }
 
 impl Strange {
-    /// Whether no node needs this copy. By now, the holders have the references: if none of them needs the block, its
+    /// Whether no holder depends on this copy. By now, the holders have the references: if none needs the block, its
     /// references have been dropped.
     fn may_go(&self) -> bool {
         !self.unknown && self.held == self.needed
@@ -369,7 +367,7 @@ async fn ask_holders(cx: Cx, view: &View, blocks: &mut BTreeMap<Hash, Strange>) 
     }
 }
 
-/// Asks a holder for each block whether it needs it and whether it has its file.
+/// Asks a holder which of the blocks it needs, and which of these it stores.
 async fn ask(
     cx: Cx,
     node: NodeId,

@@ -143,7 +143,7 @@ async fn delete(
         change::delete(cx, view, &target, Version::of(row)).await?
     } else {
         let id = cx.version_past(row.stamp());
-        // A plain one would keep the object as a version if the bucket has versioning by now.
+        // A plain tombstone would keep the object as a version if the bucket has versioning by now.
         let tombstone = match version_of {
             None => ObjectRow::copy_of(row, id, Content::Deleted),
             Some(_) => ObjectRow::new(id, Content::Deleted),

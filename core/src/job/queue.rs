@@ -45,7 +45,6 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// is open.
 const WHILE_OPEN: Duration = Duration::from_secs(3600);
 
-/// Jobs between two progress messages in the log.
 const TELL: u64 = 10_000;
 
 /// A job counts as misdated only if its due time is too late by more than this. Smaller corrections of a clock are
@@ -102,7 +101,7 @@ async fn end_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
                         }
                         continue;
                     }
-                    // Or its present holders complete it.
+                    // If it is unfinished, this node is a former holder, and the present ones complete it.
                     Ok(Fate::Unfinished | Fate::Over) => {
                         let row: ClaimRow =
                             table::decode(Table::Claim, &value).map_err(PeerError::Store)?;
@@ -130,7 +129,7 @@ fn is_held(view: &View, row_key: &[u8]) -> bool {
     position(Table::Claim, row_key).is_ok_and(|position| view.ring.holds(view.node, position))
 }
 
-/// What has become of a conditional write.
+/// The state of the conditional write that made this claim.
 async fn fate(cx: Cx, view: &View, row_key: &[u8], claim: &[u8]) -> Result<Fate, PeerError> {
     let claim: ClaimRow = table::decode(Table::Claim, claim).map_err(PeerError::Store)?;
     if claim.at > cx.now().wall.after(claim::LONGEST_WRITE) {
@@ -183,12 +182,12 @@ async fn range(
                 }
                 Ok(job) => others.push((row_key, job)),
                 Err(error) if is_damaged(Table::Queue, &value) => {
-                    // What it was for stays, until a repair of versions, uploads or block-refs finds it.
+                    // Its data stays until a repair of versions, uploads or block-refs finds it.
                     log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
                     commit_local(cx, view, vec![remove(Table::Queue, row_key)]).await?;
                 }
                 Err(error) => {
-                    // It cannot be put off, only left where it is.
+                    // An entry that does not decode cannot be queued again, so it stays.
                     log::error!("invalid queue entry {}: {error}", hex::encode(&row_key));
                     verdict = Verdict::Failed;
                 }

@@ -35,7 +35,7 @@ pub(super) const KEY: &[u8] = b"scrub";
 const PAGE: usize = 32;
 
 /// The rest after each block, as a multiple of the time that the block took. So the scrub uses a third of the disk,
-/// unless it hurries.
+/// unless an operator has requested the pass.
 const REST: u32 = 2;
 
 /// The progress of the scrub: the value of the row at [`KEY`].
@@ -144,7 +144,6 @@ struct Control {
     /// When the pass was cancelled.
     #[serde(rename = "c")]
     cancel: Option<Timestamp>,
-    /// The end of the pause.
     #[serde(rename = "p")]
     paused: Option<Timestamp>,
 }
@@ -294,7 +293,7 @@ async fn load(cx: Cx, view: &View) -> Result<Option<ScrubRow>, PeerError> {
     match table::decode(Table::Meta, &value) {
         Ok(row) => Ok(Some(row)),
         Err(error) => {
-            // Nothing but a position: better from the start than not at all.
+            // The row has only progress, so starting over loses nothing.
             log::warn!("scrub: cannot read the saved progress, starting over: {error}");
             Ok(None)
         }
@@ -352,7 +351,6 @@ async fn check(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
     Ok(false)
 }
 
-/// Queues the block to be fetched from another node.
 async fn heal(cx: Cx, view: &View, block: Hash) -> Result<(), PeerError> {
     let job = QueueItem::Fetch { block };
     commit_local(cx, view, vec![Op::Enqueue { due: cx.now().wall, job }]).await

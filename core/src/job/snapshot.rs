@@ -17,7 +17,7 @@ use crate::{
     view::{Pace, View},
 };
 
-/// Snapshots that are read: more than are ever kept.
+/// The limit of a scan: more snapshots than are ever kept.
 const ROWS: usize = 2000;
 
 /// Tolerated difference between clocks. Another node may date the drop of a block before a snapshot that precedes it.
@@ -104,7 +104,7 @@ pub(super) struct Hold {
     /// The times of snapshots that hold blocks.
     snapshots: Vec<Timestamp>,
     hold: Duration,
-    /// When to look again at a hold that has ended by this node's clock alone.
+    /// For a hold that has ended by this node's clock, but not by the agreed time.
     again: Timestamp,
 }
 

@@ -125,7 +125,7 @@ async fn drop_unnamed(cx: Cx, view: &View, listed: Listed) -> Result<(), PeerErr
     }
 }
 
-/// Whether this node has a part whose data is not in `named`.
+/// Whether this node has a part that the completed object does not use.
 async fn has_others(
     cx: Cx,
     view: &View,
@@ -261,7 +261,7 @@ async fn is_named(cx: Cx, view: &View, upload: Listed, data: VersionId) -> Resul
         || named_anywhere(cx, view, upload).await?.contains(&data))
 }
 
-/// Selects the rows of an upload to remove: those of all replicas, or only this node's `own`.
+/// Removes the rows of an upload, on a write quorum or only on this node.
 struct Whose<'a> {
     cx: Cx,
     view: &'a View,

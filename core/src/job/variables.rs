@@ -34,7 +34,7 @@ pub enum Variable {
     Pace,
     /// The duration of a pass of the scrub.
     ScrubInterval,
-    /// Damaged and missing blocks that the scrub has found in this pass. Can read-only.
+    /// Damaged and missing blocks that the scrub has found in this pass. Read-only.
     ScrubCorruptions,
     /// The number of metadata snapshots to keep.
     SnapshotsKept,
@@ -42,7 +42,7 @@ pub enum Variable {
     SnapshotHold,
     /// The maximum share of orphaned blocks, in percent. If there are more, none is deleted.
     OrphansMax,
-    /// The limit of what this node sends for the heals and moves of others.
+    /// The rate limit for blocks that this node sends for the repairs and rebalancing of others.
     BackgroundRate,
     /// When that limit is lifted.
     BackgroundHours,

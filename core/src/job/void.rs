@@ -48,7 +48,7 @@ pub(super) async fn drop_listed(
     Ok(())
 }
 
-/// Does the same where one node decides. An intent that is already *dropped* can be collected only after everything
+/// Drops data with a single holder. An intent that is already *dropped* can be collected only after everything
 /// under it, parts and manifests included.
 pub(super) async fn drop_sole(
     cx: Cx,

@@ -127,7 +127,7 @@ fn copies_and_uploads(mut cluster: Cluster) {
     }
 }
 
-/// Its parts were dropped, and the next conditional write made an object of them.
+/// Regression: the abort dropped the parts, and the next conditional write completed the proposal that used them.
 #[test]
 fn an_upload_that_is_aborted_during_its_completion_stays_whole() {
     let mut cluster = asked_through_gateways(3);
@@ -232,7 +232,7 @@ fn a_write_without_a_majority_is_never_called_a_failed_condition() {
     assert_eq!(cluster.ask(0, create("a")).status, 503);
 }
 
-/// Its reads found nothing on the nearest replicas, so the writer claimed the key again and again.
+/// Regression: reads found nothing on the nearest replicas, so the writer claimed the key again and again.
 #[test]
 fn a_write_finds_a_row_that_only_a_distant_replica_has() {
     let mut cluster = Cluster::replicated(3);

@@ -80,7 +80,7 @@ fn changes_by_operators_are_reported() {
 fn others_deliver_what_a_replica_has_missed_or_cannot_deliver() {
     for lost in 0..3 {
         let mut cluster = reporting();
-        // The write passes this replica by, and it does not know that.
+        // This replica misses the writes.
         cluster.network(
             move |call: &Call| if call.to == lost { Fate::Unreachable } else { Fate::Answered },
         );

@@ -63,7 +63,7 @@ fn without_a_quorum_nothing_is_promised() {
     }
 }
 
-/// Any of the lines may be the only one that is stored, and no node may be left to drop the data.
+/// Any row of the list may be the only one that is stored, and the writer may not survive to drop the data.
 #[test]
 fn each_line_of_a_list_comes_with_the_intent() {
     for (mut cluster, at) in [(Cluster::replicated(3), 0), (spread(), 6)] {
@@ -204,7 +204,7 @@ fn data_that_may_be_named_is_not_dropped() {
     }
 }
 
-/// A block was stored, but its line in the list was not. The writer drops the block's reference, because no other node
+/// A block was stored, but its row in the list was not. The writer drops the block's reference, because no other node
 /// would find it.
 #[test]
 fn a_block_without_its_line_is_let_go() {

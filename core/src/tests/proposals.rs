@@ -20,7 +20,6 @@ fn listed(cluster: &Cluster) -> BTreeSet<Vec<u8>> {
     rows.map(|(key, _)| key[2..18].to_vec()).collect()
 }
 
-/// Everything that is due happens, for some days.
 fn settle(cluster: &mut Cluster) {
     for _ in 0..4 {
         for job in [Job::Intents, Job::Queue] {
@@ -38,7 +37,7 @@ struct Writer {
     body: Vec<u8>,
 }
 
-/// Lets a call of a writer arrive, or something else happen.
+/// Delivers a call of a writer, crashes a writer, or runs the intents job.
 fn happen(cluster: &mut Cluster, writers: &mut Vec<Writer>, chance: &mut Chance) {
     let next = chance.below(writers.len());
     match chance.below(30) {

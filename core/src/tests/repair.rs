@@ -1,4 +1,4 @@
-//! Replicas that have missed writes: what a read has shown, later reads show, too.
+//! Read repair: reads are monotonic, also if replicas have missed writes.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ fn a_deletion_that_was_seen_late_stays() {
     assert_eq!(get(&mut cluster, 2, "k"), Err("404 NoSuchKey".to_owned()));
 }
 
-/// Otherwise, the data would count as that of a writer that is gone.
+/// Otherwise, the intent would look stale, and its data abandoned.
 #[test]
 fn what_is_repaired_is_known_to_be_named() {
     let mut cluster = Cluster::replicated(3);

@@ -31,7 +31,7 @@ fn a_writer_whose_clock_is_behind_still_comes_last() {
     }
 }
 
-/// The disk of one replica has just been replaced. That it has nothing later proves nothing.
+/// The disk of one replica has just been replaced. So its lack of a later row proves nothing.
 #[test]
 fn a_replica_that_lacks_rows_does_not_let_a_write_come_last() {
     for (ask, left) in [

@@ -13,13 +13,11 @@ use crate::{
     view::{LOCAL_RTT, View},
 };
 
-/// Why a block did not come.
 pub(super) enum Unavailable {
-    /// No other node is reachable.
     CutOff,
     /// A node has too much to send already.
     Busy,
-    /// What each node has answered.
+    /// Contains the error of each node.
     Nowhere(String),
 }
 
@@ -27,7 +25,7 @@ fn describe_failure(node: NodeId, error: &PeerError) -> String {
     format!("{node:?}: {error}")
 }
 
-/// The holders of a block that were out of reach, by the reason of [`Unavailable::Nowhere`].
+/// The holders of a block that were unreachable, according to the text of [`Unavailable::Nowhere`].
 pub(super) fn list_unreached(view: &View, block: Hash, reason: &str) -> Vec<NodeId> {
     let mut holders = view.ring.holders(Position::of_block(block));
     holders.retain(|node| reason.contains(&describe_failure(*node, &PeerError::Unreachable)));

@@ -36,10 +36,10 @@ use crate::{
 /// The key of the [`Progress`] row in [`Table::Meta`].
 pub(super) const KEY: &[u8] = b"lifecycle";
 
-/// Bucket rows per read. Some have long settings.
+/// Small, because some bucket rows have long settings.
 const BUCKETS: usize = 16;
 
-/// Removals at a time. Each takes some round trips.
+/// Each removal takes several round trips.
 const WINDOW: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -171,7 +171,7 @@ impl Pass<'_> {
         Ok(Verdict::Done)
     }
 
-    /// Does a page, and sets the place of the next one. Reads the bucket again for each page, so that a changed rule counts
+    /// Also sets the place of the next page. Reads the bucket again for each page, so that a changed rule applies
     /// from then on.
     async fn step(&mut self, place: Place) -> Result<(), PeerError> {
         let from = place.bucket.0.to_vec();
@@ -234,7 +234,7 @@ impl Pass<'_> {
         holders.iter().find(is_up) == Some(&self.view.node)
     }
 
-    /// What is due among the rows, as far as this node knows.
+    /// The versions among these rows that are due, according to this node's rules.
     fn due(
         &mut self,
         bucket: &Bucket,
@@ -275,7 +275,7 @@ impl Pass<'_> {
             while let Some(ended) = window.next().await {
                 match ended {
                     Ok(removed) => self.removed += u64::from(removed),
-                    // A damaged row does not keep the others.
+                    // A damaged row does not block the others.
                     Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {
                         log::error!("lifecycle: {error}");
                     }
@@ -291,12 +291,12 @@ impl Pass<'_> {
 struct Bucket {
     id: BucketId,
     row: BucketRow,
-    /// Why its objects are removed, if it reports that.
+    /// The cause for the events of removals, if the bucket has notification rules.
     occasion: Option<Arc<Occasion>>,
 }
 
 impl Bucket {
-    /// The first one on a page.
+    /// The first bucket of a page that has an enabled rule.
     fn first(page: &Page) -> Option<Self> {
         page.rows.iter().find_map(|(key, value)| {
             // The repair of tables replaces damaged rows.
@@ -306,12 +306,11 @@ impl Bucket {
         })
     }
 
-    /// The same, with the reason for its events.
     fn reported(self, cx: Cx, view: &View) -> Self {
         let rules = &self.row.notifications.value;
         let occasion = (!rules.is_empty()).then(|| {
             let name = self.row.names().next().map_or_else(|| self.id.to_string(), str::to_owned);
-            // With a request of its own, the job would count as one.
+            // Only the event gets a request ID. If the task had one, it would count as a client's request.
             let request = RequestId(cx.random()).to_text();
             let cause = Cause { request, node: view.node, sender: None, address: None };
             let (created, removed) = ("", "s3:LifecycleExpiration");

@@ -27,7 +27,7 @@ use crate::{
 /// Longer than a write takes, and than clocks differ. Tombstones are dated back by this time.
 const IN_FLIGHT: Duration = Duration::from_secs(600);
 
-/// Removes it if it is still due, as a quorum has it. Returns whether it did.
+/// Removes the version if it is still due according to a quorum. Returns whether it did.
 pub(super) async fn remove(
     cx: Cx,
     view: &View,
@@ -145,7 +145,7 @@ async fn write(
     Ok(matches!(quorum::write(cx, view, position, batch).await?, Outcome::Applied(_)))
 }
 
-/// That no deletion of the bucket has begun: a delete marker is a version, too. And that this node knows its rules.
+/// Requires that this node knows the bucket's rules, and that no deletion has begun: a delete marker is a version, too.
 fn guards(bucket: &Bucket) -> Vec<Guard> {
     let (table, key) = (Table::Bucket, bucket.id.0.to_vec());
     let rules = Guard::Rules { bucket: bucket.id, since: bucket.row.rules_changed() };

@@ -15,9 +15,9 @@ use crate::{
 pub(super) struct Walk {
     /// The beginning of their row keys.
     object: Vec<u8>,
-    /// The null version, which comes first whatever its age, while an older one has not come yet.
+    /// The null version sorts first whatever its age. It waits here until an older version follows.
     null: Option<(Vec<u8>, ObjectRow)>,
-    /// When the last version was written.
+    /// When the previously visited version was written.
     newer: Option<Timestamp>,
     noncurrent: u32,
     /// The only version so far, if that is a delete marker.
@@ -84,7 +84,7 @@ mod tests {
         time::Stamp,
     };
 
-    /// The version written at this second, and whether it has an ID.
+    /// The key and row of a version that was written at this second.
     fn row(object: &str, second: u64, content: Content, slot: Slot) -> (Vec<u8>, ObjectRow) {
         let version = VersionId::new(Stamp::from_wall(Timestamp(second * 1000)), [0; 8]);
         let row_key = key::object(BucketId([1; 16]), 0, object.as_bytes());

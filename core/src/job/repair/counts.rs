@@ -16,10 +16,9 @@ use crate::{
     view::View,
 };
 
-/// Blocks per recount.
 const BLOCKS: usize = 64;
 
-/// Positions per step. Most are empty.
+/// Large, because most positions are empty.
 const POSITIONS: u16 = 256;
 
 /// Recounts the next bucket. After the last bucket, recounts the next blocks.

@@ -147,7 +147,7 @@ async fn take_named(
     Ok(())
 }
 
-/// Whether any holder has an unfinished intent. `job::intents` handles those.
+/// Asks all holders. `job::intents` handles data with an open intent.
 async fn is_begun(
     cx: Cx,
     view: &View,

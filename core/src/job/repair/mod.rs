@@ -140,12 +140,12 @@ pub(super) const DAMAGED_ROWS: &str = "it drops no data while rows are damaged";
 /// Unrepaired items whose names are kept. The log has all.
 const NAMES_MAX: usize = 100;
 
-/// What the last run of a repair has left unrepaired.
+/// The items that the last run of a repair could not repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leftovers {
     /// Zero if that is unknown, because the run was cancelled.
     pub count: u64,
-    /// The first ones, where they are objects.
+    /// The names of the first items, if they are objects.
     pub names: Vec<String>,
 }
 
@@ -319,7 +319,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
             verdict = verdict.and(Verdict::Stalled(DAMAGED_ROWS));
             continue;
         }
-        // Without it, no data would count as old, and the repair would end without having checked any.
+        // Without an agreed time, no data would count as old, and the repair would end without checking any.
         if repair.drops() && view.agreed_time(cx.now()).is_none() {
             verdict = verdict.and(Verdict::Stalled(NO_AGREED_TIME));
             continue;

@@ -30,7 +30,6 @@ use crate::{
     view::View,
 };
 
-/// Concurrent questions to other nodes.
 const WINDOW: usize = 16;
 
 /// Checks the next page: references in the first pass, lists in the second.
@@ -117,7 +116,7 @@ pub(in crate::job) enum Remains {
     List,
 }
 
-/// What these holders have of the data.
+/// The rows of the data on these holders.
 pub(in crate::job) async fn remains(
     cx: Cx,
     view: &View,
@@ -153,7 +152,7 @@ async fn drop_reference(
     commit(cx, view, Position::of_block(block), vec![unrefer(view, block, data)]).await
 }
 
-/// Gives the next listed blocks their references back.
+/// Checks the next page of block lists.
 async fn lists(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
     let from = row.after.clone();
     let page = scan_local(cx, view, Table::BlockList, from, None, PAGE).await?;

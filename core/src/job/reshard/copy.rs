@@ -46,7 +46,7 @@ const WINDOW: usize = 16;
 pub(super) enum Pass {
     /// Copies the block lists, and checks that everything else can be read.
     Prepare,
-    /// The keys are frozen.
+    /// Writes the rows, once the keys are frozen.
     Write,
 }
 
@@ -388,7 +388,7 @@ impl Copy {
         Self { target, id, ops: Vec::new(), names: Vec::new(), lists: Lists::new() }
     }
 
-    /// Lets the batch name the copy of a block list. Returns its ID.
+    /// Makes the batch refer to the copy of a block list. Returns the copy's data ID.
     fn name(&mut self, old: VersionId, list: List) -> VersionId {
         self.ops.push(intent_row(list.position, list.data, IntentRow::Done));
         self.names.push(list.data);

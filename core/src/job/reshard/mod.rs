@@ -2,7 +2,7 @@
 //!
 //! Keys move in slices, in their order. A slice is *frozen*, *copied* and *moved*: each step is a bound in the bucket's
 //! row ([`Reshard`]). Bounds only grow and copies merge like any rows, so a run may stop anywhere, and two nodes may
-//! run at once. [`moving`](crate::s3::moving) is the part of the requests.
+//! run at once. [`moving`](crate::s3::moving) has the checks that requests make during a move.
 //!
 //! Copies have data IDs of their own. So the old rows are deleted like any others, and no proof for the deletion of data
 //! has to know of a move.
@@ -225,7 +225,7 @@ impl Move<'_> {
         up.take(1 + DEPUTIES).position(|node| node == self.view.node)
     }
 
-    /// Learns what a majority knows of the bucket. Later steps bring that to all shards, also its seals and rules.
+    /// Merges a majority's row of the bucket. Later steps write it to all shards, including its seals and rules.
     async fn confirm(&mut self) -> Result<(), PeerError> {
         let row: Option<BucketRow> = quorum::confirmed(self.cx, self.view, &self.id.0).await?;
         if let Some(row) = row {

@@ -30,7 +30,7 @@ use crate::{
     view::View,
 };
 
-/// Payloads per read, of 8 KiB at most.
+/// Each payload has at most 8 KiB.
 const PAYLOADS: usize = 64;
 
 /// Replicas of a shard, at least a read quorum, and their object rows in a range.
@@ -38,7 +38,7 @@ pub(super) struct Source<'a> {
     cx: Cx,
     view: &'a View,
     range: RowRange,
-    /// Otherwise, clients may change the rows between two reads.
+    /// If false, clients may change the rows between two reads.
     is_frozen: bool,
     replicas: Vec<(NodeId, Rows)>,
 }

@@ -36,7 +36,6 @@ const LEAF: u64 = 64;
 /// position. With payloads of 8 KiB, they take 8 MiB.
 const SIDE_BY_SIDE: usize = 16;
 
-/// Pieces into which a range of rows is split.
 const PIECES: usize = 64;
 
 /// Rows that a peer hashes for the first question about a position. With cold caches on a busy hard disk, each page of
@@ -62,7 +61,6 @@ pub(super) type PositionRange = (Table, Position, Position);
 /// A range of rows, and its fingerprint on this node.
 type Piece = (KeyRange, Fingerprint);
 
-/// What a page of a peer's rows has given.
 struct Pulled {
     rows: u64,
     /// Whether the peer has damaged rows among them.
@@ -293,7 +291,7 @@ impl Run<'_> {
         }
     }
 
-    /// Fetches such rows from the first page of a range.
+    /// Fetches the missing or different rows of the first page of a range.
     async fn page_in(&self, peer: NodeId, table: Table, range: KeyRange) -> Result<Pulled, Fault> {
         let question = Question::Hashes { table, range, limit: HASHES };
         let hashes = self.ask(peer, question).await?.hashes();
@@ -306,7 +304,7 @@ impl Run<'_> {
         let is_damaged = !withheld.is_empty() && {
             let rows = hashes.into_iter().filter(|(key, _)| withheld.contains(key)).collect();
             let still = self.ask(peer, Question::Same { table, rows }).await?.flags();
-            // One that was deleted meanwhile is no longer there.
+            // A withheld row that the peer still has is damaged. Otherwise, it was deleted meanwhile.
             still.ok_or_else(|| Fault::Peer(unasked()))?.contains(&true)
         };
         Ok(Pulled { rows, is_damaged, next })
@@ -449,6 +447,7 @@ pub(super) fn cut(
         return None;
     }
     let (start, end) = (u32::from(first.0), u32::from(last.0) + 1);
+    debug_assert!(start < end, "position ranges are ordered");
     let width = (end - start).div_ceil(FAN_OUT);
     let narrow = |position: u32| u16::try_from(position).expect("between two positions");
     Some((0..FAN_OUT).map(move |part| start + part * width).take_while(move |at| *at < end).map(

@@ -69,7 +69,7 @@ const WINDOW: usize = 16;
 /// Bytes of rows per check, some 50,000 rows. Each check waits as long as writes may be in flight.
 const SUSPECTS: usize = 16 << 20;
 
-/// What the other holders prove about rows that they may lack.
+/// Suspect rows, sorted by the responses of the other holders.
 #[derive(Default)]
 struct Judged<'s> {
     /// Deleted, or never acknowledged.
@@ -296,7 +296,7 @@ impl Run<'_> {
             });
             let earlier = answers.iter().filter(|answer| theirs(answer).flatten().is_some());
             let earlier: Vec<NodeId> = earlier.map(|(node, _)| *node).collect();
-            // Without an earlier one, a holder removes these with the object or upload.
+            // A holder removes parts and manifests with their object or upload, unless a peer has an earlier row.
             let is_alone =
                 !holds || !matches!(table, Table::Part | Table::Manifest) || !earlier.is_empty();
             if !is_unknown || !is_alone {

@@ -48,7 +48,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         return Ok(Verdict::Done);
     }
     if view.recovering && view.lacks_clocks() {
-        // Rows that are old by them might look new.
+        // Rows that are old by the other clocks might look new by this node's.
         log::info!("sync: waiting for the clocks of other nodes");
         return Ok(Verdict::Failed);
     }
@@ -67,7 +67,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let copies = run.full_copies().await?;
     let mut heard = Heard::Quorum;
     let held = |partition: &(Position, Position)| view.ring.holds(view.node, partition.0);
-    // At most 4096 of four bytes.
+    // At most 4096 partitions of four bytes each.
     let partitions: Vec<_> = view.ring.partitions().filter(held).collect();
     for some in partitions.chunks(PARTITIONS) {
         heard = heard.min(run.partitions(some).await?);
@@ -123,7 +123,7 @@ struct Run<'a> {
     damaged: BTreeSet<NodeId>,
     /// Peers that have failed to answer in this run.
     lost: BTreeSet<NodeId>,
-    /// Whether one of them is reachable. For the others, a sync begins as soon as they are back.
+    /// Whether a failed peer is reachable. For an unreachable one, a sync begins as soon as it is back.
     unfinished: bool,
     pulled: u64,
     /// Rows per question about a large position.

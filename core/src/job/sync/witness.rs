@@ -44,7 +44,7 @@ impl Witness {
         value.and_then(|value| table::decode(Table::Meta, value).ok())
     }
 
-    /// Whether it can tell the fate of a row that was written at this time. An eighth of the tombstone delay is for
+    /// Whether the database has lost no row that was written at this time. An eighth of the tombstone delay is for
     /// clocks that differ.
     fn is_of(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
         self.forced >= view.ring.forced()
@@ -144,7 +144,7 @@ impl Run<'_> {
         {
             return Ok(own.compared);
         }
-        // A later time is of a wrong clock, and would cover losses to come.
+        // A time in the future is from a wrong clock, and would cover future losses.
         let others = self.whole.values().flatten().filter(|other| other.since <= now);
         // For clocks that differ.
         let slack = view.config.tombstone_delay / 8;
@@ -175,7 +175,7 @@ impl Run<'_> {
         let others = self.whole.iter().filter(|(node, _)| fetched && storage.contains(node));
         let own = (!view.recovering && !is_new).then_some(stored);
         let known = others.map(|(_, witness)| *witness).chain(own).map(|witness| {
-            // A database of an earlier release does not know.
+            // A database of an earlier release has no record, so it counts from now.
             witness.filter(|each| each.forced >= ring.forced()).map_or(now, |each| each.since)
         });
         known.max().unwrap_or(now)

@@ -1,4 +1,4 @@
-//! Fetching: lost and damaged files come back, errors are kept and wait longer each time.
+//! Lost and damaged blocks are fetched again. Failures are recorded, and retried with backoff.
 
 use super::*;
 use crate::job::{
@@ -221,7 +221,7 @@ fn a_lone_node_keeps_a_list_of_what_it_has_lost() {
     let (_, value) = world.store.rows(Table::BlockError).next().expect("an error");
     let row: crate::table::block::BlockErrorRow = table::decode(Table::BlockError, value).unwrap();
     assert_eq!((row.errors, row.reason.as_str()), (1, "no other node stores it"));
-    // An upload of the same bytes is as good as a fetch.
+    // An upload of the same bytes also repairs the block.
     assert_eq!(world.files.store(&[block(1)]), [Ok(())]);
     world.pass(RETRY);
     assert_eq!(world.run(Job::Fetch), Verdict::Done);

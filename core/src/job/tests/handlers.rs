@@ -1,5 +1,5 @@
-//! The handlers of S3 and the jobs together: whatever a request is in the middle of when the process dies, afterwards every row
-//! and every block is something that can be reached, or gone.
+//! S3 handlers and jobs together: after a crash at any step of a request,
+//! the jobs leave no orphaned row or block.
 
 use super::*;
 use crate::{
@@ -20,7 +20,7 @@ fn ids(host: &Host, table: Table) -> BTreeSet<VersionId> {
     rows.map(|(key, _)| VersionId::from_slice(&key[2..18]).unwrap()).collect()
 }
 
-/// Follows everything from the objects and the open uploads, and compares with what there is.
+/// Asserts that each row and block is reachable from an object or an open upload.
 fn assert_no_garbage(host: &Host) {
     let (mut data, mut uploads, mut inline) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (_, row) in rows::<ObjectRow>(host, Table::Object) {
@@ -92,8 +92,8 @@ fn complete(key: &str, id: &str, number: u8, tag: &str) -> Ask {
     Ask::new("POST", &format!("{key}?uploadId={id}")).body(body)
 }
 
-/// Breaks `request` off at every effect, after `prepare`; restarts, settles, and looks for garbage. The objects in `kept`, and
-/// their bytes, must be there throughout.
+/// Crashes the request from `prepare` after each of its effects, runs the jobs, and checks for garbage.
+/// The objects in `kept` must stay readable.
 fn broken_off_anywhere(prepare: impl Fn(&mut Host) -> Ask, kept: &[(&str, u8, usize)]) {
     for steps in 0.. {
         let mut host = Host::new();
@@ -102,12 +102,12 @@ fn broken_off_anywhere(prepare: impl Fn(&mut Host) -> Ask, kept: &[(&str, u8, us
         let ended = (0..steps).any(|_| !running.step(&mut host));
         drop(running);
         host.crash();
-        // Older than what could still be on its way.
+        // Longer than any write can be in flight.
         host.pass(Duration::from_secs(2 * 3600));
         host.settle();
         host.check();
         assert_no_garbage(&host);
-        // The handlers still find what was acknowledged.
+        // Acknowledged objects are still readable.
         for (key, number, blocks) in kept {
             let reply = must(host.ask(Ask::get(key)), 200);
             assert!(reply.body == body(*number, *blocks), "{key} after {steps} effects");

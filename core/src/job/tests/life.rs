@@ -1,10 +1,9 @@
-//! Everything at once: writers, drops, jobs and crashes in any order. Nothing acknowledged is lost, nothing is leaked.
+//! Writers, drops, jobs and crashes in random order lose no acknowledged data, and leak no block.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What happens next.
 #[derive(Clone, Debug)]
 enum Move {
     /// A writer begins to write these blocks.
@@ -13,7 +12,7 @@ enum Move {
     Drop(usize),
     /// A job begins.
     Job(Job),
-    /// One of the tasks takes so many steps; which step of its effects comes first is chosen by the number.
+    /// One task takes this many steps. `choice` selects which of its pending effects completes first.
     Steps { task: usize, steps: usize, choice: usize },
     /// Minutes pass.
     Pass(u64),
@@ -40,7 +39,7 @@ struct Play {
     world: Host,
     tasks: Vec<(Running, Role)>,
     acknowledged: Vec<VersionId>,
-    /// What was being written when the power failed.
+    /// Data that was being written during a crash.
     untold: BTreeSet<VersionId>,
     next: u64,
 }
@@ -50,7 +49,7 @@ enum Role {
     Job(Job),
 }
 
-/// As a handler of S3 writes data: intent, blocks, and the batch that names them.
+/// Writes data like an S3 handler: the intent, the blocks, and the final batch.
 async fn write(cx: Cx, view: Arc<View>, data: VersionId, blocks: Vec<Payload>) -> bool {
     let written = async {
         let intent = intent_row(HERE, data, IntentRow::writing(view.boot, view.node, None));
@@ -97,7 +96,7 @@ impl Play {
                 }
             }
             Move::Job(job) => {
-                // One of a kind at a time, as the node has it.
+                // A node runs each job only once at a time.
                 let same = |role: &Role| matches!(role, Role::Job(other) if other == job);
                 if !self.tasks.iter().any(|(_, role)| same(role)) {
                     let seed = self.world.seed.child();
@@ -155,7 +154,7 @@ impl Play {
         }
     }
 
-    /// Lets all come to an end, and sees that what is left is what is needed.
+    /// Crashes the tasks, runs the jobs, and asserts that only the needed rows and blocks are left.
     fn finish(mut self) {
         self.crash();
         self.world.settle();
@@ -165,7 +164,7 @@ impl Play {
         let listed = self.world.store.rows(Table::BlockList);
         let listed: BTreeSet<VersionId> =
             listed.map(|(key, _)| VersionId::from_slice(&key[2..18]).unwrap()).collect();
-        // The last batch of a writer may be committed and nobody be told: then its data stays, closed and not acknowledged.
+        // A crash may follow a writer's final commit. Then its data stays, although it is not acknowledged.
         let extra: BTreeSet<VersionId> = listed.difference(&wanted).copied().collect();
         assert!(listed.is_superset(&wanted) && extra.is_subset(&self.untold), "{extra:?}");
         let rows = self.world.store.rows(Table::BlockRef).map(|(key, _)| key.split_at(32));

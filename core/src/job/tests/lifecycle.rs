@@ -1,4 +1,4 @@
-//! Lifecycle rules: what is removed, when, and by whom.
+//! Lifecycle rules: expiration of objects, versions and uploads.
 
 use super::*;
 use crate::{
@@ -59,11 +59,11 @@ fn objects_are_removed_once_their_rule_is_due() {
     done(&mut host, Ask::put("/bucket/logs/2", "new"));
     assert_eq!(host.run(Job::Lifecycle), Verdict::Done);
     assert_eq!(keys(&mut host), ["a", "logs/2", "z"]);
-    // Once a day is enough.
+    // A second run on the same day reads no objects.
     host.trace.clear();
     assert_eq!(host.run(Job::Lifecycle), Verdict::Done);
     assert_eq!(host.trace, ["Read scan meta", "Read meta"]);
-    // Nothing is left of them.
+    // The expired objects leave no rows.
     host.settle();
     assert_eq!((host.count(Table::Object), host.count(Table::BlockRef)), (3, 0));
 }

@@ -1,4 +1,4 @@
-//! The jobs on nodes in memory, whose disks forget and whose tasks are stepped in any order.
+//! Tests of the jobs on nodes in memory, with crashes that lose unsynced writes, and tasks stepped in any order.
 
 #![allow(clippy::wildcard_enum_match_arm)]
 
@@ -58,18 +58,18 @@ use crate::{
 const DELAYS: Delays =
     Delays { block: Duration::from_secs(600), tombstone: Duration::from_secs(24 * 3600) };
 
-/// An hour and more after everything that is due or aged by then.
+/// More than an hour longer than the tombstone delay.
 const LONG: Duration = Duration::from_secs(26 * 3600);
 
 /// Keys and values.
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// A node that is alone.
+/// A single node without peers.
 fn world(seed: u8) -> Host {
     Host::bare(node(0), Seed::new([seed; 32]))
 }
 
-/// A cluster in which everybody holds everything.
+/// A cluster in which each node holds all partitions.
 fn replicated(count: usize) -> Cluster {
     Cluster::bare(count, &layout(1, count, |_| (0..count).collect()))
 }
@@ -92,7 +92,7 @@ fn replicas(layouts: &[Layout]) -> Cluster {
     cluster
 }
 
-/// The same, where three nodes hold everything.
+/// Six nodes, of which the first three hold all partitions.
 fn three() -> Cluster {
     replicas(&[held_by(1, &[0, 1, 2])])
 }
@@ -130,7 +130,7 @@ impl Cluster {
         }
     }
 
-    /// Everything that is due happens, and becomes due, for some days, on all nodes that are up.
+    /// Runs the cleanup jobs and the sync on all nodes that are up, while some days pass.
     fn settle(&mut self) {
         for _ in 0..8 {
             for job in [Job::Intents, Job::Queue, Job::Sync] {
@@ -143,7 +143,7 @@ impl Cluster {
         }
     }
 
-    /// Changes the first three nodes.
+    /// Applies the changes on the first three nodes.
     fn everywhere(&mut self, ops: Vec<Op>) {
         self.hosts[..3].iter_mut().for_each(|host| host.change(ops.clone()));
     }
@@ -161,7 +161,7 @@ impl Cluster {
         }
     }
 
-    /// What replicas must have in common: every table that is compared, and what hooks make of it.
+    /// The rows that must be equal on all replicas: the synced tables, and those that hooks derive from them.
     fn rows_of(&self, at: usize) -> BTreeMap<Table, Rows> {
         let tables = SHARDED.into_iter().chain([Table::Inline, Table::Counter, Table::Fingerprint]);
         let store = &self.hosts[at].store;
@@ -171,7 +171,7 @@ impl Cluster {
 }
 
 impl Host {
-    /// Lets everything happen that is due or becomes due: the last reap is queued by the first.
+    /// Runs the cleanup jobs several times, because one run queues work for the next.
     fn settle(&mut self) {
         for _ in 0..4 {
             for job in [Job::Intents, Job::Queue, Job::Uploads, Job::Queue, Job::Orphans] {
@@ -191,7 +191,7 @@ impl Host {
         }
     }
 
-    /// That counts are what the references say, and that every block that is referred to is there and sound.
+    /// Asserts that the counts match the references, and that each referenced block has a sound file.
     fn check(&self) {
         let mut refs = std::collections::BTreeMap::new();
         for (row_key, value) in self.store.rows(Table::BlockRef) {

@@ -1,4 +1,4 @@
-//! Changes of the layout: blocks move as planned, and whoever gives up a partition never gives up the last copy.
+//! Layout changes: blocks move as planned, and a former holder never removes the last copy.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ impl Cluster {
         }
     }
 
-    /// What a sync does when a layout comes: every node pulls the references that it is to hold.
+    /// Gives each node the references that it holds in this layout, as a sync would.
     fn pull(&mut self, layout: &Layout) {
         let mut rows = BTreeMap::new();
         for world in &self.hosts {
@@ -53,7 +53,7 @@ fn holders(layout: &Layout, block: Hash) -> Vec<usize> {
     nodes.into_iter().map(|node| usize::from(node.0[0]) - 1).collect()
 }
 
-/// As many blocks for every partition of 256.
+/// The same number of blocks for each of 256 partitions.
 fn even(per_partition: usize) -> Vec<Payload> {
     let mut counts = [0; 256];
     let mut blocks = Vec::new();
@@ -70,7 +70,7 @@ fn even(per_partition: usize) -> Vec<Payload> {
     unreachable!("numbers do not end")
 }
 
-/// What a block of these tests stands for: 1024 of them are 20 GiB.
+/// 1024 blocks represent 20 GiB.
 const STANDS_FOR: u64 = 20 << 20;
 
 #[test]
@@ -237,7 +237,6 @@ fn a_change_under_way_does_not_keep_what_no_layout_in_force_wants() {
     assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
 }
 
-/// What happens next to a cluster of five.
 #[derive(Clone, Debug)]
 enum Move {
     /// A job of a node runs to its end.
@@ -288,7 +287,7 @@ proptest! {
                 Move::Damage(index, number) => {
                     let hash = blocks[number].hash();
                     let others = cluster.copies(hash).iter().any(|copy| *copy != index);
-                    // A disk that fails together with a move is more than two copies are for.
+                    // Two copies need not survive a disk failure during a move.
                     let moved = holders(&new, hash).iter().all(|index| cluster.hosts[*index].is_sound(hash));
                     if others && moved && cluster.hosts[index].file(hash).is_some() && holders(&new, hash).contains(&index) {
                         cluster.hosts[index].damage(hash);
@@ -303,7 +302,7 @@ proptest! {
         cluster.down(&[]);
         for _ in 0..4 {
             for index in 0..5 {
-                // The scrub finds the damage, and so does whoever is asked for the block.
+                // The scrub finds the damage, and so does a node that is asked for the block.
                 for job in [Job::Scrub, Job::Fetch, Job::Offload, Job::Queue] {
                     cluster.run(index, job);
                 }

@@ -1,4 +1,4 @@
-//! Data is deleted on proof that nothing refers to it, not because nobody remembers it.
+//! Data is deleted on proof that nothing refers to it, not because its intent is missing.
 
 use super::{
     tombstones::{BUCKET, blocks, completed, data, merge, object, part, position},
@@ -76,7 +76,7 @@ fn a_snapshot_that_is_put_back_drops_no_live_data() {
             cluster.settle();
             cluster.has(Table::Intent, 0);
             cluster.hosts[2].store = snapshot;
-            // Its own, or what another one hears of it.
+            // The restored node itself judges the old intent, or a peer that syncs from it.
             cluster.hosts[2].view_mut().recovering = true;
             assert!(matches!(cluster.run(judge, Job::Sync), Verdict::Synced { .. }));
             cluster.run(judge, Job::Intents);
@@ -104,7 +104,7 @@ fn a_part_whose_intent_comes_back_can_be_named_all_the_time() {
     }
 }
 
-/// Which row was to name the data is still known when a search that was broken off is taken up again.
+/// An interrupted search for references needs the referrer when it is resumed.
 #[test]
 fn abandoned_data_keeps_the_row_that_was_to_name_it() {
     let mut cluster = three();
@@ -121,7 +121,7 @@ fn abandoned_data_keeps_the_row_that_was_to_name_it() {
     cluster.is_empty();
 }
 
-/// An abort and a completion met while several nodes held the upload; by the time that one alone looks after it, it is complete.
+/// An abort raced with a completion while several nodes held the upload. Now one node holds it, and it is complete.
 #[test]
 fn a_node_that_is_left_alone_drops_nothing_that_is_named() {
     let (position, upload, unless) = (position(), id(3), Some(key::object(BUCKET, 0, b"key")));

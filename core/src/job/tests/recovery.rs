@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-/// Four nodes with two copies of everything, the first two as a pair, and the others.
+/// Four nodes in two pairs. Each pair holds half of the partitions.
 fn pairs() -> Layout {
     layout(1, 4, |partition| if partition < 128 { vec![0, 1] } else { vec![2, 3] })
 }

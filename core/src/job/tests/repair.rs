@@ -1,4 +1,4 @@
-//! Repairs: what each finds and puts right, and that they survive restarts and can be called off.
+//! Repairs correct damage, survive restarts, and can be cancelled.
 
 use super::*;
 use crate::{
@@ -36,7 +36,7 @@ pub(super) fn run_out(cluster: &mut Cluster, index: usize) {
     panic!("a repair does not end");
 }
 
-/// The id of data that was begun by now.
+/// A data ID with the current time.
 fn now_id(cluster: &Cluster, number: u64) -> VersionId {
     VersionId::new(Stamp::from_wall(cluster.hosts[0].now.wall), number.to_be_bytes())
 }
@@ -108,7 +108,7 @@ fn blocks_that_cannot_be_fetched_are_not_searched_for_again() {
     cluster.run(0, Job::Scrub);
     let repairs = cluster.flow(0, |cx, view| async move { list(cx, &view).await });
     assert_eq!(repairs, Ok(vec![]));
-    // Their data is deleted: nobody misses them any more.
+    // Once their data is deleted, the blocks no longer count as missing.
     let now = cluster.hosts[0].now.wall;
     cluster.hosts[0].change(vec![drop_data_op(now, id(1))]);
     while cluster.run(0, Job::Queue) == Verdict::Paused {}
@@ -154,7 +154,7 @@ fn references_whose_data_is_gone_are_dropped_and_others_spared() {
     }
 }
 
-/// A write was broken off after it had referred to a block, and before it had listed it. Whoever drops the data goes by its list.
+/// A write was interrupted between a block's reference and its list row. Dropping the data only follows the list.
 #[test]
 fn a_broken_off_write_leaves_no_reference_that_nothing_lists() {
     let mut cluster = replicated(3);
@@ -266,7 +266,7 @@ fn counts_and_fingerprints_that_are_wrong_are_put_right() {
     assert!(read(&Read::Compare(question), &world.store).is_ok());
 }
 
-/// An object of three bytes, in its row.
+/// An inline object of three bytes.
 fn small(bucket: BucketId) -> Op {
     let meta = Meta { size: 3, ..Meta::default() };
     let value = table::encode(&ObjectRow::new(id(9), Content::Inline(meta)));
@@ -314,7 +314,7 @@ fn replaced(slow_disks: bool) {
     let all = || REPLICATED.into_iter().chain(counted);
     all().for_each(|table| rot(&mut cluster.hosts[0], table));
     repair(&mut cluster, 0, Repair::Tables);
-    // Which has launched that of counters.
+    // The repair of tables has launched the repair of counters.
     run_out(&mut cluster, 0);
     for table in all() {
         let rows = |store: &MapStore| -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -329,7 +329,7 @@ fn replaced(slow_disks: bool) {
 fn a_read_repairs_the_damaged_row_that_it_meets() {
     let (mut cluster, bucket) = with_rows(3);
     let mut right = cluster.hosts[0].store.clone();
-    // It tells the repair of tables, too.
+    // The read also records the damage, which launches the repair of tables.
     right.put(Table::Meta, DAMAGED_KEY, &table::encode(&0_u64)).unwrap();
     for damaged in [Table::Object, Table::Inline] {
         rot(&mut cluster.hosts[0], damaged);
@@ -380,7 +380,7 @@ fn damaged_rows_are_counted_once_one_is_read_until_they_are_written_again() {
     assert_eq!(count(&mut cluster), 2);
     run_out(&mut cluster, 0);
     assert_eq!(count(&mut cluster), 2);
-    // What no row names may be named by one that is damaged.
+    // A damaged row may refer to data that looks orphaned.
     repair(&mut cluster, 0, Repair::Versions);
     let waits = |cluster: &mut Cluster| {
         let repairs = cluster.flow(0, |cx, view| async move { list(cx, &view).await });

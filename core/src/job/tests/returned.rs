@@ -1,5 +1,5 @@
-//! A node has old rows: it had no role for a while, or its database was put back from a copy. What was deleted meanwhile stays deleted, and
-//! what may be the only copy is held back for the operator.
+//! A node returns with old rows: it had no role for a while, or its database was restored from a copy.
+//! Deleted rows stay deleted, and rows that may be the only copy are held back for the operator.
 
 use super::{
     tombstones::{BUCKET, blocks, data, merge, object, position},

@@ -1,4 +1,4 @@
-//! The scrub: its pace, its memory, what it finds.
+//! The scrub: its schedule, its saved progress, and the damage that it finds.
 
 use super::*;
 use crate::job::scrub::{self, KEY, PASS, ScrubRow};
@@ -51,7 +51,7 @@ fn damage_and_loss_are_counted_and_the_damaged_file_set_aside() {
     };
     world.disk.damage(&file_of(&world, 1), |bytes| bytes[0] ^= 1);
     crate::block::disk::Disk::unlink(&*world.disk, &file_of(&world, 2)).unwrap();
-    // Not needed any more: nobody's loss.
+    // A missing block without references does not count as bad.
     world.put_data(HERE, id(2), &[block(6)]);
     world.change(vec![drop_data_op(world.now.wall, id(2))]);
     world.run(Job::Queue);

@@ -1,4 +1,4 @@
-//! Snapshots of the metadata: how many are kept, and what blocks wait for.
+//! Snapshots of the metadata: their retention, and their hold on dropped blocks.
 
 use super::*;
 

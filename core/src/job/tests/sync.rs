@@ -1,4 +1,4 @@
-//! Replicas that differ become equal, at a cost that goes with the difference.
+//! Anti-entropy makes replicas equal, at a cost proportional to their difference.
 
 use proptest::prelude::*;
 
@@ -263,7 +263,7 @@ fn two_that_lost_something_do_not_wait_for_each_other() {
 #[test]
 fn a_node_that_has_lost_something_is_no_witness_for_others() {
     let mut cluster = wiped(&[held_by(1, &[0, 1, 2]), held_by(2, &[2, 3, 4])]);
-    // The one that knows is cut off; what is left are one that has never heard and one that has forgotten.
+    // The node with the row is down. Of the other former holders, one has missed the write and one is wiped.
     cluster.down.insert(1);
     assert_eq!(cluster.run(3, Job::Sync), Verdict::Failed);
     cluster.down.clear();
@@ -282,7 +282,7 @@ fn a_node_new_to_a_partition_asks_a_read_quorum_of_those_before() {
     cluster.down.remove(&1);
     assert_eq!(cluster.run(3, Job::Sync), Verdict::Synced { version: 2 });
     assert_eq!(cluster.hosts[3].count(Table::Object), 1);
-    // The one that stays counts as one that was asked.
+    // A node in both layouts counts itself towards the quorum.
     assert_eq!(cluster.run(2, Job::Sync), Verdict::Synced { version: 2 });
     assert_eq!(cluster.hosts[2].count(Table::Object), 1);
 }
@@ -326,7 +326,7 @@ fn a_row_that_does_not_decode_does_not_keep_the_others() {
     assert_eq!(cluster.hosts[0].count(Table::Upload), 0);
 }
 
-/// One after the other, they kept a change of the layout waiting for minutes: each takes several round trips.
+/// Each position takes several round trips. Sequential pulls would delay a layout change by minutes.
 #[test]
 fn small_positions_are_fetched_side_by_side() {
     let mut cluster = replicas(&[held_by(1, &[0, 1])]);

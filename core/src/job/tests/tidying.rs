@@ -1,4 +1,4 @@
-//! What uploads, unfinished writers and crashes leave behind.
+//! Cleanup after uploads, unfinished writes and crashes.
 
 use super::*;
 use crate::{
@@ -218,7 +218,7 @@ fn orphans_are_set_aside_page_by_page_and_nothing_else() {
     assert_eq!(world.disk.files().len(), 602, "the young one is set aside now");
 }
 
-/// A database that is empty, or another store's, says of every block that nothing refers to it.
+/// With an empty database, or that of another store, every block looks orphaned.
 #[test]
 fn a_wrong_database_costs_no_block() {
     for (blocks, verdict) in [(100, Verdict::Done), (1100, Verdict::Failed)] {
@@ -252,7 +252,7 @@ fn a_restore_that_is_taken_back_costs_no_block() {
     assert_eq!(world.blocks().len(), 300);
 }
 
-/// Runs the job on a node that is not quite as it should be.
+/// Runs the orphan job with a temporarily changed view. Returns the number of blocks left.
 fn look_for_orphans(world: &mut Host, change: impl FnOnce(&mut View)) -> usize {
     let right = world.view.clone();
     change(world.view_mut());

@@ -1,4 +1,4 @@
-//! What is deleted among several replicas stays deleted, and is forgotten once all of them know.
+//! Deleted rows stay deleted on all replicas. Their tombstones are collected once every replica has them.
 
 use super::*;
 use crate::{
@@ -80,8 +80,8 @@ fn a_replica_that_was_away_brings_nothing_back() {
     cluster.is_empty();
 }
 
-/// A node that was away comes back. Another has just read its old row when that one hears of the tombstone, so that everybody has it,
-/// and it is forgotten everywhere: then the old row, which is still on its way, would come back to life.
+/// A node returns, and a peer reads its old row. Before the peer merges that row, the node gets the tombstone,
+/// and all replicas collect it.
 #[test]
 fn what_a_peer_had_a_moment_ago_does_not_outlive_its_tombstone() {
     let mut cluster = three();
@@ -140,7 +140,7 @@ fn one_wrong_clock_collects_no_tombstone_early() {
     cluster.has(Table::Object, 0);
 }
 
-/// It comes after an object whose writer's clock was ahead.
+/// Such a tombstone deletes an object whose writer's clock was ahead.
 #[test]
 fn a_tombstone_with_a_late_date_is_collected_later() {
     let mut cluster = three();
@@ -222,7 +222,7 @@ fn work_put_off_until_all_is_forgotten_makes_no_new_tombstone() {
     }
 }
 
-/// Who knows alone what stands in its place tells the others first: they would go on naming data that is not there any more.
+/// Only one replica has the tombstone. Without it, the others would keep referring to dropped data.
 #[test]
 fn data_is_dropped_when_others_know_what_stands_in_its_place() {
     let mut cluster = three();
@@ -237,7 +237,7 @@ fn data_is_dropped_when_others_know_what_stands_in_its_place() {
     assert!(row(0) == row(1) || row(2) == row(1));
 }
 
-/// An upload was given up while the layout changed from several replicas to one: what is left of it goes with its intent.
+/// An upload was marked as dropped while the layout changed from several replicas to one.
 #[test]
 fn what_several_gave_up_one_alone_drops() {
     let mut cluster = replicas(&[held_by(1, &[0])]);
@@ -267,7 +267,7 @@ fn lists_of_dropped_data_stay_away_whoever_brings_them() {
 fn data_that_is_named_again_is_kept() {
     let mut cluster = three();
     cluster.everywhere([data(5), vec![object(1, blocks(5))]].concat());
-    // Somebody came in between, and the writer went round again.
+    // A deletion came in between, and the writer repeated its commit with a later version.
     cluster.everywhere(vec![object(2, Content::Deleted)]);
     cluster.everywhere(vec![object(3, blocks(5))]);
     cluster.settle();
@@ -310,8 +310,8 @@ fn parts() -> Vec<Op> {
     [data(5), data(6), vec![row(1, 5), row(2, 6)]].concat()
 }
 
-/// A deletion reached a node that was about to leave, and not the one that has taken its place: it was never acknowledged. What the first
-/// has queued for it is not done to what the second has.
+/// An unacknowledged deletion reached a node that was about to leave, but not its successor.
+/// The cleanup that the first node has queued must not affect the successor's rows.
 #[test]
 fn a_former_holder_drops_nothing_of_the_only_one() {
     for late in [object(10, Content::Deleted), completed().pop().expect("a closed upload")] {
@@ -333,7 +333,7 @@ fn a_former_holder_drops_nothing_of_the_only_one() {
     }
 }
 
-/// Before it has let go of the rows of what is no longer its, it is given that back.
+/// A node gets a partition back before it has offloaded its rows.
 #[test]
 fn a_position_that_comes_back_is_tidied() {
     let mut cluster = three();
@@ -373,7 +373,7 @@ fn a_completed_upload_keeps_what_it_names_on_every_replica() {
 fn a_replica_that_does_not_know_the_manifest_drops_no_part() {
     let mut cluster = three();
     cluster.everywhere(parts());
-    // It has heard that the upload is closed, from one that is away now, and of nothing else.
+    // Node 0 has only the closed upload row, from a node that is down now.
     cluster.hosts[0].change(completed().split_off(2));
     cluster.down.insert(2);
     cluster.run(0, Job::Queue);

@@ -1,4 +1,4 @@
-//! How uploads end among several replicas, when what says so comes late, alone, or not at all.
+//! Cleanup of uploads on several replicas, when the rows of a completion arrive late, partly, or never.
 
 use super::{
     tombstones::{BUCKET, merge, position},
@@ -43,7 +43,7 @@ fn done() -> Op {
     intent_row(position(), id(UPLOAD), IntentRow::Done)
 }
 
-/// A look at the uploads of each deleted bucket took a round trip or more: with thousands of them, the job never ended.
+/// With a round trip for each deleted bucket, the job would never end in a store with thousands of them.
 #[test]
 fn deleted_buckets_cost_nobody_a_question() {
     let mut cluster = three();
@@ -76,7 +76,7 @@ fn a_completion_that_is_heard_of_when_all_else_is_forgotten_ends() {
 fn a_completion_whose_object_is_lost_drops_its_parts() {
     let mut cluster = three();
     cluster.everywhere(sent(5));
-    // The only one that had the manifest has lost its disk; what it had told the others is all that is left.
+    // The only node with the manifest has lost its disk. The others have only the closed upload and its intent.
     cluster.everywhere(vec![closed(Some("e")), done()]);
     cluster.settle();
     cluster.is_empty();

@@ -25,7 +25,7 @@ const DOUBT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The interval between writes of the row. Each wakes the disk.
 const STORE_EVERY: Duration = Duration::from_secs(3600);
 
-/// The same while the clock is in doubt. Uptime since the last write is lost with a restart.
+/// The interval while the clock is in doubt. It is shorter, because a restart loses the uptime since the last write.
 const COUNT_EVERY: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,7 +98,7 @@ pub(super) async fn check_clock(
     Ok((PeerClock::new(row.time, now.mono), jump))
 }
 
-/// Trusts the present time, by the operator's word.
+/// Records that the operator has confirmed the present time.
 pub async fn confirm_clock(cx: Cx, view: &View) -> Result<(), PeerError> {
     commit_local(cx, view, vec![set_meta(KEY, &ClockRow::trust(view, cx.now()))]).await
 }

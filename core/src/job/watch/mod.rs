@@ -46,7 +46,7 @@ pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
     Ok(is_known)
 }
 
-/// Reads the rows, and tells the node.
+/// Reads the rows, and reports the problems to the node.
 pub async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     let node = format!("--node {:.16}", view.node.to_string());
     let mut notices = Notices::default();
@@ -75,7 +75,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         let advice = format!("If the clock is right, run `mews node confirm clock {node}`.");
         notices.problems.insert(Problem::Clock, format!("{jump} {advice}"));
     }
-    // In this order: the end of the count comes after all its rows.
+    // Read the end of the repair first: it is written after all the key records that it covers.
     notices.are_keys_counted = repair::has_ended(cx, view, repair::Repair::Objects).await?;
     let keys = scan_meta(cx, view, key_use::PREFIX, PAGE).await?.rows;
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
