@@ -82,9 +82,8 @@ pub fn lacks(cluster: &Cluster) -> Vec<String> {
     wrong
 }
 
-/// The blocks of all data that objects may have. An aborted write may leave references to other blocks, or its data and
-/// the intent of it, and these blocks may be lost with a disk. Jobs drop the data after a day, and the references after a
-/// month.
+/// The blocks that objects may refer to. Excludes the leftovers of aborted writes, which may be lost with a disk: jobs
+/// drop their data after a day, and their references after a month.
 fn listed(cluster: &Cluster) -> Result<BTreeSet<Hash>, String> {
     let mut listed = BTreeSet::new();
     for host in 0..cluster.hosts.len() {
@@ -128,7 +127,6 @@ fn common_ring(cluster: &Cluster) -> Result<Ring, String> {
     common.ok_or_else(|| "there are no hosts".to_owned())
 }
 
-/// The rows of a table on a host.
 pub(crate) fn rows(
     cluster: &Cluster,
     host: usize,

@@ -23,7 +23,6 @@ impl Body {
         Self { cutter: Chunker::default(), pieces: pieces.into(), broken }
     }
 
-    /// Sets the decoder.
     pub fn open(&mut self, intake: Box<dyn BodyDecoder>) {
         self.cutter.open(intake);
     }

@@ -19,7 +19,7 @@ use mews_core::{
 
 use crate::host::Host;
 
-/// Data that is named by a row: its position and id, and its expected length in bytes.
+/// Data that a row refers to: its position and id, and its expected length in bytes.
 type Named = BTreeMap<(Position, VersionId), u64>;
 
 /// All errors on an idle single node. Queued work that is due later (tombstones) is correct; overdue work is an error.
@@ -263,8 +263,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Block lists must be complete for all named data, and there must be no others. Returns all pairs of a block and
-    /// the data that lists it.
+    /// Block lists must be complete for all referenced data, and there must be no others. Returns all pairs of a block
+    /// and the data that lists it.
     fn lists(&mut self, named: &Named) -> Result<BTreeSet<(Hash, VersionId)>, StoreError> {
         let rows = self.each(Table::BlockList, |key, value| {
             Ok((key.to_vec(), decode::<BlockListRow>(Table::BlockList, value)?))
@@ -422,7 +422,6 @@ pub fn is_written_to(host: &Host) -> bool {
     writing == Some(true)
 }
 
-/// Whether a running host has queued work.
 pub fn has_work(host: &Host) -> bool {
     let look = |snapshot: &dyn Snapshot| snapshot.cursor(Table::Queue, &[], None)?.advance();
     host.stores().is_some_and(|(db, _)| db.look(look).unwrap_or(true))

@@ -1,7 +1,7 @@
 //! Simulated clients: their signed requests, and the interpretation of the answers.
 //!
-//! Every object tells which requests made it. A request that writes bytes puts its number into the metadata, which
-//! copies inherit. A copy puts its own number into the redirect location, which copies do not inherit.
+//! Every object records the requests that created it. Its origin, the request that uploaded the bytes, puts its number
+//! into the metadata, which copies inherit. A copy puts its number into the redirect location, which is not inherited.
 
 use bytes::Bytes;
 use mews_core::{
@@ -81,7 +81,7 @@ pub fn len(slices: &[Slice]) -> usize {
     slices.iter().map(|slice| slice.len).sum()
 }
 
-/// Metadata with the number of the request that brought an object's bytes.
+/// Metadata with the number of the request that uploaded an object's bytes.
 pub const BYTES: &str = "x-amz-meta-request";
 
 /// The header with the number of the copy that wrote an object, after a slash.
@@ -114,9 +114,9 @@ pub enum ClientRequest {
     Configure(&'static str, &'static str),
     /// PutObject of one byte with a checksum, as a default retention demands.
     PutChecked(String),
-    /// PutObjectLegalHold of a version: key, id, and whether it begins.
+    /// PutObjectLegalHold of a version: key, id, and whether to set or release the hold.
     Hold(String, String, bool),
-    /// PutObject that replaces this number of the counter by the next one, if it is still the same.
+    /// Conditional PutObject that increments the counter if it still has this value.
     Increment(u64),
     ReadCounter,
     /// ListObjectVersions of the whole bucket.
@@ -267,6 +267,7 @@ fn fields(number: u64, ask: &ClientRequest, body: &[u8]) -> Vec<(&'static str, S
     }
 }
 
+/// The method, target and body of a request.
 fn wording(bucket: &str, ask: &ClientRequest) -> (&'static str, String, Vec<u8>) {
     let at = |key: &str| format!("/{bucket}/{key}");
     match ask {

@@ -20,7 +20,7 @@ pub struct Habits {
     pub keys: u64,
     /// One object in this many shares its blocks with others; 0 for none.
     pub repeat_every: u64,
-    /// The number of contents from which those are chosen.
+    /// The number of distinct contents among the objects that share blocks.
     pub pool: u64,
     /// The length of the longest object, in blocks.
     pub blocks_max: u64,
@@ -83,7 +83,7 @@ pub struct Pending {
     writes: Vec<WriteId>,
     /// The client has sent the same request to another host.
     has_twin: bool,
-    /// A crash or a leaving client may break off its answer.
+    /// A crash or a disconnect may abort its response.
     pub disturbed: bool,
     /// The store may be temporarily unable to serve it.
     pub hindered: bool,
@@ -98,7 +98,7 @@ pub const SOURCES: [(&str, Content); 2] = [
 /// The prefix of the objects that a lifecycle rule removes. The clients leave them alone.
 pub const EXPIRING: &str = "expiring/";
 
-/// The clients and their knowledge.
+/// The simulated clients, and their model of the bucket.
 pub struct Clients {
     habits: Habits,
     rng: Rng,
@@ -108,14 +108,13 @@ pub struct Clients {
     uploads: BTreeMap<u64, Upload>,
     versions: Versions,
     pub(crate) counter: Counter,
-    /// The bytes that each request has brought.
+    /// The bytes that each request has uploaded.
     brought: BTreeMap<u64, Vec<Slice>>,
     /// The IDs of the acknowledged requests that have written an object.
     pub(crate) acknowledged: BTreeMap<String, String>,
     written: u64,
-    /// Answers with a temporary error.
+    /// The number of responses with a temporary error.
     pub unavailable: u64,
-    /// All errors found.
     pub wrong: Vec<String>,
 }
 
@@ -154,7 +153,7 @@ impl Clients {
         self.uploads.clear();
     }
 
-    /// The answers to all requests in flight may be broken off from now on.
+    /// From now on, an aborted response to a request in flight is no error.
     pub fn disturb(&mut self) {
         self.pending.values_mut().for_each(|pending| pending.disturbed = true);
     }
@@ -164,7 +163,7 @@ impl Clients {
         self.pending.values_mut().for_each(|pending| pending.hindered = true);
     }
 
-    /// The answer to this request may be broken off.
+    /// An aborted response to this request is no error.
     pub fn may_leave(&mut self, request: u64) {
         if let Some(pending) = self.pending.get_mut(&request) {
             pending.disturbed = true;
@@ -192,7 +191,7 @@ impl Clients {
         Content { number: self.written, len: usize::try_from(len).unwrap_or(0) }
     }
 
-    /// Reads everything.
+    /// The requests that read back everything at the end of a run.
     pub fn looks(&self) -> Vec<ClientRequest> {
         let keys = || self.history.keys().into_iter();
         let tags = keys().filter(|_| self.habits.tags).map(ClientRequest::Tags);
@@ -203,7 +202,6 @@ impl Clients {
         all.chain(versions).chain(counter).collect()
     }
 
-    /// Records a sent request.
     pub fn sent(&mut self, request: u64, client: u64, ask: ClientRequest, hindered: bool) {
         let began = self.history.tick();
         let writes = match &ask {
@@ -279,7 +277,7 @@ impl Clients {
         Some(Step::Put(upload.request, len))
     }
 
-    /// Adds all answers that no order of operations explains to the errors.
+    /// Adds all violations of linearizability to the errors.
     pub fn finish(&mut self) {
         self.wrong.extend(self.history.wrong());
     }

@@ -136,7 +136,7 @@ impl Cluster {
         self.world.schedule(wait, Event::Wake(number));
     }
 
-    /// Handles the next event. Returns what clients learn from it; `None` if no events are left.
+    /// Handles the next event. Returns the resulting client events; `None` if no events are left.
     pub fn step(&mut self) -> Option<Vec<Happened>> {
         if self.world.happened.is_empty() {
             match self.world.pop()? {
@@ -156,7 +156,6 @@ impl Cluster {
         Some(self.world.happened.drain(..).collect())
     }
 
-    /// The time of the next event.
     pub fn next_at(&self) -> Option<Instant> {
         if self.world.happened.is_empty() { self.world.next_at() } else { Some(self.world.now) }
     }

@@ -23,7 +23,7 @@ use crate::{
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Checks the copies by the layout of one host.
+/// Checks the copies according to the layout that one host uses.
 pub(crate) fn check_copies(cluster: &Cluster, by: &Host) -> Result<(), String> {
     let ring = &by.view().ok_or("it is down")?.ring;
     let load = |table| -> Result<Vec<Rows>, String> {

@@ -8,10 +8,10 @@ use crate::{client::ClientRequest, rng::Rng};
 /// The key of the object.
 pub const KEY: &str = "counter";
 
-/// The length of every fifth number. These are stored in blocks, the others in rows.
+/// Every fifth value is padded to this length, so that it is stored in blocks. The others are stored inline.
 const LONG: usize = 9000;
 
-/// What the clients know.
+/// The bounds on the counter's value, from the increments that were sent, acknowledged and refused.
 #[derive(Debug, Default)]
 pub struct Counter {
     /// The number that a client has read last and not incremented yet.
@@ -58,7 +58,7 @@ impl Counter {
         self.acknowledged
     }
 
-    /// Judges a read that began when `least` was the least number. `body` is `None` if there is no object.
+    /// Checks a read that began when the lower bound was `least`. `body` is `None` if there is no object.
     pub fn shown(&mut self, client: u64, least: u64, body: Option<&[u8]>) -> Result<(), String> {
         let number = match body {
             None => 0,

@@ -36,7 +36,7 @@ pub enum Engine {
     Map,
 }
 
-/// The state that outlives the processes of a host.
+/// The stored database, which outlives the processes of a host.
 #[derive(Clone, Default)]
 pub struct Medium {
     engine: Engine,
@@ -193,7 +193,7 @@ pub enum Database {
     Redb(Box<Db>),
     Map {
         map: Arc<Mutex<Rows>>,
-        /// The number of times that they were opened.
+        /// The number of times that the tables were opened.
         boot: u64,
         /// For `apply`.
         delays: Delays,
@@ -288,7 +288,7 @@ impl Rows {
         let changes = writer.undo;
         match &outcome {
             Ok(_) if self.lying => {
-                /// More than any crash is likely to lose.
+                /// More commits than any crash is likely to lose.
                 const UNSYNCED_MAX: usize = 64;
                 self.unsynced.push_back(changes);
                 if self.unsynced.len() > UNSYNCED_MAX {

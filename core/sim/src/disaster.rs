@@ -48,7 +48,7 @@ pub enum Disaster {
     OverlappingLayouts,
     /// It is cut off and still serves clients for a while. Then it is replaced, and gets a role again days later.
     CutOffReplacement,
-    /// It is off, and is replaced. It has no clock of its own, so days later it starts with the time of its end.
+    /// It is off, and is replaced. It has no hardware clock, so days later it starts with the time of its stop.
     StoppedClock,
 }
 
@@ -380,7 +380,7 @@ impl Stress {
         world.met.partitions += 1;
         world.split = true;
         self.avoided.clone_from(&rest);
-        // Hanging connections have timed out by then.
+        // Waits for hanging connections to time out.
         self.pass(self.cluster.world.now.after(MINUTE))?;
         self.request(OPS);
         self.serve_all()?;
@@ -456,8 +456,8 @@ impl Stress {
         world.trace.note(world.now, format_args!("{what}"));
     }
 
-    /// The others permanently continue without a host that is off. Then it is switched on and gets a role again, at once or
-    /// after it has removed its old rows.
+    /// Removes a host that is off from the layout. Days later it boots and gets a role again, at once or after it has
+    /// removed its old rows.
     fn replacement(&mut self, host: usize, is_idle: bool) -> Result<(), String> {
         let role = self.leave_out(host)?;
         self.days_pass()?;
@@ -470,7 +470,7 @@ impl Stress {
         self.take_back(host, role)
     }
 
-    /// A host that was left out gets its role again.
+    /// Gives a removed host its role back.
     fn take_back(&mut self, host: usize, role: Option<Role>) -> Result<(), String> {
         let Some(role) = role else { return Ok(()) };
         let node = self.cluster.hosts[host].node;
@@ -516,7 +516,7 @@ impl Stress {
         if let Some(spare) = spare {
             self.members.insert(0, spare);
         }
-        // Before that, no node counts as dead.
+        // A node counts as dead only after this long.
         self.pass(self.cluster.world.now.after(2 * MINUTE))?;
         let nodes = vec![self.cluster.hosts[host].node];
         self.cluster.control(at, Command::SkipDead { version, nodes, missing_data: false })?;

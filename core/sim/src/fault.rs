@@ -1,5 +1,5 @@
-//! Faults to plant, as a test of the checkers. Each breaks a promise that the rest of the store relies on. They are in
-//! the host, which performs the effects, or in its disks; the core itself is never changed.
+//! Faults to plant, as a test of the checkers. Each breaks a guarantee that the rest of the store relies on. They are
+//! in the host, which performs the effects, or in its disks; the core itself is never changed.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -22,6 +22,7 @@ pub enum Fault {
     Pin,
     /// Unreferenced blocks are reaped at once.
     BlockDelay,
+    /// The guards of batches are not checked.
     Guards,
     /// References to blocks are not written.
     References,
@@ -45,7 +46,7 @@ pub enum Fault {
     EarlyForget,
     /// Missing blocks are not fetched.
     Fetch,
-    /// Batches that name dropped data are not refused.
+    /// Batches that refer to dropped data are not refused.
     Fencing,
     /// Batches that create an object in a sealed bucket are not refused.
     Seal,
@@ -82,7 +83,7 @@ pub enum Fault {
     /// At the start, files of blocks that the database does not count are unlinked, even if the database is the wrong
     /// one.
     Orphans,
-    /// Data with an old intent is dropped without a check of the rows that may name it.
+    /// Data with an old intent is dropped without a check of the rows that may refer to it.
     OldIntents,
     /// Jobs that delete ask only their own node.
     Proofs,
@@ -96,7 +97,7 @@ pub enum Fault {
     Deliveries,
     /// Keys are not frozen while they are copied to their new shards.
     Freeze,
-    /// Nodes of the release before claim the level of this one.
+    /// Nodes of the previous release claim the current level.
     Levels,
     /// The status always says that the cluster is healthy.
     Health,

@@ -81,7 +81,7 @@ pub fn batch(fault: Fault, batch: &mut Batch) {
     }
 }
 
-/// The false answer to an effect of a task with this name, on any node, if the fault requires one.
+/// The forged completion of an effect of the named task, on any node, if the fault requires one.
 pub fn hearsay(fault: Fault, task: &str, effect: &Effect) -> Option<Completion> {
     if let (Fault::CopiedBlocks, "request", Effect::Holds { blocks, .. }) = (fault, task, effect) {
         return Some(Completion::Held(Ok(vec![true; blocks.len()])));
@@ -116,8 +116,8 @@ pub fn committed(fault: Fault, reads: bool, completion: &mut Completion) {
     }
 }
 
-/// The false answer to a question of a task with this name to another node, if the fault requires one. `here` answers
-/// it from this node's own rows.
+/// The forged reply of a peer to a read of the named task, if the fault requires one. The last argument performs the
+/// read on this node's own rows.
 pub fn answer(
     fault: Fault,
     task: &str,
@@ -228,7 +228,7 @@ fn forget_claims(batch: &mut Batch) {
     batch.ops = claimed.chain(batch.ops.iter().cloned()).collect();
 }
 
-/// Gives a copy of an object onto itself the place of an ordinary write.
+/// Orders a copy of an object onto itself like an ordinary write.
 fn forget_base(op: &mut Op) {
     if let Op::Merge { table: Table::Object, value, .. } = op
         && let Ok(row) = table::decode::<ObjectRow>(Table::Object, value)
@@ -237,7 +237,7 @@ fn forget_base(op: &mut Op) {
     }
 }
 
-/// Makes the tags of a copy of an object onto itself later than those set beside it.
+/// Makes the tags of a copy of an object onto itself later than concurrently set tags.
 fn renew_marks(op: &mut Op) {
     if let Op::Merge { table: Table::Object, value, .. } = op
         && let Ok(mut row) = table::decode::<ObjectRow>(Table::Object, value)
@@ -305,7 +305,7 @@ pub fn weigh_effect(effect: &Effect) -> u64 {
             Read::Scan { from, limit, .. } => {
                 hash_rows([(&from[..], &limit.to_le_bytes()[..])].into_iter())
             }
-            // The answer shows the question.
+            // The hash of the completion already distinguishes these reads.
             Read::Count(_) | Read::List(_) | Read::Compare(_) | Read::Recount(_) => 1,
         },
         Effect::Commit { batch, .. } => hash_batch(batch),

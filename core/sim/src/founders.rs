@@ -19,7 +19,7 @@ const REQUESTS: usize = 24;
 
 const KEYS: [&str; 2] = ["a", "b"];
 
-/// The first number of their contents.
+/// The first content number, far above those of the other clients.
 const CONTENTS: u64 = 1 << 40;
 
 struct Pending {
@@ -32,7 +32,7 @@ struct Pending {
     hindered: bool,
 }
 
-/// The clients and their knowledge.
+/// The clients, and the history of each bucket name.
 pub struct Founders {
     rng: Rng,
     /// The maximum length of an object.
@@ -71,14 +71,13 @@ impl Founders {
         self.pending.len()
     }
 
-    /// The answer to this request may be broken off.
+    /// An aborted response to this request is no error.
     pub fn may_leave(&mut self, request: u64) {
         if let Some(pending) = self.pending.get_mut(&request) {
             pending.disturbed = true;
         }
     }
 
-    /// Chooses the next request.
     pub fn ask(&mut self) -> ClientRequest {
         let place = self.rng.index(self.current.len());
         let is_spent = |asked: &Vec<NameOperation>| asked.len() >= REQUESTS;
@@ -108,7 +107,6 @@ impl Founders {
         content
     }
 
-    /// Records a sent request.
     pub fn sent(&mut self, request: u64, client: u64, ask: ClientRequest, hindered: bool) {
         let began = self.tick();
         let (name, step) = match &ask {
@@ -234,7 +232,6 @@ impl Founders {
         Ok(())
     }
 
-    /// The final reads.
     pub fn looks(&self) -> Vec<ClientRequest> {
         let names = self.asked.keys();
         let inside = KEYS.iter().map(|key| ClientRequest::Get((*key).to_owned()));

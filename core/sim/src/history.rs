@@ -1,7 +1,7 @@
 //! The operations on each key, and their possible answers: a model for [`linearizability`].
 //!
-//! Every object tells which request brought its bytes, and which one wrote it last (see [`client`](crate::client)). So
-//! a read identifies the write that it has seen.
+//! Every object records which request uploaded its bytes, and which one wrote it last (see [`client`](crate::client)).
+//! So a read identifies the write that it has seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,12 +22,10 @@ pub struct Seen {
 /// What a listing shows of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listed {
-    /// It does not exist.
     Nothing,
-    /// It exists.
+    /// It exists, with an unknown length.
     Something,
     Long(usize),
-    /// It has at most this length.
     AtMost(usize),
 }
 
@@ -44,7 +42,7 @@ pub enum Step {
         request: u64,
         /// The source key.
         from: String,
-        /// The request that brought the bytes, and their length, once a read has shown them.
+        /// The request that uploaded the bytes, and their length, once a read has shown them.
         bytes: Option<(u64, usize)>,
     },
     /// This request copies the object onto itself, which keeps the bytes.
@@ -52,7 +50,7 @@ pub enum Step {
     Delete,
     /// A read has returned this.
     Read(Option<Seen>),
-    /// A copy of this key had bytes that this request has brought.
+    /// A copy has read this key as its source, and found the bytes that this request uploaded.
     Copied(u64),
     /// A conditional write has found the object.
     Exists,
@@ -63,7 +61,7 @@ pub enum Step {
 /// The contents of a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Object {
-    /// The request that brought the bytes, and their length; `None` after a copy that no client has read.
+    /// The request that uploaded the bytes, and their length; `None` after a copy that no client has read.
     bytes: Option<(u64, usize)>,
     written: u64,
 }
@@ -231,7 +229,7 @@ impl History {
 
     /// Records a refused write, which has changed nothing.
     pub fn refused(&mut self, write: &WriteId) {
-        // A read without an answer has no meaning.
+        // The checker ignores unacknowledged reads, so this cancels the operation.
         self.end(write, false).step = Step::Read(None);
     }
 
@@ -334,7 +332,7 @@ fn shows_a_write_under_way(read: &Operation<Step>, all: &[Operation<Step>]) -> b
         .any(|state| Key::after(read, &state).is_some())
 }
 
-/// Reads of copies show the bytes that these took over. So the source had these bytes during the copy. Returns
+/// Adds a read of the source for each copy whose bytes a client has read: the source had them during the copy. Returns
 /// contradictions.
 fn resolve_copies(
     keys: &mut BTreeMap<String, Vec<Operation<Step>>>,

@@ -1,4 +1,4 @@
-//! Checks that a node of an earlier release gets and stores only what it understands.
+//! Checks that a node of an earlier release receives and stores only encodings of its own level.
 //!
 //! Such a node is today's code with a lower level, and would understand everything. So a serializer walks through each
 //! message and row, and looks up the level of each table, field and variant that is encoded.

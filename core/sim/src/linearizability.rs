@@ -57,7 +57,7 @@ struct Possible<S> {
 /// The maximum number of steps to end one operation. Their memory is about 10 MiB.
 const STEPS_MAX: usize = 20_000;
 
-/// The reason for which there is no order.
+/// The reason why no valid order was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
     /// The answer of this operation is impossible in any order of the operations before it.
@@ -75,7 +75,7 @@ pub fn check<M: Model>(
     start: M::State,
 ) -> Result<(), Violation> {
     let mut events = Vec::with_capacity(2 * operations.len());
-    // A read without an answer has no meaning.
+    // A read without a response constrains nothing.
     let told = |operation: &Operation<M::Step>| operation.sure || !M::reads(&operation.step);
     for (at, operation) in operations.iter().enumerate().filter(|(_, operation)| told(operation)) {
         events.push((operation.began, false, at));
@@ -262,6 +262,7 @@ impl<S> Possible<S> {
 }
 
 fn insert(sorted: &mut Vec<usize>, at: usize) {
+    debug_assert!(sorted.is_sorted());
     if let Err(place) = sorted.binary_search(&at) {
         sorted.insert(place, at);
     }

@@ -57,7 +57,6 @@ impl Case {
     ];
 }
 
-/// The place of the crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct At {
     /// Before the event with this number, counted from the request.
@@ -233,7 +232,7 @@ fn crash(
     Ok(())
 }
 
-/// Sends the request and stops at the place. Returns whether it was acknowledged by then.
+/// Sends the request and runs until the crash point. Returns whether it was acknowledged by then.
 fn break_off(sim: &mut Sim, ask: &ClientRequest, at: At) -> Result<bool, String> {
     let start = sim.handled();
     let number = sim.send(ask);

@@ -29,8 +29,8 @@ pub enum Step {
     /// Deletes a bucket without objects. Also if it existed at first, and another request deleted it.
     Delete,
     Put(String, u64),
-    /// Deletes an object, or finds none. A deleted bucket has no objects either: a node that has not heard of the
-    /// deletion says so.
+    /// Deletes an object, or finds none. A deleted bucket has no objects either: a node that has missed the
+    /// deletion reports the object as absent, not the bucket.
     Remove(String),
     /// Reads a key, with this result; for a deleted bucket, as with [`Step::Remove`].
     Read(String, Option<u64>),

@@ -13,17 +13,13 @@ use crate::{
     swarm::Disruption,
 };
 
-/// The next fault.
+// Wake-up numbers. Those for one host have its index added.
 const NEXT: u64 = NEMESIS;
-/// The network heals.
 const WHOLE: u64 = 2 * NEMESIS;
-/// A host restarts.
 const BOOT: u64 = 3 * NEMESIS;
-/// A disk is fast again.
 const QUICK: u64 = 4 * NEMESIS;
 
 impl Stress {
-    /// Schedules the next fault.
     pub(crate) fn next_trouble(&mut self) {
         if self.calm || self.plan.faults.is_empty() {
             return;

@@ -101,7 +101,6 @@ pub enum Event {
     Timer(u64, usize),
     Request(Token, Message),
     Reply(Token, Message),
-    /// A call times out.
     Impatient(Token),
     /// Checks whether a connection has been silent for too long.
     Silence(u64),
@@ -109,7 +108,7 @@ pub enum Event {
     Gone(u64, usize),
 }
 
-/// The state of the network.
+/// The latency, bandwidth and reliability of the network.
 #[derive(Clone, Debug)]
 pub struct Weather {
     /// One-way latency between zones, in microseconds.
@@ -170,9 +169,9 @@ struct Conn {
     held: Vec<Event>,
     /// The host through which it goes, if any.
     relay: Option<usize>,
-    /// The process of that host has ended.
+    /// The relay's process has ended.
     is_severed: bool,
-    /// On lines with a rate.
+    /// The real wire protocol, which runs only if uplinks have a rate.
     wire: Option<Box<[WireEnd; 2]>>,
 }
 
@@ -185,7 +184,6 @@ impl Conn {
 }
 
 pub struct Net {
-    /// The present state.
     pub weather: Weather,
     rng: Rng,
     zones: Vec<usize>,
@@ -460,7 +458,7 @@ impl Net {
         }
     }
 
-    /// Holds back what one end has sent behind a partition; otherwise returns it.
+    /// Holds back an event from one end if a partition blocks it; otherwise returns it.
     fn hold(&mut self, world: &mut World, number: u64, from: usize, event: Event) -> Option<Event> {
         let conn = self.conns.get_mut(&number).filter(|conn| !conn.is_severed)?;
         if !self.blocked.is_empty()

@@ -4,17 +4,17 @@
 //!
 //! | checker | where | proven by |
 //! |---|---|---|
-//! | each key is linearizable, and each write takes effect once | `History::wrong` | quorum-of-one, recovering, starts, outdated, read-repair, copy-place, freeze |
-//! | no acknowledged change of tags lost | `TagHistory::wrong` | marks |
-//! | no acknowledged object lost, nothing broken | `stress::read_all` | fencing |
-//! | no resurrection | `History::wrong` | early-forget |
-//! | replicas equal, byte for byte | `agree::differences` | sync |
-//! | references equal to blocks | `check::references`, `local` | references, fetch |
-//! | counters equal to a recount | `check::counters` | counters |
-//! | each acknowledged write has an event | `stress::events` | deliveries |
-//! | a node of the release before gets only what it understands | `level_check` | levels |
+//! | each key is linearizable, and each write takes effect once | `KeyHistory::find_violations` | quorum-of-one, recovering, starts, outdated, read-repair, copy-place, freeze |
+//! | no acknowledged change of tags lost | `TagHistory::find_violations` | marks |
+//! | no acknowledged object lost, nothing broken | `Stress::read_all` | fencing |
+//! | no resurrection | `KeyHistory::find_violations` | early-forget |
+//! | replicas equal, byte for byte | `agree::check_convergence` | sync |
+//! | references equal to blocks | `check_references`, `check_local_state` | references, fetch |
+//! | counters equal to a recount | `check_counters` | counters |
+//! | each acknowledged write has an event | `Stress::check_events` | deliveries |
+//! | a node of the previous release gets no newer encoding | `level_check` | levels |
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
-//! | a name has one winner; a deleted bucket takes nothing with it | `name_history::find` | promises, seal |
+//! | one bucket per name; its deletion loses no object | `name_history::find_order` | promises, seal |
 //!
 //! Bugs that have lost acknowledged data, and the faults that reproduce them:
 //!
@@ -22,19 +22,19 @@
 //! |---|---|
 //! | a wrong or empty database made every block an orphan | orphans |
 //! | an old intent that came back dropped the data of a live object | old-intents |
-//! | data was deleted by the word of one replica | proofs |
-//! | what a cut-off side had acknowledged was forgotten with it | hand-over |
+//! | data was deleted after asking only one replica | proofs |
+//! | writes acknowledged by a partitioned quorum were lost with its removal | hand-over |
 //! | a copy of an object onto itself undid a concurrent write | copy-place |
-//! | two made a bucket of one name | promises, and `tests/first_start.rs` |
+//! | two clients created a bucket with the same name | promises, and `tests/simulations/first_start.rs` |
 //! | a superseded write was written again over a later one | superseded |
 //! | a read gave a row older than an acknowledged one | replaced, read-repair |
 //! | a read brought a deleted object back | collected, early-forget |
-//! | a move was done before its blocks had moved | offload, fetch |
+//! | a layout change ended before its blocks had moved | offload, fetch |
 //! | a replaced data disk stayed empty | fetch, and `losses-one-after-another.txt` |
-//! | a copy was acknowledged with one file behind it | copied-blocks |
+//! | a copy was acknowledged while only one replica had its blocks | copied-blocks |
 //! | a file system ignored the sync of block files | file-sync, directory-sync |
 //! | a flipped bit in a small object was served | checksums |
-//! | a database that was put back vouched for rows that it lacked | starts, recovering |
+//! | a restored database served reads although it lacked rows | starts, recovering |
 //!
 //! The time that reads take is not simulated. So the core's own tests cover large buckets that never converged
 //! (`job/tests/sync.rs`).
@@ -128,7 +128,7 @@ pub const ALL: [Planted; 51] = [
         Fault::Seal,
         &[("faults", "kill"), ("founders", "6"), ("clients", "1"), ("night", "no")],
     ),
-    // Two founders must want one name at the same moment, and their messages must cross.
+    // Two clients must create the same bucket at the same moment, and their messages must cross.
     cluster(
         Fault::Promises,
         &[
@@ -353,7 +353,6 @@ impl Planted {
     }
 }
 
-/// No random faults.
 const QUIET: &[(&str, &str)] = &[
     ("ops", "40"),
     ("faults", ""),

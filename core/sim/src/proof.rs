@@ -1,5 +1,5 @@
 //! Checks that data is dropped only on proof that nothing refers to it. After each commit that drops data, no write
-//! quorum may have a row that names it.
+//! quorum may have a row that refers to it.
 
 use mews_core::{
     id::{Position, VersionId},
@@ -21,7 +21,7 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// Decodes the key of a row that begins with both.
+    /// Decodes the key of a row that begins with a position and an id.
     fn of(row_key: &[u8]) -> Option<Self> {
         let position = Position(u16::from_be_bytes(*row_key.first_chunk()?));
         Some(Self { position, id: VersionId::from_slice(row_key.get(2..18)?)? })
@@ -74,7 +74,7 @@ pub fn objection(hosts: &[Host], at: usize, listed: Listed) -> Option<String> {
     })
 }
 
-/// The object that names this data, if any.
+/// The key of an object that refers to this data, if any.
 fn named_by(rows: &dyn Snapshot, listed: Listed) -> Result<Option<String>, StoreError> {
     let prefix = listed.position.0.to_be_bytes();
     let until = key::after_prefix(&prefix);

@@ -10,7 +10,7 @@ use crate::{
 
 const BLOCK: Content = Content { number: 2, len: 3000 };
 
-/// How many events before the file's end the earliest second write begins. Longer than a write takes.
+/// How many events before the file is unlinked the earliest second write begins. Longer than a write takes.
 const EVENTS: u64 = 60;
 
 fn ask(sim: &mut Sim, ask: &ClientRequest) -> Result<Vec<u8>, String> {
@@ -55,7 +55,7 @@ fn has_file(sim: &Sim) -> bool {
     sim.host().disk().mem.files().iter().any(|path| path.contains("/blocks/"))
 }
 
-/// Writes the block again, in one run for each of the last events before the end of its file.
+/// Writes the block again, in one run for each of the last events before its file is unlinked.
 ///
 /// # Errors
 /// The first error found.

@@ -9,7 +9,6 @@ impl Rng {
         Self(seed ^ 0x6d65_7773_2064_6963)
     }
 
-    /// The next 64 bits.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;

@@ -73,7 +73,7 @@ pub struct Costs {
 pub fn run(nodes: usize, objects: u64, founded: impl FnOnce()) -> Result<Costs, String> {
     let mut stress = Stress::new(1, plan(nodes));
     stress.found_empty(|_| CAPACITY_MIN)?;
-    // Until then, some nodes may lack the key, and they look up only few.
+    // Waits for the access key to reach all nodes: they look up only a few unknown keys.
     stress.pass(stress.cluster.world.now.after(Duration::from_secs(5)))?;
     founded();
     let put = |number| ClientRequest::Put(key(number), content(number));

@@ -17,7 +17,6 @@ use crate::{
     workload::{self, Report, Scenario},
 };
 
-/// The contents of a scenario file.
 #[derive(Clone, Debug, Default)]
 pub struct Kept {
     pub setup: Setup,

@@ -60,8 +60,8 @@ pub(crate) struct Script {
 
 pub(crate) type Play = fn(&mut Stress) -> Result<(), String>;
 
-/// A writer dies when the batch that names an object's data has arrived at the replicas. The batch is committed after
-/// the data was given up.
+/// A writer dies when the batch that refers to an object's data has arrived at the replicas. The batch is committed
+/// after the data was dropped.
 pub(crate) const NAMED_TOO_LATE: Script = Script {
     lines: &[
         ("replication", "3"),
@@ -205,7 +205,7 @@ pub(crate) const LEFT_OUT_AND_ALIVE: Script = Script {
 
 fn left_out_and_alive(stress: &mut Stress) -> Result<(), String> {
     cut(stress, &[0, 1], &[2]);
-    // Hanging connections have timed out by then.
+    // Waits for hanging connections to time out.
     stress.pass(stress.cluster.world.now.after(Duration::from_secs(60)))?;
     let written = put(stress, 0, Content { number: 1_001, len: 21 });
     answered(stress, written)?;
@@ -309,7 +309,7 @@ fn revived_by_a_read(stress: &mut Stress) -> Result<(), String> {
     answered(stress, read)
 }
 
-/// A snapshot restores an intent of an earlier process, when all nodes have forgotten that its data is named.
+/// A snapshot restores an intent of an earlier process, when all nodes have forgotten that its data is in use.
 pub(crate) const OLD_INTENT: Script = Script { lines: FORGETFUL, play: old_intent };
 
 fn old_intent(stress: &mut Stress) -> Result<(), String> {

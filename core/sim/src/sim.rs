@@ -57,7 +57,6 @@ impl Sim {
         Ok(sim)
     }
 
-    ///
     /// # Errors
     /// The error that the operator gets if the store does not open.
     pub fn boot(&mut self) -> Result<(), String> {
@@ -115,7 +114,7 @@ impl Sim {
         None
     }
 
-    /// Crashes, stays down for the night, and restarts.
+    /// Crashes, stays down long enough for orphans to be removed, and restarts.
     ///
     /// # Errors
     /// The error that the operator gets if the store does not open.

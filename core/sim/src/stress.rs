@@ -59,7 +59,7 @@ const STUCK_STEPS: u64 = 1_000_000;
 /// Wake-ups with numbers from here on are not for clients.
 pub(crate) const NEMESIS: u64 = 1 << 32;
 
-/// A run.
+/// The state of a cluster run: the hosts, the clients and the injected faults.
 pub struct Stress {
     pub cluster: Cluster,
     /// The clients of objects.
@@ -123,7 +123,7 @@ impl Stress {
         if plan.reports() {
             plan.options.config.webhooks = vec!["sim".to_owned()];
         }
-        // Disasters may take the only relays away for good, and the release before has none.
+        // Disasters may permanently remove the only relays, and the previous release has none.
         plan.weather.has_nat &=
             plan.disasters.is_empty() && plan.options.level == mews_core::level::Level::CURRENT;
         let mut clients = Clients::new(plan.habits.clone(), rng.child());
@@ -362,7 +362,7 @@ impl Stress {
         Some(if strays { self.rng.pick(&up) } else { own })
     }
 
-    /// The answer to this request may be broken off.
+    /// An aborted response to this request is no error.
     pub(crate) fn may_leave(&mut self, request: u64) {
         self.clients.may_leave(request);
         self.founders.may_leave(request);
@@ -391,7 +391,6 @@ impl Stress {
         }
     }
 
-    /// Heals all faults.
     pub(crate) fn heal(&mut self) -> Result<(), String> {
         self.calm = true;
         self.cluster.net.heal(&mut self.cluster.world);
@@ -413,7 +412,7 @@ impl Stress {
         self.abort_uploads()
     }
 
-    /// If two partitioned hosts have applied different layouts, one of them has won.
+    /// Reads the members from the current layout: of two layouts applied during a partition, only one has won.
     pub(crate) fn settle_members(&mut self) -> Result<(), String> {
         let newest = self.cluster.change_layout(0, |history| {
             history.current().cloned().ok_or_else(|| "there is no layout".to_owned())

@@ -55,7 +55,7 @@ pub struct Plan {
     /// If not zero, the run is of another kind, without clients and faults: it writes this many blocks into each
     /// partition, and applies a layout that moves some of them. See [`rebalance`](crate::stress::run).
     pub fill: usize,
-    /// Whether the run ends with a night and a check of everything, which cost as much as some hundred requests.
+    /// Whether the run ends with a month of downtime and a full check. These cost as much as some hundred requests.
     pub night: bool,
     /// Replaces the clients and faults.
     pub(crate) script: Option<Play>,
@@ -73,9 +73,7 @@ pub enum Disruption {
     Reset,
     SlowLink,
     SlowDisk,
-    /// A disk operation fails.
     Disk,
-    /// A clock is wrong.
     Skew,
     /// A block's file is damaged.
     Rot,
@@ -83,7 +81,7 @@ pub enum Disruption {
     Layout,
     /// A host's database is restored from a copy.
     PutBack,
-    /// A host gets this release, or goes back to the one before. Only by [`Plan::upgrade`].
+    /// A host is upgraded or downgraded. Only by [`Plan::upgrade`].
     Upgrade,
 }
 
@@ -132,22 +130,25 @@ impl Disruption {
 /// See [`Habits::twice_every`].
 const TWICE_EVERY: u64 = 4;
 
-/// Whether a seed restores databases. Some do, but none of those that were recorded before this fault existed.
+// The remainders below exclude the seeds that scenarios had recorded before each feature existed, so that those seeds
+// still reproduce their bugs.
+
+/// Whether a seed restores databases.
 fn puts_back(seed: u64) -> bool {
     [6, 7, 11].contains(&(seed % 13))
 }
 
-/// Whether a seed's clients use conditional writes. Some do, but none of those that were recorded before.
+/// Whether a seed's clients use conditional writes.
 fn is_conditional(seed: u64) -> bool {
     [0, 9].contains(&(seed % 10))
 }
 
-/// Whether a seed's clients use tags. Some do, but none of those that were recorded before.
+/// Whether a seed's clients use tags.
 fn has_tags(seed: u64) -> bool {
     [0, 9, 16].contains(&(seed % 17))
 }
 
-/// Whether a seed's bucket has versioning. Some have, but none of those that were recorded before.
+/// Whether a seed's bucket has versioning.
 fn keeps_versions(seed: u64) -> bool {
     [10, 13, 17].contains(&(seed % 25))
 }
@@ -157,22 +158,22 @@ fn has_holds(seed: u64) -> bool {
     keeps_versions(seed) && seed % 25 == 17
 }
 
-/// Whether a seed's clients increment a counter. Some do, but none of those that were recorded before.
+/// Whether a seed's clients increment a counter.
 fn counts(seed: u64) -> bool {
     [9, 21].contains(&(seed % 29))
 }
 
-/// Whether a seed's bucket reports its events. Some do, but none of those that were recorded before.
+/// Whether a seed's bucket reports its events.
 fn reports(seed: u64) -> bool {
     [10, 11, 18].contains(&(seed % 19))
 }
 
-/// Whether a seed's buckets move to more shards. Some do, but none of those that were recorded before.
+/// Whether a seed's buckets move to more shards.
 fn reshards(seed: u64) -> bool {
     seed > 40 && seed % 11 == 9
 }
 
-/// Whether a seed's cluster is upgraded. Some are, but none of those that were recorded before.
+/// Whether a seed's cluster is upgraded.
 fn has_upgrade(seed: u64) -> bool {
     seed > 40 && [2, 14].contains(&(seed % 23))
 }
@@ -204,8 +205,7 @@ fn disasters(seed: u64) -> Vec<Disaster> {
     (0..count).map(|_| rng.pick(&Disaster::ALL[..15])).collect()
 }
 
-/// The number of clients that create buckets. Not zero for some seeds, but for none of those that were recorded before
-/// these clients existed.
+/// The number of clients that create and delete buckets.
 fn founders(seed: u64) -> u64 {
     if [2, 6].contains(&(seed % 7)) { 3 } else { 0 }
 }
@@ -266,7 +266,7 @@ impl Plan {
         self.reshard(seed);
     }
 
-    /// Starts all hosts with the release before, and upgrades them while clients and faults go on.
+    /// Starts all hosts with the previous release, and upgrades them while clients and faults go on.
     pub fn upgrade(&mut self) {
         self.options.level = Level::OLDEST_PEER;
         // About every third fault, so that most runs upgrade their last host before the faults end.
@@ -286,7 +286,7 @@ impl Plan {
         });
     }
 
-    /// The plan of a seed, without moves.
+    /// The plan of a seed, without resharding, upgrade, null versions and household lines.
     fn steady(seed: u64, ops: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x7377_6172_6d00);
         let replication = rng.pick(&[3, 3, 3, 3, 3, 3, 2, 1, 5]);

@@ -93,7 +93,7 @@ impl TagHistory {
         operation.ended = Some(now);
         operation.sure = done && is_lasting;
         if !done {
-            // A read without an answer has no meaning.
+            // The checker ignores unacknowledged reads, so this cancels the operation.
             operation.step = Step::Read(None);
         }
     }

@@ -4,29 +4,29 @@ use std::collections::BTreeMap;
 
 use crate::{client::ClientRequest, linearizability::Tick, rng::Rng};
 
-/// Versions that a run reads in the end at most.
+/// The maximum number of versions that a run reads back at its end.
 const READ_MAX: usize = 30;
 
 #[derive(Debug)]
 struct Version {
     key: String,
-    /// The request that brought its bytes.
+    /// The request that uploaded its bytes.
     brought: u64,
     began: Tick,
     ended: Tick,
     fate: Fate,
     /// Whether a legal hold has begun, and nobody has tried to end it since.
     is_held: bool,
-    /// When somebody last tried to end a hold.
+    /// When a client last tried to release the hold.
     loosened: Option<Tick>,
-    /// How many such tries were not acknowledged. Each may still take effect.
+    /// The number of unacknowledged releases. Each may still take effect.
     open: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Kept,
-    /// Somebody has tried to delete it.
+    /// A client has tried to delete it.
     Unknown,
     /// Since this time at the latest.
     Deleted(Tick),
@@ -74,7 +74,7 @@ impl Versions {
         Some(ClientRequest::DeleteVersion(key, id))
     }
 
-    /// Somebody tries to end the hold of a version. Then a deletion that seemed to have failed may succeed.
+    /// Records an attempt to release a legal hold. After it, a deletion that seemed to have failed may succeed.
     pub fn loosen(&mut self, id: &str, now: Tick) {
         let Some(version) = self.0.get_mut(id) else { return };
         if version.is_held {
@@ -112,7 +112,7 @@ impl Versions {
         Ok(())
     }
 
-    /// Requests that show what became of the versions.
+    /// Reads of a sample of the versions, and a listing of all.
     pub fn looks(&self) -> Vec<ClientRequest> {
         let step = self.0.len().div_ceil(READ_MAX).max(1);
         let some = self.0.iter().step_by(step);
@@ -121,7 +121,7 @@ impl Versions {
         reads.chain([ClientRequest::Versions]).collect()
     }
 
-    /// Judges a read since `began`: `brought` is the request whose bytes it gave, if any.
+    /// Checks a read that started at `began`. The last argument is the request whose bytes it returned, if any.
     pub fn read(&self, id: &str, began: Tick, brought: Option<u64>) -> Result<(), String> {
         let Some(version) = self.0.get(id) else { return Ok(()) };
         let expected = match version.fate {
@@ -136,7 +136,7 @@ impl Versions {
         Err(format!("version {id} of {} is {brought:?} and not {expected:?}", version.key))
     }
 
-    /// Judges a listing of all versions.
+    /// Checks a listing of all versions.
     pub fn listed(&self, ids: &[&str]) -> Result<(), String> {
         for (id, version) in &self.0 {
             let is_wrong = match version.fate {

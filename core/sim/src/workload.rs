@@ -31,7 +31,7 @@ pub struct Scenario {
     pub slow_every: u64,
     /// One object in this many shares its blocks with others; 0 for none.
     pub repeat_every: u64,
-    /// The number of contents from which those are chosen.
+    /// The number of distinct contents among the objects that share blocks.
     pub pool: u64,
     /// The length of the longest object, in blocks.
     pub blocks_max: u64,

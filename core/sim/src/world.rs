@@ -26,7 +26,7 @@ pub enum Event {
     Wake(u64),
 }
 
-/// Statistics of a run.
+/// Counts of the events and faults of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Met {
     pub effects: u64,
@@ -101,7 +101,6 @@ pub struct World {
     pub trace: Trace,
     pub rng: Rng,
     pub met: Met,
-    /// Events for clients.
     pub happened: VecDeque<Happened>,
     /// The hosts' output to the network.
     pub out: VecDeque<Out>,
@@ -170,7 +169,6 @@ impl World {
         self.handled
     }
 
-    /// The time of the next event.
     pub fn next_at(&self) -> Option<Instant> {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }

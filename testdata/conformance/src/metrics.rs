@@ -202,7 +202,7 @@ fn promtool_accepts_the_metrics(binary: &Path) {
     let page = &page_after_workload(binary);
     let promtool = promtool();
     let (code, said) = check(&promtool, &["check", "metrics"], page);
-    // 3: it can read everything, but recommends other names for some.
+    // Exit code 3: all metrics parse, but promtool recommends other names for some.
     assert!(matches!(code, Some(0 | 3)), "{code:?}: {said}\n{page}");
     for line in said.lines().filter(|line| !line.trim().is_empty()) {
         assert!(!line.starts_with("mews_"), "{line}");

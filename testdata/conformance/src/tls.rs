@@ -93,7 +93,7 @@ fn a_replaced_certificate_is_used_without_a_restart(binary: &Path) {
     assert!(connect(address, &first).is_err(), "the old certificate is still in use");
 }
 
-/// TLS keeps bytes that hyper takes for sent. And a connection that never begins TLS delayed each stop by ten seconds.
+/// TLS buffers bytes that hyper considers sent. Also, a connection without a handshake must not delay the shutdown.
 fn answers_are_complete_after_a_stop(binary: &Path) {
     let (mut daemon, address) = start_with_tls(binary);
     let trusted = &read_certificate(&daemon);

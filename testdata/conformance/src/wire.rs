@@ -46,7 +46,7 @@ impl Response {
     }
 }
 
-/// The reason for which there is no response.
+/// The reason why no response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Silence {
     /// The connection ended before the first byte of a response.

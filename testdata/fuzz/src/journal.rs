@@ -1,6 +1,6 @@
 //! The journal. Its records have consecutive numbers.
 //!
-//! The input is taken as a file, and as the body of a record. No fuzzer would find the checksum of that.
+//! The input is taken as a file, and as the body of a record. No fuzzer would guess a record's checksum.
 
 use mews_core::store::journal::{self, Syncs};
 

@@ -1,4 +1,4 @@
-//! What must hold for any input to the parsers of Mews, and valid inputs to begin with. The README says how to fuzz.
+//! Fuzz targets for the parsers of Mews: their properties, and a seed corpus. The README says how to fuzz.
 
 #![forbid(unsafe_code)]
 

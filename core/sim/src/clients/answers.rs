@@ -21,7 +21,7 @@ impl Clients {
             if !pending.disturbed {
                 self.wrong.push(format!("{:?} was never answered", pending.ask));
             }
-            // Other clients or jobs have to clean up what it has begun.
+            // Other clients or jobs have to clean up its open upload.
             self.uploads.remove(&client);
             return Some(client);
         };
@@ -61,7 +61,7 @@ impl Clients {
             && (status == 200 && is_second
                 || status == 404 && (is_second || self.is_waiting(client)))
         {
-            // Its twin ends the upload. Whether it has written the object, too, stays open.
+            // The duplicate request ends the upload. This one may or may not have written the object, too.
             return Some(client);
         }
         if status / 100 == 2
@@ -266,7 +266,7 @@ impl Clients {
         }
     }
 
-    /// The key of an object whose bytes this request has brought.
+    /// The key of an object whose bytes this request has uploaded.
     fn brings(&self, request: u64, ask: &ClientRequest) -> Option<String> {
         #[allow(clippy::wildcard_enum_match_arm, reason = "others bring no bytes of their own")]
         let key = match ask {
@@ -338,7 +338,7 @@ impl Clients {
             let folder = folders.iter().find(|folder| key.starts_with(**folder));
             let said = match (listed.get(key.as_str()), folder) {
                 (Some(len), _) => len.map_or(Listed::Something, Listed::Long),
-                // Another one of them may be the reason for this prefix.
+                // Another key may be the reason for this common prefix.
                 (None, Some(folder)) if inside(folder) > 1 => continue,
                 (None, Some(_)) => Listed::Something,
                 (None, None) => Listed::Nothing,

@@ -4,7 +4,6 @@ use super::{Clients, Part, SOURCES, Upload};
 use crate::client::{ClientRequest, Content, Slice};
 
 impl Clients {
-    /// Chooses a client's next request.
     pub fn next(&mut self, client: u64) -> ClientRequest {
         let key = self.key();
         if let Some(upload) = self.uploads.get(&client).cloned() {
@@ -48,7 +47,7 @@ impl Clients {
 
     /// Chooses whether a client sends its request once more, as after a timeout.
     pub fn choose_twin(&mut self, ask: &ClientRequest) -> bool {
-        // The two could copy different bytes, and the client would not know which the part has.
+        // The duplicate could copy different bytes, and the client would not know which the part has.
         let may_differ = matches!(ask, ClientRequest::PartCopy(.., Some(_)));
         let every = self.habits.twice_every;
         if every == 0 || may_differ || !self.rng.one_in(every) || !ask.is_write() {
@@ -143,7 +142,6 @@ impl Clients {
         Content { len: content.len.max(1), ..content }
     }
 
-    /// Chooses the parts of an upload.
     pub(super) fn parts(&mut self) -> Vec<Part> {
         if !self.habits.all {
             return vec![Part::New(self.content())];

@@ -1,4 +1,4 @@
-//! What happens to the disks of a host: loss, rot, backups, and the mistakes of operators.
+//! Disk faults of a host: loss, bit rot, restored backups, and operator mistakes.
 
 use std::sync::Arc;
 
@@ -29,7 +29,6 @@ impl Host {
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 
-    /// Makes a backup of the database.
     pub fn copy_database(&mut self) {
         self.copy = Some(self.medium.copy());
     }
@@ -38,8 +37,8 @@ impl Host {
         self.copy.is_some()
     }
 
-    /// Restores the database from the backup, as `mewsd restore` does; the other data on the disks stays. Only a start
-    /// that the database does not know of tells it from the latest one.
+    /// Restores the database from the backup, as `mewsd restore` does; the other data on the disks stays. The node can
+    /// detect the restore only by the boot count, which is now ahead of the database's.
     pub fn put_back(&mut self, world: &mut World) {
         assert!(self.process.is_none(), "it is running");
         if let Some(copy) = self.copy.take() {
@@ -81,7 +80,6 @@ impl Host {
         self.medium = right;
     }
 
-    /// Swaps the data disks of two hosts.
     pub fn swap_data(&mut self, other: &mut Self) {
         assert!(self.process.is_none() && other.process.is_none(), "they are running");
         std::mem::swap(&mut self.disk, &mut other.disk);
@@ -103,7 +101,6 @@ impl Host {
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 
-    /// Takes a snapshot of all disks.
     pub fn image(&self) -> Image {
         Image {
             medium: self.medium.copy(),

@@ -208,7 +208,6 @@ struct Process {
     tasks: BTreeMap<u64, Running>,
     /// Effects that are not performed yet. They may outlive their task.
     given: BTreeMap<(u64, EffectId), (Effect, Origin)>,
-    /// The effects that are held back.
     held: Vec<(u64, EffectId)>,
     queue: VecDeque<(Batch, Waiter)>,
     writing: bool,
@@ -225,7 +224,7 @@ pub struct Host {
     rng: Rng,
     /// The error of the wall clock, in milliseconds.
     skew: i64,
-    /// The factor by which everything is slower.
+    /// The factor by which the delays of all effects grow.
     slow: u32,
     medium: Medium,
     disk: Arc<SimDisk>,
@@ -453,7 +452,6 @@ impl Host {
         self.held = held;
     }
 
-    /// The number of effects held back.
     pub(crate) fn holds(&self) -> usize {
         self.process.as_ref().map_or(0, |process| process.held.len())
     }
@@ -466,7 +464,6 @@ impl Host {
         }
     }
 
-    /// The number of running tasks.
     pub fn busy(&self) -> usize {
         self.process.as_ref().map_or(0, |process| process.tasks.len())
     }

@@ -1,4 +1,4 @@
-//! The release that a host runs: this one, or the one before, which is this code with a lower level.
+//! The release that a host runs: the current one, or the previous one, which is this code with a lower level.
 
 use mews_core::level::Level;
 
@@ -24,7 +24,7 @@ impl Host {
         if lies { Level::CURRENT } else { self.level() }.protocol()
     }
 
-    /// The level below which the running node refuses its peers, or will once it is saved.
+    /// The level below which the running node refuses its peers, or will once its layout is saved.
     pub fn required_level(&self) -> Option<Level> {
         self.process.as_ref().map(|process| process.node.history().required_level())
     }

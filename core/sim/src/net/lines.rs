@@ -20,7 +20,7 @@ use crate::{
     world::{self, World},
 };
 
-/// What one connection keeps in the queue of an uplink.
+/// The queueing delay that one connection causes on an uplink.
 const QUEUE: Duration = Duration::from_millis(100);
 
 /// The bytes in flight within a zone.

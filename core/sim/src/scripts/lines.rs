@@ -41,7 +41,7 @@ fn check_at_most(what: &str, found: f64, most: f64) -> Result<(), String> {
     if found <= most { Ok(()) } else { Err(format!("{what}: {found:.2}, but at most {most:.2}")) }
 }
 
-/// The seconds that one uplink needs.
+/// The seconds that one uplink needs for this many bytes.
 fn time_bytes(stress: &Stress, bytes: usize) -> f64 {
     bytes as f64 / stress.plan.weather.uplink.expect("the scenario has lines") as f64
 }
@@ -142,7 +142,7 @@ fn crowd_the_uplink(stress: &mut Stress) -> Result<(), String> {
     })
 }
 
-/// Its connection hangs, and nobody knows yet.
+/// The connection to the replica that gets the upload hangs, and no node has noticed yet.
 fn lose_the_chosen_holder(stress: &mut Stress) -> Result<(), String> {
     for host in [1, 2] {
         time_health(stress)?;

@@ -1,4 +1,4 @@
-//! Sequences of events in which two mechanisms meet. A scenario names one with `script =`.
+//! Scripts that test the interaction of two features. A scenario names one with `script =`.
 
 use std::time::Duration;
 
@@ -169,7 +169,7 @@ fn return_after_joining(stress: &mut Stress) -> Result<(), String> {
     wait_for(stress, 2 * SECOND)?;
     stress.stop(2, Crash::Kill);
     let version = resize_cluster(stress, 2)?;
-    // Before that, no node counts as dead.
+    // A node counts as dead only after this long.
     wait_for(stress, 90 * SECOND)?;
     let nodes = vec![stress.cluster.hosts[2].node];
     stress.cluster.control(0, Command::SkipDead { version, nodes, missing_data: false })?;
@@ -242,7 +242,7 @@ fn remove_the_only_key(stress: &mut Stress) -> Result<(), String> {
 
 fn lock_many_versions(stress: &mut Stress) -> Result<(), String> {
     stress.insist(&RETAIN)?;
-    // The rules want its versions, too, and find it before the other objects.
+    // The lifecycle rules match its locked versions, too, and it sorts before the other expiring objects.
     let locked = ClientRequest::PutChecked("expiring/0".to_owned());
     (0..1500).try_for_each(|_| stress.insist(&locked))?;
     stress.cluster.skip(3 * DAY);

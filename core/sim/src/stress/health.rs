@@ -32,8 +32,8 @@ impl Stress {
         self.pass(end)
     }
 
-    /// Empties the removed hosts that keep rows of unknown fate, as their operator would. No acknowledged object may go
-    /// with them.
+    /// Wipes the removed hosts that keep unconfirmed rows, as their operator would. That must lose no acknowledged
+    /// object.
     pub(super) fn empty_doubtful_hosts(&mut self) -> Result<(), String> {
         let status = self.cluster.hosts[self.members[0]]
             .status(&self.cluster.world)

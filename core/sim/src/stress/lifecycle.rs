@@ -1,4 +1,4 @@
-//! Lifecycle rules: one that must remove its objects, and one whose time only a wrong clock reaches.
+//! Lifecycle rules: one that must remove its objects, and one that only a wrong clock makes due.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{
     clients::EXPIRING,
 };
 
-/// No run lasts for the days of the rule `all`. A clock that is this many days ahead is beyond them.
+/// A clock that is this many days ahead makes the 900-day rule due. No run lasts that long.
 const DAYS_BEYOND: i64 = 1000;
 
 const RULES: &str = "<LifecycleConfiguration>\

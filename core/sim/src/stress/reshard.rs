@@ -32,7 +32,7 @@ impl Stress {
         rows.flatten().collect()
     }
 
-    /// Whether a request may meet a move, and get 503 for that. The buckets of founders begin theirs at any time.
+    /// Whether a request may get 503 because of resharding. Buckets that clients create may reshard at any time.
     pub(super) fn may_move(&self, founds: bool) -> bool {
         let has_moved = |row: &BucketRow| row.reshard.is_some() && row.moving().is_none();
         let is_behind = |row: BucketRow| row.names().any(|name| name == BUCKET) && !has_moved(&row);
@@ -40,8 +40,8 @@ impl Stress {
             && (founds || self.buckets(&self.members).into_iter().any(is_behind))
     }
 
-    /// Sends the first requests without faults, and waits for the first slice of a move, so that the others and the faults
-    /// meet it. Returns the number of the others.
+    /// Sends the first requests without faults, and waits until resharding begins, so that it overlaps with the faults.
+    /// Returns the number of remaining requests.
     pub(super) fn fill_until_move(&mut self) -> Result<u64, String> {
         if self.plan.options.config.resharding.is_none() {
             return Ok(0);

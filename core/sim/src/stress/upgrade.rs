@@ -1,4 +1,4 @@
-//! The upgrade of a cluster from the release before.
+//! The upgrade of a cluster from the previous release.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::{GRACE, Stress};
 use crate::host::{Crash, Host};
 
 impl Stress {
-    /// Restarts a host with this release. Sometimes, one goes back instead, as long as no node would refuse it.
+    /// Upgrades a random host. Sometimes downgrades one instead, as long as no node would refuse it.
     pub(crate) fn change_release(&mut self) {
         let hosts = &self.cluster.hosts;
         let may_go_back = hosts.iter().all(|host| host.required_level() != Some(Level::CURRENT));
@@ -24,7 +24,7 @@ impl Stress {
         self.cluster.hosts[host].install(&mut self.cluster.world, level);
     }
 
-    /// Stops the hosts that still have the release before, and installs this one.
+    /// Stops the hosts that still run the previous release, and upgrades them.
     pub(super) fn upgrade_remaining_hosts(&mut self) {
         for host in 0..self.cluster.hosts.len() {
             if self.cluster.hosts[host].level() < Level::CURRENT {

@@ -1,5 +1,5 @@
 //! Crashes at every effect boundary of every kind of write. No acknowledged write is lost, no other write is half done,
-//! and after the night every row and block is either referenced or gone.
+//! and after a long downtime every row and block is either referenced or gone.
 
 use mews_sim::{
     host::Options,

@@ -1,4 +1,4 @@
-//! The journal on a disk that tears and forgets: no committed transaction is lost, and none is applied twice or in part.
+//! The journal under torn and lost writes: no committed transaction is lost, and none is applied twice or in part.
 
 use std::time::Duration;
 

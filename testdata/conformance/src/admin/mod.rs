@@ -61,7 +61,7 @@ pub fn here(answer: &Value) -> Value {
     nodes.values().next().expect("one").clone()
 }
 
-/// The same with quickstart's token; panics if the call fails.
+/// Makes a call with quickstart's token; panics if it fails.
 pub fn done(daemon: &Daemon, text: &str, body: Option<Value>) -> Value {
     let (status, answer) = call(daemon, Some(&root(daemon)), text, body);
     assert_eq!(status, 200, "{text}: {answer}");

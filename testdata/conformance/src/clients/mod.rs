@@ -243,7 +243,7 @@ fn set_environment(command: &mut Command, daemon: &Daemon, big_file: &Path, work
     // The region that the daemon prints.
     command.env("AWS_DEFAULT_REGION", "mews").env("AWS_EC2_METADATA_DISABLED", "true");
     command.env("CUSTOMER_KEY", CUSTOMER_KEY);
-    // Nodes of a cluster have it in their configuration, and run no client that needs it.
+    // Nodes of a cluster have the token in their configuration, and run no client that needs it.
     let token = fs::read_to_string(daemon.dir().join(plan::ADMIN_TOKEN)).unwrap_or_default();
     command.env("ADMIN", format!("http://{}/", daemon.admin())).env("ADMIN_TOKEN", token.trim());
     command.env("MANY", BUCKET).env("BIG", big_file);

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The authority, and a name server for it that gives all domains the address of the third node.
 struct Pebble {
     dir: TempDir,
-    /// For HTTPS: that of the directory, and that for its root certificate.
+    /// The HTTPS addresses of the ACME directory, and of the endpoint that serves the root certificate.
     addresses: [SocketAddr; 2],
     processes: Vec<Child>,
 }
@@ -114,7 +114,7 @@ fn name(name: &str) -> ServerName<'static> {
     ServerName::try_from(name.to_owned()).expect("a name")
 }
 
-/// The end of the certificate chain that a server shows for its domain.
+/// The leaf certificate that the server has presented.
 fn shown(stream: &Secure) -> Vec<u8> {
     stream.conn.peer_certificates().expect("it is open")[0].to_vec()
 }

@@ -93,7 +93,7 @@ impl Written {
     /// Writes and reads through each of these nodes while `meanwhile` runs: at least one object each.
     pub fn under_load(&mut self, by: &[&Daemon], name: &str, meanwhile: impl FnOnce()) {
         let (over, all) = (AtomicBool::new(false), Mutex::new(Self::default()));
-        // Also after a panic. Otherwise the scope would wait for ever.
+        // Stops the threads after a panic, too. Otherwise the scope would wait for ever.
         struct End<'a>(&'a AtomicBool);
         impl Drop for End<'_> {
             fn drop(&mut self) {

@@ -48,7 +48,6 @@ pub struct Cluster {
     pub net: Net,
     plans: Vec<Plan>,
     secret: String,
-    /// More of the configuration of each node.
     more: More,
 }
 
@@ -58,7 +57,7 @@ struct More {
     subnet: Subnet,
     /// The port for HTTPS, if there is one.
     tls: Option<u16>,
-    /// The end of the file.
+    /// TOML to append to the configuration file.
     sections: String,
     variables: Vec<(String, String)>,
 }

@@ -31,7 +31,6 @@ struct Node {
     is_hidden: bool,
     /// At most 16 Mbit/s reach it through each connection.
     is_slow: bool,
-    /// The bytes that it has got.
     received: u64,
     /// The process id, while it runs.
     process: Option<u32>,

@@ -43,7 +43,7 @@ fn no_request_fails_during_a_rolling_restart() {
 pub(super) fn keep_clients_busy(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) {
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.s3()).collect();
     let over = AtomicBool::new(false);
-    // Also after a panic. Otherwise the scope would wait for ever.
+    // Stops the threads after a panic, too. Otherwise the scope would wait for ever.
     struct End<'a>(&'a AtomicBool);
     impl Drop for End<'_> {
         fn drop(&mut self) {

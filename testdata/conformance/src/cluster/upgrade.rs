@@ -1,4 +1,4 @@
-//! A rolling upgrade from the real programs of the release before.
+//! A rolling upgrade from the real programs of the previous release.
 
 use std::{path::Path, process::Command};
 
@@ -81,7 +81,7 @@ impl Cluster {
     }
 }
 
-/// Goes back with node 0, by the steps in the documentation.
+/// Downgrades node 0 by the steps in the documentation.
 fn go_back(cluster: &mut Cluster, old: &Path) {
     cluster.install(0, old, |dir| {
         let (config, snapshots) = (dir.join("mews.toml"), list_upgrade_snapshots(dir));

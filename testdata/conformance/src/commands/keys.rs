@@ -56,7 +56,7 @@ fn keys_are_imported(binary: &Path) {
     keeper.is_refused(&words, 1, "AKIAIOSFODNN7EXAMPLE");
 }
 
-/// The rest needs a MinIO.
+/// Only the usage error: an actual import needs a MinIO server.
 fn import_minio_needs_both_credentials(binary: &Path) {
     let keeper = &Keeper::start(binary);
     let words = ["import", "minio", "http://127.0.0.1:1", "--access-key", "a", "--yes"];

@@ -1,4 +1,4 @@
-//! What may lose data is refused or shown: a lost journal, a removed disk, a missing encryption key.
+//! Risks of data loss are refused or reported: a lost journal, a removed disk, a missing encryption key.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! What `mews` asks at a terminal, and what it lets reach one.
+//! Confirmation prompts of `mews`, and its escaping of control characters.
 
 use std::{
     fs::File,

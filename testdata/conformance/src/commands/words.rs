@@ -1,4 +1,4 @@
-//! The command line itself.
+//! Shell completions, manual pages and usage hints.
 
 use std::{path::Path, process::Command};
 

@@ -1,4 +1,4 @@
-//! What each release can store, and how a client finds it afterwards.
+//! The features of each release: how to store data with them, and how to verify it after an upgrade.
 //!
 //! A change that adds a message, a table or a field adds its feature to [`FEATURES`], with the new level.
 
