@@ -17,12 +17,9 @@ use crate::{
 /// The admin token of the configuration.
 const TOKEN: &str = "token";
 
-/// What a call was answered.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
-    /// The status.
     pub status: u16,
-    /// The document.
     pub json: Value,
 }
 
@@ -33,7 +30,7 @@ impl Answer {
         Self { status: reply.status, json }
     }
 
-    /// The document of a call that was done.
+    /// Asserts status 200, and returns the body.
     pub fn ok(self) -> Value {
         assert_eq!(self.status, 200, "{}", self.json);
         self.json
@@ -122,7 +119,7 @@ impl Cluster {
         self.object_with(at, line, token, body, &[])
     }
 
-    /// The same with more header fields.
+    /// A request of the console with extra header fields.
     pub fn object_with(
         &mut self,
         at: usize,

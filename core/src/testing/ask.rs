@@ -1,4 +1,4 @@
-//! Requests as a test writes them, and what came back.
+//! A builder of S3 requests, and their recorded responses.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// A request as a test writes it.
+/// Builds an S3 request. It is signed with the test key by default.
 #[derive(Clone, Debug)]
 pub struct Ask {
     method: String,
@@ -28,7 +28,7 @@ pub struct Ask {
     peer: &'static str,
 }
 
-/// How a request says where its body ends.
+/// How a request marks the end of its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Framing {
     Length,
@@ -42,18 +42,16 @@ enum PayloadKind {
     Chunked,
 }
 
-/// What came back.
+/// A recorded HTTP response.
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
     /// The status; 0 without a response.
     pub status: u16,
-    /// The header fields.
     pub headers: Vec<(String, Vec<u8>)>,
     /// The body's length as declared.
     pub len: u64,
-    /// The body.
     pub body: Vec<u8>,
-    /// How many responses there were: one, if all is well.
+    /// Exactly one is correct.
     pub responses: usize,
 }
 
@@ -74,12 +72,10 @@ impl Ask {
         }
     }
 
-    /// A GET.
     pub fn get(target: &str) -> Self {
         Self::new("GET", target)
     }
 
-    /// A PUT.
     pub fn put(target: &str, body: impl Into<Bytes>) -> Self {
         Self::new("PUT", target).body(body)
     }
@@ -104,32 +100,30 @@ impl Ask {
         self.header("content-md5", digest)
     }
 
-    /// Sent to another host.
+    /// Replaces the Host header.
     #[must_use]
     pub fn to(mut self, host: &str) -> Self {
         self.headers.retain(|(name, _)| name != "host");
         self.header("host", host)
     }
 
-    /// Sent from this address and port.
+    /// Sets the client's address and port.
     #[must_use]
     pub fn from(self, peer: &'static str) -> Self {
         Self { peer, ..self }
     }
 
-    /// Gives it a body.
     #[must_use]
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
         self
     }
 
-    /// The body as it is.
     pub fn into_body(self) -> Bytes {
         self.body
     }
 
-    /// The client goes away after so many bytes of the body.
+    /// The client disconnects after this many bytes of the body.
     #[must_use]
     pub fn cut(mut self, after: usize) -> Self {
         self.cut = Some(after);
@@ -217,13 +211,13 @@ impl Reply {
         std::str::from_utf8(&self.body).expect("a body in UTF-8")
     }
 
-    /// What stands in the first element of that name.
+    /// The content of the first XML element of that name.
     pub fn element(&self, name: &str) -> Option<&str> {
         let (_, rest) = self.text().split_once(&format!("<{name}>"))?;
         Some(rest.split_once(&format!("</{name}>"))?.0)
     }
 
-    /// What stands in every element of that name.
+    /// The contents of all XML elements of that name.
     pub fn elements(&self, name: &str) -> Vec<&str> {
         let pieces = self.text().split(&format!("<{name}>")).skip(1).collect::<Vec<_>>();
         let end = format!("</{name}>");

@@ -1,4 +1,4 @@
-//! An ACME authority in memory, and what a node keeps about certificates.
+//! An ACME authority in memory, and a node's certificate state.
 
 use std::time::Duration;
 
@@ -13,20 +13,19 @@ use crate::{
     store::{Snapshot, Table},
 };
 
-/// How long a certificate is valid.
 const LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 
 #[derive(Debug, Default)]
 pub struct TestAuthority {
     /// The number of accounts.
     pub accounts: usize,
-    /// The domains of all orders, and how they were to be checked.
+    /// The domain and challenge method of each order.
     pub orders: Vec<(String, Method)>,
     /// The error of all further orders.
     pub refusal: Option<AcmeError>,
     /// Domains for whose certificates clients wait.
     pub wanted: Vec<String>,
-    /// What the status shows.
+    /// The last report for the status.
     pub told: Option<CertificateInfo>,
 }
 

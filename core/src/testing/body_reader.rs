@@ -1,4 +1,4 @@
-//! The request's body as a shell hands it out.
+//! Feeds a request body to the chunker, as a daemon does.
 
 use bytes::Bytes;
 
@@ -9,14 +9,14 @@ use crate::{
     http::decode::{BodyDecoder, BodyError},
 };
 
-/// Raw bytes come in pieces of so many, which divides nothing evenly.
+/// A prime, so that pieces do not align with blocks or chunks.
 const PIECE: usize = 37;
 
 #[derive(Debug)]
 pub(super) struct BodyReader {
     chunker: Chunker,
     raw: Bytes,
-    /// The client goes away when so many bytes are left.
+    /// The client disconnects when this many bytes are left.
     stop: usize,
     gone: bool,
 }

@@ -1,8 +1,7 @@
-//! Several nodes in memory, with a network between them that does what a test says.
+//! Several nodes in memory, with a network that the test controls.
 //!
-//! Every call to another node is encoded, served there by a task, and decoded, as between real nodes. A call takes one round
-//! trip, [`RTT`]; what happens at home takes no time. So the time until the response, divided by [`RTT`], is the number of times
-//! the request has waited for others: what [`Session::round_trips`] gives.
+//! Every call to another node is encoded, served there by a task, and decoded, as between real nodes. A call takes one
+//! [`RTT`], and local effects take no time. So a request's latency divided by [`RTT`] is [`Session::round_trips`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,34 +32,31 @@ use crate::{
 /// How long a call to another node takes.
 pub const RTT: Duration = Duration::from_millis(10);
 
-/// After this time a call that nothing is heard of has failed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What becomes of a call.
+/// How the network treats a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is done at half of its time, and answered at its end.
+    /// The peer serves it after half a round trip, and the response arrives after a whole one.
     Answered,
-    /// The same, but it takes so long.
+    /// Answered, with this round-trip time.
     Slow(Duration),
-    /// It never arrives, and that is known at once.
+    /// It never arrives, and fails at once.
     Unreachable,
-    /// It never arrives, and nobody says so.
+    /// It never arrives, and times out.
     Lost,
-    /// It is done, and the answer never arrives.
+    /// The peer serves it, but the caller times out.
     AnswerLost,
 }
 
 /// A call to another node, as a test sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Who asks.
     pub from: usize,
-    /// Whom.
     pub to: usize,
-    /// What, as in [`Host::trace`].
+    /// Its line in [`Host::trace`].
     pub what: String,
-    /// What is compared, if rows are.
+    /// Set for a comparison of rows (anti-entropy).
     pub question: Option<Question>,
 }
 
@@ -68,21 +64,21 @@ type Network = Box<dyn FnMut(&Call) -> Fate>;
 
 type Meanwhile = Box<dyn FnOnce(&mut Cluster)>;
 
-/// What nodes have told each other.
+/// Counters of the calls between nodes.
 #[derive(Debug, Default)]
 pub struct Traffic {
-    /// Bytes of blocks, by giver and taker.
+    /// Bytes of loaded blocks, by sender and receiver.
     pub blocks: BTreeMap<(usize, usize), u64>,
     /// Blocks that writers have sent.
     pub stored: usize,
-    /// Questions about differences between rows, and the rows and hashes in the answers.
+    /// Anti-entropy requests, and the rows and hashes in their responses.
     pub asked: usize,
     pub rows: usize,
     pub hashes: usize,
     /// Pages of listings, and their entries.
     pub pages: usize,
     pub entries: usize,
-    /// The most calls of one task that were under way at a time.
+    /// The most concurrent calls of one task.
     pub side_by_side: usize,
 }
 
@@ -107,11 +103,9 @@ impl Traffic {
     }
 }
 
-/// The nodes.
 pub struct Cluster {
-    /// Each a database and a disk.
     pub hosts: Vec<Host>,
-    /// The clock of all. Nodes' wall clocks may be set apart by [`Cluster::skew`].
+    /// The shared clock. Each node's wall clock adds its [`Cluster::skew`].
     pub now: Now,
     /// How far each node's wall clock is ahead, in milliseconds.
     pub skew: Vec<u64>,
@@ -122,9 +116,9 @@ pub struct Cluster {
     pub mode: Consistency,
     /// The newest version that went ahead without a write quorum, from the next layouts on.
     pub forced: u64,
-    /// What happens once, just before a node merges an object's row into its own tables.
+    /// Runs once, just before a node merges an object's row into its own tables.
     pub before_merge: Option<Meanwhile>,
-    /// A node's own disk takes longer than all others and any patience.
+    /// Local effects complete only after all calls and timers.
     pub slow_disks: bool,
     /// All layouts that have been in force, as far as the nodes remember.
     layouts: BTreeMap<u64, Layout>,
@@ -137,12 +131,12 @@ pub struct Cluster {
 pub use mews_cluster::testing::{layout, node};
 
 impl Cluster {
-    /// Nodes with an access key and, created by the first, a bucket called `bucket`. Everybody holds everything.
+    /// Nodes with an access key and a bucket called `bucket`, created by the first. Each node holds all partitions.
     pub fn replicated(count: usize) -> Self {
         Self::new(count, &layout(1, count, |_| (0..count).collect()))
     }
 
-    /// The same with this layout.
+    /// Nodes with an access key, a bucket and this layout.
     pub fn new(count: usize, layout: &Layout) -> Self {
         let mut cluster = Self::empty(count, layout);
         let created = cluster.ask(0, Ask::put("/bucket", ""));
@@ -150,14 +144,13 @@ impl Cluster {
         cluster
     }
 
-    /// The same without a bucket.
+    /// Nodes with only an access key.
     pub fn empty(count: usize, layout: &Layout) -> Self {
         let mut cluster = Self::bare(count, layout);
         cluster.hosts.iter_mut().for_each(|host| host.add_key(KEY_ID, SECRET, true));
         cluster
     }
 
-    /// Nodes without any rows.
     pub fn bare(count: usize, layout: &Layout) -> Self {
         let now = Now { mono: Instant(0), wall: START };
         let hosts = (0..count).map(|index| Host::bare(node(index), Seed::new([index as u8; 32])));
@@ -199,7 +192,7 @@ impl Cluster {
                 slow: crate::view::SlowRates::default(),
             };
             let ring = Ring::new(active, read, &retired, self.mode, &near);
-            // Who holds nothing yet has not fetched anything.
+            // A node without a storage role has not synced any partition.
             let stores = self.layouts[&read].storage.contains(&me);
             host.view = Arc::new(View {
                 ring: ring.with_forced(self.forced).with_hoarders(self.hoarders.clone()),
@@ -210,13 +203,13 @@ impl Cluster {
         }
     }
 
-    /// All nodes forget the layouts until now, of which this one may still have rows.
+    /// All nodes forget the past layouts. The given node may still have rows of them.
     pub fn forget_layouts(&mut self, hoarder: usize) {
         self.layouts.clear();
         self.hoarders.insert(node(hoarder));
     }
 
-    /// What becomes of calls from now on.
+    /// Decides the delivery of all further calls, and brings all nodes up.
     pub fn network(&mut self, fate: impl FnMut(&Call) -> Fate + 'static) {
         self.network = Box::new(fate);
         self.down.clear();
@@ -228,14 +221,14 @@ impl Cluster {
         self.down.extend(nodes);
     }
 
-    /// Runs a request at a node to its end, and what it has left under way.
+    /// Runs a request at a node to its end, including its detached calls.
     pub fn ask(&mut self, at: usize, ask: Ask) -> Reply {
         let mut session = self.begin(at, ask);
         session.run(self);
         session.running.reply
     }
 
-    /// Runs a request at a node to its end; the response as in a test, and how many round trips it took.
+    /// Runs a request at a node to its end. Returns its outcome and its number of round trips.
     pub fn timed(&mut self, at: usize, ask: Ask) -> (String, u32) {
         let mut session = self.begin(at, ask);
         session.run(self);
@@ -295,7 +288,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass.
+    /// Advances the clocks of all nodes.
     pub fn pass(&mut self, time: Duration) {
         self.now = Now { mono: self.now.mono.after(time), wall: self.now.wall.after(time) };
         (0..self.hosts.len()).for_each(|at| self.set_clock(at));
@@ -315,42 +308,39 @@ impl Cluster {
     }
 }
 
-/// A call under way.
 struct Away {
     call: Call,
     message: Message,
     expect: rpc::Expect,
     fate: Fate,
-    /// What came back, once it is done.
+    /// Set once the peer has served the call.
     answer: Option<Result<Message, PeerError>>,
 }
 
-/// A request under way in a cluster.
+/// A request or job in progress in a cluster.
 pub struct Session {
-    /// The request.
     pub running: Running,
     at: usize,
     calls: BTreeMap<EffectId, Away>,
-    /// When which call is done or answered.
+    /// The time of each call's next event: its arrival at the peer, or its completion.
     due: BTreeMap<(Instant, EffectId), ()>,
     began: Instant,
     responded: Option<Instant>,
 }
 
 impl Session {
-    /// Runs it to its end, and then what it has left under way.
+    /// Runs the task to its end, including its detached calls.
     pub fn run(&mut self, cluster: &mut Cluster) {
         while self.step(cluster) {}
     }
 
-    /// Runs it until there has been a response.
     pub fn respond(&mut self, cluster: &mut Cluster) {
         while self.responded.is_none() {
             assert!(self.step(cluster), "the request ended without a response");
         }
     }
 
-    /// How often, one after the other, it waited for other nodes before the response.
+    /// The number of sequential round trips before the response.
     pub fn round_trips(&self) -> u32 {
         let took = self.responded.expect("a response").since(self.began);
         let trips = took.as_nanos() / RTT.as_nanos();
@@ -358,23 +348,22 @@ impl Session {
         u32::try_from(trips).expect("a short request")
     }
 
-    /// How long it took until the response.
     pub fn took(&self) -> Duration {
         self.responded.expect("a response").since(self.began)
     }
 
-    /// The calls under way that have not been done yet, oldest first.
+    /// The calls that no peer has served yet, oldest first.
     pub fn calls(&self) -> Vec<(EffectId, Call)> {
         let open = self.calls.iter().filter(|(_, away)| away.answer.is_none());
         open.map(|(id, away)| (*id, away.call.clone())).collect()
     }
 
-    /// Whether the request has ended; calls may still be under way.
+    /// Whether the task has ended; calls may still be in flight.
     pub fn is_done(&self) -> bool {
         self.running.task.is_done()
     }
 
-    /// Does a call now and answers it at once, whatever its fate was to be.
+    /// Serves and completes a call now, whatever the network has decided for it.
     pub fn deliver(&mut self, cluster: &mut Cluster, id: EffectId) {
         let mut away = self.calls.remove(&id).expect("a call under way");
         self.due.retain(|(_, each), ()| *each != id);
@@ -394,7 +383,7 @@ impl Session {
         true
     }
 
-    /// The next thing to happen, by the clock. False if nothing is left.
+    /// Handles the earliest event. False if none is left.
     pub fn step(&mut self, cluster: &mut Cluster) -> bool {
         let timer = self.running.task.poll_timeout().map(|(at, _)| at);
         let call = self.due.first_key_value().map(|(due, ())| *due);
@@ -470,7 +459,7 @@ impl Session {
         queue.remove(at)
     }
 
-    /// Does all that is to be done at home, and sends off the calls to others.
+    /// Performs the queued local effects, and sends the others to their nodes.
     fn settle(&mut self, cluster: &mut Cluster) {
         while let Some((id, step)) = self.next(cluster.slow_disks) {
             let Step::Effect(effect) = step else { unreachable!("effects are finished at once") };
@@ -491,7 +480,7 @@ impl Session {
         }
         let cancelled = std::mem::take(&mut self.running.cancelled);
         for id in cancelled {
-            // It may have been done; nobody hears of it.
+            // The peer may have served it, but the task gets no completion.
             self.calls.remove(&id);
         }
     }

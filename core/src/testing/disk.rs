@@ -34,7 +34,7 @@ impl Host {
         self.view_mut().boot += 1;
     }
 
-    /// The blocks of which there is a file that is not set aside as an orphan.
+    /// The blocks with a file, except those renamed to `.orphan`.
     pub fn blocks(&self) -> BTreeSet<Hash> {
         let files = self.disk.files();
         let names = files.iter().filter(|file| !file.ends_with(".orphan"));
@@ -42,7 +42,6 @@ impl Host {
         names.filter_map(|name| Hash::from_hex(name.get(6..70)?)).collect()
     }
 
-    /// The file of a block.
     pub fn file(&self, block: Hash) -> Option<String> {
         let (name, files) = (block.to_string(), self.disk.files());
         files.into_iter().find(|file| file.contains(&name) && !file.ends_with(".corrupted"))

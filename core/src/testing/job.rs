@@ -16,7 +16,7 @@ use crate::{
     view::View,
 };
 
-/// A flow as a task, and where it leaves its result.
+/// Wraps a future in a task. Also returns the slot for its result.
 fn task<F>(
     view: &Arc<View>,
     seed: Seed,
@@ -67,7 +67,7 @@ impl Host {
         slot.get().expect("a job leaves a verdict").verdict
     }
 
-    /// Runs a job, and breaks it off after so many pieces of its effects. False if it came to its end before.
+    /// Aborts a job after this many steps of its effects. False if it has ended before.
     pub fn break_off(&mut self, job: Job, after: usize) -> bool {
         let (task, _) = job::task(job, self.view.clone(), self.seed.child());
         let mut running = self.start(task);
@@ -100,7 +100,7 @@ impl Cluster {
         self.end(at, job).verdict
     }
 
-    /// The same, with all that the job has left.
+    /// Runs a job of a node to its end, and returns its whole result.
     pub fn end(&mut self, at: usize, job: Job) -> Ended {
         let (mut session, slot) = self.job(at, job);
         session.run(self);

@@ -1,7 +1,7 @@
-//! Nodes in memory: what a shell does, over maps and a disk that can fail, in an order that a test decides.
+//! Nodes in memory. They perform effects on maps and on a disk that can fail, in an order that the test decides.
 //!
-//! [`Host::ask`] runs a request to its end, and [`Host::run`] a job. [`Host::begin`] and [`Running::step`] perform one effect at a
-//! time, so that a test can put requests in between, or stop. Every effect is noted in [`Host::trace`] as it is performed.
+//! [`Host::ask`] runs a request to its end, and [`Host::run`] a job. [`Host::begin`] and [`Running::step`] perform
+//! one effect at a time, so that a test can interleave requests, or stop. [`Host::trace`] records every effect.
 //! [`cluster`] has several nodes and the network between them.
 
 mod admin;
@@ -44,18 +44,17 @@ pub use authority::TestAuthority;
 use body_reader::BodyReader;
 pub use running::Running;
 
-/// The id of the access key that requests are signed with, unless they say otherwise.
+/// The access key that signs requests by default.
 pub const KEY_ID: &str = "MKtest";
-/// Its secret.
 pub const SECRET: &str = "a secret for tests";
 const HOST: &str = "s3.example.org";
 
-/// When the first request comes: 2023-11-14T22:13:20Z.
+/// The initial wall time: 2023-11-14T22:13:20Z.
 pub const START: Timestamp = Timestamp(1_700_000_000_000);
 
 /// A node in memory.
 pub struct Host {
-    /// What the tasks see. Blocks have 1,000 bytes, payloads up to 100 are inline.
+    /// Blocks have 1,000 bytes, and payloads up to 100 are inline.
     pub view: Arc<View>,
     /// The database.
     pub store: MapStore,
@@ -64,23 +63,21 @@ pub struct Host {
     pub files: Arc<Files>,
     /// When the snapshots of the database were made.
     pub snapshots: Vec<Timestamp>,
-    /// What webhooks have received.
     pub notified: Vec<String>,
     /// Both clocks; a millisecond passes with every effect.
     pub now: Now,
     /// The effects performed, a line each.
     pub trace: Vec<String>,
-    /// What goes wrong.
     pub faults: Faults,
     pub authority: TestAuthority,
-    /// The last report of the watch.
+    /// The last report of `Job::Watch`.
     pub watched: Option<crate::node::Watched>,
     pub seed: Seed,
     lookups: Lookups,
     pacer: Pacer,
 }
 
-/// What goes wrong. Numbers count down to the effect that fails; it fails once.
+/// Injected faults. Numbers count down to the effect that fails; it fails once.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
     /// The commit (or block with a commit) to fail, and how.
@@ -93,12 +90,10 @@ pub struct Faults {
     pub no_spare_memory: bool,
 }
 
-/// How a commit fails.
+/// Whether a failing commit has changed the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommitFault {
-    /// With nothing done.
     Nothing(PeerError),
-    /// Although it was done.
     Done(PeerError),
 }
 
@@ -119,7 +114,7 @@ impl Host {
         host
     }
 
-    /// A node with nothing, alone.
+    /// A single node with an empty database.
     pub fn bare(node: NodeId, seed: Seed) -> Self {
         let config = Config { block_size: 1000, inline_max: 100, ..Config::default() };
         let disk = Arc::new(MemDisk::new());
@@ -143,7 +138,6 @@ impl Host {
         host
     }
 
-    /// What the tasks see, to change it.
     pub fn view_mut(&mut self) -> &mut View {
         Arc::make_mut(&mut self.view)
     }
@@ -161,15 +155,15 @@ impl Host {
         self.merge(Table::AccessKey, id.as_bytes(), table::encode(&row));
     }
 
-    /// Makes changes, past all requests.
+    /// Changes the database directly, without a request.
     pub fn change(&mut self, ops: Vec<Op>) {
-        // Without a copy to go back to: it does not fail.
+        // No copy of the store for a rollback: this batch must not fail.
         let (batch, delays) = (Batch::new(self.now.wall, ops), self.delays());
         let outcome = apply::apply(&batch, &mut self.store, &delays);
         assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
     }
 
-    /// Merges a row, past all requests.
+    /// Merges a row directly, without a request.
     pub fn merge(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
         self.change(vec![Op::Merge { table, key: key.to_vec(), value, inline: None }]);
     }
@@ -204,7 +198,7 @@ impl Host {
         running.reply
     }
 
-    /// Lets time pass.
+    /// Advances both clocks.
     pub fn pass(&mut self, time: Duration) {
         self.set_clock(Now { mono: self.now.mono.after(time), wall: self.now.wall.after(time) });
     }
@@ -214,7 +208,7 @@ impl Host {
         self.disk.set_clock(now.wall.0);
     }
 
-    /// A verified request on an existing bucket, for whoever calls handlers themselves.
+    /// A verified request on an existing bucket, for tests that call handlers directly.
     pub fn call(&self, ask: Ask) -> Call {
         let (head, ..) = ask.into_head(self.now.wall);
         let request = request::parse(head, &self.view.config).expect("a request");
@@ -253,7 +247,7 @@ impl Host {
         }
     }
 
-    /// Lends out the token that handlers take, without running anything.
+    /// Provides the `Cx` that handlers take, without running a task.
     pub fn with_cx(&self, f: impl FnOnce(Cx)) {
         drop(Task::new("none", Seed::new([0; 32]), |cx| {
             f(cx);

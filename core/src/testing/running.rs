@@ -1,4 +1,4 @@
-//! A task under way on a node in memory.
+//! Performs the effects of a task on a node in memory.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -13,18 +13,18 @@ use crate::{
     task::Task,
 };
 
-/// A request, a job or another flow under way.
+/// A request, a job or another flow in progress.
 pub struct Running {
     pub(super) task: Task,
     pub(super) queue: VecDeque<(EffectId, Step)>,
     /// Effects that are no longer waited for.
     pub(super) cancelled: Vec<EffectId>,
     pump: BodyReader,
-    /// What has come back so far.
+    /// The response so far.
     pub reply: Reply,
 }
 
-/// An effect under way, at the point that it has come to.
+/// The next step of an effect in progress.
 pub(super) enum Step {
     Effect(Box<Effect>),
     /// A block that is on disk, pinned; its rows are to be committed.
@@ -32,7 +32,7 @@ pub(super) enum Step {
         then: Box<Batch>,
         pin: Pin,
     },
-    /// Rows are committed: reaped blocks are to be unlinked, a pin to be dropped, somebody to be told.
+    /// The rows are committed. Unlinks reaped blocks, drops the pin, and completes the effect.
     After {
         pin: Option<Pin>,
         outcome: Box<Outcome>,
@@ -42,12 +42,11 @@ pub(super) enum Step {
 enum Progress {
     Next(Step),
     Done(Completion),
-    /// Nobody waits for an answer.
     Unanswered,
 }
 
 impl Step {
-    /// As the trace will call it.
+    /// Its line in the trace.
     fn describe(&self) -> String {
         match self {
             Self::Effect(effect) => trace::describe(effect),
@@ -70,7 +69,7 @@ impl Running {
         self.task.is_done()
     }
 
-    /// What will be performed next, as the trace will call it.
+    /// The trace line of the next effect.
     pub fn next(&self) -> Option<String> {
         self.queue.front().map(|(_, step)| step.describe())
     }
@@ -80,7 +79,7 @@ impl Running {
         self.queue.iter().filter(|(_, step)| step.describe().starts_with(kind)).count()
     }
 
-    /// Performs the oldest effect, or lets the time pass that the task waits for. False if the task has ended and nothing is left.
+    /// Performs the oldest effect, or fires the task's timer. False if the task has ended and no effect is left.
     pub fn step(&mut self, host: &mut Host) -> bool {
         let Some((id, step)) = self.queue.pop_front() else { return self.wait(host) };
         host.pass(Duration::from_millis(1));
@@ -88,7 +87,7 @@ impl Running {
         true
     }
 
-    /// Takes an effect one piece further, in no time; `choice` picks it. The power may fail between any two pieces.
+    /// Performs one step of the effect that `choice` picks, in no time. The power may fail between any two steps.
     pub fn advance(&mut self, host: &mut Host, choice: usize) {
         let at = choice % self.queue.len().max(1);
         match self.queue.remove(at) {
@@ -149,7 +148,7 @@ impl Running {
         }
     }
 
-    /// Takes an effect one piece further. What is left of it, if anything.
+    /// Returns the effect's next step, if any.
     fn perform(&mut self, host: &mut Host, id: EffectId, step: Step) -> Option<Step> {
         let progress = match step {
             Step::Effect(effect) => {

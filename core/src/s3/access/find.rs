@@ -25,7 +25,7 @@ const KEY_ID_MAX: usize = 128;
 /// Decoded rows by their encoding. Most requests use the same few keys and buckets.
 type Decoded<R> = RefCell<Recent<Vec<u8>, Arc<R>>>;
 
-/// The size of the rows of one table that a thread remembers. A longer row is decoded for each request.
+/// For each table and thread. A longer row is decoded for each request.
 const REMEMBERED_MAX: usize = 512 << 10;
 
 fn decode<R: DeserializeOwned>(
@@ -68,7 +68,6 @@ fn aliased(value: Option<&[u8]>) -> Result<Option<BucketId>, PeerError> {
 pub(in crate::s3) enum Rows {
     /// This node's copy, which may lag behind.
     Own,
-    /// A quorum.
     Confirmed,
 }
 
@@ -114,7 +113,7 @@ pub(in crate::s3) async fn check_owner(
     Err(super::denied("the bucket has another owner than x-amz-expected-bucket-owner says."))
 }
 
-/// Whether a bucket has this owner: an access key, or for unsigned requests the bucket itself. Responses show these IDs.
+/// Whether a bucket has this owner: an access key, or for unsigned requests the bucket itself. Responses show both.
 pub(in crate::s3) async fn is_owned_by(
     cx: Cx,
     view: &View,

@@ -64,9 +64,9 @@ impl Needs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Allowed {
     Everything,
-    /// What its object allows: by its ACL, or by its tags and the policy of the bucket.
+    /// Depends on the object: on its ACL, or on its tags and the bucket policy.
     ByObject,
-    /// To read what the policy of the bucket does not deny: a website is open to everybody.
+    /// Any read that the bucket policy does not deny: a website is public.
     Website,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct Access<'a> {
     pub(super) key: Option<&'a [u8]>,
     /// The operation. For the source of a copy, it is not that of the request.
     pub(super) op: Operation,
-    /// The version that it names.
+    /// The version ID in the request.
     pub(super) version: Option<Version>,
     /// The steps that each decision of the policy may take.
     pub(super) steps: usize,
@@ -102,7 +102,7 @@ impl Access<'_> {
             refusal @ (Decision::Deny | Decision::TooCostly) => Err(describe_refusal(refusal)),
             Decision::Open => Ok(Allowed::ByObject),
             Decision::Allow | Decision::Silent if self.has_permission() => Ok(Allowed::Everything),
-            // Whoever may not list the bucket does not learn whether an object exists.
+            // Without permission to list, the sender must not learn whether an object exists.
             Decision::Allow if others::is_object_read(self.op) && !self.may_list() => {
                 Ok(Allowed::ByObject)
             }
@@ -148,8 +148,7 @@ impl Access<'_> {
         }
     }
 
-    /// Decides about one key of DeleteObjects. `compares`: the entry has a condition that reveals more than that the
-    /// object exists.
+    /// Authorizes one key of DeleteObjects. A condition in its entry reveals more than the object's existence.
     pub(super) fn check_deletion(
         &self,
         key: &str,
@@ -217,8 +216,7 @@ impl Access<'_> {
         }
     }
 
-    /// Whether the request names a version that need not be the object itself, as the null version is without
-    /// versioning.
+    /// Whether the request names a version that may be noncurrent. Without versioning, the null version is current.
     fn names_version(&self) -> bool {
         self.version
             .is_some_and(|version| version != Version::Null || self.bucket.row.slot().is_some())
@@ -243,8 +241,8 @@ impl Access<'_> {
         covering.fold(self.bucket.permissions, |all, (_, more)| all.union(*more))
     }
 
-    /// Whether the answer to a write or a deletion reveals the entity tag, size or date of the object. Then it needs read
-    /// permission, too.
+    /// Whether the response to a write or a deletion reveals the entity tag, size or date of the object. Then it needs
+    /// read permission, too.
     fn compares_object(&self) -> bool {
         let head = &self.request.head;
         let names_tag = |name| head.all(name).any(|value| value != b"*");
@@ -271,12 +269,12 @@ impl Access<'_> {
         self.sender.is_some() && self.judge(&[action], tags, tags) == Decision::Allow
     }
 
-    /// Whether a reader of an object may also see what this action reads.
+    /// Whether a reader of an object may also read the property of this action, such as its tags.
     pub(super) fn may_see(&self, action: &'static str) -> bool {
         self.has_permission() || self.grants(action)
     }
 
-    /// What the bucket's policy says about all actions of the request together.
+    /// The combined decision for all actions of the request.
     fn by_policy(&self, existing: KnownTags<'_>, document: KnownTags<'_>) -> Decision {
         let decision = self.judge(&self.actions(), existing, document);
         // Without versioning, the null version is the object itself. So a denial for objects counts, too.
@@ -290,7 +288,7 @@ impl Access<'_> {
         decision
     }
 
-    /// What the bucket's policy says about these actions together.
+    /// The combined decision of the bucket policy for these actions.
     fn judge(
         &self,
         actions: &[&'static str],
@@ -391,7 +389,6 @@ fn is_of_policy(op: Operation) -> bool {
     )
 }
 
-/// Whether an operation can be allowed without a signature.
 pub fn is_for_everybody(op: Operation) -> bool {
     let needs_key = matches!(
         op,
@@ -400,7 +397,7 @@ pub fn is_for_everybody(op: Operation) -> bool {
             | Operation::CopyObject
             | Operation::UploadPartCopy
     );
-    // A policy for everybody does not hand over the bucket.
+    // A public policy must not let anonymous clients take over the bucket.
     !needs_key && !is_of_policy(op)
 }
 
@@ -445,7 +442,7 @@ pub(super) fn check(
     Ok(allowed)
 }
 
-/// Checks what does not depend on the bucket's settings.
+/// The checks of an unsigned request that do not depend on the bucket's settings.
 fn check_unsigned(view: &View, request: &Request, bucket: Option<&Bucket>) -> Result<(), S3Error> {
     if request.op == Operation::Options {
         return cors::request::check_preflight(request, bucket);
@@ -466,8 +463,8 @@ fn check_unsigned(view: &View, request: &Request, bucket: Option<&Bucket>) -> Re
     Ok(())
 }
 
-/// Refuses response headers in an unsigned request. Otherwise, the author of a link could choose headers of a store that
-/// others trust.
+/// Refuses `response-*` parameters in an unsigned request. Otherwise, the author of a link could choose the response
+/// headers of a store that others trust.
 fn check_overrides(request: &Request) -> Result<(), S3Error> {
     match request.query.iter().find(|(name, _)| name.starts_with("response-")) {
         Some((name, _)) => Err(S3Error::new(

@@ -1,5 +1,4 @@
-//! What a bucket and its objects allow to others than the keys with permission: by their ACLs, and by the public prefixes
-//! of the bucket.
+//! Access without a key permission: by the ACLs of a bucket and its objects, and by its public prefixes.
 
 use super::{Access, Allowed};
 use crate::{
@@ -13,18 +12,17 @@ use crate::{
     },
 };
 
-/// Whether ACLs of this bucket and of its objects count.
+/// Whether ACLs are enabled for this bucket and its objects.
 pub(in crate::s3) fn has_acls(row: &BucketRow) -> bool {
     row.ownership.value != Some(Ownership::BucketOwnerEnforced)
 }
 
-/// The ACL in effect of the bucket, or of an object in it.
+/// `acl` is that of the bucket, or of an object in it.
 pub(in crate::s3) fn effective(row: &BucketRow, acl: Acl) -> Acl {
     let is_ignored = row.public_access_block.value.is_some_and(|block| block.ignore_acls);
     if is_ignored || !has_acls(row) { Acl::Private } else { acl }
 }
 
-/// Whether an ACL lets others read.
 fn lets_read(acl: Acl, is_signed: bool) -> bool {
     match acl {
         Acl::Private => false,
@@ -33,12 +31,11 @@ fn lets_read(acl: Acl, is_signed: bool) -> bool {
     }
 }
 
-/// Whether the bucket closes what its public settings would allow.
+/// Whether `RestrictPublicBuckets` overrides the bucket's public settings.
 pub(in crate::s3) fn is_restricted(row: &BucketRow) -> bool {
     row.public_access_block.value.is_some_and(|block| block.restrict)
 }
 
-/// Whether the bucket's website is open.
 pub(super) fn has_open_website(row: &BucketRow) -> bool {
     row.website.value.is_some() && !is_restricted(row)
 }
@@ -48,7 +45,7 @@ pub(super) fn is_object_read(op: Operation) -> bool {
     matches!(op, Operation::GetObject | Operation::HeadObject)
 }
 
-/// Whether the operation reads its object's row first, so that a policy can go by the object's tags.
+/// Whether the operation reads its object's row first, so that a policy can use the object's tags.
 pub(super) fn reads_object(op: Operation) -> bool {
     is_object_read(op)
         || matches!(
@@ -100,10 +97,10 @@ fn is_write(op: Operation) -> bool {
         )
 }
 
-/// What a request may do whose sender has no permission for the operation. `None`: nothing.
+/// The access that public settings give to a sender without permission for the operation.
 pub(super) fn allows(access: &Access<'_>) -> Option<Allowed> {
     let (op, row, is_signed) = (access.op, &access.bucket.row, access.sender.is_some());
-    // The settings of a bucket are about its present objects. A version may have been deleted or replaced on purpose.
+    // Bucket settings cover current versions only. An older one may have been deleted or replaced on purpose.
     let is_current = !access.names_version();
     if is_object_read(op) {
         let public = row.public_read.value.as_ref().filter(|_| is_current && !is_restricted(row));
@@ -118,18 +115,16 @@ pub(super) fn allows(access: &Access<'_>) -> Option<Allowed> {
         || (is_write(op)
             && is_current
             && acl == Acl::PublicReadWrite
-            // Nobody may oblige the owner to keep an object.
+            // A stranger must not force the owner to keep an object.
             && !access.request.head.headers.iter().any(locks));
     allowed.then_some(Allowed::Everything)
 }
 
-/// Whether an object with this ACL allows the operation.
 pub(super) fn allows_object(access: &Access<'_>, acl: Acl) -> bool {
     let acl = effective(&access.bucket.row, acl);
     is_object_read(access.op) && lets_read(acl, access.sender.is_some())
 }
 
-/// Whether an error says that there is no such object.
 pub(super) fn is_missing(code: Code) -> bool {
     matches!(code, Code::NoSuchKey | Code::NoSuchVersion | Code::MethodNotAllowed)
 }

@@ -1,4 +1,4 @@
-//! Whether a bucket is public, and by which of its settings. The Admin API, `mews` and the console show this one answer.
+//! Whether a bucket is public, and by which settings. The Admin API, `mews` and the console all use this module.
 
 use super::{
     others::{effective, has_open_website, is_restricted},
@@ -13,7 +13,7 @@ use crate::{
     view::Config,
 };
 
-/// A setting that opens a bucket.
+/// A setting that makes a bucket public.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Opening {
     Prefixes(PublicRead),
@@ -22,7 +22,7 @@ pub(crate) enum Opening {
     Website,
 }
 
-/// What the settings of a bucket allow to those who have no permission for it.
+/// The access that a bucket's settings give to clients without a permission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PublicAccess {
     pub(crate) openings: Vec<Opening>,
@@ -92,7 +92,7 @@ fn serves_objects(row: &BucketRow) -> bool {
     row.website.value.as_ref().is_some_and(|site| site.redirect_all.is_none())
 }
 
-/// Removes every setting that opens the bucket, and ignores the ACLs of its objects. The other statements of its policy
+/// Removes every public setting of the bucket, and ignores the ACLs of its objects. The other statements of its policy
 /// stay. Fails if the policy cannot be read.
 pub(crate) fn close_bucket(row: &mut BucketRow, now: Timestamp) -> Result<(), String> {
     if let (Some(text), Some(true)) = (&row.policy.value, policy::is_public(row)) {

@@ -30,7 +30,7 @@ pub(crate) struct CredentialScope {
 }
 
 impl CredentialScope {
-    /// What it consists of when it is signed.
+    /// The pieces of the scope in the string to sign.
     pub(crate) fn parts(&self) -> [&str; 7] {
         [&self.day, "/", &self.region, "/", &self.service, "/", TERMINATOR]
     }
@@ -42,7 +42,6 @@ impl std::fmt::Display for CredentialScope {
     }
 }
 
-/// The parts of a canonical request.
 pub(crate) struct Parts<'a> {
     pub method: &'a str,
     /// Raw, as in the request line.
@@ -104,8 +103,7 @@ pub(crate) fn string_to_sign(date: &str, scope: &CredentialScope, canonical: &st
     text
 }
 
-/// The key that signs within this scope. A thread remembers the last ones, because deriving one takes longer than
-/// everything else about a signature.
+/// Each thread caches recent keys, because deriving one takes longer than everything else about a signature.
 pub(crate) fn signing_key(secret: &str, scope: &CredentialScope) -> hmac::Key {
     type Keys = Recent<(String, CredentialScope), hmac::Key>;
     thread_local! {

@@ -10,11 +10,11 @@ use crate::s3::auth::canonical::{CredentialScope, EMPTY_SHA256};
 #[derive(Clone)]
 pub(crate) struct Chain {
     key: hmac::Key,
-    /// Date and scope, one per line.
+    /// One per line.
     context: String,
     /// The previous signature, in hexadecimal.
     previous: [u8; 64],
-    /// The string to sign. Kept to avoid an allocation per chunk.
+    /// Reused to avoid an allocation per chunk.
     text: Vec<u8>,
 }
 

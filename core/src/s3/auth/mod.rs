@@ -226,7 +226,7 @@ impl Claim {
     }
 }
 
-/// What was signed, without the client's keys for encrypted objects. Clients write errors to their logs.
+/// Removes SSE-C keys from the signed text, because clients write errors to their logs.
 fn without_keys(signed: &str) -> String {
     let shown = signed.split('\n').map(|line| match line.split_once("-customer-key:") {
         Some((name, _)) => format!("{name}-customer-key:..."),

@@ -121,7 +121,7 @@ fn string_to_sign(request: &Request, expires: &str) -> String {
     }
     text.push_str(&request.resource());
     if request.key.is_none() && !text.ends_with('/') {
-        // Signers call a bucket so, whatever the URL is.
+        // Signers end the path of a bucket with a slash, whatever the URL is.
         text.push('/');
     }
     let mut parameters: Vec<(&str, &str)> =

@@ -7,10 +7,9 @@ use super::{BodyError, Sink};
 /// Decodes the part of a `multipart/form-data` body that begins with the content of the file. Ignores what follows it.
 #[derive(Debug)]
 pub(super) struct FileDecoder {
-    /// What ends the file.
     delimiter: Vec<u8>,
     max: u64,
-    /// Bytes that are not passed on yet. Only those after `known` may belong to a delimiter.
+    /// Bytes that are not passed on yet. Only those after the scanned ones may belong to a delimiter.
     held: BytesMut,
     known: usize,
     ended: bool,
@@ -23,8 +22,8 @@ impl FileDecoder {
         Self { delimiter, max, held: BytesMut::new(), known: 0, ended: false }
     }
 
-    /// Never passes on more bytes than it gets, because there is no more room for them. What it holds back is shorter
-    /// than the delimiter, which gives that room in the end.
+    /// Outputs at most `raw.len()` bytes, because `out` has no more room. The buffered rest is shorter than the
+    /// delimiter, so it is flushed while the delimiter arrives.
     pub(super) fn push(
         &mut self,
         raw: &[u8],
@@ -35,6 +34,7 @@ impl FileDecoder {
             self.held.extend_from_slice(raw);
             self.search();
         }
+        debug_assert!(self.known <= self.held.len());
         let len = self.known.min(raw.len());
         if sink.len + len as u64 > self.max {
             return Err(BodyError::OverLimit);

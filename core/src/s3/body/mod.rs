@@ -40,7 +40,7 @@ pub struct S3BodyDecoder {
     /// Set once the body was refused or has ended. Further calls return this error.
     closed: Option<BodyError>,
     is_authenticated: bool,
-    /// Encrypts what it passes on.
+    /// Encrypts the decoded bytes.
     seal: Option<(Seal, Cipher)>,
     /// Whether it passes on only the beginning of the body.
     is_beginning: bool,

@@ -65,7 +65,7 @@ pub(crate) async fn create_bucket(cx: Cx, call: &Call) -> Result<Response, S3Err
     match create(cx, &call.view, wanted).await? {
         Created::New(_) => Ok(created(bucket_name)),
         Created::Taken(owner) => {
-            // The own copy of the key may not know yet that the bucket is its own.
+            // This node's copy of the key may still lack the permission for the bucket.
             let key = quorum::confirmed(cx, &call.view, signer.id.as_bytes()).await?;
             taken(key.as_ref().unwrap_or(&signer.key), bucket_name, owner)
         }

@@ -85,7 +85,7 @@ impl Setting for BucketEncryption {
     }
 }
 
-/// Refuses a default that no upload could follow.
+/// Refuses default encryption if the cluster has no key: every upload would fail.
 pub(crate) async fn put_bucket_encryption(cx: Cx, call: &Call) -> Result<Response, S3Error> {
     if call.view.config.encryption_keys.is_empty() {
         return Err(sse::no_key());

@@ -134,7 +134,7 @@ impl Setting for Lifecycle {
         }
         let mut rules: Vec<LifecycleRule> = Vec::with_capacity(rule.len());
         for (rule, number) in rule.into_iter().zip(0_u64..) {
-            // Whoever sends the same document again gets the same IDs.
+            // Deterministic, so that the same document always gets the same IDs.
             let generated = || {
                 let Hash(hash) = Hash::of(&[&number.to_be_bytes(), document].concat());
                 hex::encode(&hash[..8])

@@ -48,7 +48,7 @@ pub(crate) struct Owner {
 impl Owner {
     pub(crate) fn of(call: &Call) -> Self {
         let Some(signer) = &call.signer else {
-            // Everybody may list a public bucket, and nobody else needs to know which keys there are.
+            // Anonymous listings of a public bucket must not reveal access key IDs.
             return Self { id: call.bucket().id.to_string(), display_name: String::new() };
         };
         let owner = call.bucket.as_ref().and_then(|bucket| bucket.row.owner.clone());
@@ -123,7 +123,7 @@ fn max_buckets(call: &Call) -> Result<usize, S3Error> {
 }
 
 async fn accessible(cx: Cx, call: &Call) -> Result<Vec<(String, Timestamp)>, S3Error> {
-    // The own copy may lag behind, in the key's permissions as in the buckets.
+    // This node's copies of the key and of the buckets may be stale.
     let key = quorum::confirmed(cx, &call.view, call.signer().id.as_bytes()).await?;
     let key: &AccessKeyRow = key.as_ref().unwrap_or(&call.signer().key);
     let granted = key.buckets.iter().filter(|(_, granted)| granted.value != Permissions::default());

@@ -16,7 +16,7 @@ struct Location<'a> {
     region: &'a str,
 }
 
-/// AWS's oldest region has no name here, and clients expect that.
+/// Clients expect an empty location for `us-east-1`, as on AWS.
 pub(crate) fn get_bucket_location(call: &Call) -> Result<Response, S3Error> {
     let region = call.bucket().row.location.as_ref().unwrap_or(&call.view.config.region).as_str();
     let region = if region == "us-east-1" { "" } else { region };

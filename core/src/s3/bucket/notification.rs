@@ -33,7 +33,6 @@ const RULES_MAX: usize = 100;
 /// In characters.
 const ID_MAX: usize = 255;
 
-/// Names of events that stand for all those that begin like them.
 const FAMILIES: [&str; 3] =
     ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"];
 
@@ -118,7 +117,7 @@ impl Setting for Notifications {
             .flat_map(|(kind, list)| list.into_iter().map(move |rule| (kind, rule)));
         let mut rules: Vec<NotificationRule> = Vec::new();
         for ((kind, rule), number) in all.zip(0_u64..) {
-            // Whoever sends the same document again gets the same IDs.
+            // Deterministic, so that the same document always gets the same IDs.
             let generated = || {
                 let Hash(hash) = Hash::of(&[&number.to_be_bytes(), document].concat());
                 hex::encode(&hash[..8])

@@ -32,7 +32,7 @@ pub(crate) trait Setting {
     const PUT_STATUS: u16 = 200;
     /// A header field of the responses of GET and PUT.
     const HEADER: Option<(&str, &str)> = None;
-    /// Whether writes of objects go by it ([`Guard::Rules`](crate::store::Guard::Rules)).
+    /// Whether writes of objects depend on it ([`Guard::Rules`](crate::store::Guard::Rules)).
     const RULES_WRITES: bool = false;
     /// The error for a bucket without this setting. `None` prints the default value.
     const UNSET: Option<(Code, &str)>;
@@ -128,7 +128,7 @@ pub(crate) async fn bucket_row(cx: Cx, call: &Call) -> Result<BucketRow, S3Error
     BucketRow::live(bucket, quorum::confirmed(cx, &call.view, &bucket.id.0).await?)
 }
 
-/// Changes the bucket's row. Once this returns, every node that can be reached goes by it.
+/// Changes the bucket's row. Once this returns, every reachable node has the change.
 pub(crate) async fn edit_bucket(
     cx: Cx,
     call: &Call,
@@ -140,7 +140,7 @@ pub(crate) async fn edit_bucket(
     edited.map(drop).ok_or_else(S3Error::aborted)
 }
 
-/// Changes a setting. Once this returns, every node that can be reached goes by it.
+/// Once this returns, every reachable node has the new value.
 pub(super) async fn set<S: Setting>(cx: Cx, call: &Call, value: S::Value) -> Result<(), S3Error> {
     let (bucket, now) = (call.bucket(), cx.now().wall);
     let live = |row| S::Row::live(bucket, row);

@@ -20,7 +20,7 @@ fn asked(origin: &str, method: &str, headers: &[&str]) -> CorsRequest {
     CorsRequest { origin, method, headers, is_preflight: true }
 }
 
-/// Rules that each allow something that the earlier ones do not.
+/// Each rule allows a request that the earlier ones do not.
 fn some() -> Vec<CorsRule> {
     rules(json!([
         { "ID": "app", "AllowedOrigin": ["https://app.example"], "AllowedMethod": ["PUT", "POST"],

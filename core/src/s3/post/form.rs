@@ -13,9 +13,9 @@ pub(super) const BEGINNING: usize = FIELDS_MAX + (4 << 10);
 /// A form up to its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Form {
-    /// Names in lower case, in the order sent. Several fields with one name are one, with a comma between their values.
+    /// Names in lower case, in the order sent. The values of a repeated field are joined with commas.
     pub(super) fields: Vec<(String, String)>,
-    /// The name that the client's system has for the file, without its folders.
+    /// The client's file name, without its directories.
     pub(super) file_name: String,
     /// Where the file begins in the bytes that were parsed.
     pub(super) file_at: usize,
@@ -71,7 +71,7 @@ fn end_of_quotes(text: &str) -> Option<usize> {
 pub(super) fn parse(body: &[u8], boundary: &[u8], is_whole: bool) -> Result<Form, S3Error> {
     let delimiter = [b"--", boundary].concat();
     let unfinished = || if is_whole { malformed() } else { too_long() };
-    // What stands before the first delimiter has no meaning.
+    // The preamble before the first delimiter is ignored.
     let mut at = find(body, &delimiter, 0).ok_or_else(unfinished)? + delimiter.len();
     let mut fields: Vec<(String, String)> = Vec::new();
     loop {

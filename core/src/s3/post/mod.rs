@@ -23,7 +23,7 @@ use super::{
 };
 use crate::task::Cx;
 
-/// Header fields of the HTTP request that say something about its client. All others are those of the form.
+/// The HTTP header fields that are kept, because they describe the client. The form's fields replace all others.
 const OF_CLIENT: &[&str] = &[
     "host",
     "origin",
@@ -45,14 +45,13 @@ const OF_OBJECT: &[&str] = &[
     "expires",
 ];
 
-/// Stands for the name of the file in any field.
+/// Replaced by the file name in any field.
 const FILE_NAME: &str = "${filename}";
 
-/// Fields of the signature.
 const OF_SIGNATURE: &[&str] =
     &["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
 
-/// What a form says beside the properties of its object.
+/// The fields of a form, the result of its policy, and the state for reading its file.
 #[derive(Clone, Debug)]
 pub struct Upload {
     /// Names in lower case.
@@ -135,7 +134,7 @@ pub(super) async fn read(cx: Cx, mut request: Request) -> Result<Request, S3Erro
         return Err(S3Error::new(Code::KeyTooLongError, "Your key is too long."));
     }
     request.key = Some(key.into_bytes());
-    // The name in the URL counts, whatever a field of that name says.
+    // The bucket in the URL overrides a field `bucket`.
     fields.retain(|(name, _)| name != "bucket");
     fields.push(("bucket".to_owned(), request.bucket.clone().unwrap_or_default()));
     let allowed = match fields.iter().find(|(name, _)| name == "policy") {
@@ -190,7 +189,7 @@ pub(super) async fn post_object(cx: Cx, call: &Call) -> Result<Response, S3Error
     Ok(response.header("location", location))
 }
 
-/// Characters of a key that a path cannot have as they are.
+/// The characters of a key that are percent-encoded in a path.
 const KEY: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 

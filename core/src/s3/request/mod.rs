@@ -85,7 +85,7 @@ pub(crate) fn take_apart(mut head: RequestHead, config: &Config) -> Result<Reque
 }
 
 impl Request {
-    /// A read of an object by a client that does not speak S3. Ignores the query.
+    /// A read of an object by a client without the S3 API, such as a browser. Ignores the query.
     pub(crate) fn read(head: RequestHead, bucket: &str, key: Vec<u8>, op: Operation) -> Self {
         let (sent, query) = (head.headers.len(), Query::default());
         let (bucket, key) = (Some(bucket.to_owned()), Some(key));

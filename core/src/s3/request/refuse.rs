@@ -35,8 +35,7 @@ const FAMILIES: &[&str] = &[
 /// The ends of `x-amz-checksum-*` fields that contain no checksum.
 const CHECKSUM_OPTIONS: &[&str] = &["algorithm", "mode", "type"];
 
-/// The storage classes of AWS that this store does not have: their objects must be restored before they are read, or are
-/// in other systems.
+/// On AWS, objects of these storage classes must be restored before they are read, or are in other systems.
 const OTHER_CLASSES: &[&str] =
     &["DEEP_ARCHIVE", "EXPRESS_ONEZONE", "FSX_ONTAP", "FSX_OPENZFS", "GLACIER", "OUTPOSTS", "SNOW"];
 
@@ -66,7 +65,7 @@ pub(crate) fn check_repeated(request: &Request) -> Result<(), S3Error> {
     }
 }
 
-/// Fails on the first unsupported header or parameter. Like AWS, only once the request is authorised.
+/// Fails on the first unsupported header or parameter. As on AWS, this runs after authorization.
 pub(crate) fn check(request: &Request) -> Result<(), S3Error> {
     if request.op == Operation::Options {
         return Ok(());

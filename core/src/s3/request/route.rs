@@ -24,7 +24,7 @@ pub(super) fn route(
         (false, false) => (Resource::Service, "SERVICE"),
     };
     let routes = || ROUTES.iter().filter(|route| route.resource == resource);
-    // Most requests have no query, and need one look at the table.
+    // Fast path: most requests have no query.
     let is_plain = |route: &&Route| route.parameter.is_none() && route.method == head.method;
     if query.iter().next().is_none()
         && let Some(found) = routes().find(is_plain)

@@ -17,7 +17,7 @@ fn put_with(host: &mut Host, target: &str, acl: &str) -> String {
     host.ask(Ask::put(target, "x").header("x-amz-acl", acl)).outcome()
 }
 
-/// The outcomes for nobody and for a key without permission.
+/// The outcomes for an anonymous client and for a key without permission.
 fn others(host: &mut Host, method: &str, target: &str) -> [String; 2] {
     let ask = || Ask::new(method, target);
     [ask().anonymous(), ask().key("other", "other secret")].map(|ask| host.ask(ask).outcome())
@@ -66,7 +66,7 @@ fn an_object_is_open_to_those_whom_its_acl_names() {
             ("PUT", "/bucket/k"),
             ("DELETE", "/bucket/k"),
             ("GET", "/bucket"),
-            // Whether an object exists is for those to know who may list the bucket.
+            // Only clients that may list the bucket learn whether an object exists.
             ("GET", "/bucket/none"),
         ] {
             let denied = [DENIED, DENIED].map(str::to_owned);

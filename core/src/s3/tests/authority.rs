@@ -1,7 +1,7 @@
 //! What a principal learns and changes stays within what it was given.
 //!
-//! The same requests go to two stores that differ only in what the principal may not know, and must get the same answers.
-//! Afterwards, everything that it may not change is as before.
+//! The same requests go to two stores that differ only in secrets, and must get the same responses. Afterwards, all
+//! state that the principal may not change is unchanged.
 
 use serde_json::json;
 
@@ -135,8 +135,8 @@ impl Store {
     }
 }
 
-/// Each operation on each object, with each parameter and header that reaches for something else. `guess` is the secret
-/// of one store.
+/// Each operation on each object, with each parameter and header that refers to other data. `guess` is the secret of
+/// one store.
 fn list_requests(store: &Store, guess: &str) -> Vec<Ask> {
     let etag = format!("\"{}\"", hex::encode(digest::md5(guess.as_bytes())));
     let mut requests = Vec::new();

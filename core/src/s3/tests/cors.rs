@@ -19,7 +19,6 @@ const RULES: &str = "<CORSConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006
   <CORSRule><AllowedMethod>HEAD</AllowedMethod><AllowedOrigin>*</AllowedOrigin></CORSRule>
 </CORSConfiguration>";
 
-/// The request that sets CORS rules.
 fn setting(document: &str) -> Ask {
     Ask::put("/bucket?cors", document.to_owned()).digested()
 }

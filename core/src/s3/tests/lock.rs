@@ -12,7 +12,6 @@ use crate::{
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A node whose bucket has object lock.
 fn host() -> Host {
     let mut host = Host::new();
     assert_eq!(host.ask(super::versions::set("Enabled")).outcome(), "200");
@@ -30,7 +29,6 @@ fn default(rest: &str) -> Ask {
     rules(&format!("<Rule><DefaultRetention>{rest}</DefaultRetention></Rule>"))
 }
 
-/// The date in so many days.
 fn date(host: &Host, days: u32) -> String {
     date::iso8601(host.now.wall.after(DAY * days))
 }
@@ -140,7 +138,7 @@ fn a_version_stays_until_its_retention_ends() {
         let reply = host.ask(many(&format!("<Delete>{entry}</Delete>")));
         assert_eq!(reply.elements("Code"), ["AccessDenied"]);
         assert_eq!(host.ask(bypass(Ask::new("DELETE", &locked[2]))).outcome(), bypassed);
-        // The marker is no locked version, and can go again.
+        // A delete marker is not locked, so it can be deleted.
         let reply = host.ask(Ask::new("DELETE", "/bucket/k"));
         assert_eq!(reply.outcome(), "204");
         let marker = reply.header("x-amz-version-id").expect("an id").to_owned();
@@ -182,7 +180,7 @@ fn a_policy_lets_others_bypass_retention_and_end_legal_holds() {
     assert_eq!(other(bypass(Ask::new("DELETE", &target))), "204");
 }
 
-/// Whatever the request to end it has read before.
+/// The release may have read the version before the hold was set.
 #[test]
 fn a_legal_hold_outlasts_a_simultaneous_request_of_another_key() {
     for steps in 0..20 {

@@ -59,8 +59,7 @@ fn effects(host: &mut Host) -> String {
     lines.join("\n")
 }
 
-/// Checks that no dropped data remains: no intent is open, and each listed block belongs to an object or is queued to
-/// be dropped.
+/// Once all intents are done, all data belongs to an object or is queued to be dropped.
 fn assert_no_open_intent(host: &Host) {
     use crate::table::{self, upload::IntentRow};
     for (_, value) in host.store.rows(Table::Intent) {

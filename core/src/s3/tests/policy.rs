@@ -30,7 +30,7 @@ fn a_policy_opens_a_bucket_as_mc_does() {
     assert_eq!(nobody(&mut host, "GET", "/bucket/k"), DENIED);
     assert_eq!(set(&mut host, &[("Allow", "GetObject", "/*", "")]), "204");
     assert_eq!(nobody(&mut host, "GET", "/bucket/k"), "200");
-    // Who may not list the bucket does not learn what it has.
+    // Without permission to list, a client does not learn which keys exist.
     assert_eq!(nobody(&mut host, "GET", "/bucket/none"), DENIED);
     let download = [
         ("Allow", "GetBucketLocation", "", ""),
@@ -181,7 +181,7 @@ fn no_other_way_leads_around_a_denial() {
     assert_eq!(host.browse(page()).status, 200);
     assert_eq!(set(&mut host, &[("Deny", "GetObject", "/k", "")]), "204");
     assert_eq!(host.browse(page()).status, 403);
-    // A policy for everybody does not hand over the bucket.
+    // A public policy does not let anonymous clients take over the bucket.
     assert_eq!(set(&mut host, &[("Allow", "*", "*", "")]), "204");
     assert_eq!(nobody(&mut host, "DELETE", "/bucket?policy"), DENIED);
 }

@@ -73,7 +73,7 @@ fn blocks_are_stored_while_the_next_come_in() {
     assert_eq!(get(&mut host, "/bucket/k"), bytes(6000));
 }
 
-/// Otherwise, a crash could leave a block that no row leads to.
+/// Otherwise, a crash could leave an orphaned block.
 #[test]
 fn no_second_block_is_stored_before_the_intent() {
     let mut host = Host::new();

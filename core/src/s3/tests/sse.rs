@@ -16,7 +16,7 @@ const CUSTOMER: &str = "x-amz-server-side-encryption-customer-";
 const SOURCE: &str = "x-amz-copy-source-server-side-encryption-customer-";
 const CLUSTER: &str = "x-amz-server-side-encryption";
 
-/// Text that no disk may have as it is.
+/// Must never reach a disk unencrypted.
 const PLAIN: &[u8] = b"nobody who finds this disk may read these words";
 
 fn host() -> Host {
@@ -46,7 +46,7 @@ fn object(len: usize) -> Vec<u8> {
     PLAIN.iter().copied().cycle().take(len).collect()
 }
 
-/// Whether a disk or a row has the text.
+/// Searches the disk and the rows.
 fn is_readable(host: &Host) -> bool {
     let tables = [Table::Inline, Table::Object, Table::Part, Table::Upload];
     let has = |value: &[u8]| value.windows(PLAIN.len()).any(|window| window == PLAIN);

@@ -7,7 +7,7 @@ use crate::{
     testing::{Ask, Host, Reply},
 };
 
-/// Where the tags of a target are, which may name a version.
+/// The target may name a version.
 fn at(target: &str) -> String {
     format!("{target}{}tagging", if target.contains('?') { '&' } else { '?' })
 }

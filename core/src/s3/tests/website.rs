@@ -80,7 +80,7 @@ fn a_website_is_the_same_at_every_node() {
     let mut cluster = Cluster::replicated(3);
     assert_eq!(cluster.ask(0, Ask::put(TARGET, SITE)).outcome(), "200");
     mews_golden::check("testdata/s3/website.xml", cluster.ask(1, Ask::get(TARGET)).text());
-    // One that was away while it ended hears of that from the others.
+    // A node that missed the deletion learns of it from the others.
     cluster.down(&[2]);
     assert_eq!(cluster.ask(1, Ask::new("DELETE", TARGET)).outcome(), "204");
     cluster.down(&[]);

@@ -11,7 +11,7 @@ pub(super) enum Scope {
     Object,
 }
 
-/// Actions for objects, also those that this store does not have.
+/// Includes actions that this store does not support.
 const OF_OBJECTS: &[&str] = &[
     "AbortMultipartUpload",
     "BypassGovernanceRetention",
@@ -49,7 +49,7 @@ const OF_OBJECTS: &[&str] = &[
     "UpdateObjectEncryption",
 ];
 
-/// Actions for buckets, also those that this store does not have.
+/// Includes actions that this store does not support.
 const OF_BUCKETS: &[&str] = &[
     "CreateBucket",
     "CreateBucketMetadataTableConfiguration",

@@ -9,7 +9,7 @@ pub(in crate::s3) const STEPS_MAX: usize = 1 << 20;
 /// Bytes that are searched or copied in the time of one step.
 const BYTES_PER_STEP: usize = 4;
 
-/// The steps that are left; `None` once they were not enough.
+/// The remaining steps; `None` once the budget is exceeded.
 #[derive(Debug)]
 pub(in crate::s3) struct Budget(Cell<Option<usize>>);
 

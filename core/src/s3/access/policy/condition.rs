@@ -83,7 +83,6 @@ impl Order {
 }
 
 impl Condition {
-    /// Parses a condition. Returns what is wrong with it.
     pub(super) fn parse(
         operator: &str,
         key: &str,
@@ -234,7 +233,7 @@ impl Test {
         Some(parsed)
     }
 
-    /// Whether a value of the request fits at least one of these.
+    /// Whether a value of the request matches at least one of the condition's values.
     fn fits(&self, found: &str, context: &Context<'_>) -> bool {
         match self {
             Self::Text(wanted) => wanted.iter().any(|pattern| pattern.fits(found, context)),

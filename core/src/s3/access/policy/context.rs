@@ -1,4 +1,4 @@
-//! What a policy can know about a request.
+//! The values of condition keys for a request.
 
 use core::net::{IpAddr, SocketAddr};
 
@@ -20,19 +20,18 @@ use crate::{
 /// Tags that a policy may refer to.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::s3) enum KnownTags<'a> {
-    /// They are not read yet.
+    /// The object or the body is not read yet.
     Unread,
     /// `None`: the key is never available for this operation.
     Read(Option<&'a Tags>),
 }
 
-/// A request.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::s3) struct Context<'a> {
     pub(in crate::s3) request: &'a Request,
-    /// What the request does at this moment. For the source of a copy, it is not the operation of the request.
+    /// The operation to authorize. For the source of a copy, it is not that of the request.
     pub(in crate::s3) op: Operation,
-    /// The version that it names.
+    /// The version ID in the request.
     pub(in crate::s3) version: Option<Version>,
     pub(in crate::s3) config: &'a Config,
     pub(in crate::s3) now: Timestamp,
@@ -45,7 +44,6 @@ pub(in crate::s3) struct Context<'a> {
     pub(in crate::s3) budget: &'a Budget,
 }
 
-/// The values of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Values {
     Unread,
@@ -65,7 +63,6 @@ impl Values {
 /// The cost of finding and copying a short value, in bytes of a [`Budget`].
 const LOOKUP_BYTES: usize = 64;
 
-/// The ARN of an access key.
 pub(super) fn arn(key: &str) -> String {
     format!("arn:aws:iam:::user/{key}")
 }
@@ -240,7 +237,7 @@ pub(in crate::s3) fn client(request: &Request, config: &Config) -> (Option<IpAdd
     let is_secure = protocol.trim_ascii().eq_ignore_ascii_case(b"https");
     let hops = head.all("x-forwarded-for").flat_map(|value| value.split(|b| *b == b','));
     let hops: Vec<Option<IpAddr>> = hops.map(address).collect();
-    // What stands before the first address that no proxy of ours has added can be forged.
+    // The client is the last address that is no trusted proxy. It can forge all earlier ones.
     let client = hops.into_iter().rev().find(|hop| !hop.as_ref().is_some_and(is_proxy));
     (client.unwrap_or(Some(peer)), is_secure)
 }

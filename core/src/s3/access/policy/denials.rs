@@ -1,4 +1,4 @@
-//! Finds statements that are meant to keep somebody out, and name nobody whom this store knows.
+//! Finds denials that have no effect, because they name no access key of this store.
 
 use std::collections::BTreeSet;
 
@@ -13,15 +13,13 @@ use crate::{
     view::View,
 };
 
-/// Says how to mend such a statement.
 const REMEDY: &str = "name an access key by its ID, as arn:aws:iam:::user/ID";
 
-/// The names of those whom a policy keeps out.
 #[derive(Default)]
 struct Excluded {
-    /// These may be IDs of access keys.
+    /// Names that may be IDs of access keys.
     keys: BTreeSet<String>,
-    /// These are not.
+    /// Names that cannot be IDs of access keys.
     foreign: Vec<String>,
 }
 
@@ -49,7 +47,7 @@ fn list_excluded(policy: &Policy) -> Excluded {
     excluded
 }
 
-/// Describes a statement that keeps nobody out, if there is one. A deleted key is known: its ID is never used again.
+/// Describes a denial of an unknown principal, if any. A deleted key counts as known: its ID is never used again.
 pub(in crate::s3) async fn find_void(
     cx: Cx,
     view: &View,
@@ -69,10 +67,10 @@ pub(in crate::s3) async fn find_void(
         .map(|name| format!("it denies access to {name}, which matches no access key; {REMEDY}")))
 }
 
-/// Buckets that the status names.
+/// The status names at most this many buckets.
 const BUCKETS_SHOWN: usize = 20;
 
-/// A sentence for each bucket whose stored policy has such a statement. Reads this node's copy only.
+/// One warning for each bucket whose policy is unreadable or has an ineffective denial. Reads this node's copy only.
 pub(crate) async fn describe_void(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
     let (mut found, mut from) = (Vec::new(), Vec::new());
     loop {

@@ -1,4 +1,4 @@
-//! Parses the JSON documents of policies. Nothing that is not understood is accepted.
+//! Parses the JSON documents of policies. Refuses unknown elements.
 //!
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_elements.html>
 
@@ -16,7 +16,6 @@ use super::{
     pattern::{Pattern, Wildcards},
 };
 
-/// The version that has variables.
 const WITH_VARIABLES: &str = "2012-10-17";
 
 const VERSIONS: [&str; 2] = ["2008-10-17", WITH_VARIABLES];
@@ -107,10 +106,9 @@ impl Json {
     }
 }
 
-/// The beginning of the ARNs of buckets.
 const BUCKET: &str = "arn:aws:s3:::";
 
-/// Parses the policy of the bucket whose names `is_own` knows. Returns what is wrong with it.
+/// The predicate accepts the names of the policy's bucket.
 pub(super) fn parse(document: &str, is_own: &dyn Fn(&str) -> bool) -> Result<Policy, String> {
     let document: Json = serde_json::from_str(document).map_err(|error| error.to_string())?;
     let (mut has_variables, mut statements) = (false, None);
@@ -190,7 +188,7 @@ fn statement(
     Ok(statement)
 }
 
-/// Sets an element that may also be there in its negated form, but not twice.
+/// Refuses a statement with both an element and its negation, such as `Action` and `NotAction`.
 fn set<T>(found: &mut Option<T>, name: &str, value: T) -> Result<(), String> {
     match found.replace(value) {
         None => Ok(()),

@@ -1,6 +1,6 @@
 //! Bucket policies: who may do what under which conditions.
 //!
-//! [`Policy::parse`] refuses everything that it does not understand, so that an evaluation never meets anything unknown.
+//! [`Policy::parse`] refuses unknown elements, so that an evaluation never meets one.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-policies.html>
 
@@ -44,7 +44,7 @@ enum Effect {
     Deny,
 }
 
-/// Resources and principals have a flag: whether the statement is for all others.
+/// The flags of resources and principals are true for `NotResource` and `NotPrincipal`.
 #[derive(Clone, Debug, PartialEq)]
 struct Statement {
     effect: Effect,
@@ -74,7 +74,7 @@ enum Principals {
 pub(super) enum Decision {
     Allow,
     Deny,
-    /// Nothing.
+    /// No statement applies.
     Silent,
     /// It depends on tags that are not read yet.
     Open,
@@ -119,10 +119,9 @@ pub(super) fn remove_public_statements(text: &str) -> Result<Option<String>, Str
 /// A stored policy, or why this release cannot read it.
 type Parsed = Arc<Result<Policy, String>>;
 
-/// The size of the documents whose policies a thread remembers.
+/// The total size of the documents whose policies one thread caches.
 const REMEMBERED_BYTES: usize = 128 << 10;
 
-/// Parses the policy of a bucket, unless this thread has done so lately.
 pub(in crate::s3) fn read_stored(text: &str) -> Parsed {
     thread_local! {
         static POLICIES: RefCell<Recent<String, Parsed>> = const { RefCell::new(Recent::new()) };
@@ -152,7 +151,7 @@ impl From<bool> for Truth {
 }
 
 impl Policy {
-    /// Parses the policy of the bucket whose names `is_own` knows. Returns what is wrong with it.
+    /// The predicate accepts the names of the policy's bucket.
     pub(in crate::s3) fn parse(
         document: &str,
         is_own: impl Fn(&str) -> bool,
@@ -191,7 +190,7 @@ impl Policy {
         }
     }
 
-    /// Whether the policy allows something to everybody, without a condition that fixes the senders.
+    /// Whether the policy allows something to everybody, without a condition that restricts the senders.
     pub(in crate::s3) fn is_public(&self) -> bool {
         self.statements.iter().any(Statement::is_public)
     }

@@ -27,7 +27,6 @@ pub(super) enum Wildcards {
 }
 
 impl Pattern {
-    /// Parses a text. Returns what is wrong with it.
     pub(super) fn parse(
         text: &str,
         wildcards: Wildcards,
@@ -65,13 +64,13 @@ impl Pattern {
         self.fixed_text().is_some()
     }
 
-    /// Whether it fits only for a request with an access key.
+    /// Whether it matches only for a request with an access key.
     pub(super) fn needs_username(&self) -> bool {
         let is_username = |piece: &Piece| matches!(piece, Piece::Value(value) if **value == (Key::Username, None));
         self.0.iter().any(is_username)
     }
 
-    /// Whether the whole text fits. A variable without a value fits nothing.
+    /// Matches the whole text. A variable without a value matches nothing.
     pub(super) fn fits(&self, text: &str, context: &Context<'_>) -> bool {
         let pieces = self.insert_values(context, text.len());
         pieces.is_some_and(|pieces| match_pieces(&pieces, text, context.budget).is_some())
@@ -84,8 +83,7 @@ impl Pattern {
         read_fixed_text(&pieces).is_some_and(|wanted| wanted.eq_ignore_ascii_case(text))
     }
 
-    /// The pieces with the values of their variables. `None` if one has no value, or if the values are longer than
-    /// `len`, the length of the text that has to fit.
+    /// `None` if a variable has no value, or if the values are longer than `len`, the length of the text to match.
     fn insert_values(&self, context: &Context<'_>, mut len: usize) -> Option<Cow<'_, [Piece]>> {
         if !self.0.iter().any(|piece| matches!(piece, Piece::Value(_))) {
             return Some(Cow::Borrowed(&self.0));
@@ -108,7 +106,7 @@ impl Pattern {
         Some(Cow::Owned(pieces))
     }
 
-    /// Whether a short text of the program can fit, if variables are taken for any text.
+    /// Treats variables as `*`. Has no budget, so the text must be a short constant.
     pub(super) fn may_fit(&self, text: &str) -> bool {
         match_pieces(&self.0, text, &Budget::new(usize::MAX)).is_some()
     }
@@ -148,8 +146,8 @@ fn parse_variable(inside: &str) -> Result<Piece, String> {
     Ok(Piece::Value(Box::new((key, default))))
 }
 
-/// `None` if the text does not fit, or the budget is exceeded. The segments before the first `*` and after the last one
-/// have their places. For each other one, the earliest place is the best.
+/// `None` if the text does not match, or the budget is exceeded. The segments before the first `*` and after the last
+/// one are anchored. For each other one, the earliest match is the best, so there is no backtracking.
 fn match_pieces(pieces: &[Piece], text: &str, budget: &Budget) -> Option<()> {
     budget.spend(0)?;
     let mut segments = pieces.split(|piece| matches!(piece, Piece::Any | Piece::Value(_)));
@@ -226,7 +224,7 @@ mod tests {
         }
     }
 
-    /// The definition of the wildcards.
+    /// The reference implementation.
     fn fits_by_recursion(pattern: &[char], text: &[char]) -> bool {
         match pattern.split_first() {
             None => text.is_empty(),

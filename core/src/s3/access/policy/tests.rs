@@ -220,7 +220,7 @@ fn a_variable_has_the_value_of_the_request() {
     let escaped = one("Allow", "s3:*", "b/${*}", "");
     assert_eq!(decide(&escaped, "GetObject", Some("*"), get()), Decision::Allow);
     assert_eq!(decide(&escaped, "GetObject", Some("k"), get()), Decision::Silent);
-    // The older version has none.
+    // The older policy version has no variables.
     let old = own.replace("2012-10-17", "2008-10-17");
     assert_eq!(decide(&old, "GetObject", Some("home/MK1/k"), get()), Decision::Silent);
 }
