@@ -33,10 +33,9 @@ pub enum Read {
     Count(Vec<Table>),
     /// One page of a bucket's listing, merged over index shards → [`Answer::Listing`].
     List(List),
-    /// Where replicas differ → [`Answer::Compared`].
+    /// An anti-entropy query → [`Answer::Compared`].
     Compare(digest::Question),
-    /// Which counts are wrong → [`Answer::Recounted`]. Only on the own node, because it may read all rows that are
-    /// counted.
+    /// Finds wrong counts → [`Answer::Recounted`]. Local only, because it may read all counted rows.
     Recount(recount::Recount),
 }
 
@@ -49,8 +48,8 @@ impl Read {
         }
     }
 
-    /// Rows in an answer to a peer at most. The longest page that any task reads from other nodes is the references of
-    /// a block that is to be purged. Rows have some hundred bytes; the few larger ones are read in smaller pages.
+    /// The maximum number of rows in an answer to a peer. The longest page that a task reads from other nodes is the
+    /// references of a block to purge. Rows have some hundred bytes; larger ones are read in smaller pages.
     pub const ROWS_MAX: usize = 10_000;
 
     /// Whether a peer may send it: the answer is bounded, and does not grow with the table.
@@ -170,7 +169,7 @@ impl Witness {
 /// Rows as stored: keys, and encoded values.
 pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// An object as one replica knows it.
+/// One replica's object row, with its payload or first blocks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
     /// The encoded row.

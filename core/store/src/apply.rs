@@ -69,8 +69,7 @@ pub(super) fn intent_of(
     value.map(|value| table::decode(Table::Intent, &value)).transpose()
 }
 
-/// Whether rows of `table` under an id with this intent are void. Void rows are not stored again, whichever node sends
-/// them.
+/// Whether this intent voids the rows of `table` under its id. Void rows are never stored again, even from a peer.
 pub(super) fn voids(table: Table, intent: Option<IntentRow>) -> bool {
     match intent {
         None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => false,
@@ -275,7 +274,7 @@ impl Body<'_> {
         }
     }
 
-    /// Whether this node knows that a bucket was deleted. It then stays deleted.
+    /// Judges by this node's row alone. A deleted bucket stays deleted.
     fn is_deleted(&self, bucket: &[u8]) -> Result<bool, StoreError> {
         let found = self.writer.get(Table::Bucket, bucket)?;
         let found = found.filter(|value| !is_damaged(Table::Bucket, value));
@@ -366,7 +365,7 @@ impl Body<'_> {
             | Table::OpenUpload => {
                 return Err(invalid(table, "rows of this kind are kept by hooks, not removed"));
             }
-            // No hook: what these rows stand for is dropped by the job that removes them.
+            // No hook: the job that removes these rows also drops their data.
             _ => {}
         }
         self.delete(table, key)
@@ -469,7 +468,6 @@ impl Body<'_> {
         })
     }
 
-    /// Changes the number of a bucket's versions.
     pub(super) fn count_versions(&mut self, bucket: BucketId, by: i64) -> Result<(), StoreError> {
         if by == 0 || self.is_counted {
             return Ok(());

@@ -110,7 +110,7 @@ pub enum Op {
         due: Timestamp,
         job: crate::table::queue::QueueItem,
     },
-    /// Forgets a block without references. If it still has none when the batch is applied, its count row is deleted and
+    /// Deletes a block without references. If it still has none when the batch is applied, its count row is deleted and
     /// its hash added to [`Applied::reaped`]. The shell unlinks the file after the commit, on the writer's thread.
     Reap {
         block: Hash,
@@ -157,8 +157,8 @@ pub enum Guard {
         /// The first moment that is too late.
         deadline: Timestamp,
     },
-    /// The batch does not arrive before this time, by the same clock. For what a lock has forbidden until then: one wrong
-    /// clock must not end it.
+    /// The batch does not arrive before this time, by the same clock. It keeps one wrong clock from ending an object
+    /// lock's retention early.
     After { time: Timestamp },
     /// The stored row equals this value, byte for byte.
     Unchanged {
@@ -191,7 +191,7 @@ pub enum Guard {
         position: Position,
         data: VersionId,
     },
-    /// This node counts the block, so a new reference keeps it.
+    /// This node has a reference count for the block, so a new reference keeps its file.
     Held { block: Hash },
     /// As far as this node knows, a move to more shards has not finished the copy of this S3 key.
     Uncopied {
@@ -212,13 +212,13 @@ pub enum Outcome {
     },
 }
 
-/// What the transaction body reports to the shell and to the writer of the batch.
+/// The result of an applied batch, for the shell and for the batch's writer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     /// A row with a greater version was stored already and stays. A writer that must be last retries with a stamp past
     /// this one.
     pub superseded_by: Option<Stamp>,
-    /// Blocks that are now forgotten, for the shell to unlink.
+    /// Blocks whose count rows were deleted. The shell unlinks their files.
     pub reaped: Vec<Hash>,
     /// The object rows of the batch that were superseded, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -241,7 +241,7 @@ pub struct Superseded {
 }
 
 impl Applied {
-    /// The answer of a replica that has lost rows. It cannot tell that no later versions exist.
+    /// Marks every object write as possibly superseded. A replica that has lost rows cannot rule out later versions.
     #[must_use]
     pub fn by_lacking(mut self, ops: &[Op]) -> Self {
         let objects = ops.iter().enumerate().filter(|(_, op)| op.is_object());

@@ -28,7 +28,7 @@ pub const LONGEST_WRITE: Duration = Duration::from_secs(60);
 pub const FORGOTTEN_KEY: &[u8] = b"forgotten-ballot";
 
 /// The greatest difference between clocks for which that ballot counts. Beyond it, a node refuses its clients as well.
-/// Otherwise, one wrong clock would date all conditional writes.
+/// Otherwise, one fast clock would push the ballots of all conditional writes into the future.
 const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// One run of a node's process.
@@ -138,10 +138,10 @@ fn is_void(proposal: &Found, now: Timestamp, tombstone: Duration) -> Result<bool
     Ok(row.changed().wall().after((tombstone / 2).max(LONGEST_WRITE)) <= now)
 }
 
-/// What has become of a conditional write, as far as one replica knows.
+/// The state of a conditional write at one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Its writer may be at work.
+    /// Its writer may still be running.
     Open,
     /// Its writer has ended, and this replica has its proposal but not its row.
     Unfinished,
@@ -150,7 +150,7 @@ pub enum Fate {
 }
 
 impl ClaimRow {
-    /// What has become of the write, if `row` is the encoded object row. `tombstone` is how long a tombstone is kept.
+    /// The state of the write, given the encoded object row `row`. `tombstone` is how long a tombstone is kept.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] if a row does not decode.
@@ -179,8 +179,7 @@ impl ClaimRow {
     }
 }
 
-/// The change after which a replica that has lost promises takes part in no conditional write until those in flight have
-/// ended.
+/// The change that suspends a replica that has lost promises, until all conditional writes in flight have ended.
 pub fn suspension(at: Timestamp) -> Op {
     let (key, value) = (CLAIMS_KEY.to_vec(), at.after(LONGEST_WRITE).0.to_be_bytes().to_vec());
     Op::Merge { table: Table::Meta, key, value, inline: None }
@@ -191,7 +190,7 @@ pub fn decode_forgotten(value: Option<Vec<u8>>, at: Timestamp) -> Option<Version
     VersionId::from_slice(&value?).filter(|ballot| is_plausible(*ballot, at))
 }
 
-/// The change that goes with the deletion of a promise, if any. Raises `forgotten`.
+/// Raises `forgotten` to the ballot of a deleted promise. Returns the change that stores it, if any.
 pub fn forget_promise(
     forgotten: &mut Option<VersionId>,
     promised: VersionId,

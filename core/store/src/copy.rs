@@ -7,7 +7,7 @@ use super::{
     redb::{DbSnapshot, Format, OpenError, definition, engine, guarded},
 };
 
-/// Bytes of rows in a commit. It bounds the dirty pages in memory, and the disk rests after each commit.
+/// Bytes of rows in a commit. It bounds the dirty pages in memory, and the copy pauses after each commit.
 const CHUNK: usize = 4 << 20;
 
 /// redb's page cache for the copy. Rows come in order, so each page is written once.
@@ -53,7 +53,7 @@ fn rewind_boot(database: &Database) -> Result<(), OpenError> {
     Ok(transaction.commit()?)
 }
 
-/// Marks a database as a copy. It needs no journal: changes after the copy may be what the operator wants to undo.
+/// Marks a database as a copy. It needs no journal: the operator may want to undo the later changes.
 fn mark(database: &Database, format: Format) -> Result<(), ::redb::Error> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);

@@ -85,7 +85,7 @@ impl Fingerprint {
 }
 
 /// The sharded tables that replicas compare, in the order in which they are pulled. Rows that void others come first,
-/// and rows that others rely on come before those.
+/// and referenced rows come before the rows that refer to them.
 pub const SHARDED: [Table; 7] = [
     Table::Intent,
     Table::BlockRef,
@@ -120,7 +120,7 @@ pub fn fingerprint_key(table: Table, position: Position) -> [u8; 3] {
     [u8::from(table), high, low]
 }
 
-/// A question about rows of the tables that are compared.
+/// An anti-entropy query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
     /// The fingerprint of each of these ranges of positions, both ends included → [`Findings::Fingerprints`].

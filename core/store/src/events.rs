@@ -10,7 +10,7 @@ use crate::table::{
 };
 
 /// Events that wait for a webhook on one node at most: usually 60 MB in the database, and 250 MB with the longest keys. A
-/// webhook that is away must neither fill the disk nor stop writes, so later events are dropped.
+/// webhook that is down must neither fill the disk nor stop writes, so later events are dropped.
 pub const QUEUE_MAX: u64 = 100_000;
 
 /// The value of a row in [`Table::Meta`], keyed by [`queue_key`].
@@ -39,7 +39,7 @@ fn edit_queue(
     })?;
     let row_key = queue_key(webhook);
     let stored = body.writer.get(Table::Meta, &row_key)?;
-    // A damaged count begins again.
+    // A damaged count restarts at zero.
     let stored = stored.filter(|value| !is_damaged(Table::Meta, value));
     let row = stored.map(|value| table::decode(Table::Meta, &value)).transpose()?;
     let mut row: QueueRow = row.unwrap_or_default();
@@ -77,7 +77,7 @@ pub(super) fn delivered(body: &mut Body<'_>, row_key: &[u8]) -> Result<(), Store
     body.writer.put(Table::Delivered, row_key, &table::encode(&row))
 }
 
-/// Runs before an event is removed.
+/// Decrements the queue's length. Runs before an event is removed.
 pub(super) fn removed(body: &mut Body<'_>, row_key: &[u8]) -> Result<(), StoreError> {
     if body.writer.get(Table::Event, row_key)?.is_none() {
         return Ok(());

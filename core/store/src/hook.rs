@@ -1,5 +1,4 @@
-//! Hooks: what follows from a change of a row, in the same transaction. They keep counters and payload rows, and queue
-//! work.
+//! Hooks run in the transaction that changes a row. They maintain counters and payload rows, and queue jobs.
 
 use std::cmp::Ordering;
 
@@ -36,7 +35,7 @@ fn bucket_of(table: Table, row_key: &[u8]) -> Result<BucketId, StoreError> {
     bucket.ok_or_else(|| short_key(table, row_key))
 }
 
-/// What a row adds to its bucket's counters: objects, bytes and versions.
+/// The objects, bytes and versions that a row adds to its bucket's counters.
 pub(super) fn weight(row_key: &[u8], row: Option<&ObjectRow>) -> (i64, i128, i64) {
     let Some(row) = row.filter(|row| row.content != Content::Deleted) else { return (0, 0, 0) };
     let size = row.content.meta().map_or(0, |meta| i128::from(meta.size));
@@ -61,7 +60,6 @@ fn count(
     body.count_versions(bucket, versions - versions_before)
 }
 
-/// Runs after an object row was merged.
 pub(super) fn object(
     body: &mut Body<'_>,
     row_key: &[u8],
@@ -73,7 +71,7 @@ pub(super) fn object(
     let is_counted = body.is_counted;
     let is_current = after.is_same_version(incoming);
     if !is_current || before.as_ref().is_some_and(|before| before.is_same_version(after)) {
-        // The incoming row lost, or was stored before, with all that follows. Changed marks do not matter here.
+        // The incoming row lost, or its hooks ran when it was first stored. Changed tags and ACLs need no hooks.
         if let (Content::Inline(meta), Some(payload), true) =
             (&incoming.content, inline, is_current)
         {
@@ -84,7 +82,7 @@ pub(super) fn object(
             count(body, row_key, before.as_ref(), Some(after))?;
         }
         if let (Content::Deleted, Some(tombstone)) = (&after.content, write) {
-            // It has the tags that the expired version got at the same time, and only this very row can be collected.
+            // Concurrent tagging has changed the tombstone's bytes, and collection needs an exact match.
             collect(body, Table::Object, row_key, tombstone)?;
         }
     } else {
@@ -116,7 +114,7 @@ pub(super) fn object(
         None => drop_content(body, row_key, position, loser, Some(after))?,
     }
     look_for_null(body, row_key, after)?;
-    // That may have merged another row.
+    // Merging a version row above may have overwritten the flag.
     body.is_counted = is_counted;
     Ok(())
 }
@@ -132,7 +130,6 @@ fn note_replaced(body: &mut Body<'_>, row_key: &[u8], before: &ObjectRow, incomi
     body.applied.superseded_by = body.applied.superseded_by.max(Some(by));
 }
 
-/// Stores the payload of a row that won.
 fn won(
     body: &mut Body<'_>,
     row_key: &[u8],
@@ -251,7 +248,6 @@ pub(super) fn upload_of(row_key: &[u8]) -> Result<(Position, VersionId), StoreEr
     Ok((position_of(Table::Upload, row_key)?, parts.1))
 }
 
-/// Runs after an upload row was merged.
 pub(super) fn upload(
     body: &mut Body<'_>,
     row_key: &[u8],
@@ -378,7 +374,7 @@ pub(super) fn part_removed(
     resize_part(body, row_key, -i128::from(size))
 }
 
-/// Runs after a part row was merged. Drops the blocks of the earlier upload of the same part.
+/// Drops the blocks of the earlier upload of the same part.
 pub(super) fn part(
     body: &mut Body<'_>,
     row_key: &[u8],
@@ -402,7 +398,6 @@ pub(super) fn part(
     Ok(())
 }
 
-/// Runs after an intent was merged.
 pub(super) fn intent(
     body: &mut Body<'_>,
     row_key: &[u8],

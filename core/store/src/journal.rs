@@ -11,7 +11,7 @@
 //!   can forge a record within a payload. A newer one behind it shows that the disk has damaged the record. Damage to
 //!   the last record looks like a torn one.
 //! * The database also has the run's ID. So a start notices if the journal belongs to another database, or is missing.
-//! * Each record begins with a block of its own. So no write touches a block with a synced record, which a power failure
+//! * Each record begins on a page of its own. So no write touches a page with a synced record, which a power failure
 //!   could damage.
 //! * The new file is full of zeros. So a sync writes data alone, and no metadata of the file system.
 //!
@@ -41,15 +41,15 @@ const BLOCK: usize = 4 << 10;
 /// The length of a journal. A small board replays it within two seconds.
 pub const BYTES: usize = 4 << 20;
 
-/// Identifies a run of the process, by chance.
+/// A random ID of one run of the process.
 pub type RunId = [u8; 16];
 
 /// When records are synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syncs<'a> {
-    /// Each one, before its transaction is committed.
+    /// Before each transaction is committed.
     Each,
-    /// Later. Has the ID of the machine's current boot; empty on systems without one.
+    /// Once a second. Has the ID of the machine's current boot; empty on systems without one.
     Later { machine: &'a str },
 }
 
@@ -65,7 +65,7 @@ pub fn blank(run: &RunId, syncs: Syncs<'_>, bytes: usize) -> Vec<u8> {
     blank
 }
 
-/// The contents of a journal that was not ended.
+/// The contents of a journal after an unclean shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remains<'a> {
     /// Whether the last records may be missing, because the machine may have been down before their sync.
@@ -116,10 +116,9 @@ fn parse<'a>(bytes: &'a [u8], machine: &str) -> Option<Remains<'a>> {
 const HEAD: usize = 4 + 8 + CHECKSUM;
 const CHECKSUM: usize = 16;
 
-/// The position of the first record.
 pub(super) const START: u64 = BLOCK as u64;
 
-/// Encodes a record, with zeros up to the end of its last block.
+/// Encodes a record, with zeros up to the end of its last page.
 pub(super) fn record(run: &RunId, number: u64, batches: &[(&Batch, Option<Hash>)]) -> Vec<u8> {
     let mut bytes = vec![0; HEAD];
     ciborium::into_writer(batches, &mut bytes)
@@ -147,10 +146,9 @@ fn checksum(run: &[u8], number: u64, body: &[u8]) -> [u8; CHECKSUM] {
 pub struct Records<'a> {
     /// Empty in the first format.
     run: Vec<u8>,
-    /// Each record begins at a multiple.
+    /// Each record begins at a multiple of this many bytes.
     block: usize,
     bytes: &'a [u8],
-    /// The number of the next record.
     expected: Option<u64>,
 }
 

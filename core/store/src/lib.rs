@@ -64,7 +64,7 @@ pub const SYNCED_KEY: &[u8] = b"synced";
 pub const LOST: u64 = 0;
 
 /// Key in [`Table::Meta`] that counts the tombstones collected on this node: a big-endian `u64`. A merge of rows read
-/// from another node checks that it has not changed since: a collected tombstone may have been what voided such a row.
+/// from another node checks that it has not changed since: a collected tombstone may have voided such a row.
 pub const COLLECTED_KEY: &[u8] = b"collected";
 
 /// Key in [`Table::Meta`] of the time before which this replica takes no part in conditional writes: a big-endian `u64`.

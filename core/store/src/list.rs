@@ -94,7 +94,7 @@ struct Head {
 impl Head {
     fn witness(&self, plan: &List) -> Witness {
         let mut hasher = blake3::Hasher::new();
-        // With the key's length first, the three fields cannot run into each other.
+        // The length prefix makes the boundaries of the three fields unambiguous.
         hasher.update(&(self.key.len() as u64).to_be_bytes()).update(&self.key);
         hasher.update(&self.upload.unwrap_or_default().0).update(&self.value);
         let mut mark = [0; 8];
@@ -143,7 +143,7 @@ impl<'a> Merge<'a> {
         Ok(merge)
     }
 
-    /// The next row of a shard that belongs in the listing.
+    /// Skips rows that do not belong in the listing.
     fn next(&mut self, shard: usize) -> Result<Option<Head>, StoreError> {
         let (plan, table) = (self.plan, self.plan.table);
         // Other replicas' pages need deletions for the merge, but not under a common prefix, which only live rows
@@ -182,6 +182,7 @@ impl<'a> Merge<'a> {
     fn take(&mut self, shard: usize) -> Result<Head, StoreError> {
         let next = self.next(shard)?;
         let mut smallest = self.heads.peek_mut().expect("the shard has a head");
+        debug_assert_eq!(smallest.0.shard, shard);
         Ok(match next {
             Some(next) => std::mem::replace(&mut smallest.0, next),
             None => PeekMut::pop(smallest).0,

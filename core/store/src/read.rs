@@ -49,7 +49,7 @@ pub fn read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, StoreError> 
     }
 }
 
-/// Whether any block is counted. Then a data directory without its marker has lost something. See
+/// Whether any block has a reference count. Then a data directory without its marker has lost blocks. See
 /// [`FilesOptions::used_before`](crate::block::files::FilesOptions::used_before).
 pub fn holds_blocks(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
     snapshot.cursor(Table::BlockCount, &[], None)?.advance()
@@ -103,7 +103,6 @@ fn damaged(table: Table, row_key: &[u8]) -> StoreError {
     StoreError::Damaged { table, reason: format!("wrong checksum at {}", hex::encode(row_key)) }
 }
 
-/// The beginning of a block list.
 fn blocks(
     position: Position,
     data: VersionId,

@@ -1,4 +1,4 @@
-//! Recounts what hooks keep in counters and fingerprints, and returns the differences, all from one snapshot.
+//! Recomputes counters and fingerprints from the rows of one snapshot, and returns the differences.
 //!
 //! A difference stays right while rows change, because every change adds to the current count. So it can be applied
 //! later, in a transaction of its own.

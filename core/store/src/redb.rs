@@ -1,4 +1,4 @@
-//! The tables in redb, over a backend that the shell injects: a file, or the simulator's disk that tears and forgets.
+//! The tables in redb, over a backend that the shell injects: a file, or the simulator's faulty disk.
 //!
 //! A durable commit saves the allocator's state ("quick repair"). So reopening after a kill takes milliseconds at any
 //! size, as measured. That costs two flushes, and 170 KiB for the smallest change. So a daemon's commits are durable by
@@ -96,7 +96,6 @@ impl Db {
         guarded(open)
     }
 
-    /// Replaces the metrics.
     #[must_use]
     pub fn metered(self, metrics: Arc<Metrics>) -> Self {
         Self { metrics, ..self }
@@ -148,8 +147,8 @@ impl Db {
         Ok(self.snapshot()?.get(Table::Meta, COPY_KEY)?.is_some())
     }
 
-    /// Advances the boot counter past `before`, the last start that the node remembers outside of the database: this is
-    /// an older database, put back. With `incomplete`, also records that it has lost rows.
+    /// Advances the boot counter past `before`, the last start that the node remembers outside of the database: the
+    /// database was restored from an older state. With `incomplete`, also records that it has lost rows.
     pub fn count_on(&mut self, before: u64, incomplete: bool) -> Result<(), StoreError> {
         let boot = self.boot.max(before.saturating_add(1));
         let transaction = self.begin_durable()?;
@@ -247,8 +246,7 @@ impl Db {
         }
     }
 
-    /// Drops the shared snapshot. Runs before the outcomes are returned, because a client that knows of a commit must
-    /// be able to read it.
+    /// Runs before the outcomes are returned, because a client must be able to read an acknowledged commit.
     fn committed(&self) {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         drop(latest.take());

@@ -22,10 +22,9 @@ const VERSIONS_MAX: usize = 1 << 16;
 /// How long a version is remembered at least, if there is room: longer than a writer waits for an answer.
 pub const WRITER_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Versions that were replaced recently.
 #[derive(Clone, Debug, Default)]
 pub struct Replaced {
-    /// When the last forgotten version was replaced.
+    /// When the last evicted version was replaced.
     forgotten: Option<Timestamp>,
     /// In order of replacement.
     order: VecDeque<(Timestamp, u64)>,
@@ -39,6 +38,7 @@ impl Replaced {
             return;
         }
         self.order.push_back((at, mark));
+        debug_assert_eq!(self.order.len(), self.marks.len());
         if self.order.len() > VERSIONS_MAX
             && let Some((at, mark)) = self.order.pop_front()
         {
@@ -47,7 +47,7 @@ impl Replaced {
         }
     }
 
-    /// Whether this version was stored here before it was replaced. `None` if it may have been forgotten.
+    /// Whether this version was stored here before it was replaced. `None` if it may have been evicted.
     pub(super) fn has(&self, at: Timestamp, row_key: &[u8], version: VersionId) -> Option<bool> {
         if self.marks.contains(&mark(row_key, version)) {
             return Some(true);

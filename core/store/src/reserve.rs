@@ -73,7 +73,7 @@ impl Reserve {
         Ok(Space { available: available.min(space.total), ..space })
     }
 
-    /// Checks that the batch may be committed, and subtracts what it may use from the free pages.
+    /// Checks that the batch may be committed, and subtracts its estimated size from the free pages.
     ///
     /// # Errors
     /// [`PeerError::MetadataFull`] if only the reserve is left and the batch would store data, or if only its last part
@@ -130,7 +130,7 @@ fn stores(op: &Op) -> bool {
         Table::Intent => table::decode::<IntentRow>(*table, value)
             .is_ok_and(|row| matches!(row, IntentRow::Writing { .. })),
         Table::Part | Table::Manifest | Table::BlockList => true,
-        // Of the others, one may free (a bucket that is deleted, a key that is withdrawn), and none takes much.
+        // Other rows are small, and some are needed to free space: a deleted bucket, a revoked access key.
         _ => false,
     }
 }

@@ -1,4 +1,4 @@
-//! What a transaction does for the [move](crate::table::reshard) of a bucket to more shards.
+//! Hooks and guards for the [move](crate::table::reshard) of a bucket to more shards.
 
 use mews_base::id::BucketId;
 

@@ -16,7 +16,7 @@ use crate::table::{
 const ENABLING_MAX: Duration = Duration::from_secs(120);
 
 /// Whether the writer of a row has missed that versioning is enabled: the row is clearly younger than that, and has no ID.
-/// Most replicas have refused such a write. It must not cost the version that it replaces.
+/// Most replicas have refused such a write. It must not destroy the version that it replaces.
 ///
 /// It must be false for acknowledged writes: the replicas that have accepted one drop the data that it replaces.
 pub(super) fn has_missed_versioning(
@@ -71,13 +71,13 @@ pub(super) fn keep_replaced(
     if !key::is_version(row_key) {
         return Ok(loser.kept(row_key, true));
     }
-    // The refused write has become the null version on a replica that knew no better.
+    // The refused write has become the null version on a replica that had missed the change too.
     let current = key::current(row_key).ok_or_else(|| short_key(Table::Object, row_key))?;
     Ok(ObjectRow { slot: Some(Slot::Id), ..loser.clone() }.kept(&current, true))
 }
 
-/// Makes a version with an ID of a row without a slot that has replaced another one in a bucket with versioning. It must
-/// not take the place of the null version.
+/// Gives `Slot::Id` to a row without a slot that has replaced another one in a bucket with versioning. It must not
+/// replace the null version.
 pub(super) fn give_slot(
     body: &mut Body<'_>,
     row_key: &[u8],

@@ -216,7 +216,7 @@ fn the_deletion_of_a_version_that_a_replica_has_missed_keeps_the_null_version() 
     assert_eq!(payload(&store, &null).as_deref(), Some("10"));
 }
 
-/// Only the very row that is stored can be collected.
+/// Collection needs the exact bytes of the stored tombstone.
 #[test]
 fn an_expired_object_that_gets_tags_at_the_same_time_is_collected() {
     let inline = |row: &ObjectRow| Op::Merge {

@@ -1,4 +1,4 @@
-//! Records: sealed in the output buffer and opened in the input buffer, without a copy.
+//! Encrypts records in the output buffer and decrypts them in the input buffer, without a copy.
 //!
 //! This is the transport phase of Noise (§5.1, §12.3, §12.4): an AEAD with a counter as the nonce and no associated
 //! data. snow has one too, but only from one buffer into another.
@@ -52,8 +52,8 @@ impl Key {
         tag.as_ref().try_into().expect("both ciphers have tags of 16 bytes")
     }
 
-    /// Decrypts in place and returns the length of the plain bytes. `None` if the bytes were not sealed with this key
-    /// and count.
+    /// Decrypts in place and returns the length of the plain bytes. `None` if the bytes were not encrypted with this
+    /// key and count.
     pub fn open(&self, count: u64, ad: &[u8], bytes: &mut [u8]) -> Option<usize> {
         let plain = self.key.open_in_place(self.nonce(count), Aad::from(ad), bytes);
         plain.ok().map(|plain| plain.len())
@@ -83,7 +83,7 @@ impl Half {
         self.key.cipher()
     }
 
-    /// Seals the record whose length field is at `start` and whose plain bytes are the rest of `out`.
+    /// Encrypts the record whose length field is at `start` and whose plain bytes are the rest of `out`.
     pub fn encrypt(&mut self, out: &mut BytesMut, start: usize) {
         let count = self.advance();
         let tag = self.key.encrypt(count, &[], &mut out[start + LENGTH..]);
@@ -92,7 +92,7 @@ impl Half {
         out[start..start + LENGTH].copy_from_slice(&len.to_be_bytes());
     }
 
-    /// Opens a record, without its length field, and returns its plain bytes.
+    /// Decrypts a record, without its length field, and returns its plain bytes.
     pub fn open<'a>(&mut self, record: &'a mut [u8]) -> Result<&'a [u8], WireError> {
         let count = self.advance();
         let plain = self.key.open(count, &[], record).ok_or(WireError::Damaged)?;

@@ -259,8 +259,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Appends sealed records to `out` until it has grown by 64 KiB or nothing can be sent now. False if it appended
-    /// nothing.
+    /// Appends encrypted records to `out`, up to 64 KiB. False if there is nothing to send now.
     pub fn poll_output(&mut self, now: Now, out: &mut BytesMut) -> bool {
         let before = out.len();
         out.extend_from_slice(&self.pending);
@@ -420,8 +419,7 @@ impl Connection {
         Some(Event::Request { stream, priority, message })
     }
 
-    /// Does what is due: sends pings, and lets requests time out. After an error the connection has ended; take its
-    /// last events.
+    /// Schedules pings and times out requests. After an error the connection has ended; take its last events.
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), WireError> {
         while let Some(stream) = self.asked.find_overdue(now) {
             self.give_up(stream);
@@ -461,8 +459,8 @@ impl Connection {
     }
 
     /// Ends the connection, after the socket has closed or when the node no longer needs it. Open requests fail with
-    /// [`PeerError::Unreachable`], by events that can still be taken. Returns the earlier error, or what a closed
-    /// socket means at this stage.
+    /// [`PeerError::Unreachable`], by events that can still be taken. Returns the earlier error, or the error
+    /// for a closed socket in this state.
     pub fn close(&mut self) -> WireError {
         let error = match &self.stage {
             Stage::Ended(error) => return error.clone(),
@@ -553,7 +551,7 @@ impl Connection {
             + self.events.iter().map(told).sum::<usize>()
     }
 
-    /// The key that this end seals with, for tests that break the protocol.
+    /// For tests that violate the protocol.
     #[cfg(any(test, feature = "fuzz"))]
     pub(super) fn into_seal(self) -> Half {
         match self.stage {

@@ -21,7 +21,7 @@ pub enum WireError {
     Handshake,
     /// The peer does not know the cluster's secret.
     Secret,
-    /// The peer hung up where it checks the secret: presumably it has another one.
+    /// The peer closed the connection at the check of the secret, which probably differs.
     Refused,
     /// Another node answered than the one that was dialled.
     WrongPeer {

@@ -170,8 +170,7 @@ pub(super) fn put_rate(out: &mut BytesMut, bytes_per_second: u64) {
     header(out, RATE, 0, bytes_per_second);
 }
 
-/// The limits that each end announces in the handshake: how much may be on its way to it. Receivers ignore additional
-/// bytes of later releases.
+/// The limits that each end announces in the handshake. Receivers ignore additional bytes of later releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     /// The longest record that it accepts, including the length field.

@@ -1,4 +1,4 @@
-//! Measures the rate of a connection, and tells the peer.
+//! Measures the throughput of a connection, and reports it to the peer.
 //!
 //! The receiver measures: while a message is incomplete, the sender has more to send, so bytes arrive as fast as the line
 //! allows. A sender would see its kernel's buffers.

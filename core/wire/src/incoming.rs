@@ -20,9 +20,8 @@ enum Phase {
     Arriving(Assembly),
     /// In the queue for the shell.
     Waiting(Message),
-    /// In progress. Its credit stays charged, because the message is still in memory.
+    /// The shell has it. Its credit stays charged, because the message is still in memory.
     Handed,
-    /// The response is being sent.
     Answering,
 }
 
@@ -39,9 +38,7 @@ pub(super) struct Served {
 pub(super) enum Cancelled {
     /// Nothing to do: the shell has not seen the request, or the response was sent.
     Unseen,
-    /// The request is in progress.
     Handed,
-    /// The response is being sent.
     Answering(Priority),
 }
 
@@ -51,7 +48,7 @@ impl Served {
         Self { last: 0, open: BTreeMap::new(), waiting, counts: [0; 4] }
     }
 
-    /// Handles the first frame of a request. `dialer`: whether this end dialled, so that the peer's streams are even.
+    /// If this end is the dialer, the peer's stream numbers are even.
     pub fn request(
         &mut self,
         dialer: bool,
@@ -85,7 +82,6 @@ impl Served {
         self.open.get(&stream).is_some_and(|serve| matches!(serve.phase, Phase::Arriving(_)))
     }
 
-    /// Handles a later frame of a request.
     pub fn more(&mut self, stream: u64, data: &[u8]) -> Result<(), WireError> {
         const STRAY: WireError = WireError::Protocol("bytes for a request that is not arriving");
         let serve = self.open.get_mut(&stream).ok_or(STRAY)?;

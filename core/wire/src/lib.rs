@@ -2,8 +2,8 @@
 //!
 //! A connection begins with a preamble in the clear (the versions and ciphers of each end). The handshake follows:
 //! Noise, `Noise_XXpsk3_25519_{ChaChaPoly|AESGCM}_BLAKE2s`. A node's id is its static public key, and the cluster's
-//! secret is the pre-shared key. The prologue is both preambles, which prevents downgrade attacks. Then sealed records
-//! of up to 16 KiB carry the frames of many streams. A stream is one request and its response.
+//! secret is the pre-shared key. The prologue is both preambles, which prevents downgrade attacks. Then encrypted
+//! records of up to 16 KiB carry the frames of many streams. A stream is one request and its response.
 //!
 //! The shell does this for each connection:
 //! 1. read from the socket into a buffer and pass it to [`Connection::handle_input`];

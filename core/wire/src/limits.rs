@@ -1,6 +1,6 @@
 //! The bounds of a connection and their derivation.
 //!
-//! What a peer can make this node hold in memory, for each connection:
+//! The memory that a peer can make this node use, for each connection:
 //!
 //! | what | bound |
 //! |---|---|
@@ -17,7 +17,7 @@ use std::time::Duration;
 use mews_base::size::BLOCK_MAX;
 
 /// A record on the wire, including its length field. A more urgent frame waits for at most one record, besides the
-/// kernel's buffers: 16 KiB take 13 ms at 10 Mbit/s. Sealing in pieces of this size costs less than 4 %.
+/// kernel's buffers: 16 KiB take 13 ms at 10 Mbit/s. Encrypting in pieces of this size costs less than 4 %.
 pub const RECORD_MAX: usize = 16 << 10;
 
 /// The smallest maximum that a peer may announce for its records: large enough for the handshake.
@@ -69,17 +69,17 @@ pub const SMALL: usize = 4 << 10;
 /// Messages up to this size do not wait for longer ones, each of which takes seconds on a household's uplink.
 pub const SHORT: usize = 256 << 10;
 
-/// The time limit of a request that waits on a moving connection: a full queue takes five minutes at 1 Mbit/s.
+/// The timeout of a request that waits while others make progress: a full queue takes five minutes at 1 Mbit/s.
 pub const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// What [`poll_output`](super::Connection::poll_output) appends at most, give or take a record: a socket's usual
-/// buffer. More would only delay urgent frames behind bytes that are already sealed.
+/// The most bytes that [`poll_output`](super::Connection::poll_output) appends, give or take a record: a socket's usual
+/// buffer. More would only delay urgent frames behind bytes that are already encrypted.
 pub const OUTPUT: usize = 64 << 10;
 
 /// The initial allocation for a message at most, because the declared length may be false. The buffer then grows with
 /// the data. A block of the default size with its head fits, so it is allocated once.
 pub(super) const FIRST_ALLOCATION: usize = (1 << 20) + (16 << 10);
 
-/// Records sealed with one key. 2²⁰ of 16 KiB are 16 GiB, far below where AES-GCM's margins narrow (2²⁴·⁵ full records,
+/// 2²⁰ records of 16 KiB are 16 GiB, far below where AES-GCM's margins narrow (2²⁴·⁵ full records,
 /// RFC 8446 §5.5). Then both ends switch to the next key (Noise §4.2).
 pub(super) const REKEY_EVERY: u64 = 1 << 20;

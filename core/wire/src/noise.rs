@@ -153,7 +153,7 @@ impl Hash for Blake2s {
     }
 }
 
-/// `ring`'s ciphers behind snow's trait. Only for the two or three sealed parts of the handshake.
+/// `ring`'s ciphers behind snow's trait. Only for the two or three encrypted parts of the handshake.
 struct SnowCipher(Key);
 
 impl snow::types::Cipher for SnowCipher {
@@ -242,7 +242,7 @@ impl Handshake {
         self.state.get_remote_static().and_then(NodeId::from_slice)
     }
 
-    /// The session's two halves: one seals, one opens.
+    /// The session's ciphers: for sending, and for receiving.
     pub fn split(mut self) -> (Half, Half) {
         let (from_dialer, from_acceptor) = self.state.dangerously_get_raw_split();
         let dialer = Half::new(Key::new(self.cipher, &from_dialer));

@@ -12,7 +12,7 @@ use super::{
     preamble::{PREAMBLE, Preamble},
 };
 
-/// A connection without a session.
+/// Runs the handshake of a new connection.
 pub(super) struct Opening {
     identity: Identity,
     dialer: bool,
@@ -29,7 +29,6 @@ struct Shaking {
     last: bool,
 }
 
-/// The result of the handshake.
 pub(super) struct Opened {
     pub peer: NodeId,
     pub hello: Hello,

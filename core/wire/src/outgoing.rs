@@ -35,7 +35,6 @@ pub(super) struct Outgoing {
     open: BTreeMap<u64, OpenRequest>,
     /// Requests with a number on the wire, by that number.
     begun: BTreeMap<u64, u64>,
-    /// The last number used on the wire.
     last: u64,
     deadlines: BTreeSet<(Instant, u64)>,
     counts: [usize; 4],
@@ -148,7 +147,7 @@ impl Outgoing {
         self.block_sent.max(self.block_received)
     }
 
-    /// The next request that has timed out. Postpones those whose line has moved meanwhile.
+    /// The next request that has timed out. Extends idle timeouts if the connection has made progress.
     pub fn find_overdue(&mut self, now: Now) -> Option<u64> {
         loop {
             let (deadline, stream) = self.first_deadline().filter(|(at, _)| *at <= now.mono)?;
@@ -197,7 +196,6 @@ impl Outgoing {
         }
     }
 
-    /// Handles the first frame of a response.
     pub fn response(
         &mut self,
         number: u64,
@@ -220,7 +218,6 @@ impl Outgoing {
         self.more(number, data)
     }
 
-    /// Handles a later frame of a response.
     pub fn more(&mut self, number: u64, data: &[u8]) -> Result<Option<Answered>, WireError> {
         let Some(stream) = self.find(number)? else { return Ok(None) };
         let answer = self.open.get_mut(&stream).and_then(|ask| ask.answer.as_mut());

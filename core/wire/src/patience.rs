@@ -10,7 +10,7 @@ use super::limits::WAIT_MAX;
 pub enum Patience {
     /// From the call to the response, queueing included.
     Total(Duration),
-    /// Without progress. A block that waits behind others on a slow line has not failed.
+    /// Counts only time without progress. A block that waits behind others on a slow line has not failed.
     Stalled(Duration),
 }
 
@@ -23,7 +23,7 @@ impl Patience {
         }
     }
 
-    /// What is left after waiting elsewhere.
+    /// The remaining timeout after a wait outside the connection.
     #[must_use]
     pub fn deduct(self, waited: Duration) -> Self {
         match self {

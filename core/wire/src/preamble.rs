@@ -1,4 +1,4 @@
-//! The preamble: what both ends send in the clear to negotiate version and cipher.
+//! The preamble, which both ends send in plaintext to negotiate version and cipher.
 //!
 //! Each end immediately sends eight bytes: `MEWS`, its oldest and newest version, its ciphers as bits (1 ChaChaPoly, 2
 //! AES-GCM), and one reserved byte, which is ignored. Both preambles are the prologue of the handshake, so it fails if
@@ -12,7 +12,6 @@ use super::{WireError, noise::Cipher};
 /// [level](Level::of_protocol) of the peer.
 pub const VERSIONS: (u8, u8) = (Level::OLDEST_PEER.protocol(), Level::CURRENT.protocol());
 
-/// The length of a preamble.
 pub const PREAMBLE: usize = 8;
 const MAGIC: &[u8; 4] = b"MEWS";
 const CHACHA: u8 = 1;

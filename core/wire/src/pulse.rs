@@ -12,12 +12,12 @@ use super::{
 /// At most one ping is in flight, so that memory and responses stay constant however slow the peer is.
 pub(super) struct Pulse {
     next_ping: Instant,
-    /// The last ping, and when it was sent.
+    /// The token of the last ping.
     token: u64,
     left: Option<Instant>,
-    /// Whether that ping is still to be sent.
+    /// Whether the last ping is still unsent.
     due: bool,
-    /// Whether its round trip counts for the smoothed one. Extra pings see the queues that they are to measure.
+    /// Whether its round trip counts for the smoothed one. The throttle's extra pings include queueing delay.
     is_regular: bool,
     /// Since when data from the peer is due.
     listening: Option<Instant>,

@@ -8,7 +8,6 @@ use super::{
     limits::{FIRST_ALLOCATION, MESSAGE_MAX, WINDOWS},
 };
 
-/// A message that is still arriving.
 pub(super) struct Assembly {
     head: usize,
     left: usize,
@@ -73,6 +72,7 @@ impl Windows {
         let held = &mut self.held[kind as usize][priority as usize];
         // Credit is still in use until the peer knows that it was returned.
         let told = *held + self.freed[kind as usize][priority as usize];
+        debug_assert!(told <= window);
         if told + charge > window {
             return Err(WireError::Protocol("more bytes than there was credit for"));
         }

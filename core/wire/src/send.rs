@@ -14,7 +14,6 @@ use super::{
 /// A shorter piece of a message is not worth a frame; the record ends instead.
 const PIECE_MIN: usize = 256;
 
-/// Frames of short messages for each one of a long message.
 const SHORT_SHARE: u8 = 7;
 
 struct Out {
@@ -96,11 +95,11 @@ struct Class {
     lanes: [Queue; 3],
     /// Bytes not yet written, by kind.
     unsent: [usize; 2],
-    /// Frames of short messages since the last one of a long message.
+    /// Frames of medium messages since the last frame of a long message.
     short_frames: u8,
 }
 
-/// What the peer lets a class begin.
+/// The credit and streams that the peer grants to a class.
 #[derive(Clone, Copy)]
 struct Allowance {
     credit: [u32; 2],
@@ -152,7 +151,6 @@ impl Outbox {
         Self { classes, peer: None, credit: [[0; 4]; 2], open: [0; 4], next, was_bulk: false }
     }
 
-    /// Sets the limits that the peer has announced.
     pub fn open(&mut self, peer: Hello) {
         self.credit = peer.windows;
         self.peer = Some(peer);
@@ -165,6 +163,7 @@ impl Outbox {
 
     /// Queues a message. Its parts must be shorter than 4 GiB, which the connection has checked.
     pub fn push(&mut self, kind: Kind, stream: u64, priority: Priority, message: Message) {
+        debug_assert!(message.len() <= super::limits::MESSAGE_MAX);
         let length = |part: &Bytes| u32::try_from(part.len()).expect("below MESSAGE_MAX");
         let lengths = (length(&message.head), length(&message.payload));
         let lane = Lane::of(priority, &message);
@@ -297,7 +296,7 @@ impl Class {
         if let Some(next) = small.take_next(allowance) {
             return Some(next);
         }
-        // Credit that a long message waits for is left to it. It may need the whole window.
+        // Reserve the credit for a waiting long message: it may need the whole window.
         let mut left = allowance;
         for first in long.waiting.iter().filter_map(VecDeque::front) {
             if long.begun.is_none() && allowance.find_charge(first).is_none() {

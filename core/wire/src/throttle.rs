@@ -12,7 +12,7 @@ use super::{Priority, limits::WINDOWS};
 /// The queueing delay that background blocks may cause.
 const TARGET: Duration = Duration::from_millis(50);
 
-/// Background work never stands still.
+/// Keeps background work from starving.
 const WINDOW_MIN: i64 = 8 << 10;
 const WINDOW_FIRST: i64 = 64 << 10;
 const WINDOW_MAX: i64 = WINDOWS[Priority::Background as usize] as i64;
@@ -22,7 +22,7 @@ const BASE_PERIOD: Duration = Duration::from_secs(300);
 
 pub(super) struct Throttle {
     window: i64,
-    /// What is left for this round trip. Negative after a frame that was longer.
+    /// Bytes left for this round trip. Negative after a frame that was longer.
     budget: i64,
     /// The shortest round trips of the present period, and of the one before.
     shortest: [Duration; 2],

@@ -7,14 +7,14 @@ use mews_base::{id::Hash, time::Timestamp};
 /// A piece of maintenance, small enough to be paced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Chore {
-    /// The next blocks after `after`, in order of hash, that have a file (sound or set aside) → [`ChoreReport::Files`].
+    /// The next blocks after `after`, in order of hash, that have a file (even in quarantine) → [`ChoreReport::Files`].
     List {
         /// The end of the last page; `None` to begin.
         after: Option<Hash>,
         limit: usize,
     },
-    /// Verify one block against its hash. A damaged file is set aside. Files that were set aside are removed if the
-    /// block is sound again → [`ChoreReport::Checked`].
+    /// Verify one block against its hash. A damaged file is quarantined (set aside). Quarantined files are removed if
+    /// the block is intact again → [`ChoreReport::Checked`].
     Verify(Hash),
     /// As `Verify`, and makes the name of a sound file durable: it may be from a write that failed before its last sync.
     VerifyAndSync(Hash),
@@ -24,9 +24,9 @@ pub enum Chore {
         block: Hash,
         /// The time, by the clock of the machine that the disk is on.
         now: Timestamp,
-        /// How long orphans are set aside before they are unlinked.
+        /// How long orphans stay in quarantine before they are unlinked.
         keep: Duration,
-        /// Whether to set orphans aside, and to unlink those whose time is over.
+        /// Whether to quarantine new orphans and unlink expired ones. False is a dry run.
         act: bool,
     },
     /// Move one block to the data directory where it belongs → [`ChoreReport::Moved`].
@@ -47,7 +47,7 @@ pub enum ChoreReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Soundness {
     Sound,
-    /// It was damaged, and is set aside since now or earlier.
+    /// Its file is damaged, and was quarantined by this check or an earlier one.
     Damaged,
     /// It has no file at all.
     Missing,
@@ -58,10 +58,10 @@ pub enum Soundness {
 pub enum Orphan {
     /// No: the block is counted, is being written or was written recently, or has no files.
     No,
-    /// Orphans that are not set aside yet.
+    /// Orphans that are not quarantined yet.
     Found,
-    /// Orphans that are set aside, and are kept for now.
+    /// Orphans in quarantine.
     Kept,
-    /// Orphans that have been set aside for long enough.
+    /// Orphans whose quarantine has ended.
     Expired,
 }

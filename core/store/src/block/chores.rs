@@ -148,7 +148,7 @@ impl Files {
         Ok(moved)
     }
 
-    /// Whether the block has one file, in the directory where it belongs. Then nothing must be moved or read.
+    /// If true, a rebalance need not read or move the block.
     fn is_only_at_home(&self, hash: Hash) -> Result<bool, PeerError> {
         let home = self.dirs.order(hash)[0];
         let (mut there, mut elsewhere) = (false, false);

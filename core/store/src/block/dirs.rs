@@ -1,4 +1,4 @@
-//! The data directories: which of them a block belongs to, how its files are named, what makes a directory usable.
+//! The data directories: placement of blocks, file names, and the checks at startup.
 //!
 //! ```text
 //! DIR/mews-marker               tells the directory from the empty mount point of an unmounted disk
@@ -22,7 +22,7 @@ use super::{
 /// Suffix of damaged files.
 pub(super) const CORRUPTED: &str = ".corrupted";
 
-/// Suffix of files that were set aside because no row counts their block.
+/// Suffix of quarantined files whose block has no reference count.
 pub(super) const ORPHANED: &str = ".orphan";
 
 /// The number of leaf folders `ab/cd` in a data directory.
@@ -105,7 +105,6 @@ pub(super) fn parse_name(name: &str) -> Option<Hash> {
     known.then(|| Hash::from_hex(hex)).flatten()
 }
 
-/// Whether a data directory has any block's file.
 pub fn holds_blocks(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
     let blocks = format!("{dir}/blocks");
     for branch in disk.list(&blocks)? {

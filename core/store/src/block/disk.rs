@@ -1,4 +1,4 @@
-//! The file system calls of the block store: injected, so that the simulator can tear and forget.
+//! The file system calls of the block store: injected, so that the simulator can tear and lose writes.
 //!
 //! Durability takes several small steps, because a crash may happen between any two. [`Disk::create`] and
 //! [`Disk::sync`] make the bytes durable, [`Disk::rename`] makes them visible, [`Disk::sync_dirs`] makes the name
@@ -17,7 +17,7 @@ pub const UNCACHED_FROM: usize = 512 << 10;
 /// From this many files on, one flush of the whole file system is cheaper than one for each.
 pub const SYNCFS_FROM: usize = 8;
 
-/// A failure of the disk, in the operating system's words.
+/// A disk error. `Other` has the operating system's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskError {
     NotFound,
@@ -57,15 +57,15 @@ const RESERVE_SHARE: u64 = 20;
 /// MiB.
 const RESERVE_MIN: u64 = 16 << 20;
 
-/// The most that deletions leave to the removal of their tombstones.
+/// The maximum part of the reserve that is kept for tombstone collection.
 const FLOOR_MAX: u64 = 16 << 20;
 
 /// A block needs a file, and perhaps two new folders.
 pub const INODES_PER_BLOCK: u64 = 3;
 
 impl Space {
-    /// The last part of the [reserve](Self::reserve). Deletions leave it to the removal of their tombstones, and to files
-    /// beside the database.
+    /// The last part of the [reserve](Self::reserve). Deletes may not use it: tombstone collection and the files
+    /// beside the database need it.
     pub fn floor(self, reserve: Option<u64>) -> u64 {
         FLOOR_MAX.min(self.reserve(reserve) / 4)
     }

@@ -1,4 +1,4 @@
-//! Makes blocks from plain bytes and back: hashing, compression where it pays, verification.
+//! Encodes and decodes blocks: hashing, compression if it saves space, verification.
 
 use bytes::Bytes;
 use mews_base::id::Hash;

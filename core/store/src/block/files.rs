@@ -111,7 +111,7 @@ pub struct Files {
     metrics: Arc<Metrics>,
 }
 
-/// A block of a group on its way into one data directory.
+/// A block's file that is written, but not yet synced and renamed into place.
 struct Piece {
     /// Its index in the group.
     index: usize,
@@ -128,7 +128,6 @@ impl Piece {
     }
 }
 
-/// The state of a file.
 enum Found {
     Nothing,
     Damaged(String),
@@ -153,7 +152,6 @@ impl Files {
         })
     }
 
-    /// Replaces the metrics.
     #[must_use]
     pub fn metered(self, metrics: Arc<Metrics>) -> Self {
         Self { metrics, ..self }
@@ -169,7 +167,6 @@ impl Files {
         self.pins.pin(hash)
     }
 
-    /// The number of data directories.
     pub fn dirs(&self) -> usize {
         self.dirs.dirs.len()
     }
@@ -467,7 +464,7 @@ impl Files {
         Some((dir, file))
     }
 
-    /// Makes the pieces of one directory durable and visible: sync, rename, sync the folders.
+    /// Makes the staged files of one directory durable and visible: sync, rename, sync the folders.
     fn settle(
         &self,
         dir: usize,
@@ -478,7 +475,7 @@ impl Files {
         if durable {
             let written: Vec<String> = pieces.iter().map(|piece| piece.written().clone()).collect();
             if let Err(error) = disk.sync(&written) {
-                // Any of them may or may not be durable, and another sync would not tell.
+                // It is unknown which files are durable, and a second sync could falsely succeed.
                 pieces
                     .iter()
                     .filter_map(|piece| piece.tmp.as_ref())
@@ -500,7 +497,6 @@ impl Files {
         results
     }
 
-    /// Renames a temporary file to its final name.
     fn show(&self, dir: usize, piece: &Piece) -> Result<(), DiskError> {
         let Some(tmp) = &piece.tmp else { return Ok(()) };
         let disk = &*self.dirs.disk;

@@ -1,4 +1,4 @@
-//! A file system in memory that forgets what was not synced.
+//! An in-memory file system that loses unsynced writes in a simulated crash.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,8 +9,8 @@ use mews_base::seed::Seed;
 
 use super::disk::{DirEntry, Disk, DiskError, Space};
 
-/// A [`Disk`] for tests and for the simulator. It keeps two states: what a running process sees, and what is durable.
-/// [`MemDisk::crash`] leaves of the first only what a power failure might leave. The root is the empty path or `/`.
+/// A [`Disk`] for tests and for the simulator. It keeps two states: the visible one and the durable one.
+/// [`MemDisk::crash`] loses or tears changes that are not durable. The root is the empty path or `/`.
 #[derive(Default)]
 pub struct MemDisk(Mutex<State>);
 
@@ -90,12 +90,12 @@ impl MemDisk {
         self.lock().crash(seed);
     }
 
-    /// Kills the process while the machine runs on: nothing is forgotten. Ends an injected failure.
+    /// Kills the process while the machine runs on: no write is lost. Ends an injected failure.
     pub fn kill(&self) {
         self.lock().failure = None;
     }
 
-    /// Changes a file's bytes, the durable ones too, as rot does. Panics if the file does not exist.
+    /// Changes a file's bytes, the durable ones too, like bit rot. Panics if the file does not exist.
     pub fn damage(&self, path: &str, damage: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.lock();
         let Some(Entry::File(inode)) = state.names.get(path).copied() else {
@@ -106,7 +106,7 @@ impl MemDisk {
         inode.durable = Some(inode.bytes.clone());
     }
 
-    /// Whether some file contains these bytes, which may also be one without a name.
+    /// Whether any file contains these bytes. Unlinked files count too.
     pub fn contains(&self, wanted: &[u8]) -> bool {
         let state = self.lock();
         let has = |inode: &Inode| inode.bytes.windows(wanted.len()).any(|bytes| bytes == wanted);
@@ -170,7 +170,7 @@ impl State {
         files.map(|inode| inode.bytes.len() as u64).sum()
     }
 
-    /// Forgets contents that no name refers to, now or after a crash. Runs only once there may be many.
+    /// Frees inodes that have neither a visible nor a durable name. Runs only once there may be many.
     fn drop_unnamed(&mut self) {
         if self.inodes.len() < 2 * (self.names.len() + self.durable_names.len()) + 16 {
             return;

@@ -1,7 +1,7 @@
-//! Orphaned block files: no row counts their block. They are set aside, kept for some days, and then unlinked.
+//! Orphaned block files: no row counts their block. They are quarantined for some days, and then unlinked.
 //!
-//! The database may be the wrong one, and the next start may bring back the right one. So a set-aside file gets its
-//! name back as soon as its block is needed, and each step checks again that no row counts it.
+//! The database may be the wrong one, and the next start may bring back the right one. So a quarantined file is
+//! restored as soon as its block is needed, and each step checks again that no row counts it.
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ const YOUNG: Duration = Duration::from_secs(3600);
 const FUTURE: Duration = Duration::from_secs(24 * 3600);
 
 impl Files {
-    /// Finds out whether a block's files are orphans. With `act`, also sets them aside, or unlinks them once they have
-    /// been set aside for as long as `keep`.
+    /// Finds out whether a block's files are orphans. With `act`, also quarantines them, or unlinks them after
+    /// `keep` in quarantine.
     pub(super) fn orphan(
         &self,
         hash: Hash,
@@ -74,7 +74,7 @@ impl Files {
         for file in self.names(hash) {
             state = match (state, self.written(&format!("{file}{ORPHANED}"))?) {
                 (_, None) => state,
-                // The date is from a wrong clock: the time begins again.
+                // The date is from a wrong clock: restart the quarantine.
                 (_, Some(since)) if since >= now.after(FUTURE) => return Ok(Orphan::Found),
                 (_, Some(since)) if since.after(keep) > now => Orphan::Kept,
                 (Orphan::Kept, Some(_)) => Orphan::Kept,

@@ -20,11 +20,9 @@ pub(super) struct Journal {
     run: RunId,
     /// Whether each record is synced before its transaction is committed.
     syncs_each: bool,
-    /// The number of the last record.
     number: u64,
     /// Changes since the last checkpoint.
     changes: usize,
-    /// The position of the next record.
     end: u64,
     /// The length of the file, which does not change.
     len: u64,
@@ -82,13 +80,13 @@ impl Journal {
         self.end == journal::START
     }
 
-    /// The database has all records.
+    /// Call only after a checkpoint: the next record overwrites the first.
     fn restart(&mut self) {
         (self.end, self.changes) = (journal::START, 0);
     }
 }
 
-/// How much of which journal a database contains.
+/// The last journal record that a database contains.
 #[derive(Clone, Copy)]
 struct Place {
     /// The number of the last record.
@@ -173,12 +171,12 @@ impl Db {
         })
     }
 
-    /// Whether the database has everything, so that a journal beside it has no meaning.
+    /// Whether the database is complete, so that a journal file beside it is obsolete.
     pub fn has_ended(&self) -> Result<bool, StoreError> {
         Ok(self.place()?.run == Some(Place::ENDED))
     }
 
-    /// Applies what this database lacks of the last run's journal, if there is one. The database must have no journal.
+    /// Applies the records of the last run's journal that this database lacks. No new journal may have begun.
     /// The old one must be kept until [`Db::end_journal`] has made the result durable.
     pub fn replay(&self, journal: Option<Remains<'_>>) -> Result<Replayed, StoreError> {
         let place = self.place()?;
@@ -249,7 +247,7 @@ impl Db {
         }
     }
 
-    /// To be called each second. Syncs the journal if that has to be done later. Makes a checkpoint once nothing has been
+    /// Call each second. Syncs the journal if it is synced periodically. Makes a checkpoint once nothing has been
     /// committed for a while: then nobody waits for it, and a restart has nothing to replay.
     ///
     /// # Errors

@@ -3,8 +3,8 @@
 //! The first transaction changes the marker, so that earlier releases refuse the database from then on. Each further
 //! one converts a chunk of rows, and records where the next one begins. So a start continues an interrupted migration.
 //!
-//! A value without a checksum is *bare*. A value whose checksum is damaged can look like one. So a bare value gets a
-//! checksum only if it is exactly what its table holds. All others stay as they are, and read as damaged.
+//! A *legacy* value has no checksum. A value whose checksum is damaged can look like one. So a value gets a
+//! checksum only if it decodes exactly as a row of its table. All others stay, and read as damaged.
 
 use std::ops::Bound;
 
@@ -51,7 +51,6 @@ const CHUNK_BYTES: usize = 4 << 20;
 /// Rows that one transaction reads. Bounds the work that an interruption repeats.
 const CHUNK_ROWS: usize = if cfg!(test) { 8 } else { 100_000 };
 
-/// Transactions between two lines of the log.
 const LOG_EVERY: u64 = 50;
 
 /// Where a migration continues.
@@ -75,7 +74,7 @@ impl MigrationRow {
 /// The rows of one transaction.
 #[derive(Default)]
 struct Chunk {
-    /// The sound bare values, with their tables and keys.
+    /// The intact legacy values, with their tables and keys.
     bare: Vec<(Table, Vec<u8>, Vec<u8>)>,
     bytes: usize,
     has_damage: bool,

@@ -1,5 +1,5 @@
-//! Checksums of stored values. redb verifies its pages only after an unclean stop, so it returns values that have
-//! rotted on disk without an error.
+//! Checksums of stored values. redb verifies its pages only after an unclean stop, so it returns values with
+//! bit rot without an error.
 //!
 //! A value is followed by a CRC-32C of key and value, and by [`MARK`].
 
@@ -16,7 +16,6 @@ fn checksum(row_key: &[u8], value: &[u8]) -> [u8; 4] {
     sum.to_be_bytes()
 }
 
-/// A value with its checksum, as it is stored.
 pub fn stored(row_key: &[u8], value: &[u8]) -> Vec<u8> {
     [value, &checksum(row_key, value), &MARK].concat()
 }

@@ -27,7 +27,7 @@ pub struct Lww<T> {
 }
 
 impl<T: PartialEq> Lww<T> {
-    /// Sets it to another value, later than the present one, even if the clock has gone back. Without a change, it keeps its stamp.
+    /// Sets the value with a later stamp, even if the clock has gone back. An equal value keeps its stamp.
     pub fn set(&mut self, value: T, now: Timestamp) {
         if value != self.value {
             *self = Self { at: Stamp::past(now, self.at), value };
@@ -67,7 +67,7 @@ pub struct BucketRow {
     /// Its move to more shards, also after the end of the move.
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
     pub reshard: Option<Box<Reshard>>,
-    /// True absorbs.
+    /// Permanent: true wins every merge.
     #[serde(rename = "x")]
     pub deleted: bool,
     /// Its aliases: true where the alias is in use.
@@ -119,19 +119,19 @@ pub struct BucketRow {
     pub location: Option<String>,
 }
 
-/// What happens to the current version of an object when another one replaces it.
+/// The versioning status of a bucket.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub enum Versioning {
-    /// It is lost.
+    /// The replaced version is deleted.
     #[default]
     #[serde(rename = "n")]
     Never,
-    /// It is kept if it has an id. New versions have none.
+    /// The replaced version is kept if it has an id. New versions have none.
     #[serde(rename = "s")]
     Suspended,
-    /// It is kept. New versions have an id.
+    /// The replaced version is kept. New versions have an id.
     #[serde(rename = "e")]
     Enabled,
 }
@@ -300,7 +300,6 @@ pub enum CorsMethod {
 }
 
 impl BucketRow {
-    /// The bucket's global aliases.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let used = self.aliases.iter().filter(|(_, used)| used.value);
         used.map(|(name, _)| name.as_str()).filter(|name| !is_hidden(name))
@@ -361,7 +360,7 @@ pub struct AccessKeyRow {
     /// A name for users.
     #[serde(rename = "n")]
     pub name: Lww<String>,
-    /// True absorbs.
+    /// Permanent: true wins every merge.
     #[serde(rename = "x")]
     pub deleted: bool,
     #[serde(rename = "w")]
@@ -380,7 +379,6 @@ pub struct AccessKeyRow {
     pub aliases: BTreeMap<String, Lww<Option<BucketId>>>,
 }
 
-/// Permissions by prefix.
 pub type Prefixes = BTreeMap<String, Permissions>;
 
 impl AccessKeyRow {
@@ -397,7 +395,6 @@ impl AccessKeyRow {
         self.aliases.get(name).and_then(|alias| alias.value)
     }
 
-    /// The key's local aliases of a bucket.
     pub fn local_names(&self, bucket: BucketId) -> impl Iterator<Item = &str> {
         let names = self.aliases.iter().filter(move |(_, alias)| alias.value == Some(bucket));
         names.map(|(name, _)| name.as_str())

@@ -58,7 +58,7 @@ pub struct FullCopyRow {
 }
 
 impl FullCopyRow {
-    /// The row as it is written down.
+    /// Encodes a row of its table.
     pub fn new<R: Row>(key: impl Into<Vec<u8>>, row: &R) -> Self {
         Self { table: R::TABLE.into(), key: key.into(), value: encode(row) }
     }

@@ -16,7 +16,7 @@ pub struct BlockListRow {
     pub len: u32,
 }
 
-/// The value of a row in [`Table::BlockRef`](crate::Table::BlockRef), keyed by (block, data id). Dropped absorbs live:
+/// The value of a row in [`Table::BlockRef`](crate::Table::BlockRef), keyed by (block, data id). Dropped wins merges:
 /// a data id, once dropped, never comes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BlockRefForm", into = "BlockRefForm")]
@@ -96,13 +96,10 @@ pub struct BlockErrorRow {
     /// Consecutive failures to fetch the block.
     #[serde(rename = "n")]
     pub errors: u32,
-    /// Time of the first failure.
     #[serde(rename = "f")]
     pub first: Timestamp,
-    /// Time of the last failure.
     #[serde(rename = "l")]
     pub last: Timestamp,
-    /// Time of the next attempt.
     #[serde(rename = "x")]
     pub next: Timestamp,
     /// The reason, for operators.

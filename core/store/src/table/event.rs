@@ -70,7 +70,7 @@ pub struct EventRow {
     pub arrived: Option<Timestamp>,
 }
 
-/// Who has caused an event.
+/// The request that caused an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
     /// The ID of the request.

@@ -31,7 +31,7 @@ pub enum RetentionMode {
     /// An owner of the bucket can bypass it.
     #[serde(rename = "g")]
     Governance,
-    /// Nobody can.
+    /// Nobody can bypass it.
     #[serde(rename = "c")]
     Compliance,
 }

@@ -31,7 +31,7 @@ pub struct ObjectRow {
     /// Only in a conditional write among several replicas, and in copies of it onto itself.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<Behind>,
-    /// What can change while the version stays.
+    /// Tags and ACL, which change without a new version.
     #[serde(rename = "m", default, skip_serializing_if = "Marks::is_unset")]
     pub marks: Marks,
     /// In a bucket with versioning: where this version is kept when another one replaces it. See
@@ -46,7 +46,7 @@ pub struct ObjectRow {
     pub late: Option<Stamp>,
 }
 
-/// The place of a version beside the object row.
+/// The kind of version row that keeps a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Slot {
     /// The null version, written while versioning was suspended, or before it was enabled. There is one at most.
@@ -57,8 +57,8 @@ pub enum Slot {
     Id,
 }
 
-/// The place of a conditional write: directly after the version on which its condition held. So every write that it did
-/// not know of replaces it.
+/// The *place* (position in the write order) of a conditional write: directly after the version on which its condition
+/// held. So every concurrent write replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Behind {
     /// The place of that version, or later.
@@ -137,7 +137,7 @@ impl Marks {
     }
 }
 
-/// The order of a key's versions: the greatest place wins.
+/// The *place* of a row in the order of a key's writes. The greatest place wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// Whether the row keeps a version that only a quorum of the replicas can delete ([`Lock::ballot`]). So the tombstone
@@ -197,7 +197,7 @@ impl ObjectRow {
         Self { version, late: Some(self.version.stamp()), ..self }
     }
 
-    /// Marks a conditional write with its request.
+    /// Has no effect on a plain write.
     #[must_use]
     pub fn by_request(self, request: Option<u64>) -> Self {
         Self { behind: self.behind.map(|behind| Behind { request, ..behind }), ..self }
@@ -210,7 +210,7 @@ impl ObjectRow {
         Self { behind: row.behind.map(|behind| Behind { last: true, ..behind }), ..row }
     }
 
-    /// Whether this is such a tombstone. It is no version itself, and deletes none but `base`.
+    /// Whether this tombstone replaces an object's last version. It is no version itself, and deletes only that one.
     pub fn leaves_none(&self) -> bool {
         self.behind.is_some_and(|behind| behind.last)
     }
@@ -220,7 +220,7 @@ impl ObjectRow {
         self.behind.is_some_and(|behind| self.version < behind.at)
     }
 
-    /// Marks a write with its request, where one replica has checked its condition. No other write comes in between.
+    /// Records the request of a conditional write that a single replica has checked. No other write comes in between.
     #[must_use]
     pub fn checked_for(self, request: Option<u64>) -> Self {
         let at = self.place().at;
@@ -464,7 +464,7 @@ impl Content {
     }
 }
 
-/// Whether an encoded row is an object or a delete marker, and not a tombstone. Decodes only what that takes.
+/// Whether an encoded row is an object or a delete marker, and not a tombstone. Decodes only the content's kind.
 ///
 /// # Errors
 /// [`StoreError::Damaged`] if the row does not decode.

@@ -1,8 +1,8 @@
-//! What a bucket's settings and ACLs allow to others than the keys with permission.
+//! Public access: canned ACLs, object ownership and the public access block.
 
 use serde::{Deserialize, Serialize};
 
-/// A canned ACL, by what it allows to others than the owner.
+/// A canned ACL.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -28,10 +28,10 @@ impl Acl {
     }
 }
 
-/// The object ownership of a bucket: whether ACLs count.
+/// The object ownership of a bucket: whether ACLs are enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Ownership {
-    /// They do not.
+    /// ACLs are disabled.
     #[serde(rename = "e")]
     BucketOwnerEnforced,
     #[serde(rename = "p")]

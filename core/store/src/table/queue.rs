@@ -102,8 +102,8 @@ pub enum QueueItem {
         block: Hash,
     },
     /// Verify a block's file, and fetch the block from another node if it is missing or damaged. Due at once. Kept in a
-    /// table of its own, [`Table::Fetch`](crate::Table::Fetch), so that deletes do not wait behind what may be
-    /// terabytes.
+    /// table of its own, [`Table::Fetch`](crate::Table::Fetch), so that deletes do not wait behind terabytes of
+    /// fetches.
     #[serde(rename = "fetch")]
     Fetch {
         #[serde(rename = "h")]

@@ -52,7 +52,7 @@ pub struct Reshard {
     /// The number of new shards.
     #[serde(rename = "s")]
     pub shards: u16,
-    /// Requests for these keys no longer count at the old shards.
+    /// The old shards no longer serve requests for these keys.
     #[serde(rename = "f")]
     pub frozen: KeyBound,
     /// When `frozen` last grew.

@@ -18,7 +18,7 @@ pub struct AdminTokenRow {
     /// changed; a new secret is a new token.
     #[serde(rename = "h", with = "serde_bytes")]
     pub hash: [u8; 32],
-    /// True absorbs.
+    /// Permanent: true wins every merge.
     #[serde(rename = "x")]
     pub deleted: bool,
     /// A name for users.

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::Table;
 
-/// The value of a row in [`Table::Upload`]. Closed absorbs open.
+/// The value of a row in [`Table::Upload`]. Closed wins a merge with open.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UploadRow {
     #[serde(rename = "o")]
@@ -29,7 +29,7 @@ pub enum UploadRow {
     },
 }
 
-/// What the request that created an upload has set for the future object.
+/// The settings of CreateMultipartUpload for the future object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadOptions {
     /// Stored header fields, as in [`super::object::Meta`].
@@ -136,7 +136,7 @@ pub struct ManifestPart {
 }
 
 /// The value of a row in [`Table::Intent`]: the state of the data with an id (listed blocks, or an upload's parts).
-/// Later variants absorb earlier ones, except that an abandoned writing row keeps its fields.
+/// Later variants win merges, except that an abandoned writing row keeps its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IntentRow {
     /// The process with this boot number is writing blocks. Once it has ended, they are orphaned.

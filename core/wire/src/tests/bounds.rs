@@ -71,7 +71,7 @@ fn a_block_goes_out_in_helpings_and_without_waiting_for_the_peer() {
     );
 }
 
-/// A malicious peer that knows the secret: it seals arbitrary frames.
+/// A malicious peer that knows the secret: it encrypts arbitrary frames.
 pub(super) struct Insider {
     pub victim: Connection,
     encrypt: Half,

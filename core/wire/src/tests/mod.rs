@@ -84,7 +84,7 @@ impl Pair {
         self.dialer.request(self.now, priority, message, PATIENCE).expect("room for a request")
     }
 
-    /// Settles, and echoes requests until there are none. Returns the dialer's events.
+    /// Flushes, and echoes requests until there are none. Returns the dialer's events.
     pub fn echo(&mut self) -> Vec<Event> {
         let mut told = Vec::new();
         loop {

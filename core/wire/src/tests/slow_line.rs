@@ -9,7 +9,7 @@ const STEP: Duration = Duration::from_millis(100);
 const BYTES_PER_STEP: usize = 12_500;
 const BLOCK: usize = 1 << 20;
 
-/// As nodes have it.
+/// The timeouts that nodes use.
 const FOR_BLOCKS: Patience = Patience::Stalled(Duration::from_secs(60));
 const FOR_ROWS: Patience = Patience::Total(Duration::from_secs(10));
 

@@ -23,7 +23,7 @@ enum Step {
 
 const NUMBERS: std::ops::Range<u64> = 0..6;
 
-/// Cached, because sealing the same blocks thousands of times would take most of the time.
+/// Cached, because encoding the same blocks thousands of times would take most of the time.
 fn cached(number: u64) -> (Payload, Bytes) {
     static BLOCKS: LazyLock<Vec<(Payload, Bytes)>> = LazyLock::new(|| {
         NUMBERS.map(block).map(|block| (block.clone(), plain_of(&block))).collect()

@@ -1,4 +1,4 @@
-//! Tests of the block store's guarantees, on disks that tear, forget, fill up and fail.
+//! Tests of the block store's guarantees, with torn writes, lost writes, full disks and IO errors.
 
 #![allow(clippy::wildcard_enum_match_arm)]
 

@@ -53,7 +53,7 @@ fn an_orphan_is_unlinked_after_a_week_aside_unless_it_is_wanted() {
     assert_eq!(look(&files, hashes[3], 9 * DAY, false), Orphan::Expired);
     assert_eq!(files.load(hashes[3]), Err(PeerError::Missing));
     blocks(0..3).iter().for_each(|block| assert_loads(&files, block));
-    // Its week begins anew.
+    // A restored block gets a new quarantine period.
     disk.set_clock(20 * DAY);
     assert_eq!(look(&files, hashes[0], 20 * DAY, false), Orphan::Found);
     assert_eq!(look(&files, hashes[0], 20 * DAY, false), Orphan::Kept);
