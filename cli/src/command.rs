@@ -3,7 +3,7 @@
 use argh::{ArgsInfo, FromArgs};
 
 use crate::{
-    admin::{self, Client, Done, Failure},
+    admin::{self, Client, Failure, Output},
     bench, doctor, import, manual, metrics,
 };
 
@@ -42,60 +42,60 @@ pub struct TopLevel {
 #[argh(subcommand)]
 #[allow(clippy::large_enum_variant, reason = "there is one of it in the life of a process")]
 pub enum Command {
-    Status(admin::cluster::Status),
-    Health(admin::cluster::Health),
-    Stats(admin::cluster::Stats),
-    Console(admin::console::Console),
-    Node(admin::node::Node),
-    Layout(admin::layout::Layout),
-    Bucket(admin::bucket::Bucket),
-    Key(admin::key::Key),
-    Token(admin::token::Token),
-    Repair(admin::repair::Repair),
-    Worker(admin::worker::Worker),
-    Block(admin::block::Block),
-    Meta(admin::meta::Meta),
-    Encryption(admin::encryption::Encryption),
+    Status(admin::cluster::StatusArgs),
+    Health(admin::cluster::HealthArgs),
+    Stats(admin::cluster::StatsArgs),
+    Console(admin::console::ConsoleArgs),
+    Node(admin::node::NodeArgs),
+    Layout(admin::layout::LayoutArgs),
+    Bucket(admin::bucket::BucketArgs),
+    Key(admin::key::KeyArgs),
+    Token(admin::token::TokenArgs),
+    Repair(admin::repair::RepairArgs),
+    Worker(admin::worker::WorkerArgs),
+    Block(admin::block::BlockArgs),
+    Meta(admin::meta::MetaArgs),
+    Encryption(admin::encryption::EncryptionArgs),
     Apply(admin::apply::Apply),
-    Import(import::Import),
-    JsonApi(admin::json_api::JsonApi),
-    Metrics(metrics::Metrics),
-    Completions(manual::Completions),
-    Man(manual::Man),
-    Bench(bench::Args),
-    Doctor(doctor::Args),
+    Import(import::ImportArgs),
+    JsonApi(admin::json_api::JsonApiArgs),
+    Metrics(metrics::MetricsArgs),
+    Completions(manual::CompletionsArgs),
+    Man(manual::ManArgs),
+    Bench(bench::BenchArgs),
+    Doctor(doctor::DoctorArgs),
 }
 
 /// Executes a command.
-pub fn run(command: Command, target: admin::Target) -> Result<Done, Failure> {
+pub fn run(command: Command, target: admin::AdminOptions) -> Result<Output, Failure> {
     let client = || Client::new(target);
     match command {
-        Command::Status(_) => admin::cluster::status(&client()?),
-        Command::Health(args) => admin::cluster::health(&client()?, &args),
-        Command::Stats(_) => admin::cluster::stats(&client()?),
-        Command::Console(_) => admin::console::console(&client()?),
-        Command::Node(args) => admin::node::node(&client()?, args),
-        Command::Layout(args) => admin::layout::layout(&client()?, args),
-        Command::Bucket(args) => admin::bucket::bucket(&client()?, args),
-        Command::Key(args) => admin::key::key(&client()?, args),
-        Command::Token(args) => admin::token::token(&client()?, args),
-        Command::Repair(args) => admin::repair::repair(&client()?, &args),
-        Command::Worker(args) => admin::worker::worker(&client()?, args),
-        Command::Block(args) => admin::block::block(&client()?, args),
-        Command::Meta(args) => admin::meta::meta(&client()?, args),
-        Command::Encryption(args) => admin::encryption::encryption(&client()?, args),
-        Command::Apply(args) => admin::apply::apply(&client()?, &args),
-        Command::Import(args) => import::import(client()?, args),
-        Command::JsonApi(args) => admin::json_api::json_api(&client()?, &args),
-        Command::Metrics(args) => Ok(Done::text(metrics::text(&args))),
-        Command::Completions(args) => Ok(Done::text(manual::script(&args))),
-        Command::Man(args) => manual::man(&args).map(Done::text).map_err(Failure::Failed),
-        Command::Bench(args) => printed(bench::run(args)),
-        Command::Doctor(args) => printed(doctor::run(args)),
+        Command::Status(_) => admin::cluster::run_status(&client()?),
+        Command::Health(args) => admin::cluster::run_health(&client()?, &args),
+        Command::Stats(_) => admin::cluster::run_stats(&client()?),
+        Command::Console(_) => admin::console::run_console(&client()?),
+        Command::Node(args) => admin::node::run_node(&client()?, args),
+        Command::Layout(args) => admin::layout::run_layout(&client()?, args),
+        Command::Bucket(args) => admin::bucket::run_bucket(&client()?, args),
+        Command::Key(args) => admin::key::run_key(&client()?, args),
+        Command::Token(args) => admin::token::run_token(&client()?, args),
+        Command::Repair(args) => admin::repair::run_repair(&client()?, &args),
+        Command::Worker(args) => admin::worker::run_worker(&client()?, args),
+        Command::Block(args) => admin::block::run_block(&client()?, args),
+        Command::Meta(args) => admin::meta::run_meta(&client()?, args),
+        Command::Encryption(args) => admin::encryption::run_encryption(&client()?, args),
+        Command::Apply(args) => admin::apply::run_apply(&client()?, &args),
+        Command::Import(args) => import::run_import(client()?, args),
+        Command::JsonApi(args) => admin::json_api::run_json_api(&client()?, &args),
+        Command::Metrics(args) => Ok(Output::text(metrics::run_metrics(&args))),
+        Command::Completions(args) => Ok(Output::text(manual::completion_script(&args))),
+        Command::Man(args) => manual::run_man(&args).map(Output::text).map_err(Failure::Failed),
+        Command::Bench(args) => already_printed(bench::run(args)),
+        Command::Doctor(args) => already_printed(doctor::run(args)),
     }
 }
 
 /// The result of a command that has already printed its report row by row.
-fn printed(result: Result<(), bench::Failure>) -> Result<Done, Failure> {
-    result.map(|()| Done::text(String::new())).map_err(Failure::from)
+fn already_printed(result: Result<(), bench::ToolError>) -> Result<Output, Failure> {
+    result.map(|()| Output::text(String::new())).map_err(Failure::from)
 }

@@ -23,55 +23,62 @@ use command::{Command, TopLevel};
 use mews_core::release::Build;
 use page::Screen;
 
-const DONE: u8 = 0;
-const FAILED: u8 = 1;
-const USAGE: u8 = 2;
+const EXIT_SUCCESS: u8 = 0;
+const EXIT_FAILURE: u8 = 1;
+const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
     let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let program = words.next().unwrap_or_else(|| "mews".to_owned());
     let program = program.rsplit('/').next().unwrap_or("mews").to_owned();
     let words: Vec<String> = words.collect();
-    if let Some((manual::ASKED_BY_SHELLS, words)) =
+    if let Some((manual::COMPLETE_COMMAND, words)) =
         words.split_first().map(|(word, rest)| (word.as_str(), rest))
     {
-        return exit_after(terminal::print_lines(&manual::complete(words)), DONE);
+        return exit_after(terminal::print_lines(&manual::complete_line(words)), EXIT_SUCCESS);
     }
-    match words::parse(&program, words) {
-        Err(exit) if exit.status.is_ok() => exit_after(terminal::print_lines(&exit.output), DONE),
-        Err(exit) => misused(&program, &exit.output),
+    match words::parse_args(&program, words) {
+        Err(exit) if exit.status.is_ok() => {
+            exit_after(terminal::print_lines(&exit.output), EXIT_SUCCESS)
+        }
+        Err(exit) => report_usage_error(&program, &exit.output),
         Ok(TopLevel { version: true, .. }) => {
             let text = format!("{program} {}\n", Build::current(option_env!("MEWS_COMMIT")));
-            exit_after(terminal::print_lines(&text), DONE)
+            exit_after(terminal::print_lines(&text), EXIT_SUCCESS)
         }
         Ok(TopLevel { command: None, .. }) => {
-            misused(&program, "missing command, for example `status`")
+            report_usage_error(&program, "missing command, for example `status`")
         }
         Ok(TopLevel { command: Some(command), admin, token, dir, json, .. }) => {
-            run(&program, command, admin::Target { url: admin, token, dir }, json)
+            run_and_print(&program, command, admin::AdminOptions { url: admin, token, dir }, json)
         }
     }
 }
 
 /// Executes a command, and prints its result.
-fn run(program: &str, command: Command, target: admin::Target, json: bool) -> ExitCode {
+fn run_and_print(
+    program: &str,
+    command: Command,
+    target: admin::AdminOptions,
+    json: bool,
+) -> ExitCode {
     match command::run(command, target) {
         Ok(done) => {
-            let (text, reason) = done.outcome(json, Screen::of_stdout());
-            let code = if reason.is_some() { FAILED } else { DONE };
+            let (text, reason) = done.render(json, Screen::of_stdout());
+            let code = if reason.is_some() { EXIT_FAILURE } else { EXIT_SUCCESS };
             if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
                 terminal::print_message(&format!("{program}: {reason}"));
             }
             exit_after(terminal::print_escaped(&text), code)
         }
-        Err(Failure::Usage(reason)) => misused(program, &reason),
-        Err(Failure::Unconfirmed(reason)) => report_failure(program, &reason, USAGE),
-        Err(Failure::Failed(reason)) => report_failure(program, &reason, FAILED),
+        Err(Failure::Usage(reason)) => report_usage_error(program, &reason),
+        Err(Failure::Unconfirmed(reason)) => report_failure(program, &reason, EXIT_USAGE),
+        Err(Failure::Failed(reason)) => report_failure(program, &reason, EXIT_FAILURE),
     }
 }
 
-fn misused(program: &str, reason: &str) -> ExitCode {
-    let code = report_failure(program, reason, USAGE);
+fn report_usage_error(program: &str, reason: &str) -> ExitCode {
+    let code = report_failure(program, reason, EXIT_USAGE);
     terminal::print_message(&format!("See `{program} --help`."));
     code
 }
@@ -83,5 +90,5 @@ fn report_failure(program: &str, reason: &str, code: u8) -> ExitCode {
 
 /// The exit code, which is 1 if the output has failed.
 fn exit_after(printed: io::Result<()>, code: u8) -> ExitCode {
-    ExitCode::from(if printed.is_ok() { code } else { FAILED })
+    ExitCode::from(if printed.is_ok() { code } else { EXIT_FAILURE })
 }

@@ -7,9 +7,9 @@ use rustix::termios::tcgetwinsize;
 use crate::terminal::{escape, escape_lines};
 
 /// The minimum width of a shortened column.
-const CELL_MIN: usize = 6;
+const COLUMN_WIDTH_MIN: usize = 6;
 
-const GAP: &str = "  ";
+const COLUMN_GAP: &str = "  ";
 
 /// The properties of the output device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,10 +36,10 @@ impl Screen {
 
 /// The output of a command for people. It escapes control characters, and line breaks within a line or a cell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page(Vec<Part>);
+pub struct Page(Vec<PagePart>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum PagePart {
     Text(String),
     /// Lines that require an action.
     Warning(String),
@@ -58,7 +58,7 @@ impl Page {
     pub fn text(mut self, text: impl Into<String>) -> Self {
         let text = text.into();
         if !text.is_empty() {
-            self.0.push(Part::Text(escape_lines(&text)));
+            self.0.push(PagePart::Text(escape_lines(&text)));
         }
         self
     }
@@ -68,45 +68,45 @@ impl Page {
         self.text(escape(&line.to_string()) + "\n")
     }
 
-    pub fn gap(self) -> Self {
+    pub fn blank_line(self) -> Self {
         self.text("\n")
     }
 
     /// Appends a warning.
     pub fn warning(mut self, line: impl std::fmt::Display) -> Self {
-        self.0.push(Part::Warning(escape(&line.to_string()) + "\n"));
+        self.0.push(PagePart::Warning(escape(&line.to_string()) + "\n"));
         self
     }
 
     /// Appends a table, whose first row contains the headings.
     pub fn table(mut self, rows: Vec<Vec<String>>) -> Self {
-        self.0.push(Part::Table(escape_cells(&rows)));
+        self.0.push(PagePart::Table(escape_cells(&rows)));
         self
     }
 
     /// Appends names and values.
     pub fn pairs(mut self, rows: Vec<Vec<String>>) -> Self {
         if !rows.is_empty() {
-            self.0.push(Part::Pairs(escape_cells(&rows)));
+            self.0.push(PagePart::Pairs(escape_cells(&rows)));
         }
         self
     }
 
-    pub fn then(mut self, other: Self) -> Self {
+    pub fn append(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
     /// Formats the page for a screen.
     pub fn render(&self, screen: Screen) -> String {
-        let part = |part: &Part| match part {
-            Part::Text(text) => text.clone(),
-            Part::Warning(text) if screen.colors => {
+        let part = |part: &PagePart| match part {
+            PagePart::Text(text) => text.clone(),
+            PagePart::Warning(text) if screen.colors => {
                 format!("\x1b[33m{}\x1b[0m\n", text.trim_end_matches('\n'))
             }
-            Part::Warning(text) => text.clone(),
-            Part::Table(rows) => table(rows, screen),
-            Part::Pairs(rows) => columns(rows, &widths(rows)).concat(),
+            PagePart::Warning(text) => text.clone(),
+            PagePart::Table(rows) => format_table(rows, screen),
+            PagePart::Pairs(rows) => format_rows(rows, &column_widths(rows)).concat(),
         };
         self.0.iter().map(part).collect()
     }
@@ -129,79 +129,80 @@ fn escape_cells(rows: &[Vec<String>]) -> Vec<Vec<String>> {
 }
 
 /// A row of a table.
-pub fn row(cells: &[&str]) -> Vec<String> {
+pub fn to_row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }
 
 /// Columns are as wide as their widest cell. They are narrower if the screen requires it, and each row becomes a
 /// paragraph if that would make them unreadable. The first column is never shortened, because people copy it.
-fn table(rows: &[Vec<String>], screen: Screen) -> String {
-    let natural = widths(rows);
+fn format_table(rows: &[Vec<String>], screen: Screen) -> String {
+    let natural = column_widths(rows);
     let fitting = match screen.width {
         None => Some(natural),
-        Some(width) => fit(natural, width),
+        Some(width) => fit_widths(natural, width),
     };
-    let Some(widths) = fitting else { return paragraphs(rows, screen) };
-    let mut lines = columns(rows, &widths);
+    let Some(widths) = fitting else { return format_paragraphs(rows, screen) };
+    let mut lines = format_rows(rows, &widths);
     if let Some(heading) = lines.first_mut().filter(|_| screen.colors) {
-        *heading = bold(heading);
+        *heading = format_bold(heading);
     }
     lines.concat()
 }
 
-fn bold(line: &str) -> String {
+fn format_bold(line: &str) -> String {
     format!("\x1b[1m{}\x1b[0m\n", line.trim_end_matches('\n'))
 }
 
-fn len(cell: &str) -> usize {
+fn char_count(cell: &str) -> usize {
     cell.chars().count()
 }
 
-fn widths(rows: &[Vec<String>]) -> Vec<usize> {
+fn column_widths(rows: &[Vec<String>]) -> Vec<usize> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width =
-        |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| len(cell)).max();
+    let width = |column: usize| {
+        rows.iter().filter_map(|row| row.get(column)).map(|cell| char_count(cell)).max()
+    };
     (0..columns).map(|column| width(column).unwrap_or(0)).collect()
 }
 
 /// Shortens the widest columns until the sum is at most `width`; `None` if that is impossible.
-fn fit(mut widths: Vec<usize>, width: usize) -> Option<Vec<usize>> {
-    let gaps = GAP.len() * widths.len().saturating_sub(1);
+fn fit_widths(mut widths: Vec<usize>, width: usize) -> Option<Vec<usize>> {
+    let gaps = COLUMN_GAP.len() * widths.len().saturating_sub(1);
     while widths.iter().sum::<usize>() + gaps > width {
-        let rest = widths.iter_mut().skip(1).filter(|width| **width > CELL_MIN);
+        let rest = widths.iter_mut().skip(1).filter(|width| **width > COLUMN_WIDTH_MIN);
         *rest.max()? -= 1;
     }
     Some(widths)
 }
 
-fn columns(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
+fn format_rows(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
     let line = |row: &Vec<String>| {
         let cells = row.iter().zip(widths).map(|(cell, width)| {
             let width = *width;
-            if len(cell) <= width {
+            if char_count(cell) <= width {
                 return format!("{cell:width$}");
             }
             let kept: String = cell.chars().take(width.saturating_sub(1)).collect();
             format!("{kept}…")
         });
-        format!("{}\n", cells.collect::<Vec<_>>().join(GAP).trim_end())
+        format!("{}\n", cells.collect::<Vec<_>>().join(COLUMN_GAP).trim_end())
     };
     rows.iter().map(line).collect()
 }
 
-fn paragraphs(rows: &[Vec<String>], screen: Screen) -> String {
+fn format_paragraphs(rows: &[Vec<String>], screen: Screen) -> String {
     let Some((headings, rows)) = rows.split_first() else { return String::new() };
     let paragraph = |row: &Vec<String>| {
         let first = row.first().map_or_else(String::new, |first| format!("{first}\n"));
-        let first = if screen.colors { bold(&first) } else { first };
+        let first = if screen.colors { format_bold(&first) } else { first };
         let pairs = headings.iter().zip(row).skip(1);
-        let pairs: Vec<_> = pairs.map(|(name, cell)| row_of(&[name, cell])).collect();
-        first + &columns(&pairs, &widths(&pairs)).concat()
+        let pairs: Vec<_> = pairs.map(|(name, cell)| indented_row(&[name, cell])).collect();
+        first + &format_rows(&pairs, &column_widths(&pairs)).concat()
     };
     rows.iter().map(paragraph).collect::<Vec<_>>().join("\n")
 }
 
-fn row_of(cells: &[&String]) -> Vec<String> {
+fn indented_row(cells: &[&String]) -> Vec<String> {
     let indent = |(at, cell): (usize, &&String)| {
         if at == 0 { format!("  {cell}") } else { (*cell).clone() }
     };
@@ -212,28 +213,28 @@ fn row_of(cells: &[&String]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn a_table() -> Page {
+    fn sample_table() -> Page {
         Page::new().table(vec![
-            row(&["bucket", "id", "created"]),
-            row(&["photos", "8e1a23f0c4d5b697", "2026-11-30T00:00:00Z"]),
-            row(&["music", "-", "2026-11-29T00:00:00Z"]),
+            to_row(&["bucket", "id", "created"]),
+            to_row(&["photos", "8e1a23f0c4d5b697", "2026-11-30T00:00:00Z"]),
+            to_row(&["music", "-", "2026-11-29T00:00:00Z"]),
         ])
     }
 
     #[test]
-    fn columns_are_as_wide_as_they_need_to_be_where_nothing_has_to_fit() {
+    fn columns_keep_their_full_width_without_a_screen_limit() {
         let expected = "\
 bucket  id                created
 photos  8e1a23f0c4d5b697  2026-11-30T00:00:00Z
 music   -                 2026-11-29T00:00:00Z
 ";
-        assert_eq!(a_table().render(Screen::default()), expected);
+        assert_eq!(sample_table().render(Screen::default()), expected);
     }
 
     #[test]
     fn no_part_sends_control_characters_or_forged_lines_to_the_terminal() {
         let (text, new) = ("a\x1b[2J\nb", Page::new);
-        let cell = || vec![row(&[text])];
+        let cell = || vec![to_row(&[text])];
         for page in
             [new().table(cell()), new().pairs(cell()), new().line(text), new().warning(text)]
         {
@@ -250,11 +251,11 @@ bucket  id            created
 photos  8e1a23f0c4d…  2026-11-30T…
 music   -             2026-11-29T…
 ";
-        assert_eq!(a_table().render(screen), expected);
+        assert_eq!(sample_table().render(screen), expected);
     }
 
     #[test]
-    fn on_a_very_narrow_one_each_row_is_a_paragraph() {
+    fn very_narrow_screen_shows_rows_as_paragraphs() {
         let screen = Screen { width: Some(20), colors: false };
         let expected = "\
 photos
@@ -265,12 +266,12 @@ music
   id       -
   created  2026-11-29T00:00:00Z
 ";
-        assert_eq!(a_table().render(screen), expected);
+        assert_eq!(sample_table().render(screen), expected);
     }
 
     #[test]
-    fn colours_are_for_headings_and_warnings_where_they_are_liked() {
-        let page = Page::new().table(vec![row(&["a"]), row(&["b"])]).warning("look");
+    fn headings_and_warnings_are_coloured_only_if_enabled() {
+        let page = Page::new().table(vec![to_row(&["a"]), to_row(&["b"])]).warning("look");
         let colored = page.render(Screen { width: None, colors: true });
         assert_eq!(colored, "\x1b[1ma\x1b[0m\nb\n\x1b[33mlook\x1b[0m\n");
         assert_eq!(page.render(Screen::default()), "a\nb\nlook\n");

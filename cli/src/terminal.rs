@@ -54,7 +54,7 @@ pub fn print_message(text: &str) {
 }
 
 /// Writes a page to stderr, where it does not mix with the result.
-pub fn print_aside(page: &crate::page::Page) {
+pub fn print_to_stderr(page: &crate::page::Page) {
     write_stderr(&page.render(crate::page::Screen::default()));
 }
 

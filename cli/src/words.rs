@@ -6,7 +6,7 @@ use mews_core::spelling;
 use crate::command::TopLevel;
 
 /// The command that a command line selects, and the state after its last word.
-pub struct Path<'a> {
+pub struct CommandPath<'a> {
     /// The names of the commands, without the program's.
     pub names: Vec<&'a str>,
     /// The last of these commands.
@@ -14,34 +14,36 @@ pub struct Path<'a> {
     /// The number of positional arguments after it.
     pub positionals: usize,
     /// The option that expects a value next.
-    pub open: Option<&'a FlagInfo<'static>>,
+    pub pending_option: Option<&'a FlagInfo<'static>>,
     /// An unknown word where a subcommand was expected.
-    pub unknown: Option<String>,
+    pub unknown_command: Option<String>,
 }
 
 /// Parses a command line. `Err` contains a text to print, and whether the user has requested it.
-pub fn parse(program: &str, words: Vec<String>) -> Result<TopLevel, EarlyExit> {
+pub fn parse_args(program: &str, words: Vec<String>) -> Result<TopLevel, EarlyExit> {
     let top = TopLevel::get_args_info();
-    let words = separate(words);
-    let path = follow(&top, &words);
-    if let Some(word) = &path.unknown {
-        return Err(EarlyExit::from(unknown(program, &path, word)));
+    let words = split_assignments(words);
+    let path = resolve_command(&top, &words);
+    if let Some(word) = &path.unknown_command {
+        return Err(EarlyExit::from(unknown_command_error(program, &path, word)));
     }
-    let ordered = globals_first(&top, path.command, &words);
+    let ordered = move_globals_first(&top, path.command, &words);
     let ordered: Vec<&str> = ordered.iter().map(String::as_str).collect();
     let asks_help = ordered.iter().any(|word| matches!(*word, "--help" | "help"));
     let lacks_command = !path.command.commands.is_empty() && !path.names.is_empty();
     if lacks_command && !asks_help {
-        return Err(EarlyExit::from(choose(program, &path)));
+        return Err(EarlyExit::from(list_subcommands(program, &path)));
     }
     TopLevel::from_args(&[program], &ordered).map_err(|exit| match exit.status {
-        Ok(()) => EarlyExit { output: exit.output + &everywhere(&top, &path), status: Ok(()) },
+        Ok(()) => {
+            EarlyExit { output: exit.output + &global_options_help(&top, &path), status: Ok(()) }
+        }
         Err(()) => exit,
     })
 }
 
 /// Splits `--name=value` into two words, as GNU programs do.
-fn separate(words: Vec<String>) -> Vec<String> {
+fn split_assignments(words: Vec<String>) -> Vec<String> {
     let mut ended = false;
     let mut separated = Vec::new();
     for word in words {
@@ -54,7 +56,7 @@ fn separate(words: Vec<String>) -> Vec<String> {
     separated
 }
 
-fn flag<'a>(command: &'a CommandInfoWithArgs, word: &str) -> Option<&'a FlagInfo<'static>> {
+fn find_flag<'a>(command: &'a CommandInfoWithArgs, word: &str) -> Option<&'a FlagInfo<'static>> {
     let short = |flag: &FlagInfo<'_>| flag.short.is_some_and(|short| word == format!("-{short}"));
     command.flags.iter().find(|flag| flag.long == word || short(flag))
 }
@@ -64,18 +66,23 @@ fn takes_value(flag: &FlagInfo<'_>) -> bool {
 }
 
 /// Follows a command line through its subcommands.
-pub fn follow<'a>(top: &'a CommandInfoWithArgs, words: &[String]) -> Path<'a> {
-    let mut path =
-        Path { names: Vec::new(), command: top, positionals: 0, open: None, unknown: None };
+pub fn resolve_command<'a>(top: &'a CommandInfoWithArgs, words: &[String]) -> CommandPath<'a> {
+    let mut path = CommandPath {
+        names: Vec::new(),
+        command: top,
+        positionals: 0,
+        pending_option: None,
+        unknown_command: None,
+    };
     let mut ended = false;
     for word in words {
-        if path.open.take().is_some() {
+        if path.pending_option.take().is_some() {
             continue;
         }
         if !ended && word.len() > 1 && word.starts_with('-') {
             ended = word == "--";
-            let known = flag(path.command, word).or_else(|| flag(top, word));
-            path.open = known.filter(|flag| takes_value(flag));
+            let known = find_flag(path.command, word).or_else(|| find_flag(top, word));
+            path.pending_option = known.filter(|flag| takes_value(flag));
             continue;
         }
         match path.command.commands.iter().find(|command| command.name == word) {
@@ -86,7 +93,7 @@ pub fn follow<'a>(top: &'a CommandInfoWithArgs, words: &[String]) -> Path<'a> {
             None if path.command.commands.is_empty() => path.positionals += 1,
             None if word == "help" => return path,
             None => {
-                path.unknown = Some(word.clone());
+                path.unknown_command = Some(word.clone());
                 return path;
             }
         }
@@ -94,26 +101,26 @@ pub fn follow<'a>(top: &'a CommandInfoWithArgs, words: &[String]) -> Path<'a> {
     path
 }
 
-fn line(program: &str, path: &Path<'_>) -> String {
+fn format_command(program: &str, path: &CommandPath<'_>) -> String {
     [&[program], &path.names[..]].concat().join(" ")
 }
 
-fn unknown(program: &str, path: &Path<'_>, word: &str) -> String {
-    let line = line(program, path);
+fn unknown_command_error(program: &str, path: &CommandPath<'_>, word: &str) -> String {
+    let line = format_command(program, path);
     let names = path.command.commands.iter().map(|command| command.name);
-    match spelling::probable(names, word) {
+    match spelling::find_suggestion(names, word) {
         Some(name) => format!("unknown command `{line} {word}`; did you mean `{line} {name}`?"),
-        None => format!("unknown command `{line} {word}`; {}", choose(program, path)),
+        None => format!("unknown command `{line} {word}`; {}", list_subcommands(program, path)),
     }
 }
 
-fn choose(program: &str, path: &Path<'_>) -> String {
+fn list_subcommands(program: &str, path: &CommandPath<'_>) -> String {
     let names: Vec<&str> = path.command.commands.iter().map(|command| command.name).collect();
-    format!("commands of `{}`: {}", line(program, path), names.join(", "))
+    format!("commands of `{}`: {}", format_command(program, path), names.join(", "))
 }
 
 /// The global options, except for those that the command defines itself.
-pub fn globals<'a>(
+pub fn global_flags<'a>(
     top: &'a CommandInfoWithArgs,
     command: &'a CommandInfoWithArgs,
 ) -> impl Iterator<Item = &'a FlagInfo<'static>> {
@@ -122,8 +129,8 @@ pub fn globals<'a>(
     top.flags.iter().filter(here)
 }
 
-fn everywhere(top: &CommandInfoWithArgs, path: &Path<'_>) -> String {
-    let names: Vec<&str> = globals(top, path.command).map(|flag| flag.long).collect();
+fn global_options_help(top: &CommandInfoWithArgs, path: &CommandPath<'_>) -> String {
+    let names: Vec<&str> = global_flags(top, path.command).map(|flag| flag.long).collect();
     if path.names.is_empty() || names.is_empty() {
         return String::new();
     }
@@ -132,12 +139,12 @@ fn everywhere(top: &CommandInfoWithArgs, path: &Path<'_>) -> String {
 
 /// Moves global options to the front, where `argh` expects them, because people write them anywhere. A lone `-`, which
 /// `argh` would take for an option, goes to the end after a `--`.
-fn globals_first(
+fn move_globals_first(
     top: &CommandInfoWithArgs,
     command: &CommandInfoWithArgs,
     words: &[String],
 ) -> Vec<String> {
-    let global = |word: &String| globals(top, command).find(|flag| flag.long == word);
+    let global = |word: &String| global_flags(top, command).find(|flag| flag.long == word);
     let (mut front, mut rest, mut last) = (Vec::new(), Vec::new(), Vec::new());
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -153,7 +160,7 @@ fn globals_first(
         } else {
             rest.push(word.clone());
             // The value of an option is no option.
-            if flag(command, word).is_some_and(takes_value) {
+            if find_flag(command, word).is_some_and(takes_value) {
                 rest.extend(words.next().cloned());
             }
         }
@@ -170,36 +177,37 @@ fn globals_first(
 mod tests {
     use super::*;
 
-    fn parsed(line: &str) -> Result<TopLevel, EarlyExit> {
-        parse("mews", line.split(' ').map(str::to_owned).collect())
+    fn parse_line(line: &str) -> Result<TopLevel, EarlyExit> {
+        parse_args("mews", line.split(' ').map(str::to_owned).collect())
     }
 
     #[test]
-    fn options_of_every_command_may_stand_anywhere() {
+    fn global_options_are_accepted_in_any_position() {
         for line in [
             "--json --admin http://h:1 status",
             "status --json --admin http://h:1",
             "status --admin=http://h:1 --json",
         ] {
-            let top = parsed(line).expect(line);
+            let top = parse_line(line).expect(line);
             assert!(top.json && top.admin.as_deref() == Some("http://h:1"), "{line}");
         }
-        let top = parsed("bench put --json --dir d").expect("bench has its own");
+        let top = parse_line("bench put --json --dir d").expect("bench has its own");
         assert!(!top.json && top.dir.is_none());
-        let top = parsed("json-api ConnectClusterNodes -- --json").expect("it ended");
+        let top = parse_line("json-api ConnectClusterNodes -- --json").expect("it ended");
         assert!(!top.json);
-        let top = parsed("layout assign n --zone --json --gateway").expect("a zone of that name");
+        let top =
+            parse_line("layout assign n --zone --json --gateway").expect("a zone of that name");
         assert!(!top.json);
     }
 
     #[test]
-    fn a_lone_hyphen_is_a_word_and_no_option() {
+    fn lone_hyphen_is_a_positional_argument() {
         for line in [
             "json-api ListWorkers - --node self --json",
             "json-api ListWorkers --node self -",
             "json-api --node self -- ListWorkers -",
         ] {
-            let command = parsed(line).expect(line).command;
+            let command = parse_line(line).expect(line).command;
             let Some(crate::command::Command::JsonApi(args)) = command else { panic!("{line}") };
             let words = (args.call.as_str(), args.body.as_deref(), args.node.as_deref());
             assert_eq!(words, ("ListWorkers", Some("-"), Some("self")), "{line}");
@@ -207,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_answered_with_what_was_probably_meant() {
+    fn mistyped_command_gets_a_suggestion() {
         for (line, says) in [
             ("lyout show", "did you mean `mews layout`?"),
             ("layout shw", "unknown command `mews layout shw`; did you mean `mews layout show`?"),
@@ -215,22 +223,22 @@ mod tests {
             ("layout", "commands of `mews layout`: show, assign"),
             ("layout show --frob", "--frob"),
         ] {
-            let exit = parsed(line).expect_err(line);
+            let exit = parse_line(line).expect_err(line);
             assert!(exit.status.is_err() && exit.output.contains(says), "{}", exit.output);
         }
     }
 
     #[test]
-    fn the_help_of_a_command_names_what_every_command_understands() {
+    fn subcommand_help_lists_global_options() {
         for line in ["layout assign --help", "layout --help", "layout help"] {
-            let exit = parsed(line).expect_err(line);
+            let exit = parse_line(line).expect_err(line);
             assert!(
                 exit.status.is_ok() && exit.output.contains("--admin, --token"),
                 "{}",
                 exit.output
             );
         }
-        let exit = parsed("bench --help").expect_err("help");
+        let exit = parse_line("bench --help").expect_err("help");
         assert!(exit.output.ends_with("--admin, --token\n"), "{}", exit.output);
     }
 }

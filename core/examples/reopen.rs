@@ -20,10 +20,10 @@ use std::{
 use mews_core::{
     id::{BucketId, Position, VersionId},
     store::{
-        Batch, From, List, Op, Read, Table,
-        apply::Delays,
-        journal::{self, Syncs},
-        read::read,
+        Batch, ListQuery, ListStart, Op, Read, Table,
+        apply::DeletionDelays,
+        journal::{self, SyncPolicy},
+        read::answer_read,
         redb::Db,
     },
     table::{
@@ -34,33 +34,36 @@ use mews_core::{
 };
 use redb::backends::FileBackend;
 
-const CACHE: usize = 64 << 20;
+const CACHE_BYTES: usize = 64 << 20;
 const BUCKET: BucketId = BucketId([7; 16]);
 const SHARDS: u16 = 16;
-const VERSIONED: &[u8] = b"versioned";
+const VERSIONED_KEY: &[u8] = b"versioned";
 
-fn backend(path: &Path) -> Result<FileBackend, Box<dyn Error>> {
+fn open_backend(path: &Path) -> Result<FileBackend, Box<dyn Error>> {
     let file: File =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
     Ok(FileBackend::new(file)?)
 }
 
 /// Opens the database and its journal, as a daemon does.
-fn open(path: &Path) -> Result<Db, Box<dyn Error>> {
-    let delays = Delays { block: Duration::ZERO, tombstone: Duration::ZERO };
-    let db = Db::open(backend(path)?, CACHE, delays)?;
+fn open_database(path: &Path) -> Result<Db, Box<dyn Error>> {
+    let delays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
+    let db = Db::open(open_backend(path)?, CACHE_BYTES, delays)?;
     let (journal, run) = (path.with_extension("journal"), [1; 16]);
     if let Ok(left) = std::fs::read(&journal) {
-        let left = journal::open(&left, "").map_err(|error| format!("{error:?}"))?;
+        let left = journal::parse_journal(&left, "").map_err(|error| format!("{error:?}"))?;
         println!("{:?}", db.replay(Some(left))?);
         db.end_journal()?;
     }
-    std::fs::write(&journal, journal::blank(&run, Syncs::Each, journal::BYTES))?;
-    db.begin_journal(backend(&journal)?, run, Syncs::Each)?;
+    std::fs::write(
+        &journal,
+        journal::empty_journal(&run, SyncPolicy::EachRecord, journal::JOURNAL_BYTES),
+    )?;
+    db.begin_journal(open_backend(&journal)?, run, SyncPolicy::EachRecord)?;
     Ok(db)
 }
 
-fn batch(n: u64) -> Batch {
+fn build_batch(n: u64) -> Batch {
     // A hash in the key spreads the rows as real names would.
     let name = blake3::hash(&n.to_be_bytes()).to_hex();
     let version = VersionId::new(Stamp(n), [0; 8]);
@@ -72,20 +75,25 @@ fn batch(n: u64) -> Batch {
     let mut ops = vec![Op::Merge { table: Table::Object, key, value, inline }];
     if n.is_multiple_of(100) {
         let row = ObjectRow::new(version, Content::Marker);
-        ops.push(Op::merge(key::version(&versioned(), Some(version)), &row));
+        ops.push(Op::merge(key::version(&versioned_row_key(), Some(version)), &row));
     }
     Batch::new(Timestamp(n), ops)
 }
 
 /// The object with many versions.
-fn versioned() -> Vec<u8> {
-    key::object(BUCKET, key::shard_of(VERSIONED, SHARDS), VERSIONED)
+fn versioned_row_key() -> Vec<u8> {
+    key::object(BUCKET, key::shard_of(VERSIONED_KEY, SHARDS), VERSIONED_KEY)
 }
 
 /// Lists a page from the first and from the middle key.
-fn list(db: &Db, what: &str, shards: Vec<u16>, middle: From) -> Result<(), Box<dyn Error>> {
-    for (place, from) in [("start", From::Start), ("middle", middle)] {
-        let plan = Read::List(List {
+fn measure_listing(
+    db: &Db,
+    what: &str,
+    shards: Vec<u16>,
+    middle: ListStart,
+) -> Result<(), Box<dyn Error>> {
+    for (place, from) in [("start", ListStart::Start), ("middle", middle)] {
+        let plan = Read::List(ListQuery {
             table: Table::Object,
             bucket: BUCKET,
             shards: shards.clone(),
@@ -99,7 +107,7 @@ fn list(db: &Db, what: &str, shards: Vec<u16>, middle: From) -> Result<(), Box<d
         let mut times = Vec::new();
         for _ in 0..101 {
             let started = Instant::now();
-            let listing = read(&plan, &snapshot)?.into_listing();
+            let listing = answer_read(&plan, &snapshot)?.into_listing();
             times.push(started.elapsed());
             assert_eq!(listing.entries.len(), 1000, "a whole page");
         }
@@ -110,11 +118,11 @@ fn list(db: &Db, what: &str, shards: Vec<u16>, middle: From) -> Result<(), Box<d
 }
 
 /// The child process: writes the rows, prints `loaded`, and keeps writing until it is killed.
-fn load(path: &Path, rows: u64) -> Result<(), Box<dyn Error>> {
-    let db = open(path)?;
+fn load_until_killed(path: &Path, rows: u64) -> Result<(), Box<dyn Error>> {
+    let db = open_database(path)?;
     let mut next = 0;
     loop {
-        let group: Vec<Batch> = (next..next + 1024).map(batch).collect();
+        let group: Vec<Batch> = (next..next + 1024).map(build_batch).collect();
         for outcome in db.commit(&group)? {
             outcome?;
         }
@@ -128,13 +136,15 @@ fn load(path: &Path, rows: u64) -> Result<(), Box<dyn Error>> {
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     match (arguments.next().as_deref(), arguments.next(), arguments.next()) {
-        (Some("load"), Some(path), Some(rows)) => load(Path::new(&path), rows.parse()?),
-        (rows, None, None) => measure(rows.unwrap_or("1000000").parse()?),
+        (Some("load"), Some(path), Some(rows)) => {
+            load_until_killed(Path::new(&path), rows.parse()?)
+        }
+        (rows, None, None) => measure_reopen(rows.unwrap_or("1000000").parse()?),
         _ => Err("usage: reopen [ROWS]".into()),
     }
 }
 
-fn measure(rows: u64) -> Result<(), Box<dyn Error>> {
+fn measure_reopen(rows: u64) -> Result<(), Box<dyn Error>> {
     let path = std::env::temp_dir().join(format!("mews-reopen-{}.redb", std::process::id()));
     let mut child = Command::new(std::env::current_exe()?)
         .arg("load")
@@ -155,18 +165,23 @@ fn measure(rows: u64) -> Result<(), Box<dyn Error>> {
         return Err("the loading process failed".into());
     }
     let started = Instant::now();
-    let db = open(&path)?;
-    let took = started.elapsed();
+    let db = open_database(&path)?;
+    let elapsed = started.elapsed();
     println!(
         "reopened after kill -9 in {:.1} ms (boot {}, file {} MiB)",
-        took.as_secs_f64() * 1000.0,
-        db.boot(),
+        elapsed.as_secs_f64() * 1000.0,
+        db.boot_count(),
         std::fs::metadata(&path)?.len() >> 20
     );
-    list(&db, "objects", (0..SHARDS).collect(), From::After(b"8".to_vec()))?;
-    let versions = (0..SHARDS).map(|shard| shard | Position::VERSIONS).collect();
+    measure_listing(&db, "objects", (0..SHARDS).collect(), ListStart::After(b"8".to_vec()))?;
+    let versions = (0..SHARDS).map(|shard| shard | Position::VERSIONS_FLAG).collect();
     let middle = VersionId::new(Stamp(rows / 2), [0; 8]);
-    list(&db, "versions", versions, From::AfterUpload(VERSIONED.to_vec(), key::inverted(middle)))?;
+    measure_listing(
+        &db,
+        "versions",
+        versions,
+        ListStart::AfterUpload(VERSIONED_KEY.to_vec(), key::invert_id(middle)),
+    )?;
     drop(db);
     std::fs::remove_file(path.with_extension("journal"))?;
     std::fs::remove_file(&path)?;

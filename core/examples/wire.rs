@@ -19,27 +19,27 @@ use mews_core::{
 const BLOCK: usize = 1 << 20;
 const ROUNDS: usize = 1024;
 /// The number of messages that fill the flow-control window of their priority.
-const AT_ONCE: usize = 8;
+const IN_FLIGHT_MAX: usize = 8;
 
-fn identity(name: u8, aes: bool) -> Identity {
+fn build_identity(name: u8, aes: bool) -> Identity {
     Identity::new([name; 32], [42; 32], aes)
 }
 
-struct Pair {
+struct ConnectionPair {
     dialer: Connection,
     acceptor: Connection,
-    there: BytesMut,
-    back: BytesMut,
+    to_acceptor: BytesMut,
+    to_dialer: BytesMut,
 }
 
-impl Pair {
+impl ConnectionPair {
     fn new(aes: bool) -> Result<Self, WireError> {
-        let (one, other, now) = (identity(1, aes), identity(2, aes), Now::default());
+        let (one, other, now) = (build_identity(1, aes), build_identity(2, aes), Now::default());
         let mut pair = Self {
             dialer: Connection::dial(&one, Some(other.id), Seed::new([3; 32]), now),
             acceptor: Connection::accept(&other, Seed::new([4; 32]), now),
-            there: BytesMut::new(),
-            back: BytesMut::new(),
+            to_acceptor: BytesMut::new(),
+            to_dialer: BytesMut::new(),
         };
         while pair.step()? {}
         Ok(pair)
@@ -47,41 +47,41 @@ impl Pair {
 
     fn step(&mut self) -> Result<bool, WireError> {
         let now = Now::default();
-        let moved = self.dialer.poll_output(now, &mut self.there)
-            | self.acceptor.poll_output(now, &mut self.back);
-        self.acceptor.handle_input(now, &mut self.there)?;
-        self.dialer.handle_input(now, &mut self.back)?;
+        let moved = self.dialer.poll_output(now, &mut self.to_acceptor)
+            | self.acceptor.poll_output(now, &mut self.to_dialer);
+        self.acceptor.handle_input(now, &mut self.to_acceptor)?;
+        self.dialer.handle_input(now, &mut self.to_dialer)?;
         Ok(moved)
     }
 }
 
 /// The CPU time of this thread; zero if the kernel does not report it.
-fn on_cpu() -> Duration {
+fn read_cpu_time() -> Duration {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = stat.split(' ').next().and_then(|nanos| nanos.parse().ok());
     Duration::from_nanos(nanos.unwrap_or(0))
 }
 
-fn resident() -> usize {
+fn read_resident_bytes() -> usize {
     let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok());
     pages.unwrap_or(0) * 4096
 }
 
-fn stream(aes: bool) -> Result<(), WireError> {
+fn measure_throughput(aes: bool) -> Result<(), WireError> {
     let now = Now::default();
-    let mut pair = Pair::new(aes)?;
-    let cipher = pair.dialer.agreed().map(|(_, cipher)| cipher);
+    let mut pair = ConnectionPair::new(aes)?;
+    let cipher = pair.dialer.negotiated().map(|(_, cipher)| cipher);
     assert!(cipher.is_some(), "the handshake is over");
     let block = Bytes::from(vec![7; BLOCK]);
-    let (begun, cpu) = (Instant::now(), on_cpu());
-    let (mut asked, mut done) = (0, 0);
+    let (begun, cpu) = (Instant::now(), read_cpu_time());
+    let (mut sent, mut done) = (0, 0);
     while done < ROUNDS {
-        while asked < ROUNDS && asked - done < AT_ONCE {
+        while sent < ROUNDS && sent - done < IN_FLIGHT_MAX {
             let message = Message { head: Bytes::from_static(b"store"), payload: block.clone() };
-            let patience = Duration::from_secs(60);
-            match pair.dialer.request(now, Priority::Bulk, message, patience) {
-                Ok(_) => asked += 1,
+            let timeout = Duration::from_secs(60);
+            match pair.dialer.request(now, Priority::Bulk, message, timeout) {
+                Ok(_) => sent += 1,
                 Err(error) => {
                     eprintln!("not taken: {error}");
                     break;
@@ -99,7 +99,7 @@ fn stream(aes: bool) -> Result<(), WireError> {
             done += usize::from(matches!(event, Event::Response { result: Ok(_), .. }));
         }
     }
-    let (wall, cpu) = (begun.elapsed(), on_cpu().saturating_sub(cpu));
+    let (wall, cpu) = (begun.elapsed(), read_cpu_time().saturating_sub(cpu));
     let bytes = (ROUNDS * BLOCK) as f64;
     println!(
         "{}: {:.0} MB/s of messages, sealed and opened on one thread; {:.0} us of CPU per MiB, both ends",
@@ -110,12 +110,12 @@ fn stream(aes: bool) -> Result<(), WireError> {
     Ok(())
 }
 
-fn idle() -> Result<(), WireError> {
+fn measure_idle_memory() -> Result<(), WireError> {
     const PAIRS: usize = 2000;
-    let before = resident();
-    let pairs = (0..PAIRS).map(|_| Pair::new(true)).collect::<Result<Vec<_>, _>>()?;
-    let each = resident().saturating_sub(before) / (2 * PAIRS);
-    let own = pairs.first().map_or(0, |pair| pair.dialer.footprint());
+    let before = read_resident_bytes();
+    let pairs = (0..PAIRS).map(|_| ConnectionPair::new(true)).collect::<Result<Vec<_>, _>>()?;
+    let each = read_resident_bytes().saturating_sub(before) / (2 * PAIRS);
+    let own = pairs.first().map_or(0, |pair| pair.dialer.memory_bytes());
     println!(
         "idle connection: {own} bytes of its own; {each} in memory with a drained buffer each way"
     );
@@ -123,7 +123,7 @@ fn idle() -> Result<(), WireError> {
 }
 
 fn main() -> Result<(), WireError> {
-    stream(true)?;
-    stream(false)?;
-    idle()
+    measure_throughput(true)?;
+    measure_throughput(false)?;
+    measure_idle_memory()
 }

@@ -21,7 +21,7 @@ fn main() {
     if let Some(commit) = run_git(&["rev-parse", "--short=7", "HEAD"]) {
         println!("cargo::rustc-env=MEWS_COMMIT={commit}");
     }
-    // `HEAD` changes with a checkout, and its log with each commit. A missing file would cause a rebuild each time.
+    // `RECORD_HEAD_LEN` changes with a checkout, and its log with each commit. A missing file would cause a rebuild each time.
     let files = ["HEAD", "logs/HEAD"].map(|name| run_git(&["rev-parse", "--git-path", name]));
     for file in files.into_iter().flatten().filter(|file| Path::new(file).exists()) {
         println!("cargo::rerun-if-changed={file}");

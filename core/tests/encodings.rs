@@ -9,20 +9,22 @@ use std::{
 use mews_core::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
     id::{BucketId, Hash, NodeId, Position, VersionId},
-    store::{Found, Table, claim::ClaimRow},
+    store::{ObjectReply, Table, claim::ClaimRow},
     table::{
         CounterRow,
         access::{
-            AccessKeyRow, AliasRow, BucketRow, CorsMethod, CorsRule, Lww, Permissions, Protocol,
-            PublicRead, Quotas, RedirectAll, Replace, RoutingRule, SettingRow, Versioning, Website,
+            AccessKeyRow, AliasRow, BucketRow, CorsMethod, CorsRule, KeyRewrite, Lww, Permissions,
+            Protocol, PublicRead, Quotas, RedirectAll, RoutingRule, SettingRow, Versioning,
+            Website,
         },
         block::{BlockCountRow, BlockErrorRow, BlockListRow, BlockRefRow, FetchRow},
         decode, encode,
-        event::{Cause, DeliveredRow, Destination, EventRow, NotificationRule},
+        event::{DeliveredRow, Destination, EventRow, EventSource, NotificationRule},
         lifecycle::{Expiration, LifecycleRule, Noncurrent, Predicate},
         lock::{DefaultRetention, Lock, ObjectLock, Period, Retention, RetentionMode},
         object::{
-            Content, Data, MarkValues, Marks, Meta, ObjectRow, Parts, Slot, Sse, SseKey, Tags,
+            BlockListRef, Content, ManifestRef, MarkValues, Meta, MutableAttrs, ObjectRow, Sse,
+            SseKey, Tags, VersionSlot,
         },
         public::{Acl, Ownership, PublicAccessBlock},
         queue::QueueItem,
@@ -35,19 +37,19 @@ use mews_core::{
     },
     time::{Stamp, Timestamp},
 };
-use mews_golden::Samples;
+use mews_golden::EncodingSamples;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_bytes::ByteBuf;
 
 const HASH: Hash = Hash([0x11; 32]);
 const BUCKET: BucketId = BucketId([0x22; 16]);
 
-fn version(n: u64) -> VersionId {
+fn version_id(n: u64) -> VersionId {
     VersionId::new(Stamp(n << 16), [0x33; 8])
 }
 
-fn check<R: Serialize + DeserializeOwned + PartialEq + Debug>(
-    samples: &mut Samples,
+fn check_row<R: Serialize + DeserializeOwned + PartialEq + Debug>(
+    samples: &mut EncodingSamples,
     table: Table,
     name: &str,
     row: &R,
@@ -60,7 +62,7 @@ fn check<R: Serialize + DeserializeOwned + PartialEq + Debug>(
     assert_eq!(ours, stored, "{name} is written in another way now: that is a new format");
 }
 
-fn meta() -> Meta {
+fn sample_meta() -> Meta {
     Meta {
         size: 1 << 40,
         etag: "d41d8cd98f00b204e9800998ecf8427e".to_owned(),
@@ -68,28 +70,28 @@ fn meta() -> Meta {
             ("content-type".to_owned(), ByteBuf::from(*b"text/plain")),
             ("x-amz-meta-raw".to_owned(), ByteBuf::from([0xff, 0x00])),
         ],
-        checksum: Some(checksum(Algorithm::Crc64Nvme, Scope::FullObject, 8)),
+        checksum: Some(sample_checksum(Algorithm::Crc64Nvme, Scope::FullObject, 8)),
         sse: None,
     }
 }
 
-fn tags() -> Tags {
+fn sample_tags() -> Tags {
     Tags::from([("colour".to_owned(), "blue".to_owned())])
 }
 
-fn lock() -> Lock {
+fn sample_lock() -> Lock {
     let retention =
         Retention { mode: RetentionMode::Compliance, until: Timestamp(1_800_000_000_000) };
-    Lock { ballot: Some(version(6)), retention: Some(retention), hold: Some(true) }
+    Lock { ballot: Some(version_id(6)), retention: Some(retention), legal_hold: Some(true) }
 }
 
-fn checksum(algorithm: Algorithm, scope: Scope, len: usize) -> Checksum {
+fn sample_checksum(algorithm: Algorithm, scope: Scope, len: usize) -> Checksum {
     Checksum::new(algorithm, scope, vec![0x44; len])
 }
 
-fn part(checksum: Option<Checksum>) -> PartRow {
+fn sample_part(checksum: Option<Checksum>) -> PartRow {
     PartRow {
-        data: version(4),
+        data: version_id(4),
         size: 5 << 20,
         block_max: 1 << 20,
         etag: "ab".repeat(16),
@@ -100,99 +102,108 @@ fn part(checksum: Option<Checksum>) -> PartRow {
 }
 
 #[test]
-fn every_row_kind_reads_and_writes_as_it_always_did() {
-    let mut samples = Samples::load("testdata/encodings/rows-1.txt");
-    objects(&mut samples);
-    uploads(&mut samples);
-    access(&mut samples);
-    events(&mut samples);
-    blocks(&mut samples);
-    jobs(&mut samples);
+fn row_encodings_match_released_samples() {
+    let mut samples = EncodingSamples::load("testdata/encodings/rows-1.txt");
+    check_object_rows(&mut samples);
+    check_upload_rows(&mut samples);
+    check_access_rows(&mut samples);
+    check_event_rows(&mut samples);
+    check_block_rows(&mut samples);
+    check_queue_items(&mut samples);
     samples.finish();
 }
 
-fn objects(samples: &mut Samples) {
-    let row = |content| ObjectRow::new(version(1), content);
+fn check_object_rows(samples: &mut EncodingSamples) {
+    let row = |content| ObjectRow::new(version_id(1), content);
     let object = Table::Object;
-    check(samples, object, "object.deleted", &row(Content::Deleted));
-    check(samples, object, "object.inline.plain", &row(Content::Inline(Meta::default())));
-    check(samples, object, "object.inline", &row(Content::Inline(meta())));
-    let data = Data { data: version(2), block_max: 1 << 20 };
-    check(samples, object, "object.blocks", &row(Content::Blocks(meta(), data)));
-    let parts = Parts {
-        upload: version(3),
+    check_row(samples, object, "object.deleted", &row(Content::Deleted));
+    check_row(samples, object, "object.inline.plain", &row(Content::Inline(Meta::default())));
+    check_row(samples, object, "object.inline", &row(Content::Inline(sample_meta())));
+    let data = BlockListRef { data: version_id(2), block_max: 1 << 20 };
+    check_row(samples, object, "object.blocks", &row(Content::Blocks(sample_meta(), data)));
+    let parts = ManifestRef {
+        upload: version_id(3),
         count: 600,
         pages: vec![0, 500 * (5 << 20)],
         completion: None,
         has_own_pages: false,
     };
-    check(samples, object, "object.parts", &row(Content::Parts(meta(), parts.clone())));
-    let parts = Parts { completion: Some(version(4)), ..parts };
-    check(samples, object, "object.parts.completion", &row(Content::Parts(meta(), parts)));
-    let copy = ObjectRow { base: Some(version(5)), ..row(Content::Inline(Meta::default())) };
-    check(samples, object, "object.copy", &copy);
-    let marks = Marks::new(Stamp(1 << 33), tags().into());
+    check_row(samples, object, "object.parts", &row(Content::Parts(sample_meta(), parts.clone())));
+    let parts = ManifestRef { completion: Some(version_id(4)), ..parts };
+    check_row(
+        samples,
+        object,
+        "object.parts.completion",
+        &row(Content::Parts(sample_meta(), parts)),
+    );
+    let copy =
+        ObjectRow { copy_source: Some(version_id(5)), ..row(Content::Inline(Meta::default())) };
+    check_row(samples, object, "object.copy", &copy);
+    let marks = MutableAttrs::new(Stamp(1 << 33), sample_tags().into());
     let tagged = ObjectRow { marks, ..row(Content::Inline(Meta::default())) };
-    check(samples, object, "object.tags", &tagged);
-    let marks =
-        Marks::new(Stamp(1 << 33), MarkValues { acl: Acl::PublicRead, ..Default::default() });
+    check_row(samples, object, "object.tags", &tagged);
+    let marks = MutableAttrs::new(
+        Stamp(1 << 33),
+        MarkValues { acl: Acl::PublicRead, ..Default::default() },
+    );
     let public = ObjectRow { marks, ..row(Content::Inline(Meta::default())) };
-    check(samples, object, "object.acl", &public);
+    check_row(samples, object, "object.acl", &public);
     for (name, key) in [
         ("object.sse", SseKey::Cluster([1; 8])),
         ("object.sse.customer", SseKey::Customer([2; 16])),
     ] {
         let sse = Some(Sse { key, salt: [3; 16] });
-        check(samples, object, name, &row(Content::Inline(Meta { sse, ..Meta::default() })));
+        check_row(samples, object, name, &row(Content::Inline(Meta { sse, ..Meta::default() })));
     }
-    let version = ObjectRow { slot: Some(Slot::Id), ..row(Content::Marker) };
-    check(samples, object, "object.marker", &version);
-    let version = ObjectRow { slot: Some(Slot::Null), ..row(Content::Inline(Meta::default())) };
-    check(samples, object, "object.null", &version);
-    let lock = ObjectRow { lock: Some(lock()), ..row(Content::Inline(Meta::default())) };
-    check(samples, object, "object.lock", &lock);
+    let version = ObjectRow { slot: Some(VersionSlot::Id), ..row(Content::Marker) };
+    check_row(samples, object, "object.marker", &version);
+    let version =
+        ObjectRow { slot: Some(VersionSlot::Null), ..row(Content::Inline(Meta::default())) };
+    check_row(samples, object, "object.null", &version);
+    let lock = ObjectRow { lock: Some(sample_lock()), ..row(Content::Inline(Meta::default())) };
+    check_row(samples, object, "object.lock", &lock);
     let counter = CounterRow { objects: 1, bytes: 1 << 40, uploads: 2, ..CounterRow::default() };
-    check(samples, Table::Counter, "counter", &counter);
+    check_row(samples, Table::Counter, "counter", &counter);
     let counter = CounterRow { parts: 1 << 30, ..counter };
-    check(samples, Table::Counter, "counter.parts", &counter);
+    check_row(samples, Table::Counter, "counter.parts", &counter);
     let counter = CounterRow { versions: 3, ..counter };
-    check(samples, Table::Counter, "counter.versions", &counter);
+    check_row(samples, Table::Counter, "counter.versions", &counter);
 }
 
-fn uploads(samples: &mut Samples) {
+fn check_upload_rows(samples: &mut EncodingSamples) {
     let open = UploadRow::Open(UploadOptions {
-        headers: meta().headers,
+        headers: sample_meta().headers,
         checksum: Some(ChecksumKind { algorithm: Algorithm::Sha256, scope: Scope::Composite }),
         initiator: "MK123".to_owned(),
         ..Default::default()
     });
-    check(samples, Table::Upload, "upload.open", &open);
-    let open = UploadRow::Open(UploadOptions { tags: tags(), ..Default::default() });
-    check(samples, Table::Upload, "upload.open.tags", &open);
-    let open = UploadRow::Open(UploadOptions { lock: Some(lock()), ..Default::default() });
-    check(samples, Table::Upload, "upload.open.lock", &open);
+    check_row(samples, Table::Upload, "upload.open", &open);
+    let open = UploadRow::Open(UploadOptions { tags: sample_tags(), ..Default::default() });
+    check_row(samples, Table::Upload, "upload.open.tags", &open);
+    let open = UploadRow::Open(UploadOptions { lock: Some(sample_lock()), ..Default::default() });
+    check_row(samples, Table::Upload, "upload.open.lock", &open);
     let open = UploadRow::Open(Default::default());
-    check(samples, Table::Upload, "upload.open.plain", &open);
-    check(samples, Table::OpenUpload, "open_upload", &OpenUploadRow { bucket: BUCKET });
+    check_row(samples, Table::Upload, "upload.open.plain", &open);
+    check_row(samples, Table::OpenUpload, "open_upload", &OpenUploadRow { bucket: BUCKET });
     let claim = ClaimRow {
         at: Timestamp(1_700_000_000_000),
-        promised: version(6),
+        promised: version_id(6),
         accepted: None,
         writer: None,
     };
-    check(samples, Table::Claim, "claim.promised", &claim);
+    check_row(samples, Table::Claim, "claim.promised", &claim);
     let content = Content::Inline(Meta::default());
-    let row = ObjectRow::conditional(version(7), content, None, version(6), Timestamp(0));
-    let row = row.by_request(Some(77));
-    check(samples, Table::Object, "object.conditional", &row);
+    let row = ObjectRow::conditional(version_id(7), content, None, version_id(6), Timestamp(0));
+    let row = row.with_request_id(Some(77));
+    check_row(samples, Table::Object, "object.conditional", &row);
     let inline = Some(b"bytes".as_slice().into());
-    let found = Found { row: encode(&row), inline, blocks: Vec::new() };
+    let found = ObjectReply { row: encode(&row), inline, blocks: Vec::new() };
     let accepted = Some((Timestamp(1_700_000_000_000), found));
-    check(samples, Table::Claim, "claim.accepted", &ClaimRow { accepted, ..claim });
+    check_row(samples, Table::Claim, "claim.accepted", &ClaimRow { accepted, ..claim });
     let completed = UploadRow::Closed { etag: Some("ab-2".to_owned()) };
-    check(samples, Table::Upload, "upload.completed", &completed);
-    check(samples, Table::Upload, "upload.aborted", &UploadRow::Closed { etag: None });
-    check(samples, Table::Part, "part.plain", &part(None));
+    check_row(samples, Table::Upload, "upload.completed", &completed);
+    check_row(samples, Table::Upload, "upload.aborted", &UploadRow::Closed { etag: None });
+    check_row(samples, Table::Part, "part.plain", &sample_part(None));
     let kinds = [
         ("part.crc32", Algorithm::Crc32, 4),
         ("part.crc32c", Algorithm::Crc32c, 4),
@@ -200,42 +211,47 @@ fn uploads(samples: &mut Samples) {
         ("part.sha256", Algorithm::Sha256, 32),
     ];
     for (name, algorithm, len) in kinds {
-        let row = part(Some(checksum(algorithm, Scope::Composite, len)));
-        check(samples, Table::Part, name, &row);
+        let row = sample_part(Some(sample_checksum(algorithm, Scope::Composite, len)));
+        check_row(samples, Table::Part, name, &row);
     }
-    check(samples, Table::Part, "part.sse", &PartRow { salt: Some([3; 16]), ..part(None) });
+    check_row(
+        samples,
+        Table::Part,
+        "part.sse",
+        &PartRow { salt: Some([3; 16]), ..sample_part(None) },
+    );
     let parts = [1, 7].map(|number| ManifestPart {
         number,
         offset: u64::from(number - 1) << 20,
-        part: part(None),
+        part: sample_part(None),
     });
-    check(
+    check_row(
         samples,
         Table::Manifest,
         "manifest",
         &ManifestRow { parts: parts.clone().into(), completion: None },
     );
-    let row = ManifestRow { parts: parts.into(), completion: Some(version(4)) };
-    check(samples, Table::Manifest, "manifest.completion", &row);
+    let row = ManifestRow { parts: parts.into(), completion: Some(version_id(4)) };
+    check_row(samples, Table::Manifest, "manifest.completion", &row);
     let old = IntentRow::writing(300, NodeId::default(), None);
-    check(samples, Table::Intent, "intent.writing", &old);
+    check_row(samples, Table::Intent, "intent.writing", &old);
     let writing = IntentRow::writing(300, NodeId([0x55; 32]), None);
-    check(samples, Table::Intent, "intent.writing.node", &writing);
+    check_row(samples, Table::Intent, "intent.writing.node", &writing);
     let row = RowRef { table: Table::Object, key: b"key".to_vec() };
     let named_by = IntentRow::Writing {
         boot: 300,
         node: NodeId([0x55; 32]),
-        named_by: Some(row),
+        referrer: Some(row),
         abandoned: true,
     };
-    check(samples, Table::Intent, "intent.writing.row", &named_by);
-    check(samples, Table::Intent, "intent.abandoned", &IntentRow::Abandoned);
-    check(samples, Table::Intent, "intent.done", &IntentRow::Done);
-    check(samples, Table::Intent, "intent.dropped", &IntentRow::Dropped);
+    check_row(samples, Table::Intent, "intent.writing.row", &named_by);
+    check_row(samples, Table::Intent, "intent.abandoned", &IntentRow::Abandoned);
+    check_row(samples, Table::Intent, "intent.done", &IntentRow::Done);
+    check_row(samples, Table::Intent, "intent.dropped", &IntentRow::Dropped);
 }
 
 /// Notification rules and events, with and without their optional fields.
-fn events(samples: &mut Samples) {
+fn check_event_rows(samples: &mut EncodingSamples) {
     let bare = NotificationRule {
         id: "bare".to_owned(),
         kind: Destination::Queue,
@@ -249,61 +265,62 @@ fn events(samples: &mut Samples) {
     let function = NotificationRule { kind: Destination::Function, ..bare.clone() };
     let notifications = lww(vec![whole, bare, function]);
     let bucket = BucketRow { notifications, ..BucketRow::default() };
-    check(samples, Table::Bucket, "bucket.notifications", &bucket);
+    check_row(samples, Table::Bucket, "bucket.notifications", &bucket);
     let node = NodeId([0x55; 32]);
-    let cause = Cause { request: "0123456789ABCDEF".to_owned(), node, sender: None, address: None };
+    let cause =
+        EventSource { request: "0123456789ABCDEF".to_owned(), node, sender: None, address: None };
     let bare = EventRow {
         name: "ObjectRemoved:Delete".to_owned(),
         row_key: b"key".to_vec(),
-        sequencer: version(1),
+        sequencer: version_id(1),
         version: None,
         object: None,
         rule: "bare".to_owned(),
         bucket: "photos".to_owned(),
         cause: cause.clone(),
-        arrived: None,
+        arrived_at: None,
     };
-    check(samples, Table::Event, "event.plain", &bare);
+    check_row(samples, Table::Event, "event.plain", &bare);
     let (sender, address) = (Some("MK123".to_owned()), Some("192.0.2.1".to_owned()));
     let whole = EventRow {
-        version: Some(version(1).to_string()),
+        version: Some(version_id(1).to_string()),
         object: Some((1 << 40, "ab".repeat(16))),
-        cause: Cause { sender, address, ..cause },
-        arrived: Some(Timestamp(1_700_000_000_000)),
+        cause: EventSource { sender, address, ..cause },
+        arrived_at: Some(Timestamp(1_700_000_000_000)),
         ..bare
     };
-    check(samples, Table::Event, "event", &whole);
+    check_row(samples, Table::Event, "event", &whole);
     let row = DeliveredRow { at: Timestamp(1_700_000_000_000) };
-    check(samples, Table::Delivered, "delivered", &row);
+    check_row(samples, Table::Delivered, "delivered", &row);
 }
 
 fn lww<T>(value: T) -> Lww<T> {
     Lww { at: Stamp(1 << 33), value }
 }
 
-fn website(error: Option<&str>) -> Website {
+fn sample_website(error: Option<&str>) -> Website {
     let error = error.map(str::to_owned);
     Website { index: "index.html".to_owned(), error, ..Website::default() }
 }
 
 /// A website with one rule that sets all fields, and two that set few.
-fn routed() -> Website {
+fn sample_routed_website() -> Website {
     let whole = RoutingRule {
         prefix: Some("old/".to_owned()),
         error: Some(404),
         host: Some("www.example.org".to_owned()),
         protocol: Some(Protocol::Https),
         status: Some(302),
-        replace: Some(Replace::Prefix("new/".to_owned())),
+        replace: Some(KeyRewrite::Prefix("new/".to_owned())),
     };
-    let key = Some(Replace::Key("app.html".to_owned()));
+    let key = Some(KeyRewrite::Key("app.html".to_owned()));
     let some = RoutingRule { status: Some(200), replace: key, ..RoutingRule::default() };
     let plain = RoutingRule { protocol: Some(Protocol::Http), ..RoutingRule::default() };
-    Website { rules: vec![whole, some, plain], ..website(None) }
+    Website { rules: vec![whole, some, plain], ..sample_website(None) }
 }
 
 /// One rule with all fields, and one with only the required fields.
-fn cors() -> Vec<CorsRule> {
+fn sample_cors_rules() -> Vec<CorsRule> {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
     use CorsMethod::{Delete, Get, Head, Post, Put};
     let whole = CorsRule {
@@ -311,7 +328,7 @@ fn cors() -> Vec<CorsRule> {
         origins: texts(&["https://*.example.org", "https://example.org"]),
         methods: vec![Get, Put, Post, Delete, Head],
         headers: texts(&["x-amz-*"]),
-        expose: texts(&["ETag"]),
+        expose_headers: texts(&["ETag"]),
         max_age: Some(3600),
     };
     let bare = CorsRule { origins: texts(&["*"]), methods: vec![Get], ..CorsRule::default() };
@@ -319,7 +336,7 @@ fn cors() -> Vec<CorsRule> {
 }
 
 /// Rules with every kind of filter and action.
-fn lifecycle() -> Vec<LifecycleRule> {
+fn sample_lifecycle_rules() -> Vec<LifecycleRule> {
     let rule = |id: &str| LifecycleRule { id: id.to_owned(), ..LifecycleRule::default() };
     let prefix = Predicate::Prefix("tmp/".to_owned());
     let tag = Predicate::Tag("colour".to_owned(), "blue".to_owned());
@@ -333,13 +350,13 @@ fn lifecycle() -> Vec<LifecycleRule> {
                 Predicate::Smaller(1 << 40),
             ])],
             expiration: Some(Expiration::Days(30)),
-            noncurrent: Some(Noncurrent { days: 7, kept: Some(3) }),
+            noncurrent: Some(Noncurrent { days: 7, versions_kept: Some(3) }),
             ..rule("all")
         },
         LifecycleRule {
             prefix: Some(String::new()),
             expiration: Some(Expiration::Date(Timestamp(1_700_006_400_000))),
-            noncurrent: Some(Noncurrent { days: 7, kept: None }),
+            noncurrent: Some(Noncurrent { days: 7, versions_kept: None }),
             abort_days: Some(7),
             ..rule("old")
         },
@@ -347,11 +364,11 @@ fn lifecycle() -> Vec<LifecycleRule> {
     ]
 }
 
-fn reshard() -> Reshard {
+fn sample_reshard() -> Reshard {
     let (key, at) = (KeyBound::Through(b"k".to_vec()), Timestamp(1_700_000_000_000));
     Reshard {
         since: Stamp(1 << 33),
-        first: 256,
+        first_shard: 256,
         shards: 256,
         frozen: KeyBound::All,
         frozen_at: at,
@@ -362,9 +379,9 @@ fn reshard() -> Reshard {
     }
 }
 
-fn access(samples: &mut Samples) {
-    check(samples, Table::Alias, "alias.taken", &AliasRow { bucket: lww(Some(BUCKET)) });
-    check(samples, Table::Alias, "alias.free", &AliasRow { bucket: lww(None) });
+fn check_access_rows(samples: &mut EncodingSamples) {
+    check_row(samples, Table::Alias, "alias.taken", &AliasRow { bucket: lww(Some(BUCKET)) });
+    check_row(samples, Table::Alias, "alias.free", &AliasRow { bucket: lww(None) });
     let bucket = BucketRow {
         created: Timestamp(1_700_000_000_000),
         shards: 16,
@@ -372,49 +389,50 @@ fn access(samples: &mut Samples) {
         aliases: BTreeMap::from([("photos".to_owned(), lww(true))]),
         ..BucketRow::default()
     };
-    check(samples, Table::Bucket, "bucket", &bucket);
+    check_row(samples, Table::Bucket, "bucket", &bucket);
     let seals = BTreeMap::from([("photos".to_owned(), Stamp(1 << 33))]);
-    check(samples, Table::Bucket, "bucket.sealed", &BucketRow { seals, ..bucket.clone() });
-    let moving = BucketRow { reshard: Some(Box::new(reshard())), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.resharding", &moving);
+    check_row(samples, Table::Bucket, "bucket.sealed", &BucketRow { seals, ..bucket.clone() });
+    let moving = BucketRow { reshard: Some(Box::new(sample_reshard())), ..bucket.clone() };
+    check_row(samples, Table::Bucket, "bucket.resharding", &moving);
     let quotas = Quotas { max_size: Some(1 << 40), max_objects: Some(1000) };
     let configured = BucketRow {
         quotas: lww(quotas),
-        website: lww(Some(website(Some("404.html")))),
+        website: lww(Some(sample_website(Some("404.html")))),
         ..bucket.clone()
     };
-    check(samples, Table::Bucket, "bucket.configured", &configured);
+    check_row(samples, Table::Bucket, "bucket.configured", &configured);
     let some = Quotas { max_size: Some(1 << 40), max_objects: None };
-    let part = BucketRow { quotas: lww(some), website: lww(Some(website(None))), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.configured.part", &part);
-    let routed = BucketRow { website: lww(Some(routed())), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.website.rules", &routed);
+    let part =
+        BucketRow { quotas: lww(some), website: lww(Some(sample_website(None))), ..bucket.clone() };
+    check_row(samples, Table::Bucket, "bucket.configured.part", &part);
+    let routed = BucketRow { website: lww(Some(sample_routed_website())), ..bucket.clone() };
+    check_row(samples, Table::Bucket, "bucket.website.rules", &routed);
     let all = RedirectAll { host: "www.example.org".to_owned(), protocol: None };
     let all = Website { redirect_all: Some(all), ..Website::default() };
     let moved = BucketRow { website: lww(Some(all)), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.website.moved", &moved);
+    check_row(samples, Table::Bucket, "bucket.website.moved", &moved);
     let public = |prefixes| lww(Some(PublicRead { prefixes }));
     let whole = BucketRow { public_read: public(BTreeSet::new()), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.public", &whole);
+    check_row(samples, Table::Bucket, "bucket.public", &whole);
     let prefixes = BTreeSet::from(["img/".to_owned()]);
     let part = BucketRow { public_read: public(prefixes), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.public.part", &part);
-    check(
+    check_row(samples, Table::Bucket, "bucket.public.part", &part);
+    check_row(
         samples,
         Table::Bucket,
         "bucket.cors",
-        &BucketRow { cors: lww(cors()), ..bucket.clone() },
+        &BucketRow { cors: lww(sample_cors_rules()), ..bucket.clone() },
     );
     let versioned = BucketRow { versioning: lww(Versioning::Enabled), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.versioning", &versioned);
-    let expiring = BucketRow { lifecycle: lww(lifecycle()), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.lifecycle", &expiring);
+    check_row(samples, Table::Bucket, "bucket.versioning", &versioned);
+    let expiring = BucketRow { lifecycle: lww(sample_lifecycle_rules()), ..bucket.clone() };
+    check_row(samples, Table::Bucket, "bucket.lifecycle", &expiring);
     for (name, period) in
         [("bucket.lock", Period::Days(30)), ("bucket.lock.years", Period::Years(7))]
     {
         let default = Some(DefaultRetention { mode: RetentionMode::Governance, period });
         let locked = BucketRow { lock: lww(Some(ObjectLock { default })), ..bucket.clone() };
-        check(samples, Table::Bucket, name, &locked);
+        check_row(samples, Table::Bucket, name, &locked);
     }
     let block = PublicAccessBlock {
         block_acls: true,
@@ -429,12 +447,12 @@ fn access(samples: &mut Samples) {
         policy: lww(Some("{}".to_owned())),
         ..bucket.clone()
     };
-    check(samples, Table::Bucket, "bucket.shared", &shared);
+    check_row(samples, Table::Bucket, "bucket.shared", &shared);
     let encrypted = BucketRow { encryption: lww(true), ..bucket.clone() };
-    check(samples, Table::Bucket, "bucket.encryption", &encrypted);
+    check_row(samples, Table::Bucket, "bucket.encryption", &encrypted);
     let setting = SettingRow { document: lww(Some("<Tagging/>".to_owned())) };
-    check(samples, Table::Setting, "setting", &setting);
-    check(samples, Table::Setting, "setting.deleted", &SettingRow { document: lww(None) });
+    check_row(samples, Table::Setting, "setting", &setting);
+    check_row(samples, Table::Setting, "setting.deleted", &SettingRow { document: lww(None) });
     let permissions = Permissions { read: true, write: false, owner: true };
     let key = AccessKeyRow {
         created: Timestamp(1_700_000_000_000),
@@ -445,18 +463,18 @@ fn access(samples: &mut Samples) {
         buckets: BTreeMap::from([(BUCKET, lww(permissions))]),
         ..AccessKeyRow::default()
     };
-    check(samples, Table::AccessKey, "access_key", &key);
+    check_row(samples, Table::AccessKey, "access_key", &key);
     let prefixes = BTreeMap::from([("reports/".to_owned(), permissions)]);
     let prefixes = BTreeMap::from([(BUCKET, lww(prefixes))]);
     let part = AccessKeyRow { prefixes, ..key.clone() };
-    check(samples, Table::AccessKey, "access_key.prefixes", &part);
+    check_row(samples, Table::AccessKey, "access_key.prefixes", &part);
     let aliases = [("mine".to_owned(), lww(Some(BUCKET))), ("gone".to_owned(), lww(None))];
     let key = AccessKeyRow {
         expiration: lww(Some(Timestamp(1_800_000_000_000))),
         aliases: BTreeMap::from(aliases),
         ..key
     };
-    check(samples, Table::AccessKey, "access_key.local", &key);
+    check_row(samples, Table::AccessKey, "access_key.local", &key);
     let token = AdminTokenRow {
         created: Timestamp(1_700_000_000_000),
         hash: [0x66; 32],
@@ -467,53 +485,58 @@ fn access(samples: &mut Samples) {
             ["GetClusterHealth".to_owned(), "Metrics".to_owned()].into(),
         )),
     };
-    check(samples, Table::AdminToken, "admin_token", &token);
+    check_row(samples, Table::AdminToken, "admin_token", &token);
     let token =
         AdminTokenRow { deleted: true, expires: lww(None), scope: lww(token::Scope::All), ..token };
-    check(samples, Table::AdminToken, "admin_token.deleted", &token);
+    check_row(samples, Table::AdminToken, "admin_token.deleted", &token);
 }
 
-fn blocks(samples: &mut Samples) {
+fn check_block_rows(samples: &mut EncodingSamples) {
     let list = BlockListRow { block: HASH, len: 1 << 20 };
-    check(samples, Table::BlockList, "block_list", &list);
-    check(samples, Table::BlockRef, "block_ref.live", &BlockRefRow::Live { owner: None });
+    check_row(samples, Table::BlockList, "block_list", &list);
+    check_row(samples, Table::BlockRef, "block_ref.live", &BlockRefRow::Live { owner: None });
     let owned = BlockRefRow::Live { owner: Some(Position(0x1234)) };
-    check(samples, Table::BlockRef, "block_ref.live.owner", &owned);
-    check(samples, Table::BlockRef, "block_ref.dropped", &BlockRefRow::Dropped);
-    let counted = BlockCountRow { refs: 3, dropped: None };
-    check(samples, Table::BlockCount, "block_count", &counted);
-    let dropped = BlockCountRow { refs: 0, dropped: Some(Timestamp(1_700_000_000_000)) };
-    check(samples, Table::BlockCount, "block_count.dropped", &dropped);
-    check(samples, Table::Fetch, "fetch", &FetchRow { queued: Timestamp(5), writer: None });
+    check_row(samples, Table::BlockRef, "block_ref.live.owner", &owned);
+    check_row(samples, Table::BlockRef, "block_ref.dropped", &BlockRefRow::Dropped);
+    let counted = BlockCountRow { refs: 3, unreferenced_at: None };
+    check_row(samples, Table::BlockCount, "block_count", &counted);
+    let dropped = BlockCountRow { refs: 0, unreferenced_at: Some(Timestamp(1_700_000_000_000)) };
+    check_row(samples, Table::BlockCount, "block_count.dropped", &dropped);
+    check_row(samples, Table::Fetch, "fetch", &FetchRow { queued_at: Timestamp(5), writer: None });
     let error = BlockErrorRow {
         errors: 3,
-        first: Timestamp(1),
-        last: Timestamp(2),
-        next: Timestamp(3),
+        first_failure: Timestamp(1),
+        last_failure: Timestamp(2),
+        next_attempt: Timestamp(3),
         reason: "node unreachable".to_owned(),
     };
-    check(samples, Table::BlockError, "block_error", &error);
+    check_row(samples, Table::BlockError, "block_error", &error);
 }
 
-fn jobs(samples: &mut Samples) {
+fn check_queue_items(samples: &mut EncodingSamples) {
     let position = Position(0x1234);
     let key = Some(vec![1, 2]);
-    let upload = version(1);
+    let upload = version_id(1);
     let drop_upload = |unless, aborted| QueueItem::DropUpload { position, upload, unless, aborted };
     let jobs = [
-        ("job.drop_data", QueueItem::DropData { position, data: version(1), unless: None }),
+        ("job.drop_data", QueueItem::DropData { position, data: version_id(1), unless: None }),
         (
             "job.drop_data.unless",
-            QueueItem::DropData { position, data: version(1), unless: key.clone() },
+            QueueItem::DropData { position, data: version_id(1), unless: key.clone() },
         ),
         ("job.drop_upload", drop_upload(None, None)),
         ("job.drop_upload.aborted", drop_upload(None, key.clone())),
         ("job.drop_upload.unless", drop_upload(key, None)),
         (
             "job.drop_part",
-            QueueItem::DropPart { position, upload: version(1), data: version(2), since: None },
+            QueueItem::DropPart {
+                position,
+                upload: version_id(1),
+                data: version_id(2),
+                since: None,
+            },
         ),
-        ("job.tidy_upload", QueueItem::TidyUpload { position, upload: version(1) }),
+        ("job.tidy_upload", QueueItem::TidyUpload { position, upload: version_id(1) }),
         (
             "job.collect",
             QueueItem::Collect { table: 5, key: vec![1, 2], value: vec![3, 4], since: None },
@@ -522,30 +545,30 @@ fn jobs(samples: &mut Samples) {
         ("job.reap", QueueItem::Reap { block: HASH }),
     ];
     for (name, job) in jobs {
-        check(samples, Table::Queue, name, &job);
+        check_row(samples, Table::Queue, name, &job);
     }
 }
 
 #[test]
-fn row_keys_are_made_as_they_always_were() {
+fn row_key_encodings_are_stable() {
     use mews_core::table::key;
     let position = Position(0x1234);
     let keys = [
         (key::object(BUCKET, 3, b"a//b"), "2b98222222222222222222222222222222220003612f2f62"),
         (
-            key::upload(BUCKET, 3, b"a\0b", version(1)),
+            key::upload(BUCKET, 3, b"a\0b", version_id(1)),
             "2b9822222222222222222222222222222222000361 00ff 62 0000 00000000000100003333333333333333",
         ),
-        (key::inline(position, version(1)), "123400000000000100003333333333333333"),
-        (key::part(position, version(1), 7), "1234000000000001000033333333333333330007"),
-        (key::manifest(position, version(1), 2), "1234000000000001000033333333333333330002"),
-        (key::intent(position, version(1)), "123400000000000100003333333333333333"),
+        (key::inline(position, version_id(1)), "123400000000000100003333333333333333"),
+        (key::part(position, version_id(1), 7), "1234000000000001000033333333333333330007"),
+        (key::manifest(position, version_id(1), 2), "1234000000000001000033333333333333330002"),
+        (key::intent(position, version_id(1)), "123400000000000100003333333333333333"),
         (
-            key::block_list(position, version(1), 1 << 20),
+            key::block_list(position, version_id(1), 1 << 20),
             "1234000000000001000033333333333333330000000000100000",
         ),
         (
-            key::block_ref(HASH, version(1)),
+            key::block_ref(HASH, version_id(1)),
             "1111111111111111111111111111111111111111111111111111111111111111 00000000000100003333333333333333",
         ),
         (key::setting(BUCKET, "tagging"), "22222222222222222222222222222222 74616767696e67"),
@@ -558,7 +581,7 @@ fn row_keys_are_made_as_they_always_were() {
 }
 
 #[test]
-fn table_numbers_in_queued_jobs_stay() {
+fn table_numbers_are_stable() {
     let names = Table::ALL.map(Table::name);
     let then = [
         "meta",

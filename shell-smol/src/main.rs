@@ -5,24 +5,24 @@ mod workers;
 
 use std::process::ExitCode;
 
-use mews_core::daemon::{bounds::Bounds, setup::Setup, startup::StartupError};
-use mews_host::{daemon, machine::system, process};
+use mews_core::daemon::{bounds::ResourceLimits, setup::Setup, startup::StartupError};
+use mews_host::{daemon, machine::system_error, process};
 use runtime::Smol;
 use workers::Workers;
 
 fn main() -> ExitCode {
-    process::main("mewsd-smol", option_env!("MEWS_COMMIT"), run)
+    process::main("mewsd-smol", option_env!("MEWS_COMMIT"), run_daemon)
 }
 
-fn run(setup: &Setup, bounds: &Bounds) -> Result<(), StartupError> {
+fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError> {
     let count = if bounds.is_memory_scarce {
-        share_arena();
+        use_single_malloc_arena();
         // More workers would mostly wait for each other at the arena.
         bounds.worker_threads.div_ceil(2)
     } else {
         bounds.worker_threads
     };
-    let workers = Workers::start(count).map_err(system)?;
+    let workers = Workers::start(count).map_err(system_error)?;
     let runtime = Smol::new(workers, bounds.blocking_threads);
     workers.block_on(daemon::run(runtime, setup, bounds))
 }
@@ -30,7 +30,7 @@ fn run(setup: &Setup, bounds: &Bounds) -> Result<(), StartupError> {
 /// Lets all threads allocate from one arena. Otherwise each keeps freed blocks of its own, which takes as much memory
 /// as everything else together.
 #[cfg(target_env = "gnu")]
-fn share_arena() {
+fn use_single_malloc_arena() {
     // SAFETY: no other thread runs yet.
     if unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) } == 0 {
         log::warn!("cannot limit the arenas of the allocator: the daemon will use more memory");
@@ -39,4 +39,4 @@ fn share_arena() {
 
 /// Other C libraries have one arena.
 #[cfg(not(target_env = "gnu"))]
-fn share_arena() {}
+fn use_single_malloc_arena() {}

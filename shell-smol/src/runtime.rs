@@ -17,7 +17,7 @@ use std::{
 use bytes::BytesMut;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use mews_core::effect::PeerError;
-use mews_host::{peers::READ, runtime::Runtime};
+use mews_host::{peers::READ_BYTES_MAX, runtime::Runtime};
 use signal_hook::{
     consts::{SIGINT, SIGTERM},
     low_level::pipe,
@@ -32,20 +32,20 @@ use crate::workers::Workers;
 
 thread_local! {
     /// A read buffer for each thread instead of each connection, because the length of a read is unknown beforehand.
-    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ]);
+    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MAX]);
 }
 
 /// The worker threads, and a bounded number of threads for blocking work. These start on demand and end soon after.
 #[derive(Clone)]
 pub struct Smol {
     workers: &'static Workers,
-    blocking: Arc<Semaphore>,
+    blocking_permits: Arc<Semaphore>,
 }
 
 impl Smol {
     /// Uses at most `threads` threads for blocking work.
     pub fn new(workers: &'static Workers, threads: usize) -> Self {
-        Self { workers, blocking: Arc::new(Semaphore::new(threads)) }
+        Self { workers, blocking_permits: Arc::new(Semaphore::new(threads)) }
     }
 }
 
@@ -55,7 +55,7 @@ impl Runtime for Smol {
     type Listener = Async<TcpListener>;
     type Stream = Stream;
 
-    const READ_BUFFER: usize = READ;
+    const READ_BUFFER: usize = READ_BYTES_MAX;
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_cancellable(task).detach();
@@ -69,11 +69,11 @@ impl Runtime for Smol {
         self.workers.spawn_here(task)
     }
 
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PeerError> {
-        let permit = self.blocking.acquire_arc().await;
+        let permit = self.blocking_permits.acquire_arc().await;
         let result = smol::unblock(move || {
             // Held by the work and not by the waiting task, because cancelling the wait does not stop the thread.
             let _permit = permit;
@@ -87,15 +87,15 @@ impl Runtime for Smol {
         Timer::at(at).await;
     }
 
-    fn timer(at: Instant) -> Timer {
+    fn create_timer(at: Instant) -> Timer {
         Timer::at(at)
     }
 
-    fn reset(timer: &mut Timer, at: Instant) {
+    fn reset_timer(timer: &mut Timer, at: Instant) {
         timer.set_at(at);
     }
 
-    fn signalled() -> io::Result<impl Future<Output = ()> + Send> {
+    fn wait_for_stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
         // Becomes readable with the first signal.
         let (ours, theirs) = UnixStream::pair()?;
         pipe::register(SIGTERM, theirs.try_clone()?)?;
@@ -104,7 +104,7 @@ impl Runtime for Smol {
         Ok(async move { drop(ours.readable().await) })
     }
 
-    fn listener(listener: TcpListener) -> io::Result<Async<TcpListener>> {
+    fn wrap_listener(listener: TcpListener) -> io::Result<Async<TcpListener>> {
         Async::new_nonblocking(listener)
     }
 
@@ -117,7 +117,7 @@ impl Runtime for Smol {
         Ok(Stream(smol::net::TcpStream::connect(address).await?.into()))
     }
 
-    fn socket(stream: &Stream) -> BorrowedFd<'_> {
+    fn socket_fd(stream: &Stream) -> BorrowedFd<'_> {
         stream.0.as_fd()
     }
 

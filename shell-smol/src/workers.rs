@@ -25,14 +25,15 @@ thread_local! {
 pub struct Workers {
     executors: Vec<Executor<'static>>,
     /// Counts the calls of [`Workers::spawn_on_next`].
-    turn: AtomicUsize,
+    next_worker: AtomicUsize,
 }
 
 impl Workers {
     /// Starts all workers but the first, which is the caller of [`Workers::block_on`]. They last as long as the process.
     pub fn start(count: usize) -> io::Result<&'static Self> {
         let executors = (0..count).map(|_| Executor::new()).collect();
-        let workers: &Self = Box::leak(Box::new(Self { executors, turn: AtomicUsize::new(0) }));
+        let workers: &Self =
+            Box::leak(Box::new(Self { executors, next_worker: AtomicUsize::new(0) }));
         for worker in 1..count {
             thread::Builder::new().name("worker".to_owned()).spawn(move || workers.run(worker))?;
         }
@@ -51,7 +52,7 @@ impl Workers {
 
     /// Starts a task on the next worker, round-robin.
     pub fn spawn_on_next(&self, task: impl Future<Output = ()> + Send + 'static) -> Task<()> {
-        self.spawn(self.turn.fetch_add(1, Relaxed) % self.executors.len(), task)
+        self.spawn(self.next_worker.fetch_add(1, Relaxed) % self.executors.len(), task)
     }
 
     fn spawn(&self, worker: usize, task: impl Future<Output = ()> + Send + 'static) -> Task<()> {
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn workers_take_turns_and_keep_the_tasks_that_they_start() {
+    fn tasks_spread_round_robin_and_children_stay_on_their_worker() {
         let workers = Workers::start(3).unwrap();
         let (report, reports) = mpsc::channel();
         for _ in 0..3 {

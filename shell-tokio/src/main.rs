@@ -5,22 +5,22 @@ mod runtime;
 
 use std::{process::ExitCode, time::Duration};
 
-use mews_core::daemon::{bounds::Bounds, setup::Setup, startup::StartupError};
-use mews_host::{daemon, machine::system, process};
+use mews_core::daemon::{bounds::ResourceLimits, setup::Setup, startup::StartupError};
+use mews_host::{daemon, machine::system_error, process};
 use runtime::Tokio;
 use tokio::runtime::Builder;
 
 fn main() -> ExitCode {
-    process::main("mewsd", option_env!("MEWS_COMMIT"), run)
+    process::main("mewsd", option_env!("MEWS_COMMIT"), run_daemon)
 }
 
-fn run(setup: &Setup, bounds: &Bounds) -> Result<(), StartupError> {
+fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(bounds.worker_threads)
         .max_blocking_threads(bounds.blocking_threads)
         .enable_all()
         .build()
-        .map_err(system)?;
+        .map_err(system_error)?;
     let result = runtime.block_on(daemon::run(Tokio(runtime.handle().clone()), setup, bounds));
     // Abandoned work on blocking threads may be in a slow disk operation.
     runtime.shutdown_timeout(Duration::from_secs(1));

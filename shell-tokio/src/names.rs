@@ -11,27 +11,27 @@ use tokio::sync::{Semaphore, oneshot};
 
 /// Concurrent lookups. Others wait until their attempt to connect times out at the latest. IP addresses need no lookup
 /// and never wait.
-const LOOKUPS: usize = 2;
+const LOOKUPS_MAX: usize = 2;
 
-static PLACES: Semaphore = Semaphore::const_new(LOOKUPS);
+static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 
 /// Resolves `HOST:PORT`.
-pub async fn resolve(address: String) -> io::Result<Vec<SocketAddr>> {
-    resolve_by(address, |address| Ok(address.to_socket_addrs()?.collect())).await
+pub async fn resolve_address(address: String) -> io::Result<Vec<SocketAddr>> {
+    resolve_with(address, |address| Ok(address.to_socket_addrs()?.collect())).await
 }
 
-async fn resolve_by(
+async fn resolve_with(
     address: String,
     look_up: impl FnOnce(&str) -> io::Result<Vec<SocketAddr>> + Send + 'static,
 ) -> io::Result<Vec<SocketAddr>> {
     if let Ok(socket) = address.parse() {
         return Ok(vec![socket]);
     }
-    let place = PLACES.acquire().await.expect("nobody closes it");
+    let permit = LOOKUP_PERMITS.acquire().await.expect("nobody closes it");
     let (found, wait) = oneshot::channel();
     thread::Builder::new().name("lookup".to_owned()).spawn(move || {
         // Held until the lookup ends, even if the caller has given up.
-        let _place = place;
+        let _permit = permit;
         drop(found.send(look_up(&address)));
     })?;
     wait.await.unwrap_or_else(|_| Err(io::Error::other("the lookup has panicked")))
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_take_long_hold_two_threads_and_keep_no_number_waiting() {
+    fn slow_dns_lookups_use_two_threads_and_never_delay_ip_addresses() {
         let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let brief = Duration::from_millis(100);
@@ -55,7 +55,7 @@ mod tests {
             let ended = std::sync::Arc::new(std::sync::Mutex::new(ended));
             let slow = || {
                 let (begin, ended) = (begin.clone(), ended.clone());
-                resolve_by("name.invalid:1".to_owned(), move |_| {
+                resolve_with("name.invalid:1".to_owned(), move |_| {
                     begin.send(()).unwrap();
                     ended.lock().unwrap().recv().unwrap();
                     Ok(vec![])
@@ -65,13 +65,13 @@ mod tests {
             for _ in 0..5 {
                 assert!(timeout(brief, slow()).await.is_err());
             }
-            assert_eq!(begun.try_iter().count(), LOOKUPS);
-            let number = resolve("[2001:db8::1]:3901".to_owned());
+            assert_eq!(begun.try_iter().count(), LOOKUPS_MAX);
+            let number = resolve_address("[2001:db8::1]:3901".to_owned());
             assert_eq!(number.await.unwrap(), ["[2001:db8::1]:3901".parse().unwrap()]);
-            (0..LOOKUPS).for_each(|_| end.send(()).unwrap());
+            (0..LOOKUPS_MAX).for_each(|_| end.send(()).unwrap());
             end.send(()).unwrap();
             assert!(timeout(Duration::from_secs(10), slow()).await.unwrap().is_ok());
-            let panics = resolve_by("name.invalid:1".to_owned(), |_| panic!("planted"));
+            let panics = resolve_with("name.invalid:1".to_owned(), |_| panic!("planted"));
             assert!(panics.await.is_err());
         });
     }

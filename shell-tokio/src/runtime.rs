@@ -14,8 +14,8 @@ use bytes::BytesMut;
 use hyper_util::rt::TokioIo;
 use mews_core::effect::PeerError;
 use mews_host::{
-    peers::READ,
-    runtime::{Runtime, either},
+    peers::READ_BYTES_MAX,
+    runtime::{Runtime, race},
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -31,16 +31,16 @@ use crate::names;
 pub struct Tokio(pub Handle);
 
 /// A task that is aborted when this is dropped.
-pub struct Task(JoinHandle<()>);
+pub struct AbortOnDrop(JoinHandle<()>);
 
-impl Drop for Task {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 impl Runtime for Tokio {
-    type Task = Task;
+    type Task = AbortOnDrop;
     type Timer = Pin<Box<Sleep>>;
     type Listener = TcpListener;
     type Stream = TokioIo<TcpStream>;
@@ -51,11 +51,11 @@ impl Runtime for Tokio {
         drop(self.0.spawn(task));
     }
 
-    fn spawn_cancellable(&self, task: impl Future<Output = ()> + Send + 'static) -> Task {
-        Task(self.0.spawn(task))
+    fn spawn_cancellable(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortOnDrop {
+        AbortOnDrop(self.0.spawn(task))
     }
 
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PeerError> {
@@ -68,23 +68,23 @@ impl Runtime for Tokio {
         time::sleep_until(at.into())
     }
 
-    fn timer(at: Instant) -> Self::Timer {
+    fn create_timer(at: Instant) -> Self::Timer {
         Box::pin(time::sleep_until(at.into()))
     }
 
-    fn reset(timer: &mut Self::Timer, at: Instant) {
+    fn reset_timer(timer: &mut Self::Timer, at: Instant) {
         timer.as_mut().reset(at.into());
     }
 
-    fn signalled() -> io::Result<impl Future<Output = ()> + Send> {
+    fn wait_for_stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         Ok(async move {
-            either(terminate.recv(), interrupt.recv()).await;
+            race(terminate.recv(), interrupt.recv()).await;
         })
     }
 
-    fn listener(listener: std::net::TcpListener) -> io::Result<TcpListener> {
+    fn wrap_listener(listener: std::net::TcpListener) -> io::Result<TcpListener> {
         TcpListener::from_std(listener)
     }
 
@@ -94,11 +94,11 @@ impl Runtime for Tokio {
     }
 
     async fn connect(address: String) -> io::Result<Self::Stream> {
-        let addresses = names::resolve(address).await?;
+        let addresses = names::resolve_address(address).await?;
         Ok(TokioIo::new(TcpStream::connect(&addresses[..]).await?))
     }
 
-    fn socket(stream: &Self::Stream) -> BorrowedFd<'_> {
+    fn socket_fd(stream: &Self::Stream) -> BorrowedFd<'_> {
         stream.inner().as_fd()
     }
 
@@ -110,7 +110,7 @@ impl Runtime for Tokio {
         let stream = stream.inner();
         loop {
             ready!(stream.poll_read_ready(cx))?;
-            input.reserve(READ);
+            input.reserve(READ_BYTES_MAX);
             match stream.try_read_buf(input) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 result => return Poll::Ready(result),

@@ -2,24 +2,24 @@
 
 use mews_core::daemon::{
     args::{self, Invocation},
-    config::{self, SecretFile, Source},
+    config::{self, ConfigSource, SecretFile},
 };
 
-fn words(line: &str) -> Vec<String> {
+fn split_words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
 /// The rest of the line that begins with this word.
-fn behind<'t>(text: &'t str, begins: &str) -> &'t str {
-    let line = text.lines().find_map(|line| line.strip_prefix(begins));
-    line.unwrap_or_else(|| panic!("no {begins} in:\n{text}")).trim()
+fn line_after_prefix<'t>(text: &'t str, prefix: &str) -> &'t str {
+    let line = text.lines().find_map(|line| line.strip_prefix(prefix));
+    line.unwrap_or_else(|| panic!("no {prefix} in:\n{text}")).trim()
 }
 
 #[test]
-fn the_unit_checks_a_file_and_serves_it() {
+fn systemd_unit_checks_the_config_and_then_serves() {
     let unit = include_str!("../packaging/mewsd.service");
     let asked = |key| {
-        let all = words(behind(unit, key));
+        let all = split_words(line_after_prefix(unit, key));
         args::parse(&all[0], &all[1..], |_| None)
     };
     let config = || "/etc/mews/mews.toml".to_owned();
@@ -28,46 +28,47 @@ fn the_unit_checks_a_file_and_serves_it() {
 }
 
 #[test]
-fn the_image_starts_a_store_that_can_be_reached_and_asked_for_its_health() {
+fn docker_image_exposes_its_ports_and_has_a_health_check() {
     let file = include_str!("../packaging/Dockerfile");
     // A list of strings without escapes: every second piece is between quotation marks.
     let list = |text: &str| -> Vec<String> {
         text.split('"').skip(1).step_by(2).map(str::to_owned).collect()
     };
-    let program = list(behind(file, "ENTRYPOINT "));
+    let program = list(line_after_prefix(file, "ENTRYPOINT "));
     let Invocation::Quickstart(store) =
-        args::parse(&program[0], &list(behind(file, "CMD ")), |_| None)
+        args::parse(&program[0], &list(line_after_prefix(file, "CMD ")), |_| None)
     else {
         panic!("the image starts no store");
     };
-    for address in [store.s3_addr, store.rpc_addr, store.web(), store.admin_addr] {
+    for address in [store.s3_addr, store.rpc_addr, store.web_address(), store.admin_addr] {
         assert!(address.ip().is_unspecified(), "{address} cannot be reached from outside");
     }
-    let published = [store.s3_addr, store.web()].map(|address| address.port().to_string());
-    assert_eq!(words(behind(file, "EXPOSE ")), published, "clients only");
-    assert_eq!(behind(file, "VOLUME "), store.dir);
-    let (_, health) = behind(file, "HEALTHCHECK ").split_once("CMD ").expect("a command");
+    let published = [store.s3_addr, store.web_address()].map(|address| address.port().to_string());
+    assert_eq!(split_words(line_after_prefix(file, "EXPOSE ")), published, "clients only");
+    assert_eq!(line_after_prefix(file, "VOLUME "), store.dir);
+    let (_, health) =
+        line_after_prefix(file, "HEALTHCHECK ").split_once("CMD ").expect("a command");
     assert_eq!(list(health), ["/mews", "--dir", &store.dir, "health", "-q", "--serving"]);
 }
 
 #[test]
-fn the_package_configures_a_node_that_can_be_managed() {
+fn packaged_config_enables_the_local_admin_api() {
     let text = include_str!("../packaging/mews.toml");
-    let source = Source {
+    let source = ConfigSource {
         path: "mews.toml",
         text,
         mode: 0o100_644,
-        env: &|_| None,
-        file: &|path| {
+        read_env: &|_| None,
+        read_file: &|path| {
             assert_eq!(path, "/var/lib/mews/admin.token", "the file that the package creates");
             Ok(SecretFile { text: "0123456789abcdef".to_owned(), mode: 0o100_600 })
         },
     };
-    let checked = config::read(&source).unwrap_or_else(|problems| panic!("{problems}"));
+    let checked = config::parse_config(&source).unwrap_or_else(|problems| panic!("{problems}"));
     let admin = checked.setup.admin.expect("`mews` needs it").address;
     assert!(admin.ip().is_loopback() && checked.setup.s3.is_some(), "{admin}");
     // Where `mews --dir /var/lib/mews` looks for its address.
-    assert_eq!(checked.setup.meta, "/var/lib/mews/meta");
+    assert_eq!(checked.setup.metadata_dir, "/var/lib/mews/meta");
 }
 
 /// The configuration of the Helm chart: the map `config` of its values, and what its template adds.
@@ -93,16 +94,17 @@ fn chart_config() -> String {
 }
 
 #[test]
-fn the_chart_configures_nodes_that_start() {
+fn helm_chart_config_is_valid_and_matches_its_ports() {
     let text = chart_config();
-    let source = Source {
+    let source = ConfigSource {
         path: "mews.toml",
         text: &text,
         mode: 0o100_644,
-        env: &|name| (name == "MEWS_ADMIN_TOKEN").then(|| "0123456789abcdef".to_owned()),
-        file: &|path| panic!("the chart has no file {path}"),
+        read_env: &|name| (name == "MEWS_ADMIN_TOKEN").then(|| "0123456789abcdef".to_owned()),
+        read_file: &|path| panic!("the chart has no file {path}"),
     };
-    let setup = config::read(&source).unwrap_or_else(|problems| panic!("{problems}\n{text}")).setup;
+    let setup =
+        config::parse_config(&source).unwrap_or_else(|problems| panic!("{problems}\n{text}")).setup;
     let template = include_str!("../packaging/helm/templates/statefulset.yaml");
     let ports = [
         ("s3", setup.s3.expect("for clients").address),
@@ -114,9 +116,13 @@ fn the_chart_configures_nodes_that_start() {
         let port = format!("- name: {name}\n              containerPort: {}\n", address.port());
         assert!(template.contains(&port) && address.ip().is_unspecified(), "{name}: {address}");
     }
-    assert!(template.contains(&format!("mountPath: {}\n", setup.meta)), "{}", setup.meta);
+    assert!(
+        template.contains(&format!("mountPath: {}\n", setup.metadata_dir)),
+        "{}",
+        setup.metadata_dir
+    );
 
-    let arguments = behind(template, "          args: [").trim_end_matches(']');
+    let arguments = line_after_prefix(template, "          args: [").trim_end_matches(']');
     let arguments: Vec<String> = arguments.split(", ").map(str::to_owned).collect();
     let config = "/etc/mews/$(NODE).toml".to_owned();
     let serve = Invocation::Serve { config, adopt_data: false };
@@ -124,9 +130,9 @@ fn the_chart_configures_nodes_that_start() {
 }
 
 #[test]
-fn the_chart_has_the_version_of_the_programs() {
+fn helm_chart_version_matches_the_crate_version() {
     let chart = include_str!("../packaging/helm/Chart.yaml");
     for key in ["version:", "appVersion:"] {
-        assert_eq!(behind(chart, key), env!("CARGO_PKG_VERSION"));
+        assert_eq!(line_after_prefix(chart, key), env!("CARGO_PKG_VERSION"));
     }
 }

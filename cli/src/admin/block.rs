@@ -4,17 +4,17 @@ use argh::{ArgsInfo, FromArgs};
 use serde_json::{Value, json};
 
 use super::{
-    Client, Done, Failure,
-    confirm::confirm,
+    Client, Failure, Output,
+    confirm::require_confirmation,
     find,
-    value::{duration, list, text},
+    value::{as_list, format_duration, to_text},
 };
-use crate::page::{Page, row};
+use crate::page::{Page, to_row};
 
 /// Manage blocks: list errors, retry, purge.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "block")]
-pub struct Block {
+pub struct BlockArgs {
     #[argh(subcommand)]
     pub command: BlockCommand,
 }
@@ -77,16 +77,16 @@ pub struct BlockPurge {
 }
 
 /// `mews block`.
-pub fn block(client: &Client, args: Block) -> Result<Done, Failure> {
+pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
     match args.command {
         BlockCommand::ListErrors(args) => {
-            let json = find::at_nodes(client, "ListBlockErrors", &args.node, None)?;
-            Ok(Done::each(json, block_errors))
+            let json = find::call_nodes(client, "ListBlockErrors", &args.node, None)?;
+            Ok(Output::per_node(json, show_block_errors))
         }
         BlockCommand::Info(args) => {
             let body = json!({ "blockHash": args.hash });
-            let json = find::at_nodes(client, "GetBlockInfo", &args.node, Some(&body))?;
-            Ok(Done::each(json, show_block))
+            let json = find::call_nodes(client, "GetBlockInfo", &args.node, Some(&body))?;
+            Ok(Output::per_node(json, show_block))
         }
         BlockCommand::RetryNow(args) => {
             let body = match (args.all, args.hashes.is_empty()) {
@@ -96,8 +96,8 @@ pub fn block(client: &Client, args: Block) -> Result<Done, Failure> {
                     return Err(Failure::Usage("missing block hashes, or --all".to_owned()));
                 }
             };
-            let json = find::at_nodes(client, "RetryBlockResync", &args.node, Some(&body))?;
-            Ok(Done::each(json, |json| {
+            let json = find::call_nodes(client, "RetryBlockResync", &args.node, Some(&body))?;
+            Ok(Output::per_node(json, |json| {
                 Page::new().line(format!("Retrying {} blocks.", json["count"]))
             }))
         }
@@ -105,28 +105,32 @@ pub fn block(client: &Client, args: Block) -> Result<Done, Failure> {
             if args.hashes.is_empty() {
                 return Err(Failure::Usage("missing block hashes".to_owned()));
             }
-            confirm(args.yes, "this deletes every object that refers to one of these blocks")?;
-            let json = find::at_nodes(client, "PurgeBlocks", "self", Some(&json!(args.hashes)))?;
-            Ok(Done::each(json, purged))
+            require_confirmation(
+                args.yes,
+                "this deletes every object that refers to one of these blocks",
+            )?;
+            let json = find::call_nodes(client, "PurgeBlocks", "self", Some(&json!(args.hashes)))?;
+            Ok(Output::per_node(json, show_purge_result))
         }
     }
 }
 
 /// Formats a node's answer to `ListBlockErrors`.
-fn block_errors(errors: &Value) -> Page {
-    if list(errors).is_empty() {
+fn show_block_errors(errors: &Value) -> Page {
+    if as_list(errors).is_empty() {
         return Page::new().line("No block errors.");
     }
-    let mut rows = vec![row(&["block", "references", "errors", "last try", "next try", "reason"])];
-    for error in list(errors) {
-        let ago = |field: &str| duration(error[field].as_u64().unwrap_or(0));
+    let mut rows =
+        vec![to_row(&["block", "references", "errors", "last try", "next try", "reason"])];
+    for error in as_list(errors) {
+        let ago = |field: &str| format_duration(error[field].as_u64().unwrap_or(0));
         rows.push(vec![
-            text(&error["blockHash"]),
-            text(&error["refcount"]),
-            text(&error["errorCount"]),
+            to_text(&error["blockHash"]),
+            to_text(&error["refcount"]),
+            to_text(&error["errorCount"]),
             format!("{} ago", ago("lastTrySecsAgo")),
             format!("in {}", ago("nextTryInSecs")),
-            text(&error["reason"]),
+            to_text(&error["reason"]),
         ]);
     }
     Page::new().table(rows)
@@ -136,23 +140,26 @@ fn block_errors(errors: &Value) -> Page {
 fn show_block(block: &Value) -> Page {
     let yes = |field: &str| if block[field] == true { "yes" } else { "no" };
     let mut rows = vec![
-        vec!["block".to_owned(), text(&block["blockHash"])],
-        vec!["references".to_owned(), text(&block["refcount"])],
-        row(&["on disk", yes("held")]),
-        row(&["missing", yes("queued")]),
+        vec!["block".to_owned(), to_text(&block["blockHash"])],
+        vec!["references".to_owned(), to_text(&block["refcount"])],
+        to_row(&["on disk", yes("held")]),
+        to_row(&["missing", yes("queued")]),
     ];
     if !block["error"].is_null() {
-        rows.push(vec!["error".to_owned(), text(&block["error"]["reason"])]);
+        rows.push(vec!["error".to_owned(), to_text(&block["error"]["reason"])]);
     }
-    for version in list(&block["versions"]) {
+    for version in as_list(&block["versions"]) {
         let deleted = if version["refDeleted"] == true { " (dropped)" } else { "" };
-        rows.push(vec!["part of".to_owned(), format!("{}{deleted}", text(&version["versionId"]))]);
+        rows.push(vec![
+            "part of".to_owned(),
+            format!("{}{deleted}", to_text(&version["versionId"])),
+        ]);
     }
     Page::new().pairs(rows)
 }
 
 /// Formats the answer of `PurgeBlocks`.
-fn purged(purged: &Value) -> Page {
+fn show_purge_result(purged: &Value) -> Page {
     let mut page = Page::new().line(format!(
         "{} objects deleted, {} uploads aborted.",
         purged["objectsDeleted"], purged["uploadsDeleted"]

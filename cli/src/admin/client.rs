@@ -17,16 +17,16 @@ use smol::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
 };
 
-use super::{Failure, tls, value::list};
+use super::{Failure, tls, value::as_list};
 use crate::terminal;
 
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A layout plan for a hundred nodes takes some seconds, a snapshot of a large database minutes.
-const PATIENCE: Duration = Duration::from_secs(600);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// 10,000 block errors have about 3 MB.
-const ANSWER_MAX: u64 = 64 << 20;
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 /// The address of the Admin API, and the token.
 #[derive(Clone, Debug)]
@@ -34,18 +34,18 @@ pub struct Client {
     /// `http://HOST:PORT/` or `https://HOST:PORT/`.
     url: Url,
     /// The file that contained the address, if it came from neither an option nor a variable.
-    said_by: Option<PathBuf>,
+    url_file: Option<PathBuf>,
     token: String,
-    patience: Duration,
+    timeout: Duration,
     /// Whether this is the cluster that `mews import` reads from.
-    is_source: bool,
+    is_import_source: bool,
     /// Whether changes of buckets are answered with the ID alone.
     is_minimal: bool,
 }
 
 /// The options for finding the API.
 #[derive(Clone, Debug, Default)]
-pub struct Target {
+pub struct AdminOptions {
     /// `--admin`.
     pub url: Option<String>,
     /// `--token`.
@@ -55,45 +55,45 @@ pub struct Target {
 }
 
 /// The default data directory of quickstart.
-const DIR: &str = "./mews-data";
+const QUICKSTART_DIR: &str = "./mews-data";
 
 /// The directory of the system's daemon. Used if the working directory has no quickstart directory.
 const SYSTEM_DIR: &str = "/var/lib/mews";
 
 /// The default Admin API address of quickstart.
-const URL: &str = "http://127.0.0.1:3903";
+const DEFAULT_ADMIN_URL: &str = "http://127.0.0.1:3903";
 
 /// The items in a page of `ListKeys` and `ListBuckets`.
-pub const LIST_PAGE: usize = 10_000;
+pub const LIST_PAGE_SIZE: usize = 10_000;
 
 /// The items in a page of `ListKeysInfo` and `ListBucketsInfo`.
-pub const INFO_PAGE: usize = 1000;
+pub const INFO_PAGE_SIZE: usize = 1000;
 
 /// The default port of the S3 API, in Mews and in Garage.
 const S3_PORT: u16 = 3900;
 
 impl Client {
     /// A client for the API that the options and the environment select.
-    pub fn new(target: Target) -> Result<Self, Failure> {
+    pub fn new(target: AdminOptions) -> Result<Self, Failure> {
         let variable = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
         let token = target.token.or_else(|| variable("MEWS_ADMIN_TOKEN"));
-        let is_system = !Path::new(DIR).exists() && Path::new(SYSTEM_DIR).exists();
-        let default = if is_system { SYSTEM_DIR } else { DIR };
+        let is_system = !Path::new(QUICKSTART_DIR).exists() && Path::new(SYSTEM_DIR).exists();
+        let default = if is_system { SYSTEM_DIR } else { QUICKSTART_DIR };
         let dir = Path::new(target.dir.as_deref().unwrap_or(default));
         let given = target.url.or_else(|| variable("MEWS_ADMIN_URL"));
         // A token given by the user must not go to an address that was merely found in the current folder.
-        let looks = given.is_none() && (token.is_none() || target.dir.is_some());
-        let left = if looks { left_in(dir)? } else { None };
-        let (given, said_by) = match (given, left) {
+        let reads_saved_url = given.is_none() && (token.is_none() || target.dir.is_some());
+        let saved = if reads_saved_url { read_saved_url(dir)? } else { None };
+        let (given, url_file) = match (given, saved) {
             (Some(given), _) => (given, None),
-            (None, Some((left, path))) => (left, Some(path)),
-            (None, None) => (URL.to_owned(), None),
+            (None, Some((saved, path))) => (saved, Some(path)),
+            (None, None) => (DEFAULT_ADMIN_URL.to_owned(), None),
         };
         let url = Url::parse(&given).ok().filter(|url| {
             let bare = url.path() == "/" && url.query().is_none() && url.username().is_empty();
             matches!(url.scheme(), "http" | "https") && url.host().is_some() && bare
         });
-        let url = url.ok_or_else(|| match &said_by {
+        let url = url.ok_or_else(|| match &url_file {
             None => Failure::Usage(format!(
                 "--admin {given}: not a URL of the form http://HOST:PORT or https://HOST:PORT"
             )),
@@ -103,7 +103,7 @@ impl Client {
             )),
         })?;
         // `serve` creates it beside the metadata.
-        let beside = dir.join(plan::META).join(plan::ADMIN_TOKEN);
+        let beside = dir.join(plan::META_DIR).join(plan::ADMIN_TOKEN);
         let path = if beside.exists() { beside } else { dir.join(plan::ADMIN_TOKEN) };
         let token = match token {
             Some(token) => token,
@@ -120,18 +120,25 @@ impl Client {
                 "the admin token is empty or has invalid characters".to_owned(),
             ));
         }
-        Ok(Self { url, said_by, token, patience: PATIENCE, is_source: false, is_minimal: false })
+        Ok(Self {
+            url,
+            url_file,
+            token,
+            timeout: RESPONSE_TIMEOUT,
+            is_import_source: false,
+            is_minimal: false,
+        })
     }
 
     /// A client for the Admin API of a cluster to import from.
-    pub fn of_source(url: &str, token: String) -> Result<Self, Failure> {
+    pub fn for_import_source(url: &str, token: String) -> Result<Self, Failure> {
         let (url, token) = (Some(url.to_owned()), Some(token));
-        let client = Self::new(Target { url, token, dir: None })?;
-        Ok(Self { is_source: true, ..client })
+        let client = Self::new(AdminOptions { url, token, dir: None })?;
+        Ok(Self { is_import_source: true, ..client })
     }
 
     /// The usual S3 endpoint beside this Admin API.
-    pub fn s3(&self) -> String {
+    pub fn default_s3_endpoint(&self) -> String {
         format!("http://{}:{S3_PORT}", self.url.host_str().unwrap_or_default())
     }
 
@@ -140,25 +147,25 @@ impl Client {
         &self.url
     }
 
-    pub fn hasty(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
     /// The same client for many changes of buckets, whose answers then have only the `id`. Earlier releases ignore that.
-    pub fn with_minimal_answers(&self) -> Self {
+    pub fn with_minimal_responses(&self) -> Self {
         Self { is_minimal: true, ..self.clone() }
     }
 
     /// All pages of a list, each with at most `page` items.
     pub fn get_all(&self, call: &str, page: usize) -> Result<Value, Failure> {
         // Earlier releases have no pages, and refuse the parameter.
-        let mut all = list(&self.get(call, &[])?).to_vec();
+        let mut all = as_list(&self.get(call, &[])?).to_vec();
         let mut is_full = all.len() == page;
         while is_full {
             let more = self.get(call, &[("offset", &all.len().to_string())])?;
-            is_full = list(&more).len() == page;
-            all.extend_from_slice(list(&more));
+            is_full = as_list(&more).len() == page;
+            all.extend_from_slice(as_list(&more));
         }
         Ok(Value::Array(all))
     }
@@ -173,7 +180,7 @@ impl Client {
         self.send(Method::Post, call, &[], Some(body))
     }
 
-    pub fn post_at(
+    pub fn post_with_query(
         &self,
         call: &str,
         query: &[(&str, &str)],
@@ -183,7 +190,7 @@ impl Client {
     }
 
     /// A call with a query, but without a body.
-    pub fn act(&self, call: &str, query: &[(&str, &str)]) -> Result<Value, Failure> {
+    pub fn post_empty(&self, call: &str, query: &[(&str, &str)]) -> Result<Value, Failure> {
         self.send(Method::Post, call, query, None)
     }
 
@@ -200,34 +207,34 @@ impl Client {
         match document {
             _ if status < 300 && body.is_empty() => Ok(Value::Null),
             Ok(document) if status < 300 => Ok(document),
-            Ok(document) => Err(self.refused(status, &document)),
-            Err(_) => Err(self.failed(format!(
+            Ok(document) => Err(self.server_error(status, &document)),
+            Err(_) => Err(self.request_error(format!(
                 "the response ({status}) is not JSON. Check that this is the Admin API, not the S3 API"
             ))),
         }
     }
 
     /// The server's error, with advice that the server cannot give.
-    fn refused(&self, status: u16, document: &Value) -> Failure {
+    fn server_error(&self, status: u16, document: &Value) -> Failure {
         let message = terminal::escape(document["message"].as_str().unwrap_or("no message"));
         let is_unknown = document["code"] == "NoSuchCall"
             || ["unknown field", "unknown variant"].iter().any(|words| message.contains(words));
         let hint = match status {
-            400 | 404 if is_unknown && !self.is_source => {
+            400 | 404 if is_unknown && !self.is_import_source => {
                 ". If the daemon is older than this `mews`, upgrade it; `mews status` shows its version"
             }
-            401 | 403 if self.is_source => ". Check --token",
+            401 | 403 if self.is_import_source => ". Check --token",
             401 | 403 => ". Check the admin token: --token, MEWS_ADMIN_TOKEN or --dir",
             _ => "",
         };
         Failure::Failed(format!("{message} ({status}){hint}"))
     }
 
-    fn failed(&self, reason: impl Display) -> Failure {
+    fn request_error(&self, reason: impl Display) -> Failure {
         let at = self.url.as_str().trim_end_matches('/');
-        let said_by = self.said_by.as_ref();
-        let said = said_by.map(|path| format!(" (from {})", path.display())).unwrap_or_default();
-        Failure::Failed(format!("the Admin API at {at}{said}: {reason}"))
+        let url_file = self.url_file.as_ref();
+        let source = url_file.map(|path| format!(" (from {})", path.display())).unwrap_or_default();
+        Failure::Failed(format!("the Admin API at {at}{source}: {reason}"))
     }
 
     async fn exchange(
@@ -255,16 +262,16 @@ impl Client {
         let stream = self.connect().await?;
         let answer = async {
             let answered = if self.url.scheme() == "https" {
-                let secured = tls::secured(stream, self.host()).await;
-                answer(secured.map_err(|error| self.failed(error))?, request).await
+                let secured = tls::connect_tls(stream, self.host()).await;
+                send_on_stream(secured.map_err(|error| self.request_error(error))?, request).await
             } else {
-                answer(stream, request).await
+                send_on_stream(stream, request).await
             };
-            answered.map_err(|error| self.failed(error))
+            answered.map_err(|error| self.request_error(error))
         };
         let late = async {
-            Timer::after(self.patience).await;
-            Err(self.failed("request timed out"))
+            Timer::after(self.timeout).await;
+            Err(self.request_error("request timed out"))
         };
         answer.or(late).await
     }
@@ -277,20 +284,25 @@ impl Client {
     async fn connect(&self) -> Result<Async<TcpStream>, Failure> {
         let at = (self.host().to_owned(), self.url.port_or_known_default().unwrap_or(80));
         let addresses = smol::unblock(move || at.to_socket_addrs()).await;
-        let addresses = addresses.map_err(|error| self.failed(error))?;
-        let mut tried = Err(self.failed("the host name has no address"));
+        let addresses = addresses.map_err(|error| self.request_error(error))?;
+        let mut tried = Err(self.request_error("the host name has no address"));
         for address in addresses {
             let connected = async { Async::<TcpStream>::connect(address).await };
             let late = async {
-                Timer::after(CONNECT.min(self.patience)).await;
+                Timer::after(CONNECT_TIMEOUT.min(self.timeout)).await;
                 Err(io::Error::from(io::ErrorKind::TimedOut))
             };
             match connected.or(late).await {
                 Ok(stream) => return Ok(stream),
                 Err(error) => {
-                    let set =
-                        if self.is_source { "" } else { ", or set --admin or MEWS_ADMIN_URL" };
-                    tried = Err(self.failed(format!("{error}. Check that the daemon runs{set}")));
+                    let set = if self.is_import_source {
+                        ""
+                    } else {
+                        ", or set --admin or MEWS_ADMIN_URL"
+                    };
+                    tried = Err(
+                        self.request_error(format!("{error}. Check that the daemon runs{set}"))
+                    );
                 }
             }
         }
@@ -299,8 +311,8 @@ impl Client {
 }
 
 /// The address that the daemon has saved in this directory, and the file. `None` if there is no such file.
-fn left_in(dir: &Path) -> Result<Option<(String, PathBuf)>, Failure> {
-    let path = dir.join(plan::META).join(plan::ADMIN_URL);
+fn read_saved_url(dir: &Path) -> Result<Option<(String, PathBuf)>, Failure> {
+    let path = dir.join(plan::META_DIR).join(plan::ADMIN_URL);
     match std::fs::read_to_string(&path) {
         Ok(text) => Ok(Some((text.trim().to_owned(), path))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -312,7 +324,7 @@ fn left_in(dir: &Path) -> Result<Option<(String, PathBuf)>, Failure> {
 }
 
 /// Sends a request. Returns the status and the whole body.
-async fn answer(
+async fn send_on_stream(
     stream: impl AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static,
     request: Request,
 ) -> http_types::Result<(u16, Vec<u8>)> {
@@ -321,7 +333,7 @@ async fn answer(
     let status = u16::from(response.status());
     let declared = response.len();
     let mut body = Vec::new();
-    response.take_body().take(ANSWER_MAX).read_to_end(&mut body).await?;
+    response.take_body().take(RESPONSE_BYTES_MAX).read_to_end(&mut body).await?;
     // The codec takes the end of the connection for the end of the body.
     if declared.is_some_and(|len| len != body.len()) {
         return Err(broken("the response was truncated"));

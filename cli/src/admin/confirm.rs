@@ -10,7 +10,7 @@ fn is_yes(answer: &str) -> bool {
 }
 
 /// Succeeds if `yes` is set, or if the user confirms at a terminal. `what` is a sentence without its full stop.
-pub fn confirm(yes: bool, what: &str) -> Result<(), Failure> {
+pub fn require_confirmation(yes: bool, what: &str) -> Result<(), Failure> {
     if yes {
         return Ok(());
     }
@@ -29,7 +29,7 @@ pub fn confirm(yes: bool, what: &str) -> Result<(), Failure> {
 /// Asks at a terminal, and only warns elsewhere: scripts of earlier releases have no flag for this.
 pub fn confirm_or_warn(what: &str) -> Result<(), Failure> {
     if can_ask() {
-        return confirm(false, what);
+        return require_confirmation(false, what);
     }
     terminal::print_message(&format!("mews: warning: {what}"));
     Ok(())
@@ -44,7 +44,7 @@ mod tests {
     use super::is_yes;
 
     #[test]
-    fn only_yes_is_yes() {
+    fn only_y_or_yes_confirms() {
         for yes in ["y\n", "Y", "yes\n", "YES"] {
             assert!(is_yes(yes), "{yes}");
         }

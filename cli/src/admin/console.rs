@@ -6,20 +6,20 @@ use argh::{ArgsInfo, FromArgs};
 use mews_core::{s3::date, time::Timestamp};
 use serde_json::json;
 
-use super::{Client, Done, Failure, value::text};
+use super::{Client, Failure, Output, value::to_text};
 
 /// Print a link to the web console that signs in.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "console", note = "The link works once, for five minutes.")]
-pub struct Console {}
+pub struct ConsoleArgs {}
 
-const LIFE: Duration = Duration::from_secs(300);
+const LINK_LIFETIME: Duration = Duration::from_secs(300);
 
 /// The name by which the console recognises the token, and deletes it after use.
-const NAME: &str = "console link";
+const LINK_TOKEN_NAME: &str = "console link";
 
 /// `mews console`.
-pub fn console(client: &Client) -> Result<Done, Failure> {
+pub fn run_console(client: &Client) -> Result<Output, Failure> {
     let url = format!("{}console/", client.url());
     let status = client.get("GetClusterStatus", &[])?;
     if status["advice"].is_null() {
@@ -30,14 +30,14 @@ pub fn console(client: &Client) -> Result<Done, Failure> {
         // No node stores tokens yet.
         let words =
             format!("{url}\nSign in with the admin token, and assign roles to the nodes.\n");
-        return Ok(Done::said(json!({ "url": url }), words));
+        return Ok(Output::with_page(json!({ "url": url }), words));
     }
-    let end = SystemTime::now() + LIFE;
+    let end = SystemTime::now() + LINK_LIFETIME;
     let end = end.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
-    let expiration = date::iso8601(Timestamp(u64::try_from(end).unwrap_or(u64::MAX)));
-    let body = json!({ "name": NAME, "expiration": expiration, "scope": ["*"] });
+    let expiration = date::to_iso8601(Timestamp(u64::try_from(end).unwrap_or(u64::MAX)));
+    let body = json!({ "name": LINK_TOKEN_NAME, "expiration": expiration, "scope": ["*"] });
     let token = client.post("CreateAdminToken", &body)?;
-    let link = format!("{url}#token={}", text(&token["secretToken"]));
+    let link = format!("{url}#token={}", to_text(&token["secretToken"]));
     // Only printed: other users of this machine see the arguments of a browser.
-    Ok(Done::said(json!({ "url": link }), format!("{link}\n")))
+    Ok(Output::with_page(json!({ "url": link }), format!("{link}\n")))
 }

@@ -6,11 +6,11 @@ use argh::{ArgsInfo, FromArgs};
 use serde_json::{Value, json};
 
 use super::{
-    Client, Done, Failure, errors, find,
-    value::{fields, id, list, text},
+    Client, Failure, Output, find, format_node_errors,
+    value::{as_list, object_fields, short_id, to_text},
     wait,
 };
-use crate::page::{Page, row};
+use crate::page::{Page, to_row};
 
 /// Show the keys of encrypted objects, and replace old ones.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -19,7 +19,7 @@ use crate::page::{Page, row};
     name = "encryption",
     example = "  {command_name} status\n  {command_name} rewrite"
 )]
-pub struct Encryption {
+pub struct EncryptionArgs {
     #[argh(subcommand)]
     command: EncryptionCommand,
 }
@@ -48,10 +48,10 @@ struct EncryptionList {}
 struct EncryptionRewrite {}
 
 /// `mews encryption`.
-pub fn encryption(client: &Client, args: Encryption) -> Result<Done, Failure> {
+pub fn run_encryption(client: &Client, args: EncryptionArgs) -> Result<Output, Failure> {
     match args.command {
-        EncryptionCommand::Status(_) => Ok(Done::new(fetch_keys(client)?, show_keys)),
-        EncryptionCommand::List(_) => Ok(Done::new(fetch_objects(client)?, show_objects)),
+        EncryptionCommand::Status(_) => Ok(Output::new(fetch_keys(client)?, show_keys)),
+        EncryptionCommand::List(_) => Ok(Output::new(fetch_objects(client)?, show_objects)),
         EncryptionCommand::Rewrite(_) => rewrite_objects(client),
     }
 }
@@ -64,7 +64,7 @@ fn fetch_members(client: &Client) -> Result<Vec<Value>, Failure> {
             "this command needs a daemon of 0.3.0 or later; upgrade it".to_owned(),
         ));
     }
-    let nodes = list(&status["nodes"]).iter();
+    let nodes = as_list(&status["nodes"]).iter();
     Ok(nodes.filter(|node| node["role"].is_object() || node["draining"] == true).cloned().collect())
 }
 
@@ -73,11 +73,11 @@ fn fetch_keys(client: &Client) -> Result<Value, Failure> {
 }
 
 fn summarize_keys(nodes: &[Value]) -> Value {
-    let keys_of = |node: &Value, field: &str| list(&node["encryptionKeys"][field]).to_vec();
+    let keys_of = |node: &Value, field: &str| as_list(&node["encryptionKeys"][field]).to_vec();
     let all = nodes
         .iter()
         .flat_map(|node| [keys_of(node, "configured"), keys_of(node, "inUse")].concat());
-    let all: BTreeSet<String> = all.map(|key| text(&key)).collect();
+    let all: BTreeSet<String> = all.map(|key| to_text(&key)).collect();
     let is_counted = nodes
         .iter()
         .all(|node| node["isUp"] == true && node["encryptionKeys"]["isCounted"] == true);
@@ -96,17 +96,17 @@ fn summarize_keys(nodes: &[Value]) -> Value {
 }
 
 fn show_keys(keys: &Value) -> Page {
-    if list(keys).is_empty() {
+    if as_list(keys).is_empty() {
         return Page::new().line("No node has an encryption_key.");
     }
-    let mut rows = vec![row(&["key", "encrypts new objects", "in use", "nodes with the key"])];
-    for key in list(keys) {
+    let mut rows = vec![to_row(&["key", "encrypts new objects", "in use", "nodes with the key"])];
+    for key in as_list(keys) {
         let word =
             |flag: &Value| flag.as_bool().map_or("unknown", |flag| if flag { "yes" } else { "no" });
-        let nodes: Vec<String> = list(&key["nodes"]).iter().map(id).collect();
+        let nodes: Vec<String> = as_list(&key["nodes"]).iter().map(short_id).collect();
         let nodes = if nodes.is_empty() { "none".to_owned() } else { nodes.join(", ") };
         rows.push(vec![
-            text(&key["id"]),
+            to_text(&key["id"]),
             word(&key["encrypts"]).to_owned(),
             word(&key["inUse"]).to_owned(),
             nodes,
@@ -117,10 +117,10 @@ fn show_keys(keys: &Value) -> Page {
 
 /// Makes a call about one node, and returns its answer.
 fn call_node(client: &Client, call: &str, node: &Value, body: &Value) -> Result<Value, Failure> {
-    let answer = find::at_nodes(client, call, &text(&node["id"]), Some(body))?;
-    match errors(&answer) {
+    let answer = find::call_nodes(client, call, &to_text(&node["id"]), Some(body))?;
+    match format_node_errors(&answer) {
         Some(errors) => Err(Failure::Failed(errors)),
-        None => Ok(fields(&answer["success"]).values().next().cloned().unwrap_or_default()),
+        None => Ok(object_fields(&answer["success"]).values().next().cloned().unwrap_or_default()),
     }
 }
 
@@ -131,25 +131,26 @@ fn fetch_objects(client: &Client) -> Result<Value, Failure> {
         loop {
             let page =
                 call_node(client, "ListObjectsWithOldKey", &node, &json!({ "after": after }))?;
-            objects.extend_from_slice(list(&page["objects"]));
+            objects.extend_from_slice(as_list(&page["objects"]));
             after = page["next"].clone();
             if after.is_null() {
                 break;
             }
         }
     }
-    objects.sort_by_cached_key(|object| (text(&object["bucket"]), text(&object["key"])));
+    objects.sort_by_cached_key(|object| (to_text(&object["bucket"]), to_text(&object["key"])));
     Ok(Value::Array(objects))
 }
 
 fn show_objects(objects: &Value) -> Page {
-    if list(objects).is_empty() {
+    if as_list(objects).is_empty() {
         return Page::new().line("No object needs an old key.");
     }
     let columns = ["bucket", "key", "versionId", "uploadId", "encryptionKey"];
-    let rows =
-        list(objects).iter().map(|object| columns.map(|column| text(&object[column])).to_vec());
-    let head = row(&["bucket", "object", "version", "upload", "key"]);
+    let rows = as_list(objects)
+        .iter()
+        .map(|object| columns.map(|column| to_text(&object[column])).to_vec());
+    let head = to_row(&["bucket", "object", "version", "upload", "key"]);
     Page::new().table([head].into_iter().chain(rows).collect())
 }
 
@@ -163,22 +164,24 @@ fn run_repair(client: &Client, repair: &str) -> Result<(), Failure> {
             launched => drop(launched?),
         }
     }
-    members.iter().try_for_each(|node| wait::repair(client, &text(&node["id"]), repair).map(drop))
+    members
+        .iter()
+        .try_for_each(|node| wait::for_repair(client, &to_text(&node["id"]), repair).map(drop))
 }
 
-fn rewrite_objects(client: &Client) -> Result<Done, Failure> {
+fn rewrite_objects(client: &Client) -> Result<Output, Failure> {
     run_repair(client, "encryption")?;
     let left = fetch_objects(client)?;
-    let count = list(&left).len();
+    let count = as_list(&left).len();
     if count > 0 {
         let reason = format!(
             "{count} older versions and open uploads still need an old key; see `mews encryption list`. Keep that key until they are deleted, then run this command again"
         );
-        return Ok(Done::said(left, Page::new()).but(Some(reason)));
+        return Ok(Output::with_page(left, Page::new()).with_failure(Some(reason)));
     }
     // Only this repair lets the nodes forget a key.
     run_repair(client, "objects")?;
-    Ok(Done::said(
+    Ok(Output::with_page(
         left,
         "No object needs an old key. Remove it from encryption_key once `mews encryption status` shows it as not in use. Snapshots of the metadata may still need it.\n",
     ))

@@ -8,7 +8,7 @@ use time::{UtcDateTime, format_description::well_known::Rfc3339};
 use super::Failure;
 
 /// The expiry fields for a call; empty if nothing should change.
-pub fn change(
+pub fn build_expiry_fields(
     expires_in: Option<Duration>,
     never_expires: bool,
 ) -> Result<Option<Map<String, Value>>, Failure> {
@@ -19,13 +19,15 @@ pub fn change(
         }
         (None, false) => return Ok(None),
         (None, true) => ("neverExpires", json!(true)),
-        (Some(valid), false) => ("expiration", json!(at(SystemTime::now(), valid)?)),
+        (Some(valid), false) => {
+            ("expiration", json!(format_expiry_time(SystemTime::now(), valid)?))
+        }
     };
     Ok(Some(Map::from_iter([(field.0.to_owned(), field.1)])))
 }
 
 /// The time `valid` after `now`, to the second.
-fn at(now: SystemTime, valid: Duration) -> Result<String, Failure> {
+fn format_expiry_time(now: SystemTime, valid: Duration) -> Result<String, Failure> {
     let too_long = || Failure::Usage("--expires-in: duration too long".to_owned());
     let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let seconds = since.as_secs().checked_add(valid.as_secs()).ok_or_else(too_long)?;
@@ -39,19 +41,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_expires_does_so_at_a_time() {
+    fn expiry_time_is_now_plus_lifetime_and_rejects_overflow() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_767_225_600);
         let day = Duration::from_secs(86_400);
-        assert_eq!(at(now, 30 * day).ok().as_deref(), Some("2026-01-31T00:00:00Z"));
-        assert!(at(now, Duration::from_secs(u64::MAX)).is_err());
-        assert!(at(now, 366 * 10_000 * day).is_err());
+        assert_eq!(format_expiry_time(now, 30 * day).ok().as_deref(), Some("2026-01-31T00:00:00Z"));
+        assert!(format_expiry_time(now, Duration::from_secs(u64::MAX)).is_err());
+        assert!(format_expiry_time(now, 366 * 10_000 * day).is_err());
     }
 
     #[test]
-    fn a_key_expires_or_does_not() {
-        assert!(matches!(change(None, false), Ok(None)));
-        let never = change(None, true).expect("it makes sense");
+    fn expires_in_and_never_expires_are_exclusive() {
+        assert!(matches!(build_expiry_fields(None, false), Ok(None)));
+        let never = build_expiry_fields(None, true).expect("it makes sense");
         assert_eq!(never.map(Value::Object), Some(json!({ "neverExpires": true })));
-        assert!(change(Some(Duration::from_secs(1)), true).is_err());
+        assert!(build_expiry_fields(Some(Duration::from_secs(1)), true).is_err());
     }
 }

@@ -4,15 +4,15 @@ use mews_core::spelling;
 use serde_json::Value;
 
 use super::{
-    Client, Failure, LIST_PAGE,
+    Client, Failure, LIST_PAGE_SIZE,
     confirm::confirm_or_warn,
-    value::{list, text},
+    value::{as_list, to_text},
 };
 use crate::terminal;
 
 /// An item that a user can name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Named {
+pub struct NamedItem {
     /// The id in the Admin API.
     pub id: String,
     pub names: Vec<String>,
@@ -20,183 +20,206 @@ pub struct Named {
 
 /// A kind of items.
 #[derive(Clone, Copy, Debug)]
-pub struct Kind {
+pub struct ItemKind {
     /// The singular, for sentences.
-    pub one: &'static str,
+    pub singular: &'static str,
     /// The plural, for sentences.
-    pub several: &'static str,
-    pub list: &'static str,
+    pub plural: &'static str,
+    pub list_command: &'static str,
 }
 
-pub const KEYS: Kind = Kind { one: "access key", several: "access keys", list: "mews key list" };
-pub const BUCKETS: Kind = Kind { one: "bucket", several: "buckets", list: "mews bucket list" };
-pub const NODES: Kind = Kind { one: "node", several: "nodes", list: "mews status" };
-pub const TOKENS: Kind =
-    Kind { one: "admin token", several: "admin tokens", list: "mews token list" };
+pub const KEYS: ItemKind =
+    ItemKind { singular: "access key", plural: "access keys", list_command: "mews key list" };
+pub const BUCKETS: ItemKind =
+    ItemKind { singular: "bucket", plural: "buckets", list_command: "mews bucket list" };
+pub const NODES: ItemKind =
+    ItemKind { singular: "node", plural: "nodes", list_command: "mews status" };
+pub const TOKENS: ItemKind =
+    ItemKind { singular: "admin token", plural: "admin tokens", list_command: "mews token list" };
 
 /// The item with this id or else this name. Otherwise, the only one whose id or name has this prefix.
-pub fn one<'a>(kind: Kind, all: &'a [Named], wanted: &str) -> Result<&'a Named, Failure> {
+pub fn by_prefix<'a>(
+    kind: ItemKind,
+    all: &'a [NamedItem],
+    wanted: &str,
+) -> Result<&'a NamedItem, Failure> {
     if let Some(found) = all.iter().find(|it| it.id == wanted) {
         return Ok(found);
     }
-    let by_name = |it: &&Named| it.names.iter().any(|name| name == wanted);
-    let by_beginning = |it: &&Named| {
+    let by_name = |it: &&NamedItem| it.names.iter().any(|name| name == wanted);
+    let has_prefix = |it: &&NamedItem| {
         let name = it.names.iter().any(|name| name.starts_with(wanted));
-        !wanted.is_empty() && (name || begins(&it.id, wanted))
+        !wanted.is_empty() && (name || has_id_prefix(&it.id, wanted))
     };
-    let mut found: Vec<&Named> = all.iter().filter(by_name).collect();
+    let mut found: Vec<&NamedItem> = all.iter().filter(by_name).collect();
     if found.is_empty() {
-        found = all.iter().filter(by_beginning).collect();
+        found = all.iter().filter(has_prefix).collect();
     }
-    only(kind, all, &found, wanted)
+    require_unique(kind, all, &found, wanted)
 }
 
-/// As [`one`], for destructive commands: a name must be complete, but a prefix of an id suffices.
-pub fn exactly<'a>(kind: Kind, all: &'a [Named], wanted: &str) -> Result<&'a Named, Failure> {
-    let found = one(kind, all, wanted)?;
-    let whole = found.names.iter().any(|name| name == wanted) || begins(&found.id, wanted);
+/// As [`by_prefix`], for destructive commands: a name must be complete, but a prefix of an id suffices.
+pub fn by_full_name<'a>(
+    kind: ItemKind,
+    all: &'a [NamedItem],
+    wanted: &str,
+) -> Result<&'a NamedItem, Failure> {
+    let found = by_prefix(kind, all, wanted)?;
+    let whole = found.names.iter().any(|name| name == wanted) || has_id_prefix(&found.id, wanted);
     if whole {
         return Ok(found);
     }
     let name = found.names.first().map_or(found.id.as_str(), String::as_str);
     Err(Failure::Failed(format!(
         "no {} has the exact name {wanted}. Destructive commands need the full name; did you mean {name}?",
-        kind.one
+        kind.singular
     )))
 }
 
 /// A shorter prefix of an ID may be the beginning of a name, or a mistyped one.
 const ID_PREFIX_MIN: usize = 8;
 
-/// As [`one`], for commands that grant access. An abbreviation needs a confirmation.
-pub fn resolve_for_grant(kind: Kind, all: &[Named], wanted: &str) -> Result<String, Failure> {
-    let found = one(kind, all, wanted)?;
-    let is_id = found.id == wanted || (wanted.len() >= ID_PREFIX_MIN && begins(&found.id, wanted));
+/// As [`by_prefix`], for commands that grant access. An abbreviation needs a confirmation.
+pub fn resolve_for_grant(
+    kind: ItemKind,
+    all: &[NamedItem],
+    wanted: &str,
+) -> Result<String, Failure> {
+    let found = by_prefix(kind, all, wanted)?;
+    let is_id =
+        found.id == wanted || (wanted.len() >= ID_PREFIX_MIN && has_id_prefix(&found.id, wanted));
     if !is_id && !found.names.iter().any(|name| name == wanted) {
         let name = terminal::escape(found.names.first().unwrap_or(&found.id));
-        confirm_or_warn(&format!("no {} is named {wanted}; this applies to {name}", kind.one))?;
+        confirm_or_warn(&format!(
+            "no {} is named {wanted}; this applies to {name}",
+            kind.singular
+        ))?;
     }
     Ok(found.id.clone())
 }
 
 pub fn bucket_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {
-    resolve_for_grant(BUCKETS, &buckets(client)?, wanted)
+    resolve_for_grant(BUCKETS, &list_buckets(client)?, wanted)
 }
 
 pub fn key_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {
-    resolve_for_grant(KEYS, &keys(client)?, wanted)
+    resolve_for_grant(KEYS, &list_keys(client)?, wanted)
 }
 
 /// Hexadecimal ids are case-insensitive.
-fn begins(id: &str, wanted: &str) -> bool {
+fn has_id_prefix(id: &str, wanted: &str) -> bool {
     id.get(..wanted.len()).is_some_and(|start| start.eq_ignore_ascii_case(wanted))
 }
 
-fn only<'a>(
-    kind: Kind,
-    all: &[Named],
-    found: &[&'a Named],
+fn require_unique<'a>(
+    kind: ItemKind,
+    all: &[NamedItem],
+    found: &[&'a NamedItem],
     wanted: &str,
-) -> Result<&'a Named, Failure> {
+) -> Result<&'a NamedItem, Failure> {
     match found {
         [one] => Ok(one),
         [] => {
             let names = all.iter().flat_map(|it| it.names.iter().map(String::as_str));
-            let meant = spelling::probable(names, wanted);
+            let meant = spelling::find_suggestion(names, wanted);
             let meant = meant
                 .map(|name| format!(" Did you mean {}?", terminal::escape(name)))
                 .unwrap_or_default();
             Err(Failure::Failed(format!(
                 "no {} matches {wanted}.{meant} See `{}`",
-                kind.one, kind.list
+                kind.singular, kind.list_command
             )))
         }
         several => {
             let names: Vec<String> =
-                several.iter().map(|it| terminal::escape(&shown(it))).collect();
+                several.iter().map(|it| terminal::escape(&format_item(it))).collect();
             Err(Failure::Failed(format!(
                 "{wanted} is ambiguous: {} {} match: {}. Use a longer prefix",
                 several.len(),
-                kind.several,
+                kind.plural,
                 names.join(", ")
             )))
         }
     }
 }
 
-fn shown(it: &Named) -> String {
+fn format_item(it: &NamedItem) -> String {
     match it.names.first() {
         Some(name) => format!("{} ({name})", it.id),
         None => it.id.clone(),
     }
 }
 
-fn named(all: &Value, name: &str) -> Vec<Named> {
+fn parse_items(all: &Value, name: &str) -> Vec<NamedItem> {
     let names = |it: &Value| it[name].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
-    let one = |it: &Value| Named { id: text(&it["id"]), names: names(it).into_iter().collect() };
+    let one =
+        |it: &Value| NamedItem { id: to_text(&it["id"]), names: names(it).into_iter().collect() };
     // Items without an id are defined in a configuration file, not by the API.
-    list(all).iter().filter(|it| !it["id"].is_null()).map(one).collect()
+    as_list(all).iter().filter(|it| !it["id"].is_null()).map(one).collect()
 }
 
-pub fn keys(client: &Client) -> Result<Vec<Named>, Failure> {
-    Ok(named(&client.get_all("ListKeys", LIST_PAGE)?, "name"))
+pub fn list_keys(client: &Client) -> Result<Vec<NamedItem>, Failure> {
+    Ok(parse_items(&client.get_all("ListKeys", LIST_PAGE_SIZE)?, "name"))
 }
 
-pub fn key(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(one(KEYS, &keys(client)?, wanted)?.id.clone())
+pub fn key_id(client: &Client, wanted: &str) -> Result<String, Failure> {
+    Ok(by_prefix(KEYS, &list_keys(client)?, wanted)?.id.clone())
 }
 
 /// All admin tokens, except those in configuration files.
-pub fn tokens(client: &Client) -> Result<Vec<Named>, Failure> {
-    Ok(named(&client.get("ListAdminTokens", &[])?, "name"))
+pub fn list_tokens(client: &Client) -> Result<Vec<NamedItem>, Failure> {
+    Ok(parse_items(&client.get("ListAdminTokens", &[])?, "name"))
 }
 
 /// All buckets. Their names are the global aliases, or else the local ones.
-pub fn buckets(client: &Client) -> Result<Vec<Named>, Failure> {
-    Ok(list(&client.get_all("ListBuckets", LIST_PAGE)?).iter().map(bucket_names).collect())
+pub fn list_buckets(client: &Client) -> Result<Vec<NamedItem>, Failure> {
+    Ok(as_list(&client.get_all("ListBuckets", LIST_PAGE_SIZE)?)
+        .iter()
+        .map(parse_bucket_item)
+        .collect())
 }
 
-fn bucket_names(bucket: &Value) -> Named {
-    let global: Vec<String> = list(&bucket["globalAliases"]).iter().map(text).collect();
-    let local = list(&bucket["localAliases"]).iter().map(|local| text(&local["alias"]));
+fn parse_bucket_item(bucket: &Value) -> NamedItem {
+    let global: Vec<String> = as_list(&bucket["globalAliases"]).iter().map(to_text).collect();
+    let local = as_list(&bucket["localAliases"]).iter().map(|local| to_text(&local["alias"]));
     let names = if global.is_empty() { local.collect() } else { global };
-    Named { id: text(&bucket["id"]), names }
+    NamedItem { id: to_text(&bucket["id"]), names }
 }
 
-pub fn bucket(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(one(BUCKETS, &buckets(client)?, wanted)?.id.clone())
+pub fn bucket_id(client: &Client, wanted: &str) -> Result<String, Failure> {
+    Ok(by_prefix(BUCKETS, &list_buckets(client)?, wanted)?.id.clone())
 }
 
 /// All nodes in a cluster status.
-pub fn nodes_of(status: &Value) -> Vec<Named> {
-    named(&status["nodes"], "hostname")
+pub fn list_nodes(status: &Value) -> Vec<NamedItem> {
+    parse_items(&status["nodes"], "hostname")
 }
 
-pub fn node(client: &Client, wanted: &str) -> Result<String, Failure> {
+pub fn node_id(client: &Client, wanted: &str) -> Result<String, Failure> {
     let is_id = wanted.len() == 64 && wanted.bytes().all(|b| b.is_ascii_hexdigit());
     if is_id {
         // Accept a full id that the queried node does not know.
         return Ok(wanted.to_ascii_lowercase());
     }
     let status = client.get("GetClusterStatus", &[])?;
-    Ok(one(NODES, &nodes_of(&status), wanted)?.id.clone())
+    Ok(by_prefix(NODES, &list_nodes(&status), wanted)?.id.clone())
 }
 
 /// Selects nodes for calls: `self`, `*` or an id.
-pub fn selector(client: &Client, wanted: &str) -> Result<String, Failure> {
-    if wanted == "self" || wanted == "*" { Ok(wanted.to_owned()) } else { node(client, wanted) }
+pub fn node_selector(client: &Client, wanted: &str) -> Result<String, Failure> {
+    if wanted == "self" || wanted == "*" { Ok(wanted.to_owned()) } else { node_id(client, wanted) }
 }
 
 /// The answers of the selected nodes.
-pub fn at_nodes(
+pub fn call_nodes(
     client: &Client,
     call: &str,
     wanted: &str,
     body: Option<&Value>,
 ) -> Result<Value, Failure> {
-    let query = [("node", &*selector(client, wanted)?)];
+    let query = [("node", &*node_selector(client, wanted)?)];
     match body {
-        Some(body) => client.post_at(call, &query, body),
+        Some(body) => client.post_with_query(call, &query, body),
         None => client.get(call, &query),
     }
 }
@@ -205,8 +228,8 @@ pub fn at_nodes(
 mod tests {
     use super::*;
 
-    fn some() -> Vec<Named> {
-        let one = |id: &str, names: &[&str]| Named {
+    fn sample_items() -> Vec<NamedItem> {
+        let one = |id: &str, names: &[&str]| NamedItem {
             id: id.to_owned(),
             names: names.iter().map(|name| (*name).to_owned()).collect(),
         };
@@ -220,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_found_by_its_id_its_name_or_the_beginning_of_either() {
+    fn item_is_found_by_id_name_or_prefix() {
         for (wanted, id) in [
             ("11aa", "11aa"),
             ("photos", "11aa"),
@@ -230,13 +253,13 @@ mod tests {
             ("22C", "22cc"),
             ("m", "22cc"),
         ] {
-            let found = one(BUCKETS, &some(), wanted).map(|it| it.id.clone());
+            let found = by_prefix(BUCKETS, &sample_items(), wanted).map(|it| it.id.clone());
             assert!(matches!(&found, Ok(found) if found == id), "{wanted}: {found:?}");
         }
     }
 
     #[test]
-    fn several_or_none_are_named_with_what_to_do() {
+    fn ambiguous_and_unknown_names_give_helpful_errors() {
         for (wanted, reason) in [
             ("11", "11 is ambiguous: 2 buckets match: 11aa (photos), 11bb (photos-old). Use"),
             ("twin", "twin is ambiguous: 2 buckets match: 33dd (twin), 44ee (twin)"),
@@ -244,7 +267,7 @@ mod tests {
             ("zzz", "no bucket matches zzz. See `mews bucket list`"),
             ("", "no bucket matches . See"),
         ] {
-            let Err(Failure::Failed(text)) = one(BUCKETS, &some(), wanted) else {
+            let Err(Failure::Failed(text)) = by_prefix(BUCKETS, &sample_items(), wanted) else {
                 panic!("{wanted}")
             };
             assert!(text.starts_with(reason), "{text}");
@@ -252,12 +275,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_taken_back_needs_a_whole_name_or_an_id() {
+    fn destructive_commands_need_a_full_name_or_id_prefix() {
         for (wanted, id) in [("music", "22cc"), ("22", "22cc"), ("pictures", "11aa")] {
-            let found = exactly(BUCKETS, &some(), wanted).map(|it| it.id.clone());
+            let found = by_full_name(BUCKETS, &sample_items(), wanted).map(|it| it.id.clone());
             assert!(matches!(&found, Ok(found) if found == id), "{wanted}: {found:?}");
         }
-        let Err(Failure::Failed(text)) = exactly(BUCKETS, &some(), "mus") else { panic!("found") };
+        let Err(Failure::Failed(text)) = by_full_name(BUCKETS, &sample_items(), "mus") else {
+            panic!("found")
+        };
         assert!(text.contains("did you mean music?"), "{text}");
     }
 }

@@ -10,7 +10,7 @@ use mews_core::{
 };
 use serde_json::{Map, Value};
 
-use super::{Client, Done, Failure, find, value::text};
+use super::{Client, Failure, Output, find, value::to_text};
 use crate::page::Page;
 
 /// Call the Admin API and print the response.
@@ -21,7 +21,7 @@ use crate::page::Page;
     example = "  {command_name} GetClusterHealth\n  {command_name} GetKeyInfo '{{\"search\": \"backup\"}}'\n  {command_name} UpdateBucket '{{\"id\": \"8e1a...\", \"body\": {{\"quotas\": {{\"maxSize\": null, \"maxObjects\": 10}}}}}}'\n  {command_name} ApplyClusterLayout - < version.json",
     note = "Query parameters and the request body share one JSON document. If a field could be either, use {{\"id\": ..., \"body\": {{...}}}}."
 )]
-pub struct JsonApi {
+pub struct JsonApiArgs {
     /// name of the call
     #[argh(positional)]
     pub call: String,
@@ -35,25 +35,25 @@ pub struct JsonApi {
 
 /// A request's query and body.
 #[derive(Debug, PartialEq, Eq)]
-struct Sent {
+struct RequestParts {
     query: Vec<(String, String)>,
     body: Option<Value>,
 }
 
 /// `mews json-api`.
-pub fn json_api(client: &Client, args: &JsonApi) -> Result<Done, Failure> {
+pub fn run_json_api(client: &Client, args: &JsonApiArgs) -> Result<Output, Failure> {
     let names = || Call::ALL.iter().map(|call| call.name());
     let call = Call::from_name(&args.call).ok_or_else(|| {
-        let meant = spelling::nearest(names(), &args.call).unwrap_or_default();
+        let meant = spelling::find_nearest(names(), &args.call).unwrap_or_default();
         Failure::Usage(format!("unknown call {}; did you mean {meant}?", args.call))
     })?;
-    if args.node.is_some() && !call.is_about_nodes() {
+    if args.node.is_some() && !call.is_per_node() {
         let reason = format!("{} takes no --node", call.name());
         return Err(Failure::Usage(reason));
     }
-    let mut sent = arrange(call, document(args.body.as_deref())?)?;
+    let mut sent = split_query_and_body(call, read_document(args.body.as_deref())?)?;
     if let Some(node) = &args.node {
-        sent.query.push(("node".to_owned(), find::selector(client, node)?));
+        sent.query.push(("node".to_owned(), find::node_selector(client, node)?));
     }
     let method = match call.method() {
         call::Method::Get => Method::Get,
@@ -62,10 +62,10 @@ pub fn json_api(client: &Client, args: &JsonApi) -> Result<Done, Failure> {
     let query: Vec<(&str, &str)> =
         sent.query.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let json = client.send(method, call.name(), &query, sent.body.as_ref())?;
-    Ok(Done::new(json, |json| Page::from(crate::terminal::escape_json(&format!("{json:#}\n")))))
+    Ok(Output::new(json, |json| Page::from(crate::terminal::escape_json(&format!("{json:#}\n")))))
 }
 
-fn document(given: Option<&str>) -> Result<Option<Value>, Failure> {
+fn read_document(given: Option<&str>) -> Result<Option<Value>, Failure> {
     let mut read = String::new();
     let text = match given {
         None => return Ok(None),
@@ -81,7 +81,7 @@ fn document(given: Option<&str>) -> Result<Option<Value>, Failure> {
 }
 
 /// Splits the fields between the query and the body.
-fn arrange(call: Call, document: Option<Value>) -> Result<Sent, Failure> {
+fn split_query_and_body(call: Call, document: Option<Value>) -> Result<RequestParts, Failure> {
     let name = call.name();
     let usage = |reason: &str| Err(Failure::Usage(format!("{name} {reason}")));
     let is_get = call.method() == call::Method::Get;
@@ -90,25 +90,25 @@ fn arrange(call: Call, document: Option<Value>) -> Result<Sent, Failure> {
         Some(Value::Object(fields)) => fields,
         Some(_) if is_get || !call.takes_body() => return usage("does not accept this body"),
         // A list, as some calls take one.
-        Some(body) => return Ok(Sent { query: Vec::new(), body: Some(body) }),
+        Some(body) => return Ok(RequestParts { query: Vec::new(), body: Some(body) }),
     };
-    let apart = fields.get("body").is_some_and(Value::is_object);
-    let inner = if apart { fields.remove("body") } else { None };
-    let in_address = |field: &str| {
-        let node = call.is_about_nodes() && field == "node";
-        is_get || apart || node || call.parameters().contains(&field)
+    let has_body_field = fields.get("body").is_some_and(Value::is_object);
+    let inner = if has_body_field { fields.remove("body") } else { None };
+    let is_in_query = |field: &str| {
+        let node = call.is_per_node() && field == "node";
+        is_get || has_body_field || node || call.parameters().contains(&field)
     };
     let (query, rest): (Vec<_>, Vec<_>) =
-        fields.into_iter().partition(|(field, _)| in_address(field));
+        fields.into_iter().partition(|(field, _)| is_in_query(field));
     let query = query.into_iter().filter(|(_, value)| !value.is_null());
-    let query = query.map(|(field, value)| (field, text(&value))).collect();
+    let query = query.map(|(field, value)| (field, to_text(&value))).collect();
     let rest = inner.unwrap_or_else(|| Value::Object(rest.into_iter().collect()));
     let empty = rest.as_object().is_some_and(Map::is_empty);
     if !empty && (is_get || !call.takes_body()) {
         return usage("takes no body");
     }
     let body = (!is_get && call.takes_body()).then_some(rest);
-    Ok(Sent { query, body })
+    Ok(RequestParts { query, body })
 }
 
 #[cfg(test)]
@@ -117,17 +117,17 @@ mod tests {
 
     use super::*;
 
-    fn arranged(call: Call, document: Value) -> (String, Option<Value>) {
-        let sent = arrange(call, Some(document)).expect("it makes sense");
+    fn split_to_text(call: Call, document: Value) -> (String, Option<Value>) {
+        let sent = split_query_and_body(call, Some(document)).expect("it makes sense");
         let query: Vec<String> =
             sent.query.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
         (query.join("&"), sent.body)
     }
 
     #[test]
-    fn fields_go_where_the_call_takes_them() {
+    fn fields_are_split_between_query_and_body() {
         let is = |call, document, query: &str, body| {
-            assert_eq!(arranged(call, document), (query.to_owned(), body));
+            assert_eq!(split_to_text(call, document), (query.to_owned(), body));
         };
         is(Call::GetNodeInfo, json!({ "node": "*" }), "node=*", None);
         is(Call::ConnectClusterNodes, json!(["h:1"]), "", Some(json!(["h:1"])));
@@ -155,10 +155,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_call_would_ignore_is_a_mistake() {
-        let refused = arrange(Call::RevertClusterLayout, Some(json!({ "version": 2 })));
+    fn body_for_a_call_without_one_is_a_usage_error() {
+        let refused =
+            split_query_and_body(Call::RevertClusterLayout, Some(json!({ "version": 2 })));
         assert!(matches!(refused, Err(Failure::Usage(text)) if text.contains("takes no body")));
-        let refused = arrange(Call::GetClusterStatus, Some(json!([])));
+        let refused = split_query_and_body(Call::GetClusterStatus, Some(json!([])));
         assert!(
             matches!(refused, Err(Failure::Usage(text)) if text.contains("does not accept this body"))
         );

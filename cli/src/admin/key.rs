@@ -7,14 +7,14 @@ use mews_core::shell;
 use serde_json::{Map, Value, json};
 
 use super::{
-    Client, Done, Failure, LIST_PAGE,
-    bucket::granted,
-    confirm::confirm,
+    Client, Failure, LIST_PAGE_SIZE, Output,
+    bucket::format_grant,
+    confirm::require_confirmation,
     expire, find,
-    value::{expiry, id, list, moment, span, text},
+    value::{as_list, format_expiry, format_time, parse_duration, short_id, to_text},
 };
 use crate::{
-    page::{Page, row},
+    page::{Page, to_row},
     terminal,
 };
 
@@ -25,7 +25,7 @@ use crate::{
     name = "key",
     example = "  {command_name} create backup --expires-in 90d\n  {command_name} info backup --show-secret"
 )]
-pub struct Key {
+pub struct KeyArgs {
     #[argh(subcommand)]
     command: KeyCommand,
 }
@@ -73,7 +73,7 @@ struct KeyCreate {
     #[argh(positional)]
     name: String,
     /// lifetime: 12h, 30d, 1y (default: unlimited)
-    #[argh(option, arg_name = "duration", from_str_fn(span))]
+    #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     expires_in: Option<Duration>,
     /// print shell exports (AWS_ACCESS_KEY_ID, ...)
     #[argh(switch)]
@@ -119,7 +119,7 @@ struct KeySet {
     #[argh(positional)]
     key: String,
     /// lifetime from now: 12h, 30d, 1y
-    #[argh(option, arg_name = "duration", from_str_fn(span))]
+    #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     expires_in: Option<Duration>,
     /// remove the expiry
     #[argh(switch)]
@@ -163,63 +163,70 @@ struct KeyDeny {
 }
 
 /// `mews key`.
-pub fn key(client: &Client, args: Key) -> Result<Done, Failure> {
+pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
     match args.command {
-        KeyCommand::List(_) => Ok(Done::new(client.get_all("ListKeys", LIST_PAGE)?, keys)),
+        KeyCommand::List(_) => {
+            Ok(Output::new(client.get_all("ListKeys", LIST_PAGE_SIZE)?, show_keys))
+        }
         KeyCommand::Info(args) => {
-            let id = find::key(client, &args.key)?;
+            let id = find::key_id(client, &args.key)?;
             let secret = if args.show_secret { "true" } else { "false" };
             let query = [("id", &*id), ("showSecretKey", secret)];
-            Ok(Done::new(client.get("GetKeyInfo", &query)?, info))
+            Ok(Output::new(client.get("GetKeyInfo", &query)?, show_key))
         }
-        KeyCommand::Create(args) => create(client, args),
-        KeyCommand::Import(args) => import(client, args),
+        KeyCommand::Create(args) => create_key(client, args),
+        KeyCommand::Import(args) => import_key(client, args),
         KeyCommand::Rename(args) => {
-            let id = find::key(client, &args.key)?;
-            let json = update(client, &id, &json!({ "name": args.name }))?;
-            Ok(Done::said(json, Page::new().line(format!("Renamed {id} to {}.", args.name))))
+            let id = find::key_id(client, &args.key)?;
+            let json = update_key(client, &id, &json!({ "name": args.name }))?;
+            Ok(Output::with_page(json, Page::new().line(format!("Renamed {id} to {}.", args.name))))
         }
         KeyCommand::Set(args) => {
-            let validity = expire::change(args.expires_in, args.never_expires)?;
+            let validity = expire::build_expiry_fields(args.expires_in, args.never_expires)?;
             let validity = validity.ok_or_else(|| {
                 Failure::Usage("missing --expires-in or --never-expires".to_owned())
             })?;
             let id = find::key_for_grant(client, &args.key)?;
-            let json = update(client, &id, &Value::Object(validity))?;
-            let said = format!("{} expires: {}.", named(&json), expiry(&json));
-            Ok(Done::said(json, Page::new().line(said)))
+            let json = update_key(client, &id, &Value::Object(validity))?;
+            let said = format!("{} expires: {}.", format_id_and_name(&json), format_expiry(&json));
+            Ok(Output::with_page(json, Page::new().line(said)))
         }
         KeyCommand::Delete(args) => {
-            let all = find::keys(client)?;
-            let key = find::exactly(find::KEYS, &all, &args.key)?;
+            let all = find::list_keys(client)?;
+            let key = find::by_full_name(find::KEYS, &all, &args.key)?;
             let name = key.names.first().map(|name| format!(" ({name})")).unwrap_or_default();
             let shown = format!("{}{name}", key.id);
-            confirm(args.yes, &format!("this permanently deletes the access key {shown}"))?;
-            let json = client.act("DeleteKey", &[("id", &key.id)])?;
-            Ok(Done::said(json, Page::new().line(format!("Deleted {shown}."))))
+            require_confirmation(
+                args.yes,
+                &format!("this permanently deletes the access key {shown}"),
+            )?;
+            let json = client.post_empty("DeleteKey", &[("id", &key.id)])?;
+            Ok(Output::with_page(json, Page::new().line(format!("Deleted {shown}."))))
         }
-        KeyCommand::Allow(args) => permit(client, &args.key, "allow", args.create_bucket),
-        KeyCommand::Deny(args) => permit(client, &args.key, "deny", args.create_bucket),
+        KeyCommand::Allow(args) => {
+            set_create_bucket(client, &args.key, "allow", args.create_bucket)
+        }
+        KeyCommand::Deny(args) => set_create_bucket(client, &args.key, "deny", args.create_bucket),
     }
 }
 
-fn update(client: &Client, id: &str, change: &Value) -> Result<Value, Failure> {
-    client.post_at("UpdateKey", &[("id", id)], change)
+fn update_key(client: &Client, id: &str, change: &Value) -> Result<Value, Failure> {
+    client.post_with_query("UpdateKey", &[("id", id)], change)
 }
 
 /// A key's id and name.
-fn named(key: &Value) -> String {
-    format!("{} ({})", text(&key["accessKeyId"]), text(&key["name"]))
+fn format_id_and_name(key: &Value) -> String {
+    format!("{} ({})", to_text(&key["accessKeyId"]), to_text(&key["name"]))
 }
 
-fn create(client: &Client, args: KeyCreate) -> Result<Done, Failure> {
-    let mut body = expire::change(args.expires_in, false)?.unwrap_or_default();
+fn create_key(client: &Client, args: KeyCreate) -> Result<Output, Failure> {
+    let mut body = expire::build_expiry_fields(args.expires_in, false)?.unwrap_or_default();
     body.insert("name".to_owned(), json!(args.name));
     let json = client.post("CreateKey", &Value::Object(body))?;
-    Ok(Done::new(json, if args.env { environment } else { created }))
+    Ok(Output::new(json, if args.env { show_shell_exports } else { show_created_key }))
 }
 
-fn import(client: &Client, args: KeyImport) -> Result<Done, Failure> {
+fn import_key(client: &Client, args: KeyImport) -> Result<Output, Failure> {
     let mut secret = args.secret;
     if secret == "-" {
         secret.clear();
@@ -230,12 +237,17 @@ fn import(client: &Client, args: KeyImport) -> Result<Done, Failure> {
     let name = args.name.as_ref().unwrap_or(&args.id);
     let body = json!({ "accessKeyId": args.id, "secretAccessKey": secret, "name": name });
     let json = client.post("ImportKey", &body)?;
-    Ok(Done::new(json, |key| {
-        Page::new().line(format!("Imported {}. {}", named(key), what_next(key)))
+    Ok(Output::new(json, |key| {
+        Page::new().line(format!("Imported {}. {}", format_id_and_name(key), grant_hint(key)))
     }))
 }
 
-fn permit(client: &Client, key: &str, how: &str, create_bucket: bool) -> Result<Done, Failure> {
+fn set_create_bucket(
+    client: &Client,
+    key: &str,
+    how: &str,
+    create_bucket: bool,
+) -> Result<Output, Failure> {
     if !create_bucket {
         return Err(Failure::Usage(
             "missing permission: --create-bucket. For permissions on a bucket, see `mews bucket allow`"
@@ -243,20 +255,20 @@ fn permit(client: &Client, key: &str, how: &str, create_bucket: bool) -> Result<
         ));
     }
     let id =
-        if how == "allow" { find::key_for_grant(client, key)? } else { find::key(client, key)? };
+        if how == "allow" { find::key_for_grant(client, key)? } else { find::key_id(client, key)? };
     let mut body = Map::new();
     body.insert(how.to_owned(), json!({ "createBucket": true }));
-    let json = update(client, &id, &Value::Object(body))?;
-    Ok(Done::new(json, |key| {
+    let json = update_key(client, &id, &Value::Object(body))?;
+    Ok(Output::new(json, |key| {
         let may = if key["permissions"]["createBucket"] == true { "may" } else { "may not" };
-        Page::new().line(format!("{} {may} create buckets.", named(key)))
+        Page::new().line(format!("{} {may} create buckets.", format_id_and_name(key)))
     }))
 }
 
-fn what_next(key: &Value) -> String {
-    let name = text(&key["name"]);
+fn grant_hint(key: &Value) -> String {
+    let name = to_text(&key["name"]);
     let can_be_typed = !name.is_empty() && !name.contains(terminal::is_control);
-    let word = if can_be_typed { name } else { text(&key["accessKeyId"]) };
+    let word = if can_be_typed { name } else { to_text(&key["accessKeyId"]) };
     format!(
         "Grant access to a bucket: mews bucket allow BUCKET --key {} --read",
         shell::quote(&word)
@@ -264,69 +276,74 @@ fn what_next(key: &Value) -> String {
 }
 
 /// Formats the answer of `CreateKey`.
-fn created(key: &Value) -> Page {
+fn show_created_key(key: &Value) -> Page {
     let rows = [
-        ("access key", text(&key["accessKeyId"])),
-        ("secret key", text(&key["secretAccessKey"])),
-        ("name", text(&key["name"])),
-        ("expires", expiry(key)),
+        ("access key", to_text(&key["accessKeyId"])),
+        ("secret key", to_text(&key["secretAccessKey"])),
+        ("name", to_text(&key["name"])),
+        ("expires", format_expiry(key)),
     ];
     Page::new()
         .pairs(rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec())
-        .gap()
-        .line(what_next(key))
+        .blank_line()
+        .line(grant_hint(key))
 }
 
 /// Formats the answer of `CreateKey` as shell commands.
-fn environment(key: &Value) -> Page {
+fn show_shell_exports(key: &Value) -> Page {
     let line = |page: Page, name: &str, value: &Value| {
-        page.line(format!("export {name}={}", shell::quote(&text(value))))
+        page.line(format!("export {name}={}", shell::quote(&to_text(value))))
     };
     let page = line(Page::new(), "AWS_ACCESS_KEY_ID", &key["accessKeyId"]);
     line(page, "AWS_SECRET_ACCESS_KEY", &key["secretAccessKey"])
 }
 
 /// Formats the answer of `ListKeys`.
-fn keys(keys: &Value) -> Page {
-    if list(keys).is_empty() {
+fn show_keys(keys: &Value) -> Page {
+    if as_list(keys).is_empty() {
         return Page::new().line("No access keys. Create one: mews key create NAME");
     }
-    let mut rows = vec![row(&["access key", "name", "created", "expires"])];
-    for key in list(keys) {
-        rows.push(vec![text(&key["id"]), text(&key["name"]), moment(&key["created"]), expiry(key)]);
+    let mut rows = vec![to_row(&["access key", "name", "created", "expires"])];
+    for key in as_list(keys) {
+        rows.push(vec![
+            to_text(&key["id"]),
+            to_text(&key["name"]),
+            format_time(&key["created"]),
+            format_expiry(key),
+        ]);
     }
     Page::new().table(rows)
 }
 
 /// Formats the answer of `GetKeyInfo`.
-fn info(key: &Value) -> Page {
+fn show_key(key: &Value) -> Page {
     let mut rows = vec![
-        vec!["access key".to_owned(), text(&key["accessKeyId"])],
-        vec!["name".to_owned(), text(&key["name"])],
+        vec!["access key".to_owned(), to_text(&key["accessKeyId"])],
+        vec!["name".to_owned(), to_text(&key["name"])],
     ];
     if !key["secretAccessKey"].is_null() {
-        rows.push(vec!["secret key".to_owned(), text(&key["secretAccessKey"])]);
+        rows.push(vec!["secret key".to_owned(), to_text(&key["secretAccessKey"])]);
     }
     let creates = key["permissions"]["createBucket"] == true;
-    rows.push(vec!["created".to_owned(), moment(&key["created"])]);
-    rows.push(vec!["expires".to_owned(), expiry(key)]);
-    rows.push(row(&["may create buckets", if creates { "yes" } else { "no" }]));
-    let page = Page::new().pairs(rows).gap();
-    if list(&key["buckets"]).is_empty() {
-        return page.line(format!("It has no permissions on buckets. {}", what_next(key)));
+    rows.push(vec!["created".to_owned(), format_time(&key["created"])]);
+    rows.push(vec!["expires".to_owned(), format_expiry(key)]);
+    rows.push(to_row(&["may create buckets", if creates { "yes" } else { "no" }]));
+    let page = Page::new().pairs(rows).blank_line();
+    if as_list(&key["buckets"]).is_empty() {
+        return page.line(format!("It has no permissions on buckets. {}", grant_hint(key)));
     }
-    let mut rows = vec![row(&["bucket", "permissions", "local alias", "id"])];
-    for bucket in list(&key["buckets"]) {
-        let name = list(&bucket["globalAliases"]).first().map_or("-".to_owned(), text);
-        let own: Vec<String> = list(&bucket["localAliases"]).iter().map(text).collect();
+    let mut rows = vec![to_row(&["bucket", "permissions", "local alias", "id"])];
+    for bucket in as_list(&key["buckets"]) {
+        let name = as_list(&bucket["globalAliases"]).first().map_or("-".to_owned(), to_text);
+        let own: Vec<String> = as_list(&bucket["localAliases"]).iter().map(to_text).collect();
         let own = if own.is_empty() { "-".to_owned() } else { own.join(", ") };
-        rows.push(vec![name, granted(bucket), own, id(&bucket["id"])]);
+        rows.push(vec![name, format_grant(bucket), own, short_id(&bucket["id"])]);
     }
     page.table(rows)
 }
 
 /// A key's permissions for a bucket.
-pub(super) fn permissions(permissions: &Value) -> String {
+pub(super) fn format_permissions(permissions: &Value) -> String {
     let may = ["read", "write", "owner"].into_iter().filter(|what| permissions[*what] == true);
     let may: Vec<&str> = may.collect();
     if may.is_empty() { "nothing".to_owned() } else { may.join(", ") }
@@ -337,7 +354,7 @@ mod tests {
     use super::*;
     use crate::page::Screen;
 
-    fn plain(page: Page) -> String {
+    fn render_plain(page: Page) -> String {
         page.render(Screen::default())
     }
 
@@ -352,12 +369,12 @@ access key  name    created               expires
 GK1f        backup  2026-11-30T01:02:03Z  never
 GK2e        old     -                     expired
 ";
-        assert_eq!(plain(keys(&answer)), expected);
-        assert!(plain(keys(&json!([]))).contains("mews key create"));
+        assert_eq!(render_plain(show_keys(&answer)), expected);
+        assert!(render_plain(show_keys(&json!([]))).contains("mews key create"));
     }
 
     #[test]
-    fn a_key_shows_what_it_may_do() {
+    fn key_info_shows_permissions() {
         let mut answer = json!({
             "accessKeyId": "GK1f", "name": "backup", "created": "2026-11-30T01:02:03Z",
             "expiration": "2027-11-30T01:02:03Z", "expired": false,
@@ -377,16 +394,16 @@ may create buckets  yes
 bucket  permissions  local alias  id
 photos  read, write  mine         8e1a23f0c4d5b697
 ";
-        assert_eq!(plain(info(&answer)), expected);
+        assert_eq!(render_plain(show_key(&answer)), expected);
         answer["secretAccessKey"] = json!("5ec2e7");
         answer["buckets"] = json!([]);
-        let text = plain(info(&answer));
+        let text = render_plain(show_key(&answer));
         assert!(text.contains("secret key          5ec2e7\n"), "{text}");
         assert!(text.contains("mews bucket allow BUCKET --key backup --read"), "{text}");
     }
 
     #[test]
-    fn a_new_key_is_shown_with_its_secret_or_as_what_a_shell_reads() {
+    fn new_key_is_shown_with_its_secret_or_as_shell_exports() {
         let key = json!({
             "accessKeyId": "GK1f", "secretAccessKey": "5e/c+2", "name": "it's", "expiration": null,
         });
@@ -398,8 +415,8 @@ expires     never
 
 Grant access to a bucket: mews bucket allow BUCKET --key 'it'\\''s' --read
 ";
-        assert_eq!(plain(created(&key)), expected);
+        assert_eq!(render_plain(show_created_key(&key)), expected);
         let expected = "export AWS_ACCESS_KEY_ID=GK1f\nexport AWS_SECRET_ACCESS_KEY=5e/c+2\n";
-        assert_eq!(plain(environment(&key)), expected);
+        assert_eq!(render_plain(show_shell_exports(&key)), expected);
     }
 }

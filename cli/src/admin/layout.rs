@@ -5,14 +5,14 @@ use mews_core::admin::advice;
 use serde_json::{Value, json};
 
 use super::{
-    Client, Done, Failure,
-    confirm::confirm,
+    Client, Failure, Output,
+    confirm::require_confirmation,
     find,
-    value::{fields, given, id, list, short, text},
+    value::{as_list, format_capacity, object_fields, short_id, shorten_id, to_text},
     wait,
 };
 use crate::{
-    page::{Page, row},
+    page::{Page, to_row},
     terminal,
 };
 
@@ -23,7 +23,7 @@ use crate::{
     name = "layout",
     example = "  {command_name} assign 1f3a --zone attic --capacity 2T\n  {command_name} plan\n  {command_name} apply --version 2 --wait"
 )]
-pub struct Layout {
+pub struct LayoutArgs {
     #[argh(subcommand)]
     pub command: LayoutCommand,
 }
@@ -160,23 +160,25 @@ pub struct LayoutRecover {
 }
 
 /// Shows the staged changes.
-pub(super) fn staged(json: Value) -> Result<Done, Failure> {
-    Ok(Done::new(json, show_layout))
+pub(super) fn output_staged(json: Value) -> Result<Output, Failure> {
+    Ok(Output::new(json, show_layout))
 }
 
 /// `mews layout`.
-pub fn layout(client: &Client, args: Layout) -> Result<Done, Failure> {
+pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> {
     match args.command {
-        LayoutCommand::Show(_) => Ok(Done::new(client.get("GetClusterLayout", &[])?, show_layout)),
-        LayoutCommand::Assign(args) => assign(client, args),
+        LayoutCommand::Show(_) => {
+            Ok(Output::new(client.get("GetClusterLayout", &[])?, show_layout))
+        }
+        LayoutCommand::Assign(args) => assign_role(client, args),
         LayoutCommand::Remove(args) => {
-            let id = find::node(client, &args.node)?;
+            let id = find::node_id(client, &args.node)?;
             let roles = json!({ "roles": [{ "id": id, "remove": true }] });
-            staged(client.post("UpdateClusterLayout", &roles)?)
+            output_staged(client.post("UpdateClusterLayout", &roles)?)
         }
         LayoutCommand::Config(args) => {
-            let parameters = wanted(&args)?;
-            staged(client.post("UpdateClusterLayout", &json!({ "parameters": parameters }))?)
+            let parameters = build_parameters(&args)?;
+            output_staged(client.post("UpdateClusterLayout", &json!({ "parameters": parameters }))?)
         }
         LayoutCommand::Plan(_) => {
             let json = client.post("PreviewClusterLayoutChanges", &json!({}))?;
@@ -187,41 +189,41 @@ pub fn layout(client: &Client, args: Layout) -> Result<Done, Failure> {
                 "\nTo apply these changes: mews layout apply --version {}\n",
                 json["newLayout"]["version"]
             );
-            Ok(Done::new(json, |json| plan(json).text(apply.as_str())))
+            Ok(Output::new(json, |json| show_plan(json).text(apply.as_str())))
         }
-        LayoutCommand::Apply(args) => apply(client, &args),
-        LayoutCommand::Revert(_) => staged(client.post("RevertClusterLayout", &json!({}))?),
+        LayoutCommand::Apply(args) => apply_layout(client, &args),
+        LayoutCommand::Revert(_) => output_staged(client.post("RevertClusterLayout", &json!({}))?),
         LayoutCommand::History(_) => {
-            Ok(Done::new(client.get("GetClusterLayoutHistory", &[])?, history))
+            Ok(Output::new(client.get("GetClusterLayoutHistory", &[])?, show_history))
         }
-        LayoutCommand::SkipDeadNodes(args) => skip_dead(client, &args),
-        LayoutCommand::Recover(args) => recover(client, &args),
+        LayoutCommand::SkipDeadNodes(args) => skip_dead_nodes(client, &args),
+        LayoutCommand::Recover(args) => recover_layout(client, &args),
     }
 }
 
-fn apply(client: &Client, args: &LayoutApply) -> Result<Done, Failure> {
+fn apply_layout(client: &Client, args: &LayoutApply) -> Result<Output, Failure> {
     let version = match args.version {
         Some(version) => version,
         None => client.get("GetClusterLayout", &[])?["version"].as_u64().unwrap_or(0) + 1,
     };
     let json = client.post("ApplyClusterLayout", &json!({ "version": version }))?;
     let end = if args.wait {
-        wait::transition(client)?
+        wait::for_layout_change(client)?
     } else {
         "Layout applied; the nodes are rebalancing. See `mews layout history`.\n".to_owned()
     };
-    Ok(Done::new(json, |json| plan(json).gap().text(end.as_str())))
+    Ok(Output::new(json, |json| show_plan(json).blank_line().text(end.as_str())))
 }
 
-fn skip_dead(client: &Client, args: &LayoutSkip) -> Result<Done, Failure> {
+fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure> {
     let status = client.get("GetClusterStatus", &[])?;
-    let dead = args.node.iter().map(|name| find::node(client, name));
+    let dead = args.node.iter().map(|name| find::node_id(client, name));
     let dead: Vec<String> = dead.collect::<Result<_, _>>()?;
-    let down = if dead.is_empty() { down(&status) } else { dead.clone() };
+    let down = if dead.is_empty() { list_down_nodes(&status) } else { dead.clone() };
     if down.is_empty() && !args.yes {
         return Err(Failure::Failed("no node with a role is down".to_owned()));
     }
-    confirm(
+    require_confirmation(
         args.yes,
         &format!(
             "this stops waiting for {}. If one of these nodes returns, its unfinished writes may be lost",
@@ -235,32 +237,32 @@ fn skip_dead(client: &Client, args: &LayoutSkip) -> Result<Done, Failure> {
     let missing = args.allow_missing_data;
     let body = json!({ "version": version, "allowMissingData": missing, "nodes": dead });
     let json = client.post("ClusterLayoutSkipDeadNodes", &body)?;
-    Ok(Done::new(json, |json| {
-        let nodes = list(&json["ackUpdated"]);
+    Ok(Output::new(json, |json| {
+        let nodes = as_list(&json["ackUpdated"]);
         if nodes.is_empty() {
             return Page::new().line("No node is down.");
         }
-        nodes.iter().fold(Page::new(), |page, id| page.line(format!("Skipped {}.", text(id))))
+        nodes.iter().fold(Page::new(), |page, id| page.line(format!("Skipped {}.", to_text(id))))
     }))
 }
 
-fn recover(client: &Client, args: &LayoutRecover) -> Result<Done, Failure> {
+fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failure> {
     if args.node.is_empty() {
-        let down = down(&client.get("GetClusterStatus", &[])?);
+        let down = list_down_nodes(&client.get("GetClusterStatus", &[])?);
         let down = if down.is_empty() { "none".to_owned() } else { down.join(", ") };
         return Err(Failure::Usage(format!("missing lost nodes; these are down: {down}")));
     }
-    let lost = args.node.iter().map(|name| find::node(client, name));
+    let lost = args.node.iter().map(|name| find::node_id(client, name));
     let lost: Vec<String> = lost.collect::<Result<_, _>>()?;
     let plan = client.post("RecoverClusterLayout", &json!({ "lostNodes": lost }))?;
-    let page = list(&plan["message"]).iter().map(text).fold(Page::new(), Page::line);
+    let page = as_list(&plan["message"]).iter().map(to_text).fold(Page::new(), Page::line);
     // The plan goes to stderr, because the operator needs it before the question. Only the result goes to stdout.
-    terminal::print_aside(&page);
+    terminal::print_to_stderr(&page);
     let warning = "this removes the given nodes and loses all data that only they have. Make sure that they are shut down";
-    confirm(args.yes, warning)?;
+    require_confirmation(args.yes, warning)?;
     let body = json!({ "lostNodes": lost, "version": plan["version"] });
     let json = client.post("RecoverClusterLayout", &body)?;
-    Ok(Done::new(json, |json| {
+    Ok(Output::new(json, |json| {
         Page::new().line(format!(
             "Layout version {} applied. To restore the replication factor, assign new nodes, then run `mews layout config --replication-factor`.",
             json["version"]
@@ -269,15 +271,15 @@ fn recover(client: &Client, args: &LayoutRecover) -> Result<Done, Failure> {
 }
 
 /// The ids of nodes with a role that the queried node is not connected to.
-pub(super) fn down(status: &Value) -> Vec<String> {
-    let down = list(&status["nodes"]).iter().filter(|node| {
+pub(super) fn list_down_nodes(status: &Value) -> Vec<String> {
+    let down = as_list(&status["nodes"]).iter().filter(|node| {
         node["isUp"] == false && (!node["role"].is_null() || node["draining"] == true)
     });
     down.filter_map(|node| node["id"].as_str().map(str::to_owned)).collect()
 }
 
-fn assign(client: &Client, args: LayoutAssign) -> Result<Done, Failure> {
-    let id = find::node(client, &args.node)?;
+fn assign_role(client: &Client, args: LayoutAssign) -> Result<Output, Failure> {
+    let id = find::node_id(client, &args.node)?;
     let layout = client.get("GetClusterLayout", &[])?;
     // Staged roles take precedence over those in force, because each of two commands may change a part.
     let lists = [&layout["stagedRoleChanges"], &layout["roles"]];
@@ -300,10 +302,12 @@ fn assign(client: &Client, args: LayoutAssign) -> Result<Done, Failure> {
     let old_tags = if old.is_null() { json!([]) } else { old["tags"].clone() };
     let tags = if args.tag.is_empty() { old_tags } else { json!(args.tag) };
     let role = json!({ "id": id, "zone": zone, "capacity": capacity, "tags": tags });
-    staged(client.post("UpdateClusterLayout", &json!({ "roles": [role], "force": args.force }))?)
+    output_staged(
+        client.post("UpdateClusterLayout", &json!({ "roles": [role], "force": args.force }))?,
+    )
 }
 
-fn wanted(args: &LayoutConfig) -> Result<Value, Failure> {
+fn build_parameters(args: &LayoutConfig) -> Result<Value, Failure> {
     let mut parameters = serde_json::Map::new();
     if let Some(zones) = &args.redundancy {
         let value = match (zones.as_str(), zones.parse::<u16>()) {
@@ -341,44 +345,53 @@ pub(super) fn show_layout(layout: &Value) -> Page {
     let page = match layout["version"].as_u64() {
         Some(0) | None => Page::new().line("No layout exists."),
         Some(version) => {
-            let mut rows = vec![row(&["node", "zone", "capacity", "partitions", "usable", "tags"])];
-            for role in list(&layout["roles"]) {
+            let mut rows =
+                vec![to_row(&["node", "zone", "capacity", "partitions", "usable", "tags"])];
+            for role in as_list(&layout["roles"]) {
                 rows.push(vec![
-                    id(&role["id"]),
-                    text(&role["zone"]),
-                    capacity(role),
-                    text(&role["storedPartitions"]),
-                    given(&role["usableCapacity"]),
-                    tags(role),
+                    short_id(&role["id"]),
+                    to_text(&role["zone"]),
+                    format_role_capacity(role),
+                    to_text(&role["storedPartitions"]),
+                    format_capacity(&role["usableCapacity"]),
+                    format_tags(role),
                 ]);
             }
-            let parameters = parameters(&layout["parameters"]);
-            Page::new().line(format!("Layout version {version}: {parameters}.")).gap().table(rows)
+            let parameters = format_parameters(&layout["parameters"]);
+            Page::new()
+                .line(format!("Layout version {version}: {parameters}."))
+                .blank_line()
+                .table(rows)
         }
     };
-    let staged = list(&layout["stagedRoleChanges"]);
+    let staged = as_list(&layout["stagedRoleChanges"]);
     if staged.is_empty() && layout["stagedParameters"].is_null() {
-        return page.gap().line("No staged changes.");
+        return page.blank_line().line("No staged changes.");
     }
     let rows: Vec<Vec<String>> = staged
         .iter()
         .map(|role| {
             if role["remove"] == true {
-                return vec![id(&role["id"]), "leaves".to_owned()];
+                return vec![short_id(&role["id"]), "leaves".to_owned()];
             }
-            vec![id(&role["id"]), text(&role["zone"]), capacity(role), tags(role)]
+            vec![
+                short_id(&role["id"]),
+                to_text(&role["zone"]),
+                format_role_capacity(role),
+                format_tags(role),
+            ]
         })
         .collect();
-    let mut page = page.gap().line("Staged:").pairs(rows);
+    let mut page = page.blank_line().line("Staged:").pairs(rows);
     if !layout["stagedParameters"].is_null() {
-        page = page.line(parameters(&layout["stagedParameters"]));
+        page = page.line(format_parameters(&layout["stagedParameters"]));
     }
-    page.gap().line("Preview with `mews layout plan`; discard with `mews layout revert`.")
+    page.blank_line().line("Preview with `mews layout plan`; discard with `mews layout revert`.")
 }
 
-fn parameters(parameters: &Value) -> String {
+fn format_parameters(parameters: &Value) -> String {
     let zones = match parameters["zoneRedundancy"].get("atLeast") {
-        Some(least) => format!("at least {} zones", text(least)),
+        Some(least) => format!("at least {} zones", to_text(least)),
         None => "as many zones as possible".to_owned(),
     };
     let copies = &parameters["replicationFactor"];
@@ -392,26 +405,30 @@ fn parameters(parameters: &Value) -> String {
 }
 
 /// Formats the answers of `PreviewClusterLayoutChanges` and `ApplyClusterLayout`.
-pub(super) fn plan(plan: &Value) -> Page {
-    list(&plan["message"]).iter().fold(Page::new(), |page, line| page.line(text(line)))
+pub(super) fn show_plan(plan: &Value) -> Page {
+    as_list(&plan["message"]).iter().fold(Page::new(), |page, line| page.line(to_text(line)))
 }
 
 /// Formats the answer of `GetClusterLayoutHistory`.
-pub(super) fn history(history: &Value) -> Page {
-    let mut rows = vec![row(&["version", "state", "storage nodes", "gateways"])];
-    for version in list(&history["versions"]) {
+pub(super) fn show_history(history: &Value) -> Page {
+    let mut rows = vec![to_row(&["version", "state", "storage nodes", "gateways"])];
+    for version in as_list(&history["versions"]) {
         let cells = ["version", "status", "storageNodes", "gatewayNodes"];
-        rows.push(cells.iter().map(|cell| text(&version[*cell])).collect());
+        rows.push(cells.iter().map(|cell| to_text(&version[*cell])).collect());
     }
-    let page = Page::new().table(rows).gap();
-    let mut rows = vec![row(&["node", "acknowledged", "synced", "reads by"])];
-    for (node, trackers) in fields(&history["updateTrackers"]) {
-        let node = short(&node);
-        let at = |step: &str| text(&trackers[step]);
+    let page = Page::new().table(rows).blank_line();
+    let mut rows = vec![to_row(&["node", "acknowledged", "synced", "reads by"])];
+    for (node, trackers) in object_fields(&history["updateTrackers"]) {
+        let node = shorten_id(&node);
+        let at = |step: &str| to_text(&trackers[step]);
         rows.push(vec![node, at("ack"), at("sync"), at("syncAck")]);
     }
-    let page = page.table(rows).gap().text(waiting(history)).text(copying(history));
-    list(&history["conflicts"]).iter().fold(page, |page, version| {
+    let page = page
+        .table(rows)
+        .blank_line()
+        .text(format_pending_steps(history))
+        .text(format_missing_blocks(history));
+    as_list(&history["conflicts"]).iter().fold(page, |page, version| {
         page.warning(format!(
             "Conflict: two different layouts were applied as version {version}. One is active; apply a new version to resolve the conflict."
         ))
@@ -419,29 +436,29 @@ pub(super) fn history(history: &Value) -> Page {
 }
 
 /// The steps that a layout change waits for, one per line; a single line if there is no change.
-pub(super) fn waiting(history: &Value) -> String {
-    let steps = advice::waiting(history);
+pub(super) fn format_pending_steps(history: &Value) -> String {
+    let steps = advice::describe_waiting(history);
     if steps.is_empty() {
         return "All nodes use the newest version.\n".to_owned();
     }
-    lines(&steps)
+    join_lines(&steps)
 }
 
 /// The blocks that the newest layout's nodes still lack, in sentences; empty if there are none.
-pub(super) fn copying(answer: &Value) -> String {
-    lines(&advice::copying(answer))
+pub(super) fn format_missing_blocks(answer: &Value) -> String {
+    join_lines(&advice::describe_copying(answer))
 }
 
-fn lines(all: &[String]) -> String {
+fn join_lines(all: &[String]) -> String {
     all.iter().map(|line| format!("{line}\n")).collect()
 }
 
 /// The capacity of a role.
-pub(super) fn capacity(role: &Value) -> String {
+pub(super) fn format_role_capacity(role: &Value) -> String {
     let capacity = &role["capacity"];
-    if capacity.is_null() { "gateway".to_owned() } else { given(capacity) }
+    if capacity.is_null() { "gateway".to_owned() } else { format_capacity(capacity) }
 }
 
-fn tags(role: &Value) -> String {
-    list(&role["tags"]).iter().map(text).collect::<Vec<_>>().join(",")
+fn format_tags(role: &Value) -> String {
+    as_list(&role["tags"]).iter().map(to_text).collect::<Vec<_>>().join(",")
 }

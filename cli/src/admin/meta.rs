@@ -3,13 +3,13 @@
 use argh::{ArgsInfo, FromArgs};
 use serde_json::json;
 
-use super::{Client, Done, Failure, find};
+use super::{Client, Failure, Output, find};
 use crate::page::Page;
 
 /// Manage the metadata database.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "meta", example = "  {command_name} snapshot --node '*'")]
-pub struct Meta {
+pub struct MetaArgs {
     #[argh(subcommand)]
     command: MetaCommand,
 }
@@ -30,11 +30,11 @@ struct MetaSnapshot {
 }
 
 /// `mews meta`.
-pub fn meta(client: &Client, args: Meta) -> Result<Done, Failure> {
+pub fn run_meta(client: &Client, args: MetaArgs) -> Result<Output, Failure> {
     let MetaCommand::Snapshot(args) = args.command;
     let call = "CreateMetadataSnapshot";
-    let json = find::at_nodes(client, call, &args.node, Some(&json!({})))?;
-    Ok(Done::each(json, |made| match made["snapshot"].as_str() {
+    let json = find::call_nodes(client, call, &args.node, Some(&json!({})))?;
+    Ok(Output::per_node(json, |made| match made["snapshot"].as_str() {
         Some(name) => Page::new()
             .line(format!("Created snapshot {name}. To restore it, see `mewsd restore --help`.")),
         None => Page::new().line("Created a snapshot."),

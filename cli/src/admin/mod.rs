@@ -26,9 +26,9 @@ pub mod worker;
 
 use serde_json::Value;
 
-pub use client::{Client, Target};
-use client::{INFO_PAGE, LIST_PAGE};
-pub use find::{Named, buckets, keys, nodes_of, tokens};
+pub use client::{AdminOptions, Client};
+use client::{INFO_PAGE_SIZE, LIST_PAGE_SIZE};
+pub use find::{NamedItem, list_buckets, list_keys, list_nodes, list_tokens};
 
 use crate::{
     bench,
@@ -46,75 +46,80 @@ pub enum Failure {
     Failed(String),
 }
 
-impl From<bench::Failure> for Failure {
-    fn from(failure: bench::Failure) -> Self {
+impl From<bench::ToolError> for Failure {
+    fn from(failure: bench::ToolError) -> Self {
         match failure {
-            bench::Failure::Usage(reason) => Self::Usage(reason),
-            bench::Failure::Failed(reason) => Self::Failed(reason),
+            bench::ToolError::Usage(reason) => Self::Usage(reason),
+            bench::ToolError::Failed(reason) => Self::Failed(reason),
         }
     }
 }
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Done {
+pub struct Output {
     /// The output for people.
     page: Page,
     /// The output for `--json`; `None` if there is only text.
     json: Option<Value>,
     /// The reason for an exit code of 1, despite the output.
-    failed: Option<String>,
+    failure: Option<String>,
 }
 
-impl Done {
+impl Output {
     fn new(json: Value, show: impl Fn(&Value) -> Page) -> Self {
-        Self { page: show(&json), json: Some(json), failed: None }
+        Self { page: show(&json), json: Some(json), failure: None }
     }
 
-    pub fn said(json: Value, words: impl Into<Page>) -> Self {
-        Self { page: words.into(), json: Some(json), failed: None }
+    pub fn with_page(json: Value, words: impl Into<Page>) -> Self {
+        Self { page: words.into(), json: Some(json), failure: None }
     }
 
     /// The answers of several nodes. A failure if any of them has failed.
-    fn each(json: Value, one: impl Fn(&Value) -> Page) -> Self {
-        Self { page: each(&json, one), failed: errors(&json), json: Some(json) }
+    fn per_node(json: Value, show: impl Fn(&Value) -> Page) -> Self {
+        Self {
+            page: show_per_node(&json, show),
+            failure: format_node_errors(&json),
+            json: Some(json),
+        }
     }
 
     /// A text that is the same for people and programs.
     pub fn text(text: String) -> Self {
-        Self { page: text.into(), json: None, failed: None }
+        Self { page: text.into(), json: None, failure: None }
     }
 
     /// Marks the result as failed, if there is a reason.
-    pub fn but(self, failed: Option<String>) -> Self {
-        Self { failed, ..self }
+    pub fn with_failure(self, failure: Option<String>) -> Self {
+        Self { failure, ..self }
     }
 
     /// The text to print, and the reason for a failure, if any.
-    pub fn outcome(self, as_json: bool, screen: Screen) -> (String, Option<String>) {
+    pub fn render(self, as_json: bool, screen: Screen) -> (String, Option<String>) {
         let text = match self.json.filter(|_| as_json) {
             Some(json) => terminal::escape_json(&format!("{json:#}\n")),
             None => self.page.render(screen),
         };
-        (text, self.failed)
+        (text, self.failure)
     }
 }
 
-/// Formats the answers of several nodes with `one`, followed by the errors.
-fn each(answer: &Value, one: impl Fn(&Value) -> Page) -> Page {
-    let success = value::fields(&answer["success"]);
+/// Formats the answers of several nodes with `show`, followed by the errors.
+fn show_per_node(answer: &Value, show: impl Fn(&Value) -> Page) -> Page {
+    let success = value::object_fields(&answer["success"]);
     let alone = success.len() == 1;
     success.iter().fold(Page::new(), |page, (node, answer)| {
-        let page = if alone { page } else { page.line(format!("Node {}:", value::short(node))) };
-        page.then(one(answer))
+        let page =
+            if alone { page } else { page.line(format!("Node {}:", value::shorten_id(node))) };
+        page.append(show(answer))
     })
 }
 
 /// The errors of several nodes.
-fn errors(answer: &Value) -> Option<String> {
-    let errors = value::fields(&answer["error"]);
+fn format_node_errors(answer: &Value) -> Option<String> {
+    let errors = value::object_fields(&answer["error"]);
     let line = |(node, error): (&String, &Value)| {
-        format!("node {}: {}", value::short(node), value::text(error))
+        format!("node {}: {}", value::shorten_id(node), value::to_text(error))
     };
     let lines: Vec<String> = errors.iter().map(line).collect();
     (!lines.is_empty()).then(|| lines.join("\n"))

@@ -3,13 +3,13 @@
 use argh::{ArgsInfo, FromArgs};
 use serde_json::json;
 
-use super::{Client, Done, Failure, confirm, find, layout::staged, value::text};
+use super::{Client, Failure, Output, confirm, find, layout::output_staged, value::to_text};
 use crate::{page::Page, terminal};
 
 /// Manage nodes: connect, drain, replace, forget, confirm.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "node")]
-pub struct Node {
+pub struct NodeArgs {
     #[argh(subcommand)]
     pub command: NodeCommand,
 }
@@ -88,10 +88,10 @@ pub struct NodeConfirm {
     pub yes: bool,
 }
 
-fn confirm_warning(client: &Client, args: &NodeConfirm) -> Result<Done, Failure> {
+fn confirm_warning(client: &Client, args: &NodeConfirm) -> Result<Output, Failure> {
     match args.warning.as_str() {
         "clock" | "loss" => {}
-        "deletion" => confirm::confirm(
+        "deletion" => confirm::require_confirmation(
             args.yes,
             "This deletes the objects and uploads that the node holds back",
         )?,
@@ -101,12 +101,12 @@ fn confirm_warning(client: &Client, args: &NodeConfirm) -> Result<Done, Failure>
         }
     }
     let body = json!({ "warning": args.warning });
-    let json = find::at_nodes(client, "ConfirmNodeWarning", &args.node, Some(&body))?;
-    Ok(Done::each(json, |answer| Page::new().line(text(&answer["message"]))))
+    let json = find::call_nodes(client, "ConfirmNodeWarning", &args.node, Some(&body))?;
+    Ok(Output::per_node(json, |answer| Page::new().line(to_text(&answer["message"]))))
 }
 
 /// `mews node`.
-pub fn node(client: &Client, args: Node) -> Result<Done, Failure> {
+pub fn run_node(client: &Client, args: NodeArgs) -> Result<Output, Failure> {
     match args.command {
         NodeCommand::Id(_) => {
             let status = client.get("GetClusterStatus", &[])?;
@@ -127,7 +127,7 @@ pub fn node(client: &Client, args: Node) -> Result<Done, Failure> {
                     "mews: warning: other machines cannot reach this address; set rpc_bind_addr and rpc_public_addr",
                 );
             }
-            Ok(Done::said(json!({ "id": id, "addr": address }), text))
+            Ok(Output::with_page(json!({ "id": id, "addr": address }), text))
         }
         NodeCommand::Connect(args) => {
             let json = client.post("ConnectClusterNodes", &json!([args.place]))?;
@@ -138,21 +138,21 @@ pub fn node(client: &Client, args: Node) -> Result<Done, Failure> {
                     Page::new().line(format!("Connected to {}. See `mews status`.", args.place))
                 }
             };
-            Ok(Done::said(json, page).but(failed))
+            Ok(Output::with_page(json, page).with_failure(failed))
         }
         NodeCommand::Drain(args) => {
-            let node = find::node(client, &args.node)?;
-            staged(client.post("DrainNode", &json!({ "node": node }))?)
+            let node = find::node_id(client, &args.node)?;
+            output_staged(client.post("DrainNode", &json!({ "node": node }))?)
         }
         NodeCommand::Replace(args) => {
-            let (old, new) = (find::node(client, &args.old)?, find::node(client, &args.new)?);
-            staged(client.post("ReplaceNode", &json!({ "old": old, "new": new }))?)
+            let (old, new) = (find::node_id(client, &args.old)?, find::node_id(client, &args.new)?);
+            output_staged(client.post("ReplaceNode", &json!({ "old": old, "new": new }))?)
         }
         NodeCommand::Confirm(args) => confirm_warning(client, &args),
         NodeCommand::Forget(args) => {
-            let node = find::node(client, &args.node)?;
+            let node = find::node_id(client, &args.node)?;
             let json = client.post("ForgetNode", &json!({ "node": node }))?;
-            Ok(Done::said(json, "Node forgotten. It reappears if it still runs.\n"))
+            Ok(Output::with_page(json, "Node forgotten. It reappears if it still runs.\n"))
         }
     }
 }

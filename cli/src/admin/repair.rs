@@ -3,7 +3,7 @@
 use argh::{ArgsInfo, FromArgs};
 use serde_json::json;
 
-use super::{Client, Done, Failure, errors, find, wait};
+use super::{Client, Failure, Output, find, format_node_errors, wait};
 use crate::page::Page;
 
 /// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, encryption, rebalance, hand-over, or scrub.
@@ -13,7 +13,7 @@ use crate::page::Page;
     name = "repair",
     example = "  {command_name} tables --node '*' --wait\n  {command_name} scrub pause"
 )]
-pub struct Repair {
+pub struct RepairArgs {
     /// kind of repair
     #[argh(positional, arg_name = "repair")]
     pub what: String,
@@ -44,7 +44,7 @@ pub const KINDS: [(&str, &str); 11] = [
 ];
 
 /// `mews repair`.
-pub fn repair(client: &Client, args: &Repair) -> Result<Done, Failure> {
+pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure> {
     let action = args.action.as_deref().unwrap_or("start");
     let what = args.what.as_str();
     let Some((_, kind)) = KINDS.iter().find(|(name, _)| *name == what) else {
@@ -67,8 +67,8 @@ pub fn repair(client: &Client, args: &Repair) -> Result<Done, Failure> {
         )));
     }
     let body = json!({ "repairType": kind, "cancel": cancel });
-    let json = find::at_nodes(client, "LaunchRepairOperation", &args.node, Some(&body))?;
-    let said = match (what, action) {
+    let json = find::call_nodes(client, "LaunchRepairOperation", &args.node, Some(&body))?;
+    let message = match (what, action) {
         ("hand-over", _) => "The other nodes get the rows within about ten minutes.",
         ("scrub", "pause") => "Scrub paused for one day. To resume: mews repair scrub resume",
         ("scrub", "resume") => "Scrub resumed.",
@@ -76,9 +76,9 @@ pub fn repair(client: &Client, args: &Repair) -> Result<Done, Failure> {
         (_, "cancel") => "Repair cancelled. Finished repairs are kept.",
         (_, _) => "Repair started. See `mews worker list`.",
     };
-    if args.wait && errors(&json).is_none() {
-        let words = wait::repair(client, &args.node, what)?;
-        return Ok(Done::said(json, words));
+    if args.wait && format_node_errors(&json).is_none() {
+        let words = wait::for_repair(client, &args.node, what)?;
+        return Ok(Output::with_page(json, words));
     }
-    Ok(Done::each(json, |_| Page::new().line(said)))
+    Ok(Output::per_node(json, |_| Page::new().line(message)))
 }

@@ -6,32 +6,32 @@ use std::{
 use serde_json::{Value, json};
 
 use super::{
-    cluster::{self, health, status},
-    layout::{self, down},
+    cluster::{self, run_health, run_status},
+    layout::{self, list_down_nodes},
     worker, *,
 };
 
-const ONE: &str = "1111111111111111111111111111111111111111111111111111111111111111";
-const TWO: &str = "1122222222222222222222222222222222222222222222222222222222222222";
+const NODE_ONE: &str = "1111111111111111111111111111111111111111111111111111111111111111";
+const NODE_TWO: &str = "1122222222222222222222222222222222222222222222222222222222222222";
 
-fn plain(page: Page) -> String {
+fn render_plain(page: Page) -> String {
     page.render(Screen::default())
 }
 
-fn a_status() -> Value {
+fn sample_status() -> Value {
     json!({
         "layoutVersion": 3,
-        "node": ONE,
+        "node": NODE_ONE,
         "nodes": [
             {
-                "id": ONE, "hostname": "attic", "addr": "10.0.0.1:3901", "isUp": true,
+                "id": NODE_ONE, "hostname": "attic", "addr": "10.0.0.1:3901", "isUp": true,
                 "lastSeenSecsAgo": null, "garageVersion": "0.1.0", "draining": false,
                 "role": { "zone": "home", "capacity": 2_000_000_000_000_u64, "tags": ["ssd"] },
                 "dataPartition": { "available": 1_000_000_000_000_u64, "total": 2_000_000_000_000_u64 },
                 "clockSkewMillis": null, "recovering": false,
             },
             {
-                "id": TWO, "hostname": "cellar", "addr": "10.0.0.2:3901", "isUp": false,
+                "id": NODE_TWO, "hostname": "cellar", "addr": "10.0.0.2:3901", "isUp": false,
                 "lastSeenSecsAgo": 7300, "garageVersion": "0.1.0", "draining": true, "role": null,
                 "dataPartition": null, "clockSkewMillis": -5200, "recovering": false,
             },
@@ -41,7 +41,7 @@ fn a_status() -> Value {
 }
 
 #[test]
-fn the_status_is_a_table_and_notes() {
+fn status_shows_a_node_table_and_advice() {
     let expected = "\
 node              host    address        state         zone  capacity  free     version
 1111111111111111  attic   10.0.0.1:3901  up            home  2 TB      931 GiB  0.1.0
@@ -51,23 +51,24 @@ Layout version 3.
 The clock of 1122222222222222 is 5 s behind the clock of this node. Synchronise both, for example with NTP.
 The job queue failed 2 times in a row; see `mews worker list`.
 ";
-    assert_eq!(plain(cluster::show_status(&a_status())), expected);
+    assert_eq!(render_plain(cluster::show_status(&sample_status())), expected);
 }
 
 #[test]
 fn the_status_shows_commits_refused_nodes_and_an_unfinished_upgrade() {
-    let mut status = a_status();
+    let mut status = sample_status();
     status["nodes"][0]["garageVersion"] = json!("0.3.0");
     status["nodes"][0]["commit"] = json!("1a2b3c4");
-    let waiting = json!([{ "node": TWO, "reason": "node cellar runs 0.2.0; upgrade it first" }]);
+    let waiting =
+        json!([{ "node": NODE_TWO, "reason": "node cellar runs 0.2.0; upgrade it first" }]);
     status["level"] = json!({ "release": "0.2.0", "waitingFor": waiting });
-    let text = plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(&status));
     assert!(text.contains("931 GiB  0.3.0 (1a2b3c4)\n"), "{text}");
     let note =
         "Only the features of 0.2.0 are available: node cellar runs 0.2.0; upgrade it first.";
     assert!(text.contains(note), "{text}");
     status["nodes"][1]["refusal"] = json!("node cellar runs 0.1.0");
-    let text = plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(&status));
     assert!(
         text.contains(" refused ") && text.contains("Refused: node cellar runs 0.1.0."),
         "{text}"
@@ -77,16 +78,15 @@ fn the_status_shows_commits_refused_nodes_and_an_unfinished_upgrade() {
 
 #[test]
 fn the_status_shows_the_advice_of_a_later_release() {
-    let mut status = a_status();
+    let mut status = sample_status();
     status["advice"] = json!([{ "isWarning": true, "text": "A problem that is new." }]);
-    assert!(plain(cluster::show_status(&status)).ends_with("\n\nA problem that is new.\n"));
+    assert!(render_plain(cluster::show_status(&status)).ends_with("\n\nA problem that is new.\n"));
 }
 
 #[test]
 fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
-    let mut status = a_status();
-    let missing =
-        json!({ "complete": false, "blocks": 7, "failed": 1, "bytes": 7 << 20, "unknown": [TWO] });
+    let mut status = sample_status();
+    let missing = json!({ "complete": false, "blocks": 7, "failed": 1, "bytes": 7 << 20, "unknown": [NODE_TWO] });
     status["copying"] = missing.clone();
     status["nodes"][0]["missingBlocks"] = missing;
     status["nodes"][0]["damagedRows"] = json!(2);
@@ -95,9 +95,9 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
         status["nodes"][node]["certificate"] =
             json!({ "warning": "The TLS certificate c expires." });
     }
-    status["waitingFor"] = json!([{ "version": 3, "step": "ack", "nodes": [TWO] }]);
+    status["waitingFor"] = json!([{ "version": 3, "step": "ack", "nodes": [NODE_TWO] }]);
     status["nodes"][1]["mayBeSwitchedOff"] = json!(false);
-    let text = plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(&status));
     for line in [
         "7 blocks remain to be copied (about 7.0 MiB).",
         "1 of them failed on all nodes",
@@ -117,7 +117,7 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
     status["nodes"][0]["failedRequests"] = json!(7);
     status["nodes"][1]["mayBeSwitchedOff"] = json!(true);
     status["nodes"][1]["isUp"] = json!(true);
-    let text = plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(&status));
     for told in [
         "The data disk of 1111111111111111 is full and rejects writes",
         "The metadata disk of 1111111111111111 is full and rejects writes",
@@ -132,41 +132,41 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
         status["nodes"][1]["lastSeenSecsAgo"] = json!(seen);
         status["nodes"][1]["isUp"] = json!(false);
         status["nodes"][1]["mayBeSwitchedOff"] = json!(null);
-        let text = plain(cluster::show_status(&status));
+        let text = render_plain(cluster::show_status(&status));
         let told = text.contains("1122222222222222 has been down for more than 2 d. Until");
         assert_eq!(told, is_long, "{text}");
     }
     status["nodes"][1]["isUp"] = json!(true);
     status["nodes"][0]["dataPartition"]["available"] = json!(0);
-    let text = plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(&status));
     assert!(!text.contains("The data disk of 1111111111111111 is full"), "it is read-only: {text}");
     status["nodes"][1]["mayBeSwitchedOff"] = json!(false);
     status["nodes"][1]["unconfirmedRows"] = json!(9);
-    let text = plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(&status));
     assert!(text.contains("1122222222222222 has 9 rows that exist on no other node"), "{text}");
     assert!(!text.contains("is draining"), "these rows wait for the operator: {text}");
 }
 
 #[test]
-fn those_that_are_down_and_waited_for_are_named_before_they_are_skipped() {
-    assert_eq!(down(&a_status()), [TWO]);
-    let mut status = a_status();
+fn down_nodes_are_listed_only_if_they_have_a_role_or_drain() {
+    assert_eq!(list_down_nodes(&sample_status()), [NODE_TWO]);
+    let mut status = sample_status();
     status["nodes"][1]["draining"] = json!(false);
-    assert_eq!(down(&status), [""; 0], "nothing waits for a node without a role");
+    assert_eq!(list_down_nodes(&status), [""; 0], "nothing waits for a node without a role");
 }
 
 #[test]
-fn the_layout_shows_what_is_staged() {
+fn layout_shows_staged_changes() {
     let layout = json!({
         "version": 2,
         "roles": [{
-            "id": ONE, "zone": "home", "capacity": 1_u64 << 40, "tags": ["ssd", "eu"],
+            "id": NODE_ONE, "zone": "home", "capacity": 1_u64 << 40, "tags": ["ssd", "eu"],
             "storedPartitions": 256, "usableCapacity": 1_u64 << 40,
         }],
         "parameters": { "zoneRedundancy": "maximum", "replicationFactor": 1, "partitions": 256 },
         "stagedRoleChanges": [
-            { "id": ONE, "remove": true },
-            { "id": TWO, "zone": "mum", "capacity": null, "tags": [] },
+            { "id": NODE_ONE, "remove": true },
+            { "id": NODE_TWO, "zone": "mum", "capacity": null, "tags": [] },
         ],
         "stagedParameters": {
             "zoneRedundancy": { "atLeast": 2 }, "replicationFactor": 3, "partitions": 256,
@@ -185,18 +185,18 @@ Staged:
 
 Preview with `mews layout plan`; discard with `mews layout revert`.
 ";
-    assert_eq!(plain(layout::show_layout(&layout)), expected);
+    assert_eq!(render_plain(layout::show_layout(&layout)), expected);
 }
 
 #[test]
-fn the_history_says_what_is_waited_for() {
+fn layout_history_shows_pending_steps_and_conflicts() {
     let history = json!({
         "versions": [
             { "version": 2, "status": "Current", "storageNodes": 2, "gatewayNodes": 1 },
             { "version": 1, "status": "Draining", "storageNodes": 1, "gatewayNodes": 0 },
         ],
-        "updateTrackers": { ONE: { "ack": 2, "sync": 1, "syncAck": 1 } },
-        "waitingFor": [{ "version": 2, "step": "sync", "nodes": [ONE] }],
+        "updateTrackers": { NODE_ONE: { "ack": 2, "sync": 1, "syncAck": 1 } },
+        "waitingFor": [{ "version": 2, "step": "sync", "nodes": [NODE_ONE] }],
         "conflicts": [2],
     });
     let expected = "\
@@ -210,14 +210,16 @@ node              acknowledged  synced  reads by
 Version 2 waits for 1111111111111111 to fetch its data.
 Conflict: two different layouts were applied as version 2. One is active; apply a new version to resolve the conflict.
 ";
-    assert_eq!(plain(layout::history(&history)), expected);
+    assert_eq!(render_plain(layout::show_history(&history)), expected);
 }
 
 #[test]
-fn nodes_are_named_by_the_beginning_of_their_id_or_by_their_host() {
-    let nodes = find::nodes_of(&a_status());
-    let pick = |name: &str| find::one(find::NODES, &nodes, name).map(|node| node.id.clone());
-    for (name, id) in [("111", ONE), ("112", TWO), ("attic", ONE), ("cellar", TWO)] {
+fn nodes_are_found_by_id_prefix_or_hostname() {
+    let nodes = find::list_nodes(&sample_status());
+    let pick = |name: &str| find::by_prefix(find::NODES, &nodes, name).map(|node| node.id.clone());
+    for (name, id) in
+        [("111", NODE_ONE), ("112", NODE_TWO), ("attic", NODE_ONE), ("cellar", NODE_TWO)]
+    {
         assert_eq!(pick(name).ok().as_deref(), Some(id), "{name}");
     }
     for (name, reason) in [("11", "2 nodes"), ("9", "no node"), ("", "no node")] {
@@ -227,7 +229,7 @@ fn nodes_are_named_by_the_beginning_of_their_id_or_by_their_host() {
 }
 
 /// A server that answers a single request. Returns the request.
-fn once(answer: &'static str) -> (Client, std::thread::JoinHandle<String>) {
+fn serve_once(answer: &'static str) -> (Client, std::thread::JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("bound"));
     let server = std::thread::spawn(move || {
@@ -237,46 +239,47 @@ fn once(answer: &'static str) -> (Client, std::thread::JoinHandle<String>) {
         stream.write_all(answer.as_bytes()).expect("the client reads");
         String::from_utf8_lossy(&request[..n]).into_owned()
     });
-    let target = Target { url: Some(url), token: Some("t0ken".to_owned()), dir: None };
+    let target = AdminOptions { url: Some(url), token: Some("t0ken".to_owned()), dir: None };
     (Client::new(target).expect("a client"), server)
 }
 
 /// The result of a request with these options, in words.
-fn asked(target: Target) -> String {
-    match Client::new(target).and_then(|client| status(&client)) {
+fn status_error_text(target: AdminOptions) -> String {
+    match Client::new(target).and_then(|client| run_status(&client)) {
         Ok(_) => "an answer".to_owned(),
         Err(Failure::Failed(text) | Failure::Usage(text) | Failure::Unconfirmed(text)) => text,
     }
 }
 
 #[test]
-fn the_api_is_where_the_daemon_of_the_directory_has_left_word() {
+fn admin_url_is_read_from_the_data_directory() {
     let dir = std::env::temp_dir().join(format!("mews-admin-url-{}", std::process::id()));
     let left = dir.join("meta/admin.url");
     std::fs::create_dir_all(dir.join("meta")).expect("a directory");
     std::fs::write(dir.join("admin.token"), "t0ken\n").expect("written");
     let dir = dir.display().to_string();
-    let of = |dir: &str| Target { dir: Some(dir.to_owned()), ..Target::default() };
+    let of = |dir: &str| AdminOptions { dir: Some(dir.to_owned()), ..AdminOptions::default() };
 
     std::fs::write(&left, "http://127.0.0.1:1\n").expect("written");
-    let text = asked(of(&dir));
+    let text = status_error_text(of(&dir));
     let said = format!("the Admin API at http://127.0.0.1:1 (from {}): ", left.display());
     assert!(text.starts_with(&said), "{text}");
     assert!(text.contains("Check that the daemon runs, or set --admin"), "{text}");
     // Of --dir, also with another token.
-    let text = asked(Target { token: Some("other".to_owned()), ..of(&dir) });
+    let text = status_error_text(AdminOptions { token: Some("other".to_owned()), ..of(&dir) });
     assert!(text.starts_with(&said), "{text}");
-    let text = asked(Target { url: Some("http://127.0.0.2:1".to_owned()), ..of(&dir) });
+    let text =
+        status_error_text(AdminOptions { url: Some("http://127.0.0.2:1".to_owned()), ..of(&dir) });
     assert!(text.starts_with("the Admin API at http://127.0.0.2:1: "), "{text}");
 
     std::fs::write(&left, "somewhere").expect("written");
-    let text = asked(of(&dir));
+    let text = status_error_text(of(&dir));
     assert!(text.starts_with(&format!("{} contains no URL of the form", left.display())), "{text}");
     std::fs::remove_file(&left).expect("removed");
     std::fs::create_dir(&left).expect("a directory");
-    assert!(asked(of(&dir)).starts_with("cannot read the URL of the Admin API from "));
+    assert!(status_error_text(of(&dir)).starts_with("cannot read the URL of the Admin API from "));
     std::fs::remove_dir_all(&dir).expect("removed");
-    assert!(asked(of(&dir)).starts_with("cannot read the admin token from "));
+    assert!(status_error_text(of(&dir)).starts_with("cannot read the admin token from "));
 }
 
 #[test]
@@ -286,9 +289,10 @@ fn health_fails_for_blocks_that_no_node_has_unless_one_is_down() {
             r#"{{"status": "degraded", "blocksFailed": 1, "storageNodes": 3, "storageNodesUp": {up}}}"#
         );
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let (client, _server) = once(answer.leak());
-        let done = health(&client, &cluster::Health { quiet: true, serving }).expect("an answer");
-        assert_eq!(done.outcome(false, Screen::default()).1.is_some(), fails, "{up} up");
+        let (client, _server) = serve_once(answer.leak());
+        let done =
+            run_health(&client, &cluster::HealthArgs { quiet: true, serving }).expect("an answer");
+        assert_eq!(done.render(false, Screen::default()).1.is_some(), fails, "{up} up");
     }
 }
 
@@ -297,10 +301,10 @@ fn an_unavailable_cluster_fails_the_command_and_a_degraded_one_does_not() {
     for (status, fails) in [("unavailable", true), ("degraded", false), ("healthy", false)] {
         let body = format!("{{\"status\": \"{status}\"}}");
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let (client, server) = once(answer.leak());
-        let done =
-            health(&client, &cluster::Health { quiet: true, serving: false }).expect("an answer");
-        let (text, failed) = done.outcome(false, Screen::default());
+        let (client, server) = serve_once(answer.leak());
+        let done = run_health(&client, &cluster::HealthArgs { quiet: true, serving: false })
+            .expect("an answer");
+        let (text, failed) = done.render(false, Screen::default());
         assert_eq!((text.as_str(), failed.is_some()), ("", fails), "{status}");
         let request = server.join().expect("served");
         assert!(request.starts_with("GET /v2/GetClusterHealth HTTP/1.1\r\n"), "{request}");
@@ -309,22 +313,22 @@ fn an_unavailable_cluster_fails_the_command_and_a_degraded_one_does_not() {
 }
 
 #[test]
-fn an_error_is_told_in_the_servers_words_and_a_cut_answer_is_an_error() {
+fn server_errors_and_truncated_responses_are_reported() {
     let answer =
         "HTTP/1.1 400 Bad Request\r\ncontent-length: 40\r\n\r\n{\"message\": \"no, that is wrong\"";
-    let (client, server) = once(answer);
-    let error = status(&client).expect_err("cut off");
+    let (client, server) = serve_once(answer);
+    let error = run_status(&client).expect_err("cut off");
     assert!(matches!(error, Failure::Failed(text) if text.contains("truncated")));
     server.join().expect("served");
     let answer = "HTTP/1.1 400 Bad Request\r\ncontent-length: 17\r\n\r\n{\"message\": \"no\"}";
-    let (client, server) = once(answer);
-    let error = status(&client).expect_err("refused");
+    let (client, server) = serve_once(answer);
+    let error = run_status(&client).expect_err("refused");
     assert!(matches!(error, Failure::Failed(text) if text == "no (400)"));
     server.join().expect("served");
 }
 
 #[test]
-fn a_worker_that_has_failed_says_why() {
+fn worker_list_shows_the_last_error() {
     let worker = |name, errors, last| {
         json!({
             "name": name, "state": "idle", "consecutiveErrors": errors, "queueLength": null,
@@ -338,17 +342,17 @@ worker  state  errors  queue  progress  more
 queue   idle   2       -      -         next run in 1 s, failed 2 h ago: no space
 sync    idle   0       -      -         next run in 1 s
 ";
-    assert_eq!(plain(worker::workers(&workers)), expected);
+    assert_eq!(render_plain(worker::show_workers(&workers)), expected);
 }
 
 #[test]
-fn how_things_are_is_a_sentence() {
+fn health_summary_describes_each_cluster_state() {
     let health = |status: &str, quorum: u64, whole: u64| {
         let health = json!({
             "status": status, "partitions": 256, "partitionsQuorum": quorum,
             "partitionsAllOk": whole, "storageNodes": 3, "storageNodesUp": 2,
         });
-        plain(cluster::sentence(&health))
+        render_plain(cluster::summarize_health(&health))
     };
     for (said, expected) in [
         (
@@ -371,18 +375,21 @@ fn how_things_are_is_a_sentence() {
     });
     let told = "but 1 of 3 storage nodes reject writes: their disks are full. Free space or add capacity.\n";
     let writable = format!("All data can be read and written, {told}");
-    assert_eq!(plain(cluster::sentence(&full)), writable);
+    assert_eq!(render_plain(cluster::summarize_health(&full)), writable);
     full["unwritableDirectories"] = json!(1);
-    let said = plain(cluster::sentence(&full));
+    let said = render_plain(cluster::summarize_health(&full));
     assert!(
         said.ends_with("reject writes: their disks are full, read-only or failing.\n"),
         "{said}"
     );
     full["unwritableDirectories"] = json!(0);
     full["partitionsWritable"] = json!(255);
-    assert_eq!(plain(cluster::sentence(&full)), format!("All data can be read, {told}"));
     assert_eq!(
-        plain(cluster::sentence(&json!({ "status": "unavailable" }))),
+        render_plain(cluster::summarize_health(&full)),
+        format!("All data can be read, {told}")
+    );
+    assert_eq!(
+        render_plain(cluster::summarize_health(&json!({ "status": "unavailable" }))),
         "The cluster cannot store data yet.\n"
     );
 }

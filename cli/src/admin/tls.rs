@@ -14,20 +14,20 @@ use smol::Async;
 
 /// Begins TLS with a server of this name. It must have a certificate that the system trusts, or the one in
 /// `SSL_CERT_FILE`.
-pub async fn secured(
+pub async fn connect_tls(
     stream: Async<TcpStream>,
     host: &str,
 ) -> Result<TlsStream<Async<TcpStream>>, String> {
     // Reading all trusted certificates takes some milliseconds.
     static CONFIG: OnceLock<Result<Arc<ClientConfig>, String>> = OnceLock::new();
-    let config = CONFIG.get_or_init(config).clone()?;
+    let config = CONFIG.get_or_init(build_client_config).clone()?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
     TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
         format!("{error}. For a self-signed certificate, set SSL_CERT_FILE to a copy of tls-certificate.pem")
     })
 }
 
-fn config() -> Result<Arc<ClientConfig>, String> {
+fn build_client_config() -> Result<Arc<ClientConfig>, String> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(found.certs);

@@ -6,13 +6,13 @@ use argh::{ArgsInfo, FromArgs};
 use serde_json::{Map, Value, json};
 
 use super::{
-    Client, Done, Failure,
-    confirm::confirm,
+    Client, Failure, Output,
+    confirm::require_confirmation,
     expire, find,
-    value::{expiry, list, moment, span, text, words},
+    value::{as_list, format_expiry, format_time, join_list, parse_duration, to_text},
 };
 use crate::{
-    page::{Page, row},
+    page::{Page, to_row},
     terminal,
 };
 
@@ -23,7 +23,7 @@ use crate::{
     name = "token",
     example = "  {command_name} create monitoring --scope GetClusterHealth,Metrics\n  {command_name} list"
 )]
-pub struct Token {
+pub struct TokenArgs {
     #[argh(subcommand)]
     command: TokenCommand,
 }
@@ -67,7 +67,7 @@ struct TokenCreate {
     #[argh(option, arg_name = "calls")]
     scope: String,
     /// lifetime: 12h, 30d, 1y (default: unlimited)
-    #[argh(option, arg_name = "duration", from_str_fn(span))]
+    #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     expires_in: Option<Duration>,
 }
 
@@ -85,7 +85,7 @@ struct TokenSet {
     #[argh(option, arg_name = "calls")]
     scope: Option<String>,
     /// lifetime from now: 12h, 30d, 1y
-    #[argh(option, arg_name = "duration", from_str_fn(span))]
+    #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
     expires_in: Option<Duration>,
     /// remove the expiry
     #[argh(switch)]
@@ -105,45 +105,53 @@ struct TokenDelete {
 }
 
 /// `mews token`.
-pub fn token(client: &Client, args: Token) -> Result<Done, Failure> {
+pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
     match args.command {
-        TokenCommand::List(_) => Ok(Done::new(client.get("ListAdminTokens", &[])?, tokens)),
+        TokenCommand::List(_) => Ok(Output::new(client.get("ListAdminTokens", &[])?, show_tokens)),
         TokenCommand::Info(args) => {
             let json = match args.token {
                 Some(token) => {
-                    let id = find_one(client, &token)?;
+                    let id = find_token_id(client, &token)?;
                     client.get("GetAdminTokenInfo", &[("id", &id)])?
                 }
                 None => client.get("GetCurrentAdminTokenInfo", &[])?,
             };
-            Ok(Done::new(json, info))
+            Ok(Output::new(json, show_token))
         }
         TokenCommand::Create(args) => {
-            let mut body = expire::change(args.expires_in, false)?.unwrap_or_default();
+            let mut body = expire::build_expiry_fields(args.expires_in, false)?.unwrap_or_default();
             body.insert("name".to_owned(), json!(args.name));
-            body.insert("scope".to_owned(), scope(&args.scope)?);
-            Ok(Done::new(client.post("CreateAdminToken", &Value::Object(body))?, created))
+            body.insert("scope".to_owned(), parse_scope(&args.scope)?);
+            Ok(Output::new(
+                client.post("CreateAdminToken", &Value::Object(body))?,
+                show_created_token,
+            ))
         }
         TokenCommand::Set(args) => {
-            let body = change(&args)?;
-            let id = find::resolve_for_grant(find::TOKENS, &find::tokens(client)?, &args.token)?;
-            let json = client.post_at("UpdateAdminToken", &[("id", &id)], &Value::Object(body))?;
-            Ok(Done::new(json, info))
+            let body = build_update(&args)?;
+            let id =
+                find::resolve_for_grant(find::TOKENS, &find::list_tokens(client)?, &args.token)?;
+            let json =
+                client.post_with_query("UpdateAdminToken", &[("id", &id)], &Value::Object(body))?;
+            Ok(Output::new(json, show_token))
         }
         TokenCommand::Delete(args) => {
-            let all = find::tokens(client)?;
-            let token = find::exactly(find::TOKENS, &all, &args.token)?;
+            let all = find::list_tokens(client)?;
+            let token = find::by_full_name(find::TOKENS, &all, &args.token)?;
             let name = token.names.first().map(|name| format!(" ({name})")).unwrap_or_default();
             let shown = format!("{}{name}", token.id);
-            confirm(args.yes, &format!("this permanently deletes the admin token {shown}"))?;
-            let json = client.act("DeleteAdminToken", &[("id", &token.id)])?;
-            Ok(Done::said(json, Page::new().line(format!("Deleted {shown}."))))
+            require_confirmation(
+                args.yes,
+                &format!("this permanently deletes the admin token {shown}"),
+            )?;
+            let json = client.post_empty("DeleteAdminToken", &[("id", &token.id)])?;
+            Ok(Output::with_page(json, Page::new().line(format!("Deleted {shown}."))))
         }
     }
 }
 
-fn find_one(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(find::one(find::TOKENS, &find::tokens(client)?, wanted)?.id.clone())
+fn find_token_id(client: &Client, wanted: &str) -> Result<String, Failure> {
+    Ok(find::by_prefix(find::TOKENS, &find::list_tokens(client)?, wanted)?.id.clone())
 }
 
 /// Calls that grant more access than their names suggest.
@@ -153,7 +161,7 @@ const BROAD_CALLS: [(&str, &str); 3] = [
     ("UpdateAdminToken", "can get any other scope"),
 ];
 
-fn scope(text: &str) -> Result<Value, Failure> {
+fn parse_scope(text: &str) -> Result<Value, Failure> {
     let calls: Vec<&str> = text.split(',').map(str::trim).filter(|call| !call.is_empty()).collect();
     if calls.is_empty() {
         return Err(Failure::Usage("--scope: expected at least one call, or *".to_owned()));
@@ -166,13 +174,14 @@ fn scope(text: &str) -> Result<Value, Failure> {
     Ok(json!(calls))
 }
 
-fn change(args: &TokenSet) -> Result<Map<String, Value>, Failure> {
-    let mut body = expire::change(args.expires_in, args.never_expires)?.unwrap_or_default();
+fn build_update(args: &TokenSet) -> Result<Map<String, Value>, Failure> {
+    let mut body =
+        expire::build_expiry_fields(args.expires_in, args.never_expires)?.unwrap_or_default();
     if let Some(name) = &args.name {
         body.insert("name".to_owned(), json!(name));
     }
     if let Some(calls) = &args.scope {
-        body.insert("scope".to_owned(), scope(calls)?);
+        body.insert("scope".to_owned(), parse_scope(calls)?);
     }
     if body.is_empty() {
         let reason = "nothing to change; add --name, --scope, --expires-in or --never-expires";
@@ -182,37 +191,37 @@ fn change(args: &TokenSet) -> Result<Map<String, Value>, Failure> {
 }
 
 /// Formats the answer of `ListAdminTokens`.
-fn tokens(tokens: &Value) -> Page {
-    let mut rows = vec![row(&["token", "name", "created", "expires", "scope"])];
-    for token in list(tokens) {
+fn show_tokens(tokens: &Value) -> Page {
+    let mut rows = vec![to_row(&["token", "name", "created", "expires", "scope"])];
+    for token in as_list(tokens) {
         rows.push(vec![
-            text(&token["id"]),
-            text(&token["name"]),
-            moment(&token["created"]),
-            expiry(token),
-            words(&token["scope"]),
+            to_text(&token["id"]),
+            to_text(&token["name"]),
+            format_time(&token["created"]),
+            format_expiry(token),
+            join_list(&token["scope"]),
         ]);
     }
     Page::new().table(rows)
 }
 
 /// Formats the answer of `GetAdminTokenInfo`.
-fn info(token: &Value) -> Page {
+fn show_token(token: &Value) -> Page {
     let rows = [
-        ("token", text(&token["id"])),
-        ("name", text(&token["name"])),
-        ("created", moment(&token["created"])),
-        ("expires", expiry(token)),
-        ("scope", words(&token["scope"])),
+        ("token", to_text(&token["id"])),
+        ("name", to_text(&token["name"])),
+        ("created", format_time(&token["created"])),
+        ("expires", format_expiry(token)),
+        ("scope", join_list(&token["scope"])),
     ];
     Page::new().pairs(rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec())
 }
 
 /// Formats the answer of `CreateAdminToken`.
-fn created(token: &Value) -> Page {
-    info(token)
-        .pairs(vec![vec!["secret ".to_owned(), text(&token["secretToken"])]])
-        .gap()
+fn show_created_token(token: &Value) -> Page {
+    show_token(token)
+        .pairs(vec![vec!["secret ".to_owned(), to_text(&token["secretToken"])]])
+        .blank_line()
         .line("Save the secret; it is not shown again. Use it with --token or MEWS_ADMIN_TOKEN.")
 }
 
@@ -221,7 +230,7 @@ mod tests {
     use super::*;
     use crate::page::Screen;
 
-    fn a_token() -> Value {
+    fn sample_token() -> Value {
         json!({
             "id": "a1b2", "name": "monitoring", "created": "2026-11-30T01:02:03Z",
             "expiration": null, "expired": false, "scope": ["GetClusterHealth", "Metrics"],
@@ -241,12 +250,12 @@ secret   a1b2.5ec2e7
 
 Save the secret; it is not shown again. Use it with --token or MEWS_ADMIN_TOKEN.
 ";
-        assert_eq!(created(&a_token()).render(Screen::default()), expected);
+        assert_eq!(show_created_token(&sample_token()).render(Screen::default()), expected);
     }
 
     #[test]
     fn a_token_of_the_configuration_has_no_id() {
-        let answer = json!([a_token(), {
+        let answer = json!([sample_token(), {
             "id": null, "name": "admin_token (from the configuration)", "created": null,
             "expiration": null, "expired": false, "scope": ["*"],
         }]);
@@ -255,13 +264,13 @@ token  name                                  created               expires  scop
 a1b2   monitoring                            2026-11-30T01:02:03Z  never    GetClusterHealth, Metrics
 -      admin_token (from the configuration)  -                     never    *
 ";
-        assert_eq!(tokens(&answer).render(Screen::default()), expected);
+        assert_eq!(show_tokens(&answer).render(Screen::default()), expected);
     }
 
     #[test]
-    fn a_scope_is_a_list_of_calls() {
-        assert_eq!(scope("A, B,").ok(), Some(json!(["A", "B"])));
-        assert_eq!(scope("*").ok(), Some(json!(["*"])));
-        assert!(matches!(scope(" , "), Err(Failure::Usage(_))));
+    fn scope_parses_comma_separated_calls() {
+        assert_eq!(parse_scope("A, B,").ok(), Some(json!(["A", "B"])));
+        assert_eq!(parse_scope("*").ok(), Some(json!(["*"])));
+        assert!(matches!(parse_scope(" , "), Err(Failure::Usage(_))));
     }
 }

@@ -5,73 +5,73 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_core::placement::explain::Bytes;
+use mews_core::placement::explain::BinarySize;
 use serde_json::{Value, json};
 
 use super::{
-    Client, Failure, errors, find, layout,
-    value::{duration, fields, list, short, text},
+    Client, Failure, find, format_node_errors, layout,
+    value::{as_list, format_duration, object_fields, shorten_id, to_text},
 };
 
 use crate::terminal;
 
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The interval between lines that are not on a terminal, so that a log of hours stays readable.
-const LINES_EVERY: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of consecutive failed checks. A restarting node is available again within half a minute.
 const FAILURES_MAX: u32 = 60;
 
 /// The progress of an operation.
-enum Stage {
+enum WaitStatus {
     /// The remaining work.
-    Working(String),
+    Running(String),
     /// The operation is complete, with this message.
-    Through(String),
+    Complete(String),
     /// Ended without success, for this reason.
     Failed(String),
 }
 
 /// Waits for the end of a layout change. Returns the final message.
-pub(super) fn transition(client: &Client) -> Result<String, Failure> {
+pub(super) fn for_layout_change(client: &Client) -> Result<String, Failure> {
     terminal::print_message("Waiting for the nodes. Ctrl-C does not stop the layout change.");
-    until_through(|| look_at_transition(client))
+    poll_until_complete(|| poll_layout_change(client))
 }
 
 /// Waits for the end of a repair on these nodes. Returns the final message.
-pub(super) fn repair(client: &Client, node: &str, what: &str) -> Result<String, Failure> {
+pub(super) fn for_repair(client: &Client, node: &str, what: &str) -> Result<String, Failure> {
     terminal::print_message("Waiting for the repair. Ctrl-C does not stop it.");
-    until_through(|| {
-        let workers = find::at_nodes(client, "ListWorkers", node, Some(&json!({})))?;
-        judge_repair(&workers, what)
+    poll_until_complete(|| {
+        let workers = find::call_nodes(client, "ListWorkers", node, Some(&json!({})))?;
+        repair_status(&workers, what)
     })
 }
 
 /// The stage of a repair, from the answer of `ListWorkers`.
-fn judge_repair(answer: &Value, what: &str) -> Result<Stage, Failure> {
-    if let Some(left) = repair_left(answer, &format!("repair {what}")) {
-        return Ok(Stage::Working(left));
+fn repair_status(answer: &Value, what: &str) -> Result<WaitStatus, Failure> {
+    if let Some(left) = format_repair_progress(answer, &format!("repair {what}")) {
+        return Ok(WaitStatus::Running(left));
     }
-    if let Some(errors) = errors(answer) {
+    if let Some(errors) = format_node_errors(answer) {
         return Err(Failure::Failed(format!(
             "cannot tell whether the repair is complete; see `mews worker list`\n{errors}"
         )));
     }
-    let nodes = fields(&answer["success"]);
-    if let Some(left) = blocks_left(answer).filter(|_| what == "blocks") {
-        return Ok(Stage::Working(left));
+    let nodes = object_fields(&answer["success"]);
+    if let Some(left) = format_blocks_left(answer).filter(|_| what == "blocks") {
+        return Ok(WaitStatus::Running(left));
     }
     let describe = |(node, workers): (&String, &Value)| {
-        Some(format!("node {}: {}", short(node), find_leftovers(list(workers), what)?))
+        Some(format!("node {}: {}", shorten_id(node), find_leftovers(as_list(workers), what)?))
     };
     let failures: Vec<String> = nodes.iter().filter_map(describe).collect();
     Ok(if !failures.is_empty() {
-        Stage::Failed(format!("the repair is incomplete\n{}", failures.join("\n")))
-    } else if nodes.values().all(|workers| reports_leftovers(list(workers))) {
-        Stage::Through("Repair complete.\n".to_owned())
+        WaitStatus::Failed(format!("the repair is incomplete\n{}", failures.join("\n")))
+    } else if nodes.values().all(|workers| reports_leftovers(as_list(workers))) {
+        WaitStatus::Complete("Repair complete.\n".to_owned())
     } else {
-        Stage::Through(
+        WaitStatus::Complete(
             "Repair ended. Nodes of earlier releases tell only their log what is left.\n"
                 .to_owned(),
         )
@@ -97,108 +97,118 @@ fn find_leftovers(workers: &[Value], what: &str) -> Option<String> {
     }
 }
 
-fn until_through(mut look: impl FnMut() -> Result<Stage, Failure>) -> Result<String, Failure> {
-    let (mut teller, mut failures) = (Teller::new(), 0);
+fn poll_until_complete(
+    mut poll: impl FnMut() -> Result<WaitStatus, Failure>,
+) -> Result<String, Failure> {
+    let (mut printer, mut failures) = (ProgressPrinter::new(), 0);
     loop {
-        match look() {
-            Ok(Stage::Through(words)) => {
+        match poll() {
+            Ok(WaitStatus::Complete(message)) => {
                 terminal::clear_progress();
-                return Ok(words);
+                return Ok(message);
             }
-            Ok(Stage::Failed(reason)) => {
+            Ok(WaitStatus::Failed(reason)) => {
                 terminal::clear_progress();
                 return Err(Failure::Failed(reason));
             }
-            Ok(Stage::Working(left)) => {
+            Ok(WaitStatus::Running(left)) => {
                 failures = 0;
-                teller.tell(&left);
+                printer.print(&left);
             }
             Err(error) if failures >= FAILURES_MAX => return Err(error),
             Err(_) => failures += 1,
         }
-        thread::sleep(EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Reports progress: in a single line on a terminal, otherwise in a new line now and then.
-struct Teller {
-    terminal: bool,
-    said: String,
-    last: Option<Instant>,
+struct ProgressPrinter {
+    is_terminal: bool,
+    last_line: String,
+    last_printed: Option<Instant>,
 }
 
-impl Teller {
+impl ProgressPrinter {
     fn new() -> Self {
-        Self { terminal: terminal::is_interactive(), said: String::new(), last: None }
+        Self {
+            is_terminal: terminal::is_interactive(),
+            last_line: String::new(),
+            last_printed: None,
+        }
     }
 
-    fn tell(&mut self, line: &str) {
-        let early = self.last.is_some_and(|last| last.elapsed() < LINES_EVERY);
-        if line == self.said || (early && !self.terminal) {
+    fn print(&mut self, line: &str) {
+        let early = self.last_printed.is_some_and(|last| last.elapsed() < LOG_INTERVAL);
+        if line == self.last_line || (early && !self.is_terminal) {
             return;
         }
         terminal::print_progress(line);
-        line.clone_into(&mut self.said);
-        self.last = Some(Instant::now());
+        line.clone_into(&mut self.last_line);
+        self.last_printed = Some(Instant::now());
     }
 }
 
 /// The progress of a layout change, which includes copying all blocks.
-fn look_at_transition(client: &Client) -> Result<Stage, Failure> {
+fn poll_layout_change(client: &Client) -> Result<WaitStatus, Failure> {
     let history = client.get("GetClusterLayoutHistory", &[])?;
-    let end = transition_end(&history);
+    let end = find_completion_message(&history);
     if let Some(end) = end.clone().filter(|_| history["copying"].is_object()) {
-        return Ok(Stage::Through(end));
+        return Ok(WaitStatus::Complete(end));
     }
-    let workers = find::at_nodes(client, "ListWorkers", "*", Some(&json!({})))?;
+    let workers = find::call_nodes(client, "ListWorkers", "*", Some(&json!({})))?;
     // Release 0.1.0 does not count missing copies. Only its fetch queues show them.
-    if let Some(end) = end.filter(|_| blocks_left(&workers).is_none()) {
-        return Ok(Stage::Through(end));
+    if let Some(end) = end.filter(|_| format_blocks_left(&workers).is_none()) {
+        return Ok(WaitStatus::Complete(end));
     }
-    let changing = !list(&history["waitingFor"]).is_empty();
-    let steps = if changing { layout::waiting(&history) } else { layout::copying(&history) };
+    let changing = !as_list(&history["waitingFor"]).is_empty();
+    let steps = if changing {
+        layout::format_pending_steps(&history)
+    } else {
+        layout::format_missing_blocks(&history)
+    };
     let steps = steps.trim_end().replace('\n', " ");
-    let parts: Vec<String> = [steps].into_iter().chain(blocks_left(&workers)).collect();
-    Ok(Stage::Working(parts.join(" ")))
+    let parts: Vec<String> = [steps].into_iter().chain(format_blocks_left(&workers)).collect();
+    Ok(WaitStatus::Running(parts.join(" ")))
 }
 
 /// The final message of a layout change, from the answer of `GetClusterLayoutHistory`; `None` while data is still being
 /// copied. Until then, former nodes may have the only copies.
-fn transition_end(history: &Value) -> Option<String> {
-    let through =
-        list(&history["waitingFor"]).is_empty() && history["copying"]["complete"] != false;
-    through.then(|| {
+fn find_completion_message(history: &Value) -> Option<String> {
+    let is_complete =
+        as_list(&history["waitingFor"]).is_empty() && history["copying"]["complete"] != false;
+    is_complete.then(|| {
         "Layout change complete. `mews status` says when removed nodes can be shut down.\n"
             .to_owned()
     })
 }
 
 /// The blocks still to be fetched, from all nodes' answers to `ListWorkers`; `None` if there are none.
-fn blocks_left(answer: &Value) -> Option<String> {
-    let nodes = fields(&answer["success"]);
-    let workers = nodes.values().flat_map(list);
+fn format_blocks_left(answer: &Value) -> Option<String> {
+    let nodes = object_fields(&answer["success"]);
+    let workers = nodes.values().flat_map(as_list);
     let (mut blocks, mut left, mut secs) = (0, 0, 0);
     for worker in workers.filter(|worker| worker["name"] == "fetch") {
         blocks += worker["queueLength"].as_u64().unwrap_or(0);
         left += worker["bytesLeft"].as_u64().unwrap_or(0);
         secs = secs.max(worker["secsLeft"].as_u64().unwrap_or(0));
     }
-    let eta = if secs > 0 { format!(", {}", duration(secs)) } else { String::new() };
-    (blocks > 0).then(|| format!("Remaining blocks: {blocks} (about {}{eta}).", Bytes(left)))
+    let eta = if secs > 0 { format!(", {}", format_duration(secs)) } else { String::new() };
+    (blocks > 0).then(|| format!("Remaining blocks: {blocks} (about {}{eta}).", BinarySize(left)))
 }
 
 /// The progress of this repair on each node, from the answer of `ListWorkers`; `None` if no node is running it.
-fn repair_left(answer: &Value, name: &str) -> Option<String> {
-    let nodes = fields(&answer["success"]);
+fn format_repair_progress(answer: &Value, name: &str) -> Option<String> {
+    let nodes = object_fields(&answer["success"]);
     let at = |(node, workers): (&String, &Value)| {
-        let worker = list(workers).iter().find(|worker| worker["name"] == name)?;
-        let said = list(&worker["freeform"]).iter().map(text);
-        let job = list(workers).iter().find(|worker| worker["name"] == "repair");
-        let stall = job.into_iter().flat_map(|job| list(&job["freeform"])).map(text);
+        let worker = as_list(workers).iter().find(|worker| worker["name"] == name)?;
+        let notes = as_list(&worker["freeform"]).iter().map(to_text);
+        let job = as_list(workers).iter().find(|worker| worker["name"] == "repair");
+        let stall = job.into_iter().flat_map(|job| as_list(&job["freeform"])).map(to_text);
         let stall = stall.filter(|line| line.starts_with("no progress"));
         let parts: Vec<String> =
-            [text(&worker["progress"])].into_iter().chain(said).chain(stall).collect();
-        Some((short(node), parts.join(", ")))
+            [to_text(&worker["progress"])].into_iter().chain(notes).chain(stall).collect();
+        Some((shorten_id(node), parts.join(", ")))
     };
     let left: Vec<(String, String)> = nodes.iter().filter_map(at).collect();
     match &left[..] {
@@ -216,20 +226,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_is_told_in_a_line() {
+    fn remaining_work_is_formatted_in_one_line() {
         let fetch = |blocks: u64| json!({ "name": "fetch", "queueLength": blocks, "bytesLeft": blocks << 20, "secsLeft": 300 });
         let tables = json!({
             "name": "repair tables", "progress": "42.0 %", "freeform": ["7 looked at", "30 s left"],
         });
         let one = json!({ "success": { "aa": [fetch(2), tables] } });
         let expected = "Remaining blocks: 2 (about 2.0 MiB, 5 min).";
-        assert_eq!(blocks_left(&one).as_deref(), Some(expected));
+        assert_eq!(format_blocks_left(&one).as_deref(), Some(expected));
         let expected = "repair tables: 42.0 %, 7 looked at, 30 s left";
-        assert_eq!(repair_left(&one, "repair tables").as_deref(), Some(expected));
-        assert_eq!(repair_left(&one, "repair blocks"), None);
-        assert_eq!(blocks_left(&json!({ "success": { "aa": [fetch(0)] } })), None);
+        assert_eq!(format_repair_progress(&one, "repair tables").as_deref(), Some(expected));
+        assert_eq!(format_repair_progress(&one, "repair blocks"), None);
+        assert_eq!(format_blocks_left(&json!({ "success": { "aa": [fetch(0)] } })), None);
         let two = json!({ "success": { "aa": [tables], "bb": [tables] } });
-        let text = repair_left(&two, "repair tables").expect("it goes on");
+        let text = format_repair_progress(&two, "repair tables").expect("it goes on");
         assert!(text.starts_with("aa: 42.0 %") && text.contains("; bb: 42.0 %"), "{text}");
     }
 
@@ -237,13 +247,13 @@ mod tests {
     fn a_repair_is_complete_only_if_every_node_has_answered_and_left_nothing() {
         let worker = json!({ "name": "repair", "unrepaired": { "rebalance": "23 blocks" } });
         let answer = json!({ "success": { "aa": [worker] }, "error": {} });
-        assert!(matches!(judge_repair(&answer, "tables"), Ok(Stage::Through(_))));
-        let Ok(Stage::Failed(reason)) = judge_repair(&answer, "rebalance") else {
+        assert!(matches!(repair_status(&answer, "tables"), Ok(WaitStatus::Complete(_))));
+        let Ok(WaitStatus::Failed(reason)) = repair_status(&answer, "rebalance") else {
             panic!("blocks are left");
         };
         assert_eq!(reason, "the repair is incomplete\nnode aa: 23 blocks");
         let answer = json!({ "success": { "aa": [worker] }, "error": { "bb": "not connected" } });
-        assert!(judge_repair(&answer, "tables").is_err());
+        assert!(repair_status(&answer, "tables").is_err());
     }
 
     #[test]
@@ -251,26 +261,30 @@ mod tests {
         let judge = |queued: u64, errors: u64| {
             let fetch =
                 json!({ "name": "fetch", "queueLength": queued, "persistentErrors": errors });
-            judge_repair(&json!({ "success": { "aa": [fetch, { "unrepaired": {} }] } }), "blocks")
+            repair_status(&json!({ "success": { "aa": [fetch, { "unrepaired": {} }] } }), "blocks")
         };
-        assert!(matches!(judge(3, 0), Ok(Stage::Working(_))));
-        assert!(matches!(judge(0, 3), Ok(Stage::Failed(_))));
-        assert!(matches!(judge(0, 0), Ok(Stage::Through(words)) if words.contains("complete")));
+        assert!(matches!(judge(3, 0), Ok(WaitStatus::Running(_))));
+        assert!(matches!(judge(0, 3), Ok(WaitStatus::Failed(_))));
+        assert!(
+            matches!(judge(0, 0), Ok(WaitStatus::Complete(words)) if words.contains("complete"))
+        );
     }
 
     #[test]
     fn no_repair_of_an_earlier_release_is_called_complete() {
         let answer = json!({ "success": { "aa": [{ "name": "repair" }] } });
-        assert!(matches!(judge_repair(&answer, "rebalance"), Ok(Stage::Failed(_))));
+        assert!(matches!(repair_status(&answer, "rebalance"), Ok(WaitStatus::Failed(_))));
         assert!(
-            matches!(judge_repair(&answer, "tables"), Ok(Stage::Through(words)) if !words.contains("complete"))
+            matches!(repair_status(&answer, "tables"), Ok(WaitStatus::Complete(words)) if !words.contains("complete"))
         );
     }
 
     #[test]
-    fn a_change_ends_when_all_blocks_are_copied() {
+    fn layout_change_completes_when_all_blocks_are_copied() {
         let history = |waiting: Value, complete: bool| {
-            transition_end(&json!({ "waitingFor": waiting, "copying": { "complete": complete } }))
+            find_completion_message(
+                &json!({ "waitingFor": waiting, "copying": { "complete": complete } }),
+            )
         };
         assert_eq!(history(json!([{ "version": 2 }]), true), None);
         assert_eq!(history(json!([]), false), None, "blocks are still to be copied");
@@ -278,13 +292,13 @@ mod tests {
     }
 
     #[test]
-    fn a_few_looks_may_fail_and_many_may_not() {
+    fn polling_continues_after_a_failed_poll() {
         let mut stages = vec![
-            Ok(Stage::Through("done".to_owned())),
+            Ok(WaitStatus::Complete("done".to_owned())),
             Err(Failure::Failed("restarting".to_owned())),
-            Ok(Stage::Working("half".to_owned())),
+            Ok(WaitStatus::Running("half".to_owned())),
         ];
-        let words = until_through(|| stages.pop().expect("it has ended"));
+        let words = poll_until_complete(|| stages.pop().expect("it has ended"));
         assert_eq!(words.ok().as_deref(), Some("done"));
     }
 }

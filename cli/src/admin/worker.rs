@@ -4,10 +4,10 @@ use argh::{ArgsInfo, FromArgs};
 use serde_json::{Value, json};
 
 use super::{
-    Client, Done, Failure, find,
-    value::{duration, fields, list, text},
+    Client, Failure, Output, find,
+    value::{as_list, format_duration, object_fields, to_text},
 };
-use crate::page::{Page, row};
+use crate::page::{Page, to_row};
 
 /// Manage background workers.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -16,7 +16,7 @@ use crate::page::{Page, row};
     name = "worker",
     example = "  {command_name} list --node '*'\n  {command_name} get\n  {command_name} set pace idle"
 )]
-pub struct Worker {
+pub struct WorkerArgs {
     #[argh(subcommand)]
     command: WorkerCommand,
 }
@@ -85,12 +85,12 @@ struct WorkerSet {
 }
 
 /// `mews worker`.
-pub fn worker(client: &Client, args: Worker) -> Result<Done, Failure> {
+pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> {
     match args.command {
         WorkerCommand::List(args) => {
             let filter = json!({ "busyOnly": args.busy, "errorOnly": args.errors });
-            let json = find::at_nodes(client, "ListWorkers", &args.node, Some(&filter))?;
-            Ok(Done::each(json, workers))
+            let json = find::call_nodes(client, "ListWorkers", &args.node, Some(&filter))?;
+            Ok(Output::per_node(json, show_workers))
         }
         WorkerCommand::Info(args) => {
             if args.node == "*" {
@@ -98,32 +98,33 @@ pub fn worker(client: &Client, args: Worker) -> Result<Done, Failure> {
                     "--node must name one node: worker numbers differ between nodes".to_owned(),
                 ));
             }
-            let all = find::at_nodes(client, "ListWorkers", &args.node, Some(&json!({})))?;
-            let id = number(&all, &args.worker)?;
+            let all = find::call_nodes(client, "ListWorkers", &args.node, Some(&json!({})))?;
+            let id = find_worker_id(&all, &args.worker)?;
             let body = json!({ "id": id });
-            let json = find::at_nodes(client, "GetWorkerInfo", &args.node, Some(&body))?;
-            Ok(Done::each(json, info))
+            let json = find::call_nodes(client, "GetWorkerInfo", &args.node, Some(&body))?;
+            Ok(Output::per_node(json, show_worker))
         }
         WorkerCommand::Get(args) => {
             let body = json!({ "variable": args.variable });
-            let json = find::at_nodes(client, "GetWorkerVariable", &args.node, Some(&body))?;
-            Ok(Done::each(json, variables))
+            let json = find::call_nodes(client, "GetWorkerVariable", &args.node, Some(&body))?;
+            Ok(Output::per_node(json, show_variables))
         }
         WorkerCommand::Set(args) => {
             let body = json!({ "variable": args.variable, "value": args.value });
-            let json = find::at_nodes(client, "SetWorkerVariable", &args.node, Some(&body))?;
-            Ok(Done::each(json, |set| {
-                let is = format!("Set {} to {}.", text(&set["variable"]), text(&set["value"]));
+            let json = find::call_nodes(client, "SetWorkerVariable", &args.node, Some(&body))?;
+            Ok(Output::per_node(json, |set| {
+                let is =
+                    format!("Set {} to {}.", to_text(&set["variable"]), to_text(&set["value"]));
                 Page::new().line(is)
             }))
         }
     }
 }
 
-fn number(answer: &Value, wanted: &str) -> Result<Value, Failure> {
-    let nodes = fields(&answer["success"]);
-    let mut all = nodes.values().flat_map(list);
-    let meant = |worker: &&Value| worker["name"] == wanted || text(&worker["id"]) == wanted;
+fn find_worker_id(answer: &Value, wanted: &str) -> Result<Value, Failure> {
+    let nodes = object_fields(&answer["success"]);
+    let mut all = nodes.values().flat_map(as_list);
+    let meant = |worker: &&Value| worker["name"] == wanted || to_text(&worker["id"]) == wanted;
     let found = all.find(meant).map(|worker| worker["id"].clone());
     found.ok_or_else(|| {
         Failure::Failed(format!("no worker matches {wanted}. See `mews worker list`"))
@@ -131,68 +132,69 @@ fn number(answer: &Value, wanted: &str) -> Result<Value, Failure> {
 }
 
 /// Formats a node's answer to `ListWorkers`.
-pub(super) fn workers(workers: &Value) -> Page {
-    if list(workers).is_empty() {
+pub(super) fn show_workers(workers: &Value) -> Page {
+    if as_list(workers).is_empty() {
         return Page::new().line("None.");
     }
-    let mut rows = vec![row(&["worker", "state", "errors", "queue", "progress", "more"])];
-    for worker in list(workers) {
+    let mut rows = vec![to_row(&["worker", "state", "errors", "queue", "progress", "more"])];
+    for worker in as_list(workers) {
         rows.push(vec![
-            text(&worker["name"]),
-            state(worker),
-            text(&worker["consecutiveErrors"]),
-            text(&worker["queueLength"]),
-            text(&worker["progress"]),
-            more(worker).join(", "),
+            to_text(&worker["name"]),
+            format_state(worker),
+            to_text(&worker["consecutiveErrors"]),
+            to_text(&worker["queueLength"]),
+            to_text(&worker["progress"]),
+            list_notes(worker).join(", "),
         ]);
     }
     Page::new().table(rows)
 }
 
 /// Garage's state can be an object that also tells when a throttled worker continues.
-fn state(worker: &Value) -> String {
+fn format_state(worker: &Value) -> String {
     match &worker["state"] {
         Value::Object(throttled) => throttled.keys().next().cloned().unwrap_or_default(),
         other @ (Value::Null
         | Value::Bool(_)
         | Value::Number(_)
         | Value::String(_)
-        | Value::Array(_)) => text(other),
+        | Value::Array(_)) => to_text(other),
     }
 }
 
 /// The worker's own messages, and its last error.
-fn more(worker: &Value) -> Vec<String> {
-    let mut more: Vec<String> = list(&worker["freeform"]).iter().map(text).collect();
+fn list_notes(worker: &Value) -> Vec<String> {
+    let mut more: Vec<String> = as_list(&worker["freeform"]).iter().map(to_text).collect();
     let error = &worker["lastError"];
     if !error.is_null() {
-        let ago = duration(error["secsAgo"].as_u64().unwrap_or(0));
-        more.push(format!("failed {ago} ago: {}", text(&error["message"])));
+        let ago = format_duration(error["secsAgo"].as_u64().unwrap_or(0));
+        more.push(format!("failed {ago} ago: {}", to_text(&error["message"])));
     }
     more
 }
 
 /// Formats a node's answer to `GetWorkerInfo`.
-fn info(worker: &Value) -> Page {
+fn show_worker(worker: &Value) -> Page {
     let mut rows = vec![
-        vec!["worker".to_owned(), text(&worker["name"])],
-        vec!["number".to_owned(), text(&worker["id"])],
-        vec!["state".to_owned(), state(worker)],
-        vec!["consecutive errors".to_owned(), text(&worker["consecutiveErrors"])],
-        vec!["total errors".to_owned(), text(&worker["errors"])],
-        vec!["queue".to_owned(), text(&worker["queueLength"])],
-        vec!["progress".to_owned(), text(&worker["progress"])],
+        vec!["worker".to_owned(), to_text(&worker["name"])],
+        vec!["number".to_owned(), to_text(&worker["id"])],
+        vec!["state".to_owned(), format_state(worker)],
+        vec!["consecutive errors".to_owned(), to_text(&worker["consecutiveErrors"])],
+        vec!["total errors".to_owned(), to_text(&worker["errors"])],
+        vec!["queue".to_owned(), to_text(&worker["queueLength"])],
+        vec!["progress".to_owned(), to_text(&worker["progress"])],
     ];
     if let Some(left) = worker["secsLeft"].as_u64() {
-        rows.push(vec!["time left".to_owned(), duration(left)]);
+        rows.push(vec!["time left".to_owned(), format_duration(left)]);
     }
-    rows.extend(more(worker).into_iter().map(|line| vec!["also".to_owned(), line]));
+    rows.extend(list_notes(worker).into_iter().map(|line| vec!["also".to_owned(), line]));
     Page::new().pairs(rows)
 }
 
 /// Formats a node's answer to `GetWorkerVariable`.
-fn variables(variables: &Value) -> Page {
-    let rows = fields(variables).into_iter().map(|(name, value)| vec![name, text(&value)]);
+fn show_variables(variables: &Value) -> Page {
+    let rows =
+        object_fields(variables).into_iter().map(|(name, value)| vec![name, to_text(&value)]);
     Page::new().pairs(rows.collect())
 }
 
@@ -210,9 +212,9 @@ mod tests {
         });
         let answer = json!({ "success": { "aa": [{ "id": 1, "name": "queue" }, worker] } });
         for wanted in ["scrub", "2"] {
-            assert_eq!(number(&answer, wanted).ok(), Some(json!(2)));
+            assert_eq!(find_worker_id(&answer, wanted).ok(), Some(json!(2)));
         }
-        assert!(number(&answer, "frob").is_err());
+        assert!(find_worker_id(&answer, "frob").is_err());
         let expected = "\
 worker              scrub
 number              2
@@ -224,13 +226,13 @@ progress            4.2 %
 time left           5 min
 also                12 checked
 ";
-        assert_eq!(info(&worker).render(Screen::default()), expected);
+        assert_eq!(show_worker(&worker).render(Screen::default()), expected);
     }
 
     #[test]
-    fn variables_are_names_and_values() {
+    fn worker_variables_are_shown_as_pairs() {
         let answer = json!({ "pace": "normal", "snapshots-kept": "2" });
         let expected = "pace            normal\nsnapshots-kept  2\n";
-        assert_eq!(variables(&answer).render(Screen::default()), expected);
+        assert_eq!(show_variables(&answer).render(Screen::default()), expected);
     }
 }

@@ -25,7 +25,7 @@ impl Default for Histogram {
 impl Histogram {
     pub fn record(&mut self, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        self.counts[bucket(nanos)] += 1;
+        self.counts[bucket_index(nanos)] += 1;
         self.total += 1;
         self.sum += u128::from(nanos);
         self.max = self.max.max(nanos);
@@ -52,7 +52,7 @@ impl Histogram {
         for (index, count) in self.counts.iter().enumerate() {
             seen += count;
             if seen >= rank {
-                return Duration::from_nanos(top(index).min(self.max));
+                return Duration::from_nanos(bucket_max(index).min(self.max));
             }
         }
         Duration::ZERO
@@ -70,14 +70,14 @@ impl Histogram {
 }
 
 /// The bucket of a value. Small values have one each, the others share by their leading bits.
-fn bucket(nanos: u64) -> usize {
+fn bucket_index(nanos: u64) -> usize {
     let shift = (63 - PARTS_LOG2).saturating_sub(nanos.leading_zeros());
     let within = (nanos >> shift) as usize;
     if shift == 0 { within } else { shift as usize * PARTS + within }
 }
 
 /// The greatest value of a bucket.
-fn top(index: usize) -> u64 {
+fn bucket_max(index: usize) -> u64 {
     if index < 2 * PARTS {
         return index as u64;
     }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_falls_below_the_top_of_its_bucket_and_above_the_one_before() {
+    fn histogram_buckets_contain_their_values_within_the_error_bound() {
         let mut values: Vec<u64> = (0..2000).collect();
         for power in 11..64 {
             let value = 1u64 << power;
@@ -99,16 +99,16 @@ mod tests {
         }
         values.push(u64::MAX);
         for value in values {
-            let index = bucket(value);
+            let index = bucket_index(value);
             assert!(index < BUCKETS, "{value}");
-            assert!(value <= top(index), "{value} {index} {}", top(index));
-            assert!(index == 0 || value > top(index - 1), "{value} {index}");
-            assert!((top(index) - value) as f64 <= value as f64 * 0.016, "{value}");
+            assert!(value <= bucket_max(index), "{value} {index} {}", bucket_max(index));
+            assert!(index == 0 || value > bucket_max(index - 1), "{value} {index}");
+            assert!((bucket_max(index) - value) as f64 <= value as f64 * 0.016, "{value}");
         }
     }
 
     #[test]
-    fn quantiles_are_those_of_the_values() {
+    fn merged_histogram_gives_correct_quantiles() {
         let mut halves = [Histogram::default(), Histogram::default()];
         for value in 1..=1000u64 {
             halves[usize::from(value > 500)].record(Duration::from_micros(value));

@@ -14,39 +14,41 @@ use mews_core::time::Timestamp;
 use smol::future;
 
 use crate::bench::{
-    Failure,
-    client::{Client, Response},
+    ToolError,
+    client::{HttpClient, HttpResponse},
     histogram::Histogram,
-    target::Target,
-    work::{Ask, Builder, Fill, Kind, PAGE, Random, Work},
+    target::S3Target,
+    work::{
+        BenchRequest, LIST_PAGE_KEYS, Random, RandomPayload, RequestBuilder, Workload, WorkloadKind,
+    },
 };
 
 /// How long to wait for answers after the end.
-const GRACE: Duration = Duration::from_secs(60);
+const GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The pause of a connection after an error, so that a server that refuses requests is not flooded.
-const PAUSE: Duration = Duration::from_millis(10);
+const ERROR_PAUSE: Duration = Duration::from_millis(10);
 
 /// The result of a workload.
 #[derive(Clone, Default)]
-pub struct Outcome {
+pub struct Measurement {
     /// From the first request to the last answer.
     pub elapsed: Duration,
     /// Latencies of successful operations.
-    pub times: Histogram,
+    pub latencies: Histogram,
     /// Bytes of payload transferred by these.
     pub bytes: u64,
     /// The number of failed operations, by S3 error code or kind of error.
     pub errors: BTreeMap<String, u64>,
     /// CPU time of the server, if observed.
-    pub cpu: Option<Duration>,
+    pub server_cpu: Option<Duration>,
     /// The server's maximum memory so far, if observed.
-    pub peak: Option<u64>,
+    pub server_peak_memory: Option<u64>,
     /// CPU time of the load generator.
-    pub own_cpu: Duration,
+    pub client_cpu: Duration,
 }
 
-impl Outcome {
+impl Measurement {
     pub fn failed(&self) -> u64 {
         self.errors.values().sum()
     }
@@ -56,15 +58,15 @@ impl Outcome {
         let elapsed = self.elapsed + other.elapsed;
         self.merge(other);
         self.elapsed = elapsed;
-        self.own_cpu += other.own_cpu;
+        self.client_cpu += other.client_cpu;
         let both = |one: Option<Duration>, other: Option<Duration>| one.into_iter().chain(other);
-        self.cpu = both(self.cpu, other.cpu).reduce(|one, other| one + other);
-        self.peak = self.peak.max(other.peak);
+        self.server_cpu = both(self.server_cpu, other.server_cpu).reduce(|one, other| one + other);
+        self.server_peak_memory = self.server_peak_memory.max(other.server_peak_memory);
     }
 
     fn merge(&mut self, other: &Self) {
         self.elapsed = self.elapsed.max(other.elapsed);
-        self.times.merge(&other.times);
+        self.latencies.merge(&other.latencies);
         self.bytes += other.bytes;
         for (code, count) in &other.errors {
             *self.errors.entry(code.clone()).or_default() += count;
@@ -74,16 +76,16 @@ impl Outcome {
 
 /// The objects of a workload, and its progress. Shared by all connections.
 #[derive(Debug, Default)]
-pub struct Keys {
-    pub there: String,
-    pub new: String,
+pub struct KeySeries {
+    pub existing_prefix: String,
+    pub new_prefix: String,
     /// The number of operations begun.
-    pub begun: AtomicU64,
+    pub operations: AtomicU64,
     /// The number of new objects begun.
-    pub made: AtomicU64,
+    pub created: AtomicU64,
 }
 
-impl Keys {
+impl KeySeries {
     /// The key of object `index` in a series.
     pub fn key(series: &str, index: u64) -> String {
         format!("{series}{index:08}")
@@ -91,7 +93,12 @@ impl Keys {
 }
 
 /// Runs a workload.
-pub fn run(work: &Work, target: &Target, signed: bool, keys: &Keys) -> Result<Outcome, Failure> {
+pub fn run(
+    work: &Workload,
+    target: &S3Target,
+    signed: bool,
+    keys: &KeySeries,
+) -> Result<Measurement, ToolError> {
     let ready = Barrier::new(work.threads);
     let shares = (0..work.threads)
         .map(|thread| (0..work.connections).filter(move |index| index % work.threads == thread));
@@ -100,32 +107,32 @@ pub fn run(work: &Work, target: &Target, signed: bool, keys: &Keys) -> Result<Ou
             .map(|share| {
                 let share: Vec<usize> = share.collect();
                 let ready = &ready;
-                scope.spawn(move || carry(&share, work, target, signed, keys, ready))
+                scope.spawn(move || run_thread(&share, work, target, signed, keys, ready))
             })
             .collect();
         let joined = threads.into_iter().map(|thread| {
-            thread.join().unwrap_or_else(|_| Err(Failure::failed("a load thread panicked")))
+            thread.join().unwrap_or_else(|_| Err(ToolError::failed("a load thread panicked")))
         });
         joined.collect::<Result<Vec<_>, _>>()
     })?;
-    let mut outcome = Outcome::default();
-    results.iter().for_each(|result| outcome.merge(result));
-    Ok(outcome)
+    let mut measurement = Measurement::default();
+    results.iter().for_each(|result| measurement.merge(result));
+    Ok(measurement)
 }
 
 /// Runs a thread's connections. The time starts when every thread is ready, so it does not include the creation of
 /// payloads.
-fn carry(
+fn run_thread(
     share: &[usize],
-    work: &Work,
-    target: &Target,
+    work: &Workload,
+    target: &S3Target,
     signed: bool,
-    keys: &Keys,
+    keys: &KeySeries,
     ready: &Barrier,
-) -> Result<Outcome, Failure> {
+) -> Result<Measurement, ToolError> {
     let executor = smol::LocalExecutor::new();
     let connections: Result<Vec<_>, _> =
-        share.iter().map(|index| Connection::new(*index, work, target, signed, keys)).collect();
+        share.iter().map(|index| LoadConnection::new(*index, work, target, signed, keys)).collect();
     // Before any return. Otherwise the other threads would wait for ever.
     ready.wait();
     let begun = Instant::now();
@@ -133,55 +140,60 @@ fn carry(
     let tasks: Vec<_> =
         connections?.into_iter().map(|each| executor.spawn(each.run(end))).collect();
     smol::block_on(executor.run(async {
-        let mut outcome = Outcome::default();
+        let mut measurement = Measurement::default();
         for task in tasks {
-            outcome.merge(&task.await?);
+            measurement.merge(&task.await?);
         }
-        outcome.elapsed = begun.elapsed();
-        Ok(outcome)
+        measurement.elapsed = begun.elapsed();
+        Ok(measurement)
     }))
 }
 
-struct Connection<'a> {
-    work: &'a Work,
-    keys: &'a Keys,
-    client: Client,
-    builder: Builder,
-    fill: Fill,
+struct LoadConnection<'a> {
+    work: &'a Workload,
+    keys: &'a KeySeries,
+    client: HttpClient,
+    builder: RequestBuilder,
+    payload: RandomPayload,
     random: Random,
-    outcome: Outcome,
+    measurement: Measurement,
 }
 
-impl<'a> Connection<'a> {
+impl<'a> LoadConnection<'a> {
     fn new(
         index: usize,
-        work: &'a Work,
-        target: &Target,
+        work: &'a Workload,
+        target: &S3Target,
         signed: bool,
-        keys: &'a Keys,
-    ) -> Result<Self, Failure> {
-        let puts = work.kind == Kind::Put || work.puts > 0;
+        keys: &'a KeySeries,
+    ) -> Result<Self, ToolError> {
+        let puts = work.kind == WorkloadKind::Put || work.put_percent > 0;
         // No two runs, workloads or connections send the same bytes, because a store that deduplicates blocks must not
         // benefit.
         let mut hasher = DefaultHasher::new();
-        (&keys.new, index).hash(&mut hasher);
+        (&keys.new_prefix, index).hash(&mut hasher);
         let seed = hasher.finish();
         Ok(Self {
             work,
             keys,
-            client: Client::new(target.addr.clone()),
-            builder: Builder::new(&target.host, &target.bucket, target.signer.clone(), signed),
-            fill: Fill::new(if puts { work.size } else { 0 }, seed)?,
+            client: HttpClient::new(target.addr.clone()),
+            builder: RequestBuilder::new(
+                &target.host,
+                &target.bucket,
+                target.signer.clone(),
+                signed,
+            ),
+            payload: RandomPayload::new(if puts { work.size } else { 0 }, seed)?,
             random: Random::new(seed),
-            outcome: Outcome::default(),
+            measurement: Measurement::default(),
         })
     }
 
     /// Works until the time or the number of operations is reached. An answer that comes too late counts as one error.
-    async fn run(mut self, end: Instant) -> Result<Outcome, Failure> {
-        let late = end + GRACE;
+    async fn run(mut self, end: Instant) -> Result<Measurement, ToolError> {
+        let late = end + GRACE_PERIOD;
         let finished = {
-            let work = async { self.steps(end).await.map(|()| true) };
+            let work = async { self.run_operations(end).await.map(|()| true) };
             let timer = async {
                 smol::Timer::at(late).await;
                 Ok(false)
@@ -189,79 +201,88 @@ impl<'a> Connection<'a> {
             future::or(work, timer).await?
         };
         if !finished {
-            *self.outcome.errors.entry("NoAnswer".to_owned()).or_default() += 1;
+            *self.measurement.errors.entry("NoAnswer".to_owned()).or_default() += 1;
         }
-        Ok(self.outcome)
+        Ok(self.measurement)
     }
 
-    async fn steps(&mut self, end: Instant) -> Result<(), Failure> {
+    async fn run_operations(&mut self, end: Instant) -> Result<(), ToolError> {
         while Instant::now() < end {
-            let index = self.keys.begun.fetch_add(1, Ordering::Relaxed);
-            let all_deleted = self.work.kind == Kind::Delete && index >= self.work.objects;
+            let index = self.keys.operations.fetch_add(1, Ordering::Relaxed);
+            let all_deleted = self.work.kind == WorkloadKind::Delete && index >= self.work.objects;
             if all_deleted || self.work.count.is_some_and(|count| index >= count) {
                 break;
             }
-            self.step(index).await?;
+            self.run_operation(index).await?;
         }
         Ok(())
     }
 
-    async fn step(&mut self, index: u64) -> Result<(), Failure> {
+    async fn run_operation(&mut self, index: u64) -> Result<(), ToolError> {
         let puts = match self.work.kind {
-            Kind::Put => true,
-            Kind::Mixed => self.random.next() % 100 < self.work.puts,
-            Kind::Get | Kind::Head | Kind::List | Kind::Delete => false,
+            WorkloadKind::Put => true,
+            WorkloadKind::Mixed => self.random.next() % 100 < self.work.put_percent,
+            WorkloadKind::Get | WorkloadKind::Head | WorkloadKind::List | WorkloadKind::Delete => {
+                false
+            }
         };
-        let (method, rest) = self.request(index, puts);
-        let body = if puts { self.fill.marked(index) } else { &[] };
-        let ask = Ask { method, rest: &rest, body, header: None };
+        let (method, rest) = self.next_request(index, puts);
+        let body = if puts { self.payload.with_mark(index) } else { &[] };
+        let request = BenchRequest { method, key_or_query: &rest, body, header: None };
         let begun = Instant::now();
-        let head = self.builder.head(&ask, wall())?;
-        let answer = self.client.request(head, body, method == "HEAD", false).await;
+        let head = self.builder.sign_head(&request, wall_clock())?;
+        let response = self.client.request(head, body, method == "HEAD", false).await;
         let expected = match self.work.kind {
             _ if puts => Some(0),
-            Kind::Get | Kind::Mixed => Some(self.work.size),
-            Kind::Put | Kind::Head | Kind::List | Kind::Delete => None,
+            WorkloadKind::Get | WorkloadKind::Mixed => Some(self.work.size),
+            WorkloadKind::Put | WorkloadKind::Head | WorkloadKind::List | WorkloadKind::Delete => {
+                None
+            }
         };
-        match trouble(&answer, expected) {
+        match find_error(&response, expected) {
             None => {
-                self.outcome.times.record(begun.elapsed());
-                let moved = answer.map_or(0, |answer| answer.len);
-                self.outcome.bytes += moved + body.len() as u64;
+                self.measurement.latencies.record(begun.elapsed());
+                let moved = response.map_or(0, |response| response.len);
+                self.measurement.bytes += moved + body.len() as u64;
             }
             Some(code) => {
-                *self.outcome.errors.entry(code).or_default() += 1;
-                smol::Timer::after(PAUSE).await;
+                *self.measurement.errors.entry(code).or_default() += 1;
+                smol::Timer::after(ERROR_PAUSE).await;
             }
         }
         Ok(())
     }
 
     /// The method, and the part of the target after the bucket.
-    fn request(&mut self, index: u64, puts: bool) -> (&'static str, String) {
+    fn next_request(&mut self, index: u64, puts: bool) -> (&'static str, String) {
         if puts {
-            let made = self.keys.made.fetch_add(1, Ordering::Relaxed);
-            return ("PUT", Keys::key(&self.keys.new, made));
+            let made = self.keys.created.fetch_add(1, Ordering::Relaxed);
+            return ("PUT", KeySeries::key(&self.keys.new_prefix, made));
         }
         let any = self.random.next() % self.work.objects.max(1);
         match self.work.kind {
-            Kind::Get | Kind::Mixed | Kind::Put => ("GET", Keys::key(&self.keys.there, any)),
-            Kind::Head => ("HEAD", Keys::key(&self.keys.there, any)),
-            Kind::Delete => ("DELETE", Keys::key(&self.keys.there, index)),
-            Kind::List => {
-                let prefix = self.keys.there.replace('/', "%2F");
-                ("GET", format!("?list-type=2&max-keys={PAGE}&prefix={prefix}"))
+            WorkloadKind::Get | WorkloadKind::Mixed | WorkloadKind::Put => {
+                ("GET", KeySeries::key(&self.keys.existing_prefix, any))
+            }
+            WorkloadKind::Head => ("HEAD", KeySeries::key(&self.keys.existing_prefix, any)),
+            WorkloadKind::Delete => ("DELETE", KeySeries::key(&self.keys.existing_prefix, index)),
+            WorkloadKind::List => {
+                let prefix = self.keys.existing_prefix.replace('/', "%2F");
+                ("GET", format!("?list-type=2&max-keys={LIST_PAGE_KEYS}&prefix={prefix}"))
             }
         }
     }
 }
 
 /// The error in an answer, with S3's name for it. `expected` is the required length of the body.
-pub fn trouble(answer: &std::io::Result<Response>, expected: Option<u64>) -> Option<String> {
-    match answer {
+pub fn find_error(
+    response: &std::io::Result<HttpResponse>,
+    expected: Option<u64>,
+) -> Option<String> {
+    match response {
         Err(error) => Some(format!("{:?}", error.kind())),
-        Ok(answer) if !(200..300).contains(&answer.status) => Some(code(answer)),
-        Ok(answer) if expected.is_some_and(|expected| expected != answer.len) => {
+        Ok(response) if !(200..300).contains(&response.status) => Some(error_code(response)),
+        Ok(response) if expected.is_some_and(|expected| expected != response.len) => {
             Some("WrongLength".to_owned())
         }
         Ok(_) => None,
@@ -269,14 +290,14 @@ pub fn trouble(answer: &std::io::Result<Response>, expected: Option<u64>) -> Opt
 }
 
 /// The code in an error document, or else the status.
-fn code(answer: &Response) -> String {
-    let text = String::from_utf8_lossy(&answer.body);
+fn error_code(response: &HttpResponse) -> String {
+    let text = String::from_utf8_lossy(&response.body);
     let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
-    code.map_or_else(|| format!("Status{}", answer.status), |(code, _)| code.to_owned())
+    code.map_or_else(|| format!("Status{}", response.status), |(code, _)| code.to_owned())
 }
 
 /// The wall-clock time, for signatures.
-pub fn wall() -> Timestamp {
+pub fn wall_clock() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

@@ -20,19 +20,19 @@ use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 
-use compare::Side;
-use stage::Stage;
-use target::Target;
-use work::{Kind, Work};
+use compare::Contender;
+use stage::Fixture;
+use target::S3Target;
+use work::{Workload, WorkloadKind};
 
 /// Why `bench` or `doctor` has no result.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum ToolError {
     Usage(String),
     Failed(String),
 }
 
-impl Failure {
+impl ToolError {
     pub fn failed(reason: impl std::fmt::Display) -> Self {
         Self::Failed(reason.to_string())
     }
@@ -48,10 +48,10 @@ impl Failure {
     example = "Compare two endpoints:\n  {command_name} --suite --compare http://127.0.0.1:9000 --compare-dir ./other-data",
     example = "Benchmark another endpoint, with credentials from the environment:\n  AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} get --endpoint http://10.0.0.2:9000 --json"
 )]
-pub struct Args {
+pub struct BenchArgs {
     /// operation: put, get, head, list, delete or mixed
     #[argh(positional)]
-    pub kind: Option<Kind>,
+    pub kind: Option<WorkloadKind>,
     /// run the full benchmark suite
     #[argh(switch)]
     pub suite: bool,
@@ -83,7 +83,7 @@ pub struct Args {
     #[argh(option)]
     pub threads: Option<usize>,
     /// duration (default 6s)
-    #[argh(option, default = "Duration::from_secs(6)", from_str_fn(duration))]
+    #[argh(option, default = "Duration::from_secs(6)", from_str_fn(parse_duration))]
     pub duration: Duration,
     /// number of operations, instead of a duration
     #[argh(option)]
@@ -124,9 +124,9 @@ pub struct Args {
     pub json: bool,
 }
 
-impl Args {
-    fn place(&self) -> target::Place<'_> {
-        target::Place {
+impl BenchArgs {
+    fn target_options(&self) -> target::TargetOptions<'_> {
+        target::TargetOptions {
             endpoint: &self.endpoint,
             bucket: &self.bucket,
             region: self.region.as_deref(),
@@ -137,52 +137,55 @@ impl Args {
     }
 }
 
-impl Args {
+impl BenchArgs {
     /// The endpoint to compare with.
-    fn other(&self) -> Option<target::Place<'_>> {
+    fn compare_options(&self) -> Option<target::TargetOptions<'_>> {
         let endpoint = self.compare.as_deref()?;
         let own = self.compare_access_key.is_some()
             || self.compare_secret_key.is_some()
             || self.compare_dir.is_some();
         if !own {
-            return Some(target::Place { endpoint, ..self.place() });
+            return Some(target::TargetOptions { endpoint, ..self.target_options() });
         }
-        Some(target::Place {
+        Some(target::TargetOptions {
             endpoint,
             access_key: self.compare_access_key.as_deref(),
             secret_key: self.compare_secret_key.as_deref(),
             dir: self.compare_dir.as_deref(),
-            ..self.place()
+            ..self.target_options()
         })
     }
 }
 
 /// Runs the benchmark and prints the results. Also fails if any measured operation has failed.
-pub fn run(args: Args) -> Result<(), Failure> {
-    let rows = plan(&args)?;
-    let target = Target::new(&args.place())?;
+pub fn run(args: BenchArgs) -> Result<(), ToolError> {
+    let rows = plan_workloads(&args)?;
+    let target = S3Target::new(&args.target_options())?;
     for pid in args.pid.iter().chain(&args.compare_pid) {
-        process::usage(*pid).map_err(|error| {
-            Failure::Failed(format!("cannot read the usage of process {pid}: {error}. Check --pid"))
+        process::read_usage(*pid).map_err(|error| {
+            ToolError::Failed(format!(
+                "cannot read the usage of process {pid}: {error}. Check --pid"
+            ))
         })?;
     }
-    let other = args.other().map(|place| Target::new(&place)).transpose()?;
+    let other = args.compare_options().map(|place| S3Target::new(&place)).transpose()?;
     let observed = !args.pid.is_empty() || !args.compare_pid.is_empty();
     let endpoints = [Some(&target), other.as_ref()].map(|each| each.map(|t| t.endpoint.clone()));
-    let mut report = report::Report::new(endpoints, args.json, observed);
-    let mut stages = vec![Side { stage: Stage::open(target, args.signed)?, pids: &args.pid }];
-    let result = match other.map(|other| Stage::open(other, args.signed)).transpose() {
+    let mut report = report::BenchReport::new(endpoints, args.json, observed);
+    let mut stages =
+        vec![Contender { fixture: Fixture::open(target, args.signed)?, pids: &args.pid }];
+    let result = match other.map(|other| Fixture::open(other, args.signed)).transpose() {
         Ok(other) => {
-            stages.extend(other.map(|stage| Side { stage, pids: &args.compare_pid }));
+            stages.extend(other.map(|fixture| Contender { fixture, pids: &args.compare_pid }));
             rows.into_iter().try_for_each(|row| {
-                let outcomes = compare::measure(&mut stages, &row)?;
-                report.row(&row, &outcomes)
+                let outcomes = compare::measure_all(&mut stages, &row)?;
+                report.add_row(&row, &outcomes)
             })
         }
         Err(failure) => Err(failure),
     };
     // Clean up even if a workload has failed.
-    let clean = |side: &mut Side<'_>| if args.keep { Ok(()) } else { side.stage.clean() };
+    let clean = |side: &mut Contender<'_>| if args.keep { Ok(()) } else { side.fixture.clean_up() };
     // If both endpoints are the same store, the bucket belongs to the first one.
     let cleaned = stages.iter_mut().rev().map(clean).collect::<Vec<_>>();
     result?;
@@ -190,12 +193,12 @@ pub fn run(args: Args) -> Result<(), Failure> {
     cleaned.into_iter().collect::<Result<(), _>>()?;
     match report.errors() {
         0 => Ok(()),
-        errors => Err(Failure::Failed(format!("{errors} operations failed"))),
+        errors => Err(ToolError::Failed(format!("{errors} operations failed"))),
     }
 }
 
-fn plan(args: &Args) -> Result<Vec<Work>, Failure> {
-    let usage = |reason: &str| Err(Failure::Usage(reason.to_owned()));
+fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, ToolError> {
+    let usage = |reason: &str| Err(ToolError::Usage(reason.to_owned()));
     if args.connections == 0 || args.connections > 4096 {
         return usage("--connections must be from 1 to 4096");
     }
@@ -205,7 +208,7 @@ fn plan(args: &Args) -> Result<Vec<Work>, Failure> {
     if args.puts > 100 {
         return usage("--puts must be a percentage from 0 to 100");
     }
-    if args.size > work::SIZE_MAX {
+    if args.size > work::OBJECT_SIZE_MAX {
         return usage("--size must be at most 5GiB");
     }
     if args.objects == Some(0) || args.count == Some(0) {
@@ -221,8 +224,8 @@ fn plan(args: &Args) -> Result<Vec<Work>, Failure> {
     }
     match (args.suite, args.kind) {
         (true, Some(_)) => usage("the operation and --suite are mutually exclusive"),
-        (true, None) => Ok(suite::rows(args)),
-        (false, Some(kind)) => Ok(vec![Work::new(kind, args.size, args.connections, args)]),
+        (true, None) => Ok(suite::list_workloads(args)),
+        (false, Some(kind)) => Ok(vec![Workload::new(kind, args.size, args.connections, args)]),
         (false, None) => {
             usage("missing operation: put, get, head, list, delete, mixed, or --suite")
         }
@@ -230,8 +233,8 @@ fn plan(args: &Args) -> Result<Vec<Work>, Failure> {
 }
 
 /// Parses a duration: `10s`, `2m`, `500ms`.
-fn duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = split(text);
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let (number, unit) = split_unit(text);
     let number: u64 =
         number.parse().map_err(|_| format!("invalid duration {text}; example: 10s"))?;
     let duration = match unit {
@@ -246,7 +249,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
-fn split(text: &str) -> (&str, &str) {
+fn split_unit(text: &str) -> (&str, &str) {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     (&text[..end], text[end..].trim_start())
 }

@@ -5,26 +5,26 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::{
-    bench::{Failure, load::Outcome, work::Work},
+    bench::{ToolError, load::Measurement, work::Workload},
     terminal,
 };
 
 /// Collects and prints results.
-pub struct Report {
+pub struct BenchReport {
     endpoint: String,
     /// The endpoint to compare with.
-    other: Option<String>,
+    compare_endpoint: Option<String>,
     json: bool,
-    observed: bool,
-    rows: Vec<Row>,
+    has_server_usage: bool,
+    rows: Vec<ResultRow>,
     /// The rows of the other endpoint.
-    others: Vec<Row>,
+    compare_rows: Vec<ResultRow>,
     errors: u64,
 }
 
 /// A row in the JSON output. Fields may be added, but never removed.
 #[derive(Serialize)]
-struct Row {
+struct ResultRow {
     work: String,
     kind: &'static str,
     size: u64,
@@ -56,19 +56,19 @@ struct Latency {
 }
 
 #[derive(Serialize)]
-struct ReportJson<'a> {
+struct BenchJson<'a> {
     version: &'a str,
     endpoint: &'a str,
-    rows: &'a [Row],
+    rows: &'a [ResultRow],
     /// Only with `--compare`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    compared: Option<Compared<'a>>,
+    compared: Option<ComparisonJson<'a>>,
 }
 
 #[derive(Serialize)]
-struct Compared<'a> {
+struct ComparisonJson<'a> {
     endpoint: &'a str,
-    rows: &'a [Row],
+    rows: &'a [ResultRow],
     ratios: Vec<Ratio>,
 }
 
@@ -83,7 +83,7 @@ struct Ratio {
 }
 
 impl Ratio {
-    fn new(one: &Row, other: &Row) -> Self {
+    fn new(one: &ResultRow, other: &ResultRow) -> Self {
         let divided = |one: f64, other: f64| (other > 0.0).then(|| one / other);
         let cpu = one.server_cpu_us_per_operation.zip(other.server_cpu_us_per_operation);
         Self {
@@ -95,7 +95,7 @@ impl Ratio {
         }
     }
 
-    fn line(&self) -> String {
+    fn format_line(&self) -> String {
         let times = |ratio: Option<f64>| {
             ratio.map_or_else(|| "-".to_owned(), |ratio| format!("x{ratio:.2}"))
         };
@@ -110,12 +110,12 @@ impl Ratio {
     }
 }
 
-impl Row {
-    fn new(work: &Work, outcome: &Outcome) -> Self {
+impl ResultRow {
+    fn new(work: &Workload, outcome: &Measurement) -> Self {
         let seconds = outcome.elapsed.as_secs_f64().max(1e-9);
-        let operations = outcome.times.count();
+        let operations = outcome.latencies.count();
         let each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / operations.max(1) as f64;
-        let times = &outcome.times;
+        let times = &outcome.latencies;
         Self {
             work: work.title(),
             kind: work.kind.name(),
@@ -126,31 +126,43 @@ impl Row {
             operations_per_second: operations as f64 / seconds,
             megabytes_per_second: outcome.bytes as f64 / 1e6 / seconds,
             latency_ms: Latency {
-                mean: millis(times.mean()),
-                p50: millis(times.quantile(0.5)),
-                p90: millis(times.quantile(0.9)),
-                p99: millis(times.quantile(0.99)),
-                p999: millis(times.quantile(0.999)),
-                max: millis(times.max()),
+                mean: to_millis(times.mean()),
+                p50: to_millis(times.quantile(0.5)),
+                p90: to_millis(times.quantile(0.9)),
+                p99: to_millis(times.quantile(0.99)),
+                p999: to_millis(times.quantile(0.999)),
+                max: to_millis(times.max()),
             },
             failed: outcome.failed(),
             errors: outcome.errors.clone(),
-            server_cpu_us_per_operation: outcome.cpu.map(each),
-            server_peak_bytes: outcome.peak,
-            client_cpu_us_per_operation: each(outcome.own_cpu),
+            server_cpu_us_per_operation: outcome.server_cpu.map(each),
+            server_peak_bytes: outcome.server_peak_memory,
+            client_cpu_us_per_operation: each(outcome.client_cpu),
         }
     }
 }
 
-fn millis(time: Duration) -> f64 {
+fn to_millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-impl Report {
-    /// An empty report. `observed` if there are measurements of the server's processes.
-    pub fn new([endpoint, other]: [Option<String>; 2], json: bool, observed: bool) -> Self {
+impl BenchReport {
+    /// An empty report. `has_server_usage` if there are measurements of the server's processes.
+    pub fn new(
+        [endpoint, compare_endpoint]: [Option<String>; 2],
+        json: bool,
+        has_server_usage: bool,
+    ) -> Self {
         let endpoint = endpoint.unwrap_or_default();
-        Self { endpoint, other, json, observed, rows: Vec::new(), others: Vec::new(), errors: 0 }
+        Self {
+            endpoint,
+            compare_endpoint,
+            json,
+            has_server_usage,
+            rows: Vec::new(),
+            compare_rows: Vec::new(),
+            errors: 0,
+        }
     }
 
     /// The number of failed operations so far.
@@ -159,45 +171,45 @@ impl Report {
     }
 
     /// Adds the results of a row, for one endpoint or both.
-    pub fn row(&mut self, work: &Work, outcomes: &[Outcome]) -> Result<(), Failure> {
-        let mut rows = outcomes.iter().map(|outcome| Row::new(work, outcome));
+    pub fn add_row(&mut self, work: &Workload, outcomes: &[Measurement]) -> Result<(), ToolError> {
+        let mut rows = outcomes.iter().map(|outcome| ResultRow::new(work, outcome));
         let (Some(row), other) = (rows.next(), rows.next()) else { return Ok(()) };
         self.errors += row.failed + other.as_ref().map_or(0, |other| other.failed);
         if !self.json {
-            let head = if self.rows.is_empty() { self.head() } else { String::new() };
+            let head = if self.rows.is_empty() { self.format_header() } else { String::new() };
             let mut text =
-                format!("{head}{}", self.line(if other.is_some() { "1 " } else { "" }, &row));
+                format!("{head}{}", self.format_row(if other.is_some() { "1 " } else { "" }, &row));
             if let Some(other) = &other {
-                text += &self.line("2 ", other);
-                text += &Ratio::new(&row, other).line();
+                text += &self.format_row("2 ", other);
+                text += &Ratio::new(&row, other).format_line();
             }
-            print(&text)?;
+            print_text(&text)?;
         }
-        self.others.extend(other);
+        self.compare_rows.extend(other);
         self.rows.push(row);
         Ok(())
     }
 
     /// Completes the output.
-    pub fn finish(&self) -> Result<(), Failure> {
+    pub fn finish(&self) -> Result<(), ToolError> {
         if !self.json {
             return Ok(());
         }
         let version = env!("CARGO_PKG_VERSION");
-        let pairs = self.rows.iter().zip(&self.others);
-        let compared = self.other.as_deref().map(|endpoint| Compared {
+        let pairs = self.rows.iter().zip(&self.compare_rows);
+        let compared = self.compare_endpoint.as_deref().map(|endpoint| ComparisonJson {
             endpoint,
-            rows: &self.others,
+            rows: &self.compare_rows,
             ratios: pairs.map(|(one, other)| Ratio::new(one, other)).collect(),
         });
-        let document = ReportJson { version, endpoint: &self.endpoint, rows: &self.rows, compared };
-        let text = serde_json::to_string_pretty(&document).map_err(Failure::failed)?;
-        print(&terminal::escape_json(&format!("{text}\n")))
+        let document = BenchJson { version, endpoint: &self.endpoint, rows: &self.rows, compared };
+        let text = serde_json::to_string_pretty(&document).map_err(ToolError::failed)?;
+        print_text(&terminal::escape_json(&format!("{text}\n")))
     }
 
-    fn head(&self) -> String {
-        let server = if self.observed { "  CPU/op    peak" } else { "" };
-        let endpoints = match &self.other {
+    fn format_header(&self) -> String {
+        let server = if self.has_server_usage { "  CPU/op    peak" } else { "" };
+        let endpoints = match &self.compare_endpoint {
             Some(other) => format!("1: {}\n2: {other}", self.endpoint),
             None => self.endpoint.clone(),
         };
@@ -216,11 +228,11 @@ impl Report {
         )
     }
 
-    fn line(&self, mark: &str, row: &Row) -> String {
+    fn format_row(&self, mark: &str, row: &ResultRow) -> String {
         let latency = &row.latency_ms;
         let server = match (row.server_cpu_us_per_operation, row.server_peak_bytes) {
             (Some(cpu), Some(peak)) => {
-                format!(" {:>7} {:>7}", micros(cpu), format!("{} MiB", peak >> 20))
+                format!(" {:>7} {:>7}", format_micros(cpu), format!("{} MiB", peak >> 20))
             }
             _ => String::new(),
         };
@@ -242,15 +254,15 @@ impl Report {
             latency.p99,
             latency.p999,
             latency.max,
-            micros(row.client_cpu_us_per_operation),
+            format_micros(row.client_cpu_us_per_operation),
         )
     }
 }
 
-fn micros(value: f64) -> String {
+fn format_micros(value: f64) -> String {
     if value < 10_000.0 { format!("{value:.0} µs") } else { format!("{:.1} ms", value / 1e3) }
 }
 
-fn print(text: &str) -> Result<(), Failure> {
-    terminal::print_lines(text).map_err(Failure::failed)
+fn print_text(text: &str) -> Result<(), ToolError> {
+    terminal::print_lines(text).map_err(ToolError::failed)
 }

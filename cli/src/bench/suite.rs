@@ -1,37 +1,37 @@
 //! The standard workloads for comparisons of Mews with other stores.
 
 use crate::bench::{
-    Args,
-    work::{Kind, Work},
+    BenchArgs,
+    work::{Workload, WorkloadKind},
 };
 
 /// Kind, size and connections, in order of execution.
-const ROWS: [(Kind, u64, usize); 12] = [
-    (Kind::Put, 1 << 10, 1),
-    (Kind::Put, 1 << 10, 64),
-    (Kind::Get, 1 << 10, 1),
-    (Kind::Get, 1 << 10, 64),
-    (Kind::Head, 1 << 10, 64),
-    (Kind::Mixed, 1 << 10, 64),
-    (Kind::Put, 64 << 10, 32),
-    (Kind::Get, 64 << 10, 32),
-    (Kind::List, 1 << 10, 1),
-    (Kind::Put, 16 << 20, 4),
-    (Kind::Get, 16 << 20, 4),
-    (Kind::Delete, 1 << 10, 64),
+const WORKLOADS: [(WorkloadKind, u64, usize); 12] = [
+    (WorkloadKind::Put, 1 << 10, 1),
+    (WorkloadKind::Put, 1 << 10, 64),
+    (WorkloadKind::Get, 1 << 10, 1),
+    (WorkloadKind::Get, 1 << 10, 64),
+    (WorkloadKind::Head, 1 << 10, 64),
+    (WorkloadKind::Mixed, 1 << 10, 64),
+    (WorkloadKind::Put, 64 << 10, 32),
+    (WorkloadKind::Get, 64 << 10, 32),
+    (WorkloadKind::List, 1 << 10, 1),
+    (WorkloadKind::Put, 16 << 20, 4),
+    (WorkloadKind::Get, 16 << 20, 4),
+    (WorkloadKind::Delete, 1 << 10, 64),
 ];
 
 /// Other parameters come from the arguments. `--objects` only applies to workloads with small objects: the
 /// same number of 16 MiB objects would fill a disk.
-pub fn rows(args: &Args) -> Vec<Work> {
-    let by_size = Args { objects: None, ..args.clone() };
+pub fn list_workloads(args: &BenchArgs) -> Vec<Workload> {
+    let by_size = BenchArgs { objects: None, ..args.clone() };
     let row = |(kind, size, connections)| match kind {
-        Kind::List | Kind::Delete => Work::new(kind, size, connections, args),
-        Kind::Put | Kind::Get | Kind::Head | Kind::Mixed => {
-            Work::new(kind, size, connections, &by_size)
+        WorkloadKind::List | WorkloadKind::Delete => Workload::new(kind, size, connections, args),
+        WorkloadKind::Put | WorkloadKind::Get | WorkloadKind::Head | WorkloadKind::Mixed => {
+            Workload::new(kind, size, connections, &by_size)
         }
     };
-    ROWS.into_iter().map(row).collect()
+    WORKLOADS.into_iter().map(row).collect()
 }
 
 #[cfg(test)]
@@ -41,13 +41,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_row_makes_more_than_it_needs() {
-        let args = Args::from_args(&["bench"], &["--suite", "--objects", "20000"]).unwrap();
-        for row in rows(&args) {
+    fn no_suite_workload_prepares_more_than_256_mib() {
+        let args = BenchArgs::from_args(&["bench"], &["--suite", "--objects", "20000"]).unwrap();
+        for row in list_workloads(&args) {
             let bytes = row.objects * row.size;
             assert!(bytes <= 256 << 20, "{}: {bytes} bytes beforehand", row.title());
         }
-        let list = rows(&args).into_iter().find(|row| row.kind == Kind::List).unwrap();
+        let list =
+            list_workloads(&args).into_iter().find(|row| row.kind == WorkloadKind::List).unwrap();
         assert_eq!(list.title(), "LIST 1000 of 20000");
     }
 }

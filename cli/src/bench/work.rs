@@ -5,20 +5,20 @@ use std::{str::FromStr, time::Duration};
 use bytes::Bytes;
 use mews_core::{
     http::RequestHead,
-    s3::sign::{Payload, Signer},
+    s3::sign::{PayloadSigning, RequestSigner},
     time::Timestamp,
 };
 
-use crate::bench::{Args, Failure};
+use crate::bench::{BenchArgs, ToolError};
 
 /// The maximum size of an object in a single PUT.
-pub const SIZE_MAX: u64 = 5 << 30;
+pub const OBJECT_SIZE_MAX: u64 = 5 << 30;
 
 /// The number of keys on a page of a listing.
-pub const PAGE: u64 = 1000;
+pub const LIST_PAGE_KEYS: u64 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum WorkloadKind {
     /// Each creates a new object.
     Put,
     /// Each reads a random existing object.
@@ -33,7 +33,7 @@ pub enum Kind {
     Mixed,
 }
 
-impl Kind {
+impl WorkloadKind {
     /// The name on the command line.
     pub fn name(self) -> &'static str {
         match self {
@@ -47,7 +47,7 @@ impl Kind {
     }
 }
 
-impl FromStr for Kind {
+impl FromStr for WorkloadKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -60,8 +60,8 @@ impl FromStr for Kind {
 
 /// One measurement: a row of the report.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Work {
-    pub kind: Kind,
+pub struct Workload {
+    pub kind: WorkloadKind,
     /// The size of the objects, in bytes.
     pub size: u64,
     pub connections: usize,
@@ -74,27 +74,27 @@ pub struct Work {
     /// The number of objects to create in advance.
     pub objects: u64,
     /// The share of puts, in percent.
-    pub puts: u64,
+    pub put_percent: u64,
 }
 
-impl Work {
+impl Workload {
     /// A workload of this kind, with the other parameters from the arguments.
-    pub fn new(kind: Kind, size: u64, connections: usize, args: &Args) -> Self {
+    pub fn new(kind: WorkloadKind, size: u64, connections: usize, args: &BenchArgs) -> Self {
         let threads = args.threads.unwrap_or(if connections >= 8 { 2 } else { 1 });
         let objects = match kind {
-            Kind::Put => 0,
-            Kind::List => args.objects.unwrap_or(PAGE),
-            Kind::Delete => args.objects.or(args.count).unwrap_or(10_000),
+            WorkloadKind::Put => 0,
+            WorkloadKind::List => args.objects.unwrap_or(LIST_PAGE_KEYS),
+            WorkloadKind::Delete => args.objects.or(args.count).unwrap_or(10_000),
             // A quarter of a GiB, within limits: more than one object, but quickly created.
-            Kind::Get | Kind::Head | Kind::Mixed => {
+            WorkloadKind::Get | WorkloadKind::Head | WorkloadKind::Mixed => {
                 args.objects.unwrap_or(((256 << 20) / size.max(1)).clamp(8, 1000))
             }
         };
         // With a number of operations, the duration is only an upper limit for any benchmark.
         let duration =
             if args.count.is_some() { Duration::from_secs(24 * 3600) } else { args.duration };
-        let puts = if kind == Kind::Mixed { args.puts } else { 0 };
-        Self { kind, size, connections, threads, duration, count: args.count, objects, puts }
+        let put_percent = if kind == WorkloadKind::Mixed { args.puts } else { 0 };
+        Self { kind, size, connections, threads, duration, count: args.count, objects, put_percent }
     }
 
     /// The name of the row in a table.
@@ -105,39 +105,41 @@ impl Work {
             size => format!("{size} B"),
         };
         match self.kind {
-            Kind::Put => format!("PUT {size}"),
-            Kind::Get => format!("GET {size}"),
-            Kind::Head => "HEAD".to_owned(),
-            Kind::List => format!("LIST {} of {}", self.objects.min(PAGE), self.objects),
-            Kind::Delete => "DELETE".to_owned(),
-            Kind::Mixed => format!("{} % PUT, GET {size}", self.puts),
+            WorkloadKind::Put => format!("PUT {size}"),
+            WorkloadKind::Get => format!("GET {size}"),
+            WorkloadKind::Head => "HEAD".to_owned(),
+            WorkloadKind::List => {
+                format!("LIST {} of {}", self.objects.min(LIST_PAGE_KEYS), self.objects)
+            }
+            WorkloadKind::Delete => "DELETE".to_owned(),
+            WorkloadKind::Mixed => format!("{} % PUT, GET {size}", self.put_percent),
         }
     }
 }
 
 /// Builds the requests of a connection.
-pub struct Builder {
+pub struct RequestBuilder {
     host: Bytes,
     bucket: String,
-    signer: Signer,
+    signer: RequestSigner,
     /// Whether payloads are signed.
     signed: bool,
     out: Vec<u8>,
 }
 
 /// An unsigned request.
-pub struct Ask<'a> {
+pub struct BenchRequest<'a> {
     pub method: &'a str,
     /// The part of the target after the bucket: a key, or a query with its `?`.
-    pub rest: &'a str,
+    pub key_or_query: &'a str,
     pub body: &'a [u8],
     /// An additional header.
     pub header: Option<(&'a str, String)>,
 }
 
-impl Builder {
+impl RequestBuilder {
     /// For requests to this bucket, signed with this key.
-    pub fn new(host: &str, bucket: &str, signer: Signer, signed: bool) -> Self {
+    pub fn new(host: &str, bucket: &str, signer: RequestSigner, signed: bool) -> Self {
         Self {
             host: Bytes::copy_from_slice(host.as_bytes()),
             bucket: bucket.to_owned(),
@@ -148,25 +150,38 @@ impl Builder {
     }
 
     /// The signed head of a request, as sent.
-    pub fn head(&mut self, ask: &Ask<'_>, now: Timestamp) -> Result<&[u8], Failure> {
-        let separator = if ask.rest.is_empty() || ask.rest.starts_with('?') { "" } else { "/" };
+    pub fn sign_head(
+        &mut self,
+        request: &BenchRequest<'_>,
+        now: Timestamp,
+    ) -> Result<&[u8], ToolError> {
+        let separator = if request.key_or_query.is_empty() || request.key_or_query.starts_with('?')
+        {
+            ""
+        } else {
+            "/"
+        };
         let mut head = RequestHead {
-            method: ask.method.to_owned(),
-            target: format!("/{}{separator}{}", self.bucket, ask.rest).into_bytes(),
+            method: request.method.to_owned(),
+            target: format!("/{}{separator}{}", self.bucket, request.key_or_query).into_bytes(),
             headers: Vec::with_capacity(6),
-            body_len: Some(ask.body.len() as u64),
+            body_len: Some(request.body.len() as u64),
             peer: String::new(),
             is_secure: false,
         };
         head.headers.push(("host".to_owned(), self.host.clone()));
-        if let Some((name, value)) = &ask.header {
+        if let Some((name, value)) = &request.header {
             head.headers.push(((*name).to_owned(), Bytes::from(value.clone())));
         }
-        let payload = if self.signed { Payload::Signed(ask.body) } else { Payload::Unsigned };
-        self.signer.sign(&mut head, payload, now).map_err(Failure::failed)?;
+        let payload = if self.signed {
+            PayloadSigning::Signed(request.body)
+        } else {
+            PayloadSigning::Unsigned
+        };
+        self.signer.sign(&mut head, payload, now).map_err(ToolError::failed)?;
 
         self.out.clear();
-        for part in [ask.method.as_bytes(), b" ", &head.target, b" HTTP/1.1\r\n"] {
+        for part in [request.method.as_bytes(), b" ", &head.target, b" HTTP/1.1\r\n"] {
             self.out.extend_from_slice(part);
         }
         for (name, value) in &head.headers {
@@ -174,9 +189,10 @@ impl Builder {
                 self.out.extend_from_slice(part);
             }
         }
-        if !ask.body.is_empty() || ask.method == "PUT" || ask.method == "POST" {
-            self.out
-                .extend_from_slice(format!("content-length: {}\r\n", ask.body.len()).as_bytes());
+        if !request.body.is_empty() || request.method == "PUT" || request.method == "POST" {
+            self.out.extend_from_slice(
+                format!("content-length: {}\r\n", request.body.len()).as_bytes(),
+            );
         }
         self.out.extend_from_slice(b"\r\n");
         Ok(&self.out)
@@ -184,17 +200,17 @@ impl Builder {
 }
 
 /// Bytes that neither compress nor repeat. Each connection has its own.
-pub struct Fill {
+pub struct RandomPayload {
     bytes: Vec<u8>,
 }
 
 /// The interval of marks in a payload. They prevent two objects from sharing a block, however small blocks are.
-const MARK_EVERY: usize = 64 << 10;
+const MARK_INTERVAL: usize = 64 << 10;
 
-impl Fill {
+impl RandomPayload {
     /// A payload of `size` bytes.
-    pub fn new(size: u64, seed: u64) -> Result<Self, Failure> {
-        let size = usize::try_from(size).map_err(Failure::failed)?;
+    pub fn new(size: u64, seed: u64) -> Result<Self, ToolError> {
+        let size = usize::try_from(size).map_err(ToolError::failed)?;
         let mut bytes = vec![0; size];
         let mut random = Random::new(seed);
         for word in bytes.chunks_mut(8) {
@@ -204,8 +220,8 @@ impl Fill {
     }
 
     /// The payload with this mark, which distinguishes it from all earlier ones.
-    pub fn marked(&mut self, mark: u64) -> &[u8] {
-        for block in self.bytes.chunks_mut(MARK_EVERY) {
+    pub fn with_mark(&mut self, mark: u64) -> &[u8] {
+        for block in self.bytes.chunks_mut(MARK_INTERVAL) {
             let len = block.len().min(8);
             block[..len].copy_from_slice(&mark.to_le_bytes()[..len]);
         }

@@ -4,116 +4,151 @@
 use super::{
     Probe,
     report::Finding,
-    session::{Answer, Ask, RequestError, Session},
+    session::{ProbeRequest, ProbeResponse, RequestError, Session},
 };
 
 /// In order of execution.
 pub const PROBES: &[Probe] = &[
-    ("acl", acl),
+    ("acl", probe_acl),
     ("tagging-header", tagging_header),
     ("storage-class", storage_class),
     ("object-lock", object_lock),
-    ("encryption", encryption),
-    ("encryption-with-own-key", encryption_with_own_key),
+    ("encryption", probe_encryption),
+    ("encryption-with-own-key", probe_sse_c),
     ("website-redirect", website_redirect),
-    ("tagging", tagging),
+    ("tagging", probe_tagging),
     ("bucket-tagging", bucket_tagging),
-    ("retention", retention),
-    ("versioning", versioning),
-    ("lifecycle", lifecycle),
-    ("cors", cors),
-    ("policy", policy),
+    ("retention", probe_legal_hold),
+    ("versioning", probe_versioning),
+    ("lifecycle", probe_lifecycle),
+    ("cors", probe_cors),
+    ("policy", probe_policy),
     ("bucket-encryption", bucket_encryption),
     ("unknown-operation", unknown_operation),
-    ("errors", errors),
+    ("errors", probe_error_codes),
 ];
 
-type Found = Result<Finding, RequestError>;
+type FeatureResult = Result<Finding, RequestError>;
 
 /// The finding for an error: refused if the store lacks the feature, wrong for other server errors.
-fn refused(answer: &Answer) -> Finding {
-    if answer.status < 500 || answer.not_offered() {
-        Finding::refused(answer)
+fn finding_for_error(response: &ProbeResponse) -> Finding {
+    if response.status < 500 || response.is_unsupported() {
+        Finding::refused(response)
     } else {
-        Finding::wrong(answer.short())
+        Finding::wrong(response.summary())
     }
 }
 
-/// Puts an object with headers, whose effect must show in the answer to `look`.
-fn shows(
+/// Puts an object with headers, whose effect must show in the answer to `read_back`.
+fn probe_header(
     session: &mut Session,
     name: &str,
     headers: &[(&str, &str)],
-    look: impl FnOnce(&str) -> Ask<'static>,
-    seen: impl FnOnce(&Answer) -> bool,
-) -> Found {
-    let key = session.key(name);
-    let ask = headers
+    read_back: impl FnOnce(&str) -> ProbeRequest<'static>,
+    is_applied: impl FnOnce(&ProbeResponse) -> bool,
+) -> FeatureResult {
+    let key = session.register_key(name);
+    let request = headers
         .iter()
-        .fold(Ask::object("PUT", &key).body(b"x"), |ask, (name, value)| ask.header(name, *value));
-    let answer = session.ask(ask)?;
-    if !answer.ok() {
-        return Ok(refused(&answer));
+        .fold(ProbeRequest::object("PUT", &key).body(b"x"), |request, (name, value)| {
+            request.header(name, *value)
+        });
+    let response = session.send(request)?;
+    if !response.is_success() {
+        return Ok(finding_for_error(&response));
     }
-    let looked = session.ask(look(&key))?;
-    Ok(if looked.ok() && seen(&looked) {
+    let read = session.send(read_back(&key))?;
+    Ok(if read.is_success() && is_applied(&read) {
         Finding::honoured("accepted and applied")
     } else {
         Finding::ignored(format!("{} is accepted and ignored", headers[0].0))
     })
 }
 
-fn acl(session: &mut Session) -> Found {
-    let look = |key: &str| Ask::object("GET", key).query("acl=");
-    let seen = |answer: &Answer| answer.text().contains("AllUsers");
-    shows(session, "acl", &[("x-amz-acl", "public-read")], look, seen)
+fn probe_acl(session: &mut Session) -> FeatureResult {
+    let read_back = |key: &str| ProbeRequest::object("GET", key).query("acl=");
+    let is_applied = |response: &ProbeResponse| response.text().contains("AllUsers");
+    probe_header(session, "acl", &[("x-amz-acl", "public-read")], read_back, is_applied)
 }
 
-fn tagging_header(session: &mut Session) -> Found {
-    let look = |key: &str| Ask::object("GET", key).query("tagging=");
-    let seen = |answer: &Answer| answer.text().contains("<Key>colour</Key>");
-    shows(session, "tagged", &[("x-amz-tagging", "colour=blue")], look, seen)
+fn tagging_header(session: &mut Session) -> FeatureResult {
+    let read_back = |key: &str| ProbeRequest::object("GET", key).query("tagging=");
+    let is_applied = |response: &ProbeResponse| response.text().contains("<Key>colour</Key>");
+    probe_header(session, "tagged", &[("x-amz-tagging", "colour=blue")], read_back, is_applied)
 }
 
-fn head(key: &str) -> Ask<'static> {
-    Ask::object("HEAD", key)
+fn head_request(key: &str) -> ProbeRequest<'static> {
+    ProbeRequest::object("HEAD", key)
 }
 
-fn storage_class(session: &mut Session) -> Found {
-    let seen = |answer: &Answer| answer.header("x-amz-storage-class") == Some("STANDARD_IA");
-    shows(session, "class", &[("x-amz-storage-class", "STANDARD_IA")], head, seen)
+fn storage_class(session: &mut Session) -> FeatureResult {
+    let is_applied =
+        |response: &ProbeResponse| response.header("x-amz-storage-class") == Some("STANDARD_IA");
+    probe_header(
+        session,
+        "class",
+        &[("x-amz-storage-class", "STANDARD_IA")],
+        head_request,
+        is_applied,
+    )
 }
 
-fn object_lock(session: &mut Session) -> Found {
-    let seen = |answer: &Answer| answer.header("x-amz-object-lock-legal-hold") == Some("ON");
-    shows(session, "locked", &[("x-amz-object-lock-legal-hold", "ON")], head, seen)
+fn object_lock(session: &mut Session) -> FeatureResult {
+    let is_applied =
+        |response: &ProbeResponse| response.header("x-amz-object-lock-legal-hold") == Some("ON");
+    probe_header(
+        session,
+        "locked",
+        &[("x-amz-object-lock-legal-hold", "ON")],
+        head_request,
+        is_applied,
+    )
 }
 
-fn encryption(session: &mut Session) -> Found {
-    let seen = |answer: &Answer| answer.header("x-amz-server-side-encryption") == Some("AES256");
-    shows(session, "encrypted", &[("x-amz-server-side-encryption", "AES256")], head, seen)
+fn probe_encryption(session: &mut Session) -> FeatureResult {
+    let is_applied = |response: &ProbeResponse| {
+        response.header("x-amz-server-side-encryption") == Some("AES256")
+    };
+    probe_header(
+        session,
+        "encrypted",
+        &[("x-amz-server-side-encryption", "AES256")],
+        head_request,
+        is_applied,
+    )
 }
 
-fn website_redirect(session: &mut Session) -> Found {
-    let seen = |answer: &Answer| answer.header("x-amz-website-redirect-location") == Some("/there");
-    shows(session, "redirect", &[("x-amz-website-redirect-location", "/there")], head, seen)
+fn website_redirect(session: &mut Session) -> FeatureResult {
+    let is_applied = |response: &ProbeResponse| {
+        response.header("x-amz-website-redirect-location") == Some("/there")
+    };
+    probe_header(
+        session,
+        "redirect",
+        &[("x-amz-website-redirect-location", "/there")],
+        head_request,
+        is_applied,
+    )
 }
 
 /// An object that was encrypted with the client's key must not be readable without it.
-fn encryption_with_own_key(session: &mut Session) -> Found {
+fn probe_sse_c(session: &mut Session) -> FeatureResult {
     use base64::{Engine, engine::general_purpose::STANDARD};
     let secret = [7_u8; 32];
-    let key = session.key("own-key");
-    let ask = Ask::object("PUT", &key)
+    let key = session.register_key("own-key");
+    let request = ProbeRequest::object("PUT", &key)
         .header("x-amz-server-side-encryption-customer-algorithm", "AES256")
         .header("x-amz-server-side-encryption-customer-key", STANDARD.encode(secret))
-        .header("x-amz-server-side-encryption-customer-key-md5", super::integrity::md5(&secret));
-    let answer = session.ask(ask.body(b"secret"))?;
-    if !answer.ok() {
-        return Ok(refused(&answer));
+        .header(
+            "x-amz-server-side-encryption-customer-key-md5",
+            super::integrity::md5_base64(&secret),
+        );
+    let response = session.send(request.body(b"secret"))?;
+    if !response.is_success() {
+        return Ok(finding_for_error(&response));
     }
-    let without = session.ask(Ask::object("GET", &key))?;
-    Ok(if without.ok() {
+    let without = session.send(ProbeRequest::object("GET", &key))?;
+    Ok(if without.is_success() {
         Finding::ignored("the object is readable without the key")
     } else {
         Finding::honoured("not readable without the key")
@@ -121,40 +156,40 @@ fn encryption_with_own_key(session: &mut Session) -> Found {
 }
 
 /// Puts a document for an object or a bucket. The document must contain `part` when it is read back.
-fn document(
+fn probe_document(
     session: &mut Session,
     key: Option<&str>,
     query: &'static str,
     body: &'static str,
     part: &str,
-) -> Found {
-    let ask = |method| match key {
-        Some(key) => Ask::object(method, key).query(query),
-        None => Ask::bucket(method).query(query),
+) -> FeatureResult {
+    let request = |method| match key {
+        Some(key) => ProbeRequest::object(method, key).query(query),
+        None => ProbeRequest::bucket(method).query(query),
     };
-    let md5 = super::integrity::md5(body.as_bytes());
-    let answer = session.ask(ask("PUT").header("content-md5", md5).body(body.as_bytes()))?;
+    let md5 = super::integrity::md5_base64(body.as_bytes());
+    let response = session.send(request("PUT").header("content-md5", md5).body(body.as_bytes()))?;
     if let Some(key) = key {
-        let object = session.ask(Ask::object("GET", key))?;
+        let object = session.send(ProbeRequest::object("GET", key))?;
         if object.body == body.as_bytes() {
             return Ok(Finding::wrong("the document replaced the object"));
         }
     }
-    if !answer.ok() {
-        return Ok(refused(&answer));
+    if !response.is_success() {
+        return Ok(finding_for_error(&response));
     }
-    let read = session.ask(ask("GET"))?;
-    Ok(if read.ok() && read.text().contains(part) {
+    let read = session.send(request("GET"))?;
+    Ok(if read.is_success() && read.text().contains(part) {
         Finding::honoured("accepted and returned")
     } else {
-        Finding::ignored(format!("accepted, but not stored: {}", read.short()))
+        Finding::ignored(format!("accepted, but not stored: {}", read.summary()))
     })
 }
 
 /// Creates an object for a document.
-fn beside(session: &mut Session, name: &str) -> Result<String, RequestError> {
-    let key = session.key(name);
-    session.ask(Ask::object("PUT", &key).body(b"the object"))?.done()?;
+fn create_object(session: &mut Session, name: &str) -> Result<String, RequestError> {
+    let key = session.register_key(name);
+    session.send(ProbeRequest::object("PUT", &key).body(b"the object"))?.require_success()?;
     Ok(key)
 }
 
@@ -162,75 +197,75 @@ fn beside(session: &mut Session, name: &str) -> Result<String, RequestError> {
 const TAGS: &str =
     "<Tagging><TagSet><Tag><Key>colour</Key><Value>blue</Value></Tag></TagSet></Tagging>";
 
-fn tagging(session: &mut Session) -> Found {
-    let key = beside(session, "tagging")?;
-    document(session, Some(&key), "tagging=", TAGS, "<Value>blue</Value>")
+fn probe_tagging(session: &mut Session) -> FeatureResult {
+    let key = create_object(session, "tagging")?;
+    probe_document(session, Some(&key), "tagging=", TAGS, "<Value>blue</Value>")
 }
 
-fn bucket_tagging(session: &mut Session) -> Found {
-    document(session, None, "tagging=", TAGS, "<Value>blue</Value>")
+fn bucket_tagging(session: &mut Session) -> FeatureResult {
+    probe_document(session, None, "tagging=", TAGS, "<Value>blue</Value>")
 }
 
-fn retention(session: &mut Session) -> Found {
-    let key = beside(session, "legal-hold")?;
+fn probe_legal_hold(session: &mut Session) -> FeatureResult {
+    let key = create_object(session, "legal-hold")?;
     let body = "<LegalHold><Status>OFF</Status></LegalHold>";
-    document(session, Some(&key), "legal-hold=", body, "<Status>OFF</Status>")
+    probe_document(session, Some(&key), "legal-hold=", body, "<Status>OFF</Status>")
 }
 
-fn versioning(session: &mut Session) -> Found {
+fn probe_versioning(session: &mut Session) -> FeatureResult {
     // Suspended, so that a DELETE removes everything.
     let body = "<VersioningConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Status>Suspended</Status></VersioningConfiguration>";
-    document(session, None, "versioning=", body, "<Status>Suspended</Status>")
+    probe_document(session, None, "versioning=", body, "<Status>Suspended</Status>")
 }
 
-fn lifecycle(session: &mut Session) -> Found {
+fn probe_lifecycle(session: &mut Session) -> FeatureResult {
     let body = "<LifecycleConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Rule><ID>doctor</ID><Filter><Prefix>none/</Prefix></Filter><Status>Disabled</Status><Expiration><Days>900</Days></Expiration></Rule></LifecycleConfiguration>";
-    let found = document(session, None, "lifecycle=", body, "doctor")?;
-    session.ask(Ask::bucket("DELETE").query("lifecycle="))?;
+    let found = probe_document(session, None, "lifecycle=", body, "doctor")?;
+    session.send(ProbeRequest::bucket("DELETE").query("lifecycle="))?;
     Ok(found)
 }
 
-fn cors(session: &mut Session) -> Found {
+fn probe_cors(session: &mut Session) -> FeatureResult {
     let body = "<CORSConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><CORSRule><AllowedMethod>GET</AllowedMethod><AllowedOrigin>https://doctor.example</AllowedOrigin></CORSRule></CORSConfiguration>";
-    let found = document(session, None, "cors=", body, "https://doctor.example")?;
-    session.ask(Ask::bucket("DELETE").query("cors="))?;
+    let found = probe_document(session, None, "cors=", body, "https://doctor.example")?;
+    session.send(ProbeRequest::bucket("DELETE").query("cors="))?;
     Ok(found)
 }
 
-fn policy(session: &mut Session) -> Found {
+fn probe_policy(session: &mut Session) -> FeatureResult {
     // Neither allows nor denies anything.
     let body = "{\"Version\":\"2012-10-17\",\"Statement\":[]}";
-    let found = document(session, None, "policy=", body, "2012-10-17")?;
-    session.ask(Ask::bucket("DELETE").query("policy="))?;
+    let found = probe_document(session, None, "policy=", body, "2012-10-17")?;
+    session.send(ProbeRequest::bucket("DELETE").query("policy="))?;
     Ok(found)
 }
 
-fn bucket_encryption(session: &mut Session) -> Found {
+fn bucket_encryption(session: &mut Session) -> FeatureResult {
     let body = "<ServerSideEncryptionConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
-    document(session, None, "encryption=", body, "AES256")
+    probe_document(session, None, "encryption=", body, "AES256")
 }
 
 /// A method that S3 does not have must have no effect.
-fn unknown_operation(session: &mut Session) -> Found {
-    let key = beside(session, "unknown")?;
-    let answer = session.ask(Ask::object("PATCH", &key).body(b"patched"))?;
-    let after = session.ask(Ask::object("GET", &key))?.done()?;
-    Ok(if answer.ok() {
+fn unknown_operation(session: &mut Session) -> FeatureResult {
+    let key = create_object(session, "unknown")?;
+    let response = session.send(ProbeRequest::object("PATCH", &key).body(b"patched"))?;
+    let after = session.send(ProbeRequest::object("GET", &key))?.require_success()?;
+    Ok(if response.is_success() {
         Finding::ignored("PATCH is answered with success")
     } else if after.body != b"the object" {
         Finding::wrong("PATCH is refused, and changes the object")
     } else {
-        refused(&answer)
+        finding_for_error(&response)
     })
 }
 
 /// Errors for missing objects and buckets must have S3's codes.
-fn errors(session: &mut Session) -> Found {
-    let key = session.key("nowhere");
-    let answer = session.ask(Ask::object("GET", &key))?;
-    Ok(if (answer.status, answer.code().as_str()) == (404, "NoSuchKey") {
-        Finding::honoured(answer.short())
+fn probe_error_codes(session: &mut Session) -> FeatureResult {
+    let key = session.register_key("nowhere");
+    let response = session.send(ProbeRequest::object("GET", &key))?;
+    Ok(if (response.status, response.code().as_str()) == (404, "NoSuchKey") {
+        Finding::honoured(response.summary())
     } else {
-        Finding::wrong(format!("{}, not 404 NoSuchKey", answer.short()))
+        Finding::wrong(format!("{}, not 404 NoSuchKey", response.summary()))
     })
 }

@@ -13,23 +13,23 @@ pub mod session;
 
 use argh::{ArgsInfo, FromArgs};
 
-pub use crate::bench::Failure;
-use crate::bench::target::{Place, Target};
-use report::{Finding, Report};
+pub use crate::bench::ToolError;
+use crate::bench::target::{S3Target, TargetOptions};
+use report::{DoctorReport, Finding};
 use session::{RequestError, Session};
 
 /// Test an endpoint for compatibility.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "doctor")]
-pub struct Args {
+pub struct DoctorArgs {
     #[argh(subcommand)]
-    what: What,
+    command: DoctorCommand,
 }
 
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand)]
-enum What {
-    S3(S3),
+enum DoctorCommand {
+    S3(DoctorS3Args),
 }
 
 /// Test the S3 compatibility of an endpoint: honoured, refused, silently ignored and wrong features. Uses a temporary bucket.
@@ -42,7 +42,7 @@ enum What {
     example = "Test another endpoint, with credentials from the environment:\n  AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} --endpoint http://10.0.0.2:9000 --json",
     example = "Use an existing bucket, for a key that cannot create buckets:\n  {command_name} --bucket photos"
 )]
-pub struct S3 {
+pub struct DoctorS3Args {
     /// S3 endpoint (default http://127.0.0.1:3900)
     #[argh(option, default = "String::from(\"http://127.0.0.1:3900\")")]
     endpoint: String,
@@ -70,10 +70,10 @@ pub struct S3 {
 type Probe = (&'static str, fn(&mut Session) -> Result<Finding, RequestError>);
 
 /// Runs the probes and prints their findings.
-pub fn run(args: Args) -> Result<(), Failure> {
-    let What::S3(args) = args.what;
-    let own = format!("mews-doctor-{:x}", crate::bench::load::wall().0);
-    let target = Target::new(&Place {
+pub fn run(args: DoctorArgs) -> Result<(), ToolError> {
+    let DoctorCommand::S3(args) = args.command;
+    let own = format!("mews-doctor-{:x}", crate::bench::load::wall_clock().0);
+    let target = S3Target::new(&TargetOptions {
         endpoint: &args.endpoint,
         bucket: args.bucket.as_deref().unwrap_or(&own),
         region: args.region.as_deref(),
@@ -82,21 +82,21 @@ pub fn run(args: Args) -> Result<(), Failure> {
         dir: args.dir.as_deref(),
     })?;
     let prefix = if args.bucket.is_some() { format!("{own}/") } else { String::new() };
-    let mut report = Report::new(&args.endpoint, args.json);
+    let mut report = DoctorReport::new(&args.endpoint, args.json);
     let mut session = Session::open(target, prefix, args.bucket.is_none())?;
     let probes = [objects::PROBES, conditions::PROBES, integrity::PROBES, meaning::PROBES];
     let probed = probes.into_iter().flatten().try_for_each(|(feature, probe)| {
         let finding = probe(&mut session).unwrap_or_else(Finding::from);
-        report.finding(feature, finding)
+        report.add_finding(feature, finding)
     });
     // Clean up even if printing has failed.
-    let cleaned = session.clean();
+    let cleaned = session.clean_up();
     probed?;
     report.finish()?;
     cleaned?;
-    match report.bad() {
+    match report.count_failures() {
         0 => Ok(()),
-        1 => Err(Failure::Failed("one feature is silently ignored or wrong".to_owned())),
-        bad => Err(Failure::Failed(format!("{bad} features are silently ignored or wrong"))),
+        1 => Err(ToolError::Failed("one feature is silently ignored or wrong".to_owned())),
+        bad => Err(ToolError::Failed(format!("{bad} features are silently ignored or wrong"))),
     }
 }

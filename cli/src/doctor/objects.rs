@@ -3,7 +3,7 @@
 use super::{
     Probe,
     report::Finding,
-    session::{Ask, RequestError, Session, element, encoded},
+    session::{ProbeRequest, RequestError, Session, find_element, uri_encode},
 };
 
 /// In order of execution.
@@ -14,36 +14,40 @@ pub const PROBES: &[Probe] = &[
     ("list-after-write", list_after_write),
     ("list-pages", list_pages),
     ("list-delimiter", list_delimiter),
-    ("metadata", metadata),
-    ("copy", copy),
+    ("metadata", probe_metadata),
+    ("copy", probe_copy),
     ("delete-many", delete_many),
-    ("multipart", multipart),
+    ("multipart", probe_multipart),
     ("keys-with-empty-segments", keys_with_empty_segments),
     ("keys-with-dots", keys_with_dots),
     ("keys-with-any-character", keys_with_any_character),
 ];
 
-type Found = Result<Finding, RequestError>;
+type ProbeResult = Result<Finding, RequestError>;
 
-fn put(session: &mut Session, key: &str, body: &[u8]) -> Result<(), RequestError> {
-    session.ask(Ask::object("PUT", key).body(body))?.done().map(drop)
+fn put_object(session: &mut Session, key: &str, body: &[u8]) -> Result<(), RequestError> {
+    session.send(ProbeRequest::object("PUT", key).body(body))?.require_success().map(drop)
 }
 
 /// The body of an object; `None` if it does not exist.
-fn get(session: &mut Session, key: &str) -> Result<Option<Vec<u8>>, RequestError> {
-    let answer = session.ask(Ask::object("GET", key))?;
-    if answer.status == 404 { Ok(None) } else { answer.done().map(|answer| Some(answer.body)) }
+fn get_object(session: &mut Session, key: &str) -> Result<Option<Vec<u8>>, RequestError> {
+    let response = session.send(ProbeRequest::object("GET", key))?;
+    if response.status == 404 {
+        Ok(None)
+    } else {
+        response.require_success().map(|response| Some(response.body))
+    }
 }
 
 /// The keys on the first page of a listing.
-fn list(session: &mut Session, query: &str) -> Result<Vec<String>, RequestError> {
-    let ask = Ask::bucket("GET").query(format!("list-type=2&{query}"));
-    let text = session.ask(ask)?.done()?.text();
+fn list_keys(session: &mut Session, query: &str) -> Result<Vec<String>, RequestError> {
+    let request = ProbeRequest::bucket("GET").query(format!("list-type=2&{query}"));
+    let text = session.send(request)?.require_success()?.text();
     let keys = text.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
-    Ok(keys.map(unescaped).collect())
+    Ok(keys.map(unescape_xml).collect())
 }
 
-fn unescaped(text: &str) -> String {
+fn unescape_xml(text: &str) -> String {
     let pairs = [
         ("&lt;", "<"),
         ("&gt;", ">"),
@@ -55,105 +59,106 @@ fn unescaped(text: &str) -> String {
     pairs.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
-fn read_after_write(session: &mut Session) -> Found {
+fn read_after_write(session: &mut Session) -> ProbeResult {
     for number in 0..10 {
-        let key = session.key(&format!("write-{number}"));
+        let key = session.register_key(&format!("write-{number}"));
         let body = format!("body {number}").repeat(number * 500 + 1);
-        put(session, &key, body.as_bytes())?;
-        if get(session, &key)?.as_deref() != Some(body.as_bytes()) {
+        put_object(session, &key, body.as_bytes())?;
+        if get_object(session, &key)?.as_deref() != Some(body.as_bytes()) {
             return Ok(Finding::wrong(format!("object {number} differs from the uploaded one")));
         }
     }
     Ok(Finding::honoured("10 of 10"))
 }
 
-fn read_after_overwrite(session: &mut Session) -> Found {
-    let key = session.key("overwritten");
+fn read_after_overwrite(session: &mut Session) -> ProbeResult {
+    let key = session.register_key("overwritten");
     for number in 0..10 {
         let body = format!("version {number}");
-        put(session, &key, body.as_bytes())?;
-        if get(session, &key)?.as_deref() != Some(body.as_bytes()) {
+        put_object(session, &key, body.as_bytes())?;
+        if get_object(session, &key)?.as_deref() != Some(body.as_bytes()) {
             return Ok(Finding::wrong(format!("a read after write {number} returns other data")));
         }
     }
     Ok(Finding::honoured("10 of 10"))
 }
 
-fn read_after_delete(session: &mut Session) -> Found {
-    let key = session.key("deleted");
-    put(session, &key, b"soon gone")?;
-    session.ask(Ask::object("DELETE", &key))?.done()?;
-    Ok(match get(session, &key)? {
+fn read_after_delete(session: &mut Session) -> ProbeResult {
+    let key = session.register_key("deleted");
+    put_object(session, &key, b"soon gone")?;
+    session.send(ProbeRequest::object("DELETE", &key))?.require_success()?;
+    Ok(match get_object(session, &key)? {
         None => Finding::honoured("404 after DELETE"),
         Some(_) => Finding::wrong("still readable after DELETE"),
     })
 }
 
-fn list_after_write(session: &mut Session) -> Found {
-    let series = session.key("listed/");
-    let query = format!("prefix={}", encoded(&series, false));
-    let mut there = Vec::new();
+fn list_after_write(session: &mut Session) -> ProbeResult {
+    let series = session.register_key("listed/");
+    let query = format!("prefix={}", uri_encode(&series, false));
+    let mut stored = Vec::new();
     for number in 0..10 {
-        let key = session.key(&format!("listed/{number}"));
-        put(session, &key, b"x")?;
-        there.push(key);
-        let listed = list(session, &query)?;
-        if listed != there {
+        let key = session.register_key(&format!("listed/{number}"));
+        put_object(session, &key, b"x")?;
+        stored.push(key);
+        let listed = list_keys(session, &query)?;
+        if listed != stored {
             return Ok(Finding::wrong(format!(
                 "{} PUTs, but {} keys listed",
-                there.len(),
+                stored.len(),
                 listed.len()
             )));
         }
     }
-    session.ask(Ask::object("DELETE", &there.remove(0)))?.done()?;
-    if list(session, &query)? != there {
+    session.send(ProbeRequest::object("DELETE", &stored.remove(0)))?.require_success()?;
+    if list_keys(session, &query)? != stored {
         return Ok(Finding::wrong("a deleted object is still listed"));
     }
     Ok(Finding::honoured("after each of 10 PUTs and a DELETE"))
 }
 
-fn list_pages(session: &mut Session) -> Found {
-    let series = session.key("page/");
-    let mut there = Vec::new();
+fn list_pages(session: &mut Session) -> ProbeResult {
+    let series = session.register_key("page/");
+    let mut stored = Vec::new();
     for number in 0..7 {
-        let key = session.key(&format!("page/{number}"));
-        put(session, &key, b"x")?;
-        there.push(key);
+        let key = session.register_key(&format!("page/{number}"));
+        put_object(session, &key, b"x")?;
+        stored.push(key);
     }
     let (mut found, mut token) = (Vec::new(), None::<String>);
     for _ in 0..10 {
-        let mut query = format!("list-type=2&max-keys=3&prefix={}", encoded(&series, false));
+        let mut query = format!("list-type=2&max-keys=3&prefix={}", uri_encode(&series, false));
         if let Some(token) = &token {
-            query += &format!("&continuation-token={}", encoded(token, false));
+            query += &format!("&continuation-token={}", uri_encode(token, false));
         }
-        let text = session.ask(Ask::bucket("GET").query(query))?.done()?.text();
+        let text =
+            session.send(ProbeRequest::bucket("GET").query(query))?.require_success()?.text();
         let page = text.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
-        let page: Vec<String> = page.map(unescaped).collect();
+        let page: Vec<String> = page.map(unescape_xml).collect();
         if page.len() > 3 {
             return Ok(Finding::ignored(format!("{} keys for max-keys=3", page.len())));
         }
         found.extend(page);
-        token = element(&text, "NextContinuationToken").map(unescaped);
+        token = find_element(&text, "NextContinuationToken").map(unescape_xml);
         if token.is_none() {
             break;
         }
     }
-    Ok(if found == there {
+    Ok(if found == stored {
         Finding::honoured("7 keys in pages of 3")
     } else {
         Finding::wrong(format!("{} of 7 keys on the pages", found.len()))
     })
 }
 
-fn list_delimiter(session: &mut Session) -> Found {
-    let series = session.key("tree/");
+fn list_delimiter(session: &mut Session) -> ProbeResult {
+    let series = session.register_key("tree/");
     for name in ["tree/a", "tree/b/c", "tree/b/d"] {
-        let key = session.key(name);
-        put(session, &key, b"x")?;
+        let key = session.register_key(name);
+        put_object(session, &key, b"x")?;
     }
-    let query = format!("list-type=2&delimiter=%2F&prefix={}", encoded(&series, false));
-    let text = session.ask(Ask::bucket("GET").query(query))?.done()?.text();
+    let query = format!("list-type=2&delimiter=%2F&prefix={}", uri_encode(&series, false));
+    let text = session.send(ProbeRequest::bucket("GET").query(query))?.require_success()?.text();
     let keys = text.matches("<Key>").count();
     let prefixes = text.matches("<CommonPrefixes>").count();
     Ok(match (keys, prefixes) {
@@ -163,8 +168,8 @@ fn list_delimiter(session: &mut Session) -> Found {
     })
 }
 
-fn metadata(session: &mut Session) -> Found {
-    let key = session.key("metadata");
+fn probe_metadata(session: &mut Session) -> ProbeResult {
+    let key = session.register_key("metadata");
     let sent = [
         ("content-type", "text/x-doctor"),
         ("cache-control", "max-age=7"),
@@ -172,11 +177,12 @@ fn metadata(session: &mut Session) -> Found {
         ("content-language", "de"),
         ("x-amz-meta-who", "the doctor"),
     ];
-    let ask = sent
-        .iter()
-        .fold(Ask::object("PUT", &key).body(b"x"), |ask, (name, value)| ask.header(name, *value));
-    session.ask(ask)?.done()?;
-    let head = session.ask(Ask::object("HEAD", &key))?.done()?;
+    let request =
+        sent.iter().fold(ProbeRequest::object("PUT", &key).body(b"x"), |request, (name, value)| {
+            request.header(name, *value)
+        });
+    session.send(request)?.require_success()?;
+    let head = session.send(ProbeRequest::object("HEAD", &key))?.require_success()?;
     let lost = sent.iter().filter(|(name, value)| head.header(name) != Some(value));
     let lost: Vec<&str> = lost.map(|(name, _)| *name).collect();
     Ok(if lost.is_empty() {
@@ -186,69 +192,72 @@ fn metadata(session: &mut Session) -> Found {
     })
 }
 
-fn copy(session: &mut Session) -> Found {
-    let (from, to) = (session.key("copy-from"), session.key("copy-to"));
-    put(session, &from, b"copied")?;
-    let source = format!("/{}/{}", session.bucket(), encoded(&from, true));
-    let ask = Ask::object("PUT", &to).header("x-amz-copy-source", source);
-    session.ask(ask)?.done()?;
-    Ok(match get(session, &to)?.as_deref() {
+fn probe_copy(session: &mut Session) -> ProbeResult {
+    let (from, to) = (session.register_key("copy-from"), session.register_key("copy-to"));
+    put_object(session, &from, b"copied")?;
+    let source = format!("/{}/{}", session.bucket(), uri_encode(&from, true));
+    let request = ProbeRequest::object("PUT", &to).header("x-amz-copy-source", source);
+    session.send(request)?.require_success()?;
+    Ok(match get_object(session, &to)?.as_deref() {
         Some(b"copied") => Finding::honoured("identical copy"),
         Some(b"") => Finding::ignored("an empty object was made instead of a copy"),
         Some(_) | None => Finding::wrong("the copy differs"),
     })
 }
 
-fn delete_many(session: &mut Session) -> Found {
-    let keys = [session.key("many-1"), session.key("many-2")];
+fn delete_many(session: &mut Session) -> ProbeResult {
+    let keys = [session.register_key("many-1"), session.register_key("many-2")];
     for key in &keys {
-        put(session, key, b"x")?;
+        put_object(session, key, b"x")?;
     }
     let objects: String =
         keys.iter().map(|key| format!("<Object><Key>{key}</Key></Object>")).collect();
     let body =
         format!("<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{objects}</Delete>");
-    let md5 = super::integrity::md5(body.as_bytes());
-    let ask = Ask::bucket("POST").query("delete=").header("content-md5", md5);
-    session.ask(ask.body(body.as_bytes()))?.done()?;
+    let md5 = super::integrity::md5_base64(body.as_bytes());
+    let request = ProbeRequest::bucket("POST").query("delete=").header("content-md5", md5);
+    session.send(request.body(body.as_bytes()))?.require_success()?;
     for key in &keys {
-        if get(session, key)?.is_some() {
+        if get_object(session, key)?.is_some() {
             return Ok(Finding::ignored("the objects still exist"));
         }
     }
     Ok(Finding::honoured("both are deleted"))
 }
 
-fn multipart(session: &mut Session) -> Found {
-    let key = session.key("multipart");
-    let begun = session.ask(Ask::object("POST", &key).query("uploads="))?.done()?;
-    let Some(upload) = element(&begun.text(), "UploadId").map(str::to_owned) else {
+fn probe_multipart(session: &mut Session) -> ProbeResult {
+    let key = session.register_key("multipart");
+    let begun =
+        session.send(ProbeRequest::object("POST", &key).query("uploads="))?.require_success()?;
+    let Some(upload) = find_element(&begun.text(), "UploadId").map(str::to_owned) else {
         return Ok(Finding::wrong("missing upload ID"));
     };
     let parts = [vec![b'a'; 5 << 20], b"the end".to_vec()];
     let mut list = String::new();
     for (number, part) in (1..).zip(&parts) {
-        let query = format!("partNumber={number}&uploadId={}", encoded(&upload, false));
-        let answer = session.ask(Ask::object("PUT", &key).query(query).body(part))?.done()?;
-        let tag = answer.header("etag").unwrap_or_default();
+        let query = format!("partNumber={number}&uploadId={}", uri_encode(&upload, false));
+        let response = session
+            .send(ProbeRequest::object("PUT", &key).query(query).body(part))?
+            .require_success()?;
+        let tag = response.header("etag").unwrap_or_default();
         list += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>");
     }
     let complete = |session: &mut Session, list: &str| {
         let body = format!(
             "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{list}</CompleteMultipartUpload>"
         );
-        let query = format!("uploadId={}", encoded(&upload, false));
-        session.ask(Ask::object("POST", &key).query(query).body(body.as_bytes()))
+        let query = format!("uploadId={}", uri_encode(&upload, false));
+        session.send(ProbeRequest::object("POST", &key).query(query).body(body.as_bytes()))
     };
     let missing =
         format!("{list}<Part><PartNumber>3</PartNumber><ETag>\"{:032}\"</ETag></Part>", 0);
     let refused = complete(session, &missing)?;
     // S3 may answer 200 before the result is known, and report a failure in the body.
-    if refused.ok() && !refused.text().contains("<Error>") {
+    if refused.is_success() && !refused.text().contains("<Error>") {
         return Ok(Finding::wrong("completed with a missing part"));
     }
-    complete(session, &list)?.done()?;
-    Ok(if get(session, &key)? == Some(parts.concat()) {
+    complete(session, &list)?.require_success()?;
+    Ok(if get_object(session, &key)? == Some(parts.concat()) {
         Finding::honoured("two parts are combined; a missing part is refused")
     } else {
         Finding::wrong("the object differs from its parts")
@@ -256,47 +265,48 @@ fn multipart(session: &mut Session) -> Found {
 }
 
 /// Puts each key with its own body, and checks that all of them exist separately.
-fn distinct(session: &mut Session, names: &[&str]) -> Found {
-    let mut there = Vec::new();
+fn probe_distinct_keys(session: &mut Session, names: &[&str]) -> ProbeResult {
+    let mut stored = Vec::new();
     let mut refused = Vec::new();
     for name in names {
-        let key = session.key(name);
-        let answer = session.ask(Ask::object("PUT", &key).body(key.as_bytes()))?;
-        if answer.ok() {
-            there.push(key);
+        let key = session.register_key(name);
+        let response = session.send(ProbeRequest::object("PUT", &key).body(key.as_bytes()))?;
+        if response.is_success() {
+            stored.push(key);
         } else {
-            refused.push(format!("{name:?}: {}", answer.short()));
+            refused.push(format!("{name:?}: {}", response.summary()));
         }
     }
-    for key in &there {
-        match get(session, key)? {
+    for key in &stored {
+        match get_object(session, key)? {
             Some(body) if body == key.as_bytes() => {}
             Some(_) => return Ok(Finding::wrong(format!("{key:?} is confused with another key"))),
             None => return Ok(Finding::wrong(format!("{key:?} is missing after PUT"))),
         }
-        let prefix = format!("prefix={}", encoded(key, false));
-        if !list(session, &prefix)?.contains(key) {
+        let prefix = format!("prefix={}", uri_encode(key, false));
+        if !list_keys(session, &prefix)?.contains(key) {
             return Ok(Finding::wrong(format!("{key:?} is listed under another name")));
         }
     }
     match refused.first() {
-        None => Ok(Finding::honoured(format!("{} keys", there.len()))),
-        Some(_) => {
-            Ok(Finding { verdict: super::report::Verdict::Refused, detail: refused.join(", ") })
-        }
+        None => Ok(Finding::honoured(format!("{} keys", stored.len()))),
+        Some(_) => Ok(Finding {
+            verdict: super::report::ProbeVerdict::Refused,
+            detail: refused.join(", "),
+        }),
     }
 }
 
-fn keys_with_empty_segments(session: &mut Session) -> Found {
-    distinct(session, &["seg/a/b", "seg/a//b", "seg//a/b", "seg/a/b/", "/seg/a/b"])
+fn keys_with_empty_segments(session: &mut Session) -> ProbeResult {
+    probe_distinct_keys(session, &["seg/a/b", "seg/a//b", "seg//a/b", "seg/a/b/", "/seg/a/b"])
 }
 
-fn keys_with_dots(session: &mut Session) -> Found {
-    distinct(session, &["dot/y", "dot/../y", "../y", "dot/./y", "dot/.", "dot/.."])
+fn keys_with_dots(session: &mut Session) -> ProbeResult {
+    probe_distinct_keys(session, &["dot/y", "dot/../y", "../y", "dot/./y", "dot/.", "dot/.."])
 }
 
-fn keys_with_any_character(session: &mut Session) -> Found {
-    distinct(
+fn keys_with_any_character(session: &mut Session) -> ProbeResult {
+    probe_distinct_keys(
         session,
         &["a b", "a+b", "a%20b", "a&b<c>\"d'", "é", "日本", "a?b#c", "a\\b", "~*'()!"],
     )

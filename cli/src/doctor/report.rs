@@ -3,15 +3,15 @@
 use serde::Serialize;
 
 use super::{
-    Failure,
-    session::{Answer, RequestError},
+    ToolError,
+    session::{ProbeResponse, RequestError},
 };
 use crate::terminal;
 
 /// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub enum ProbeVerdict {
     /// The feature works.
     Honoured,
     /// The client gets an error.
@@ -25,35 +25,37 @@ pub enum Verdict {
 /// A verdict with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    pub verdict: Verdict,
+    pub verdict: ProbeVerdict,
     /// The observation.
     pub detail: String,
 }
 
 impl Finding {
     pub fn honoured(detail: impl Into<String>) -> Self {
-        Self { verdict: Verdict::Honoured, detail: detail.into() }
+        Self { verdict: ProbeVerdict::Honoured, detail: detail.into() }
     }
 
     pub fn ignored(detail: impl Into<String>) -> Self {
-        Self { verdict: Verdict::Ignored, detail: detail.into() }
+        Self { verdict: ProbeVerdict::Ignored, detail: detail.into() }
     }
 
     pub fn wrong(detail: impl Into<String>) -> Self {
-        Self { verdict: Verdict::Wrong, detail: detail.into() }
+        Self { verdict: ProbeVerdict::Wrong, detail: detail.into() }
     }
 
-    pub fn refused(answer: &Answer) -> Self {
-        Self { verdict: Verdict::Refused, detail: answer.short() }
+    pub fn refused(response: &ProbeResponse) -> Self {
+        Self { verdict: ProbeVerdict::Refused, detail: response.summary() }
     }
 }
 
 impl From<RequestError> for Finding {
     /// For a probe that could not continue.
-    fn from(trouble: RequestError) -> Self {
-        match trouble {
-            RequestError::Refused(answer) if answer.not_offered() => Self::refused(&answer),
-            RequestError::Refused(answer) => Self::wrong(answer.short()),
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Refused(response) if response.is_unsupported() => {
+                Self::refused(&response)
+            }
+            RequestError::Refused(response) => Self::wrong(response.summary()),
             RequestError::Broken(reason) => Self::wrong(reason),
         }
     }
@@ -62,13 +64,13 @@ impl From<RequestError> for Finding {
 #[derive(Serialize)]
 struct ReportLine {
     feature: &'static str,
-    verdict: Verdict,
+    verdict: ProbeVerdict,
     detail: String,
 }
 
 /// Fields may be added, but never removed.
 #[derive(Serialize)]
-struct ReportJson<'a> {
+struct DoctorJson<'a> {
     version: &'a str,
     endpoint: &'a str,
     features: &'a [ReportLine],
@@ -79,63 +81,71 @@ struct ReportJson<'a> {
 }
 
 /// Collects and prints findings.
-pub struct Report {
+pub struct DoctorReport {
     endpoint: String,
     json: bool,
     lines: Vec<ReportLine>,
 }
 
-impl Report {
+impl DoctorReport {
     /// An empty report.
     pub fn new(endpoint: &str, json: bool) -> Self {
         Self { endpoint: endpoint.to_owned(), json, lines: Vec::new() }
     }
 
-    pub fn finding(&mut self, feature: &'static str, finding: Finding) -> Result<(), Failure> {
+    pub fn add_finding(
+        &mut self,
+        feature: &'static str,
+        finding: Finding,
+    ) -> Result<(), ToolError> {
         let Finding { verdict, detail } = finding;
         if !self.json {
             let word = match verdict {
-                Verdict::Honoured => "honoured",
-                Verdict::Refused => "refused",
-                Verdict::Ignored => "IGNORED",
-                Verdict::Wrong => "WRONG",
+                ProbeVerdict::Honoured => "honoured",
+                ProbeVerdict::Refused => "refused",
+                ProbeVerdict::Ignored => "IGNORED",
+                ProbeVerdict::Wrong => "WRONG",
             };
             let head =
                 if self.lines.is_empty() { format!("{}\n", self.endpoint) } else { String::new() };
-            print(&format!("{head}{word:<9} {feature:<28} {}\n", terminal::escape(&detail)))?;
+            print_text(&format!("{head}{word:<9} {feature:<28} {}\n", terminal::escape(&detail)))?;
         }
         self.lines.push(ReportLine { feature, verdict, detail });
         Ok(())
     }
 
     /// The number of features that are ignored or wrong.
-    pub fn bad(&self) -> usize {
-        self.count(Verdict::Ignored) + self.count(Verdict::Wrong)
+    pub fn count_failures(&self) -> usize {
+        self.count(ProbeVerdict::Ignored) + self.count(ProbeVerdict::Wrong)
     }
 
-    fn count(&self, verdict: Verdict) -> usize {
+    fn count(&self, verdict: ProbeVerdict) -> usize {
         self.lines.iter().filter(|line| line.verdict == verdict).count()
     }
 
     /// Completes the output.
-    pub fn finish(&self) -> Result<(), Failure> {
-        let [honoured, refused, ignored, wrong] =
-            [Verdict::Honoured, Verdict::Refused, Verdict::Ignored, Verdict::Wrong]
-                .map(|verdict| self.count(verdict));
+    pub fn finish(&self) -> Result<(), ToolError> {
+        let [honoured, refused, ignored, wrong] = [
+            ProbeVerdict::Honoured,
+            ProbeVerdict::Refused,
+            ProbeVerdict::Ignored,
+            ProbeVerdict::Wrong,
+        ]
+        .map(|verdict| self.count(verdict));
         if !self.json {
-            return print(&format!(
+            return print_text(&format!(
                 "{honoured} honoured, {refused} refused, {ignored} silently ignored, {wrong} wrong\n"
             ));
         }
         let (version, endpoint, features) =
             (env!("CARGO_PKG_VERSION"), self.endpoint.as_str(), &self.lines[..]);
         let document =
-            ReportJson { version, endpoint, features, honoured, refused, ignored, wrong };
-        let text = serde_json::to_string_pretty(&document).map_err(Failure::failed)?;
-        print(&terminal::escape_json(&format!("{text}\n")))
+            DoctorJson { version, endpoint, features, honoured, refused, ignored, wrong };
+        let text = serde_json::to_string_pretty(&document).map_err(ToolError::failed)?;
+        print_text(&terminal::escape_json(&format!("{text}\n")))
     }
 }
 
-fn print(text: &str) -> Result<(), Failure> {
-    terminal::print_lines(text).map_err(Failure::failed)
+fn print_text(text: &str) -> Result<(), ToolError> {
+    terminal::print_lines(text).map_err(ToolError::failed)
 }

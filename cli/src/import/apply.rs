@@ -5,30 +5,30 @@ use std::{collections::BTreeMap, time::Duration};
 use mews_core::{s3::date, time::Timestamp};
 use serde_json::{Map, Value, json};
 
-use super::plan::Change;
+use super::plan::ImportChange;
 use crate::{
     admin::{
         Client, Failure,
-        value::{list, text},
+        value::{as_list, to_text},
     },
-    bench::load::wall,
+    bench::load::wall_clock,
 };
 
 /// The name of the key that copies the objects.
-const NAME: &str = "mews-import (temporary)";
+const TEMPORARY_KEY_NAME: &str = "mews-import (temporary)";
 
 /// How long this key is valid, which limits the duration of one import. An interrupted one leaves the key behind, whose
 /// secret nobody knows.
-const VALIDITY: Duration = Duration::from_secs(7 * 86_400);
+const TEMPORARY_KEY_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 
 /// Applies changes. Returns the IDs of the new buckets, by their names in the source.
-pub fn apply(
+pub fn apply_changes(
     client: &Client,
-    changes: &[Change],
+    changes: &[ImportChange],
     mut ids: BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, Failure> {
     for change in changes {
-        one(client, change, &mut ids).map_err(|failure| match failure {
+        apply_change(client, change, &mut ids).map_err(|failure| match failure {
             Failure::Failed(reason) => Failure::Failed(format!(
                 "{change}\n{reason}\nEarlier changes were applied. Fix the problem, then repeat the command"
             )),
@@ -38,38 +38,38 @@ pub fn apply(
     Ok(ids)
 }
 
-fn one(
+fn apply_change(
     client: &Client,
-    change: &Change,
+    change: &ImportChange,
     ids: &mut BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     let id = |bucket: &String| ids.get(bucket).cloned().unwrap_or_default();
     match change {
-        Change::ImportKey { id, name, secret, expiration } => {
+        ImportChange::ImportKey { id, name, secret, expiration } => {
             let body = json!({ "accessKeyId": id, "secretAccessKey": secret, "name": name });
             client.post("ImportKey", &body)?;
             if let Some(at) = expiration {
-                client.post_at("UpdateKey", &[("id", id)], &json!({ "expiration": at }))?;
+                client.post_with_query("UpdateKey", &[("id", id)], &json!({ "expiration": at }))?;
             }
         }
-        Change::CreateBuckets { key } => {
+        ImportChange::CreateBuckets { key } => {
             let body = json!({ "allow": { "createBucket": true } });
-            client.post_at("UpdateKey", &[("id", key)], &body)?;
+            client.post_with_query("UpdateKey", &[("id", key)], &body)?;
         }
-        Change::MakeBucket { bucket, alias, key } => {
+        ImportChange::MakeBucket { bucket, alias, key } => {
             let body = match key {
                 None => json!({ "globalAlias": alias }),
                 Some(key) => json!({ "localAlias": { "accessKeyId": key, "alias": alias } }),
             };
             let made = client.post("CreateBucket", &body)?;
-            ids.insert(bucket.clone(), text(&made["id"]));
+            ids.insert(bucket.clone(), to_text(&made["id"]));
         }
-        Change::Quotas { bucket, max_size, max_objects } => {
+        ImportChange::Quotas { bucket, max_size, max_objects } => {
             let quotas = json!({ "maxSize": max_size, "maxObjects": max_objects });
             let body = json!({ "quotas": quotas });
-            client.post_at("UpdateBucket", &[("id", &id(bucket))], &body)?;
+            client.post_with_query("UpdateBucket", &[("id", &id(bucket))], &body)?;
         }
-        Change::Alias { bucket, alias, key } => {
+        ImportChange::Alias { bucket, alias, key } => {
             let body = match key {
                 None => json!({ "bucketId": id(bucket), "globalAlias": alias }),
                 Some(key) => {
@@ -78,14 +78,14 @@ fn one(
             };
             client.post("AddBucketAlias", &body)?;
         }
-        Change::Allow { bucket, key, permissions, prefix } => {
-            allow(client, &id(bucket), key, *permissions, prefix.as_deref())?;
+        ImportChange::Allow { bucket, key, permissions, prefix } => {
+            allow_key(client, &id(bucket), key, *permissions, prefix.as_deref())?;
         }
     }
     Ok(())
 }
 
-fn allow(
+fn allow_key(
     client: &Client,
     bucket: &str,
     key: &str,
@@ -111,20 +111,25 @@ pub struct TemporaryKey<'a> {
 
 impl<'a> TemporaryKey<'a> {
     pub fn new(client: &'a Client) -> Result<Self, Failure> {
-        for key in list(&client.get("ListKeys", &[])?) {
-            if key["name"] == NAME && key["expired"] == true {
-                client.act("DeleteKey", &[("id", &text(&key["id"]))])?;
+        for key in as_list(&client.get("ListKeys", &[])?) {
+            if key["name"] == TEMPORARY_KEY_NAME && key["expired"] == true {
+                client.post_empty("DeleteKey", &[("id", &to_text(&key["id"]))])?;
             }
         }
-        let validity = u64::try_from(VALIDITY.as_millis()).unwrap_or(u64::MAX);
-        let end = date::iso8601(Timestamp(wall().0.saturating_add(validity)));
-        let key = client.post("CreateKey", &json!({ "name": NAME, "expiration": end }))?;
-        Ok(Self { client, id: text(&key["accessKeyId"]), secret: text(&key["secretAccessKey"]) })
+        let validity = u64::try_from(TEMPORARY_KEY_LIFETIME.as_millis()).unwrap_or(u64::MAX);
+        let end = date::to_iso8601(Timestamp(wall_clock().0.saturating_add(validity)));
+        let key =
+            client.post("CreateKey", &json!({ "name": TEMPORARY_KEY_NAME, "expiration": end }))?;
+        Ok(Self {
+            client,
+            id: to_text(&key["accessKeyId"]),
+            secret: to_text(&key["secretAccessKey"]),
+        })
     }
 
     /// Gives the key access to a bucket. Returns the bucket's name for this key.
-    pub fn open(&self, bucket: &str, alias: Option<&String>) -> Result<String, Failure> {
-        allow(self.client, bucket, &self.id, [true; 3], None)?;
+    pub fn grant_access(&self, bucket: &str, alias: Option<&String>) -> Result<String, Failure> {
+        allow_key(self.client, bucket, &self.id, [true; 3], None)?;
         if let Some(alias) = alias {
             return Ok(alias.clone());
         }
@@ -136,6 +141,6 @@ impl<'a> TemporaryKey<'a> {
     }
 
     pub fn delete(self) -> Result<(), Failure> {
-        self.client.act("DeleteKey", &[("id", &self.id)]).map(|_| ())
+        self.client.post_empty("DeleteKey", &[("id", &self.id)]).map(|_| ())
     }
 }

@@ -2,7 +2,7 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::copy::Options;
+use super::copy::CopyOptions;
 
 /// Import keys, buckets and objects from another S3 store. Repeated, it copies only what has changed since.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -18,7 +18,7 @@ use super::copy::Options;
     ),
     error_code(2, "Usage error, or a missing confirmation.")
 )]
-pub struct Import {
+pub struct ImportArgs {
     #[argh(subcommand)]
     pub source: Source,
 }
@@ -32,7 +32,7 @@ pub enum Source {
 }
 
 impl Source {
-    pub fn common(&self) -> Common {
+    pub fn common(&self) -> CommonArgs {
         match self {
             Self::Garage(args) => args.common(),
             Self::Minio(args) => args.common(),
@@ -43,7 +43,7 @@ impl Source {
 
 /// The options of all sources.
 #[derive(Clone, Debug)]
-pub struct Common {
+pub struct CommonArgs {
     pub bucket: Vec<String>,
     pub endpoint: Option<String>,
     pub connections: usize,
@@ -53,9 +53,9 @@ pub struct Common {
     pub yes: bool,
 }
 
-impl Common {
-    pub fn copying(&self) -> Options {
-        Options {
+impl CommonArgs {
+    pub fn copy_options(&self) -> CopyOptions {
+        CopyOptions {
             connections: self.connections,
             overwrites: self.overwrite,
             ignores_etags: self.ignore_etags,
@@ -94,8 +94,8 @@ macro_rules! source {
         }
 
         impl $name {
-            fn common(&self) -> Common {
-                Common {
+            fn common(&self) -> CommonArgs {
+                CommonArgs {
                     bucket: self.bucket.clone(),
                     endpoint: self.endpoint.clone(),
                     connections: self.connections,

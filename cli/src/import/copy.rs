@@ -8,24 +8,24 @@ use std::{
 use smol::{LocalExecutor, channel, future::FutureExt};
 
 use super::{
-    inventory::Access,
-    listing::{Comparison, Counts, Item, Pair, Task},
-    object::{Copier, Outcome},
+    inventory::BucketAccess,
+    listing::{BucketPair, Comparison, CopyItem, CopyTask, DiffCounts},
+    object::{Copier, CopyOutcome},
     progress::Progress,
-    store::Connection,
+    store::S3Connection,
 };
 
 /// How many objects to remember from the comparison: at most 120 MB with the longest keys, usually a tenth. The buckets are
 /// compared again for the rest.
-const REMEMBERED: usize = 100_000;
+const CACHED_ITEMS_MAX: usize = 100_000;
 
-const LISTED: usize = 1000;
+const LISTED_FAILURES_MAX: usize = 1000;
 
 /// Give up after this number of failures without a success.
-const HOPELESS: u64 = 100;
+const CONSECUTIVE_FAILURES_MAX: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct CopyOptions {
     /// The number of objects copied at the same time.
     pub connections: usize,
     /// Whether objects that are newer in the cluster are replaced, too.
@@ -35,30 +35,31 @@ pub struct Options {
 
 /// The differences between two buckets.
 #[derive(Default)]
-pub struct Survey {
-    pub counts: Counts,
-    items: Vec<Item>,
+pub struct BucketDiff {
+    pub counts: DiffCounts,
+    items: Vec<CopyItem>,
     /// Whether there are more after the last of `items`.
     has_more: bool,
 }
 
 /// A bucket of the source, and that of the cluster, if it has objects.
-pub type Buckets<'a> = (&'a Access, Option<&'a Access>);
+pub type DiffSides<'a> = (&'a BucketAccess, Option<&'a BucketAccess>);
 
 /// Compares buckets, several at a time. `None` stays `None`.
-pub fn surveys(
-    buckets: &[Option<Buckets<'_>>],
-    options: Options,
-) -> Result<Vec<Option<Survey>>, String> {
-    let left = Cell::new(REMEMBERED);
-    let mut surveys = Vec::new();
+pub fn diff_buckets(
+    buckets: &[Option<DiffSides<'_>>],
+    options: CopyOptions,
+) -> Result<Vec<Option<BucketDiff>>, String> {
+    let left = Cell::new(CACHED_ITEMS_MAX);
+    let mut diffs = Vec::new();
     for some in buckets.chunks(options.connections) {
         let executor = LocalExecutor::new();
-        let each = some.iter().map(|it| it.map(|it| executor.spawn(survey(it, options, &left))));
+        let each =
+            some.iter().map(|it| it.map(|it| executor.spawn(diff_bucket(it, options, &left))));
         let tasks: Vec<_> = each.collect();
         smol::block_on(executor.run(async {
             for task in tasks {
-                surveys.push(match task {
+                diffs.push(match task {
                     None => None,
                     Some(task) => Some(task.await?),
                 });
@@ -66,17 +67,17 @@ pub fn surveys(
             Ok::<_, String>(())
         }))?;
     }
-    Ok(surveys)
+    Ok(diffs)
 }
 
 /// Compares two buckets. `left` is the number of objects that can still be remembered for all buckets.
-async fn survey(
-    (source, target): Buckets<'_>,
-    options: Options,
+async fn diff_bucket(
+    (source, target): DiffSides<'_>,
+    options: CopyOptions,
     left: &Cell<usize>,
-) -> Result<Survey, String> {
+) -> Result<BucketDiff, String> {
     let mut comparison = Comparison::new(source, target, None, options.overwrites);
-    let mut survey = Survey::default();
+    let mut survey = BucketDiff::default();
     while let Some(item) = comparison.next().await? {
         // The cached items must have no gaps, because the second comparison resumes after the last one.
         survey.has_more |= left.get() == 0;
@@ -90,16 +91,18 @@ async fn survey(
 }
 
 /// The number and size of the objects to copy; `None` if some buckets are compared later.
-pub fn total<'a>(surveys: impl IntoIterator<Item = &'a Option<Survey>>) -> Option<(u64, u64)> {
-    surveys.into_iter().try_fold((0, 0), |(objects, bytes), survey| {
-        let counts = &survey.as_ref()?.counts;
-        Some((objects + counts.copied, bytes + counts.bytes))
+pub fn sum_diffs<'a>(
+    diffs: impl IntoIterator<Item = &'a Option<BucketDiff>>,
+) -> Option<(u64, u64)> {
+    diffs.into_iter().try_fold((0, 0), |(objects, bytes), diff| {
+        let counts = &diff.as_ref()?.counts;
+        Some((objects + counts.to_copy, bytes + counts.bytes))
     })
 }
 
 /// The result of copying.
 #[derive(Default)]
-pub struct Summary {
+pub struct CopySummary {
     pub copied: u64,
     pub bytes: u64,
     /// Objects that somebody has written in the cluster meanwhile.
@@ -107,32 +110,37 @@ pub struct Summary {
     pub failed: u64,
     /// The first failures.
     pub failures: Vec<String>,
-    in_row: u64,
+    consecutive_failures: u64,
 }
 
-impl Summary {
-    pub fn fail(&mut self, what: String) {
+impl CopySummary {
+    pub fn record_failure(&mut self, what: String) {
         self.failed += 1;
-        self.in_row += 1;
-        if self.failures.len() < LISTED {
+        self.consecutive_failures += 1;
+        if self.failures.len() < LISTED_FAILURES_MAX {
             self.failures.push(what);
         }
     }
 }
 
 /// Copies the differences of these buckets. Buckets without a survey are compared now.
-pub fn run(pairs: Vec<(Pair, Option<Survey>)>, options: Options) -> Summary {
-    let progress = Progress::new(total(pairs.iter().map(|(_, survey)| survey)));
-    let summary = RefCell::new(Summary::default());
+pub fn copy_buckets(
+    pairs: Vec<(BucketPair, Option<BucketDiff>)>,
+    options: CopyOptions,
+) -> CopySummary {
+    let progress = Progress::new(sum_diffs(pairs.iter().map(|(_, diff)| diff)));
+    let summary = RefCell::new(CopySummary::default());
     {
         // One ahead for each connection, so that none waits for a listing.
-        let (sender, receiver) = channel::bounded::<Task>(options.connections);
+        let (sender, receiver) = channel::bounded::<CopyTask>(options.connections);
         let executor = LocalExecutor::new();
         let workers: Vec<_> = (0..options.connections)
-            .map(|_| executor.spawn(work(receiver.clone(), &progress, &summary, options)))
+            .map(|_| {
+                executor.spawn(run_copy_worker(receiver.clone(), &progress, &summary, options))
+            })
             .collect();
         drop(receiver);
-        let feeder = executor.spawn(feed(pairs, sender, &summary, options));
+        let feeder = executor.spawn(queue_objects(pairs, sender, &summary, options));
         let work = async {
             feeder.await;
             for worker in workers {
@@ -147,23 +155,23 @@ pub fn run(pairs: Vec<(Pair, Option<Survey>)>, options: Options) -> Summary {
     summary
 }
 
-async fn feed(
-    pairs: Vec<(Pair, Option<Survey>)>,
-    sender: channel::Sender<Task>,
-    summary: &RefCell<Summary>,
-    options: Options,
+async fn queue_objects(
+    pairs: Vec<(BucketPair, Option<BucketDiff>)>,
+    sender: channel::Sender<CopyTask>,
+    summary: &RefCell<CopySummary>,
+    options: CopyOptions,
 ) {
-    for (pair, survey) in pairs {
+    for (pair, diff) in pairs {
         let pair = Rc::new(pair);
-        let is_surveyed = survey.is_some();
-        let survey = survey.unwrap_or_default();
-        let last = survey.items.last().map(|item| item.entry.key.clone());
-        for item in survey.items {
+        let has_diff = diff.is_some();
+        let diff = diff.unwrap_or_default();
+        let last = diff.items.last().map(|item| item.entry.key.clone());
+        for item in diff.items {
             if sender.send((pair.clone(), item)).await.is_err() {
                 return;
             }
         }
-        if is_surveyed && !survey.has_more {
+        if has_diff && !diff.has_more {
             continue;
         }
         let (source, target) = (&pair.source, Some(&pair.target));
@@ -177,7 +185,7 @@ async fn feed(
                     }
                 }
                 Err(reason) => {
-                    summary.borrow_mut().fail(reason);
+                    summary.borrow_mut().record_failure(reason);
                     break;
                 }
             }
@@ -186,36 +194,38 @@ async fn feed(
 }
 
 /// Copies one object after the other.
-async fn work(
-    tasks: channel::Receiver<Task>,
+async fn run_copy_worker(
+    tasks: channel::Receiver<CopyTask>,
     progress: &Progress,
-    summary: &RefCell<Summary>,
-    options: Options,
+    summary: &RefCell<CopySummary>,
+    options: CopyOptions,
 ) {
     let mut copier: Option<Copier<'_>> = None;
     while let Ok((pair, item)) = tasks.recv().await {
         let copier = copier.get_or_insert_with(|| Copier {
-            source: Connection::new(&pair.source.store),
-            aside: Connection::new(&pair.source.store),
-            target: Connection::new(&pair.target.store),
+            source: S3Connection::new(&pair.source.store),
+            source_metadata: S3Connection::new(&pair.source.store),
+            target: S3Connection::new(&pair.target.store),
             progress,
-            counted: 0,
+            counted_bytes: 0,
             ignores_etags: options.ignores_etags,
         });
         let result = copier.copy(&pair, &item).await;
         let mut summary = summary.borrow_mut();
-        progress.finished(result.is_err());
+        progress.count_object(result.is_err());
         match result {
             Ok(outcome) => {
-                summary.in_row = 0;
-                summary.copied += u64::from(outcome == Outcome::Copied);
-                summary.kept += u64::from(outcome == Outcome::Kept);
+                summary.consecutive_failures = 0;
+                summary.copied += u64::from(outcome == CopyOutcome::Copied);
+                summary.kept += u64::from(outcome == CopyOutcome::TargetKept);
             }
             Err(reason) => {
-                summary.fail(format!("{}/{}: {reason}", pair.name, item.entry.key));
-                if summary.in_row == HOPELESS {
-                    let reason = format!("gave up after {HOPELESS} failures without a success");
-                    summary.fail(reason);
+                summary.record_failure(format!("{}/{}: {reason}", pair.name, item.entry.key));
+                if summary.consecutive_failures == CONSECUTIVE_FAILURES_MAX {
+                    let reason = format!(
+                        "gave up after {CONSECUTIVE_FAILURES_MAX} failures without a success"
+                    );
+                    summary.record_failure(reason);
                     // The feeder and the other workers end, too.
                     tasks.close();
                 }

@@ -2,18 +2,18 @@
 
 use std::rc::Rc;
 
-use super::{settings::Setting, store::Store};
+use super::{settings::Setting, store::S3Store};
 
 #[derive(Default)]
 pub struct Inventory {
-    pub keys: Vec<Key>,
-    pub buckets: Vec<Bucket>,
+    pub keys: Vec<InventoryKey>,
+    pub buckets: Vec<InventoryBucket>,
     /// Warnings about items that cannot be imported.
     pub notes: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Key {
+pub struct InventoryKey {
     pub id: String,
     pub name: String,
     pub secret: String,
@@ -36,7 +36,7 @@ pub struct Grant {
 }
 
 #[derive(Clone, Default)]
-pub struct Bucket {
+pub struct InventoryBucket {
     /// The ID in the Admin API.
     pub id: String,
     /// The global aliases.
@@ -47,19 +47,19 @@ pub struct Bucket {
     pub settings: Vec<Setting>,
     pub objects: Option<u64>,
     /// How to read its objects.
-    pub access: Option<Access>,
+    pub access: Option<BucketAccess>,
 }
 
 /// A key for a bucket, and the bucket's name for that key.
 #[derive(Clone)]
-pub struct Access {
-    pub store: Rc<Store>,
+pub struct BucketAccess {
+    pub store: Rc<S3Store>,
     pub name: String,
     /// Whether it may read the settings.
-    pub owns: bool,
+    pub is_owner: bool,
 }
 
-impl Bucket {
+impl InventoryBucket {
     /// The display name: a global alias, or else a local one.
     pub fn name(&self) -> String {
         let own = self.grants.iter().flat_map(|grant| {
@@ -69,17 +69,18 @@ impl Bucket {
     }
 
     /// Whether `name` is one of its global aliases, or the whole name of a bucket without one.
-    pub fn is_called(&self, name: &str) -> bool {
+    pub fn has_name(&self, name: &str) -> bool {
         self.aliases.iter().any(|alias| alias == name) || self.name() == name
     }
 
     /// Whether a key has permissions for it, or is in its policy.
-    pub fn mentions(&self, key: &str) -> bool {
+    pub fn mentions_key(&self, key: &str) -> bool {
         let principal = format!(":user/{key}\"");
-        self.grant(key).is_some() || self.settings.iter().any(|it| it.document.contains(&principal))
+        self.find_grant(key).is_some()
+            || self.settings.iter().any(|it| it.document.contains(&principal))
     }
 
-    pub fn grant(&self, key: &str) -> Option<&Grant> {
+    pub fn find_grant(&self, key: &str) -> Option<&Grant> {
         self.grants.iter().find(|grant| grant.key == key)
     }
 }

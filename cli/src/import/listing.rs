@@ -12,15 +12,15 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
 use super::{
-    inventory::Access,
+    inventory::BucketAccess,
     object,
-    store::{Connection, Request},
+    store::{Request, S3Connection},
 };
-use crate::doctor::session::encoded;
+use crate::doctor::session::uri_encode;
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct ListedObject {
     pub key: String,
     pub size: u64,
     /// Without quotes.
@@ -30,9 +30,9 @@ pub struct Entry {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Page {
+struct ListPageXml {
     #[serde(default)]
-    contents: Vec<Line>,
+    contents: Vec<ObjectXml>,
     #[serde(default)]
     is_truncated: bool,
     next_continuation_token: Option<String>,
@@ -41,7 +41,7 @@ struct Page {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Line {
+struct ObjectXml {
     key: String,
     #[serde(default)]
     size: u64,
@@ -50,8 +50,8 @@ struct Line {
     last_modified: String,
 }
 
-fn parse(text: &str) -> Result<Page, String> {
-    let mut page: Page = quick_xml::de::from_str(text).map_err(|error| error.to_string())?;
+fn parse_page(text: &str) -> Result<ListPageXml, String> {
+    let mut page: ListPageXml = quick_xml::de::from_str(text).map_err(|error| error.to_string())?;
     if page.encoding_type.as_deref() == Some("url") {
         for line in &mut page.contents {
             // Some stores encode a space as a plus sign, and all encode a plus sign.
@@ -62,10 +62,10 @@ fn parse(text: &str) -> Result<Page, String> {
     Ok(page)
 }
 
-impl TryFrom<Line> for Entry {
+impl TryFrom<ObjectXml> for ListedObject {
     type Error = String;
 
-    fn try_from(line: Line) -> Result<Self, String> {
+    fn try_from(line: ObjectXml) -> Result<Self, String> {
         let modified = date::parse_iso8601(line.last_modified.as_bytes());
         let modified = modified.ok_or_else(|| format!("invalid time {}", line.last_modified))?;
         let etag = line.etag.trim_matches('"').to_owned();
@@ -75,40 +75,41 @@ impl TryFrom<Line> for Entry {
 
 /// The objects of a bucket, page by page.
 pub struct Listing {
-    access: Access,
-    connection: Connection,
-    entries: VecDeque<Entry>,
+    access: BucketAccess,
+    connection: S3Connection,
+    entries: VecDeque<ListedObject>,
     /// The query of the next page; `None` after the last one.
-    next: Option<String>,
+    next_query: Option<String>,
 }
 
 impl Listing {
     /// Begins after this key.
-    pub fn new(access: &Access, after: Option<&str>) -> Self {
-        let after = after.map(|key| format!("&start-after={}", encoded(key, false)));
+    pub fn new(access: &BucketAccess, after: Option<&str>) -> Self {
+        let after = after.map(|key| format!("&start-after={}", uri_encode(key, false)));
         Self {
             access: access.clone(),
-            connection: Connection::new(&access.store),
+            connection: S3Connection::new(&access.store),
             entries: VecDeque::new(),
-            next: Some(after.unwrap_or_default()),
+            next_query: Some(after.unwrap_or_default()),
         }
     }
 
-    async fn next(&mut self) -> Result<Option<Entry>, String> {
+    async fn next(&mut self) -> Result<Option<ListedObject>, String> {
         while self.entries.is_empty() {
-            let Some(from) = self.next.take() else { return Ok(None) };
+            let Some(from) = self.next_query.take() else { return Ok(None) };
             let request = Request::new("GET", &self.access.name, None)
                 .query(format!("list-type=2&encoding-type=url&max-keys=1000{from}"));
             let failed = |reason| format!("cannot list bucket {}: {reason}", self.access.name);
-            let answer = self.connection.ask(&self.access.store, &request).await;
-            let answer = answer.and_then(|answer| answer.done()).map_err(failed)?;
-            let page = parse(&answer.text()).map_err(failed)?;
+            let response = self.connection.send(&self.access.store, &request).await;
+            let response =
+                response.and_then(|response| response.require_success()).map_err(failed)?;
+            let page = parse_page(&response.text()).map_err(failed)?;
             for line in page.contents {
-                self.entries.push_back(Entry::try_from(line).map_err(failed)?);
+                self.entries.push_back(ListedObject::try_from(line).map_err(failed)?);
             }
             let token = page.next_continuation_token.filter(|_| page.is_truncated);
-            self.next =
-                token.map(|token| format!("&continuation-token={}", encoded(&token, false)));
+            self.next_query =
+                token.map(|token| format!("&continuation-token={}", uri_encode(&token, false)));
         }
         Ok(self.entries.pop_front())
     }
@@ -116,85 +117,89 @@ impl Listing {
 
 impl Listing {
     /// Whether the entity tag of an encrypted object says nothing about its content.
-    async fn is_opaque(&mut self, key: &str) -> Result<bool, String> {
+    async fn has_opaque_etag(&mut self, key: &str) -> Result<bool, String> {
         let request = Request::new("HEAD", &self.access.name, Some(key));
-        let answer = self.connection.ask(&self.access.store, &request).await?;
-        Ok(answer.ok() && object::is_opaque(&answer))
+        let response = self.connection.send(&self.access.store, &request).await?;
+        Ok(response.is_success() && object::has_opaque_etag(&response))
     }
 }
 
 /// The clocks of two stores may differ, and some stores round times to seconds.
-const SLACK_MS: u64 = 2000;
+const CLOCK_SLACK_MS: u64 = 2000;
 
 /// How an object of the source relates to the cluster's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ObjectDiff {
     Same,
     /// The cluster lacks it.
     New,
     /// It has changed since its copy. The entity tag is that of the copy.
     Changed(String),
     /// The cluster has another object, which is newer: somebody has written it there.
-    Newer,
+    NewerInTarget,
 }
 
 /// Compares an object with the cluster's. An equal entity tag means equal content, but the metadata may have changed
 /// since.
-pub fn judge(source: &Entry, there: Option<&Entry>) -> Verdict {
-    let Some(there) = there else { return Verdict::New };
-    let (ours, theirs) = (source.modified.0, there.modified.0);
-    if source.size == there.size && source.etag == there.etag {
-        let is_later = ours > theirs.saturating_add(SLACK_MS);
-        return if is_later { Verdict::Changed(there.etag.clone()) } else { Verdict::Same };
+pub fn compare_objects(source: &ListedObject, target: Option<&ListedObject>) -> ObjectDiff {
+    let Some(target) = target else { return ObjectDiff::New };
+    let (ours, theirs) = (source.modified.0, target.modified.0);
+    if source.size == target.size && source.etag == target.etag {
+        let is_later = ours > theirs.saturating_add(CLOCK_SLACK_MS);
+        return if is_later { ObjectDiff::Changed(target.etag.clone()) } else { ObjectDiff::Same };
     }
-    if ours.saturating_add(SLACK_MS) >= theirs {
-        return Verdict::Changed(there.etag.clone());
+    if ours.saturating_add(CLOCK_SLACK_MS) >= theirs {
+        return ObjectDiff::Changed(target.etag.clone());
     }
     // The ETag of a copy differs if it needed other part sizes.
-    let has_parts = source.etag.contains('-') || there.etag.contains('-');
-    if source.size == there.size && has_parts { Verdict::Same } else { Verdict::Newer }
+    let has_parts = source.etag.contains('-') || target.etag.contains('-');
+    if source.size == target.size && has_parts {
+        ObjectDiff::Same
+    } else {
+        ObjectDiff::NewerInTarget
+    }
 }
 
 /// An object to copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Item {
-    pub entry: Entry,
+pub struct CopyItem {
+    pub entry: ListedObject,
     /// The entity tag of the object that it replaces.
     pub replaces: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct DiffCounts {
     pub same: u64,
-    pub copied: u64,
+    pub to_copy: u64,
     pub bytes: u64,
     /// Objects only in the cluster.
-    pub extra: Sample,
+    pub only_in_target: KeySample,
     /// Objects that are newer in the cluster.
-    pub newer: Sample,
+    pub newer: KeySample,
 }
 
-const SHOWN: usize = 10;
+const SAMPLE_KEYS_MAX: usize = 10;
 
 /// The number of some objects, and the first of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sample {
+pub struct KeySample {
     pub count: u64,
     keys: Vec<String>,
 }
 
-impl Sample {
+impl KeySample {
     fn add(&mut self, key: String) {
         self.count += 1;
-        if self.keys.len() < SHOWN {
+        if self.keys.len() < SAMPLE_KEYS_MAX {
             self.keys.push(key);
         }
     }
 }
 
-impl fmt::Display for Sample {
+impl fmt::Display for KeySample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let more = if self.count > SHOWN as u64 { ", ..." } else { "" };
+        let more = if self.count > SAMPLE_KEYS_MAX as u64 { ", ..." } else { "" };
         write!(f, "{}{more}", self.keys.join(", "))
     }
 }
@@ -207,74 +212,81 @@ pub struct Comparison {
     source: Listing,
     target: Option<Listing>,
     /// The next object of the target.
-    there: Option<Entry>,
+    next_target: Option<ListedObject>,
     /// The last objects of the target that the source did not have in their place. SeaweedFS lists `a/b` before `a-b`.
-    skipped: BTreeMap<String, Entry>,
+    skipped: BTreeMap<String, ListedObject>,
     /// Whether objects that are newer in the cluster are replaced, too.
     overwrites: bool,
-    pub counts: Counts,
+    pub counts: DiffCounts,
 }
 
 impl Comparison {
     /// Compares the objects after a key. Without a target, all are new.
     pub fn new(
-        source: &Access,
-        target: Option<&Access>,
+        source: &BucketAccess,
+        target: Option<&BucketAccess>,
         after: Option<&str>,
         overwrites: bool,
     ) -> Self {
         Self {
             source: Listing::new(source, after),
             target: target.map(|target| Listing::new(target, after)),
-            there: None,
+            next_target: None,
             skipped: BTreeMap::new(),
             overwrites,
-            counts: Counts::default(),
+            counts: DiffCounts::default(),
         }
     }
 
     /// The next object to copy.
-    pub async fn next(&mut self) -> Result<Option<Item>, String> {
+    pub async fn next(&mut self) -> Result<Option<CopyItem>, String> {
         while let Some(entry) = self.source.next().await? {
-            let there = self.find(&entry.key).await?;
-            let mut verdict = judge(&entry, there.as_ref());
-            let is_alike = there.as_ref().is_some_and(|there| there.size == entry.size);
-            if verdict == Verdict::Newer && is_alike && self.source.is_opaque(&entry.key).await? {
-                verdict = Verdict::Same;
+            let existing = self.find_in_target(&entry.key).await?;
+            let mut verdict = compare_objects(&entry, existing.as_ref());
+            let is_alike = existing.as_ref().is_some_and(|existing| existing.size == entry.size);
+            if verdict == ObjectDiff::NewerInTarget
+                && is_alike
+                && self.source.has_opaque_etag(&entry.key).await?
+            {
+                verdict = ObjectDiff::Same;
             }
             let replaces = match verdict {
-                Verdict::Same => {
+                ObjectDiff::Same => {
                     self.counts.same += 1;
                     continue;
                 }
-                Verdict::New => None,
-                Verdict::Changed(etag) => Some(etag),
-                Verdict::Newer if self.overwrites => there.map(|there| there.etag),
-                Verdict::Newer => {
+                ObjectDiff::New => None,
+                ObjectDiff::Changed(etag) => Some(etag),
+                ObjectDiff::NewerInTarget if self.overwrites => {
+                    existing.map(|existing| existing.etag)
+                }
+                ObjectDiff::NewerInTarget => {
                     self.counts.newer.add(entry.key);
                     continue;
                 }
             };
-            self.counts.copied += 1;
+            self.counts.to_copy += 1;
             self.counts.bytes += entry.size;
-            return Ok(Some(Item { entry, replaces }));
+            return Ok(Some(CopyItem { entry, replaces }));
         }
-        while self.pull().await?.is_some() {
-            self.skip();
+        while self.peek_target().await?.is_some() {
+            self.skip_target();
         }
-        std::mem::take(&mut self.skipped).into_keys().for_each(|key| self.counts.extra.add(key));
+        std::mem::take(&mut self.skipped)
+            .into_keys()
+            .for_each(|key| self.counts.only_in_target.add(key));
         Ok(None)
     }
 
     /// The target's object with this key.
-    async fn find(&mut self, key: &str) -> Result<Option<Entry>, String> {
-        if let Some(there) = self.skipped.remove(key) {
-            return Ok(Some(there));
+    async fn find_in_target(&mut self, key: &str) -> Result<Option<ListedObject>, String> {
+        if let Some(existing) = self.skipped.remove(key) {
+            return Ok(Some(existing));
         }
-        while let Some(there) = self.pull().await? {
-            match there.key.as_str().cmp(key) {
-                Ordering::Less => self.skip(),
-                Ordering::Equal => return Ok(self.there.take()),
+        while let Some(existing) = self.peek_target().await? {
+            match existing.key.as_str().cmp(key) {
+                Ordering::Less => self.skip_target(),
+                Ordering::Equal => return Ok(self.next_target.take()),
                 Ordering::Greater => return Ok(None),
             }
         }
@@ -282,63 +294,63 @@ impl Comparison {
     }
 
     /// The source lacks the next object of the target.
-    fn skip(&mut self) {
-        if let Some(there) = self.there.take() {
-            self.skipped.insert(there.key.clone(), there);
+    fn skip_target(&mut self) {
+        if let Some(existing) = self.next_target.take() {
+            self.skipped.insert(existing.key.clone(), existing);
         }
         if self.skipped.len() > SKIPPED_MAX
             && let Some((key, _)) = self.skipped.pop_first()
         {
-            self.counts.extra.add(key);
+            self.counts.only_in_target.add(key);
         }
     }
 
-    async fn pull(&mut self) -> Result<Option<&Entry>, String> {
-        if let (None, Some(target)) = (&self.there, &mut self.target) {
-            self.there = target.next().await?;
+    async fn peek_target(&mut self) -> Result<Option<&ListedObject>, String> {
+        if let (None, Some(target)) = (&self.next_target, &mut self.target) {
+            self.next_target = target.next().await?;
         }
-        Ok(self.there.as_ref())
+        Ok(self.next_target.as_ref())
     }
 }
 
 /// The objects of a bucket, and where they go.
-pub struct Pair {
+pub struct BucketPair {
     /// The display name.
     pub name: String,
-    pub source: Access,
-    pub target: Access,
+    pub source: BucketAccess,
+    pub target: BucketAccess,
     /// Whether the target accepts retention and legal holds.
-    pub locks: bool,
+    pub has_object_lock: bool,
 }
 
 /// An object to copy, with its buckets.
-pub type Task = (Rc<Pair>, Item);
+pub type CopyTask = (Rc<BucketPair>, CopyItem);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn entry(etag: &str, size: u64, seconds: u64) -> Entry {
+    fn listed_object(etag: &str, size: u64, seconds: u64) -> ListedObject {
         let modified = Timestamp(seconds * 1000);
-        Entry { key: "k".to_owned(), size, etag: etag.to_owned(), modified }
+        ListedObject { key: "k".to_owned(), size, etag: etag.to_owned(), modified }
     }
 
     #[test]
     fn only_differences_are_copied_and_newer_objects_are_kept() {
-        let source = entry("a", 5, 100);
-        let changed = || Verdict::Changed("b".to_owned());
+        let source = listed_object("a", 5, 100);
+        let changed = || ObjectDiff::Changed("b".to_owned());
         for (there, verdict) in [
-            (None, Verdict::New),
-            (Some(entry("a", 5, 200)), Verdict::Same),
-            (Some(entry("a", 5, 99)), Verdict::Same),
-            (Some(entry("a", 5, 50)), Verdict::Changed("a".to_owned())),
-            (Some(entry("b", 5, 50)), changed()),
-            (Some(entry("b", 5, 101)), changed()),
-            (Some(entry("b", 5, 200)), Verdict::Newer),
-            (Some(entry("b-2", 5, 200)), Verdict::Same),
-            (Some(entry("b-2", 6, 200)), Verdict::Newer),
+            (None, ObjectDiff::New),
+            (Some(listed_object("a", 5, 200)), ObjectDiff::Same),
+            (Some(listed_object("a", 5, 99)), ObjectDiff::Same),
+            (Some(listed_object("a", 5, 50)), ObjectDiff::Changed("a".to_owned())),
+            (Some(listed_object("b", 5, 50)), changed()),
+            (Some(listed_object("b", 5, 101)), changed()),
+            (Some(listed_object("b", 5, 200)), ObjectDiff::NewerInTarget),
+            (Some(listed_object("b-2", 5, 200)), ObjectDiff::Same),
+            (Some(listed_object("b-2", 6, 200)), ObjectDiff::NewerInTarget),
         ] {
-            assert_eq!(judge(&source, there.as_ref()), verdict, "{there:?}");
+            assert_eq!(compare_objects(&source, there.as_ref()), verdict, "{there:?}");
         }
     }
 
@@ -352,12 +364,12 @@ mod tests {
                  <Contents><Key>z</Key><LastModified>2026-12-24T06:42:24Z</LastModified></Contents></ListBucketResult>"
             )
         };
-        let page = parse(&text("<EncodingType>url</EncodingType>")).expect("a page");
+        let page = parse_page(&text("<EncodingType>url</EncodingType>")).expect("a page");
         assert!(page.is_truncated && page.next_continuation_token.as_deref() == Some("t"));
-        let entries: Vec<Entry> =
+        let entries: Vec<ListedObject> =
             page.contents.into_iter().map(|line| line.try_into().expect("an object")).collect();
         assert_eq!((&*entries[0].key, &*entries[0].etag, entries[0].size), ("a+b c\n", "e", 3));
         assert_eq!(entries.len(), 2);
-        assert_eq!(parse(&text("")).expect("a page").contents[0].key, "a%2Bb+c%0A");
+        assert_eq!(parse_page(&text("")).expect("a page").contents[0].key, "a%2Bb+c%0A");
     }
 }

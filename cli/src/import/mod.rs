@@ -20,145 +20,151 @@ mod zip;
 
 use std::{collections::BTreeMap, rc::Rc};
 
-pub use args::Import;
-use args::{Common, Source};
+pub use args::ImportArgs;
+use args::{CommonArgs, Source};
 
 use self::{
     apply::TemporaryKey,
-    copy::Survey,
-    inventory::{Access, Bucket, Inventory},
-    listing::Pair,
-    plan::Plan,
+    copy::BucketDiff,
+    inventory::{BucketAccess, Inventory, InventoryBucket},
+    listing::BucketPair,
+    plan::ImportPlan,
     report::Preview,
-    settings::Receiver,
-    store::Store,
+    settings::TargetState,
+    store::S3Store,
 };
-use crate::admin::{Client, Done, Failure, confirm::confirm};
+use crate::admin::{Client, Failure, Output, confirm::require_confirmation};
 
 /// `mews import`.
-pub fn import(client: Client, args: Import) -> Result<Done, Failure> {
+pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
     let common = args.source.common().clone();
     if !(1..=1024).contains(&common.connections) {
         return Err(Failure::Usage("--connections must be from 1 to 1024".to_owned()));
     }
-    let endpoint = common.endpoint.clone().unwrap_or_else(|| client.s3());
+    let endpoint = common.endpoint.clone().unwrap_or_else(|| client.default_s3_endpoint());
     // Each bucket gets its own key.
-    let cluster = Store::new(&endpoint, "", "", "us-east-1")?;
+    let cluster = S3Store::new(&endpoint, "", "", "us-east-1")?;
     let mut source = match args.source {
-        Source::Garage(args) => garage::import(args)?,
-        Source::Minio(args) => minio::import(args)?,
-        Source::S3(args) => s3::import(args)?,
+        Source::Garage(args) => garage::read_source(args)?,
+        Source::Minio(args) => minio::read_source(args)?,
+        Source::S3(args) => s3::read_source(args)?,
     };
-    select(&mut source, &common.bucket)?;
-    let found = garage::read(&client, &cluster)?;
-    let plan = plan::plan(&source, &found);
-    let import = Running { client, cluster, source, found, plan, common };
+    select_buckets(&mut source, &common.bucket)?;
+    let target = garage::read_inventory(&client, &cluster)?;
+    let plan = plan::plan_import(&source, &target);
+    let import = ImportRun { client, cluster, source, target, plan, common };
     import.run()
 }
 
 /// Removes everything that does not belong to the selected buckets.
-fn select(source: &mut Inventory, names: &[String]) -> Result<(), Failure> {
+fn select_buckets(source: &mut Inventory, names: &[String]) -> Result<(), Failure> {
     if names.is_empty() {
         return Ok(());
     }
     for name in names {
-        if !source.buckets.iter().any(|bucket| bucket.is_called(name)) {
+        if !source.buckets.iter().any(|bucket| bucket.has_name(name)) {
             return Err(Failure::Failed(format!("the source has no bucket {name}")));
         }
     }
-    source.buckets.retain(|bucket| names.iter().any(|name| bucket.is_called(name)));
+    source.buckets.retain(|bucket| names.iter().any(|name| bucket.has_name(name)));
     let buckets = &source.buckets;
-    source.keys.retain(|key| buckets.iter().any(|bucket| bucket.mentions(&key.id)));
+    source.keys.retain(|key| buckets.iter().any(|bucket| bucket.mentions_key(&key.id)));
     Ok(())
 }
 
-struct Running {
+struct ImportRun {
     client: Client,
-    cluster: Store,
+    cluster: S3Store,
     source: Inventory,
-    found: Inventory,
-    plan: Plan,
-    common: Common,
+    target: Inventory,
+    plan: ImportPlan,
+    common: CommonArgs,
 }
 
-impl Running {
+impl ImportRun {
     /// The bucket of the cluster that a bucket of the source becomes, if it exists.
-    fn receiver(&self, at: usize) -> Option<&Bucket> {
-        self.plan.receivers.get(at).copied().flatten().and_then(|at| self.found.buckets.get(at))
+    fn find_target_bucket(&self, at: usize) -> Option<&InventoryBucket> {
+        self.plan
+            .target_buckets
+            .get(at)
+            .copied()
+            .flatten()
+            .and_then(|at| self.target.buckets.get(at))
     }
 
-    fn run(self) -> Result<Done, Failure> {
-        let surveys = self.surveys()?;
-        let preview = Preview::new(&self.source, &self.plan, &surveys);
+    fn run(self) -> Result<Output, Failure> {
+        let diffs = self.diff_buckets()?;
+        let preview = Preview::new(&self.source, &self.plan, &diffs);
         if self.common.diff {
-            return Ok(preview.done());
+            return Ok(preview.into_output());
         }
         preview.show();
         if preview.has_work() {
-            confirm(self.common.yes, &preview.question(&self.cluster.url))?;
+            require_confirmation(self.common.yes, &preview.question(&self.cluster.url))?;
         }
-        let name = |(at, bucket): (usize, &Bucket)| {
-            self.receiver(at).map(|there| (bucket.name(), there.id.clone()))
+        let name = |(at, bucket): (usize, &InventoryBucket)| {
+            self.find_target_bucket(at).map(|existing| (bucket.name(), existing.id.clone()))
         };
         let ids = self.source.buckets.iter().enumerate().filter_map(name).collect();
-        let ids = apply::apply(&self.client, &self.plan.changes, ids)?;
+        let ids = apply::apply_changes(&self.client, &self.plan.changes, ids)?;
         let mut notes = Vec::new();
         let key = TemporaryKey::new(&self.client)?;
-        let copied = self.copy(&key, &ids, surveys, &mut notes);
+        let copied = self.copy_buckets(&key, &ids, diffs, &mut notes);
         let deleted = key.delete();
         let summary = copied?;
         deleted?;
-        Ok(report::done(&summary, notes))
+        Ok(report::summary_output(&summary, notes))
     }
 
     /// Compares the objects, as far as they can be read. This changes nothing.
-    fn surveys(&self) -> Result<Vec<Option<Survey>>, Failure> {
+    fn diff_buckets(&self) -> Result<Vec<Option<BucketDiff>>, Failure> {
         let buckets = self.source.buckets.iter().enumerate().map(|(at, bucket)| {
-            let there = self.receiver(at);
-            let target = there.and_then(|there| there.access.as_ref());
+            let existing = self.find_target_bucket(at);
+            let target = existing.and_then(|existing| existing.access.as_ref());
             // A bucket without objects needs no key.
-            let is_known = target.is_some() || there.is_none_or(|there| there.objects == Some(0));
+            let is_known =
+                target.is_some() || existing.is_none_or(|existing| existing.objects == Some(0));
             bucket.access.as_ref().map(|source| (source, target)).filter(|_| is_known)
         });
         let buckets: Vec<_> = buckets.collect();
-        copy::surveys(&buckets, self.common.copying()).map_err(Failure::Failed)
+        copy::diff_buckets(&buckets, self.common.copy_options()).map_err(Failure::Failed)
     }
 
     /// Copies the settings, then the objects.
-    fn copy(
+    fn copy_buckets(
         &self,
         key: &TemporaryKey<'_>,
         ids: &BTreeMap<String, String>,
-        surveys: Vec<Option<Survey>>,
+        diffs: Vec<Option<BucketDiff>>,
         notes: &mut Vec<String>,
-    ) -> Result<copy::Summary, Failure> {
+    ) -> Result<copy::CopySummary, Failure> {
         let store = Rc::new(self.cluster.with_key(&key.id, &key.secret));
         let (mut pairs, mut refused) = (Vec::new(), Vec::new());
-        for ((at, bucket), survey) in self.source.buckets.iter().enumerate().zip(surveys) {
+        for ((at, bucket), diff) in self.source.buckets.iter().enumerate().zip(diffs) {
             let Some(id) = ids.get(&bucket.name()) else { continue };
-            let there = self.receiver(at);
-            let alias = match there {
-                Some(there) => there.aliases.first(),
+            let existing = self.find_target_bucket(at);
+            let alias = match existing {
+                Some(existing) => existing.aliases.first(),
                 None => bucket.aliases.first(),
             };
-            let name = key.open(id, alias)?;
-            let receiver = match there.map(|there| there.objects) {
-                None => Receiver::New,
-                Some(Some(0)) => Receiver::Empty,
-                Some(_) => Receiver::Used,
+            let name = key.grant_access(id, alias)?;
+            let state = match existing.map(|existing| existing.objects) {
+                None => TargetState::New,
+                Some(Some(0)) => TargetState::Empty,
+                Some(_) => TargetState::Used,
             };
-            let written = settings::write(&store, &name, receiver, &bucket.settings);
+            let written = settings::write_all(&store, &name, state, &bucket.settings);
             let written = smol::block_on(written).map_err(Failure::Failed)?;
             notes.extend(written.kept);
             refused.extend(written.refused);
             let Some(source) = bucket.access.clone() else { continue };
-            let lock = settings::get(&store, &name, settings::OBJECT_LOCK);
-            let locks = matches!(smol::block_on(lock), Ok(Some(_)));
-            let target = Access { store: store.clone(), name, owns: true };
-            pairs.push((Pair { name: bucket.name(), source, target, locks }, survey));
+            let lock = settings::fetch_one(&store, &name, settings::OBJECT_LOCK);
+            let has_object_lock = matches!(smol::block_on(lock), Ok(Some(_)));
+            let target = BucketAccess { store: store.clone(), name, is_owner: true };
+            pairs.push((BucketPair { name: bucket.name(), source, target, has_object_lock }, diff));
         }
-        let mut summary = copy::run(pairs, self.common.copying());
-        refused.into_iter().for_each(|reason| summary.fail(reason));
+        let mut summary = copy::copy_buckets(pairs, self.common.copy_options());
+        refused.into_iter().for_each(|reason| summary.record_failure(reason));
         Ok(summary)
     }
 }

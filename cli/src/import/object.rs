@@ -10,21 +10,21 @@ use mews_core::{
 };
 
 use super::{
-    listing::{Item, Pair},
-    parts::{self, Layout},
+    listing::{BucketPair, CopyItem},
+    parts::{self, PartLayout},
     progress::Progress,
-    store::{Answer, Connection, Request, Store, TRIES, pause},
+    store::{ATTEMPTS_MAX, Request, S3Connection, S3Response, S3Store, back_off},
 };
-use crate::{bench::load::wall, doctor::session::encoded};
+use crate::{bench::load::wall_clock, doctor::session::uri_encode};
 
 /// A larger object can only be stored in parts.
 const PUT_MAX: u64 = 5 << 30;
 
 /// How often to copy an object that changes during each copy.
-const CHANGES_MAX: u32 = 5;
+const SOURCE_CHANGES_MAX: u32 = 5;
 
 /// Header fields that the copy keeps, besides user metadata.
-const KEPT: [&str; 6] = [
+const COPIED_HEADERS: [&str; 6] = [
     "cache-control",
     "content-disposition",
     "content-language",
@@ -35,75 +35,77 @@ const KEPT: [&str; 6] = [
 
 /// The reason for which a copy has not been made.
 #[derive(Debug)]
-pub enum Fault {
+pub enum CopyError {
     /// Another try may succeed.
     Transient(String),
     /// The source has changed during the copy.
-    Changed,
-    Final(String),
+    SourceChanged,
+    Permanent(String),
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for CopyError {
     fn from(error: io::Error) -> Self {
         Self::Transient(error.to_string())
     }
 }
 
-impl Fault {
-    pub fn of(what: &str, answer: &Answer) -> Self {
-        let reason = format!("{what}: {}", answer.error());
-        if answer.is_transient() { Self::Transient(reason) } else { Self::Final(reason) }
+impl CopyError {
+    pub fn from_response(what: &str, response: &S3Response) -> Self {
+        let reason = format!("{what}: {}", response.error_text());
+        if response.is_transient() { Self::Transient(reason) } else { Self::Permanent(reason) }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CopyOutcome {
     Copied,
     /// The source does not have the object any more.
-    Gone,
+    SourceDeleted,
     /// Somebody has written another object in the cluster since the comparison.
-    Kept,
+    TargetKept,
 }
 
 /// The version of an object that was copied, and the entity tag of the copy.
-pub struct Copy {
+pub struct CopiedObject {
     pub version: (String, Option<Timestamp>),
     pub etag: String,
 }
 
 /// The result of one try: the copy, or the reason why there is none.
-pub type Tried = Result<Result<Copy, Outcome>, Fault>;
+pub type AttemptResult = Result<Result<CopiedObject, CopyOutcome>, CopyError>;
 
 /// The connections that copy one object at a time.
 pub struct Copier<'a> {
-    pub source: Connection,
+    pub source: S3Connection,
     /// A second connection to the source, for HEAD and tags while the first one streams the body.
-    pub aside: Connection,
-    pub target: Connection,
+    pub source_metadata: S3Connection,
+    pub target: S3Connection,
     pub progress: &'a Progress,
     /// The bytes of the current object that were added to `progress`.
-    pub counted: u64,
+    pub counted_bytes: u64,
     /// Whether the source's entity tags are no MD5 sums.
     pub ignores_etags: bool,
 }
 
 /// Whether an object is encrypted such that its entity tag is no MD5.
-pub fn is_opaque(found: &Answer) -> bool {
-    found.header("x-amz-server-side-encryption").is_some_and(|it| it != "AES256")
-        || found.header("x-amz-server-side-encryption-customer-algorithm").is_some()
+pub fn has_opaque_etag(source_head: &S3Response) -> bool {
+    source_head.header("x-amz-server-side-encryption").is_some_and(|it| it != "AES256")
+        || source_head.header("x-amz-server-side-encryption-customer-algorithm").is_some()
 }
 
 /// The MD5 of the whole object, if its entity tag is that.
-fn md5(found: &Answer) -> Option<Vec<u8>> {
-    hex::decode(found.etag()).ok().filter(|md5| md5.len() == 16 && !is_opaque(found))
+fn md5_from_etag(source_head: &S3Response) -> Option<Vec<u8>> {
+    hex::decode(source_head.etag())
+        .ok()
+        .filter(|md5| md5.len() == 16 && !has_opaque_etag(source_head))
 }
 
-pub fn version(found: &Answer) -> (String, Option<Timestamp>) {
-    (found.etag(), found.modified())
+pub fn source_version(source_head: &S3Response) -> (String, Option<Timestamp>) {
+    (source_head.etag(), source_head.modified())
 }
 
 /// The header that protects objects which somebody writes in the cluster during the import.
-pub fn condition(replaces: Option<&str>) -> (String, String) {
+pub fn write_condition(replaces: Option<&str>) -> (String, String) {
     match replaces {
         None => ("if-none-match".to_owned(), "*".to_owned()),
         Some(etag) => ("if-match".to_owned(), format!("\"{etag}\"")),
@@ -112,49 +114,53 @@ pub fn condition(replaces: Option<&str>) -> (String, String) {
 
 impl Copier<'_> {
     /// Copies an object. Repeats that while the source changes.
-    pub async fn copy(&mut self, pair: &Pair, item: &Item) -> Result<Outcome, String> {
-        let (mut item, mut tried, mut changes) = (item.clone(), 0, 0);
-        self.counted = 0;
+    pub async fn copy(
+        &mut self,
+        pair: &BucketPair,
+        item: &CopyItem,
+    ) -> Result<CopyOutcome, String> {
+        let (mut item, mut attempts, mut changes) = (item.clone(), 0, 0);
+        self.counted_bytes = 0;
         loop {
-            let fault = match self.once(pair, &item).await {
+            let error = match self.try_copy(pair, &item).await {
                 Ok(Err(outcome)) => return Ok(outcome),
                 Ok(Ok(copy)) => {
                     if self.is_current(pair, &item.entry.key, &copy.version).await? {
-                        return Ok(Outcome::Copied);
+                        return Ok(CopyOutcome::Copied);
                     }
                     item.replaces = Some(copy.etag);
-                    Fault::Changed
+                    CopyError::SourceChanged
                 }
-                Err(fault) => fault,
+                Err(error) => error,
             };
-            self.forget(0);
-            match fault {
-                Fault::Final(reason) => return Err(reason),
-                Fault::Transient(reason) if tried + 1 == TRIES => return Err(reason),
-                Fault::Transient(_) => {
-                    pause(tried).await;
-                    tried += 1;
+            self.rewind_progress(0);
+            match error {
+                CopyError::Permanent(reason) => return Err(reason),
+                CopyError::Transient(reason) if attempts + 1 == ATTEMPTS_MAX => return Err(reason),
+                CopyError::Transient(_) => {
+                    back_off(attempts).await;
+                    attempts += 1;
                 }
-                Fault::Changed if changes == CHANGES_MAX => {
+                CopyError::SourceChanged if changes == SOURCE_CHANGES_MAX => {
                     return Err("it changes during each copy".to_owned());
                 }
-                Fault::Changed => changes += 1,
+                CopyError::SourceChanged => changes += 1,
             }
         }
     }
 
     /// Takes back what was counted beyond the first `kept` bytes, because it will be sent again.
-    pub fn forget(&mut self, kept: u64) {
-        self.progress.remove(self.counted - kept);
-        self.counted = kept;
+    pub fn rewind_progress(&mut self, kept: u64) {
+        self.progress.remove_bytes(self.counted_bytes - kept);
+        self.counted_bytes = kept;
     }
 
-    async fn once(&mut self, pair: &Pair, item: &Item) -> Tried {
+    async fn try_copy(&mut self, pair: &BucketPair, item: &CopyItem) -> AttemptResult {
         let has_parts = item.entry.etag.contains('-') && item.entry.size > 0;
         if has_parts || item.entry.size > PUT_MAX {
-            self.in_parts(pair, item).await
+            self.copy_multipart(pair, item).await
         } else {
-            self.whole(pair, item).await
+            self.copy_whole(pair, item).await
         }
     }
 
@@ -162,132 +168,146 @@ impl Copier<'_> {
     /// than the copy, and would be missed by the next import.
     async fn is_current(
         &mut self,
-        pair: &Pair,
+        pair: &BucketPair,
         key: &str,
         copied: &(String, Option<Timestamp>),
     ) -> Result<bool, String> {
         let request = Request::new("HEAD", &pair.source.name, Some(key));
-        let answer = self.aside.ask(&pair.source.store, &request).await?;
+        let response = self.source_metadata.send(&pair.source.store, &request).await?;
         // A deleted object has no newer version.
-        Ok(!answer.ok() || version(&answer) == *copied)
+        Ok(!response.is_success() || source_version(&response) == *copied)
     }
 
-    async fn whole(&mut self, pair: &Pair, item: &Item) -> Tried {
+    async fn copy_whole(&mut self, pair: &BucketPair, item: &CopyItem) -> AttemptResult {
         let key = Some(item.entry.key.as_str());
         let get = Request::new("GET", &pair.source.name, key);
         let get = get.header("x-amz-checksum-mode", "ENABLED");
-        let found = self.source.open(&pair.source.store, &get).await?;
-        match found.status() {
-            404 => return Ok(Err(Outcome::Gone)),
+        let source_head = self.source.open_response(&pair.source.store, &get).await?;
+        match source_head.status() {
+            404 => return Ok(Err(CopyOutcome::SourceDeleted)),
             200 => {}
-            _ => return Err(Fault::of("cannot read it", &found)),
+            _ => return Err(CopyError::from_response("cannot read it", &source_head)),
         }
-        let len = found.len().ok_or_else(|| Fault::Final("it has no length".to_owned()))?;
-        let mut headers = self.headers(pair, &item.entry.key, &found).await?;
-        headers.extend(checksums(&found));
-        let sum = md5(&found).filter(|_| !self.ignores_etags);
+        let len =
+            source_head.len().ok_or_else(|| CopyError::Permanent("it has no length".to_owned()))?;
+        let mut headers = self.build_headers(pair, &item.entry.key, &source_head).await?;
+        headers.extend(checksum_headers(&source_head));
+        let sum = md5_from_etag(&source_head).filter(|_| !self.ignores_etags);
         // The cluster verifies the content before it stores it.
         headers.extend(sum.as_ref().map(|sum| ("content-md5".to_owned(), STANDARD.encode(sum))));
-        headers.push(condition(item.replaces.as_deref()));
+        headers.push(write_condition(item.replaces.as_deref()));
         let put = Request::new("PUT", &pair.target.name, key).headers(headers);
-        let (answer, sent) = self.send(&pair.target.store, &put, len, sum.is_none()).await?;
-        match (answer.status(), answer.code().as_str()) {
+        let (response, sent) =
+            self.stream_body(&pair.target.store, &put, len, sum.is_none()).await?;
+        match (response.status(), response.code().as_str()) {
             (200, _) => {}
-            (412 | 409, _) => return self.settle(pair, item, &found).await,
+            (412 | 409, _) => return self.resolve_conflict(pair, item, &source_head).await,
             (400, "BadDigest" | "InvalidDigest") => {
-                return Err(Fault::Final(
+                return Err(CopyError::Permanent(
                     "its content does not match its ETag. If the ETags of this store are no MD5 sums, add --ignore-etags"
                         .to_owned(),
                 ));
             }
-            _ => return Err(Fault::of("cannot store it", &answer)),
+            _ => return Err(CopyError::from_response("cannot store it", &response)),
         }
-        let etag = answer.etag();
+        let etag = response.etag();
         if sent.is_some_and(|sent| sent != etag) {
-            return Err(Fault::Final(
+            return Err(CopyError::Permanent(
                 "it was damaged on its way. Repeat the command with --overwrite".to_owned(),
             ));
         }
-        Ok(Ok(Copy { version: version(&found), etag }))
+        Ok(Ok(CopiedObject { version: source_version(&source_head), etag }))
     }
 
     /// Decides about an object that the cluster did not have at the comparison. It may be our own copy, whose
     /// acknowledgement was lost.
-    pub async fn settle(&mut self, pair: &Pair, item: &Item, found: &Answer) -> Tried {
+    pub async fn resolve_conflict(
+        &mut self,
+        pair: &BucketPair,
+        item: &CopyItem,
+        source_head: &S3Response,
+    ) -> AttemptResult {
         let request = Request::new("HEAD", &pair.target.name, Some(&item.entry.key));
-        let there = self.target.ask(&pair.target.store, &request).await;
-        let there = there.map_err(Fault::Transient)?;
-        let is_copy = there.ok() && there.etag() == found.etag();
+        let existing = self.target.send(&pair.target.store, &request).await;
+        let existing = existing.map_err(CopyError::Transient)?;
+        let is_copy = existing.is_success() && existing.etag() == source_head.etag();
         if is_copy {
-            return Ok(Ok(Copy { version: version(found), etag: there.etag() }));
+            return Ok(Ok(CopiedObject {
+                version: source_version(source_head),
+                etag: existing.etag(),
+            }));
         }
-        Ok(Err(Outcome::Kept))
+        Ok(Err(CopyOutcome::TargetKept))
     }
 
     /// Sends the body that the source is sending. Returns the answer, and the MD5 of the body if it is wanted.
-    pub async fn send(
+    pub async fn stream_body(
         &mut self,
-        to: &Store,
+        to: &S3Store,
         request: &Request<'_>,
         len: u64,
         hashes: bool,
-    ) -> Result<(Answer, Option<String>), Fault> {
+    ) -> Result<(S3Response, Option<String>), CopyError> {
         let mut hasher = hashes.then(|| Hasher::new(Algorithm::Md5));
-        self.target.begin(to, request, len).await?;
+        self.target.begin_request(to, request, len).await?;
         let mut sent = Ok(());
-        while let Some(piece) = self.source.piece().await? {
-            sent = self.target.write(piece).await;
+        while let Some(piece) = self.source.read_chunk().await? {
+            sent = self.target.write_body(piece).await;
             if sent.is_err() {
                 // The answer tells why.
                 break;
             }
             hasher.iter_mut().for_each(|hasher| hasher.update(piece));
-            self.counted += piece.len() as u64;
-            self.progress.add(piece.len() as u64);
+            self.counted_bytes += piece.len() as u64;
+            self.progress.add_bytes(piece.len() as u64);
         }
-        let answer = self.target.finish(sent).await?;
-        Ok((answer, hasher.map(|hasher| hex::encode(hasher.finish().value))))
+        let response = self.target.finish_request(sent).await?;
+        Ok((response, hasher.map(|hasher| hex::encode(hasher.finish().value))))
     }
 
     /// The header fields of the copy.
-    pub async fn headers(
+    pub async fn build_headers(
         &mut self,
-        pair: &Pair,
+        pair: &BucketPair,
         key: &str,
-        found: &Answer,
-    ) -> Result<Vec<(String, String)>, Fault> {
-        let mut headers = kept(found, pair.locks, wall()).map_err(Fault::Final)?;
-        if found.header("x-amz-tagging-count").is_some_and(|count| count != "0") {
+        source_head: &S3Response,
+    ) -> Result<Vec<(String, String)>, CopyError> {
+        let mut headers = select_headers(source_head, pair.has_object_lock, wall_clock())
+            .map_err(CopyError::Permanent)?;
+        if source_head.header("x-amz-tagging-count").is_some_and(|count| count != "0") {
             let request = Request::new("GET", &pair.source.name, Some(key)).query("tagging=");
-            let answer = self.aside.ask(&pair.source.store, &request).await;
-            let answer = answer.map_err(Fault::Transient)?;
-            if !answer.ok() {
-                return Err(Fault::of("cannot read its tags", &answer));
+            let response = self.source_metadata.send(&pair.source.store, &request).await;
+            let response = response.map_err(CopyError::Transient)?;
+            if !response.is_success() {
+                return Err(CopyError::from_response("cannot read its tags", &response));
             }
-            headers.push(("x-amz-tagging".to_owned(), tags(&answer.text())?));
+            headers.push(("x-amz-tagging".to_owned(), tags_to_header(&response.text())?));
         }
         Ok(headers)
     }
 
-    async fn in_parts(&mut self, pair: &Pair, item: &Item) -> Tried {
+    async fn copy_multipart(&mut self, pair: &BucketPair, item: &CopyItem) -> AttemptResult {
         let key = Some(item.entry.key.as_str());
         let head = Request::new("HEAD", &pair.source.name, key);
-        let ask = self.aside.ask(&pair.source.store, &head).await;
-        let found = ask.map_err(Fault::Transient)?;
-        if found.status() == 404 {
-            return Ok(Err(Outcome::Gone));
+        let ask = self.source_metadata.send(&pair.source.store, &head).await;
+        let source_head = ask.map_err(CopyError::Transient)?;
+        if source_head.status() == 404 {
+            return Ok(Err(CopyOutcome::SourceDeleted));
         }
-        let total = found.len().filter(|_| found.ok());
-        let total = total.ok_or_else(|| Fault::of("cannot read it", &found))?;
-        let first = self.aside.ask(&pair.source.store, &head.query("partNumber=1")).await;
-        let first = first.map_err(Fault::Transient)?;
-        let layout = Layout::new(total, &found.etag(), first.len().filter(|_| first.ok()));
-        parts::copy(self, pair, item, &found, layout).await
+        let total = source_head.len().filter(|_| source_head.is_success());
+        let total =
+            total.ok_or_else(|| CopyError::from_response("cannot read it", &source_head))?;
+        let first =
+            self.source_metadata.send(&pair.source.store, &head.query("partNumber=1")).await;
+        let first = first.map_err(CopyError::Transient)?;
+        let layout =
+            PartLayout::new(total, &source_head.etag(), first.len().filter(|_| first.is_success()));
+        parts::copy_in_parts(self, pair, item, &source_head, layout).await
     }
 }
 
 /// The tags in a document, as a header field.
-fn tags(document: &str) -> Result<String, Fault> {
+fn tags_to_header(document: &str) -> Result<String, CopyError> {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Tagging {
@@ -306,32 +326,41 @@ fn tags(document: &str) -> Result<String, Fault> {
         value: String,
     }
     let tagging: Tagging = quick_xml::de::from_str(document)
-        .map_err(|error| Fault::Final(format!("cannot read its tags: {error}")))?;
-    let pair = |tag: &Tag| format!("{}={}", encoded(&tag.key, false), encoded(&tag.value, false));
+        .map_err(|error| CopyError::Permanent(format!("cannot read its tags: {error}")))?;
+    let pair =
+        |tag: &Tag| format!("{}={}", uri_encode(&tag.key, false), uri_encode(&tag.value, false));
     Ok(tagging.tag_set.tags.iter().map(pair).collect::<Vec<_>>().join("&"))
 }
 
 /// The fields of the source's answer that the copy gets. `locks` tells whether it can have a retention.
-fn kept(found: &Answer, locks: bool, now: Timestamp) -> Result<Vec<(String, String)>, String> {
-    let until = found.header("x-amz-object-lock-retain-until-date");
+fn select_headers(
+    source_head: &S3Response,
+    locks: bool,
+    now: Timestamp,
+) -> Result<Vec<(String, String)>, String> {
+    let until = source_head.header("x-amz-object-lock-retain-until-date");
     let until = until.and_then(|until| date::parse_iso8601(until.as_bytes()));
     let is_retained = locks && until.is_some_and(|until| until > now);
     let mut headers = Vec::new();
-    for (name, value) in &found.0.headers {
+    for (name, value) in &source_head.0.headers {
         let value = match name.as_str() {
             // Of the upload, not of the object.
             "content-encoding" => {
                 let codings = value.split(',').map(str::trim).filter(|it| *it != "aws-chunked");
                 codings.collect::<Vec<_>>().join(",")
             }
-            "x-amz-storage-class" if mews_core::s3::object::meta::CLASSES.contains(&&**value) => {
+            "x-amz-storage-class"
+                if mews_core::s3::object::meta::STORAGE_CLASSES.contains(&&**value) =>
+            {
                 value.clone()
             }
             "x-amz-object-lock-mode" | "x-amz-object-lock-retain-until-date" if is_retained => {
                 value.clone()
             }
             "x-amz-object-lock-legal-hold" if locks && value == "ON" => value.clone(),
-            name if KEPT.contains(&name) || name.starts_with("x-amz-meta-") => value.clone(),
+            name if COPIED_HEADERS.contains(&name) || name.starts_with("x-amz-meta-") => {
+                value.clone()
+            }
             _ => continue,
         };
         if value.contains('\u{fffd}') {
@@ -345,12 +374,13 @@ fn kept(found: &Answer, locks: bool, now: Timestamp) -> Result<Vec<(String, Stri
 }
 
 /// The checksum of the whole object. The cluster verifies and keeps it.
-fn checksums(found: &Answer) -> impl Iterator<Item = (String, String)> {
+fn checksum_headers(source_head: &S3Response) -> impl Iterator<Item = (String, String)> {
     let is_sum = |name: &str| {
         name.strip_prefix("x-amz-checksum-").is_some_and(|kind| kind != "type" && kind != "mode")
     };
-    let is_whole = found.header("x-amz-checksum-type").is_none_or(|kind| kind == "FULL_OBJECT");
-    let fields = found.0.headers.iter().filter(move |(name, _)| is_whole && is_sum(name));
+    let is_whole =
+        source_head.header("x-amz-checksum-type").is_none_or(|kind| kind == "FULL_OBJECT");
+    let fields = source_head.0.headers.iter().filter(move |(name, _)| is_whole && is_sum(name));
     // The checksum of parts ends with their number.
     fields.filter(|(_, value)| !value.contains('-')).cloned()
 }
@@ -358,16 +388,19 @@ fn checksums(found: &Answer) -> impl Iterator<Item = (String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::client::Response;
+    use crate::bench::client::HttpResponse;
 
-    fn answer(headers: &[(&str, &str)]) -> Answer {
+    fn response_with(headers: &[(&str, &str)]) -> S3Response {
         let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        Answer(Response { headers: headers.iter().map(pair).collect(), ..Response::default() })
+        S3Response(HttpResponse {
+            headers: headers.iter().map(pair).collect(),
+            ..HttpResponse::default()
+        })
     }
 
     #[test]
     fn a_copy_keeps_the_metadata() {
-        let found = answer(&[
+        let source_head = response_with(&[
             ("content-type", "text/plain"),
             ("content-encoding", "aws-chunked, gzip"),
             ("content-length", "5"),
@@ -380,25 +413,28 @@ mod tests {
         ]);
         let at = |text: &str| date::parse_iso8601(text.as_bytes()).expect("a time");
         let names = |locks, now| -> Vec<String> {
-            let kept = kept(&found, locks, at(now)).expect("text");
+            let kept = select_headers(&source_head, locks, at(now)).expect("text");
             kept.into_iter().map(|(name, value)| format!("{name}={value}")).collect()
         };
         let plain = ["content-type=text/plain", "content-encoding=gzip", "x-amz-meta-a=b"];
         assert_eq!(names(false, "2026-01-01T00:00:00Z"), plain);
         assert_eq!(names(true, "2027-01-01T00:00:00Z"), plain);
         assert_eq!(names(true, "2026-01-01T00:00:00Z").len(), 5);
-        assert!(kept(&answer(&[("x-amz-meta-a", "\u{fffd}")]), false, Timestamp(0)).is_err());
+        assert!(
+            select_headers(&response_with(&[("x-amz-meta-a", "\u{fffd}")]), false, Timestamp(0))
+                .is_err()
+        );
     }
 
     #[test]
     fn tags_become_a_header() {
         let document = "<Tagging><TagSet><Tag><Key>a b</Key><Value>1&amp;2</Value></Tag><Tag><Key>c</Key><Value></Value></Tag></TagSet></Tagging>";
-        assert!(matches!(tags(document), Ok(tags) if tags == "a%20b=1%262&c="));
+        assert!(matches!(tags_to_header(document), Ok(tags) if tags == "a%20b=1%262&c="));
     }
 
     #[test]
     fn only_checksums_of_the_whole_object_are_kept() {
-        let count = |headers: &[(&str, &str)]| checksums(&answer(headers)).count();
+        let count = |headers: &[(&str, &str)]| checksum_headers(&response_with(headers)).count();
         assert_eq!(count(&[("x-amz-checksum-crc32", "AAAAAA==")]), 1);
         assert_eq!(count(&[("x-amz-checksum-crc32", "AAAAAA==-2")]), 0);
         let composite = ("x-amz-checksum-type", "COMPOSITE");

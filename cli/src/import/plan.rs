@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-use mews_core::placement::explain::Bytes;
+use mews_core::placement::explain::BinarySize;
 use serde::Serialize;
 
-use super::inventory::{Bucket, Grant, Inventory, Key};
+use super::inventory::{Grant, Inventory, InventoryBucket, InventoryKey};
 
 /// A necessary change. Buckets are identified by their names in the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "change", rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub enum Change {
+pub enum ImportChange {
     ImportKey {
         id: String,
         name: String,
@@ -44,7 +44,7 @@ pub enum Change {
     },
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for ImportChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let own = |key: &Option<String>| {
             key.as_ref().map(|key| format!(" for key {key}")).unwrap_or_default()
@@ -57,7 +57,7 @@ impl fmt::Display for Change {
             Self::CreateBuckets { key } => write!(f, "~ key {key}: allow to create buckets"),
             Self::MakeBucket { alias, key, .. } => write!(f, "+ bucket {alias}{}", own(key)),
             Self::Quotas { bucket, max_size, max_objects } => {
-                let size = max_size.map(|size| Bytes(size).to_string());
+                let size = max_size.map(|size| BinarySize(size).to_string());
                 let objects = max_objects.map(|objects| format!("{objects} objects"));
                 let both: Vec<_> = size.into_iter().chain(objects).collect();
                 write!(f, "~ bucket {bucket}: at most {}", both.join(" and "))
@@ -76,37 +76,40 @@ impl fmt::Display for Change {
 }
 
 #[derive(Default)]
-pub struct Plan {
-    pub changes: Vec<Change>,
+pub struct ImportPlan {
+    pub changes: Vec<ImportChange>,
     /// Warnings about items that are not imported.
     pub notes: Vec<String>,
     /// For each bucket of the source, the index of the bucket that it becomes. `None` if that is a new one.
-    pub receivers: Vec<Option<usize>>,
+    pub target_buckets: Vec<Option<usize>>,
 }
 
 /// Plans the import of `source` into the cluster, which has `target`.
-pub fn plan(source: &Inventory, target: &Inventory) -> Plan {
-    let mut plan = Plan { notes: source.notes.clone(), ..Plan::default() };
-    let usable: Vec<&str> =
-        source.keys.iter().filter(|key| plan.key(key, target)).map(|key| key.id.as_str()).collect();
+pub fn plan_import(source: &Inventory, target: &Inventory) -> ImportPlan {
+    let mut plan = ImportPlan { notes: source.notes.clone(), ..ImportPlan::default() };
+    let usable: Vec<&str> = source
+        .keys
+        .iter()
+        .filter(|key| plan.plan_key(key, target))
+        .map(|key| key.id.as_str())
+        .collect();
     for bucket in &source.buckets {
-        let receiver = receiver(bucket, target);
-        plan.receivers.push(receiver);
-        plan.bucket(bucket, receiver.map(|at| &target.buckets[at]), target, &usable);
+        let receiver = find_target_bucket(bucket, target);
+        plan.target_buckets.push(receiver);
+        plan.plan_bucket(bucket, receiver.map(|at| &target.buckets[at]), target, &usable);
     }
     plan
 }
 
 /// The bucket with the same name.
-fn receiver(bucket: &Bucket, target: &Inventory) -> Option<usize> {
-    let shared = bucket
-        .aliases
-        .iter()
-        .find_map(|alias| target.buckets.iter().position(|there| there.aliases.contains(alias)));
+fn find_target_bucket(bucket: &InventoryBucket, target: &Inventory) -> Option<usize> {
+    let shared = bucket.aliases.iter().find_map(|alias| {
+        target.buckets.iter().position(|existing| existing.aliases.contains(alias))
+    });
     let own = || {
-        target.buckets.iter().position(|there| {
+        target.buckets.iter().position(|existing| {
             bucket.grants.iter().any(|grant| {
-                let same = there.grant(&grant.key);
+                let same = existing.find_grant(&grant.key);
                 same.is_some_and(|same| grant.aliases.iter().any(|it| same.aliases.contains(it)))
             })
         })
@@ -114,21 +117,21 @@ fn receiver(bucket: &Bucket, target: &Inventory) -> Option<usize> {
     shared.or_else(|| if bucket.aliases.is_empty() { own() } else { None })
 }
 
-impl Plan {
+impl ImportPlan {
     /// Plans the import of a key. Returns whether the cluster then has it.
-    fn key(&mut self, key: &Key, target: &Inventory) -> bool {
+    fn plan_key(&mut self, key: &InventoryKey, target: &Inventory) -> bool {
         let id = key.id.clone();
-        match target.keys.iter().find(|there| there.id == key.id) {
-            Some(there) if there.secret != key.secret => {
+        match target.keys.iter().find(|existing| existing.id == key.id) {
+            Some(existing) if existing.secret != key.secret => {
                 self.notes.push(format!(
                     "key {id} ({}): the cluster has a key with this ID and another secret, which stays as it is",
                     key.name
                 ));
                 return false;
             }
-            Some(there) if there.creates_buckets || !key.creates_buckets => return true,
+            Some(existing) if existing.creates_buckets || !key.creates_buckets => return true,
             Some(_) => {}
-            None => self.changes.push(Change::ImportKey {
+            None => self.changes.push(ImportChange::ImportKey {
                 id: id.clone(),
                 name: key.name.clone(),
                 secret: key.secret.clone(),
@@ -136,15 +139,15 @@ impl Plan {
             }),
         }
         if key.creates_buckets {
-            self.changes.push(Change::CreateBuckets { key: id });
+            self.changes.push(ImportChange::CreateBuckets { key: id });
         }
         true
     }
 
-    fn bucket(
+    fn plan_bucket(
         &mut self,
-        bucket: &Bucket,
-        there: Option<&Bucket>,
+        bucket: &InventoryBucket,
+        existing: Option<&InventoryBucket>,
         target: &Inventory,
         keys: &[&str],
     ) {
@@ -156,54 +159,64 @@ impl Plan {
             .iter()
             .flat_map(|grant| grant.aliases.iter().map(|alias| (alias, Some(grant.key.clone()))));
         let mut aliases = shared.chain(own);
-        if there.is_none() {
+        if existing.is_none() {
             let Some((alias, key)) = aliases.next() else {
                 self.notes.push(format!("bucket {name}: it has no alias"));
                 return;
             };
             let (bucket_name, alias) = (name.clone(), alias.clone());
-            self.changes.push(Change::MakeBucket { bucket: bucket_name, alias, key });
+            self.changes.push(ImportChange::MakeBucket { bucket: bucket_name, alias, key });
         }
-        self.quotas(&name, bucket, there);
+        self.plan_quotas(&name, bucket, existing);
         for (alias, key) in aliases {
-            self.alias(&name, alias, key, there, target);
+            self.plan_alias(&name, alias, key, existing, target);
         }
         for grant in grants {
-            self.grant(&name, grant, there.and_then(|there| there.grant(&grant.key)));
+            self.plan_grant(
+                &name,
+                grant,
+                existing.and_then(|existing| existing.find_grant(&grant.key)),
+            );
         }
     }
 
     /// A new bucket gets the quotas. In another one, they could stop writes.
-    fn quotas(&mut self, name: &str, bucket: &Bucket, there: Option<&Bucket>) {
+    fn plan_quotas(
+        &mut self,
+        name: &str,
+        bucket: &InventoryBucket,
+        existing: Option<&InventoryBucket>,
+    ) {
         let (max_size, max_objects) = (bucket.max_size, bucket.max_objects);
-        let has = there.map_or((None, None), |there| (there.max_size, there.max_objects));
+        let has =
+            existing.map_or((None, None), |existing| (existing.max_size, existing.max_objects));
         if (max_size, max_objects) == has {
             return;
         }
         let bucket = name.to_owned();
-        match there {
-            None => self.changes.push(Change::Quotas { bucket, max_size, max_objects }),
+        match existing {
+            None => self.changes.push(ImportChange::Quotas { bucket, max_size, max_objects }),
             Some(_) => {
                 self.notes.push(format!("bucket {name}: its quotas differ and stay as they are"))
             }
         }
     }
 
-    fn alias(
+    fn plan_alias(
         &mut self,
         name: &str,
         alias: &str,
         key: Option<String>,
-        there: Option<&Bucket>,
+        existing: Option<&InventoryBucket>,
         target: &Inventory,
     ) {
-        let has = |bucket: &Bucket| match &key {
+        let has = |bucket: &InventoryBucket| match &key {
             None => bucket.aliases.iter().any(|it| it == alias),
-            Some(key) => {
-                bucket.grant(key).is_some_and(|grant| grant.aliases.iter().any(|it| it == alias))
-            }
+            Some(key) => bucket
+                .find_grant(key)
+                .is_some_and(|grant| grant.aliases.iter().any(|it| it == alias)),
         };
-        if there.is_some_and(has) {
+        if existing.is_some_and(has) {
             return;
         }
         if target.buckets.iter().any(has) {
@@ -211,21 +224,22 @@ impl Plan {
             return;
         }
         let (bucket, alias) = (name.to_owned(), alias.to_owned());
-        self.changes.push(Change::Alias { bucket, alias, key });
+        self.changes.push(ImportChange::Alias { bucket, alias, key });
     }
 
-    fn grant(&mut self, name: &str, grant: &Grant, there: Option<&Grant>) {
-        let has = there.map(|there| there.permissions).unwrap_or_default();
+    fn plan_grant(&mut self, name: &str, grant: &Grant, existing: Option<&Grant>) {
+        let has = existing.map(|existing| existing.permissions).unwrap_or_default();
         let gets = std::array::from_fn(|at| grant.permissions[at] && !has[at]);
         let mut all = vec![(gets, None)];
         for (prefix, [read, write]) in &grant.prefixes {
-            let has = there.and_then(|there| there.prefixes.iter().find(|(it, _)| it == prefix));
+            let has =
+                existing.and_then(|existing| existing.prefixes.iter().find(|(it, _)| it == prefix));
             let has = has.map(|(_, has)| *has).unwrap_or_default();
             all.push(([*read && !has[0], *write && !has[1], false], Some(prefix.clone())));
         }
         for (permissions, prefix) in all.into_iter().filter(|(gets, _)| *gets != [false; 3]) {
             let (bucket, key) = (name.to_owned(), grant.key.clone());
-            self.changes.push(Change::Allow { bucket, key, permissions, prefix });
+            self.changes.push(ImportChange::Allow { bucket, key, permissions, prefix });
         }
     }
 }
@@ -235,25 +249,25 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::import::{garage::Answers, minio::Users, store::Store};
+    use crate::import::{garage::AdminResponses, minio::IamExport, store::S3Store};
 
-    fn garage() -> Inventory {
+    fn garage_inventory() -> Inventory {
         let read =
             |text: &str| serde_json::from_str::<Vec<Value>>(text).expect("a recorded answer");
         let keys = read(include_str!("../../../testdata/import/garage/keys.json"));
         let buckets = read(include_str!("../../../testdata/import/garage/buckets.json"));
-        let store = Store::new("http://127.0.0.1:3900", "", "", "garage").expect("an address");
-        Answers { keys, buckets }.inventory(&store)
+        let store = S3Store::new("http://127.0.0.1:3900", "", "", "garage").expect("an address");
+        AdminResponses { keys, buckets }.to_inventory(&store)
     }
 
-    fn said(plan: &Plan) -> Vec<String> {
-        plan.changes.iter().map(Change::to_string).collect()
+    fn planned_lines(plan: &ImportPlan) -> Vec<String> {
+        plan.changes.iter().map(ImportChange::to_string).collect()
     }
 
     #[test]
-    fn an_empty_cluster_gets_everything() {
-        let source = garage();
-        let plan = plan(&source, &Inventory::default());
+    fn empty_cluster_gets_all_garage_keys_and_buckets() {
+        let source = garage_inventory();
+        let plan = plan_import(&source, &Inventory::default());
         let expected = [
             "+ key GK-app (app)",
             "~ key GK-app: allow to create buckets",
@@ -276,7 +290,7 @@ mod tests {
             "+ bucket only-local for key GK-web",
             "~ bucket GK-web:only-local: allow GK-web to own",
         ];
-        let mut said = said(&plan);
+        let mut said = planned_lines(&plan);
         // The order of keys in a bucket is Garage's.
         said.sort();
         let mut expected = expected.to_vec();
@@ -285,33 +299,33 @@ mod tests {
         let readable = source.buckets.iter().map(|bucket| bucket.access.is_some());
         assert!(readable.eq([true, true, true, true, false]), "nobody may read the last one");
         let websites = source.buckets.iter().filter(|bucket| !bucket.settings.is_empty());
-        assert!(websites.map(Bucket::name).eq(["data3"]));
+        assert!(websites.map(InventoryBucket::name).eq(["data3"]));
     }
 
     #[test]
-    fn nothing_changes_after_an_import() {
-        let plan = plan(&garage(), &garage());
-        assert_eq!((said(&plan), plan.notes), (vec![], vec![]));
+    fn repeated_import_plans_no_changes() {
+        let plan = plan_import(&garage_inventory(), &garage_inventory());
+        assert_eq!((planned_lines(&plan), plan.notes), (vec![], vec![]));
     }
 
     #[test]
-    fn nothing_is_taken_away_from_the_cluster() {
-        let mut target = garage();
+    fn import_keeps_conflicting_keys_aliases_and_quotas() {
+        let mut target = garage_inventory();
         target.keys[0].secret = "another".to_owned();
         target.buckets[0].grants.clear();
         target.buckets[1].aliases = vec!["data2".to_owned()];
         target.buckets[2].aliases.push("data2-alias".to_owned());
         target.buckets[3].max_size = Some(5);
-        let plan = plan(&garage(), &target);
+        let plan = plan_import(&garage_inventory(), &target);
         // The other key of the same name gets no permission.
-        assert_eq!(said(&plan), ["~ bucket data1: allow GK-reader to read"]);
+        assert_eq!(planned_lines(&plan), ["~ bucket data1: allow GK-reader to read"]);
         for part in ["key GK-app (app)", "alias data2-alias belongs", "data4: its quotas"] {
             assert!(plan.notes.iter().any(|note| note.contains(part)), "{part}: {:?}", plan.notes);
         }
         assert_eq!(plan.notes.len(), 3);
     }
 
-    fn minio() -> Inventory {
+    fn minio_inventory() -> Inventory {
         let files = [
             ("users.json", include_str!("../../../testdata/import/minio/users.json")),
             ("groups.json", include_str!("../../../testdata/import/minio/groups.json")),
@@ -329,21 +343,24 @@ mod tests {
         let read = |(name, text): (&str, &str)| {
             (name.to_owned(), serde_json::from_str(text).expect("a recorded answer"))
         };
-        let bucket = |name: &str| Bucket { aliases: vec![name.to_owned()], ..Bucket::default() };
+        let bucket = |name: &str| InventoryBucket {
+            aliases: vec![name.to_owned()],
+            ..InventoryBucket::default()
+        };
         let buckets = ["logs", "photos"].map(bucket).to_vec();
         let mut inventory = Inventory { buckets, ..Inventory::default() };
-        Users(files.map(read).into()).import(&mut inventory, "minioroot");
+        IamExport(files.map(read).into()).add_to_inventory(&mut inventory, "minioroot");
         inventory
     }
 
     #[test]
     fn users_of_minio_keep_their_secrets_and_exactly_their_permissions() {
-        let source = minio();
+        let source = minio_inventory();
         let secret =
             |id: &str| source.keys.iter().find(|key| key.id == id).map(|key| key.secret.as_str());
         assert_eq!(secret("alice"), Some("alice-secret-1"));
         assert_eq!(secret("ALICESVC00000000000"), Some("alicesvcsecret000000000000000000000000"));
-        let plan = plan(&source, &Inventory::default());
+        let plan = plan_import(&source, &Inventory::default());
         let expected = [
             "+ key alice (alice)",
             "~ key alice: allow to create buckets",
@@ -359,7 +376,7 @@ mod tests {
             "~ bucket photos: allow alice to read, write, own",
             "~ bucket photos: allow ALICESVC00000000000 to read, write, own",
         ];
-        assert_eq!(said(&plan), expected);
+        assert_eq!(planned_lines(&plan), expected);
         // Bob and the limited service account may only read, which a bucket policy says.
         let settings = &source.buckets[1].settings;
         let policy: Value = serde_json::from_str(&settings[0].document).expect("a policy");
@@ -367,7 +384,7 @@ mod tests {
         let names: Vec<_> = statements.iter().map(|it| &it["Principal"]["AWS"][0]).collect();
         assert_eq!(names, ["arn:aws:iam:::user/bob", "arn:aws:iam:::user/ROOTSVC000000000000"]);
         assert!(source.buckets[0].settings.is_empty());
-        let mentioned = |at: usize| source.buckets[at].mentions("ROOTSVC000000000000");
+        let mentioned = |at: usize| source.buckets[at].mentions_key("ROOTSVC000000000000");
         assert_eq!([mentioned(0), mentioned(1)], [false, true]);
     }
 }

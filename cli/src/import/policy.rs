@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use crate::admin::value::text;
+use crate::admin::value::to_text;
 
-const ARN: &str = "arn:aws:s3:::";
+const ARN_PREFIX: &str = "arn:aws:s3:::";
 
 /// Actions of MinIO that are no actions of S3, or that need no permission in Mews. They are dropped from an Allow.
-const NEEDLESS: [&str; 4] = [
+const IGNORED_ACTIONS: [&str; 4] = [
     "s3:ListAllMyBuckets",
     "s3:ListenBucketNotification",
     "s3:ListenNotification",
@@ -19,7 +19,7 @@ const NEEDLESS: [&str; 4] = [
 
 /// The permissions and bucket policy statements that replace a user's policies.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Mapped {
+pub struct MappedPolicy {
     pub creates_buckets: bool,
     /// Buckets for which the user gets all permissions.
     pub owned: BTreeSet<String>,
@@ -28,13 +28,13 @@ pub struct Mapped {
     /// Warnings about statements without a counterpart in Mews.
     pub notes: BTreeSet<String>,
     /// Buckets without any access, because a Deny for them is lost.
-    refused: BTreeSet<String>,
+    blocked_buckets: BTreeSet<String>,
     /// Whether a Deny covers the creation of buckets.
     denies_creation: bool,
 }
 
 /// Whether a policy has a statement that denies something.
-pub fn denies(statements: &[Value]) -> bool {
+pub fn has_deny(statements: &[Value]) -> bool {
     statements.iter().any(|statement| statement["Effect"] == "Deny")
 }
 
@@ -43,23 +43,23 @@ pub fn denies(statements: &[Value]) -> bool {
 pub fn full_access(key: &str, bucket: &str) -> Value {
     json!({
         "Effect": "Allow",
-        "Principal": { "AWS": [principal(key)] },
+        "Principal": { "AWS": [principal_arn(key)] },
         "Action": ["s3:*"],
-        "Resource": [format!("{ARN}{bucket}"), format!("{ARN}{bucket}/*")],
+        "Resource": [format!("{ARN_PREFIX}{bucket}"), format!("{ARN_PREFIX}{bucket}/*")],
     })
 }
 
-fn principal(key: &str) -> String {
+fn principal_arn(key: &str) -> String {
     format!("arn:aws:iam:::user/{key}")
 }
 
 /// Actions that MinIO allows together with others.
-const IMPLIED: [(&str, &str); 2] =
+const IMPLIED_ACTIONS: [(&str, &str); 2] =
     [("s3:GetObject", "s3:GetObjectVersion"), ("s3:DeleteObject", "s3:DeleteObjectVersion")];
 
 /// Adds the actions that these imply in MinIO.
-fn implied(mut actions: Vec<String>) -> Vec<String> {
-    for (action, other) in IMPLIED {
+fn add_implied_actions(mut actions: Vec<String>) -> Vec<String> {
+    for (action, other) in IMPLIED_ACTIONS {
         let has = |name: &str| actions.iter().any(|it| it == name);
         if has(action) && !has(other) {
             actions.push(other.to_owned());
@@ -69,42 +69,44 @@ fn implied(mut actions: Vec<String>) -> Vec<String> {
 }
 
 /// A bucket policy of MinIO, as it has to be in Mews.
-pub fn of_bucket(document: &str) -> String {
+pub fn convert_bucket_policy(document: &str) -> String {
     let Ok(mut policy) = serde_json::from_str::<Value>(document) else {
         return document.to_owned();
     };
     for statement in policy["Statement"].as_array_mut().into_iter().flatten() {
         if !statement["Action"].is_null() {
-            statement["Action"] = json!(implied(texts(&statement["Action"])));
+            statement["Action"] = json!(add_implied_actions(to_string_list(&statement["Action"])));
         }
     }
     policy.to_string()
 }
 
 /// A text, or a list of texts.
-fn texts(value: &Value) -> Vec<String> {
+fn to_string_list(value: &Value) -> Vec<String> {
     match value {
-        Value::Array(list) => list.iter().map(text).collect(),
+        Value::Array(list) => list.iter().map(to_text).collect(),
         Value::String(text) => vec![text.clone()],
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => Vec::new(),
     }
 }
 
 /// Whether a pattern with `*` and `?` matches a whole text.
-fn matches(pattern: &[u8], text: &[u8]) -> bool {
+fn matches_glob(pattern: &[u8], text: &[u8]) -> bool {
     match (pattern.split_first(), text.split_first()) {
         (None, None) => true,
-        (Some((b'*', rest)), None) => matches(rest, text),
-        (Some((b'*', rest)), Some((_, later))) => matches(rest, text) || matches(pattern, later),
-        (Some((b'?', rest)), Some((_, later))) => matches(rest, later),
-        (Some((one, rest)), Some((other, later))) => one == other && matches(rest, later),
+        (Some((b'*', rest)), None) => matches_glob(rest, text),
+        (Some((b'*', rest)), Some((_, later))) => {
+            matches_glob(rest, text) || matches_glob(pattern, later)
+        }
+        (Some((b'?', rest)), Some((_, later))) => matches_glob(rest, later),
+        (Some((one, rest)), Some((other, later))) => one == other && matches_glob(rest, later),
         (None, Some(_)) | (Some(_), None) => false,
     }
 }
 
 /// The resources of a bucket that a pattern means. `None` if that cannot be said for this bucket alone.
-fn resources(pattern: &str, bucket: &str) -> Option<Vec<String>> {
-    let pattern = pattern.strip_prefix(ARN).unwrap_or(pattern);
+fn expand_resource(pattern: &str, bucket: &str) -> Option<Vec<String>> {
+    let pattern = pattern.strip_prefix(ARN_PREFIX).unwrap_or(pattern);
     let (name, key) = match pattern.split_once('/') {
         Some((name, key)) => (name, Some(key)),
         None => (pattern, None),
@@ -115,10 +117,10 @@ fn resources(pattern: &str, bucket: &str) -> Option<Vec<String>> {
     if name.trim_end_matches('*').contains('*') && bucket.starts_with(stem) {
         return None;
     }
-    if !matches(name.as_bytes(), bucket.as_bytes()) {
+    if !matches_glob(name.as_bytes(), bucket.as_bytes()) {
         return Some(Vec::new());
     }
-    let name = format!("{ARN}{bucket}");
+    let name = format!("{ARN_PREFIX}{bucket}");
     Some(match key {
         None if is_open => vec![name.clone(), format!("{name}/*")],
         None => vec![name],
@@ -128,19 +130,19 @@ fn resources(pattern: &str, bucket: &str) -> Option<Vec<String>> {
 }
 
 /// Maps the policies of a user, who is `key` in the cluster.
-pub fn map(key: &str, policies: &[Value], buckets: &[String]) -> Mapped {
-    let mut mapped = Mapped::default();
+pub fn map_user_policies(key: &str, policies: &[Value], buckets: &[String]) -> MappedPolicy {
+    let mut mapped = MappedPolicy::default();
     for policy in policies {
         let statements = &policy["Statement"];
         let one = std::slice::from_ref(statements);
         let statements = statements.as_array().map_or(one, Vec::as_slice);
         for statement in statements {
-            mapped.add(key, statement, buckets);
+            mapped.add_statement(key, statement, buckets);
         }
     }
     mapped.creates_buckets &= !mapped.denies_creation;
-    mapped.owned.retain(|bucket| !mapped.refused.contains(bucket));
-    mapped.statements.retain(|bucket, _| !mapped.refused.contains(bucket));
+    mapped.owned.retain(|bucket| !mapped.blocked_buckets.contains(bucket));
+    mapped.statements.retain(|bucket, _| !mapped.blocked_buckets.contains(bucket));
     // A permission needs no statement that allows less.
     for bucket in &mapped.owned {
         if let Some(statements) = mapped.statements.get_mut(bucket) {
@@ -151,40 +153,41 @@ pub fn map(key: &str, policies: &[Value], buckets: &[String]) -> Mapped {
     mapped
 }
 
-impl Mapped {
-    fn add(&mut self, key: &str, statement: &Value, buckets: &[String]) {
+impl MappedPolicy {
+    fn add_statement(&mut self, key: &str, statement: &Value, buckets: &[String]) {
         let allows = statement["Effect"] == "Allow";
-        let (actions, others): (Vec<_>, Vec<_>) = texts(&statement["Action"])
+        let (actions, others): (Vec<_>, Vec<_>) = to_string_list(&statement["Action"])
             .into_iter()
             .partition(|action| action.starts_with("s3:") || action == "*");
         if !others.is_empty() {
             self.notes.insert(format!("{} have no counterpart", others.join(", ")));
         }
-        let patterns = texts(&statement["Resource"]);
+        let patterns = to_string_list(&statement["Resource"]);
         let is_plain = statement["NotAction"].is_null() && statement["NotResource"].is_null();
         if !is_plain {
-            self.refuse(allows, buckets, "a statement with NotAction or NotResource");
+            self.skip_statement(allows, buckets, "a statement with NotAction or NotResource");
             return;
         }
         let actions: Vec<_> = actions
             .into_iter()
-            .filter(|action| !allows || !NEEDLESS.contains(&action.as_str()))
+            .filter(|action| !allows || !IGNORED_ACTIONS.contains(&action.as_str()))
             .collect();
         if actions.is_empty() {
             return;
         }
-        let actions = implied(actions);
-        let creates = |action: &String| matches(action.as_bytes(), b"s3:CreateBucket");
+        let actions = add_implied_actions(actions);
+        let creates = |action: &String| matches_glob(action.as_bytes(), b"s3:CreateBucket");
         self.denies_creation |= !allows && actions.iter().any(creates);
         let is_all = actions.iter().any(|action| action == "s3:*" || action == "*");
         let is_full = allows && is_all && statement["Condition"].is_null();
-        let everything = |pattern: &String| pattern.strip_prefix(ARN).unwrap_or(pattern) == "*";
+        let everything =
+            |pattern: &String| pattern.strip_prefix(ARN_PREFIX).unwrap_or(pattern) == "*";
         self.creates_buckets |= is_full && patterns.iter().any(everything);
         for bucket in buckets {
             let found: Option<Vec<_>> =
-                patterns.iter().map(|pattern| resources(pattern, bucket)).collect();
+                patterns.iter().map(|pattern| expand_resource(pattern, bucket)).collect();
             let Some(found) = found else {
-                self.refuse(
+                self.skip_statement(
                     allows,
                     std::slice::from_ref(bucket),
                     "a resource with * inside a name",
@@ -192,7 +195,7 @@ impl Mapped {
                 continue;
             };
             let found: BTreeSet<String> = found.into_iter().flatten().collect();
-            let name = format!("{ARN}{bucket}");
+            let name = format!("{ARN_PREFIX}{bucket}");
             if found.is_empty() {
                 continue;
             }
@@ -202,7 +205,7 @@ impl Mapped {
             }
             let mut new = Map::from_iter([
                 ("Effect".to_owned(), statement["Effect"].clone()),
-                ("Principal".to_owned(), json!({ "AWS": [principal(key)] })),
+                ("Principal".to_owned(), json!({ "AWS": [principal_arn(key)] })),
                 ("Action".to_owned(), json!(actions)),
                 ("Resource".to_owned(), json!(found)),
             ]);
@@ -214,7 +217,7 @@ impl Mapped {
     }
 
     /// Skips a statement. If it is a Deny, the user gets no access to these buckets at all.
-    fn refuse(&mut self, allows: bool, buckets: &[String], what: &str) {
+    fn skip_statement(&mut self, allows: bool, buckets: &[String], what: &str) {
         self.notes.insert(format!("{what} has no counterpart"));
         if allows {
             return;
@@ -222,7 +225,7 @@ impl Mapped {
         self.denies_creation = true;
         for bucket in buckets {
             self.notes.insert(format!("no access to {bucket}, because a Deny cannot be imported"));
-            self.refused.insert(bucket.clone());
+            self.blocked_buckets.insert(bucket.clone());
         }
     }
 }
@@ -231,31 +234,36 @@ impl Mapped {
 mod tests {
     use super::*;
 
-    fn mapped(statements: Value) -> Mapped {
+    fn map_statements(statements: Value) -> MappedPolicy {
         let policy = json!({ "Version": "2012-10-17", "Statement": statements });
-        map("alice", &[policy], &["logs".to_owned(), "photos".to_owned()])
+        map_user_policies("alice", &[policy], &["logs".to_owned(), "photos".to_owned()])
     }
 
-    fn allow(actions: Value, resources: Value) -> Value {
+    fn allow_statement(actions: Value, resources: Value) -> Value {
         json!({ "Effect": "Allow", "Action": actions, "Resource": resources })
     }
 
     #[test]
     fn full_access_becomes_a_permission() {
-        let all = mapped(json!([allow(json!(["s3:*"]), json!("arn:aws:s3:::*"))]));
+        let all =
+            map_statements(json!([allow_statement(json!(["s3:*"]), json!("arn:aws:s3:::*"))]));
         assert!(all.creates_buckets && all.owned.len() == 2 && all.statements.is_empty());
         let one = json!(["arn:aws:s3:::logs", "arn:aws:s3:::logs/*"]);
-        let one = mapped(json!([allow(json!("s3:*"), one)]));
+        let one = map_statements(json!([allow_statement(json!("s3:*"), one)]));
         assert!(!one.creates_buckets && one.owned.iter().eq(["logs"]), "{one:?}");
-        let objects = mapped(json!([allow(json!("s3:*"), json!("arn:aws:s3:::logs/*"))]));
+        let objects =
+            map_statements(json!([allow_statement(json!("s3:*"), json!("arn:aws:s3:::logs/*"))]));
         assert!(objects.owned.is_empty() && objects.statements.len() == 1, "{objects:?}");
     }
 
     #[test]
-    fn less_becomes_a_statement_for_exactly_that() {
-        let found = mapped(json!([
-            allow(json!(["s3:GetObject", "s3:ListAllMyBuckets"]), json!(["arn:aws:s3:::ph*/a/*"])),
-            allow(json!(["admin:*"]), json!("arn:aws:s3:::*")),
+    fn partial_access_becomes_a_bucket_policy_statement() {
+        let found = map_statements(json!([
+            allow_statement(
+                json!(["s3:GetObject", "s3:ListAllMyBuckets"]),
+                json!(["arn:aws:s3:::ph*/a/*"])
+            ),
+            allow_statement(json!(["admin:*"]), json!("arn:aws:s3:::*")),
         ]));
         let expected = json!([{
             "Effect": "Allow",
@@ -269,17 +277,17 @@ mod tests {
     }
 
     #[test]
-    fn a_deny_is_never_lost() {
-        let all = allow(json!("s3:*"), json!("arn:aws:s3:::*"));
+    fn deny_is_imported_or_blocks_all_access() {
+        let all = allow_statement(json!("s3:*"), json!("arn:aws:s3:::*"));
         let deny = |resource: &str| json!({ "Effect": "Deny", "Action": "s3:DeleteObject", "Resource": resource });
-        let found = mapped(json!([all, deny("arn:aws:s3:::logs/*")]));
+        let found = map_statements(json!([all, deny("arn:aws:s3:::logs/*")]));
         assert_eq!(found.statements["logs"][0]["Effect"], "Deny");
         assert!(found.owned.len() == 2 && found.creates_buckets);
         let never =
             json!({ "Effect": "Deny", "Action": "s3:Create*", "Resource": "arn:aws:s3:::*" });
-        assert!(!mapped(json!([all, never])).creates_buckets);
+        assert!(!map_statements(json!([all, never])).creates_buckets);
         // What is denied cannot be expressed, so there is no access.
-        let found = mapped(json!([all, deny("arn:aws:s3:::p*s/*")]));
+        let found = map_statements(json!([all, deny("arn:aws:s3:::p*s/*")]));
         assert!(found.owned.iter().eq(["logs"]), "{found:?}");
     }
 }

@@ -5,16 +5,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_core::placement::explain::Bytes;
+use mews_core::placement::explain::BinarySize;
 use smol::Timer;
 
-use crate::{admin::value::duration, terminal};
+use crate::{admin::value::format_duration, terminal};
 
 /// How often to rewrite the line of a terminal, and how often to write a line elsewhere.
-const INTERVALS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+const PRINT_INTERVALS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
 /// A small object takes about as long as this number of bytes of a large one.
-const PER_OBJECT: u64 = 256 << 10;
+const OBJECT_COST_BYTES: u64 = 256 << 10;
 
 pub struct Progress {
     begun: Instant,
@@ -32,17 +32,17 @@ impl Progress {
     }
 
     /// Counts bytes on their way.
-    pub fn add(&self, bytes: u64) {
+    pub fn add_bytes(&self, bytes: u64) {
         self.bytes.set(self.bytes.get() + bytes);
     }
 
     /// Takes back bytes that have to be sent again.
-    pub fn remove(&self, bytes: u64) {
+    pub fn remove_bytes(&self, bytes: u64) {
         self.bytes.set(self.bytes.get().saturating_sub(bytes));
     }
 
     /// Counts an object that needs no further work.
-    pub fn finished(&self, is_failed: bool) {
+    pub fn count_object(&self, is_failed: bool) {
         let count = if is_failed { &self.failed } else { &self.objects };
         count.set(count.get() + 1);
     }
@@ -51,17 +51,22 @@ impl Progress {
         self.bytes.get()
     }
 
-    fn line(&self, elapsed: Duration) -> String {
+    fn format_line(&self, elapsed: Duration) -> String {
         let (bytes, objects) = (self.bytes.get(), self.objects.get());
         let per_second = (bytes as f64 / elapsed.as_secs_f64().max(0.001)) as u64;
         let (of_objects, of_bytes, rest) = match self.total {
             None => Default::default(),
             Some((all, size)) => {
-                let work = |objects: u64, bytes: u64| (bytes + objects * PER_OBJECT) as f64;
+                let work = |objects: u64, bytes: u64| (bytes + objects * OBJECT_COST_BYTES) as f64;
                 let done = (work(objects, bytes) / work(all, size).max(1.0)).min(1.0);
                 let left = elapsed.as_secs_f64() * (1.0 - done) / done.max(1e-9);
-                let rest = (done > 0.0).then(|| format!(", {} left", duration(left.ceil() as u64)));
-                (format!(" of {all}"), format!(" of {}", Bytes(size)), rest.unwrap_or_default())
+                let rest =
+                    (done > 0.0).then(|| format!(", {} left", format_duration(left.ceil() as u64)));
+                (
+                    format!(" of {all}"),
+                    format!(" of {}", BinarySize(size)),
+                    rest.unwrap_or_default(),
+                )
             }
         };
         let failed = match self.failed.get() {
@@ -70,8 +75,8 @@ impl Progress {
         };
         format!(
             "{objects}{of_objects} objects, {}{of_bytes}, {}/s{rest}{failed}",
-            Bytes(bytes),
-            Bytes(per_second)
+            BinarySize(bytes),
+            BinarySize(per_second)
         )
     }
 
@@ -79,8 +84,8 @@ impl Progress {
     pub async fn show(&self) {
         let is_terminal = terminal::is_interactive();
         loop {
-            Timer::after(if is_terminal { INTERVALS.0 } else { INTERVALS.1 }).await;
-            terminal::print_progress(&self.line(self.begun.elapsed()));
+            Timer::after(if is_terminal { PRINT_INTERVALS.0 } else { PRINT_INTERVALS.1 }).await;
+            terminal::print_progress(&self.format_line(self.begun.elapsed()));
         }
     }
 }
@@ -90,14 +95,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_and_bytes_tell_the_remaining_time() {
+    fn progress_line_estimates_the_remaining_time() {
         let progress = Progress::new(Some((10, 4 << 20)));
-        (0..5).for_each(|_| progress.finished(false));
-        progress.add(2 << 20);
-        progress.remove(1 << 20);
-        progress.finished(true);
-        let line = progress.line(Duration::from_secs(1));
+        (0..5).for_each(|_| progress.count_object(false));
+        progress.add_bytes(2 << 20);
+        progress.remove_bytes(1 << 20);
+        progress.count_object(true);
+        let line = progress.format_line(Duration::from_secs(1));
         assert_eq!(line, "5 of 10 objects, 1.0 MiB of 4.0 MiB, 1.0 MiB/s, 2 s left, 1 failed");
-        assert_eq!(Progress::new(None).line(Duration::from_secs(1)), "0 objects, 0 B, 0 B/s");
+        assert_eq!(
+            Progress::new(None).format_line(Duration::from_secs(1)),
+            "0 objects, 0 B, 0 B/s"
+        );
     }
 }

@@ -1,16 +1,16 @@
 //! The output of `mews import`.
 
-use mews_core::placement::explain::Bytes;
+use mews_core::placement::explain::BinarySize;
 use serde_json::{Value, json};
 
 use super::{
-    copy::{self, Summary, Survey},
-    inventory::{Bucket, Inventory},
-    listing::Counts,
-    plan::{Change, Plan},
+    copy::{self, BucketDiff, CopySummary},
+    inventory::{Inventory, InventoryBucket},
+    listing::DiffCounts,
+    plan::{ImportChange, ImportPlan},
 };
 use crate::{
-    admin::{Done, value},
+    admin::{Output, value},
     page::Page,
     terminal,
 };
@@ -27,31 +27,31 @@ pub struct Preview {
 }
 
 impl Preview {
-    pub fn new(source: &Inventory, plan: &Plan, surveys: &[Option<Survey>]) -> Self {
+    pub fn new(source: &Inventory, plan: &ImportPlan, diffs: &[Option<BucketDiff>]) -> Self {
         let mut page = plan.changes.iter().fold(Page::new(), |page, change| page.line(change));
         let mut buckets = Vec::new();
-        for ((bucket, receiver), survey) in source.buckets.iter().zip(&plan.receivers).zip(surveys)
+        for ((bucket, receiver), diff) in source.buckets.iter().zip(&plan.target_buckets).zip(diffs)
         {
-            let counts = survey.as_ref().map(|survey| &survey.counts);
+            let counts = diff.as_ref().map(|diff| &diff.counts);
             let settings: Vec<_> = bucket.settings.iter().map(|setting| setting.kind.0).collect();
             if receiver.is_none() && !settings.is_empty() {
                 page = page.line(format!("~ bucket {}: {}", bucket.name(), settings.join(", ")));
             }
-            page = page.then(objects(bucket, counts));
+            page = page.append(describe_objects(bucket, counts));
             buckets.push(json!({
                 "bucket": bucket.name(),
                 "settings": settings,
-                "objects": counts.map(|it| it.copied),
+                "objects": counts.map(|it| it.to_copy),
                 "bytes": counts.map(|it| it.bytes),
                 "unchanged": counts.map(|it| it.same),
                 "newerInCluster": counts.map(|it| it.newer.count),
-                "onlyInCluster": counts.map(|it| it.extra.count),
+                "onlyInCluster": counts.map(|it| it.only_in_target.count),
             }));
         }
         let page = plan.notes.iter().fold(page, |page, note| page.warning(format!("! {note}")));
-        let readable = source.buckets.iter().zip(surveys).filter(|(it, _)| it.access.is_some());
+        let readable = source.buckets.iter().zip(diffs).filter(|(it, _)| it.access.is_some());
         let count =
-            |is: fn(&Change) -> bool| plan.changes.iter().filter(|it| is(it)).count() as u64;
+            |is: fn(&ImportChange) -> bool| plan.changes.iter().filter(|it| is(it)).count() as u64;
         Self {
             page,
             json: json!({
@@ -60,9 +60,9 @@ impl Preview {
                 "buckets": buckets,
                 "notes": plan.notes,
             }),
-            keys: count(|change| matches!(change, Change::ImportKey { .. })),
-            buckets: count(|change| matches!(change, Change::MakeBucket { .. })),
-            objects: copy::total(readable.map(|(_, survey)| survey)),
+            keys: count(|change| matches!(change, ImportChange::ImportKey { .. })),
+            buckets: count(|change| matches!(change, ImportChange::MakeBucket { .. })),
+            objects: copy::sum_diffs(readable.map(|(_, diff)| diff)),
             changes: plan.changes.len(),
         }
     }
@@ -72,33 +72,36 @@ impl Preview {
     }
 
     /// The output of `--diff`.
-    pub fn done(self) -> Done {
+    pub fn into_output(self) -> Output {
         let has_work = self.has_work();
         let last = if has_work {
             "Nothing was changed. Run without --diff to import this."
         } else {
             "Nothing to import."
         };
-        Done::said(self.json, self.page.line(last)).but(has_work.then(String::new))
+        Output::with_page(self.json, self.page.line(last)).with_failure(has_work.then(String::new))
     }
 
     /// Prints the preview where it does not mix with the result.
     pub fn show(&self) {
-        terminal::print_aside(&self.page);
+        terminal::print_to_stderr(&self.page);
     }
 
     pub fn question(&self, cluster: &str) -> String {
         let objects = match self.objects {
             None => "objects".to_owned(),
-            Some((objects, bytes)) => format!("{} ({})", numbered(objects, "object"), Bytes(bytes)),
+            Some((objects, bytes)) => {
+                format!("{} ({})", format_plural(objects, "object"), BinarySize(bytes))
+            }
         };
-        let (keys, buckets) = (numbered(self.keys, "key"), numbered(self.buckets, "new bucket"));
+        let (keys, buckets) =
+            (format_plural(self.keys, "key"), format_plural(self.buckets, "new bucket"));
         format!("this imports {keys}, {buckets} and {objects} into {cluster}")
     }
 }
 
 /// What happens to the objects of a bucket.
-fn objects(bucket: &Bucket, counts: Option<&Counts>) -> Page {
+fn describe_objects(bucket: &InventoryBucket, counts: Option<&DiffCounts>) -> Page {
     let (page, name) = (Page::new(), bucket.name());
     if bucket.access.is_none() {
         return page.warning(format!(
@@ -108,10 +111,10 @@ fn objects(bucket: &Bucket, counts: Option<&Counts>) -> Page {
     let Some(counts) = counts else {
         return page.line(format!("~ bucket {name}: copy the objects that differ"));
     };
-    let (copied, newer, extra) = (counts.copied, &counts.newer, &counts.extra);
-    let number = |count| numbered(count, "object");
+    let (copied, newer, extra) = (counts.to_copy, &counts.newer, &counts.only_in_target);
+    let number = |count| format_plural(count, "object");
     let lines = [
-        (copied, format!("~ bucket {name}: copy {}, {}", number(copied), Bytes(counts.bytes))),
+        (copied, format!("~ bucket {name}: copy {}, {}", number(copied), BinarySize(counts.bytes))),
         (
             newer.count,
             format!(
@@ -130,12 +133,12 @@ fn objects(bucket: &Bucket, counts: Option<&Counts>) -> Page {
     lines.into_iter().filter(|(count, _)| *count > 0).fold(page, |page, (_, line)| page.line(line))
 }
 
-fn numbered(count: u64, noun: &str) -> String {
-    value::count(&json!(count), noun, &format!("{noun}s"))
+fn format_plural(count: u64, noun: &str) -> String {
+    value::format_count(&json!(count), noun, &format!("{noun}s"))
 }
 
 /// The output of an import.
-pub fn done(summary: &Summary, notes: Vec<String>) -> Done {
+pub fn summary_output(summary: &CopySummary, notes: Vec<String>) -> Output {
     let json = json!({
         "applied": true,
         "objects": summary.copied,
@@ -151,13 +154,16 @@ pub fn done(summary: &Summary, notes: Vec<String>) -> Done {
         0 => page,
         kept => page.line(format!(
             "Written in the cluster meanwhile, not replaced: {}.",
-            numbered(kept, "object")
+            format_plural(kept, "object")
         )),
     };
-    let copied = numbered(summary.copied, "object");
-    let page = page.line(format!("Copied {copied}, {}.", Bytes(summary.bytes)));
+    let copied = format_plural(summary.copied, "object");
+    let page = page.line(format!("Copied {copied}, {}.", BinarySize(summary.bytes)));
     let failed = (summary.failed > 0).then(|| {
-        format!("{}; see the lines with an exclamation mark", numbered(summary.failed, "failure"))
+        format!(
+            "{}; see the lines with an exclamation mark",
+            format_plural(summary.failed, "failure")
+        )
     });
-    Done::said(json, page).but(failed)
+    Output::with_page(json, page).with_failure(failed)
 }

@@ -6,21 +6,21 @@ use serde::Deserialize;
 
 use super::{
     args::S3,
-    inventory::{Access, Bucket, Grant, Inventory, Key},
+    inventory::{BucketAccess, Grant, Inventory, InventoryBucket, InventoryKey},
     settings,
-    store::{Connection, Request, Store},
+    store::{Request, S3Connection, S3Store},
 };
 use crate::admin::Failure;
 
 /// An access key from the arguments or the environment.
-pub fn credentials(
+pub fn find_credentials(
     id: Option<String>,
     secret: Option<String>,
 ) -> Result<(String, String), Failure> {
     match (id, secret) {
         (Some(id), Some(secret)) => Ok((id, secret)),
-        (None, None) => variable("AWS_ACCESS_KEY_ID")
-            .zip(variable("AWS_SECRET_ACCESS_KEY"))
+        (None, None) => read_env("AWS_ACCESS_KEY_ID")
+            .zip(read_env("AWS_SECRET_ACCESS_KEY"))
             .ok_or_else(|| {
                 Failure::Usage(
                     "missing access key of the source. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or --access-key and --secret-key"
@@ -33,19 +33,19 @@ pub fn credentials(
     }
 }
 
-pub fn variable(name: &str) -> Option<String> {
+pub fn read_env(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// `mews import s3`.
-pub fn import(args: S3) -> Result<Inventory, Failure> {
-    let (id, secret) = credentials(args.access_key, args.secret_key)?;
-    let region = args.region.or_else(|| variable("AWS_REGION"));
-    let store = open(&args.url, &id, &secret, region)?;
-    let names = if args.bucket.is_empty() { list(&store)? } else { args.bucket };
+pub fn read_source(args: S3) -> Result<Inventory, Failure> {
+    let (id, secret) = find_credentials(args.access_key, args.secret_key)?;
+    let region = args.region.or_else(|| read_env("AWS_REGION"));
+    let store = open_store(&args.url, &id, &secret, region)?;
+    let names = if args.bucket.is_empty() { list_buckets(&store)? } else { args.bucket };
     let mut inventory = Inventory::default();
     for name in names {
-        inventory.add(name, &store);
+        inventory.add_bucket(name, &store);
     }
     if args.import_key {
         inventory.add_key(&id, &secret);
@@ -57,52 +57,52 @@ pub fn import(args: S3) -> Result<Inventory, Failure> {
 }
 
 /// The store with its region.
-pub fn open(
+pub fn open_store(
     url: &str,
     id: &str,
     secret: &str,
     region: Option<String>,
-) -> Result<Rc<Store>, Failure> {
+) -> Result<Rc<S3Store>, Failure> {
     let learns = region.is_none();
-    let mut store = Store::new(url, id, secret, &region.unwrap_or("us-east-1".to_owned()))?;
+    let mut store = S3Store::new(url, id, secret, &region.unwrap_or("us-east-1".to_owned()))?;
     if learns {
-        smol::block_on(store.learn_region(id, secret)).map_err(Failure::Failed)?;
+        smol::block_on(store.detect_region(id, secret)).map_err(Failure::Failed)?;
     }
     Ok(Rc::new(store))
 }
 
 /// The names of the buckets that the key can list.
-pub fn list(store: &Store) -> Result<Vec<String>, Failure> {
+pub fn list_buckets(store: &S3Store) -> Result<Vec<String>, Failure> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Answer {
-        buckets: Buckets,
+    struct BucketListXml {
+        buckets: BucketsXml,
     }
     #[derive(Deserialize)]
-    struct Buckets {
+    struct BucketsXml {
         #[serde(rename = "Bucket", default)]
-        all: Vec<Line>,
+        all: Vec<BucketXml>,
     }
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Line {
+    struct BucketXml {
         name: String,
     }
-    let mut connection = Connection::new(store);
-    let answer = smol::block_on(connection.ask(store, &Request::new("GET", "", None)));
+    let mut connection = S3Connection::new(store);
+    let answer = smol::block_on(connection.send(store, &Request::new("GET", "", None)));
     let failed = |reason| Failure::Failed(format!("{}: cannot list buckets: {reason}", store.url));
-    let text = answer.and_then(|answer| answer.done()).map_err(failed)?.text();
-    let answer: Answer =
+    let text = answer.and_then(|answer| answer.require_success()).map_err(failed)?.text();
+    let answer: BucketListXml =
         quick_xml::de::from_str(&text).map_err(|error| failed(error.to_string()))?;
     Ok(answer.buckets.all.into_iter().map(|line| line.name).collect())
 }
 
 impl Inventory {
     /// Adds a bucket that this store's key can read.
-    pub fn add(&mut self, name: String, store: &Rc<Store>) {
-        let access = Access { store: store.clone(), name: name.clone(), owns: true };
-        let mut bucket = Bucket { aliases: vec![name], ..Bucket::default() };
-        settings::read(&access, &mut bucket.settings, &mut self.notes);
+    pub fn add_bucket(&mut self, name: String, store: &Rc<S3Store>) {
+        let access = BucketAccess { store: store.clone(), name: name.clone(), is_owner: true };
+        let mut bucket = InventoryBucket { aliases: vec![name], ..InventoryBucket::default() };
+        settings::read_all(&access, &mut bucket.settings, &mut self.notes);
         bucket.access = Some(access);
         self.buckets.push(bucket);
     }
@@ -115,6 +115,6 @@ impl Inventory {
             bucket.grants.push(Grant { key: id.clone(), permissions, ..Grant::default() });
         }
         let (name, creates_buckets) = (id.clone(), true);
-        self.keys.push(Key { id, name, secret, creates_buckets, expiration: None });
+        self.keys.push(InventoryKey { id, name, secret, creates_buckets, expiration: None });
     }
 }

@@ -5,26 +5,26 @@ use mews_core::s3::digest;
 use serde_json::Value;
 
 use super::{
-    inventory::Access,
-    store::{Connection, Request, Store},
+    inventory::BucketAccess,
+    store::{Request, S3Connection, S3Store},
 };
 
 /// A setting of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    pub kind: Kind,
+    pub kind: SettingKind,
     pub document: String,
 }
 
 /// The display name, and the query parameter.
-pub type Kind = (&'static str, &'static str);
+pub type SettingKind = (&'static str, &'static str);
 
-pub const POLICY: Kind = ("policy", "policy");
-const WEBSITE: Kind = ("website", "website");
-pub const OBJECT_LOCK: Kind = ("object lock", "object-lock");
+pub const POLICY: SettingKind = ("policy", "policy");
+const WEBSITE: SettingKind = ("website", "website");
+pub const OBJECT_LOCK: SettingKind = ("object lock", "object-lock");
 
 /// In the order in which they can be set: object lock needs versioning.
-const KINDS: [Kind; 10] = [
+const KINDS: [SettingKind; 10] = [
     ("versioning", "versioning"),
     OBJECT_LOCK,
     ("CORS rules", "cors"),
@@ -38,19 +38,19 @@ const KINDS: [Kind; 10] = [
 ];
 
 /// Settings that Mews does not have.
-const FOREIGN: [Kind; 3] = [
+const UNSUPPORTED_KINDS: [SettingKind; 3] = [
     ("event notifications", "notification"),
     ("replication", "replication"),
     ("access logging", "logging"),
 ];
 
 /// Converts the Admin API's website configuration. Reading that needs no permission for the bucket.
-pub fn website(config: &Value) -> Option<Setting> {
+pub fn website_from_config(config: &Value) -> Option<Setting> {
     let index = config["indexDocument"].as_str().filter(|index| !index.is_empty())?;
-    let index = format!("<IndexDocument><Suffix>{}</Suffix></IndexDocument>", escaped(index));
+    let index = format!("<IndexDocument><Suffix>{}</Suffix></IndexDocument>", escape_xml(index));
     let error = config["errorDocument"]
         .as_str()
-        .map(|key| format!("<ErrorDocument><Key>{}</Key></ErrorDocument>", escaped(key)));
+        .map(|key| format!("<ErrorDocument><Key>{}</Key></ErrorDocument>", escape_xml(key)));
     let document = format!(
         "<WebsiteConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{index}{}</WebsiteConfiguration>",
         error.unwrap_or_default()
@@ -58,29 +58,29 @@ pub fn website(config: &Value) -> Option<Setting> {
     Some(Setting { kind: WEBSITE, document })
 }
 
-pub fn escaped(text: &str) -> String {
+pub fn escape_xml(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 /// MinIO lists the actions of a policy in any order.
-fn sorted(json: Value) -> Value {
+fn sort_arrays(json: Value) -> Value {
     match json {
         Value::Array(list) => {
-            let mut list: Vec<Value> = list.into_iter().map(sorted).collect();
+            let mut list: Vec<Value> = list.into_iter().map(sort_arrays).collect();
             list.sort_by_key(Value::to_string);
             Value::Array(list)
         }
         Value::Object(fields) => {
-            fields.into_iter().map(|(name, value)| (name, sorted(value))).collect()
+            fields.into_iter().map(|(name, value)| (name, sort_arrays(value))).collect()
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => json,
     }
 }
 
 /// The values in a document, which are the same in every notation of it. Empty if nothing is set.
-fn values(document: &str) -> Vec<String> {
+fn normalize_document(document: &str) -> Vec<String> {
     if let Ok(json) = serde_json::from_str::<Value>(document) {
-        return vec![sorted(json).to_string()];
+        return vec![sort_arrays(json).to_string()];
     }
     let value = |piece: &str| {
         let (tag, text) = piece.split_once('>')?;
@@ -98,35 +98,40 @@ fn values(document: &str) -> Vec<String> {
 }
 
 /// Reads a setting. `None` if it is not set.
-pub async fn get(store: &Store, bucket: &str, kind: Kind) -> Result<Option<Setting>, String> {
-    ask(&mut Connection::new(store), store, bucket, kind).await
+pub async fn fetch_one(
+    store: &S3Store,
+    bucket: &str,
+    kind: SettingKind,
+) -> Result<Option<Setting>, String> {
+    fetch_setting(&mut S3Connection::new(store), store, bucket, kind).await
 }
 
-async fn ask(
-    connection: &mut Connection,
-    store: &Store,
+async fn fetch_setting(
+    connection: &mut S3Connection,
+    store: &S3Store,
     bucket: &str,
-    kind: Kind,
+    kind: SettingKind,
 ) -> Result<Option<Setting>, String> {
     let request = Request::new("GET", bucket, None).query(format!("{}=", kind.1));
-    let answer = connection.ask(store, &request).await?;
-    match answer.status() {
+    let response = connection.send(store, &request).await?;
+    match response.status() {
         404 | 405 | 501 => Ok(None),
         _ => {
-            let document = answer.done()?.text();
+            let document = response.require_success()?.text();
             // SeaweedFS ignores parameters that it does not know, and lists the bucket.
-            let is_set = !document.contains("<ListBucketResult") && !values(&document).is_empty();
+            let is_set = !document.contains("<ListBucketResult")
+                && !normalize_document(&document).is_empty();
             Ok(is_set.then_some(Setting { kind, document }))
         }
     }
 }
 
 /// Reads the settings of a bucket, and replaces those that are known already. Appends what cannot be imported to `notes`.
-pub fn read(access: &Access, settings: &mut Vec<Setting>, notes: &mut Vec<String>) {
+pub fn read_all(access: &BucketAccess, settings: &mut Vec<Setting>, notes: &mut Vec<String>) {
     let (store, bucket) = (&access.store, &access.name);
-    let mut connection = Connection::new(store);
+    let mut connection = S3Connection::new(store);
     for kind in KINDS {
-        match smol::block_on(ask(&mut connection, store, bucket, kind)) {
+        match smol::block_on(fetch_setting(&mut connection, store, bucket, kind)) {
             Ok(None) => {}
             Ok(Some(setting)) => {
                 settings.retain(|known| known.kind != kind);
@@ -139,8 +144,8 @@ pub fn read(access: &Access, settings: &mut Vec<Setting>, notes: &mut Vec<String
             Err(reason) => notes.push(format!("bucket {bucket}: cannot read {}: {reason}", kind.0)),
         }
     }
-    for kind in FOREIGN {
-        if let Ok(Some(_)) = smol::block_on(ask(&mut connection, store, bucket, kind)) {
+    for kind in UNSUPPORTED_KINDS {
+        if let Ok(Some(_)) = smol::block_on(fetch_setting(&mut connection, store, bucket, kind)) {
             notes.push(format!("bucket {bucket}: Mews has no {}", kind.0));
         }
     }
@@ -148,7 +153,7 @@ pub fn read(access: &Access, settings: &mut Vec<Setting>, notes: &mut Vec<String
 
 /// The state of the target bucket before the import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Receiver {
+pub enum TargetState {
     New,
     Empty,
     /// With objects, which a setting might publish or delete.
@@ -157,29 +162,31 @@ pub enum Receiver {
 
 /// Settings that were not applied.
 #[derive(Default)]
-pub struct Differences {
+pub struct SkippedSettings {
     /// The cluster has refused them.
     pub refused: Vec<String>,
     pub kept: Vec<String>,
 }
 
 /// Applies the settings where this is safe.
-pub async fn write(
-    store: &Store,
+pub async fn write_all(
+    store: &S3Store,
     bucket: &str,
-    receiver: Receiver,
+    state: TargetState,
     settings: &[Setting],
-) -> Result<Differences, String> {
-    let mut connection = Connection::new(store);
-    let mut differences = Differences::default();
+) -> Result<SkippedSettings, String> {
+    let mut connection = S3Connection::new(store);
+    let mut differences = SkippedSettings::default();
     for setting in settings {
         let (name, query) = setting.kind;
-        let there = ask(&mut connection, store, bucket, setting.kind).await?;
-        let is_set = there.is_some();
-        if there.is_some_and(|there| values(&there.document) == values(&setting.document)) {
+        let existing = fetch_setting(&mut connection, store, bucket, setting.kind).await?;
+        let is_set = existing.is_some();
+        if existing.is_some_and(|existing| {
+            normalize_document(&existing.document) == normalize_document(&setting.document)
+        }) {
             continue;
         }
-        if receiver == Receiver::Used || (is_set && receiver == Receiver::Empty) {
+        if state == TargetState::Used || (is_set && state == TargetState::Empty) {
             let note = format!("bucket {bucket}: {name}: different from the source, not changed");
             differences.kept.push(note);
             continue;
@@ -189,7 +196,7 @@ pub async fn write(
             .query(format!("{query}="))
             .header("content-md5", STANDARD.encode(digest::md5(body)))
             .body(body);
-        if let Err(reason) = connection.ask(store, &request).await?.done() {
+        if let Err(reason) = connection.send(store, &request).await?.require_success() {
             differences
                 .refused
                 .push(format!("bucket {bucket}: {name}: refused, to be set by hand: {reason}"));
@@ -205,19 +212,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notations_of_a_document_are_equal() {
+    fn normalization_ignores_order_whitespace_and_comments() {
         let one = "<?xml version=\"1.0\"?>\n<A xmlns=\"x\"><B>1</B>\n  <C>2</C><D/></A>";
-        assert_eq!(values(one), values("<A><C>2</C><B>1</B></A>"));
-        assert_ne!(values(one), values("<A><C>1</C><B>2</B></A>"));
-        assert_eq!(values(r#"{"a": [1, 3], "b": 2}"#), values(r#"{"b":2,"a":[3,1]}"#));
-        assert_eq!(values("<VersioningConfiguration xmlns=\"x\"/>"), [""; 0]);
-        assert_eq!(values("<A><!--<B>1</B>--></A>"), [""; 0]);
+        assert_eq!(normalize_document(one), normalize_document("<A><C>2</C><B>1</B></A>"));
+        assert_ne!(normalize_document(one), normalize_document("<A><C>1</C><B>2</B></A>"));
+        assert_eq!(
+            normalize_document(r#"{"a": [1, 3], "b": 2}"#),
+            normalize_document(r#"{"b":2,"a":[3,1]}"#)
+        );
+        assert_eq!(normalize_document("<VersioningConfiguration xmlns=\"x\"/>"), [""; 0]);
+        assert_eq!(normalize_document("<A><!--<B>1</B>--></A>"), [""; 0]);
     }
 
     #[test]
     fn a_website_needs_an_index() {
-        let site = website(&json!({ "indexDocument": "a&b", "errorDocument": null }));
+        let site = website_from_config(&json!({ "indexDocument": "a&b", "errorDocument": null }));
         assert!(site.is_some_and(|site| site.document.contains("<Suffix>a&amp;b</Suffix>")));
-        assert_eq!(website(&Value::Null), None);
+        assert_eq!(website_from_config(&Value::Null), None);
     }
 }

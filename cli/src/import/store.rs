@@ -7,7 +7,7 @@ use mews_core::{
     http::RequestHead,
     s3::{
         date,
-        sign::{Payload, Signer},
+        sign::{PayloadSigning, RequestSigner},
     },
     time::Timestamp,
 };
@@ -15,37 +15,37 @@ use smol::{Timer, future::FutureExt};
 
 use crate::{
     bench::{
-        Failure,
-        client::{Client, Endpoint, Response},
-        load::wall,
+        ToolError,
+        client::{Endpoint, HttpClient, HttpResponse},
+        load::wall_clock,
         target,
     },
-    doctor::session::{element, encoded, wire},
+    doctor::session::{encode_head, find_element, uri_encode},
 };
 
 /// How long to wait for the next bytes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const IO_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often to try a request. With the pauses in between, a restart of the server is survived.
-pub const TRIES: u32 = 7;
+pub const ATTEMPTS_MAX: u32 = 7;
 
 /// The pause after the first failure. It doubles with each further one: 31 s in total.
-const PAUSE: Duration = Duration::from_millis(500);
+const FIRST_BACKOFF: Duration = Duration::from_millis(500);
 
 /// An S3 endpoint and an access key.
-pub struct Store {
+pub struct S3Store {
     /// As given by the user.
     pub url: String,
     pub endpoint: Endpoint,
     host: String,
     region: String,
-    signer: RefCell<Signer>,
+    signer: RefCell<RequestSigner>,
 }
 
-impl Store {
-    pub fn new(url: &str, id: &str, secret: &str, region: &str) -> Result<Self, Failure> {
-        let (endpoint, host) = target::locate(url)?;
-        let signer = RefCell::new(Signer::new(id, secret, region));
+impl S3Store {
+    pub fn new(url: &str, id: &str, secret: &str, region: &str) -> Result<Self, ToolError> {
+        let (endpoint, host) = target::resolve_endpoint(url)?;
+        let signer = RefCell::new(RequestSigner::new(id, secret, region));
         Ok(Self { url: url.to_owned(), endpoint, host, region: region.to_owned(), signer })
     }
 
@@ -56,24 +56,24 @@ impl Store {
             endpoint: self.endpoint.clone(),
             host: self.host.clone(),
             region: self.region.clone(),
-            signer: RefCell::new(Signer::new(id, secret, &*self.region)),
+            signer: RefCell::new(RequestSigner::new(id, secret, &*self.region)),
         }
     }
 
     /// Signs for the region that the store demands, if it demands another one.
-    pub async fn learn_region(&mut self, id: &str, secret: &str) -> Result<(), String> {
-        let answer = Connection::new(self).ask(self, &Request::new("GET", "", None)).await?;
-        let text = answer.text();
-        let wanted = element(&text, "Region").filter(|region| !region.is_empty());
-        if let Some(region) = wanted.filter(|_| !answer.ok()) {
+    pub async fn detect_region(&mut self, id: &str, secret: &str) -> Result<(), String> {
+        let response = S3Connection::new(self).send(self, &Request::new("GET", "", None)).await?;
+        let text = response.text();
+        let wanted = find_element(&text, "Region").filter(|region| !region.is_empty());
+        if let Some(region) = wanted.filter(|_| !response.is_success()) {
             self.region = region.to_owned();
-            *self.signer.borrow_mut() = Signer::new(id, secret, region);
+            *self.signer.borrow_mut() = RequestSigner::new(id, secret, region);
         }
         Ok(())
     }
 
     /// The signed head of a request with a body of this length.
-    fn head(&self, request: &Request<'_>, len: u64) -> Result<Vec<u8>, String> {
+    fn sign_head(&self, request: &Request<'_>, len: u64) -> Result<Vec<u8>, String> {
         let path = request.path();
         let host = Bytes::copy_from_slice(self.host.as_bytes());
         let mut head = RequestHead {
@@ -87,10 +87,11 @@ impl Store {
         let own = request.headers.iter();
         head.headers.extend(own.map(|(name, value)| (name.clone(), Bytes::from(value.clone()))));
         let is_whole = len == request.body.len() as u64;
-        let payload = if is_whole { Payload::Signed(request.body) } else { Payload::Unsigned };
-        let signed = self.signer.borrow_mut().sign(&mut head, payload, wall());
+        let payload =
+            if is_whole { PayloadSigning::Signed(request.body) } else { PayloadSigning::Unsigned };
+        let signed = self.signer.borrow_mut().sign(&mut head, payload, wall_clock());
         signed.map_err(|error| error.to_string())?;
-        Ok(wire(&head.method, &head.target, &head.headers, len))
+        Ok(encode_head(&head.method, &head.target, &head.headers, len))
     }
 }
 
@@ -133,10 +134,10 @@ impl<'a> Request<'a> {
     }
 
     fn path(&self) -> String {
-        let mut path = format!("/{}", encoded(self.bucket, true));
+        let mut path = format!("/{}", uri_encode(self.bucket, true));
         if let Some(key) = self.key {
             path.push('/');
-            path.push_str(&encoded(key, true));
+            path.push_str(&uri_encode(key, true));
         }
         if !self.query.is_empty() {
             path.push('?');
@@ -148,9 +149,9 @@ impl<'a> Request<'a> {
 
 /// The answer of a store.
 #[derive(Clone, Debug, Default)]
-pub struct Answer(pub Response);
+pub struct S3Response(pub HttpResponse);
 
-impl Answer {
+impl S3Response {
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut headers = self.0.headers.iter();
         headers.find(|(each, _)| each == name).map(|(_, value)| value.as_str())
@@ -160,7 +161,7 @@ impl Answer {
         String::from_utf8_lossy(&self.0.body).into_owned()
     }
 
-    pub fn ok(&self) -> bool {
+    pub fn is_success(&self) -> bool {
         (200..300).contains(&self.0.status)
     }
 
@@ -184,13 +185,13 @@ impl Answer {
 
     /// The code in an error document.
     pub fn code(&self) -> String {
-        element(&self.text(), "Code").unwrap_or_default().to_owned()
+        find_element(&self.text(), "Code").unwrap_or_default().to_owned()
     }
 
     /// The error as text.
-    pub fn error(&self) -> String {
+    pub fn error_text(&self) -> String {
         let text = self.text();
-        let part = |name| element(&text, name).unwrap_or_default();
+        let part = |name| find_element(&text, name).unwrap_or_default();
         let words =
             [self.0.status.to_string(), part("Code").to_owned(), part("Message").to_owned()];
         words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
@@ -204,86 +205,98 @@ impl Answer {
     }
 
     /// The answer if it is a success.
-    pub fn done(self) -> Result<Self, String> {
-        if self.ok() { Ok(self) } else { Err(self.error()) }
+    pub fn require_success(self) -> Result<Self, String> {
+        if self.is_success() { Ok(self) } else { Err(self.error_text()) }
     }
 }
 
 /// Fails if nothing happens for too long.
-async fn patient<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let late = async {
-        Timer::after(PATIENCE).await;
+        Timer::after(IO_TIMEOUT).await;
         Err(io::Error::new(io::ErrorKind::TimedOut, "no response for 60 seconds"))
     };
     work.or(late).await
 }
 
-/// Waits before the next try; `tried` counts from 0.
-pub async fn pause(tried: u32) {
-    Timer::after(PAUSE * 2_u32.saturating_pow(tried)).await;
+/// Waits before the next try; `attempts` counts from 0.
+pub async fn back_off(attempts: u32) {
+    Timer::after(FIRST_BACKOFF * 2_u32.saturating_pow(attempts)).await;
 }
 
 /// A connection to a store, for any of its keys.
-pub struct Connection(Client);
+pub struct S3Connection(HttpClient);
 
-impl Connection {
-    pub fn new(store: &Store) -> Self {
-        Self(Client::new(store.endpoint.clone()))
+impl S3Connection {
+    pub fn new(store: &S3Store) -> Self {
+        Self(HttpClient::new(store.endpoint.clone()))
     }
 
     /// Sends a request and returns the whole answer, successful or not. Retries transient failures.
-    pub async fn ask(&mut self, store: &Store, request: &Request<'_>) -> Result<Answer, String> {
-        let mut tried = 0;
+    pub async fn send(
+        &mut self,
+        store: &S3Store,
+        request: &Request<'_>,
+    ) -> Result<S3Response, String> {
+        let mut attempts = 0;
         loop {
-            let head = store.head(request, request.body.len() as u64)?;
+            let head = store.sign_head(request, request.body.len() as u64)?;
             let is_head = request.method == "HEAD";
-            let answer = patient(self.0.request(&head, request.body, is_head, true)).await;
-            let answer = answer.map(Answer);
-            tried += 1;
-            match answer {
-                Ok(answer) if !answer.is_transient() || tried == TRIES => return Ok(answer),
-                Err(error) if tried == TRIES => return Err(format!("{}: {error}", store.url)),
+            let response = with_timeout(self.0.request(&head, request.body, is_head, true)).await;
+            let response = response.map(S3Response);
+            attempts += 1;
+            match response {
+                Ok(response) if !response.is_transient() || attempts == ATTEMPTS_MAX => {
+                    return Ok(response);
+                }
+                Err(error) if attempts == ATTEMPTS_MAX => {
+                    return Err(format!("{}: {error}", store.url));
+                }
                 // The server has closed an idle connection.
-                Err(_) if tried == 1 => {}
-                Ok(_) | Err(_) => pause(tried - 1).await,
+                Err(_) if attempts == 1 => {}
+                Ok(_) | Err(_) => back_off(attempts - 1).await,
             }
         }
     }
 
-    /// Sends a GET, and returns the head of the answer. [`Self::piece`] returns the body of a success.
-    pub async fn open(&mut self, store: &Store, request: &Request<'_>) -> io::Result<Answer> {
-        let head = store.head(request, 0).map_err(io::Error::other)?;
-        let mut answer = Answer(patient(self.0.open(&head, false)).await?);
-        if !answer.ok() {
-            while let Some(piece) = self.piece().await? {
-                answer.0.body.extend_from_slice(piece);
+    /// Sends a GET, and returns the head of the answer. [`Self::read_chunk`] returns the body of a success.
+    pub async fn open_response(
+        &mut self,
+        store: &S3Store,
+        request: &Request<'_>,
+    ) -> io::Result<S3Response> {
+        let head = store.sign_head(request, 0).map_err(io::Error::other)?;
+        let mut response = S3Response(with_timeout(self.0.open_response(&head, false)).await?);
+        if !response.is_success() {
+            while let Some(piece) = self.read_chunk().await? {
+                response.0.body.extend_from_slice(piece);
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// The next bytes of the body; `None` at its end.
-    pub async fn piece(&mut self) -> io::Result<Option<&[u8]>> {
-        patient(self.0.piece()).await
+    pub async fn read_chunk(&mut self) -> io::Result<Option<&[u8]>> {
+        with_timeout(self.0.read_chunk()).await
     }
 
-    /// Begins a request with a body of `len` bytes, which follow with [`Self::write`].
-    pub async fn begin(
+    /// Begins a request with a body of `len` bytes, which follow with [`Self::write_body`].
+    pub async fn begin_request(
         &mut self,
-        store: &Store,
+        store: &S3Store,
         request: &Request<'_>,
         len: u64,
     ) -> io::Result<()> {
-        let head = store.head(request, len).map_err(io::Error::other)?;
-        patient(self.0.begin(&head)).await
+        let head = store.sign_head(request, len).map_err(io::Error::other)?;
+        with_timeout(self.0.begin_request(&head)).await
     }
 
-    pub async fn write(&mut self, piece: &[u8]) -> io::Result<()> {
-        patient(self.0.write(piece)).await
+    pub async fn write_body(&mut self, piece: &[u8]) -> io::Result<()> {
+        with_timeout(self.0.write_body(piece)).await
     }
 
     /// Reads the answer to a request that was sent in pieces. `sent` is the result of sending them.
-    pub async fn finish(&mut self, sent: io::Result<()>) -> io::Result<Answer> {
-        patient(self.0.finish(sent)).await.map(Answer)
+    pub async fn finish_request(&mut self, sent: io::Result<()>) -> io::Result<S3Response> {
+        with_timeout(self.0.finish_request(sent)).await.map(S3Response)
     }
 }

@@ -4,39 +4,40 @@ use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
 /// The maximum size of all files with their names: a million users. Entries may share their data, so the size of the
 /// archive does not limit that.
-const FILES_MAX: usize = 256 << 20;
+const UNPACKED_BYTES_MAX: usize = 256 << 20;
 
 /// The record at the end, and the entry of a file in the directory before it.
-const END: &[u8] = b"PK\x05\x06";
-const ENTRY: &[u8] = b"PK\x01\x02";
+const END_SIGNATURE: &[u8] = b"PK\x05\x06";
+const ENTRY_SIGNATURE: &[u8] = b"PK\x01\x02";
 
 const STORED: usize = 0;
 const DEFLATED: usize = 8;
 
 /// The files with their names.
 pub fn read(archive: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
-    files(archive).ok_or_else(|| "the answer is not a ZIP archive that Mews can read".to_owned())
+    parse_files(archive)
+        .ok_or_else(|| "the answer is not a ZIP archive that Mews can read".to_owned())
 }
 
-fn number(bytes: &[u8], at: usize, len: usize) -> Option<usize> {
+fn read_le(bytes: &[u8], at: usize, len: usize) -> Option<usize> {
     let bytes = bytes.get(at..at.checked_add(len)?)?;
     Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte)))
 }
 
-fn files(archive: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
-    let end = archive.windows(END.len()).rposition(|bytes| bytes == END)?;
-    let count = number(archive, end + 10, 2)?;
-    let mut at = number(archive, end + 16, 4)?;
-    let (mut files, mut left) = (Vec::new(), FILES_MAX);
+fn parse_files(archive: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
+    let end = archive.windows(END_SIGNATURE.len()).rposition(|bytes| bytes == END_SIGNATURE)?;
+    let count = read_le(archive, end + 10, 2)?;
+    let mut at = read_le(archive, end + 16, 4)?;
+    let (mut files, mut left) = (Vec::new(), UNPACKED_BYTES_MAX);
     for _ in 0..count {
-        let entry = archive.get(at..).filter(|entry| entry.starts_with(ENTRY))?;
-        let (method, size) = (number(entry, 10, 2)?, number(entry, 20, 4)?);
-        let name_len = number(entry, 28, 2)?;
+        let entry = archive.get(at..).filter(|entry| entry.starts_with(ENTRY_SIGNATURE))?;
+        let (method, size) = (read_le(entry, 10, 2)?, read_le(entry, 20, 4)?);
+        let name_len = read_le(entry, 28, 2)?;
         let name = String::from_utf8(entry.get(46..46 + name_len)?.to_vec()).ok()?;
         // The file has a header of its own, with other extra fields.
-        let header = number(entry, 42, 4)?;
+        let header = read_le(entry, 42, 4)?;
         let start =
-            header + 30 + number(archive, header + 26, 2)? + number(archive, header + 28, 2)?;
+            header + 30 + read_le(archive, header + 26, 2)? + read_le(archive, header + 28, 2)?;
         let data = archive.get(start..start.checked_add(size)?)?;
         let content = match method {
             STORED => data.to_vec(),
@@ -46,7 +47,7 @@ fn files(archive: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
         // Deflated data may be long, and have no content.
         left = left.checked_sub(name.len() + content.len().max(size))?;
         files.push((name, content));
-        at += 46 + name_len + number(entry, 30, 2)? + number(entry, 32, 2)?;
+        at += 46 + name_len + read_le(entry, 30, 2)? + read_le(entry, 32, 2)?;
     }
     Some(files)
 }

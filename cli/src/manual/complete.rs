@@ -7,21 +7,21 @@ use mews_core::admin::call::Call;
 
 use super::Shell;
 use crate::{
-    admin::{self, Client, Named, Target},
+    admin::{self, AdminOptions, Client, NamedItem},
     command::TopLevel,
     terminal,
-    words::{self, Path},
+    words::{self, CommandPath},
 };
 
 /// The command with which shells request completions.
-pub const ASKED_BY_SHELLS: &str = "__complete";
+pub const COMPLETE_COMMAND: &str = "__complete";
 
 /// The timeout of requests for names: users do not wait longer.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const COMPLETION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A kind of items with names to complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Thing {
+enum NameKind {
     Bucket,
     Key,
     Node,
@@ -30,24 +30,24 @@ enum Thing {
 
 /// The possible completions.
 #[derive(Debug, PartialEq, Eq)]
-enum Next {
+enum Candidates {
     /// One of these words, each with its description.
     Words(Vec<(String, String)>),
     /// The name of an existing item.
-    Name(Thing),
+    Name(NameKind),
     /// The name of a file.
     File,
 }
 
 /// The completions of the last word, in the format of the shells' scripts. The first line is `files` if the name of a
 /// file is possible, or else `words`. Then there is a line for each word, with its description after a tab.
-pub fn complete(words: &[String]) -> String {
+pub fn complete_line(words: &[String]) -> String {
     let Some((last, before)) = words.split_last() else { return "words\n".to_owned() };
     let top = TopLevel::get_args_info();
-    let candidates = match next(&top, before, last) {
-        Next::Words(words) => words,
-        Next::Name(thing) => names(thing, target(&top, before)),
-        Next::File => return "files\n".to_owned(),
+    let candidates = match find_candidates(&top, before, last) {
+        Candidates::Words(words) => words,
+        Candidates::Name(kind) => fetch_names(kind, parse_admin_options(&top, before)),
+        Candidates::File => return "files\n".to_owned(),
     };
     let fits = |word: &str| word.starts_with(last.as_str()) && !word.contains(terminal::is_control);
     let fitting = candidates.iter().filter(|(word, _)| fits(word));
@@ -56,28 +56,28 @@ pub fn complete(words: &[String]) -> String {
     ["words\n".to_owned()].into_iter().chain(fitting.map(line)).collect()
 }
 
-fn next(top: &CommandInfoWithArgs, before: &[String], last: &str) -> Next {
-    let path = words::follow(top, before);
-    if let Some(FlagInfo { kind: FlagInfoKind::Option { arg_name }, .. }) = path.open {
-        return by_name(arg_name);
+fn find_candidates(top: &CommandInfoWithArgs, before: &[String], last: &str) -> Candidates {
+    let path = words::resolve_command(top, before);
+    if let Some(FlagInfo { kind: FlagInfoKind::Option { arg_name }, .. }) = path.pending_option {
+        return argument_candidates(arg_name);
     }
-    if path.unknown.is_some() {
-        return Next::Words(Vec::new());
+    if path.unknown_command.is_some() {
+        return Candidates::Words(Vec::new());
     }
     if last.starts_with('-') {
-        return flags(top, &path);
+        return flag_candidates(top, &path);
     }
     if !path.command.commands.is_empty() {
         let meaning = |text: &str| first_sentence(text).to_owned();
         let words = path.command.commands.iter();
         let words = words.map(|sub| (sub.name.to_owned(), meaning(sub.command.description)));
-        return Next::Words(words.collect());
+        return Candidates::Words(words.collect());
     }
     let positionals = path.command.positionals;
     let repeated = positionals.last().filter(|last| last.optionality == Optionality::Repeating);
     match positionals.get(path.positionals).or(repeated) {
-        Some(positional) => by_name(positional.name),
-        None => flags(top, &path),
+        Some(positional) => argument_candidates(positional.name),
+        None => flag_candidates(top, &path),
     }
 }
 
@@ -85,32 +85,32 @@ fn first_sentence(text: &str) -> &str {
     text.split_once(". ").map_or(text, |(first, _)| first).trim_end_matches('.')
 }
 
-fn flags(top: &CommandInfoWithArgs, path: &Path<'_>) -> Next {
-    let all = path.command.flags.iter().chain(words::globals(top, path.command));
+fn flag_candidates(top: &CommandInfoWithArgs, path: &CommandPath<'_>) -> Candidates {
+    let all = path.command.flags.iter().chain(words::global_flags(top, path.command));
     let all = all.filter(|flag| !flag.hidden);
-    Next::Words(all.map(|flag| (flag.long.to_owned(), flag.description.to_owned())).collect())
+    Candidates::Words(all.map(|flag| (flag.long.to_owned(), flag.description.to_owned())).collect())
 }
 
 /// The completions of an argument with this name.
-fn by_name(name: &str) -> Next {
+fn argument_candidates(name: &str) -> Candidates {
     let plain = |words: &mut dyn Iterator<Item = &str>| {
-        Next::Words(words.map(|word| (word.to_owned(), String::new())).collect())
+        Candidates::Words(words.map(|word| (word.to_owned(), String::new())).collect())
     };
     match name {
-        "bucket" => Next::Name(Thing::Bucket),
-        "key" => Next::Name(Thing::Key),
-        "token" => Next::Name(Thing::Token),
-        "node" | "old" | "new" => Next::Name(Thing::Node),
+        "bucket" => Candidates::Name(NameKind::Bucket),
+        "key" => Candidates::Name(NameKind::Key),
+        "token" => Candidates::Name(NameKind::Token),
+        "node" | "old" | "new" => Candidates::Name(NameKind::Node),
         "shell" => plain(&mut Shell::ALL.iter().map(|(name, _)| *name)),
         "call" => plain(&mut Call::ALL.iter().map(|call| call.name())),
         "repair" => plain(&mut admin::repair::KINDS.iter().map(|(name, _)| *name)),
-        "file" | "dir" => Next::File,
-        _ => Next::Words(Vec::new()),
+        "file" | "dir" => Candidates::File,
+        _ => Candidates::Words(Vec::new()),
     }
 }
 
 /// The Admin API that the options on the command line select.
-fn target(top: &CommandInfoWithArgs, before: &[String]) -> Target {
+fn parse_admin_options(top: &CommandInfoWithArgs, before: &[String]) -> AdminOptions {
     let value = |name: &str| {
         let at = before.iter().position(|word| word == name);
         at.and_then(|at| before.get(at + 1)).cloned()
@@ -120,25 +120,27 @@ fn target(top: &CommandInfoWithArgs, before: &[String]) -> Target {
             .iter()
             .all(|name| top.flags.iter().any(|flag| flag.long == *name))
     );
-    Target { url: value("--admin"), token: value("--token"), dir: value("--dir") }
+    AdminOptions { url: value("--admin"), token: value("--token"), dir: value("--dir") }
 }
 
 /// The names of existing items; none if the API does not answer.
-fn names(thing: Thing, target: Target) -> Vec<(String, String)> {
+fn fetch_names(kind: NameKind, target: AdminOptions) -> Vec<(String, String)> {
     let Ok(client) = Client::new(target) else { return Vec::new() };
-    let client = client.hasty(PATIENCE);
-    let found = match thing {
-        Thing::Bucket => admin::buckets(&client),
-        Thing::Key => admin::keys(&client),
-        Thing::Token => admin::tokens(&client),
-        Thing::Node => client.get("GetClusterStatus", &[]).map(|status| admin::nodes_of(&status)),
+    let client = client.with_timeout(COMPLETION_TIMEOUT);
+    let found = match kind {
+        NameKind::Bucket => admin::list_buckets(&client),
+        NameKind::Key => admin::list_keys(&client),
+        NameKind::Token => admin::list_tokens(&client),
+        NameKind::Node => {
+            client.get("GetClusterStatus", &[]).map(|status| admin::list_nodes(&status))
+        }
     };
-    found.unwrap_or_default().into_iter().flat_map(|it| shown(thing, it)).collect()
+    found.unwrap_or_default().into_iter().flat_map(|it| item_candidates(kind, it)).collect()
 }
 
 /// Each name of an item, with the item's id.
-fn shown(thing: Thing, Named { id, names }: Named) -> Vec<(String, String)> {
-    if thing == Thing::Node || names.is_empty() {
+fn item_candidates(kind: NameKind, NamedItem { id, names }: NamedItem) -> Vec<(String, String)> {
+    if kind == NameKind::Node || names.is_empty() {
         // A host may run several nodes, so its name may be ambiguous.
         return vec![(id, names.into_iter().next().unwrap_or_default())];
     }
@@ -149,27 +151,27 @@ fn shown(thing: Thing, Named { id, names }: Named) -> Vec<(String, String)> {
 mod tests {
     use super::*;
 
-    fn next_after(line: &str) -> Next {
+    fn candidates_after(line: &str) -> Candidates {
         let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let last = words.pop().expect("a word");
-        next(&TopLevel::get_args_info(), &words, &last)
+        find_candidates(&TopLevel::get_args_info(), &words, &last)
     }
 
     fn words_after(line: &str) -> Vec<String> {
-        let Next::Words(words) = next_after(line) else { panic!("{line}") };
+        let Candidates::Words(words) = candidates_after(line) else { panic!("{line}") };
         words.into_iter().map(|(word, _)| word).collect()
     }
 
     #[test]
-    fn commands_options_and_names_come_where_they_may_stand() {
+    fn completion_offers_commands_options_or_names_by_position() {
         assert!(words_after("").contains(&"layout".to_owned()));
         assert_eq!(words_after("layout ")[..2], ["show", "assign"]);
         assert_eq!(words_after("--json layout ")[..2], ["show", "assign"]);
         assert!(words_after("layout assign -").contains(&"--zone".to_owned()));
         assert!(words_after("layout assign -").contains(&"--admin".to_owned()));
-        assert_eq!(next_after("layout assign "), Next::Name(Thing::Node));
-        assert_eq!(next_after("worker list --node "), Next::Name(Thing::Node));
-        assert_eq!(next_after("--dir "), Next::File);
+        assert_eq!(candidates_after("layout assign "), Candidates::Name(NameKind::Node));
+        assert_eq!(candidates_after("worker list --node "), Candidates::Name(NameKind::Node));
+        assert_eq!(candidates_after("--dir "), Candidates::File);
         assert_eq!(words_after("completions "), ["bash", "zsh", "fish"]);
         assert!(words_after("json-api ").contains(&"GetClusterHealth".to_owned()));
         assert!(words_after("repair ").contains(&"scrub".to_owned()));
@@ -177,13 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn a_shell_gets_a_line_for_each() {
+    fn completion_prints_one_line_per_candidate() {
         let asked = ["layout", "s"].map(str::to_owned);
         let expected = "words\n\
             show\tShow the current layout and staged changes\n\
             skip-dead-nodes\tStop waiting for permanently lost nodes (default: all nodes that are down for a minute)\n";
-        assert_eq!(complete(&asked), expected);
-        assert_eq!(complete(&["--dir".to_owned(), String::new()]), "files\n");
-        assert_eq!(complete(&[]), "words\n");
+        assert_eq!(complete_line(&asked), expected);
+        assert_eq!(complete_line(&["--dir".to_owned(), String::new()]), "files\n");
+        assert_eq!(complete_line(&[]), "words\n");
     }
 }

@@ -9,7 +9,7 @@ use std::{path::Path, str::FromStr};
 
 use argh::{ArgsInfo, CommandInfoWithArgs, FromArgs};
 
-pub use complete::{ASKED_BY_SHELLS, complete};
+pub use complete::{COMPLETE_COMMAND, complete_line};
 
 use crate::command::TopLevel;
 
@@ -20,7 +20,7 @@ use crate::command::TopLevel;
     name = "completions",
     example = "  {command_name} bash > ~/.local/share/bash-completion/completions/mews\n  {command_name} zsh > ~/.zfunc/_mews        # a folder in $fpath\n  {command_name} fish > ~/.config/fish/completions/mews.fish"
 )]
-pub struct Completions {
+pub struct CompletionsArgs {
     /// shell: bash, zsh or fish
     #[argh(positional)]
     pub shell: Shell,
@@ -33,7 +33,7 @@ pub struct Completions {
     name = "man",
     example = "  {command_name} layout assign | man -l -\n  {command_name} --write /usr/local/share/man/man1"
 )]
-pub struct Man {
+pub struct ManArgs {
     /// command (default: the page of mews)
     #[argh(positional)]
     pub command: Vec<String>,
@@ -67,7 +67,7 @@ impl FromStr for Shell {
 }
 
 /// `mews completions`. The scripts do not contain the commands, but ask this program.
-pub fn script(args: &Completions) -> String {
+pub fn completion_script(args: &CompletionsArgs) -> String {
     match args.shell {
         Shell::Bash => include_str!("complete.bash").to_owned(),
         Shell::Zsh => include_str!("complete.zsh").to_owned(),
@@ -76,42 +76,42 @@ pub fn script(args: &Completions) -> String {
 }
 
 /// `mews man`.
-pub fn man(args: &Man) -> Result<String, String> {
+pub fn run_man(args: &ManArgs) -> Result<String, String> {
     let top = TopLevel::get_args_info();
     let words: Vec<&str> = args.command.iter().map(String::as_str).collect();
-    let all = pages(&top);
+    let all = list_pages(&top);
     let Some(dir) = &args.write else {
         let page = all.into_iter().find(|page| page.names == words);
         let page = page.ok_or_else(|| {
             format!("unknown command `mews {}`; see `mews --help`", words.join(" "))
         })?;
-        return Ok(roff::page(&page.names, page.command, &top));
+        return Ok(roff::format_page(&page.names, page.command, &top));
     };
     for page in &all {
-        let path = Path::new(dir).join(format!("{}.1", file(&page.names)));
-        std::fs::write(&path, roff::page(&page.names, page.command, &top))
+        let path = Path::new(dir).join(format!("{}.1", file_stem(&page.names)));
+        std::fs::write(&path, roff::format_page(&page.names, page.command, &top))
             .map_err(|error| format!("{}: {error}", path.display()))?;
     }
     Ok(format!("Wrote {} pages to {dir}.\n", all.len()))
 }
 
 /// A command and its path of names.
-struct Page<'a> {
+struct ManPage<'a> {
     names: Vec<&'a str>,
     command: &'a CommandInfoWithArgs,
 }
 
 /// The program and all commands.
-fn pages(top: &CommandInfoWithArgs) -> Vec<Page<'_>> {
-    let mut pages = vec![Page { names: Vec::new(), command: top }];
+fn list_pages(top: &CommandInfoWithArgs) -> Vec<ManPage<'_>> {
+    let mut pages = vec![ManPage { names: Vec::new(), command: top }];
     let mut next = 0;
-    while let Some(Page { names, command }) = pages.get(next) {
+    while let Some(ManPage { names, command }) = pages.get(next) {
         let names = names.clone();
         let below = command.commands.iter().map(|sub| {
             let names = [&names[..], &[sub.name]].concat();
-            Page { names, command: &sub.command }
+            ManPage { names, command: &sub.command }
         });
-        let below: Vec<Page<'_>> = below.collect();
+        let below: Vec<ManPage<'_>> = below.collect();
         pages.extend(below);
         next += 1;
     }
@@ -119,6 +119,6 @@ fn pages(top: &CommandInfoWithArgs) -> Vec<Page<'_>> {
 }
 
 /// The name of a command's file, without the extension.
-fn file(names: &[&str]) -> String {
+fn file_stem(names: &[&str]) -> String {
     [&["mews"], names].concat().join("-")
 }

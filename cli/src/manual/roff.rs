@@ -2,64 +2,76 @@
 
 use argh::{CommandInfoWithArgs, FlagInfo, FlagInfoKind, Optionality};
 
-use crate::words::globals;
+use crate::words::global_flags;
 
 /// The page of a command, with the macros of man(7).
-pub fn page(names: &[&str], command: &CommandInfoWithArgs, top: &CommandInfoWithArgs) -> String {
+pub fn format_page(
+    names: &[&str],
+    command: &CommandInfoWithArgs,
+    top: &CommandInfoWithArgs,
+) -> String {
     let line = [&["mews"], names].concat();
     let (title, line) = (line.join("-"), line.join(" "));
     let summary = command.description.split_once(". ").map_or(command.description, |(one, _)| one);
     let mut out = format!(
         ".TH {} 1 \"\" \"mews {}\" \"Mews\"\n.SH NAME\n{} \\- {}\n",
-        escape(&title.to_uppercase()),
+        escape_word(&title.to_uppercase()),
         env!("CARGO_PKG_VERSION"),
-        escape(&title),
-        text(summary.trim_end_matches('.')),
+        escape_word(&title),
+        escape_lines(summary.trim_end_matches('.')),
     );
-    out += &format!(".SH SYNOPSIS\n.B {}\n{}", escape(&line), synopsis(command));
-    out += &format!(".SH DESCRIPTION\n{}\n", text(command.description));
+    out += &format!(".SH SYNOPSIS\n.B {}\n{}", escape_word(&line), format_synopsis(command));
+    out += &format!(".SH DESCRIPTION\n{}\n", escape_lines(command.description));
     for positional in command.positionals.iter().filter(|positional| !positional.hidden) {
-        out += &format!(".TP\n.I {}\n{}\n", escape(positional.name), text(positional.description));
+        out += &format!(
+            ".TP\n.I {}\n{}\n",
+            escape_word(positional.name),
+            escape_lines(positional.description)
+        );
     }
-    out += &options("OPTIONS", command.flags.iter());
+    out += &format_options("OPTIONS", command.flags.iter());
     if !names.is_empty() {
-        out += &options("GLOBAL OPTIONS", globals(top, command));
+        out += &format_options("GLOBAL OPTIONS", global_flags(top, command));
     }
     if !command.commands.is_empty() {
         out += ".SH COMMANDS\n";
         for sub in &command.commands {
             let page = format!("{title}-{}", sub.name);
-            out += &format!(".TP\n.BR {} (1)\n{}\n", escape(&page), text(sub.command.description));
+            out += &format!(
+                ".TP\n.BR {} (1)\n{}\n",
+                escape_word(&page),
+                escape_lines(sub.command.description)
+            );
         }
     }
     if !command.examples.is_empty() {
         out += ".SH EXAMPLES\n";
         for example in command.examples {
-            out += &format!(".PP\n.nf\n{}\n.fi\n", text(&filled(example, &line)));
+            out += &format!(".PP\n.nf\n{}\n.fi\n", escape_lines(&expand_example(example, &line)));
         }
     }
     if !command.notes.is_empty() {
         out += ".SH NOTES\n";
         for note in command.notes {
-            out += &format!(".PP\n{}\n", text(&filled(note, &line)));
+            out += &format!(".PP\n{}\n", escape_lines(&expand_example(note, &line)));
         }
     }
     let codes = if command.error_codes.is_empty() { top.error_codes } else { command.error_codes };
     out += ".SH EXIT STATUS\n";
     for code in codes {
-        out += &format!(".TP\n.B {}\n{}\n", code.code, text(code.description));
+        out += &format!(".TP\n.B {}\n{}\n", code.code, escape_lines(code.description));
     }
     out
 }
 
-fn synopsis(command: &CommandInfoWithArgs) -> String {
+fn format_synopsis(command: &CommandInfoWithArgs) -> String {
     let mut out = String::new();
     for flag in command.flags.iter().filter(|flag| !flag.hidden && flag.long != "--help") {
         let value = match flag.kind {
             FlagInfoKind::Switch => String::new(),
-            FlagInfoKind::Option { arg_name } => format!(" \\fI{}\\fR", escape(arg_name)),
+            FlagInfoKind::Option { arg_name } => format!(" \\fI{}\\fR", escape_word(arg_name)),
         };
-        let flag_text = format!("\\fB{}\\fR{value}", escape(flag.long));
+        let flag_text = format!("\\fB{}\\fR{value}", escape_word(flag.long));
         out += &match flag.optionality {
             Optionality::Required => format!("{flag_text}\n"),
             Optionality::Optional => format!("[{flag_text}]\n"),
@@ -67,7 +79,7 @@ fn synopsis(command: &CommandInfoWithArgs) -> String {
         };
     }
     for positional in command.positionals.iter().filter(|positional| !positional.hidden) {
-        let name = format!("\\fI{}\\fR", escape(positional.name));
+        let name = format!("\\fI{}\\fR", escape_word(positional.name));
         out += &match positional.optionality {
             Optionality::Required => format!("{name}\n"),
             Optionality::Optional => format!("[{name}]\n"),
@@ -80,35 +92,35 @@ fn synopsis(command: &CommandInfoWithArgs) -> String {
     out
 }
 
-fn options<'a>(heading: &str, flags: impl Iterator<Item = &'a FlagInfo<'static>>) -> String {
+fn format_options<'a>(heading: &str, flags: impl Iterator<Item = &'a FlagInfo<'static>>) -> String {
     let item = |flag: &FlagInfo<'_>| {
         let short = flag.short.map(|short| format!("\\fB\\-{short}\\fR, ")).unwrap_or_default();
         let value = match flag.kind {
             FlagInfoKind::Switch => String::new(),
-            FlagInfoKind::Option { arg_name } => format!(" \\fI{}\\fR", escape(arg_name)),
+            FlagInfoKind::Option { arg_name } => format!(" \\fI{}\\fR", escape_word(arg_name)),
         };
-        let name = escape(flag.long);
-        format!(".TP\n{short}\\fB{name}\\fR{value}\n{}\n", text(flag.description))
+        let name = escape_word(flag.long);
+        format!(".TP\n{short}\\fB{name}\\fR{value}\n{}\n", escape_lines(flag.description))
     };
     let items: String = flags.filter(|flag| !flag.hidden).map(item).collect();
     if items.is_empty() { items } else { format!(".SH {heading}\n{items}") }
 }
 
 /// An example as `--help` shows it. `argh` treats examples as format strings.
-fn filled(text: &str, line: &str) -> String {
+fn expand_example(text: &str, line: &str) -> String {
     text.replace("{command_name}", line).replace("{{", "{").replace("}}", "}")
 }
 
 /// Escapes a word for roff.
-fn escape(word: &str) -> String {
+fn escape_word(word: &str) -> String {
     word.replace('\\', "\\e").replace('-', "\\-")
 }
 
 /// Escapes lines for roff: one that begins with a full stop or a quotation mark would be a command.
-fn text(lines: &str) -> String {
+fn escape_lines(lines: &str) -> String {
     let line = |line: &str| {
         let guard = if line.starts_with(['.', '\'']) { "\\&" } else { "" };
-        format!("{guard}{}", escape(line))
+        format!("{guard}{}", escape_word(line))
     };
     lines.lines().map(line).collect::<Vec<_>>().join("\n")
 }

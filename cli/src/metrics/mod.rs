@@ -11,7 +11,7 @@ use mews_core::metrics::family;
     example = "Install the alert rules for Prometheus:\n  {command_name} alerts > /etc/prometheus/mews.yml",
     example = "Save the dashboard, to import it in Grafana:\n  {command_name} dashboard > mews.json"
 )]
-pub struct Metrics {
+pub struct MetricsArgs {
     #[argh(subcommand)]
     command: MetricsCommand,
 }
@@ -40,10 +40,10 @@ struct Alerts {}
 struct List {}
 
 /// The text to print.
-pub fn text(metrics: &Metrics) -> String {
+pub fn run_metrics(metrics: &MetricsArgs) -> String {
     match metrics.command {
         MetricsCommand::Dashboard(Dashboard {}) => include_str!("dashboard.json").to_owned(),
         MetricsCommand::Alerts(Alerts {}) => include_str!("alerts.yml").to_owned(),
-        MetricsCommand::List(List {}) => family::reference(),
+        MetricsCommand::List(List {}) => family::format_reference(),
     }
 }

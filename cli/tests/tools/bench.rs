@@ -26,30 +26,30 @@ const SECRET: &str = "not a secret";
 
 /// The contents of the server, and its faults.
 #[derive(Default)]
-struct Store {
+struct MockStore {
     objects: BTreeMap<String, Vec<u8>>,
     /// The maximum number of objects at any time.
-    most: usize,
-    bucket: bool,
+    peak_objects: usize,
+    has_bucket: bool,
     operations: BTreeMap<&'static str, u64>,
     /// Refuses one GET in this many; never if zero.
     refuse_every: u64,
 }
 
 /// Serves until the process ends.
-fn serve(store: Arc<Mutex<Store>>) -> SocketAddr {
+fn start_server(store: Arc<Mutex<MockStore>>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let (stream, store) = (stream.unwrap(), store.clone());
-            std::thread::spawn(move || connection(stream, &store));
+            std::thread::spawn(move || serve_connection(stream, &store));
         }
     });
     addr
 }
 
-fn connection(stream: TcpStream, store: &Mutex<Store>) {
+fn serve_connection(stream: TcpStream, store: &Mutex<MockStore>) {
     stream.set_nodelay(true).unwrap();
     let mut writer = stream.try_clone().unwrap();
     let mut reader = BufReader::new(stream);
@@ -58,7 +58,7 @@ fn connection(stream: TcpStream, store: &Mutex<Store>) {
         let mut body = vec![0; len];
         reader.read_exact(&mut body).unwrap();
         let is_head = head.method == "HEAD";
-        let (status, answer) = answer(head, &body, store);
+        let (status, answer) = handle_request(head, &body, store);
         let len = answer.len();
         write!(writer, "HTTP/1.1 {status} X\r\ncontent-length: {len}\r\n\r\n").unwrap();
         if !is_head {
@@ -91,45 +91,45 @@ fn read_head(reader: &mut impl BufRead) -> Option<RequestHead> {
     }
 }
 
-fn answer(head: RequestHead, body: &[u8], store: &Mutex<Store>) -> (u16, Vec<u8>) {
+fn handle_request(head: RequestHead, body: &[u8], store: &Mutex<MockStore>) -> (u16, Vec<u8>) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let request = request::parse(head, &Config::default()).unwrap();
-    let claim =
-        auth::claim(&request, Timestamp(now.try_into().unwrap()), &Config::default()).unwrap();
+    let claim = auth::parse_claim(&request, Timestamp(now.try_into().unwrap()), &Config::default())
+        .unwrap();
     assert_eq!(claim.key_id(), KEY);
     let verified = claim.verify(SECRET, &request);
     let verified = match verified {
         Ok(verified) => verified,
         Err(error) => return (403, error.to_xml("/", "1", "2").to_vec()),
     };
-    let mut intake = verified.intake(&request).unwrap();
-    intake.push(body, &mut BytesMut::new()).unwrap();
-    intake.finish(&[]).unwrap();
-    operate(&request, body, &mut store.lock().unwrap())
+    let mut decoder = verified.open_decoder(&request).unwrap();
+    decoder.push(body, &mut BytesMut::new()).unwrap();
+    decoder.finish(&[]).unwrap();
+    run_operation(&request, body, &mut store.lock().unwrap())
 }
 
-fn operate(request: &Request, body: &[u8], store: &mut Store) -> (u16, Vec<u8>) {
+fn run_operation(request: &Request, body: &[u8], store: &mut MockStore) -> (u16, Vec<u8>) {
     *store.operations.entry(request.op.name()).or_default() += 1;
     let key = || String::from_utf8(request.key.clone().unwrap()).unwrap();
     let code = |code: &str| {
         format!("<Error><Code>{code}</Code><Message>so</Message></Error>").into_bytes()
     };
     match request.op.name() {
-        "HeadBucket" => (if store.bucket { 200 } else { 404 }, vec![]),
+        "HeadBucket" => (if store.has_bucket { 200 } else { 404 }, vec![]),
         // As in the first region of AWS.
-        "CreateBucket" if store.bucket => (200, vec![]),
+        "CreateBucket" if store.has_bucket => (200, vec![]),
         "CreateBucket" => {
-            store.bucket = true;
+            store.has_bucket = true;
             (200, vec![])
         }
         "DeleteBucket" => {
             assert!(store.objects.is_empty(), "everything was cleaned up");
-            store.bucket = false;
+            store.has_bucket = false;
             (204, vec![])
         }
         "PutObject" => {
             store.objects.insert(key(), body.to_vec());
-            store.most = store.most.max(store.objects.len());
+            store.peak_objects = store.peak_objects.max(store.objects.len());
             (200, vec![])
         }
         "GetObject" | "HeadObject" => {
@@ -160,7 +160,7 @@ fn operate(request: &Request, body: &[u8], store: &mut Store) -> (u16, Vec<u8>) 
     }
 }
 
-fn mews(args: &[&str], endpoint: Option<SocketAddr>) -> Output {
+fn run_mews(args: &[&str], endpoint: Option<SocketAddr>) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mews"));
     command.args(args).env_clear().current_dir(env!("CARGO_TARGET_TMPDIR"));
     if let Some(addr) = endpoint {
@@ -170,12 +170,12 @@ fn mews(args: &[&str], endpoint: Option<SocketAddr>) -> Output {
     command.output().unwrap()
 }
 
-fn text(bytes: &[u8]) -> &str {
+fn as_text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap()
 }
 
 #[test]
-fn every_kind_of_load_is_measured_and_leaves_nothing_behind() {
+fn every_workload_is_measured_and_cleaned_up() {
     for (kind, operation, objects) in [
         ("put", "PutObject", 0),
         ("get", "GetObject", 50),
@@ -184,11 +184,11 @@ fn every_kind_of_load_is_measured_and_leaves_nothing_behind() {
         ("delete", "DeleteObject", 50),
         ("mixed", "GetObject", 50),
     ] {
-        let store = Arc::new(Mutex::new(Store::default()));
+        let store = Arc::new(Mutex::new(MockStore::default()));
         store.lock().unwrap().operations.insert("GetObject", 0);
-        let addr = serve(store.clone());
+        let addr = start_server(store.clone());
         let pid = std::process::id().to_string();
-        let output = mews(
+        let output = run_mews(
             &[
                 "bench",
                 kind,
@@ -207,7 +207,7 @@ fn every_kind_of_load_is_measured_and_leaves_nothing_behind() {
             ],
             Some(addr),
         );
-        assert!(output.status.success(), "{kind}: {}", text(&output.stderr));
+        assert!(output.status.success(), "{kind}: {}", as_text(&output.stderr));
         let document: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         let row = &document["rows"][0];
         assert_eq!(
@@ -223,64 +223,72 @@ fn every_kind_of_load_is_measured_and_leaves_nothing_behind() {
             "mixed" => assert!((1..50).contains(&done), "{done} gets among the puts"),
             _ => assert_eq!(done, 50, "{kind}"),
         }
-        assert!(store.most >= objects && store.objects.is_empty() && !store.bucket, "{kind}");
+        assert!(
+            store.peak_objects >= objects && store.objects.is_empty() && !store.has_bucket,
+            "{kind}"
+        );
     }
 }
 
 #[test]
 fn refusals_are_counted_by_code_and_fail_the_run() {
-    let store = Arc::new(Mutex::new(Store { refuse_every: 10, ..Store::default() }));
+    let store = Arc::new(Mutex::new(MockStore { refuse_every: 10, ..MockStore::default() }));
     store.lock().unwrap().operations.insert("GetObject", 0);
-    let addr = serve(store);
+    let addr = start_server(store);
     let output =
-        mews(&["bench", "get", "--size", "1", "--count", "100", "--objects", "3"], Some(addr));
+        run_mews(&["bench", "get", "--size", "1", "--count", "100", "--objects", "3"], Some(addr));
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(text(&output.stdout).contains("SlowDown 10"), "{}", text(&output.stdout));
-    assert!(text(&output.stderr).contains("10 operations failed"));
+    assert!(as_text(&output.stdout).contains("SlowDown 10"), "{}", as_text(&output.stdout));
+    assert!(as_text(&output.stderr).contains("10 operations failed"));
 }
 
 #[test]
-fn a_run_for_a_time_ends_in_time_and_keeps_what_it_is_told_to() {
-    let store = Arc::new(Mutex::new(Store { bucket: true, ..Store::default() }));
-    let addr = serve(store.clone());
+fn timed_run_lasts_its_duration_and_keep_skips_cleanup() {
+    let store = Arc::new(Mutex::new(MockStore { has_bucket: true, ..MockStore::default() }));
+    let addr = start_server(store.clone());
     let begun = std::time::Instant::now();
     let args =
         ["bench", "put", "--size", "0", "--duration", "300ms", "--keep", "--connections", "2"];
-    let output = mews(&args, Some(addr));
-    assert!(output.status.success(), "{}", text(&output.stderr));
+    let output = run_mews(&args, Some(addr));
+    assert!(output.status.success(), "{}", as_text(&output.stderr));
     assert!(begun.elapsed().as_millis() >= 300);
     let store = store.lock().unwrap();
-    assert!(store.bucket && !store.objects.is_empty());
+    assert!(store.has_bucket && !store.objects.is_empty());
     assert_eq!(store.objects.len() as u64, store.operations["PutObject"]);
 }
 
 #[test]
-fn trouble_is_told_with_what_to_do() {
-    let store = Arc::new(Mutex::new(Store::default()));
-    let addr = serve(store);
-    let wrong = mews(&["bench", "put", "--access-key", KEY, "--secret-key", "wrong"], Some(addr));
+fn credential_and_connection_errors_give_advice() {
+    let store = Arc::new(Mutex::new(MockStore::default()));
+    let addr = start_server(store);
+    let wrong =
+        run_mews(&["bench", "put", "--access-key", KEY, "--secret-key", "wrong"], Some(addr));
     assert_eq!(wrong.status.code(), Some(1));
-    assert!(text(&wrong.stderr).contains("SignatureDoesNotMatch"), "{}", text(&wrong.stderr));
+    assert!(as_text(&wrong.stderr).contains("SignatureDoesNotMatch"), "{}", as_text(&wrong.stderr));
 
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let refused = mews(&["bench", "put"], Some(nobody));
+    let refused = run_mews(&["bench", "put"], Some(nobody));
     assert_eq!(refused.status.code(), Some(1));
-    assert!(text(&refused.stderr).contains("Check that the server runs"));
+    assert!(as_text(&refused.stderr).contains("Check that the server runs"));
 
-    let keyless = mews(&["bench", "put"], None);
+    let keyless = run_mews(&["bench", "put"], None);
     assert_eq!(keyless.status.code(), Some(1));
-    assert!(text(&keyless.stderr).contains("--access-key"), "{}", text(&keyless.stderr));
+    assert!(as_text(&keyless.stderr).contains("--access-key"), "{}", as_text(&keyless.stderr));
 }
 
 #[test]
-fn the_command_line_explains_itself() {
-    let help = mews(&["bench", "--help"], None);
+fn help_version_and_usage_errors_have_right_exit_codes() {
+    let help = run_mews(&["bench", "--help"], None);
     assert_eq!(help.status.code(), Some(0));
-    assert!(text(&help.stdout).contains("--suite --pid $(pidof mewsd)"), "{}", text(&help.stdout));
-    let version = mews(&["--version"], None);
+    assert!(
+        as_text(&help.stdout).contains("--suite --pid $(pidof mewsd)"),
+        "{}",
+        as_text(&help.stdout)
+    );
+    let version = run_mews(&["--version"], None);
     let commit = option_env!("MEWS_COMMIT").map(|commit| format!(" ({commit})"));
     let expected = format!("mews {}{}\n", env!("CARGO_PKG_VERSION"), commit.unwrap_or_default());
-    assert_eq!(text(&version.stdout), expected);
+    assert_eq!(as_text(&version.stdout), expected);
     for args in [
         &[][..],
         &["bench"],
@@ -293,8 +301,8 @@ fn the_command_line_explains_itself() {
         &["bench", "put", "--access-key", "a"],
         &["unknown"],
     ] {
-        let output = mews(args, None);
-        assert_eq!(output.status.code(), Some(2), "{args:?}: {}", text(&output.stderr));
-        assert!(text(&output.stderr).contains("--help"), "{args:?}");
+        let output = run_mews(args, None);
+        assert_eq!(output.status.code(), Some(2), "{args:?}: {}", as_text(&output.stderr));
+        assert!(as_text(&output.stderr).contains("--help"), "{args:?}");
     }
 }

@@ -12,18 +12,18 @@ use serde_json::Value;
 
 /// The faults of the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Honesty {
+enum Behaviour {
     /// It stores objects, and accepts everything.
-    None,
+    AcceptsAll,
     /// It refuses requests with unknown headers or queries.
-    Refuses,
+    RefusesUnknown,
     /// It checks `If-None-Match: *`, but then delays the write.
-    Slow,
+    RacyConditions,
 }
 
 type Objects = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
-fn serve(honesty: Honesty) -> (SocketAddr, Objects) {
+fn start_server(behaviour: Behaviour) -> (SocketAddr, Objects) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (addr, objects) = (listener.local_addr().unwrap(), Objects::default());
     let kept = objects.clone();
@@ -31,13 +31,13 @@ fn serve(honesty: Honesty) -> (SocketAddr, Objects) {
         for stream in listener.incoming() {
             let (stream, objects) = (stream.unwrap(), objects.clone());
             stream.set_nodelay(true).unwrap();
-            std::thread::spawn(move || connection(stream, &objects, honesty));
+            std::thread::spawn(move || serve_connection(stream, &objects, behaviour));
         }
     });
     (addr, kept)
 }
 
-struct Asked {
+struct MockRequest {
     method: String,
     path: String,
     query: String,
@@ -45,7 +45,7 @@ struct Asked {
     body: Vec<u8>,
 }
 
-fn read(reader: &mut impl BufRead) -> Option<Asked> {
+fn read_request(reader: &mut impl BufRead) -> Option<MockRequest> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|read| *read > 0)?;
     let mut words = line.split(' ');
@@ -61,45 +61,51 @@ fn read(reader: &mut impl BufRead) -> Option<Asked> {
     }
     let mut body = vec![0; headers["content-length"].parse().unwrap()];
     reader.read_exact(&mut body).ok()?;
-    Some(Asked { method, path, query, headers, body })
+    Some(MockRequest { method, path, query, headers, body })
 }
 
-fn connection(stream: TcpStream, objects: &Objects, honesty: Honesty) {
+fn serve_connection(stream: TcpStream, objects: &Objects, behaviour: Behaviour) {
     let mut writer = stream.try_clone().unwrap();
     let mut reader = BufReader::new(stream);
-    while let Some(asked) = read(&mut reader) {
-        let (status, body) = answer(&asked, objects, honesty);
+    while let Some(request) = read_request(&mut reader) {
+        let (status, body) = handle_request(&request, objects, behaviour);
         let len = body.len();
         write!(writer, "HTTP/1.1 {status} X\r\netag: \"1\"\r\ncontent-length: {len}\r\n\r\n")
             .unwrap();
-        if asked.method != "HEAD" {
+        if request.method != "HEAD" {
             writer.write_all(&body).unwrap();
         }
     }
 }
 
-fn code(code: &str) -> Vec<u8> {
+fn error_xml(code: &str) -> Vec<u8> {
     format!("<Error><Code>{code}</Code></Error>").into_bytes()
 }
 
-fn answer(asked: &Asked, objects: &Objects, honesty: Honesty) -> (u16, Vec<u8>) {
-    let Asked { method, path, query, headers, body } = asked;
+fn handle_request(
+    request: &MockRequest,
+    objects: &Objects,
+    behaviour: Behaviour,
+) -> (u16, Vec<u8>) {
+    let MockRequest { method, path, query, headers, body } = request;
     let plain = ["host", "content-length", "x-amz-date", "x-amz-content-sha256", "authorization"];
     let known = headers.keys().all(|name| plain.contains(&name.as_str()));
     let listing = query.starts_with("list-type=2");
-    if honesty == Honesty::Refuses && !(known && (query.is_empty() || listing)) {
-        return (501, code("NotImplemented"));
+    if behaviour == Behaviour::RefusesUnknown && !(known && (query.is_empty() || listing)) {
+        return (501, error_xml("NotImplemented"));
     }
-    let key = path.splitn(3, '/').nth(2).map(decoded);
-    if honesty == Honesty::Slow && headers.get("if-none-match").is_some_and(|value| value == "*") {
+    let key = path.splitn(3, '/').nth(2).map(percent_decode);
+    if behaviour == Behaviour::RacyConditions
+        && headers.get("if-none-match").is_some_and(|value| value == "*")
+    {
         if objects.lock().unwrap().contains_key(key.as_ref().unwrap()) {
-            return (412, code("PreconditionFailed"));
+            return (412, error_xml("PreconditionFailed"));
         }
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
     let mut objects = objects.lock().unwrap();
     match (method.as_str(), key) {
-        ("GET", None) if listing => (200, list(query, &objects)),
+        ("GET", None) if listing => (200, list_objects(query, &objects)),
         (_, None) => (200, vec![]),
         ("PUT", Some(key)) => {
             objects.insert(key, body.clone());
@@ -110,15 +116,15 @@ fn answer(asked: &Asked, objects: &Objects, honesty: Honesty) -> (u16, Vec<u8>) 
             (204, vec![])
         }
         ("GET" | "HEAD", Some(key)) => {
-            objects.get(&key).map_or((404, code("NoSuchKey")), |body| (200, body.clone()))
+            objects.get(&key).map_or((404, error_xml("NoSuchKey")), |body| (200, body.clone()))
         }
         (_, Some(_)) => (200, vec![]),
     }
 }
 
-fn list(query: &str, objects: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
+fn list_objects(query: &str, objects: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
     let prefix = query.split('&').find_map(|pair| pair.strip_prefix("prefix="));
-    let prefix = prefix.map(decoded).unwrap_or_default();
+    let prefix = prefix.map(percent_decode).unwrap_or_default();
     let keys = objects.keys().filter(|key| key.starts_with(&prefix));
     let escaped = |key: &String| key.replace('&', "&amp;").replace('<', "&lt;");
     keys.map(|key| format!("<Contents><Key>{}</Key></Contents>", escaped(key)))
@@ -126,7 +132,7 @@ fn list(query: &str, objects: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
         .into_bytes()
 }
 
-fn decoded(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let mut bytes = text.bytes();
     let mut out = Vec::new();
     while let Some(byte) = bytes.next() {
@@ -141,7 +147,7 @@ fn decoded(text: &str) -> String {
     String::from_utf8(out).unwrap()
 }
 
-fn doctor(addr: SocketAddr, args: &[&str]) -> Output {
+fn run_doctor(addr: SocketAddr, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mews"));
     command.env_clear().current_dir(env!("CARGO_TARGET_TMPDIR"));
     command.env("AWS_ACCESS_KEY_ID", "key").env("AWS_SECRET_ACCESS_KEY", "secret");
@@ -150,7 +156,7 @@ fn doctor(addr: SocketAddr, args: &[&str]) -> Output {
 }
 
 /// The verdict on each feature.
-fn verdicts(output: &Output) -> BTreeMap<String, String> {
+fn parse_verdicts(output: &Output) -> BTreeMap<String, String> {
     let document: Value = serde_json::from_slice(&output.stdout).unwrap();
     let features = document["features"].as_array().unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
@@ -158,11 +164,11 @@ fn verdicts(output: &Output) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn a_server_that_looks_at_nothing_is_found_out() {
-    let (addr, objects) = serve(Honesty::None);
-    let output = doctor(addr, &["--json"]);
+fn features_of_an_accept_all_server_are_reported_as_ignored() {
+    let (addr, objects) = start_server(Behaviour::AcceptsAll);
+    let output = run_doctor(addr, &["--json"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    let verdicts = verdicts(&output);
+    let verdicts = parse_verdicts(&output);
     let of = |verdict: &str| -> Vec<&str> {
         let all = verdicts.iter().filter(|(_, each)| *each == verdict);
         all.map(|(feature, _)| feature.as_str()).collect()
@@ -213,10 +219,10 @@ fn a_server_that_looks_at_nothing_is_found_out() {
 }
 
 #[test]
-fn a_server_that_refuses_what_it_does_not_know_is_fine_but_for_what_any_store_must_do() {
-    let (addr, objects) = serve(Honesty::Refuses);
-    let output = doctor(addr, &["--json"]);
-    let verdicts = verdicts(&output);
+fn refused_features_are_reported_and_ignored_signatures_still_fail() {
+    let (addr, objects) = start_server(Behaviour::RefusesUnknown);
+    let output = run_doctor(addr, &["--json"]);
+    let verdicts = parse_verdicts(&output);
     for refused in ["put-if-none-match-race", "range", "trailer", "acl", "policy", "multipart"] {
         assert_eq!(verdicts[refused], "refused", "{refused}");
     }
@@ -226,19 +232,19 @@ fn a_server_that_refuses_what_it_does_not_know_is_fine_but_for_what_any_store_mu
 }
 
 #[test]
-fn two_winners_of_a_race_are_found() {
-    let (addr, _) = serve(Honesty::Slow);
-    let output = doctor(addr, &["--json"]);
-    let verdicts = verdicts(&output);
+fn non_atomic_conditional_put_is_detected() {
+    let (addr, _) = start_server(Behaviour::RacyConditions);
+    let output = run_doctor(addr, &["--json"]);
+    let verdicts = parse_verdicts(&output);
     assert_eq!(verdicts["put-if-none-match"], "honoured");
     assert!(["ignored", "wrong"].contains(&verdicts["put-if-none-match-race"].as_str()));
 }
 
 #[test]
-fn people_read_a_line_for_each_feature_and_in_a_bucket_that_is_there_nothing_else_is_touched() {
-    let (addr, objects) = serve(Honesty::None);
+fn doctor_prints_each_feature_and_keeps_existing_objects() {
+    let (addr, objects) = start_server(Behaviour::AcceptsAll);
     objects.lock().unwrap().insert("mine".to_owned(), b"untouched".to_vec());
-    let output = doctor(addr, &["--bucket", "photos"]);
+    let output = run_doctor(addr, &["--bucket", "photos"]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.starts_with(&format!("http://{addr}\nhonoured  read-after-write")), "{text}");
     assert!(text.contains("\nIGNORED   range "), "{text}");
@@ -250,9 +256,9 @@ fn people_read_a_line_for_each_feature_and_in_a_bucket_that_is_there_nothing_els
 }
 
 #[test]
-fn a_server_that_is_not_there_is_an_error() {
+fn unreachable_server_is_an_error() {
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let output = doctor(nobody, &[]);
+    let output = run_doctor(nobody, &[]);
     assert_eq!(output.status.code(), Some(1));
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(stderr.contains("Check that the server runs"), "{stderr}");

@@ -71,7 +71,7 @@ impl Algorithm {
     }
 
     /// The header or trailer with its value.
-    pub fn header(self) -> &'static str {
+    pub fn header_name(self) -> &'static str {
         match self {
             Self::Crc32 => "x-amz-checksum-crc32",
             Self::Crc32c => "x-amz-checksum-crc32c",
@@ -88,11 +88,11 @@ impl Algorithm {
 
     /// `name` must be in lower case.
     pub fn from_header(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|each| each.header() == name)
+        Self::ALL.into_iter().find(|each| each.header_name() == name)
     }
 
     /// The XML element with its value.
-    pub fn element(self) -> &'static str {
+    pub fn element_name(self) -> &'static str {
         match self {
             Self::Crc32 => "ChecksumCRC32",
             Self::Crc32c => "ChecksumCRC32C",
@@ -108,7 +108,7 @@ impl Algorithm {
     }
 
     /// The length of a value in bytes.
-    pub fn width(self) -> usize {
+    pub fn digest_len(self) -> usize {
         match self {
             Self::Crc32 | Self::Crc32c => 4,
             Self::Crc64Nvme | Self::XxHash64 | Self::XxHash3 => 8,
@@ -121,7 +121,7 @@ impl Algorithm {
 
     /// Whether multipart uploads may request this scope. CRC-64/NVME always covers the full object. Hashes cannot be
     /// combined, so they are always composite.
-    pub fn allows(self, scope: Scope) -> bool {
+    pub fn allows_scope(self, scope: Scope) -> bool {
         matches!(self, Self::Crc32 | Self::Crc32c) || scope == self.default_scope()
     }
 
@@ -132,7 +132,7 @@ impl Algorithm {
 
     /// Decodes a value from Base64. `None` if its length is wrong for this algorithm.
     pub fn decode(self, text: &[u8]) -> Option<Vec<u8>> {
-        STANDARD.decode(text).ok().filter(|value| value.len() == self.width())
+        STANDARD.decode(text).ok().filter(|value| value.len() == self.digest_len())
     }
 }
 
@@ -191,7 +191,7 @@ impl Checksum {
     }
 
     /// The value in Base64, as in headers and documents. A composite one of `parts` parts ends with their number.
-    pub fn text(&self, parts: Option<u16>) -> String {
+    pub fn to_base64(&self, parts: Option<u16>) -> String {
         let value = STANDARD.encode(&self.value);
         match (self.scope, parts) {
             (Scope::Composite, Some(parts)) => format!("{value}-{parts}"),

@@ -132,21 +132,21 @@ pub struct Position(pub u16);
 
 impl Position {
     /// Set in a shard number, it selects the shard's version rows. They have the same position as the shard.
-    pub const VERSIONS: u16 = 1 << 15;
+    pub const VERSIONS_FLAG: u16 = 1 << 15;
 
     /// Shards from this number on are those of resharded buckets. They are spread evenly: each 256 of them have one in
     /// every partition.
-    pub const EVEN: u16 = 256;
+    pub const FIRST_EVEN_SHARD: u16 = 256;
 
     /// The position of an index shard of a bucket, and of all rows of its keys.
     pub fn of_shard(bucket: BucketId, shard: u16) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&bucket.0);
-        let shard = shard & !Self::VERSIONS;
+        let shard = shard & !Self::VERSIONS_FLAG;
         hasher.update(&shard.to_be_bytes());
         let [high, low, ..] = *hasher.finalize().as_bytes();
         let even = shard.to_be_bytes()[1].reverse_bits() ^ bucket.0[0];
-        Self(u16::from_be_bytes([if shard < Self::EVEN { high } else { even }, low]))
+        Self(u16::from_be_bytes([if shard < Self::FIRST_EVEN_SHARD { high } else { even }, low]))
     }
 
     /// The position of a block and of its references.

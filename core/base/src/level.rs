@@ -15,18 +15,18 @@ use crate::table::Table;
 /// The level that each item needs, if release 0.2.0 does not understand it.
 pub const ADDED: &[(Item<'static>, Level)] = &[
     // The level itself, in the layout history.
-    (Item::Field { of: "Stored", name: "q" }, Level(3)),
-    (Item::Field { of: "Stored", name: "v" }, Level(3)),
+    (Item::Field { of: "StoredHistory", name: "q" }, Level(3)),
+    (Item::Field { of: "StoredHistory", name: "v" }, Level(3)),
     // Manifests that belong to one completion.
-    (Item::Field { of: "Parts", name: "k" }, Level(3)),
+    (Item::Field { of: "ManifestRef", name: "k" }, Level(3)),
     // Encrypted checksums.
     (Item::Field { of: "Checksum", name: "e" }, Level(3)),
     // The writer of a proposal.
     (Item::Field { of: "Op", name: "Claim.writer" }, Level(3)),
-    (Item::Field { of: "Claimed", name: "Granted.writer" }, Level(3)),
+    (Item::Field { of: "ClaimReply", name: "Granted.writer" }, Level(3)),
     (Item::Field { of: "ClaimRow", name: "w" }, Level(3)),
-    (Item::Field { of: "Process", name: "n" }, Level(3)),
-    (Item::Field { of: "Process", name: "b" }, Level(3)),
+    (Item::Field { of: "ProcessId", name: "n" }, Level(3)),
+    (Item::Field { of: "ProcessId", name: "b" }, Level(3)),
     // Problems that nodes report about their data, and the related calls.
     (Item::Field { of: "NodeInfo", name: "n" }, Level(3)),
     (Item::Field { of: "Notices", name: "b" }, Level(3)),
@@ -165,7 +165,7 @@ mod tests {
     use crate::release::VERSION;
 
     #[test]
-    fn the_current_level_belongs_to_this_release() {
+    fn current_level_matches_release_version() {
         let minor = |version: &'static str| version.rsplit_once('.').map(|(minor, _)| minor);
         assert_eq!(minor(Level::CURRENT.release()), minor(VERSION));
         assert!(ADDED.iter().all(|(_, level)| *level <= Level::CURRENT));
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn items_need_level_2_unless_they_were_added() {
-        assert_eq!(Item::Field { of: "Stored", name: "v" }.level(), Level(3));
+        assert_eq!(Item::Field { of: "StoredHistory", name: "v" }.level(), Level(3));
         assert_eq!(Item::Operation("PutObject").level(), Level(2));
     }
 }

@@ -11,7 +11,7 @@ pub fn parse(text: &str) -> Option<u64> {
 }
 
 /// The form that [`parse`] reads.
-pub fn show_exactly(bytes_per_second: u64) -> String {
+pub fn format_exact(bytes_per_second: u64) -> String {
     let bits = bytes_per_second.saturating_mul(8);
     let units = [(1_000_000_000, "G"), (1_000_000, "M"), (1000, "k")];
     let (unit, prefix) =
@@ -20,7 +20,7 @@ pub fn show_exactly(bytes_per_second: u64) -> String {
 }
 
 /// A measured rate, for people.
-pub fn show_roughly(bytes_per_second: u64) -> String {
+pub fn format_rounded(bytes_per_second: u64) -> String {
     match bytes_per_second.saturating_mul(8) {
         bits @ ..1_000_000 => format!("{} kbit/s", bits / 1000),
         bits @ ..10_000_000 => format!("{}.{} Mbit/s", bits / 1_000_000, bits / 100_000 % 10),
@@ -33,15 +33,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_read_in_bits_and_never_in_bytes() {
+    fn rates_parse_in_bits_and_reject_byte_units() {
         for text in ["5Mbit", "5 mbit/s", " 5000kbit ", "5Mbps", "0.005Gbit"] {
-            assert_eq!(parse(text).map(show_exactly).as_deref(), Some("5Mbit"), "{text}");
+            assert_eq!(parse(text).map(format_exact).as_deref(), Some("5Mbit"), "{text}");
         }
         for text in ["5", "5M", "5MB", "5MB/s", "5MBps", "Mbit", "-5Mbit"] {
             assert_eq!(parse(text), None, "{text}");
         }
         assert_eq!(
-            [100_000, 600_000, 2_500_000].map(show_roughly),
+            [100_000, 600_000, 2_500_000].map(format_rounded),
             ["800 kbit/s", "4.8 Mbit/s", "20 Mbit/s"]
         );
     }

@@ -5,21 +5,21 @@
 #[derive(Clone, Debug)]
 pub struct Seed {
     key: [u8; 32],
-    drawn: u64,
+    counter: u64,
 }
 
 impl Seed {
     pub fn new(key: [u8; 32]) -> Self {
-        Self { key, drawn: 0 }
+        Self { key, counter: 0 }
     }
 
     pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
         blake3::Hasher::new_keyed(&self.key)
-            .update(&self.drawn.to_le_bytes())
+            .update(&self.counter.to_le_bytes())
             .finalize_xof()
             .fill(&mut bytes);
-        self.drawn += 1;
+        self.counter += 1;
         bytes
     }
 

@@ -1,6 +1,6 @@
 //! Parses sizes in bytes, in configurations and on command lines.
 
-/// The largest block, in plain bytes. It bounds `block_size` in the configuration, and the memory that a reader
+/// The largest block, in plain bytes. It bounds `read_block_size` in the configuration, and the memory that a reader
 /// allocates because of a frame's header.
 pub const BLOCK_MAX: u32 = 64 << 20;
 
@@ -11,7 +11,7 @@ const PREFIXES: [(&str, u32); 6] = [("", 0), ("k", 1), ("m", 2), ("g", 3), ("t",
 pub fn parse(text: &str) -> Result<u64, String> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = (&text[..end], text[end..].trim().to_ascii_lowercase());
-    let factor = factor(&unit).ok_or_else(|| {
+    let factor = parse_unit(&unit).ok_or_else(|| {
         format!("invalid size `{text}`: use the units K, M, G, T, P, or KiB to PiB")
     })?;
     let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
@@ -24,13 +24,13 @@ pub fn parse(text: &str) -> Result<u64, String> {
     let part = part.trim_end_matches('0');
     let bytes = whole.parse::<u64>().ok().and_then(|whole| whole.checked_mul(factor));
     let bytes = bytes.ok_or_else(too_large)?;
-    let part = fraction(part, factor).ok_or_else(|| {
+    let part = scale_decimals(part, factor).ok_or_else(|| {
         format!("size `{text}` is not a whole number of bytes; use fewer decimals")
     })?;
     bytes.checked_add(part).ok_or_else(too_large)
 }
 
-fn factor(unit: &str) -> Option<u64> {
+fn parse_unit(unit: &str) -> Option<u64> {
     let unit = unit.strip_suffix('b').unwrap_or(unit);
     let (prefix, base) = match unit.strip_suffix('i') {
         Some("") => return None,
@@ -42,7 +42,7 @@ fn factor(unit: &str) -> Option<u64> {
 }
 
 /// The fraction of the factor given by these decimals; `None` if it is no whole number.
-fn fraction(decimals: &str, factor: u64) -> Option<u64> {
+fn scale_decimals(decimals: &str, factor: u64) -> Option<u64> {
     if decimals.is_empty() {
         return Some(0);
     }
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_people_write_them() {
+    fn sizes_parse_with_decimal_and_binary_units() {
         for (text, bytes) in [
             ("0", 0),
             ("4096", 4096),
@@ -82,8 +82,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_of_bytes_is_refused() {
-        for (text, why) in [
+    fn invalid_sizes_are_rejected() {
+        for (text, expected) in [
             ("", "invalid size"),
             ("K", "invalid size"),
             ("-1", "invalid size"),
@@ -106,7 +106,7 @@ mod tests {
             ("99999999999P", "too large"),
         ] {
             let reason = parse(text).expect_err(text);
-            assert!(reason.contains(why), "{reason}");
+            assert!(reason.contains(expected), "{reason}");
         }
     }
 }

@@ -21,35 +21,35 @@ pub fn parse(text: &str) -> Option<Duration> {
         return None;
     }
     while !rest.is_empty() {
-        let alone = rest.len() == text.trim().len();
+        let is_first = rest.len() == text.trim().len();
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
         let (number, after) = rest.split_at(digits);
         let after = after.trim_start();
         let letters = after.bytes().take_while(u8::is_ascii_alphabetic).count();
         let (unit, after) = after.split_at(letters);
-        let each = match UNITS.iter().find(|(names, _)| names.contains(&unit)) {
-            Some((_, each)) => *each,
-            None if unit.is_empty() && after.is_empty() && alone => 1,
+        let unit_secs = match UNITS.iter().find(|(names, _)| names.contains(&unit)) {
+            Some((_, unit_secs)) => *unit_secs,
+            None if unit.is_empty() && after.is_empty() && is_first => 1,
             None => return None,
         };
-        seconds = seconds.checked_add(number.parse::<u64>().ok()?.checked_mul(each)?)?;
+        seconds = seconds.checked_add(number.parse::<u64>().ok()?.checked_mul(unit_secs)?)?;
         rest = after.trim_start();
     }
     Some(Duration::from_secs(seconds))
 }
 
 /// The shortest text for a duration, to the second.
-pub fn show(span: Duration) -> String {
+pub fn format_duration(span: Duration) -> String {
     let mut left = span.as_secs();
     if left == 0 {
         return "0s".to_owned();
     }
     let mut parts = Vec::new();
     // Years and weeks are parsed only, because days are easier to compare.
-    for (names, each) in UNITS.iter().skip(2) {
-        if left >= *each {
-            parts.push(format!("{}{}", left / each, names[0]));
-            left %= each;
+    for (names, unit_secs) in UNITS.iter().skip(2) {
+        if left >= *unit_secs {
+            parts.push(format!("{}{}", left / unit_secs, names[0]));
+            left %= unit_secs;
         }
     }
     parts.join(" ")
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_is_understood() {
+    fn durations_round_trip() {
         for (text, seconds, shown) in [
             ("30d", 30 * DAY, "30d"),
             ("1d 12h", 36 * 3600, "1d 12h"),
@@ -72,13 +72,17 @@ mod tests {
             (" 0 ", 0, "0s"),
         ] {
             let span = parse(text).expect(text);
-            assert_eq!((span.as_secs(), show(span).as_str()), (seconds, shown), "{text}");
-            assert_eq!(parse(&show(span)), Some(span));
+            assert_eq!(
+                (span.as_secs(), format_duration(span).as_str()),
+                (seconds, shown),
+                "{text}"
+            );
+            assert_eq!(parse(&format_duration(span)), Some(span));
         }
     }
 
     #[test]
-    fn other_texts_mean_nothing() {
+    fn invalid_durations_are_rejected() {
         for text in
             ["", "d", "-1d", "1.5h", "3 parsecs", "5 6", "1h 30", "99999999999999999999s", "1d,2h"]
         {

@@ -1,26 +1,29 @@
 //! Suggestions for misspelled words.
 
 /// The known word that is nearest to this one, the first of equals. `None` if no words are known.
-pub fn nearest<'a>(known: impl IntoIterator<Item = &'a str>, word: &str) -> Option<&'a str> {
-    known.into_iter().min_by_key(|known| distance(known, word))
+pub fn find_nearest<'a>(known: impl IntoIterator<Item = &'a str>, word: &str) -> Option<&'a str> {
+    known.into_iter().min_by_key(|known| edit_distance(known, word))
 }
 
-/// Like [`nearest`], but only if at most a third of the letters differ. Otherwise a suggestion would not help.
-pub fn probable<'a>(known: impl IntoIterator<Item = &'a str>, word: &str) -> Option<&'a str> {
-    nearest(known, word).filter(|known| distance(known, word) <= known.len().max(3) / 3)
+/// Like [`find_nearest`], but only if at most a third of the letters differ. Otherwise a suggestion would not help.
+pub fn find_suggestion<'a>(
+    known: impl IntoIterator<Item = &'a str>,
+    word: &str,
+) -> Option<&'a str> {
+    find_nearest(known, word).filter(|known| edit_distance(known, word) <= known.len().max(3) / 3)
 }
 
 /// The number of letters to insert, delete or change to get from one to the other (Levenshtein, 1966).
-fn distance(one: &str, other: &str) -> usize {
+fn edit_distance(one: &str, other: &str) -> usize {
     let other = other.as_bytes();
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (i, a) in one.bytes().enumerate() {
-        let mut corner = row[0];
+        let mut diagonal = row[0];
         row[0] = i + 1;
         for (j, b) in other.iter().enumerate() {
-            let change = corner + usize::from(a != *b);
-            corner = row[j + 1];
-            row[j + 1] = change.min(corner + 1).min(row[j] + 1);
+            let change = diagonal + usize::from(a != *b);
+            diagonal = row[j + 1];
+            row[j + 1] = change.min(diagonal + 1).min(row[j] + 1);
         }
     }
     row[other.len()]
@@ -31,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distances_count_letters() {
+    fn edit_distance_counts_changed_letters() {
         for (one, other, letters) in [
             ("", "", 0),
             ("abc", "abc", 0),
@@ -39,20 +42,20 @@ mod tests {
             ("kitten", "sitting", 3),
             ("ab", "ba", 2),
         ] {
-            assert_eq!(distance(one, other), letters, "{one} {other}");
-            assert_eq!(distance(other, one), letters, "{other} {one}");
+            assert_eq!(edit_distance(one, other), letters, "{one} {other}");
+            assert_eq!(edit_distance(other, one), letters, "{other} {one}");
         }
     }
 
     #[test]
-    fn only_what_is_near_is_worth_a_question() {
+    fn only_similar_words_are_suggested() {
         let known = ["list", "info", "create", "delete"];
         for (word, meant) in
             [("lst", Some("list")), ("craete", Some("create")), ("x", None), ("frobnicate", None)]
         {
-            assert_eq!(probable(known, word), meant, "{word}");
+            assert_eq!(find_suggestion(known, word), meant, "{word}");
         }
-        assert_eq!(nearest(known, "frobnicate"), Some("create"));
-        assert_eq!(nearest([], "list"), None);
+        assert_eq!(find_nearest(known, "frobnicate"), Some("create"));
+        assert_eq!(find_nearest([], "list"), None);
     }
 }

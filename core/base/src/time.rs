@@ -76,7 +76,7 @@ impl Stamp {
     }
 
     /// A stamp at `wall`, or just after `seen` if the clock is behind it.
-    pub fn past(wall: Timestamp, seen: Self) -> Self {
+    pub fn later_than(wall: Timestamp, seen: Self) -> Self {
         Self::from_wall(wall).max(Self(seen.0.saturating_add(1)))
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The earliest that a warning comes before a certificate expires.
-const WARNING: Duration = DAY.saturating_mul(14);
+const EXPIRY_WARNING_MAX: Duration = DAY.saturating_mul(14);
 
 /// The authority that signs certificates, and the domains that always need one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct Authority {
     pub directory: String,
     /// The operator's address, for messages of the authority.
     pub email: Option<String>,
-    pub external: Option<ExternalAccount>,
+    pub external_account: Option<ExternalAccount>,
     /// In lower case. The first one is the default for clients that name none.
     pub domains: Vec<String>,
 }
@@ -47,22 +47,22 @@ pub struct Validity {
 }
 
 impl Validity {
-    fn life(self) -> u64 {
+    fn lifetime_millis(self) -> u64 {
         self.until.0.saturating_sub(self.from.0)
     }
 
     /// When to renew it: after two thirds of its life.
-    pub fn renewal(self) -> Timestamp {
-        Timestamp(self.from.0.saturating_add(self.life() / 3 * 2))
+    pub fn renewal_time(self) -> Timestamp {
+        Timestamp(self.from.0.saturating_add(self.lifetime_millis() / 3 * 2))
     }
 
     /// Whether it is time for a warning: in the last 14 days, or the last 7 % of a shorter life.
-    pub fn ends_soon(self, now: Timestamp) -> bool {
-        let share = Duration::from_millis(self.life() / 100 * 7);
-        now >= self.until.before(share.min(WARNING))
+    pub fn expires_soon(self, now: Timestamp) -> bool {
+        let share = Duration::from_millis(self.lifetime_millis() / 100 * 7);
+        now >= self.until.before(share.min(EXPIRY_WARNING_MAX))
     }
 
-    pub fn is_over(self, now: Timestamp) -> bool {
+    pub fn is_expired(self, now: Timestamp) -> bool {
         now >= self.until
     }
 }
@@ -195,15 +195,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_renewed_before_anybody_is_warned() {
+    fn renewal_precedes_the_expiry_warning() {
         for (days, renewal, warning) in
             [(90.0, 60.0, 83.7), (6.0, 4.0, 5.58), (400.0, 266.6, 386.0)]
         {
             let at = |days: f64| Timestamp((days * 86_400_000.0) as u64);
             let valid = Validity { from: at(0.0), until: at(days) };
-            assert!(valid.renewal().0.abs_diff(at(renewal).0) < 10_000_000, "{days}");
-            assert!(!valid.ends_soon(at(warning - 0.01)) && valid.ends_soon(at(warning + 0.01)));
-            assert!(!valid.is_over(at(days - 0.01)) && valid.is_over(at(days)));
+            assert!(valid.renewal_time().0.abs_diff(at(renewal).0) < 10_000_000, "{days}");
+            assert!(
+                !valid.expires_soon(at(warning - 0.01)) && valid.expires_soon(at(warning + 0.01))
+            );
+            assert!(!valid.is_expired(at(days - 0.01)) && valid.is_expired(at(days)));
         }
     }
 }

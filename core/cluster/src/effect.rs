@@ -10,20 +10,20 @@ use mews_base::{
 };
 use mews_http::{
     ResponseHead,
-    decode::{BodyDecoder, BodyError, Summary},
+    decode::{BodyDecoder, BodyError, BodySummary},
 };
 use mews_store::{
     Answer, Batch, Outcome, Read,
     block::{
         Payload,
-        chore::{Chore, ChoreReport},
+        chore::{BlockChore, ChoreReport},
     },
 };
 
 use crate::{
     acme::{AcmeCommand, AcmeError, AcmeReport},
     node::{
-        control::{Command, Refusal, Report},
+        control::{Command, CommandError, Report},
         pace::Waits,
     },
     rpc::AdminCall,
@@ -60,7 +60,7 @@ pub enum Effect {
     /// Ask which of these blocks a node has files of, unverified → [`Completion::Held`].
     Holds { at: NodeId, blocks: Vec<Hash> },
     /// Maintenance of the own node's block files → [`Completion::Chore`].
-    Chore(Chore),
+    Chore(BlockChore),
     /// Manage snapshots of the own node's metadata → [`Completion::Snapshots`].
     Snapshot(SnapshotCommand),
     /// Talk to the authority that signs TLS certificates → [`Completion::Acme`].
@@ -101,7 +101,7 @@ pub enum Effect {
     },
     /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for more.
     Send(Bytes),
-    /// How long the task has waited for others since its last report, for [`Node::waited`](crate::node::Node::waited).
+    /// How long the task has waited for others since its last report, for [`Node::record_waits`](crate::node::Node::record_waits).
     /// No completion.
     Waited(Waits),
     /// The task no longer waits for this effect. The host may abandon or complete it; the task ignores the completion.
@@ -199,12 +199,12 @@ pub enum Completion {
     /// The snapshots after the operation, oldest first.
     Snapshots(Result<Vec<Timestamp>, PeerError>),
     Acme(Result<AcmeReport, AcmeError>),
-    Control(Result<Report, Refusal>),
+    Control(Result<Report, CommandError>),
     /// JSON, of the answer or of the error.
     Asked(Result<Result<String, String>, PeerError>),
     /// The status of the response, or why there is none.
     Notified(Result<u16, String>),
-    Pulled(Result<Pulled, BodyError>),
+    Pulled(Result<PulledChunk, BodyError>),
     Collected(Result<Bytes, BodyError>),
     /// Whether the memory is reserved.
     Reserved(bool),
@@ -235,10 +235,10 @@ impl Completion {
 
 /// One step through a request's body.
 #[derive(Debug, Clone)]
-pub struct Pulled {
+pub struct PulledChunk {
     pub chunk: Chunk,
     /// Set with the last chunk, once the body has ended as declared and every checksum and signature in it holds.
-    pub end: Option<Summary>,
+    pub end: Option<BodySummary>,
 }
 
 /// A piece of a request's body.

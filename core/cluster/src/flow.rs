@@ -56,15 +56,15 @@ pub async fn join<A: Future, B: Future>(a: A, b: B) -> (A::Output, B::Output) {
 /// Counts the answers of a quorum. Pure, so that explicit state machines can use it too.
 #[derive(Debug, Clone)]
 pub struct Quorum {
-    need: usize,
+    needed: usize,
     total: usize,
-    ok: usize,
+    succeeded: usize,
     failed: usize,
 }
 
 /// The state of a [`Quorum`] after an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Progress {
+pub enum QuorumState {
     /// More answers are needed.
     Pending,
     Reached,
@@ -73,31 +73,31 @@ pub enum Progress {
 }
 
 impl Quorum {
-    /// `need` of `total` members must agree.
-    pub fn new(total: usize, need: usize) -> Self {
-        assert!(0 < need && need <= total, "a quorum of {need} out of {total}");
-        Self { need, total, ok: 0, failed: 0 }
+    /// `needed` of `total` members must agree.
+    pub fn new(total: usize, needed: usize) -> Self {
+        assert!(0 < needed && needed <= total, "a quorum of {needed} out of {total}");
+        Self { needed, total, succeeded: 0, failed: 0 }
     }
 
-    pub fn on(&mut self, ok: bool) -> Progress {
+    pub fn record_answer(&mut self, ok: bool) -> QuorumState {
         if ok {
-            self.ok += 1;
+            self.succeeded += 1;
         } else {
             self.failed += 1;
         }
-        if self.ok >= self.need {
-            Progress::Reached
-        } else if self.total - self.failed < self.need {
-            Progress::Lost
+        if self.succeeded >= self.needed {
+            QuorumState::Reached
+        } else if self.total - self.failed < self.needed {
+            QuorumState::Lost
         } else {
-            Progress::Pending
+            QuorumState::Pending
         }
     }
 }
 
 /// The first `need` successes among `calls`, in order of arrival, or the error that made them impossible. The calls
 /// still open are dropped, which cancels them.
-pub async fn quorum<T, E, F>(calls: Vec<F>, need: usize) -> Result<Vec<T>, E>
+pub async fn wait_for_quorum<T, E, F>(calls: Vec<F>, need: usize) -> Result<Vec<T>, E>
 where
     F: Future<Output = Result<T, E>> + Unpin,
 {
@@ -112,14 +112,14 @@ where
             let (progress, error) = match answer {
                 Ok(answer) => {
                     answers.push(answer);
-                    (quorum.on(true), None)
+                    (quorum.record_answer(true), None)
                 }
-                Err(error) => (quorum.on(false), Some(error)),
+                Err(error) => (quorum.record_answer(false), Some(error)),
             };
             match (progress, error) {
-                (Progress::Reached, _) => return Poll::Ready(Ok(std::mem::take(&mut answers))),
-                (Progress::Lost, Some(error)) => return Poll::Ready(Err(error)),
-                (Progress::Lost | Progress::Pending, _) => {}
+                (QuorumState::Reached, _) => return Poll::Ready(Ok(std::mem::take(&mut answers))),
+                (QuorumState::Lost, Some(error)) => return Poll::Ready(Err(error)),
+                (QuorumState::Lost | QuorumState::Pending, _) => {}
             }
         }
         Poll::Pending
@@ -133,10 +133,10 @@ where
 /// [`Window::is_full`] is false.
 pub struct Window<F: Future> {
     max: usize,
-    open: VecDeque<Slot<F>>,
+    entries: VecDeque<WindowEntry<F>>,
 }
 
-enum Slot<F: Future> {
+enum WindowEntry<F: Future> {
     Running(Pin<Box<F>>),
     Ready(F::Output),
 }
@@ -144,7 +144,7 @@ enum Slot<F: Future> {
 impl<F: Future> Window<F> {
     pub fn new(max: usize) -> Self {
         assert!(max > 0, "a window of nothing never moves");
-        Self { max, open: VecDeque::with_capacity(max) }
+        Self { max, entries: VecDeque::with_capacity(max) }
     }
 
     /// The number of futures that may be open.
@@ -160,39 +160,39 @@ impl<F: Future> Window<F> {
 
     /// Whether a result must be taken before the next push.
     pub fn is_full(&self) -> bool {
-        self.open.len() >= self.max
+        self.entries.len() >= self.max
     }
 
     /// The number of results still to be taken.
     pub fn len(&self) -> usize {
-        self.open.len()
+        self.entries.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.entries.is_empty()
     }
 
     pub fn push(&mut self, future: F) {
         assert!(!self.is_full(), "the window is full");
-        self.open.push_back(Slot::Running(Box::pin(future)));
+        self.entries.push_back(WindowEntry::Running(Box::pin(future)));
     }
 
-    fn advance(&mut self, cx: &mut Context<'_>) {
-        for slot in &mut self.open {
-            if let Slot::Running(future) = slot
+    fn poll_all(&mut self, cx: &mut Context<'_>) {
+        for slot in &mut self.entries {
+            if let WindowEntry::Running(future) = slot
                 && let Poll::Ready(output) = future.as_mut().poll(cx)
             {
-                *slot = Slot::Ready(output);
+                *slot = WindowEntry::Ready(output);
             }
         }
     }
 
     /// The output of another future, while those of the window make progress. While a window is not empty, await only
     /// this or [`Window::next`]: otherwise nobody would poll a due timer of one of its futures.
-    pub async fn during<G: Future>(&mut self, other: G) -> G::Output {
+    pub async fn run_during<G: Future>(&mut self, other: G) -> G::Output {
         let mut other = pin!(other);
         poll_fn(|cx| {
-            self.advance(cx);
+            self.poll_all(cx);
             other.as_mut().poll(cx)
         })
         .await
@@ -202,12 +202,12 @@ impl<F: Future> Window<F> {
     /// empty.
     pub async fn next(&mut self) -> Option<F::Output> {
         poll_fn(|cx| {
-            self.advance(cx);
-            match self.open.pop_front() {
+            self.poll_all(cx);
+            match self.entries.pop_front() {
                 None => Poll::Ready(None),
-                Some(Slot::Ready(output)) => Poll::Ready(Some(output)),
-                Some(running @ Slot::Running(_)) => {
-                    self.open.push_front(running);
+                Some(WindowEntry::Ready(output)) => Poll::Ready(Some(output)),
+                Some(running @ WindowEntry::Running(_)) => {
+                    self.entries.push_front(running);
                     Poll::Pending
                 }
             }
@@ -218,12 +218,12 @@ impl<F: Future> Window<F> {
     /// Like [`Window::next`], but for the first future to be ready.
     pub async fn next_ready(&mut self) -> Option<F::Output> {
         poll_fn(|cx| {
-            self.advance(cx);
-            let ready = self.open.iter().position(|slot| matches!(slot, Slot::Ready(_)));
-            match ready.and_then(|at| self.open.remove(at)) {
-                Some(Slot::Ready(output)) => Poll::Ready(Some(output)),
-                None if self.open.is_empty() => Poll::Ready(None),
-                Some(Slot::Running(_)) | None => Poll::Pending,
+            self.poll_all(cx);
+            let ready = self.entries.iter().position(|slot| matches!(slot, WindowEntry::Ready(_)));
+            match ready.and_then(|at| self.entries.remove(at)) {
+                Some(WindowEntry::Ready(output)) => Poll::Ready(Some(output)),
+                None if self.entries.is_empty() => Poll::Ready(None),
+                Some(WindowEntry::Running(_)) | None => Poll::Pending,
             }
         })
         .await
@@ -239,7 +239,7 @@ mod tests {
 
     use super::*;
 
-    fn now<F: Future>(future: F) -> Option<F::Output> {
+    fn poll_once<F: Future>(future: F) -> Option<F::Output> {
         match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(value) => Some(value),
             Poll::Pending => None,
@@ -248,15 +248,15 @@ mod tests {
 
     #[test]
     fn either_prefers_the_left() {
-        assert_eq!(now(either(async { 1 }, async { 2 })), Some(Either::Left(1)));
-        let right = now(either(std::future::pending::<()>(), async { 2 }));
+        assert_eq!(poll_once(either(async { 1 }, async { 2 })), Some(Either::Left(1)));
+        let right = poll_once(either(std::future::pending::<()>(), async { 2 }));
         assert_eq!(right, Some(Either::Right(2)));
     }
 
     #[test]
     fn join_waits_for_both() {
-        assert_eq!(now(join(async { 1 }, async { 2 })), Some((1, 2)));
-        assert_eq!(now(join(async { 1 }, std::future::pending::<()>())), None);
+        assert_eq!(poll_once(join(async { 1 }, async { 2 })), Some((1, 2)));
+        assert_eq!(poll_once(join(async { 1 }, std::future::pending::<()>())), None);
     }
 
     #[test]
@@ -264,19 +264,25 @@ mod tests {
         let calls = |answers: &[Result<u8, &'static str>]| {
             answers.iter().copied().map(std::future::ready).collect::<Vec<_>>()
         };
-        assert_eq!(now(quorum(calls(&[Ok(1), Err("down"), Ok(3)]), 2)), Some(Ok(vec![1, 3])));
-        assert_eq!(now(quorum(calls(&[Err("a"), Ok(2), Err("b")]), 2)), Some(Err("b")));
+        assert_eq!(
+            poll_once(wait_for_quorum(calls(&[Ok(1), Err("down"), Ok(3)]), 2)),
+            Some(Ok(vec![1, 3]))
+        );
+        assert_eq!(
+            poll_once(wait_for_quorum(calls(&[Err("a"), Ok(2), Err("b")]), 2)),
+            Some(Err("b"))
+        );
     }
 
     #[test]
-    fn window_moves_on_during_another_wait() {
+    fn window_is_polled_while_another_future_runs() {
         let mut polled = 0;
         let mut window = Window::new(1);
         window.push(poll_fn(|_| {
             polled += 1;
             Poll::<()>::Pending
         }));
-        assert_eq!(now(window.during(std::future::ready(7))), Some(7));
+        assert_eq!(poll_once(window.run_during(std::future::ready(7))), Some(7));
         drop(window);
         assert_eq!(polled, 1);
     }
@@ -287,11 +293,11 @@ mod tests {
         window.push(std::future::ready(1));
         window.push(std::future::ready(2));
         assert!(window.is_full());
-        assert_eq!(now(window.next()), Some(Some(1)));
+        assert_eq!(poll_once(window.next()), Some(Some(1)));
         window.push(std::future::ready(3));
-        assert_eq!(now(window.next()), Some(Some(2)));
-        assert_eq!(now(window.next()), Some(Some(3)));
-        assert_eq!(now(window.next()), Some(None));
+        assert_eq!(poll_once(window.next()), Some(Some(2)));
+        assert_eq!(poll_once(window.next()), Some(Some(3)));
+        assert_eq!(poll_once(window.next()), Some(None));
     }
 
     #[test]
@@ -301,9 +307,9 @@ mod tests {
         window.resize(2);
         window.push(std::future::ready(2));
         window.resize(1);
-        assert_eq!(now(window.next()), Some(Some(1)));
+        assert_eq!(poll_once(window.next()), Some(Some(1)));
         assert!(window.is_full());
-        assert_eq!(now(window.next()), Some(Some(2)));
+        assert_eq!(poll_once(window.next()), Some(Some(2)));
         assert!(!window.is_full());
     }
 }

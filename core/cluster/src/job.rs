@@ -63,7 +63,7 @@ impl Job {
 
     /// Whether the job may delete something. Such a job waits for the first sync after a start, because this node's
     /// rows may be out of date until then.
-    pub fn deletes(self) -> bool {
+    pub fn may_delete(self) -> bool {
         match self {
             Self::Queue
             | Self::Intents
@@ -86,7 +86,7 @@ impl Job {
 
 /// The result of a job's run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum JobOutcome {
     Done,
     /// Work remains after an error. Retry later.
     Failed,
@@ -95,59 +95,59 @@ pub enum Verdict {
     /// The job is blocked for this reason, which the status shows. Retry soon.
     Stalled(&'static str),
     /// [`Job::Sync`] only: this node's database has all rows that the node is to have under this layout version. Its
-    /// [`SYNCED_KEY`](mews_store::SYNCED_KEY) row records that. The layout's tracker counts this only if every node had
+    /// [`SYNCED_LAYOUT_KEY`](mews_store::SYNCED_LAYOUT_KEY) row records that. The layout's tracker counts this only if every node had
     /// acknowledged the version before the run began. Otherwise, a writer that did not know the version may have
     /// bypassed this node.
     Synced {
         version: u64,
     },
-    /// [`Job::Sync`] only: like [`Verdict::Synced`], confirmed by enough other nodes. But the comparison with a
+    /// [`Job::Sync`] only: like [`JobOutcome::Synced`], confirmed by enough other nodes. But the comparison with a
     /// reachable node did not finish, and that node may have rows that this one lacks. Retry later.
-    Vouched {
+    SyncedByQuorum {
         version: u64,
     },
     /// [`Job::Offload`] only: this node keeps rows that no present holder has. They may have been deleted there.
-    Kept {
+    KeptRows {
         /// The number of objects, uploads and block references.
         rows: u64,
     },
 }
 
-impl Verdict {
+impl JobOutcome {
     /// Done if both are.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         match self {
-            Self::Done | Self::Synced { .. } | Self::Kept { .. } => other,
-            Self::Failed | Self::Paused | Self::Stalled(_) | Self::Vouched { .. } => self,
+            Self::Done | Self::Synced { .. } | Self::KeptRows { .. } => other,
+            Self::Failed | Self::Paused | Self::Stalled(_) | Self::SyncedByQuorum { .. } => self,
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ended {
-    pub verdict: Verdict,
+pub struct JobResult {
+    pub outcome: JobOutcome,
     /// The error that aborted the run. A run that finishes with work remaining has logged each of its errors instead.
     pub error: Option<String>,
     /// [`Job::Fetch`], and [`Job::Repair`], which queues blocks for it: the blocks that this node lacks after the run,
     /// also after a failed one.
-    pub missing: Option<Resync>,
+    pub missing: Option<FetchProgress>,
     /// [`Job::Offload`] only.
-    pub offloaded: Option<Offloaded>,
+    pub offloaded: Option<OffloadProgress>,
 }
 
 /// The layout versions up to which a node has offloaded the partitions that it no longer holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Offloaded {
+pub struct OffloadProgress {
     /// The present holders have all its rows.
     pub handed_over: u64,
     /// It has removed all rows, and no other version was in force.
-    pub settled: u64,
+    pub completed: u64,
 }
 
 /// Progress in fetching the blocks that this node lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Resync {
+pub struct FetchProgress {
     /// Blocks in the queue. A block whose fetch has failed before also counts as an error during its retry.
     pub queued: u64,
     /// Blocks that could not be fetched and are retried later.
@@ -168,4 +168,4 @@ pub struct Resync {
 }
 
 /// Receives the result of a job's run when its task is done.
-pub type Slot = Arc<OnceLock<Ended>>;
+pub type ResultSlot = Arc<OnceLock<JobResult>>;

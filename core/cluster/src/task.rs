@@ -33,25 +33,26 @@ use mews_store::{
     Answer, Batch, Outcome, Read,
     block::{
         Payload,
-        chore::{Chore, ChoreReport},
+        chore::{BlockChore, ChoreReport},
     },
 };
 
 use crate::{
     acme::{AcmeCommand, AcmeError, AcmeReport},
     effect::{
-        ClientGone, Completion, Effect, EffectId, PeerError, Pulled, ResponseBody, SnapshotCommand,
+        ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, ResponseBody,
+        SnapshotCommand,
     },
     node::{
-        control::{Command, Refusal, Report},
+        control::{Command, CommandError, Report},
         pace::Operation,
     },
     rpc::{AdminCall, Origin},
     view::View,
 };
-use meter::{Meter, received};
+use meter::{TaskMeter, count_received_bytes};
 
-pub use meter::Moved;
+pub use meter::TransferredBytes;
 pub use wait::Wait;
 
 pub use mews_base::time::Reason;
@@ -59,35 +60,35 @@ pub use mews_base::time::Reason;
 struct TaskContext {
     now: Now,
     seed: Seed,
-    next: u64,
-    out: VecDeque<(EffectId, Effect)>,
-    slots: BTreeMap<EffectId, Slot>,
+    next_id: u64,
+    outbox: VecDeque<(EffectId, Effect)>,
+    pending: BTreeMap<EffectId, PendingEffect>,
     timers: BTreeMap<(Instant, EffectId), Reason>,
-    gone: bool,
+    is_client_gone: bool,
     request: Option<RequestId>,
     /// Goes with the task's calls to other nodes.
     origin: Origin,
-    moved: Moved,
+    transferred: TransferredBytes,
     /// The declared length of the request's body.
     body_len: Option<u64>,
     failed: bool,
 }
 
-struct Slot {
-    what: &'static str,
+struct PendingEffect {
+    name: &'static str,
     operation: Option<Operation>,
     /// The node that performs the effect, for effects that any node can perform.
     at: Option<NodeId>,
     since: Instant,
     /// Boxed, so that the map of slots stays small.
-    done: Option<Box<Completion>>,
+    completion: Option<Box<Completion>>,
 }
 
 thread_local! {
     static CONTEXT: RefCell<Option<Box<TaskContext>>> = const { RefCell::new(None) };
 }
 
-fn context<R>(f: impl FnOnce(&mut TaskContext) -> R) -> Option<R> {
+fn try_with_context<R>(f: impl FnOnce(&mut TaskContext) -> R) -> Option<R> {
     CONTEXT.with(|context| context.borrow_mut().as_deref_mut().map(f))
 }
 
@@ -101,8 +102,8 @@ pub fn current_request() -> Option<String> {
     request.ok().flatten().map(RequestId::to_text)
 }
 
-fn inside<R>(f: impl FnOnce(&mut TaskContext) -> R) -> R {
-    context(f).expect("core futures are polled by Task alone")
+fn with_context<R>(f: impl FnOnce(&mut TaskContext) -> R) -> R {
+    try_with_context(f).expect("core futures are polled by Task alone")
 }
 
 /// The handlers' interface to the outside world. Zero-sized; it makes the dependency visible in signatures.
@@ -111,47 +112,47 @@ pub struct Cx(());
 
 impl Cx {
     fn emit(self, effect: Effect) -> EffectId {
-        inside(|a| {
-            let id = EffectId(a.next);
-            a.next += 1;
-            a.out.push_back((id, effect));
+        with_context(|a| {
+            let id = EffectId(a.next_id);
+            a.next_id += 1;
+            a.outbox.push_back((id, effect));
             id
         })
     }
 
     fn issue<T>(self, effect: Effect) -> Wait<T> {
-        let (what, at, operation) = (effect.name(), effect.at(), Operation::of(&effect));
+        let (name, at, operation) = (effect.name(), effect.at(), Operation::of_effect(&effect));
         let id = self.emit(effect);
-        inside(|a| {
+        with_context(|a| {
             let since = a.now.mono;
-            a.slots.insert(id, Slot { what, operation, at, since, done: None });
+            a.pending.insert(id, PendingEffect { name, operation, at, since, completion: None });
         });
         Wait::new(id)
     }
 
     /// Both clocks, at the time of this step.
     pub fn now(self) -> Now {
-        inside(|a| a.now)
+        with_context(|a| a.now)
     }
 
     /// Random bytes, derived from the task's seed.
     pub fn random<const N: usize>(self) -> [u8; N] {
-        inside(|a| a.seed.bytes())
+        with_context(|a| a.seed.bytes())
     }
 
     /// A new version id, later than the clock and than `seen`.
-    pub fn version_past(self, seen: Stamp) -> VersionId {
-        VersionId::new(Stamp::past(self.now().wall, seen), self.random())
+    pub fn new_version_after(self, seen: Stamp) -> VersionId {
+        VersionId::new(Stamp::later_than(self.now().wall, seen), self.random())
     }
 
     /// Sets the request that the task serves. Its log lines name the request from now on.
-    pub fn serves(self, request: RequestId) {
-        inside(|a| a.request = Some(request));
+    pub fn set_request(self, request: RequestId) {
+        with_context(|a| a.request = Some(request));
     }
 
-    /// The id of the request that the task serves. Creates one if [`Task::serving`] has not.
-    pub fn request(self) -> RequestId {
-        inside(|a| {
+    /// The id of the request that the task serves. Creates one if [`Task::with_request_id`] has not.
+    pub fn request_id(self) -> RequestId {
+        with_context(|a| {
             let request = a.request.unwrap_or_else(|| RequestId(a.seed.bytes()));
             *a.request.insert(request)
         })
@@ -159,13 +160,13 @@ impl Cx {
 
     /// Reports that the client got an internal error or a truncated answer because of the store. The node's health
     /// counts it.
-    pub fn failed(self) {
-        inside(|a| a.failed = true);
+    pub fn record_failure(self) {
+        with_context(|a| a.failed = true);
     }
 
     /// Bytes of bodies transferred so far.
-    pub fn moved(self) -> Moved {
-        inside(|a| a.moved)
+    pub fn transferred(self) -> TransferredBytes {
+        with_context(|a| a.transferred)
     }
 
     /// See [`Effect::Read`].
@@ -199,18 +200,18 @@ impl Cx {
     }
 
     /// See [`Effect::Holds`].
-    pub fn holds(self, at: NodeId, blocks: Vec<Hash>) -> Wait<Result<Vec<bool>, PeerError>> {
+    pub fn has_blocks(self, at: NodeId, blocks: Vec<Hash>) -> Wait<Result<Vec<bool>, PeerError>> {
         self.issue(Effect::Holds { at, blocks })
     }
 
     /// See [`Effect::Chore`].
-    pub fn chore(self, chore: Chore) -> Wait<Result<ChoreReport, PeerError>> {
+    pub fn run_chore(self, chore: BlockChore) -> Wait<Result<ChoreReport, PeerError>> {
         self.issue(Effect::Chore(chore))
     }
 
     /// See [`Effect::Snapshot`].
-    pub fn snapshot(self, shot: SnapshotCommand) -> Wait<Result<Vec<Timestamp>, PeerError>> {
-        self.issue(Effect::Snapshot(shot))
+    pub fn snapshot(self, command: SnapshotCommand) -> Wait<Result<Vec<Timestamp>, PeerError>> {
+        self.issue(Effect::Snapshot(command))
     }
 
     /// See [`Effect::Acme`].
@@ -219,16 +220,16 @@ impl Cx {
     }
 
     /// See [`Effect::Control`].
-    pub fn control(self, command: Command) -> Wait<Result<Report, Refusal>> {
+    pub fn control(self, command: Command) -> Wait<Result<Report, CommandError>> {
         self.issue(Effect::Control(Box::new(command)))
     }
 
     /// The node's newest view, for a request that from now on only reads an object's data: see [`Command::Renew`].
-    pub async fn renew(self) -> Arc<View> {
-        let origin = inside(|a| a.origin);
+    pub async fn renew_view(self) -> Arc<View> {
+        let origin = with_context(|a| a.origin);
         match self.control(Command::Renew(origin)).await {
             Ok(Report::Renewed(view, origin)) => {
-                inside(|a| a.origin = origin);
+                with_context(|a| a.origin = origin);
                 view
             }
             other => panic!("asked for its view, the node answered {other:?}"),
@@ -236,7 +237,7 @@ impl Cx {
     }
 
     /// See [`Effect::Ask`].
-    pub fn ask(
+    pub fn call_admin(
         self,
         at: NodeId,
         call: AdminCall,
@@ -245,47 +246,49 @@ impl Cx {
     }
 
     /// See [`Effect::Notify`].
-    pub fn notify(self, webhook: &str, document: String) -> Wait<Result<u16, String>> {
+    pub fn notify_webhook(self, webhook: &str, document: String) -> Wait<Result<u16, String>> {
         self.issue(Effect::Notify { webhook: webhook.to_owned(), document })
     }
 
     /// See [`Effect::Open`].
-    pub fn open(self, body: impl BodyDecoder + 'static) {
-        inside(|a| a.body_len = body.remaining().map(|len| len.saturating_add(a.moved.received)));
+    pub fn open_body(self, body: impl BodyDecoder + 'static) {
+        with_context(|a| {
+            a.body_len = body.remaining().map(|len| len.saturating_add(a.transferred.received))
+        });
         self.emit(Effect::Open(Box::new(body)));
     }
 
     /// The bytes of the request's body that are still to come, if the client has declared its length.
     pub fn count_unread(self) -> Option<u64> {
-        inside(|a| Some(a.body_len?.saturating_sub(a.moved.received)))
+        with_context(|a| Some(a.body_len?.saturating_sub(a.transferred.received)))
     }
 
     /// See [`Effect::Pull`].
-    pub fn pull(self, block: u32, inline: u32) -> Wait<Result<Pulled, BodyError>> {
+    pub fn pull_chunk(self, block: u32, inline: u32) -> Wait<Result<PulledChunk, BodyError>> {
         self.issue(Effect::Pull { block, inline })
     }
 
     /// See [`Effect::Collect`].
-    pub fn collect(self, max: u32) -> Wait<Result<Bytes, BodyError>> {
+    pub fn collect_body(self, max: u32) -> Wait<Result<Bytes, BodyError>> {
         self.issue(Effect::Collect { max })
     }
 
     /// See [`Effect::Respond`].
     pub fn respond(self, head: ResponseHead, body: ResponseBody) {
         if let ResponseBody::Full(bytes) = &body {
-            inside(|a| a.moved.sent += bytes.len() as u64);
+            with_context(|a| a.transferred.sent += bytes.len() as u64);
         }
         self.emit(Effect::Respond { head, body });
     }
 
     /// See [`Effect::Reserve`].
-    pub fn reserve(self, bytes: u32, spare: bool, public: bool) -> Wait<bool> {
+    pub fn reserve_memory(self, bytes: u32, spare: bool, public: bool) -> Wait<bool> {
         self.issue(Effect::Reserve { bytes, spare, public })
     }
 
     /// See [`Effect::Send`].
     pub fn send(self, bytes: Bytes) -> Wait<Result<(), ClientGone>> {
-        inside(|a| a.moved.sent += bytes.len() as u64);
+        with_context(|a| a.transferred.sent += bytes.len() as u64);
         self.issue(Effect::Send(bytes))
     }
 
@@ -294,8 +297,11 @@ impl Cx {
     }
 
     /// Resolves when the client has disconnected; otherwise never.
-    pub async fn client_gone(self) {
-        poll_fn(|_| if inside(|a| a.gone) { Poll::Ready(()) } else { Poll::Pending }).await;
+    pub async fn wait_for_disconnect(self) {
+        poll_fn(
+            |_| if with_context(|a| a.is_client_gone) { Poll::Ready(()) } else { Poll::Pending },
+        )
+        .await;
     }
 }
 
@@ -306,9 +312,9 @@ struct Timer {
 
 impl Timer {
     fn start(wait: Duration, reason: Reason) -> Self {
-        inside(|a| {
-            let id = EffectId(a.next);
-            a.next += 1;
+        with_context(|a| {
+            let id = EffectId(a.next_id);
+            a.next_id += 1;
             let at = a.now.mono.after(wait);
             a.timers.insert((at, id), reason);
             Self { at, id }
@@ -320,21 +326,21 @@ impl Future for Timer {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
-        if inside(|a| a.now.mono >= self.at) { Poll::Ready(()) } else { Poll::Pending }
+        if with_context(|a| a.now.mono >= self.at) { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
 impl Drop for Timer {
     fn drop(&mut self) {
-        context(|a| a.timers.remove(&(self.at, self.id)));
+        try_with_context(|a| a.timers.remove(&(self.at, self.id)));
     }
 }
 
 /// One sequential flow as a sans-IO machine. See the [crate's run loop](crate#the-run-loop).
 pub struct Task {
     name: &'static str,
-    meter: Option<Meter>,
-    flow: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    meter: Option<TaskMeter>,
+    future: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     context: Option<Box<TaskContext>>,
 }
 
@@ -347,18 +353,18 @@ impl Task {
         Self {
             name,
             meter: None,
-            flow: Some(Box::pin(flow(Cx(())))),
+            future: Some(Box::pin(flow(Cx(())))),
             context: Some(Box::new(TaskContext {
                 now: Now::default(),
                 seed,
-                next: 0,
-                out: VecDeque::new(),
-                slots: BTreeMap::new(),
+                next_id: 0,
+                outbox: VecDeque::new(),
+                pending: BTreeMap::new(),
                 timers: BTreeMap::new(),
-                gone: false,
+                is_client_gone: false,
                 request: None,
                 origin: Origin::default(),
-                moved: Moved::default(),
+                transferred: TransferredBytes::default(),
                 body_len: None,
                 failed: false,
             })),
@@ -367,8 +373,8 @@ impl Task {
 
     /// The same task, for a client's request. It gets an id, which its calls to other nodes carry.
     #[must_use]
-    pub fn serving(mut self) -> Self {
-        let context = self.lock();
+    pub fn with_request_id(mut self) -> Self {
+        let context = self.context_mut();
         let request = Some(RequestId(context.seed.bytes()));
         context.request = request;
         context.origin.request = request;
@@ -377,25 +383,25 @@ impl Task {
 
     /// The same task, whose calls to other nodes carry `origin`.
     #[must_use]
-    pub fn of(mut self, origin: Origin) -> Self {
-        let context = self.lock();
+    pub fn with_origin(mut self, origin: Origin) -> Self {
+        let context = self.context_mut();
         context.origin = Origin { request: context.origin.request, ..origin };
         self
     }
 
     /// The same task of the node `me`, which records its waiting times in these metrics.
     #[must_use]
-    pub fn metered(self, me: NodeId, metrics: Arc<Metrics>) -> Self {
-        Self { meter: Some(Meter::new(me, metrics)), ..self }
+    pub fn with_metrics(self, me: NodeId, metrics: Arc<Metrics>) -> Self {
+        Self { meter: Some(TaskMeter::new(me, metrics)), ..self }
     }
 
-    /// The origin of the task's calls to other nodes. Changes when the task [renews](Cx::renew) its view.
+    /// The origin of the task's calls to other nodes. Changes when the task [renews](Cx::renew_view) its view.
     pub fn origin(&self) -> Origin {
         self.context.as_deref().expect("not inside a step").origin
     }
 
     /// The request that the task serves, once known.
-    pub fn request(&self) -> Option<RequestId> {
+    pub fn request_id(&self) -> Option<RequestId> {
         self.context.as_deref().expect("not inside a step").request
     }
 
@@ -412,17 +418,17 @@ impl Task {
     /// Delivers the answer to an effect. Ignores answers to cancelled effects. Then drain [`Task::poll_effect`].
     pub fn handle_event(&mut self, now: Now, id: EffectId, completion: Completion) {
         let context = self.context.as_deref_mut().expect("not inside a step");
-        if let Some(slot) = context.slots.get_mut(&id) {
+        if let Some(slot) = context.pending.get_mut(&id) {
             if let Some(meter) = &mut self.meter {
-                meter.done(
-                    (slot.what, slot.operation),
+                meter.record_completion(
+                    (slot.name, slot.operation),
                     slot.at,
                     (slot.since, now.mono),
                     &completion,
                 );
             }
-            context.moved.received += received(&completion);
-            slot.done = Some(Box::new(completion));
+            context.transferred.received += count_received_bytes(&completion);
+            slot.completion = Some(Box::new(completion));
             self.step(now);
         }
     }
@@ -443,32 +449,34 @@ impl Task {
 
     /// Notifies the task that its client has disconnected. Then drain [`Task::poll_effect`].
     pub fn handle_disconnect(&mut self, now: Now) {
-        self.lock().gone = true;
+        self.context_mut().is_client_gone = true;
         self.step(now);
     }
 
     /// The next effect to perform. Poll until `None` after `start` and after every `handle_*`.
     #[must_use]
     pub fn poll_effect(&mut self) -> Option<(EffectId, Effect)> {
-        let Some((id, effect)) = self.lock().out.pop_front() else { return self.tell() };
+        let Some((id, effect)) = self.context_mut().outbox.pop_front() else {
+            return self.report_waits();
+        };
         if let Some(meter) = &self.meter {
-            meter.begun(&effect);
+            meter.record_start(&effect);
         }
         Some((id, effect))
     }
 
     /// Reports to the node how long a foreground task has waited.
-    fn tell(&mut self) -> Option<(EffectId, Effect)> {
+    fn report_waits(&mut self) -> Option<(EffectId, Effect)> {
         let ended = self.is_done();
         let context = self.context.as_deref_mut().expect("not inside a step");
         context.request.as_ref()?;
         let meter = self.meter.as_mut()?;
         if std::mem::take(&mut context.failed) {
-            meter.failed();
+            meter.record_failure();
         }
-        let waits = meter.tell(context.now.mono, ended)?;
-        let id = EffectId(context.next);
-        context.next += 1;
+        let waits = meter.take_report(context.now.mono, ended)?;
+        let id = EffectId(context.next_id);
+        context.next_id += 1;
         Some((id, Effect::Waited(waits)))
     }
 
@@ -481,67 +489,67 @@ impl Task {
 
     /// Whether the flow has ended. Effects may still be left to drain.
     pub fn is_done(&self) -> bool {
-        self.flow.is_none()
+        self.future.is_none()
     }
 
     /// The effects that the task waits for, each with its start time, oldest first.
     pub fn waiting_for(&self) -> Vec<(&'static str, Instant)> {
         let context = self.context.as_deref().expect("not inside a step");
-        context.slots.values().map(|slot| (slot.what, slot.since)).collect()
+        context.pending.values().map(|slot| (slot.name, slot.since)).collect()
     }
 
     /// Whether the task waits for this effect, neither cancelled nor detached.
-    pub fn awaits(&self, id: EffectId) -> bool {
-        self.context.as_deref().expect("not inside a step").slots.contains_key(&id)
+    pub fn is_waiting_for(&self, id: EffectId) -> bool {
+        self.context.as_deref().expect("not inside a step").pending.contains_key(&id)
     }
 
-    fn lock(&mut self) -> &mut TaskContext {
+    fn context_mut(&mut self) -> &mut TaskContext {
         self.context.as_deref_mut().expect("not inside a step")
     }
 
     fn step(&mut self, now: Now) {
-        let Some(flow) = self.flow.as_mut() else { return };
+        let Some(flow) = self.future.as_mut() else { return };
         let mut context = self.context.take().expect("a step is not re-entrant");
         context.now = now;
         // After a panic, the thread must not keep this task's context for its next task.
-        let mut entered = Entered::new(context, &mut self.context);
+        let mut guard = ContextGuard::new(context, &mut self.context);
         let done = flow.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
         if done {
             // Drop it while the context is set, so that open waits turn into cancellations.
-            self.flow = None;
+            self.future = None;
         }
-        entered.leave();
-        drop(entered);
+        guard.leave();
+        drop(guard);
         let context = self.context.as_deref().expect("the step has ended");
         assert!(
-            done || !context.slots.is_empty() || !context.timers.is_empty(),
+            done || !context.pending.is_empty() || !context.timers.is_empty(),
             "task `{}` waits for something that is not an effect",
             self.name
         );
     }
 }
 
-struct Entered<'a> {
-    home: &'a mut Option<Box<TaskContext>>,
+struct ContextGuard<'a> {
+    owner: &'a mut Option<Box<TaskContext>>,
 }
 
-impl<'a> Entered<'a> {
-    fn new(context: Box<TaskContext>, home: &'a mut Option<Box<TaskContext>>) -> Self {
+impl<'a> ContextGuard<'a> {
+    fn new(context: Box<TaskContext>, owner: &'a mut Option<Box<TaskContext>>) -> Self {
         CONTEXT.with(|slot| {
             let before = slot.borrow_mut().replace(context);
             assert!(before.is_none(), "a task was stepped inside a task");
         });
-        Self { home }
+        Self { owner }
     }
 
     fn leave(&mut self) {
-        if self.home.is_none() {
-            *self.home = CONTEXT.with(|slot| slot.borrow_mut().take());
+        if self.owner.is_none() {
+            *self.owner = CONTEXT.with(|slot| slot.borrow_mut().take());
         }
     }
 }
 
-impl Drop for Entered<'_> {
+impl Drop for ContextGuard<'_> {
     fn drop(&mut self) {
         self.leave();
     }

@@ -8,8 +8,8 @@ use mews_store::{Read, Table};
 use mews_wire::Message;
 
 use crate::{
-    job::{self, Ended, Job, Verdict},
-    node::{Node, Service, Setup, Unserved},
+    job::{self, Job, JobOutcome, JobResult},
+    node::{Node, RefusalReason, Service, Setup},
     placement::layout::{Layout, Parameters, Redundancy, Role},
     rpc,
     task::Task,
@@ -18,39 +18,45 @@ use crate::{
 
 /// Requests that never get an answer, and jobs that end after one read of the own database.
 #[derive(Debug)]
-pub struct Idle;
+pub struct IdleService;
 
-impl Service for Idle {
-    fn request(
+impl Service for IdleService {
+    fn create_request_task(
         &self,
         _api: Api,
         _view: Arc<View>,
         seed: Seed,
         _head: RequestHead,
-        refusal: Option<Unserved>,
+        refusal: Option<RefusalReason>,
     ) -> Task {
         let name = if refusal.is_some() { "refusal" } else { "request" };
         Task::new(name, seed, |_| async {})
     }
 
-    fn peer(&self, _: Arc<View>, _: NodeId, _: Message, seed: Seed) -> (Task, rpc::Slot) {
-        (Task::new("peer's request", seed, |_| async {}), rpc::Slot::default())
+    fn create_peer_task(
+        &self,
+        _: Arc<View>,
+        _: NodeId,
+        _: Message,
+        seed: Seed,
+    ) -> (Task, rpc::ReplySlot) {
+        (Task::new("peer's request", seed, |_| async {}), rpc::ReplySlot::default())
     }
 
-    fn job(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::Slot) {
-        let slot = job::Slot::default();
+    fn create_job_task(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::ResultSlot) {
+        let slot = job::ResultSlot::default();
         let result = Arc::clone(&slot);
         let task = Task::new(job.name(), seed, |cx| async move {
             let answer = cx.read(view.node, Read::Count(vec![Table::Queue])).await;
             let done = if job == Job::Sync {
-                Verdict::Synced { version: view.ring.version() }
+                JobOutcome::Synced { version: view.ring.version() }
             } else {
-                Verdict::Done
+                JobOutcome::Done
             };
             let ended = match answer {
-                Ok(_) => Ended { verdict: done, error: None, missing: None, offloaded: None },
-                Err(error) => Ended {
-                    verdict: Verdict::Failed,
+                Ok(_) => JobResult { outcome: done, error: None, missing: None, offloaded: None },
+                Err(error) => JobResult {
+                    outcome: JobOutcome::Failed,
                     error: Some(error.to_string()),
                     missing: None,
                     offloaded: None,
@@ -62,23 +68,23 @@ impl Service for Idle {
     }
 }
 
-/// A node whose tasks are [`Idle`].
-pub fn idle(setup: Setup, now: Now) -> Node {
-    Node::new(setup, Arc::new(Idle), now).expect("sound state files")
+/// A node whose tasks are [`IdleService`].
+pub fn create_idle_node(setup: Setup, now: Now) -> Node {
+    Node::new(setup, Arc::new(IdleService), now).expect("sound state files")
 }
 
 /// The same, alone in its cluster.
-pub fn alone(now: Now) -> Node {
-    idle(Setup::alone(node(0), 1, Config::default(), Seed::new([1; 32])), now)
+pub fn create_single_node(now: Now) -> Node {
+    create_idle_node(Setup::single_node(node_id(0), 1, Config::default(), Seed::new([1; 32])), now)
 }
 
 /// The id of a node.
-pub fn node(index: usize) -> NodeId {
+pub fn node_id(index: usize) -> NodeId {
     NodeId([u8::try_from(index + 1).expect("few nodes"); 32])
 }
 
 /// A layout of `count` nodes in which partition p is held by `holders(p)`.
-pub fn layout(version: u64, count: usize, holders: impl Fn(usize) -> Vec<usize>) -> Layout {
+pub fn build_layout(version: u64, count: usize, holders: impl Fn(usize) -> Vec<usize>) -> Layout {
     let mut storage: Vec<usize> = (0..1 << 8).flat_map(&holders).collect();
     storage.sort_unstable();
     storage.dedup();
@@ -101,9 +107,9 @@ pub fn layout(version: u64, count: usize, holders: impl Fn(usize) -> Vec<usize>)
         roles: (0..count)
             .map(|index| {
                 let capacity = storage.contains(&index).then_some(1 << 40);
-                (node(index), Role { zone: "z".to_owned(), capacity, tags: Vec::new() })
+                (node_id(index), Role { zone: "z".to_owned(), capacity, tags: Vec::new() })
             })
             .collect(),
-        storage: storage.into_iter().map(node).collect(),
+        storage: storage.into_iter().map(node_id).collect(),
     }
 }

@@ -13,10 +13,10 @@ use std::{
     time::Duration,
 };
 
-pub use clocks::{JUMP_MAX, PeerClock};
-pub use config::{Config, PART_MIN, Ports, Resharding, Tuning, Web};
+pub use clocks::{CLOCK_JUMP_MAX, PeerClock};
+pub use config::{Config, PART_MIN, Ports, Resharding, Tuning, WebConfig};
 pub use encryption_key::EncryptionKey;
-pub use hours::Hours;
+pub use hours::DailyHours;
 pub use pace::Pace;
 pub use quorums::{Consistency, Quorums, Replicas};
 
@@ -26,7 +26,7 @@ use mews_base::{
     level::{Item, Level, LevelTooLow},
     metrics::Metrics,
 };
-use mews_store::claim::Process;
+use mews_store::claim::ProcessId;
 
 /// A node with a shorter round trip is in the same network.
 pub const LOCAL_RTT: Duration = Duration::from_millis(3);
@@ -46,7 +46,7 @@ pub struct View {
     /// them, an absent row proves nothing, and reads go to other nodes.
     pub recovering: bool,
     /// The newest layout of which the own database has all rows, by its own record; 0 for a new one.
-    pub complete: u64,
+    pub complete_version: u64,
     /// The level of the cluster.
     pub level: Level,
     /// Why the cluster's level is below that of this node, and what to do about it.
@@ -70,7 +70,7 @@ impl View {
             ring,
             peers,
             recovering: false,
-            complete: 1,
+            complete_version: 1,
             level,
             level_obstacle,
             trusted_clock: None,
@@ -92,7 +92,7 @@ impl View {
     }
 
     /// Whether a process has surely ended, because its node has started another one.
-    pub fn has_ended(&self, process: Process) -> bool {
+    pub fn has_ended(&self, process: ProcessId) -> bool {
         let peer = self.peers.get(&process.node).map_or(0, |peer| peer.boot);
         process.boot < if process.node == self.node { self.boot } else { peer }
     }
@@ -120,7 +120,7 @@ impl View {
 
     /// The rates of the slow line to a peer. The own node has none.
     pub fn slow_rates(&self, node: NodeId) -> SlowRates {
-        self.peers.get(&node).map(|peer| peer.slow).unwrap_or_default()
+        self.peers.get(&node).map(|peer| peer.slow_rates).unwrap_or_default()
     }
 
     /// Whether the absence of a row on this node proves that it never existed. The reader knows that all storage nodes
@@ -130,7 +130,7 @@ impl View {
     /// reader who relies on this node knows better.
     pub fn vouches_for(&self, version: u64) -> bool {
         let counted_on = self.ring.stores(version, self.node).unwrap_or(true);
-        let complete = self.complete >= version || !counted_on;
+        let complete = self.complete_version >= version || !counted_on;
         self.ring.version() > 0 && !self.recovering && complete
     }
 }
@@ -146,7 +146,7 @@ pub struct Peer {
     pub clock: Option<PeerClock>,
     /// The number of the start of its process; 0 if that is unknown.
     pub boot: u64,
-    pub slow: SlowRates,
+    pub slow_rates: SlowRates,
 }
 
 /// The bytes per second of the line to a peer, in each direction in which it is a bottleneck.
@@ -164,89 +164,99 @@ pub struct SlowRates {
 pub struct Ring {
     /// The newest layout's version; 0 if there is none yet.
     version: u64,
-    read: Arc<Sets>,
+    read: Arc<ReplicaSets>,
     /// From the oldest version in force to the newest. Sets that are equal in two versions appear twice.
-    writes: Vec<Arc<Sets>>,
+    writes: Vec<Arc<ReplicaSets>>,
     /// Versions that are no longer in force, but whose nodes may still have blocks that others lack; newest first.
-    retired: Vec<Arc<Sets>>,
-    everyone: Vec<NodeId>,
+    retired: Vec<Arc<ReplicaSets>>,
+    members: Vec<NodeId>,
     mode: Consistency,
-    /// See [`Ring::forced`].
-    forced: u64,
-    /// See [`History::hoarders`](crate::placement::history::History::hoarders).
-    hoarders: BTreeSet<NodeId>,
+    /// See [`Ring::forced_version`].
+    forced_version: u64,
+    /// See [`History::stale_holders`](crate::placement::history::History::stale_holders).
+    stale_holders: BTreeSet<NodeId>,
 }
 
 /// The replica sets of one layout.
 #[derive(Debug)]
-struct Sets {
+struct ReplicaSets {
     version: u64,
     bits: u8,
     /// The distinct sets.
-    sets: Vec<Set>,
+    sets: Vec<ReplicaSet>,
     /// The index of each partition's set.
-    of: Arc<[u16]>,
+    set_indices: Arc<[u16]>,
     /// All nodes that hold any partition.
-    storage: Set,
+    storage: ReplicaSet,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Set {
+struct ReplicaSet {
     /// The members, nearest first.
     nodes: Vec<NodeId>,
     /// The number of members before some were permanently lost.
-    before: usize,
+    original_len: usize,
 }
 
-impl Set {
+impl ReplicaSet {
     fn new(nodes: Vec<NodeId>) -> Self {
-        Self { before: nodes.len(), nodes }
+        Self { original_len: nodes.len(), nodes }
     }
 
     fn replicas(&self, mode: Consistency) -> Replicas<'_> {
-        Replicas { nodes: &self.nodes, before: self.before, mode }
+        Replicas { nodes: &self.nodes, original_len: self.original_len, mode }
     }
 }
 
-impl Sets {
-    fn new(layout: &Layout, near: &dyn Fn(NodeId) -> (u64, NodeId)) -> Self {
-        let mut sets: Vec<Set> = Vec::new();
+impl ReplicaSets {
+    fn new(layout: &Layout, distance: &dyn Fn(NodeId) -> (u64, NodeId)) -> Self {
+        let mut sets: Vec<ReplicaSet> = Vec::new();
         let mut index = BTreeMap::new();
-        let of = (0..layout.partitions()).map(|partition| {
+        let set_indices = (0..layout.partitions()).map(|partition| {
             let nodes = layout.replicas(partition);
             *index.entry(nodes).or_insert_with_key(|nodes| {
                 let mut nodes = nodes.clone();
-                nodes.sort_by_key(|node| near(*node));
-                sets.push(Set::new(nodes));
+                nodes.sort_by_key(|node| distance(*node));
+                sets.push(ReplicaSet::new(nodes));
                 u16::try_from(sets.len() - 1).expect("not more sets than partitions, at most 4096")
             })
         });
-        let of = of.collect();
-        let mut storage = Set::new(layout.storage.clone());
-        storage.nodes.sort_by_key(|node| near(*node));
-        Self { version: layout.version, bits: layout.parameters.bits, sets, of, storage }
+        let set_indices = set_indices.collect();
+        let mut storage = ReplicaSet::new(layout.storage.clone());
+        storage.nodes.sort_by_key(|node| distance(*node));
+        Self { version: layout.version, bits: layout.parameters.bits, sets, set_indices, storage }
     }
 
     /// The same sets with their members in another order. The sets of the partitions stay the same.
-    fn ordered(&self, near: &dyn Fn(NodeId) -> (u64, NodeId)) -> Self {
+    fn reordered(&self, distance: &dyn Fn(NodeId) -> (u64, NodeId)) -> Self {
         let (mut sets, mut storage) = (self.sets.clone(), self.storage.clone());
         for set in sets.iter_mut().chain([&mut storage]) {
-            set.nodes.sort_by_key(|node| near(*node));
+            set.nodes.sort_by_key(|node| distance(*node));
         }
-        Self { version: self.version, bits: self.bits, sets, of: Arc::clone(&self.of), storage }
+        Self {
+            version: self.version,
+            bits: self.bits,
+            sets,
+            set_indices: Arc::clone(&self.set_indices),
+            storage,
+        }
     }
 
     /// The same sets without lost nodes. If a set has no members left, there is nothing to read, and the replicas of
     /// the `newest` layout take over.
-    fn without(&self, newest: &Self, is_lost: &dyn Fn(NodeId, u64) -> bool) -> Self {
-        let left = |set: &Set, instead: &Set| {
+    fn without_lost(&self, newest: &Self, is_lost: &dyn Fn(NodeId, u64) -> bool) -> Self {
+        let left = |set: &ReplicaSet, instead: &ReplicaSet| {
             let left = set.nodes.iter().copied().filter(|node| !is_lost(*node, self.version));
             let nodes: Vec<NodeId> = left.collect();
-            if nodes.is_empty() { instead.clone() } else { Set { nodes, before: set.before } }
+            if nodes.is_empty() {
+                instead.clone()
+            } else {
+                ReplicaSet { nodes, original_len: set.original_len }
+            }
         };
-        let width = (1_usize << 16) / self.of.len();
-        let mut sets: Vec<Set> = Vec::new();
-        let of = (0..self.of.len()).map(|partition| {
+        let width = (1_usize << 16) / self.set_indices.len();
+        let mut sets: Vec<ReplicaSet> = Vec::new();
+        let set_indices = (0..self.set_indices.len()).map(|partition| {
             let first = Position(u16::try_from(partition * width).expect("below 2 to the 16th"));
             let set = left(self.at(first), newest.at(first));
             let at = sets.iter().position(|each| *each == set).unwrap_or_else(|| {
@@ -255,132 +265,135 @@ impl Sets {
             });
             u16::try_from(at).expect("not more sets than partitions, at most 4096")
         });
-        let of = of.collect();
+        let set_indices = set_indices.collect();
         let storage = left(&self.storage, &newest.storage);
-        Self { version: self.version, bits: self.bits, sets, of, storage }
+        Self { version: self.version, bits: self.bits, sets, set_indices, storage }
     }
 
-    fn at(&self, position: Position) -> &Set {
+    fn at(&self, position: Position) -> &ReplicaSet {
         let partition = usize::from(position.0) >> (16 - self.bits);
-        &self.sets[usize::from(self.of[partition])]
+        &self.sets[usize::from(self.set_indices[partition])]
     }
 }
 
 impl Ring {
     /// The ring of a single-node cluster.
     pub fn single(node: NodeId) -> Self {
-        let sets = Arc::new(Sets {
+        let sets = Arc::new(ReplicaSets {
             version: 1,
             bits: 0,
-            sets: vec![Set::new(vec![node])],
-            of: Arc::new([0]),
-            storage: Set::new(vec![node]),
+            sets: vec![ReplicaSet::new(vec![node])],
+            set_indices: Arc::new([0]),
+            storage: ReplicaSet::new(vec![node]),
         });
         Self {
             version: 1,
             read: Arc::clone(&sets),
             writes: vec![sets],
             retired: Vec::new(),
-            everyone: vec![node],
+            members: vec![node],
             mode: Consistency::Consistent,
-            forced: 0,
-            hoarders: BTreeSet::new(),
+            forced_version: 0,
+            stale_holders: BTreeSet::new(),
         }
     }
 
     /// The ring of a cluster without a layout: reads and writes are impossible.
     pub fn empty() -> Self {
-        let sets = Arc::new(Sets {
+        let sets = Arc::new(ReplicaSets {
             version: 0,
             bits: 0,
-            sets: vec![Set::new(Vec::new())],
-            of: Arc::new([0]),
-            storage: Set::new(Vec::new()),
+            sets: vec![ReplicaSet::new(Vec::new())],
+            set_indices: Arc::new([0]),
+            storage: ReplicaSet::new(Vec::new()),
         });
         Self {
             version: 0,
             read: Arc::clone(&sets),
             writes: vec![sets],
             retired: Vec::new(),
-            everyone: Vec::new(),
+            members: Vec::new(),
             mode: Consistency::Consistent,
-            forced: 0,
-            hoarders: BTreeSet::new(),
+            forced_version: 0,
+            stale_holders: BTreeSet::new(),
         }
     }
 
     /// The ring of these layouts. `active` is not empty and in order of version, `read` is the version of it that reads
-    /// go to, and `retired` are older layouts. `near` orders the members of a set, nearest first.
+    /// go to, and `retired` are older layouts. `distance` orders the members of a set, nearest first.
     pub fn new(
         active: &[&Layout],
         read: u64,
         retired: &[&Layout],
         mode: Consistency,
-        near: &dyn Fn(NodeId) -> (u64, NodeId),
+        distance: &dyn Fn(NodeId) -> (u64, NodeId),
     ) -> Self {
-        let writes: Vec<Arc<Sets>> =
-            active.iter().map(|layout| Arc::new(Sets::new(layout, near))).collect();
+        let writes: Vec<Arc<ReplicaSets>> =
+            active.iter().map(|layout| Arc::new(ReplicaSets::new(layout, distance))).collect();
         let newest = writes.last().expect("at least one layout is in force");
         let read = writes.iter().find(|sets| sets.version == read);
         let read = Arc::clone(read.expect("reads go to a version in force"));
-        let mut everyone: Vec<NodeId> =
+        let mut members: Vec<NodeId> =
             active.iter().flat_map(|layout| layout.roles.keys().copied()).collect();
-        everyone.sort_by_key(|node| near(*node));
-        everyone.dedup();
+        members.sort_by_key(|node| distance(*node));
+        members.dedup();
         Self {
             version: newest.version,
             read,
-            retired: retired.iter().map(|layout| Arc::new(Sets::new(layout, near))).collect(),
+            retired: retired
+                .iter()
+                .map(|layout| Arc::new(ReplicaSets::new(layout, distance)))
+                .collect(),
             writes,
-            everyone,
+            members,
             mode,
-            forced: 0,
-            hoarders: BTreeSet::new(),
+            forced_version: 0,
+            stale_holders: BTreeSet::new(),
         }
     }
 
     /// The ring of the same layouts with other distances. Much cheaper than a [new](Self::new) one.
     #[must_use]
-    pub fn ordered(&self, near: &dyn Fn(NodeId) -> (u64, NodeId)) -> Self {
-        let ordered = |sets: &Arc<Sets>| Arc::new(sets.ordered(near));
-        let writes: Vec<Arc<Sets>> = self.writes.iter().map(ordered).collect();
+    pub fn reordered(&self, distance: &dyn Fn(NodeId) -> (u64, NodeId)) -> Self {
+        let ordered = |sets: &Arc<ReplicaSets>| Arc::new(sets.reordered(distance));
+        let writes: Vec<Arc<ReplicaSets>> = self.writes.iter().map(ordered).collect();
         let read = writes.iter().find(|sets| sets.version == self.read.version);
-        let mut everyone = self.everyone.clone();
-        everyone.sort_by_key(|node| near(*node));
+        let mut members = self.members.clone();
+        members.sort_by_key(|node| distance(*node));
         Self {
             version: self.version,
             read: Arc::clone(read.expect("reads go to a version in force")),
             retired: self.retired.iter().map(ordered).collect(),
             writes,
-            everyone,
+            members,
             mode: self.mode,
-            forced: self.forced,
-            hoarders: self.hoarders.clone(),
+            forced_version: self.forced_version,
+            stale_holders: self.stale_holders.clone(),
         }
     }
 
     /// The same ring, in a cluster where this version went ahead without a write quorum.
     #[must_use]
-    pub fn with_forced(self, forced: u64) -> Self {
-        Self { forced, ..self }
+    pub fn with_forced(self, forced_version: u64) -> Self {
+        Self { forced_version, ..self }
     }
 
     /// The same ring, in a cluster where these nodes may have rows and blocks of any partition.
     #[must_use]
-    pub fn with_hoarders(self, hoarders: BTreeSet<NodeId>) -> Self {
-        Self { hoarders, ..self }
+    pub fn with_stale_holders(self, stale_holders: BTreeSet<NodeId>) -> Self {
+        Self { stale_holders, ..self }
     }
 
     /// The newest version that went ahead without a write quorum: see
-    /// [`History::forced`](crate::placement::history::History::forced).
-    pub fn forced(&self) -> u64 {
-        self.forced
+    /// [`History::forced_version`](crate::placement::history::History::forced_version).
+    pub fn forced_version(&self) -> u64 {
+        self.forced_version
     }
 
-    /// The ring of a cluster that continues without permanently lost nodes. `is_lost` tells whether a node no longer
+    /// The ring of a cluster that continues without permanently lost nodes. `is_block_lost` tells whether a node no longer
     /// counts in a version; `members` are the nodes that still have a role.
     #[must_use]
-    pub fn without(
+    pub fn without_lost(
         mut self,
         is_lost: &dyn Fn(NodeId, u64) -> bool,
         members: &BTreeSet<NodeId>,
@@ -388,13 +401,13 @@ impl Ring {
         let Some(newest) = self.writes.last().map(Arc::clone) else { return self };
         for sets in &mut self.writes {
             if sets.storage.nodes.iter().any(|node| is_lost(*node, sets.version)) {
-                *sets = Arc::new(sets.without(&newest, is_lost));
+                *sets = Arc::new(sets.without_lost(&newest, is_lost));
             }
         }
         if let Some(read) = self.writes.iter().find(|sets| sets.version == self.read.version) {
             self.read = Arc::clone(read);
         }
-        self.everyone.retain(|node| members.contains(node));
+        self.members.retain(|node| members.contains(node));
         self
     }
 
@@ -426,7 +439,7 @@ impl Ring {
 
     /// The replica sets of `position`. A write needs a quorum of each. There is one, unless the layout is changing.
     pub fn write_sets(&self, position: Position) -> Vec<Replicas<'_>> {
-        self.distinct(|sets| sets.at(position))
+        self.distinct_sets(|sets| sets.at(position))
     }
 
     /// The nodes that hold all full-copy tables and count for their quorums.
@@ -436,12 +449,12 @@ impl Ring {
 
     /// The same for writes, as in [`Ring::write_sets`].
     pub fn full_copy_write_sets(&self) -> Vec<Replicas<'_>> {
-        self.distinct(|sets| &sets.storage)
+        self.distinct_sets(|sets| &sets.storage)
     }
 
     /// All nodes with a role in a version in force, gateways included, nearest first. They receive all full-copy rows.
-    pub fn everyone(&self) -> &[NodeId] {
-        &self.everyone
+    pub fn members(&self) -> &[NodeId] {
+        &self.members
     }
 
     /// The number of nodes that hold partitions in the newest layout.
@@ -453,7 +466,7 @@ impl Ring {
     pub fn sources(&self, position: Position) -> Vec<NodeId> {
         let all = [&self.read].into_iter().chain(self.writes.iter().rev()).chain(&self.retired);
         let mut nodes = Vec::new();
-        for node in all.flat_map(|sets| &sets.at(position).nodes).chain(&self.hoarders) {
+        for node in all.flat_map(|sets| &sets.at(position).nodes).chain(&self.stale_holders) {
             if !nodes.contains(node) {
                 nodes.push(*node);
             }
@@ -478,7 +491,7 @@ impl Ring {
         let holders = self.holders(position);
         let mut nodes = Vec::new();
         let retired = self.retired.iter().flat_map(|sets| &sets.at(position).nodes);
-        for node in retired.chain(&self.hoarders) {
+        for node in retired.chain(&self.stale_holders) {
             let stores = self.writes.iter().any(|sets| sets.storage.nodes.contains(node));
             if stores && !holders.contains(node) && !nodes.contains(node) {
                 nodes.push(*node);
@@ -489,7 +502,7 @@ impl Ring {
 
     /// All nodes that may have rows of `position`, first its holders. Data is deleted only if none of them refers to
     /// it.
-    pub fn keepers(&self, position: Position) -> Vec<NodeId> {
+    pub fn possible_holders(&self, position: Position) -> Vec<NodeId> {
         let mut nodes = self.holders(position);
         nodes.extend(self.former_holders(position));
         nodes
@@ -514,7 +527,10 @@ impl Ring {
         self.writes.iter().any(|sets| sets.at(position).nodes.contains(&node))
     }
 
-    fn distinct<'a>(&'a self, of: impl Fn(&'a Sets) -> &'a Set) -> Vec<Replicas<'a>> {
+    fn distinct_sets<'a>(
+        &'a self,
+        of: impl Fn(&'a ReplicaSets) -> &'a ReplicaSet,
+    ) -> Vec<Replicas<'a>> {
         let mut sets: Vec<Replicas<'a>> = Vec::with_capacity(1);
         for version in &self.writes {
             let replicas = of(version).replicas(self.mode);

@@ -6,23 +6,23 @@ use std::thread;
 /// needs.
 #[derive(Debug)]
 pub struct AbortOnPanic {
-    what: &'static str,
+    name: &'static str,
     /// Advice for the operator: the end of the log line.
     advice: &'static str,
     /// Whether a panic was in progress at its creation; that one does not end the process.
-    before: bool,
+    was_panicking: bool,
 }
 
 impl AbortOnPanic {
-    /// `what` is the name in the log.
+    /// `name` is the name in the log.
     #[must_use = "it guards for as long as it is held"]
-    pub fn new(what: &'static str) -> Self {
-        Self { what, advice: "", before: thread::panicking() }
+    pub fn new(name: &'static str) -> Self {
+        Self { name, advice: "", was_panicking: thread::panicking() }
     }
 
     /// Also logs what to do about the panic.
     #[must_use = "it guards for as long as it is held"]
-    pub fn advise(mut self, advice: &'static str) -> Self {
+    pub fn with_advice(mut self, advice: &'static str) -> Self {
         self.advice = advice;
         self
     }
@@ -30,8 +30,8 @@ impl AbortOnPanic {
 
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
-        if thread::panicking() && !self.before {
-            log::error!("{} panicked (see above); shutting down{}", self.what, self.advice);
+        if thread::panicking() && !self.was_panicking {
+            log::error!("{} panicked (see above); shutting down{}", self.name, self.advice);
             std::process::abort();
         }
     }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use mews_core::{
-    block::{Form, Payload, encoding},
+    block::{BlockEncoding, Payload, encoding},
     daemon::cache_index::CacheIndex,
     effect::PeerError,
     id::{Hash, NodeId},
@@ -22,11 +22,11 @@ use tokio::sync::OnceCell;
 
 use crate::{runtime::Runtime, space};
 
-type Loaded = Result<Payload, PeerError>;
-type Loads = Mutex<BTreeMap<(Hash, NodeId), Arc<OnceCell<Loaded>>>>;
+type LoadResult = Result<Payload, PeerError>;
+type PendingLoads = Mutex<BTreeMap<(Hash, NodeId), Arc<OnceCell<LoadResult>>>>;
 
 pub struct BlockCache {
-    loads: Loads,
+    loads: PendingLoads,
     ring: Arc<RingFile>,
 }
 
@@ -44,13 +44,13 @@ fn lock_state<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// One reader's part in a load. The last one removes the load, also if it is cancelled.
-struct Share<'a> {
-    loads: &'a Loads,
+struct LoadGuard<'a> {
+    loads: &'a PendingLoads,
     key: (Hash, NodeId),
-    load: Option<Arc<OnceCell<Loaded>>>,
+    load: Option<Arc<OnceCell<LoadResult>>>,
 }
 
-impl Drop for Share<'_> {
+impl Drop for LoadGuard<'_> {
     fn drop(&mut self) {
         let mut loads = lock_state(self.loads);
         if self.load.take().is_some_and(|load| Arc::strong_count(&load) == 2) {
@@ -72,15 +72,15 @@ impl BlockCache {
         &self,
         runtime: &impl Runtime,
         (hash, from): (Hash, NodeId),
-        fetch: impl Future<Output = (Loaded, bool)>,
-    ) -> Loaded {
+        fetch: impl Future<Output = (LoadResult, bool)>,
+    ) -> LoadResult {
         let load = Arc::clone(lock_state(&self.loads).entry((hash, from)).or_default());
-        let share = Share { loads: &self.loads, key: (hash, from), load: Some(load) };
+        let share = LoadGuard { loads: &self.loads, key: (hash, from), load: Some(load) };
         let load = share.load.as_ref().expect("set above").get_or_init(|| async {
             let ring = Arc::clone(&self.ring);
-            let is_cached = lock_state(&ring.index).find_place(hash).is_some();
+            let is_cached = lock_state(&ring.index).find_slot(hash).is_some();
             if is_cached
-                && let Some(block) = runtime.blocking(move || ring.read_block(hash)).await?
+                && let Some(block) = runtime.run_blocking(move || ring.read_block(hash)).await?
             {
                 return Ok(block);
             }
@@ -88,7 +88,7 @@ impl BlockCache {
             let block = loaded?;
             if is_slow {
                 let (ring, block) = (Arc::clone(&self.ring), block.clone());
-                runtime.blocking(move || ring.keep_block(&block)).await?;
+                runtime.run_blocking(move || ring.write_block(&block)).await?;
             }
             Ok(block)
         });
@@ -99,18 +99,18 @@ impl BlockCache {
 impl RingFile {
     /// `None` if the block is not cached, or was overwritten.
     fn read_block(&self, hash: Hash) -> Option<Payload> {
-        let place = lock_state(&self.index).find_place(hash)?;
+        let place = lock_state(&self.index).find_slot(hash)?;
         let mut bytes = vec![0; place.len as usize];
         if let Err(error) = self.file.get()?.as_ref()?.read_exact_at(&mut bytes, place.offset) {
             log::debug!("cannot read block {hash} from the cache: {error}");
             return None;
         }
-        encoding::decode_block(hash, Form::Plain, bytes.into(), encoding::BLOCK_MAX).ok()
+        encoding::decode_block(hash, BlockEncoding::Plain, bytes.into(), encoding::BLOCK_MAX).ok()
     }
 
     /// A failure only costs a later load.
-    fn keep_block(&self, block: &Payload) {
-        let (Some(directory), Some(bytes)) = (&self.directory, block.plain()) else { return };
+    fn write_block(&self, block: &Payload) {
+        let (Some(directory), Some(bytes)) = (&self.directory, block.plain_bytes()) else { return };
         let file = self.file.get_or_init(|| {
             let warn = |error: &io::Error| {
                 log::warn!("no block cache in {}: {error}", directory.display())
@@ -120,7 +120,7 @@ impl RingFile {
         let Some(file) = file else { return };
         let written = space::measure_spare(directory).and_then(|room| {
             let place =
-                lock_state(&self.index).take_place(block.hash(), block.len(), self.size, room);
+                lock_state(&self.index).allocate_slot(block.hash(), block.len(), self.size, room);
             place.map_or(Ok(()), |place| file.write_all_at(&bytes, place.offset))
         });
         if let Err(error) = written {
@@ -148,11 +148,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cache_returns_sound_blocks_or_nothing_and_leaves_no_file() {
+    fn cache_never_returns_corrupt_blocks_and_leaves_no_file() {
         let directory = tempfile::tempdir().unwrap();
         let ring = BlockCache::new(Some(directory.path().to_owned()), 2 << 20).ring;
         let blocks = [1, 2, 3].map(|byte| encoding::encode_block(vec![byte; 1 << 20].into(), None));
-        blocks.iter().for_each(|block| ring.keep_block(block));
+        blocks.iter().for_each(|block| ring.write_block(block));
         let read_all = || {
             blocks
                 .each_ref()

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use mews_core::{
     block::{
         Payload,
-        chore::{Chore, ChoreReport},
+        chore::{BlockChore, ChoreReport},
         encoding,
-        files::Files,
+        files::BlockStore,
     },
-    daemon::bounds::Bounds,
+    daemon::bounds::ResourceLimits,
     effect::PeerError,
     id::Hash,
     store::{Batch, Outcome, redb::Db},
@@ -19,47 +19,47 @@ use mews_core::{
 use tokio::sync::Semaphore;
 
 use crate::{
-    buffers::{self, Client, Duplex, Memory, Permit},
+    buffers::{self, BlockMemory, ConnectionMemory, MemoryPermit, PoolClient},
     clock::Clock,
-    rows::counted,
+    rows::has_block_count,
     runtime::Runtime,
-    storing::Storing,
+    storing::BlockWriters,
     writer::Writer,
 };
 
 /// Blocks up to this size are hashed on the calling thread: that is cheaper than passing them to another one.
-const SEAL_HERE: usize = 16 << 10;
+const HASH_INLINE_MAX: usize = 16 << 10;
 
 /// The block files, with their threads and memory.
 pub struct Blocks<R> {
     runtime: R,
-    files: Arc<Files>,
-    storing: Storing,
-    memory: Memory,
+    files: Arc<BlockStore>,
+    block_writers: BlockWriters,
+    memory: BlockMemory,
     /// Half of the memory for loads. Background blocks may wait long for a slow link, and must not delay others.
     background_loads: Arc<Semaphore>,
     compression: Option<i32>,
     /// The size of the largest block, uncompressed.
     block_max: usize,
-    /// See [`Bounds::upload_bytes`].
+    /// See [`ResourceLimits::upload_bytes`].
     pub upload_bytes: usize,
 }
 
 impl<R: Runtime> Blocks<R> {
     pub fn start(
         runtime: R,
-        files: Arc<Files>,
+        files: Arc<BlockStore>,
         clock: Clock,
-        bounds: &Bounds,
+        bounds: &ResourceLimits,
         config: &Config,
     ) -> io::Result<Self> {
-        let storing = Storing::start(&files)?;
-        files.metrics().blocks.buffers.set(bounds.upload_bytes as u64);
+        let block_writers = BlockWriters::start(&files)?;
+        files.metrics().blocks.buffer_capacity.set(bounds.upload_bytes as u64);
         Ok(Self {
             runtime,
             files,
-            storing,
-            memory: Memory::new(bounds, clock)?,
+            block_writers,
+            memory: BlockMemory::new(bounds, clock)?,
             background_loads: Arc::new(Semaphore::new(
                 (bounds.load_bytes / 2 / config.block_size as usize).max(1),
             )),
@@ -69,26 +69,30 @@ impl<R: Runtime> Blocks<R> {
         })
     }
 
-    pub fn client(&self) -> Duplex {
-        self.memory.client()
+    pub fn new_connection_memory(&self) -> ConnectionMemory {
+        self.memory.new_connection_memory()
     }
 
     /// Waits for a buffer for a client's upload.
-    pub async fn buffer(&self, client: &Client, bytes: usize) -> Buffer {
-        Buffer::reserve(client, &self.files, bytes).await
+    pub async fn reserve_upload_buffer(&self, client: &PoolClient, bytes: usize) -> UploadBuffer {
+        UploadBuffer::reserve(client, &self.files, bytes).await
     }
 
     /// Hashes a block and compresses it where that helps. Its memory is released once the block is dropped everywhere.
     /// Fails if the hashing thread has panicked.
-    pub async fn seal(&self, plain: Bytes, permit: Option<Buffer>) -> Result<Payload, PeerError> {
+    pub async fn encode_block(
+        &self,
+        plain: Bytes,
+        permit: Option<UploadBuffer>,
+    ) -> Result<Payload, PeerError> {
         let level = self.compression;
-        let payload = if plain.len() <= SEAL_HERE {
+        let payload = if plain.len() <= HASH_INLINE_MAX {
             encoding::encode_block(plain, level)
         } else {
-            self.runtime.blocking(move || encoding::encode_block(plain, level)).await?
+            self.runtime.run_blocking(move || encoding::encode_block(plain, level)).await?
         };
         Ok(match permit {
-            Some(permit) => hold(payload, permit),
+            Some(permit) => attach_permit(payload, permit),
             None => payload,
         })
     }
@@ -101,8 +105,8 @@ impl<R: Runtime> Blocks<R> {
         writer: &Writer,
     ) -> Result<Outcome, PeerError> {
         let (hash, pin) = (block.hash(), self.files.pin(block.hash()));
-        self.storing.store(block).await?;
-        writer.commit(then.with_stored(hash), Some(pin)).await
+        self.block_writers.store(block).await?;
+        writer.commit(then.with_stored_block(hash), Some(pin)).await
     }
 
     /// Reads a block and verifies it.
@@ -112,8 +116,8 @@ impl<R: Runtime> Blocks<R> {
         } else {
             None
         };
-        let permit = self.memory.load(self.block_max).await;
-        Ok(hold(self.load_reserved(hash).await?, (share, permit)))
+        let permit = self.memory.reserve_for_load(self.block_max).await;
+        Ok(attach_permit(self.load_reserved(hash).await?, (share, permit)))
     }
 
     /// Like [`Blocks::load`], but into memory that the response to a client has reserved.
@@ -122,49 +126,53 @@ impl<R: Runtime> Blocks<R> {
         let load = move || {
             let began = Instant::now();
             let loaded = files.load(hash);
-            files.metrics().blocks.reading.took(began.elapsed());
+            files.metrics().blocks.read_duration.record_duration(began.elapsed());
             loaded
         };
-        self.runtime.blocking(load).await?
+        self.runtime.run_blocking(load).await?
     }
 
     /// Which of these blocks have a file.
-    pub async fn holds(&self, blocks: Vec<Hash>) -> Result<Vec<bool>, PeerError> {
+    pub async fn has_blocks(&self, blocks: Vec<Hash>) -> Result<Vec<bool>, PeerError> {
         let files = Arc::clone(&self.files);
-        self.runtime.blocking(move || files.holds(&blocks)).await?
+        self.runtime.run_blocking(move || files.has_files(&blocks)).await?
     }
 
-    pub async fn chore(&self, chore: Chore, db: Arc<Db>) -> Result<ChoreReport, PeerError> {
+    pub async fn run_chore(
+        &self,
+        chore: BlockChore,
+        db: Arc<Db>,
+    ) -> Result<ChoreReport, PeerError> {
         let files = Arc::clone(&self.files);
-        let work = move || files.chore(&chore, &|block| counted(&db, block));
-        self.runtime.blocking(work).await?
+        let work = move || files.run_chore(&chore, &|block| has_block_count(&db, block));
+        self.runtime.run_blocking(work).await?
     }
 }
 
 /// A part of the memory for uploads. Metrics count it as used until it is dropped.
-pub struct Buffer {
-    _permit: Permit,
-    files: Arc<Files>,
+pub struct UploadBuffer {
+    _permit: MemoryPermit,
+    files: Arc<BlockStore>,
     bytes: u64,
 }
 
-impl Buffer {
+impl UploadBuffer {
     /// Waits for memory for this many bytes from a client.
-    async fn reserve(client: &Client, files: &Arc<Files>, bytes: usize) -> Self {
+    async fn reserve(client: &PoolClient, files: &Arc<BlockStore>, bytes: usize) -> Self {
         let permit = client.reserve(bytes, false).await;
         let bytes = bytes as u64;
-        files.metrics().blocks.buffered.add(bytes);
+        files.metrics().blocks.buffer_used.add(bytes);
         Self { _permit: permit, files: Arc::clone(files), bytes }
     }
 }
 
-impl Drop for Buffer {
+impl Drop for UploadBuffer {
     fn drop(&mut self) {
-        self.files.metrics().blocks.buffered.subtract(self.bytes);
+        self.files.metrics().blocks.buffer_used.subtract(self.bytes);
     }
 }
 
 /// The same block, which holds `permit` until its last copy is dropped.
-fn hold(payload: Payload, permit: impl Send + 'static) -> Payload {
-    payload.held_by(|bytes| buffers::hold(bytes, permit))
+fn attach_permit(payload: Payload, permit: impl Send + 'static) -> Payload {
+    payload.wrap_bytes(|bytes| buffers::attach_permit(bytes, permit))
 }

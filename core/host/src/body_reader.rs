@@ -4,49 +4,49 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mews_core::{
-    daemon::chunker::{Chunker, Piece, Step},
-    effect::{Chunk, Pulled},
+    daemon::chunker::{ChunkContent, Chunker, ChunkerStep},
+    effect::{Chunk, PulledChunk},
     http::decode::{BodyDecoder, BodyError},
 };
 
-use crate::{blocks::Buffer, host::Host, http::IncomingBody, runtime::Runtime};
+use crate::{blocks::UploadBuffer, host::Host, http::IncomingBody, runtime::Runtime};
 
 pub struct BodyReader<R: Runtime> {
     host: Arc<Host<R>>,
     body: IncomingBody<R>,
-    cutter: Chunker,
-    permit: Option<Buffer>,
+    chunker: Chunker,
+    permit: Option<UploadBuffer>,
 }
 
 impl<R: Runtime> BodyReader<R> {
     pub fn new(host: Arc<Host<R>>, body: IncomingBody<R>) -> Self {
-        let mut cutter = Chunker::default();
-        if body.is_over() {
-            cutter.end(Vec::new());
+        let mut chunker = Chunker::default();
+        if body.is_at_end() {
+            chunker.end(Vec::new());
         }
-        Self { host, body, cutter, permit: None }
+        Self { host, body, chunker, permit: None }
     }
 
-    pub(crate) fn open(&mut self, intake: Box<dyn BodyDecoder>) {
-        self.cutter.open(intake);
+    pub(crate) fn set_decoder(&mut self, decoder: Box<dyn BodyDecoder>) {
+        self.chunker.open(decoder);
     }
 
-    pub(crate) async fn pull(&mut self, block: u32, inline: u32) -> Result<Pulled, BodyError> {
+    pub(crate) async fn pull(&mut self, block: u32, inline: u32) -> Result<PulledChunk, BodyError> {
         loop {
-            match self.cutter.pull(block, inline)? {
-                Step::More => self.body.feed(&mut self.cutter).await,
-                Step::Permit(bytes) => self.grant(bytes).await,
-                Step::Done(cut) => {
-                    let chunk = match cut.piece {
-                        Piece::None => Chunk::None,
-                        Piece::Inline(plain) => Chunk::Inline(plain),
-                        Piece::Block(plain) => {
+            match self.chunker.pull(block, inline)? {
+                ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
+                ChunkerStep::NeedMemory(bytes) => self.reserve_buffer(bytes).await,
+                ChunkerStep::Done(cut) => {
+                    let chunk = match cut.content {
+                        ChunkContent::None => Chunk::None,
+                        ChunkContent::Inline(plain) => Chunk::Inline(plain),
+                        ChunkContent::Block(plain) => {
                             let permit = self.permit.take();
-                            let sealed = self.host.blocks.seal(plain, permit).await;
+                            let sealed = self.host.blocks.encode_block(plain, permit).await;
                             Chunk::Block(sealed.map_err(|_| BodyError::Incomplete)?)
                         }
                     };
-                    return Ok(Pulled { chunk, end: cut.end });
+                    return Ok(PulledChunk { chunk, end: cut.summary });
                 }
             }
         }
@@ -55,31 +55,31 @@ impl<R: Runtime> BodyReader<R> {
     /// Reads the whole body.
     pub(crate) async fn collect(&mut self, max: u32) -> Result<Bytes, BodyError> {
         loop {
-            match self.cutter.collect(max)? {
-                Step::More => self.body.feed(&mut self.cutter).await,
-                Step::Permit(bytes) => self.grant(bytes).await,
-                Step::Done(document) => return Ok(document),
+            match self.chunker.collect(max)? {
+                ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
+                ChunkerStep::NeedMemory(bytes) => self.reserve_buffer(bytes).await,
+                ChunkerStep::Done(document) => return Ok(document),
             }
         }
     }
 
     /// Whether the body has been read from the connection to its end.
-    pub(crate) fn is_over(&self) -> bool {
-        self.cutter.is_over()
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.chunker.is_complete()
     }
 
     /// Reads and drops the rest, if that is worthwhile.
     pub(crate) async fn drain(self) {
-        let Self { body, cutter, permit, host: _host } = self;
-        let is_over = cutter.is_over();
-        drop((cutter, permit));
+        let Self { body, chunker, permit, host: _host } = self;
+        let is_over = chunker.is_complete();
+        drop((chunker, permit));
         if !is_over {
             body.drain().await;
         }
     }
 
-    async fn grant(&mut self, bytes: usize) {
-        self.permit = Some(self.host.blocks.buffer(self.body.memory(), bytes).await);
-        self.cutter.grant(bytes);
+    async fn reserve_buffer(&mut self, bytes: usize) {
+        self.permit = Some(self.host.blocks.reserve_upload_buffer(self.body.memory(), bytes).await);
+        self.chunker.grant(bytes);
     }
 }

@@ -16,118 +16,130 @@ use std::{
 
 use bytes::Bytes;
 use mews_core::daemon::{
-    bounds::Bounds,
-    buffers::{Buffers, CHECK, ClientId, Direction, MemoryRequest, Ticket},
+    bounds::ResourceLimits,
+    buffers::{Buffers, ClientId, Direction, EVICTION_INTERVAL, MemoryRequest, Ticket},
 };
 
 use crate::{abort::AbortOnPanic, clock::Clock};
 
 /// The memory for blocks, by use.
-pub struct Memory {
-    uploads: Pool,
-    downloads: Pool,
-    loads: Pool,
+pub struct BlockMemory {
+    uploads: MemoryPool,
+    downloads: MemoryPool,
+    loads: MemoryPool,
 }
 
-impl Memory {
+impl BlockMemory {
     /// Allocates within these bounds, and starts the threads that close slow clients while others wait for memory.
-    pub fn new(bounds: &Bounds, clock: Clock) -> io::Result<Self> {
+    pub fn new(bounds: &ResourceLimits, clock: Clock) -> io::Result<Self> {
         Ok(Self {
-            uploads: Pool::guarded(Direction::Up, bounds.upload_bytes, clock)?,
-            downloads: Pool::guarded(Direction::Down, bounds.download_bytes, clock)?,
-            loads: Pool::new(Direction::Within, bounds.load_bytes, clock),
+            uploads: MemoryPool::with_watchdog(Direction::Upload, bounds.upload_bytes, clock)?,
+            downloads: MemoryPool::with_watchdog(
+                Direction::Download,
+                bounds.download_bytes,
+                clock,
+            )?,
+            loads: MemoryPool::new(Direction::Internal, bounds.load_bytes, clock),
         })
     }
 
-    pub fn client(&self) -> Duplex {
-        Duplex { up: self.uploads.client(), down: self.downloads.client() }
+    pub fn new_connection_memory(&self) -> ConnectionMemory {
+        ConnectionMemory {
+            upload: self.uploads.new_client(),
+            download: self.downloads.new_client(),
+        }
     }
 
     /// Waits for memory for a block that is not sent to a client.
-    pub async fn load(&self, bytes: usize) -> Permit {
-        self.loads.client().reserve(bytes, false).await
+    pub async fn reserve_for_load(&self, bytes: usize) -> MemoryPermit {
+        self.loads.new_client().reserve(bytes, false).await
     }
 }
 
 /// The two directions of a client's connection.
 #[derive(Clone)]
-pub struct Duplex {
+pub struct ConnectionMemory {
     /// From the client.
-    pub up: Client,
+    pub upload: PoolClient,
     /// To the client.
-    pub down: Client,
+    pub download: PoolClient,
 }
 
 #[derive(Clone)]
-pub struct Pool(Arc<Shared>);
+pub struct MemoryPool(Arc<SharedPool>);
 
-struct Shared {
+struct SharedPool {
     clock: Clock,
-    state: Mutex<State>,
+    state: Mutex<PoolState>,
     /// Signalled when a task waits for memory.
-    short: Condvar,
-    clients: AtomicU64,
+    shortage: Condvar,
+    next_client_id: AtomicU64,
 }
 
-struct State {
+struct PoolState {
     buffers: Buffers,
     /// Tasks that wait for memory; `None` once it is reserved.
-    waiting: BTreeMap<Ticket, Option<Waker>>,
+    memory_waiters: BTreeMap<Ticket, Option<Waker>>,
     /// Tasks that wait for clients which hold memory.
-    awaiting: BTreeMap<ClientId, Waker>,
+    client_waiters: BTreeMap<ClientId, Waker>,
 }
 
-impl State {
+impl PoolState {
     /// Assigns free memory to waiting tasks. Wake the returned wakers after releasing the lock.
-    fn serve(&mut self) -> Vec<Waker> {
-        let mut served = Vec::new();
-        while let Some(ticket) = self.buffers.serve() {
-            served.extend(self.waiting.insert(ticket, None).flatten());
+    fn grant_to_waiters(&mut self) -> Vec<Waker> {
+        let mut wakers = Vec::new();
+        while let Some(ticket) = self.buffers.grant_next() {
+            wakers.extend(self.memory_waiters.insert(ticket, None).flatten());
         }
-        served
+        wakers
     }
 }
 
-impl Pool {
+impl MemoryPool {
     pub fn new(direction: Direction, bytes: usize, clock: Clock) -> Self {
         let buffers = Buffers::new(direction, bytes);
-        let state = State { buffers, waiting: BTreeMap::new(), awaiting: BTreeMap::new() };
-        let (short, clients) = (Condvar::new(), AtomicU64::new(0));
-        Self(Arc::new(Shared { clock, state: Mutex::new(state), short, clients }))
+        let state =
+            PoolState { buffers, memory_waiters: BTreeMap::new(), client_waiters: BTreeMap::new() };
+        let (shortage, next_client_id) = (Condvar::new(), AtomicU64::new(0));
+        Self(Arc::new(SharedPool { clock, state: Mutex::new(state), shortage, next_client_id }))
     }
 
     /// Also starts a thread that closes slow clients while others wait.
-    pub fn guarded(direction: Direction, bytes: usize, clock: Clock) -> io::Result<Self> {
+    pub fn with_watchdog(direction: Direction, bytes: usize, clock: Clock) -> io::Result<Self> {
         let pool = Self::new(direction, bytes, clock);
         let guarded = pool.clone();
         let thread = thread::Builder::new().name("buffers".to_owned());
         thread.spawn(move || {
             let _abort = AbortOnPanic::new("the thread that closes slow clients");
-            guarded.guard();
+            guarded.run_watchdog();
         })?;
         Ok(pool)
     }
 
-    pub fn client(&self) -> Client {
-        let id = ClientId(self.0.clients.fetch_add(1, Ordering::Relaxed));
-        Client(Arc::new(Holder { pool: self.clone(), id, held: AtomicUsize::new(0) }))
+    pub fn new_client(&self) -> PoolClient {
+        let id = ClientId(self.0.next_client_id.fetch_add(1, Ordering::Relaxed));
+        PoolClient(Arc::new(ClientState {
+            pool: self.clone(),
+            id,
+            held_bytes: AtomicUsize::new(0),
+        }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, PoolState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn guard(&self) -> ! {
+    fn run_watchdog(&self) -> ! {
         let mut state = self.lock();
         loop {
             // Sleeps while no task waits for memory.
-            let short = self.0.short.wait_while(state, |state| !state.buffers.is_short());
+            let short = self.0.shortage.wait_while(state, |state| !state.buffers.has_waiters());
             drop(short.unwrap_or_else(PoisonError::into_inner));
-            thread::sleep(CHECK);
+            thread::sleep(EVICTION_INTERVAL);
             state = self.lock();
-            let closed = state.buffers.relieve(self.0.clock.mono());
+            let closed = state.buffers.evict_slow_clients(self.0.clock.mono());
             let wakers: Vec<Waker> =
-                closed.iter().filter_map(|client| state.awaiting.remove(client)).collect();
+                closed.iter().filter_map(|client| state.client_waiters.remove(client)).collect();
             if !wakers.is_empty() {
                 drop(state);
                 log::info!(
@@ -141,182 +153,183 @@ impl Pool {
     }
 }
 
-/// A client of a [`Pool`]: one connection.
+/// A client of a [`MemoryPool`]: one connection.
 #[derive(Clone)]
-pub struct Client(Arc<Holder>);
+pub struct PoolClient(Arc<ClientState>);
 
-struct Holder {
-    pool: Pool,
+struct ClientState {
+    pool: MemoryPool,
     id: ClientId,
     /// In bytes. Read without the lock, because most connections never hold any.
-    held: AtomicUsize,
+    held_bytes: AtomicUsize,
 }
 
-impl Client {
-    /// Waits for this many bytes. `public` if the request is anonymous.
-    pub fn reserve(&self, bytes: usize, public: bool) -> Reserving {
-        let bytes = self.0.pool.lock().buffers.size(bytes);
-        let wanted = MemoryRequest { client: self.0.id, bytes, public };
-        Reserving { client: self.clone(), wanted, ticket: None }
+impl PoolClient {
+    /// Waits for this many bytes. `is_anonymous` if the request is anonymous.
+    pub fn reserve(&self, bytes: usize, is_anonymous: bool) -> ReserveFuture {
+        let bytes = self.0.pool.lock().buffers.clamp_size(bytes);
+        let request = MemoryRequest { client: self.0.id, bytes, is_anonymous };
+        ReserveFuture { client: self.clone(), request, ticket: None }
     }
 
     /// Reserves this many bytes, if that leaves plenty for others.
-    pub fn reserve_spare(&self, bytes: usize, public: bool) -> Option<Permit> {
-        let wanted = MemoryRequest { client: self.0.id, bytes, public };
-        let taken = self.0.pool.lock().buffers.take_spare(wanted);
-        taken.then(|| Permit::new(self.clone(), wanted))
+    pub fn reserve_spare(&self, bytes: usize, is_anonymous: bool) -> Option<MemoryPermit> {
+        let request = MemoryRequest { client: self.0.id, bytes, is_anonymous };
+        let taken = self.0.pool.lock().buffers.try_prefetch(request);
+        taken.then(|| MemoryPermit::new(self.clone(), request))
     }
 
     /// Poll this while waiting for the client. Ready once the client must be closed, because others wait for the memory
     /// that it holds.
     pub fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let Holder { pool, id, held } = &*self.0;
-        if held.load(Ordering::Relaxed) == 0 {
+        let ClientState { pool, id, held_bytes } = &*self.0;
+        if held_bytes.load(Ordering::Relaxed) == 0 {
             return Poll::Pending;
         }
         let mut state = pool.lock();
         if state.buffers.is_closed(*id) {
             return Poll::Ready(());
         }
-        state.buffers.await_client(pool.0.clock.mono(), *id);
-        state.awaiting.insert(*id, cx.waker().clone());
+        state.buffers.wait_for_client(pool.0.clock.mono(), *id);
+        state.client_waiters.insert(*id, cx.waker().clone());
         Poll::Pending
     }
 
     /// Records that the client has sent or received this many bytes.
-    pub fn moved(&self, bytes: usize) {
-        let Holder { pool, id, held } = &*self.0;
-        if held.load(Ordering::Relaxed) > 0 {
+    pub fn record_progress(&self, bytes: usize) {
+        let ClientState { pool, id, held_bytes } = &*self.0;
+        if held_bytes.load(Ordering::Relaxed) > 0 {
             let mut state = pool.lock();
-            state.buffers.moved(pool.0.clock.mono(), *id, bytes);
-            state.awaiting.remove(id);
+            state.buffers.record_progress(pool.0.clock.mono(), *id, bytes);
+            state.client_waiters.remove(id);
         }
     }
 }
 
-impl Drop for Holder {
+impl Drop for ClientState {
     fn drop(&mut self) {
-        self.pool.lock().awaiting.remove(&self.id);
+        self.pool.lock().client_waiters.remove(&self.id);
     }
 }
 
-pub struct Reserving {
-    client: Client,
-    wanted: MemoryRequest,
+pub struct ReserveFuture {
+    client: PoolClient,
+    request: MemoryRequest,
     /// `None` before the request, and after the memory was handed over.
     ticket: Option<Ticket>,
 }
 
-impl Future for Reserving {
-    type Output = Permit;
+impl Future for ReserveFuture {
+    type Output = MemoryPermit;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Permit> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<MemoryPermit> {
         let pool = self.client.0.pool.clone();
         let mut state = pool.lock();
         let asked = self.ticket;
-        let ticket = asked.unwrap_or_else(|| state.buffers.ask(pool.0.clock.mono(), self.wanted));
+        let ticket =
+            asked.unwrap_or_else(|| state.buffers.enqueue(pool.0.clock.mono(), self.request));
         self.ticket = Some(ticket);
-        let served = if asked.is_none() { state.serve() } else { Vec::new() };
-        let there = matches!(state.waiting.get(&ticket), Some(None));
-        if there {
-            state.waiting.remove(&ticket);
+        let wakers = if asked.is_none() { state.grant_to_waiters() } else { Vec::new() };
+        let is_granted = matches!(state.memory_waiters.get(&ticket), Some(None));
+        if is_granted {
+            state.memory_waiters.remove(&ticket);
             self.ticket = None;
         } else {
-            state.waiting.insert(ticket, Some(cx.waker().clone()));
-            pool.0.short.notify_one();
+            state.memory_waiters.insert(ticket, Some(cx.waker().clone()));
+            pool.0.shortage.notify_one();
         }
         drop(state);
-        served.into_iter().for_each(Waker::wake);
-        if !there {
+        wakers.into_iter().for_each(Waker::wake);
+        if !is_granted {
             return Poll::Pending;
         }
-        Poll::Ready(Permit::new(self.client.clone(), self.wanted))
+        Poll::Ready(MemoryPermit::new(self.client.clone(), self.request))
     }
 }
 
-impl Drop for Reserving {
+impl Drop for ReserveFuture {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
         let mut state = self.client.0.pool.lock();
-        match state.waiting.remove(&ticket) {
+        match state.memory_waiters.remove(&ticket) {
             // Memory that was assigned but never handed over.
-            Some(None) => state.buffers.give_back(self.wanted),
-            Some(Some(_)) | None => state.buffers.withdraw(ticket),
+            Some(None) => state.buffers.release(self.request),
+            Some(Some(_)) | None => state.buffers.cancel(ticket),
         }
-        let served = state.serve();
+        let wakers = state.grant_to_waiters();
         drop(state);
-        served.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 
 /// A reserved part of the memory, released on drop.
-pub struct Permit {
-    client: Client,
-    wanted: MemoryRequest,
+pub struct MemoryPermit {
+    client: PoolClient,
+    request: MemoryRequest,
 }
 
-impl Permit {
-    fn new(client: Client, wanted: MemoryRequest) -> Self {
-        client.0.held.fetch_add(wanted.bytes, Ordering::Relaxed);
-        Self { client, wanted }
+impl MemoryPermit {
+    fn new(client: PoolClient, request: MemoryRequest) -> Self {
+        client.0.held_bytes.fetch_add(request.bytes, Ordering::Relaxed);
+        Self { client, request }
     }
 }
 
-impl Drop for Permit {
+impl Drop for MemoryPermit {
     fn drop(&mut self) {
-        let Holder { pool, held, .. } = &*self.client.0;
-        held.fetch_sub(self.wanted.bytes, Ordering::Relaxed);
+        let ClientState { pool, held_bytes, .. } = &*self.client.0;
+        held_bytes.fetch_sub(self.request.bytes, Ordering::Relaxed);
         let mut state = pool.lock();
-        state.buffers.give_back(self.wanted);
-        let served = state.serve();
+        state.buffers.release(self.request);
+        let wakers = state.grant_to_waiters();
         drop(state);
-        served.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 
-struct Held {
+struct BytesWithPermit {
     bytes: Bytes,
     _permit: Box<dyn Send>,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for BytesWithPermit {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
 /// The same bytes, which hold `permit` until their last copy is dropped.
-pub fn hold(bytes: Bytes, permit: impl Send + 'static) -> Bytes {
-    Bytes::from_owner(Held { bytes, _permit: Box::new(permit) })
+pub fn attach_permit(bytes: Bytes, permit: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(BytesWithPermit { bytes, _permit: Box::new(permit) })
 }
 
 /// The memory for the blocks of one response, in sending order.
 #[derive(Clone)]
-pub struct Response {
-    client: Client,
-    permits: Arc<Mutex<VecDeque<Permit>>>,
+pub struct ResponseMemory {
+    client: PoolClient,
+    permits: Arc<Mutex<VecDeque<MemoryPermit>>>,
 }
 
-impl Response {
-    pub fn new(client: Client) -> Self {
+impl ResponseMemory {
+    pub fn new(client: PoolClient) -> Self {
         Self { client, permits: Arc::default() }
     }
 
     /// Performs [`Effect::Reserve`](mews_core::effect::Effect::Reserve) for spare memory.
-    pub fn reserve_spare(&self, bytes: u32, public: bool) -> bool {
-        let permit = self.client.reserve_spare(bytes as usize, public);
+    pub fn reserve_spare(&self, bytes: u32, is_anonymous: bool) -> bool {
+        let permit = self.client.reserve_spare(bytes as usize, is_anonymous);
         let reserved = permit.is_some();
         self.lock().extend(permit);
         reserved
     }
 
     /// Performs [`Effect::Reserve`](mews_core::effect::Effect::Reserve) for memory that is worth waiting for.
-    pub async fn reserve(self, bytes: u32, public: bool) {
+    pub async fn reserve(self, bytes: u32, is_anonymous: bool) {
         // A response waits only while it has no loaded block. Any reservation left is from a block that could not be
         // loaded. Responses that kept theirs would wait for each other.
         let unused = std::mem::take(&mut *self.lock());
         drop(unused);
-        let permit = self.client.reserve(bytes as usize, public).await;
+        let permit = self.client.reserve(bytes as usize, is_anonymous).await;
         self.lock().push_back(permit);
     }
 
@@ -325,14 +338,14 @@ impl Response {
     }
 
     /// The bytes to send, together with the earliest reservation.
-    pub fn send(&self, bytes: Bytes) -> Bytes {
+    pub fn attach_next_permit(&self, bytes: Bytes) -> Bytes {
         match self.lock().pop_front() {
-            Some(permit) => hold(bytes, permit),
+            Some(permit) => attach_permit(bytes, permit),
             None => bytes,
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Permit>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<MemoryPermit>> {
         self.permits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -344,15 +357,15 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Woken(AtomicBool);
+    struct WakeFlag(AtomicBool);
 
-    impl Wake for Woken {
+    impl Wake for WakeFlag {
         fn wake(self: Arc<Self>) {
             self.0.store(true, Ordering::Relaxed);
         }
     }
 
-    impl Woken {
+    impl WakeFlag {
         fn poll<F: Future + Unpin>(self: &Arc<Self>, future: &mut F) -> Option<F::Output> {
             let waker = Waker::from(Arc::clone(self));
             match Pin::new(future).poll(&mut Context::from_waker(&waker)) {
@@ -366,15 +379,15 @@ mod tests {
         }
     }
 
-    fn pool() -> Pool {
-        Pool::new(Direction::Up, 10, Clock::start())
+    fn new_pool() -> MemoryPool {
+        MemoryPool::new(Direction::Upload, 10, Clock::start())
     }
 
     #[test]
-    fn who_waits_is_woken_when_memory_comes_back() {
-        let (pool, woken) = (pool(), Arc::new(Woken::default()));
-        let first = woken.poll(&mut pool.client().reserve(100, false)).expect("all is free");
-        let mut second = pool.client().reserve(10, false);
+    fn waiter_is_woken_when_memory_is_released() {
+        let (pool, woken) = (new_pool(), Arc::new(WakeFlag::default()));
+        let first = woken.poll(&mut pool.new_client().reserve(100, false)).expect("all is free");
+        let mut second = pool.new_client().reserve(10, false);
         assert!(woken.poll(&mut second).is_none() && !woken.take());
         drop(first);
         assert!(woken.take());
@@ -382,40 +395,40 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_nobody_takes_goes_to_the_next() {
-        let (pool, woken) = (pool(), Arc::new(Woken::default()));
-        let first = woken.poll(&mut pool.client().reserve(10, false)).expect("all is free");
+    fn cancelled_reservation_passes_memory_to_next_waiter() {
+        let (pool, woken) = (new_pool(), Arc::new(WakeFlag::default()));
+        let first = woken.poll(&mut pool.new_client().reserve(10, false)).expect("all is free");
         let (mut second, mut third) =
-            (pool.client().reserve(10, false), pool.client().reserve(10, false));
+            (pool.new_client().reserve(10, false), pool.new_client().reserve(10, false));
         assert!(woken.poll(&mut second).is_none() && woken.poll(&mut third).is_none());
         // The last of the two is served first, and then dropped.
         drop(first);
         drop(third);
         assert!(woken.poll(&mut second).is_some());
-        let mut withdrawn = pool.client().reserve(10, false);
+        let mut withdrawn = pool.new_client().reserve(10, false);
         assert!(woken.poll(&mut withdrawn).is_some());
     }
 
     #[test]
-    fn bytes_hold_their_memory_until_the_last_part_is_gone() {
-        let (pool, woken) = (pool(), Arc::new(Woken::default()));
-        let response = Response::new(pool.client());
+    fn bytes_hold_their_permit_until_the_last_slice_is_dropped() {
+        let (pool, woken) = (new_pool(), Arc::new(WakeFlag::default()));
+        let response = ResponseMemory::new(pool.new_client());
         assert!(!response.reserve_spare(10, false), "it would take more than half");
         let mut reserving = Box::pin(response.clone().reserve(10, false));
         assert!(woken.poll(&mut reserving).is_some());
-        let sent = response.send(Bytes::from_static(b"0123456789"));
+        let sent = response.attach_next_permit(Bytes::from_static(b"0123456789"));
         let rest = sent.slice(9..);
         drop((sent, reserving, response));
-        let mut next = pool.client().reserve(10, false);
+        let mut next = pool.new_client().reserve(10, false);
         assert!(woken.poll(&mut next).is_none());
         drop(rest);
         assert!(woken.poll(&mut next).is_some());
     }
 
     #[test]
-    fn memory_of_a_block_that_could_not_be_loaded_is_given_back() {
-        let (pool, woken) = (pool(), Arc::new(Woken::default()));
-        let response = Response::new(pool.client());
+    fn failed_block_load_releases_its_reservation() {
+        let (pool, woken) = (new_pool(), Arc::new(WakeFlag::default()));
+        let response = ResponseMemory::new(pool.new_client());
         for _ in 0..2 {
             let mut reserving = Box::pin(response.clone().reserve(10, false));
             assert!(woken.poll(&mut reserving).is_some(), "it is all that there is");
@@ -423,15 +436,16 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_stalls_is_closed_when_others_wait() {
-        let pool = Pool::guarded(Direction::Down, 10, Clock::start()).expect("a thread");
-        let (stalled, woken) = (pool.client(), Arc::new(Woken::default()));
+    fn stalled_client_is_closed_when_others_wait_for_memory() {
+        let pool =
+            MemoryPool::with_watchdog(Direction::Download, 10, Clock::start()).expect("a thread");
+        let (stalled, woken) = (pool.new_client(), Arc::new(WakeFlag::default()));
         let held = woken.poll(&mut stalled.reserve(10, false)).expect("all is free");
-        let mut next = pool.client().reserve(10, false);
+        let mut next = pool.new_client().reserve(10, false);
         assert!(woken.poll(&mut next).is_none());
         let mut closed = std::future::poll_fn(|cx| stalled.poll_closed(cx));
         while woken.poll(&mut closed).is_none() {
-            thread::sleep(CHECK);
+            thread::sleep(EVICTION_INTERVAL);
         }
         drop(held);
         assert!(woken.poll(&mut next).is_some());

@@ -8,33 +8,33 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::{
     body_reader::BodyReader,
-    buffers::{self, Response},
+    buffers::{self, ResponseMemory},
     runtime::Runtime,
-    unproven::Entry,
+    unproven::UnprovenEntry,
 };
 
 /// Pieces of a streamed body between the task and the connection. With one, the next block is read from disk while the
 /// last is being sent.
-const STREAM: usize = 1;
+const STREAM_QUEUE_LEN: usize = 1;
 
 /// The response of a task to its client.
-pub struct Answer {
+pub struct TaskResponse {
     pub head: ResponseHead,
-    pub body: AnswerBody,
+    pub body: TaskResponseBody,
     /// Whether the request's body was read to its end.
-    pub is_read: bool,
+    pub is_request_read: bool,
 }
 
-pub enum AnswerBody {
+pub enum TaskResponseBody {
     Full(Bytes),
     /// Piece by piece, up to the length in the head.
     Stream(mpsc::Receiver<Bytes>),
 }
 
 /// The connection's resources, held until it is closed and its last request has ended.
-pub struct Admission {
+pub struct ConnectionSlot {
     /// Its entry among unproven connections, until a request was served.
-    pub entry: Entry<Arc<Notify>>,
+    pub unproven: UnprovenEntry<Arc<Notify>>,
     pub close: Arc<Notify>,
     /// Counts towards the limit of connections.
     pub _permit: OwnedSemaphorePermit,
@@ -42,66 +42,73 @@ pub struct Admission {
     pub _open: mpsc::Sender<Infallible>,
 }
 
-pub struct Client<R: Runtime> {
+pub struct RequestClient<R: Runtime> {
     /// Receives the response; `None` after that.
-    reply: Option<oneshot::Sender<Answer>>,
+    response_sender: Option<oneshot::Sender<TaskResponse>>,
     /// Receives the pieces of a streamed body.
     pub(crate) stream: Option<mpsc::Sender<Bytes>>,
     /// The memory for these pieces.
-    pub(crate) memory: Response,
+    pub(crate) memory: ResponseMemory,
     /// The request's body. `None` while a piece is being read, and after such a read was cancelled.
-    pub(crate) pump: Option<Box<BodyReader<R>>>,
+    pub(crate) body_reader: Option<Box<BodyReader<R>>>,
     /// Counts the connection as open until its requests have ended.
-    admission: Arc<Admission>,
+    slot: Arc<ConnectionSlot>,
 }
 
-impl<R: Runtime> Client<R> {
-    /// `reply` receives the response; `body_reader` reads the request's body.
+impl<R: Runtime> RequestClient<R> {
+    /// `response_sender` receives the response; `body_reader` reads the request's body.
     pub fn new(
-        reply: oneshot::Sender<Answer>,
-        pump: BodyReader<R>,
-        memory: buffers::Client,
-        admission: Arc<Admission>,
+        response_sender: oneshot::Sender<TaskResponse>,
+        body_reader: BodyReader<R>,
+        memory: buffers::PoolClient,
+        slot: Arc<ConnectionSlot>,
     ) -> Self {
-        let (reply, pump) = (Some(reply), Some(Box::new(pump)));
-        Self { reply, stream: None, memory: Response::new(memory), pump, admission }
+        let (response_sender, body_reader) = (Some(response_sender), Some(Box::new(body_reader)));
+        Self {
+            response_sender,
+            stream: None,
+            memory: ResponseMemory::new(memory),
+            body_reader,
+            slot,
+        }
     }
 
     /// Reads and drops the rest of the body after the request, if that is worthwhile.
     pub(crate) async fn drain(self) {
-        let Self { reply, stream, memory, pump, admission: _admission } = self;
-        drop((reply, stream, memory));
-        if let Some(pump) = pump {
-            pump.drain().await;
+        let Self { response_sender, stream, memory, body_reader, slot: _admission } = self;
+        drop((response_sender, stream, memory));
+        if let Some(body_reader) = body_reader {
+            body_reader.drain().await;
         }
     }
 
-    pub(crate) fn open(&mut self, intake: Box<dyn BodyDecoder>) {
+    pub(crate) fn open_body(&mut self, decoder: Box<dyn BodyDecoder>) {
         // An upload may take long.
-        if intake.is_authenticated() {
-            self.admission.entry.prove();
+        if decoder.is_authenticated() {
+            self.slot.unproven.mark_proven();
         }
-        self.pump.as_mut().expect("opened before it is read").open(intake);
+        self.body_reader.as_mut().expect("opened before it is read").set_decoder(decoder);
     }
 
     pub(crate) fn respond(&mut self, head: ResponseHead, body: ResponseBody) {
         let body = match body {
-            ResponseBody::Empty => AnswerBody::Full(Bytes::new()),
-            ResponseBody::Full(bytes) => AnswerBody::Full(bytes),
+            ResponseBody::Empty => TaskResponseBody::Full(Bytes::new()),
+            ResponseBody::Full(bytes) => TaskResponseBody::Full(bytes),
             ResponseBody::Stream => {
-                let (pieces, stream) = mpsc::channel(STREAM);
+                let (pieces, stream) = mpsc::channel(STREAM_QUEUE_LEN);
                 self.stream = Some(pieces);
-                AnswerBody::Stream(stream)
+                TaskResponseBody::Stream(stream)
             }
         };
-        let is_read = self.pump.as_ref().is_some_and(|pump| pump.is_over());
-        let reply = self.reply.take().expect("a task answers once");
-        // If the client has disconnected, [`Client::gone`] tells the task.
-        drop(reply.send(Answer { head, body, is_read }));
+        let is_request_read =
+            self.body_reader.as_ref().is_some_and(|body_reader| body_reader.is_at_end());
+        let reply = self.response_sender.take().expect("a task answers once");
+        // If the client has disconnected, [`RequestClient::wait_for_disconnect`] tells the task.
+        drop(reply.send(TaskResponse { head, body, is_request_read }));
     }
 
-    pub(crate) async fn gone(&mut self) {
-        match (&mut self.reply, &self.stream) {
+    pub(crate) async fn wait_for_disconnect(&mut self) {
+        match (&mut self.response_sender, &self.stream) {
             (Some(reply), _) => reply.closed().await,
             (None, Some(stream)) => stream.closed().await,
             (None, None) => std::future::pending().await,

@@ -2,7 +2,7 @@ use std::time::{self, Duration, SystemTime, UNIX_EPOCH};
 
 use mews_core::time::{Instant, Now, Timestamp};
 
-pub fn wall() -> Timestamp {
+pub fn read_wall_clock() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     // A clock before 1970 is unusable. Requests will fail at their signatures.
     since.map_or(Timestamp(0), |since| {
@@ -22,7 +22,7 @@ impl Clock {
     }
 
     pub fn now(self) -> Now {
-        Now { mono: self.mono(), wall: wall() }
+        Now { mono: self.mono(), wall: read_wall_clock() }
     }
 
     pub fn mono(self) -> Instant {
@@ -30,7 +30,7 @@ impl Clock {
     }
 
     /// Converts to the standard library's type.
-    pub fn std(self, at: Instant) -> time::Instant {
+    pub fn to_std(self, at: Instant) -> time::Instant {
         // Far enough in the future never to come.
         let never = Duration::from_secs(30 * 365 * 86400);
         let since = at.since(Instant::default()).min(never);
@@ -43,9 +43,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instant_that_never_comes_has_a_name() {
+    fn maximum_instant_converts_without_overflow() {
         let clock = Clock::start();
         let never = Instant::default().after(Duration::MAX);
-        assert!(clock.std(never) > clock.std(clock.mono()) + Duration::from_secs(86400));
+        assert!(clock.to_std(never) > clock.to_std(clock.mono()) + Duration::from_secs(86400));
     }
 }

@@ -7,18 +7,18 @@ use std::{
 
 /// The durations of the writer's commits.
 #[derive(Debug, Default)]
-pub struct Commits(Mutex<State>);
+pub struct CommitTimer(Mutex<CommitTimes>);
 
 #[derive(Debug, Default)]
-struct State {
+struct CommitTimes {
     /// The start of the commit in progress.
     began: Option<Instant>,
-    /// The longest commit that has ended since the last call of [`Commits::longest`].
+    /// The longest commit that has ended since the last call of [`CommitTimer::take_longest`].
     longest: Duration,
 }
 
-impl Commits {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl CommitTimer {
+    fn lock(&self) -> MutexGuard<'_, CommitTimes> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -33,7 +33,7 @@ impl Commits {
     }
 
     /// The longest commit since the last call, the one in progress included.
-    pub fn longest(&self, now: Instant) -> Duration {
+    pub fn take_longest(&self, now: Instant) -> Duration {
         let mut state = self.lock();
         let current = state.began.map_or(Duration::ZERO, |began| now - began);
         std::mem::take(&mut state.longest).max(current)
@@ -45,10 +45,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_counts_while_it_lasts_and_once_afterwards() {
-        let (commits, start) = (Commits::default(), Instant::now());
+    fn longest_commit_is_reported_while_running_and_once_after() {
+        let (commits, start) = (CommitTimer::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let longest = |seconds| commits.longest(at(seconds)).as_secs();
+        let longest = |seconds| commits.take_longest(at(seconds)).as_secs();
         assert_eq!(longest(0), 0);
         commits.begin(at(1));
         assert_eq!([longest(4), longest(9)], [3, 8]);

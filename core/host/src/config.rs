@@ -8,13 +8,13 @@ use std::{
 };
 
 use mews_core::daemon::{
-    config::{self, Checked, Problems, SecretFile, Source},
+    config::{self, ConfigErrors, ConfigSource, SecretFile, ValidConfig},
     setup::Setup,
     startup::StartupError,
 };
 use rustix::fs::{Access, access};
 
-use crate::http::certificates::Certificates;
+use crate::http::certificates::FileCertificate;
 
 /// Why a configuration cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub enum ConfigError {
     /// The file cannot be read.
     File(StartupError),
     /// The file has mistakes.
-    Problems(Problems),
+    Problems(ConfigErrors),
 }
 
 impl std::fmt::Display for ConfigError {
@@ -37,33 +37,34 @@ impl std::fmt::Display for ConfigError {
 impl std::error::Error for ConfigError {}
 
 /// Reads a configuration file, with the environment and the files that it refers to. Reports all mistakes at once.
-pub fn read(path: &str) -> Result<Checked, ConfigError> {
-    let SecretFile { text, mode } =
-        file(path).map_err(|error| ConfigError::File(StartupError::file(path, &error)))?;
+pub fn read(path: &str) -> Result<ValidConfig, ConfigError> {
+    let SecretFile { text, mode } = read_file_with_mode(path)
+        .map_err(|error| ConfigError::File(StartupError::from_file_error(path, &error)))?;
     let env = |name: &str| std::env::var(name).ok();
-    let secret = |path: &str| file(path).map_err(|error| error.to_string());
-    let source = Source { path, text: &text, mode, env: &env, file: &secret };
-    config::read(&source).map_err(ConfigError::Problems)
+    let secret = |path: &str| read_file_with_mode(path).map_err(|error| error.to_string());
+    let source = ConfigSource { path, text: &text, mode, read_env: &env, read_file: &secret };
+    config::parse_config(&source).map_err(ConfigError::Problems)
 }
 
-fn file(path: &str) -> std::io::Result<SecretFile> {
+fn read_file_with_mode(path: &str) -> std::io::Result<SecretFile> {
     let mode = fs::metadata(path)?.permissions().mode();
     Ok(SecretFile { text: fs::read_to_string(path)?, mode })
 }
 
 /// Lists everything about a setup's directories that would keep a daemon from starting. Changes nothing.
-pub fn check(setup: &Setup) -> Vec<String> {
-    let meta = usable("metadata_dir", &setup.meta, true);
-    let data = setup.data.iter().map(|dir| usable("data_dir", &dir.path, !dir.read_only));
-    let snapshots = setup.snapshots.iter();
-    let snapshots = snapshots.map(|dir| usable("metadata_snapshots_dir", dir, true));
-    let tls = setup.tls.as_ref().and_then(Certificates::check);
+pub fn check_paths(setup: &Setup) -> Vec<String> {
+    let meta = find_dir_problem("metadata_dir", &setup.metadata_dir, true);
+    let data =
+        setup.data_dirs.iter().map(|dir| find_dir_problem("data_dir", &dir.path, !dir.read_only));
+    let snapshots = setup.snapshots_dir.iter();
+    let snapshots = snapshots.map(|dir| find_dir_problem("metadata_snapshots_dir", dir, true));
+    let tls = setup.tls.as_ref().and_then(FileCertificate::find_problem);
     std::iter::once(meta).chain(data).chain(snapshots).chain([tls]).flatten().collect()
 }
 
 /// The problem with a directory, if any. A missing one is fine if its parent allows the daemon to create it.
-fn usable(key: &str, path: &str, written: bool) -> Option<String> {
-    let needed = if written {
+fn find_dir_problem(key: &str, path: &str, needs_write: bool) -> Option<String> {
+    let needed = if needs_write {
         Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK
     } else {
         Access::READ_OK | Access::EXEC_OK
@@ -73,11 +74,11 @@ fn usable(key: &str, path: &str, written: bool) -> Option<String> {
         Ok(_) => access(path, needed).err().map(|_| {
             format!("{key}: no permission to use {path}; change its owner to the user of the daemon (chown -R)")
         }),
-        Err(error) if missing(&error) && !written => {
+        Err(error) if is_missing(&error) && !needs_write => {
             Some(format!("{key}: {path} is read-only and does not exist; check that its disk is mounted"))
         }
-        Err(error) if missing(&error) => {
-            let parent = existing(Path::new(path))?;
+        Err(error) if is_missing(&error) => {
+            let parent = find_existing_parent(Path::new(path))?;
             let parent = parent.display();
             match fs::metadata(parent.to_string()) {
                 Ok(meta) if !meta.is_dir() => {
@@ -94,12 +95,12 @@ fn usable(key: &str, path: &str, written: bool) -> Option<String> {
 }
 
 /// Whether a path does not exist, or cannot exist because a part of it is a file.
-fn missing(error: &std::io::Error) -> bool {
+fn is_missing(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
 /// The nearest existing parent of a path.
-fn existing(path: &Path) -> Option<PathBuf> {
+fn find_existing_parent(path: &Path) -> Option<PathBuf> {
     let parents = path.ancestors().skip(1);
     let named =
         parents.map(|parent| if parent.as_os_str().is_empty() { Path::new(".") } else { parent });

@@ -10,10 +10,10 @@ use std::{
 
 use mews_core::{
     daemon::{
-        bounds::Bounds,
+        bounds::ResourceLimits,
         setup::{Listen, Setup},
         startup::StartupError,
-        texts::{self, Bound, Ready},
+        texts::{self, BoundAddresses, StartupInfo},
     },
     http::limits::Limits,
     node::Api,
@@ -23,106 +23,107 @@ use tokio::sync::{oneshot, watch};
 
 use crate::{
     host::Host,
-    http::{certificates::Certificates, serve::Server, tls::Tls},
+    http::{certificates::FileCertificate, serve::Server, tls::TlsAcceptor},
     journal, links,
-    machine::system,
+    machine::system_error,
     process,
-    runtime::{Runtime, either},
+    runtime::{Runtime, race},
     start,
     store_dir::StoreDir,
 };
 
 /// Connections that the kernel has accepted and the daemon has not; the kernel has a bound of its own. The standard
 /// library's queue of 128 is too short for a client that opens all its connections at once.
-const BACKLOG: i32 = 1024;
+const LISTEN_BACKLOG: i32 = 1024;
 
 /// Runs the daemon until a signal or a failed database ends it.
 pub async fn run<R: Runtime>(
     runtime: R,
     setup: &Setup,
-    bounds: &Bounds,
+    bounds: &ResourceLimits,
 ) -> Result<(), StartupError> {
-    let place = StoreDir::open(setup)?;
+    let store_dir = StoreDir::open(setup)?;
     let (mut listeners, mut apis) = (Vec::new(), Vec::new());
     for (api, at) in setup.apis() {
-        if let Some((listener, address)) = at.or_without(listen::<R>(at))? {
+        if let Some((listener, address)) = at.skip_if_optional(bind_listener::<R>(at))? {
             listeners.push((api, listener, false));
             apis.push((api, address));
         }
     }
-    let certificates = setup.tls.as_ref().map(|tls| Certificates::open(setup, tls)).transpose()?;
+    let certificates =
+        setup.tls.as_ref().map(|tls| FileCertificate::open(setup, tls)).transpose()?;
     let certificates = certificates.flatten();
-    let mut secure = Vec::new();
+    let mut tls_apis = Vec::new();
     for (api, at) in setup.tls_apis() {
-        let (listener, address) = listen::<R>(at)?;
+        let (listener, address) = bind_listener::<R>(at)?;
         listeners.push((api, listener, true));
-        secure.push((api, address));
+        tls_apis.push((api, address));
     }
-    let rpc = listen::<R>(setup.rpc)?;
-    let bound = Bound { rpc: rpc.1, apis, secure };
-    let (host, database) = start::host(runtime, &place, setup, bounds, &bound)?;
-    let tls = setup.tls.as_ref().map(|_| Tls::new(&host, setup, certificates.clone()));
+    let rpc = bind_listener::<R>(setup.rpc)?;
+    let bound = BoundAddresses { rpc: rpc.1, apis, tls_apis };
+    let (host, database_failure) = start::start_host(runtime, &store_dir, setup, bounds, &bound)?;
+    let tls = setup.tls.as_ref().map(|_| TlsAcceptor::new(&host, setup, certificates.clone()));
     let tls = tls.transpose()?;
     let node = host.runtime.spawn_cancellable(Arc::clone(&host).run_node());
-    host.runtime.spawn(links::listen(Arc::clone(&host), rpc.0));
+    host.runtime.spawn(links::accept_peers(Arc::clone(&host), rpc.0));
     let prepared = match &setup.quickstart {
-        Some(promise) => start::quickstart(&host, promise).await?,
+        Some(options) => start::run_quickstart(&host, options).await?,
         None => None,
     };
     if let Some(key) = prepared.as_ref().and_then(|prepared| prepared.key.as_ref()) {
-        place.write_credentials(key)?;
+        store_dir.write_credentials(key)?;
     }
-    place.write_address(&bound)?;
-    let signalled = R::signalled().map_err(system)?;
+    store_dir.write_address(&bound)?;
+    let signalled = R::wait_for_stop_signal().map_err(system_error)?;
 
     let (stop, stopping) = watch::channel(false);
     if let Some(certificates) = certificates {
-        host.runtime.spawn(certificates.watch(Arc::clone(&host)));
+        host.runtime.spawn(certificates.watch_files(Arc::clone(&host)));
     }
     let serve = |(api, listener, is_secure)| {
         let tls = if is_secure { tls.clone() } else { None };
-        let connections = setup.connections(api, bounds);
-        serve(&host, (api, connections), listener, tls, stopping.clone())
+        let connections = setup.max_connections(api, bounds);
+        spawn_server(&host, (api, connections), listener, tls, stopping.clone())
     };
     let serving: Vec<_> = listeners.into_iter().map(serve).collect();
-    let ready = Ready { setup, bound: &bound, node: host.id, prepared: prepared.as_ref() };
-    process::say_ready(&ready);
+    let ready = StartupInfo { setup, bound: &bound, node: host.id, prepared: prepared.as_ref() };
+    process::print_ready(&ready);
 
     let signalled = async {
         signalled.await;
         None
     };
-    let failed = either(signalled, async { database.await.ok().flatten() }).await;
+    let failed = race(signalled, async { database_failure.await.ok().flatten() }).await;
     host.stopping.store(true, Ordering::Relaxed);
     drop(node);
     stop.send_replace(true);
-    let mut left = 0;
+    let mut cut_off = 0;
     for serving in serving {
         let reason = "a listener has panicked".to_owned();
-        left += serving.await.map_err(|_| StartupError::System { reason })?;
+        cut_off += serving.await.map_err(|_| StartupError::System { reason })?;
     }
-    journal::end(&host.db, Path::new(&setup.meta));
-    log::info!("{}", texts::stopped(left));
+    journal::end(&host.db, Path::new(&setup.metadata_dir));
+    log::info!("{}", texts::stopped_message(cut_off));
     match failed {
         None => Ok(()),
-        Some(error) => Err(StartupError::Stopped { reason: error.to_string() }),
+        Some(error) => Err(StartupError::DatabaseFailed { reason: error.to_string() }),
     }
 }
 
-/// Serves an API until it is stopped, with at most `connections` clients. Sends the number of connections that were cut
+/// Serves an API until it is stopped, with at most `max_connections` clients. Sends the number of connections that were cut
 /// off.
-fn serve<R: Runtime>(
+fn spawn_server<R: Runtime>(
     host: &Arc<Host<R>>,
-    (api, connections): (Api, usize),
+    (api, max_connections): (Api, usize),
     listener: R::Listener,
-    tls: Option<Arc<Tls>>,
+    tls: Option<Arc<TlsAcceptor>>,
     stop: watch::Receiver<bool>,
 ) -> oneshot::Receiver<usize> {
     let (ended, end) = oneshot::channel();
-    let patience = Duration::from_secs(texts::STOP_SECONDS);
+    let grace_period = Duration::from_secs(texts::SHUTDOWN_GRACE_SECS);
     let limits = Limits::default();
-    let server = Server { host: Arc::clone(host), api, limits, connections, tls };
-    let serving = Arc::new(server).run(listener, stop, patience);
+    let server = Server { host: Arc::clone(host), api, limits, max_connections, tls };
+    let serving = Arc::new(server).run(listener, stop, grace_period);
     host.runtime.spawn(async move {
         // The receiver no longer exists if the daemon has ended.
         let _ = ended.send(serving.await);
@@ -130,14 +131,14 @@ fn serve<R: Runtime>(
     end
 }
 
-fn listen<R: Runtime>(listen: Listen) -> Result<(R::Listener, SocketAddr), StartupError> {
+fn bind_listener<R: Runtime>(listen: Listen) -> Result<(R::Listener, SocketAddr), StartupError> {
     let Listen { option, address, .. } = listen;
     let bind = || -> io::Result<_> {
         let listener = TcpListener::bind(address)?;
-        SockRef::from(&listener).listen(BACKLOG)?;
+        SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
-        Ok((R::listener(listener)?, address))
+        Ok((R::wrap_listener(listener)?, address))
     };
-    bind().map_err(|error| StartupError::listen(option, &address.to_string(), &error))
+    bind().map_err(|error| StartupError::from_listen_error(option, &address.to_string(), &error))
 }

@@ -18,29 +18,29 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 /// Reads of objects that count as slow after one page came from the disk. So a worker waits for the disk at most once
 /// in this many reads, and a database in memory is soon read directly again.
-const SLOW_READS: u32 = 256;
+const SLOW_READS_AFTER_MISS: u32 = 256;
 
 /// Remembers that pages were not in the kernel's page cache lately.
 #[derive(Debug, Default)]
-pub struct Misses(AtomicU32);
+pub struct PageCacheMisses(AtomicU32);
 
-impl Misses {
+impl PageCacheMisses {
     /// Whether the next read of an object may wait for the disk. Counts that read.
     pub fn are_recent(&self) -> bool {
         self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 }
 
-/// redb's own backend, which also records [`Misses`].
+/// redb's own backend, which also records [`PageCacheMisses`].
 #[derive(Debug)]
 pub struct DatabaseFile {
     backend: FileBackend,
     file: File,
-    misses: Arc<Misses>,
+    misses: Arc<PageCacheMisses>,
 }
 
 impl DatabaseFile {
-    pub fn new(file: File, misses: Arc<Misses>) -> Result<Self, DatabaseError> {
+    pub fn new(file: File, misses: Arc<PageCacheMisses>) -> Result<Self, DatabaseError> {
         Ok(Self { backend: FileBackend::new(file.try_clone()?)?, file, misses })
     }
 }
@@ -49,7 +49,7 @@ impl StorageBackend for DatabaseFile {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         match preadv2(&self.file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) {
             Ok(len) if len == out.len() => return Ok(()),
-            Ok(_) | Err(Errno::AGAIN) => self.misses.0.store(SLOW_READS, Relaxed),
+            Ok(_) | Err(Errno::AGAIN) => self.misses.0.store(SLOW_READS_AFTER_MISS, Relaxed),
             // Some file systems cannot tell. The plain read reports real errors.
             Err(_) => {}
         }
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn reads_count_as_slow_for_a_while_after_a_miss() {
-        let (file, misses) = (tempfile::tempfile().unwrap(), Arc::<Misses>::default());
+        let (file, misses) = (tempfile::tempfile().unwrap(), Arc::<PageCacheMisses>::default());
         let can_tell = preadv2(&file, &mut [IoSliceMut::new(&mut [0])], 0, ReadWriteFlags::NOWAIT);
         let database = DatabaseFile::new(file, Arc::clone(&misses)).unwrap();
         database.write(0, b"page").unwrap();
@@ -121,6 +121,6 @@ mod tests {
         // The kernel also returns only a part of a range if the rest is not in its cache.
         assert!(database.read(2, &mut read).is_err(), "a part is never taken for the whole");
         let slow = std::iter::from_fn(|| misses.are_recent().then_some(())).count();
-        assert_eq!(slow, if can_tell.is_ok() { SLOW_READS as usize } else { 0 });
+        assert_eq!(slow, if can_tell.is_ok() { SLOW_READS_AFTER_MISS as usize } else { 0 });
     }
 }

@@ -9,7 +9,9 @@ use std::{
 };
 
 use mews_core::{
-    block::disk::{DIRECT_ALIGNMENT, DirEntry, Disk, DiskError, SYNCFS_FROM, Space, UNCACHED_FROM},
+    block::disk::{
+        DIRECT_ALIGNMENT, DirEntry, Disk, DiskError, SYNCFS_FILES_MIN, Space, UNCACHED_BLOCK_MIN,
+    },
     daemon::plan,
 };
 use rustix::fs::{Advice, OFlags, fadvise};
@@ -27,25 +29,26 @@ impl StdDisk {
         Self { root: root.to_owned() }
     }
 
-    fn at(&self, path: &str) -> PathBuf {
+    fn resolve_path(&self, path: &str) -> PathBuf {
         self.root.join(path)
     }
 
     /// Whether one sync of the whole file system is cheaper than one for each of these paths, and as safe.
     fn prefers_syncfs(&self, paths: &[String]) -> Result<bool, DiskError> {
-        Ok(paths.len() >= SYNCFS_FROM
-            && FileSystem::detect(&self.at(&paths[0])).map_err(failed)? == FileSystem::Native)
+        Ok(paths.len() >= SYNCFS_FILES_MIN
+            && FileSystem::detect(&self.resolve_path(&paths[0])).map_err(to_disk_error)?
+                == FileSystem::WithSyncfs)
     }
 
     /// Syncs the whole file system of a file or directory.
-    fn sync_all(&self, path: &str) -> Result<(), DiskError> {
-        let file = File::open(self.at(path)).map_err(failed)?;
-        rustix::fs::syncfs(file).map_err(|error| failed(error.into()))
+    fn sync_file_system(&self, path: &str) -> Result<(), DiskError> {
+        let file = File::open(self.resolve_path(path)).map_err(to_disk_error)?;
+        rustix::fs::syncfs(file).map_err(|error| to_disk_error(error.into()))
     }
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is not ours")]
-fn failed(error: io::Error) -> DiskError {
+fn to_disk_error(error: io::Error) -> DiskError {
     match error.kind() {
         io::ErrorKind::NotFound => DiskError::NotFound,
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskError::NoSpace,
@@ -53,7 +56,7 @@ fn failed(error: io::Error) -> DiskError {
     }
 }
 
-fn entry(name: &std::ffi::OsStr, meta: &fs::Metadata) -> DirEntry {
+fn to_dir_entry(name: &std::ffi::OsStr, meta: &fs::Metadata) -> DirEntry {
     let modified = meta.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
     DirEntry {
         name: name.to_string_lossy().into_owned(),
@@ -64,21 +67,21 @@ fn entry(name: &std::ffi::OsStr, meta: &fs::Metadata) -> DirEntry {
 
 /// Drops a large file from the page cache, after its sync. Otherwise one large upload would replace the database and
 /// all small objects there. The next block also gets the same pages, which is cheaper than reclaiming others.
-fn uncache(path: &Path) -> io::Result<()> {
-    if fs::metadata(path)?.len() >= UNCACHED_FROM as u64 {
+fn drop_from_page_cache(path: &Path) -> io::Result<()> {
+    if fs::metadata(path)?.len() >= UNCACHED_BLOCK_MIN as u64 {
         fadvise(File::open(path)?, 0, None, Advice::DontNeed)?;
     }
     Ok(())
 }
 
 /// Whether these bytes are large, and aligned for direct IO.
-fn fits_direct(bytes: &[u8]) -> bool {
+fn suits_direct_io(bytes: &[u8]) -> bool {
     let mut ends = [bytes.as_ptr().addr(), bytes.len()].into_iter();
-    bytes.len() >= UNCACHED_FROM && ends.all(|end| end.is_multiple_of(DIRECT_ALIGNMENT))
+    bytes.len() >= UNCACHED_BLOCK_MIN && ends.all(|end| end.is_multiple_of(DIRECT_ALIGNMENT))
 }
 
 /// Creates or truncates a file, with access for the owner only.
-fn write(path: &Path, bytes: &[u8], flags: OFlags) -> io::Result<()> {
+fn write_private_file(path: &Path, bytes: &[u8], flags: OFlags) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(plan::SECRET_MODE);
     options.custom_flags(flags.bits().cast_signed()).open(path)?.write_all(bytes)
@@ -96,7 +99,7 @@ pub fn is_full(error: &io::Error) -> bool {
 }
 
 /// The directory of a file.
-pub fn parent(path: &Path) -> &Path {
+pub fn parent_dir(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
@@ -122,12 +125,12 @@ fn sync_renamed(paths: &[PathBuf]) -> io::Result<()> {
 /// Creates a directory and its parents, durably, with access for the owner only.
 pub fn create_dirs(path: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(plan::DIR_MODE).create(path) {
-        Ok(()) => sync_dir(parent(path)),
+        Ok(()) => sync_dir(parent_dir(path)),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            create_dirs(parent(path))?;
+            create_dirs(parent_dir(path))?;
             DirBuilder::new().mode(plan::DIR_MODE).create(path)?;
-            sync_dir(parent(path))
+            sync_dir(parent_dir(path))
         }
         Err(error) => Err(error),
     }
@@ -135,7 +138,7 @@ pub fn create_dirs(path: &Path) -> io::Result<()> {
 
 /// Replaces a small file, with access for the owner only. After a crash, either the old one or the new one exists,
 /// complete.
-pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let tmp = path.with_added_extension("tmp");
     let mut file = OpenOptions::new()
         .write(true)
@@ -149,13 +152,13 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&tmp, path)?;
     sync_renamed(&[path.to_owned()])?;
-    sync_dir(parent(path))
+    sync_dir(parent_dir(path))
 }
 
-/// Like [`replace`]. On a full disk, it overwrites the file in place, which needs no inode and usually no space. A crash may
+/// Like [`replace_file`]. On a full disk, it overwrites the file in place, which needs no inode and usually no space. A crash may
 /// then damage the file.
 pub fn replace_or_overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    match replace(path, bytes) {
+    match replace_file(path, bytes) {
         Err(error) if is_full(&error) && path.exists() => {
             let mut file = OpenOptions::new().write(true).open(path)?;
             file.write_all(bytes)?;
@@ -168,11 +171,13 @@ pub fn replace_or_overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 impl Disk for StdDisk {
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        write(&self.at(path), bytes, OFlags::empty()).map_err(failed)
+        write_private_file(&self.resolve_path(path), bytes, OFlags::empty()).map_err(to_disk_error)
     }
 
     fn create_direct(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        if fits_direct(bytes) && write(&self.at(path), bytes, OFlags::DIRECT).is_ok() {
+        if suits_direct_io(bytes)
+            && write_private_file(&self.resolve_path(path), bytes, OFlags::DIRECT).is_ok()
+        {
             return Ok(());
         }
         // Not all file systems support it. This write begins again, and reports real errors.
@@ -181,13 +186,13 @@ impl Disk for StdDisk {
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
         if self.prefers_syncfs(paths)? {
-            self.sync_all(&paths[0])?;
+            self.sync_file_system(&paths[0])?;
         } else {
-            let sync = |path: &String| File::open(self.at(path))?.sync_data();
-            paths.iter().try_for_each(sync).map_err(failed)?;
+            let sync = |path: &String| File::open(self.resolve_path(path))?.sync_data();
+            paths.iter().try_for_each(sync).map_err(to_disk_error)?;
         }
         for path in paths {
-            if let Err(error) = uncache(&self.at(path)) {
+            if let Err(error) = drop_from_page_cache(&self.resolve_path(path)) {
                 log::debug!("cannot drop {path} from the page cache: {error}");
             }
         }
@@ -195,78 +200,84 @@ impl Disk for StdDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        fs::rename(self.at(from), self.at(to)).map_err(failed)
+        fs::rename(self.resolve_path(from), self.resolve_path(to)).map_err(to_disk_error)
     }
 
     fn sync_renamed(&self, paths: &[String]) -> Result<(), DiskError> {
-        let paths: Vec<PathBuf> = paths.iter().map(|path| self.at(path)).collect();
-        sync_renamed(&paths).map_err(failed)
+        let paths: Vec<PathBuf> = paths.iter().map(|path| self.resolve_path(path)).collect();
+        sync_renamed(&paths).map_err(to_disk_error)
     }
 
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
         if self.prefers_syncfs(paths)? {
-            return self.sync_all(&paths[0]);
+            return self.sync_file_system(&paths[0]);
         }
-        paths.iter().try_for_each(|path| sync_dir(&self.at(path)).map_err(failed))
+        paths.iter().try_for_each(|path| sync_dir(&self.resolve_path(path)).map_err(to_disk_error))
     }
 
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
         let mut builder = DirBuilder::new();
-        builder.recursive(true).mode(plan::DIR_MODE).create(self.at(path)).map_err(failed)
+        builder
+            .recursive(true)
+            .mode(plan::DIR_MODE)
+            .create(self.resolve_path(path))
+            .map_err(to_disk_error)
     }
 
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
-        fs::read(self.at(path)).map_err(failed)
+        fs::read(self.resolve_path(path)).map_err(to_disk_error)
     }
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {
-        let path = self.at(path);
+        let path = self.resolve_path(path);
         match fs::metadata(&path) {
-            Ok(meta) => Ok(Some(entry(path.file_name().unwrap_or_default(), &meta))),
+            Ok(meta) => Ok(Some(to_dir_entry(path.file_name().unwrap_or_default(), &meta))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(to_disk_error(error)),
         }
     }
 
     fn touch(&self, path: &str) -> Result<(), DiskError> {
-        let touched = File::open(self.at(path)).and_then(|file| {
+        let touched = File::open(self.resolve_path(path)).and_then(|file| {
             file.set_modified(SystemTime::now())?;
             file.sync_all()
         });
-        touched.map_err(failed)
+        touched.map_err(to_disk_error)
     }
 
     fn unlink(&self, path: &str) -> Result<(), DiskError> {
-        fs::remove_file(self.at(path)).map_err(failed)
+        fs::remove_file(self.resolve_path(path)).map_err(to_disk_error)
     }
 
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError> {
-        let entries = match fs::read_dir(self.at(path)) {
+        let entries = match fs::read_dir(self.resolve_path(path)) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(to_disk_error(error)),
         };
         let mut found = Vec::new();
         for item in entries {
-            let item = item.map_err(failed)?;
+            let item = item.map_err(to_disk_error)?;
             match item.metadata() {
-                Ok(meta) => found.push(entry(&item.file_name(), &meta)),
+                Ok(meta) => found.push(to_dir_entry(&item.file_name(), &meta)),
                 // Deleted between the two calls.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(to_disk_error(error)),
             }
         }
         Ok(found)
     }
 
     fn space(&self, path: &str) -> Result<Space, DiskError> {
-        let stat = rustix::fs::statvfs(self.at(path)).map_err(|error| failed(error.into()))?;
+        let stat = rustix::fs::statvfs(self.resolve_path(path))
+            .map_err(|error| to_disk_error(error.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(Space { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) })
     }
 
     fn count_spare_inodes(&self, path: &str) -> Result<u64, DiskError> {
-        let stat = rustix::fs::statvfs(self.at(path)).map_err(|error| failed(error.into()))?;
+        let stat = rustix::fs::statvfs(self.resolve_path(path))
+            .map_err(|error| to_disk_error(error.into()))?;
         Ok(subtract_inode_reserve(stat.f_files, stat.f_favail))
     }
 }
@@ -277,13 +288,13 @@ mod tests {
 
     /// Like FUSE, `/proc` answers `syncfs` with success and does nothing. Unlike it, it refuses the sync of a file.
     #[test]
-    fn a_group_is_synced_file_by_file_where_syncfs_may_do_nothing() {
-        let group = vec!["version".to_owned(); SYNCFS_FROM];
+    fn files_are_synced_singly_where_syncfs_is_unreliable() {
+        let group = vec!["version".to_owned(); SYNCFS_FILES_MIN];
         assert!(StdDisk::new(Path::new("/proc")).sync(&group).is_err());
     }
 
     #[test]
-    fn blocks_leave_some_inodes_free_where_their_number_is_limited() {
+    fn inode_reserve_applies_only_if_inodes_are_limited() {
         assert_eq!(subtract_inode_reserve(2048, 256), 0);
         assert_eq!(subtract_inode_reserve(1 << 20, 1030), 6);
         assert_eq!(subtract_inode_reserve(0, 0), u64::MAX);
@@ -294,19 +305,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = StdDisk::new(dir.path());
         let memory: Vec<u8> =
-            (0..=250).cycle().take(UNCACHED_FROM + 2 * DIRECT_ALIGNMENT).collect();
+            (0..=250).cycle().take(UNCACHED_BLOCK_MIN + 2 * DIRECT_ALIGNMENT).collect();
         let aligned = &memory[memory.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT..];
-        let large = &aligned[..UNCACHED_FROM];
-        assert!(fits_direct(large));
-        for other in [&aligned[..=UNCACHED_FROM], &aligned[1..=UNCACHED_FROM], &large[..4096]] {
-            assert!(!fits_direct(other));
+        let large = &aligned[..UNCACHED_BLOCK_MIN];
+        assert!(suits_direct_io(large));
+        for other in
+            [&aligned[..=UNCACHED_BLOCK_MIN], &aligned[1..=UNCACHED_BLOCK_MIN], &large[..4096]]
+        {
+            assert!(!suits_direct_io(other));
             disk.create_direct("block", other).unwrap();
             assert!(disk.read("block").unwrap() == other);
         }
         disk.create_direct("block", large).unwrap();
         assert!(disk.read("block").unwrap() == large);
         // These devices refuse direct IO, as some file systems do.
-        assert!(write(Path::new("/dev/null"), large, OFlags::DIRECT).is_err());
+        assert!(write_private_file(Path::new("/dev/null"), large, OFlags::DIRECT).is_err());
         disk.create_direct("/dev/null", large).unwrap();
         assert!(matches!(disk.create_direct("/dev/full", large), Err(DiskError::NoSpace)));
     }

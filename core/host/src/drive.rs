@@ -20,29 +20,29 @@ use tokio::sync::oneshot;
 
 use crate::{
     body_reader::BodyReader,
-    client::Client,
+    client::RequestClient,
     host::Host,
-    runtime::{Runtime, either, sleep},
+    runtime::{Runtime, race, sleep},
 };
 
 /// The result of an effect, and the body reader if the effect has borrowed it.
-type Performed<R> = (Completion, Option<Box<BodyReader<R>>>);
+type EffectResult<R> = (Completion, Option<Box<BodyReader<R>>>);
 
-struct Flight<R: Runtime> {
+struct PendingEffect<R: Runtime> {
     id: EffectId,
     /// `None` once it is cancelled.
-    performing: Option<Pin<Box<dyn Future<Output = Performed<R>> + Send>>>,
+    future: Option<Pin<Box<dyn Future<Output = EffectResult<R>> + Send>>>,
     /// Dropped once the task no longer waits for an effect at another node.
-    wanted: Option<oneshot::Sender<Infallible>>,
+    abandon_on_drop: Option<oneshot::Sender<Infallible>>,
 }
 
-impl<R: Runtime> Future for Flight<R> {
-    type Output = (EffectId, Option<Performed<R>>);
+impl<R: Runtime> Future for PendingEffect<R> {
+    type Output = (EffectId, Option<EffectResult<R>>);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let id = self.id;
-        match &mut self.performing {
-            Some(performing) => Poll::Ready((id, Some(ready!(performing.as_mut().poll(cx))))),
+        match &mut self.future {
+            Some(future) => Poll::Ready((id, Some(ready!(future.as_mut().poll(cx))))),
             None => Poll::Ready((id, None)),
         }
     }
@@ -52,21 +52,21 @@ impl<R: Runtime> Future for Flight<R> {
 struct Driver<'a, R: Runtime> {
     host: &'a Arc<Host<R>>,
     origin: Origin,
-    client: Option<Client<R>>,
-    flights: FuturesUnordered<Flight<R>>,
+    client: Option<RequestClient<R>>,
+    pending: FuturesUnordered<PendingEffect<R>>,
     /// Completed immediately, while the task's effects were polled.
-    done: Vec<(EffectId, Completion)>,
+    completed: Vec<(EffectId, Completion)>,
 }
 
 /// Drives `task` to its end, and returns its client. The node's own jobs have none.
-pub(crate) async fn drive<R: Runtime>(
+pub(crate) async fn drive_task<R: Runtime>(
     host: &Arc<Host<R>>,
     mut task: Task,
-    client: Option<Client<R>>,
-) -> Option<Client<R>> {
-    let (flights, origin) = (FuturesUnordered::new(), task.origin());
-    let mut driver = Driver { host, origin, client, flights, done: Vec::new() };
-    let mut gone = driver.client.is_none();
+    client: Option<RequestClient<R>>,
+) -> Option<RequestClient<R>> {
+    let (pending, origin) = (FuturesUnordered::new(), task.origin());
+    let mut driver = Driver { host, origin, client, pending, completed: Vec::new() };
+    let mut is_disconnected = driver.client.is_none();
     task.start(host.clock.now());
     loop {
         // A long response renews its origin.
@@ -74,34 +74,36 @@ pub(crate) async fn drive<R: Runtime>(
         while let Some((id, effect)) = task.poll_effect() {
             driver.perform(id, effect);
         }
-        driver.release(&task);
+        driver.abandon_unneeded(&task);
         if task.is_done() {
             break;
         }
-        if let Some((id, completion)) = driver.done.pop() {
+        if let Some((id, completion)) = driver.completed.pop() {
             task.handle_event(host.clock.now(), id, completion);
             continue;
         }
         let timer = task.poll_timeout().map(|(at, _reason)| at);
-        match driver.next(timer, gone).await {
-            Happened::Done(id, completion) => task.handle_event(host.clock.now(), id, completion),
-            Happened::Nothing => {}
-            Happened::Gone => {
-                gone = true;
+        match driver.wait_for_event(timer, is_disconnected).await {
+            DriverEvent::Completed(id, completion) => {
+                task.handle_event(host.clock.now(), id, completion)
+            }
+            DriverEvent::Cancelled => {}
+            DriverEvent::Disconnected => {
+                is_disconnected = true;
                 task.handle_disconnect(host.clock.now());
             }
-            Happened::Timeout => task.handle_timeout(host.clock.now()),
+            DriverEvent::Timeout => task.handle_timeout(host.clock.now()),
         }
     }
-    driver.detach().await;
+    driver.detach_pending().await;
     driver.client
 }
 
-enum Happened {
-    Done(EffectId, Completion),
+enum DriverEvent {
+    Completed(EffectId, Completion),
     /// A cancelled effect has ended.
-    Nothing,
-    Gone,
+    Cancelled,
+    Disconnected,
     Timeout,
 }
 
@@ -109,18 +111,18 @@ impl<R: Runtime> Driver<'_, R> {
     fn perform(&mut self, id: EffectId, effect: Effect) {
         match effect {
             Effect::Cancel(cancelled) => {
-                let cancelled = self.flights.iter_mut().find(|flight| flight.id == cancelled);
+                let cancelled = self.pending.iter_mut().find(|flight| flight.id == cancelled);
                 if let Some(flight) = cancelled {
-                    flight.performing = None;
+                    flight.future = None;
                 }
             }
-            Effect::Read { at, read } => match self.host.read_now(at, &read) {
-                Some(answer) => self.done.push((id, Completion::Read(answer))),
+            Effect::Read { at, read } => match self.host.try_read_inline(at, &read) {
+                Some(answer) => self.completed.push((id, Completion::Read(answer))),
                 None => self.perform_by_host(id, Effect::Read { at, read }),
             },
             Effect::LoadBlock { at, hash, .. } if at == self.host.id && self.has_reserved() => {
                 let host = Arc::clone(self.host);
-                self.start(id, async move {
+                self.start_effect(id, async move {
                     (Completion::Loaded(host.blocks.load_reserved(hash).await), None)
                 });
             }
@@ -134,41 +136,43 @@ impl<R: Runtime> Driver<'_, R> {
             | Effect::Control(_)
             | Effect::Ask { .. }
             | Effect::Notify { .. }) => self.perform_by_host(id, effect),
-            Effect::Open(intake) => self.client().open(intake),
+            Effect::Open(decoder) => self.client().open_body(decoder),
             Effect::Respond { head, body } => self.client().respond(head, body),
             Effect::Waited(waits) => {
                 let now = self.host.clock.now();
-                self.host.with_node(|node| node.waited(now, &waits));
+                self.host.with_node(|node| node.record_waits(now, &waits));
             }
-            Effect::Pull { block, inline } => match self.client().pump.take() {
-                None => self.done.push((id, Completion::Pulled(Err(BodyError::Incomplete)))),
-                Some(mut pump) => self.start(id, async move {
-                    let pulled = pump.pull(block, inline).await;
-                    (Completion::Pulled(pulled), Some(pump))
+            Effect::Pull { block, inline } => match self.client().body_reader.take() {
+                None => self.completed.push((id, Completion::Pulled(Err(BodyError::Incomplete)))),
+                Some(mut body_reader) => self.start_effect(id, async move {
+                    let pulled = body_reader.pull(block, inline).await;
+                    (Completion::Pulled(pulled), Some(body_reader))
                 }),
             },
-            Effect::Collect { max } => match self.client().pump.take() {
-                None => self.done.push((id, Completion::Collected(Err(BodyError::Incomplete)))),
-                Some(mut pump) => self.start(id, async move {
-                    let collected = pump.collect(max).await;
-                    (Completion::Collected(collected), Some(pump))
+            Effect::Collect { max } => match self.client().body_reader.take() {
+                None => {
+                    self.completed.push((id, Completion::Collected(Err(BodyError::Incomplete))))
+                }
+                Some(mut body_reader) => self.start_effect(id, async move {
+                    let collected = body_reader.collect(max).await;
+                    (Completion::Collected(collected), Some(body_reader))
                 }),
             },
             Effect::Reserve { bytes, spare: true, public } => {
                 let reserved = self.client().memory.reserve_spare(bytes, public);
-                self.done.push((id, Completion::Reserved(reserved)));
+                self.completed.push((id, Completion::Reserved(reserved)));
             }
             Effect::Reserve { bytes, spare: false, public } => {
                 let memory = self.client().memory.clone();
-                self.start(id, async move {
+                self.start_effect(id, async move {
                     memory.reserve(bytes, public).await;
                     (Completion::Reserved(true), None)
                 });
             }
             Effect::Send(bytes) => {
-                let bytes = self.client().memory.send(bytes);
+                let bytes = self.client().memory.attach_next_permit(bytes);
                 let stream = self.client().stream.clone().expect("the response is a stream");
-                self.start(id, async move {
+                self.start_effect(id, async move {
                     let sent = stream.send(bytes).await.map_err(|_| ClientGone);
                     (Completion::Sent(sent), None)
                 });
@@ -176,7 +180,7 @@ impl<R: Runtime> Driver<'_, R> {
         }
     }
 
-    fn client(&mut self) -> &mut Client<R> {
+    fn client(&mut self) -> &mut RequestClient<R> {
         self.client.as_mut().expect("the node's jobs ask for nothing of a client")
     }
 
@@ -187,80 +191,80 @@ impl<R: Runtime> Driver<'_, R> {
 
     fn perform_by_host(&mut self, id: EffectId, effect: Effect) {
         let (host, origin) = (Arc::clone(self.host), self.origin);
-        let (wanted, unwanted) = oneshot::channel();
-        let wanted = effect.at().filter(|at| *at != host.id).map(|_| wanted);
-        let unwanted = async { drop(unwanted.await) };
-        let performing = async move { (host.perform(effect, origin, unwanted).await, None) };
-        self.flights.push(Flight { id, performing: Some(Box::pin(performing)), wanted });
+        let (abandon_on_drop, abandoned) = oneshot::channel();
+        let abandon_on_drop = effect.at().filter(|at| *at != host.id).map(|_| abandon_on_drop);
+        let abandoned = async { drop(abandoned.await) };
+        let future = async move { (host.perform_effect(effect, origin, abandoned).await, None) };
+        self.pending.push(PendingEffect { id, future: Some(Box::pin(future)), abandon_on_drop });
     }
 
     /// Abandons the effects that the task no longer waits for. A write that has its quorum does not wait until a busy
     /// replica has room, because its blocks would fill the memory meanwhile. That replica gets the data later.
-    fn release(&mut self, task: &Task) {
-        for flight in self.flights.iter_mut() {
-            flight.wanted.take_if(|_| !task.awaits(flight.id));
+    fn abandon_unneeded(&mut self, task: &Task) {
+        for flight in self.pending.iter_mut() {
+            flight.abandon_on_drop.take_if(|_| !task.is_waiting_for(flight.id));
         }
     }
 
     /// Lets the task's remaining effects continue in the background. Each ends after a peer's timeout, or as soon as
     /// the own disk allows.
-    async fn detach(&mut self) {
-        if self.flights.is_empty() {
+    async fn detach_pending(&mut self) {
+        if self.pending.is_empty() {
             return;
         }
         // Nothing wakes cancelled ones.
-        let flights = std::mem::take(&mut self.flights).into_iter();
-        let mut flights: FuturesUnordered<_> =
-            flights.filter(|flight| flight.performing.is_some()).collect();
-        if flights.is_empty() {
+        let pending = std::mem::take(&mut self.pending).into_iter();
+        let mut pending: FuturesUnordered<_> =
+            pending.filter(|flight| flight.future.is_some()).collect();
+        if pending.is_empty() {
             return;
         }
-        let going_on = async move { while flights.next().await.is_some() {} };
-        match Arc::clone(&self.host.detached).try_acquire_owned() {
+        let finish_all = async move { while pending.next().await.is_some() {} };
+        match Arc::clone(&self.host.detached_permits).try_acquire_owned() {
             Ok(permit) => self.host.runtime.spawn(async move {
-                going_on.await;
+                finish_all.await;
                 drop(permit);
             }),
-            Err(_) => going_on.await,
+            Err(_) => finish_all.await,
         }
     }
 
-    fn start(
+    fn start_effect(
         &mut self,
         id: EffectId,
-        performing: impl Future<Output = Performed<R>> + Send + 'static,
+        future: impl Future<Output = EffectResult<R>> + Send + 'static,
     ) {
-        let performing = Some(Box::pin(performing) as _);
-        self.flights.push(Flight { id, performing, wanted: None });
+        let future = Some(Box::pin(future) as _);
+        self.pending.push(PendingEffect { id, future, abandon_on_drop: None });
     }
 
-    async fn next(&mut self, timer: Option<Instant>, gone: bool) -> Happened {
-        let Self { host, client, flights, .. } = self;
-        let landed = async {
-            match flights.next().await {
+    async fn wait_for_event(&mut self, timer: Option<Instant>, gone: bool) -> DriverEvent {
+        let Self { host, client, pending, .. } = self;
+        let completed = async {
+            match pending.next().await {
                 Some(flight) => Ok(flight),
                 None => std::future::pending().await,
             }
         };
         let gone = async {
             match client {
-                Some(client) if !gone => client.gone().await,
+                Some(client) if !gone => client.wait_for_disconnect().await,
                 _ => std::future::pending().await,
             }
-            Err(Happened::Gone)
+            Err(DriverEvent::Disconnected)
         };
         let timeout = async {
             sleep::<R>(host.clock, timer).await;
-            Err(Happened::Timeout)
+            Err(DriverEvent::Timeout)
         };
-        match either(landed, either(gone, timeout)).await {
-            Err(happened) => happened,
-            Ok((_, None)) => Happened::Nothing,
-            Ok((id, Some((completion, pump)))) => {
-                if let (Some(client), Some(pump)) = (&mut self.client, pump) {
-                    client.pump = Some(pump);
+        match race(completed, race(gone, timeout)).await {
+            Err(event) => event,
+            Ok((_, None)) => DriverEvent::Cancelled,
+            Ok((id, Some((completion, body_reader)))) => {
+                if let (Some(client), Some(body_reader)) = (&mut self.client, body_reader) {
+                    client.body_reader = Some(body_reader);
                 }
-                Happened::Done(id, completion)
+                DriverEvent::Completed(id, completion)
             }
         }
     }

@@ -12,7 +12,7 @@ const FUSE: i128 = 0x6573_5546;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileSystem {
     /// One `syncfs` is known to make all changes durable.
-    Native,
+    WithSyncfs,
     /// The kernel does not pass `syncfs` on. A sync of a directory also succeeds if the file system ignores it, as
     /// mergerfs does.
     Fuse,
@@ -28,7 +28,7 @@ impl FileSystem {
     fn from_magic(magic: i128) -> Self {
         // The field is signed on some 32-bit platforms.
         match magic & 0xffff_ffff {
-            EXT4 | XFS | BTRFS | F2FS => Self::Native,
+            EXT4 | XFS | BTRFS | F2FS => Self::WithSyncfs,
             FUSE => Self::Fuse,
             _ => Self::Other,
         }
@@ -42,7 +42,7 @@ pub fn warn_of_fuse(dir: &Path) {
             "{} is on a FUSE file system, which may lose acknowledged writes in a power cut. If it is a pool, use its disks directly",
             dir.display()
         ),
-        Ok(FileSystem::Native | FileSystem::Other) => {}
+        Ok(FileSystem::WithSyncfs | FileSystem::Other) => {}
         Err(error) => log::warn!("cannot detect the file system of {}: {error}", dir.display()),
     }
 }
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn syncfs_is_used_only_on_file_systems_that_are_known_to_support_it() {
         let signed_btrfs = 0x9123_683e_u32.cast_signed().into();
-        assert_eq!(FileSystem::from_magic(signed_btrfs), FileSystem::Native);
+        assert_eq!(FileSystem::from_magic(signed_btrfs), FileSystem::WithSyncfs);
         assert_eq!(FileSystem::from_magic(FUSE), FileSystem::Fuse);
         assert_eq!(FileSystem::detect(Path::new("/proc")).unwrap(), FileSystem::Other);
     }

@@ -14,7 +14,7 @@ use mews_core::{
     http::RequestHead,
     id::{Hash, NodeId},
     node::{Api, Node, NodeEffect, NodeEvent},
-    rpc::{self, Call, Expect, Origin},
+    rpc::{self, Call, ExpectedReply, Origin},
     store::{Answer, Outcome, Read, redb::Db},
     task::Task,
     wire::Identity,
@@ -26,16 +26,16 @@ use crate::{
     acme,
     block_cache::BlockCache,
     blocks::Blocks,
-    client::Client,
+    client::RequestClient,
     clock::Clock,
-    database_file::Misses,
-    drive::drive,
+    database_file::PageCacheMisses,
+    drive::drive_task,
     http::webhook::Webhooks,
     links::{self, Links},
     relay::Relay,
     rows,
-    runtime::{Runtime, either, sleep},
-    saver::Saver,
+    runtime::{Runtime, race, sleep},
+    saver::StateSaver,
     snapshots::Snapshots,
     writer::Writer,
 };
@@ -45,14 +45,14 @@ pub struct Host<R: Runtime> {
     pub clock: Clock,
     pub id: NodeId,
     pub db: Arc<Db>,
-    pub misses: Arc<Misses>,
+    pub page_cache_misses: Arc<PageCacheMisses>,
     pub writer: Writer,
     pub blocks: Blocks<R>,
     pub runtime: R,
     /// Bounds concurrent scans and listings: each occupies a thread while it runs.
-    pub scans: Arc<Semaphore>,
+    pub scan_permits: Arc<Semaphore>,
     /// The same for objects that are read from the disk. Separate, so that they do not wait for scans.
-    pub lookups: Arc<Semaphore>,
+    pub lookup_permits: Arc<Semaphore>,
     pub snapshots: Arc<Snapshots>,
     /// The node's state machine. Locked for one step at a time, never across a wait.
     pub node: Mutex<Node>,
@@ -68,11 +68,11 @@ pub struct Host<R: Runtime> {
     /// The node's keys, for connections to other nodes.
     pub identity: Identity,
     /// Writes the node's small files. Set once, before the node runs.
-    pub saver: OnceLock<Saver>,
+    pub saver: OnceLock<StateSaver>,
     /// Bounds the effects that continue after the end of their task.
-    pub detached: Arc<Semaphore>,
+    pub detached_permits: Arc<Semaphore>,
     /// Wakes the node's loop after a change.
-    pub nudge: Notify,
+    pub wake_node: Notify,
     /// Set when the process is about to end: jobs that are cut off then have not failed.
     pub stopping: AtomicBool,
 }
@@ -84,26 +84,26 @@ impl<R: Runtime> Host<R> {
         is_replicated: bool,
     ) -> Completion {
         if is_replicated && !matches!(outcome, Ok(Outcome::Applied(_))) {
-            self.with_node(Node::note_unstored);
+            self.with_node(Node::record_failed_store);
         }
         Completion::Committed(outcome)
     }
 
     /// Performs an effect that needs no client, on this node or on another one. At a busy node, it is given up when
-    /// `unwanted` is ready.
-    pub async fn perform(
+    /// `abandoned` is ready.
+    pub async fn perform_effect(
         self: &Arc<Self>,
         effect: Effect,
         origin: Origin,
-        unwanted: impl Future<Output = ()>,
+        abandoned: impl Future<Output = ()>,
     ) -> Completion {
         if effect.at().is_some_and(|at| at != self.id) {
-            let call = rpc::call(effect, origin).expect("it names a node");
+            let call = rpc::build_call(effect, origin).expect("it names a node");
             // Jobs bypass the cache: they must learn whether the other node has the block.
-            if let (Expect::Loaded(hash), false) = (call.expect, origin.background) {
+            if let (ExpectedReply::Loaded(hash), false) = (call.expected, origin.background) {
                 return Completion::Loaded(Box::pin(self.load_for_client(hash, call)).await);
             }
-            return links::call(self, call, unwanted).await;
+            return links::call_peer(self, call, abandoned).await;
         }
         match effect {
             Effect::Read { read, .. } => Completion::Read(self.read(read).await),
@@ -117,20 +117,24 @@ impl<R: Runtime> Host<R> {
             Effect::LoadBlock { hash, .. } => {
                 Completion::Loaded(self.blocks.load(hash, origin.background).await)
             }
-            Effect::Holds { blocks, .. } => Completion::Held(self.blocks.holds(blocks).await),
+            Effect::Holds { blocks, .. } => Completion::Held(self.blocks.has_blocks(blocks).await),
             Effect::Chore(chore) => {
-                Completion::Chore(self.blocks.chore(chore, Arc::clone(&self.db)).await)
+                Completion::Chore(self.blocks.run_chore(chore, Arc::clone(&self.db)).await)
             }
-            Effect::Snapshot(shot) => {
+            Effect::Snapshot(snapshot_command) => {
                 let (snapshots, db) = (Arc::clone(&self.snapshots), Arc::clone(&self.db));
-                let perform = move || snapshots.perform(&db, shot);
-                Completion::Snapshots(self.runtime.blocking(perform).await.and_then(|done| done))
+                let perform = move || snapshots.perform(&db, snapshot_command);
+                Completion::Snapshots(
+                    self.runtime.run_blocking(perform).await.and_then(|done| done),
+                )
             }
-            Effect::Acme(command) => Completion::Acme(acme::perform(&self.runtime, *command).await),
+            Effect::Acme(command) => {
+                Completion::Acme(acme::perform_command(&self.runtime, *command).await)
+            }
             Effect::Control(command) => {
                 let now = self.clock.now();
                 let report = self.with_node(|node| node.control(now, *command));
-                self.nudge.notify_one();
+                self.wake_node.notify_one();
                 Completion::Control(report)
             }
             Effect::Notify { webhook, document } => {
@@ -156,7 +160,8 @@ impl<R: Runtime> Host<R> {
     ) -> Result<Payload, PeerError> {
         let from = call.to;
         let fetch = async {
-            let Completion::Loaded(loaded) = links::call(self, call, std::future::pending()).await
+            let Completion::Loaded(loaded) =
+                links::call_peer(self, call, std::future::pending()).await
             else {
                 unreachable!("the call expects a block")
             };
@@ -166,13 +171,13 @@ impl<R: Runtime> Host<R> {
     }
 
     /// Answers reads that take microseconds immediately; `None` for others.
-    pub fn read_now(&self, at: NodeId, read: &Read) -> Option<Result<Answer, PeerError>> {
-        let is_slow = || matches!(read, Read::Object { .. }) && self.misses.are_recent();
-        (at == self.id && read.is_quick() && !is_slow()).then(|| rows::read(&self.db, read))
+    pub fn try_read_inline(&self, at: NodeId, read: &Read) -> Option<Result<Answer, PeerError>> {
+        let is_slow = || matches!(read, Read::Object { .. }) && self.page_cache_misses.are_recent();
+        (at == self.id && read.is_point_read() && !is_slow()).then(|| rows::read(&self.db, read))
     }
 
     async fn read(&self, read: Read) -> Result<Answer, PeerError> {
-        let threads = if read.is_quick() { &self.lookups } else { &self.scans };
+        let threads = if read.is_point_read() { &self.lookup_permits } else { &self.scan_permits };
         let permit = Arc::clone(threads).acquire_owned().await;
         let db = Arc::clone(&self.db);
         let read = move || {
@@ -180,23 +185,28 @@ impl<R: Runtime> Host<R> {
             drop(permit);
             answer
         };
-        self.runtime.blocking(read).await?
+        self.runtime.run_blocking(read).await?
     }
 
     /// Serves a request to its end.
-    pub async fn serve(self: &Arc<Self>, api: Api, head: RequestHead, client: Client<R>) {
-        struct Released<'a, R: Runtime>(&'a Arc<Host<R>>, Origin);
-        impl<R: Runtime> Drop for Released<'_, R> {
+    pub async fn serve_request(
+        self: &Arc<Self>,
+        api: Api,
+        head: RequestHead,
+        client: RequestClient<R>,
+    ) {
+        struct ReleaseOnDrop<'a, R: Runtime>(&'a Arc<Host<R>>, Origin);
+        impl<R: Runtime> Drop for ReleaseOnDrop<'_, R> {
             fn drop(&mut self) {
                 let now = self.0.clock.now();
-                self.0.with_node(|node| node.released(now, self.1));
+                self.0.with_node(|node| node.end_request(now, self.1));
             }
         }
         let now = self.clock.now();
         let task = self.with_node(|node| node.admit(api, now, head));
         // Released even if the task panics.
-        let released = Released(self, task.origin());
-        let client = drive(self, task, Some(client)).await;
+        let released = ReleaseOnDrop(self, task.origin());
+        let client = drive_task(self, task, Some(client)).await;
         // A client that sends the rest of its body slowly does not count as a request.
         drop(released);
         if let Some(client) = client {
@@ -240,33 +250,33 @@ impl<R: Runtime> Host<R> {
                 saver.save(id, file, bytes);
             }
             NodeEffect::Dial { link, address, expected, leg } => {
-                links::dial(&host, link, address, expected, leg);
+                links::dial_peer(&host, link, address, expected, leg);
             }
             NodeEffect::Close { link } => self.links.close(link),
-            NodeEffect::Call { link, priority, message, patience } => {
+            NodeEffect::Call { link, priority, message, timeout } => {
                 self.runtime.spawn(async move {
-                    let (links, wanted) = (&host.links, std::future::pending());
+                    let (links, abandoned) = (&host.links, std::future::pending());
                     let memory = message.len();
-                    let answer = links.ask(
+                    let answer = links.send_request(
                         host.clock,
                         link,
                         priority,
                         (message, memory),
-                        patience.into(),
-                        wanted,
+                        timeout.into(),
+                        abandoned,
                     );
                     let answer = answer.await;
-                    host.tell_node(id, NodeEvent::Answered(answer));
+                    host.notify_node(id, NodeEvent::Answered(answer));
                 });
             }
         }
     }
 
     /// Reports the result of an effect to the node.
-    pub fn tell_node(self: &Arc<Self>, id: EffectId, event: NodeEvent) {
+    pub fn notify_node(self: &Arc<Self>, id: EffectId, event: NodeEvent) {
         let now = self.clock.now();
         self.with_node(|node| node.handle_event(now, id, event));
-        self.nudge.notify_one();
+        self.wake_node.notify_one();
     }
 
     /// Runs the node's timeouts, until it is dropped.
@@ -277,24 +287,24 @@ impl<R: Runtime> Host<R> {
                 node.poll_timeout()
             });
             let timeout = sleep::<R>(self.clock, next.map(|(at, _reason)| at));
-            either(timeout, self.nudge.notified()).await;
+            race(timeout, self.wake_node.notified()).await;
         }
     }
 }
 
 /// Drives a job of the node. It counts as done even if it panics, and the node starts it again when it is due.
 async fn run_job<R: Runtime>(host: Arc<Host<R>>, id: EffectId, task: Task) {
-    struct Done<R: Runtime>(Arc<Host<R>>, EffectId);
-    impl<R: Runtime> Drop for Done<R> {
+    struct JobDoneOnDrop<R: Runtime>(Arc<Host<R>>, EffectId);
+    impl<R: Runtime> Drop for JobDoneOnDrop<R> {
         fn drop(&mut self) {
             if self.0.stopping.load(Ordering::Relaxed) {
                 return;
             }
             let job = self.0.jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.1);
             drop(job);
-            self.0.tell_node(self.1, NodeEvent::Done);
+            self.0.notify_node(self.1, NodeEvent::Done);
         }
     }
-    let done = Done(host, id);
-    drive(&done.0, task, None).await;
+    let done = JobDoneOnDrop(host, id);
+    drive_task(&done.0, task, None).await;
 }

@@ -8,25 +8,25 @@ use std::{
 use log::{Level, Log, Metadata, Record};
 use mews_core::{
     daemon::{
-        log::Logging,
-        repeats::{self, Repeats},
+        log::LogConfig,
+        repeats::{self, LogThrottle},
     },
     metrics::Metrics,
     time::Timestamp,
 };
 
-use crate::clock::wall;
+use crate::clock::read_wall_clock;
 
-struct Stderr {
-    logging: Logging,
-    repeats: Mutex<Repeats>,
+struct StderrLogger {
+    logging: LogConfig,
+    repeats: Mutex<LogThrottle>,
 }
 
-impl Stderr {
+impl StderrLogger {
     /// The number of similar lines omitted before this one; `None` if it is omitted too.
-    fn left_out(&self, record: &Record<'_>, now: Timestamp) -> Option<u64> {
-        match repeats::kind(record) {
-            Some(kind) if !self.logging.admits(record.target(), Level::Debug) => {
+    fn count_suppressed(&self, record: &Record<'_>, now: Timestamp) -> Option<u64> {
+        match repeats::find_kind(record) {
+            Some(kind) if !self.logging.is_enabled(record.target(), Level::Debug) => {
                 self.repeats.lock().unwrap_or_else(PoisonError::into_inner).admit(&kind, now)
             }
             Some(_) | None => Some(0),
@@ -34,17 +34,17 @@ impl Stderr {
     }
 }
 
-impl Log for Stderr {
+impl Log for StderrLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        self.logging.admits(metadata.target(), metadata.level())
+        self.logging.is_enabled(metadata.target(), metadata.level())
     }
 
     fn log(&self, record: &Record<'_>) {
-        let now = wall();
+        let now = read_wall_clock();
         if self.enabled(record.metadata())
-            && let Some(left_out) = self.left_out(record, now)
+            && let Some(suppressed) = self.count_suppressed(record, now)
         {
-            let mut line = self.logging.line_after(now, record, left_out);
+            let mut line = self.logging.format_with_suppressed(now, record, suppressed);
             line.push('\n');
             // If stderr is closed, the error cannot be reported anywhere.
             drop(std::io::stderr().write_all(line.as_bytes()));
@@ -55,23 +55,23 @@ impl Log for Stderr {
 }
 
 /// The metrics that count panics.
-static PANICS: OnceLock<Arc<Metrics>> = OnceLock::new();
+static PANIC_METRICS: OnceLock<Arc<Metrics>> = OnceLock::new();
 
 /// Counts panics in these metrics. Later calls have no effect.
 pub fn count_panics(metrics: Arc<Metrics>) {
-    PANICS.get_or_init(|| metrics);
+    PANIC_METRICS.get_or_init(|| metrics);
 }
 
 /// Starts the log, which includes panics.
-pub fn start(logging: Logging) {
-    static LOGGER: OnceLock<Stderr> = OnceLock::new();
-    let max = logging.max();
-    let logger = LOGGER.get_or_init(|| Stderr { logging, repeats: Mutex::default() });
+pub fn start(logging: LogConfig) {
+    static LOGGER: OnceLock<StderrLogger> = OnceLock::new();
+    let max = logging.max_level();
+    let logger = LOGGER.get_or_init(|| StderrLogger { logging, repeats: Mutex::default() });
     log::set_logger(logger).expect("set once, at the start");
     log::set_max_level(max);
     std::panic::set_hook(Box::new(|panic| {
         log::error!(target: "panic", "{panic}");
-        if let Some(metrics) = PANICS.get() {
+        if let Some(metrics) = PANIC_METRICS.get() {
             metrics.panics.increment();
         }
     }));

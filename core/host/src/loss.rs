@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fs};
 
 use mews_core::{
-    block::files::Files,
+    block::files::BlockStore,
     daemon::{setup::Setup, startup::StartupError, texts},
     id::Hash,
     job::watch,
@@ -26,17 +26,17 @@ pub(crate) fn record_loss(db: &Db, cause: &str) -> Result<(), StoreError> {
 /// was emptied or has moved passes.
 pub(crate) fn check_data_dirs(
     db: &Db,
-    files: &Files,
+    files: &BlockStore,
     setup: &Setup,
-    has_only_copies: bool,
+    has_single_copy: bool,
 ) -> Result<(), StartupError> {
-    let failed = |error: String| StartupError::Data {
+    let failed = |error: String| StartupError::UnusableDataDirs {
         reason: format!("cannot check the data directories: {error}"),
     };
     let resolve = |path: &String| {
         fs::canonicalize(path).map_or(path.clone(), |path| path.display().to_string())
     };
-    let paths: BTreeSet<String> = setup.data.iter().map(|dir| resolve(&dir.path)).collect();
+    let paths: BTreeSet<String> = setup.data_dirs.iter().map(|dir| resolve(&dir.path)).collect();
     let stored = db.snapshot().and_then(|rows| rows.get(Table::Meta, DATA_DIRS_KEY));
     let stored = stored.map_err(|error| failed(error.to_string()))?;
     // The row is only a safeguard, so a damaged one must not prevent a start.
@@ -45,16 +45,18 @@ pub(crate) fn check_data_dirs(
     if known == paths {
         return Ok(());
     }
-    let gone = known.difference(&paths).cloned().collect::<Vec<_>>().join(", ");
-    if has_only_copies && !gone.is_empty() {
+    let removed = known.difference(&paths).cloned().collect::<Vec<_>>().join(", ");
+    if has_single_copy && !removed.is_empty() {
         log::info!(
-            "{gone} is no longer in data_dir; looking for all blocks in the other directories"
+            "{removed} is no longer in data_dir; looking for all blocks in the other directories"
         );
-        if lacks_blocks(db, files).map_err(|error| failed(error.to_string()))? {
+        if has_missing_blocks(db, files).map_err(|error| failed(error.to_string()))? {
             if !setup.adopt_data {
-                return Err(StartupError::Data { reason: texts::data_dir_missing(&gone) });
+                return Err(StartupError::UnusableDataDirs {
+                    reason: texts::data_dir_missing(&removed),
+                });
             }
-            record_loss(db, &texts::data_dir_given_up(&gone))
+            record_loss(db, &texts::data_dir_given_up(&removed))
                 .map_err(|error| failed(error.to_string()))?;
         }
     }
@@ -62,7 +64,7 @@ pub(crate) fn check_data_dirs(
 }
 
 /// Whether a block in use has no file, other than those that were known to be missing.
-fn lacks_blocks(db: &Db, files: &Files) -> Result<bool, Box<dyn std::error::Error>> {
+fn has_missing_blocks(db: &Db, files: &BlockStore) -> Result<bool, Box<dyn std::error::Error>> {
     let rows = db.snapshot()?;
     let mut counts = rows.cursor(Table::BlockCount, &[], None)?;
     while counts.advance()? {
@@ -70,7 +72,7 @@ fn lacks_blocks(db: &Db, files: &Files) -> Result<bool, Box<dyn std::error::Erro
         let block =
             Hash::from_slice(counts.key()).filter(|_| count.map_or(true, |row| row.refs > 0));
         if let Some(block) = block
-            && files.holds(&[block])? == [false]
+            && files.has_files(&[block])? == [false]
             && rows.get(Table::BlockError, counts.key())?.is_none()
         {
             return Ok(true);

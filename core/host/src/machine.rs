@@ -3,14 +3,14 @@
 use std::{io, os::fd::AsFd, path::Path};
 
 use mews_core::daemon::{
-    bounds::{Bounds, bounds},
+    bounds::{ResourceLimits, compute_limits},
     startup::StartupError,
 };
 use ring::rand::{SecureRandom, SystemRandom};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::SockRef;
 
-pub fn random<const N: usize>() -> Result<[u8; N], StartupError> {
+pub fn random_bytes<const N: usize>() -> Result<[u8; N], StartupError> {
     let mut bytes = [0; N];
     let reason = "it has no random bytes".to_owned();
     SystemRandom::new().fill(&mut bytes).map_err(|_| StartupError::System { reason })?;
@@ -22,18 +22,18 @@ pub fn hostname() -> String {
 }
 
 /// The bounds that suit this machine. Raises the limit of open files as far as possible.
-pub fn measure() -> Bounds {
+pub fn measure_bounds() -> ResourceLimits {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    bounds(raise_open_files(), memory(), cores)
+    compute_limits(raise_open_file_limit(), measure_memory(), cores)
 }
 
 /// Converts an error of the operating system that ends a start.
-pub fn system(error: io::Error) -> StartupError {
+pub fn system_error(error: io::Error) -> StartupError {
     StartupError::System { reason: error.to_string() }
 }
 
 /// Identifies the current boot of the machine; empty if the operating system does not support it.
-pub fn start_id() -> String {
+pub fn read_boot_id() -> String {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     id.map(|id| id.trim().to_owned()).unwrap_or_default()
 }
@@ -49,7 +49,7 @@ pub fn has_aes() -> bool {
 
 /// Prepares a connection: small messages are sent at once, and the kernel buffers at most `unsent` bytes beside those in
 /// flight. Fails mostly because the other end has disconnected.
-pub fn prepare(socket: &impl AsFd, unsent: u32) -> io::Result<()> {
+pub fn configure_socket(socket: &impl AsFd, unsent: u32) -> io::Result<()> {
     let socket = SockRef::from(socket);
     // Without this option, a stall is noticed later. Some sandboxes lack it.
     if let Err(error) = socket.set_tcp_notsent_lowat(unsent) {
@@ -59,7 +59,7 @@ pub fn prepare(socket: &impl AsFd, unsent: u32) -> io::Result<()> {
 }
 
 /// The largest buffer that the kernel gives a TCP connection, in bytes; `None` if it does not say so.
-pub fn tcp_buffer() -> Option<u64> {
+pub fn read_tcp_buffer_max() -> Option<u64> {
     let largest = |setting: &str| -> Option<u64> {
         let sizes = std::fs::read_to_string(format!("/proc/sys/net/ipv4/{setting}")).ok()?;
         sizes.split_whitespace().last()?.parse().ok()
@@ -68,7 +68,7 @@ pub fn tcp_buffer() -> Option<u64> {
 }
 
 /// Raises the limit of open files as far as possible, and returns it.
-fn raise_open_files() -> u64 {
+fn raise_open_file_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     match setrlimit(Resource::Nofile, raised) {
@@ -82,15 +82,16 @@ fn raise_open_files() -> u64 {
 
 /// The bytes of memory that this process may use: those of the machine, or the limit of its container or service.
 #[allow(clippy::useless_conversion, reason = "on 32-bit machines it is one")]
-fn memory() -> u64 {
+fn measure_memory() -> u64 {
     let info = rustix::system::sysinfo();
     let machine = u64::from(info.totalram).saturating_mul(u64::from(info.mem_unit));
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    memory_limit(Path::new("/sys/fs/cgroup"), &groups).map_or(machine, |limit| limit.min(machine))
+    read_cgroup_limit(Path::new("/sys/fs/cgroup"), &groups)
+        .map_or(machine, |limit| limit.min(machine))
 }
 
 /// The smallest limit of a process's cgroup (version 2) and of those above it. `groups` is its file `cgroup`.
-fn memory_limit(root: &Path, groups: &str) -> Option<u64> {
+fn read_cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
     // Without a limit, the file is missing or contains `max`.
     let limit = |group: &Path| {
@@ -104,9 +105,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_smallest_memory_limit_counts() {
+    fn smallest_cgroup_memory_limit_applies() {
         let root = tempfile::tempdir().unwrap();
-        let limit = |groups| memory_limit(root.path(), groups);
+        let limit = |groups| read_cgroup_limit(root.path(), groups);
         for (group, max) in [("a", "500\n"), ("a/b", "max\n"), ("a/b/c", "900\n")] {
             std::fs::create_dir(root.path().join(group)).unwrap();
             std::fs::write(root.path().join(group).join("memory.max"), max).unwrap();

@@ -7,31 +7,32 @@ use std::{
 
 use mews_core::{
     block::{dirs, files::DataDir},
-    daemon::{owner::Owner, plan, setup::Setup, startup::StartupError},
+    daemon::{owner::DataDirOwner, plan, setup::Setup, startup::StartupError},
     id::{DatabaseId, NodeId},
 };
 
 use crate::{
     disk::{self, StdDisk},
-    store_dir::{lock, startup_error},
+    store_dir::{lock_dir, startup_error},
 };
 
 /// Keeps other daemons out of the data directories, for as long as the files are open.
-pub(crate) fn lock_data(setup: &Setup) -> Result<Vec<File>, StartupError> {
+pub(crate) fn lock_data_dirs(setup: &Setup) -> Result<Vec<File>, StartupError> {
     let mut locks = Vec::new();
-    for dir in &setup.data {
+    for dir in &setup.data_dirs {
         let path = Path::new(&dir.path);
         if !dir.read_only {
             disk::create_dirs(path).map_err(startup_error(path))?;
         }
-        match lock(&dir.path, &path.join(plan::DATA_LOCK)) {
+        match lock_dir(&dir.path, &path.join(plan::DATA_LOCK)) {
             Ok(lock) => locks.push(lock),
-            Err(StartupError::Locked { by: Some(by), .. }) if by == std::process::id() => {
+            Err(StartupError::Locked { pid: Some(by), .. }) if by == std::process::id() => {
                 let reason = format!("data_dir lists {} twice, with different paths", dir.path);
-                return Err(StartupError::Data { reason });
+                return Err(StartupError::UnusableDataDirs { reason });
             }
             // Without write access, no daemon can delete a block.
-            Err(StartupError::Denied { .. } | StartupError::ReadOnly { .. }) if dir.read_only => {}
+            Err(StartupError::PermissionDenied { .. } | StartupError::ReadOnly { .. })
+                if dir.read_only => {}
             Err(error) => return Err(error),
         }
     }
@@ -40,54 +41,60 @@ pub(crate) fn lock_data(setup: &Setup) -> Result<Vec<File>, StartupError> {
 
 /// Refuses an empty database if there are blocks, because it would count none of them.
 pub(crate) fn check_database(setup: &Setup) -> Result<(), StartupError> {
-    let database = Path::new(&setup.meta).join(plan::DATABASE);
+    let database = Path::new(&setup.metadata_dir).join(plan::DATABASE);
     if setup.adopt_data || fs::metadata(database).is_ok_and(|file| file.len() > 0) {
         return Ok(());
     }
     let disk = StdDisk::new(Path::new("."));
-    let has_key = Path::new(&setup.meta).join(plan::NODE_KEY).exists();
-    for DataDir { path, .. } in &setup.data {
-        let holds = dirs::holds_blocks(&disk, path);
-        if holds.map_err(|error| StartupError::Data { reason: format!("{path}: {error}") })? {
-            let owner = Owners::read(Path::new(path)).filter(|_| !has_key);
-            let (meta, former) = (setup.meta.clone(), owner.map(|owner| owner.node));
-            return Err(StartupError::NoDatabase { meta, data: path.clone(), former });
+    let has_key = Path::new(&setup.metadata_dir).join(plan::NODE_KEY).exists();
+    for DataDir { path, .. } in &setup.data_dirs {
+        let holds = dirs::has_block_files(&disk, path);
+        if holds.map_err(|error| StartupError::UnusableDataDirs {
+            reason: format!("{path}: {error}"),
+        })? {
+            let owner = OwnerFiles::read(Path::new(path)).filter(|_| !has_key);
+            let (meta, former) = (setup.metadata_dir.clone(), owner.map(|owner| owner.node));
+            return Err(StartupError::NoDatabase {
+                meta,
+                data: path.clone(),
+                former_owner: former,
+            });
         }
     }
     Ok(())
 }
 
 /// The owner files of a node.
-pub(crate) struct Owners {
+pub(crate) struct OwnerFiles {
     pub(crate) node: NodeId,
     meta: PathBuf,
     data: Vec<DataDir>,
 }
 
-impl Owners {
+impl OwnerFiles {
     pub(crate) fn new(node: NodeId, setup: &Setup) -> Self {
-        Self { node, meta: PathBuf::from(&setup.meta), data: setup.data.clone() }
+        Self { node, meta: PathBuf::from(&setup.metadata_dir), data: setup.data_dirs.clone() }
     }
 
     /// `None` for an unreadable file, because it is only a safeguard.
-    fn read(dir: &Path) -> Option<Owner> {
-        fs::read_to_string(dir.join(plan::OWNER)).ok().as_deref().and_then(Owner::parse)
+    fn read(dir: &Path) -> Option<DataDirOwner> {
+        fs::read_to_string(dir.join(plan::OWNER_FILE)).ok().as_deref().and_then(DataDirOwner::parse)
     }
 
-    fn own(&self) -> impl Iterator<Item = Owner> {
+    fn read_own(&self) -> impl Iterator<Item = DataDirOwner> {
         let data = self.data.iter().map(|dir| Path::new(&dir.path));
         let owners = [self.meta.as_path()].into_iter().chain(data).filter_map(Self::read);
         owners.filter(|owner| owner.node == self.node)
     }
 
     /// The last start of the node in any of the files.
-    pub(crate) fn last(&self) -> u64 {
-        self.own().map(|owner| owner.start).max().unwrap_or(0)
+    pub(crate) fn last_start(&self) -> u64 {
+        self.read_own().map(|owner| owner.start_count).max().unwrap_or(0)
     }
 
     /// The database of the node's last start, if the files have one.
-    pub(crate) fn database(&self) -> Option<DatabaseId> {
-        self.own().max_by_key(|owner| owner.start).and_then(|owner| owner.database)
+    pub(crate) fn last_database(&self) -> Option<DatabaseId> {
+        self.read_own().max_by_key(|owner| owner.start_count).and_then(|owner| owner.database)
     }
 
     /// Checks that all data directories belong to this node and this database.
@@ -101,19 +108,20 @@ impl Owners {
     /// Assigns all directories to this node, as of this start.
     pub(crate) fn save(
         &self,
-        start: u64,
+        start_count: u64,
         database: Option<DatabaseId>,
     ) -> Result<(), StartupError> {
-        let text = Owner { node: self.node, start, database }.to_text();
+        let text = DataDirOwner { node: self.node, start_count, database }.to_text();
         let save = |dir: &Path| {
-            let file = dir.join(plan::OWNER);
+            let file = dir.join(plan::OWNER_FILE);
             disk::replace_or_overwrite(&file, text.as_bytes()).map_err(startup_error(&file))
         };
         save(&self.meta)?;
         for DataDir { path, read_only, .. } in &self.data {
             match save(Path::new(path)) {
                 // Nothing can be deleted there, so its owner does not matter.
-                Err(StartupError::Denied { .. } | StartupError::ReadOnly { .. }) if *read_only => {}
+                Err(StartupError::PermissionDenied { .. } | StartupError::ReadOnly { .. })
+                    if *read_only => {}
                 done => done?,
             }
         }

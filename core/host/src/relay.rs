@@ -17,7 +17,7 @@ use bytes::{Buf, BytesMut};
 use hyper::rt::Write;
 use mews_core::{
     node::Ticket,
-    wire::limits::{HANDSHAKE_PATIENCE, PING_EVERY, PONG_PATIENCE},
+    wire::limits::{HANDSHAKE_TIMEOUT, PING_INTERVAL, PONG_TIMEOUT},
 };
 use socket2::SockRef;
 use tokio::sync::{Semaphore, oneshot};
@@ -30,13 +30,13 @@ use crate::{
 const MAGIC: &[u8; 4] = b"MEWR";
 
 /// Connections that this node relays at most. Each holds 128 KiB, and the kernel's buffers.
-const RELAYED_MAX: usize = 256;
+const RELAYED_LINKS_MAX: usize = 256;
 
 /// The kernel's buffer for a leg. Urgent frames cannot overtake it if the other leg is slower.
 const RECEIVE_BUFFER: usize = 256 << 10;
 
 /// Both peers have closed a connection that is silent for this long.
-const SILENCE: Duration = PING_EVERY.saturating_add(PONG_PATIENCE);
+const IDLE_TIMEOUT: Duration = PING_INTERVAL.saturating_add(PONG_TIMEOUT);
 
 pub fn encode_greeting(ticket: Ticket) -> BytesMut {
     BytesMut::from(&[&MAGIC[..], &ticket.0].concat()[..])
@@ -71,12 +71,12 @@ pub struct Leg<R: Runtime> {
 pub struct Relay<R: Runtime> {
     /// Legs that wait for the other one. The node's tickets bound them.
     waiting: Mutex<BTreeMap<Ticket, oneshot::Sender<Leg<R>>>>,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 impl<R: Runtime> Default for Relay<R> {
     fn default() -> Self {
-        Self { waiting: Mutex::default(), places: Semaphore::new(RELAYED_MAX) }
+        Self { waiting: Mutex::default(), permits: Semaphore::new(RELAYED_LINKS_MAX) }
     }
 }
 
@@ -92,33 +92,33 @@ impl<R: Runtime> Relay<R> {
             }
             waiting.insert(ticket, sender);
         }
-        let second = timeout::<R, _>(HANDSHAKE_PATIENCE, second).await;
+        let second = timeout::<R, _>(HANDSHAKE_TIMEOUT, second).await;
         lock().remove(&ticket);
         let second = second.and_then(Result::ok).ok_or(ErrorKind::TimedOut)?;
-        let _place = self
-            .places
+        let _permit = self
+            .permits
             .try_acquire()
             .map_err(|_| io::Error::other("too many relayed connections"))?;
-        carry_bytes::<R>(clock, [leg, second]).await
+        forward_bytes::<R>(clock, [leg, second]).await
     }
 }
 
-async fn carry_bytes<R: Runtime>(clock: Clock, mut legs: [Leg<R>; 2]) -> io::Result<()> {
+async fn forward_bytes<R: Runtime>(clock: Clock, mut legs: [Leg<R>; 2]) -> io::Result<()> {
     for leg in &legs {
-        let socket = R::socket(&leg.stream);
+        let socket = R::socket_fd(&leg.stream);
         SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER)?;
         // No message may outlive its connection, so the end discards what is queued.
         SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
     }
     let mut deadline = Deadline::<R>::new(clock);
     loop {
-        let until = clock.mono().after(SILENCE);
+        let until = clock.mono().after(IDLE_TIMEOUT);
         let step = poll_fn(|cx| {
             let [one, other] = &mut legs;
             let (there, back) = (poll_direction(cx, one, other)?, poll_direction(cx, other, one)?);
             if there.is_ready() || back.is_ready() {
                 Poll::Ready(Ok(()))
-            } else if deadline.is_over(cx, until) {
+            } else if deadline.has_passed(cx, until) {
                 Poll::Ready(Err(io::Error::from(ErrorKind::TimedOut)))
             } else {
                 Poll::Pending
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_greeting_is_recognised_however_it_is_cut() {
+    fn relay_greeting_is_parsed_from_partial_input() {
         let ticket = Ticket([7; 16]);
         let mut whole = encode_greeting(ticket);
         for len in 0..whole.len() {

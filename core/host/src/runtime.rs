@@ -49,7 +49,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// [`PeerError::Disk`]: the work has panicked, or the runtime is shutting down.
-    fn blocking<T: Send + 'static>(
+    fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = Result<T, PeerError>> + Send;
@@ -57,16 +57,16 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Waits once. [`Deadline`] is cheaper for many waits.
     fn sleep_until(at: time::Instant) -> impl Future<Output = ()> + Send;
 
-    fn timer(at: time::Instant) -> Self::Timer;
+    fn create_timer(at: time::Instant) -> Self::Timer;
 
     /// Sets a timer again, whether or not it has fired.
-    fn reset(timer: &mut Self::Timer, at: time::Instant);
+    fn reset_timer(timer: &mut Self::Timer, at: time::Instant);
 
     /// Ready after SIGTERM or SIGINT.
-    fn signalled() -> io::Result<impl Future<Output = ()> + Send>;
+    fn wait_for_stop_signal() -> io::Result<impl Future<Output = ()> + Send>;
 
     /// Converts a listener, which must be non-blocking.
-    fn listener(listener: TcpListener) -> io::Result<Self::Listener>;
+    fn wrap_listener(listener: TcpListener) -> io::Result<Self::Listener>;
 
     fn accept(
         listener: &Self::Listener,
@@ -76,7 +76,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn connect(address: String) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
     /// The file descriptor of a connection.
-    fn socket(stream: &Self::Stream) -> BorrowedFd<'_>;
+    fn socket_fd(stream: &Self::Stream) -> BorrowedFd<'_>;
 
     /// Appends received bytes to `input`, and returns their number. Allocates no memory while there are none.
     fn poll_read(
@@ -89,13 +89,13 @@ pub trait Runtime: Clone + Send + Sync + 'static {
 /// Waits until `at`; for `None`, for ever.
 pub async fn sleep<R: Runtime>(clock: Clock, at: Option<Instant>) {
     match at {
-        Some(at) => R::sleep_until(clock.std(at)).await,
+        Some(at) => R::sleep_until(clock.to_std(at)).await,
         None => std::future::pending().await,
     }
 }
 
 /// The result of the future that is ready first; of `first` if both are.
-pub async fn either<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
+pub async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
     let (mut first, mut second) = (pin!(first), pin!(second));
     poll_fn(|cx| match first.as_mut().poll(cx) {
         Poll::Pending => second.as_mut().poll(cx),
@@ -117,16 +117,13 @@ pub async fn yield_now() {
     .await;
 }
 
-/// The result of `future`; `None` if it takes longer than `patience`.
-pub async fn timeout<R: Runtime, T>(
-    patience: Duration,
-    future: impl Future<Output = T>,
-) -> Option<T> {
+/// The result of `future`; `None` if it takes longer than `limit`.
+pub async fn timeout<R: Runtime, T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
     let late = async {
-        R::sleep_until(time::Instant::now() + patience).await;
+        R::sleep_until(time::Instant::now() + limit).await;
         None
     };
-    either(async { Some(future.await) }, late).await
+    race(async { Some(future.await) }, late).await
 }
 
 /// The timer of a connection, whose deadline moves often. The runtime's timer is set only when it has fired or would be
@@ -147,15 +144,15 @@ impl<R: Runtime> Deadline<R> {
     /// Ready once the timer has fired. That may be before `until`, if the timer was set for an earlier deadline.
     pub fn poll(&mut self, cx: &mut Context<'_>, until: Option<Instant>) -> Poll<()> {
         let Some(until) = until else { return Poll::Pending };
-        let at = self.clock.std(until);
+        let at = self.clock.to_std(until);
         let is_late = self.armed.is_none_or(|armed| armed > until);
         let timer = match &mut self.timer {
             Some(timer) if is_late => {
-                R::reset(timer, at);
+                R::reset_timer(timer, at);
                 timer
             }
             Some(timer) => timer,
-            None => self.timer.insert(R::timer(at)),
+            None => self.timer.insert(R::create_timer(at)),
         };
         if is_late {
             self.armed = Some(until);
@@ -166,7 +163,7 @@ impl<R: Runtime> Deadline<R> {
     }
 
     /// Whether `until` has passed. If not, the task is woken by then.
-    pub fn is_over(&mut self, cx: &mut Context<'_>, until: Instant) -> bool {
+    pub fn has_passed(&mut self, cx: &mut Context<'_>, until: Instant) -> bool {
         while self.poll(cx, Some(until)).is_ready() {
             if self.clock.mono() >= until {
                 return true;

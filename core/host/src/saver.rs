@@ -8,24 +8,24 @@ use std::{
 
 use mews_core::{effect::EffectId, node::StateFile};
 
-use crate::{abort::AbortOnPanic, state_files::State};
+use crate::{abort::AbortOnPanic, state_files::StateFiles};
 
 /// The queue of the thread. It needs no bound here: the node saves its layout only after the last save has ended. It
 /// saves its peers every few seconds at most, which is a few KiB each, even while a disk hangs.
 #[derive(Debug)]
-pub struct Saver(Sender<(EffectId, StateFile, Vec<u8>)>);
+pub struct StateSaver(Sender<(EffectId, StateFile, Vec<u8>)>);
 
-impl Saver {
-    /// Starts the thread. It writes in the order of the calls, and reports each result. It ends with the last `Saver`.
+impl StateSaver {
+    /// Starts the thread. It writes in the order of the calls, and reports each result. It ends with the last `StateSaver`.
     pub fn start(
-        state: State,
-        saved: impl Fn(EffectId, Result<(), String>) + Send + 'static,
+        state: StateFiles,
+        on_saved: impl Fn(EffectId, Result<(), String>) + Send + 'static,
     ) -> io::Result<Self> {
         let (queue, saves) = mpsc::channel::<(EffectId, StateFile, Vec<u8>)>();
         thread::Builder::new().name("saver".to_owned()).spawn(move || {
             let _abort = AbortOnPanic::new("the thread that saves the node's state");
             for (id, file, bytes) in saves {
-                saved(id, state.save(file, &bytes).map_err(|error| error.to_string()));
+                on_saved(id, state.save(file, &bytes).map_err(|error| error.to_string()));
             }
         })?;
         Ok(Self(queue))

@@ -11,15 +11,15 @@ use mews_core::{
     effect::PeerError,
     id::NodeId,
     time::{Instant, Now},
-    wire::{Connection, Event, Message, Patience, Priority, Rates, StreamId, WireError},
+    wire::{Connection, Event, Message, Priority, Rates, RequestTimeout, StreamId, WireError},
 };
 
 /// The connection. `W` receives a response. `S` is the task that serves a request; dropping it cancels the task.
 pub struct SharedConnection<W, S> {
-    state: Mutex<State<W, S>>,
+    state: Mutex<ConnectionState<W, S>>,
 }
 
-struct State<W, S> {
+struct ConnectionState<W, S> {
     connection: Connection,
     /// Bounded by the connection, which accepts only so many requests.
     waiting: BTreeMap<StreamId, W>,
@@ -32,46 +32,55 @@ struct State<W, S> {
 }
 
 /// Events for the loop of a connection.
-pub enum News<W, S> {
+pub enum LinkEvent<W, S> {
     /// The peer is authenticated, and requests may flow.
-    Up { peer: NodeId, protocol: u8 },
+    Established { peer: NodeId, protocol: u8 },
     /// The smoothed round-trip time has changed.
-    Measured(Duration),
+    RttChanged(Duration),
     /// A rate has a new sample.
-    Rated(Rates),
+    RatesChanged(Rates),
     /// A request of the peer. Requires a [`SharedConnection::respond`].
-    Asked(StreamId, Priority, Message),
+    Request(StreamId, Priority, Message),
     /// The result of a request, for its waiter.
-    Answered(W, Result<Message, PeerError>),
+    Response(W, Result<Message, PeerError>),
     /// The peer has cancelled a request. Drop its task.
     Cancelled(S),
 }
 
 /// The events, and the next deadline.
-type Turn<W, S> = (Vec<News<W, S>>, Option<Instant>);
+type PollResult<W, S> = (Vec<LinkEvent<W, S>>, Option<Instant>);
 
 impl<W, S> SharedConnection<W, S> {
     pub fn new(connection: Connection) -> Self {
         let (waiting, serving) = (BTreeMap::new(), BTreeMap::new());
         let (closing, rtt, rates) = (false, None, Rates::default());
-        Self { state: Mutex::new(State { connection, waiting, serving, closing, rtt, rates }) }
+        Self {
+            state: Mutex::new(ConnectionState {
+                connection,
+                waiting,
+                serving,
+                closing,
+                rtt,
+                rates,
+            }),
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<W, S>> {
+    fn lock(&self) -> MutexGuard<'_, ConnectionState<W, S>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request. Wake the loop after that.
-    pub fn ask(
+    pub fn send_request(
         &self,
         now: Now,
         priority: Priority,
         message: Message,
-        patience: Patience,
+        timeout: RequestTimeout,
         waiter: W,
     ) -> Result<StreamId, PeerError> {
         let mut state = self.lock();
-        let stream = state.connection.request(now, priority, message, patience)?;
+        let stream = state.connection.request(now, priority, message, timeout)?;
         state.waiting.insert(stream, waiter);
         Ok(stream)
     }
@@ -82,7 +91,7 @@ impl<W, S> SharedConnection<W, S> {
     }
 
     /// Cancels a request. Returns true if it had no result yet; then wake the loop.
-    pub fn give_up(&self, now: Now, stream: StreamId) -> bool {
+    pub fn cancel_request(&self, now: Now, stream: StreamId) -> bool {
         let mut state = self.lock();
         let waited = state.waiting.remove(&stream).is_some();
         if waited {
@@ -92,7 +101,7 @@ impl<W, S> SharedConnection<W, S> {
     }
 
     /// Sets the task that serves a request. Returns it if the request is over.
-    pub fn serving(&self, stream: StreamId, serving: S) -> Option<S> {
+    pub fn set_serving_task(&self, stream: StreamId, serving: S) -> Option<S> {
         match self.lock().serving.get_mut(&stream) {
             Some(place) => place.replace(serving),
             None => Some(serving),
@@ -108,30 +117,30 @@ impl<W, S> SharedConnection<W, S> {
     }
 
     /// Handles received bytes. After an error, [`SharedConnection::close`] the connection.
-    pub fn input(&self, now: Now, input: &mut BytesMut) -> Result<(), WireError> {
+    pub fn handle_input(&self, now: Now, input: &mut BytesMut) -> Result<(), WireError> {
         self.lock().connection.handle_input(now, input)
     }
 
     /// Runs timeouts, passes events to `handle` and appends to `output`. Returns the next deadline. After an error,
     /// [`SharedConnection::close`] the connection.
-    pub fn work(
+    pub fn process_events(
         &self,
         now: impl Fn() -> Now,
         output: &mut BytesMut,
-        mut handle: impl FnMut(News<W, S>),
+        mut handle: impl FnMut(LinkEvent<W, S>),
     ) -> Result<Option<Instant>, WireError> {
-        let (news, timeout) = self.turn(now(), output)?;
-        if news.is_empty() {
+        let (events, timeout) = self.poll_once(now(), output)?;
+        if events.is_empty() {
             return Ok(timeout);
         }
-        news.into_iter().for_each(&mut handle);
+        events.into_iter().for_each(&mut handle);
         // Sends immediate responses without delay.
-        let (more, timeout) = self.turn(now(), output)?;
+        let (more, timeout) = self.poll_once(now(), output)?;
         more.into_iter().for_each(handle);
         Ok(timeout)
     }
 
-    fn turn(&self, now: Now, output: &mut BytesMut) -> Result<Turn<W, S>, WireError> {
+    fn poll_once(&self, now: Now, output: &mut BytesMut) -> Result<PollResult<W, S>, WireError> {
         let mut state = self.lock();
         if state.closing {
             return Err(WireError::Closed);
@@ -139,61 +148,63 @@ impl<W, S> SharedConnection<W, S> {
         if state.connection.poll_timeout().is_some_and(|(at, _)| at <= now.mono) {
             state.connection.handle_timeout(now)?;
         }
-        let news = state.news();
+        let events = state.take_events();
         // More output stays in the connection, where urgent messages can still overtake it.
         if output.is_empty() {
             // One call is enough: the rest is polled once this output is written.
             let _ = state.connection.poll_output(now, output);
         }
         let timeout = state.connection.poll_timeout().map(|(at, _reason)| at);
-        Ok((news, timeout))
+        Ok((events, timeout))
     }
 
     /// Makes the loop close the connection. Wake the loop after that.
-    pub fn shut(&self) {
+    pub fn request_close(&self) {
         self.lock().closing = true;
     }
 
     /// Closes the connection. Returns the reason, unless the caller knows a better one, and the last events.
-    pub fn close(&self) -> (WireError, Vec<News<W, S>>) {
+    pub fn close(&self) -> (WireError, Vec<LinkEvent<W, S>>) {
         let mut state = self.lock();
-        let why = state.connection.close();
-        let mut news = state.news();
+        let error = state.connection.close();
+        let mut events = state.take_events();
         // These requests can no longer be answered.
         let serving = std::mem::take(&mut state.serving);
-        news.extend(serving.into_values().flatten().map(News::Cancelled));
-        (why, news)
+        events.extend(serving.into_values().flatten().map(LinkEvent::Cancelled));
+        (error, events)
     }
 }
 
-impl<W, S> State<W, S> {
-    fn news(&mut self) -> Vec<News<W, S>> {
-        let mut news = Vec::new();
+impl<W, S> ConnectionState<W, S> {
+    fn take_events(&mut self) -> Vec<LinkEvent<W, S>> {
+        let mut events = Vec::new();
         while let Some(event) = self.connection.poll_event() {
-            news.extend(match event {
-                Event::Established { peer, protocol } => Some(News::Up { peer, protocol }),
+            events.extend(match event {
+                Event::Established { peer, protocol } => {
+                    Some(LinkEvent::Established { peer, protocol })
+                }
                 Event::Request { stream, priority, message } => {
                     self.serving.insert(stream, None);
-                    Some(News::Asked(stream, priority, message))
+                    Some(LinkEvent::Request(stream, priority, message))
                 }
                 Event::Response { stream, result } => {
                     let waiter = self.waiting.remove(&stream);
-                    waiter.map(|waiter| News::Answered(waiter, result))
+                    waiter.map(|waiter| LinkEvent::Response(waiter, result))
                 }
                 Event::Cancelled { stream } => {
-                    self.serving.remove(&stream).flatten().map(News::Cancelled)
+                    self.serving.remove(&stream).flatten().map(LinkEvent::Cancelled)
                 }
             });
         }
         let rtt = self.connection.rtt();
         if rtt != std::mem::replace(&mut self.rtt, rtt) {
-            news.extend(rtt.map(News::Measured));
+            events.extend(rtt.map(LinkEvent::RttChanged));
         }
         let rates = self.connection.rates();
         if rates != std::mem::replace(&mut self.rates, rates) {
-            news.push(News::Rated(rates));
+            events.push(LinkEvent::RatesChanged(rates));
         }
-        news
+        events
     }
 }
 
@@ -204,145 +215,160 @@ mod tests {
 
     use super::*;
 
-    struct End {
-        line: SharedConnection<&'static str, &'static str>,
+    struct TestEnd {
+        shared: SharedConnection<&'static str, &'static str>,
         input: BytesMut,
         output: BytesMut,
-        told: Vec<String>,
-        asked: Vec<StreamId>,
+        log: Vec<String>,
+        requests: Vec<StreamId>,
     }
 
-    impl End {
+    impl TestEnd {
         fn new(connection: Connection) -> Self {
             let (input, output) = (BytesMut::new(), BytesMut::new());
             Self {
-                line: SharedConnection::new(connection),
+                shared: SharedConnection::new(connection),
                 input,
                 output,
-                told: vec![],
-                asked: vec![],
+                log: vec![],
+                requests: vec![],
             }
         }
 
-        fn tell(told: &mut Vec<String>, asked: &mut Vec<StreamId>, news: News<&str, &str>) {
-            told.push(match news {
-                News::Up { .. } => "up".to_owned(),
-                News::Measured(rtt) => format!("{rtt:?} away"),
-                News::Rated(rates) => format!("{rates:?}"),
-                News::Asked(stream, _, message) => {
+        fn log_event(
+            log: &mut Vec<String>,
+            asked: &mut Vec<StreamId>,
+            events: LinkEvent<&str, &str>,
+        ) {
+            log.push(match events {
+                LinkEvent::Established { .. } => "up".to_owned(),
+                LinkEvent::RttChanged(rtt) => format!("{rtt:?} away"),
+                LinkEvent::RatesChanged(rates) => format!("{rates:?}"),
+                LinkEvent::Request(stream, _, message) => {
                     asked.push(stream);
                     format!("asked {}", String::from_utf8_lossy(&message.head))
                 }
-                News::Answered(waiter, answer) => {
+                LinkEvent::Response(waiter, answer) => {
                     let answer = answer.map(|message| message.head);
                     format!("{waiter}: {answer:?}")
                 }
-                News::Cancelled(serving) => format!("{serving} is not wanted"),
+                LinkEvent::Cancelled(serving) => format!("{serving} is not wanted"),
             });
         }
 
-        fn work(&mut self) -> Result<(), WireError> {
-            let Self { line, output, told, asked, .. } = self;
-            line.work(Now::default, output, |news| Self::tell(told, asked, news)).map(drop)
+        fn process_events(&mut self) -> Result<(), WireError> {
+            let Self { shared, output, log, requests, .. } = self;
+            shared
+                .process_events(Now::default, output, |events| {
+                    Self::log_event(log, requests, events)
+                })
+                .map(drop)
         }
 
         fn close(&mut self) -> WireError {
-            let (why, news) = self.line.close();
-            news.into_iter().for_each(|news| Self::tell(&mut self.told, &mut self.asked, news));
-            why
+            let (error, events) = self.shared.close();
+            events
+                .into_iter()
+                .for_each(|events| Self::log_event(&mut self.log, &mut self.requests, events));
+            error
         }
     }
 
-    fn message(text: &'static str) -> Message {
+    fn text_message(text: &'static str) -> Message {
         Message { head: Bytes::from_static(text.as_bytes()), payload: Bytes::new() }
     }
 
     /// Two connected ends.
-    fn pair() -> [End; 2] {
+    fn connect_pair() -> [TestEnd; 2] {
         let identity = |name| Identity::new([name; 32], [9; 32], true);
         let (seed, now) = (|name| Seed::new([name; 32]), Now::default());
         let mut ends = [
-            End::new(Connection::dial(&identity(1), Some(identity(2).id), seed(1), now)),
-            End::new(Connection::accept(&identity(2), seed(2), now)),
+            TestEnd::new(Connection::dial(&identity(1), Some(identity(2).id), seed(1), now)),
+            TestEnd::new(Connection::accept(&identity(2), seed(2), now)),
         ];
-        settle(&mut ends);
+        exchange_until_idle(&mut ends);
         for end in &mut ends {
-            assert_eq!(std::mem::take(&mut end.told), ["up", "0ns away"]);
+            assert_eq!(std::mem::take(&mut end.log), ["up", "0ns away"]);
         }
         ends
     }
 
-    fn settle([a, b]: &mut [End; 2]) {
+    fn exchange_until_idle([a, b]: &mut [TestEnd; 2]) {
         loop {
-            a.work().unwrap();
-            b.work().unwrap();
+            a.process_events().unwrap();
+            b.process_events().unwrap();
             if a.output.is_empty() && b.output.is_empty() {
                 return;
             }
             b.input.unsplit(a.output.split());
             a.input.unsplit(b.output.split());
-            a.line.input(Now::default(), &mut a.input).unwrap();
-            b.line.input(Now::default(), &mut b.input).unwrap();
+            a.shared.handle_input(Now::default(), &mut a.input).unwrap();
+            b.shared.handle_input(Now::default(), &mut b.input).unwrap();
         }
     }
 
-    fn ask(end: &End) -> StreamId {
-        let patience = Duration::from_secs(1).into();
-        let asked =
-            end.line.ask(Now::default(), Priority::Request, message("well?"), patience, "asker");
+    fn send_request(end: &TestEnd) -> StreamId {
+        let timeout = Duration::from_secs(1).into();
+        let asked = end.shared.send_request(
+            Now::default(),
+            Priority::Request,
+            text_message("well?"),
+            timeout,
+            "asker",
+        );
         asked.unwrap()
     }
 
     #[test]
-    fn whoever_asks_is_told_the_answer_once() {
-        let mut ends = pair();
-        let question = ask(&ends[0]);
-        settle(&mut ends);
-        assert_eq!(ends[1].told, ["asked well?"]);
-        let asked = ends[1].asked[0];
-        assert_eq!(ends[1].line.serving(asked, "server"), None);
-        let respond = |end: &End| end.line.respond(Now::default(), asked, message("so"));
+    fn response_reaches_its_waiter_once() {
+        let mut ends = connect_pair();
+        let request = send_request(&ends[0]);
+        exchange_until_idle(&mut ends);
+        assert_eq!(ends[1].log, ["asked well?"]);
+        let asked = ends[1].requests[0];
+        assert_eq!(ends[1].shared.set_serving_task(asked, "server"), None);
+        let respond = |end: &TestEnd| end.shared.respond(Now::default(), asked, text_message("so"));
         assert_eq!(respond(&ends[1]), Some("server"));
         assert_eq!(respond(&ends[1]), None, "it is answered");
-        settle(&mut ends);
-        assert_eq!(ends[0].told, ["asker: Ok(b\"so\")"]);
-        assert!(!ends[0].line.give_up(Now::default(), question), "it has its answer");
+        exchange_until_idle(&mut ends);
+        assert_eq!(ends[0].log, ["asker: Ok(b\"so\")"]);
+        assert!(!ends[0].shared.cancel_request(Now::default(), request), "it has its answer");
     }
 
     #[test]
-    fn what_serves_a_question_ends_when_nobody_wants_the_answer() {
-        let mut ends = pair();
-        let questions = [ask(&ends[0]), ask(&ends[0])];
-        settle(&mut ends);
-        let asked = ends[1].asked.clone();
-        assert_eq!(ends[1].line.serving(asked[0], "server"), None);
-        ends[1].told.clear();
-        for question in questions {
-            assert!(ends[0].line.give_up(Now::default(), question));
-            assert!(!ends[0].line.give_up(Now::default(), question));
+    fn cancelled_request_drops_its_serving_task() {
+        let mut ends = connect_pair();
+        let requests = [send_request(&ends[0]), send_request(&ends[0])];
+        exchange_until_idle(&mut ends);
+        let asked = ends[1].requests.clone();
+        assert_eq!(ends[1].shared.set_serving_task(asked[0], "server"), None);
+        ends[1].log.clear();
+        for request in requests {
+            assert!(ends[0].shared.cancel_request(Now::default(), request));
+            assert!(!ends[0].shared.cancel_request(Now::default(), request));
         }
-        settle(&mut ends);
-        assert_eq!(ends[1].told, ["server is not wanted"]);
+        exchange_until_idle(&mut ends);
+        assert_eq!(ends[1].log, ["server is not wanted"]);
         // The second one was cancelled before its task was set: the task is returned, to be dropped.
-        assert_eq!(ends[1].line.serving(asked[1], "late"), Some("late"));
-        assert_eq!(ends[1].line.respond(Now::default(), asked[0], message("so")), None);
-        settle(&mut ends);
-        assert!(ends[0].told.is_empty());
+        assert_eq!(ends[1].shared.set_serving_task(asked[1], "late"), Some("late"));
+        assert_eq!(ends[1].shared.respond(Now::default(), asked[0], text_message("so")), None);
+        exchange_until_idle(&mut ends);
+        assert!(ends[0].log.is_empty());
     }
 
     #[test]
-    fn the_end_of_a_connection_is_told_to_all_who_wait_and_ends_what_serves() {
-        let mut ends = pair();
-        ask(&ends[0]);
-        settle(&mut ends);
-        assert_eq!(ends[1].line.serving(ends[1].asked[0], "server"), None);
-        ends[1].told.clear();
-        ends[0].line.shut();
-        assert_eq!(ends[0].work(), Err(WireError::Closed));
+    fn close_fails_waiters_and_cancels_serving_tasks() {
+        let mut ends = connect_pair();
+        send_request(&ends[0]);
+        exchange_until_idle(&mut ends);
+        assert_eq!(ends[1].shared.set_serving_task(ends[1].requests[0], "server"), None);
+        ends[1].log.clear();
+        ends[0].shared.request_close();
+        assert_eq!(ends[0].process_events(), Err(WireError::Closed));
         for end in &mut ends {
             assert_eq!(end.close(), WireError::Closed);
         }
-        assert_eq!(ends[0].told, ["asker: Err(Unreachable)"]);
-        assert_eq!(ends[1].told, ["server is not wanted"]);
+        assert_eq!(ends[0].log, ["asker: Err(Unreachable)"]);
+        assert_eq!(ends[1].log, ["server is not wanted"]);
     }
 }

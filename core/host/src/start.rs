@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex, OnceLock, atomic::AtomicBool};
 
 use mews_core::{
     daemon::{
-        bounds::Bounds,
+        bounds::ResourceLimits,
         identity::KeyPair,
-        quickstart::{self, Prepared, QuickstartOptions},
-        setup::{Promise, Setup},
+        quickstart::{self, QuickstartOptions, QuickstartOutcome},
+        setup::{QuickstartResources, Setup},
         startup::StartupError,
-        texts::Bound,
+        texts::BoundAddresses,
     },
-    node::{NodeEvent, gossip::Disks},
+    node::{NodeEvent, gossip::DiskReport},
     seed::Seed,
     store::StoreError,
     wire::Identity,
@@ -21,48 +21,49 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use crate::{
     block_cache::BlockCache,
     blocks::Blocks,
-    drive::drive,
+    drive::drive_task,
     host::Host,
     http::webhook::Webhooks,
     links::Links,
-    machine::{has_aes, random, system},
-    peers::DETACHED,
+    machine::{has_aes, random_bytes, system_error},
+    peers::DETACHED_EFFECTS_MAX,
     relay::Relay,
     runtime::Runtime,
-    saver::Saver,
-    space::Watch,
-    store_dir::{Opened, StoreDir},
+    saver::StateSaver,
+    space::DiskMonitor,
+    store_dir::{OpenedNode, StoreDir},
     writer::Writer,
 };
 
 /// The host, and a receiver for the failure of its database.
-pub type Started<R> = (Arc<Host<R>>, oneshot::Receiver<Option<StoreError>>);
+pub type StartedHost<R> = (Arc<Host<R>>, oneshot::Receiver<Option<StoreError>>);
 
 /// Opens the directories and starts the threads.
-pub fn host<R: Runtime>(
+pub fn start_host<R: Runtime>(
     runtime: R,
-    place: &StoreDir,
+    store_dir: &StoreDir,
     setup: &Setup,
-    bounds: &Bounds,
-    bound: &Bound,
-) -> Result<Started<R>, StartupError> {
+    bounds: &ResourceLimits,
+    bound: &BoundAddresses,
+) -> Result<StartedHost<R>, StartupError> {
     let webhooks = Webhooks::open(&setup.webhooks)?;
-    let Opened { clock, id, key, secret, node, db, files, state, reserve, snapshots } =
-        place.open_node(setup, bounds, bound)?;
+    let OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots } =
+        store_dir.open_node(setup, bounds, bound)?;
     let commits = Arc::default();
-    let watch = Watch::new(setup, &db, &files, &reserve, &commits);
-    let (writer, ended) =
-        Writer::start(Arc::clone(&db), Arc::clone(&files), reserve, commits).map_err(system)?;
+    let monitor = DiskMonitor::new(setup, &db, &files, &reserve, &commits);
+    let (writer, ended) = Writer::start(Arc::clone(&db), Arc::clone(&files), reserve, commits)
+        .map_err(system_error)?;
     let config = &node.view().config;
-    let blocks = Blocks::start(runtime.clone(), files, clock, bounds, config).map_err(system)?;
-    let writable = setup.data.iter().find(|dir| !dir.read_only);
+    let blocks =
+        Blocks::start(runtime.clone(), files, clock, bounds, config).map_err(system_error)?;
+    let writable = setup.data_dirs.iter().find(|dir| !dir.read_only);
     let cache =
         BlockCache::new(writable.map(|dir| dir.path.as_str().into()), config.block_cache_size);
     let host = Host {
         clock,
         id,
         db,
-        misses: Arc::clone(&place.misses),
+        page_cache_misses: Arc::clone(&store_dir.misses),
         writer,
         blocks,
         runtime,
@@ -74,40 +75,42 @@ pub fn host<R: Runtime>(
         webhooks,
         identity: Identity::new(key.to_bytes(), secret, has_aes()),
         saver: OnceLock::new(),
-        detached: Arc::new(Semaphore::new(DETACHED)),
-        scans: Arc::new(Semaphore::new(bounds.scans)),
-        lookups: Arc::new(Semaphore::new(bounds.scans)),
+        detached_permits: Arc::new(Semaphore::new(DETACHED_EFFECTS_MAX)),
+        scan_permits: Arc::new(Semaphore::new(bounds.scans)),
+        lookup_permits: Arc::new(Semaphore::new(bounds.scans)),
         snapshots,
         node: Mutex::new(node),
-        nudge: Notify::new(),
+        wake_node: Notify::new(),
         stopping: AtomicBool::new(false),
     };
     let host = Arc::new(host);
     let saved = Arc::clone(&host);
-    let saver = Saver::start(state, move |id, done| {
-        saved.tell_node(id, NodeEvent::Saved(done));
+    let saver = StateSaver::start(state, move |id, done| {
+        saved.notify_node(id, NodeEvent::Saved(done));
     });
-    let saver = saver.map_err(system)?;
+    let saver = saver.map_err(system_error)?;
     host.saver.get_or_init(|| saver);
     let measured = Arc::clone(&host);
-    let measured = move |disks: Disks| {
+    let measured = move |disks: DiskReport| {
         let now = measured.clock.now();
-        measured.with_node(|node| node.measured(now, disks));
+        measured.with_node(|node| node.record_disks(now, disks));
     };
-    watch.start(measured).map_err(system)?;
+    monitor.start(measured).map_err(system_error)?;
     Ok((host, ended))
 }
 
 /// Ensures that the bucket and the key of quickstart exist.
-pub async fn quickstart<R: Runtime>(
+pub async fn run_quickstart<R: Runtime>(
     host: &Arc<Host<R>>,
-    promise: &Promise,
-) -> Result<Option<Prepared>, StartupError> {
-    let Promise { buckets, key } = promise.clone();
-    let wanted = QuickstartOptions { buckets, key, fresh: KeyPair::from_random(random()?) };
+    promise: &QuickstartResources,
+) -> Result<Option<QuickstartOutcome>, StartupError> {
+    let QuickstartResources { buckets, key } = promise.clone();
+    let wanted =
+        QuickstartOptions { buckets, key, random_key: KeyPair::from_random(random_bytes()?) };
     let view = host.with_node(|node| Arc::clone(node.view()));
-    let (task, result) = quickstart::task(Arc::clone(&view), Seed::new(random()?), wanted);
-    drive(host, task, None).await;
+    let (task, result) =
+        quickstart::create_task(Arc::clone(&view), Seed::new(random_bytes()?), wanted);
+    drive_task(host, task, None).await;
     let result = result.get().expect("the task is done").clone();
-    quickstart::settle(&view, result)
+    quickstart::check_result(&view, result)
 }

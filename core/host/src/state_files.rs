@@ -4,30 +4,30 @@ use std::{fs, io::ErrorKind, path::PathBuf};
 
 use mews_core::{
     daemon::{plan, startup::StartupError},
-    node::{Saved, StateFile},
+    node::{SavedState, StateFile},
 };
 
 use crate::{disk, store_dir::startup_error};
 
 #[derive(Clone, Debug)]
-pub struct State {
+pub struct StateFiles {
     pub(crate) meta: PathBuf,
 }
 
-impl State {
+impl StateFiles {
     pub(crate) fn path(&self, file: StateFile) -> PathBuf {
         self.meta.join(match file {
-            StateFile::Layout => plan::LAYOUT,
-            StateFile::Peers => plan::PEERS,
+            StateFile::Layout => plan::LAYOUT_FILE,
+            StateFile::Peers => plan::PEERS_FILE,
         })
     }
 
     /// Replaces a file, durably.
     pub fn save(&self, file: StateFile, bytes: &[u8]) -> std::io::Result<()> {
-        disk::replace(&self.path(file), bytes)
+        disk::replace_file(&self.path(file), bytes)
     }
 
-    pub(crate) fn load(&self) -> Result<Saved, StartupError> {
+    pub(crate) fn load(&self) -> Result<SavedState, StartupError> {
         let read = |file| {
             let path = self.path(file);
             match fs::read(&path) {
@@ -37,6 +37,6 @@ impl State {
             }
         };
         let (layout, peers) = (read(StateFile::Layout)?, read(StateFile::Peers)?);
-        Ok(Saved { layout, peers, synced: 0, lost: false })
+        Ok(SavedState { layout, peers, synced_version: 0, has_lost_rows: false })
     }
 }

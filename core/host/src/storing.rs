@@ -4,7 +4,7 @@
 use std::{io, sync::Arc, thread, time::Instant};
 
 use mews_core::{
-    block::{Payload, files::Files},
+    block::{Payload, files::BlockStore},
     effect::PeerError,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -12,27 +12,27 @@ use tokio::sync::{mpsc, oneshot};
 use crate::abort::AbortOnPanic;
 
 /// Blocks that share their syncs. In larger groups the first block waits longer, for little gain.
-const GROUP: usize = 32;
+const GROUP_BLOCKS_MAX: usize = 32;
 
 /// Blocks in the queue of a thread. Each holds a permit of the upload buffers.
-const QUEUE: usize = 64;
+const QUEUE_LEN: usize = 64;
 
-type Waiter = oneshot::Sender<Result<(), PeerError>>;
+type StoreWaiter = oneshot::Sender<Result<(), PeerError>>;
 
 /// The queues of the threads, in the order of the data directories.
-pub struct Storing {
-    files: Arc<Files>,
-    queues: Vec<mpsc::Sender<(Payload, Waiter)>>,
+pub struct BlockWriters {
+    files: Arc<BlockStore>,
+    queues: Vec<mpsc::Sender<(Payload, StoreWaiter)>>,
 }
 
-impl Storing {
-    pub fn start(files: &Arc<Files>) -> io::Result<Self> {
-        let queues = (0..files.dirs()).map(|dir| {
-            let (blocks, mut queue) = mpsc::channel(QUEUE);
+impl BlockWriters {
+    pub fn start(files: &Arc<BlockStore>) -> io::Result<Self> {
+        let queues = (0..files.dir_count()).map(|dir| {
+            let (blocks, mut queue) = mpsc::channel(QUEUE_LEN);
             let files = Arc::clone(files);
             thread::Builder::new().name(format!("blocks-{dir}")).spawn(move || {
                 let _abort = AbortOnPanic::new("a block storing thread");
-                store(&files, &mut queue);
+                run_block_writer(&files, &mut queue);
             })?;
             Ok(blocks)
         });
@@ -43,19 +43,19 @@ impl Storing {
     pub async fn store(&self, block: Payload) -> Result<(), PeerError> {
         let stopped = || PeerError::Disk("the storing thread has stopped".to_owned());
         let (done, stored) = oneshot::channel();
-        let queue = &self.queues[self.files.dir_of(block.hash())];
+        let queue = &self.queues[self.files.preferred_dir(block.hash())];
         queue.send((block, done)).await.map_err(|_| stopped())?;
         stored.await.map_err(|_| stopped())?
     }
 }
 
 /// Stores the blocks of the queue in groups, durably, and then answers their waiters.
-fn store(files: &Files, queue: &mut mpsc::Receiver<(Payload, Waiter)>) {
+fn run_block_writer(files: &BlockStore, queue: &mut mpsc::Receiver<(Payload, StoreWaiter)>) {
     let (mut blocks, mut waiters) = (Vec::new(), Vec::new());
     while let Some((block, waiter)) = queue.blocking_recv() {
         blocks.push(block);
         waiters.push(waiter);
-        while blocks.len() < GROUP
+        while blocks.len() < GROUP_BLOCKS_MAX
             && let Ok((block, waiter)) = queue.try_recv()
         {
             blocks.push(block);
@@ -64,8 +64,8 @@ fn store(files: &Files, queue: &mut mpsc::Receiver<(Payload, Waiter)>) {
         let began = Instant::now();
         let results = files.store(&blocks);
         let metrics = &files.metrics().blocks;
-        metrics.writing.took(began.elapsed());
-        metrics.group.record(blocks.len() as u64);
+        metrics.write_duration.record_duration(began.elapsed());
+        metrics.group_size.record(blocks.len() as u64);
         blocks.clear();
         for (waiter, result) in waiters.drain(..).zip(results) {
             // The waiter may be cancelled. Then the file is an orphan until a row refers to it.
@@ -85,31 +85,32 @@ mod tests {
     use mews_core::block::{
         disk::{DirEntry, Disk, DiskError, MemDisk, Space},
         encoding,
-        files::{DataDir, FilesOptions},
+        files::{BlockStoreOptions, DataDir},
     };
 
     use super::*;
 
     /// A disk on which a sync of blocks ends only once all directories sync.
-    struct Meeting {
+    struct BarrierDisk {
         disk: MemDisk,
         syncing: Mutex<usize>,
-        all: Condvar,
+        all_syncing: Condvar,
     }
 
     const DIRS: usize = 3;
 
     /// The hash in the name of a block's file, in hexadecimal.
-    const BLOCK_NAME: usize = 64;
+    const BLOCK_NAME_LEN: usize = 64;
 
-    impl Disk for Meeting {
+    impl Disk for BarrierDisk {
         fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
-            if paths.iter().all(|path| path.len() > BLOCK_NAME) {
+            if paths.iter().all(|path| path.len() > BLOCK_NAME_LEN) {
                 let mut syncing = self.syncing.lock().unwrap();
                 *syncing += 1;
-                self.all.notify_all();
-                let patience = Duration::from_secs(20);
-                let waited = self.all.wait_timeout_while(syncing, patience, |all| *all < DIRS);
+                self.all_syncing.notify_all();
+                let timeout = Duration::from_secs(20);
+                let waited =
+                    self.all_syncing.wait_timeout_while(syncing, timeout, |all| *all < DIRS);
                 if waited.unwrap().1.timed_out() {
                     return Err(DiskError::Other("the others do not sync".to_owned()));
                 }
@@ -150,16 +151,20 @@ mod tests {
 
     #[test]
     fn all_disks_write_at_the_same_time() {
-        let disk = Meeting { disk: MemDisk::new(), syncing: Mutex::new(0), all: Condvar::new() };
+        let disk = BarrierDisk {
+            disk: MemDisk::new(),
+            syncing: Mutex::new(0),
+            all_syncing: Condvar::new(),
+        };
         let dir = |name: usize| DataDir { path: format!("{name}"), capacity: 1, read_only: false };
         let dirs = (0..DIRS).map(dir).collect();
-        let files = Files::open(Arc::new(disk), dirs, FilesOptions::default()).unwrap();
-        let storing = Storing::start(&Arc::new(files)).unwrap();
+        let files = BlockStore::open(Arc::new(disk), dirs, BlockStoreOptions::default()).unwrap();
+        let storing = BlockWriters::start(&Arc::new(files)).unwrap();
         let block = |number: u8| encoding::encode_block(vec![number; 9].into(), None);
         // The first block of each directory.
         let mut blocks: Vec<Payload> = (0..100).map(block).collect();
-        blocks.sort_by_key(|block| storing.files.dir_of(block.hash()));
-        blocks.dedup_by_key(|block| storing.files.dir_of(block.hash()));
+        blocks.sort_by_key(|block| storing.files.preferred_dir(block.hash()));
+        blocks.dedup_by_key(|block| storing.files.preferred_dir(block.hash()));
         let mut stored = join_all(blocks.into_iter().map(|block| storing.store(block)));
         let results = loop {
             match (&mut stored).now_or_never() {

@@ -1,4 +1,4 @@
-//! [`Unproven`] connections, shared by the tasks that accept and serve them.
+//! [`UnprovenConnections`] connections, shared by the tasks that accept and serve them.
 
 use std::{
     net::IpAddr,
@@ -8,49 +8,49 @@ use std::{
     },
 };
 
-use mews_core::daemon::unproven::Unproven;
+use mews_core::daemon::unproven::UnprovenConnections;
 
 /// Admits new connections.
-pub struct Entrance<C>(Arc<Mutex<Unproven<C>>>);
+pub struct UnprovenLimiter<C>(Arc<Mutex<UnprovenConnections<C>>>);
 
-impl<C> Entrance<C> {
+impl<C> UnprovenLimiter<C> {
     /// Admits at most `max` unproven connections.
     pub fn new(max: usize) -> Self {
-        Self(Arc::new(Mutex::new(Unproven::new(max))))
+        Self(Arc::new(Mutex::new(UnprovenConnections::new(max))))
     }
 
     /// Admits a connection. Drop its entry once the connection has proven itself, or has ended. Also returns a
     /// connection to close, if there are too many.
-    pub fn enter(&self, from: IpAddr, connection: C) -> (Entry<C>, Option<C>) {
-        let (id, closed) = lock(&self.0).add(from, connection);
-        (Entry { all: Arc::clone(&self.0), id, proven: AtomicBool::new(false) }, closed)
+    pub fn admit(&self, from: IpAddr, connection: C) -> (UnprovenEntry<C>, Option<C>) {
+        let (id, closed) = lock_unproven(&self.0).add(from, connection);
+        (UnprovenEntry { all: Arc::clone(&self.0), id, proven: AtomicBool::new(false) }, closed)
     }
 }
 
 /// The entry of an unproven connection.
-pub struct Entry<C> {
-    all: Arc<Mutex<Unproven<C>>>,
+pub struct UnprovenEntry<C> {
+    all: Arc<Mutex<UnprovenConnections<C>>>,
     id: u64,
     proven: AtomicBool,
 }
 
-impl<C> Entry<C> {
+impl<C> UnprovenEntry<C> {
     /// Marks the connection as proven. Repeated calls cost nothing.
-    pub fn prove(&self) {
+    pub fn mark_proven(&self) {
         if !self.proven.swap(true, Ordering::Relaxed) {
-            let connection = lock(&self.all).remove(self.id);
+            let connection = lock_unproven(&self.all).remove(self.id);
             // Dropped without the lock, because that may run arbitrary code.
             drop(connection);
         }
     }
 }
 
-impl<C> Drop for Entry<C> {
+impl<C> Drop for UnprovenEntry<C> {
     fn drop(&mut self) {
-        self.prove();
+        self.mark_proven();
     }
 }
 
-fn lock<C>(all: &Mutex<Unproven<C>>) -> MutexGuard<'_, Unproven<C>> {
+fn lock_unproven<C>(all: &Mutex<UnprovenConnections<C>>) -> MutexGuard<'_, UnprovenConnections<C>> {
     all.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,7 @@
 //! Finds a request's body in the bytes that follow its head (RFC 9112 §§ 6, 7.1).
 //!
 //! Sans-IO, and without a buffer of its own: [`Body::advance`] reads the framing and returns how many bytes of body
-//! come next. The caller takes them from its buffer or from the socket, and reports that with [`Body::took`].
+//! come next. The caller takes them from its buffer or from the socket, and reports that with [`Body::consume`].
 
 use super::{check::Framing, limits::Limits};
 
@@ -30,11 +30,11 @@ impl std::error::Error for BodyFault {}
 
 /// What follows the framing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum BodyStep {
     /// This many bytes of body at most, at least one.
     Data(u64),
     /// More framing, which has not arrived.
-    More,
+    NeedInput,
     /// Nothing: the body has ended.
     End,
 }
@@ -68,45 +68,47 @@ enum SizePart {
     Lf,
 }
 
-const SIZE: State = State::Size { size: 0, digits: 0, line: 0, part: SizePart::Digits };
+const CHUNK_START: State = State::Size { size: 0, digits: 0, line: 0, part: SizePart::Digits };
 
 impl Body {
     pub fn new(framing: Framing, limits: &Limits) -> Self {
         let state = match framing {
             Framing::None | Framing::Length(0) => State::Done,
             Framing::Length(len) => State::Length(len),
-            Framing::Chunked => SIZE,
+            Framing::Chunked => CHUNK_START,
         };
         Self { state, limits: *limits, trailers: Vec::new() }
     }
 
-    /// Reads the framing at the beginning of `bytes`. Returns its length, and what follows it. With [`Next::More`], the
+    /// Reads the framing at the beginning of `bytes`. Returns its length, and what follows it. With [`BodyStep::NeedInput`], the
     /// length is that of `bytes`.
-    pub fn advance(&mut self, bytes: &[u8]) -> Result<(usize, Next), BodyFault> {
+    pub fn advance(&mut self, bytes: &[u8]) -> Result<(usize, BodyStep), BodyFault> {
         let mut used = 0;
         loop {
             match &self.state {
-                State::Length(left) | State::Chunk(left) => return Ok((used, Next::Data(*left))),
-                State::Done => return Ok((used, Next::End)),
+                State::Length(left) | State::Chunk(left) => {
+                    return Ok((used, BodyStep::Data(*left)));
+                }
+                State::Done => return Ok((used, BodyStep::End)),
                 State::Failed(fault) => return Err(*fault),
                 State::Size { .. } | State::ChunkCr | State::ChunkLf | State::Trailers(_) => {}
             }
-            let Some(byte) = bytes.get(used) else { return Ok((used, Next::More)) };
+            let Some(byte) = bytes.get(used) else { return Ok((used, BodyStep::NeedInput)) };
             used += 1;
-            if let Err(what) = self.framing(*byte) {
+            if let Err(what) = self.parse_framing_byte(*byte) {
                 return Err(self.fail(BodyFault::Malformed(what)));
             }
         }
     }
 
-    /// Reports that the caller has taken `count` bytes of body, no more than [`Next::Data`] offered.
-    pub fn took(&mut self, count: u64) {
-        let whole = |left: u64| left.checked_sub(count).expect("no more is taken than was offered");
+    /// Reports that the caller has taken `count` bytes of body, no more than [`BodyStep::Data`] offered.
+    pub fn consume(&mut self, count: u64) {
+        let rest = |left: u64| left.checked_sub(count).expect("no more is taken than was offered");
         match self.state {
-            State::Length(left) if whole(left) == 0 => self.state = State::Done,
-            State::Length(left) => self.state = State::Length(whole(left)),
-            State::Chunk(left) if whole(left) == 0 => self.state = State::ChunkCr,
-            State::Chunk(left) => self.state = State::Chunk(whole(left)),
+            State::Length(left) if rest(left) == 0 => self.state = State::Done,
+            State::Length(left) => self.state = State::Length(rest(left)),
+            State::Chunk(left) if rest(left) == 0 => self.state = State::ChunkCr,
+            State::Chunk(left) => self.state = State::Chunk(rest(left)),
             State::Size { .. }
             | State::ChunkCr
             | State::ChunkLf
@@ -146,20 +148,20 @@ impl Body {
         &self.trailers
     }
 
-    fn framing(&mut self, byte: u8) -> Result<(), &'static str> {
+    fn parse_framing_byte(&mut self, byte: u8) -> Result<(), &'static str> {
         match &mut self.state {
             State::Size { size, digits, line, part } => {
                 *line += 1;
                 if *line > self.limits.chunk_line_bytes {
                     return Err("a chunk-size line is too long");
                 }
-                if size_line(size, digits, part, byte)? {
+                if parse_size_byte(size, digits, part, byte)? {
                     self.state =
                         if *size == 0 { State::Trailers(Vec::new()) } else { State::Chunk(*size) };
                 }
             }
             State::ChunkCr if byte == b'\r' => self.state = State::ChunkLf,
-            State::ChunkLf if byte == b'\n' => self.state = SIZE,
+            State::ChunkLf if byte == b'\n' => self.state = CHUNK_START,
             State::ChunkCr | State::ChunkLf => {
                 return Err("a chunk does not end where its size says");
             }
@@ -169,7 +171,7 @@ impl Body {
                     return Err("the trailer section is too long");
                 }
                 if byte == b'\n' && (section.ends_with(b"\r\n\r\n") || section == b"\r\n") {
-                    self.trailers = trailer_section(section, self.limits.trailer_count)?;
+                    self.trailers = parse_trailers(section, self.limits.trailer_count)?;
                     self.state = State::Done;
                 } else if byte == b'\n' && !section.ends_with(b"\r\n") {
                     return Err("a trailer line ends without CR");
@@ -184,7 +186,7 @@ impl Body {
 }
 
 /// Parses one byte of a chunk-size line. Returns whether the line has ended.
-fn size_line(
+fn parse_size_byte(
     size: &mut u64,
     digits: &mut u32,
     part: &mut SizePart,
@@ -213,7 +215,7 @@ fn size_line(
     Ok(false)
 }
 
-fn trailer_section(
+fn parse_trailers(
     section: &[u8],
     count_max: usize,
 ) -> Result<Vec<(String, Vec<u8>)>, &'static str> {
@@ -233,46 +235,55 @@ mod tests {
     use super::*;
 
     /// Reads a body from `bytes`, given in pieces of `step`: its data, and the number of bytes after it.
-    fn read(framing: Framing, bytes: &[u8], step: usize) -> Result<(Vec<u8>, usize), BodyFault> {
+    fn read_body(
+        framing: Framing,
+        bytes: &[u8],
+        step: usize,
+    ) -> Result<(Vec<u8>, usize), BodyFault> {
         let mut body = Body::new(framing, &Limits::default());
         let (mut data, mut at, mut seen) = (Vec::new(), 0, 0);
         loop {
             let (used, next) = body.advance(&bytes[at..seen])?;
             at += used;
             match next {
-                Next::End => return Ok((data, bytes.len() - at)),
-                Next::Data(left) if at < seen => {
+                BodyStep::End => return Ok((data, bytes.len() - at)),
+                BodyStep::Data(left) if at < seen => {
                     let len = usize::try_from(left).map_or(seen - at, |left| left.min(seen - at));
                     data.extend_from_slice(&bytes[at..at + len]);
                     at += len;
-                    body.took(len as u64);
+                    body.consume(len as u64);
                 }
-                Next::Data(_) | Next::More if seen == bytes.len() => {
+                BodyStep::Data(_) | BodyStep::NeedInput if seen == bytes.len() => {
                     return Err(body.fail(BodyFault::Incomplete));
                 }
-                Next::Data(_) | Next::More => seen = (seen + step).min(bytes.len()),
+                BodyStep::Data(_) | BodyStep::NeedInput => seen = (seen + step).min(bytes.len()),
             }
         }
     }
 
-    fn chunked(text: &str) -> Result<(String, usize), BodyFault> {
-        let whole = read(Framing::Chunked, text.as_bytes(), text.len());
+    fn read_chunked(text: &str) -> Result<(String, usize), BodyFault> {
+        let whole = read_body(Framing::Chunked, text.as_bytes(), text.len());
         for step in 1..4 {
-            assert_eq!(read(Framing::Chunked, text.as_bytes(), step), whole, "{text:?} by {step}");
+            assert_eq!(
+                read_body(Framing::Chunked, text.as_bytes(), step),
+                whole,
+                "{text:?} by {step}"
+            );
         }
         whole.map(|(data, rest)| (String::from_utf8(data).expect("text"), rest))
     }
 
     #[test]
-    fn lengths_are_exact() {
-        assert_eq!(read(Framing::None, b"next", 4), Ok((vec![], 4)));
-        assert_eq!(read(Framing::Length(3), b"abcnext", 2), Ok((b"abc".to_vec(), 4)));
-        assert_eq!(read(Framing::Length(9), b"abc", 2), Err(BodyFault::Incomplete));
+    fn body_ends_exactly_at_content_length() {
+        assert_eq!(read_body(Framing::None, b"next", 4), Ok((vec![], 4)));
+        assert_eq!(read_body(Framing::Length(3), b"abcnext", 2), Ok((b"abc".to_vec(), 4)));
+        assert_eq!(read_body(Framing::Length(9), b"abc", 2), Err(BodyFault::Incomplete));
     }
 
     #[test]
     fn chunks_are_joined() {
-        let good = |text, data: &str, rest| assert_eq!(chunked(text), Ok((data.to_owned(), rest)));
+        let good =
+            |text, data: &str, rest| assert_eq!(read_chunked(text), Ok((data.to_owned(), rest)));
         good("0\r\n\r\n", "", 0);
         good("3\r\nabc\r\nA\r\n0123456789\r\n000\r\n\r\nGET", "abc0123456789", 3);
         good("3;x=\"y\"\r\nabc\r\n0 ;z\r\n\r\n", "abc", 0);
@@ -303,22 +314,22 @@ mod tests {
             "0\r\n\n",
             "1 a\r\n",
         ] {
-            assert!(matches!(chunked(text), Err(BodyFault::Malformed(_))), "{text:?}");
+            assert!(matches!(read_chunked(text), Err(BodyFault::Malformed(_))), "{text:?}");
         }
         for text in ["", "3", "3\r\n", "3\r\nabc", "3\r\nabc\r\n", "0\r\n", "0\r\nX: y\r\n"] {
-            assert_eq!(chunked(text), Err(BodyFault::Incomplete), "{text:?}");
+            assert_eq!(read_chunked(text), Err(BodyFault::Incomplete), "{text:?}");
         }
     }
 
     #[test]
-    fn framing_is_bounded() {
+    fn chunk_lines_and_trailers_are_size_limited() {
         let limits = Limits::default();
         let line = format!("1;{}", "x".repeat(limits.chunk_line_bytes));
-        assert!(matches!(chunked(&line), Err(BodyFault::Malformed(_))));
+        assert!(matches!(read_chunked(&line), Err(BodyFault::Malformed(_))));
         let trailers = format!("0\r\nx: {}", "x".repeat(limits.trailer_bytes));
-        assert!(matches!(chunked(&trailers), Err(BodyFault::Malformed(_))));
+        assert!(matches!(read_chunked(&trailers), Err(BodyFault::Malformed(_))));
         let trailers = format!("0\r\n{}\r\n", "x: y\r\n".repeat(limits.trailer_count + 1));
-        assert!(matches!(chunked(&trailers), Err(BodyFault::Malformed(_))));
+        assert!(matches!(read_chunked(&trailers), Err(BodyFault::Malformed(_))));
     }
 
     #[test]
@@ -333,7 +344,7 @@ mod tests {
     fn trailers_are_kept() {
         let mut body = Body::new(Framing::Chunked, &Limits::default());
         let end = body.advance(b"0\r\nX-Amz-Checksum-CRC32:  AAAA \r\n\r\n");
-        assert_eq!(end.map(|(_, next)| next), Ok(Next::End));
+        assert_eq!(end.map(|(_, next)| next), Ok(BodyStep::End));
         assert_eq!(body.trailers(), [("x-amz-checksum-crc32".to_owned(), b"AAAA".to_vec())]);
     }
 }

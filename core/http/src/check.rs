@@ -1,6 +1,6 @@
 //! Checks a request's head beyond its syntax (RFC 9112 §§ 2–6, RFC 9110 §§ 7.2, 10.1.1).
 //!
-//! [`check`] runs on the head that the HTTP library has parsed. Request smuggling needs two parsers of one stream that
+//! [`check_head`] runs on the head that the HTTP library has parsed. Request smuggling needs two parsers of one stream that
 //! disagree where a message ends, so ambiguous heads are refused.
 
 use bytes::Bytes;
@@ -37,7 +37,7 @@ impl Framing {
 
 /// Properties of a request that matter to the connection, but not to the handlers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Meta {
+pub struct RequestMeta {
     /// Bounds what the response may use.
     pub version: Version,
     pub framing: Framing,
@@ -49,7 +49,7 @@ pub struct Meta {
 
 /// A head as the HTTP library has parsed it.
 #[derive(Clone, Debug)]
-pub struct Parsed<'a> {
+pub struct ParsedHead<'a> {
     pub method: &'a str,
     /// The request target, raw.
     pub target: &'a [u8],
@@ -62,12 +62,12 @@ pub struct Parsed<'a> {
 
 /// Checks a head and returns how its body is framed, or why the request is refused. After a refusal the connection must
 /// be closed, because the beginning of the next request is unknown.
-pub fn check(parsed: Parsed<'_>) -> Result<(RequestHead, Meta), Reject> {
-    let Parsed { method, target, version, headers, peer, is_secure } = parsed;
+pub fn check_head(parsed: ParsedHead<'_>) -> Result<(RequestHead, RequestMeta), Reject> {
+    let ParsedHead { method, target, version, headers, peer, is_secure } = parsed;
     if !METHODS.contains(&method) {
         return Err(Reject::new(501, "this method is not implemented"));
     }
-    let (target, authority) = origin_form(method, target)?;
+    let (target, authority) = to_origin_form(method, target)?;
     let mut head = RequestHead {
         method: method.to_owned(),
         target,
@@ -76,14 +76,14 @@ pub fn check(parsed: Parsed<'_>) -> Result<(RequestHead, Meta), Reject> {
         peer,
         is_secure,
     };
-    host(&mut head, version, authority)?;
-    let framing = framing(&head, version)?;
+    check_host(&mut head, version, authority)?;
+    let framing = parse_framing(&head, version)?;
     head.body_len = framing.body_len();
     let expects_continue = expects_continue(&head) && version == Version::Http11;
-    let meta = Meta {
+    let meta = RequestMeta {
         version,
         framing,
-        keep_alive: keep_alive(&head, version),
+        keep_alive: wants_keep_alive(&head, version),
         expects_continue: expects_continue && framing != Framing::None,
     };
     Ok((head, meta))
@@ -93,7 +93,7 @@ pub fn check(parsed: Parsed<'_>) -> Result<(RequestHead, Meta), Reject> {
 const METHODS: [&str; 7] = ["GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS", "PATCH"];
 
 /// The target in origin form, and the authority if it came in absolute form (RFC 9112 § 3.2).
-fn origin_form(method: &str, target: &[u8]) -> Result<(Vec<u8>, Option<Bytes>), Reject> {
+fn to_origin_form(method: &str, target: &[u8]) -> Result<(Vec<u8>, Option<Bytes>), Reject> {
     // Fragments are never sent, and characters that end a line or a target cannot be part of one.
     if target.iter().any(|byte| *byte <= b' ' || *byte == 127 || *byte == b'#') {
         return Err(Reject::new(400, "the request target contains a character it must not"));
@@ -101,7 +101,8 @@ fn origin_form(method: &str, target: &[u8]) -> Result<(Vec<u8>, Option<Bytes>), 
     if target.starts_with(b"/") || (target == b"*" && method == "OPTIONS") {
         return Ok((target.to_vec(), None));
     }
-    let Some(rest) = ["http://", "https://"].iter().find_map(|scheme| strip(target, scheme)) else {
+    let Some(rest) = ["http://", "https://"].iter().find_map(|scheme| strip_scheme(target, scheme))
+    else {
         return Err(Reject::new(400, "the request target is in no form that this method allows"));
     };
     let end = rest.iter().position(|byte| matches!(byte, b'/' | b'?')).unwrap_or(rest.len());
@@ -113,14 +114,18 @@ fn origin_form(method: &str, target: &[u8]) -> Result<(Vec<u8>, Option<Bytes>), 
     Ok(([root, path].concat(), Some(Bytes::copy_from_slice(authority))))
 }
 
-fn strip<'a>(target: &'a [u8], scheme: &str) -> Option<&'a [u8]> {
+fn strip_scheme<'a>(target: &'a [u8], scheme: &str) -> Option<&'a [u8]> {
     let (start, rest) = target.split_at_checked(scheme.len())?;
     start.eq_ignore_ascii_case(scheme.as_bytes()).then_some(rest)
 }
 
 /// Requires exactly one valid Host. The authority of a target in absolute form replaces it (RFC 9112 § 3.2.2).
-fn host(head: &mut RequestHead, version: Version, authority: Option<Bytes>) -> Result<(), Reject> {
-    let count = head.all("host").count();
+fn check_host(
+    head: &mut RequestHead,
+    version: Version,
+    authority: Option<Bytes>,
+) -> Result<(), Reject> {
+    let count = head.get_all("host").count();
     if count > 1 || (count == 0 && version == Version::Http11) {
         return Err(Reject::new(400, "exactly one Host header field is needed"));
     }
@@ -136,17 +141,17 @@ fn host(head: &mut RequestHead, version: Version, authority: Option<Bytes>) -> R
     Ok(())
 }
 
-fn framing(head: &RequestHead, version: Version) -> Result<Framing, Reject> {
+fn parse_framing(head: &RequestHead, version: Version) -> Result<Framing, Reject> {
     let mut length = None;
-    for value in head.all("content-length") {
-        let declared = content_length(value)
+    for value in head.get_all("content-length") {
+        let declared = parse_content_length(value)
             .ok_or(Reject::new(400, "Content-Length is not a decimal number"))?;
         if length.is_some_and(|length| length != declared) {
             return Err(Reject::new(400, "two Content-Length header fields disagree"));
         }
         length = Some(declared);
     }
-    let mut codings = head.all("transfer-encoding");
+    let mut codings = head.get_all("transfer-encoding");
     let Some(coding) = codings.next() else {
         return Ok(length.filter(|len| *len > 0).map_or(Framing::None, Framing::Length));
     };
@@ -166,7 +171,7 @@ fn framing(head: &RequestHead, version: Version) -> Result<Framing, Reject> {
 }
 
 /// Digits only: no sign, no list, no blank. Nineteen digits always fit.
-fn content_length(value: &[u8]) -> Option<u64> {
+fn parse_content_length(value: &[u8]) -> Option<u64> {
     if value.is_empty() || value.len() > 19 || !value.iter().all(u8::is_ascii_digit) {
         return None;
     }
@@ -175,12 +180,12 @@ fn content_length(value: &[u8]) -> Option<u64> {
 
 /// Other expectations are ignored, as on AWS.
 fn expects_continue(head: &RequestHead) -> bool {
-    head.all("expect").any(|value| value.eq_ignore_ascii_case(b"100-continue"))
+    head.get_all("expect").any(|value| value.eq_ignore_ascii_case(b"100-continue"))
 }
 
-fn keep_alive(head: &RequestHead, version: Version) -> bool {
+fn wants_keep_alive(head: &RequestHead, version: Version) -> bool {
     let has = |token: &str| {
-        head.all("connection")
+        head.get_all("connection")
             .flat_map(|value| value.split(|byte| *byte == b','))
             .any(|item| item.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
     };
@@ -194,11 +199,15 @@ fn keep_alive(head: &RequestHead, version: Version) -> bool {
 mod tests {
     use super::*;
 
-    fn parsed<'a>(method: &'a str, target: &'a str, headers: &[(&str, &str)]) -> Parsed<'a> {
+    fn build_head<'a>(
+        method: &'a str,
+        target: &'a str,
+        headers: &[(&str, &str)],
+    ) -> ParsedHead<'a> {
         let owned = |(name, value): &(&str, &str)| {
             ((*name).to_owned(), Bytes::copy_from_slice(value.as_bytes()))
         };
-        Parsed {
+        ParsedHead {
             method,
             target: target.as_bytes(),
             version: Version::Http11,
@@ -208,14 +217,14 @@ mod tests {
         }
     }
 
-    fn with(headers: &[(&str, &str)]) -> Result<Meta, u16> {
+    fn check_headers(headers: &[(&str, &str)]) -> Result<RequestMeta, u16> {
         let headers = [&[("host", "h")], headers].concat();
-        check(parsed("PUT", "/b/k", &headers)).map(|(_, meta)| meta).map_err(|e| e.status)
+        check_head(build_head("PUT", "/b/k", &headers)).map(|(_, meta)| meta).map_err(|e| e.status)
     }
 
-    fn target(method: &str, target: &str) -> Result<(String, String), u16> {
-        let (head, _) =
-            check(parsed(method, target, &[("host", "h")])).map_err(|reject| reject.status)?;
+    fn check_target(method: &str, target: &str) -> Result<(String, String), u16> {
+        let (head, _) = check_head(build_head(method, target, &[("host", "h")]))
+            .map_err(|reject| reject.status)?;
         let host = head.get("host").expect("there is one").to_vec();
         Ok((
             String::from_utf8(head.target).expect("ASCII in, ASCII out"),
@@ -224,42 +233,42 @@ mod tests {
     }
 
     #[test]
-    fn targets_keep_their_bytes() {
+    fn request_targets_are_not_normalized() {
         for raw in
             ["/", "/b/a//b", "/b/../y", "/b/%2e%2E/%2f", "/b/k?x=y?z", "/b/\u{e9}", "/b/\"<>"]
         {
-            assert_eq!(target("GET", raw), Ok((raw.to_owned(), "h".to_owned())));
+            assert_eq!(check_target("GET", raw), Ok((raw.to_owned(), "h".to_owned())));
         }
     }
 
     #[test]
     fn absolute_form_becomes_origin_form_and_its_host_wins() {
         let expected = |path: &str| Ok((path.to_owned(), "x:9".to_owned()));
-        assert_eq!(target("GET", "http://x:9/b/k?q"), expected("/b/k?q"));
-        assert_eq!(target("GET", "HTTP://x:9?q"), expected("/?q"));
-        assert_eq!(target("GET", "https://x:9"), expected("/"));
+        assert_eq!(check_target("GET", "http://x:9/b/k?q"), expected("/b/k?q"));
+        assert_eq!(check_target("GET", "HTTP://x:9?q"), expected("/?q"));
+        assert_eq!(check_target("GET", "https://x:9"), expected("/"));
     }
 
     #[test]
-    fn other_targets_are_refused() {
+    fn malformed_request_targets_are_refused() {
         for raw in ["*", "b/k", "x:9", "ftp://x/", "http://", "http:///k", "/a#b", "/a b", "/\r"] {
-            assert_eq!(target("GET", raw), Err(400), "{raw}");
+            assert_eq!(check_target("GET", raw), Err(400), "{raw}");
         }
-        assert_eq!(target("OPTIONS", "*"), Ok(("*".to_owned(), "h".to_owned())));
+        assert_eq!(check_target("OPTIONS", "*"), Ok(("*".to_owned(), "h".to_owned())));
     }
 
     #[test]
-    fn methods_are_known_and_upper_case() {
+    fn unknown_and_lower_case_methods_get_501() {
         for method in ["get", "FOO", "TRACE", "CONNECT", ""] {
-            assert_eq!(target(method, "/"), Err(501), "{method}");
+            assert_eq!(check_target(method, "/"), Err(501), "{method}");
         }
     }
 
     #[test]
-    fn one_valid_host() {
+    fn exactly_one_valid_host_header_is_required() {
         let status = |headers: &[(&str, &str)], version| {
-            let parsed = Parsed { version, ..parsed("GET", "/", headers) };
-            check(parsed).map(|_| 200).unwrap_or_else(|reject| reject.status)
+            let parsed = ParsedHead { version, ..build_head("GET", "/", headers) };
+            check_head(parsed).map(|_| 200).unwrap_or_else(|reject| reject.status)
         };
         assert_eq!(status(&[], Version::Http11), 400);
         assert_eq!(status(&[], Version::Http10), 200);
@@ -274,7 +283,7 @@ mod tests {
 
     #[test]
     fn framing_is_unambiguous_or_refused() {
-        let framing = |headers: &[_]| with(headers).map(|meta| meta.framing);
+        let framing = |headers: &[_]| check_headers(headers).map(|meta| meta.framing);
         let length = |value| framing(&[("content-length", value)]);
         let coding = |value| framing(&[("transfer-encoding", value)]);
         assert_eq!(framing(&[]), Ok(Framing::None));
@@ -299,10 +308,10 @@ mod tests {
     }
 
     #[test]
-    fn old_clients_have_no_chunks_and_say_if_they_stay() {
+    fn http_1_0_refuses_chunked_and_needs_explicit_keep_alive() {
         let old = |headers: &[(&str, &str)]| {
-            let parsed = Parsed { version: Version::Http10, ..parsed("GET", "/", headers) };
-            check(parsed).map(|(_, meta)| meta.keep_alive).map_err(|reject| reject.status)
+            let parsed = ParsedHead { version: Version::Http10, ..build_head("GET", "/", headers) };
+            check_head(parsed).map(|(_, meta)| meta.keep_alive).map_err(|reject| reject.status)
         };
         assert_eq!(old(&[]), Ok(false));
         assert_eq!(old(&[("connection", "Keep-Alive")]), Ok(true));
@@ -310,15 +319,15 @@ mod tests {
     }
 
     #[test]
-    fn connection_is_a_list_of_tokens() {
-        let keep = |value| with(&[("connection", value)]).map(|meta| meta.keep_alive);
+    fn connection_header_is_a_list_of_tokens() {
+        let keep = |value| check_headers(&[("connection", value)]).map(|meta| meta.keep_alive);
         assert_eq!(keep("foo, Close"), Ok(false));
         assert_eq!(keep("closed"), Ok(true));
     }
 
     #[test]
-    fn only_continue_counts_and_only_for_a_body() {
-        let expects = |headers: &[_]| with(headers).map(|meta| meta.expects_continue);
+    fn expect_header_counts_only_as_100_continue_with_a_body() {
+        let expects = |headers: &[_]| check_headers(headers).map(|meta| meta.expects_continue);
         let body = ("content-length", "5");
         assert_eq!(expects(&[body, ("expect", "100-Continue")]), Ok(true));
         assert_eq!(expects(&[("expect", "100-continue")]), Ok(false));

@@ -16,7 +16,7 @@ pub trait BodyDecoder: std::fmt::Debug + Send + Sync {
     fn is_authenticated(&self) -> bool;
 
     /// Whether it decodes only a prefix of the body: the first requested piece. The next decoder gets the rest.
-    fn is_beginning(&self) -> bool {
+    fn is_prefix_only(&self) -> bool {
         false
     }
 
@@ -27,12 +27,12 @@ pub trait BodyDecoder: std::fmt::Debug + Send + Sync {
 
     /// Verifies the whole body at its end, which is not possible earlier. `trailers` are those of HTTP's own framing,
     /// names in lower case.
-    fn finish(&mut self, trailers: &[(String, Vec<u8>)]) -> Result<Summary, BodyError>;
+    fn finish(&mut self, trailers: &[(String, Vec<u8>)]) -> Result<BodySummary, BodyError>;
 }
 
 /// Facts about a body that was received and verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Summary {
+pub struct BodySummary {
     /// Plain bytes in all.
     pub len: u64,
     /// MD5 of the plain bytes; the ETag of a simple object is its hexadecimal form.

@@ -1,7 +1,7 @@
 //! Host names in a Host header.
 
 /// The host name: in lower case, without a port and without the final dot of a full name.
-pub fn name(host: &str) -> String {
+pub fn normalize_name(host: &str) -> String {
     let host = host.to_ascii_lowercase();
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
@@ -11,14 +11,14 @@ pub fn name(host: &str) -> String {
 }
 
 /// The host and the port of an HTTP URL that has no path.
-pub fn authority(url: &str) -> Option<&str> {
+pub fn parse_authority(url: &str) -> Option<&str> {
     let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"))?;
     let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-.:[]".contains(&b);
     (!host.is_empty() && host.bytes().all(is_allowed)).then_some(host)
 }
 
-/// The labels of a [`name`] in front of a domain, at least one. `None` if the name is not below that domain.
-pub fn in_front_of<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
+/// The labels of a [`normalize_name`] in front of a domain, at least one. `None` if the name is not below that domain.
+pub fn strip_domain<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
     let front = name.strip_suffix(domain)?.strip_suffix('.')?;
     (!front.is_empty()).then_some(front)
 }
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_without_port_and_last_dot() {
+    fn host_name_loses_port_and_trailing_dot() {
         for (host, expected) in [
             ("Example.ORG", "example.org"),
             ("example.org:3902", "example.org"),
@@ -37,22 +37,22 @@ mod tests {
             ("[::1]", "[::1]"),
             ("", ""),
         ] {
-            assert_eq!(name(host), expected, "{host}");
+            assert_eq!(normalize_name(host), expected, "{host}");
         }
     }
 
     #[test]
-    fn a_url_without_a_path_has_an_authority() {
-        assert_eq!(authority("https://s3.example.org"), Some("s3.example.org"));
-        assert_eq!(authority("http://[::1]:3900"), Some("[::1]:3900"));
+    fn authority_parses_only_from_http_urls_without_a_path() {
+        assert_eq!(parse_authority("https://s3.example.org"), Some("s3.example.org"));
+        assert_eq!(parse_authority("http://[::1]:3900"), Some("[::1]:3900"));
         for url in ["s3.example.org", "https://", "https://a/b", "https://a@b", "ftp://a", ""] {
-            assert_eq!(authority(url), None, "{url}");
+            assert_eq!(parse_authority(url), None, "{url}");
         }
     }
 
     #[test]
-    fn labels_stand_in_front_of_a_domain() {
-        let front = |name| in_front_of(name, "example.org");
+    fn stripping_a_domain_leaves_the_subdomain_labels() {
+        let front = |name| strip_domain(name, "example.org");
         assert_eq!(front("photos.example.org"), Some("photos"));
         assert_eq!(front("my.photos.example.org"), Some("my.photos"));
         for other in ["example.org", ".example.org", "myexample.org", "example.com", ""] {

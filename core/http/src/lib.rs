@@ -32,7 +32,7 @@ pub struct RequestHead {
 
 impl RequestHead {
     /// Every value of a header field, in order. `name` in lower case.
-    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> + 'a {
+    pub fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> + 'a {
         self.headers.iter().filter(move |(n, _)| n == name).map(|(_, value)| &value[..])
     }
 

@@ -20,17 +20,17 @@ pub struct Limits {
     /// Fields in a trailer section.
     pub trailer_count: usize,
     /// How long a connection may stay open without a request.
-    pub idle: Duration,
+    pub idle_timeout: Duration,
     /// How long a head may take, from its first byte to its last. Longer is a 408.
-    pub head: Duration,
+    pub head_timeout: Duration,
     /// While the server waits for a body, `floor_bytes` of it must arrive in this time, or its end.
-    pub body: Duration,
+    pub body_timeout: Duration,
     /// While the server waits to write, `floor_bytes` must be sent in this time. Twice `body`, because a kernel reports
     /// space in steps of a third of its send buffer, which a slow line needs long to empty.
-    pub write: Duration,
+    pub write_timeout: Duration,
     /// The least progress that renews `body` and `write`. A client that sends a byte a minute must not keep a buffer
     /// for ever.
-    pub floor_bytes: u64,
+    pub min_progress_bytes: u64,
     /// An unread body up to this length is read and dropped to keep the connection open. With a longer one, the
     /// connection is closed.
     pub drain_bytes: u64,
@@ -38,7 +38,7 @@ pub struct Limits {
     /// reads it.
     pub linger_bytes: u64,
     /// How long a lingering close takes at most.
-    pub linger: Duration,
+    pub linger_timeout: Duration,
 }
 
 impl Default for Limits {
@@ -49,14 +49,14 @@ impl Default for Limits {
             chunk_line_bytes: 256,
             trailer_bytes: 8 << 10,
             trailer_count: 32,
-            idle: Duration::from_secs(30),
-            head: Duration::from_secs(15),
-            body: Duration::from_secs(30),
-            write: Duration::from_secs(60),
-            floor_bytes: 4 << 10,
+            idle_timeout: Duration::from_secs(30),
+            head_timeout: Duration::from_secs(15),
+            body_timeout: Duration::from_secs(30),
+            write_timeout: Duration::from_secs(60),
+            min_progress_bytes: 4 << 10,
             drain_bytes: 64 << 10,
             linger_bytes: 4 << 20,
-            linger: Duration::from_secs(2),
+            linger_timeout: Duration::from_secs(2),
         }
     }
 }
@@ -64,10 +64,10 @@ impl Default for Limits {
 /// The deadline for one direction of a connection. It runs only while the server waits for the peer, and only real
 /// progress renews it.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
-    wait: Duration,
-    floor: u64,
-    passed: u64,
+pub struct ProgressDeadline {
+    timeout: Duration,
+    min_bytes: u64,
+    moved: u64,
     clock: Clock,
 }
 
@@ -79,24 +79,24 @@ enum Clock {
     Running(Instant),
 }
 
-impl Pace {
-    /// A deadline that requires `floor` bytes in each `wait`. It starts stopped.
-    pub fn new(wait: Duration, floor: u64) -> Self {
-        Self { wait, floor, passed: 0, clock: Clock::Stopped(wait) }
+impl ProgressDeadline {
+    /// A deadline that requires `min_bytes` bytes in each `timeout`. It starts stopped.
+    pub fn new(timeout: Duration, min_bytes: u64) -> Self {
+        Self { timeout, min_bytes, moved: 0, clock: Clock::Stopped(timeout) }
     }
 
     /// The deadline for a request's body.
     pub fn of_body(limits: &Limits) -> Self {
-        Self::new(limits.body, limits.floor_bytes)
+        Self::new(limits.body_timeout, limits.min_progress_bytes)
     }
 
     /// The deadline for a client that receives a response.
     pub fn of_write(limits: &Limits) -> Self {
-        Self::new(limits.write, limits.floor_bytes)
+        Self::new(limits.write_timeout, limits.min_progress_bytes)
     }
 
     /// Starts the deadline, or continues it.
-    pub fn wait(&mut self, now: Instant) {
+    pub fn resume(&mut self, now: Instant) {
         if let Clock::Stopped(left) = self.clock {
             self.clock = Clock::Running(now.after(left));
         }
@@ -104,19 +104,19 @@ impl Pace {
 
     /// Records that the peer has moved `bytes`, and stops the deadline until the next wait: the peer is not charged for
     /// delays of the server.
-    pub fn progress(&mut self, now: Instant, bytes: u64) {
+    pub fn record_progress(&mut self, now: Instant, bytes: u64) {
         if let Clock::Running(until) = self.clock {
             self.clock = Clock::Stopped(until.since(now));
         }
-        self.passed = self.passed.saturating_add(bytes);
-        if self.passed >= self.floor {
-            *self = Self::new(self.wait, self.floor);
+        self.moved = self.moved.saturating_add(bytes);
+        if self.moved >= self.min_bytes {
+            *self = Self::new(self.timeout, self.min_bytes);
         }
     }
 
     /// Resets the deadline, because nothing is expected any more.
-    pub fn rest(&mut self) {
-        *self = Self::new(self.wait, self.floor);
+    pub fn reset(&mut self) {
+        *self = Self::new(self.timeout, self.min_bytes);
     }
 
     /// When the time runs out; `None` while stopped.
@@ -129,7 +129,7 @@ impl Pace {
     }
 
     #[must_use]
-    pub fn is_over(&self, now: Instant) -> bool {
+    pub fn is_expired(&self, now: Instant) -> bool {
         self.deadline().is_some_and(|until| until <= now)
     }
 }
@@ -140,40 +140,40 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn at(seconds: u64) -> Instant {
+    fn at_second(seconds: u64) -> Instant {
         Instant::default().after(Duration::from_secs(seconds))
     }
 
     #[test]
-    fn a_drip_does_not_renew_the_deadline() {
-        let mut pace = Pace::new(10 * SECOND, 100);
+    fn trickled_bytes_do_not_renew_the_deadline() {
+        let mut timer = ProgressDeadline::new(10 * SECOND, 100);
         for second in 0..9 {
-            pace.wait(at(second));
-            pace.progress(at(second + 1), 1);
+            timer.resume(at_second(second));
+            timer.record_progress(at_second(second + 1), 1);
         }
-        pace.wait(at(9));
-        assert_eq!(pace.deadline(), Some(at(10)));
-        assert!(pace.is_over(at(10)));
+        timer.resume(at_second(9));
+        assert_eq!(timer.deadline(), Some(at_second(10)));
+        assert!(timer.is_expired(at_second(10)));
     }
 
     #[test]
     fn real_progress_renews_the_deadline() {
-        let mut pace = Pace::new(10 * SECOND, 100);
-        pace.wait(at(0));
-        pace.progress(at(4), 60);
-        pace.wait(at(4));
-        pace.progress(at(9), 60);
-        pace.wait(at(9));
-        assert_eq!(pace.deadline(), Some(at(19)));
+        let mut timer = ProgressDeadline::new(10 * SECOND, 100);
+        timer.resume(at_second(0));
+        timer.record_progress(at_second(4), 60);
+        timer.resume(at_second(4));
+        timer.record_progress(at_second(9), 60);
+        timer.resume(at_second(9));
+        assert_eq!(timer.deadline(), Some(at_second(19)));
     }
 
     #[test]
-    fn our_own_slowness_is_not_counted() {
-        let mut pace = Pace::new(10 * SECOND, 100);
-        pace.wait(at(0));
-        pace.progress(at(3), 1);
-        assert!(!pace.is_over(at(1000)));
-        pace.wait(at(1000));
-        assert_eq!(pace.deadline(), Some(at(1007)));
+    fn server_delays_do_not_count_against_the_deadline() {
+        let mut timer = ProgressDeadline::new(10 * SECOND, 100);
+        timer.resume(at_second(0));
+        timer.record_progress(at_second(3), 1);
+        assert!(!timer.is_expired(at_second(1000)));
+        timer.resume(at_second(1000));
+        assert_eq!(timer.deadline(), Some(at_second(1007)));
     }
 }

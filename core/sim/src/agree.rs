@@ -13,7 +13,7 @@ use mews_core::{
 use crate::{check, cluster::Cluster};
 
 /// Tables whose rows are stored by the replicas of their position.
-const SHARDED: [Table; 8] = [
+const SHARDED_TABLES: [Table; 8] = [
     Table::Object,
     Table::Inline,
     Table::Upload,
@@ -25,71 +25,73 @@ const SHARDED: [Table; 8] = [
 ];
 
 /// Tables of which every node has a full copy.
-const FULL: [Table; 5] =
+const GLOBAL_TABLES: [Table; 5] =
     [Table::Alias, Table::Bucket, Table::AccessKey, Table::AdminToken, Table::Setting];
 
 /// The length of an intent's key, with which the keys of the block list of its data begin.
-const INTENT_LEN: usize = 2 + 16;
+const INTENT_KEY_LEN: usize = 2 + 16;
 
 /// The maximum number of differences to report of each kind.
-const TOLD_MAX: usize = 5;
+const REPORTED_MAX: usize = 5;
 
 /// Whether a host still has work queued. A cheap check to make before the expensive ones.
-pub fn is_at_work(cluster: &Cluster) -> bool {
-    cluster.hosts.iter().any(check::has_work)
+pub fn has_queued_work(cluster: &Cluster) -> bool {
+    cluster.hosts.iter().any(check::has_queued_work)
 }
 
 /// The reasons for which the cluster has not converged; empty if it has.
-pub fn differences(cluster: &Cluster) -> Vec<String> {
-    let mut wrong = Vec::new();
+pub fn check_convergence(cluster: &Cluster) -> Vec<String> {
+    let mut errors = Vec::new();
     for host in &cluster.hosts {
-        match check::to_do(host) {
+        match check::describe_queue(host) {
             Ok(None) => {}
-            Ok(Some(jobs)) => wrong.push(format!("host {} still has {jobs}", host.number)),
-            Err(why) => wrong.push(format!("host {}: {why}", host.number)),
+            Ok(Some(jobs)) => errors.push(format!("host {} still has {jobs}", host.number)),
+            Err(error) => errors.push(format!("host {}: {error}", host.number)),
         }
     }
-    wrong.extend(lacks(cluster));
-    wrong
+    errors.extend(compare_replicas(cluster));
+    errors
 }
 
 /// The differences between replicas: rows and block files. Queued work may still remove them.
-pub fn lacks(cluster: &Cluster) -> Vec<String> {
-    let ring = match common_ring(cluster) {
+pub fn compare_replicas(cluster: &Cluster) -> Vec<String> {
+    let ring = match find_common_ring(cluster) {
         Ok(ring) => ring,
-        Err(why) => return vec![why],
+        Err(error) => return vec![error],
     };
-    let mut wrong = Vec::new();
-    let listed = match listed(cluster) {
+    let mut errors = Vec::new();
+    let listed = match collect_live_blocks(cluster) {
         Ok(listed) => listed,
-        Err(why) => return vec![why],
+        Err(error) => return vec![error],
     };
     for host in &cluster.hosts {
-        match check::missing_files(host, &listed) {
+        match check::count_missing_files(host, &listed) {
             Ok(0) => {}
-            Ok(missing) => wrong.push(format!("host {} lacks {missing} block files", host.number)),
-            Err(why) => wrong.push(format!("host {}: {why}", host.number)),
+            Ok(missing) => errors.push(format!("host {} lacks {missing} block files", host.number)),
+            Err(error) => errors.push(format!("host {}: {error}", host.number)),
         }
     }
-    for table in SHARDED {
-        wrong.extend(compare(cluster, table, &|row, node| Some(ring.holds(node, position(row)))));
+    for table in SHARDED_TABLES {
+        errors.extend(compare_table(cluster, table, &|row, node| {
+            Some(ring.holds(node, decode_position(row)))
+        }));
     }
-    for table in FULL {
+    for table in GLOBAL_TABLES {
         // Rows of these tables are never forgotten, so a node that is no member may keep its own.
-        let belongs = |node| ring.everyone().contains(&node).then_some(true);
-        wrong.extend(compare(cluster, table, &|_, node| belongs(node)));
+        let belongs = |node| ring.members().contains(&node).then_some(true);
+        errors.extend(compare_table(cluster, table, &|_, node| belongs(node)));
     }
-    wrong
+    errors
 }
 
 /// The blocks that objects may refer to. Excludes the leftovers of aborted writes, which may be lost with a disk: jobs
 /// drop their data after a day, and their references after a month.
-fn listed(cluster: &Cluster) -> Result<BTreeSet<Hash>, String> {
+fn collect_live_blocks(cluster: &Cluster) -> Result<BTreeSet<Hash>, String> {
     let mut listed = BTreeSet::new();
     for host in 0..cluster.hosts.len() {
-        let intents = rows(cluster, host, Table::Intent)?;
-        for (key, value) in &rows(cluster, host, Table::BlockList)? {
-            let intent = intents.get(key.get(..INTENT_LEN).unwrap_or_default());
+        let intents = read_rows(cluster, host, Table::Intent)?;
+        for (key, value) in &read_rows(cluster, host, Table::BlockList)? {
+            let intent = intents.get(key.get(..INTENT_KEY_LEN).unwrap_or_default());
             let intent = intent.map(|intent| decode(Table::Intent, intent)).transpose();
             let intent = intent.map_err(|error| error.to_string())?;
             if matches!(intent, Some(IntentRow::Writing { .. } | IntentRow::Abandoned)) {
@@ -104,7 +106,7 @@ fn listed(cluster: &Cluster) -> Result<BTreeSet<Hash>, String> {
 }
 
 /// The ring, if all nodes have the same one and no layout change is in progress.
-fn common_ring(cluster: &Cluster) -> Result<Ring, String> {
+fn find_common_ring(cluster: &Cluster) -> Result<Ring, String> {
     let mut common: Option<Ring> = None;
     for host in &cluster.hosts {
         let view = host.view().ok_or_else(|| format!("host {} is down", host.number))?;
@@ -127,13 +129,13 @@ fn common_ring(cluster: &Cluster) -> Result<Ring, String> {
     common.ok_or_else(|| "there are no hosts".to_owned())
 }
 
-pub(crate) fn rows(
+pub(crate) fn read_rows(
     cluster: &Cluster,
     host: usize,
     table: Table,
 ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
     let (db, _) = cluster.hosts[host].stores().ok_or_else(|| format!("host {host} is down"))?;
-    let rows = db.look(|snapshot| {
+    let rows = db.read(|snapshot| {
         let mut rows = BTreeMap::new();
         let mut cursor = snapshot.cursor(table, &[], None)?;
         while cursor.advance()? {
@@ -145,15 +147,15 @@ pub(crate) fn rows(
 }
 
 /// The errors in a table. `belongs` tells whether a node must have a row; `None` if either is right.
-fn compare(
+fn compare_table(
     cluster: &Cluster,
     table: Table,
     belongs: &dyn Fn(&[u8], NodeId) -> Option<bool>,
 ) -> Vec<String> {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     let mut all: BTreeMap<Vec<u8>, BTreeMap<usize, Vec<u8>>> = BTreeMap::new();
     for host in 0..cluster.hosts.len() {
-        match rows(cluster, host, table) {
+        match read_rows(cluster, host, table) {
             Ok(rows) => {
                 let node = cluster.hosts[host].node;
                 for (key, value) in rows {
@@ -163,7 +165,7 @@ fn compare(
                     all.entry(key).or_default().insert(host, value);
                 }
             }
-            Err(why) => wrong.push(why),
+            Err(error) => errors.push(error),
         }
     }
     for (key, copies) in &all {
@@ -176,54 +178,54 @@ fn compare(
                 .iter()
                 .map(|(host, value)| format!("{host}: {}", hex::encode(value)))
                 .collect();
-            wrong.push(format!("{} differs: {}", what(), copies.join(", ")));
+            errors.push(format!("{} differs: {}", what(), copies.join(", ")));
         }
         for host in &cluster.hosts {
             match (belongs(key, host.node), copies.contains_key(&host.number)) {
                 (Some(true), false) => {
-                    wrong.push(format!("{} is not on host {}", what(), host.number))
+                    errors.push(format!("{} is not on host {}", what(), host.number))
                 }
                 (Some(false), true) => {
-                    wrong.push(format!("{} is on host {} still", what(), host.number));
+                    errors.push(format!("{} is on host {} still", what(), host.number));
                 }
                 (Some(true), true) | (Some(false), false) | (None, _) => {}
             }
         }
-        if wrong.len() > TOLD_MAX {
+        if errors.len() > REPORTED_MAX {
             break;
         }
     }
-    wrong
+    errors
 }
 
 /// All errors in a cluster that has converged and is idle.
-pub fn at_rest(cluster: &Cluster) -> Vec<String> {
-    let mut wrong = Vec::new();
-    match union(cluster) {
+pub fn check_idle_cluster(cluster: &Cluster) -> Vec<String> {
+    let mut errors = Vec::new();
+    match merge_all_rows(cluster) {
         Ok(all) => {
-            let runs = |boot: u64, node: NodeId| {
+            let is_writer_alive = |boot: u64, node: NodeId| {
                 let mut hosts = cluster.hosts.iter();
                 hosts.any(|host| {
                     host.node == node && host.stores().is_some_and(|(db, _)| db.boot() == boot)
                 })
             };
-            let whole = check::whole(&all, &runs);
-            wrong.extend(whole.unwrap_or_else(|error| vec![error.to_string()]));
+            let whole = check::check_sharded_rows(&all, &is_writer_alive);
+            errors.extend(whole.unwrap_or_else(|error| vec![error.to_string()]));
         }
-        Err(error) => wrong.push(error),
+        Err(error) => errors.push(error),
     }
     for host in &cluster.hosts {
-        wrong.extend(check::local(host));
+        errors.extend(check::check_local_state(host));
     }
-    wrong
+    errors
 }
 
 /// All sharded rows of all hosts and their queued work, merged into one store.
-fn union(cluster: &Cluster) -> Result<MapStore, String> {
+fn merge_all_rows(cluster: &Cluster) -> Result<MapStore, String> {
     let mut all = MapStore::default();
-    for table in SHARDED.into_iter().chain([Table::Queue]) {
+    for table in SHARDED_TABLES.into_iter().chain([Table::Queue]) {
         for host in 0..cluster.hosts.len() {
-            for (key, value) in rows(cluster, host, table)? {
+            for (key, value) in read_rows(cluster, host, table)? {
                 all.put(table, &key, &value).map_err(|error: StoreError| error.to_string())?;
             }
         }
@@ -231,7 +233,7 @@ fn union(cluster: &Cluster) -> Result<MapStore, String> {
     Ok(all)
 }
 
-pub(crate) fn position(row_key: &[u8]) -> Position {
+pub(crate) fn decode_position(row_key: &[u8]) -> Position {
     let byte = |at: usize| row_key.get(at).copied().unwrap_or_default();
     Position(u16::from_be_bytes([byte(0), byte(1)]))
 }

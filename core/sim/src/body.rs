@@ -5,37 +5,37 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use mews_core::{
     block::encoding::encode_block,
-    daemon::chunker::{Chunker, Piece, Step},
-    effect::{Chunk, Pulled},
+    daemon::chunker::{ChunkContent, Chunker, ChunkerStep},
+    effect::{Chunk, PulledChunk},
     http::decode::{BodyDecoder, BodyError},
 };
 
 /// The rest of a body that has not been pulled yet.
-pub struct Body {
-    cutter: Chunker,
+pub struct IncomingBody {
+    chunker: Chunker,
     pieces: VecDeque<Bytes>,
-    broken: bool,
+    is_broken: bool,
 }
 
-impl Body {
-    /// A body that arrives in these pieces. If it is `broken`, the connection breaks after them.
-    pub fn new(pieces: Vec<Bytes>, broken: bool) -> Self {
-        Self { cutter: Chunker::default(), pieces: pieces.into(), broken }
+impl IncomingBody {
+    /// A body that arrives in these pieces. If it is `is_broken`, the connection breaks after them.
+    pub fn new(pieces: Vec<Bytes>, is_broken: bool) -> Self {
+        Self { chunker: Chunker::default(), pieces: pieces.into(), is_broken }
     }
 
-    pub fn open(&mut self, intake: Box<dyn BodyDecoder>) {
-        self.cutter.open(intake);
+    pub fn open(&mut self, decoder: Box<dyn BodyDecoder>) {
+        self.chunker.open(decoder);
     }
 
-    pub fn break_off(&mut self) {
-        self.cutter.fail(BodyError::Incomplete);
+    pub fn abort(&mut self) {
+        self.chunker.fail(BodyError::Incomplete);
     }
 
-    fn feed(&mut self) {
+    fn feed_chunker(&mut self) {
         match self.pieces.pop_front() {
-            Some(piece) => self.cutter.feed(piece),
-            None if self.broken => self.cutter.fail(BodyError::Incomplete),
-            None => self.cutter.end(Vec::new()),
+            Some(piece) => self.chunker.feed(piece),
+            None if self.is_broken => self.chunker.fail(BodyError::Incomplete),
+            None => self.chunker.end(Vec::new()),
         }
     }
 
@@ -45,18 +45,18 @@ impl Body {
         block: u32,
         inline: u32,
         level: Option<i32>,
-    ) -> Result<Pulled, BodyError> {
+    ) -> Result<PulledChunk, BodyError> {
         loop {
-            match self.cutter.pull(block, inline)? {
-                Step::More => self.feed(),
-                Step::Permit(bytes) => self.cutter.grant(bytes),
-                Step::Done(cut) => {
-                    let chunk = match cut.piece {
-                        Piece::None => Chunk::None,
-                        Piece::Inline(bytes) => Chunk::Inline(bytes),
-                        Piece::Block(plain) => Chunk::Block(encode_block(plain, level)),
+            match self.chunker.pull(block, inline)? {
+                ChunkerStep::NeedInput => self.feed_chunker(),
+                ChunkerStep::NeedMemory(bytes) => self.chunker.grant(bytes),
+                ChunkerStep::Done(cut) => {
+                    let chunk = match cut.content {
+                        ChunkContent::None => Chunk::None,
+                        ChunkContent::Inline(bytes) => Chunk::Inline(bytes),
+                        ChunkContent::Block(plain) => Chunk::Block(encode_block(plain, level)),
                     };
-                    return Ok(Pulled { chunk, end: cut.end });
+                    return Ok(PulledChunk { chunk, end: cut.summary });
                 }
             }
         }
@@ -65,10 +65,10 @@ impl Body {
     /// See [`Effect::Collect`](mews_core::effect::Effect::Collect).
     pub fn collect(&mut self, max: u32) -> Result<Bytes, BodyError> {
         loop {
-            match self.cutter.collect(max)? {
-                Step::More => self.feed(),
-                Step::Permit(bytes) => self.cutter.grant(bytes),
-                Step::Done(bytes) => return Ok(bytes),
+            match self.chunker.collect(max)? {
+                ChunkerStep::NeedInput => self.feed_chunker(),
+                ChunkerStep::NeedMemory(bytes) => self.chunker.grant(bytes),
+                ChunkerStep::Done(bytes) => return Ok(bytes),
             }
         }
     }

@@ -20,63 +20,64 @@ use mews_core::{
 use crate::host::Host;
 
 /// Data that a row refers to: its position and id, and its expected length in bytes.
-type Named = BTreeMap<(Position, VersionId), u64>;
+type ReferencedData = BTreeMap<(Position, VersionId), u64>;
 
 /// All errors on an idle single node. Queued work that is due later (tombstones) is correct; overdue work is an error.
-pub fn at_rest(host: &Host) -> Vec<String> {
+pub fn check_idle_node(host: &Host) -> Vec<String> {
     let Some((db, _)) = host.stores() else { return vec!["the node is not running".into()] };
     let boot = db.boot();
-    let mut wrong = db
-        .look(|snapshot| whole(snapshot, &|writer, _| writer == boot))
+    let mut errors = db
+        .read(|snapshot| check_sharded_rows(snapshot, &|writer, _| writer == boot))
         .unwrap_or_else(|error| vec![format!("the database does not read: {error}")]);
-    wrong.extend(local(host));
-    wrong
+    errors.extend(check_local_state(host));
+    errors
 }
 
-/// All errors in the rows that clients have caused, on a single node or in a whole cluster. `runs` tells whether the
+/// All errors in the rows that clients have caused, on a single node or in a whole cluster. `is_writer_alive` tells whether the
 /// writer with this boot number and node may still be at work.
 ///
 /// # Errors
 /// A row that does not decode.
-pub fn whole(
+pub fn check_sharded_rows(
     snapshot: &dyn Snapshot,
-    runs: &dyn Fn(u64, NodeId) -> bool,
+    is_writer_alive: &dyn Fn(u64, NodeId) -> bool,
 ) -> Result<Vec<String>, StoreError> {
-    let mut check = Check { snapshot, wrong: Vec::new() };
-    let mut named = check.objects(&mut BTreeMap::new())?;
-    check.uploads(&mut BTreeMap::new(), &mut named)?;
-    check.intents(runs, &mut named)?;
-    let listed = check.lists(&named)?;
-    check.references(&listed)?;
-    Ok(check.wrong)
+    let mut check = ConsistencyCheck { snapshot, errors: Vec::new() };
+    let mut referenced = check.check_objects(&mut BTreeMap::new())?;
+    check.check_uploads(&mut BTreeMap::new(), &mut referenced)?;
+    check.check_intents(is_writer_alive, &mut referenced)?;
+    let listed = check.check_block_lists(&referenced)?;
+    check.check_references(&listed)?;
+    Ok(check.errors)
 }
 
 /// All errors in a node's records about its own rows: counters, counts and files.
-pub fn local(host: &Host) -> Vec<String> {
+pub fn check_local_state(host: &Host) -> Vec<String> {
     let Some((db, files)) = host.stores() else { return vec!["the node is not running".into()] };
-    let result = db.look(|snapshot| {
-        let mut check = Check { snapshot, wrong: Vec::new() };
-        check.counters()?;
-        let blocks = check.counts()?;
+    let result = db.read(|snapshot| {
+        let mut check = ConsistencyCheck { snapshot, errors: Vec::new() };
+        check.check_counters()?;
+        let blocks = check.check_block_counts()?;
         for block in &blocks {
             if let Err(error) = files.load(*block) {
-                check.wrong.push(format!("block {block:?} is counted, and its file: {error}"));
+                check.errors.push(format!("block {block:?} is counted, and its file: {error}"));
             }
         }
-        check.files_fit(host, &blocks);
-        Ok(check.wrong)
+        check.check_block_files(host, &blocks);
+        Ok(check.errors)
     });
-    let wrong = result.unwrap_or_else(|error| vec![format!("the database does not read: {error}")]);
-    wrong.into_iter().map(|wrong| format!("host {}: {wrong}", host.number)).collect()
+    let errors =
+        result.unwrap_or_else(|error| vec![format!("the database does not read: {error}")]);
+    errors.into_iter().map(|errors| format!("host {}: {errors}", host.number)).collect()
 }
 
-struct Check<'a> {
+struct ConsistencyCheck<'a> {
     snapshot: &'a dyn Snapshot,
-    wrong: Vec<String>,
+    errors: Vec<String>,
 }
 
-impl Check<'_> {
-    fn each<R>(
+impl ConsistencyCheck<'_> {
+    fn map_rows<R>(
         &self,
         table: Table,
         mut row: impl FnMut(&[u8], &[u8]) -> Result<R, StoreError>,
@@ -89,19 +90,20 @@ impl Check<'_> {
         Ok(rows)
     }
 
-    fn objects(
+    fn check_objects(
         &mut self,
         counters: &mut BTreeMap<BucketId, CounterRow>,
-    ) -> Result<Named, StoreError> {
-        let rows = self.each(Table::Object, |key, value| {
+    ) -> Result<ReferencedData, StoreError> {
+        let rows = self.map_rows(Table::Object, |key, value| {
             Ok((key.to_vec(), decode::<ObjectRow>(Table::Object, value)?))
         })?;
-        let mut named = Named::new();
+        let mut referenced = ReferencedData::new();
         let mut inline = BTreeMap::new();
         let mut manifests = BTreeMap::new();
         for (row_key, row) in rows {
-            let position = position(&row_key);
-            let what = format!("object {}", String::from_utf8_lossy(key::object_key(&row_key)));
+            let position = decode_position(&row_key);
+            let label =
+                format!("object {}", String::from_utf8_lossy(key::parse_object_key(&row_key)));
             if row.content != Content::Deleted {
                 let bucket = BucketId::from_slice(&row_key[2..18]).unwrap_or_default();
                 let counter = counters.entry(bucket).or_default();
@@ -115,43 +117,44 @@ impl Check<'_> {
             match &row.content {
                 Content::Deleted | Content::Marker => {}
                 Content::Inline(meta) => {
-                    inline.insert(key::inline(position, row.version), (what, meta.size));
+                    inline.insert(key::inline(position, row.version), (label, meta.size));
                 }
                 Content::Blocks(meta, data) => {
-                    let is_other = named.insert((position, data.data), meta.size).is_some();
+                    let is_other = referenced.insert((position, data.data), meta.size).is_some();
                     if is_other && row.slot.is_none() {
-                        self.wrong.push(format!("{what}: its data is another's too"));
+                        self.errors.push(format!("{label}: its data is another's too"));
                     }
                 }
                 Content::Parts(meta, parts) => {
-                    manifests.insert(parts.page_key(position, 0), (what, meta.size));
+                    manifests.insert(parts.page_key(position, 0), (label, meta.size));
                 }
             }
         }
-        let payloads = self.each(Table::Inline, |key, value| Ok((key.to_vec(), value.len())))?;
+        let payloads =
+            self.map_rows(Table::Inline, |key, value| Ok((key.to_vec(), value.len())))?;
         for (row_key, len) in payloads {
             match inline.remove(&row_key) {
                 Some((_, size)) if size == len as u64 => {}
-                Some((what, size)) => {
-                    self.wrong.push(format!("{what}: {size} bytes, and its payload has {len}"));
+                Some((label, size)) => {
+                    self.errors.push(format!("{label}: {size} bytes, and its payload has {len}"));
                 }
-                None => self.wrong.push(format!("payload {} is nobody's", hex::encode(row_key))),
+                None => self.errors.push(format!("payload {} is nobody's", hex::encode(row_key))),
             }
         }
-        for (what, _) in inline.into_values() {
-            self.wrong.push(format!("{what}: its payload is missing"));
+        for (label, _) in inline.into_values() {
+            self.errors.push(format!("{label}: its payload is missing"));
         }
-        self.manifests(&manifests, &mut named)?;
-        Ok(named)
+        self.check_manifests(&manifests, &mut referenced)?;
+        Ok(referenced)
     }
 
     /// `objects` has the key of the first page of each object's manifest, and the object's name and size.
-    fn manifests(
+    fn check_manifests(
         &mut self,
         objects: &BTreeMap<Vec<u8>, (String, u64)>,
-        named: &mut Named,
+        referenced: &mut ReferencedData,
     ) -> Result<(), StoreError> {
-        let pages = self.each(Table::Manifest, |key, value| {
+        let pages = self.map_rows(Table::Manifest, |key, value| {
             Ok((key.to_vec(), decode::<ManifestRow>(Table::Manifest, value)?))
         })?;
         let mut sizes: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
@@ -160,36 +163,37 @@ impl Check<'_> {
             first[18..20].fill(0);
             // The manifests of all completions stay until the upload is dropped.
             if !objects.keys().any(|key| key[..18] == first[..18]) {
-                self.wrong.push(format!("manifest of {upload:?} is nobody's"));
+                self.errors.push(format!("manifest of {upload:?} is nobody's"));
             }
             for part in page.parts {
                 let size = sizes.entry(first.clone()).or_default();
                 if part.offset != *size {
                     let number = part.number;
-                    self.wrong.push(format!("manifest of {upload:?}: part {number} is misplaced"));
+                    self.errors.push(format!("manifest of {upload:?}: part {number} is misplaced"));
                 }
                 *size += part.part.size;
                 // The parts that only an unused completion names may be dropped.
                 let len = if objects.contains_key(&first) { part.part.size } else { u64::MAX };
-                let known = named.entry((position(&first), part.part.data)).or_insert(len);
+                let known =
+                    referenced.entry((decode_position(&first), part.part.data)).or_insert(len);
                 *known = len.min(*known);
             }
         }
-        for (first, (what, size)) in objects {
+        for (first, (label, size)) in objects {
             let found = sizes.get(first).copied().unwrap_or(0);
             if found != *size {
-                self.wrong.push(format!("{what}: {size} bytes, and its parts have {found}"));
+                self.errors.push(format!("{label}: {size} bytes, and its parts have {found}"));
             }
         }
         Ok(())
     }
 
-    fn uploads(
+    fn check_uploads(
         &mut self,
         counters: &mut BTreeMap<BucketId, CounterRow>,
-        named: &mut Named,
+        referenced: &mut ReferencedData,
     ) -> Result<(), StoreError> {
-        let rows = self.each(Table::Upload, |key, value| {
+        let rows = self.map_rows(Table::Upload, |key, value| {
             Ok((key.to_vec(), decode::<UploadRow>(Table::Upload, value)?))
         })?;
         let mut open = BTreeMap::new();
@@ -197,49 +201,52 @@ impl Check<'_> {
             if row.is_open() {
                 let bucket = BucketId::from_slice(&row_key[2..18]).unwrap_or_default();
                 counters.entry(bucket).or_default().uploads += 1;
-                let of = key::upload_parts(&row_key).map(|(_, id)| (position(&row_key), id));
-                open.extend(of.map(|of| (of, bucket)));
+                let data_key =
+                    key::parse_key_and_id(&row_key).map(|(_, id)| (decode_position(&row_key), id));
+                open.extend(data_key.map(|data_key| (data_key, bucket)));
             }
         }
-        let parts = self.each(Table::Part, |key, value| {
+        let parts = self.map_rows(Table::Part, |key, value| {
             Ok((key.to_vec(), decode::<PartRow>(Table::Part, value)?))
         })?;
         for (row_key, part) in parts {
-            let of =
-                (position(&row_key), VersionId::from_slice(&row_key[2..18]).unwrap_or_default());
-            match open.get(&of) {
+            let data_key = (
+                decode_position(&row_key),
+                VersionId::from_slice(&row_key[2..18]).unwrap_or_default(),
+            );
+            match open.get(&data_key) {
                 Some(bucket) => counters.entry(*bucket).or_default().parts += part.size,
-                None => self.wrong.push(format!("part of {:?}, which is not open", of.1)),
+                None => self.errors.push(format!("part of {:?}, which is not open", data_key.1)),
             }
-            named.insert((of.0, part.data), part.size);
+            referenced.insert((data_key.0, part.data), part.size);
         }
-        for (_, job) in queued(self.snapshot)? {
+        for (_, job) in read_queue(self.snapshot)? {
             if let QueueItem::DropPart { position, upload, data, .. } = job
                 && open.contains_key(&(position, upload))
             {
                 // A replaced part: a pending completion may still name it. Its length is unknown.
-                named.insert((position, data), u64::MAX);
+                referenced.insert((position, data), u64::MAX);
             }
         }
         Ok(())
     }
 
-    fn intents(
+    fn check_intents(
         &mut self,
-        runs: &dyn Fn(u64, NodeId) -> bool,
-        named: &mut Named,
+        is_writer_alive: &dyn Fn(u64, NodeId) -> bool,
+        referenced: &mut ReferencedData,
     ) -> Result<(), StoreError> {
-        let rows = self.each(Table::Intent, |key, value| {
+        let rows = self.map_rows(Table::Intent, |key, value| {
             Ok((key.to_vec(), decode::<IntentRow>(Table::Intent, value)?))
         })?;
         for (row_key, row) in rows {
             if let IntentRow::Writing { boot: writer, node, .. } = row {
                 let id = VersionId::from_slice(&row_key[2..18]).unwrap_or_default();
-                if runs(writer, node) {
+                if is_writer_alive(writer, node) {
                     // A write may be in progress, so the length is unknown.
-                    named.insert((position(&row_key), id), u64::MAX);
+                    referenced.insert((decode_position(&row_key), id), u64::MAX);
                 } else {
-                    self.wrong.push(format!("intent {id:?} of boot {writer} still stands"));
+                    self.errors.push(format!("intent {id:?} of boot {writer} still stands"));
                 }
             }
         }
@@ -247,57 +254,63 @@ impl Check<'_> {
     }
 
     /// Counters must equal a recount of this node's rows.
-    fn counters(&mut self) -> Result<(), StoreError> {
-        let mut recount = Check { snapshot: self.snapshot, wrong: Vec::new() };
+    fn check_counters(&mut self) -> Result<(), StoreError> {
+        let mut recount = ConsistencyCheck { snapshot: self.snapshot, errors: Vec::new() };
         let mut counted = BTreeMap::new();
-        let mut named = recount.objects(&mut counted)?;
-        recount.uploads(&mut counted, &mut named)?;
-        let rows = self.each(Table::Counter, |key, value| {
+        let mut referenced = recount.check_objects(&mut counted)?;
+        recount.check_uploads(&mut counted, &mut referenced)?;
+        let rows = self.map_rows(Table::Counter, |key, value| {
             let bucket = BucketId::from_slice(key).unwrap_or_default();
             Ok((bucket, decode::<CounterRow>(Table::Counter, value)?))
         })?;
         let stored: BTreeMap<BucketId, CounterRow> = rows.into_iter().collect();
         if stored != counted {
-            self.wrong.push(format!("counters say {stored:?}, a recount {counted:?}"));
+            self.errors.push(format!("counters say {stored:?}, a recount {counted:?}"));
         }
         Ok(())
     }
 
     /// Block lists must be complete for all referenced data, and there must be no others. Returns all pairs of a block
     /// and the data that lists it.
-    fn lists(&mut self, named: &Named) -> Result<BTreeSet<(Hash, VersionId)>, StoreError> {
-        let rows = self.each(Table::BlockList, |key, value| {
+    fn check_block_lists(
+        &mut self,
+        referenced: &ReferencedData,
+    ) -> Result<BTreeSet<(Hash, VersionId)>, StoreError> {
+        let rows = self.map_rows(Table::BlockList, |key, value| {
             Ok((key.to_vec(), decode::<BlockListRow>(Table::BlockList, value)?))
         })?;
         let mut listed = BTreeSet::new();
         let mut sizes: BTreeMap<(Position, VersionId), u64> = BTreeMap::new();
         for (row_key, row) in rows {
             let id = VersionId::from_slice(&row_key[2..18]).unwrap_or_default();
-            let of = (position(&row_key), id);
+            let data_key = (decode_position(&row_key), id);
             listed.insert((row.block, id));
-            if !named.contains_key(&of) {
-                self.wrong.push(format!("block list of {id:?} is nobody's"));
+            if !referenced.contains_key(&data_key) {
+                self.errors.push(format!("block list of {id:?} is nobody's"));
             }
-            let size = sizes.entry(of).or_default();
-            if key::block_list_offset(&row_key) != Some(*size) && named.get(&of) != Some(&u64::MAX)
+            let size = sizes.entry(data_key).or_default();
+            if key::block_list_offset(&row_key) != Some(*size)
+                && referenced.get(&data_key) != Some(&u64::MAX)
             {
-                self.wrong.push(format!("block list of {id:?} has a hole at {size}"));
+                self.errors.push(format!("block list of {id:?} has a hole at {size}"));
             }
             *size += u64::from(row.len);
         }
-        for (of, size) in named {
-            let found = sizes.get(of).copied().unwrap_or(0);
+        for (data_key, size) in referenced {
+            let found = sizes.get(data_key).copied().unwrap_or(0);
             if found != *size && *size != u64::MAX {
-                self.wrong
-                    .push(format!("data {:?}: {size} bytes, and its blocks have {found}", of.1));
+                self.errors.push(format!(
+                    "data {:?}: {size} bytes, and its blocks have {found}",
+                    data_key.1
+                ));
             }
         }
         Ok(listed)
     }
 
     /// The live references, as (block, data).
-    fn live(&self) -> Result<BTreeSet<(Hash, VersionId)>, StoreError> {
-        let rows = self.each(Table::BlockRef, |key, value| {
+    fn read_live_refs(&self) -> Result<BTreeSet<(Hash, VersionId)>, StoreError> {
+        let rows = self.map_rows(Table::BlockRef, |key, value| {
             Ok((key.to_vec(), decode::<BlockRefRow>(Table::BlockRef, value)?))
         })?;
         let mut live = BTreeSet::new();
@@ -312,38 +325,38 @@ impl Check<'_> {
     }
 
     /// References must match the block lists.
-    fn references(&mut self, listed: &BTreeSet<(Hash, VersionId)>) -> Result<(), StoreError> {
-        let live = self.live()?;
+    fn check_references(&mut self, listed: &BTreeSet<(Hash, VersionId)>) -> Result<(), StoreError> {
+        let live = self.read_live_refs()?;
         for (block, data) in listed.difference(&live) {
-            self.wrong.push(format!("{data:?} lists block {block:?} without a reference"));
+            self.errors.push(format!("{data:?} lists block {block:?} without a reference"));
         }
         for (block, data) in live.difference(listed) {
-            self.wrong.push(format!("{data:?} refers to block {block:?} and does not list it"));
+            self.errors.push(format!("{data:?} refers to block {block:?} and does not list it"));
         }
         Ok(())
     }
 
     /// Each block's count must equal the number of its references here. Returns the counted blocks.
-    fn counts(&mut self) -> Result<BTreeSet<Hash>, StoreError> {
+    fn check_block_counts(&mut self) -> Result<BTreeSet<Hash>, StoreError> {
         let mut counts: BTreeMap<Hash, u64> = BTreeMap::new();
-        for (block, _) in self.live()? {
+        for (block, _) in self.read_live_refs()? {
             *counts.entry(block).or_default() += 1;
         }
-        let rows = self.each(Table::BlockCount, |key, value| {
+        let rows = self.map_rows(Table::BlockCount, |key, value| {
             let block = Hash::from_slice(key).unwrap_or_default();
             Ok((block, decode::<BlockCountRow>(Table::BlockCount, value)?.refs))
         })?;
         let stored: BTreeMap<Hash, u64> = rows.into_iter().collect();
         if stored != counts {
-            self.wrong.push(format!("blocks are counted {stored:?}, a recount gives {counts:?}"));
+            self.errors.push(format!("blocks are counted {stored:?}, a recount gives {counts:?}"));
         }
         Ok(stored.into_keys().collect())
     }
 
     /// There must be a file for each counted block, and no others in the data directory.
-    fn files_fit(&mut self, host: &Host, blocks: &BTreeSet<Hash>) {
+    fn check_block_files(&mut self, host: &Host, blocks: &BTreeSet<Hash>) {
         let mut found = BTreeSet::new();
-        for path in host.disk().mem.files() {
+        for path in host.disk().mem.list_files() {
             let name = path.rsplit('/').next().unwrap_or_default();
             if name.ends_with(".orphan") {
                 // Orphans are kept for a week.
@@ -357,26 +370,26 @@ impl Check<'_> {
             match Hash::from_hex(name.trim_end_matches(".zst")) {
                 Some(block) if path.contains("/blocks/") => drop(found.insert(block)),
                 Some(_) | None if path.contains("/blocks/") || path.contains("/tmp/") => {
-                    self.wrong.push(format!("{path} is left over"));
+                    self.errors.push(format!("{path} is left over"));
                 }
                 Some(_) | None => {}
             }
         }
         for block in found.difference(blocks) {
-            self.wrong.push(format!("the file of block {block:?} is nobody's"));
+            self.errors.push(format!("the file of block {block:?} is nobody's"));
         }
         for block in blocks.difference(&found) {
-            self.wrong.push(format!("block {block:?} has no file"));
+            self.errors.push(format!("block {block:?} has no file"));
         }
     }
 }
 
-fn position(row_key: &[u8]) -> Position {
+fn decode_position(row_key: &[u8]) -> Position {
     Position(u16::from_be_bytes([row_key[0], row_key[1]]))
 }
 
 /// The queued work of a node, or of several together, with its due times.
-fn queued(snapshot: &dyn Snapshot) -> Result<Vec<(Timestamp, QueueItem)>, StoreError> {
+fn read_queue(snapshot: &dyn Snapshot) -> Result<Vec<(Timestamp, QueueItem)>, StoreError> {
     let mut jobs = Vec::new();
     let mut cursor = snapshot.cursor(Table::Queue, &[], None)?;
     while cursor.advance()? {
@@ -390,9 +403,9 @@ fn queued(snapshot: &dyn Snapshot) -> Result<Vec<(Timestamp, QueueItem)>, StoreE
 ///
 /// # Errors
 /// The database or the disk does not read.
-pub fn missing_files(host: &Host, blocks: &BTreeSet<Hash>) -> Result<usize, String> {
+pub fn count_missing_files(host: &Host, blocks: &BTreeSet<Hash>) -> Result<usize, String> {
     let Some((db, files)) = host.stores() else { return Err("the node is not running".into()) };
-    let counted = db.look(|snapshot| {
+    let counted = db.read(|snapshot| {
         let mut counted = Vec::new();
         let mut cursor = snapshot.cursor(Table::BlockCount, &[], None)?;
         while cursor.advance()? {
@@ -404,12 +417,12 @@ pub fn missing_files(host: &Host, blocks: &BTreeSet<Hash>) -> Result<usize, Stri
         Ok(counted)
     });
     let counted = counted.map_err(|error| error.to_string())?;
-    let held = files.holds(&counted).map_err(|error| error.to_string())?;
+    let held = files.has_files(&counted).map_err(|error| error.to_string())?;
     Ok(held.into_iter().filter(|held| !held).count())
 }
 
 /// Whether a host has an intent of data that is being written. Only with the in-memory tables.
-pub fn is_written_to(host: &Host) -> bool {
+pub fn has_write_in_progress(host: &Host) -> bool {
     let writing = host.peek(|rows| {
         let mut cursor = rows.cursor(Table::Intent, &[], None)?;
         while cursor.advance()? {
@@ -422,15 +435,15 @@ pub fn is_written_to(host: &Host) -> bool {
     writing == Some(true)
 }
 
-pub fn has_work(host: &Host) -> bool {
+pub fn has_queued_work(host: &Host) -> bool {
     let look = |snapshot: &dyn Snapshot| snapshot.cursor(Table::Queue, &[], None)?.advance();
-    host.stores().is_some_and(|(db, _)| db.look(look).unwrap_or(true))
+    host.stores().is_some_and(|(db, _)| db.read(look).unwrap_or(true))
 }
 
 /// The queued work on a host: the number of items, and a description of the first. `None` if there is none.
-pub fn to_do(host: &Host) -> Result<Option<String>, String> {
+pub fn describe_queue(host: &Host) -> Result<Option<String>, String> {
     let Some((db, _)) = host.stores() else { return Err("the node is not running".into()) };
-    let jobs = db.look(queued).map_err(|error| error.to_string())?;
+    let jobs = db.read(read_queue).map_err(|error| error.to_string())?;
     let first = jobs.first().map(|(due, job)| {
         let job: String = format!("{job:?}").chars().take(120).collect();
         format!("{} jobs queued, the first due at {}: {job}", jobs.len(), due.0)

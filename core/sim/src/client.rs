@@ -10,25 +10,25 @@ use mews_core::{
     http::RequestHead,
     s3::{
         digest,
-        sign::{Payload, Signer},
+        sign::{PayloadSigning, RequestSigner},
     },
     seed::Seed,
     time::Timestamp,
 };
 
-use crate::{counter, host::Sent};
+use crate::{counter, host::SentRequest};
 
 /// The bucket of all requests.
 pub const BUCKET: &str = "bucket";
 
 /// The bytes of an object, identified by a number. They are generated again when needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Content {
+pub struct TestContent {
     pub number: u64,
     pub len: usize,
 }
 
-impl Content {
+impl TestContent {
     /// The bytes. Contents with odd numbers compress well.
     pub fn bytes(self) -> Vec<u8> {
         let mut bytes = vec![0; self.len];
@@ -42,146 +42,151 @@ impl Content {
 
 /// A part of a content's bytes: the offset and the length.
 #[derive(Clone, Copy, Debug)]
-pub struct Slice {
-    pub content: Content,
+pub struct ContentSlice {
+    pub content: TestContent,
     pub from: usize,
     pub len: usize,
 }
 
-impl Slice {
-    pub fn whole(content: Content) -> Self {
+impl ContentSlice {
+    pub fn whole(content: TestContent) -> Self {
         Self { content, from: 0, len: content.len }
     }
 }
 
 /// The concatenated bytes of these slices.
-pub fn bytes(slices: &[Slice]) -> Vec<u8> {
+pub fn concat_slices(slices: &[ContentSlice]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for Slice { content, from, len } in slices {
+    for ContentSlice { content, from, len } in slices {
         bytes.extend_from_slice(&content.bytes()[*from..from + len]);
     }
     bytes
 }
 
 /// The range between two offsets of these slices, as slices.
-pub fn cut(slices: &[Slice], first: usize, end: usize) -> Vec<Slice> {
+pub fn cut_slices(slices: &[ContentSlice], first: usize, end: usize) -> Vec<ContentSlice> {
     let mut at = 0;
     let mut cut = Vec::new();
     for slice in slices {
         let (from, until) = (first.max(at), end.min(at + slice.len));
         if from < until {
-            cut.push(Slice { from: slice.from + from - at, len: until - from, ..*slice });
+            cut.push(ContentSlice { from: slice.from + from - at, len: until - from, ..*slice });
         }
         at += slice.len;
     }
     cut
 }
 
-pub fn len(slices: &[Slice]) -> usize {
+pub fn total_len(slices: &[ContentSlice]) -> usize {
     slices.iter().map(|slice| slice.len).sum()
 }
 
 /// Metadata with the number of the request that uploaded an object's bytes.
-pub const BYTES: &str = "x-amz-meta-request";
+pub const ORIGIN_HEADER: &str = "x-amz-meta-request";
 
 /// The header with the number of the copy that wrote an object, after a slash.
-pub const COPY: &str = "x-amz-website-redirect-location";
+pub const COPY_HEADER: &str = "x-amz-website-redirect-location";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientRequest {
-    Put(String, Content),
+    Put(String, TestContent),
     /// PutObject with `If-None-Match: *`.
-    PutNew(String, Content),
+    PutIfAbsent(String, TestContent),
     /// PutObject with a tag: the number of its content.
-    PutTagged(String, Content),
+    PutTagged(String, TestContent),
     /// PutObjectTagging with this number.
-    Tag(String, u64),
+    PutTags(String, u64),
     /// DeleteObjectTagging.
-    Untag(String),
+    DeleteTags(String),
     /// GetObjectTagging.
-    Tags(String),
+    GetTags(String),
     /// PutBucketVersioning.
-    Enable,
+    EnableVersioning,
     /// GetObject of a version: key and id.
-    Version(String, String),
+    GetVersion(String, String),
     /// DeleteObject of a version.
     DeleteVersion(String, String),
     /// PutObjectLockConfiguration.
     EnableLock,
     /// PutBucketNotificationConfiguration.
-    Report,
+    EnableEvents,
     /// Sets a subresource of the bucket to this document.
     Configure(&'static str, &'static str),
     /// PutObject of one byte with a checksum, as a default retention demands.
-    PutChecked(String),
+    PutWithChecksum(String),
     /// PutObjectLegalHold of a version: key, id, and whether to set or release the hold.
-    Hold(String, String, bool),
+    SetLegalHold(String, String, bool),
     /// Conditional PutObject that increments the counter if it still has this value.
     Increment(u64),
     ReadCounter,
     /// ListObjectVersions of the whole bucket.
-    Versions,
+    ListVersions,
     Get(String),
     Head(String),
     Delete(String),
     /// GetObject of a range: the first and the last byte.
-    Range(String, usize, usize),
-    DeleteAll(Vec<String>),
+    GetRange(String, usize, usize),
+    DeleteObjects(Vec<String>),
     /// CopyObject: from, to.
     Copy(String, String),
     /// One page of ListObjectsV2: the key to start after, the number of entries, and the delimiter.
-    Page(String, usize, String),
+    ListPage(String, usize, String),
     /// ListObjectsV2 of the whole bucket: the page size, and the continuation token.
     List(usize, Option<String>),
-    Create(String),
+    CreateUpload(String),
     /// UploadPart: key, upload, number, bytes.
-    Part(String, String, u16, Content),
+    UploadPart(String, String, u16, TestContent),
     /// UploadPartCopy: key, upload, number, source, and the first and last byte of its range.
     PartCopy(String, String, u16, String, Option<(usize, usize)>),
     /// CompleteMultipartUpload: key, upload, entity tags of the parts from 1 on.
     Complete(String, String, Vec<String>),
     Abort(String, String),
     /// ListMultipartUploads of the whole bucket.
-    Uploads,
+    ListUploads,
     /// PutObject with the concatenation of these contents.
-    Join(String, Vec<Content>),
+    PutConcatenated(String, Vec<TestContent>),
     CreateBucket(String),
     DeleteBucket(String),
     /// A request to another bucket.
-    In(String, Box<ClientRequest>),
+    InBucket(String, Box<ClientRequest>),
 }
 
 impl ClientRequest {
     /// PutBucketVersioning that suspends it.
-    pub const SUSPEND: Self = Self::Configure(
+    pub const SUSPEND_VERSIONING: Self = Self::Configure(
         "versioning",
         "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>",
     );
 
     pub fn is_write(&self) -> bool {
-        !["GET", "HEAD"].contains(&wording(BUCKET, self).0)
+        !["GET", "HEAD"].contains(&build_request(BUCKET, self).0)
     }
 }
 
-pub struct Client {
-    signer: Signer,
+pub struct SigningClient {
+    signer: RequestSigner,
     seed: Seed,
 }
 
-impl Client {
+impl SigningClient {
     pub fn new(key: &KeyPair, seed: Seed) -> Self {
-        Self { signer: Signer::new(&key.id, &key.secret, "mews"), seed }
+        Self { signer: RequestSigner::new(&key.id, &key.secret, "mews"), seed }
     }
 
     /// The request with this number, signed at `now`.
-    pub fn request(&mut self, number: u64, ask: &ClientRequest, now: Timestamp) -> Sent {
-        let (method, target, body) = wording(BUCKET, ask);
+    pub fn sign_request(
+        &mut self,
+        number: u64,
+        s3_op: &ClientRequest,
+        now: Timestamp,
+    ) -> SentRequest {
+        let (method, target, body) = build_request(BUCKET, s3_op);
         let mut headers = vec![
             ("host".to_owned(), Bytes::from_static(b"s3.example")),
             ("content-length".to_owned(), body.len().to_string().into()),
         ];
         headers.extend(
-            fields(number, ask, &body)
+            build_headers(number, s3_op, &body)
                 .into_iter()
                 .map(|(name, value)| (name.to_owned(), Bytes::from(value))),
         );
@@ -194,13 +199,13 @@ impl Client {
             is_secure: false,
         };
         let signed = self.seed.below(2) == 0;
-        let payload = if signed { Payload::Signed(&body) } else { Payload::Unsigned };
+        let payload = if signed { PayloadSigning::Signed(&body) } else { PayloadSigning::Unsigned };
         self.signer.sign(&mut head, payload, now).expect("our targets can be read");
-        Sent { head, pieces: self.cut(body.into()), broken: false }
+        SentRequest { head, pieces: self.split_body(body.into()), is_broken: false }
     }
 
     /// Splits a body into pieces, as a network might deliver it.
-    fn cut(&mut self, mut body: Bytes) -> Vec<Bytes> {
+    fn split_body(&mut self, mut body: Bytes) -> Vec<Bytes> {
         let mut pieces = Vec::new();
         while !body.is_empty() {
             let most = (body.len() as u64).min(64 << 10);
@@ -212,79 +217,84 @@ impl Client {
 }
 
 /// The header fields of a request, without those that every request has.
-fn fields(number: u64, ask: &ClientRequest, body: &[u8]) -> Vec<(&'static str, String)> {
+fn build_headers(number: u64, s3_op: &ClientRequest, body: &[u8]) -> Vec<(&'static str, String)> {
     let source = |from: &str| ("x-amz-copy-source", format!("/{BUCKET}/{from}"));
     let range = |(first, last): (usize, usize)| format!("bytes={first}-{last}");
-    match ask {
-        ClientRequest::Put(..) | ClientRequest::Create(_) | ClientRequest::Join(..) => {
-            vec![(BYTES, number.to_string())]
+    match s3_op {
+        ClientRequest::Put(..)
+        | ClientRequest::CreateUpload(_)
+        | ClientRequest::PutConcatenated(..) => {
+            vec![(ORIGIN_HEADER, number.to_string())]
         }
-        ClientRequest::PutNew(..) => {
-            vec![(BYTES, number.to_string()), ("if-none-match", "*".to_owned())]
+        ClientRequest::PutIfAbsent(..) => {
+            vec![(ORIGIN_HEADER, number.to_string()), ("if-none-match", "*".to_owned())]
         }
         ClientRequest::Increment(0) => vec![("if-none-match", "*".to_owned())],
         ClientRequest::Increment(number) => {
-            vec![("if-match", hex::encode(digest::md5(&counter::bytes(*number))))]
+            vec![("if-match", hex::encode(digest::md5(&counter::encode_value(*number))))]
         }
         ClientRequest::PutTagged(_, content) => {
-            vec![(BYTES, number.to_string()), ("x-amz-tagging", format!("n={}", content.number))]
+            vec![
+                (ORIGIN_HEADER, number.to_string()),
+                ("x-amz-tagging", format!("n={}", content.number)),
+            ]
         }
-        ClientRequest::Copy(from, _) => vec![source(from), (COPY, format!("/{number}"))],
+        ClientRequest::Copy(from, _) => vec![source(from), (COPY_HEADER, format!("/{number}"))],
         ClientRequest::PartCopy(_, _, _, from, part) => {
             let range = part.map(|part| ("x-amz-copy-source-range", range(part)));
             [source(from)].into_iter().chain(range).collect()
         }
-        ClientRequest::Range(_, first, last) => vec![("range", range((*first, *last)))],
-        ClientRequest::DeleteAll(_)
-        | ClientRequest::Tag(..)
+        ClientRequest::GetRange(_, first, last) => vec![("range", range((*first, *last)))],
+        ClientRequest::DeleteObjects(_)
+        | ClientRequest::PutTags(..)
         | ClientRequest::EnableLock
         | ClientRequest::Configure(..)
-        | ClientRequest::PutChecked(_)
-        | ClientRequest::Hold(..) => {
-            let checksum = digest::checksum(Algorithm::Crc32, body);
-            vec![("x-amz-checksum-crc32", checksum.text(None))]
+        | ClientRequest::PutWithChecksum(_)
+        | ClientRequest::SetLegalHold(..) => {
+            let checksum = digest::compute_checksum(Algorithm::Crc32, body);
+            vec![("x-amz-checksum-crc32", checksum.to_base64(None))]
         }
         ClientRequest::Get(_)
         | ClientRequest::Head(_)
         | ClientRequest::Delete(_)
-        | ClientRequest::Untag(_)
-        | ClientRequest::Tags(_)
-        | ClientRequest::Enable
-        | ClientRequest::Report
-        | ClientRequest::Version(..)
+        | ClientRequest::DeleteTags(_)
+        | ClientRequest::GetTags(_)
+        | ClientRequest::EnableVersioning
+        | ClientRequest::EnableEvents
+        | ClientRequest::GetVersion(..)
         | ClientRequest::DeleteVersion(..)
-        | ClientRequest::Versions
+        | ClientRequest::ListVersions
         | ClientRequest::ReadCounter
         | ClientRequest::List(..)
-        | ClientRequest::Page(..)
-        | ClientRequest::Part(..)
+        | ClientRequest::ListPage(..)
+        | ClientRequest::UploadPart(..)
         | ClientRequest::Complete(..)
         | ClientRequest::Abort(..)
-        | ClientRequest::Uploads
+        | ClientRequest::ListUploads
         | ClientRequest::CreateBucket(_)
         | ClientRequest::DeleteBucket(_) => Vec::new(),
-        ClientRequest::In(_, inside) => fields(number, inside, body),
+        ClientRequest::InBucket(_, inside) => build_headers(number, inside, body),
     }
 }
 
 /// The method, target and body of a request.
-fn wording(bucket: &str, ask: &ClientRequest) -> (&'static str, String, Vec<u8>) {
+fn build_request(bucket: &str, s3_op: &ClientRequest) -> (&'static str, String, Vec<u8>) {
     let at = |key: &str| format!("/{bucket}/{key}");
-    match ask {
+    match s3_op {
         ClientRequest::Put(key, content)
-        | ClientRequest::PutNew(key, content)
+        | ClientRequest::PutIfAbsent(key, content)
         | ClientRequest::PutTagged(key, content) => ("PUT", at(key), content.bytes()),
-        ClientRequest::Tag(key, number) => {
+        ClientRequest::PutTags(key, number) => {
             let tag = format!("<Tag><Key>n</Key><Value>{number}</Value></Tag>");
             let document = format!("<Tagging><TagSet>{tag}</TagSet></Tagging>");
             ("PUT", format!("{}?tagging=", at(key)), document.into_bytes())
         }
-        ClientRequest::Enable => {
+        ClientRequest::EnableVersioning => {
             let status = "<Status>Enabled</Status>";
             let document = format!("<VersioningConfiguration>{status}</VersioningConfiguration>");
             ("PUT", format!("/{bucket}?versioning="), document.into_bytes())
         }
-        ClientRequest::Report => {
+        ClientRequest::EnableEvents => {
             let events = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"];
             let events = events.map(|event| format!("<Event>{event}</Event>")).concat();
             let queue = "<Queue>arn:mews:webhook:::sim</Queue>";
@@ -292,7 +302,7 @@ fn wording(bucket: &str, ask: &ClientRequest) -> (&'static str, String, Vec<u8>)
             let document = format!("<NotificationConfiguration>{rule}</NotificationConfiguration>");
             ("PUT", format!("/{bucket}?notification="), document.into_bytes())
         }
-        ClientRequest::Version(key, id) => {
+        ClientRequest::GetVersion(key, id) => {
             ("GET", format!("{}?versionId={id}", at(key)), Vec::new())
         }
         ClientRequest::DeleteVersion(key, id) => {
@@ -306,27 +316,29 @@ fn wording(bucket: &str, ask: &ClientRequest) -> (&'static str, String, Vec<u8>)
         ClientRequest::Configure(name, document) => {
             ("PUT", format!("/{bucket}?{name}="), document.as_bytes().to_vec())
         }
-        ClientRequest::PutChecked(key) => ("PUT", at(key), b"x".to_vec()),
-        ClientRequest::Hold(key, id, begins) => {
+        ClientRequest::PutWithChecksum(key) => ("PUT", at(key), b"x".to_vec()),
+        ClientRequest::SetLegalHold(key, id, begins) => {
             let status = if *begins { "ON" } else { "OFF" };
             let document = format!("<LegalHold><Status>{status}</Status></LegalHold>");
             ("PUT", format!("{}?legal-hold=&versionId={id}", at(key)), document.into_bytes())
         }
-        ClientRequest::Increment(number) => ("PUT", at(counter::KEY), counter::bytes(number + 1)),
+        ClientRequest::Increment(number) => {
+            ("PUT", at(counter::KEY), counter::encode_value(number + 1))
+        }
         ClientRequest::ReadCounter => ("GET", at(counter::KEY), Vec::new()),
-        ClientRequest::Versions => ("GET", format!("/{bucket}?versions="), Vec::new()),
-        ClientRequest::Untag(key) => ("DELETE", format!("{}?tagging=", at(key)), Vec::new()),
-        ClientRequest::Tags(key) => ("GET", format!("{}?tagging=", at(key)), Vec::new()),
-        ClientRequest::Get(key) | ClientRequest::Range(key, ..) => ("GET", at(key), Vec::new()),
+        ClientRequest::ListVersions => ("GET", format!("/{bucket}?versions="), Vec::new()),
+        ClientRequest::DeleteTags(key) => ("DELETE", format!("{}?tagging=", at(key)), Vec::new()),
+        ClientRequest::GetTags(key) => ("GET", format!("{}?tagging=", at(key)), Vec::new()),
+        ClientRequest::Get(key) | ClientRequest::GetRange(key, ..) => ("GET", at(key), Vec::new()),
         ClientRequest::Head(key) => ("HEAD", at(key), Vec::new()),
         ClientRequest::Delete(key) => ("DELETE", at(key), Vec::new()),
-        ClientRequest::DeleteAll(keys) => {
+        ClientRequest::DeleteObjects(keys) => {
             let keys = keys.iter().map(|key| format!("<Object><Key>{key}</Key></Object>"));
             let document = format!("<Delete>{}</Delete>", keys.collect::<String>());
             ("POST", format!("/{bucket}?delete="), document.into_bytes())
         }
         ClientRequest::Copy(_, to) => ("PUT", at(to), Vec::new()),
-        ClientRequest::Page(after, max, delimiter) => {
+        ClientRequest::ListPage(after, max, delimiter) => {
             let query =
                 format!("list-type=2&max-keys={max}&start-after={after}&delimiter={delimiter}");
             ("GET", format!("/{bucket}?{query}"), Vec::new())
@@ -336,8 +348,8 @@ fn wording(bucket: &str, ask: &ClientRequest) -> (&'static str, String, Vec<u8>)
             let token: String = token.collect();
             ("GET", format!("/{bucket}?list-type=2&max-keys={max}{token}"), Vec::new())
         }
-        ClientRequest::Create(key) => ("POST", format!("{}?uploads=", at(key)), Vec::new()),
-        ClientRequest::Part(key, upload, number, content) => {
+        ClientRequest::CreateUpload(key) => ("POST", format!("{}?uploads=", at(key)), Vec::new()),
+        ClientRequest::UploadPart(key, upload, number, content) => {
             let target = format!("{}?partNumber={number}&uploadId={upload}", at(key));
             ("PUT", target, content.bytes())
         }
@@ -356,18 +368,18 @@ fn wording(bucket: &str, ask: &ClientRequest) -> (&'static str, String, Vec<u8>)
         ClientRequest::Abort(key, upload) => {
             ("DELETE", format!("{}?uploadId={upload}", at(key)), Vec::new())
         }
-        ClientRequest::Uploads => ("GET", format!("/{bucket}?uploads="), Vec::new()),
-        ClientRequest::Join(key, contents) => {
+        ClientRequest::ListUploads => ("GET", format!("/{bucket}?uploads="), Vec::new()),
+        ClientRequest::PutConcatenated(key, contents) => {
             ("PUT", at(key), contents.iter().flat_map(|content| content.bytes()).collect())
         }
         ClientRequest::CreateBucket(name) => ("PUT", format!("/{name}"), Vec::new()),
         ClientRequest::DeleteBucket(name) => ("DELETE", format!("/{name}"), Vec::new()),
-        ClientRequest::In(name, inside) => wording(name, inside),
+        ClientRequest::InBucket(name, inside) => build_request(name, inside),
     }
 }
 
 /// The texts between `<tag>` and `</tag>`, in order. Sufficient for documents without escapes.
-pub fn texts<'a>(document: &'a str, tag: &str) -> Vec<&'a str> {
+pub fn xml_texts<'a>(document: &'a str, tag: &str) -> Vec<&'a str> {
     let (open, close) = (format!("<{tag}>"), format!("</{tag}>"));
     let pieces = document.split(&open).skip(1);
     pieces.filter_map(|piece| piece.split(&close).next()).collect()

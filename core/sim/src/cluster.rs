@@ -11,11 +11,11 @@ use mews_core::{
 };
 
 use crate::{
-    host::{Crash, Happened, Host, Options, Sent},
-    net::{Net, Weather},
+    host::{ClientEvent, Crash, Host, HostOptions, SentRequest},
+    net::{Net, NetConditions},
     proof,
     rng::Rng,
-    world::{Event, World},
+    world::{World, WorldEvent},
 };
 
 /// The hosts, and their shared state.
@@ -28,32 +28,37 @@ pub struct Cluster {
 }
 
 /// The id of the node on a host.
-fn name(host: usize) -> NodeId {
+fn derive_node_id(host: usize) -> NodeId {
     let hash = blake3::hash(&(host as u64).to_le_bytes());
     NodeId(*hash.as_bytes())
 }
 
 impl Cluster {
     /// Hosts with empty disks, switched off, and a network between them. `zones` contains the zone of each.
-    pub fn new(seed: u64, zones: &[usize], weather: Weather, options: &Options) -> Self {
+    pub fn new(
+        seed: u64,
+        zones: &[usize],
+        conditions: NetConditions,
+        options: &HostOptions,
+    ) -> Self {
         let mut rng = Rng::new(seed);
         let hosts = (0..zones.len())
-            .map(|number| Host::new(number, name(number), rng.child(), options.clone()));
+            .map(|number| Host::new(number, derive_node_id(number), rng.child(), options.clone()));
         let hosts: Vec<Host> = hosts.collect();
         let names = hosts.iter().map(|host| host.node).collect();
-        let net = Net::new(rng.child(), weather, zones.to_vec(), names);
+        let net = Net::new(rng.child(), conditions, zones.to_vec(), names);
         Self { hosts, world: World::new(rng, options.keep_trace), net }
     }
 
     /// A single-node cluster.
-    pub fn single(seed: u64, options: &Options) -> Self {
-        Self::new(seed, &[0], Weather::default(), options)
+    pub fn single(seed: u64, options: &HostOptions) -> Self {
+        Self::new(seed, &[0], NetConditions::default(), options)
     }
 
     /// Passes the hosts' output to the network, and handles the consequences.
     pub fn flush(&mut self) {
-        while let Some(out) = self.world.out.pop_front() {
-            self.net.take(&mut self.world, &mut self.hosts, out);
+        while let Some(out) = self.world.net_output.pop_front() {
+            self.net.handle_output(&mut self.world, &mut self.hosts, out);
         }
     }
 
@@ -70,8 +75,8 @@ impl Cluster {
     /// Ends the process of a host.
     pub fn crash(&mut self, host: usize, how: Crash) {
         self.hosts[host].crash(&mut self.world, how);
-        self.world.out.clear();
-        self.net.crashed(&mut self.world, host);
+        self.world.net_output.clear();
+        self.net.handle_crash(&mut self.world, host);
     }
 
     /// Advances the time while all hosts are switched off.
@@ -81,24 +86,24 @@ impl Cluster {
     }
 
     /// Advances the time while all hosts are suspended. Events that were due meanwhile happen afterwards.
-    pub fn skip(&mut self, time: Duration) {
+    pub fn skip_time(&mut self, time: Duration) {
         self.world.now = self.world.now.after(time);
     }
 
     /// Whether no task runs on any host, and no call between them is in flight.
     pub fn is_idle(&self) -> bool {
-        self.hosts.iter().all(|host| host.busy() == 0) && self.net.is_quiet()
+        self.hosts.iter().all(|host| host.task_count() == 0) && self.net.is_idle()
     }
 
-    /// Sends a request to a host. [`Happened::Answered`] with this number answers it.
-    pub fn send(&mut self, host: usize, request: u64, sent: Sent) {
+    /// Sends a request to a host. [`ClientEvent::Response`] with this number answers it.
+    pub fn send(&mut self, host: usize, request: u64, sent: SentRequest) {
         self.hosts[host].send(&mut self.world, request, sent);
         self.flush();
     }
 
     /// Runs a task on a host without a client.
-    pub fn start(&mut self, host: usize, task: Task) {
-        self.hosts[host].start(&mut self.world, task);
+    pub fn start_task(&mut self, host: usize, task: Task) {
+        self.hosts[host].start_task(&mut self.world, task);
         self.flush();
     }
 
@@ -127,36 +132,44 @@ impl Cluster {
     }
 
     /// The client of a request disconnects after this time, if there is no answer by then.
-    pub fn leave_in(&mut self, host: usize, request: u64, wait: Duration) {
-        self.hosts[host].leave_in(&mut self.world, request, wait);
+    pub fn disconnect_in(&mut self, host: usize, request: u64, wait: Duration) {
+        self.hosts[host].disconnect_in(&mut self.world, request, wait);
     }
 
-    /// Requests [`Happened::Wake`] after this time.
+    /// Requests [`ClientEvent::Wake`] after this time.
     pub fn wake_in(&mut self, wait: Duration, number: u64) {
-        self.world.schedule(wait, Event::Wake(number));
+        self.world.schedule(wait, WorldEvent::Wake(number));
     }
 
     /// Handles the next event. Returns the resulting client events; `None` if no events are left.
-    pub fn step(&mut self) -> Option<Vec<Happened>> {
-        if self.world.happened.is_empty() {
-            match self.world.pop()? {
-                Event::Host(host, event) => {
-                    self.hosts[host].handle(&mut self.world, event);
-                    let split = self.world.split;
-                    for (host, listed) in std::mem::take(&mut self.world.dropped) {
-                        let objection = proof::objection(&self.hosts, host, listed);
-                        self.world.wrong.extend(objection.filter(|_| !split));
+    pub fn step(&mut self) -> Option<Vec<ClientEvent>> {
+        if self.world.client_events.is_empty() {
+            match self.world.pop_event()? {
+                WorldEvent::Host(host, event) => {
+                    self.hosts[host].handle_event(&mut self.world, event);
+                    let split = self.world.is_split_brain;
+                    for (host, listed) in std::mem::take(&mut self.world.dropped_data) {
+                        let objection = proof::find_unsafe_drop(&self.hosts, host, listed);
+                        self.world.errors.extend(objection.filter(|_| !split));
                     }
                 }
-                Event::Net(event) => self.net.handle(&mut self.world, &mut self.hosts, event),
-                Event::Wake(number) => self.world.happened.push_back(Happened::Wake(number)),
+                WorldEvent::Net(event) => {
+                    self.net.handle_event(&mut self.world, &mut self.hosts, event)
+                }
+                WorldEvent::Wake(number) => {
+                    self.world.client_events.push_back(ClientEvent::Wake(number))
+                }
             }
             self.flush();
         }
-        Some(self.world.happened.drain(..).collect())
+        Some(self.world.client_events.drain(..).collect())
     }
 
-    pub fn next_at(&self) -> Option<Instant> {
-        if self.world.happened.is_empty() { self.world.next_at() } else { Some(self.world.now) }
+    pub fn next_event_at(&self) -> Option<Instant> {
+        if self.world.client_events.is_empty() {
+            self.world.next_event_at()
+        } else {
+            Some(self.world.now)
+        }
     }
 }

@@ -16,25 +16,29 @@ use mews_core::{
 };
 
 use crate::{
-    agree::{position, rows},
+    agree::{decode_position, read_rows},
     cluster::Cluster,
     host::Host,
 };
 
-type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+type TableRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Checks the copies according to the layout that one host uses.
-pub(crate) fn check_copies(cluster: &Cluster, by: &Host) -> Result<(), String> {
-    let ring = &by.view().ok_or("it is down")?.ring;
-    let load = |table| -> Result<Vec<Rows>, String> {
-        (0..cluster.hosts.len()).map(|host| rows(cluster, host, table)).collect()
+pub(crate) fn check_copies(cluster: &Cluster, observer: &Host) -> Result<(), String> {
+    let ring = &observer.view().ok_or("it is down")?.ring;
+    let load = |table| -> Result<Vec<TableRows>, String> {
+        (0..cluster.hosts.len()).map(|host| read_rows(cluster, host, table)).collect()
     };
-    let copies =
-        Copies { cluster, ring, manifests: load(Table::Manifest)?, lists: load(Table::BlockList)? };
+    let copies = CopyCheck {
+        cluster,
+        ring,
+        manifests: load(Table::Manifest)?,
+        block_lists: load(Table::BlockList)?,
+    };
     let objects = load(Table::Object)?;
-    for row_key in objects.iter().flat_map(Rows::keys).collect::<BTreeSet<_>>() {
+    for row_key in objects.iter().flat_map(TableRows::keys).collect::<BTreeSet<_>>() {
         let mut found = Vec::new();
-        for host in copies.list_holders(position(row_key)) {
+        for host in copies.list_holders(decode_position(row_key)) {
             let row = objects[host.number]
                 .get(row_key)
                 .map(|value| decode::<ObjectRow>(Table::Object, value));
@@ -43,16 +47,16 @@ pub(crate) fn check_copies(cluster: &Cluster, by: &Host) -> Result<(), String> {
         let newest = found
             .iter()
             .filter_map(|(_, row)| row.as_ref())
-            .max_by_key(|row| (row.content.meta().is_none(), row.place()));
+            .max_by_key(|row| (row.content.meta().is_none(), row.write_order()));
         let Some(newest) = newest.filter(|row| row.content.meta().is_some()) else { continue };
         let lacks =
             |row: &Option<ObjectRow>| row.as_ref().is_none_or(|row| row.version != newest.version);
         let lacking: Vec<usize> =
             found.iter().filter(|(_, row)| lacks(row)).map(|(host, _)| *host).collect();
-        let name = String::from_utf8_lossy(key::object_key(row_key));
+        let name = String::from_utf8_lossy(key::parse_object_key(row_key));
         if lacking.is_empty() {
             copies
-                .check_data(position(row_key), &newest.content)
+                .check_data(decode_position(row_key), &newest.content)
                 .map_err(|lack| format!("{lack} of {name:?}"))?;
         } else if 2 * lacking.len() < found.len() {
             return Err(format!(
@@ -64,27 +68,31 @@ pub(crate) fn check_copies(cluster: &Cluster, by: &Host) -> Result<(), String> {
     Ok(())
 }
 
-struct Copies<'a> {
+struct CopyCheck<'a> {
     cluster: &'a Cluster,
     ring: &'a Ring,
     /// By host.
-    manifests: Vec<Rows>,
-    lists: Vec<Rows>,
+    manifests: Vec<TableRows>,
+    block_lists: Vec<TableRows>,
 }
 
-impl Copies<'_> {
+impl CopyCheck<'_> {
     fn list_holders(&self, position: Position) -> impl Iterator<Item = &Host> {
         self.cluster.hosts.iter().filter(move |host| self.ring.holds(host.node, position))
     }
 
     /// The values of the rows with this prefix, which all holders must have.
-    fn read_from_all<'a>(&self, table: &'a [Rows], prefix: &[u8]) -> Result<Vec<&'a [u8]>, String> {
+    fn read_from_all<'a>(
+        &self,
+        table: &'a [TableRows],
+        prefix: &[u8],
+    ) -> Result<Vec<&'a [u8]>, String> {
         let rows = table.iter().flat_map(|rows| {
             rows.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(prefix))
         });
         let rows: BTreeMap<&Vec<u8>, &Vec<u8>> = rows.collect();
         let lacks = |host: &&Host| rows.keys().any(|key| !table[host.number].contains_key(*key));
-        match self.list_holders(position(prefix)).find(lacks) {
+        match self.list_holders(decode_position(prefix)).find(lacks) {
             Some(host) => Err(format!("host {} lacks a row about the data", host.number)),
             None => Ok(rows.into_values().map(Vec::as_slice).collect()),
         }
@@ -107,12 +115,12 @@ impl Copies<'_> {
         }
         for data in lists {
             // The keys of a block list begin with that of its intent.
-            for line in self.read_from_all(&self.lists, &key::intent(position, data))? {
+            for line in self.read_from_all(&self.block_lists, &key::intent(position, data))? {
                 let BlockListRow { block, .. } =
                     decode(Table::BlockList, line).map_err(|error| error.to_string())?;
                 let lacks = |host: &&Host| {
                     host.stores().is_none_or(|(_, files)| {
-                        !files.holds(&[block]).is_ok_and(|held| held == [true])
+                        !files.has_files(&[block]).is_ok_and(|held| held == [true])
                     })
                 };
                 if let Some(host) = self.list_holders(Position::of_block(block)).find(lacks) {

@@ -11,21 +11,21 @@ use std::{
 
 use mews_core::id::DatabaseId;
 use mews_core::store::{
-    BOOT_KEY, Batch, Cursor, LOST, Outcome, Replaced, SYNCED_KEY, Snapshot, StoreError, Table,
-    Writer,
-    apply::{Delays, apply},
-    journal::{self, Syncs},
+    BOOT_COUNT_KEY, Batch, Cursor, Outcome, ROWS_LOST, ReplacedVersions, SYNCED_LAYOUT_KEY,
+    Snapshot, StoreError, Table, Writer,
+    apply::{DeletionDelays, apply_batch},
+    journal::{self, SyncPolicy},
     map::MapStore,
-    redb::{Db, Replayed},
+    redb::{Db, JournalReplay},
 };
 
 use crate::{disk_image::DiskImage, rng::Rng};
 
 /// The size of redb's cache: small, so that pages are read back from the disk.
-const CACHE: usize = 256 << 10;
+const CACHE_SIZE: usize = 256 << 10;
 
 /// The size of the journal: small, so that there are many checkpoints.
-const JOURNAL: usize = 44 << 10;
+const JOURNAL_SIZE: usize = 44 << 10;
 
 /// The kind of database of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -38,30 +38,30 @@ pub enum Engine {
 
 /// The stored database, which outlives the processes of a host.
 #[derive(Clone, Default)]
-pub struct Medium {
+pub struct DatabaseDisk {
     engine: Engine,
     /// The id of the database. Copies have the same one.
     pub id: DatabaseId,
     /// The file of redb, and its journal.
     pub disk_image: DiskImage,
     /// A planted fault: the journal is not synced.
-    pub syncs_later: bool,
-    map: Arc<Mutex<Rows>>,
+    pub skips_journal_sync: bool,
+    tables: Arc<Mutex<MemoryTables>>,
 }
 
 #[derive(Default)]
 /// The in-memory tables, with an undo log of changes that were not synced.
-pub struct Rows {
+pub struct MemoryTables {
     store: MapStore,
     /// If syncs do nothing: the undo log of the latest commits, oldest first.
-    unsynced: VecDeque<Undo>,
-    lying: bool,
+    unsynced: VecDeque<UndoLog>,
+    ignores_syncs: bool,
 }
 
 /// The previous values of rows, in the order of their changes.
-type Undo = Vec<(Table, Vec<u8>, Option<Vec<u8>>)>;
+type UndoLog = Vec<(Table, Vec<u8>, Option<Vec<u8>>)>;
 
-fn undo(store: &mut MapStore, undo: Undo) -> Result<(), StoreError> {
+fn roll_back(store: &mut MapStore, undo: UndoLog) -> Result<(), StoreError> {
     for (table, key, value) in undo.into_iter().rev() {
         match value {
             Some(value) => store.put(table, &key, &value)?,
@@ -71,45 +71,49 @@ fn undo(store: &mut MapStore, undo: Undo) -> Result<(), StoreError> {
     Ok(())
 }
 
-impl Medium {
+impl DatabaseDisk {
     pub fn new(engine: Engine, id: DatabaseId) -> Self {
         Self { engine, id, ..Self::default() }
     }
 
-    fn rows(&self) -> MutexGuard<'_, Rows> {
+    fn lock_tables(&self) -> MutexGuard<'_, MemoryTables> {
         // A simulation that panicked has failed anyway.
-        self.map.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Plants a fault: from now on, syncs do nothing.
-    pub fn lie_about_syncs(&self) {
-        self.disk_image.lie_about_syncs();
-        self.rows().lying = true;
+    pub fn ignore_syncs(&self) {
+        self.disk_image.ignore_syncs();
+        self.lock_tables().ignores_syncs = true;
     }
 
     /// Another disk with the present contents of this one, as a process reads them.
     #[must_use]
     pub fn copy(&self) -> Self {
-        let rows = self.rows();
-        let copied = Rows { store: rows.store.clone(), lying: rows.lying, ..Rows::default() };
+        let rows = self.lock_tables();
+        let copied = MemoryTables {
+            store: rows.store.clone(),
+            ignores_syncs: rows.ignores_syncs,
+            ..MemoryTables::default()
+        };
         Self {
             engine: self.engine,
             id: self.id,
             disk_image: self.disk_image.copy(),
-            syncs_later: self.syncs_later,
-            map: Arc::new(Mutex::new(copied)),
+            skips_journal_sync: self.skips_journal_sync,
+            tables: Arc::new(Mutex::new(copied)),
         }
     }
 
     /// Reads the in-memory tables, also while no process has them open. `None` with redb.
-    pub fn peek<R>(&self, look: impl FnOnce(&dyn Snapshot) -> R) -> Option<R> {
-        (self.engine == Engine::Map).then(|| look(&self.rows().store))
+    pub fn peek<R>(&self, read: impl FnOnce(&dyn Snapshot) -> R) -> Option<R> {
+        (self.engine == Engine::Map).then(|| read(&self.lock_tables().store))
     }
 
     /// Flips a bit in every fourth payload of the in-memory tables. With redb, such a value would read as empty because
     /// of its wrong checksum. If `unnoticed`, the damaged value is returned.
-    pub fn rot(&self, rng: &mut Rng, unnoticed: bool) {
-        let mut rows = self.rows();
+    pub fn corrupt_payloads(&self, rng: &mut Rng, unnoticed: bool) {
+        let mut rows = self.lock_tables();
         let payloads: Vec<(Vec<u8>, Vec<u8>)> = rows
             .store
             .rows(Table::Inline)
@@ -133,10 +137,10 @@ impl Medium {
 
     pub fn crash(&self, rng: &mut Rng) {
         self.disk_image.crash(&mut rng.seed());
-        let mut rows = self.rows();
+        let mut rows = self.lock_tables();
         let kept = rng.index(rows.unsynced.len() + 1);
         for lost in rows.unsynced.split_off(kept).into_iter().rev() {
-            undo(&mut rows.store, lost).expect("a map does not fail");
+            roll_back(&mut rows.store, lost).expect("a map does not fail");
         }
         rows.unsynced.clear();
     }
@@ -145,44 +149,50 @@ impl Medium {
     ///
     /// # Errors
     /// The error that the operator gets if it does not open.
-    pub fn open(&self, delays: Delays) -> Result<Database, String> {
+    pub fn open(&self, delays: DeletionDelays) -> Result<Database, String> {
         match self.engine {
             Engine::Redb => {
-                let db = Db::open(self.disk_image.open(), CACHE, delays);
+                let db = Db::open(self.disk_image.open(), CACHE_SIZE, delays);
                 let db = db.map_err(|error| error.to_string())?;
                 self.begin_journal(&db)?;
                 Ok(Database::Redb(Box::new(db)))
             }
             Engine::Map => {
-                let mut rows = self.rows();
-                let before = rows.store.get(Table::Meta, BOOT_KEY).map_err(|e| e.to_string())?;
+                let mut rows = self.lock_tables();
+                let before =
+                    rows.store.get(Table::Meta, BOOT_COUNT_KEY).map_err(|e| e.to_string())?;
                 let before = before.and_then(|bytes| bytes.try_into().ok());
                 let boot = before.map_or(0, u64::from_be_bytes) + 1;
-                let put = rows.store.put(Table::Meta, BOOT_KEY, &boot.to_be_bytes());
+                let put = rows.store.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes());
                 put.map_err(|error| error.to_string())?;
-                *rows.store.replaced() = Replaced::default();
+                *rows.store.replaced_versions() = ReplacedVersions::default();
                 drop(rows);
-                Ok(Database::Map { map: self.map.clone(), boot, delays })
+                Ok(Database::Map { map: self.tables.clone(), boot, delays })
             }
         }
     }
 }
 
-impl Medium {
+impl DatabaseDisk {
     /// Replays the last journal and begins another one, as a daemon does.
     fn begin_journal(&self, db: &Db) -> Result<(), String> {
         let left = self.disk_image.journal();
-        let remains = (!left.is_empty()).then(|| journal::open(&left, "")).transpose();
+        let remains = (!left.is_empty()).then(|| journal::parse_journal(&left, "")).transpose();
         let remains = remains.map_err(|error| format!("the journal is unreadable: {error:?}"))?;
         let replayed = db.replay(remains).map_err(|error| error.to_string())?;
-        if !matches!(replayed, Replayed::Records { whole: true, .. }) {
+        if !matches!(replayed, JournalReplay::Records { is_complete: true, .. }) {
             return Err(format!("the journal was not replayed: {replayed:?}"));
         }
         db.end_journal().map_err(|error| error.to_string())?;
         let mut run = [0; 16];
-        run[..8].copy_from_slice(&db.boot().to_be_bytes());
-        let syncs = if self.syncs_later { Syncs::Later { machine: "" } } else { Syncs::Each };
-        let file = self.disk_image.replace_journal(journal::blank(&run, syncs, JOURNAL));
+        run[..8].copy_from_slice(&db.boot_count().to_be_bytes());
+        let syncs = if self.skips_journal_sync {
+            SyncPolicy::Periodic { boot_id: "" }
+        } else {
+            SyncPolicy::EachRecord
+        };
+        let file =
+            self.disk_image.replace_journal(journal::empty_journal(&run, syncs, JOURNAL_SIZE));
         let file = file.map_err(|error| error.to_string())?;
         db.begin_journal(file, run, syncs).map_err(|error| error.to_string())
     }
@@ -192,11 +202,11 @@ impl Medium {
 pub enum Database {
     Redb(Box<Db>),
     Map {
-        map: Arc<Mutex<Rows>>,
+        map: Arc<Mutex<MemoryTables>>,
         /// The number of times that the tables were opened.
         boot: u64,
         /// For `apply`.
-        delays: Delays,
+        delays: DeletionDelays,
     },
 }
 
@@ -204,26 +214,26 @@ impl Database {
     /// The number of times that it was opened, including this one.
     pub fn boot(&self) -> u64 {
         match self {
-            Self::Redb(db) => db.boot(),
+            Self::Redb(db) => db.boot_count(),
             Self::Map { boot, .. } => *boot,
         }
     }
 
-    /// Declares this database to be older than that of start `before`. As [`Db::count_on`].
+    /// Declares this database to be older than that of start `before`. As [`Db::advance_boot_past`].
     ///
     /// # Errors
     /// Errors of the engine.
-    pub fn count_on(&mut self, before: u64, incomplete: bool) -> Result<(), StoreError> {
+    pub fn advance_boot_past(&mut self, before: u64, incomplete: bool) -> Result<(), StoreError> {
         match self {
-            Self::Redb(db) => db.count_on(before, incomplete),
+            Self::Redb(db) => db.advance_boot_past(before, incomplete),
             Self::Map { map, boot, .. } => {
                 *boot = (*boot).max(before + 1);
                 let mut rows = map.lock().unwrap_or_else(PoisonError::into_inner);
-                rows.store.put(Table::Meta, BOOT_KEY, &boot.to_be_bytes())?;
+                rows.store.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes())?;
                 if !incomplete {
                     return Ok(());
                 }
-                rows.store.put(Table::Meta, SYNCED_KEY, &LOST.to_be_bytes())
+                rows.store.put(Table::Meta, SYNCED_LAYOUT_KEY, &ROWS_LOST.to_be_bytes())
             }
         }
     }
@@ -231,16 +241,16 @@ impl Database {
     /// Reads the state of the last commit.
     ///
     /// # Errors
-    /// Errors of the engine or of `look`.
-    pub fn look<R>(
+    /// Errors of the engine or of `read`.
+    pub fn read<R>(
         &self,
-        look: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,
+        read: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,
     ) -> Result<R, StoreError> {
         match self {
-            Self::Redb(db) => look(&db.snapshot()?),
+            Self::Redb(db) => read(&db.snapshot()?),
             Self::Map { map, .. } => {
                 let rows = map.lock().unwrap_or_else(PoisonError::into_inner);
-                look(&rows.store)
+                read(&rows.store)
             }
         }
     }
@@ -249,7 +259,7 @@ impl Database {
     ///
     /// # Errors
     /// Errors of the engine.
-    pub fn keep(&self) -> Result<Box<dyn Snapshot>, StoreError> {
+    pub fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         match self {
             Self::Redb(db) => Ok(Box::new(db.snapshot()?)),
             Self::Map { map, .. } => {
@@ -277,38 +287,38 @@ impl Database {
     }
 }
 
-impl Rows {
+impl MemoryTables {
     fn apply(
         &mut self,
         batch: &Batch,
-        delays: &Delays,
+        delays: &DeletionDelays,
     ) -> Result<Result<Outcome, StoreError>, StoreError> {
-        let mut writer = Undoable { store: &mut self.store, undo: Vec::new() };
-        let outcome = apply(batch, &mut writer, delays);
+        let mut writer = UndoableWriter { store: &mut self.store, undo: Vec::new() };
+        let outcome = apply_batch(batch, &mut writer, delays);
         let changes = writer.undo;
         match &outcome {
-            Ok(_) if self.lying => {
+            Ok(_) if self.ignores_syncs => {
                 /// More commits than any crash is likely to lose.
-                const UNSYNCED_MAX: usize = 64;
+                const UNSYNCED_COMMITS_MAX: usize = 64;
                 self.unsynced.push_back(changes);
-                if self.unsynced.len() > UNSYNCED_MAX {
+                if self.unsynced.len() > UNSYNCED_COMMITS_MAX {
                     self.unsynced.pop_front();
                 }
             }
             Ok(_) => {}
-            Err(_) => undo(&mut self.store, changes)?,
+            Err(_) => roll_back(&mut self.store, changes)?,
         }
         Ok(outcome)
     }
 }
 
 /// A transaction on the in-memory tables that can be rolled back.
-struct Undoable<'a> {
+struct UndoableWriter<'a> {
     store: &'a mut MapStore,
-    undo: Undo,
+    undo: UndoLog,
 }
 
-impl Snapshot for Undoable<'_> {
+impl Snapshot for UndoableWriter<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.store.get(table, key)
     }
@@ -327,7 +337,7 @@ impl Snapshot for Undoable<'_> {
     }
 }
 
-impl Writer for Undoable<'_> {
+impl Writer for UndoableWriter<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.undo.push((table, key.to_vec(), self.store.get(table, key)?));
         self.store.put(table, key, value)
@@ -341,7 +351,7 @@ impl Writer for Undoable<'_> {
         Ok(())
     }
 
-    fn replaced(&mut self) -> &mut Replaced {
-        self.store.replaced()
+    fn replaced_versions(&mut self) -> &mut ReplacedVersions {
+        self.store.replaced_versions()
     }
 }

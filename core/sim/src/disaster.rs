@@ -9,7 +9,7 @@ use mews_core::{node::control::Command, placement::layout::Role};
 use crate::{
     agree, check,
     host::Crash,
-    stress::{SYNC, Stress},
+    stress::{SYNC_TIME, Stress},
 };
 
 /// The kinds of disasters that can affect a host.
@@ -53,7 +53,7 @@ pub enum Disaster {
 }
 
 /// The number of requests in each phase of a disaster: before it, during an absence, and after it.
-const OPS: u64 = 60;
+const PHASE_OPS: u64 = 60;
 
 /// The maximum number of days for completing the work that a disaster has left.
 const WORK_DAYS_MAX: u32 = 5;
@@ -107,7 +107,7 @@ impl Disaster {
     }
 
     /// Whether the host loses all data that only it had.
-    fn loses(self) -> bool {
+    fn loses_data(self) -> bool {
         match self {
             Self::Replacement
             | Self::DatabaseLoss
@@ -136,48 +136,48 @@ impl Disaster {
 
 impl Stress {
     /// Executes the planned disasters.
-    pub(crate) fn disasters(&mut self) -> Result<(), String> {
+    pub(crate) fn run_disasters(&mut self) -> Result<(), String> {
         for disaster in self.plan.disasters.clone() {
-            if disaster.loses() && self.plan.replication == 1 {
+            if disaster.loses_data() && self.plan.replication == 1 {
                 continue;
             }
-            let result = self.disaster(disaster);
+            let result = self.run_disaster(disaster);
             result.map_err(|error| format!("{}: {error}", disaster.name()))?;
-            if !self.clients.wrong.is_empty() {
+            if !self.clients.errors.is_empty() {
                 break;
             }
         }
         Ok(())
     }
 
-    fn disaster(&mut self, disaster: Disaster) -> Result<(), String> {
+    fn run_disaster(&mut self, disaster: Disaster) -> Result<(), String> {
         let storage = self.members.len() - self.plan.gateways;
         let host = self.members[self.rng.index(storage)];
-        self.struck = true;
-        self.founders.unsettle();
-        self.clients.history.flickers = self.plan.replication.is_multiple_of(2);
+        self.in_disaster = true;
+        self.bucket_clients.mark_diverged();
+        self.clients.history.reads_may_flicker = self.plan.replication.is_multiple_of(2);
         self.clients.history.degraded = self.plan.is_degraded();
-        self.request(OPS);
-        self.serve_some(OPS / 4)?;
+        self.allow_requests(PHASE_OPS);
+        self.serve_some(PHASE_OPS / 4)?;
         // A copy or a crash should happen during an upload.
-        let latest = self.sent() + OPS / 2;
-        self.serve(|stress| {
-            stress.sent() >= latest || check::is_written_to(&stress.cluster.hosts[host])
+        let latest = self.sent() + PHASE_OPS / 2;
+        self.serve_until(|stress| {
+            stress.sent() >= latest || check::has_write_in_progress(&stress.cluster.hosts[host])
         })?;
-        self.strike(disaster, host)?;
-        self.request(OPS);
+        self.inject_disaster(disaster, host)?;
+        self.allow_requests(PHASE_OPS);
         self.serve_all()?;
-        self.struck = false;
-        self.equal()?;
+        self.in_disaster = false;
+        self.wait_for_equal_replicas()?;
         self.abort_uploads()?;
         // Work that waits for a missing holder, or for the end of an upload, is retried less and less often, finally
         // daily.
         for _ in 0..WORK_DAYS_MAX {
-            self.pass(self.cluster.world.now.after(SYNC))?;
-            if !agree::is_at_work(&self.cluster) {
+            self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
+            if !agree::has_queued_work(&self.cluster) {
                 break;
             }
-            self.cluster.skip(DAY);
+            self.cluster.skip_time(DAY);
         }
         self.converge()?;
         self.read_listed_versions()?;
@@ -185,128 +185,128 @@ impl Stress {
     }
 
     /// From the first loss until all hosts are running again.
-    fn strike(&mut self, disaster: Disaster, host: usize) -> Result<(), String> {
+    fn inject_disaster(&mut self, disaster: Disaster, host: usize) -> Result<(), String> {
         match disaster {
             Disaster::Absence => {
-                self.stop(host, Crash::Power);
-                self.days_pass()?;
+                self.stop_host(host, Crash::Power);
+                self.run_for_days()?;
                 self.boot(host)?;
             }
             Disaster::Replacement => {
-                self.stop(host, Crash::Power);
-                self.replacement(host, true)?;
+                self.stop_host(host, Crash::Power);
+                self.run_replacement(host, true)?;
             }
             Disaster::DatabaseLoss => {
-                self.stop(host, Crash::Power);
+                self.stop_host(host, Crash::Power);
                 self.cluster.hosts[host].lose_database(&mut self.cluster.world);
                 self.boot(host)?;
             }
             Disaster::DataLoss => {
-                self.stop(host, Crash::Power);
-                self.cluster.hosts[host].lose_data(&mut self.cluster.world);
+                self.stop_host(host, Crash::Power);
+                self.cluster.hosts[host].lose_data_disk(&mut self.cluster.world);
                 self.boot(host)?;
             }
             Disaster::DatabaseRestore => {
-                self.cluster.hosts[host].copy_database();
-                self.request(OPS);
+                self.cluster.hosts[host].back_up_database();
+                self.allow_requests(PHASE_OPS);
                 self.serve_all()?;
-                self.stop(host, Crash::Power);
-                self.cluster.hosts[host].put_back(&mut self.cluster.world);
+                self.stop_host(host, Crash::Power);
+                self.cluster.hosts[host].restore_backup(&mut self.cluster.world);
                 self.boot(host)?;
             }
             Disaster::HostRestore => {
-                let image = self.cluster.hosts[host].image();
-                self.request(OPS);
+                let image = self.cluster.hosts[host].snapshot_disks();
+                self.allow_requests(PHASE_OPS);
                 self.serve_all()?;
                 // A host does not notice a restore to a state of the same process that is younger than 30 s.
-                self.pass(self.cluster.world.now.after(MINUTE))?;
-                self.stop(host, Crash::Power);
+                self.run_until(self.cluster.world.now.after(MINUTE))?;
+                self.stop_host(host, Crash::Power);
                 self.cluster.hosts[host].roll_back(&mut self.cluster.world, image);
                 self.boot(host)?;
             }
             Disaster::OldRestore => {
-                self.cluster.hosts[host].copy_database();
-                self.days_pass()?;
-                self.stop(host, Crash::Power);
-                self.cluster.hosts[host].put_back(&mut self.cluster.world);
+                self.cluster.hosts[host].back_up_database();
+                self.run_for_days()?;
+                self.stop_host(host, Crash::Power);
+                self.cluster.hosts[host].restore_backup(&mut self.cluster.world);
                 self.boot(host)?;
             }
-            Disaster::WrongDatabase => self.wrong_database(host)?,
-            Disaster::DiskSwap => self.disk_swap(host)?,
+            Disaster::WrongDatabase => self.run_wrong_database(host)?,
+            Disaster::DiskSwap => self.run_disk_swap(host)?,
             Disaster::DiskFull => {
                 let disk = self.cluster.hosts[host].disk();
-                disk.mem.set_total(0);
-                self.cluster.world.met.disk += 1;
-                self.days_pass()?;
-                disk.mem.set_total(u64::MAX);
+                disk.mem.set_capacity(0);
+                self.cluster.world.stats.disk_errors += 1;
+                self.run_for_days()?;
+                disk.mem.set_capacity(u64::MAX);
             }
             Disaster::DiskReadOnly => {
                 let disk = self.cluster.hosts[host].disk();
-                disk.mem.fail_at(disk.mem.steps(), true);
-                self.cluster.world.met.disk += 1;
-                self.days_pass()?;
+                disk.mem.fail_at_step(disk.mem.steps(), true);
+                self.cluster.world.stats.disk_errors += 1;
+                self.run_for_days()?;
                 disk.mem.kill();
             }
-            Disaster::ClockJump => self.clock_jump(host)?,
-            Disaster::CutOffSide => self.cut_off_side()?,
+            Disaster::ClockJump => self.run_clock_jump(host)?,
+            Disaster::CutOffSide => self.run_cut_off_side()?,
             Disaster::RowRot => {
-                let seed = self.rng.draw();
-                self.cluster.hosts[host].rot_rows(&mut self.cluster.world, seed);
-                self.request(OPS);
+                let seed = self.rng.next_u64();
+                self.cluster.hosts[host].corrupt_rows(&mut self.cluster.world, seed);
+                self.allow_requests(PHASE_OPS);
                 self.serve_all()?;
                 // The scrub reads everything once a month.
-                self.cluster.skip(32 * DAY);
-                self.pass(self.cluster.world.now.after(SYNC))?;
+                self.cluster.skip_time(32 * DAY);
+                self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
             }
-            Disaster::OverlappingLayouts => self.overlapping_layouts(host)?,
+            Disaster::OverlappingLayouts => self.overlap_layouts(host)?,
             Disaster::CutOffReplacement => {
                 self.serve_cut_off(host)?;
-                self.replacement(host, false)?;
+                self.run_replacement(host, false)?;
             }
-            Disaster::StoppedClock => self.stopped_clock(host)?,
+            Disaster::StoppedClock => self.run_stopped_clock(host)?,
         }
         Ok(())
     }
 
     /// Clients continue, and then the cluster is idle for a day. At the end, tombstones of the running hosts are
     /// collected.
-    fn days_pass(&mut self) -> Result<(), String> {
-        self.cluster.world.met.absences += 1;
+    fn run_for_days(&mut self) -> Result<(), String> {
+        self.cluster.world.stats.absences += 1;
         // If the host is the only one, clients wait until it is back.
-        if !self.open_to_clients().is_empty() {
-            self.request(OPS);
+        if !self.list_usable_hosts().is_empty() {
+            self.allow_requests(PHASE_OPS);
             self.serve_all()?;
         }
-        self.days_pass_idly()
+        self.idle_for_days()
     }
 
-    pub(crate) fn days_pass_idly(&mut self) -> Result<(), String> {
+    pub(crate) fn idle_for_days(&mut self) -> Result<(), String> {
         // Twice the maximum life of tombstones, and the anti-entropy run that finds them on all holders.
-        self.pass(self.cluster.world.now.after(20 * MINUTE + SYNC))?;
-        self.cluster.skip(DAY);
-        self.pass(self.cluster.world.now.after(SYNC))
+        self.run_until(self.cluster.world.now.after(20 * MINUTE + SYNC_TIME))?;
+        self.cluster.skip_time(DAY);
+        self.run_until(self.cluster.world.now.after(SYNC_TIME))
     }
 
     /// No client uses the host while it has no rows: with one copy, it would report that nothing exists.
-    fn wrong_database(&mut self, host: usize) -> Result<(), String> {
+    fn run_wrong_database(&mut self, host: usize) -> Result<(), String> {
         self.serve_all()?;
-        self.stop(host, Crash::Power);
+        self.stop_host(host, Crash::Power);
         let right = self.cluster.hosts[host].move_database_away(&mut self.cluster.world);
         if let Err(refused) = self.cluster.boot(host) {
-            self.note(&format!("host {host} does not start: {refused}"));
+            self.add_trace_line(&format!("host {host} does not start: {refused}"));
         } else {
             // Long enough for a search for orphaned files.
-            self.pass(self.cluster.world.now.after(SYNC))?;
-            self.cluster.skip(DAY);
-            self.pass(self.cluster.world.now.after(SYNC))?;
-            self.stop(host, Crash::Kill);
+            self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
+            self.cluster.skip_time(DAY);
+            self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
+            self.stop_host(host, Crash::Kill);
         }
         self.cluster.hosts[host].move_database_back(right);
         self.boot(host)
     }
 
     /// Two hosts are off, and start with each other's data disk.
-    fn disk_swap(&mut self, host: usize) -> Result<(), String> {
+    fn run_disk_swap(&mut self, host: usize) -> Result<(), String> {
         let storage = self.members.len() - self.plan.gateways;
         let others: Vec<usize> =
             self.members[..storage].iter().copied().filter(|other| *other != host).collect();
@@ -315,10 +315,10 @@ impl Stress {
         }
         let other = self.rng.pick(&others);
         self.serve_all()?;
-        for wrong in [true, false] {
+        for is_swapped in [true, false] {
             for host in [host, other] {
                 if self.cluster.hosts[host].is_up() {
-                    self.stop(host, Crash::Power);
+                    self.stop_host(host, Crash::Power);
                 }
             }
             let [one, two] = self
@@ -326,44 +326,44 @@ impl Stress {
                 .hosts
                 .get_disjoint_mut([host, other])
                 .map_err(|error| error.to_string())?;
-            one.swap_data(two);
+            one.swap_data_disks(two);
             let mut refused = 0;
             for host in [host, other] {
                 match self.cluster.boot(host) {
-                    Err(error) if wrong => {
-                        self.note(&format!("host {host} does not start: {error}"));
+                    Err(error) if is_swapped => {
+                        self.add_trace_line(&format!("host {host} does not start: {error}"));
                         refused += 1;
                     }
                     booted => booted?,
                 }
             }
-            if wrong && refused == 0 {
-                self.pass(self.cluster.world.now.after(SYNC))?;
-                self.cluster.skip(DAY);
-                self.pass(self.cluster.world.now.after(SYNC))?;
+            if is_swapped && refused == 0 {
+                self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
+                self.cluster.skip_time(DAY);
+                self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
             }
         }
         Ok(())
     }
 
     /// Clients avoid the host meanwhile, because it takes their signatures for expired ones.
-    fn clock_jump(&mut self, host: usize) -> Result<(), String> {
+    fn run_clock_jump(&mut self, host: usize) -> Result<(), String> {
         let days = i64::try_from(self.rng.range(1, 40)).unwrap_or(1);
         let sign = if self.rng.one_in(2) { 1 } else { -1 };
         let days = if sign > 0 { days + self.days_beyond_rules() } else { days };
         self.serve_all()?;
-        self.avoided = vec![host];
-        self.cluster.world.met.skews += 1;
+        self.avoided_hosts = vec![host];
+        self.cluster.world.stats.skews += 1;
         self.cluster.hosts[host].set_skew(sign * days * 24 * 3_600_000);
-        self.days_pass()?;
+        self.run_for_days()?;
         self.cluster.hosts[host].set_skew(0);
-        self.avoided = Vec::new();
+        self.avoided_hosts = Vec::new();
         Ok(())
     }
 
     /// Clients are on the side that is skipped. All writes acknowledged there must exist once both sides are connected
     /// again.
-    fn cut_off_side(&mut self) -> Result<(), String> {
+    fn run_cut_off_side(&mut self) -> Result<(), String> {
         let replication = usize::from(self.plan.replication);
         let lost = replication / 2 + 1;
         let all: Vec<usize> = (0..self.cluster.hosts.len()).collect();
@@ -377,30 +377,30 @@ impl Stress {
         let (net, world) = (&mut self.cluster.net, &mut self.cluster.world);
         net.cut(world, &side, &rest);
         net.cut(world, &rest, &side);
-        world.met.partitions += 1;
-        world.split = true;
-        self.avoided.clone_from(&rest);
+        world.stats.partitions += 1;
+        world.is_split_brain = true;
+        self.avoided_hosts.clone_from(&rest);
         // Waits for hanging connections to time out.
-        self.pass(self.cluster.world.now.after(MINUTE))?;
-        self.request(OPS);
+        self.run_until(self.cluster.world.now.after(MINUTE))?;
+        self.allow_requests(PHASE_OPS);
         self.serve_all()?;
         let mut roles: Vec<_> =
             side.iter().map(|host| (self.cluster.hosts[*host].node, None)).collect();
         let spare: Vec<usize> =
             rest.iter().copied().filter(|host| !self.members.contains(host)).collect();
         for host in spare {
-            roles.push((self.cluster.hosts[host].node, Some(self.role(host, false))));
+            roles.push((self.cluster.hosts[host].node, Some(self.random_role(host, false))));
         }
-        let version = self.apply(rest[0], roles, false)?;
+        let version = self.apply_roles(rest[0], roles, false)?;
         let nodes = side.iter().map(|host| self.cluster.hosts[*host].node).collect();
         self.cluster.control(rest[0], Command::SkipDead { version, nodes, missing_data: true })?;
-        self.pass(self.cluster.world.now.after(MINUTE))?;
+        self.run_until(self.cluster.world.now.after(MINUTE))?;
         self.cluster.net.heal(&mut self.cluster.world);
-        self.one_layout()?;
-        self.settle_members()?;
-        self.equal()?;
-        self.cluster.world.split = false;
-        self.avoided = Vec::new();
+        self.wait_for_one_layout()?;
+        self.reload_members()?;
+        self.wait_for_equal_replicas()?;
+        self.cluster.world.is_split_brain = false;
+        self.avoided_hosts = Vec::new();
         Ok(())
     }
 
@@ -411,94 +411,94 @@ impl Stress {
         let (net, world) = (&mut self.cluster.net, &mut self.cluster.world);
         net.cut(world, &[host], &rest);
         net.cut(world, &rest, &[host]);
-        world.met.partitions += 1;
-        self.avoided = rest;
-        self.request(OPS);
+        world.stats.partitions += 1;
+        self.avoided_hosts = rest;
+        self.allow_requests(PHASE_OPS);
         self.serve_all()?;
-        self.avoided = Vec::new();
-        self.stop(host, Crash::Power);
+        self.avoided_hosts = Vec::new();
+        self.stop_host(host, Crash::Power);
         self.cluster.net.heal(&mut self.cluster.world);
         Ok(())
     }
 
     /// A host leaves, and gets a role again while its data is still being moved.
-    fn overlapping_layouts(&mut self, host: usize) -> Result<(), String> {
+    fn overlap_layouts(&mut self, host: usize) -> Result<(), String> {
         let storage = self.members.len() - self.plan.gateways;
         if storage <= usize::from(self.plan.replication) {
             return Ok(());
         }
-        let (node, role) = (self.cluster.hosts[host].node, self.role(host, false));
+        let (node, role) = (self.cluster.hosts[host].node, self.random_role(host, false));
         let at = self.members.iter().copied().find(|member| *member != host);
         let at = at.ok_or("there is no other host")?;
-        self.apply(at, vec![(node, None)], false)?;
-        self.request(OPS);
-        self.serve_some(OPS / 4)?;
-        let second = self.apply(at, vec![(node, Some(role))], true);
+        self.apply_roles(at, vec![(node, None)], false)?;
+        self.allow_requests(PHASE_OPS);
+        self.serve_some(PHASE_OPS / 4)?;
+        let second = self.apply_roles(at, vec![(node, Some(role))], true);
         if let Err(refused) = second {
-            self.note(&format!("no second layout: {refused}"));
+            self.add_trace_line(&format!("no second layout: {refused}"));
             self.members.retain(|member| *member != host);
         }
         self.serve_all()?;
-        self.one_layout()
+        self.wait_for_one_layout()
     }
 
     /// Waits until all replicas have the same rows, and every block that these refer to.
-    fn equal(&mut self) -> Result<(), String> {
+    fn wait_for_equal_replicas(&mut self) -> Result<(), String> {
         // The cleanup of an old upload is postponed by an hour if a holder does not answer.
-        self.until("the replicas were not equal", 2 * HOUR, MINUTE, |stress| {
-            let lacks = agree::lacks(&stress.cluster);
+        self.wait_until("the replicas were not equal", 2 * HOUR, MINUTE, |stress| {
+            let lacks = agree::compare_replicas(&stress.cluster);
             if lacks.is_empty() { Ok(()) } else { Err(lacks.join("; ")) }
         })
     }
 
-    fn note(&mut self, what: &str) {
+    fn add_trace_line(&mut self, what: &str) {
         let world = &mut self.cluster.world;
-        world.trace.note(world.now, format_args!("{what}"));
+        world.trace.record(world.now, format_args!("{what}"));
     }
 
     /// Removes a host that is off from the layout. Days later it boots and gets a role again, at once or after it has
     /// removed its old rows.
-    fn replacement(&mut self, host: usize, is_idle: bool) -> Result<(), String> {
-        let role = self.leave_out(host)?;
-        self.days_pass()?;
+    fn run_replacement(&mut self, host: usize, is_idle: bool) -> Result<(), String> {
+        let role = self.remove_dead_host(host)?;
+        self.run_for_days()?;
         self.boot(host)?;
         if is_idle {
-            self.request(OPS);
+            self.allow_requests(PHASE_OPS);
             self.serve_all()?;
-            self.pass(self.cluster.world.now.after(SYNC))?;
+            self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
         }
-        self.take_back(host, role)
+        self.restore_role(host, role)
     }
 
     /// Gives a removed host its role back.
-    fn take_back(&mut self, host: usize, role: Option<Role>) -> Result<(), String> {
+    fn restore_role(&mut self, host: usize, role: Option<Role>) -> Result<(), String> {
         let Some(role) = role else { return Ok(()) };
         let node = self.cluster.hosts[host].node;
-        self.apply(self.members[0], vec![(node, Some(role))], false)?;
+        self.apply_roles(self.members[0], vec![(node, Some(role))], false)?;
         self.members.insert(0, host);
-        self.one_layout()
+        self.wait_for_one_layout()
     }
 
     /// The clock is right again once the host has been idle for a while.
-    fn stopped_clock(&mut self, host: usize) -> Result<(), String> {
+    fn run_stopped_clock(&mut self, host: usize) -> Result<(), String> {
         let end = self.cluster.world.now;
-        self.stop(host, Crash::Power);
-        let role = self.leave_out(host)?;
-        self.days_pass()?;
+        self.stop_host(host, Crash::Power);
+        let role = self.remove_dead_host(host)?;
+        self.run_for_days()?;
         let behind = self.cluster.world.now.since(end).as_millis();
         self.cluster.hosts[host].set_skew(-i64::try_from(behind).unwrap_or(i64::MAX));
-        self.cluster.world.met.skews += 1;
-        self.avoided = vec![host];
+        self.cluster.world.stats.skews += 1;
+        self.avoided_hosts = vec![host];
         self.boot(host)?;
-        self.pass(self.cluster.world.now.after(SYNC))?;
+        self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
         self.cluster.hosts[host].set_skew(0);
-        self.avoided = Vec::new();
-        self.take_back(host, role)
+        self.avoided_hosts = Vec::new();
+        self.restore_role(host, role)
     }
 
     /// Removes a host that is down from the layout. A spare host replaces it, if there is one. `None` if it has to
     /// stay.
-    fn leave_out(&mut self, host: usize) -> Result<Option<Role>, String> {
+    fn remove_dead_host(&mut self, host: usize) -> Result<Option<Role>, String> {
         let storage = self.members.len() - self.plan.gateways;
         let spare = (0..self.cluster.hosts.len()).find(|spare| !self.members.contains(spare));
         if spare.is_none() && storage <= usize::from(self.plan.replication) {
@@ -506,29 +506,29 @@ impl Stress {
         }
         let at = self.members.iter().copied().find(|member| *member != host);
         let at = at.ok_or("there is no other host")?;
-        let role = self.role(host, false);
+        let role = self.random_role(host, false);
         let mut roles = vec![(self.cluster.hosts[host].node, None)];
         if let Some(spare) = spare {
-            roles.push((self.cluster.hosts[spare].node, Some(self.role(spare, false))));
+            roles.push((self.cluster.hosts[spare].node, Some(self.random_role(spare, false))));
         }
-        let version = self.apply(at, roles, false)?;
+        let version = self.apply_roles(at, roles, false)?;
         self.members.retain(|member| *member != host);
         if let Some(spare) = spare {
             self.members.insert(0, spare);
         }
         // A node counts as dead only after this long.
-        self.pass(self.cluster.world.now.after(2 * MINUTE))?;
+        self.run_until(self.cluster.world.now.after(2 * MINUTE))?;
         let nodes = vec![self.cluster.hosts[host].node];
         self.cluster.control(at, Command::SkipDead { version, nodes, missing_data: false })?;
-        self.one_layout()?;
+        self.wait_for_one_layout()?;
         Ok(Some(role))
     }
 
     /// Waits for the end of a layout change.
-    pub(crate) fn one_layout(&mut self) -> Result<(), String> {
+    pub(crate) fn wait_for_one_layout(&mut self) -> Result<(), String> {
         // The change may not have begun yet.
-        self.pass(self.cluster.world.now.after(MINUTE))?;
-        self.until("a change of the layout was not over", HOUR, MINUTE, |stress| {
+        self.run_until(self.cluster.world.now.after(MINUTE))?;
+        self.wait_until("a change of the layout was not over", HOUR, MINUTE, |stress| {
             let views = stress.cluster.hosts.iter().filter_map(|host| host.view());
             let versions: Vec<(u64, u64)> =
                 views.map(|view| (view.ring.oldest(), view.ring.version())).collect();

@@ -8,39 +8,39 @@ use mews_core::{
         disk::{DirEntry, Disk, DiskError, Space},
         mem::MemDisk,
     },
-    daemon::owner::Owner,
+    daemon::owner::DataDirOwner,
     id::Hash,
     store::{Snapshot, StoreError, Table},
     table::key,
 };
 
-use crate::fault::Fault;
+use crate::fault::PlantedFault;
 
 /// The disk of a host. Outlives its processes.
 pub struct SimDisk {
     pub mem: MemDisk,
     /// The owner of the files, as recorded in a file beside them.
-    owner: Mutex<Option<Owner>>,
-    fault: Option<Fault>,
+    owner: Mutex<Option<DataDirOwner>>,
+    fault: Option<PlantedFault>,
 }
 
 impl SimDisk {
-    pub fn new(fault: Option<Fault>) -> Self {
+    pub fn new(fault: Option<PlantedFault>) -> Self {
         Self { mem: MemDisk::new(), owner: Mutex::default(), fault }
     }
 
     /// Another disk with the same files.
     #[must_use]
     pub fn copy(&self) -> Self {
-        Self { mem: self.mem.copy(), owner: Mutex::new(self.owner()), fault: self.fault }
+        Self { mem: self.mem.durable_copy(), owner: Mutex::new(self.owner()), fault: self.fault }
     }
 
-    /// With [`Fault::Orphans`]: unlinks the files of blocks that no row counts.
+    /// With [`PlantedFault::BlindOrphanGc`]: unlinks the files of blocks that no row counts.
     ///
     /// # Errors
     /// A row that does not read.
     pub fn unlink_uncounted(&self, rows: &dyn Snapshot) -> Result<(), StoreError> {
-        for path in self.mem.files().iter().filter(|path| path.contains("/blocks/")) {
+        for path in self.mem.list_files().iter().filter(|path| path.contains("/blocks/")) {
             let name = path.rsplit('/').next().unwrap_or_default();
             let Some(block) = Hash::from_hex(name.trim_end_matches(".zst")) else { continue };
             if rows.get(Table::BlockCount, &key::block_count(block))?.is_none() {
@@ -52,12 +52,12 @@ impl SimDisk {
     }
 
     /// The owner of these files.
-    pub fn owner(&self) -> Option<Owner> {
+    pub fn owner(&self) -> Option<DataDirOwner> {
         // A simulation that panicked has failed anyway.
         *self.owner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn set_owner(&self, owner: Owner) {
+    pub fn set_owner(&self, owner: DataDirOwner) {
         *self.owner.lock().unwrap_or_else(PoisonError::into_inner) = Some(owner);
     }
 }
@@ -68,7 +68,7 @@ impl Disk for SimDisk {
     }
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
-        if self.fault == Some(Fault::FileSync) { Ok(()) } else { self.mem.sync(paths) }
+        if self.fault == Some(PlantedFault::NoFileSync) { Ok(()) } else { self.mem.sync(paths) }
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
@@ -76,7 +76,11 @@ impl Disk for SimDisk {
     }
 
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
-        if self.fault == Some(Fault::DirectorySync) { Ok(()) } else { self.mem.sync_dirs(paths) }
+        if self.fault == Some(PlantedFault::NoDirectorySync) {
+            Ok(())
+        } else {
+            self.mem.sync_dirs(paths)
+        }
     }
 
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {

@@ -10,28 +10,28 @@ use mews_core::seed::Seed;
 use redb::StorageBackend;
 
 /// The unit of atomic writes.
-const SECTOR: usize = 512;
+const SECTOR_SIZE: usize = 512;
 
-type Sector = [u8; SECTOR];
+type Sector = [u8; SECTOR_SIZE];
 
 /// A disk with the database and its journal. Outlives the processes that have them open.
 #[derive(Clone, Default)]
-pub struct DiskImage(Arc<Mutex<State>>);
+pub struct DiskImage(Arc<Mutex<DiskState>>);
 
 #[derive(Default)]
-struct State {
-    database: File,
-    journal: File,
+struct DiskState {
+    database: SimFile,
+    journal: SimFile,
     /// The number of crashes. A process of an earlier epoch has lost access to the files.
     epoch: u64,
     steps: u64,
     stop_at: Option<u64>,
     /// A planted fault: syncs do nothing.
-    lying: bool,
+    ignores_syncs: bool,
 }
 
 #[derive(Clone, Default)]
-struct File {
+struct SimFile {
     /// The contents as a running process reads them.
     current: Vec<u8>,
     /// The contents that are certain to survive a power failure.
@@ -40,8 +40,8 @@ struct File {
     unsynced: BTreeMap<usize, Vec<Sector>>,
 }
 
-impl File {
-    fn of(bytes: Vec<u8>) -> Self {
+impl SimFile {
+    fn from_bytes(bytes: Vec<u8>) -> Self {
         Self { current: bytes.clone(), durable: bytes, unsynced: BTreeMap::new() }
     }
 
@@ -55,7 +55,7 @@ impl File {
         let odds = [1, 4, 8, 12, 15];
         let odds = odds[usize::try_from(seed.below(5)).unwrap_or(0)];
         for (sector, versions) in std::mem::take(&mut self.unsynced) {
-            let at = sector * SECTOR;
+            let at = sector * SECTOR_SIZE;
             if seed.below(16) >= odds || at >= left.len() {
                 continue;
             }
@@ -63,7 +63,7 @@ impl File {
             let pick =
                 if seed.below(4) == 0 { seed.below(versions.len() as u64) } else { u64::MAX };
             let pick = usize::try_from(pick).unwrap_or(usize::MAX).min(versions.len() - 1);
-            let end = left.len().min(at + SECTOR);
+            let end = left.len().min(at + SECTOR_SIZE);
             left[at..end].copy_from_slice(&versions[pick][..end - at]);
         }
         self.current.clone_from(&left);
@@ -74,8 +74,8 @@ impl File {
         let Self { current, durable, unsynced } = self;
         durable.resize(current.len(), 0);
         for sector in std::mem::take(unsynced).into_keys() {
-            let from = sector * SECTOR;
-            let to = current.len().min(from + SECTOR);
+            let from = sector * SECTOR_SIZE;
+            let to = current.len().min(from + SECTOR_SIZE);
             if from < to {
                 durable[from..to].copy_from_slice(&current[from..to]);
             }
@@ -84,13 +84,13 @@ impl File {
 
     fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         let Self { current, unsynced, .. } = self;
-        let at = position(offset);
+        let at = to_index(offset);
         let end = at + data.len();
         current.get_mut(at..end).ok_or(io::ErrorKind::UnexpectedEof)?.copy_from_slice(data);
-        for sector in at / SECTOR..end.div_ceil(SECTOR) {
-            let from = sector * SECTOR;
-            let to = current.len().min(from + SECTOR);
-            let mut version = [0; SECTOR];
+        for sector in at / SECTOR_SIZE..end.div_ceil(SECTOR_SIZE) {
+            let from = sector * SECTOR_SIZE;
+            let to = current.len().min(from + SECTOR_SIZE);
+            let mut version = [0; SECTOR_SIZE];
             version[..to - from].copy_from_slice(&current[from..to]);
             unsynced.entry(sector).or_default().push(version);
         }
@@ -99,14 +99,14 @@ impl File {
 }
 
 impl DiskImage {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         // A simulation that panicked has failed anyway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens the database's file for a new process.
-    pub fn open(&self) -> Handle {
-        Handle { disk_image: self.clone(), epoch: self.lock().epoch, journal: false }
+    pub fn open(&self) -> FileHandle {
+        FileHandle { disk_image: self.clone(), epoch: self.lock().epoch, is_journal: false }
     }
 
     /// The journal, as a process reads it.
@@ -118,9 +118,9 @@ impl DiskImage {
     ///
     /// # Errors
     /// The power has failed.
-    pub fn replace_journal(&self, bytes: Vec<u8>) -> io::Result<Handle> {
-        let handle = Handle { journal: true, ..self.open() };
-        handle.step()?.journal = File::of(bytes);
+    pub fn replace_journal(&self, bytes: Vec<u8>) -> io::Result<FileHandle> {
+        let handle = FileHandle { is_journal: true, ..self.open() };
+        handle.count_step()?.journal = SimFile::from_bytes(bytes);
         Ok(handle)
     }
 
@@ -141,8 +141,8 @@ impl DiskImage {
     }
 
     /// Plants a fault: from now on, syncs do nothing.
-    pub fn lie_about_syncs(&self) {
-        self.lock().lying = true;
+    pub fn ignore_syncs(&self) {
+        self.lock().ignores_syncs = true;
     }
 
     /// Kills the process, which loses its open files. The machine and its caches survive.
@@ -165,11 +165,11 @@ impl DiskImage {
     pub fn copy(&self) -> Self {
         let state = self.lock();
         let (database, journal) = (&state.database.current, &state.journal.current);
-        Self(Arc::new(Mutex::new(State {
-            database: File::of(database.clone()),
-            journal: File::of(journal.clone()),
-            lying: state.lying,
-            ..State::default()
+        Self(Arc::new(Mutex::new(DiskState {
+            database: SimFile::from_bytes(database.clone()),
+            journal: SimFile::from_bytes(journal.clone()),
+            ignores_syncs: state.ignores_syncs,
+            ..DiskState::default()
         })))
     }
 
@@ -187,16 +187,16 @@ impl fmt::Debug for DiskImage {
 
 /// A file, as opened by a process.
 #[derive(Debug)]
-pub struct Handle {
+pub struct FileHandle {
     disk_image: DiskImage,
     epoch: u64,
     /// Whether it is the journal.
-    journal: bool,
+    is_journal: bool,
 }
 
-impl Handle {
+impl FileHandle {
     /// The state, unless the process is dead.
-    fn alive(&self) -> io::Result<MutexGuard<'_, State>> {
+    fn lock_if_alive(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.disk_image.lock();
         if state.epoch == self.epoch {
             Ok(state)
@@ -206,8 +206,8 @@ impl Handle {
     }
 
     /// Counts a step that changes the disk. Fails from the step at which the power fails.
-    fn step(&self) -> io::Result<MutexGuard<'_, State>> {
-        let mut state = self.alive()?;
+    fn count_step(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let mut state = self.lock_if_alive()?;
         state.steps += 1;
         match state.stop_at {
             Some(stop) if state.steps > stop => Err(io::Error::other("the power has failed")),
@@ -215,23 +215,23 @@ impl Handle {
         }
     }
 
-    fn file<'s>(&self, state: &'s mut State) -> &'s mut File {
-        if self.journal { &mut state.journal } else { &mut state.database }
+    fn file<'s>(&self, state: &'s mut DiskState) -> &'s mut SimFile {
+        if self.is_journal { &mut state.journal } else { &mut state.database }
     }
 }
 
-fn position(offset: u64) -> usize {
+fn to_index(offset: u64) -> usize {
     usize::try_from(offset).expect("simulated files are small")
 }
 
-impl StorageBackend for Handle {
+impl StorageBackend for FileHandle {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file(&mut *self.alive()?).current.len() as u64)
+        Ok(self.file(&mut *self.lock_if_alive()?).current.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut state = self.alive()?;
-        let at = position(offset);
+        let mut state = self.lock_if_alive()?;
+        let at = to_index(offset);
         let current = &self.file(&mut state).current;
         let bytes = current.get(at..at + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         out.copy_from_slice(bytes);
@@ -239,20 +239,20 @@ impl StorageBackend for Handle {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file(&mut *self.step()?).current.resize(position(len), 0);
+        self.file(&mut *self.count_step()?).current.resize(to_index(len), 0);
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut state = self.step()?;
-        if !state.lying {
+        let mut state = self.count_step()?;
+        if !state.ignores_syncs {
             self.file(&mut state).sync();
         }
         Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file(&mut *self.step()?).write(offset, data)
+        self.file(&mut *self.count_step()?).write(offset, data)
     }
 }
 
@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_synced_survives_and_what_was_not_may_not() {
+    fn crash_keeps_synced_writes_and_may_lose_or_tear_others() {
         let (mut kept, mut lost, mut torn) = (0, 0, 0);
         for n in 0..64 {
             let disk_image = DiskImage::default();
@@ -275,7 +275,7 @@ mod tests {
             let mut bytes = [0; 4096];
             disk_image.open().read(0, &mut bytes).unwrap();
             assert_eq!(bytes[2048..], [1; 2048]);
-            for sector in bytes[..2048].chunks(SECTOR) {
+            for sector in bytes[..2048].chunks(SECTOR_SIZE) {
                 assert!(sector.iter().all(|byte| *byte == sector[0]), "a sector is whole");
             }
             match bytes[..2048].iter().filter(|byte| **byte == 2).count() {
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kill_forgets_nothing() {
+    fn process_kill_keeps_unsynced_writes() {
         let disk_image = DiskImage::default();
         let file = disk_image.open();
         file.set_len(3).unwrap();
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_comes_in_the_middle() {
+    fn operations_fail_from_the_stop_step_on() {
         let disk_image = DiskImage::default();
         let file = disk_image.open();
         disk_image.stop_at(2);

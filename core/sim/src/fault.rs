@@ -2,221 +2,221 @@
 //! in the host, which performs the effects, or in its disks; the core itself is never changed.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub enum PlantedFault {
     /// Syncs of the database do nothing.
-    DatabaseSync,
+    NoDatabaseSync,
     /// Commits are acknowledged before the sync of the journal.
-    JournalSync,
+    NoJournalSync,
     /// Block files are not synced.
-    FileSync,
+    NoFileSync,
     /// The directories of block files are not synced.
-    DirectorySync,
+    NoDirectorySync,
     /// Commits are acknowledged before they are done.
-    EarlyAnswer,
+    EarlyCommitAck,
     /// Blocks are acknowledged before their rows are committed.
-    EarlyBlockAnswer,
+    EarlyBlockAck,
     /// The rows of a block are committed before its file is written.
     RowsBeforeFile,
     /// Blocks are not pinned between the write of their file and of their rows, and the reaper does not check the count
     /// again.
-    Pin,
+    NoBlockPin,
     /// Unreferenced blocks are reaped at once.
-    BlockDelay,
+    NoBlockDelay,
     /// The guards of batches are not checked.
-    Guards,
+    NoGuards,
     /// References to blocks are not written.
-    References,
+    LostBlockRefs,
     /// Deletions are acknowledged, but not executed.
-    Tombstones,
+    LostTombstones,
     /// Intents are not written.
-    Intents,
+    LostIntents,
     /// Payloads of small objects are truncated.
-    Payloads,
+    ShortPayloads,
     /// Reads are answered from an old snapshot.
     StaleReads,
     /// A bucket's counters become wrong.
-    Counters,
+    WrongCounters,
     /// Queued work is lost.
-    Queue,
+    LostQueueItems,
     /// Writes to other nodes are acknowledged when they are sent, so a single node is a quorum.
     QuorumOfOne,
     /// Replicas consider each other equal, and do not synchronise.
-    Sync,
+    NoAntiEntropy,
     /// Tombstones are collected at once, even if other holders lack them.
-    EarlyForget,
+    EarlyTombstoneGc,
     /// Missing blocks are not fetched.
-    Fetch,
+    NoBlockFetch,
     /// Batches that refer to dropped data are not refused.
-    Fencing,
+    NoFencing,
     /// Batches that create an object in a sealed bucket are not refused.
-    Seal,
+    IgnoredSeal,
     /// Acceptors obey every proposer, regardless of their promises.
-    Promises,
+    IgnoredPromises,
     /// Replicas forget what they have promised and accepted for conditional writes.
-    Claims,
+    LostClaims,
     /// Reads do not repair stale replicas.
-    ReadRepair,
+    NoReadRepair,
     /// All requests claim to use the newest layout.
-    Outdated,
+    ForgedLayout,
     /// The other holders of a block are assumed to have it.
-    Offload,
+    BlindOffload,
     /// A node that has lost its rows answers as if it had them all.
-    Recovering,
+    HiddenRecovery,
     /// The restore of an older database goes unnoticed.
-    Starts,
+    UnnoticedRestore,
     /// A copy of an object onto itself replaces any write made since its source was read.
-    CopyPlace,
+    SelfCopyWins,
     /// A copy of an object onto itself replaces tags set since its source was read.
-    Marks,
+    SelfCopyTagsWin,
     /// Versions are lost when another one replaces them, as in a bucket without versioning.
-    Versions,
+    LostVersions,
     /// The deletion of a version is not written.
-    DeletedVersions,
+    LostVersionDeletes,
     /// Locks of versions are not written.
-    Locks,
+    LostLocks,
     /// A superseded write is repeated, although a reader may have seen it.
-    Superseded,
+    RepeatedWrite,
     /// A read returns a row that was replaced during its repair.
-    Replaced,
+    ReplacedRowRead,
     /// A read writes old rows back although their tombstones have been collected meanwhile.
-    Collected,
+    RevivedRows,
     /// At the start, files of blocks that the database does not count are unlinked, even if the database is the wrong
     /// one.
-    Orphans,
+    BlindOrphanGc,
     /// Data with an old intent is dropped without a check of the rows that may refer to it.
-    OldIntents,
+    BlindIntentDrop,
     /// Jobs that delete ask only their own node.
-    Proofs,
+    LocalProofsOnly,
     /// A node without a role assumes that the present holders have all of its rows.
-    HandOver,
+    NoHandOver,
     /// A copy assumes that all replicas have the files of its blocks.
-    CopiedBlocks,
+    BlindBlockCopy,
     /// Values are returned without a check of their checksums.
-    Checksums,
+    IgnoredChecksums,
     /// Events that a webhook did not accept count as delivered.
-    Deliveries,
+    LostEvents,
     /// Keys are not frozen while they are copied to their new shards.
-    Freeze,
+    NoReshardFreeze,
     /// Nodes of the previous release claim the current level.
-    Levels,
+    ForgedLevel,
     /// The status always says that the cluster is healthy.
-    Health,
+    AlwaysHealthy,
 }
 
-impl Fault {
+impl PlantedFault {
     /// Faults that show on a single node.
-    pub const ALONE: [Self; 18] = [
-        Self::DatabaseSync,
-        Self::JournalSync,
-        Self::FileSync,
-        Self::DirectorySync,
-        Self::EarlyAnswer,
-        Self::EarlyBlockAnswer,
+    pub const SINGLE_NODE: [Self; 18] = [
+        Self::NoDatabaseSync,
+        Self::NoJournalSync,
+        Self::NoFileSync,
+        Self::NoDirectorySync,
+        Self::EarlyCommitAck,
+        Self::EarlyBlockAck,
         Self::RowsBeforeFile,
-        Self::Pin,
-        Self::BlockDelay,
-        Self::Guards,
-        Self::References,
-        Self::Tombstones,
-        Self::Intents,
-        Self::Payloads,
+        Self::NoBlockPin,
+        Self::NoBlockDelay,
+        Self::NoGuards,
+        Self::LostBlockRefs,
+        Self::LostTombstones,
+        Self::LostIntents,
+        Self::ShortPayloads,
         Self::StaleReads,
-        Self::Counters,
-        Self::Queue,
-        Self::CopyPlace,
+        Self::WrongCounters,
+        Self::LostQueueItems,
+        Self::SelfCopyWins,
     ];
 
     /// Faults that show in a cluster.
     pub const CLUSTER: [Self; 32] = [
         Self::QuorumOfOne,
-        Self::EarlyAnswer,
-        Self::Sync,
-        Self::EarlyForget,
-        Self::Fetch,
-        Self::Fencing,
-        Self::Seal,
-        Self::Promises,
-        Self::Claims,
-        Self::ReadRepair,
-        Self::Outdated,
-        Self::Offload,
-        Self::Recovering,
-        Self::Starts,
-        Self::CopyPlace,
-        Self::Marks,
-        Self::Versions,
-        Self::DeletedVersions,
-        Self::Locks,
-        Self::Superseded,
-        Self::Replaced,
-        Self::Collected,
-        Self::Orphans,
-        Self::OldIntents,
-        Self::Proofs,
-        Self::HandOver,
-        Self::CopiedBlocks,
-        Self::Checksums,
-        Self::Deliveries,
-        Self::Freeze,
-        Self::Levels,
-        Self::Health,
+        Self::EarlyCommitAck,
+        Self::NoAntiEntropy,
+        Self::EarlyTombstoneGc,
+        Self::NoBlockFetch,
+        Self::NoFencing,
+        Self::IgnoredSeal,
+        Self::IgnoredPromises,
+        Self::LostClaims,
+        Self::NoReadRepair,
+        Self::ForgedLayout,
+        Self::BlindOffload,
+        Self::HiddenRecovery,
+        Self::UnnoticedRestore,
+        Self::SelfCopyWins,
+        Self::SelfCopyTagsWin,
+        Self::LostVersions,
+        Self::LostVersionDeletes,
+        Self::LostLocks,
+        Self::RepeatedWrite,
+        Self::ReplacedRowRead,
+        Self::RevivedRows,
+        Self::BlindOrphanGc,
+        Self::BlindIntentDrop,
+        Self::LocalProofsOnly,
+        Self::NoHandOver,
+        Self::BlindBlockCopy,
+        Self::IgnoredChecksums,
+        Self::LostEvents,
+        Self::NoReshardFreeze,
+        Self::ForgedLevel,
+        Self::AlwaysHealthy,
     ];
 
     /// The name on the command line and in scenarios.
     pub fn name(self) -> &'static str {
         match self {
-            Self::DatabaseSync => "database-sync",
-            Self::JournalSync => "journal-sync",
-            Self::FileSync => "file-sync",
-            Self::DirectorySync => "directory-sync",
-            Self::EarlyAnswer => "early-answer",
-            Self::EarlyBlockAnswer => "early-block-answer",
+            Self::NoDatabaseSync => "database-sync",
+            Self::NoJournalSync => "journal-sync",
+            Self::NoFileSync => "file-sync",
+            Self::NoDirectorySync => "directory-sync",
+            Self::EarlyCommitAck => "early-answer",
+            Self::EarlyBlockAck => "early-block-answer",
             Self::RowsBeforeFile => "rows-before-file",
-            Self::Pin => "pin",
-            Self::BlockDelay => "block-delay",
-            Self::Guards => "guards",
-            Self::References => "references",
-            Self::Tombstones => "tombstones",
-            Self::Intents => "intents",
-            Self::Payloads => "payloads",
+            Self::NoBlockPin => "pin",
+            Self::NoBlockDelay => "block-delay",
+            Self::NoGuards => "guards",
+            Self::LostBlockRefs => "references",
+            Self::LostTombstones => "tombstones",
+            Self::LostIntents => "intents",
+            Self::ShortPayloads => "payloads",
             Self::StaleReads => "stale-reads",
-            Self::Counters => "counters",
-            Self::Queue => "queue",
+            Self::WrongCounters => "counters",
+            Self::LostQueueItems => "queue",
             Self::QuorumOfOne => "quorum-of-one",
-            Self::Sync => "sync",
-            Self::EarlyForget => "early-forget",
-            Self::Fetch => "fetch",
-            Self::Fencing => "fencing",
-            Self::Seal => "seal",
-            Self::Promises => "promises",
-            Self::Claims => "claims",
-            Self::ReadRepair => "read-repair",
-            Self::Outdated => "outdated",
-            Self::Offload => "offload",
-            Self::Recovering => "recovering",
-            Self::Starts => "starts",
-            Self::CopyPlace => "copy-place",
-            Self::Marks => "marks",
-            Self::Versions => "versions",
-            Self::DeletedVersions => "deleted-versions",
-            Self::Locks => "locks",
-            Self::Superseded => "superseded",
-            Self::Replaced => "replaced",
-            Self::Collected => "collected",
-            Self::Orphans => "orphans",
-            Self::OldIntents => "old-intents",
-            Self::Proofs => "proofs",
-            Self::HandOver => "hand-over",
-            Self::CopiedBlocks => "copied-blocks",
-            Self::Checksums => "checksums",
-            Self::Deliveries => "deliveries",
-            Self::Freeze => "freeze",
-            Self::Levels => "levels",
-            Self::Health => "health",
+            Self::NoAntiEntropy => "sync",
+            Self::EarlyTombstoneGc => "early-forget",
+            Self::NoBlockFetch => "fetch",
+            Self::NoFencing => "fencing",
+            Self::IgnoredSeal => "seal",
+            Self::IgnoredPromises => "promises",
+            Self::LostClaims => "claims",
+            Self::NoReadRepair => "read-repair",
+            Self::ForgedLayout => "outdated",
+            Self::BlindOffload => "offload",
+            Self::HiddenRecovery => "recovering",
+            Self::UnnoticedRestore => "starts",
+            Self::SelfCopyWins => "copy-place",
+            Self::SelfCopyTagsWin => "marks",
+            Self::LostVersions => "versions",
+            Self::LostVersionDeletes => "deleted-versions",
+            Self::LostLocks => "locks",
+            Self::RepeatedWrite => "superseded",
+            Self::ReplacedRowRead => "replaced",
+            Self::RevivedRows => "collected",
+            Self::BlindOrphanGc => "orphans",
+            Self::BlindIntentDrop => "old-intents",
+            Self::LocalProofsOnly => "proofs",
+            Self::NoHandOver => "hand-over",
+            Self::BlindBlockCopy => "copied-blocks",
+            Self::IgnoredChecksums => "checksums",
+            Self::LostEvents => "deliveries",
+            Self::NoReshardFreeze => "freeze",
+            Self::ForgedLevel => "levels",
+            Self::AlwaysHealthy => "health",
         }
     }
 
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALONE.into_iter().chain(Self::CLUSTER).find(|fault| fault.name() == name)
+        Self::SINGLE_NODE.into_iter().chain(Self::CLUSTER).find(|fault| fault.name() == name)
     }
 }

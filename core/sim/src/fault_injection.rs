@@ -7,8 +7,8 @@ use mews_core::{
     id::VersionId,
     job::Job,
     store::{
-        Answer, Batch, COLLECTED_KEY, Guard, Op, Outcome, Read, StoreError, Table,
-        digest::{Findings, Question},
+        Answer, Batch, COLLECTED_COUNT_KEY, Guard, Op, Outcome, Read, StoreError, Table,
+        digest::{CompareQuery, CompareResult},
     },
     table::{
         self, CounterRow,
@@ -22,72 +22,78 @@ use mews_core::{
 };
 use redb::{Database, ReadableTable, TableDefinition};
 
-use crate::{disk_image::DiskImage, fault::Fault};
+use crate::{disk_image::DiskImage, fault::PlantedFault};
 
 /// Changes a batch before its commit, as required by the fault.
-pub fn batch(fault: Fault, batch: &mut Batch) {
+pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
     match fault {
-        Fault::Guards => batch.guards.clear(),
-        Fault::References => batch.ops.retain(|op| !merges(op, Table::BlockRef)),
-        Fault::Tombstones => batch.ops.retain(|op| !is_tombstone(op)),
-        Fault::Intents => batch.ops.retain(|op| !is_intent(op)),
-        Fault::Payloads => batch.ops.iter_mut().for_each(cut_payload),
+        PlantedFault::NoGuards => batch.guards.clear(),
+        PlantedFault::LostBlockRefs => batch.ops.retain(|op| !is_merge_into(op, Table::BlockRef)),
+        PlantedFault::LostTombstones => batch.ops.retain(|op| !is_tombstone(op)),
+        PlantedFault::LostIntents => batch.ops.retain(|op| !is_intent(op)),
+        PlantedFault::ShortPayloads => batch.ops.iter_mut().for_each(truncate_payload),
         // Items that hooks enqueue cannot be removed here, but those of handlers and jobs can.
-        Fault::Queue => batch.ops.retain(|op| !matches!(op, Op::Enqueue { .. })),
-        Fault::Fencing => unguard(batch, |guard| matches!(guard, Guard::Wanted { .. })),
-        Fault::Seal => unguard(batch, |guard| matches!(guard, Guard::Unsealed { .. })),
-        Fault::Promises => unguard(batch, is_promise),
-        Fault::Claims => forget_claims(batch),
-        Fault::CopyPlace => batch.ops.iter_mut().for_each(forget_base),
-        Fault::Marks => batch.ops.iter_mut().for_each(renew_marks),
-        Fault::Versions => forget_versions(batch),
-        Fault::DeletedVersions => {
+        PlantedFault::LostQueueItems => batch.ops.retain(|op| !matches!(op, Op::Enqueue { .. })),
+        PlantedFault::NoFencing => {
+            disable_guards(batch, |guard| matches!(guard, Guard::Wanted { .. }))
+        }
+        PlantedFault::IgnoredSeal => {
+            disable_guards(batch, |guard| matches!(guard, Guard::Unsealed { .. }))
+        }
+        PlantedFault::IgnoredPromises => disable_guards(batch, is_promise_guard),
+        PlantedFault::LostClaims => forget_claims(batch),
+        PlantedFault::SelfCopyWins => batch.ops.iter_mut().for_each(forget_base),
+        PlantedFault::SelfCopyTagsWin => batch.ops.iter_mut().for_each(postdate_tags),
+        PlantedFault::LostVersions => forget_versions(batch),
+        PlantedFault::LostVersionDeletes => {
             batch.ops.retain(|op| !(is_tombstone(op) && is_version(op)));
         }
-        Fault::Locks => batch.ops.iter_mut().for_each(forget_lock),
-        Fault::Freeze => batch.ops.iter_mut().for_each(thaw),
-        Fault::Collected => unguard(batch, is_count_of_collected),
-        Fault::DatabaseSync
-        | Fault::JournalSync
-        | Fault::FileSync
-        | Fault::DirectorySync
-        | Fault::EarlyAnswer
-        | Fault::EarlyBlockAnswer
-        | Fault::RowsBeforeFile
-        | Fault::Pin
-        | Fault::BlockDelay
-        | Fault::StaleReads
-        | Fault::Counters
-        | Fault::QuorumOfOne
-        | Fault::Sync
-        | Fault::EarlyForget
-        | Fault::Fetch
-        | Fault::ReadRepair
-        | Fault::Outdated
-        | Fault::Offload
-        | Fault::Recovering
-        | Fault::Starts
-        | Fault::Superseded
-        | Fault::Replaced
-        | Fault::Orphans
-        | Fault::OldIntents
-        | Fault::Proofs
-        | Fault::HandOver
-        | Fault::CopiedBlocks
-        | Fault::Checksums
-        | Fault::Deliveries
-        | Fault::Levels
-        | Fault::Health => {}
+        PlantedFault::LostLocks => batch.ops.iter_mut().for_each(forget_lock),
+        PlantedFault::NoReshardFreeze => batch.ops.iter_mut().for_each(unfreeze_keys),
+        PlantedFault::RevivedRows => disable_guards(batch, is_tombstone_gc_guard),
+        PlantedFault::NoDatabaseSync
+        | PlantedFault::NoJournalSync
+        | PlantedFault::NoFileSync
+        | PlantedFault::NoDirectorySync
+        | PlantedFault::EarlyCommitAck
+        | PlantedFault::EarlyBlockAck
+        | PlantedFault::RowsBeforeFile
+        | PlantedFault::NoBlockPin
+        | PlantedFault::NoBlockDelay
+        | PlantedFault::StaleReads
+        | PlantedFault::WrongCounters
+        | PlantedFault::QuorumOfOne
+        | PlantedFault::NoAntiEntropy
+        | PlantedFault::EarlyTombstoneGc
+        | PlantedFault::NoBlockFetch
+        | PlantedFault::NoReadRepair
+        | PlantedFault::ForgedLayout
+        | PlantedFault::BlindOffload
+        | PlantedFault::HiddenRecovery
+        | PlantedFault::UnnoticedRestore
+        | PlantedFault::RepeatedWrite
+        | PlantedFault::ReplacedRowRead
+        | PlantedFault::BlindOrphanGc
+        | PlantedFault::BlindIntentDrop
+        | PlantedFault::LocalProofsOnly
+        | PlantedFault::NoHandOver
+        | PlantedFault::BlindBlockCopy
+        | PlantedFault::IgnoredChecksums
+        | PlantedFault::LostEvents
+        | PlantedFault::ForgedLevel
+        | PlantedFault::AlwaysHealthy => {}
     }
 }
 
 /// The forged completion of an effect of the named task, on any node, if the fault requires one.
-pub fn hearsay(fault: Fault, task: &str, effect: &Effect) -> Option<Completion> {
-    if let (Fault::CopiedBlocks, "request", Effect::Holds { blocks, .. }) = (fault, task, effect) {
+pub fn forge_completion(fault: PlantedFault, task: &str, effect: &Effect) -> Option<Completion> {
+    if let (PlantedFault::BlindBlockCopy, "request", Effect::Holds { blocks, .. }) =
+        (fault, task, effect)
+    {
         return Some(Completion::Held(Ok(vec![true; blocks.len()])));
     }
     let Effect::Read { read, .. } = effect else { return None };
-    if fault != Fault::OldIntents || task != Job::Intents.name() {
+    if fault != PlantedFault::BlindIntentDrop || task != Job::Intents.name() {
         return None;
     }
     let names_data = |table: &Table| matches!(table, Table::Object | Table::Part | Table::Manifest);
@@ -105,49 +111,55 @@ pub fn hearsay(fault: Fault, task: &str, effect: &Effect) -> Option<Completion> 
     Some(Completion::Read(Ok(answer)))
 }
 
-/// Changes a task's answer to its commit, as required by the fault. `reads` tells whether the task is a read request.
-pub fn committed(fault: Fault, reads: bool, completion: &mut Completion) {
+/// Changes a task's answer to its commit, as required by the fault. `is_read` tells whether the task is a read request.
+pub fn corrupt_outcome(fault: PlantedFault, is_read: bool, completion: &mut Completion) {
     let Completion::Committed(Ok(Outcome::Applied(applied))) = completion else { return };
-    if fault == Fault::Superseded && !reads {
+    if fault == PlantedFault::RepeatedWrite && !is_read {
         applied.superseded.iter_mut().for_each(|row| row.stood = Some(false));
     }
-    if fault == Fault::Replaced && reads {
+    if fault == PlantedFault::ReplacedRowRead && is_read {
         (applied.superseded_by, applied.superseded) = (None, Vec::new());
     }
 }
 
 /// The forged reply of a peer to a read of the named task, if the fault requires one. The last argument performs the
 /// read on this node's own rows.
-pub fn answer(
-    fault: Fault,
+pub fn forge_peer_reply(
+    fault: PlantedFault,
     task: &str,
     effect: &Effect,
-    here: impl FnOnce(&Read) -> Result<Answer, StoreError>,
+    read_locally: impl FnOnce(&Read) -> Result<Answer, StoreError>,
 ) -> Option<Completion> {
-    if let (Fault::Offload, Effect::Holds { blocks, .. }) = (fault, effect) {
+    if let (PlantedFault::BlindOffload, Effect::Holds { blocks, .. }) = (fault, effect) {
         return Some(Completion::Held(Ok(vec![true; blocks.len()])));
     }
     let Effect::Read { read, .. } = effect else { return None };
     let offloads = task == Job::Offload.name();
     let deletes = [Job::Queue, Job::Intents, Job::Uploads].iter().any(|job| task == job.name());
     let answer = match (fault, read) {
-        (Fault::HandOver, Read::Compare(Question::Positions(_))) if offloads => here(read),
-        (Fault::HandOver, Read::Compare(Question::Same { rows, .. })) if offloads => {
-            Ok(Answer::Compared(Findings::Flags(vec![true; rows.len()])))
+        (PlantedFault::NoHandOver, Read::Compare(CompareQuery::Positions(_))) if offloads => {
+            read_locally(read)
         }
-        (Fault::Proofs, Read::Get(_) | Read::Scan { .. } | Read::Object { .. }) if deletes => {
-            here(read)
+        (PlantedFault::NoHandOver, Read::Compare(CompareQuery::Same { rows, .. })) if offloads => {
+            Ok(Answer::Compared(CompareResult::Flags(vec![true; rows.len()])))
         }
-        (Fault::Sync, Read::Compare(Question::Positions(_))) => here(read),
-        (Fault::EarlyForget, Read::Compare(Question::Forgettable(tombstones))) => {
-            Ok(Answer::Compared(Findings::Flags(vec![true; tombstones.len()])))
+        (PlantedFault::LocalProofsOnly, Read::Get(_) | Read::Scan { .. } | Read::Object { .. })
+            if deletes =>
+        {
+            read_locally(read)
+        }
+        (PlantedFault::NoAntiEntropy, Read::Compare(CompareQuery::Positions(_))) => {
+            read_locally(read)
+        }
+        (PlantedFault::EarlyTombstoneGc, Read::Compare(CompareQuery::Forgettable(tombstones))) => {
+            Ok(Answer::Compared(CompareResult::Flags(vec![true; tombstones.len()])))
         }
         _ => return None,
     };
     Some(Completion::Read(answer.map_err(PeerError::Store)))
 }
 
-fn thaw(op: &mut Op) {
+fn unfreeze_keys(op: &mut Op) {
     let Op::Merge { table: Table::Bucket, value, .. } = op else { return };
     let Ok(mut row) = table::decode::<BucketRow>(Table::Bucket, value) else { return };
     if let Some(reshard) = &mut row.reshard {
@@ -157,26 +169,26 @@ fn thaw(op: &mut Op) {
 }
 
 /// Disables these guards. They are replaced instead of removed, because a refused guard is identified by its index.
-fn unguard(batch: &mut Batch, is_it: impl Fn(&Guard) -> bool) {
-    const HOLDS: Guard = Guard::Before { deadline: Timestamp(u64::MAX) };
-    for guard in batch.guards.iter_mut().filter(|guard| is_it(guard)) {
-        *guard = HOLDS;
+fn disable_guards(batch: &mut Batch, is_target: impl Fn(&Guard) -> bool) {
+    const ALWAYS_TRUE: Guard = Guard::Before { deadline: Timestamp(u64::MAX) };
+    for guard in batch.guards.iter_mut().filter(|guard| is_target(guard)) {
+        *guard = ALWAYS_TRUE;
     }
 }
 
 /// Whether this guard checks that a replica has collected no tombstones since.
-pub(crate) fn is_count_of_collected(guard: &Guard) -> bool {
-    matches!(guard, Guard::Unchanged { key, .. } | Guard::Absent { key, .. } if key == COLLECTED_KEY)
+pub(crate) fn is_tombstone_gc_guard(guard: &Guard) -> bool {
+    matches!(guard, Guard::Unchanged { key, .. } | Guard::Absent { key, .. } if key == COLLECTED_COUNT_KEY)
 }
 
-fn is_promise(guard: &Guard) -> bool {
+fn is_promise_guard(guard: &Guard) -> bool {
     matches!(
         guard,
         Guard::Unchanged { table: Table::Ballot, .. } | Guard::Absent { table: Table::Ballot, .. }
     )
 }
 
-fn merges(op: &Op, into: Table) -> bool {
+fn is_merge_into(op: &Op, into: Table) -> bool {
     matches!(op, Op::Merge { table, .. } if *table == into)
 }
 
@@ -214,7 +226,7 @@ fn is_intent(op: &Op) -> bool {
     }
 }
 
-fn cut_payload(op: &mut Op) {
+fn truncate_payload(op: &mut Op) {
     if let Op::Merge { inline: Some(payload), .. } = op {
         payload.truncate(payload.len().saturating_sub(1));
     }
@@ -233,15 +245,15 @@ fn forget_base(op: &mut Op) {
     if let Op::Merge { table: Table::Object, value, .. } = op
         && let Ok(row) = table::decode::<ObjectRow>(Table::Object, value)
     {
-        *value = table::encode(&ObjectRow { base: None, ..row });
+        *value = table::encode(&ObjectRow { copy_source: None, ..row });
     }
 }
 
 /// Makes the tags of a copy of an object onto itself later than concurrently set tags.
-fn renew_marks(op: &mut Op) {
+fn postdate_tags(op: &mut Op) {
     if let Op::Merge { table: Table::Object, value, .. } = op
         && let Ok(mut row) = table::decode::<ObjectRow>(Table::Object, value)
-        && row.base.is_some()
+        && row.copy_source.is_some()
     {
         let later = row.version.stamp().wall().after(Duration::from_secs(1));
         row.marks.tags.at = row.marks.tags.at.max(Stamp::from_wall(later));
@@ -275,7 +287,7 @@ fn forget_versions(batch: &mut Batch) {
 }
 
 /// Increments the object count of the first bucket with a counter, bypassing the store.
-pub fn counters(disk_image: &DiskImage) -> Result<(), String> {
+pub fn corrupt_counter(disk_image: &DiskImage) -> Result<(), String> {
     const COUNTER: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("counter");
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let database = Database::builder().create_with_backend(disk_image.open());
@@ -297,7 +309,7 @@ pub fn counters(disk_image: &DiskImage) -> Result<(), String> {
 }
 
 /// A number that distinguishes an effect from others, cheaper than a description.
-pub fn weigh_effect(effect: &Effect) -> u64 {
+pub fn hash_effect(effect: &Effect) -> u64 {
     match effect {
         Effect::Read { read, .. } => match read {
             Read::Get(keys) => hash_rows(keys.iter().map(|(_, key)| (&key[..], &[][..]))),
@@ -329,8 +341,8 @@ pub fn weigh_effect(effect: &Effect) -> u64 {
     }
 }
 
-/// As [`weigh_effect`], for an answer.
-pub fn weigh(completion: &Completion) -> u64 {
+/// As [`hash_effect`], for an answer.
+pub fn hash_completion(completion: &Completion) -> u64 {
     #[allow(clippy::wildcard_enum_match_arm, reason = "small answers show in what comes of them")]
     match completion {
         Completion::Read(Ok(Answer::Rows(rows))) => {
@@ -359,26 +371,28 @@ pub fn weigh(completion: &Completion) -> u64 {
 
 fn hash_rows<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> u64 {
     let mut eight = [0; 8];
-    eight.copy_from_slice(&hasher_of(rows).finalize().as_bytes()[..8]);
+    eight.copy_from_slice(&build_row_hasher(rows).finalize().as_bytes()[..8]);
     u64::from_le_bytes(eight)
 }
 
 fn hash_batch(batch: &Batch) -> u64 {
-    hash_rows(rows_of(batch))
+    hash_rows(list_batch_rows(batch))
 }
 
 /// A short description of an effect, with a digest of its contents.
-pub fn describe(effect: &Effect) -> String {
+pub fn describe_effect(effect: &Effect) -> String {
     match effect {
         Effect::Read { read, .. } => {
-            format!("Read {} {}", digest(read), beginning(&format!("{read:?}")))
+            format!("Read {} {}", digest_debug(read), truncate_text(&format!("{read:?}")))
         }
-        Effect::Commit { batch, .. } => format!("Commit {} {}", digest_batch(batch), ops(batch)),
+        Effect::Commit { batch, .. } => {
+            format!("Commit {} {}", digest_batch(batch), describe_ops(batch))
+        }
         Effect::StoreBlock { block, then, .. } => {
-            format!("StoreBlock {} {block:?} then {}", digest_batch(then), ops(then))
+            format!("StoreBlock {} {block:?} then {}", digest_batch(then), describe_ops(then))
         }
         Effect::Send(bytes) => {
-            format!("Send {} B {}", bytes.len(), short(&blake3::hash(bytes)))
+            format!("Send {} B {}", bytes.len(), format_short_hash(&blake3::hash(bytes)))
         }
         other @ (Effect::LoadBlock { .. }
         | Effect::Holds { .. }
@@ -396,13 +410,13 @@ pub fn describe(effect: &Effect) -> String {
         | Effect::Reserve { .. }
         | Effect::Cancel(_)) => {
             let text = format!("{other:?}");
-            format!("{} {}", digest(&text), beginning(&text))
+            format!("{} {}", digest_debug(&text), truncate_text(&text))
         }
     }
 }
 
 /// A short description of an answer, with a digest of its contents.
-pub fn outline(completion: &Completion) -> String {
+pub fn describe_completion(completion: &Completion) -> String {
     match completion {
         Completion::Read(Ok(Answer::Rows(rows))) => {
             let digest = digest_rows(rows.iter().map(|(key, value)| (&key[..], &value[..])));
@@ -423,25 +437,25 @@ pub fn outline(completion: &Completion) -> String {
         | Completion::Reserved(_)
         | Completion::Sent(_)) => {
             let text = format!("{other:?}");
-            format!("→ {} {}", digest(&text), beginning(&text))
+            format!("→ {} {}", digest_debug(&text), truncate_text(&text))
         }
     }
 }
 
-fn digest(what: &dyn std::fmt::Debug) -> String {
-    short(&blake3::hash(format!("{what:?}").as_bytes()))
+fn digest_debug(what: &dyn std::fmt::Debug) -> String {
+    format_short_hash(&blake3::hash(format!("{what:?}").as_bytes()))
 }
 
-fn short(hash: &blake3::Hash) -> String {
+fn format_short_hash(hash: &blake3::Hash) -> String {
     hex::encode(&hash.as_bytes()[..4])
 }
 
-/// As [`digest`], without formatting every byte first, because rows are most of a run's output.
+/// As [`digest_debug`], without formatting every byte first, because rows are most of a run's output.
 fn digest_rows<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> String {
-    short(&hasher_of(rows).finalize())
+    format_short_hash(&build_row_hasher(rows).finalize())
 }
 
-fn hasher_of<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> blake3::Hasher {
+fn build_row_hasher<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> blake3::Hasher {
     let mut hasher = blake3::Hasher::new();
     for (key, value) in rows {
         hasher.update(&(key.len() as u64).to_le_bytes()).update(key);
@@ -450,7 +464,7 @@ fn hasher_of<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> blake3::Ha
     hasher
 }
 
-fn rows_of(batch: &Batch) -> impl Iterator<Item = (&[u8], &[u8])> {
+fn list_batch_rows(batch: &Batch) -> impl Iterator<Item = (&[u8], &[u8])> {
     batch.ops.iter().map(|op| match op {
         Op::Merge { key, value, .. } => (&key[..], &value[..]),
         Op::Correct(_) => (&[][..], &[][..]),
@@ -463,28 +477,33 @@ fn rows_of(batch: &Batch) -> impl Iterator<Item = (&[u8], &[u8])> {
 }
 
 fn digest_batch(batch: &Batch) -> String {
-    digest_rows(rows_of(batch))
+    digest_rows(list_batch_rows(batch))
 }
 
 /// The start of a text: enough to identify it.
-fn beginning(text: &str) -> &str {
-    const LONG: usize = 100;
-    match text.char_indices().nth(LONG) {
+fn truncate_text(text: &str) -> &str {
+    const CHARS_MAX: usize = 100;
+    match text.char_indices().nth(CHARS_MAX) {
         Some((at, _)) => &text[..at],
         None => text,
     }
 }
 
-fn ops(batch: &Batch) -> String {
+fn describe_ops(batch: &Batch) -> String {
     let name = |op: &Op| match op {
         Op::Merge { table, key, value, .. } => {
-            format!("+{}{}{}", table.name(), of_data(*table, key), fate(*table, value))
+            format!(
+                "+{}{}{}",
+                table.name(),
+                describe_data_key(*table, key),
+                describe_intent(*table, value)
+            )
         }
         Op::Remove { table, .. } => format!("-{}", table.name()),
         Op::Forget { table, .. } => format!("forget {}", table.name()),
         Op::Correct(correction) => format!("{correction:?}"),
         Op::Collect { table, .. } => format!("collect {}", table.name()),
-        Op::Enqueue { job, .. } => beginning(&format!("{job:?}")).to_owned(),
+        Op::Enqueue { job, .. } => truncate_text(&format!("{job:?}")).to_owned(),
         Op::Reap { block } => format!("reap {block:?}"),
         Op::Claim { ballot, proposal: None, .. } => format!("claim {ballot}"),
         Op::Claim { ballot, .. } => format!("propose {ballot}"),
@@ -495,7 +514,7 @@ fn ops(batch: &Batch) -> String {
 }
 
 /// The data or upload that a row belongs to, and the place in it.
-fn of_data(table: Table, key: &[u8]) -> String {
+fn describe_data_key(table: Table, key: &[u8]) -> String {
     // Position and id, then the place. In a reference, the block comes first.
     let (begin, end) = if table == Table::BlockRef {
         (32, 48)
@@ -509,7 +528,7 @@ fn of_data(table: Table, key: &[u8]) -> String {
 }
 
 /// The state in an intent's row.
-fn fate(table: Table, value: &[u8]) -> String {
+fn describe_intent(table: Table, value: &[u8]) -> String {
     if table != Table::Intent {
         return String::new();
     }

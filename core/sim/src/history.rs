@@ -1,6 +1,6 @@
 //! The operations on each key, and their possible answers: a model for [`linearizability`].
 //!
-//! Every object records which request uploaded its bytes, and which one wrote it last (see [`client`](crate::client)).
+//! Every object records which request uploaded its bytes, and which one wrote it last (see [`resolve_client`](crate::resolve_client)).
 //! So a read identifies the write that it has seen.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,36 +8,36 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use crate::linearizability::Tick;
 use crate::{
     linearizability::{self, Model, Operation, Violation},
-    tags::{Tag, TagHistory},
+    tags::{TagHistory, TagValue},
 };
 
 /// The writes that an answer shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Seen {
-    pub bytes: u64,
+pub struct SeenWrites {
+    pub origin: u64,
     /// The request that wrote the object: the same one, or a copy's.
-    pub written: u64,
+    pub writer: u64,
 }
 
 /// What a listing shows of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Listed {
-    Nothing,
+pub enum ListingEntry {
+    Absent,
     /// It exists, with an unknown length.
-    Something,
-    Long(usize),
-    AtMost(usize),
+    Present,
+    ExactLen(usize),
+    LenAtMost(usize),
 }
 
 /// Stands for all requests whose bytes no client has read. Their length is unknown.
-const UNSEEN: u64 = u64::MAX;
+const UNREAD_WRITE: u64 = u64::MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum KeyStep {
     /// This request writes new bytes of this length.
     Put(u64, usize),
     /// The same, if the object does not exist.
-    PutNew(u64, usize),
+    PutIfAbsent(u64, usize),
     Copy {
         request: u64,
         /// The source key.
@@ -46,128 +46,145 @@ pub enum Step {
         bytes: Option<(u64, usize)>,
     },
     /// This request copies the object onto itself, which keeps the bytes.
-    Relabel(u64),
+    SelfCopy(u64),
     Delete,
     /// A read has returned this.
-    Read(Option<Seen>),
+    Read(Option<SeenWrites>),
     /// A copy has read this key as its source, and found the bytes that this request uploaded.
-    Copied(u64),
+    CopySource(u64),
     /// A conditional write has found the object.
     Exists,
     /// A listing, or an answer without the object's headers, has shown this.
-    List(Listed),
+    List(ListingEntry),
 }
 
 /// The contents of a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Object {
+struct ObjectState {
     /// The request that uploaded the bytes, and their length; `None` after a copy that no client has read.
     bytes: Option<(u64, usize)>,
-    written: u64,
+    writer: u64,
 }
 
 /// The [`Model`] of a key.
-struct Key;
+struct KeyModel;
 
-impl Model for Key {
-    type State = Option<Object>;
-    type Step = Step;
+impl Model for KeyModel {
+    type State = Option<ObjectState>;
+    type Step = KeyStep;
 
-    fn after(operation: &Operation<Step>, state: &Option<Object>) -> Option<Option<Object>> {
+    fn apply(
+        operation: &Operation<KeyStep>,
+        state: &Option<ObjectState>,
+    ) -> Option<Option<ObjectState>> {
         let is_right = match &operation.step {
-            Step::Put(..) | Step::Copy { .. } | Step::Delete => {
-                return written(&operation.step);
+            KeyStep::Put(..) | KeyStep::Copy { .. } | KeyStep::Delete => {
+                return state_after_write(&operation.step);
             }
-            Step::PutNew(..) => {
-                return if state.is_none() { written(&operation.step) } else { None };
+            KeyStep::PutIfAbsent(..) => {
+                return if state.is_none() { state_after_write(&operation.step) } else { None };
             }
-            Step::Exists => state.is_some(),
-            Step::Relabel(request) => {
+            KeyStep::Exists => state.is_some(),
+            KeyStep::SelfCopy(request) => {
                 let object = state.clone()?;
-                return Some(Some(Object { written: *request, ..object }));
+                return Some(Some(ObjectState { writer: *request, ..object }));
             }
-            Step::Read(seen) => match (seen, state) {
+            KeyStep::Read(seen) => match (seen, state) {
                 (None, None) => true,
                 (Some(seen), Some(object)) => {
-                    object.written == seen.written && has(object, seen.bytes)
+                    object.writer == seen.writer && has_bytes_of(object, seen.origin)
                 }
                 (None, Some(_)) | (Some(_), None) => false,
             },
-            Step::Copied(bytes) => state.as_ref().is_some_and(|object| has(object, *bytes)),
-            Step::List(listed) => {
-                let known = |(request, len)| (request != UNSEEN).then_some(len);
+            KeyStep::CopySource(bytes) => {
+                state.as_ref().is_some_and(|object| has_bytes_of(object, *bytes))
+            }
+            KeyStep::List(listed) => {
+                let known = |(request, len)| (request != UNREAD_WRITE).then_some(len);
                 let len = state.as_ref().map(|object| object.bytes.and_then(known));
                 match (listed, len) {
-                    (Listed::Nothing, len) => len.is_none(),
+                    (ListingEntry::Absent, len) => len.is_none(),
                     (_, None) => false,
-                    (Listed::Something, _) | (_, Some(None)) => true,
-                    (Listed::Long(listed), Some(Some(len))) => *listed == len,
-                    (Listed::AtMost(most), Some(Some(len))) => len <= *most,
+                    (ListingEntry::Present, _) | (_, Some(None)) => true,
+                    (ListingEntry::ExactLen(listed), Some(Some(len))) => *listed == len,
+                    (ListingEntry::LenAtMost(most), Some(Some(len))) => len <= *most,
                 }
             }
         };
         is_right.then(|| state.clone())
     }
 
-    fn reads(step: &Step) -> bool {
+    fn is_read(step: &KeyStep) -> bool {
         match step {
-            Step::Put(..)
-            | Step::PutNew(..)
-            | Step::Copy { .. }
-            | Step::Relabel(_)
-            | Step::Delete => false,
-            Step::Read(_) | Step::Copied(_) | Step::Exists | Step::List(_) => true,
+            KeyStep::Put(..)
+            | KeyStep::PutIfAbsent(..)
+            | KeyStep::Copy { .. }
+            | KeyStep::SelfCopy(_)
+            | KeyStep::Delete => false,
+            KeyStep::Read(_) | KeyStep::CopySource(_) | KeyStep::Exists | KeyStep::List(_) => true,
         }
     }
 
-    fn hides(later: &Step, earlier: &Step) -> bool {
+    fn hides(later: &KeyStep, earlier: &KeyStep) -> bool {
         match later {
-            Step::Put(..) | Step::Copy { .. } | Step::Delete => true,
-            Step::Relabel(_) => matches!(earlier, Step::Relabel(_)),
-            Step::PutNew(..) | Step::Read(_) | Step::Copied(_) | Step::Exists | Step::List(_) => {
-                false
-            }
+            KeyStep::Put(..) | KeyStep::Copy { .. } | KeyStep::Delete => true,
+            KeyStep::SelfCopy(_) => matches!(earlier, KeyStep::SelfCopy(_)),
+            KeyStep::PutIfAbsent(..)
+            | KeyStep::Read(_)
+            | KeyStep::CopySource(_)
+            | KeyStep::Exists
+            | KeyStep::List(_) => false,
         }
     }
 
-    fn shows(read: &Step, write: &Step) -> bool {
+    fn depends_on(read: &KeyStep, write: &KeyStep) -> bool {
         let (bytes, written) = match read {
-            Step::Read(Some(seen)) => (seen.bytes, Some(seen.written)),
-            Step::Copied(bytes) => (*bytes, None),
-            Step::Read(None) | Step::PutNew(..) => return *write == Step::Delete,
-            Step::Exists => return written(write).is_some_and(|state| state.is_some()),
+            KeyStep::Read(Some(seen)) => (seen.origin, Some(seen.writer)),
+            KeyStep::CopySource(bytes) => (*bytes, None),
+            KeyStep::Read(None) | KeyStep::PutIfAbsent(..) => return *write == KeyStep::Delete,
+            KeyStep::Exists => {
+                return state_after_write(write).is_some_and(|state| state.is_some());
+            }
             // Listings that may show a concurrent write are not checked.
-            Step::List(_) | Step::Put(..) | Step::Copy { .. } | Step::Relabel(_) | Step::Delete => {
+            KeyStep::List(_)
+            | KeyStep::Put(..)
+            | KeyStep::Copy { .. }
+            | KeyStep::SelfCopy(_)
+            | KeyStep::Delete => {
                 return false;
             }
         };
         match write {
-            Step::Put(request, _) | Step::PutNew(request, _) => *request == bytes,
-            Step::Copy { request, bytes: copied, .. } => {
+            KeyStep::Put(request, _) | KeyStep::PutIfAbsent(request, _) => *request == bytes,
+            KeyStep::Copy { request, bytes: copied, .. } => {
                 Some(*request) == written || copied.is_none_or(|(copied, _)| copied == bytes)
             }
-            Step::Relabel(request) => Some(*request) == written,
-            Step::Delete | Step::Read(_) | Step::Copied(_) | Step::Exists | Step::List(_) => false,
+            KeyStep::SelfCopy(request) => Some(*request) == written,
+            KeyStep::Delete
+            | KeyStep::Read(_)
+            | KeyStep::CopySource(_)
+            | KeyStep::Exists
+            | KeyStep::List(_) => false,
         }
     }
 }
 
-fn has(object: &Object, bytes: u64) -> bool {
-    object.bytes.is_none_or(|(brought, _)| brought == bytes)
+fn has_bytes_of(object: &ObjectState, bytes: u64) -> bool {
+    object.bytes.is_none_or(|(origin, _)| origin == bytes)
 }
 
 /// The state after a write, as far as it does not depend on the state before.
-fn written(step: &Step) -> Option<Option<Object>> {
+fn state_after_write(step: &KeyStep) -> Option<Option<ObjectState>> {
     match step {
-        Step::Put(request, len) | Step::PutNew(request, len) => {
-            Some(Some(Object { bytes: Some((*request, *len)), written: *request }))
+        KeyStep::Put(request, len) | KeyStep::PutIfAbsent(request, len) => {
+            Some(Some(ObjectState { bytes: Some((*request, *len)), writer: *request }))
         }
-        Step::Copy { request, bytes, .. } => {
-            Some(Some(Object { bytes: *bytes, written: *request }))
+        KeyStep::Copy { request, bytes, .. } => {
+            Some(Some(ObjectState { bytes: *bytes, writer: *request }))
         }
-        Step::Relabel(request) => Some(Some(Object { bytes: None, written: *request })),
-        Step::Delete => Some(None),
-        Step::Read(_) | Step::Copied(_) | Step::Exists | Step::List(_) => None,
+        KeyStep::SelfCopy(request) => Some(Some(ObjectState { bytes: None, writer: *request })),
+        KeyStep::Delete => Some(None),
+        KeyStep::Read(_) | KeyStep::CopySource(_) | KeyStep::Exists | KeyStep::List(_) => None,
     }
 }
 
@@ -176,21 +193,21 @@ fn written(step: &Step) -> Option<Option<Object>> {
 pub struct WriteId(String, usize);
 
 #[derive(Debug, Default)]
-pub struct History {
-    keys: BTreeMap<String, Vec<Operation<Step>>>,
+pub struct KeyHistory {
+    keys: BTreeMap<String, Vec<Operation<KeyStep>>>,
     pub tags: TagHistory,
     now: Tick,
     /// With an even number of copies, a read may show a write that is not acknowledged, and the next read may miss it.
-    pub flickers: bool,
+    pub reads_may_flicker: bool,
     /// Reads may miss writes, because the mode is `degraded`.
     pub degraded: bool,
     /// The start times of reads, including copies, to which `flickers` applies.
-    flickering: BTreeSet<Tick>,
+    flickering_reads: BTreeSet<Tick>,
     /// The start times of copies that may have missed writes to their source.
-    stale: BTreeSet<Tick>,
+    stale_copies: BTreeSet<Tick>,
 }
 
-impl History {
+impl KeyHistory {
     /// Advances the time by one.
     pub fn tick(&mut self) -> Tick {
         self.now += 1;
@@ -198,78 +215,82 @@ impl History {
     }
 
     /// Records the start of a write.
-    pub fn begin(&mut self, key: &str, step: Step) -> WriteId {
+    pub fn begin_write(&mut self, key: &str, step: KeyStep) -> WriteId {
         let began = self.tick();
-        if matches!(step, Step::Copy { .. } | Step::Relabel(_)) {
-            self.flickering.extend(self.flickers.then_some(began));
-            self.stale.extend(self.degraded.then_some(began));
+        if matches!(step, KeyStep::Copy { .. } | KeyStep::SelfCopy(_)) {
+            self.flickering_reads.extend(self.reads_may_flicker.then_some(began));
+            self.stale_copies.extend(self.degraded.then_some(began));
         }
         let operations = self.keys.entry(key.to_owned()).or_default();
-        operations.push(Operation { step, began, ended: None, sure: false });
+        operations.push(Operation { step, began, ended: None, acknowledged: false });
         WriteId(key.to_owned(), operations.len() - 1)
     }
 
-    fn end(&mut self, WriteId(key, at): &WriteId, sure: bool) -> &mut Operation<Step> {
+    fn end_write(
+        &mut self,
+        WriteId(key, at): &WriteId,
+        acknowledged: bool,
+    ) -> &mut Operation<KeyStep> {
         let now = self.tick();
         let operation = &mut self.keys.get_mut(key).expect("it has begun")[*at];
         operation.ended = Some(now);
-        operation.sure = sure;
+        operation.acknowledged = acknowledged;
         operation
     }
 
     /// Records a successful answer.
-    pub fn succeeded(&mut self, write: &WriteId) {
-        let operation = self.end(write, true);
-        let (began, relabels) = (operation.began, matches!(operation.step, Step::Relabel(_)));
-        if relabels && self.stale.contains(&began) {
+    pub fn record_success(&mut self, write: &WriteId) {
+        let operation = self.end_write(write, true);
+        let (began, relabels) = (operation.began, matches!(operation.step, KeyStep::SelfCopy(_)));
+        if relabels && self.stale_copies.contains(&began) {
             // A write that the copy had missed has replaced it.
-            self.end(write, false);
+            self.end_write(write, false);
         }
     }
 
     /// Records a refused write, which has changed nothing.
-    pub fn refused(&mut self, write: &WriteId) {
+    pub fn record_refusal(&mut self, write: &WriteId) {
         // The checker ignores unacknowledged reads, so this cancels the operation.
-        self.end(write, false).step = Step::Read(None);
+        self.end_write(write, false).step = KeyStep::Read(None);
     }
 
     /// Records a read from `began` until now.
-    pub fn saw(&mut self, key: &str, began: Tick, step: Step) {
+    pub fn record_read(&mut self, key: &str, began: Tick, step: KeyStep) {
         let ended = Some(self.tick());
         if self.degraded {
             return;
         }
-        self.flickering.extend(self.flickers.then_some(began));
-        let operation = Operation { step, began, ended, sure: true };
+        self.flickering_reads.extend(self.reads_may_flicker.then_some(began));
+        let operation = Operation { step, began, ended, acknowledged: true };
         self.keys.entry(key.to_owned()).or_default().push(operation);
     }
 
     /// Records a read of tags from `began` until now.
-    pub fn saw_tags(&mut self, key: &str, began: Tick, tag: Tag) {
+    pub fn record_tag_read(&mut self, key: &str, began: Tick, tag: TagValue) {
         let now = self.tick();
         // Before the replicas have converged, such reads may show a change that the next one misses.
-        if !self.degraded && !self.flickers {
-            self.tags.saw(key, began, tag, now);
+        if !self.degraded && !self.reads_may_flicker {
+            self.tags.record_read(key, began, tag, now);
         }
     }
 
     /// Records that all processes have ended, or that no operations are left in flight. Writes that have not taken
     /// effect by now never will.
-    pub fn crashed(&mut self) {
+    pub fn record_crash(&mut self) {
         let now = self.tick();
         for operation in self.keys.values_mut().flatten() {
             // A later conditional write may complete one whose process has ended.
-            if !matches!(operation.step, Step::PutNew(..)) {
+            if !matches!(operation.step, KeyStep::PutIfAbsent(..)) {
                 operation.ended = operation.ended.or(Some(now));
             }
         }
-        self.tags.crashed(now);
+        self.tags.record_crash(now);
     }
 
-    /// Records that all replicas are equal. Like [`History::crashed`], and from now on reads are stable.
-    pub fn converged(&mut self) {
-        self.crashed();
-        self.flickers = false;
+    /// Records that all replicas are equal. Like [`KeyHistory::record_crash`], and from now on reads are stable.
+    pub fn mark_converged(&mut self) {
+        self.record_crash();
+        self.reads_may_flicker = false;
         self.degraded = false;
     }
 
@@ -279,273 +300,310 @@ impl History {
     }
 
     /// All violations of linearizability.
-    pub fn wrong(&self) -> Vec<String> {
+    pub fn find_violations(&self) -> Vec<String> {
         let mut keys = self.keys.clone();
-        let mut wrong = resolve_copies(&mut keys, &self.stale);
-        wrong.extend(self.tags.wrong());
+        let mut errors = resolve_copies(&mut keys, &self.stale_copies);
+        errors.extend(self.tags.find_violations());
         for operations in keys.values_mut() {
-            self.forget_flickers(operations);
+            self.drop_flickering_reads(operations);
         }
-        simplify(&mut keys);
+        merge_unread_writes(&mut keys);
         for (key, operations) in keys {
-            wrong.extend(linearizability::check::<Key>(&operations, None).err().map(|violation| {
-                let (at, why) = match violation {
-                    Violation::Impossible(at) => (at, "is impossible in any order"),
-                    Violation::TooMany(at) => (at, "overlaps with too much to look for an order"),
-                };
-                let what = linearizability::describe(&operations[at]);
-                format!("{key}: {what} {why}, after {}", before(&operations, at).join("; "))
-            }));
+            errors.extend(linearizability::check::<KeyModel>(&operations, None).err().map(
+                |violation| {
+                    let (at, error) = match violation {
+                        Violation::Impossible(at) => (at, "is impossible in any order"),
+                        Violation::TooManyOverlaps(at) => {
+                            (at, "overlaps with too much to look for an order")
+                        }
+                    };
+                    let what = linearizability::describe_operation(&operations[at]);
+                    format!(
+                        "{key}: {what} {error}, after {}",
+                        describe_context(&operations, at).join("; ")
+                    )
+                },
+            ));
         }
-        wrong
+        errors
     }
 
     /// Removes reads that show a concurrent write, because the next read may miss it.
-    fn forget_flickers(&self, operations: &mut Vec<Operation<Step>>) {
+    fn drop_flickering_reads(&self, operations: &mut Vec<Operation<KeyStep>>) {
         let all = operations.clone();
         operations.retain(|operation| {
             let flickers = match operation.step {
-                Step::List(_) => true,
-                Step::Read(_) | Step::Copied(_) | Step::Exists => {
-                    self.flickering.contains(&operation.began)
+                KeyStep::List(_) => true,
+                KeyStep::Read(_) | KeyStep::CopySource(_) | KeyStep::Exists => {
+                    self.flickering_reads.contains(&operation.began)
                 }
-                Step::Put(..)
-                | Step::PutNew(..)
-                | Step::Copy { .. }
-                | Step::Relabel(_)
-                | Step::Delete => false,
+                KeyStep::Put(..)
+                | KeyStep::PutIfAbsent(..)
+                | KeyStep::Copy { .. }
+                | KeyStep::SelfCopy(_)
+                | KeyStep::Delete => false,
             };
-            !(flickers && shows_a_write_under_way(operation, &all))
+            !(flickers && shows_concurrent_write(operation, &all))
         });
     }
 }
 
 /// Whether a read shows the state after a concurrent write.
-fn shows_a_write_under_way(read: &Operation<Step>, all: &[Operation<Step>]) -> bool {
-    let is_beside = |write: &&Operation<Step>| {
+fn shows_concurrent_write(read: &Operation<KeyStep>, all: &[Operation<KeyStep>]) -> bool {
+    let is_concurrent = |write: &&Operation<KeyStep>| {
         read.ended.is_none_or(|ended| write.began < ended)
             && write.ended.is_none_or(|ended| ended > read.began)
     };
     all.iter()
-        .filter(is_beside)
-        .filter_map(|write| written(&write.step))
-        .any(|state| Key::after(read, &state).is_some())
+        .filter(is_concurrent)
+        .filter_map(|write| state_after_write(&write.step))
+        .any(|state| KeyModel::apply(read, &state).is_some())
 }
 
 /// Adds a read of the source for each copy whose bytes a client has read: the source had them during the copy. Returns
 /// contradictions.
 fn resolve_copies(
-    keys: &mut BTreeMap<String, Vec<Operation<Step>>>,
+    keys: &mut BTreeMap<String, Vec<Operation<KeyStep>>>,
     stale: &BTreeSet<Tick>,
 ) -> Vec<String> {
     let mut lens = BTreeMap::new();
     let mut shown: BTreeMap<u64, (u64, Tick)> = BTreeMap::new();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for operation in keys.values().flatten() {
-        if let Step::Put(request, len) | Step::PutNew(request, len) = operation.step {
+        if let KeyStep::Put(request, len) | KeyStep::PutIfAbsent(request, len) = operation.step {
             lens.insert(request, len);
         }
-        if let Step::Read(Some(seen)) = operation.step {
+        if let KeyStep::Read(Some(seen)) = operation.step {
             let ended = operation.ended.unwrap_or(Tick::MAX);
-            let (bytes, first) = shown.entry(seen.written).or_insert((seen.bytes, ended));
+            let (bytes, first) = shown.entry(seen.writer).or_insert((seen.origin, ended));
             *first = ended.min(*first);
-            if *bytes != seen.bytes {
-                let (one, other, written) = (*bytes, seen.bytes, seen.written);
-                wrong.push(format!("request {written} wrote the bytes of {one} and of {other}"));
+            if *bytes != seen.origin {
+                let (one, other, written) = (*bytes, seen.origin, seen.writer);
+                errors.push(format!("request {written} wrote the bytes of {one} and of {other}"));
             }
         }
     }
     let mut copied = Vec::new();
     for operation in keys.values_mut().flatten() {
-        if let Step::Copy { request, from, bytes } = &mut operation.step
-            && let Some((brought, first)) = shown.get(request)
+        if let KeyStep::Copy { request, from, bytes } = &mut operation.step
+            && let Some((origin, first)) = shown.get(request)
         {
-            *bytes = lens.get(brought).map(|len| (*brought, *len));
+            *bytes = lens.get(origin).map(|len| (*origin, *len));
             let ended = Some(operation.ended.unwrap_or(Tick::MAX).min(*first));
-            let (step, began) = (Step::Copied(*brought), operation.began);
-            let sure = !stale.contains(&began);
-            copied.push((from.clone(), Operation { step, began, ended, sure }));
+            let (step, began) = (KeyStep::CopySource(*origin), operation.began);
+            let acknowledged = !stale.contains(&began);
+            copied.push((from.clone(), Operation { step, began, ended, acknowledged }));
         }
     }
     for (from, operation) in copied {
         keys.entry(from).or_default().push(operation);
     }
-    wrong
+    errors
 }
 
 /// Gives the same value to all writes that were neither acknowledged nor read. They are interchangeable, so the search
 /// tries only one of them.
-fn simplify(keys: &mut BTreeMap<String, Vec<Operation<Step>>>) {
+fn merge_unread_writes(keys: &mut BTreeMap<String, Vec<Operation<KeyStep>>>) {
     let mut seen = BTreeSet::new();
     for operation in keys.values().flatten() {
-        if let Step::Read(Some(Seen { bytes, written })) = operation.step {
-            seen.extend([bytes, written]);
+        if let KeyStep::Read(Some(SeenWrites { origin, writer })) = operation.step {
+            seen.extend([origin, writer]);
         }
     }
-    for operation in keys.values_mut().flatten().filter(|operation| !operation.sure) {
+    for operation in keys.values_mut().flatten().filter(|operation| !operation.acknowledged) {
         match &operation.step {
-            Step::Put(request, _) if !seen.contains(request) => {
-                operation.step = Step::Put(UNSEEN, 0);
+            KeyStep::Put(request, _) if !seen.contains(request) => {
+                operation.step = KeyStep::Put(UNREAD_WRITE, 0);
             }
-            Step::PutNew(request, _) if !seen.contains(request) => {
-                operation.step = Step::PutNew(UNSEEN, 0);
+            KeyStep::PutIfAbsent(request, _) if !seen.contains(request) => {
+                operation.step = KeyStep::PutIfAbsent(UNREAD_WRITE, 0);
             }
             // Its bytes may have been read after a copy of the object onto itself.
-            Step::Copy { request, .. } if !seen.contains(request) => {
-                operation.step = Step::Copy { request: UNSEEN, from: String::new(), bytes: None };
+            KeyStep::Copy { request, .. } if !seen.contains(request) => {
+                operation.step =
+                    KeyStep::Copy { request: UNREAD_WRITE, from: String::new(), bytes: None };
             }
             // All answers would be the same without it.
-            Step::Relabel(request) if !seen.contains(request) => operation.step = Step::Read(None),
-            Step::Put(..)
-            | Step::PutNew(..)
-            | Step::Copy { .. }
-            | Step::Relabel(_)
-            | Step::Delete
-            | Step::Read(_)
-            | Step::Copied(_)
-            | Step::Exists
-            | Step::List(_) => {}
+            KeyStep::SelfCopy(request) if !seen.contains(request) => {
+                operation.step = KeyStep::Read(None)
+            }
+            KeyStep::Put(..)
+            | KeyStep::PutIfAbsent(..)
+            | KeyStep::Copy { .. }
+            | KeyStep::SelfCopy(_)
+            | KeyStep::Delete
+            | KeyStep::Read(_)
+            | KeyStep::CopySource(_)
+            | KeyStep::Exists
+            | KeyStep::List(_) => {}
         }
     }
 }
 
 /// The operations that help to explain an impossible one: the concurrent ones, and the last ones before it.
-fn before(all: &[Operation<Step>], at: usize) -> Vec<String> {
-    const LAST: usize = 8;
+fn describe_context(all: &[Operation<KeyStep>], at: usize) -> Vec<String> {
+    const EARLIER_MAX: usize = 8;
     let this = &all[at];
-    let (mut beside, mut earlier) = (Vec::new(), Vec::new());
+    let (mut concurrent, mut earlier) = (Vec::new(), Vec::new());
     for operation in all.iter().filter(|other| Some(other.began) < this.ended) {
         match operation.ended {
             Some(ended) if ended < this.began => earlier.push(operation),
-            Some(_) | None => beside.push(operation),
+            Some(_) | None => concurrent.push(operation),
         }
     }
     earlier.sort_by_key(|operation| operation.ended);
-    let last = earlier.split_off(earlier.len().saturating_sub(LAST));
-    last.into_iter().chain(beside).map(linearizability::describe).collect()
+    let last = earlier.split_off(earlier.len().saturating_sub(EARLIER_MAX));
+    last.into_iter().chain(concurrent).map(linearizability::describe_operation).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(request: u64) -> Step {
-        Step::Read(Some(Seen { bytes: request, written: request }))
+    fn read_step(request: u64) -> KeyStep {
+        KeyStep::Read(Some(SeenWrites { origin: request, writer: request }))
     }
 
     /// Performs these reads in order. Returns whether all answers are possible.
-    fn holds(history: &mut History, steps: &[Step]) -> bool {
+    fn is_linearizable(history: &mut KeyHistory, steps: &[KeyStep]) -> bool {
         for step in steps {
             let began = history.tick();
-            history.saw("k", began, step.clone());
+            history.record_read("k", began, step.clone());
         }
-        history.wrong().is_empty()
+        history.find_violations().is_empty()
     }
 
-    fn written(requests: &[u64]) -> History {
-        let mut history = History::default();
+    fn history_with_puts(requests: &[u64]) -> KeyHistory {
+        let mut history = KeyHistory::default();
         // Concurrent, so that their order is unknown.
-        let writes = requests.iter().map(|request| history.begin("k", Step::Put(*request, 5)));
+        let writes =
+            requests.iter().map(|request| history.begin_write("k", KeyStep::Put(*request, 5)));
         let writes: Vec<_> = writes.collect();
-        writes.iter().for_each(|write| history.succeeded(write));
+        writes.iter().for_each(|write| history.record_success(write));
         history
     }
 
     #[test]
-    fn an_acknowledged_write_is_read() {
-        assert!(holds(&mut written(&[1]), &[read(1), read(1)]));
-        assert!(!holds(&mut written(&[1]), &[Step::Read(None)]));
-        assert!(!holds(&mut written(&[1]), &[read(2)]), "nobody wrote that");
-        assert!(!holds(&mut written(&[1]), &[Step::List(Listed::Nothing)]));
-        assert!(!holds(&mut written(&[1]), &[Step::List(Listed::Long(6))]));
-        assert!(holds(&mut written(&[1]), &[Step::List(Listed::Long(5))]));
+    fn reads_must_show_an_acknowledged_write() {
+        assert!(is_linearizable(&mut history_with_puts(&[1]), &[read_step(1), read_step(1)]));
+        assert!(!is_linearizable(&mut history_with_puts(&[1]), &[KeyStep::Read(None)]));
+        assert!(
+            !is_linearizable(&mut history_with_puts(&[1]), &[read_step(2)]),
+            "nobody wrote that"
+        );
+        assert!(!is_linearizable(
+            &mut history_with_puts(&[1]),
+            &[KeyStep::List(ListingEntry::Absent)]
+        ));
+        assert!(!is_linearizable(
+            &mut history_with_puts(&[1]),
+            &[KeyStep::List(ListingEntry::ExactLen(6))]
+        ));
+        assert!(is_linearizable(
+            &mut history_with_puts(&[1]),
+            &[KeyStep::List(ListingEntry::ExactLen(5))]
+        ));
     }
 
     #[test]
     fn a_write_takes_effect_once() {
-        assert!(holds(&mut written(&[1, 2]), &[read(1), read(1)]));
-        assert!(!holds(&mut written(&[1, 2]), &[read(1), read(2)]));
-        let mut history = written(&[1]);
-        history.begin("k", Step::Put(2, 5));
-        assert!(holds(&mut history, &[read(1), read(2), read(2)]));
-        assert!(!holds(&mut history, &[read(1)]), "it was replaced");
+        assert!(is_linearizable(&mut history_with_puts(&[1, 2]), &[read_step(1), read_step(1)]));
+        assert!(!is_linearizable(&mut history_with_puts(&[1, 2]), &[read_step(1), read_step(2)]));
+        let mut history = history_with_puts(&[1]);
+        history.begin_write("k", KeyStep::Put(2, 5));
+        assert!(is_linearizable(&mut history, &[read_step(1), read_step(2), read_step(2)]));
+        assert!(!is_linearizable(&mut history, &[read_step(1)]), "it was replaced");
     }
 
     #[test]
     fn an_unacknowledged_write_takes_effect_late_or_never() {
-        let mut history = written(&[1]);
-        history.begin("k", Step::Delete);
-        let again = history.begin("k", Step::Put(3, 5));
-        history.succeeded(&again);
-        assert!(holds(&mut history, &[read(3), Step::Read(None)]));
-        assert!(!holds(&mut history, &[read(3)]));
-        let mut history = History::default();
-        history.begin("k", Step::Put(1, 5));
-        history.crashed();
-        assert!(holds(&mut history, &[Step::Read(None)]));
-        assert!(!holds(&mut history, &[read(1)]), "its process had ended, and it was not there");
-        let mut history = History::default();
-        history.begin("k", Step::Put(1, 5));
-        history.crashed();
-        assert!(holds(&mut history, &[read(1), read(1)]));
+        let mut history = history_with_puts(&[1]);
+        history.begin_write("k", KeyStep::Delete);
+        let again = history.begin_write("k", KeyStep::Put(3, 5));
+        history.record_success(&again);
+        assert!(is_linearizable(&mut history, &[read_step(3), KeyStep::Read(None)]));
+        assert!(!is_linearizable(&mut history, &[read_step(3)]));
+        let mut history = KeyHistory::default();
+        history.begin_write("k", KeyStep::Put(1, 5));
+        history.record_crash();
+        assert!(is_linearizable(&mut history, &[KeyStep::Read(None)]));
+        assert!(
+            !is_linearizable(&mut history, &[read_step(1)]),
+            "its process had ended, and it was not there"
+        );
+        let mut history = KeyHistory::default();
+        history.begin_write("k", KeyStep::Put(1, 5));
+        history.record_crash();
+        assert!(is_linearizable(&mut history, &[read_step(1), read_step(1)]));
     }
 
     #[test]
-    fn a_copy_onto_itself_undoes_nothing() {
-        let mut history = written(&[1]);
-        let copy = history.begin("k", Step::Relabel(2));
-        let put = history.begin("k", Step::Put(3, 5));
-        history.succeeded(&put);
-        history.succeeded(&copy);
-        let seen = |bytes| Step::Read(Some(Seen { bytes, written: 2 }));
-        assert!(!holds(&mut history, &[seen(1)]));
-        let mut history = written(&[1]);
-        let copy = history.begin("k", Step::Relabel(2));
-        history.succeeded(&copy);
-        assert!(holds(&mut history, &[seen(1)]));
-        assert!(!holds(&mut history, &[read(1)]));
+    fn self_copy_must_not_undo_a_concurrent_write() {
+        let mut history = history_with_puts(&[1]);
+        let copy = history.begin_write("k", KeyStep::SelfCopy(2));
+        let put = history.begin_write("k", KeyStep::Put(3, 5));
+        history.record_success(&put);
+        history.record_success(&copy);
+        let seen = |origin| KeyStep::Read(Some(SeenWrites { origin, writer: 2 }));
+        assert!(!is_linearizable(&mut history, &[seen(1)]));
+        let mut history = history_with_puts(&[1]);
+        let copy = history.begin_write("k", KeyStep::SelfCopy(2));
+        history.record_success(&copy);
+        assert!(is_linearizable(&mut history, &[seen(1)]));
+        assert!(!is_linearizable(&mut history, &[read_step(1)]));
     }
 
     #[test]
-    fn a_copy_has_what_its_source_had_meanwhile() {
+    fn copy_must_match_its_source_at_the_time_of_the_copy() {
         for (copies_late, fits) in [(false, true), (true, false)] {
-            let mut history = written(&[1]);
-            let copy = |history: &mut History| {
-                let step = Step::Copy { request: 3, from: "k".to_owned(), bytes: None };
-                let copy = history.begin("copy", step);
-                history.succeeded(&copy);
+            let mut history = history_with_puts(&[1]);
+            let copy = |history: &mut KeyHistory| {
+                let step = KeyStep::Copy { request: 3, from: "k".to_owned(), bytes: None };
+                let copy = history.begin_write("copy", step);
+                history.record_success(&copy);
             };
             if !copies_late {
                 copy(&mut history);
             }
-            let put = history.begin("k", Step::Put(2, 5));
-            history.succeeded(&put);
+            let put = history.begin_write("k", KeyStep::Put(2, 5));
+            history.record_success(&put);
             if copies_late {
                 copy(&mut history);
             }
             let began = history.tick();
-            history.saw("copy", began, Step::Read(Some(Seen { bytes: 1, written: 3 })));
-            assert_eq!(history.wrong().is_empty(), fits);
+            history.record_read(
+                "copy",
+                began,
+                KeyStep::Read(Some(SeenWrites { origin: 1, writer: 3 })),
+            );
+            assert_eq!(history.find_violations().is_empty(), fits);
         }
     }
 
     #[test]
-    fn an_unacknowledged_copy_shows_through_a_later_one() {
-        let mut history = History::default();
-        history.begin("k", Step::Copy { request: 2, from: "source".to_owned(), bytes: None });
-        let relabel = history.begin("k", Step::Relabel(3));
-        history.succeeded(&relabel);
-        assert!(holds(&mut history, &[Step::Read(Some(Seen { bytes: 1, written: 3 }))]));
+    fn self_copy_may_reveal_bytes_of_an_unacknowledged_copy() {
+        let mut history = KeyHistory::default();
+        history
+            .begin_write("k", KeyStep::Copy { request: 2, from: "source".to_owned(), bytes: None });
+        let relabel = history.begin_write("k", KeyStep::SelfCopy(3));
+        history.record_success(&relabel);
+        assert!(is_linearizable(
+            &mut history,
+            &[KeyStep::Read(Some(SeenWrites { origin: 1, writer: 3 }))]
+        ));
     }
 
     #[test]
-    fn what_one_of_two_copies_shows_may_go_away_until_it_is_acknowledged() {
-        let mut history = written(&[1]);
-        history.flickers = true;
-        let write = history.begin("k", Step::Put(2, 5));
-        assert!(holds(&mut history, &[read(2), read(1), read(2), read(1)]));
-        history.succeeded(&write);
-        assert!(holds(&mut history, &[read(2)]));
-        assert!(!holds(&mut history, &[read(1)]));
+    fn with_two_replicas_reads_may_flicker_until_a_write_is_acknowledged() {
+        let mut history = history_with_puts(&[1]);
+        history.reads_may_flicker = true;
+        let write = history.begin_write("k", KeyStep::Put(2, 5));
+        assert!(is_linearizable(
+            &mut history,
+            &[read_step(2), read_step(1), read_step(2), read_step(1)]
+        ));
+        history.record_success(&write);
+        assert!(is_linearizable(&mut history, &[read_step(2)]));
+        assert!(!is_linearizable(&mut history, &[read_step(1)]));
     }
 }

@@ -26,48 +26,54 @@ use serde::{Serialize, de::DeserializeOwned, ser};
 
 /// An item above the level of its receiver.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct TooNew(String);
+pub(crate) struct LevelTooNew(String);
 
-impl fmt::Display for TooNew {
+impl fmt::Display for LevelTooNew {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for TooNew {}
+impl std::error::Error for LevelTooNew {}
 
-impl ser::Error for TooNew {
+impl ser::Error for LevelTooNew {
     fn custom<T: fmt::Display>(reason: T) -> Self {
         Self(reason.to_string())
     }
 }
 
-type Checked<T = ()> = Result<T, TooNew>;
+type CheckResult<T = ()> = Result<T, LevelTooNew>;
 
-pub(crate) fn check_request(message: &Message, level: Level) -> Checked {
-    rpc::decode_request(message).map_err(ser::Error::custom)?.serialize(Walk::of(level))?;
+pub(crate) fn check_request(message: &Message, level: Level) -> CheckResult {
+    rpc::decode_request(message)
+        .map_err(ser::Error::custom)?
+        .serialize(LevelChecker::new(level))?;
     check_history(message, level)
 }
 
-pub(crate) fn check_reply(message: &Message, level: Level) -> Checked {
-    rpc::decode_reply(message).map_err(ser::Error::custom)?.serialize(Walk::of(level))?;
+pub(crate) fn check_reply(message: &Message, level: Level) -> CheckResult {
+    rpc::decode_reply(message).map_err(ser::Error::custom)?.serialize(LevelChecker::new(level))?;
     check_history(message, level)
 }
 
 /// Checks the layout history that comes with gossip.
-fn check_history(message: &Message, level: Level) -> Checked {
+fn check_history(message: &Message, level: Level) -> CheckResult {
     if !rpc::is_for_node(message) || message.payload.is_empty() {
         return Ok(());
     }
-    History::serialize_encoded(&message.payload, Walk::of(level))
+    History::serialize_encoded(&message.payload, LevelChecker::new(level))
 }
 
 /// Checks a batch, and the rows in it that other nodes may have written or may read.
-pub(crate) fn check_batch(batch: &Batch, level: Level) -> Checked {
-    fn check_row<R: Serialize + DeserializeOwned>(table: Table, row: &[u8], walk: Walk) -> Checked {
+pub(crate) fn check_batch(batch: &Batch, level: Level) -> CheckResult {
+    fn check_row<R: Serialize + DeserializeOwned>(
+        table: Table,
+        row: &[u8],
+        walk: LevelChecker,
+    ) -> CheckResult {
         table::decode::<R>(table, row).map_err(ser::Error::custom)?.serialize(walk)
     }
-    let walk = Walk::of(level);
+    let walk = LevelChecker::new(level);
     batch.serialize(walk)?;
     batch.ops.iter().try_for_each(|op| {
         let Op::Merge { table, value, .. } = op else { return Ok(()) };
@@ -104,46 +110,46 @@ pub(crate) fn check_batch(batch: &Batch, level: Level) -> Checked {
 
 /// A serializer that writes nothing, and fails at the first item above `level`.
 #[derive(Clone, Copy)]
-struct Walk {
+struct LevelChecker {
     level: Level,
     /// The type and the variant whose fields follow.
-    of: &'static str,
+    type_name: &'static str,
     variant: Option<&'static str>,
 }
 
-impl Walk {
-    fn of(level: Level) -> Self {
-        Self { level, of: "", variant: None }
+impl LevelChecker {
+    fn new(level: Level) -> Self {
+        Self { level, type_name: "", variant: None }
     }
 
-    fn check(self, item: Item<'_>) -> Checked {
+    fn check(self, item: Item<'_>) -> CheckResult {
         if item.level() <= self.level {
             return Ok(());
         }
-        Err(TooNew(format!("{item:?} needs level {}", item.level())))
+        Err(LevelTooNew(format!("{item:?} needs level {}", item.level())))
     }
 
-    fn enter_variant(self, of: &'static str, name: &'static str) -> Checked<Self> {
-        self.check(Item::Field { of, name })?;
-        Ok(Self { of, variant: Some(name), ..self })
+    fn enter_variant(self, type_name: &'static str, name: &'static str) -> CheckResult<Self> {
+        self.check(Item::Field { of: type_name, name })?;
+        Ok(Self { type_name, variant: Some(name), ..self })
     }
 
-    fn check_field<T: ?Sized + Serialize>(self, name: &str, value: &T) -> Checked {
+    fn check_field<T: ?Sized + Serialize>(self, name: &str, value: &T) -> CheckResult {
         let name = self.variant.map_or(name.to_owned(), |variant| format!("{variant}.{name}"));
-        self.check(Item::Field { of: self.of, name: &name })?;
-        value.serialize(Self::of(self.level))
+        self.check(Item::Field { of: self.type_name, name: &name })?;
+        value.serialize(Self::new(self.level))
     }
 }
 
 macro_rules! accept_scalars {
     ($($method:ident: $scalar:ty),*) => {
-        $(fn $method(self, _: $scalar) -> Checked { Ok(()) })*
+        $(fn $method(self, _: $scalar) -> CheckResult { Ok(()) })*
     };
 }
 
-impl ser::Serializer for Walk {
+impl ser::Serializer for LevelChecker {
     type Ok = ();
-    type Error = TooNew;
+    type Error = LevelTooNew;
     type SerializeSeq = Self;
     type SerializeTuple = Self;
     type SerializeTupleStruct = Self;
@@ -159,34 +165,34 @@ impl ser::Serializer for Walk {
         serialize_u128: u128, serialize_f32: f32, serialize_f64: f64, serialize_unit_struct: &'static str
     );
 
-    fn serialize_u8(self, number: u8) -> Checked {
-        if self.of != "Table" {
+    fn serialize_u8(self, number: u8) -> CheckResult {
+        if self.type_name != "Table" {
             return Ok(());
         }
-        self.check(Item::Table(Table::try_from(number).map_err(TooNew)?))
+        self.check(Item::Table(Table::try_from(number).map_err(LevelTooNew)?))
     }
 
-    fn serialize_none(self) -> Checked {
+    fn serialize_none(self) -> CheckResult {
         Ok(())
     }
 
-    fn serialize_unit(self) -> Checked {
+    fn serialize_unit(self) -> CheckResult {
         Ok(())
     }
 
-    fn serialize_some<T: ?Sized + Serialize>(self, value: &T) -> Checked {
+    fn serialize_some<T: ?Sized + Serialize>(self, value: &T) -> CheckResult {
         value.serialize(self)
     }
 
     fn serialize_newtype_struct<T: ?Sized + Serialize>(
         self,
-        of: &'static str,
+        type_name: &'static str,
         value: &T,
-    ) -> Checked {
-        value.serialize(Self { of, ..self })
+    ) -> CheckResult {
+        value.serialize(Self { type_name, ..self })
     }
 
-    fn serialize_unit_variant(self, of: &'static str, _: u32, name: &'static str) -> Checked {
+    fn serialize_unit_variant(self, of: &'static str, _: u32, name: &'static str) -> CheckResult {
         self.enter_variant(of, name).map(drop)
     }
 
@@ -196,7 +202,7 @@ impl ser::Serializer for Walk {
         _: u32,
         name: &'static str,
         value: &T,
-    ) -> Checked {
+    ) -> CheckResult {
         value.serialize(self.enter_variant(of, name)?)
     }
 
@@ -206,7 +212,7 @@ impl ser::Serializer for Walk {
         _: u32,
         name: &'static str,
         _: usize,
-    ) -> Checked<Self> {
+    ) -> CheckResult<Self> {
         self.enter_variant(of, name)
     }
 
@@ -216,42 +222,42 @@ impl ser::Serializer for Walk {
         _: u32,
         name: &'static str,
         _: usize,
-    ) -> Checked<Self> {
+    ) -> CheckResult<Self> {
         self.enter_variant(of, name)
     }
 
-    fn serialize_struct(self, of: &'static str, _: usize) -> Checked<Self> {
-        Ok(Self { of, variant: None, ..self })
+    fn serialize_struct(self, type_name: &'static str, _: usize) -> CheckResult<Self> {
+        Ok(Self { type_name, variant: None, ..self })
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Checked<Self> {
+    fn serialize_seq(self, _: Option<usize>) -> CheckResult<Self> {
         Ok(self)
     }
 
-    fn serialize_tuple(self, _: usize) -> Checked<Self> {
+    fn serialize_tuple(self, _: usize) -> CheckResult<Self> {
         Ok(self)
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Checked<Self> {
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> CheckResult<Self> {
         Ok(self)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Checked<Self> {
+    fn serialize_map(self, _: Option<usize>) -> CheckResult<Self> {
         Ok(self)
     }
 }
 
 macro_rules! walk_elements {
     ($($compound:ident: $($method:ident)*;)*) => {
-        $(impl ser::$compound for Walk {
+        $(impl ser::$compound for LevelChecker {
             type Ok = ();
-            type Error = TooNew;
+            type Error = LevelTooNew;
 
-            $(fn $method<T: ?Sized + Serialize>(&mut self, value: &T) -> Checked {
+            $(fn $method<T: ?Sized + Serialize>(&mut self, value: &T) -> CheckResult {
                 value.serialize(*self)
             })*
 
-            fn end(self) -> Checked {
+            fn end(self) -> CheckResult {
                 Ok(())
             }
         })*
@@ -268,15 +274,15 @@ walk_elements! {
 
 macro_rules! walk_fields {
     ($($compound:ident)*) => {
-        $(impl ser::$compound for Walk {
+        $(impl ser::$compound for LevelChecker {
             type Ok = ();
-            type Error = TooNew;
+            type Error = LevelTooNew;
 
-            fn serialize_field<T: ?Sized + Serialize>(&mut self, name: &'static str, value: &T) -> Checked {
+            fn serialize_field<T: ?Sized + Serialize>(&mut self, name: &'static str, value: &T) -> CheckResult {
                 self.check_field(name, value)
             }
 
-            fn end(self) -> Checked {
+            fn end(self) -> CheckResult {
                 Ok(())
             }
         })*
@@ -290,15 +296,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_variants_and_their_fields_are_checked() {
-        let below = Walk::of(Level(1));
-        let found = |checked: Checked| checked.expect_err("everything needs level 2").0;
+    fn level_check_rejects_newer_tables_variants_and_fields() {
+        let below = LevelChecker::new(Level(1));
+        let found = |checked: CheckResult| checked.expect_err("everything needs level 2").0;
         assert_eq!(found([Table::Part].serialize(below)), "Table(Part) needs level 2");
         let field = r#"Field { of: "Op", name: "Remove.key" } needs level 2"#;
-        let variant = Walk { of: "Op", variant: Some("Remove"), ..below };
+        let variant = LevelChecker { type_name: "Op", variant: Some("Remove"), ..below };
         assert_eq!(found(variant.check_field("key", &())), field);
         let op = Op::Remove { table: Table::Part, key: Vec::new() };
         assert_eq!(found(op.serialize(below)), field.replace(".key", ""));
-        assert_eq!(op.serialize(Walk::of(Level(2))), Ok(()));
+        assert_eq!(op.serialize(LevelChecker::new(Level(2))), Ok(()));
     }
 }

@@ -22,7 +22,7 @@ pub struct Operation<S> {
     pub ended: Option<Tick>,
     /// Whether it was acknowledged, and so has taken effect. Otherwise it may have done so at any time from its start
     /// to its end, or not at all.
-    pub sure: bool,
+    pub acknowledged: bool,
 }
 
 /// The semantics of operations.
@@ -33,20 +33,20 @@ pub trait Model {
     type Step: Clone + PartialEq;
 
     /// The state after an operation; `None` if its answer is impossible.
-    fn after(operation: &Operation<Self::Step>, state: &Self::State) -> Option<Self::State>;
+    fn apply(operation: &Operation<Self::Step>, state: &Self::State) -> Option<Self::State>;
 
-    fn reads(step: &Self::Step) -> bool;
+    fn is_read(step: &Self::Step) -> bool;
 
     /// Whether no client can tell, after `later`, if `earlier` took effect just before it.
     fn hides(later: &Self::Step, earlier: &Self::Step) -> bool;
 
     /// Whether the answer of a read, or the success of a conditional write, may depend on this write.
-    fn shows(read: &Self::Step, write: &Self::Step) -> bool;
+    fn depends_on(read: &Self::Step, write: &Self::Step) -> bool;
 }
 
 /// A possible state at a moment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Possible<S> {
+struct Candidate<S> {
     /// The operations in flight that have taken effect, if a client has seen that.
     done: Vec<usize>,
     /// Acknowledged writes in flight that may have taken effect just before another write, which hid them.
@@ -63,7 +63,7 @@ pub enum Violation {
     /// The answer of this operation is impossible in any order of the operations before it.
     Impossible(usize),
     /// Too many operations overlap with this one for a search.
-    TooMany(usize),
+    TooManyOverlaps(usize),
 }
 
 /// Searches for the order.
@@ -76,66 +76,76 @@ pub fn check<M: Model>(
 ) -> Result<(), Violation> {
     let mut events = Vec::with_capacity(2 * operations.len());
     // A read without a response constrains nothing.
-    let told = |operation: &Operation<M::Step>| operation.sure || !M::reads(&operation.step);
-    for (at, operation) in operations.iter().enumerate().filter(|(_, operation)| told(operation)) {
+    let is_relevant =
+        |operation: &Operation<M::Step>| operation.acknowledged || !M::is_read(&operation.step);
+    for (at, operation) in
+        operations.iter().enumerate().filter(|(_, operation)| is_relevant(operation))
+    {
         events.push((operation.began, false, at));
         events.extend(operation.ended.map(|ended| (ended, true, at)));
     }
     events.sort_unstable();
-    let mut search = Search::<M> { operations, open: Vec::new() };
-    let first = Possible { done: Vec::new(), hidden: Vec::new(), state: start };
-    let mut possible = BTreeSet::from([first]);
+    let mut search = OrderSearch::<M> { operations, in_flight: Vec::new() };
+    let first = Candidate { done: Vec::new(), hidden: Vec::new(), state: start };
+    let mut candidates = BTreeSet::from([first]);
     for (_, ends, at) in events {
         if ends {
-            possible = search.end(at, possible)?;
+            candidates = search.end_operation(at, candidates)?;
         } else {
-            search.open.push(at);
-            possible = possible.into_iter().map(|each| search.observe(each)).collect();
+            search.in_flight.push(at);
+            candidates = candidates.into_iter().map(|each| search.apply_reads(each)).collect();
         }
     }
     Ok(())
 }
 
 /// An operation in words: its step, its times, and whether it was acknowledged.
-pub fn describe<S: std::fmt::Debug>(operation: &Operation<S>) -> String {
-    let Operation { step, began, ended, sure } = operation;
+pub fn describe_operation<S: std::fmt::Debug>(operation: &Operation<S>) -> String {
+    let Operation { step, began, ended, acknowledged } = operation;
     let ended = ended.map_or("?".to_owned(), |ended| ended.to_string());
-    format!("{step:?} {began}..{ended}{}", if *sure { "" } else { " (not acknowledged)" })
+    format!("{step:?} {began}..{ended}{}", if *acknowledged { "" } else { " (not acknowledged)" })
 }
 
-struct Search<'a, M: Model> {
+struct OrderSearch<'a, M: Model> {
     operations: &'a [Operation<M::Step>],
-    open: Vec<usize>,
+    in_flight: Vec<usize>,
 }
 
-impl<M: Model> Search<'_, M> {
+impl<M: Model> OrderSearch<'_, M> {
     /// The possible states after the end of operation `at`.
-    fn end(
+    fn end_operation(
         &mut self,
         at: usize,
-        possible: BTreeSet<Possible<M::State>>,
-    ) -> Result<BTreeSet<Possible<M::State>>, Violation> {
+        candidates: BTreeSet<Candidate<M::State>>,
+    ) -> Result<BTreeSet<Candidate<M::State>>, Violation> {
         let (mut next, mut seen) = (BTreeSet::new(), BTreeSet::new());
-        for each in possible {
-            let is_over = !self.operations[at].sure || each.hidden.contains(&at);
+        for each in candidates {
+            let is_over = !self.operations[at].acknowledged || each.hidden.contains(&at);
             if is_over && !each.done.contains(&at) {
                 next.insert(each.clone().without(at));
             }
-            self.reach(at, each, None, &mut seen, &mut next);
+            self.explore_orders(at, each, None, &mut seen, &mut next);
             if seen.len() > STEPS_MAX {
-                return Err(Violation::TooMany(at));
+                return Err(Violation::TooManyOverlaps(at));
             }
         }
-        self.open.retain(|open| *open != at);
-        if next.is_empty() { Err(Violation::Impossible(at)) } else { Ok(self.best(next)) }
+        self.in_flight.retain(|open| *open != at);
+        if next.is_empty() {
+            Err(Violation::Impossible(at))
+        } else {
+            Ok(self.prune_dominated(next))
+        }
     }
 
     /// Removes states whose possible successors are all covered by another state.
-    fn best(&self, possible: BTreeSet<Possible<M::State>>) -> BTreeSet<Possible<M::State>> {
-        let mut best: Vec<Possible<M::State>> = Vec::new();
-        for each in possible {
-            if !best.iter().any(|other| self.is_better(other, &each)) {
-                best.retain(|other| !self.is_better(&each, other));
+    fn prune_dominated(
+        &self,
+        candidates: BTreeSet<Candidate<M::State>>,
+    ) -> BTreeSet<Candidate<M::State>> {
+        let mut best: Vec<Candidate<M::State>> = Vec::new();
+        for each in candidates {
+            if !best.iter().any(|other| self.dominates(other, &each)) {
+                best.retain(|other| !self.dominates(&each, other));
                 best.push(each);
             }
         }
@@ -144,10 +154,10 @@ impl<M: Model> Search<'_, M> {
 
     /// Whether `one` covers all possible successors of `other`: more reads have their answers, and more writes can
     /// still take effect, or need not.
-    fn is_better(&self, one: &Possible<M::State>, other: &Possible<M::State>) -> bool {
-        let reads = |at: &usize| M::reads(&self.operations[*at].step);
+    fn dominates(&self, one: &Candidate<M::State>, other: &Candidate<M::State>) -> bool {
+        let reads = |at: &usize| M::is_read(&self.operations[*at].step);
         let is_free = |at: &usize| {
-            one.done.contains(at) || one.hidden.contains(at) || !self.operations[*at].sure
+            one.done.contains(at) || one.hidden.contains(at) || !self.operations[*at].acknowledged
         };
         one.state == other.state
             && one.done.iter().all(|at| reads(at) || other.done.contains(at))
@@ -157,13 +167,13 @@ impl<M: Model> Search<'_, M> {
 
     /// Lets operations in flight take effect, in every distinguishable order, until `goal` has. `last` took effect just
     /// before, and no client has seen it yet.
-    fn reach(
+    fn explore_orders(
         &self,
         goal: usize,
-        now: Possible<M::State>,
+        now: Candidate<M::State>,
         last: Option<usize>,
-        seen: &mut BTreeSet<(Possible<M::State>, Option<usize>)>,
-        reached: &mut BTreeSet<Possible<M::State>>,
+        seen: &mut BTreeSet<(Candidate<M::State>, Option<usize>)>,
+        reached: &mut BTreeSet<Candidate<M::State>>,
     ) {
         if now.done.contains(&goal) {
             reached.insert(now.without(goal));
@@ -172,7 +182,7 @@ impl<M: Model> Search<'_, M> {
         if seen.len() > STEPS_MAX || !seen.insert((now.clone(), last)) {
             return;
         }
-        for at in &self.open {
+        for at in &self.in_flight {
             let step = &self.operations[*at].step;
             let hides = |last: usize| M::hides(step, &self.operations[last].step);
             if now.done.contains(at)
@@ -181,34 +191,35 @@ impl<M: Model> Search<'_, M> {
             {
                 continue;
             }
-            let Some(next) = self.after(*at, &now) else { continue };
+            let Some(next) = self.apply_operation(*at, &now) else { continue };
             let count = next.done.len();
-            let next = self.observe(next);
+            let next = self.apply_reads(next);
             let is_seen = next.done.len() > count;
-            self.reach(goal, next, (!is_seen).then_some(*at), seen, reached);
+            self.explore_orders(goal, next, (!is_seen).then_some(*at), seen, reached);
         }
     }
 
     /// The possible state after an operation has taken effect.
-    fn after(&self, at: usize, now: &Possible<M::State>) -> Option<Possible<M::State>> {
-        let state = M::after(&self.operations[at], &now.state)?;
-        let mut next = Possible { state, ..now.clone() };
+    fn apply_operation(&self, at: usize, now: &Candidate<M::State>) -> Option<Candidate<M::State>> {
+        let state = M::apply(&self.operations[at], &now.state)?;
+        let mut next = Candidate { state, ..now.clone() };
         next.hidden.retain(|hidden| *hidden != at);
-        insert(&mut next.done, at);
-        let open = || self.open.iter().filter(|other| **other != at && !now.done.contains(other));
+        insert_sorted(&mut next.done, at);
+        let open =
+            || self.in_flight.iter().filter(|other| **other != at && !now.done.contains(other));
         for other in open() {
             let operation = &self.operations[*other];
-            let follows = |state: &M::State| M::after(operation, state).is_some();
+            let follows = |state: &M::State| M::apply(operation, state).is_some();
             let follows_another = |another: &usize| {
-                let state = M::after(&self.operations[*another], &now.state);
+                let state = M::apply(&self.operations[*another], &now.state);
                 another != other && state.is_some_and(|state| follows(&state))
             };
-            if operation.sure
-                && !M::reads(&operation.step)
+            if operation.acknowledged
+                && !M::is_read(&operation.step)
                 && M::hides(&self.operations[at].step, &operation.step)
                 && (follows(&now.state) || open().any(follows_another))
             {
-                insert(&mut next.hidden, *other);
+                insert_sorted(&mut next.hidden, *other);
             }
         }
         Some(next)
@@ -219,40 +230,43 @@ impl<M: Model> Search<'_, M> {
     fn is_needed(&self, at: usize, goal: usize, done: &[usize]) -> bool {
         let this = &self.operations[at];
         let end = |at: usize| (self.operations[at].ended.unwrap_or(Tick::MAX), at);
-        let open = || self.open.iter().filter(|other| **other != at && !done.contains(other));
+        let open = || self.in_flight.iter().filter(|other| **other != at && !done.contains(other));
         let depends = |other: &usize| {
             let another = &self.operations[*other];
-            if M::reads(&another.step) {
-                another.sure && M::shows(&another.step, &this.step)
+            if M::is_read(&another.step) {
+                another.acknowledged && M::depends_on(&another.step, &this.step)
             } else {
-                M::shows(&another.step, &this.step)
+                M::depends_on(&another.step, &this.step)
                     || (*other == goal && !M::hides(&another.step, &this.step))
             }
         };
         let replaces = |other: &usize| {
             let another = &self.operations[*other];
-            !this.sure && !another.sure && end(*other) < end(at) && another.step == this.step
+            !this.acknowledged
+                && !another.acknowledged
+                && end(*other) < end(at)
+                && another.step == this.step
         };
-        !M::reads(&this.step) && open().any(depends) && !open().any(replaces)
+        !M::is_read(&this.step) && open().any(depends) && !open().any(replaces)
     }
 
     /// Lets reads take effect that match this state. Doing so as early as possible excludes nothing.
-    fn observe(&self, mut now: Possible<M::State>) -> Possible<M::State> {
-        for at in &self.open {
+    fn apply_reads(&self, mut now: Candidate<M::State>) -> Candidate<M::State> {
+        for at in &self.in_flight {
             let operation = &self.operations[*at];
-            if operation.sure
-                && M::reads(&operation.step)
+            if operation.acknowledged
+                && M::is_read(&operation.step)
                 && !now.done.contains(at)
-                && M::after(operation, &now.state).is_some()
+                && M::apply(operation, &now.state).is_some()
             {
-                insert(&mut now.done, *at);
+                insert_sorted(&mut now.done, *at);
             }
         }
         now
     }
 }
 
-impl<S> Possible<S> {
+impl<S> Candidate<S> {
     /// The same state after the end of an operation.
     fn without(mut self, at: usize) -> Self {
         self.done.retain(|done| *done != at);
@@ -261,7 +275,7 @@ impl<S> Possible<S> {
     }
 }
 
-fn insert(sorted: &mut Vec<usize>, at: usize) {
+fn insert_sorted(sorted: &mut Vec<usize>, at: usize) {
     debug_assert!(sorted.is_sorted());
     if let Err(place) = sorted.binary_search(&at) {
         sorted.insert(place, at);

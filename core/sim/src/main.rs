@@ -12,12 +12,12 @@ use std::{
 
 use argh::FromArgs;
 use mews_sim::{
-    fault::Fault,
+    fault::PlantedFault,
     planted,
-    scale::{self, Cost},
-    scenario::{self, Setup},
-    workload::{Report, Scenario},
-    world::Met,
+    scale::{self, TrafficCost},
+    scenario::{self, RunSetup},
+    workload::{RunReport, SingleNodeScenario},
+    world::RunStats,
 };
 use serde_json::json;
 
@@ -31,18 +31,18 @@ struct Arguments {
 #[derive(FromArgs)]
 #[argh(subcommand)]
 enum Command {
-    Run(Run),
-    Replay(Replay),
-    Faults(Faults),
-    Scale(Scale),
+    Run(RunCommand),
+    Replay(ReplayCommand),
+    Faults(FaultsCommand),
+    Scale(ScaleCommand),
 }
 
 /// Run many seeds; exit 0 if all held.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "run", example = "mews-sim run --seeds 1..1000 --ops 300")]
-struct Run {
+struct RunCommand {
     /// seeds, from A to B, B excluded: A..B
-    #[argh(option, from_str_fn(seeds))]
+    #[argh(option, from_str_fn(parse_seeds))]
     seeds: Range<u64>,
     /// requests to a seed
     #[argh(option)]
@@ -64,7 +64,7 @@ struct Run {
 /// Run one seed again, and print what happened.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "replay", example = "mews-sim replay 42 --ops 300")]
-struct Replay {
+struct ReplayCommand {
     /// the seed
     #[argh(positional)]
     seed: u64,
@@ -82,16 +82,16 @@ struct Replay {
 /// Plant each known fault; exit 0 only if every one is caught.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "faults")]
-struct Faults {
+struct FaultsCommand {
     /// only this one
-    #[argh(option, from_str_fn(fault))]
-    only: Option<Fault>,
+    #[argh(option, from_str_fn(parse_fault))]
+    only: Option<PlantedFault>,
 }
 
 /// Fill a large cluster, and print its messages, bytes and memory as JSON.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "scale", example = "mews-sim scale --nodes 100 --objects 1000000")]
-struct Scale {
+struct ScaleCommand {
     /// storage nodes, from 3 to 500
     #[argh(option)]
     nodes: usize,
@@ -100,28 +100,31 @@ struct Scale {
     objects: u64,
 }
 
-fn seeds(text: &str) -> Result<Range<u64>, String> {
+fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let parse = |text: &str| text.parse::<u64>().map_err(|error| format!("`{text}`: {error}"));
     let (from, to) = text.split_once("..").ok_or("seeds are given as A..B")?;
     let (from, to) = (parse(from)?, parse(to)?);
     if from < to { Ok(from..to) } else { Err(format!("{text} has no seeds in it")) }
 }
 
-fn fault(name: &str) -> Result<Fault, String> {
-    Fault::from_name(name).ok_or_else(|| {
-        let names = Fault::ALONE.iter().chain(&Fault::CLUSTER).map(|fault| fault.name());
+fn parse_fault(name: &str) -> Result<PlantedFault, String> {
+    PlantedFault::from_name(name).ok_or_else(|| {
+        let names = PlantedFault::SINGLE_NODE
+            .iter()
+            .chain(&PlantedFault::CLUSTER)
+            .map(|fault| fault.name());
         format!("no such fault; there are: {}", names.collect::<Vec<_>>().join(", "))
     })
 }
 
-fn setup(file: Option<&str>, single: bool, ops: Option<u64>) -> Result<Setup, String> {
+fn load_setup(file: Option<&str>, single: bool, ops: Option<u64>) -> Result<RunSetup, String> {
     let mut setup = match file {
         Some(path) => {
             let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
             scenario::parse(&text).map_err(|error| format!("{path}: {error}"))?.setup
         }
-        None if single => Setup::One(Box::<Scenario>::default()),
-        None => Setup::default(),
+        None if single => RunSetup::SingleNode(Box::<SingleNodeScenario>::default()),
+        None => RunSetup::default(),
     };
     if let Some(ops) = ops {
         setup.set_ops(ops);
@@ -131,13 +134,13 @@ fn setup(file: Option<&str>, single: bool, ops: Option<u64>) -> Result<Setup, St
 
 fn main() -> ExitCode {
     let arguments: Arguments = argh::from_env();
-    let held = match arguments.command {
+    let passed = match arguments.command {
         Command::Run(run) => run_seeds(&run),
         Command::Replay(replay) => replay_seed(&replay),
-        Command::Faults(faults) => Ok(plant(faults.only)),
-        Command::Scale(size) => measure(&size),
+        Command::Faults(faults) => Ok(plant_faults(faults.only)),
+        Command::Scale(size) => measure_scale(&size),
     };
-    match held {
+    match passed {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -147,55 +150,55 @@ fn main() -> ExitCode {
     }
 }
 
-fn describe(met: &Met) -> String {
+fn format_stats(stats: &RunStats) -> String {
     let numbers = [
-        (met.effects, "effects"),
-        (met.commits, "commits"),
-        (met.messages, "messages"),
-        (met.kills, "kills"),
-        (met.power, "power failures"),
-        (met.gone, "clients gone"),
-        (met.resets, "connections broken"),
-        (met.relayed, "connections relayed"),
-        (met.partitions, "partitions"),
-        (met.slow, "slow links and disks"),
-        (met.disk, "disk errors"),
-        (met.rot, "rotten blocks"),
-        (met.wipes, "disks lost"),
-        (met.put_back, "old databases put back"),
-        (met.losses, "partial losses"),
-        (met.absences, "long absences"),
-        (met.skews, "clocks set wrong"),
-        (met.layouts, "layouts"),
-        (met.upgrades, "releases installed"),
-        (met.moves, "buckets resharded"),
-        (met.unavailable, "answers of 503"),
+        (stats.effects, "effects"),
+        (stats.commits, "commits"),
+        (stats.messages, "messages"),
+        (stats.kills, "kills"),
+        (stats.power_failures, "power failures"),
+        (stats.disconnects, "clients gone"),
+        (stats.resets, "connections broken"),
+        (stats.relayed, "connections relayed"),
+        (stats.partitions, "partitions"),
+        (stats.slowdowns, "slow links and disks"),
+        (stats.disk_errors, "disk errors"),
+        (stats.corruptions, "rotten blocks"),
+        (stats.wipes, "disks lost"),
+        (stats.restores, "old databases put back"),
+        (stats.losses, "partial losses"),
+        (stats.absences, "long absences"),
+        (stats.skews, "clocks set wrong"),
+        (stats.layouts, "layouts"),
+        (stats.upgrades, "releases installed"),
+        (stats.reshards, "buckets resharded"),
+        (stats.unavailable, "answers of 503"),
     ];
-    let met = numbers.iter().filter(|(number, _)| *number > 0);
-    met.map(|(number, what)| format!("{number} {what}")).collect::<Vec<_>>().join(", ")
+    let stats = numbers.iter().filter(|(number, _)| *number > 0);
+    stats.map(|(number, what)| format!("{number} {what}")).collect::<Vec<_>>().join(", ")
 }
 
-fn print(report: &Report) {
-    let Report { seed, ops, met, hash, wrong, .. } = report;
-    let verdict = if wrong.is_empty() { "" } else { ": WRONG" };
-    println!("seed {seed}: {ops} operations, {}, trace {hash}{verdict}", describe(met));
-    for wrong in wrong {
-        println!("    {wrong}");
+fn print_report(report: &RunReport) {
+    let RunReport { seed, ops, stats, trace_hash, errors, .. } = report;
+    let verdict = if errors.is_empty() { "" } else { ": WRONG" };
+    println!("seed {seed}: {ops} operations, {}, trace {trace_hash}{verdict}", format_stats(stats));
+    for errors in errors {
+        println!("    {errors}");
     }
 }
 
 /// The totals of all seeds: work done, faults met, failed seeds, and a hash over all traces.
 #[derive(Default)]
-struct Sum {
+struct SeedTotals {
     ops: u64,
-    met: Met,
+    stats: RunStats,
     hashes: Vec<(u64, String)>,
     failed: Vec<u64>,
 }
 
-fn run_seeds(run: &Run) -> Result<bool, String> {
-    let setup = setup(run.scenario.as_deref(), run.single, run.ops)?;
-    let (next, sum) = (AtomicU64::new(run.seeds.start), Mutex::new(Sum::default()));
+fn run_seeds(run: &RunCommand) -> Result<bool, String> {
+    let setup = load_setup(run.scenario.as_deref(), run.single, run.ops)?;
+    let (next, sum) = (AtomicU64::new(run.seeds.start), Mutex::new(SeedTotals::default()));
     let began = Instant::now();
     let is_over = || run.seconds.is_some_and(|most| began.elapsed().as_secs() >= most);
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -209,16 +212,16 @@ fn run_seeds(run: &Run) -> Result<bool, String> {
                     }
                     let report = setup.run(seed);
                     let mut sum = sum.lock().unwrap_or_else(PoisonError::into_inner);
-                    if !run.brief || !report.wrong.is_empty() {
-                        print(&report);
+                    if !run.brief || !report.errors.is_empty() {
+                        print_report(&report);
                     }
                     sum.ops += report.ops;
-                    sum.met += report.met;
-                    if !report.wrong.is_empty() {
+                    sum.stats += report.stats;
+                    if !report.errors.is_empty() {
                         sum.failed.push(seed);
                         println!("    see it: {}", replay_command(run, seed));
                     }
-                    sum.hashes.push((seed, report.hash));
+                    sum.hashes.push((seed, report.trace_hash));
                 }
             });
         }
@@ -231,7 +234,11 @@ fn run_seeds(run: &Run) -> Result<bool, String> {
     });
     let hash = hex::encode(&hasher.finalize().as_bytes()[..16]);
     let (seeds, seconds) = (sum.hashes.len(), began.elapsed().as_secs());
-    println!("{seeds} seeds, {} operations in {seconds} s; met: {}", sum.ops, describe(&sum.met));
+    println!(
+        "{seeds} seeds, {} operations in {seconds} s; met: {}",
+        sum.ops,
+        format_stats(&sum.stats)
+    );
     println!("trace {hash}");
     sum.failed.sort_unstable();
     match &sum.failed[..] {
@@ -241,7 +248,7 @@ fn run_seeds(run: &Run) -> Result<bool, String> {
     Ok(sum.failed.is_empty())
 }
 
-fn replay_command(run: &Run, seed: u64) -> String {
+fn replay_command(run: &RunCommand, seed: u64) -> String {
     let mut command = format!("cargo run --profile sim -p mews-sim -- replay {seed}");
     if let Some(ops) = run.ops {
         command += &format!(" --ops {ops}");
@@ -255,31 +262,34 @@ fn replay_command(run: &Run, seed: u64) -> String {
     command
 }
 
-fn replay_seed(replay: &Replay) -> Result<bool, String> {
-    let mut setup = setup(replay.scenario.as_deref(), replay.single, replay.ops)?;
+fn replay_seed(replay: &ReplayCommand) -> Result<bool, String> {
+    let mut setup = load_setup(replay.scenario.as_deref(), replay.single, replay.ops)?;
     setup.keep_trace();
     let report = setup.run(replay.seed);
-    for line in &report.text {
+    for line in &report.trace_lines {
         println!("{line}");
     }
-    print(&report);
-    Ok(report.wrong.is_empty())
+    print_report(&report);
+    Ok(report.errors.is_empty())
 }
 
-fn plant(only: Option<Fault>) -> bool {
+fn plant_faults(only: Option<PlantedFault>) -> bool {
     let mut missed = 0;
     for planted in planted::ALL.iter().filter(|each| only.is_none_or(|only| only == each.fault)) {
-        let (name, place) = (planted.fault.name(), planted.place());
-        match planted.catch() {
+        let (name, place) = (planted.fault.name(), planted.setting_name());
+        match planted.detect() {
             Some(caught) => {
                 // The first line tells which checker caught it; `replay` shows the rest.
                 let by: String =
-                    caught.by.lines().next().unwrap_or_default().chars().take(160).collect();
+                    caught.error.lines().next().unwrap_or_default().chars().take(160).collect();
                 println!("{name} ({place}): caught by seed {}: {by}", caught.seed);
             }
             None => {
                 missed += 1;
-                println!("{name} ({place}): MISSED; with the first seed: {}", planted.about(1));
+                println!(
+                    "{name} ({place}): MISSED; with the first seed: {}",
+                    planted.describe_seed(1)
+                );
             }
         }
     }
@@ -287,21 +297,22 @@ fn plant(only: Option<Fault>) -> bool {
     missed == 0
 }
 
-fn measure(&Scale { nodes, objects }: &Scale) -> Result<bool, String> {
+fn measure_scale(&ScaleCommand { nodes, objects }: &ScaleCommand) -> Result<bool, String> {
     if !(3..=500).contains(&nodes) || objects == 0 {
         return Err("scale needs 3 to 500 nodes, and at least one object".to_owned());
     }
-    let (before, mut founded) = (heap(), None);
-    let costs = match scale::run(nodes, objects, || founded = heap()) {
+    let (before, mut heap_after_start) = (read_heap_size(), None);
+    let costs = match scale::run(nodes, objects, || heap_after_start = read_heap_size()) {
         Ok(costs) => costs,
-        Err(wrong) => {
-            eprintln!("{nodes} nodes: {wrong}");
+        Err(error) => {
+            eprintln!("{nodes} nodes: {error}");
             return Ok(false);
         }
     };
     // One more host waits for its role.
-    let memory = founded.zip(before).map(|(now, before)| (now - before) / (nodes as u64 + 1));
-    let cost = |Cost { messages, bytes }| json!({ "messages": messages, "bytes": bytes });
+    let memory =
+        heap_after_start.zip(before).map(|(now, before)| (now - before) / (nodes as u64 + 1));
+    let cost = |TrafficCost { messages, bytes }| json!({ "messages": messages, "bytes": bytes });
     let report = json!({
         "nodes": nodes,
         "objects": objects,
@@ -319,7 +330,7 @@ fn measure(&Scale { nodes, objects }: &Scale) -> Result<bool, String> {
 }
 
 /// The bytes of this process in memory, without those of files. `None` on other systems than Linux.
-fn heap() -> Option<u64> {
+fn read_heap_size() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
     Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)

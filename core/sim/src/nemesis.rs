@@ -9,219 +9,220 @@ use mews_core::{
 
 use crate::{
     host::{Crash, Host},
-    stress::{NEMESIS, Stress},
+    stress::{NEMESIS_WAKE, Stress},
     swarm::Disruption,
 };
 
 // Wake-up numbers. Those for one host have its index added.
-const NEXT: u64 = NEMESIS;
-const WHOLE: u64 = 2 * NEMESIS;
-const BOOT: u64 = 3 * NEMESIS;
-const QUICK: u64 = 4 * NEMESIS;
+const WAKE_NEXT_FAULT: u64 = NEMESIS_WAKE;
+const WAKE_HEAL_NET: u64 = 2 * NEMESIS_WAKE;
+const WAKE_BOOT: u64 = 3 * NEMESIS_WAKE;
+const WAKE_FAST_DISK: u64 = 4 * NEMESIS_WAKE;
 
 impl Stress {
-    pub(crate) fn next_trouble(&mut self) {
-        if self.calm || self.plan.faults.is_empty() {
+    pub(crate) fn schedule_fault(&mut self) {
+        if self.faults_stopped || self.plan.faults.is_empty() {
             return;
         }
         let every = u64::try_from(self.plan.fault_every.as_millis()).unwrap_or(1);
         let wait = Duration::from_millis(1 + self.rng.below(2 * every));
-        self.cluster.wake_in(wait, NEXT);
+        self.cluster.wake_in(wait, WAKE_NEXT_FAULT);
     }
 
     /// Executes a scheduled action.
-    pub(crate) fn trouble(&mut self, number: u64) -> Result<(), String> {
-        let host = usize::try_from(number % NEMESIS).unwrap_or(0);
-        match number - number % NEMESIS {
-            BOOT if !self.cluster.hosts[host].is_up() => self.boot(host)?,
-            QUICK => self.cluster.hosts[host].set_slow(1),
-            WHOLE => self.cluster.net.heal(&mut self.cluster.world),
-            NEXT if !self.calm => {
-                let trouble = self.rng.pick(&self.plan.faults.clone());
-                self.happen(trouble)?;
-                self.next_trouble();
+    pub(crate) fn handle_nemesis_wake(&mut self, number: u64) -> Result<(), String> {
+        let host = usize::try_from(number % NEMESIS_WAKE).unwrap_or(0);
+        match number - number % NEMESIS_WAKE {
+            WAKE_BOOT if !self.cluster.hosts[host].is_up() => self.boot(host)?,
+            WAKE_FAST_DISK => self.cluster.hosts[host].set_slowdown(1),
+            WAKE_HEAL_NET => self.cluster.net.heal(&mut self.cluster.world),
+            WAKE_NEXT_FAULT if !self.faults_stopped => {
+                let disruption = self.rng.pick(&self.plan.faults.clone());
+                self.inject_fault(disruption)?;
+                self.schedule_fault();
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn some_time(&mut self) -> Duration {
-        let most = u64::try_from(self.plan.down.as_millis()).unwrap_or(1);
+    fn random_downtime(&mut self) -> Duration {
+        let most = u64::try_from(self.plan.downtime_max.as_millis()).unwrap_or(1);
         Duration::from_millis(10 + self.rng.below(most))
     }
 
-    fn host(&mut self) -> usize {
+    fn random_host(&mut self) -> usize {
         self.rng.index(self.cluster.hosts.len())
     }
 
-    fn happen(&mut self, trouble: Disruption) -> Result<(), String> {
-        match trouble {
-            Disruption::Kill => self.crash(Crash::Kill),
-            Disruption::Power => self.crash(Crash::Power),
-            Disruption::Cut => self.cut(),
-            Disruption::OneWay => {
-                let (from, to) = (self.host(), self.host());
-                self.cluster.world.met.partitions += 1;
+    fn inject_fault(&mut self, disruption: Disruption) -> Result<(), String> {
+        match disruption {
+            Disruption::Kill => self.inject_crash(Crash::Kill),
+            Disruption::PowerFailure => self.inject_crash(Crash::Power),
+            Disruption::Partition => self.partition_randomly(),
+            Disruption::OneWayPartition => {
+                let (from, to) = (self.random_host(), self.random_host());
+                self.cluster.world.stats.partitions += 1;
                 self.cluster.net.cut(&mut self.cluster.world, &[from], &[to]);
-                self.whole_again();
+                self.schedule_heal();
             }
-            Disruption::Reset => {
+            Disruption::ConnectionReset => {
                 let (world, hosts) = (&mut self.cluster.world, &mut self.cluster.hosts);
-                self.cluster.net.break_one(world, hosts);
+                self.cluster.net.reset_random_connection(world, hosts);
                 self.cluster.flush();
             }
             Disruption::SlowLink => {
-                let (a, b) = (self.host(), self.host());
+                let (a, b) = (self.random_host(), self.random_host());
                 let times = u32::try_from(self.rng.range(5, 100)).unwrap_or(5);
-                self.cluster.world.met.slow += 1;
+                self.cluster.world.stats.slowdowns += 1;
                 self.cluster.net.slow_down(&mut self.cluster.world, a, b, times);
-                self.whole_again();
+                self.schedule_heal();
             }
             Disruption::SlowDisk => {
-                let (host, wait) = (self.host(), self.some_time());
+                let (host, wait) = (self.random_host(), self.random_downtime());
                 let times = u32::try_from(self.rng.range(5, 100)).unwrap_or(5);
-                self.cluster.world.met.slow += 1;
-                self.cluster.hosts[host].set_slow(times);
-                self.cluster.wake_in(wait, QUICK + host as u64);
+                self.cluster.world.stats.slowdowns += 1;
+                self.cluster.hosts[host].set_slowdown(times);
+                self.cluster.wake_in(wait, WAKE_FAST_DISK + host as u64);
             }
-            Disruption::Disk => {
-                let host = self.host();
+            Disruption::DiskError => {
+                let host = self.random_host();
                 let disk = self.cluster.hosts[host].disk();
-                disk.mem.fail_at(disk.mem.steps() + self.rng.below(20), false);
-                self.cluster.world.met.disk += 1;
+                disk.mem.fail_at_step(disk.mem.steps() + self.rng.below(20), false);
+                self.cluster.world.stats.disk_errors += 1;
             }
-            Disruption::Skew => {
-                let host = self.host();
-                let skew = i64::try_from(self.rng.below(2 * self.plan.skew + 1)).unwrap_or(0);
-                let skew = skew - i64::try_from(self.plan.skew).unwrap_or(0);
-                self.cluster.world.met.skews += 1;
+            Disruption::ClockSkew => {
+                let host = self.random_host();
+                let skew = i64::try_from(self.rng.below(2 * self.plan.skew_ms + 1)).unwrap_or(0);
+                let skew = skew - i64::try_from(self.plan.skew_ms).unwrap_or(0);
+                self.cluster.world.stats.skews += 1;
                 self.cluster.hosts[host].set_skew(skew);
             }
-            Disruption::Rot => self.rot(),
-            Disruption::Wipe => self.wipe(),
-            Disruption::Layout => self.change_layout(),
-            Disruption::PutBack => self.put_back(),
+            Disruption::BitRot => self.corrupt_block_file(),
+            Disruption::Wipe => self.wipe_random_host(),
+            Disruption::LayoutChange => self.change_layout(),
+            Disruption::RestoreBackup => self.back_up_or_restore(),
             Disruption::Upgrade => self.change_release(),
         }
         Ok(())
     }
 
-    fn whole_again(&mut self) {
-        let wait = self.some_time();
-        self.cluster.wake_in(wait, WHOLE);
+    fn schedule_heal(&mut self) {
+        let wait = self.random_downtime();
+        self.cluster.wake_in(wait, WAKE_HEAL_NET);
     }
 
-    pub(crate) fn down(&self) -> usize {
+    pub(crate) fn count_down_hosts(&self) -> usize {
         self.cluster.hosts.iter().filter(|host| !host.is_up()).count()
     }
 
     /// Ends the process of a random host. Returns the host, if one may go down.
-    fn end_one(&mut self, how: Crash) -> Option<usize> {
-        let host = self.host();
-        if self.down() >= self.plan.down_max || !self.cluster.hosts[host].is_up() {
+    fn crash_random_host(&mut self, how: Crash) -> Option<usize> {
+        let host = self.random_host();
+        if self.count_down_hosts() >= self.plan.down_hosts_max || !self.cluster.hosts[host].is_up()
+        {
             return None;
         }
-        self.end(host, how);
+        self.crash_and_reboot(host, how);
         Some(host)
     }
 
     /// Ends the process of a host, which starts again after some time.
-    pub(crate) fn end(&mut self, host: usize, how: Crash) {
-        self.stop(host, how);
-        let wait = self.some_time();
-        self.cluster.wake_in(wait, BOOT + host as u64);
+    pub(crate) fn crash_and_reboot(&mut self, host: usize, how: Crash) {
+        self.stop_host(host, how);
+        let wait = self.random_downtime();
+        self.cluster.wake_in(wait, WAKE_BOOT + host as u64);
     }
 
     /// Ends the process of a host. The answers to its requests in flight may be broken off.
-    pub(crate) fn stop(&mut self, host: usize, how: Crash) {
+    pub(crate) fn stop_host(&mut self, host: usize, how: Crash) {
         let broken: Vec<u64> = self
-            .routes
+            .request_hosts
             .iter()
             .filter(|(_, at)| **at == host)
             .map(|(request, _)| *request)
             .collect();
         for request in broken {
-            self.may_leave(request);
+            self.allow_to_break(request);
         }
         self.cluster.crash(host, how);
     }
 
-    fn crash(&mut self, how: Crash) {
-        self.end_one(how);
+    fn inject_crash(&mut self, how: Crash) {
+        self.crash_random_host(how);
     }
 
     /// Partitions some hosts from the others.
-    fn cut(&mut self) {
+    fn partition_randomly(&mut self) {
         let hosts = self.cluster.hosts.len();
         let off: Vec<usize> = (0..hosts).filter(|_| self.rng.one_in(3)).collect();
         let rest: Vec<usize> = (0..hosts).filter(|host| !off.contains(host)).collect();
         if off.is_empty() || rest.is_empty() {
             return;
         }
-        self.cluster.world.met.partitions += 1;
+        self.cluster.world.stats.partitions += 1;
         self.cluster.net.cut(&mut self.cluster.world, &off, &rest);
         self.cluster.net.cut(&mut self.cluster.world, &rest, &off);
-        self.whole_again();
+        self.schedule_heal();
     }
 
     /// Whether a copy may be lost. Only one may be, until all replicas are complete again.
-    fn may_damage(&mut self) -> bool {
-        self.plan.replication > 1 && !std::mem::replace(&mut self.damaged, true)
+    fn reserve_damage(&mut self) -> bool {
+        self.plan.replication > 1 && !std::mem::replace(&mut self.has_lost_copy, true)
     }
 
     /// Damages a block's file on one host, but never the only one: its write was not acknowledged, and no replica could
     /// replace it.
-    fn rot(&mut self) {
-        let host = self.host();
+    fn corrupt_block_file(&mut self) {
+        let host = self.random_host();
         let disk = self.cluster.hosts[host].disk();
         let files: Vec<String> =
-            disk.mem.files().into_iter().filter(|path| path.contains("/blocks/")).collect();
-        if files.is_empty() || !self.may_damage() {
+            disk.mem.list_files().into_iter().filter(|path| path.contains("/blocks/")).collect();
+        if files.is_empty() || !self.reserve_damage() {
             return;
         }
         let path = &files[self.rng.index(files.len())];
-        let at = self.rng.draw();
+        let at = self.rng.next_u64();
         let mut others = self.cluster.hosts.iter().enumerate().filter(|(other, _)| *other != host);
-        if !others.any(|(_, other)| other.disk().mem.files().contains(path)) {
+        if !others.any(|(_, other)| other.disk().mem.list_files().contains(path)) {
             return;
         }
-        disk.mem.damage(path, |bytes| {
+        disk.mem.damage_file(path, |bytes| {
             if !bytes.is_empty() {
                 let at = usize::try_from(at % bytes.len() as u64).unwrap_or(0);
                 bytes[at] ^= 0x40;
             }
         });
-        self.cluster.world.met.rot += 1;
+        self.cluster.world.stats.corruptions += 1;
         let world = &mut self.cluster.world;
-        world.trace.note(world.now, format_args!("host {host}: {path} rots"));
+        world.trace.record(world.now, format_args!("host {host}: {path} rots"));
     }
 
     /// Destroys the disks of a host.
-    fn wipe(&mut self) {
+    fn wipe_random_host(&mut self) {
         if self.plan.replication > 1
-            && !self.damaged
-            && let Some(host) = self.end_one(Crash::Power)
+            && !self.has_lost_copy
+            && let Some(host) = self.crash_random_host(Crash::Power)
         {
-            self.damaged = true;
+            self.has_lost_copy = true;
             self.cluster.hosts[host].wipe(&mut self.cluster.world);
         }
     }
 
     /// Replaces a host's database by an earlier copy, or makes that copy.
-    fn put_back(&mut self) {
-        let Some(with_copy) = self.cluster.hosts.iter().position(Host::has_copy) else {
-            let host = self.host();
-            return self.cluster.hosts[host].copy_database();
+    fn back_up_or_restore(&mut self) {
+        let Some(with_copy) = self.cluster.hosts.iter().position(Host::has_backup) else {
+            let host = self.random_host();
+            return self.cluster.hosts[host].back_up_database();
         };
         if self.plan.replication > 1
-            && !self.damaged
-            && self.down() < self.plan.down_max
+            && !self.has_lost_copy
+            && self.count_down_hosts() < self.plan.down_hosts_max
             && self.cluster.hosts[with_copy].is_up()
         {
-            self.damaged = true;
-            self.end(with_copy, Crash::Power);
-            self.cluster.hosts[with_copy].put_back(&mut self.cluster.world);
+            self.has_lost_copy = true;
+            self.crash_and_reboot(with_copy, Crash::Power);
+            self.cluster.hosts[with_copy].restore_backup(&mut self.cluster.world);
         }
     }
 
@@ -239,31 +240,31 @@ impl Stress {
         let may_leave = storage.len() > usize::from(self.plan.replication) || joins.is_some();
         let leaves = (may_leave && self.rng.one_in(2)).then(|| self.rng.pick(&storage));
         let resized = self.rng.pick(&storage);
-        let mut roles = vec![(resized, Some(self.role(resized, false)))];
-        roles.extend(joins.map(|host| (host, Some(self.role(host, false)))));
+        let mut roles = vec![(resized, Some(self.random_role(resized, false)))];
+        roles.extend(joins.map(|host| (host, Some(self.random_role(host, false)))));
         roles.extend(leaves.map(|host| (host, None)));
         let names = roles.into_iter().map(|(host, role)| (self.cluster.hosts[host].node, role));
-        match self.apply(at, names.collect(), false) {
+        match self.apply_roles(at, names.collect(), false) {
             Ok(version) => {
-                self.cluster.world.met.layouts += 1;
+                self.cluster.world.stats.layouts += 1;
                 let gateways = self.members.split_off(storage.len());
                 self.members.retain(|host| Some(*host) != leaves);
                 self.members.extend(joins);
                 self.members.extend(gateways);
                 let (world, members) = (&mut self.cluster.world, &self.members);
                 let now = world.now;
-                world.trace.note(now, format_args!("layout {version}: hosts {members:?}"));
+                world.trace.record(now, format_args!("layout {version}: hosts {members:?}"));
             }
-            Err(why) => {
+            Err(error) => {
                 let world = &mut self.cluster.world;
-                world.trace.note(world.now, format_args!("no layout: {why}"));
+                world.trace.record(world.now, format_args!("no layout: {error}"));
             }
         }
     }
 
     /// Applies a layout with these changed roles. Returns its version. It may only overlap with another change if
     /// requested.
-    pub(crate) fn apply(
+    pub(crate) fn apply_roles(
         &mut self,
         at: usize,
         roles: Vec<(NodeId, Option<Role>)>,
@@ -275,7 +276,7 @@ impl Stress {
                 return Err("one is under way".to_owned());
             }
             for (node, role) in roles {
-                history.stage(node, role, now).map_err(|error| error.to_string())?;
+                history.stage_role(node, role, now).map_err(|error| error.to_string())?;
             }
             let applied =
                 history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));

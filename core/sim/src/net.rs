@@ -1,7 +1,7 @@
 //! The network between hosts: connections, message delays and partitions.
 //!
 //! It models TCP with the wire's session on top. Messages arrive complete and once, and requests of one connection may
-//! overtake each other. A lost message eventually breaks its connection. With [`Weather::uplink`], the real wire protocol
+//! overtake each other. A lost message eventually breaks its connection. With [`NetConditions::uplink_rate`], the real wire protocol
 //! runs over lines with a rate and a queue instead.
 
 mod dial;
@@ -16,12 +16,12 @@ use mews_core::{
     effect::{EffectId, PeerError},
     id::NodeId,
     node::{LinkId, Ticket},
-    rpc::Expect,
+    rpc::ExpectedReply,
     time::Instant,
-    wire::{Message, Patience, Priority, Rate, Rates},
+    wire::{Message, Priority, Rate, Rates, RequestTimeout},
 };
 
-pub use self::dial::Dial;
+pub use self::dial::DialAttempt;
 use self::lines::WireEnd;
 use crate::{
     host::Host,
@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// The timeout of a silent connection, as in the wire protocol.
-const SILENCE: Duration = Duration::from_secs(15);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The bytes per second of a line without a limit.
 const FAST_RATE: u64 = 100_000_000;
@@ -49,7 +49,7 @@ pub enum Caller {
 
 /// Identifies a request that a host serves, for its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Token {
+pub struct CallToken {
     conn: u64,
     stream: u64,
     /// The end that sent the request.
@@ -57,14 +57,14 @@ pub struct Token {
 }
 
 /// Output of a host to the network.
-pub enum Out {
-    Dial(Dial),
+pub enum NetOutput {
+    Dial(DialAttempt),
     Close {
         host: usize,
         link: LinkId,
     },
-    Call(Call),
-    Reply(Token, Message),
+    Call(OutgoingCall),
+    Reply(CallToken, Message),
     /// Stop waiting for the answer to a task's call.
     Cancel {
         host: usize,
@@ -73,24 +73,24 @@ pub enum Out {
 }
 
 /// A request to send.
-pub struct Call {
+pub struct OutgoingCall {
     pub host: usize,
     pub link: LinkId,
     pub caller: Caller,
     /// The kind of answer that a task expects.
-    pub expect: Option<Expect>,
+    pub expect: Option<ExpectedReply>,
     pub message: Message,
     pub priority: Priority,
-    pub patience: Patience,
+    pub timeout: RequestTimeout,
 }
 
 /// A scheduled event in the network.
-pub enum Event {
+pub enum NetEvent {
     /// A connection attempt arrives. The number identifies the process that made it: the count of processes that had
     /// ended on its host.
-    Arrive(Dial, u64),
+    DialArrives(DialAttempt, u64),
     /// A relay stops waiting for the second leg.
-    Unmet(Ticket),
+    RelayTimeout(Ticket),
     /// The next bytes from one end of a connection have passed a hop.
     Bytes {
         conn: u64,
@@ -98,36 +98,43 @@ pub enum Event {
         hop: usize,
     },
     /// A timer of the wire protocol at one end of a connection.
-    Timer(u64, usize),
-    Request(Token, Message),
-    Reply(Token, Message),
-    Impatient(Token),
+    WireTimer(u64, usize),
+    Request(CallToken, Message),
+    Reply(CallToken, Message),
+    CallTimeout(CallToken),
     /// Checks whether a connection has been silent for too long.
-    Silence(u64),
+    SilenceCheck(u64),
     /// One end of a connection learns that it is broken.
-    Gone(u64, usize),
+    Disconnected(u64, usize),
 }
 
 /// The latency, bandwidth and reliability of the network.
 #[derive(Clone, Debug)]
-pub struct Weather {
+pub struct NetConditions {
     /// One-way latency between zones, in microseconds.
-    pub far: u64,
+    pub far_us: u64,
     /// One-way latency within a zone, in microseconds.
-    pub near: u64,
+    pub near_us: u64,
     /// One message in this many is delayed by up to half a second; 0 for none.
     pub late_every: u64,
     /// One message in this many breaks its connection; 0 for none.
     pub reset_every: u64,
     /// The bytes per second that can leave each zone, if that is limited.
-    pub uplink: Option<u64>,
+    pub uplink_rate: Option<u64>,
     /// Whether only the hosts of the first zone accept connections at their public addresses.
     pub has_nat: bool,
 }
 
-impl Default for Weather {
+impl Default for NetConditions {
     fn default() -> Self {
-        Self { far: 5_000, near: 300, late_every: 64, reset_every: 0, uplink: None, has_nat: false }
+        Self {
+            far_us: 5_000,
+            near_us: 300,
+            late_every: 64,
+            reset_every: 0,
+            uplink_rate: None,
+            has_nat: false,
+        }
     }
 }
 
@@ -146,7 +153,7 @@ impl std::ops::Sub for Traffic {
     }
 }
 
-struct End {
+struct ConnectionEnd {
     host: usize,
     link: LinkId,
     alive: bool,
@@ -154,28 +161,28 @@ struct End {
     rtt: Option<Duration>,
 }
 
-struct Open {
+struct OpenCall {
     /// The end that sent the request.
     from: usize,
     begun: Instant,
     caller: Caller,
-    expect: Option<Expect>,
+    expect: Option<ExpectedReply>,
 }
 
-struct Conn {
-    ends: [End; 2],
-    calls: BTreeMap<u64, Open>,
+struct SimConnection {
+    ends: [ConnectionEnd; 2],
+    calls: BTreeMap<u64, OpenCall>,
     /// Messages that are held back by a partition.
-    held: Vec<Event>,
+    held_events: Vec<NetEvent>,
     /// The host through which it goes, if any.
     relay: Option<usize>,
     /// The relay's process has ended.
-    is_severed: bool,
+    is_relay_down: bool,
     /// The real wire protocol, which runs only if uplinks have a rate.
     wire: Option<Box<[WireEnd; 2]>>,
 }
 
-impl Conn {
+impl SimConnection {
     /// The pairs of hosts that the bytes from one end pass.
     fn list_hops(&self, from: usize) -> Vec<(usize, usize)> {
         let (first, last) = (self.ends[from].host, self.ends[1 - from].host);
@@ -184,65 +191,70 @@ impl Conn {
 }
 
 pub struct Net {
-    pub weather: Weather,
+    pub conditions: NetConditions,
     rng: Rng,
     zones: Vec<usize>,
-    names: Vec<NodeId>,
+    node_ids: Vec<NodeId>,
     /// The number of processes that have ended on each host. A connection attempt ends with its process. The next
     /// process uses the same ids again, so a late answer would be taken for another connection.
-    ended: Vec<u64>,
+    crash_counts: Vec<u64>,
     /// The connection attempts that their nodes have not given up.
     dials: BTreeSet<(usize, LinkId)>,
     /// Legs that wait at their relay, each with the number of its process, and with the relay.
-    legs: BTreeMap<Ticket, (Dial, u64, usize)>,
+    waiting_legs: BTreeMap<Ticket, (DialAttempt, u64, usize)>,
     /// When the queue of each zone's uplink will be empty.
     uplinks_free: BTreeMap<usize, Instant>,
     /// The bytes that have crossed each zone's uplink, if that has a rate.
     pub uploaded: BTreeMap<usize, u64>,
-    conns: BTreeMap<u64, Conn>,
+    conns: BTreeMap<u64, SimConnection>,
     ends: BTreeMap<(usize, LinkId), (u64, usize)>,
-    callers: BTreeMap<(usize, Caller), Token>,
+    callers: BTreeMap<(usize, Caller), CallToken>,
     /// Pairs of hosts (from, to) whose messages do not arrive.
     blocked: BTreeSet<(usize, usize)>,
     /// The number of bytes of blocks sent, by (from, to).
-    pub blocks: BTreeMap<(usize, usize), u64>,
+    pub block_bytes: BTreeMap<(usize, usize), u64>,
     /// The traffic of requests and jobs.
-    pub tasks: Traffic,
-    gossip: Traffic,
+    pub task_traffic: Traffic,
+    gossip_traffic: Traffic,
     /// Pairs of hosts whose messages are slower by this factor.
-    slow: BTreeMap<(usize, usize), u32>,
-    next: u64,
+    slowdowns: BTreeMap<(usize, usize), u32>,
+    next_id: u64,
 }
 
 impl Net {
     /// A network of hosts with these zones and node ids.
-    pub fn new(rng: Rng, weather: Weather, zones: Vec<usize>, names: Vec<NodeId>) -> Self {
+    pub fn new(
+        rng: Rng,
+        conditions: NetConditions,
+        zones: Vec<usize>,
+        node_ids: Vec<NodeId>,
+    ) -> Self {
         Self {
-            weather,
+            conditions,
             rng,
-            ended: vec![0; zones.len()],
+            crash_counts: vec![0; zones.len()],
             zones,
-            names,
+            node_ids,
             dials: BTreeSet::new(),
-            legs: BTreeMap::new(),
+            waiting_legs: BTreeMap::new(),
             uplinks_free: BTreeMap::new(),
             uploaded: BTreeMap::new(),
             conns: BTreeMap::new(),
             ends: BTreeMap::new(),
             callers: BTreeMap::new(),
             blocked: BTreeSet::new(),
-            blocks: BTreeMap::new(),
-            tasks: Traffic::default(),
-            gossip: Traffic::default(),
-            slow: BTreeMap::new(),
-            next: 0,
+            block_bytes: BTreeMap::new(),
+            task_traffic: Traffic::default(),
+            gossip_traffic: Traffic::default(),
+            slowdowns: BTreeMap::new(),
+            next_id: 0,
         }
     }
 
-    pub fn add(&mut self, zone: usize, name: NodeId) {
+    pub fn add_host(&mut self, zone: usize, name: NodeId) {
         self.zones.push(zone);
-        self.names.push(name);
-        self.ended.push(0);
+        self.node_ids.push(name);
+        self.crash_counts.push(0);
     }
 
     pub fn zone(&self, host: usize) -> usize {
@@ -251,7 +263,7 @@ impl Net {
 
     /// All traffic so far.
     pub fn traffic(&self) -> Traffic {
-        let (tasks, gossip) = (self.tasks, self.gossip);
+        let (tasks, gossip) = (self.task_traffic, self.gossip_traffic);
         Traffic { messages: tasks.messages + gossip.messages, bytes: tasks.bytes + gossip.bytes }
     }
 
@@ -261,15 +273,15 @@ impl Net {
     }
 
     /// Counts a message that is sent now. Payloads of tasks' messages are blocks.
-    fn count_message(&mut self, token: Token, from: usize, caller: Caller, message: &Message) {
+    fn count_message(&mut self, token: CallToken, from: usize, caller: Caller, message: &Message) {
         let is_task = matches!(caller, Caller::Task(..));
-        let traffic = if is_task { &mut self.tasks } else { &mut self.gossip };
+        let traffic = if is_task { &mut self.task_traffic } else { &mut self.gossip_traffic };
         traffic.messages += 1;
         traffic.bytes += message.len() as u64;
         if is_task && !message.payload.is_empty() {
             let ends = &self.conns[&token.conn].ends;
             let hosts = (ends[from].host, ends[1 - from].host);
-            *self.blocks.entry(hosts).or_default() += message.payload.len() as u64;
+            *self.block_bytes.entry(hosts).or_default() += message.payload.len() as u64;
         }
     }
 
@@ -278,19 +290,20 @@ impl Net {
         hops.into_iter().map(|(a, b)| self.latency(a, b, bytes)).sum()
     }
 
-    fn is_cut(&self, conn: &Conn) -> bool {
+    fn is_cut(&self, conn: &SimConnection) -> bool {
         conn.list_hops(0).into_iter().any(|(a, b)| self.is_blocked(a, b))
     }
 
     fn latency(&mut self, from: usize, to: usize, bytes: usize) -> Duration {
-        let weather = &self.weather;
-        let base = if self.zones[from] == self.zones[to] { weather.near } else { weather.far };
-        let late_every = weather.late_every;
+        let conditions = &self.conditions;
+        let base =
+            if self.zones[from] == self.zones[to] { conditions.near_us } else { conditions.far_us };
+        let late_every = conditions.late_every;
         let mut micros = base + self.rng.below(base / 4 + 2) + bytes as u64 * 1_000_000 / FAST_RATE;
         if self.rng.one_in(late_every) {
             micros += self.rng.below(500_000);
         }
-        let slow = self.slow.get(&(from.min(to), from.max(to))).copied().unwrap_or(1);
+        let slow = self.slowdowns.get(&(from.min(to), from.max(to))).copied().unwrap_or(1);
         Duration::from_micros(micros * u64::from(slow))
     }
 
@@ -303,60 +316,63 @@ impl Net {
         for a in from {
             self.blocked.extend(to.iter().filter(|b| *b != a).map(|b| (*a, *b)));
         }
-        world.trace.note(world.now, format_args!("nothing gets from {from:?} to {to:?}"));
+        world.trace.record(world.now, format_args!("nothing gets from {from:?} to {to:?}"));
         let across = self.conns.iter().filter(|(_, conn)| self.is_cut(conn));
         for conn in across.map(|(conn, _)| *conn).collect::<Vec<_>>() {
-            world.schedule(SILENCE, world::Event::Net(Event::Silence(conn)));
+            world.schedule(SILENCE_TIMEOUT, world::WorldEvent::Net(NetEvent::SilenceCheck(conn)));
         }
     }
 
     /// Removes all partitions and slowdowns.
     pub fn heal(&mut self, world: &mut World) {
         self.blocked.clear();
-        self.slow.clear();
-        world.trace.note(world.now, format_args!("the network is whole"));
-        let held: Vec<Event> =
-            self.conns.values_mut().flat_map(|conn| std::mem::take(&mut conn.held)).collect();
+        self.slowdowns.clear();
+        world.trace.record(world.now, format_args!("the network is whole"));
+        let held: Vec<NetEvent> = self
+            .conns
+            .values_mut()
+            .flat_map(|conn| std::mem::take(&mut conn.held_events))
+            .collect();
         for event in held {
             let wait = Duration::from_micros(200 + self.rng.below(1_000_000));
-            world.schedule(wait, world::Event::Net(event));
+            world.schedule(wait, world::WorldEvent::Net(event));
         }
     }
 
     /// From now on, all messages between the two hosts are slower by this factor.
     pub fn slow_down(&mut self, world: &mut World, a: usize, b: usize, times: u32) {
-        world.trace.note(world.now, format_args!("between {a} and {b} all takes {times} times"));
-        self.slow.insert((a.min(b), a.max(b)), times);
+        world.trace.record(world.now, format_args!("between {a} and {b} all takes {times} times"));
+        self.slowdowns.insert((a.min(b), a.max(b)), times);
     }
 
     /// Whether no calls are in flight.
-    pub fn is_quiet(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.conns.values().all(|conn| conn.calls.is_empty())
     }
 
     /// Breaks a random connection, if there is any.
-    pub fn break_one(&mut self, world: &mut World, hosts: &mut [Host]) {
+    pub fn reset_random_connection(&mut self, world: &mut World, hosts: &mut [Host]) {
         let conns: Vec<u64> = self.conns.keys().copied().collect();
         if !conns.is_empty() {
             let conn = self.rng.pick(&conns);
-            self.reset(world, hosts, conn);
+            self.reset_connection(world, hosts, conn);
         }
     }
 
-    fn reset(&mut self, world: &mut World, hosts: &mut [Host], conn: u64) {
-        world.met.resets += 1;
-        self.gone(world, hosts, conn, 0);
-        self.gone(world, hosts, conn, 1);
+    fn reset_connection(&mut self, world: &mut World, hosts: &mut [Host], conn: u64) {
+        world.stats.resets += 1;
+        self.report_broken(world, hosts, conn, 0);
+        self.report_broken(world, hosts, conn, 1);
     }
 
     /// Handles the end of a host's process. Its peers learn of it now, or after the timeout.
-    pub fn crashed(&mut self, world: &mut World, host: usize) {
-        self.ended[host] += 1;
+    pub fn handle_crash(&mut self, world: &mut World, host: usize) {
+        self.crash_counts[host] += 1;
         self.callers.retain(|(of, _), _| *of != host);
         let mut gone = Vec::new();
         for (number, conn) in &mut self.conns {
             if conn.relay == Some(host) {
-                conn.is_severed = true;
+                conn.is_relay_down = true;
                 gone.extend([(*number, 0), (*number, 1)]);
             }
             for at in [0, 1] {
@@ -370,37 +386,44 @@ impl Net {
         }
         let silent = self.rng.one_in(2);
         for (conn, end) in gone {
-            let wait = if silent { SILENCE } else { Duration::from_micros(self.rng.below(50_000)) };
-            world.schedule(wait, world::Event::Net(Event::Gone(conn, end)));
+            let wait = if silent {
+                SILENCE_TIMEOUT
+            } else {
+                Duration::from_micros(self.rng.below(50_000))
+            };
+            world.schedule(wait, world::WorldEvent::Net(NetEvent::Disconnected(conn, end)));
         }
     }
 
     /// Handles a host's output.
-    pub fn take(&mut self, world: &mut World, hosts: &mut [Host], out: Out) {
+    pub fn handle_output(&mut self, world: &mut World, hosts: &mut [Host], out: NetOutput) {
         match out {
-            Out::Dial(dial) => self.begin_dial(world, dial),
-            Out::Close { host, link } => {
+            NetOutput::Dial(dial) => self.begin_dial(world, dial),
+            NetOutput::Close { host, link } => {
                 self.dials.remove(&(host, link));
                 if let Some((conn, end)) = self.ends.get(&(host, link)).copied() {
-                    world
-                        .trace
-                        .aside(world.now, || format!("host {host} closes connection {conn}"));
-                    self.close(world, hosts, conn, end);
-                    world.schedule(SILENCE, world::Event::Net(Event::Gone(conn, 1 - end)));
+                    world.trace.record_unhashed(world.now, || {
+                        format!("host {host} closes connection {conn}")
+                    });
+                    self.close_end(world, hosts, conn, end);
+                    world.schedule(
+                        SILENCE_TIMEOUT,
+                        world::WorldEvent::Net(NetEvent::Disconnected(conn, 1 - end)),
+                    );
                 }
             }
-            Out::Call(call) => self.call(world, hosts, call),
-            Out::Reply(token, message) => {
+            NetOutput::Call(call) => self.send_call(world, hosts, call),
+            NetOutput::Reply(token, message) => {
                 let Some(conn) = self.conns.get(&token.conn) else { return };
                 let Some(open) = conn.calls.get(&token.stream) else { return };
                 self.count_message(token, 1 - token.from, open.caller, &message);
-                if self.weather.uplink.is_some() {
+                if self.conditions.uplink_rate.is_some() {
                     return self.respond_by_wire(world, hosts, token, message);
                 }
                 let wait = self.draw_delay(token.conn, 1 - token.from, message.len());
-                world.schedule(wait, world::Event::Net(Event::Reply(token, message)));
+                world.schedule(wait, world::WorldEvent::Net(NetEvent::Reply(token, message)));
             }
-            Out::Cancel { host, caller } => {
+            NetOutput::Cancel { host, caller } => {
                 if let Some(token) = self.callers.remove(&(host, caller))
                     && let Some(conn) = self.conns.get_mut(&token.conn)
                     && let Some(open) = conn.calls.remove(&token.stream)
@@ -410,68 +433,85 @@ impl Net {
                     if conn.wire.is_some() {
                         self.cancel_by_wire(world, hosts, token);
                     } else if self.rng.one_in(2) {
-                        hosts[there].break_off(world, token);
+                        hosts[there].cancel_peer_request(world, token);
                     }
                 }
             }
         }
     }
 
-    fn call(&mut self, world: &mut World, hosts: &mut [Host], call: Call) {
-        let Call { host, link, caller, expect, .. } = call;
+    fn send_call(&mut self, world: &mut World, hosts: &mut [Host], call: OutgoingCall) {
+        let OutgoingCall { host, link, caller, expect, .. } = call;
         let end = self.ends.get(&(host, link)).copied();
         let Some((number, from)) = end else {
             let (peer, gone) = (hosts[host].node, Err(PeerError::Unreachable));
-            return hosts[host].answered(world, peer, caller, expect, gone);
+            return hosts[host].handle_peer_reply(world, peer, caller, expect, gone);
         };
-        world.met.messages += 1;
-        let token = Token { conn: number, stream: self.next, from };
-        self.next += 1;
+        world.stats.messages += 1;
+        let token = CallToken { conn: number, stream: self.next_id, from };
+        self.next_id += 1;
         self.count_message(token, from, caller, &call.message);
         let conn = self.conns.get_mut(&number).expect("its end is known");
-        conn.calls.insert(token.stream, Open { from, begun: world.now, caller, expect });
+        conn.calls.insert(token.stream, OpenCall { from, begun: world.now, caller, expect });
         self.callers.insert((host, caller), token);
-        if self.weather.uplink.is_some() {
+        if self.conditions.uplink_rate.is_some() {
             return self.request_by_wire(world, hosts, token, call);
         }
         let wait = self.draw_delay(number, from, call.message.len());
-        world.schedule(call.patience.shortest(), world::Event::Net(Event::Impatient(token)));
-        world.schedule(wait, world::Event::Net(Event::Request(token, call.message)));
+        world.schedule(
+            call.timeout.duration(),
+            world::WorldEvent::Net(NetEvent::CallTimeout(token)),
+        );
+        world.schedule(wait, world::WorldEvent::Net(NetEvent::Request(token, call.message)));
     }
 
     /// Handles a scheduled event.
-    pub fn handle(&mut self, world: &mut World, hosts: &mut [Host], event: Event) {
+    pub fn handle_event(&mut self, world: &mut World, hosts: &mut [Host], event: NetEvent) {
         match event {
-            Event::Arrive(dial, ended) => self.end_dial(world, hosts, dial, ended),
-            Event::Unmet(ticket) => self.drop_leg(world, hosts, ticket),
-            Event::Bytes { conn, from, hop } => self.pass_hop(world, hosts, conn, from, hop),
-            Event::Timer(conn, end) => self.drive_wire(world, hosts, conn, end),
-            Event::Request(token, message) => self.request(world, hosts, token, message),
-            Event::Reply(token, message) => self.reply(world, hosts, token, message),
-            Event::Impatient(token) => self.finish(world, hosts, token, Err(PeerError::TimedOut)),
-            Event::Silence(number) => {
+            NetEvent::DialArrives(dial, ended) => self.end_dial(world, hosts, dial, ended),
+            NetEvent::RelayTimeout(ticket) => self.drop_leg(world, hosts, ticket),
+            NetEvent::Bytes { conn, from, hop } => self.pass_hop(world, hosts, conn, from, hop),
+            NetEvent::WireTimer(conn, end) => self.drive_wire(world, hosts, conn, end),
+            NetEvent::Request(token, message) => self.deliver_request(world, hosts, token, message),
+            NetEvent::Reply(token, message) => self.deliver_reply(world, hosts, token, message),
+            NetEvent::CallTimeout(token) => {
+                self.finish_call(world, hosts, token, Err(PeerError::TimedOut))
+            }
+            NetEvent::SilenceCheck(number) => {
                 if self.conns.get(&number).is_some_and(|conn| self.is_cut(conn)) {
-                    self.reset(world, hosts, number);
+                    self.reset_connection(world, hosts, number);
                 }
             }
-            Event::Gone(conn, end) => self.gone(world, hosts, conn, end),
+            NetEvent::Disconnected(conn, end) => self.report_broken(world, hosts, conn, end),
         }
     }
 
     /// Holds back an event from one end if a partition blocks it; otherwise returns it.
-    fn hold(&mut self, world: &mut World, number: u64, from: usize, event: Event) -> Option<Event> {
-        let conn = self.conns.get_mut(&number).filter(|conn| !conn.is_severed)?;
+    fn hold_if_blocked(
+        &mut self,
+        world: &mut World,
+        number: u64,
+        from: usize,
+        event: NetEvent,
+    ) -> Option<NetEvent> {
+        let conn = self.conns.get_mut(&number).filter(|conn| !conn.is_relay_down)?;
         if !self.blocked.is_empty()
             && conn.list_hops(from).iter().any(|hop| self.blocked.contains(hop))
         {
-            conn.held.push(event);
-            world.schedule(SILENCE, world::Event::Net(Event::Silence(number)));
+            conn.held_events.push(event);
+            world.schedule(SILENCE_TIMEOUT, world::WorldEvent::Net(NetEvent::SilenceCheck(number)));
             return None;
         }
         Some(event)
     }
 
-    fn request(&mut self, world: &mut World, hosts: &mut [Host], token: Token, message: Message) {
+    fn deliver_request(
+        &mut self,
+        world: &mut World,
+        hosts: &mut [Host],
+        token: CallToken,
+        message: Message,
+    ) {
         let Some(conn) = self.conns.get(&token.conn) else { return };
         // The caller may have given up by now, but the request still arrives.
         let from = token.from;
@@ -480,48 +520,57 @@ impl Net {
         if !conn.ends[1 - from].alive {
             return;
         }
-        let every = self.weather.reset_every;
+        let every = self.conditions.reset_every;
         if self.rng.one_in(every) {
-            return self.reset(world, hosts, token.conn);
+            return self.reset_connection(world, hosts, token.conn);
         }
-        let Some(Event::Request(token, message)) =
-            self.hold(world, token.conn, from, Event::Request(token, message))
+        let Some(NetEvent::Request(token, message)) =
+            self.hold_if_blocked(world, token.conn, from, NetEvent::Request(token, message))
         else {
             return;
         };
-        hosts[there].serve(world, link, token, message);
+        hosts[there].serve_peer(world, link, token, message);
     }
 
-    fn reply(&mut self, world: &mut World, hosts: &mut [Host], token: Token, message: Message) {
+    fn deliver_reply(
+        &mut self,
+        world: &mut World,
+        hosts: &mut [Host],
+        token: CallToken,
+        message: Message,
+    ) {
         let Some(conn) = self.conns.get(&token.conn) else { return };
         if !conn.calls.contains_key(&token.stream) {
             return;
         }
-        let every = self.weather.reset_every;
+        let every = self.conditions.reset_every;
         if self.rng.one_in(every) {
-            return self.reset(world, hosts, token.conn);
+            return self.reset_connection(world, hosts, token.conn);
         }
-        let Some(Event::Reply(token, message)) =
-            self.hold(world, token.conn, 1 - token.from, Event::Reply(token, message))
-        else {
+        let Some(NetEvent::Reply(token, message)) = self.hold_if_blocked(
+            world,
+            token.conn,
+            1 - token.from,
+            NetEvent::Reply(token, message),
+        ) else {
             return;
         };
-        self.finish(world, hosts, token, Ok(message));
+        self.finish_call(world, hosts, token, Ok(message));
     }
 
     /// Ends a call.
-    fn finish(
+    fn finish_call(
         &mut self,
         world: &mut World,
         hosts: &mut [Host],
-        token: Token,
+        token: CallToken,
         result: Result<Message, PeerError>,
     ) {
         let Some(conn) = self.conns.get_mut(&token.conn) else { return };
         let Some(open) = conn.calls.remove(&token.stream) else { return };
         let (host, peer) = (conn.ends[open.from].host, conn.ends[1 - open.from].host);
         self.callers.remove(&(host, open.caller));
-        let peer = self.names[peer];
+        let peer = self.node_ids[peer];
         if let (Caller::Node(_), Ok(_), None) = (open.caller, &result, &conn.wire) {
             // Gossip replaces the wire's measurements.
             let (sample, end) = (world.now.since(open.begun), &mut conn.ends[open.from]);
@@ -530,17 +579,17 @@ impl Net {
             let link = end.link;
             let rate = Some(Rate { bytes_per_second: FAST_RATE, at: hosts[host].now(world).mono });
             hosts[host].record_rates(world, link, Rates { incoming: rate, outgoing: rate });
-            hosts[host].measured(world, link, rtt);
+            hosts[host].record_rtt(world, link, rtt);
         }
-        hosts[host].answered(world, peer, open.caller, open.expect, result);
+        hosts[host].handle_peer_reply(world, peer, open.caller, open.expect, result);
     }
 
     /// Tells one end that the connection is broken.
-    fn gone(&mut self, world: &mut World, hosts: &mut [Host], number: u64, end: usize) {
+    fn report_broken(&mut self, world: &mut World, hosts: &mut [Host], number: u64, end: usize) {
         let Some(conn) = self.conns.get(&number) else { return };
         if conn.ends[end].alive {
             let (host, link) = (conn.ends[end].host, conn.ends[end].link);
-            self.close(world, hosts, number, end);
+            self.close_end(world, hosts, number, end);
             hosts[host].link_down(world, link, "reset");
         }
         if let Some(conn) = self.conns.get(&number)
@@ -550,7 +599,7 @@ impl Net {
         }
     }
 
-    fn close(&mut self, world: &mut World, hosts: &mut [Host], number: u64, end: usize) {
+    fn close_end(&mut self, world: &mut World, hosts: &mut [Host], number: u64, end: usize) {
         let Some(conn) = self.conns.get_mut(&number) else { return };
         let (host, link) = (conn.ends[end].host, conn.ends[end].link);
         conn.ends[end].alive = false;
@@ -558,8 +607,8 @@ impl Net {
         let streams = conn.calls.iter().filter(|(_, open)| open.from == end);
         let streams: Vec<u64> = streams.map(|(stream, _)| *stream).collect();
         for stream in streams {
-            let token = Token { conn: number, stream, from: end };
-            self.finish(world, hosts, token, Err(PeerError::Unreachable));
+            let token = CallToken { conn: number, stream, from: end };
+            self.finish_call(world, hosts, token, Err(PeerError::Unreachable));
         }
     }
 }

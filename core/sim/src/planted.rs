@@ -41,96 +41,105 @@
 
 use crate::{
     disaster::Disaster,
-    fault::Fault,
+    fault::PlantedFault,
     race,
-    scenario::Fixed,
+    scenario::PlanOverrides,
     scripts::{self, Script},
     stress,
-    workload::{self, Scenario},
+    workload::{self, SingleNodeScenario},
 };
 
 /// The maximum number of seeds to try for each fault.
-const SEEDS: u64 = 40;
+const SEEDS_MAX: u64 = 40;
 
 #[derive(Clone, Debug)]
-pub struct Caught {
+pub struct Detection {
     pub seed: u64,
     /// The first error found.
-    pub by: String,
+    pub error: String,
 }
 
 /// A fault, and the setting in which a checker must catch it.
 #[derive(Clone, Copy, Debug)]
-pub struct Planted {
-    pub fault: Fault,
-    setting: Setting,
+pub struct FaultCase {
+    pub fault: PlantedFault,
+    setting: FaultSetting,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Setting {
+enum FaultSetting {
     /// A single node.
-    Alone,
+    SingleNode,
     /// A cluster with these lines of a scenario. The seed chooses the rest.
     Cluster(&'static [(&'static str, &'static str)]),
     /// A cluster without other faults before this disaster.
-    Struck(Disaster, &'static [(&'static str, &'static str)]),
+    Disaster(Disaster, &'static [(&'static str, &'static str)]),
     /// A cluster in which a script forces the necessary coincidence.
     Scripted(Script),
 }
 
-const fn alone(fault: Fault) -> Planted {
-    Planted { fault, setting: Setting::Alone }
+const fn on_single_node(fault: PlantedFault) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::SingleNode }
 }
 
-const fn cluster(fault: Fault, lines: &'static [(&'static str, &'static str)]) -> Planted {
-    Planted { fault, setting: Setting::Cluster(lines) }
+const fn in_cluster(
+    fault: PlantedFault,
+    lines: &'static [(&'static str, &'static str)],
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Cluster(lines) }
 }
 
-const fn struck(
-    fault: Fault,
+const fn in_disaster(
+    fault: PlantedFault,
     by: Disaster,
     lines: &'static [(&'static str, &'static str)],
-) -> Planted {
-    Planted { fault, setting: Setting::Struck(by, lines) }
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Disaster(by, lines) }
 }
 
-const fn scripted(fault: Fault, script: Script) -> Planted {
-    Planted { fault, setting: Setting::Scripted(script) }
+const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::Scripted(script) }
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [Planted; 51] = [
-    alone(Fault::DatabaseSync),
-    alone(Fault::JournalSync),
-    alone(Fault::FileSync),
-    alone(Fault::DirectorySync),
-    alone(Fault::EarlyAnswer),
-    alone(Fault::EarlyBlockAnswer),
-    alone(Fault::RowsBeforeFile),
-    alone(Fault::Pin),
-    alone(Fault::BlockDelay),
-    alone(Fault::Guards),
-    alone(Fault::References),
-    alone(Fault::Tombstones),
-    alone(Fault::Intents),
-    alone(Fault::Payloads),
-    alone(Fault::StaleReads),
-    alone(Fault::Counters),
-    alone(Fault::Queue),
-    alone(Fault::CopyPlace),
-    cluster(Fault::QuorumOfOne, &[("faults", "cut, kill"), ("night", "no")]),
-    cluster(Fault::EarlyAnswer, &[("faults", "power"), ("night", "no")]),
-    cluster(Fault::Sync, &[("faults", "kill"), ("night", "no")]),
-    cluster(Fault::EarlyForget, &[("faults", "kill"), ("keys", "3"), ("night", "no")]),
-    cluster(Fault::Fetch, &[("faults", "kill"), ("small_only", "no"), ("night", "yes")]),
-    scripted(Fault::Fencing, scripts::NAMED_TOO_LATE),
-    cluster(
-        Fault::Seal,
+pub const ALL: [FaultCase; 51] = [
+    on_single_node(PlantedFault::NoDatabaseSync),
+    on_single_node(PlantedFault::NoJournalSync),
+    on_single_node(PlantedFault::NoFileSync),
+    on_single_node(PlantedFault::NoDirectorySync),
+    on_single_node(PlantedFault::EarlyCommitAck),
+    on_single_node(PlantedFault::EarlyBlockAck),
+    on_single_node(PlantedFault::RowsBeforeFile),
+    on_single_node(PlantedFault::NoBlockPin),
+    on_single_node(PlantedFault::NoBlockDelay),
+    on_single_node(PlantedFault::NoGuards),
+    on_single_node(PlantedFault::LostBlockRefs),
+    on_single_node(PlantedFault::LostTombstones),
+    on_single_node(PlantedFault::LostIntents),
+    on_single_node(PlantedFault::ShortPayloads),
+    on_single_node(PlantedFault::StaleReads),
+    on_single_node(PlantedFault::WrongCounters),
+    on_single_node(PlantedFault::LostQueueItems),
+    on_single_node(PlantedFault::SelfCopyWins),
+    in_cluster(PlantedFault::QuorumOfOne, &[("faults", "cut, kill"), ("night", "no")]),
+    in_cluster(PlantedFault::EarlyCommitAck, &[("faults", "power"), ("night", "no")]),
+    in_cluster(PlantedFault::NoAntiEntropy, &[("faults", "kill"), ("night", "no")]),
+    in_cluster(
+        PlantedFault::EarlyTombstoneGc,
+        &[("faults", "kill"), ("keys", "3"), ("night", "no")],
+    ),
+    in_cluster(
+        PlantedFault::NoBlockFetch,
+        &[("faults", "kill"), ("small_only", "no"), ("night", "yes")],
+    ),
+    in_script(PlantedFault::NoFencing, scripts::LATE_COMMIT),
+    in_cluster(
+        PlantedFault::IgnoredSeal,
         &[("faults", "kill"), ("founders", "6"), ("clients", "1"), ("night", "no")],
     ),
     // Two clients must create the same bucket at the same moment, and their messages must cross.
-    cluster(
-        Fault::Promises,
+    in_cluster(
+        PlantedFault::IgnoredPromises,
         &[
             ("faults", "kill"),
             ("founders", "16"),
@@ -140,9 +149,9 @@ pub const ALL: [Planted; 51] = [
             ("night", "no"),
         ],
     ),
-    cluster(Fault::Claims, CLAIMED),
-    cluster(
-        Fault::ReadRepair,
+    in_cluster(PlantedFault::LostClaims, CONDITIONAL_RACE),
+    in_cluster(
+        PlantedFault::NoReadRepair,
         &[
             ("faults", "cut, kill, one-way"),
             ("ops", "400"),
@@ -157,11 +166,11 @@ pub const ALL: [Planted; 51] = [
             ("night", "no"),
         ],
     ),
-    scripted(Fault::Outdated, scripts::SLEPT_THROUGH_A_CHANGE),
-    scripted(Fault::Offload, scripts::SLOW_TO_FETCH),
+    in_script(PlantedFault::ForgedLayout, scripts::MISSED_LAYOUT_CHANGE),
+    in_script(PlantedFault::BlindOffload, scripts::SLOW_BLOCK_FETCH),
     // Recoveries are short, so this needs a slow network and many clients.
-    cluster(
-        Fault::Recovering,
+    in_cluster(
+        PlantedFault::HiddenRecovery,
         &[
             ("faults", "wipe, kill, kill"),
             ("fault_every_ms", "400"),
@@ -177,8 +186,8 @@ pub const ALL: [Planted; 51] = [
             ("night", "no"),
         ],
     ),
-    cluster(
-        Fault::Starts,
+    in_cluster(
+        PlantedFault::UnnoticedRestore,
         &[
             ("faults", "put-back, kill"),
             ("fault_every_ms", "150"),
@@ -189,8 +198,8 @@ pub const ALL: [Planted; 51] = [
             ("night", "no"),
         ],
     ),
-    cluster(
-        Fault::Starts,
+    in_cluster(
+        PlantedFault::UnnoticedRestore,
         &[
             ("disasters", "old-restore"),
             ("faults", ""),
@@ -200,28 +209,28 @@ pub const ALL: [Planted; 51] = [
             ("night", "no"),
         ],
     ),
-    cluster(
-        Fault::CopyPlace,
+    in_cluster(
+        PlantedFault::SelfCopyWins,
         &[("faults", "kill"), ("keys", "1"), ("all_operations", "yes"), ("night", "no")],
     ),
-    cluster(Fault::Marks, MARKED),
-    cluster(Fault::Versions, VERSIONED),
-    cluster(Fault::DeletedVersions, VERSIONED),
-    cluster(
-        Fault::Locks,
+    in_cluster(PlantedFault::SelfCopyTagsWin, TAG_AND_COPY_RACE),
+    in_cluster(PlantedFault::LostVersions, VERSIONED_WRITES),
+    in_cluster(PlantedFault::LostVersionDeletes, VERSIONED_WRITES),
+    in_cluster(
+        PlantedFault::LostLocks,
         &[("faults", ""), ("versions", "yes"), ("holds", "yes"), ("tags", "no"), ("keys", "3")],
     ),
-    cluster(Fault::Superseded, CONTEST),
-    cluster(Fault::Replaced, CONTEST),
-    scripted(Fault::Collected, scripts::REVIVED_BY_A_READ),
-    struck(
-        Fault::Orphans,
+    in_cluster(PlantedFault::RepeatedWrite, CONTENDED_KEY),
+    in_cluster(PlantedFault::ReplacedRowRead, CONTENDED_KEY),
+    in_script(PlantedFault::RevivedRows, scripts::LATE_READ_REPAIR),
+    in_disaster(
+        PlantedFault::BlindOrphanGc,
         Disaster::WrongDatabase,
         &[("replication", "1"), ("hosts", "1"), ("small_only", "no")],
     ),
-    scripted(Fault::OldIntents, scripts::OLD_INTENT),
-    cluster(
-        Fault::Proofs,
+    in_script(PlantedFault::BlindIntentDrop, scripts::RESTORED_INTENT),
+    in_cluster(
+        PlantedFault::LocalProofsOnly,
         &[
             ("faults", "cut, kill"),
             ("small_only", "no"),
@@ -230,12 +239,12 @@ pub const ALL: [Planted; 51] = [
             ("ops", "1000"),
         ],
     ),
-    scripted(Fault::HandOver, scripts::LEFT_OUT_AND_ALIVE),
-    scripted(Fault::CopiedBlocks, scripts::COPIED_FROM_ONE_FILE),
-    struck(Fault::Checksums, Disaster::RowRot, &[("small_only", "yes")]),
-    cluster(Fault::Deliveries, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
-    cluster(
-        Fault::Freeze,
+    in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
+    in_script(PlantedFault::BlindBlockCopy, scripts::COPY_WITH_ONE_REPLICA),
+    in_disaster(PlantedFault::IgnoredChecksums, Disaster::RowRot, &[("small_only", "yes")]),
+    in_cluster(PlantedFault::LostEvents, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
+    in_cluster(
+        PlantedFault::NoReshardFreeze,
         &[
             ("reshard", "yes"),
             ("faults", ""),
@@ -246,9 +255,9 @@ pub const ALL: [Planted; 51] = [
             ("night", "no"),
         ],
     ),
-    cluster(Fault::Levels, &[("faults", ""), ("upgrade", "yes"), ("night", "no")]),
-    cluster(
-        Fault::Health,
+    in_cluster(PlantedFault::ForgedLevel, &[("faults", ""), ("upgrade", "yes"), ("night", "no")]),
+    in_cluster(
+        PlantedFault::AlwaysHealthy,
         &[
             ("faults", "cut, disk, wipe"),
             ("small_only", "no"),
@@ -259,7 +268,7 @@ pub const ALL: [Planted; 51] = [
 ];
 
 /// Many clients create and delete one object concurrently.
-const CLAIMED: &[(&str, &str)] = &[
+const CONDITIONAL_RACE: &[(&str, &str)] = &[
     ("faults", ""),
     ("conditional", "yes"),
     ("ops", "300"),
@@ -274,11 +283,11 @@ const CLAIMED: &[(&str, &str)] = &[
 ];
 
 /// Clients overwrite a few objects and delete older versions.
-const VERSIONED: &[(&str, &str)] =
+const VERSIONED_WRITES: &[(&str, &str)] =
     &[("faults", ""), ("versions", "yes"), ("tags", "no"), ("keys", "3"), ("small_only", "yes")];
 
 /// A few clients tag one object and copy it onto itself concurrently.
-const MARKED: &[(&str, &str)] = &[
+const TAG_AND_COPY_RACE: &[(&str, &str)] = &[
     ("faults", ""),
     ("tags", "yes"),
     ("conditional", "no"),
@@ -296,7 +305,7 @@ const MARKED: &[(&str, &str)] = &[
 ];
 
 /// Many clients write and read one key concurrently. Clocks differ, and the network is slow and loses connections.
-const CONTEST: &[(&str, &str)] = &[
+const CONTENDED_KEY: &[(&str, &str)] = &[
     ("faults", "skew, one-way"),
     ("fault_every_ms", "100"),
     ("skew_ms", "50"),
@@ -314,46 +323,51 @@ const CONTEST: &[(&str, &str)] = &[
     ("night", "no"),
 ];
 
-impl Planted {
+impl FaultCase {
     /// The setting, in words.
-    pub fn place(&self) -> &'static str {
+    pub fn setting_name(&self) -> &'static str {
         match self.setting {
-            Setting::Alone => "alone",
-            Setting::Cluster(_) | Setting::Struck(..) | Setting::Scripted(_) => "cluster",
+            FaultSetting::SingleNode => "alone",
+            FaultSetting::Cluster(_) | FaultSetting::Disaster(..) | FaultSetting::Scripted(_) => {
+                "cluster"
+            }
         }
     }
 
     /// Plants the fault and runs seeds until a checker finds an error that does not occur without the fault. `None` if
     /// none does.
-    pub fn catch(&self) -> Option<Caught> {
-        (1..=SEEDS).find_map(|seed| {
-            let by = self.wrong(seed, Some(self.fault))?;
-            self.wrong(seed, None).is_none().then_some(Caught { seed, by })
+    pub fn detect(&self) -> Option<Detection> {
+        (1..=SEEDS_MAX).find_map(|seed| {
+            let error = self.find_first_error(seed, Some(self.fault))?;
+            self.find_first_error(seed, None).is_none().then_some(Detection { seed, error })
         })
     }
 
     /// The errors of a seed, with the fault and without it.
-    pub fn about(&self, seed: u64) -> String {
-        let [with, without] = [Some(self.fault), None].map(|fault| self.wrong(seed, fault));
-        let text = |wrong: Option<String>| wrong.unwrap_or_else(|| "nothing".to_owned());
+    pub fn describe_seed(&self, seed: u64) -> String {
+        let [with, without] =
+            [Some(self.fault), None].map(|fault| self.find_first_error(seed, fault));
+        let text = |error: Option<String>| error.unwrap_or_else(|| "nothing".to_owned());
         format!("{} is wrong, and without it {}", text(with), text(without))
     }
 
     /// The first error in a run.
-    fn wrong(&self, seed: u64, fault: Option<Fault>) -> Option<String> {
+    fn find_first_error(&self, seed: u64, fault: Option<PlantedFault>) -> Option<String> {
         match self.setting {
-            Setting::Alone => alone_with(seed, self.fault, fault),
-            Setting::Scripted(script) => scripts::play(script, seed, fault),
-            Setting::Cluster(lines) => run(&with(small(), lines), seed, fault),
-            Setting::Struck(by, lines) => {
-                let quiet = with(small(), QUIET).with("disasters", by.name());
-                run(&with(quiet, lines), seed, fault)
+            FaultSetting::SingleNode => run_single_node(seed, self.fault, fault),
+            FaultSetting::Scripted(script) => scripts::run_script(script, seed, fault),
+            FaultSetting::Cluster(lines) => {
+                run_cluster(&with_lines(small_cluster(), lines), seed, fault)
+            }
+            FaultSetting::Disaster(by, lines) => {
+                let quiet = with_lines(small_cluster(), NO_FAULTS).with("disasters", by.name());
+                run_cluster(&with_lines(quiet, lines), seed, fault)
             }
         }
     }
 }
 
-const QUIET: &[(&str, &str)] = &[
+const NO_FAULTS: &[(&str, &str)] = &[
     ("ops", "40"),
     ("faults", ""),
     ("leave_every", "0"),
@@ -362,20 +376,20 @@ const QUIET: &[(&str, &str)] = &[
     ("night", "no"),
 ];
 
-fn with(fixed: Fixed, lines: &[(&str, &str)]) -> Fixed {
+fn with_lines(fixed: PlanOverrides, lines: &[(&str, &str)]) -> PlanOverrides {
     lines.iter().fold(fixed, |all, (name, value)| all.with(name, value))
 }
 
 /// The first error in a run of a cluster.
-fn run(fixed: &Fixed, seed: u64, fault: Option<Fault>) -> Option<String> {
-    match fixed.plan(seed) {
-        Ok(plan) => stress::run(seed, &plan.with(fault)).wrong.into_iter().next(),
+fn run_cluster(fixed: &PlanOverrides, seed: u64, fault: Option<PlantedFault>) -> Option<String> {
+    match fixed.build_plan(seed) {
+        Ok(plan) => stress::run(seed, &plan.with_fault(fault)).errors.into_iter().next(),
         Err(error) => panic!("a scenario of this file: {error}"),
     }
 }
 
 /// A cluster of three nodes with a small workload.
-fn small() -> Fixed {
+fn small_cluster() -> PlanOverrides {
     let lines = [
         ("ops", "150"),
         ("replication", "3"),
@@ -388,25 +402,26 @@ fn small() -> Fixed {
         ("down_ms", "2000"),
         ("disasters", ""),
     ];
-    with(Fixed::default(), &lines)
+    with_lines(PlanOverrides::default(), &lines)
 }
 
 /// Most faults show in any run. Some need rare events to happen often.
-fn alone_with(seed: u64, shown: Fault, fault: Option<Fault>) -> Option<String> {
-    let mut scenario = Scenario { ops: 120, ..Scenario::default() };
+fn run_single_node(seed: u64, target: PlantedFault, fault: Option<PlantedFault>) -> Option<String> {
+    let mut scenario = SingleNodeScenario { ops: 120, ..SingleNodeScenario::default() };
     scenario.options.fault = fault;
-    if shown == Fault::Pin {
+    if target == PlantedFault::NoBlockPin {
         // Needs a coincidence within milliseconds, so the test forces it.
-        return race::reaped_and_written(seed, &scenario.options).err();
+        return race::rewrite_while_reaped(seed, &scenario.options).err();
     }
-    if shown == Fault::BlockDelay {
-        scenario = Scenario { ops: 300, keys: 2, crash_every: 0, slow_every: 2, ..scenario };
+    if target == PlantedFault::NoBlockDelay {
+        scenario =
+            SingleNodeScenario { ops: 300, keys: 2, crash_every: 0, slow_every: 2, ..scenario };
     }
-    if shown == Fault::Guards {
-        return race::aborted_when_complete(seed, &scenario.options).err();
+    if target == PlantedFault::NoGuards {
+        return race::abort_after_completion(seed, &scenario.options).err();
     }
-    if shown == Fault::CopyPlace {
-        scenario = Scenario { keys: 1, crash_every: 0, ..scenario };
+    if target == PlantedFault::SelfCopyWins {
+        scenario = SingleNodeScenario { keys: 1, crash_every: 0, ..scenario };
     }
-    workload::run(seed, &scenario).wrong.into_iter().next()
+    workload::run(seed, &scenario).errors.into_iter().next()
 }

@@ -15,38 +15,38 @@ use crate::host::Host;
 
 /// Data, or the parts of an upload: the position of its list, and its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Listed {
+pub struct DataKey {
     position: Position,
     id: VersionId,
 }
 
-impl Listed {
+impl DataKey {
     /// Decodes the key of a row that begins with a position and an id.
-    fn of(row_key: &[u8]) -> Option<Self> {
+    fn decode(row_key: &[u8]) -> Option<Self> {
         let position = Position(u16::from_be_bytes(*row_key.first_chunk()?));
         Some(Self { position, id: VersionId::from_slice(row_key.get(2..18)?)? })
     }
 }
 
 /// The data dropped by a group of committed batches.
-pub fn dropped(batches: &[Batch], outcomes: &[Result<Outcome, StoreError>]) -> Vec<Listed> {
+pub fn list_dropped(batches: &[Batch], outcomes: &[Result<Outcome, StoreError>]) -> Vec<DataKey> {
     let applied = batches
         .iter()
         .zip(outcomes)
         .filter(|(_, outcome)| matches!(outcome, Ok(Outcome::Applied(_))));
-    let mut dropped: Vec<Listed> =
-        applied.flat_map(|(batch, _)| &batch.ops).filter_map(dropped_by).collect();
+    let mut dropped: Vec<DataKey> =
+        applied.flat_map(|(batch, _)| &batch.ops).filter_map(find_dropped).collect();
     dropped.dedup();
     dropped
 }
 
-fn dropped_by(op: &Op) -> Option<Listed> {
+fn find_dropped(op: &Op) -> Option<DataKey> {
     match op {
         Op::Merge { table: Table::Intent, key, value, .. } => {
             let drops = matches!(decode(Table::Intent, value), Ok(IntentRow::Dropped));
-            drops.then(|| Listed::of(key)).flatten()
+            drops.then(|| DataKey::decode(key)).flatten()
         }
-        Op::Remove { table: Table::BlockList, key } => Listed::of(key),
+        Op::Remove { table: Table::BlockList, key } => DataKey::decode(key),
         Op::Merge { .. }
         | Op::Claim { .. }
         | Op::Remove { .. }
@@ -60,47 +60,49 @@ fn dropped_by(op: &Op) -> Option<Listed> {
 
 /// The error in dropping this data on a host, if any. During a layout change, only the replicas that reads use count,
 /// because the others may have old rows.
-pub fn objection(hosts: &[Host], at: usize, listed: Listed) -> Option<String> {
+pub fn find_unsafe_drop(hosts: &[Host], at: usize, data_key: DataKey) -> Option<String> {
     let view = hosts[at].view()?;
-    let replicas = view.ring.replicas(listed.position);
+    let replicas = view.ring.replicas(data_key.position);
     let holders = hosts.iter().filter(|host| replicas.nodes.contains(&host.node));
     let naming: Vec<(usize, String)> = holders
-        .filter_map(|host| Some((host.number, host.peek(|rows| named_by(rows, listed))??)))
+        .filter_map(|host| Some((host.number, host.peek(|rows| find_referrer(rows, data_key))??)))
         .collect();
     let (_, key) = naming.first()?;
     (naming.len() >= replicas.write_quorum()).then(|| {
         let hosts: Vec<usize> = naming.iter().map(|(host, _)| *host).collect();
-        format!("host {at} drops data {:?}, and {key} on hosts {hosts:?} names it", listed.id)
+        format!("host {at} drops data {:?}, and {key} on hosts {hosts:?} names it", data_key.id)
     })
 }
 
 /// The key of an object that refers to this data, if any.
-fn named_by(rows: &dyn Snapshot, listed: Listed) -> Result<Option<String>, StoreError> {
-    let prefix = listed.position.0.to_be_bytes();
+fn find_referrer(rows: &dyn Snapshot, data_key: DataKey) -> Result<Option<String>, StoreError> {
+    let prefix = data_key.position.0.to_be_bytes();
     let until = key::after_prefix(&prefix);
     let mut cursor = rows.cursor(Table::Object, &prefix, until.as_deref())?;
     while cursor.advance()? {
         let named = match decode::<ObjectRow>(Table::Object, cursor.value())?.content {
-            Content::Blocks(_, data) => data.data == listed.id,
+            Content::Blocks(_, data) => data.data == data_key.id,
             Content::Parts(_, parts) => {
-                parts.upload == listed.id || has_part(rows, listed, parts.upload)?
+                parts.upload == data_key.id || has_part(rows, data_key, parts.upload)?
             }
             Content::Deleted | Content::Marker | Content::Inline(_) => false,
         };
         if named {
-            return Ok(Some(String::from_utf8_lossy(key::object_key(cursor.key())).into_owned()));
+            return Ok(Some(
+                String::from_utf8_lossy(key::parse_object_key(cursor.key())).into_owned(),
+            ));
         }
     }
     Ok(None)
 }
 
-fn has_part(rows: &dyn Snapshot, listed: Listed, upload: VersionId) -> Result<bool, StoreError> {
-    let prefix = key::intent(listed.position, upload);
+fn has_part(rows: &dyn Snapshot, data_key: DataKey, upload: VersionId) -> Result<bool, StoreError> {
+    let prefix = key::intent(data_key.position, upload);
     let until = key::after_prefix(&prefix);
     let mut cursor = rows.cursor(Table::Manifest, &prefix, until.as_deref())?;
     while cursor.advance()? {
         let page = decode::<ManifestRow>(Table::Manifest, cursor.value())?;
-        if page.parts.iter().any(|part| part.part.data == listed.id) {
+        if page.parts.iter().any(|part| part.part.data == data_key.id) {
             return Ok(true);
         }
     }

@@ -2,20 +2,20 @@
 //! upload is aborted after its completion.
 
 use crate::{
-    client::{ClientRequest, Content, texts},
-    host::Options,
-    matrix::ok,
-    sim::Sim,
+    client::{ClientRequest, TestContent, xml_texts},
+    host::HostOptions,
+    matrix::call_ok,
+    sim::SingleNodeSim,
 };
 
-const BLOCK: Content = Content { number: 2, len: 3000 };
+const ONE_BLOCK: TestContent = TestContent { number: 2, len: 3000 };
 
 /// How many events before the file is unlinked the earliest second write begins. Longer than a write takes.
-const EVENTS: u64 = 60;
+const RACE_WINDOW_EVENTS: u64 = 60;
 
-fn ask(sim: &mut Sim, ask: &ClientRequest) -> Result<Vec<u8>, String> {
+fn call_for_body(sim: &mut SingleNodeSim, ask: &ClientRequest) -> Result<Vec<u8>, String> {
     match sim.call(ask) {
-        Some(received) if received.head.status / 100 == 2 && received.complete => Ok(received.body),
+        Some(response) if response.head.status / 100 == 2 && response.complete => Ok(response.body),
         other => Err(format!("{ask:?} was answered {:?}", other.map(|other| other.head.status))),
     }
 }
@@ -24,62 +24,62 @@ fn ask(sim: &mut Sim, ask: &ClientRequest) -> Result<Vec<u8>, String> {
 ///
 /// # Errors
 /// The first error found.
-pub fn aborted_when_complete(seed: u64, options: &Options) -> Result<(), String> {
-    let mut sim = Sim::new(seed, options.clone())?;
+pub fn abort_after_completion(seed: u64, options: &HostOptions) -> Result<(), String> {
+    let mut sim = SingleNodeSim::new(seed, options.clone())?;
     let key = || "key".to_owned();
-    let created = ok(&mut sim, &ClientRequest::Create(key()))?;
-    let upload = texts(&created, "UploadId").first().map(|id| (*id).to_owned());
+    let created = call_ok(&mut sim, &ClientRequest::CreateUpload(key()))?;
+    let upload = xml_texts(&created, "UploadId").first().map(|id| (*id).to_owned());
     let upload = upload.ok_or_else(|| format!("no upload id in {created}"))?;
-    let etag = ok(&mut sim, &ClientRequest::Part(key(), upload.clone(), 1, BLOCK))?;
-    ask(&mut sim, &ClientRequest::Complete(key(), upload.clone(), vec![etag]))?;
-    match sim.call(&ClientRequest::Abort(key(), upload)).map(|received| received.head.status) {
+    let etag = call_ok(&mut sim, &ClientRequest::UploadPart(key(), upload.clone(), 1, ONE_BLOCK))?;
+    call_for_body(&mut sim, &ClientRequest::Complete(key(), upload.clone(), vec![etag]))?;
+    match sim.call(&ClientRequest::Abort(key(), upload)).map(|response| response.head.status) {
         Some(404) => {}
         other => return Err(format!("a complete upload is aborted: {other:?}")),
     }
-    if ask(&mut sim, &ClientRequest::Get(key()))? != BLOCK.bytes() {
+    if call_for_body(&mut sim, &ClientRequest::Get(key()))? != ONE_BLOCK.bytes() {
         return Err("other bytes than were written".to_owned());
     }
-    sim.rest()?;
-    sim.check().into_iter().next().map_or(Ok(()), Err)
+    sim.run_until_idle()?;
+    sim.check_consistency().into_iter().next().map_or(Ok(()), Err)
 }
 
 /// A store with a single block that has just lost its last reference.
-fn dropped(seed: u64, options: &Options) -> Result<Sim, String> {
-    let mut sim = Sim::new(seed, options.clone())?;
-    ask(&mut sim, &ClientRequest::Put("first".to_owned(), BLOCK))?;
-    ask(&mut sim, &ClientRequest::Delete("first".to_owned()))?;
+fn start_with_dropped_block(seed: u64, options: &HostOptions) -> Result<SingleNodeSim, String> {
+    let mut sim = SingleNodeSim::new(seed, options.clone())?;
+    call_for_body(&mut sim, &ClientRequest::Put("first".to_owned(), ONE_BLOCK))?;
+    call_for_body(&mut sim, &ClientRequest::Delete("first".to_owned()))?;
     Ok(sim)
 }
 
-fn has_file(sim: &Sim) -> bool {
-    sim.host().disk().mem.files().iter().any(|path| path.contains("/blocks/"))
+fn has_block_file(sim: &SingleNodeSim) -> bool {
+    sim.host().disk().mem.list_files().iter().any(|path| path.contains("/blocks/"))
 }
 
 /// Writes the block again, in one run for each of the last events before its file is unlinked.
 ///
 /// # Errors
 /// The first error found.
-pub fn reaped_and_written(seed: u64, options: &Options) -> Result<u64, String> {
-    let mut sim = dropped(seed, options)?;
-    let from = sim.handled();
-    while has_file(&sim) {
+pub fn rewrite_while_reaped(seed: u64, options: &HostOptions) -> Result<u64, String> {
+    let mut sim = start_with_dropped_block(seed, options)?;
+    let from = sim.event_count();
+    while has_block_file(&sim) {
         sim.cluster.step().ok_or("nothing happens any more")?;
     }
-    let end = sim.handled();
-    let begin = from.max(end.saturating_sub(EVENTS));
+    let end = sim.event_count();
+    let begin = from.max(end.saturating_sub(RACE_WINDOW_EVENTS));
     for event in begin..=end {
-        let mut sim = dropped(seed, options)?;
-        while sim.handled() < event {
+        let mut sim = start_with_dropped_block(seed, options)?;
+        while sim.event_count() < event {
             sim.cluster.step().ok_or("nothing happens any more")?;
         }
         let mut written = || {
-            ask(&mut sim, &ClientRequest::Put("second".to_owned(), BLOCK))?;
-            let body = ask(&mut sim, &ClientRequest::Get("second".to_owned()))?;
-            if body != BLOCK.bytes() {
+            call_for_body(&mut sim, &ClientRequest::Put("second".to_owned(), ONE_BLOCK))?;
+            let body = call_for_body(&mut sim, &ClientRequest::Get("second".to_owned()))?;
+            if body != ONE_BLOCK.bytes() {
                 return Err("other bytes than were written".to_owned());
             }
-            sim.rest()?;
-            sim.check().into_iter().next().map_or(Ok(()), Err)
+            sim.run_until_idle()?;
+            sim.check_consistency().into_iter().next().map_or(Ok(()), Err)
         };
         written().map_err(|error| format!("written again at event {event} of {end}: {error}"))?;
     }

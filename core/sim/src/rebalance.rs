@@ -6,11 +6,11 @@ use std::{collections::BTreeMap, time::Duration};
 use mews_core::{
     block::encoding,
     id::{ClusterId, Position},
-    placement::{explain::Plan, layout::CAPACITY_MIN},
+    placement::{explain::LayoutPlan, layout::CAPACITY_MIN},
 };
 
 use crate::{
-    client::{ClientRequest, Content},
+    client::{ClientRequest, TestContent},
     stress::Stress,
 };
 
@@ -21,49 +21,50 @@ const HOUR: Duration = Duration::from_secs(3600);
 const PARTITIONS: usize = 256;
 
 /// The number of blocks in an object. Fewer than fit into a page of its list.
-const OBJECT: usize = 128;
+const BLOCKS_PER_OBJECT: usize = 128;
 
 /// Fills the cluster evenly, lets the first spare host join, and counts the moved blocks.
 pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
-    stress.found()?;
-    let objects = fill(stress)?;
+    stress.create_cluster()?;
+    let objects = fill_partitions(stress)?;
     let stored = objects.values().flatten().map(|block| block.len as u64).sum();
     stress.converge()?;
-    stress.cluster.net.blocks.clear();
+    stress.cluster.net.block_bytes.clear();
 
-    let plan = apply(stress)?;
-    stress.until_in_force(plan.version, HOUR, MINUTE)?;
+    let plan = add_spare_host(stress)?;
+    stress.wait_for_layout(plan.version, HOUR, MINUTE)?;
     stress.converge()?;
-    let moved = std::mem::take(&mut stress.cluster.net.blocks);
-    compare(stress, &plan, stored, &moved)?;
+    let moved = std::mem::take(&mut stress.cluster.net.block_bytes);
+    check_moved_bytes(stress, &plan, stored, &moved)?;
     for (key, blocks) in objects {
-        let received = stress.call(stress.members[0], &ClientRequest::Get(key.clone()))?;
-        if received.body != blocks.iter().flat_map(|block| block.bytes()).collect::<Vec<u8>>() {
-            return Err(format!("{key} is not what it was: {} bytes", received.body.len()));
+        let response = stress.call(stress.members[0], &ClientRequest::Get(key.clone()))?;
+        if response.body != blocks.iter().flat_map(|block| block.bytes()).collect::<Vec<u8>>() {
+            return Err(format!("{key} is not what it was: {} bytes", response.body.len()));
         }
     }
     Ok(())
 }
 
 /// Writes the planned number of blocks into each partition. Returns the objects that contain them.
-fn fill(stress: &mut Stress) -> Result<BTreeMap<String, Vec<Content>>, String> {
-    let per_partition = stress.plan.fill;
+fn fill_partitions(stress: &mut Stress) -> Result<BTreeMap<String, Vec<TestContent>>, String> {
+    let per_partition = stress.plan.fill_blocks;
     let len = stress.plan.options.config.block_size as usize;
     let mut room = vec![per_partition; PARTITIONS];
-    let even = (1..).map(|number| Content { number: 2 * number, len }).filter(|block| {
+    let even = (1..).map(|number| TestContent { number: 2 * number, len }).filter(|block| {
         let hash = encoding::encode_block(block.bytes().into(), None).hash();
         let room = &mut room[(usize::from(Position::of_block(hash).0) * PARTITIONS) >> 16];
         let fits = *room > 0;
         *room -= usize::from(fits);
         fits
     });
-    let blocks: Vec<Content> = even.take(per_partition * PARTITIONS).collect();
+    let blocks: Vec<TestContent> = even.take(per_partition * PARTITIONS).collect();
     let mut objects = BTreeMap::new();
-    for (number, blocks) in blocks.chunks(OBJECT).enumerate() {
+    for (number, blocks) in blocks.chunks(BLOCKS_PER_OBJECT).enumerate() {
         let key = format!("fill/{number}");
-        let received = stress.call(0, &ClientRequest::Join(key.clone(), blocks.to_vec()))?;
-        if received.head.status != 200 {
-            return Err(format!("{key} was answered {}", received.head.status));
+        let response =
+            stress.call(0, &ClientRequest::PutConcatenated(key.clone(), blocks.to_vec()))?;
+        if response.head.status != 200 {
+            return Err(format!("{key} was answered {}", response.head.status));
         }
         objects.insert(key, blocks.to_vec());
     }
@@ -71,52 +72,52 @@ fn fill(stress: &mut Stress) -> Result<BTreeMap<String, Vec<Content>>, String> {
 }
 
 /// Gives the first spare host a role, and the same capacity to all. Returns the plan.
-fn apply(stress: &mut Stress) -> Result<Plan, String> {
+fn add_spare_host(stress: &mut Stress) -> Result<LayoutPlan, String> {
     let joins = stress.members.len();
     stress.cluster.hosts.get(joins).ok_or("there is no spare host")?;
     stress.members.push(joins);
-    let role = |host: usize| stress.role_of(host, Some(2 * CAPACITY_MIN));
+    let role = |host: usize| stress.build_role(host, Some(2 * CAPACITY_MIN));
     let roles = stress.members.iter().map(|host| (stress.cluster.hosts[*host].node, role(*host)));
     let roles: Vec<_> = roles.collect();
     let now = stress.cluster.world.true_time();
     stress.cluster.change_layout(0, |history| {
         for (node, role) in roles {
-            history.stage(node, Some(role), now).map_err(|error| error.to_string())?;
+            history.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
         }
         let draft = history.draft().map_err(|error| error.to_string())?;
-        let said = draft.plan.clone();
+        let planned = draft.plan.clone();
         history.apply(draft, ClusterId([7; 16]), now).map_err(|error| error.to_string())?;
-        Ok(said)
+        Ok(planned)
     })
 }
 
 /// Compares the moved data with the plan. A job that is aborted for the next step of the change requests its few blocks
 /// in flight again.
-fn compare(
+fn check_moved_bytes(
     stress: &Stress,
-    plan: &Plan,
+    plan: &LayoutPlan,
     stored: u64,
     moved: &BTreeMap<(usize, usize), u64>,
 ) -> Result<(), String> {
-    if plan.moved() == 0 {
+    if plan.copies_moved() == 0 {
         return Err("the plan moves nothing".to_owned());
     }
     // Includes nodes without a role.
     for host in &stress.cluster.hosts {
-        let said = plan.nodes.iter().find(|part| part.node == host.node);
-        let said = said.map_or(0, |part| stored / plan.partitions * part.gained);
+        let planned = plan.nodes.iter().find(|part| part.node == host.node);
+        let planned = planned.map_or(0, |part| stored / plan.partitions * part.gained);
         let taken = moved.iter().filter(|((_, to), _)| *to == host.number);
         let taken: u64 = taken.map(|(_, bytes)| bytes).sum();
-        if taken > said + said / 100 {
+        if taken > planned + planned / 100 {
             return Err(format!(
-                "host {} was sent {taken} bytes of blocks, and the plan said {said}",
+                "host {} was sent {taken} bytes of blocks, and the plan said {planned}",
                 host.number
             ));
         }
     }
-    let (moved, said) = (moved.values().sum::<u64>(), plan.bytes_moved(stored));
-    if moved < said || moved > said + said / 100 {
-        return Err(format!("{moved} bytes of blocks were sent, and the plan said {said}"));
+    let (moved, planned) = (moved.values().sum::<u64>(), plan.bytes_moved(stored));
+    if moved < planned || moved > planned + planned / 100 {
+        return Err(format!("{moved} bytes of blocks were sent, and the plan said {planned}"));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ impl Rng {
         Self(seed ^ 0x6d65_7773_2064_6963)
     }
 
-    pub fn draw(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -20,7 +20,7 @@ impl Rng {
     /// A nearly uniform number below `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "nothing is below zero");
-        let wide = u128::from(self.draw()) * u128::from(bound);
+        let wide = u128::from(self.next_u64()) * u128::from(bound);
         u64::try_from(wide >> 64).unwrap_or(0)
     }
 
@@ -45,14 +45,14 @@ impl Rng {
 
     /// An independent generator.
     pub fn child(&mut self) -> Self {
-        Self::new(self.draw())
+        Self::new(self.next_u64())
     }
 
     /// A seed for the core.
     pub fn seed(&mut self) -> mews_core::seed::Seed {
         let mut bytes = [0; 32];
         for eight in bytes.chunks_exact_mut(8) {
-            eight.copy_from_slice(&self.draw().to_le_bytes());
+            eight.copy_from_slice(&self.next_u64().to_le_bytes());
         }
         mews_core::seed::Seed::new(bytes)
     }

@@ -2,7 +2,7 @@
 //!
 //! They contain lines of `name = value`; `#` begins a comment. A file with the line `cluster = yes` describes a
 //! cluster, and the seed chooses all values that it does not set. Other files describe a single machine, with the
-//! defaults of [`Scenario::default`].
+//! defaults of [`SingleNodeScenario::default`].
 
 use std::time::Duration;
 
@@ -10,47 +10,47 @@ use mews_core::view::Consistency;
 
 use crate::{
     disaster::Disaster,
-    fault::Fault,
+    fault::PlantedFault,
     scripts::{lines, seams},
     stress,
-    swarm::{Disruption, Plan},
-    workload::{self, Report, Scenario},
+    swarm::{Disruption, RunPlan},
+    workload::{self, RunReport, SingleNodeScenario},
 };
 
 #[derive(Clone, Debug, Default)]
-pub struct Kept {
-    pub setup: Setup,
+pub struct ScenarioFile {
+    pub setup: RunSetup,
     /// The seeds to run.
     pub seeds: Vec<u64>,
 }
 
 #[derive(Clone, Debug)]
-pub enum Setup {
+pub enum RunSetup {
     /// A single machine.
-    One(Box<Scenario>),
+    SingleNode(Box<SingleNodeScenario>),
     /// A cluster, with the values that the seed does not choose.
-    Cluster(Fixed),
+    Cluster(PlanOverrides),
 }
 
-impl Default for Setup {
+impl Default for RunSetup {
     fn default() -> Self {
-        Self::Cluster(Fixed::default())
+        Self::Cluster(PlanOverrides::default())
     }
 }
 
 /// The values of a cluster's plan that the seed does not choose.
 #[derive(Clone, Debug, Default)]
-pub struct Fixed {
+pub struct PlanOverrides {
     lines: Vec<(String, String)>,
     ops: Option<u64>,
-    fault: Option<Fault>,
+    fault: Option<PlantedFault>,
     keep_trace: bool,
 }
 
 /// The default number of requests per seed.
-const OPS: u64 = 1000;
+const DEFAULT_OPS: u64 = 1000;
 
-impl Fixed {
+impl PlanOverrides {
     /// Sets a value that the seed would choose otherwise.
     #[must_use]
     pub fn with(mut self, name: &str, value: &str) -> Self {
@@ -59,7 +59,7 @@ impl Fixed {
     }
 
     #[must_use]
-    pub fn planted(mut self, fault: Fault) -> Self {
+    pub fn with_fault(mut self, fault: PlantedFault) -> Self {
         self.fault = Some(fault);
         self
     }
@@ -68,39 +68,40 @@ impl Fixed {
     ///
     /// # Errors
     /// Which name or value is wrong.
-    pub fn plan(&self, seed: u64) -> Result<Plan, String> {
-        let mut plan = Plan::of(seed, self.ops.unwrap_or(OPS)).with(self.fault);
+    pub fn build_plan(&self, seed: u64) -> Result<RunPlan, String> {
+        let mut plan =
+            RunPlan::from_seed(seed, self.ops.unwrap_or(DEFAULT_OPS)).with_fault(self.fault);
         plan.options.keep_trace = self.keep_trace;
         for (name, value) in &self.lines {
-            set_plan(&mut plan, seed, name, value)?;
+            set_plan_value(&mut plan, seed, name, value)?;
         }
         Ok(plan)
     }
 }
 
-impl Setup {
+impl RunSetup {
     /// Sets the number of requests, overriding earlier values.
     pub fn set_ops(&mut self, ops: u64) {
         match self {
-            Self::One(scenario) => scenario.ops = ops,
-            Self::Cluster(fixed) => fixed.ops = Some(ops),
+            Self::SingleNode(scenario) => scenario.ops = ops,
+            Self::Cluster(overrides) => overrides.ops = Some(ops),
         }
     }
 
     /// Keeps the trace's text.
     pub fn keep_trace(&mut self) {
         match self {
-            Self::One(scenario) => scenario.options.keep_trace = true,
-            Self::Cluster(fixed) => fixed.keep_trace = true,
+            Self::SingleNode(scenario) => scenario.options.keep_trace = true,
+            Self::Cluster(overrides) => overrides.keep_trace = true,
         }
     }
 
-    pub fn run(&self, seed: u64) -> Report {
+    pub fn run(&self, seed: u64) -> RunReport {
         match self {
-            Self::One(scenario) => workload::run(seed, scenario),
-            Self::Cluster(fixed) => match fixed.plan(seed) {
+            Self::SingleNode(scenario) => workload::run(seed, scenario),
+            Self::Cluster(overrides) => match overrides.build_plan(seed) {
                 Ok(plan) => stress::run(seed, &plan),
-                Err(error) => Report::failed(seed, error),
+                Err(error) => RunReport::failed(seed, error),
             },
         }
     }
@@ -110,7 +111,7 @@ impl Setup {
 ///
 /// # Errors
 /// The line that is invalid, and the reason.
-pub fn parse(text: &str) -> Result<Kept, String> {
+pub fn parse(text: &str) -> Result<ScenarioFile, String> {
     let mut lines = Vec::new();
     let mut seeds = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -132,25 +133,25 @@ pub fn parse(text: &str) -> Result<Kept, String> {
     }
     let cluster = lines.iter().any(|(_, name, value)| name == "cluster" && value == "yes");
     let setup = if cluster {
-        let mut fixed = Fixed::default();
+        let mut overrides = PlanOverrides::default();
         for (number, name, value) in lines.into_iter().filter(|(_, name, _)| name != "cluster") {
-            let tried = set_plan(&mut Plan::of(1, OPS), 1, &name, &value);
+            let tried = set_plan_value(&mut RunPlan::from_seed(1, DEFAULT_OPS), 1, &name, &value);
             tried.map_err(|error| format!("line {number}: {error}"))?;
-            fixed = fixed.with(&name, &value);
+            overrides = overrides.with(&name, &value);
         }
-        Setup::Cluster(fixed)
+        RunSetup::Cluster(overrides)
     } else {
-        let mut scenario = Scenario::default();
+        let mut scenario = SingleNodeScenario::default();
         for (number, name, value) in lines {
-            let set = set(&mut scenario, &name, &value);
+            let set = set_scenario_value(&mut scenario, &name, &value);
             set.map_err(|error| format!("line {number}: {error}"))?;
         }
-        Setup::One(Box::new(scenario))
+        RunSetup::SingleNode(Box::new(scenario))
     };
-    Ok(Kept { setup, seeds })
+    Ok(ScenarioFile { setup, seeds })
 }
 
-fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), String> {
+fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Result<(), String> {
     let number = || value.parse::<u64>().map_err(|error| format!("`{value}`: {error}"));
     let small = || u16::try_from(number()?).map_err(|error| format!("`{value}`: {error}"));
     let size = || number().map(|number| usize::try_from(number).unwrap_or(usize::MAX));
@@ -158,33 +159,35 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
     match name {
         "ops" => plan.ops = number()?,
         "clients" => plan.clients = number()?.max(1),
-        "founders" => plan.founders = number()?,
-        "fill" => plan.fill = size()?,
+        "founders" => plan.bucket_clients = number()?,
+        "fill" => plan.fill_blocks = size()?,
         "block_size" => {
             plan.options.config.block_size =
                 number()?.max(1).try_into().map_err(|error| format!("`{value}`: {error}"))?
         }
-        "keys" => plan.habits.keys = number()?.max(1),
-        "blocks_max" => plan.habits.blocks_max = number()?.max(2),
-        "small_only" => plan.habits.small_only = value == "yes",
-        "conditional" => plan.habits.conditional = value == "yes",
-        "tags" => plan.habits.tags = value == "yes",
-        "versions" => (plan.habits.versions, plan.habits.null_versions) = (value == "yes", false),
-        "counts" => plan.habits.counts = value == "yes",
-        "holds" => plan.habits.holds = value == "yes",
+        "keys" => plan.workload.keys = number()?.max(1),
+        "blocks_max" => plan.workload.blocks_max = number()?.max(2),
+        "small_only" => plan.workload.small_only = value == "yes",
+        "conditional" => plan.workload.conditional = value == "yes",
+        "tags" => plan.workload.tags = value == "yes",
+        "versions" => {
+            (plan.workload.versions, plan.workload.null_versions) = (value == "yes", false)
+        }
+        "counts" => plan.workload.uses_counter = value == "yes",
+        "holds" => plan.workload.legal_holds = value == "yes",
         "null_versions" if value == "yes" => plan.toggle_versioning(),
-        "lifecycle" => plan.habits.lifecycle = value == "yes",
-        "twice_every" => plan.habits.twice_every = number()?,
+        "lifecycle" => plan.workload.lifecycle = value == "yes",
+        "twice_every" => plan.workload.duplicate_every = number()?,
         "all_features" if value == "yes" => plan.enable_all_features(seed),
         "script" => {
             let script = seams::find_script(value).or_else(|| lines::find_script(value));
             plan.script = Some(script.ok_or_else(|| format!("no script `{value}`"))?);
         }
-        "events" => plan.habits.events = value == "yes",
-        "all_operations" => plan.habits.all = value == "yes",
-        "repeat_every" => plan.habits.repeat_every = number()?,
-        "pause_ms" => plan.pause = millis()?,
-        "leave_every" => plan.leave_every = number()?,
+        "events" => plan.workload.events = value == "yes",
+        "all_operations" => plan.workload.all_operations = value == "yes",
+        "repeat_every" => plan.workload.repeat_every = number()?,
+        "pause_ms" => plan.pause_max = millis()?,
+        "leave_every" => plan.disconnect_every = number()?,
         "slow_every" => plan.slow_every = number()?,
         "replication" => plan.replication = small()?,
         "hosts" => {
@@ -197,19 +200,19 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
             let zones = size()?.max(1);
             plan.zones = (0..plan.zones.len()).map(|host| host % zones).collect();
         }
-        "spare" => plan.spare = size()?,
+        "spare" => plan.spare_hosts = size()?,
         "gateways" => plan.gateways = size()?,
-        "far_us" => plan.weather.far = number()?,
+        "far_us" => plan.network.far_us = number()?,
         "household_lines" if value == "yes" => plan.use_household_lines(seed),
-        "uplink_kbit" => plan.weather.uplink = Some(number()?.max(1) * 125),
-        "nat" => plan.weather.has_nat = value == "yes",
-        "late_every" => plan.weather.late_every = number()?,
-        "reset_every" => plan.weather.reset_every = number()?,
+        "uplink_kbit" => plan.network.uplink_rate = Some(number()?.max(1) * 125),
+        "nat" => plan.network.has_nat = value == "yes",
+        "late_every" => plan.network.late_every = number()?,
+        "reset_every" => plan.network.reset_every = number()?,
         "fault_every_ms" => plan.fault_every = millis()?,
-        "down_ms" => plan.down = millis()?,
-        "down_max" => plan.down_max = size()?,
-        "skew_ms" => plan.skew = number()?,
-        "night" => plan.night = value == "yes",
+        "down_ms" => plan.downtime_max = millis()?,
+        "down_max" => plan.down_hosts_max = size()?,
+        "skew_ms" => plan.skew_ms = number()?,
+        "night" => plan.ends_with_downtime = value == "yes",
         "tombstone_delay_ms" => plan.options.config.tombstone_delay = millis()?,
         "block_delay_ms" => plan.options.config.block_delay = millis()?,
         "faults" => {
@@ -219,8 +222,8 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
             });
             plan.faults = faults.collect::<Result<_, _>>()?;
         }
-        "reshard" if value == "yes" => plan.reshard(seed),
-        "upgrade" if value == "yes" => plan.upgrade(),
+        "reshard" if value == "yes" => plan.enable_resharding(seed),
+        "upgrade" if value == "yes" => plan.enable_upgrade(),
         "degraded" if value == "yes" => {
             plan.options.config.consistency = Consistency::Degraded;
         }
@@ -232,7 +235,7 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
             plan.disasters = disasters.collect::<Result<_, _>>()?;
         }
         "fault" => {
-            let fault = Fault::from_name(value);
+            let fault = PlantedFault::from_name(value);
             plan.options.fault = Some(fault.ok_or_else(|| format!("no fault `{value}`"))?);
         }
         other => return Err(format!("unknown name `{other}`")),
@@ -240,7 +243,11 @@ fn set_plan(plan: &mut Plan, seed: u64, name: &str, value: &str) -> Result<(), S
     Ok(())
 }
 
-fn set(scenario: &mut Scenario, name: &str, value: &str) -> Result<(), String> {
+fn set_scenario_value(
+    scenario: &mut SingleNodeScenario,
+    name: &str,
+    value: &str,
+) -> Result<(), String> {
     let number = || value.parse::<u64>().map_err(|error| format!("`{value}`: {error}"));
     let small = || u32::try_from(number()?).map_err(|error| format!("`{value}`: {error}"));
     let config = &mut scenario.options.config;
@@ -249,19 +256,19 @@ fn set(scenario: &mut Scenario, name: &str, value: &str) -> Result<(), String> {
         "clients" => scenario.clients = number()?,
         "keys" => scenario.keys = number()?,
         "crash_every" => scenario.crash_every = number()?,
-        "leave_every" => scenario.leave_every = number()?,
+        "leave_every" => scenario.disconnect_every = number()?,
         "slow_every" => scenario.slow_every = number()?,
-        "all_operations" => scenario.all = value == "yes",
+        "all_operations" => scenario.all_operations = value == "yes",
         "repeat_every" => scenario.repeat_every = number()?,
-        "pool" => scenario.pool = number()?.max(1),
+        "pool" => scenario.pool_size = number()?.max(1),
         "blocks_max" => scenario.blocks_max = number()?.max(2),
-        "skew_ms" => scenario.skew = number()?,
+        "skew_ms" => scenario.skew_ms = number()?,
         "block_size" => config.block_size = small()?,
         "inline_max" => config.inline_max = small()?,
         "block_delay_ms" => config.block_delay = Duration::from_millis(number()?),
         "tombstone_delay_ms" => config.tombstone_delay = Duration::from_millis(number()?),
         "fault" => {
-            let fault = Fault::from_name(value);
+            let fault = PlantedFault::from_name(value);
             scenario.options.fault = Some(fault.ok_or_else(|| format!("no fault `{value}`"))?);
         }
         other => return Err(format!("unknown name `{other}`")),
@@ -274,21 +281,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scenario_is_read_and_a_wrong_line_is_named() {
-        let kept = parse("# why\nseeds = 3, 5\nops = 7 # few\n\nblock_size = 512\n").unwrap();
-        assert_eq!(kept.seeds, [3, 5]);
-        let Setup::One(scenario) = kept.setup else { panic!("it is about one machine") };
+    fn scenario_parses_and_errors_name_the_line() {
+        let file = parse("# why\nseeds = 3, 5\nops = 7 # few\n\nblock_size = 512\n").unwrap();
+        assert_eq!(file.seeds, [3, 5]);
+        let RunSetup::SingleNode(scenario) = file.setup else { panic!("it is about one machine") };
         assert_eq!((scenario.ops, scenario.options.config.block_size), (7, 512));
         let error = parse("ops = 7\nopps = 8\n").unwrap_err();
         assert!(error.contains("line 2") && error.contains("opps"), "{error}");
     }
 
     #[test]
-    fn a_cluster_keeps_what_its_file_says_and_leaves_the_rest_to_the_seed() {
-        let kept = parse("cluster = yes\nfaults = kill, wipe\nhosts = 4\n").unwrap();
-        let Setup::Cluster(fixed) = kept.setup else { panic!("it is about a cluster") };
+    fn scenario_values_override_those_chosen_by_the_seed() {
+        let file = parse("cluster = yes\nfaults = kill, wipe\nhosts = 4\n").unwrap();
+        let RunSetup::Cluster(overrides) = file.setup else { panic!("it is about a cluster") };
         for seed in 1..20 {
-            let plan = fixed.plan(seed).unwrap();
+            let plan = overrides.build_plan(seed).unwrap();
             assert_eq!((plan.zones.len(), plan.faults.len()), (4, 2));
         }
         assert!(parse("cluster = yes\nfaults = rain\n").unwrap_err().contains("rain"));

@@ -13,54 +13,54 @@ use mews_core::{
 
 use crate::{
     check,
-    client::{BUCKET, Client, ClientRequest},
+    client::{BUCKET, ClientRequest, SigningClient},
     cluster::Cluster,
-    host::{Crash, Happened, Host, Options, Received},
+    host::{ClientEvent, Crash, Host, HostOptions, HttpResponse},
 };
 
 /// Longer than all automatic work after a start: the search for orphans begins after five minutes.
-const REST: Duration = Duration::from_secs(320);
+const STARTUP_WORK_TIME: Duration = Duration::from_secs(320);
 
 /// The maximum time until a node must be idle.
-const REST_MAX: Duration = Duration::from_secs(900);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Long enough for orphaned files to be removed.
-pub const NIGHT: Duration = Duration::from_secs(2 * 3600);
+pub const LONG_DOWNTIME: Duration = Duration::from_secs(2 * 3600);
 
-pub struct Sim {
+pub struct SingleNodeSim {
     /// The machine, and the virtual time.
     pub cluster: Cluster,
-    pub client: Client,
-    next: u64,
-    booted: Instant,
+    pub client: SigningClient,
+    next_request: u64,
+    booted_at: Instant,
 }
 
 /// The access key of all clients.
-pub fn key() -> KeyPair {
+pub fn access_key() -> KeyPair {
     KeyPair { id: "MKsimulated".to_owned(), secret: "not much of a secret".to_owned() }
 }
 
-impl Sim {
+impl SingleNodeSim {
     /// A machine after its first start, with a bucket and a key.
     ///
     /// # Errors
     /// The error that the operator gets if the store does not start.
-    pub fn new(number: u64, options: Options) -> Result<Self, String> {
+    pub fn new(number: u64, options: HostOptions) -> Result<Self, String> {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&number.to_le_bytes());
         let mut seed = Seed::new(bytes);
-        let client = Client::new(&key(), seed.child());
+        let client = SigningClient::new(&access_key(), seed.child());
         let cluster = Cluster::single(number, &options);
-        let mut sim = Self { cluster, client, next: 0, booted: Instant(0) };
+        let mut sim = Self { cluster, client, next_request: 0, booted_at: Instant(0) };
         sim.boot()?;
-        sim.prepare()?;
+        sim.run_quickstart()?;
         Ok(sim)
     }
 
     /// # Errors
     /// The error that the operator gets if the store does not open.
     pub fn boot(&mut self) -> Result<(), String> {
-        self.booted = self.cluster.world.now;
+        self.booted_at = self.cluster.world.now;
         self.cluster.boot(0)
     }
 
@@ -69,17 +69,20 @@ impl Sim {
     }
 
     /// The number of handled events. Each is a possible place for a crash.
-    pub fn handled(&self) -> u64 {
-        self.cluster.world.handled()
+    pub fn event_count(&self) -> u64 {
+        self.cluster.world.event_count()
     }
 
     /// Creates the bucket and the key, as `quickstart` does.
-    fn prepare(&mut self) -> Result<(), String> {
+    fn run_quickstart(&mut self) -> Result<(), String> {
         let view = self.host().view().ok_or("the node is not running")?;
-        let wanted =
-            QuickstartOptions { buckets: vec![BUCKET.into()], key: Some(key()), fresh: key() };
-        let (task, slot) = quickstart::task(view, Seed::new([3; 32]), wanted);
-        self.cluster.start(0, task);
+        let wanted = QuickstartOptions {
+            buckets: vec![BUCKET.into()],
+            key: Some(access_key()),
+            random_key: access_key(),
+        };
+        let (task, slot) = quickstart::create_task(view, Seed::new([3; 32]), wanted);
+        self.cluster.start_task(0, task);
         while slot.get().is_none() {
             self.cluster.step().ok_or("the start stands still")?;
         }
@@ -88,26 +91,26 @@ impl Sim {
     }
 
     /// Sends a request. Returns its number.
-    pub fn send(&mut self, ask: &ClientRequest) -> u64 {
-        let number = self.next;
-        let sent = self.client.request(number, ask, self.cluster.world.true_time());
-        self.next += 1;
+    pub fn send(&mut self, s3_op: &ClientRequest) -> u64 {
+        let number = self.next_request;
+        let sent = self.client.sign_request(number, s3_op, self.cluster.world.true_time());
+        self.next_request += 1;
         self.cluster.send(0, number, sent);
         number
     }
 
-    pub fn call(&mut self, ask: &ClientRequest) -> Option<Received> {
-        let number = self.send(ask);
-        self.answer(number)
+    pub fn call(&mut self, s3_op: &ClientRequest) -> Option<HttpResponse> {
+        let number = self.send(s3_op);
+        self.wait_for_response(number)
     }
 
-    pub fn answer(&mut self, number: u64) -> Option<Received> {
+    pub fn wait_for_response(&mut self, number: u64) -> Option<HttpResponse> {
         while let Some(happened) = self.cluster.step() {
             for happened in happened {
-                if let Happened::Answered(answered, received) = happened
+                if let ClientEvent::Response(answered, response) = happened
                     && answered == number
                 {
-                    return received;
+                    return response;
                 }
             }
         }
@@ -120,7 +123,7 @@ impl Sim {
     /// The error that the operator gets if the store does not open.
     pub fn crash_and_boot(&mut self, how: Crash) -> Result<(), String> {
         self.cluster.crash(0, how);
-        self.cluster.stay_down(NIGHT);
+        self.cluster.stay_down(LONG_DOWNTIME);
         self.boot()
     }
 
@@ -128,17 +131,17 @@ impl Sim {
     ///
     /// # Errors
     /// If there is always work left.
-    pub fn rest(&mut self) -> Result<(), String> {
-        let mut until = self.booted.after(REST).max(self.cluster.world.now);
-        let last = self.cluster.world.now.after(REST_MAX);
+    pub fn run_until_idle(&mut self) -> Result<(), String> {
+        let mut until = self.booted_at.after(STARTUP_WORK_TIME).max(self.cluster.world.now);
+        let last = self.cluster.world.now.after(IDLE_TIMEOUT);
         loop {
-            while self.cluster.next_at().is_some_and(|at| at <= until) {
+            while self.cluster.next_event_at().is_some_and(|at| at <= until) {
                 self.cluster.step();
             }
             // Includes tombstones: work that becomes due during the check counts too.
-            let Some(jobs) = check::to_do(self.host())? else { return Ok(()) };
+            let Some(jobs) = check::describe_queue(self.host())? else { return Ok(()) };
             if until >= last {
-                let waiting = self.host().waiting().join(", ");
+                let waiting = self.host().describe_tasks().join(", ");
                 return Err(format!("there are still {jobs}; tasks wait for {waiting}"));
             }
             until = until.after(Duration::from_secs(10));
@@ -146,7 +149,7 @@ impl Sim {
     }
 
     /// All errors on the idle node.
-    pub fn check(&self) -> Vec<String> {
-        check::at_rest(self.host())
+    pub fn check_consistency(&self) -> Vec<String> {
+        check::check_idle_node(self.host())
     }
 }

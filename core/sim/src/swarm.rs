@@ -9,35 +9,35 @@ use mews_core::{
 };
 
 use crate::{
-    clients::Habits, database::Engine, disaster::Disaster, fault::Fault, host::Options,
-    net::Weather, rng::Rng, scripts::Play,
+    clients::Workload, database::Engine, disaster::Disaster, fault::PlantedFault,
+    host::HostOptions, net::NetConditions, rng::Rng, scripts::ScriptFn,
 };
 
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct RunPlan {
     /// The configuration of the machines.
-    pub options: Options,
+    pub options: HostOptions,
     /// The zone of each host with an initial role.
     pub zones: Vec<usize>,
     /// The number of hosts without an initial role, for later layouts.
-    pub spare: usize,
+    pub spare_hosts: usize,
     /// The number of gateways: the last hosts.
     pub gateways: usize,
     /// The replication factor.
     pub replication: u16,
-    pub weather: Weather,
+    pub network: NetConditions,
     /// The parameters of the workload.
-    pub habits: Habits,
+    pub workload: Workload,
     /// The number of clients.
     pub clients: u64,
     /// The number of additional clients that create and delete buckets.
-    pub founders: u64,
+    pub bucket_clients: u64,
     /// The total number of requests.
     pub ops: u64,
     /// The longest pause of a client between two requests.
-    pub pause: Duration,
+    pub pause_max: Duration,
     /// One client in this many disconnects before its answer; 0 for none.
-    pub leave_every: u64,
+    pub disconnect_every: u64,
     /// One client in this many reads its answer slowly; 0 for none.
     pub slow_every: u64,
     /// The approximate time between two faults; zero for none at all.
@@ -47,94 +47,94 @@ pub struct Plan {
     /// The disasters that follow, one after the other.
     pub disasters: Vec<Disaster>,
     /// The maximum error of wall clocks, in milliseconds.
-    pub skew: u64,
+    pub skew_ms: u64,
     /// The maximum time that a host stays down.
-    pub down: Duration,
+    pub downtime_max: Duration,
     /// The maximum number of hosts that are down or partitioned at a time.
-    pub down_max: usize,
+    pub down_hosts_max: usize,
     /// If not zero, the run is of another kind, without clients and faults: it writes this many blocks into each
-    /// partition, and applies a layout that moves some of them. See [`rebalance`](crate::stress::run).
-    pub fill: usize,
+    /// partition, and applies a layout that moves some of them. See [`rebalance_page`](crate::stress::run).
+    pub fill_blocks: usize,
     /// Whether the run ends with a month of downtime and a full check. These cost as much as some hundred requests.
-    pub night: bool,
+    pub ends_with_downtime: bool,
     /// Replaces the clients and faults.
-    pub(crate) script: Option<Play>,
+    pub(crate) script: Option<ScriptFn>,
 }
 
 /// The kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Disruption {
     Kill,
-    Power,
+    PowerFailure,
     /// Some hosts are partitioned from the others.
-    Cut,
+    Partition,
     /// A host cannot reach another one, which can reach it.
-    OneWay,
-    Reset,
+    OneWayPartition,
+    ConnectionReset,
     SlowLink,
     SlowDisk,
-    Disk,
-    Skew,
+    DiskError,
+    ClockSkew,
     /// A block's file is damaged.
-    Rot,
+    BitRot,
     Wipe,
-    Layout,
+    LayoutChange,
     /// A host's database is restored from a copy.
-    PutBack,
-    /// A host is upgraded or downgraded. Only by [`Plan::upgrade`].
+    RestoreBackup,
+    /// A host is upgraded or downgraded. Only by [`RunPlan::enable_upgrade`].
     Upgrade,
 }
 
 impl Disruption {
     pub const ALL: [Self; 13] = [
         Self::Kill,
-        Self::Power,
-        Self::Cut,
-        Self::OneWay,
-        Self::Reset,
+        Self::PowerFailure,
+        Self::Partition,
+        Self::OneWayPartition,
+        Self::ConnectionReset,
         Self::SlowLink,
         Self::SlowDisk,
-        Self::Disk,
-        Self::Skew,
-        Self::Rot,
+        Self::DiskError,
+        Self::ClockSkew,
+        Self::BitRot,
         Self::Wipe,
-        Self::Layout,
-        Self::PutBack,
+        Self::LayoutChange,
+        Self::RestoreBackup,
     ];
 
     /// The name in scenarios.
     pub fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
-            Self::Power => "power",
-            Self::Cut => "cut",
-            Self::OneWay => "one-way",
-            Self::Reset => "reset",
+            Self::PowerFailure => "power",
+            Self::Partition => "cut",
+            Self::OneWayPartition => "one-way",
+            Self::ConnectionReset => "reset",
             Self::SlowLink => "slow-link",
             Self::SlowDisk => "slow-disk",
-            Self::Disk => "disk",
-            Self::Skew => "skew",
-            Self::Rot => "rot",
+            Self::DiskError => "disk",
+            Self::ClockSkew => "skew",
+            Self::BitRot => "rot",
             Self::Wipe => "wipe",
-            Self::Layout => "layout",
-            Self::PutBack => "put-back",
+            Self::LayoutChange => "layout",
+            Self::RestoreBackup => "put-back",
             Self::Upgrade => "upgrade",
         }
     }
 
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|trouble| trouble.name() == name)
+        Self::ALL.into_iter().find(|disruption| disruption.name() == name)
     }
 }
 
-/// See [`Habits::twice_every`].
-const TWICE_EVERY: u64 = 4;
+/// See [`Workload::duplicate_every`].
+const DUPLICATE_EVERY: u64 = 4;
 
 // The remainders below exclude the seeds that scenarios had recorded before each feature existed, so that those seeds
 // still reproduce their bugs.
 
 /// Whether a seed restores databases.
-fn puts_back(seed: u64) -> bool {
+fn restores_backups(seed: u64) -> bool {
     [6, 7, 11].contains(&(seed % 13))
 }
 
@@ -159,17 +159,17 @@ fn has_holds(seed: u64) -> bool {
 }
 
 /// Whether a seed's clients increment a counter.
-fn counts(seed: u64) -> bool {
+fn uses_counter(seed: u64) -> bool {
     [9, 21].contains(&(seed % 29))
 }
 
 /// Whether a seed's bucket reports its events.
-fn reports(seed: u64) -> bool {
+fn emits_events(seed: u64) -> bool {
     [10, 11, 18].contains(&(seed % 19))
 }
 
 /// Whether a seed's buckets move to more shards.
-fn reshards(seed: u64) -> bool {
+fn has_resharding(seed: u64) -> bool {
     seed > 40 && seed % 11 == 9
 }
 
@@ -199,26 +199,26 @@ fn has_household_lines(seed: u64) -> bool {
 }
 
 /// The disasters of a seed: none for three of four seeds, one or two for the others.
-fn disasters(seed: u64) -> Vec<Disaster> {
+fn choose_disasters(seed: u64) -> Vec<Disaster> {
     let mut rng = Rng::new(seed ^ 0x6469_7361_7374);
     let count = if rng.one_in(4) { rng.range(1, 2) } else { 0 };
     (0..count).map(|_| rng.pick(&Disaster::ALL[..15])).collect()
 }
 
 /// The number of clients that create and delete buckets.
-fn founders(seed: u64) -> u64 {
+fn count_bucket_clients(seed: u64) -> u64 {
     if [2, 6].contains(&(seed % 7)) { 3 } else { 0 }
 }
 
-impl Plan {
+impl RunPlan {
     /// The plan of a seed.
-    pub fn of(seed: u64, ops: u64) -> Self {
-        let mut plan = Self::steady(seed, ops);
-        if reshards(seed) {
-            plan.reshard(seed);
+    pub fn from_seed(seed: u64, ops: u64) -> Self {
+        let mut plan = Self::base_plan(seed, ops);
+        if has_resharding(seed) {
+            plan.enable_resharding(seed);
         }
         if has_upgrade(seed) {
-            plan.upgrade();
+            plan.enable_upgrade();
         }
         if has_null_versions(seed) {
             plan.toggle_versioning();
@@ -232,9 +232,9 @@ impl Plan {
     /// Gives each zone an uplink of 1 to 20 Mbit/s, and puts all but the first behind NAT.
     pub fn use_household_lines(&mut self, seed: u64) {
         let mut rng = Rng::new(seed ^ 0x006c_696e_6573);
-        self.weather.uplink = Some(rng.pick(&[1, 5, 20]) * 125_000);
-        self.weather.far = self.weather.far.max(2_000);
-        self.weather.has_nat = true;
+        self.network.uplink_rate = Some(rng.pick(&[1, 5, 20]) * 125_000);
+        self.network.far_us = self.network.far_us.max(2_000);
+        self.network.has_nat = true;
         if self.zones.iter().all(|zone| *zone == 0) {
             self.zones = (0..self.zones.len()).map(|host| host % 3).collect();
         }
@@ -242,58 +242,59 @@ impl Plan {
 
     /// Lets clients enable and suspend versioning.
     pub fn toggle_versioning(&mut self) {
-        (self.habits.versions, self.habits.null_versions, self.habits.holds) = (true, true, false);
+        (self.workload.versions, self.workload.null_versions, self.workload.legal_holds) =
+            (true, true, false);
     }
 
     /// Turns on every feature. Object lock excludes null versions, so a seed has one of them.
     pub fn enable_all_features(&mut self, seed: u64) {
-        self.habits = Habits {
-            all: true,
+        self.workload = Workload {
+            all_operations: true,
             conditional: true,
             tags: true,
             versions: true,
             null_versions: false,
-            holds: true,
-            counts: true,
+            legal_holds: true,
+            uses_counter: true,
             events: true,
             lifecycle: true,
-            twice_every: TWICE_EVERY,
-            ..self.habits
+            duplicate_every: DUPLICATE_EVERY,
+            ..self.workload
         };
         if seed.is_multiple_of(2) {
             self.toggle_versioning();
         }
-        self.reshard(seed);
+        self.enable_resharding(seed);
     }
 
     /// Starts all hosts with the previous release, and upgrades them while clients and faults go on.
-    pub fn upgrade(&mut self) {
+    pub fn enable_upgrade(&mut self) {
         self.options.level = Level::OLDEST_PEER;
         // About every third fault, so that most runs upgrade their last host before the faults end.
         self.faults.extend(vec![Disruption::Upgrade; 1 + self.faults.len() / 2]);
     }
 
     /// Lets every bucket with an object move to more shards, a few keys at a time, while clients and faults go on.
-    pub fn reshard(&mut self, seed: u64) {
+    pub fn enable_resharding(&mut self, seed: u64) {
         let mut rng = Rng::new(seed ^ 0x7368_6172_6473);
         let config = &mut self.options.config;
         config.index_shards = rng.pick(&[1, 1, 3]);
         config.resharding = Some(Resharding {
-            objects: 1,
+            objects_min: 1,
             shards: 4,
-            page: rng.pick(&[1, 2, 64]),
+            page_rows: rng.pick(&[1, 2, 64]),
             interval: Duration::from_millis(rng.pick(&[300, 1_000])),
         });
     }
 
     /// The plan of a seed, without resharding, upgrade, null versions and household lines.
-    fn steady(seed: u64, ops: u64) -> Self {
+    fn base_plan(seed: u64, ops: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x7377_6172_6d00);
         let replication = rng.pick(&[3, 3, 3, 3, 3, 3, 2, 1, 5]);
         let least = usize::from(replication);
         let storage = least + rng.index(3);
         let gateways = if rng.one_in(4) { 1 } else { 0 };
-        let spare = if rng.one_in(3) { 1 } else { 0 };
+        let spare_hosts = if rng.one_in(3) { 1 } else { 0 };
         let zones = match rng.below(3) {
             0 => 1,
             1 => least.min(3),
@@ -303,53 +304,58 @@ impl Plan {
         let zones: Vec<usize> = (0..hosts).map(|host| host % zones).collect();
         let mut faults: Vec<Disruption> = Disruption::ALL
             .into_iter()
-            .filter(|trouble| *trouble != Disruption::PutBack && rng.one_in(2))
+            .filter(|disruption| *disruption != Disruption::RestoreBackup && rng.one_in(2))
             .collect();
-        faults.extend(puts_back(seed).then_some(Disruption::PutBack));
+        faults.extend(restores_backups(seed).then_some(Disruption::RestoreBackup));
         let quiet = rng.one_in(10);
-        let config = config(&mut rng);
-        let habits = Habits {
+        let config = random_config(&mut rng);
+        let workload = Workload {
             keys: rng.pick(&[1, 3, 6, 12, 40]),
             repeat_every: rng.pick(&[0, 3, 10]),
-            pool: rng.range(1, 3),
+            pool_size: rng.range(1, 3),
             blocks_max: rng.pick(&[2, 4, 8]),
             small_only: rng.one_in(3),
-            block: u64::from(config.block_size),
-            inline: u64::from(config.inline_max),
-            all: Rng::new(seed ^ 0x0061_6c6c).below(4) > 0,
+            block_size: u64::from(config.block_size),
+            inline_max: u64::from(config.inline_max),
+            all_operations: Rng::new(seed ^ 0x0061_6c6c).below(4) > 0,
             conditional: is_conditional(seed),
             tags: has_tags(seed),
             versions: keeps_versions(seed),
             null_versions: false,
-            counts: counts(seed),
-            holds: has_holds(seed),
-            events: reports(seed),
+            uses_counter: uses_counter(seed),
+            legal_holds: has_holds(seed),
+            events: emits_events(seed),
             lifecycle: has_lifecycle(seed),
-            twice_every: if sends_twice(seed) { TWICE_EVERY } else { 0 },
+            duplicate_every: if sends_twice(seed) { DUPLICATE_EVERY } else { 0 },
         };
         let engine = if rng.one_in(24) { Engine::Redb } else { Engine::Map };
-        let far = rng.pick(&[500, 2_000, 10_000, 50_000]);
+        let far_us = rng.pick(&[500, 2_000, 10_000, 50_000]);
         // Some runs are so long that tombstones from their start are collected before their end.
         let slow = Rng::new(seed ^ 0x736c_6f77).one_in(10);
         Self {
-            options: Options { config, engine, alone: false, ..Options::default() },
+            options: HostOptions {
+                config,
+                engine,
+                is_single_node: false,
+                ..HostOptions::default()
+            },
             zones,
-            spare,
+            spare_hosts,
             gateways,
             replication,
-            weather: Weather {
-                far,
-                near: 200,
+            network: NetConditions {
+                far_us,
+                near_us: 200,
                 late_every: rng.pick(&[0, 16, 200]),
                 reset_every: rng.pick(&[0, 0, 200, 2_000]),
-                ..Weather::default()
+                ..NetConditions::default()
             },
-            habits,
+            workload,
             clients: rng.range(3, 10),
-            founders: founders(seed),
+            bucket_clients: count_bucket_clients(seed),
             ops,
-            pause: Duration::from_millis(rng.pick(&[5, 30, 200]) * if slow { 100 } else { 1 }),
-            leave_every: rng.pick(&[0, 12, 40]),
+            pause_max: Duration::from_millis(rng.pick(&[5, 30, 200]) * if slow { 100 } else { 1 }),
+            disconnect_every: rng.pick(&[0, 12, 40]),
             slow_every: rng.pick(&[0, 0, 30]),
             fault_every: if quiet {
                 Duration::ZERO
@@ -357,12 +363,12 @@ impl Plan {
                 Duration::from_millis(rng.pick(&[300, 1_000, 4_000]) * if slow { 20 } else { 1 })
             },
             faults,
-            disasters: disasters(seed),
-            skew: rng.pick(&[0, 50, 3_000, 60_000]),
-            down: Duration::from_millis(rng.pick(&[500, 5_000, 30_000])),
-            down_max: (least - 1).div_ceil(2).max(1) + rng.index(2),
-            fill: 0,
-            night: rng.one_in(4),
+            disasters: choose_disasters(seed),
+            skew_ms: rng.pick(&[0, 50, 3_000, 60_000]),
+            downtime_max: Duration::from_millis(rng.pick(&[500, 5_000, 30_000])),
+            down_hosts_max: (least - 1).div_ceil(2).max(1) + rng.index(2),
+            fill_blocks: 0,
+            ends_with_downtime: rng.one_in(4),
             script: None,
         }
     }
@@ -374,24 +380,25 @@ impl Plan {
 
     /// Whether the bucket reports its events. Not where nodes lose their rows faster than events are delivered: no other
     /// node replaces an event.
-    pub fn reports(&self) -> bool {
-        let loses = |fault: &Disruption| matches!(fault, Disruption::Wipe | Disruption::PutBack);
-        self.habits.events && self.fill == 0 && !self.faults.iter().any(loses)
+    pub fn emits_events(&self) -> bool {
+        let loses =
+            |fault: &Disruption| matches!(fault, Disruption::Wipe | Disruption::RestoreBackup);
+        self.workload.events && self.fill_blocks == 0 && !self.faults.iter().any(loses)
     }
 
-    pub fn hosts(&self) -> usize {
-        self.zones.len() + self.spare
+    pub fn host_count(&self) -> usize {
+        self.zones.len() + self.spare_hosts
     }
 
     /// Plants a fault.
     #[must_use]
-    pub fn with(mut self, fault: Option<Fault>) -> Self {
+    pub fn with_fault(mut self, fault: Option<PlantedFault>) -> Self {
         self.options.fault = fault;
         self
     }
 }
 
-fn config(rng: &mut Rng) -> Config {
+fn random_config(rng: &mut Rng) -> Config {
     Config {
         // Small blocks, so that objects have many.
         block_size: rng.pick(&[1 << 10, 4 << 10]),

@@ -11,47 +11,47 @@ use crate::{
 };
 
 /// The value of the object's tag; `None` without tags.
-pub type Tag = Option<u64>;
+pub type TagValue = Option<u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    Write(Tag),
+enum TagStep {
+    Write(TagValue),
     /// Creates an object without tags. Another writer may complete it after its process has ended.
     Create,
     /// Takes over the tags of another key.
     Copy,
-    Read(Tag),
+    Read(TagValue),
 }
 
 /// The [`Model`] of a key's tags. The state is `None` if they are unknown.
-struct Register;
+struct TagModel;
 
-impl Model for Register {
-    type State = Option<Tag>;
-    type Step = Step;
+impl Model for TagModel {
+    type State = Option<TagValue>;
+    type Step = TagStep;
 
-    fn after(operation: &Operation<Step>, state: &Option<Tag>) -> Option<Option<Tag>> {
+    fn apply(operation: &Operation<TagStep>, state: &Option<TagValue>) -> Option<Option<TagValue>> {
         match operation.step {
-            Step::Write(tag) => Some(Some(tag)),
-            Step::Create => Some(Some(None)),
-            Step::Copy => Some(None),
-            Step::Read(tag) => state.is_none_or(|known| known == tag).then_some(*state),
+            TagStep::Write(tag) => Some(Some(tag)),
+            TagStep::Create => Some(Some(None)),
+            TagStep::Copy => Some(None),
+            TagStep::Read(tag) => state.is_none_or(|known| known == tag).then_some(*state),
         }
     }
 
-    fn reads(step: &Step) -> bool {
-        matches!(step, Step::Read(_))
+    fn is_read(step: &TagStep) -> bool {
+        matches!(step, TagStep::Read(_))
     }
 
-    fn hides(later: &Step, _: &Step) -> bool {
-        !Self::reads(later)
+    fn hides(later: &TagStep, _: &TagStep) -> bool {
+        !Self::is_read(later)
     }
 
-    fn shows(read: &Step, write: &Step) -> bool {
+    fn depends_on(read: &TagStep, write: &TagStep) -> bool {
         match (read, write) {
-            (Step::Read(tag), Step::Write(written)) => tag == written,
-            (Step::Read(tag), Step::Create) => tag.is_none(),
-            (Step::Read(_), Step::Copy) => true,
+            (TagStep::Read(tag), TagStep::Write(written)) => tag == written,
+            (TagStep::Read(tag), TagStep::Create) => tag.is_none(),
+            (TagStep::Read(_), TagStep::Copy) => true,
             _ => false,
         }
     }
@@ -61,69 +61,72 @@ impl Model for Register {
 pub struct TagHistory {
     /// With versioning, a copy of an object onto itself is a copy like any other.
     pub has_versions: bool,
-    keys: BTreeMap<String, Vec<Operation<Step>>>,
+    keys: BTreeMap<String, Vec<Operation<TagStep>>>,
     /// The changes without an answer, by request.
-    open: BTreeMap<u64, (String, usize)>,
+    pending: BTreeMap<u64, (String, usize)>,
 }
 
 impl TagHistory {
     /// Records the start of a request.
-    pub fn sent(&mut self, request: u64, ask: &ClientRequest, began: Tick) {
+    pub fn record_request(&mut self, request: u64, s3_op: &ClientRequest, began: Tick) {
         #[allow(clippy::wildcard_enum_match_arm, reason = "other requests do not change tags")]
-        let (key, step) = match ask {
+        let (key, step) = match s3_op {
             ClientRequest::Put(key, _)
             | ClientRequest::Complete(key, ..)
-            | ClientRequest::Untag(key) => (key, Step::Write(None)),
-            ClientRequest::PutTagged(key, content) => (key, Step::Write(Some(content.number))),
-            ClientRequest::Tag(key, number) => (key, Step::Write(Some(*number))),
-            ClientRequest::PutNew(key, _) => (key, Step::Create),
-            ClientRequest::Copy(from, to) if from != to || self.has_versions => (to, Step::Copy),
+            | ClientRequest::DeleteTags(key) => (key, TagStep::Write(None)),
+            ClientRequest::PutTagged(key, content) => (key, TagStep::Write(Some(content.number))),
+            ClientRequest::PutTags(key, number) => (key, TagStep::Write(Some(*number))),
+            ClientRequest::PutIfAbsent(key, _) => (key, TagStep::Create),
+            ClientRequest::Copy(from, to) if from != to || self.has_versions => (to, TagStep::Copy),
             _ => return,
         };
         let operations = self.keys.entry(key.clone()).or_default();
-        self.open.insert(request, (key.clone(), operations.len()));
-        operations.push(Operation { step, began, ended: None, sure: false });
+        self.pending.insert(request, (key.clone(), operations.len()));
+        operations.push(Operation { step, began, ended: None, acknowledged: false });
     }
 
     /// Records the answer to a request: whether it was done, or has changed nothing. `is_lasting` is false if it may have
     /// changed an outdated version.
-    pub fn answered(&mut self, request: u64, done: bool, is_lasting: bool, now: Tick) {
-        let Some((key, at)) = self.open.remove(&request) else { return };
+    pub fn record_response(&mut self, request: u64, done: bool, is_lasting: bool, now: Tick) {
+        let Some((key, at)) = self.pending.remove(&request) else { return };
         let operation = &mut self.keys.get_mut(&key).expect("it has begun")[at];
         operation.ended = Some(now);
-        operation.sure = done && is_lasting;
+        operation.acknowledged = done && is_lasting;
         if !done {
             // The checker ignores unacknowledged reads, so this cancels the operation.
-            operation.step = Step::Read(None);
+            operation.step = TagStep::Read(None);
         }
     }
 
     /// Records a read from `began` until now.
-    pub fn saw(&mut self, key: &str, began: Tick, tag: Tag, now: Tick) {
-        let operation = Operation { step: Step::Read(tag), began, ended: Some(now), sure: true };
+    pub fn record_read(&mut self, key: &str, began: Tick, tag: TagValue, now: Tick) {
+        let operation =
+            Operation { step: TagStep::Read(tag), began, ended: Some(now), acknowledged: true };
         self.keys.entry(key.to_owned()).or_default().push(operation);
     }
 
-    /// Records that all processes have ended: see [`History::crashed`](crate::history::History::crashed).
-    pub fn crashed(&mut self, now: Tick) {
+    /// Records that all processes have ended: see [`KeyHistory::record_crash`](crate::history::KeyHistory::record_crash).
+    pub fn record_crash(&mut self, now: Tick) {
         for operation in self.keys.values_mut().flatten() {
-            if operation.step != Step::Create {
+            if operation.step != TagStep::Create {
                 operation.ended = operation.ended.or(Some(now));
             }
         }
     }
 
     /// All reads of tags that no order of operations explains.
-    pub fn wrong(&self) -> impl Iterator<Item = String> {
+    pub fn find_violations(&self) -> impl Iterator<Item = String> {
         self.keys.iter().filter_map(|(key, operations)| {
-            let (at, why) = match linearizability::check::<Register>(operations, None).err()? {
+            let (at, error) = match linearizability::check::<TagModel>(operations, None).err()? {
                 Violation::Impossible(at) => (at, "are impossible in any order"),
-                Violation::TooMany(at) => (at, "overlap with too much to look for an order"),
+                Violation::TooManyOverlaps(at) => {
+                    (at, "overlap with too much to look for an order")
+                }
             };
             let before = operations[..at].iter().rev().take(12).rev();
-            let before: Vec<String> = before.map(linearizability::describe).collect();
-            let what = linearizability::describe(&operations[at]);
-            Some(format!("{key}: its tags {why}: {what}, after {}", before.join("; ")))
+            let before: Vec<String> = before.map(linearizability::describe_operation).collect();
+            let what = linearizability::describe_operation(&operations[at]);
+            Some(format!("{key}: its tags {error}: {what}, after {}", before.join("; ")))
         })
     }
 }
@@ -131,54 +134,54 @@ impl TagHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Content;
+    use crate::client::TestContent;
 
-    const PUT: Content = Content { number: 1, len: 5 };
+    const PUT: TestContent = TestContent { number: 1, len: 5 };
 
-    /// Performs requests at times 0..10, 1..11 and so on if `beside`, else one after the other. Returns whether these tags
+    /// Performs requests at times 0..10, 1..11 and so on if `concurrent`, else one after the other. Returns whether these tags
     /// are possible afterwards.
-    fn can_read(asks: &[ClientRequest], beside: bool, tags: &[Tag]) -> bool {
+    fn can_read(requests: &[ClientRequest], concurrent: bool, tags: &[TagValue]) -> bool {
         let mut history = TagHistory::default();
-        for (at, ask) in (0..).zip(asks) {
-            history.sent(at, ask, if beside { at } else { 2 * at });
-            history.answered(at, true, true, if beside { 10 + at } else { 2 * at + 1 });
+        for (at, s3_op) in (0..).zip(requests) {
+            history.record_request(at, s3_op, if concurrent { at } else { 2 * at });
+            history.record_response(at, true, true, if concurrent { 10 + at } else { 2 * at + 1 });
         }
         for (at, tag) in (20..).step_by(2).zip(tags) {
-            history.saw("k", at, *tag, at + 1);
+            history.record_read("k", at, *tag, at + 1);
         }
-        history.wrong().next().is_none()
+        history.find_violations().next().is_none()
     }
 
     #[test]
-    fn the_last_change_is_read() {
+    fn tag_reads_must_show_the_last_change() {
         let key = || "k".to_owned();
         let put = || ClientRequest::PutTagged(key(), PUT);
-        let asks = [put(), ClientRequest::Tag(key(), 2)];
-        assert!(can_read(&asks, false, &[Some(2), Some(2)]));
-        assert!(!can_read(&asks, false, &[Some(1)]));
-        assert!(!can_read(&asks, false, &[None]));
-        assert!(can_read(&asks, true, &[Some(1)]));
-        assert!(!can_read(&asks, true, &[Some(1), Some(2)]));
+        let requests = [put(), ClientRequest::PutTags(key(), 2)];
+        assert!(can_read(&requests, false, &[Some(2), Some(2)]));
+        assert!(!can_read(&requests, false, &[Some(1)]));
+        assert!(!can_read(&requests, false, &[None]));
+        assert!(can_read(&requests, true, &[Some(1)]));
+        assert!(!can_read(&requests, true, &[Some(1), Some(2)]));
         let relabelled = [put(), ClientRequest::Copy(key(), key())];
         assert!(!can_read(&relabelled, false, &[None]));
-        assert!(can_read(&[put(), ClientRequest::Untag(key())], false, &[None]));
+        assert!(can_read(&[put(), ClientRequest::DeleteTags(key())], false, &[None]));
         assert!(can_read(&[put(), ClientRequest::Copy("other".to_owned(), key())], false, &[None]));
     }
 
     #[test]
     fn an_unanswered_change_takes_effect_before_the_crash_or_never() {
-        let tag = ClientRequest::Tag("k".to_owned(), 2);
+        let tag = ClientRequest::PutTags("k".to_owned(), 2);
         for (crashed, is_possible) in [(false, true), (true, false)] {
             let mut history = TagHistory::default();
-            history.sent(0, &ClientRequest::Put("k".to_owned(), PUT), 0);
-            history.answered(0, true, true, 1);
-            history.sent(1, &tag, 2);
+            history.record_request(0, &ClientRequest::Put("k".to_owned(), PUT), 0);
+            history.record_response(0, true, true, 1);
+            history.record_request(1, &tag, 2);
             if crashed {
-                history.crashed(3);
+                history.record_crash(3);
             }
-            history.saw("k", 4, None, 5);
-            history.saw("k", 6, Some(2), 7);
-            assert_eq!(history.wrong().next().is_none(), is_possible);
+            history.record_read("k", 4, None, 5);
+            history.record_read("k", 6, Some(2), 7);
+            assert_eq!(history.find_violations().next().is_none(), is_possible);
         }
     }
 }

@@ -8,24 +8,24 @@ use mews_core::time::Instant;
 #[derive(Debug)]
 pub struct Trace {
     hasher: blake3::Hasher,
-    lines: u64,
+    line_count: u64,
     text: Option<Vec<String>>,
 }
 
 impl Trace {
     /// An empty record. With `keep`, its text is available afterwards.
     pub fn new(keep: bool) -> Self {
-        Self { hasher: blake3::Hasher::new(), lines: 0, text: keep.then(Vec::new) }
+        Self { hasher: blake3::Hasher::new(), line_count: 0, text: keep.then(Vec::new) }
     }
 
-    pub fn keeps(&self) -> bool {
+    pub fn keeps_text(&self) -> bool {
         self.text.is_some()
     }
 
-    pub fn note(&mut self, at: Instant, what: fmt::Arguments<'_>) {
-        let line = format!("{} {what}", clock(at));
+    pub fn record(&mut self, at: Instant, what: fmt::Arguments<'_>) {
+        let line = format!("{} {what}", format_time(at));
         self.hasher.update(line.as_bytes()).update(b"\n");
-        self.lines += 1;
+        self.line_count += 1;
         if let Some(text) = &mut self.text {
             text.push(line);
         }
@@ -33,31 +33,36 @@ impl Trace {
 
     /// Adds a line that is identified by numbers. The hash covers these. The text is only created if it is kept,
     /// because most lines are never read.
-    pub fn mark(&mut self, at: Instant, numbers: &[u64], words: impl FnOnce() -> String) {
+    pub fn record_lazily(
+        &mut self,
+        at: Instant,
+        numbers: &[u64],
+        describe: impl FnOnce() -> String,
+    ) {
         self.hasher.update(&at.0.to_le_bytes());
         for number in numbers {
             self.hasher.update(&number.to_le_bytes());
         }
-        self.lines += 1;
+        self.line_count += 1;
         if let Some(text) = &mut self.text {
-            text.push(format!("{} {}", clock(at), words()));
+            text.push(format!("{} {}", format_time(at), describe()));
         }
     }
 
     /// Adds text that is not part of the hash.
-    pub fn aside(&mut self, at: Instant, words: impl FnOnce() -> String) {
+    pub fn record_unhashed(&mut self, at: Instant, describe: impl FnOnce() -> String) {
         if let Some(text) = &mut self.text {
-            text.push(format!("{} {}", clock(at), words()));
+            text.push(format!("{} {}", format_time(at), describe()));
         }
     }
 
     /// The number of lines.
     pub fn len(&self) -> u64 {
-        self.lines
+        self.line_count
     }
 
     pub fn is_empty(&self) -> bool {
-        self.lines == 0
+        self.line_count == 0
     }
 
     /// The hash over all lines, in hexadecimal.
@@ -71,7 +76,7 @@ impl Trace {
     }
 }
 
-fn clock(at: Instant) -> String {
+fn format_time(at: Instant) -> String {
     let micros = at.0 / 1000;
     format!("{:>6}.{:06}", micros / 1_000_000, micros % 1_000_000)
 }

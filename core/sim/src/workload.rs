@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use crate::{
     client::ClientRequest,
-    clients::{Clients, Habits, SOURCES},
-    host::{Crash, Happened, Options, Received},
+    clients::{COPY_SOURCES, Clients, Workload},
+    host::{ClientEvent, Crash, HostOptions, HttpResponse},
     rng::Rng,
-    sim::{NIGHT, Sim},
-    world::Met,
+    sim::{LONG_DOWNTIME, SingleNodeSim},
+    world::RunStats,
 };
 
 /// The setup of a run; see `testdata/scenarios`.
 #[derive(Clone, Debug)]
-pub struct Scenario {
+pub struct SingleNodeScenario {
     /// The configuration of the machine.
-    pub options: Options,
+    pub options: HostOptions,
     /// The total number of requests.
     pub ops: u64,
     /// The number of clients.
@@ -26,141 +26,141 @@ pub struct Scenario {
     /// The average number of events between crashes; 0 for none.
     pub crash_every: u64,
     /// One client in this many disconnects before its answer; 0 for none.
-    pub leave_every: u64,
+    pub disconnect_every: u64,
     /// One client in this many reads its answer slowly; 0 for none.
     pub slow_every: u64,
     /// One object in this many shares its blocks with others; 0 for none.
     pub repeat_every: u64,
     /// The number of distinct contents among the objects that share blocks.
-    pub pool: u64,
+    pub pool_size: u64,
     /// The length of the longest object, in blocks.
     pub blocks_max: u64,
     /// Whether clients use all operations.
-    pub all: bool,
+    pub all_operations: bool,
     /// The maximum lead of the wall clock after a start, in milliseconds.
-    pub skew: u64,
+    pub skew_ms: u64,
 }
 
-impl Default for Scenario {
+impl Default for SingleNodeScenario {
     fn default() -> Self {
         Self {
-            options: Options::default(),
+            options: HostOptions::default(),
             ops: 150,
             clients: 5,
             keys: 5,
             crash_every: 400,
-            leave_every: 12,
+            disconnect_every: 12,
             slow_every: 8,
             repeat_every: 6,
-            pool: 1,
+            pool_size: 1,
             blocks_max: 8,
-            all: true,
-            skew: 5_000,
+            all_operations: true,
+            skew_ms: 5_000,
         }
     }
 }
 
-impl Scenario {
+impl SingleNodeScenario {
     /// The parameters of the workload.
-    pub fn habits(&self) -> Habits {
-        Habits {
+    pub fn workload(&self) -> Workload {
+        Workload {
             keys: self.keys,
             repeat_every: self.repeat_every,
-            pool: self.pool,
+            pool_size: self.pool_size,
             blocks_max: self.blocks_max,
             small_only: false,
-            all: self.all,
+            all_operations: self.all_operations,
             conditional: false,
             tags: false,
             versions: false,
             null_versions: false,
-            holds: false,
+            legal_holds: false,
             lifecycle: false,
-            twice_every: 0,
-            counts: false,
+            duplicate_every: 0,
+            uses_counter: false,
             events: false,
-            block: u64::from(self.options.config.block_size),
-            inline: u64::from(self.options.config.inline_max),
+            block_size: u64::from(self.options.config.block_size),
+            inline_max: u64::from(self.options.config.inline_max),
         }
     }
 }
 
 /// The result of a run.
 #[derive(Debug)]
-pub struct Report {
+pub struct RunReport {
     pub seed: u64,
     /// The number of requests sent.
     pub ops: u64,
     /// Statistics of events and faults.
-    pub met: Met,
-    pub hash: String,
+    pub stats: RunStats,
+    pub trace_hash: String,
     /// All errors; empty if the run has passed.
-    pub wrong: Vec<String>,
+    pub errors: Vec<String>,
     /// The trace, if it was kept.
-    pub text: Vec<String>,
+    pub trace_lines: Vec<String>,
 }
 
-impl Report {
+impl RunReport {
     /// The report of a run that could not start.
     pub fn failed(seed: u64, error: String) -> Self {
-        let (met, wrong) = (Met::default(), vec![error]);
-        Self { seed, ops: 0, met, hash: String::new(), wrong, text: Vec::new() }
+        let (stats, errors) = (RunStats::default(), vec![error]);
+        Self { seed, ops: 0, stats, trace_hash: String::new(), errors, trace_lines: Vec::new() }
     }
 }
 
-struct Run {
-    sim: Sim,
-    scenario: Scenario,
+struct SingleNodeRun {
+    sim: SingleNodeSim,
+    scenario: SingleNodeScenario,
     rng: Rng,
     clients: Clients,
     sent: u64,
     crash_at: u64,
 }
 
-pub fn run(seed: u64, scenario: &Scenario) -> Report {
+pub fn run(seed: u64, scenario: &SingleNodeScenario) -> RunReport {
     let mut rng = Rng::new(seed ^ 0x5e5e);
-    match Sim::new(seed, scenario.options.clone()) {
+    match SingleNodeSim::new(seed, scenario.options.clone()) {
         Ok(sim) => {
-            let mut run = Run {
+            let mut run = SingleNodeRun {
                 sim,
                 scenario: scenario.clone(),
-                clients: Clients::new(scenario.habits(), rng.child()),
+                clients: Clients::new(scenario.workload(), rng.child()),
                 rng,
                 sent: 0,
                 crash_at: u64::MAX,
             };
-            if let Err(error) = run.all() {
-                run.clients.wrong.push(error);
+            if let Err(error) = run.run_all_phases() {
+                run.clients.errors.push(error);
             }
-            run.clients.finish();
-            Report {
+            run.clients.check_history();
+            RunReport {
                 seed,
                 ops: run.sent,
-                met: run.sim.cluster.world.met,
-                hash: run.sim.cluster.world.trace.hash(),
-                wrong: run.clients.wrong,
-                text: run.sim.cluster.world.trace.text().to_vec(),
+                stats: run.sim.cluster.world.stats,
+                trace_hash: run.sim.cluster.world.trace.hash(),
+                errors: run.clients.errors,
+                trace_lines: run.sim.cluster.world.trace.text().to_vec(),
             }
         }
-        Err(error) => Report::failed(seed, error),
+        Err(error) => RunReport::failed(seed, error),
     }
 }
 
-impl Run {
-    fn all(&mut self) -> Result<(), String> {
-        for (key, content) in SOURCES {
-            let ask = ClientRequest::Put(key.to_owned(), content);
-            let request = self.sim.send(&ask);
-            self.clients.sent(request, 0, ask, false);
-            let received = self.sim.answer(request);
-            self.clients.answered(request, received);
+impl SingleNodeRun {
+    fn run_all_phases(&mut self) -> Result<(), String> {
+        for (key, content) in COPY_SOURCES {
+            let s3_op = ClientRequest::Put(key.to_owned(), content);
+            let request = self.sim.send(&s3_op);
+            self.clients.record_request(request, 0, s3_op, false);
+            let response = self.sim.wait_for_response(request);
+            self.clients.handle_response(request, response);
         }
         for client in 0..self.scenario.clients {
-            self.pause(client);
+            self.schedule_client(client);
         }
-        self.next_crash();
-        while self.sent < self.scenario.ops || self.clients.waiting() > 0 {
-            if self.sim.handled() >= self.crash_at && self.sent < self.scenario.ops {
+        self.schedule_crash();
+        while self.sent < self.scenario.ops || self.clients.pending_count() > 0 {
+            if self.sim.event_count() >= self.crash_at && self.sent < self.scenario.ops {
                 self.crash()?;
             }
             let Some(happened) = self.sim.cluster.step() else {
@@ -168,100 +168,102 @@ impl Run {
             };
             for happened in happened {
                 match happened {
-                    Happened::Wake(client) => self.ask(client),
-                    Happened::Answered(request, received) => self.answered(request, received),
+                    ClientEvent::Wake(client) => self.send_next_request(client),
+                    ClientEvent::Response(request, response) => {
+                        self.handle_response(request, response)
+                    }
                 }
             }
-            if self.clients.wrong.len() > 20 {
+            if self.clients.errors.len() > 20 {
                 return Err("too much is wrong to go on".to_owned());
             }
         }
-        self.end()
+        self.run_final_checks()
     }
 
-    fn pause(&mut self, client: u64) {
+    fn schedule_client(&mut self, client: u64) {
         let wait = Duration::from_micros(self.rng.below(30_000));
         self.sim.cluster.wake_in(wait, client);
     }
 
-    fn next_crash(&mut self) {
+    fn schedule_crash(&mut self) {
         let every = self.scenario.crash_every;
         self.crash_at = match every {
             0 => u64::MAX,
-            every => self.sim.handled() + 1 + self.rng.below(2 * every),
+            every => self.sim.event_count() + 1 + self.rng.below(2 * every),
         };
     }
 
     /// Crashes before or during the next event, and restarts.
     fn crash(&mut self) -> Result<(), String> {
         let how = if self.rng.below(3) == 0 { Crash::Kill } else { Crash::Power };
-        self.clients.disturb();
+        self.clients.allow_all_to_break();
         if self.rng.below(2) == 0 {
             let (disk_image, disk) = (self.sim.host().disk_image(), self.sim.host().disk());
             disk_image.stop_at(disk_image.steps() + self.rng.below(30));
-            disk.mem.fail_at(disk.mem.steps() + self.rng.below(8), true);
+            disk.mem.fail_at_step(disk.mem.steps() + self.rng.below(8), true);
             // No client receives answers after the power failure.
             if let Some(happened) = self.sim.cluster.step() {
                 for happened in happened {
                     match happened {
-                        Happened::Wake(client) => self.pause(client),
-                        Happened::Answered(request, _) => self.answered(request, None),
+                        ClientEvent::Wake(client) => self.schedule_client(client),
+                        ClientEvent::Response(request, _) => self.handle_response(request, None),
                     }
                 }
             }
         }
         self.sim.cluster.crash(0, how);
-        self.clients.history.crashed();
-        let ahead = self.rng.below(self.scenario.skew + 1);
+        self.clients.history.record_crash();
+        let ahead = self.rng.below(self.scenario.skew_ms + 1);
         self.sim.cluster.hosts[0].set_skew(i64::try_from(ahead).unwrap_or(0));
         let down = Duration::from_millis(self.rng.below(3_000));
-        self.sim.cluster.stay_down(if self.rng.below(8) == 0 { NIGHT } else { down });
-        self.next_crash();
+        self.sim.cluster.stay_down(if self.rng.below(8) == 0 { LONG_DOWNTIME } else { down });
+        self.schedule_crash();
         let started = self.sim.boot();
         started.map_err(|error| format!("it does not start again: {error}"))
     }
 
-    fn ask(&mut self, client: u64) {
+    fn send_next_request(&mut self, client: u64) {
         if self.sent >= self.scenario.ops {
             return;
         }
-        let ask = self.clients.next(client);
-        let request = self.sim.send(&ask);
-        self.clients.sent(request, client, ask, false);
+        let s3_op = self.clients.choose_request(client);
+        let request = self.sim.send(&s3_op);
+        self.clients.record_request(request, client, s3_op, false);
         self.sent += 1;
         if self.rng.one_in(self.scenario.slow_every) {
             self.sim.cluster.hosts[0].read_slowly(request);
         }
-        if self.rng.one_in(self.scenario.leave_every) {
+        if self.rng.one_in(self.scenario.disconnect_every) {
             let wait = Duration::from_micros(self.rng.below(40_000));
-            self.sim.cluster.leave_in(0, request, wait);
-            self.clients.may_leave(request);
+            self.sim.cluster.disconnect_in(0, request, wait);
+            self.clients.allow_to_break(request);
         }
     }
 
-    fn answered(&mut self, request: u64, received: Option<Received>) {
-        if let Some(client) = self.clients.answered(request, received) {
-            self.pause(client);
+    fn handle_response(&mut self, request: u64, response: Option<HttpResponse>) {
+        if let Some(client) = self.clients.handle_response(request, response) {
+            self.schedule_client(client);
         }
     }
 
     /// A last crash, an idle time, and a check of everything.
-    fn end(&mut self) -> Result<(), String> {
+    fn run_final_checks(&mut self) -> Result<(), String> {
         let how = if self.rng.below(2) == 0 { Crash::Kill } else { Crash::Power };
-        self.clients.history.crashed();
+        self.clients.history.record_crash();
         let started = self.sim.crash_and_boot(how);
         started.map_err(|error| format!("it does not start again: {error}"))?;
         self.read_all()?;
-        self.sim.rest()?;
-        self.clients.wrong.extend(self.sim.check());
+        self.sim.run_until_idle()?;
+        self.clients.errors.extend(self.sim.check_consistency());
         self.read_all()
     }
 
     fn read_all(&mut self) -> Result<(), String> {
-        for ask in self.clients.looks() {
+        for s3_op in self.clients.list_final_reads() {
             let began = self.clients.history.tick();
-            let received = self.sim.call(&ask).ok_or("the node does not answer")?;
-            self.clients.look(ask, began, &received);
+            let response = self.sim.call(&s3_op).ok_or("the node does not answer")?;
+            self.clients.check_final_read(s3_op, began, &response);
         }
         Ok(())
     }

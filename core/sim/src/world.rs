@@ -8,34 +8,34 @@ use std::{
 use mews_core::time::{Instant, Timestamp};
 
 use crate::{
-    host::{self, Happened},
-    net::{self, Out},
-    proof::Listed,
+    host::{self, ClientEvent},
+    net::{self, NetOutput},
+    proof::DataKey,
     rng::Rng,
     trace::Trace,
 };
 
 /// The start of virtual time: 2025-06-15.
-const EPOCH: u64 = 1_750_000_000_000;
+const EPOCH_MS: u64 = 1_750_000_000_000;
 
-pub enum Event {
+pub enum WorldEvent {
     /// An event in the process on this host. Removed when the process ends.
-    Host(usize, host::Event),
-    Net(net::Event),
+    Host(usize, host::HostEvent),
+    Net(net::NetEvent),
     /// A requested wake-up.
     Wake(u64),
 }
 
 /// Counts of the events and faults of a run.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Met {
+pub struct RunStats {
     pub effects: u64,
     /// Transactions.
     pub commits: u64,
     /// Clients that disconnected.
-    pub gone: u64,
+    pub disconnects: u64,
     pub kills: u64,
-    pub power: u64,
+    pub power_failures: u64,
     /// Messages between nodes.
     pub messages: u64,
     /// Broken connections between nodes.
@@ -45,15 +45,15 @@ pub struct Met {
     /// Network partitions.
     pub partitions: u64,
     /// Links and disks that became slow.
-    pub slow: u64,
+    pub slowdowns: u64,
     /// Failed disk operations.
-    pub disk: u64,
+    pub disk_errors: u64,
     /// Damaged block files.
-    pub rot: u64,
+    pub corruptions: u64,
     /// Nodes that lost all their disks.
     pub wipes: u64,
     /// Databases that were restored from a copy.
-    pub put_back: u64,
+    pub restores: u64,
     /// Single losses of a database or a data disk, and hosts rolled back.
     pub losses: u64,
     /// Hosts that were off for days.
@@ -64,33 +64,33 @@ pub struct Met {
     /// Hosts that got another release.
     pub upgrades: u64,
     /// Buckets that had moved to more shards when the faults ended.
-    pub moves: u64,
+    pub reshards: u64,
     /// Answers with a temporary error.
     pub unavailable: u64,
 }
 
-impl std::ops::AddAssign for Met {
+impl std::ops::AddAssign for RunStats {
     fn add_assign(&mut self, more: Self) {
         self.effects += more.effects;
         self.commits += more.commits;
-        self.gone += more.gone;
+        self.disconnects += more.disconnects;
         self.kills += more.kills;
-        self.power += more.power;
+        self.power_failures += more.power_failures;
         self.messages += more.messages;
         self.resets += more.resets;
         self.relayed += more.relayed;
         self.partitions += more.partitions;
-        self.slow += more.slow;
-        self.disk += more.disk;
-        self.rot += more.rot;
+        self.slowdowns += more.slowdowns;
+        self.disk_errors += more.disk_errors;
+        self.corruptions += more.corruptions;
         self.wipes += more.wipes;
-        self.put_back += more.put_back;
+        self.restores += more.restores;
         self.losses += more.losses;
         self.absences += more.absences;
         self.skews += more.skews;
         self.layouts += more.layouts;
         self.upgrades += more.upgrades;
-        self.moves += more.moves;
+        self.reshards += more.reshards;
         self.unavailable += more.unavailable;
     }
 }
@@ -100,23 +100,23 @@ pub struct World {
     pub now: Instant,
     pub trace: Trace,
     pub rng: Rng,
-    pub met: Met,
-    pub happened: VecDeque<Happened>,
+    pub stats: RunStats,
+    pub client_events: VecDeque<ClientEvent>,
     /// The hosts' output to the network.
-    pub out: VecDeque<Out>,
+    pub net_output: VecDeque<NetOutput>,
     /// The events that a webhook has received: the IDs of the requests that have caused them.
-    pub(crate) notified: BTreeSet<String>,
+    pub(crate) webhook_events: BTreeSet<String>,
     /// Data dropped since the last check, each with its host.
-    pub(crate) dropped: Vec<(usize, Listed)>,
+    pub(crate) dropped_data: Vec<(usize, DataKey)>,
     /// Two partitioned sides acknowledge writes independently, so a quorum of one does not know what the other has
     /// replaced.
-    pub(crate) split: bool,
+    pub(crate) is_split_brain: bool,
     /// Errors: data that was dropped without proof.
-    pub wrong: Vec<String>,
+    pub errors: Vec<String>,
     /// Boxed, because the map moves its values.
-    events: BTreeMap<(Instant, u64), Box<Event>>,
+    events: BTreeMap<(Instant, u64), Box<WorldEvent>>,
     next_event: u64,
-    handled: u64,
+    event_count: u64,
 }
 
 impl World {
@@ -126,55 +126,55 @@ impl World {
             now: Instant(0),
             trace: Trace::new(keep_trace),
             rng,
-            met: Met::default(),
-            happened: VecDeque::new(),
-            out: VecDeque::new(),
-            notified: BTreeSet::new(),
-            dropped: Vec::new(),
-            split: false,
-            wrong: Vec::new(),
+            stats: RunStats::default(),
+            client_events: VecDeque::new(),
+            net_output: VecDeque::new(),
+            webhook_events: BTreeSet::new(),
+            dropped_data: Vec::new(),
+            is_split_brain: false,
+            errors: Vec::new(),
             events: BTreeMap::new(),
             next_event: 0,
-            handled: 0,
+            event_count: 0,
         }
     }
 
     /// True time, as used by clients.
     pub fn true_time(&self) -> Timestamp {
-        Timestamp(EPOCH + self.now.0 / 1_000_000)
+        Timestamp(EPOCH_MS + self.now.0 / 1_000_000)
     }
 
     /// Schedules an event after this time.
-    pub fn schedule(&mut self, wait: Duration, event: Event) {
+    pub fn schedule(&mut self, wait: Duration, event: WorldEvent) {
         let at = self.now.after(wait);
         self.events.insert((at, self.next_event), Box::new(event));
         self.next_event += 1;
     }
 
     /// Takes the next event, and advances the time to it.
-    pub fn pop(&mut self) -> Option<Event> {
+    pub fn pop_event(&mut self) -> Option<WorldEvent> {
         let ((at, _), event) = self.events.pop_first()?;
         self.now = self.now.max(at);
-        self.handled += 1;
+        self.event_count += 1;
         Some(*event)
     }
 
     /// Removes all scheduled events of a host's process.
-    pub fn forget(&mut self, host: usize) {
-        self.events.retain(|_, event| !matches!(**event, Event::Host(of, _) if of == host));
+    pub fn drop_host_events(&mut self, host: usize) {
+        self.events.retain(|_, event| !matches!(**event, WorldEvent::Host(of, _) if of == host));
     }
 
     /// The number of handled events. Each is a possible place for a crash.
-    pub fn handled(&self) -> u64 {
-        self.handled
+    pub fn event_count(&self) -> u64 {
+        self.event_count
     }
 
-    pub fn next_at(&self) -> Option<Instant> {
+    pub fn next_event_at(&self) -> Option<Instant> {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// A random duration: usually short, sometimes long enough for all other events to overtake it.
-    pub fn delay(&mut self) -> Duration {
+    pub fn random_delay(&mut self) -> Duration {
         let micros = match self.rng.below(16) {
             0..4 => 1,
             4..15 => 50 + self.rng.below(3_000),

@@ -6,7 +6,7 @@ mod zones;
 
 use serde_json::Value;
 
-use super::value::{bytes, id, list, text};
+use super::value::{as_list, format_bytes, short_id, to_text};
 use crate::block::disk::Space;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,14 +24,14 @@ fn warning(text: impl Into<String>) -> Advice {
     Advice { is_warning: true, text: text.into() }
 }
 
-fn number(of: &Value, field: &str) -> u64 {
+fn read_number(of: &Value, field: &str) -> u64 {
     of[field].as_u64().unwrap_or(0)
 }
 
 /// The cluster's health, in a sentence. From the answer of `GetClusterHealth`.
-pub fn of_health(health: &Value) -> Advice {
-    let number = |field: &str| number(health, field);
-    let (all, quorum, whole) =
+pub fn describe_health(health: &Value) -> Advice {
+    let number = |field: &str| read_number(health, field);
+    let (all, quorum, complete) =
         (number("partitions"), number("partitionsQuorum"), number("partitionsAllOk"));
     let nodes =
         format!("{} of {} storage nodes are up", number("storageNodesUp"), number("storageNodes"));
@@ -65,30 +65,30 @@ pub fn of_health(health: &Value) -> Advice {
             "{} recent requests failed; {nodes}. See the logs of the nodes.",
             number("failedRequests")
         )),
-        Some("degraded") if whole == all && number("blocksFailed") > 0 => warning(format!(
+        Some("degraded") if complete == all && number("blocksFailed") > 0 => warning(format!(
             "{} copies of blocks could not be fetched from any node, so their objects may be unreadable. See `mews block list-errors --node '*'`.",
             number("blocksFailed")
         )),
-        Some("degraded") if whole == all && number("nodesWithProblems") > 0 => warning(format!(
+        Some("degraded") if complete == all && number("nodesWithProblems") > 0 => warning(format!(
             "Requests are served, but attention is needed at {} of the nodes; {nodes}.",
             number("nodesWithProblems")
         )),
         Some("degraded")
-            if whole == all && number("blocksMissing") == 0 && number("nodesCatchingUp") > 0 =>
+            if complete == all && number("blocksMissing") == 0 && number("nodesCatchingUp") > 0 =>
         {
             note(format!(
                 "All data can be read and written, and a check for missed writes is under way at {} of the nodes: {nodes}.",
                 number("nodesCatchingUp")
             ))
         }
-        Some("degraded") if whole == all => warning(format!(
+        Some("degraded") if complete == all => warning(format!(
             "All data can be read and written, but {} blocks (about {}) lack a replica and are being fetched.",
             number("blocksMissing"),
-            bytes(&health["bytesMissing"])
+            format_bytes(&health["bytesMissing"])
         )),
         Some("degraded") => warning(format!(
             "All data can be read and written, but {} of {all} partitions lack a replica: {nodes}.",
-            all - whole.min(all)
+            all - complete.min(all)
         )),
         _ if all == 0 => warning("The cluster cannot store data yet."),
         _ => warning(format!(
@@ -99,50 +99,50 @@ pub fn of_health(health: &Value) -> Advice {
 }
 
 /// The layout, the nodes and the jobs. From the answer of `GetClusterStatus`.
-pub fn of_status(status: &Value) -> Vec<Advice> {
-    let nodes = list(&status["nodes"]).iter().flat_map(of_node);
-    let failing = list(&status["jobs"]).iter().filter(|job| number(job, "failures") > 0);
+pub fn describe_status(status: &Value) -> Vec<Advice> {
+    let nodes = as_list(&status["nodes"]).iter().flat_map(describe_node);
+    let failing = as_list(&status["jobs"]).iter().filter(|job| read_number(job, "failures") > 0);
     let failing = failing.map(|job| {
         warning(format!(
             "The job {} failed {} times in a row; see `mews worker list`.",
-            text(&job["name"]),
-            text(&job["failures"])
+            to_text(&job["name"]),
+            to_text(&job["failures"])
         ))
     });
-    let stalled = list(&status["jobs"]).iter().filter_map(|job| {
+    let stalled = as_list(&status["jobs"]).iter().filter_map(|job| {
         let reason = job["stall"].as_str()?;
-        Some(warning(format!("The job {} makes no progress: {reason}.", text(&job["name"]))))
+        Some(warning(format!("The job {} makes no progress: {reason}.", to_text(&job["name"]))))
     });
-    let all = of_layout(status)
+    let all = describe_layout(status)
         .into_iter()
-        .chain(zones::of_zones(status))
-        .chain(of_level(status))
+        .chain(zones::describe_zones(status))
+        .chain(describe_upgrade(status))
         .chain(nodes);
-    all.chain(of_certificates(status)).chain(failing).chain(stalled).collect()
+    all.chain(describe_certificates(status)).chain(failing).chain(stalled).collect()
 }
 
 /// An unfinished upgrade, and the nodes that are refused because of their release.
-fn of_level(status: &Value) -> Vec<Advice> {
+fn describe_upgrade(status: &Value) -> Vec<Advice> {
     let refused: Vec<&Value> =
-        list(&status["nodes"]).iter().filter(|node| node["refusal"].is_string()).collect();
-    let refusals = refused.iter().map(|node| format!("Refused: {}.", text(&node["refusal"])));
-    let release = text(&status["level"]["release"]);
-    let waiting = list(&status["level"]["waitingFor"]).iter();
+        as_list(&status["nodes"]).iter().filter(|node| node["refusal"].is_string()).collect();
+    let refusals = refused.iter().map(|node| format!("Refused: {}.", to_text(&node["refusal"])));
+    let release = to_text(&status["level"]["release"]);
+    let waiting = as_list(&status["level"]["waitingFor"]).iter();
     let waiting = waiting.filter(|each| refused.iter().all(|node| node["id"] != each["node"]));
     let waiting = waiting.map(|each| {
-        note(format!("Only the features of {release} are available: {}.", text(&each["reason"])))
+        note(format!("Only the features of {release} are available: {}.", to_text(&each["reason"])))
     });
     refusals.map(warning).chain(waiting).collect()
 }
 
 /// TLS certificates that expire soon. Nodes with the same certificate share a line.
-fn of_certificates(status: &Value) -> Vec<Advice> {
+fn describe_certificates(status: &Value) -> Vec<Advice> {
     let mut warnings: Vec<(&str, Vec<String>)> = Vec::new();
-    for node in list(&status["nodes"]) {
+    for node in as_list(&status["nodes"]) {
         let Some(warning) = node["certificate"]["warning"].as_str() else { continue };
         match warnings.iter_mut().find(|(other, _)| *other == warning) {
-            Some((_, nodes)) => nodes.push(id(&node["id"])),
-            None => warnings.push((warning, vec![id(&node["id"])])),
+            Some((_, nodes)) => nodes.push(short_id(&node["id"])),
+            None => warnings.push((warning, vec![short_id(&node["id"])])),
         }
     }
     let line =
@@ -150,18 +150,18 @@ fn of_certificates(status: &Value) -> Vec<Advice> {
     warnings.into_iter().map(line).collect()
 }
 
-fn of_layout(status: &Value) -> Vec<Advice> {
+fn describe_layout(status: &Value) -> Vec<Advice> {
     let mut all = match status["layoutVersion"].as_u64() {
         Some(0) | None => vec![note(
             "No layout exists. Assign roles with `mews layout assign`, then run `mews layout apply`.",
         )],
         Some(version) => vec![note(format!("Layout version {version}."))],
     };
-    let mut steps = waiting(status);
+    let mut steps = describe_waiting(status);
     if let Some(first) = steps.first_mut() {
         *first = format!("Layout change in progress. {first}");
         all.extend(steps.into_iter().map(note));
-        let dead = dead(status);
+        let dead = list_dead_blockers(status);
         if !dead.is_empty() {
             all.push(warning(format!(
                 "The layout change is waiting for nodes that are down: {}. Start them. If they are permanently lost, run `mews layout skip-dead-nodes`.",
@@ -169,7 +169,7 @@ fn of_layout(status: &Value) -> Vec<Advice> {
             )));
         }
     }
-    all.extend(copying(status).into_iter().map(note));
+    all.extend(describe_copying(status).into_iter().map(note));
     match status["consistencyMode"].as_str() {
         None | Some("consistent") => {}
         Some("degraded") => {
@@ -183,9 +183,9 @@ fn of_layout(status: &Value) -> Vec<Advice> {
 }
 
 /// The steps that a layout change waits for. From the answer of `GetClusterLayoutHistory` or `GetClusterStatus`.
-pub fn waiting(answer: &Value) -> Vec<String> {
+pub fn describe_waiting(answer: &Value) -> Vec<String> {
     let line = |waiting: &Value| {
-        let nodes: Vec<String> = list(&waiting["nodes"]).iter().map(id).collect();
+        let nodes: Vec<String> = as_list(&waiting["nodes"]).iter().map(short_id).collect();
         let step = match waiting["step"].as_str() {
             Some("ack") => "to finish earlier requests",
             Some("sync") if nodes.len() == 1 => "to fetch its data",
@@ -194,70 +194,70 @@ pub fn waiting(answer: &Value) -> Vec<String> {
         };
         format!("Version {} waits for {} {step}.", waiting["version"], nodes.join(", "))
     };
-    list(&answer["waitingFor"]).iter().map(line).collect()
+    as_list(&answer["waitingFor"]).iter().map(line).collect()
 }
 
 /// Disconnected nodes that the layout waits for.
-fn dead(status: &Value) -> Vec<String> {
-    let waiting = list(&status["waitingFor"]).iter().flat_map(|step| list(&step["nodes"]));
+fn list_dead_blockers(status: &Value) -> Vec<String> {
+    let waiting = as_list(&status["waitingFor"]).iter().flat_map(|step| as_list(&step["nodes"]));
     let waits = |node: &&Value| waiting.clone().any(|waiting| *waiting == node["id"]);
-    let down = list(&status["nodes"]).iter().filter(|node| node["isUp"] == false);
-    down.filter(waits).map(|node| id(&node["id"])).collect()
+    let down = as_list(&status["nodes"]).iter().filter(|node| node["isUp"] == false);
+    down.filter(waits).map(|node| short_id(&node["id"])).collect()
 }
 
 /// The blocks that the newest layout's nodes still lack; empty if there are none. From the answer of
 /// `GetClusterLayoutHistory` or `GetClusterStatus`.
-pub fn copying(answer: &Value) -> Vec<String> {
+pub fn describe_copying(answer: &Value) -> Vec<String> {
     let copying = &answer["copying"];
     let mut lines = Vec::new();
-    if number(copying, "blocks") > 0 {
+    if read_number(copying, "blocks") > 0 {
         lines.push(format!(
             "{} blocks remain to be copied (about {}).",
-            number(copying, "blocks"),
-            bytes(&copying["bytes"])
+            read_number(copying, "blocks"),
+            format_bytes(&copying["bytes"])
         ));
     }
-    if number(copying, "failed") > 0 {
+    if read_number(copying, "failed") > 0 {
         lines.push(format!(
             "{} of them failed on all nodes and will be retried. See `mews block list-errors --node '*'`.",
-            number(copying, "failed")
+            read_number(copying, "failed")
         ));
     }
-    let unknown: Vec<String> = list(&copying["unknown"]).iter().map(id).collect();
+    let unknown: Vec<String> = as_list(&copying["unknown"]).iter().map(short_id).collect();
     if !unknown.is_empty() {
         lines.push(format!("The missing blocks of {} are not known yet.", unknown.join(", ")));
     }
     lines
 }
 
-fn of_node(node: &Value) -> Vec<Advice> {
-    let (name, mut all) = (id(&node["id"]), Vec::new());
+fn describe_node(node: &Value) -> Vec<Advice> {
+    let (name, mut all) = (short_id(&node["id"]), Vec::new());
     if node["recovering"] == true {
         all.push(note(format!(
             "{name} is fetching missing rows; meanwhile, other replicas serve them."
         )));
     }
-    let rows = number(node, "unconfirmedRows");
+    let rows = read_number(node, "unconfirmedRows");
     if rows > 0 {
         all.push(warning(format!(
             "{name} has {rows} rows that exist on no other node: written during a network partition, or lost or deleted elsewhere since. See \"A node that was cut off\" in core/docs/cluster.md."
         )));
     }
-    let damaged = number(node, "damagedRows");
+    let damaged = read_number(node, "damagedRows");
     if damaged > 0 {
         all.push(warning(format!(
             "{name} has {damaged} damaged rows without a replica; their objects are unreadable. Find them in its log. Upload them again or restore a snapshot, then run `mews repair tables --node {name}`."
         )));
     }
-    for problem in list(&node["problems"]) {
-        all.push(warning(format!("{name}: {}", text(&problem["text"]))));
+    for problem in as_list(&node["problems"]) {
+        all.push(warning(format!("{name}: {}", to_text(&problem["text"]))));
     }
     all.extend(describe_keys(node).map(warning));
-    all.extend(of_blocks(node));
-    if number(node, "lagBytes") > number(&node["missingBlocks"], "bytes") {
+    all.extend(describe_blocks(node));
+    if read_number(node, "lagBytes") > read_number(&node["missingBlocks"], "bytes") {
         all.push(warning(format!(
             "{name} has missed about {} of writes.",
-            bytes(&node["lagBytes"])
+            format_bytes(&node["lagBytes"])
         )));
     }
     let skew = node["clockSkewMillis"].as_i64().unwrap_or(0);
@@ -273,9 +273,10 @@ fn of_node(node: &Value) -> Vec<Advice> {
 
 /// Encryption keys that a node lacks, or that would leave with it.
 fn describe_keys(node: &Value) -> Option<String> {
-    let name = id(&node["id"]);
+    let name = short_id(&node["id"]);
     let join = |field: &str| {
-        let ids: Vec<String> = list(&node["encryptionKeys"][field]).iter().map(text).collect();
+        let ids: Vec<String> =
+            as_list(&node["encryptionKeys"][field]).iter().map(to_text).collect();
         (!ids.is_empty()).then(|| ids.join(", "))
     };
     if let Some(keys) = join("onlyHere") {
@@ -294,13 +295,13 @@ fn describe_keys(node: &Value) -> Option<String> {
 }
 
 /// The state of a node's blocks: how many it lacks, and whether other nodes still need its own.
-fn of_blocks(node: &Value) -> Vec<Advice> {
-    let (name, missing) = (id(&node["id"]), &node["missingBlocks"]);
+fn describe_blocks(node: &Value) -> Vec<Advice> {
+    let (name, missing) = (short_id(&node["id"]), &node["missingBlocks"]);
     let is_down = node["isUp"] == false;
     match node["mayBeSwitchedOff"].as_bool() {
         // Unconfirmed rows have their own warning.
-        Some(false) if number(node, "unconfirmedRows") > 0 => Vec::new(),
-        Some(false) if !is_down && !list(&node["encryptionKeys"]["onlyHere"]).is_empty() => {
+        Some(false) if read_number(node, "unconfirmedRows") > 0 => Vec::new(),
+        Some(false) if !is_down && !as_list(&node["encryptionKeys"]["onlyHere"]).is_empty() => {
             Vec::new()
         }
         Some(true) if is_down => Vec::new(),
@@ -312,17 +313,17 @@ fn of_blocks(node: &Value) -> Vec<Advice> {
             vec![warning(format!("{name} is draining. Do not shut it down yet."))]
         }
         None if node["isUp"] == true => {
-            let lacking = number(missing, "blocks");
+            let lacking = read_number(missing, "blocks");
             let fetching = (lacking > 0).then(|| {
                 warning(format!(
                     "{name} is fetching {lacking} missing blocks (about {}) from other nodes.{}",
-                    bytes(&missing["bytes"]),
+                    format_bytes(&missing["bytes"]),
                     describe_catch_up(node).unwrap_or_default(),
                 ))
             });
-            fetching.into_iter().chain(of_disks(node)).collect()
+            fetching.into_iter().chain(describe_disks(node)).collect()
         }
-        None => of_absence(node),
+        None => describe_absence(node),
     }
 }
 
@@ -333,13 +334,13 @@ fn describe_catch_up(node: &Value) -> Option<String> {
         120..7200 => format!("{} min", seconds / 60),
         _ => format!("{} h", seconds / 3600),
     };
-    let rate = crate::rate::show_roughly(number(&node["missingBlocks"], "bytes") / seconds);
+    let rate = crate::rate::format_rounded(read_number(&node["missingBlocks"], "bytes") / seconds);
     Some(format!(" That takes about {time} at {rate}."))
 }
 
 /// A storage node that has been down for days. The others keep the tombstones that it lacks.
-fn of_absence(node: &Value) -> Vec<Advice> {
-    let (name, days) = (id(&node["id"]), number(node, "lastSeenSecsAgo") / (24 * 3600));
+fn describe_absence(node: &Value) -> Vec<Advice> {
+    let (name, days) = (short_id(&node["id"]), read_number(node, "lastSeenSecsAgo") / (24 * 3600));
     if node["role"]["capacity"].is_null() || days == 0 {
         return Vec::new();
     }
@@ -349,9 +350,9 @@ fn of_absence(node: &Value) -> Vec<Advice> {
 }
 
 /// Disk problems of a connected node that prevent it from storing data or serving clients.
-fn of_disks(node: &Value) -> Vec<Advice> {
-    let (name, mut all) = (id(&node["id"]), Vec::new());
-    let unwritable = number(node, "unwritableDirectories");
+fn describe_disks(node: &Value) -> Vec<Advice> {
+    let (name, mut all) = (short_id(&node["id"]), Vec::new());
+    let unwritable = read_number(node, "unwritableDirectories");
     if !node["role"]["capacity"].is_null() {
         for (disk, space) in [("data", "dataPartition"), ("metadata", "metadataPartition")] {
             // An unwritable directory counts as full too.
@@ -367,7 +368,7 @@ fn of_disks(node: &Value) -> Vec<Advice> {
             "{unwritable} directories of {name} are not writable: the disk is read-only or failing. See the log of {name}."
         )));
     }
-    let failed = number(node, "failedRequests");
+    let failed = read_number(node, "failedRequests");
     if failed > 0 {
         all.push(warning(format!("{failed} recent requests to {name} failed. See its log.")));
     }
@@ -379,5 +380,5 @@ fn is_full(space: &Value) -> bool {
     let (available, total) = (space["available"].as_u64(), space["total"].as_u64());
     available
         .zip(total)
-        .is_some_and(|(available, total)| Space { total, available }.spare(None) == 0)
+        .is_some_and(|(available, total)| Space { total, available }.usable_bytes(None) == 0)
 }

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{error::Error, row};
+use super::{error::AdminError, row};
 use crate::{
     domain::bucket::{alias, name},
     id::BucketId,
@@ -13,40 +13,46 @@ use crate::{
 /// The body of AddBucketAlias and RemoveBucketAlias.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Alias {
+pub(super) struct AliasRequest {
     bucket_id: String,
     global_alias: Option<String>,
     local_alias: Option<String>,
     access_key_id: Option<String>,
 }
 
-impl Alias {
+impl AliasRequest {
     /// The bucket, the name, and the key that has it for itself, if it is a local alias.
-    fn parse(self) -> Result<(BucketId, String, Option<String>), Error> {
-        let id = row::bucket_id(&self.bucket_id)?;
+    fn parse(self) -> Result<(BucketId, String, Option<String>), AdminError> {
+        let id = row::parse_bucket_id(&self.bucket_id)?;
         match (self.global_alias, self.local_alias, self.access_key_id) {
             (Some(name), None, None) => Ok((id, name, None)),
             (None, Some(name), key @ Some(_)) => Ok((id, name, key)),
-            _ => Err(Error::bad("use either `globalAlias`, or `localAlias` with `accessKeyId`")),
+            _ => Err(AdminError::invalid(
+                "use either `globalAlias`, or `localAlias` with `accessKeyId`",
+            )),
         }
     }
 }
 
-pub(super) async fn add(cx: Cx, view: &View, body: Alias) -> Result<BucketId, Error> {
+pub(super) async fn add(cx: Cx, view: &View, body: AliasRequest) -> Result<BucketId, AdminError> {
     let (id, name, key) = body.parse()?;
     name::check(&name)?;
     match key {
         Some(key) => alias::add_local(cx, view, id, &key, &name).await?,
-        None => alias::add(cx, view, id, &name).await?,
+        None => alias::add_global(cx, view, id, &name).await?,
     }
     Ok(id)
 }
 
-pub(super) async fn remove(cx: Cx, view: &View, body: Alias) -> Result<BucketId, Error> {
+pub(super) async fn remove(
+    cx: Cx,
+    view: &View,
+    body: AliasRequest,
+) -> Result<BucketId, AdminError> {
     let (id, name, key) = body.parse()?;
     match key {
         Some(key) => alias::remove_local(cx, view, id, &key, &name).await?,
-        None => alias::remove(cx, view, id, &name).await?,
+        None => alias::remove_global(cx, view, id, &name).await?,
     }
     Ok(id)
 }

@@ -29,7 +29,7 @@ impl Tokens {
     pub fn new(admin: Option<&str>, metrics: Option<&str>) -> Self {
         let hash = |token: Option<&str>| {
             let token = token.map(str::trim).filter(|token| !token.is_empty());
-            token.map(|token| hashed(token.as_bytes()))
+            token.map(|token| hash_token(token.as_bytes()))
         };
         Self { admin: hash(admin), metrics: hash(metrics), metrics_need_token: false }
     }
@@ -50,28 +50,28 @@ impl Tokens {
     }
 
     /// Whether an `Authorization` header contains the admin token. Constant time.
-    pub fn admits(&self, authorization: Option<&[u8]>) -> bool {
-        matches(authorization, self.admin)
+    pub fn is_admin(&self, authorization: Option<&[u8]>) -> bool {
+        matches_token(authorization, self.admin)
     }
 
     /// Whether a request with this `Authorization` header may read metrics. Every request may, unless a token for them
     /// is configured or required.
-    pub fn admits_to_metrics(&self, authorization: Option<&[u8]>) -> bool {
+    pub fn allows_metrics(&self, authorization: Option<&[u8]>) -> bool {
         let open = self.metrics.is_none() && !self.metrics_need_token;
-        open || matches(authorization, self.metrics)
+        open || matches_token(authorization, self.metrics)
     }
 }
 
 /// Whether an `Authorization` header contains the token with this hash.
-fn matches(authorization: Option<&[u8]>, expected: Option<[u8; 32]>) -> bool {
-    let (Some(token), Some(expected)) = (authorization.and_then(bearer), expected) else {
+fn matches_token(authorization: Option<&[u8]>, expected: Option<[u8; 32]>) -> bool {
+    let (Some(token), Some(expected)) = (authorization.and_then(parse_bearer), expected) else {
         return false;
     };
-    same(&expected, &hashed(token))
+    constant_time_eq(&expected, &hash_token(token))
 }
 
 /// Compares two hashes in constant time.
-pub(super) fn same(a: &[u8; 32], b: &[u8; 32]) -> bool {
+pub(super) fn constant_time_eq(a: &[u8; 32], b: &[u8; 32]) -> bool {
     // Compares HMACs under a key that no client knows, so that the duration reveals nothing.
     let key = hmac::Key::new(hmac::HMAC_SHA256, a);
     let tag = hmac::sign(&key, a);
@@ -79,14 +79,14 @@ pub(super) fn same(a: &[u8; 32], b: &[u8; 32]) -> bool {
 }
 
 /// SHA-256, as tokens are stored.
-pub(super) fn hashed(token: &[u8]) -> [u8; 32] {
+pub(super) fn hash_token(token: &[u8]) -> [u8; 32] {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest(&SHA256, token).as_ref());
     hash
 }
 
 /// The token of `Bearer TOKEN` (RFC 6750 §2.1). The name of the scheme is case-insensitive (RFC 9110 §11.1).
-pub(super) fn bearer(header: &[u8]) -> Option<&[u8]> {
+pub(super) fn parse_bearer(header: &[u8]) -> Option<&[u8]> {
     let (scheme, token) = header.split_at_checked(7)?;
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
 }
@@ -96,9 +96,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_token_admits() {
+    fn only_the_exact_admin_token_is_accepted() {
         let tokens = Tokens::new(Some("s3cret\n"), Some("other"));
-        assert!(tokens.admits(Some(b"Bearer s3cret")) && tokens.admits(Some(b"bearer  s3cret")));
+        assert!(
+            tokens.is_admin(Some(b"Bearer s3cret")) && tokens.is_admin(Some(b"bearer  s3cret"))
+        );
         for wrong in [
             "",
             "Bearer",
@@ -108,30 +110,30 @@ mod tests {
             "Basic s3cret",
             "Bearer other",
         ] {
-            assert!(!tokens.admits(Some(wrong.as_bytes())), "{wrong}");
+            assert!(!tokens.is_admin(Some(wrong.as_bytes())), "{wrong}");
         }
-        assert!(!tokens.admits(None));
+        assert!(!tokens.is_admin(None));
         for none in [Tokens::new(None, None), Tokens::new(Some("  \n"), Some("other"))] {
-            assert!(!none.has_admin() && !none.admits(Some(b"Bearer ")));
+            assert!(!none.has_admin() && !none.is_admin(Some(b"Bearer ")));
         }
     }
 
     #[test]
     fn metrics_are_open_until_a_token_is_configured_or_needed() {
         let open = Tokens::new(Some("s3cret"), None);
-        assert!(open.admits_to_metrics(None) && open.admits_to_metrics(Some(b"Bearer x")));
+        assert!(open.allows_metrics(None) && open.allows_metrics(Some(b"Bearer x")));
         let needed = open.metrics_need_token(true);
-        assert!(!needed.admits_to_metrics(None) && !needed.admits_to_metrics(Some(b"Bearer ")));
+        assert!(!needed.allows_metrics(None) && !needed.allows_metrics(Some(b"Bearer ")));
         for tokens in [Tokens::new(None, Some("m")), Tokens::new(Some("s3cret"), Some("m\n"))] {
-            assert!(tokens.admits_to_metrics(Some(b"Bearer m")));
+            assert!(tokens.allows_metrics(Some(b"Bearer m")));
             for wrong in [None, Some(&b"Bearer "[..]), Some(b"Bearer s3cret"), Some(b"m")] {
-                assert!(!tokens.admits_to_metrics(wrong), "{wrong:?}");
+                assert!(!tokens.allows_metrics(wrong), "{wrong:?}");
             }
         }
     }
 
     #[test]
-    fn no_token_is_printed() {
+    fn debug_output_hides_tokens() {
         let text = format!("{:?}", Tokens::new(Some("s3cret"), Some("other")));
         assert_eq!(text, "Tokens { admin: true, metrics: true, metrics_need_token: false }");
     }

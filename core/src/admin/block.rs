@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::error::Error;
+use super::error::AdminError;
 use crate::{
     id::Hash,
     job::{blocks, purge},
@@ -12,22 +12,22 @@ use crate::{
     view::View,
 };
 
-fn hash(text: &str) -> Result<Hash, Error> {
+fn parse_hash(text: &str) -> Result<Hash, AdminError> {
     let hash = Hash::from_hex(text);
     hash.ok_or_else(|| {
-        Error::bad(format!("invalid block hash `{text}`: expected 64 hexadecimal digits"))
+        AdminError::invalid(format!("invalid block hash `{text}`: expected 64 hexadecimal digits"))
     })
 }
 
-pub(super) async fn errors(cx: Cx, view: &View) -> Result<Value, Error> {
+pub(super) async fn list_errors(cx: Cx, view: &View) -> Result<Value, AdminError> {
     let (mut all, mut after) = (Vec::new(), None);
     // Bounds the memory of the response.
-    while all.len() < 10 * blocks::ERRORS_MAX {
-        let page = blocks::errors(cx, view, after).await?;
+    while all.len() < 10 * blocks::ERRORS_PER_PAGE {
+        let page = blocks::list_errors(cx, view, after).await?;
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
         for (block, row) in page {
-            let refs = blocks::info(cx, view, block).await?.refs;
+            let refs = blocks::read_info(cx, view, block).await?.refs;
             all.push(error_json(cx, block, refs, &row));
         }
     }
@@ -40,23 +40,27 @@ fn error_json(cx: Cx, block: Hash, refs: Option<u64>, row: &BlockErrorRow) -> Va
         "blockHash": block.to_string(),
         "refcount": refs.unwrap_or(0),
         "errorCount": row.errors,
-        "lastTrySecsAgo": now.0.saturating_sub(row.last.0) / 1000,
-        "nextTryInSecs": row.next.0.saturating_sub(now.0) / 1000,
+        "lastTrySecsAgo": now.0.saturating_sub(row.last_failure.0) / 1000,
+        "nextTryInSecs": row.next_attempt.0.saturating_sub(now.0) / 1000,
         "reason": row.reason,
     })
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct OneBlock {
+pub(super) struct BlockRequest {
     block_hash: String,
 }
 
-pub(super) async fn info(cx: Cx, view: &View, one: OneBlock) -> Result<Value, Error> {
-    let info = blocks::info(cx, view, hash(&one.block_hash)?).await?;
-    if info.refs.is_none() && info.referrers.is_empty() && !info.held {
+pub(super) async fn get_info(
+    cx: Cx,
+    view: &View,
+    request: BlockRequest,
+) -> Result<Value, AdminError> {
+    let info = blocks::read_info(cx, view, parse_hash(&request.block_hash)?).await?;
+    if info.refs.is_none() && info.referrers.is_empty() && !info.has_file {
         let message = format!("this node has no record of block {}", info.block);
-        return Err(Error::not_found("NoSuchBlock", message));
+        return Err(AdminError::not_found("NoSuchBlock", message));
     }
     let versions = info.referrers.iter().map(|referrer| {
         json!({
@@ -70,7 +74,7 @@ pub(super) async fn info(cx: Cx, view: &View, one: OneBlock) -> Result<Value, Er
     Ok(json!({
         "blockHash": info.block.to_string(),
         "refcount": info.refs.unwrap_or(0),
-        "held": info.held,
+        "held": info.has_file,
         "queued": info.queued,
         "error": info.error.as_ref().map(|row| error_json(cx, info.block, info.refs, row)),
         "versions": versions.collect::<Vec<_>>(),
@@ -79,23 +83,27 @@ pub(super) async fn info(cx: Cx, view: &View, one: OneBlock) -> Result<Value, Er
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Retry {
+pub(super) struct RetryRequest {
     #[serde(default)]
     all: bool,
     #[serde(default)]
     block_hashes: Vec<String>,
 }
 
-pub(super) async fn retry(cx: Cx, view: &View, what: Retry) -> Result<Value, Error> {
-    if what.all != what.block_hashes.is_empty() {
-        return Err(Error::bad("use either `all` or `blockHashes`"));
+pub(super) async fn retry_fetches(
+    cx: Cx,
+    view: &View,
+    request: RetryRequest,
+) -> Result<Value, AdminError> {
+    if request.all != request.block_hashes.is_empty() {
+        return Err(AdminError::invalid("use either `all` or `blockHashes`"));
     }
-    let count = if what.all {
+    let count = if request.all {
         blocks::retry_all(cx, view).await?
     } else {
         let hashes: Vec<Hash> =
-            what.block_hashes.iter().map(|text| hash(text)).collect::<Result<_, _>>()?;
-        blocks::retry(cx, view, &hashes).await?;
+            request.block_hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
+        blocks::queue_retry(cx, view, &hashes).await?;
         hashes.len() as u64
     };
     Ok(json!({ "count": count }))
@@ -104,14 +112,18 @@ pub(super) async fn retry(cx: Cx, view: &View, what: Retry) -> Result<Value, Err
 /// Blocks per call. For each block, all rows of the shards that refer to it are read.
 const PURGE_MAX: usize = 100;
 
-pub(super) async fn purge(cx: Cx, view: &View, hashes: Vec<String>) -> Result<Value, Error> {
+pub(super) async fn purge_blocks(
+    cx: Cx,
+    view: &View,
+    hashes: Vec<String>,
+) -> Result<Value, AdminError> {
     if hashes.is_empty() || hashes.len() > PURGE_MAX {
-        return Err(Error::bad(format!("expected 1 to {PURGE_MAX} block hashes")));
+        return Err(AdminError::invalid(format!("expected 1 to {PURGE_MAX} block hashes")));
     }
-    let blocks: Vec<Hash> = hashes.iter().map(|text| hash(text)).collect::<Result<_, _>>()?;
+    let blocks: Vec<Hash> = hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
     let (mut objects, mut uploads, mut unknown, mut more) = (0, 0, 0, false);
     for block in &blocks {
-        let purged = purge::purge(cx, view, *block).await?;
+        let purged = purge::purge_block(cx, view, *block).await?;
         objects += purged.objects;
         uploads += purged.uploads;
         unknown += purged.unknown;

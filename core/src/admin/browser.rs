@@ -9,28 +9,28 @@
 
 use core::net::IpAddr;
 
-use super::error::Error;
+use super::error::AdminError;
 use crate::http::{RequestHead, host};
 
 /// Header fields that browsers send and pages cannot suppress. Every request of a browser has one of them.
-const BROWSER: [&str; 3] = ["accept-language", "origin", "sec-fetch-site"];
+const BROWSER_HEADERS: [&str; 3] = ["accept-language", "origin", "sec-fetch-site"];
 
 /// Refuses requests that the page of another website may have caused.
-pub(super) fn check(head: &RequestHead) -> Result<(), Error> {
-    if BROWSER.iter().all(|name| head.get(name).is_none()) {
+pub(super) fn check_origin(head: &RequestHead) -> Result<(), AdminError> {
+    if BROWSER_HEADERS.iter().all(|name| head.get(name).is_none()) {
         return Ok(());
     }
     let text = |name| head.get(name).and_then(|value| std::str::from_utf8(value).ok());
-    let asked = text("host").unwrap_or_default();
+    let authority = text("host").unwrap_or_default();
     let foreign = head.get("origin").is_some()
         && text("origin").and_then(|origin| origin.split_once("://")).map(|(_, host)| host)
-            != Some(asked);
+            != Some(authority);
     let foreign = foreign || matches!(text("sec-fetch-site"), Some("cross-site" | "same-site"));
     if foreign {
-        return Err(Error::denied("cross-origin requests are not allowed here"));
+        return Err(AdminError::denied("cross-origin requests are not allowed here"));
     }
-    if !is_certain(asked) && head.get("authorization").is_none() {
-        return Err(Error::denied(
+    if !is_ip_or_localhost(authority) && head.get("authorization").is_none() {
+        return Err(AdminError::denied(
             "browsers need a token or the IP address of the node here, as protection against DNS rebinding",
         ));
     }
@@ -38,8 +38,8 @@ pub(super) fn check(head: &RequestHead) -> Result<(), Error> {
 }
 
 /// Whether a host identifies this machine by its address, and not only by a name.
-fn is_certain(asked: &str) -> bool {
-    let name = host::name(asked);
+fn is_ip_or_localhost(authority: &str) -> bool {
+    let name = host::normalize_name(authority);
     let address = name.trim_start_matches('[').trim_end_matches(']');
     name == "localhost" || name.ends_with(".localhost") || address.parse::<IpAddr>().is_ok()
 }
@@ -50,7 +50,7 @@ mod tests {
 
     use super::*;
 
-    fn allowed(headers: &[(&str, &'static str)]) -> bool {
+    fn is_allowed(headers: &[(&str, &'static str)]) -> bool {
         let owned = |(name, value): &(&str, &'static str)| {
             ((*name).to_owned(), Bytes::from_static(value.as_bytes()))
         };
@@ -62,45 +62,45 @@ mod tests {
             peer: String::new(),
             is_secure: false,
         };
-        check(&head).is_ok()
+        check_origin(&head).is_ok()
     }
 
     #[test]
-    fn programs_and_proxies_use_any_name() {
+    fn non_browser_clients_may_use_any_host_name() {
         for host in ["node-1:3903", "mews.example.org", "192.0.2.1:3903"] {
-            assert!(allowed(&[("host", host)]));
-            assert!(allowed(&[
+            assert!(is_allowed(&[("host", host)]));
+            assert!(is_allowed(&[
                 ("host", host),
                 ("user-agent", "Prometheus/3.0"),
                 ("accept", "*/*")
             ]));
-            assert!(allowed(&[("host", host), ("x-forwarded-for", "192.0.2.7")]));
+            assert!(is_allowed(&[("host", host), ("x-forwarded-for", "192.0.2.7")]));
         }
-        assert!(allowed(&[]));
+        assert!(is_allowed(&[]));
     }
 
     #[test]
-    fn a_browser_uses_an_address_or_a_token() {
+    fn browsers_need_an_ip_address_or_a_token() {
         let browser = ("accept-language", "en");
         for host in ["127.0.0.1:3903", "[::1]:3903", "localhost:3903", "a.localhost"] {
-            assert!(allowed(&[("host", host), browser]), "{host}");
+            assert!(is_allowed(&[("host", host), browser]), "{host}");
         }
         // DNS rebinding: the name resolved to another machine a moment ago.
-        assert!(!allowed(&[("host", "evil.example:3903"), browser]));
-        assert!(!allowed(&[("host", "127.0.0.1.evil.example"), browser]));
-        assert!(allowed(&[("host", "mews.example"), browser, ("authorization", "Bearer x")]));
+        assert!(!is_allowed(&[("host", "evil.example:3903"), browser]));
+        assert!(!is_allowed(&[("host", "127.0.0.1.evil.example"), browser]));
+        assert!(is_allowed(&[("host", "mews.example"), browser, ("authorization", "Bearer x")]));
     }
 
     #[test]
-    fn pages_of_other_websites_are_refused() {
+    fn cross_origin_requests_are_refused() {
         let host = ("host", "127.0.0.1:3903");
-        assert!(allowed(&[host, ("origin", "http://127.0.0.1:3903")]));
+        assert!(is_allowed(&[host, ("origin", "http://127.0.0.1:3903")]));
         for origin in ["http://evil.example", "http://127.0.0.1:8080", "null", ""] {
-            assert!(!allowed(&[host, ("origin", origin)]), "{origin}");
+            assert!(!is_allowed(&[host, ("origin", origin)]), "{origin}");
             let token = ("authorization", "Bearer x");
-            assert!(!allowed(&[host, ("origin", origin), token]), "{origin}");
+            assert!(!is_allowed(&[host, ("origin", origin), token]), "{origin}");
         }
-        assert!(!allowed(&[host, ("sec-fetch-site", "cross-site")]));
-        assert!(allowed(&[host, ("sec-fetch-site", "none")]), "typed by its user");
+        assert!(!is_allowed(&[host, ("sec-fetch-site", "cross-site")]));
+        assert!(is_allowed(&[host, ("sec-fetch-site", "none")]), "typed by its user");
     }
 }

@@ -6,9 +6,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    error::Error,
+    error::AdminError,
     lifecycle, permission,
-    query::{Page, Query},
+    query::{AdminQuery, Pagination},
     row,
     website::{self, WebsiteAccess, WebsiteChange},
 };
@@ -17,19 +17,19 @@ use crate::{
         self,
         bucket::{
             self, alias,
-            create::{self, Created, NewBucket, Owner},
-            delete::{self, Deletion},
+            create::{self, CreateOutcome, NewBucket, NewOwner},
+            delete::{self, DeleteOutcome},
             name,
         },
         key,
-        upload::{self, Unfinished},
+        upload::{self, OpenUploadTotals},
     },
     id::BucketId,
     quorum,
     s3::{
         access::{
             policy,
-            public::{self, Opening, PublicAccess},
+            public::{self, PublicAccess, PublicSetting},
         },
         acl,
         cors::config,
@@ -40,13 +40,13 @@ use crate::{
     view::View,
 };
 
-type Keys = BTreeMap<String, AccessKeyRow>;
+type KeysById = BTreeMap<String, AccessKeyRow>;
 
 /// Access keys with their IDs.
 type KeysOfBucket<'a> = Vec<(&'a String, &'a AccessKeyRow)>;
 
 /// For each bucket, the keys that have permissions or a local alias for it.
-fn group_by_bucket(keys: &Keys) -> BTreeMap<BucketId, KeysOfBucket<'_>> {
+fn group_by_bucket(keys: &KeysById) -> BTreeMap<BucketId, KeysOfBucket<'_>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (key_id, key) in keys {
         for bucket in key::list_buckets(key) {
@@ -59,95 +59,95 @@ fn group_by_bucket(keys: &Keys) -> BTreeMap<BucketId, KeysOfBucket<'_>> {
 fn describe_public_access(view: &View, bucket: &BucketRow) -> Value {
     let public = PublicAccess::of(bucket, &view.config);
     let describe =
-        |opening: &Opening| json!({ "setting": opening.name(), "text": opening.describe() });
+        |opening: &PublicSetting| json!({ "setting": opening.name(), "text": opening.describe() });
     json!({
         "isPublic": public.is_public(),
-        "openings": public.openings.iter().map(describe).collect::<Vec<_>>(),
+        "openings": public.settings.iter().map(describe).collect::<Vec<_>>(),
         "objectAcls": public.has_object_acls,
     })
 }
 
-pub(super) async fn list(cx: Cx, view: &View, page: Page) -> Result<Value, Error> {
-    let (buckets, keys) = (bucket::all(cx, view).await?, key::all(cx, view).await?);
+pub(super) async fn list(cx: Cx, view: &View, page: Pagination) -> Result<Value, AdminError> {
+    let (buckets, keys) = (bucket::list_all(cx, view).await?, key::list_all(cx, view).await?);
     let keys = group_by_bucket(&keys);
     let line = |(id, bucket): (&BucketId, &BucketRow)| {
         let local = keys.get(id).into_iter().flatten().flat_map(|(key_id, key)| {
             let alias = move |name| json!({ "accessKeyId": key_id, "alias": name });
-            key.local_names(*id).map(alias)
+            key.local_aliases(*id).map(alias)
         });
         json!({
             "id": id.to_string(),
-            "created": row::date(bucket.created),
-            "globalAliases": bucket.names().collect::<Vec<_>>(),
+            "created": row::date_json(bucket.created),
+            "globalAliases": bucket.global_aliases().collect::<Vec<_>>(),
             "localAliases": local.collect::<Vec<_>>(),
             "publicAccess": describe_public_access(view, bucket),
         })
     };
-    Ok(page.of(buckets.iter()).map(line).collect())
+    Ok(page.select(buckets.iter()).map(line).collect())
 }
 
-pub(super) async fn list_info(cx: Cx, view: &View, page: Page) -> Result<Value, Error> {
-    let (buckets, keys) = (bucket::all(cx, view).await?, key::all(cx, view).await?);
+pub(super) async fn list_info(cx: Cx, view: &View, page: Pagination) -> Result<Value, AdminError> {
+    let (buckets, keys) = (bucket::list_all(cx, view).await?, key::list_all(cx, view).await?);
     let (mut keys, mut infos) = (group_by_bucket(&keys), Vec::new());
-    for (id, bucket) in page.of(buckets.iter()) {
-        infos.push(info_among(cx, view, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
+    for (id, bucket) in page.select(buckets.iter()) {
+        infos.push(build_info(cx, view, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
     }
     Ok(json!(infos))
 }
 
-pub(super) async fn get(cx: Cx, view: &View, query: &Query) -> Result<Value, Error> {
+pub(super) async fn get(cx: Cx, view: &View, query: &AdminQuery) -> Result<Value, AdminError> {
     let id = match query.one_of(&["id", "globalAlias", "search"])? {
-        ("id", id) => row::bucket_id(id)?,
-        ("globalAlias", name) => bucket::named(cx, view, name).await?,
+        ("id", id) => row::parse_bucket_id(id)?,
+        ("globalAlias", name) => bucket::resolve_alias(cx, view, name).await?,
         (_, text) => bucket::find(cx, view, text).await?,
     };
-    info(cx, view, id).await
+    read_info(cx, view, id).await
 }
 
 /// The answer of GetBucketInfo.
-pub(super) async fn info(cx: Cx, view: &View, id: BucketId) -> Result<Value, Error> {
-    let (bucket, keys) = (bucket::get(cx, view, id).await?, key::all(cx, view).await?);
-    info_among(cx, view, id, &bucket, keys.iter().collect()).await
+pub(super) async fn read_info(cx: Cx, view: &View, id: BucketId) -> Result<Value, AdminError> {
+    let (bucket, keys) = (bucket::get(cx, view, id).await?, key::list_all(cx, view).await?);
+    build_info(cx, view, id, &bucket, keys.iter().collect()).await
 }
 
-async fn info_among(
+async fn build_info(
     cx: Cx,
     view: &View,
     id: BucketId,
     bucket: &BucketRow,
     keys: KeysOfBucket<'_>,
-) -> Result<Value, Error> {
-    let usage = quorum::usage(cx, view, id, &bucket.all_shards()).await?;
+) -> Result<Value, AdminError> {
+    let usage = quorum::read_usage(cx, view, id, &bucket.all_shards()).await?;
     let open = match usage.uploads {
-        0 => Unfinished::default(),
-        _ => upload::unfinished(cx, view, id, bucket).await?,
+        0 => OpenUploadTotals::default(),
+        _ => upload::count_open_uploads(cx, view, id, bucket).await?,
     };
     let key = |(key_id, key): (&String, &AccessKeyRow)| {
-        let (granted, local) = (key.permissions(id), key.local_names(id).collect::<Vec<_>>());
-        let prefixes = key.prefixes(id);
+        let (granted, local) = (key.permissions(id), key.local_aliases(id).collect::<Vec<_>>());
+        let prefixes = key.prefix_permissions(id);
         let is_named = !local.is_empty() || !prefixes.is_empty();
         (granted != Permissions::default() || is_named).then(|| {
             json!({
                 "accessKeyId": key_id,
                 "name": key.name.value,
-                "permissions": row::permissions(granted),
+                "permissions": row::permissions_json(granted),
                 "bucketLocalAliases": local,
-                "prefixes": row::prefixes(&prefixes),
+                "prefixes": row::prefixes_json(&prefixes),
             })
         })
     };
-    let website = bucket.website.value.as_ref().map(website::show);
+    let website = bucket.website.value.as_ref().map(website::to_json);
     let Quotas { max_size, max_objects } = bucket.quotas.value;
     let public = bucket.public_read.value.as_ref();
-    let cors: Vec<_> = bucket.cors.value.iter().map(config::Rule::from).collect();
+    let cors: Vec<_> = bucket.cors.value.iter().map(config::CorsRuleSpec::from).collect();
     Ok(json!({
         "id": id.to_string(),
-        "created": row::date(bucket.created),
-        "globalAliases": bucket.names().collect::<Vec<_>>(),
+        "created": row::date_json(bucket.created),
+        "globalAliases": bucket.global_aliases().collect::<Vec<_>>(),
         "websiteAccess": website.is_some(),
         "websiteConfig": website,
         "corsRules": (!cors.is_empty()).then_some(cors),
-        "lifecycleRules": lifecycle::show(&bucket.lifecycle.value),
+        "lifecycleRules": lifecycle::to_json(&bucket.lifecycle.value),
         "keys": keys.into_iter().filter_map(key).collect::<Vec<_>>(),
         "objects": usage.objects,
         "bytes": usage.bytes,
@@ -160,7 +160,7 @@ async fn info_among(
         "objectLock": bucket.lock.value.is_some(),
         "indexShards": bucket.reshard.as_ref().map_or(bucket.shards, |reshard| reshard.shards),
         "resharding": bucket.reshard.as_ref().is_some_and(|reshard| !reshard.is_finished()),
-        "acl": acl::name(bucket.acl.value),
+        "acl": acl::canned_name(bucket.acl.value),
         "policy": policy::is_public(bucket).map(|is_public| if is_public { "public" } else { "private" }),
         "publicAccess": describe_public_access(view, bucket),
         "publicRead": {
@@ -172,56 +172,62 @@ async fn info_among(
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct New {
+pub(super) struct CreateBucketRequest {
     global_alias: Option<String>,
-    local_alias: Option<Local>,
+    local_alias: Option<LocalAliasRequest>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Local {
+struct LocalAliasRequest {
     access_key_id: String,
     alias: String,
     #[serde(default)]
-    allow: Option<permission::Flags>,
+    allow: Option<permission::PermissionFlags>,
 }
 
-pub(super) async fn create(cx: Cx, view: &View, new: Option<New>) -> Result<BucketId, Error> {
-    let New { global_alias, local_alias } = new.unwrap_or_default();
+pub(super) async fn create(
+    cx: Cx,
+    view: &View,
+    request: Option<CreateBucketRequest>,
+) -> Result<BucketId, AdminError> {
+    let CreateBucketRequest { global_alias, local_alias } = request.unwrap_or_default();
     global_alias.as_deref().map_or(Ok(()), name::check)?;
     let owner = match &local_alias {
         None => None,
         Some(local) => {
             name::check(&local.alias)?;
             let key = key::get(cx, view, &local.access_key_id).await?;
-            if alias::local(cx, view, &key, &local.alias).await?.is_some() {
+            if alias::resolve_local(cx, view, &key, &local.alias).await?.is_some() {
                 return Err(domain::Error::NameTaken(local.alias.clone()).into());
             }
             key::check_bucket_limit(cx, view, &key, None).await?;
             Some((local, key))
         }
     };
-    let owner = owner.as_ref().map(|(local, key)| Owner {
+    let owner = owner.as_ref().map(|(local, key)| NewOwner {
         id: &local.access_key_id,
         key,
         permissions: local.allow.unwrap_or_default().into(),
         alias: Some(&local.alias),
     });
     let wanted = NewBucket { name: global_alias.as_deref(), owner, settings: Default::default() };
-    match create::create(cx, view, wanted).await? {
-        Created::New(id) => Ok(id),
-        Created::Taken(_) => Err(domain::Error::NameTaken(global_alias.unwrap_or_default()).into()),
+    match create::create_bucket(cx, view, wanted).await? {
+        CreateOutcome::New(id) => Ok(id),
+        CreateOutcome::NameTaken(_) => {
+            Err(domain::Error::NameTaken(global_alias.unwrap_or_default()).into())
+        }
     }
 }
 
 /// The body of UpdateBucket. Omitted fields stay unchanged.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Update {
+pub(super) struct UpdateBucketRequest {
     website_access: Option<WebsiteAccess>,
     quotas: Option<NewQuotas>,
     public_read: Option<NewPublicRead>,
-    cors_rules: Option<Vec<config::Rule>>,
+    cors_rules: Option<Vec<config::CorsRuleSpec>>,
     lifecycle_rules: Option<Vec<Value>>,
     versioning: Option<String>,
     /// Removes every setting that makes the bucket public.
@@ -246,14 +252,14 @@ struct NewPublicRead {
 const PREFIXES_MAX: usize = 100;
 
 impl NewPublicRead {
-    fn parse(self) -> Result<Option<PublicRead>, Error> {
+    fn parse(self) -> Result<Option<PublicRead>, AdminError> {
         let prefixes = self.prefixes.unwrap_or_default();
         let fits = |prefix: &String| (1..=KEY_MAX).contains(&prefix.len());
         if !self.enabled && !prefixes.is_empty() {
-            return Err(Error::bad("`prefixes` requires `enabled: true`"));
+            return Err(AdminError::invalid("`prefixes` requires `enabled: true`"));
         }
         if prefixes.len() > PREFIXES_MAX || !prefixes.iter().all(fits) {
-            return Err(Error::bad(format!(
+            return Err(AdminError::invalid(format!(
                 "`prefixes` must be at most {PREFIXES_MAX} key prefixes of 1 to {KEY_MAX} bytes; if empty, all objects are public"
             )));
         }
@@ -262,9 +268,9 @@ impl NewPublicRead {
 }
 
 /// Refuses rules that would have no effect.
-fn unless_empty(rules: Option<Vec<Value>>, what: &str) -> Result<(), Error> {
+fn check_no_rules(rules: Option<Vec<Value>>, what: &str) -> Result<(), AdminError> {
     match rules {
-        Some(rules) if !rules.is_empty() => Err(Error::not_implemented(what)),
+        Some(rules) if !rules.is_empty() => Err(AdminError::not_implemented(what)),
         Some(_) | None => Ok(()),
     }
 }
@@ -273,35 +279,35 @@ pub(super) async fn update(
     cx: Cx,
     view: &View,
     id: &str,
-    update: Update,
-) -> Result<BucketId, Error> {
+    update: UpdateBucketRequest,
+) -> Result<BucketId, AdminError> {
     let removes_rules = update.lifecycle_rules.is_some();
-    unless_empty(update.lifecycle_rules, "`lifecycleRules`")?;
+    check_no_rules(update.lifecycle_rules, "`lifecycleRules`")?;
     let site = update.website_access.map(WebsiteAccess::parse).transpose()?;
     let public = update.public_read.map(NewPublicRead::parse).transpose()?;
     if matches!(public, Some(Some(_))) && !view.config.allow_public_access {
-        return Err(Error::bad(
+        return Err(AdminError::invalid(
             "the configuration of this node has allow_public_access = false, so no bucket can be public",
         ));
     }
     let closes = update.close_public_access == Some(true);
     if closes && (matches!(public, Some(Some(_))) || matches!(site, Some(WebsiteChange::On { .. })))
     {
-        return Err(Error::bad(
+        return Err(AdminError::invalid(
             "`closePublicAccess` contradicts an enabled `publicRead` or `websiteAccess`",
         ));
     }
     let status = |name: String| {
         let status = Versioning::from_name(&name);
-        status.ok_or_else(|| Error::bad("`versioning` must be Enabled or Suspended"))
+        status.ok_or_else(|| AdminError::invalid("`versioning` must be Enabled or Suspended"))
     };
     let versioning = update.versioning.map(status).transpose()?;
-    let cors = update.cors_rules.map(config::parse).transpose();
-    let cors = cors.map_err(|invalid| Error::bad(format!("`corsRules`: {invalid}")))?;
+    let cors = update.cors_rules.map(config::parse_rules).transpose();
+    let cors = cors.map_err(|invalid| AdminError::invalid(format!("`corsRules`: {invalid}")))?;
     let quotas =
         update.quotas.map(|NewQuotas { max_size, max_objects }| Quotas { max_size, max_objects });
-    let (bucket, now) = (row::bucket_id(id)?, cx.now().wall);
-    let row = bucket::edit(cx, view, bucket, |bucket| -> Result<(), Error> {
+    let (bucket, now) = (row::parse_bucket_id(id)?, cx.now().wall);
+    let row = bucket::edit(cx, view, bucket, |bucket| -> Result<(), AdminError> {
         if let Some(site) = &site {
             let site = site.apply(bucket.website.value.as_ref(), &view.config.web.index)?;
             bucket.website.set(site, now);
@@ -310,16 +316,16 @@ pub(super) async fn update(
         public.iter().for_each(|public| bucket.public_read.set(public.clone(), now));
         cors.iter().for_each(|cors| bucket.cors.set(cors.clone(), now));
         if let Some(versioning) = versioning {
-            if !bucket::keeps_lock(bucket, versioning) {
-                return Err(Error::conflict(
+            if !bucket::lock_allows_versioning(bucket, versioning) {
+                return Err(AdminError::conflict(
                     "InvalidBucketState",
                     "the bucket has object lock, so its versioning cannot be suspended",
                 ));
             }
-            bucket.versioning.set(versioning, bucket.date_rule_change(now));
+            bucket.versioning.set(versioning, bucket.next_rule_change_time(now));
         }
         if closes {
-            public::close_bucket(bucket, now).map_err(Error::internal)?;
+            public::make_private(bucket, now).map_err(AdminError::internal)?;
         }
         if removes_rules {
             bucket.lifecycle.set(Vec::new(), now);
@@ -328,26 +334,26 @@ pub(super) async fn update(
     })
     .await?;
     if versioning.is_some() {
-        bucket::bind_writes(cx, view, (bucket, &row), bucket.0.to_vec(), &row).await?;
+        bucket::enforce_rules(cx, view, (bucket, &row), bucket.0.to_vec(), &row).await?;
     }
     Ok(bucket)
 }
 
-pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<Value, Error> {
-    let bucket = row::bucket_id(id)?;
+pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<Value, AdminError> {
+    let bucket = row::parse_bucket_id(id)?;
     let stored = bucket::get(cx, view, bucket).await?;
-    match delete::delete(cx, view, bucket).await? {
-        Deletion::Done => Ok(Value::Null),
-        Deletion::Gone => Err(domain::Error::NoSuchBucket(id.to_owned()).into()),
-        Deletion::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
-        Deletion::NotEmpty => {
-            let counted = quorum::usage(cx, view, bucket, &stored.all_shards()).await?.objects;
+    match delete::delete_bucket(cx, view, bucket).await? {
+        DeleteOutcome::Done => Ok(Value::Null),
+        DeleteOutcome::NotFound => Err(domain::Error::NoSuchBucket(id.to_owned()).into()),
+        DeleteOutcome::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
+        DeleteOutcome::NotEmpty => {
+            let counted = quorum::read_usage(cx, view, bucket, &stored.all_shards()).await?.objects;
             let many = match counted {
                 // The object that prevented the deletion is not counted yet.
                 0 | 1 => "1 object".to_owned(),
                 many => format!("{many} objects"),
             };
-            Err(Error::conflict(
+            Err(AdminError::conflict(
                 "BucketNotEmpty",
                 format!("the bucket is not empty: it has {many}; delete them first"),
             ))

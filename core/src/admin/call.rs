@@ -194,7 +194,7 @@ impl Call {
     }
 
     /// Whether it goes to the nodes that its parameter `node` selects.
-    pub fn is_about_nodes(self) -> bool {
+    pub fn is_per_node(self) -> bool {
         self.parameters() == ["node"]
     }
 }

@@ -1,22 +1,22 @@
 //! `/check`: whether a domain belongs to a bucket. A proxy asks this before it requests a certificate.
 
-use super::{error::Error, query::Query};
+use super::{error::AdminError, query::AdminQuery};
 use crate::{
     task::Cx,
     view::View,
-    web::site::{self, Owner},
+    web::site::{self, DomainOwner},
 };
 
 pub(super) const PATH: &str = "/check";
 
 /// The answer does not reveal whether a private bucket exists.
-pub(super) async fn domain(cx: Cx, view: &View, query: &[u8]) -> Result<String, Error> {
-    let query = Query::of(PATH, &["domain"], query)?;
-    let domain = query.need("domain")?;
-    match site::owner(cx, view, domain).await? {
-        Some(Owner::PublicBucket) => Ok(format!("{domain} belongs to a public bucket.\n")),
-        Some(Owner::Website) => Ok(format!("{domain} belongs to a website.\n")),
-        None => Err(Error::bad(format!(
+pub(super) async fn check_domain(cx: Cx, view: &View, query: &[u8]) -> Result<String, AdminError> {
+    let query = AdminQuery::parse_known(PATH, &["domain"], query)?;
+    let domain = query.require("domain")?;
+    match site::find_domain_owner(cx, view, domain).await? {
+        Some(DomainOwner::PublicBucket) => Ok(format!("{domain} belongs to a public bucket.\n")),
+        Some(DomainOwner::Website) => Ok(format!("{domain} belongs to a website.\n")),
+        None => Err(AdminError::invalid(format!(
             "the domain `{domain}` belongs to no public bucket and no website"
         ))),
     }

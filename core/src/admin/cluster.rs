@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     advice::{self, Advice},
-    error::Error,
+    error::AdminError,
     layout::waiting_json,
     serve, zones,
 };
@@ -17,21 +17,21 @@ use crate::{
         Contact,
         control::{Command, Report},
         gossip::Space,
-        status::{Copying, NodeStatus, PlaceStatus, Status},
+        status::{ContactStatus, CopyProgress, NodeStatus, Status},
     },
-    placement::{explain::Bytes, layout::Role},
+    placement::{explain::BinarySize, layout::Role},
     s3::access::policy::denials,
     task::{Cx, Reason},
     view::{Consistency, View},
 };
 
 /// How long a change may take to reach the disk.
-const SETTLE: Duration = Duration::from_secs(10);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long ConnectClusterNodes waits for answers of nodes. Known failures are reported at once.
-const MEETING: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn status(cx: Cx) -> Result<Status, Error> {
+pub(super) async fn read_status(cx: Cx) -> Result<Status, AdminError> {
     match cx.control(Command::Status).await? {
         Report::Status(status) => Ok(*status),
         Report::Done
@@ -44,41 +44,41 @@ pub(super) async fn status(cx: Cx) -> Result<Status, Error> {
         | Report::History(_)
         | Report::Names(_)
         | Report::Renewed(..) => {
-            Err(Error::internal("unexpected answer of the node to a status request"))
+            Err(AdminError::internal("unexpected answer of the node to a status request"))
         }
     }
 }
 
 /// The status once all changes until now are on disk, so that a crash after the response does not lose them.
-pub(super) async fn settled(cx: Cx) -> Result<Status, Error> {
+pub(super) async fn wait_for_save(cx: Cx) -> Result<Status, AdminError> {
     let begun = cx.now().mono;
     let mut wanted = None;
     loop {
-        let status = status(cx).await?;
-        if status.saved >= *wanted.get_or_insert(status.save) {
+        let status = read_status(cx).await?;
+        if status.last_save >= *wanted.get_or_insert(status.pending_save) {
             return Ok(status);
         }
-        if cx.now().mono.since(begun) > SETTLE {
+        if cx.now().mono.since(begun) > SAVE_TIMEOUT {
             let message =
                 "the change is applied, but cannot be saved on the disk of this node; see its log";
-            return Err(Error::internal(message));
+            return Err(AdminError::internal(message));
         }
         cx.sleep(Duration::from_millis(5), Reason("the layout is being saved")).await;
     }
 }
 
-pub(super) fn node_id(text: &str) -> Result<NodeId, Error> {
+pub(super) fn parse_node_id(text: &str) -> Result<NodeId, AdminError> {
     let id = NodeId::from_hex(text);
     id.ok_or_else(|| {
-        Error::bad(format!("invalid node ID `{text}`: expected 64 hexadecimal digits"))
+        AdminError::invalid(format!("invalid node ID `{text}`: expected 64 hexadecimal digits"))
     })
 }
 
 /// The answer of GetClusterStatus, which also warns of bucket policies that deny nothing.
-pub(super) async fn get_status_with_policies(cx: Cx, view: &View) -> Result<Value, Error> {
-    let mut json = get_status(view, &status(cx).await?);
+pub(super) async fn get_status_with_policies(cx: Cx, view: &View) -> Result<Value, AdminError> {
+    let mut json = get_status(view, &read_status(cx).await?);
     // The status is needed most when the database fails.
-    let warnings = denials::describe_void(cx, view).await;
+    let warnings = denials::list_policy_warnings(cx, view).await;
     let warnings =
         warnings.unwrap_or_else(|error| vec![format!("Cannot check bucket policies: {error}.")]);
     if let Some(advice) = json["advice"].as_array_mut() {
@@ -93,7 +93,7 @@ pub(super) fn get_status(view: &View, status: &Status) -> Value {
         let mut json = node_json(status, node);
         let is_drained = former.contains(&node.id).then(|| status.is_drained(node));
         json["mayBeSwitchedOff"] = json!(is_drained);
-        let last_keys = is_drained.map(|_| status.list_last_keys(node)).unwrap_or_default();
+        let last_keys = is_drained.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
         json["encryptionKeys"]["onlyHere"] = format_key_ids(&last_keys);
         json
     });
@@ -108,7 +108,7 @@ pub(super) fn get_status(view: &View, status: &Status) -> Value {
             Consistency::Degraded => "degraded",
             Consistency::Dangerous => "dangerous",
         },
-        "copying": copying_json(&status.copying()),
+        "copying": copying_json(&status.copy_progress()),
         "level": {
             "current": status.history.level().0,
             "supported": Level::CURRENT.0,
@@ -131,7 +131,7 @@ pub(super) fn get_status(view: &View, status: &Status) -> Value {
             "stall": job.stall,
         })).collect::<Vec<_>>(),
     });
-    let advice = advice::of_status(&json).into_iter();
+    let advice = advice::describe_status(&json).into_iter();
     let advice =
         advice.map(|Advice { is_warning, text }| json!({ "isWarning": is_warning, "text": text }));
     json["advice"] = advice.collect();
@@ -142,7 +142,7 @@ fn node_json(status: &Status, node: &NodeStatus) -> Value {
     let history = &status.history;
     let role = history.role(node.id);
     let space = |space: Space| json!({ "available": space.available, "total": space.total });
-    let seen = node.seen.map(|seen| status.now.wall.0.saturating_sub(seen.0) / 1000);
+    let seen = node.last_seen.map(|seen| status.now.wall.0.saturating_sub(seen.0) / 1000);
     json!({
         "id": node.id.to_string(),
         "garageVersion": node.version,
@@ -157,10 +157,10 @@ fn node_json(status: &Status, node: &NodeStatus) -> Value {
         "dataPartition": node.disk.map(space),
         "metadataPartition": node.condition.metadata.map(space),
         "rttMillis": node.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0),
-        "clockSkewMillis": node.skew,
+        "clockSkewMillis": node.clock_skew,
         "recovering": node.recovering,
-        "unconfirmedRows": node.unconfirmed,
-        "damagedRows": node.damaged,
+        "unconfirmedRows": node.unconfirmed_rows,
+        "damagedRows": node.damaged_rows,
         "unwritableDirectories": node.condition.unwritable,
         "failedRequests": node.condition.failed,
         "lacksEncryptionKey": status.lacks_key(node),
@@ -171,7 +171,7 @@ fn node_json(status: &Status, node: &NodeStatus) -> Value {
             "missing": format_key_ids(&status.list_missing_keys(node)),
         },
         "mayLackWrites": node.notices.may_lack_writes,
-        "lagBytes": status.count_lag(node),
+        "lagBytes": status.count_lag_bytes(node),
         "catchUpSecs": node.network.fetch_seconds.filter(|_| node.up),
         "problems": node.notices.problems.iter().map(|(problem, text)| json!({
             "kind": problem.name(),
@@ -184,7 +184,7 @@ fn node_json(status: &Status, node: &NodeStatus) -> Value {
             }),
             "warning": certificate
                 .needs_attention(status.now.wall)
-                .then(|| certificate.sentence(status.now.wall)),
+                .then(|| certificate.describe(status.now.wall)),
         })),
         "missingBlocks": node.missing.map(|missing| json!({
             "blocks": missing.blocks(),
@@ -199,7 +199,7 @@ fn format_key_ids<'a>(ids: impl IntoIterator<Item = &'a u64>) -> Value {
 }
 
 /// The copies that the nodes of the newest layout still lack.
-pub(super) fn copying_json(copying: &Copying) -> Value {
+pub(super) fn copying_json(copying: &CopyProgress) -> Value {
     json!({
         "complete": copying.is_complete(),
         "blocks": copying.blocks,
@@ -225,54 +225,54 @@ pub(super) fn get_statistics(status: &Status) -> Value {
     json!({
         "freeform": format!(
             "Usable capacity of the layout: {}\nFree disk space: {} of {}, enough for {} of new data\n",
-            Bytes(usable), Bytes(free), Bytes(total), Bytes(free / copies)
+            BinarySize(usable), BinarySize(free), BinarySize(total), BinarySize(free / copies)
         ),
         "dataAvail": free / copies,
         "usableCapacity": usable,
     })
 }
 
-pub(super) async fn connect(cx: Cx, places: Vec<String>) -> Result<Value, Error> {
-    let parsed: Vec<Place> = places.iter().map(|place| place.parse()).collect();
+pub(super) async fn connect_nodes(cx: Cx, addresses: Vec<String>) -> Result<Value, AdminError> {
+    let parsed: Vec<ParsedContact> = addresses.iter().map(|place| place.parse()).collect();
     let contacts = parsed.iter().filter_map(|contact| contact.clone().ok()).collect();
     cx.control(Command::Connect(contacts)).await?;
     let begun = cx.now().mono;
     loop {
-        let status = status(cx).await?;
-        let waits = parsed.iter().any(|place| is_open(place, &status));
-        if !waits || cx.now().mono.since(begun) > MEETING {
-            let results = parsed.iter().map(|place| meeting(place, &status));
-            return Ok(results.map(connected).collect());
+        let status = read_status(cx).await?;
+        let waits = parsed.iter().any(|place| is_pending(place, &status));
+        if !waits || cx.now().mono.since(begun) > CONNECT_TIMEOUT {
+            let results = parsed.iter().map(|place| connect_result(place, &status));
+            return Ok(results.map(connect_result_json).collect());
         }
         cx.sleep(Duration::from_millis(50), Reason("nodes are being looked for")).await;
     }
 }
 
 /// A parsed contact, or why it is invalid.
-type Place = Result<Contact, String>;
+type ParsedContact = Result<Contact, String>;
 
-fn looked_for<'a>(contact: &Contact, status: &'a Status) -> Option<&'a PlaceStatus> {
-    status.places.iter().find(|place| place.contact == *contact)
+fn find_contact_status<'a>(contact: &Contact, status: &'a Status) -> Option<&'a ContactStatus> {
+    status.contacts.iter().find(|place| place.contact == *contact)
 }
 
 /// Whether the contact has neither been reached nor failed yet.
-fn is_open(place: &Place, status: &Status) -> bool {
-    let place = place.as_ref().ok().and_then(|contact| looked_for(contact, status));
-    place.is_some_and(|place| place.met.is_none() && place.trouble.is_none())
+fn is_pending(place: &ParsedContact, status: &Status) -> bool {
+    let place = place.as_ref().ok().and_then(|contact| find_contact_status(contact, status));
+    place.is_some_and(|place| place.peer.is_none() && place.error.is_none())
 }
 
 /// The node that was reached at a contact, or why none was.
-pub(super) fn meeting(place: &Place, status: &Status) -> Result<NodeId, String> {
+pub(super) fn connect_result(place: &ParsedContact, status: &Status) -> Result<NodeId, String> {
     let contact = place.clone()?;
-    let place = looked_for(&contact, status);
-    place.and_then(|place| place.met).ok_or_else(|| {
-        let trouble = place.and_then(|place| place.trouble.as_deref());
-        let trouble = trouble.unwrap_or("no response yet");
-        format!("cannot connect to {contact}: {trouble}. This node keeps retrying")
+    let place = find_contact_status(&contact, status);
+    place.and_then(|place| place.peer).ok_or_else(|| {
+        let error = place.and_then(|place| place.error.as_deref());
+        let error = error.unwrap_or("no response yet");
+        format!("cannot connect to {contact}: {error}. This node keeps retrying")
     })
 }
 
-fn connected(result: Result<NodeId, String>) -> Value {
+fn connect_result_json(result: Result<NodeId, String>) -> Value {
     match result {
         Ok(node) => json!({ "success": true, "error": Value::Null, "node": node.to_string() }),
         Err(error) => json!({ "success": false, "error": error, "node": Value::Null }),
@@ -281,12 +281,12 @@ fn connected(result: Result<NodeId, String>) -> Value {
 
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct OneNode {
+pub(super) struct NodeRequest {
     pub node: String,
 }
 
-pub(super) async fn forget(cx: Cx, one: OneNode) -> Result<Value, Error> {
-    cx.control(Command::Forget(node_id(&one.node)?)).await?;
-    settled(cx).await?;
-    Ok(serve::done())
+pub(super) async fn forget_node(cx: Cx, request: NodeRequest) -> Result<Value, AdminError> {
+    cx.control(Command::Forget(parse_node_id(&request.node)?)).await?;
+    wait_for_save(cx).await?;
+    Ok(serve::empty_object())
 }

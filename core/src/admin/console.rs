@@ -8,23 +8,23 @@ const PATH: &str = "/console/";
 
 /// Nothing but the console's own scripts runs, and no text becomes markup: the names and contents of objects are chosen by
 /// their writers, and the page holds the operator's token.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; media-src 'self'; connect-src 'self'; \
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; media-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-struct File {
+struct StaticFile {
     name: &'static str,
-    kind: &'static str,
+    content_type: &'static str,
     content: &'static str,
 }
 
 macro_rules! files {
     ($($name:literal $kind:expr),* $(,)?) => {
-        const FILES: &[File] = &[
-            $(File { name: $name, kind: $kind, content: include_str!(concat!("../console/", $name)) }),*
+        const FILES: &[StaticFile] = &[
+            $(StaticFile { name: $name, content_type: $kind, content: include_str!(concat!("../console/", $name)) }),*
         ];
     };
 }
@@ -51,7 +51,7 @@ files! {
 }
 
 /// Answers requests for the console's files, and those for `/` and `/console`, which people type. `None` for all others.
-pub(super) fn answer(head: &RequestHead) -> Option<(ResponseHead, &'static str)> {
+pub(super) fn serve_file(head: &RequestHead) -> Option<(ResponseHead, &'static str)> {
     if !matches!(head.method.as_str(), "GET" | "HEAD") {
         return None;
     }
@@ -63,15 +63,15 @@ pub(super) fn answer(head: &RequestHead) -> Option<(ResponseHead, &'static str)>
     let name = path.strip_prefix(PATH)?;
     let name = if name.is_empty() { "index.html" } else { name };
     let file = FILES.iter().find(|file| file.name == name)?;
-    let tag = format!("\"{}\"", &blake3::hash(file.content.as_bytes()).to_hex()[..16]);
-    let is_known = head.get("if-none-match").is_some_and(|known| known == tag.as_bytes());
-    let (status, content) = if is_known { (304, "") } else { (200, file.content) };
+    let etag = format!("\"{}\"", &blake3::hash(file.content.as_bytes()).to_hex()[..16]);
+    let is_cached = head.get("if-none-match").is_some_and(|known| known == etag.as_bytes());
+    let (status, content) = if is_cached { (304, "") } else { (200, file.content) };
     let response = ResponseHead::new(status, content.len() as u64)
-        .header("content-type", file.kind)
-        .header("etag", &tag)
+        .header("content-type", file.content_type)
+        .header("etag", &etag)
         // The next release has other files of the same names.
         .header("cache-control", "no-cache")
-        .header("content-security-policy", POLICY)
+        .header("content-security-policy", CONTENT_SECURITY_POLICY)
         .header("cross-origin-opener-policy", "same-origin")
         .header("x-content-type-options", "nosniff")
         .header("referrer-policy", "no-referrer");
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn every_import_is_embedded() {
         let is_known = |name: &str| FILES.iter().any(|file| file.name == name);
-        for File { name, content, .. } in FILES {
+        for StaticFile { name, content, .. } in FILES {
             let imports =
                 content.split("from \"./").skip(1).chain(content.split("import(\"./").skip(1));
             for import in imports {

@@ -10,25 +10,25 @@ use serde::{
 };
 use serde_json::Value;
 
-use super::error::Error;
+use super::error::AdminError;
 
 /// Parses the body of a request. An empty one counts as `null`.
-pub(super) fn document<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+pub(super) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     let body = if body.is_empty() { b"null" } else { body };
-    parse(body).map_err(|error| Error::bad(format!("invalid body: {error}")))
+    parse_strict(body).map_err(|error| AdminError::invalid(format!("invalid body: {error}")))
 }
 
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
+fn parse_strict<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
     // The text itself is parsed first: that reports the position of a mistake, and detects duplicate fields.
     serde_json::from_slice::<T>(body)?;
-    T::deserialize(Named(serde_json::from_slice(body)?))
+    T::deserialize(StrictValue(serde_json::from_slice(body)?))
 }
 
 /// A value whose structs must be objects. Otherwise, serde would also accept a list of a struct's fields in the order
 /// of the code, and no client may depend on that.
-struct Named(Value);
+struct StrictValue(Value);
 
-impl<'de> IntoDeserializer<'de, serde_json::Error> for Named {
+impl<'de> IntoDeserializer<'de, serde_json::Error> for StrictValue {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
@@ -36,7 +36,7 @@ impl<'de> IntoDeserializer<'de, serde_json::Error> for Named {
     }
 }
 
-impl<'de> Deserializer<'de> for Named {
+impl<'de> Deserializer<'de> for StrictValue {
     type Error = serde_json::Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
@@ -46,10 +46,10 @@ impl<'de> Deserializer<'de> for Named {
             Value::Number(number) => number.deserialize_any(visitor),
             Value::String(text) => visitor.visit_string(text),
             Value::Array(values) => {
-                visitor.visit_seq(SeqDeserializer::new(values.into_iter().map(Named)))
+                visitor.visit_seq(SeqDeserializer::new(values.into_iter().map(StrictValue)))
             }
             Value::Object(fields) => {
-                let fields = fields.into_iter().map(|(name, value)| (name, Named(value)));
+                let fields = fields.into_iter().map(|(name, value)| (name, StrictValue(value)));
                 visitor.visit_map(MapDeserializer::new(fields))
             }
         }
@@ -91,7 +91,7 @@ impl<'de> Deserializer<'de> for Named {
     ) -> Result<V::Value, Self::Error> {
         match self.0 {
             Value::Object(fields) => {
-                let fields = fields.into_iter().map(|(name, value)| (name, Named(value)));
+                let fields = fields.into_iter().map(|(name, value)| (name, StrictValue(value)));
                 visitor.visit_enum(MapAccessDeserializer::new(MapDeserializer::new(fields)))
             }
             other @ (Value::Null
@@ -122,7 +122,7 @@ mod tests {
         #[serde(default)]
         list: Vec<Inner>,
         #[serde(default)]
-        kind: Option<Kind>,
+        kind: Option<SampleEnum>,
     }
 
     #[derive(Debug, Deserialize, PartialEq)]
@@ -132,23 +132,23 @@ mod tests {
 
     #[derive(Debug, Deserialize, PartialEq)]
     #[serde(rename_all = "camelCase")]
-    enum Kind {
+    enum SampleEnum {
         Plain,
         AtLeast(u16),
     }
 
     #[test]
-    fn objects_have_their_fields_by_name_alone() {
-        let parsed = |text: &str| document::<Outer>(text.as_bytes());
+    fn json_structs_need_named_known_and_unique_fields() {
+        let parsed = |text: &str| parse_body::<Outer>(text.as_bytes());
         let all = r#"{"inner": {"count": 1}, "list": [{"count": 2}], "kind": {"atLeast": 3}}"#;
         let outer = Outer {
             inner: Some(Inner { count: 1 }),
             list: vec![Inner { count: 2 }],
-            kind: Some(Kind::AtLeast(3)),
+            kind: Some(SampleEnum::AtLeast(3)),
         };
         assert_eq!(parsed(all), Ok(outer));
         let plain = parsed(r#"{"inner": null, "kind": "plain"}"#).expect("it is right");
-        assert_eq!((plain.inner, plain.kind), (None, Some(Kind::Plain)));
+        assert_eq!((plain.inner, plain.kind), (None, Some(SampleEnum::Plain)));
         for wrong in [
             "[null, [], null]",
             r#"{"inner": [1]}"#,

@@ -3,8 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use super::{
-    block, call::Call, cluster, document::document, encryption, error::Error, history, stored,
-    warning, worker,
+    block, call::Call, cluster, document::parse_body, encryption, error::AdminError, history,
+    stored, warning, worker,
 };
 use crate::{id::NodeId, rpc::AdminCall, task::Cx, view::View};
 
@@ -16,8 +16,8 @@ pub(super) async fn fan_out(
     call: Call,
     selector: Option<&str>,
     body: &[u8],
-) -> Result<Value, Error> {
-    let status = cluster::status(cx).await?;
+) -> Result<Value, AdminError> {
+    let status = cluster::read_status(cx).await?;
     let nodes: Vec<NodeId> = match selector.unwrap_or("self") {
         "self" => vec![view.node],
         "*" => status.nodes.iter().map(|node| node.id).collect(),
@@ -28,18 +28,19 @@ pub(super) async fn fan_out(
             match found.len() {
                 0 => {
                     let message = format!("no node has the ID prefix `{prefix}`");
-                    return Err(Error::not_found("NoSuchNode", message));
+                    return Err(AdminError::not_found("NoSuchNode", message));
                 }
                 1 => found,
                 n => {
-                    return Err(Error::bad(format!(
+                    return Err(AdminError::invalid(format!(
                         "the ID prefix `{prefix}` is ambiguous: {n} nodes match"
                     )));
                 }
             }
         }
     };
-    let parameters = std::str::from_utf8(body).map_err(|_| Error::bad("the body is not UTF-8"))?;
+    let parameters =
+        std::str::from_utf8(body).map_err(|_| AdminError::invalid("the body is not UTF-8"))?;
     // All nodes are asked concurrently. There are hundreds at most.
     let others: Vec<_> = nodes
         .iter()
@@ -48,21 +49,24 @@ pub(super) async fn fan_out(
             let call = call.name().to_owned();
             (
                 *node,
-                cx.ask(*node, AdminCall { call, parameters: parameters.to_owned(), request: None }),
+                cx.call_admin(
+                    *node,
+                    AdminCall { call, parameters: parameters.to_owned(), request: None },
+                ),
             )
         })
         .collect();
     let (mut success, mut failed) = (Map::new(), Map::new());
     if nodes.contains(&view.node) {
-        match Box::pin(here(cx, view, call, body)).await {
+        match Box::pin(run_locally(cx, view, call, body)).await {
             Ok(answer) => success.insert(view.node.to_string(), answer),
             // If only one node is asked, its error is the request's.
             Err(error) if nodes.len() == 1 => return Err(error),
             Err(error) => failed.insert(view.node.to_string(), json!(error.message)),
         };
     }
-    for (node, asked) in others {
-        let answer = match asked.await {
+    for (node, reply) in others {
+        let answer = match reply.await {
             Ok(Ok(text)) => serde_json::from_str(&text).map_err(|error| error.to_string()),
             Ok(Err(message)) => Err(message),
             Err(error) => Err(error.to_string()),
@@ -76,16 +80,21 @@ pub(super) async fn fan_out(
 }
 
 /// Answers a peer that forwards a call about this node.
-pub async fn answer_peer(cx: Cx, view: &View, call: &AdminCall) -> Result<String, String> {
-    let Some(known) = Call::from_name(&call.call).filter(|call| call.is_about_nodes()) else {
+pub async fn handle_peer_call(cx: Cx, view: &View, call: &AdminCall) -> Result<String, String> {
+    let Some(known) = Call::from_name(&call.call).filter(|call| call.is_per_node()) else {
         return Err(format!("this node runs a release without the call {}", call.call));
     };
-    let answer = here(cx, view, known, call.parameters.as_bytes()).await;
+    let answer = run_locally(cx, view, known, call.parameters.as_bytes()).await;
     answer.map(|answer| answer.to_string()).map_err(|error| error.message)
 }
 
 /// Makes a call about this node.
-pub(super) async fn here(cx: Cx, view: &View, call: Call, body: &[u8]) -> Result<Value, Error> {
+pub(super) async fn run_locally(
+    cx: Cx,
+    view: &View,
+    call: Call,
+    body: &[u8],
+) -> Result<Value, AdminError> {
     match call {
         Call::GetNodeInfo => Ok(json!({
             "nodeId": view.node.to_string(),
@@ -109,20 +118,20 @@ pub(super) async fn here(cx: Cx, view: &View, call: Call, body: &[u8]) -> Result
                 "rootDomain": view.config.web.root_domain,
             },
         })),
-        Call::GetNodeHistory => history::here(cx).await,
-        Call::GetNodeStatistics => stored::here(cx, view).await,
-        Call::LaunchRepairOperation => worker::launch(cx, view, document(body)?).await,
-        Call::ListWorkers => worker::list(cx, view, document(body)?).await,
-        Call::GetWorkerInfo => worker::info(cx, view, document(body)?).await,
-        Call::GetWorkerVariable => worker::variables(cx, view, document(body)?).await,
-        Call::SetWorkerVariable => worker::set_variable(cx, view, document(body)?).await,
+        Call::GetNodeHistory => history::get_node_history(cx).await,
+        Call::GetNodeStatistics => stored::get_node_statistics(cx, view).await,
+        Call::LaunchRepairOperation => worker::launch_repair(cx, view, parse_body(body)?).await,
+        Call::ListWorkers => worker::list(cx, view, parse_body(body)?).await,
+        Call::GetWorkerInfo => worker::get_info(cx, view, parse_body(body)?).await,
+        Call::GetWorkerVariable => worker::get_variables(cx, view, parse_body(body)?).await,
+        Call::SetWorkerVariable => worker::set_variable(cx, view, parse_body(body)?).await,
         Call::CreateMetadataSnapshot => worker::take_snapshot(cx, view).await,
-        Call::ConfirmNodeWarning => warning::confirm_warning(cx, view, document(body)?).await,
-        Call::ListObjectsWithOldKey => encryption::list_objects(cx, view, document(body)?).await,
-        Call::ListBlockErrors => block::errors(cx, view).await,
-        Call::GetBlockInfo => block::info(cx, view, document(body)?).await,
-        Call::RetryBlockResync => block::retry(cx, view, document(body)?).await,
-        Call::PurgeBlocks => block::purge(cx, view, document(body)?).await,
+        Call::ConfirmNodeWarning => warning::confirm_warning(cx, view, parse_body(body)?).await,
+        Call::ListObjectsWithOldKey => encryption::list_objects(cx, view, parse_body(body)?).await,
+        Call::ListBlockErrors => block::list_errors(cx, view).await,
+        Call::GetBlockInfo => block::get_info(cx, view, parse_body(body)?).await,
+        Call::RetryBlockResync => block::retry_fetches(cx, view, parse_body(body)?).await,
+        Call::PurgeBlocks => block::purge_blocks(cx, view, parse_body(body)?).await,
         Call::GetClusterStatus
         | Call::GetClusterHealth
         | Call::GetClusterStatistics
@@ -164,6 +173,8 @@ pub(super) async fn here(cx: Cx, view: &View, call: Call, body: &[u8]) -> Result
         | Call::RemoveBucketAlias
         | Call::InspectObject
         | Call::CreateObjectTicket
-        | Call::CreateShareLink => Err(Error::internal("this call applies to the whole cluster")),
+        | Call::CreateShareLink => {
+            Err(AdminError::internal("this call applies to the whole cluster"))
+        }
     }
 }

@@ -3,21 +3,26 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{cluster, error::Error};
+use super::{cluster, error::AdminError};
 use crate::{job::keys, store::Table, task::Cx, view::View};
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Page {
+pub(super) struct OldKeyListRequest {
     /// The value of `next` in the last answer.
     after: Option<String>,
 }
 
-pub(super) async fn list_objects(cx: Cx, view: &View, page: Option<Page>) -> Result<Value, Error> {
-    let cursor = match page.unwrap_or_default().after {
+pub(super) async fn list_objects(
+    cx: Cx,
+    view: &View,
+    request: Option<OldKeyListRequest>,
+) -> Result<Value, AdminError> {
+    let cursor = match request.unwrap_or_default().after {
         None => (Table::Object, Vec::new()),
-        Some(text) => parse_cursor(&text)
-            .ok_or_else(|| Error::bad("after: expected the value of `next` in the last answer"))?,
+        Some(text) => parse_cursor(&text).ok_or_else(|| {
+            AdminError::invalid("after: expected the value of `next` in the last answer")
+        })?,
     };
     let (found, next) = keys::list_old(cx, view, cursor).await?;
     let objects = found.into_iter().map(|(name, key)| {
@@ -33,7 +38,7 @@ pub(super) async fn list_objects(cx: Cx, view: &View, page: Option<Page>) -> Res
     Ok(json!({ "objects": objects.collect::<Vec<_>>(), "next": next }))
 }
 
-fn parse_cursor(text: &str) -> Option<keys::Cursor> {
+fn parse_cursor(text: &str) -> Option<keys::ScanCursor> {
     let bytes = hex::decode(text).ok()?;
     let (table, key) = bytes.split_first()?;
     let table = Table::try_from(*table).ok()?;
@@ -41,16 +46,16 @@ fn parse_cursor(text: &str) -> Option<keys::Cursor> {
 }
 
 /// Checks that all members can read what this node is going to write, and write the same.
-pub(super) async fn check_same_key(cx: Cx, view: &View) -> Result<(), Error> {
+pub(super) async fn check_same_key(cx: Cx, view: &View) -> Result<(), AdminError> {
     let Some(ours) = view.config.encryption_keys.first().map(|key| u64::from_be_bytes(key.id()))
     else {
-        return Err(Error::bad("this node has no encryption_key"));
+        return Err(AdminError::invalid("this node has no encryption_key"));
     };
-    let status = cluster::status(cx).await?;
+    let status = cluster::read_status(cx).await?;
     let mut members = status.nodes.iter().filter(|node| status.history.role(node.id).is_some());
     match members.find(|node| !node.up || node.encryption_keys.first() != Some(&ours)) {
         None => Ok(()),
-        Some(node) => Err(Error::bad(format!(
+        Some(node) => Err(AdminError::invalid(format!(
             "node {:.16} is down, or has another first key than {ours:016x}; start all nodes with the same encryption_key",
             node.id.to_string()
         ))),

@@ -8,20 +8,20 @@ use crate::{
     domain::{self, bucket::name::InvalidName},
     effect::PeerError,
     http::decode::BodyError,
-    node::control::Refusal,
+    node::control::CommandError,
     s3::error::S3Error,
     store::StoreError,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Error {
+pub(super) struct AdminError {
     pub status: u16,
     pub code: &'static str,
     pub message: String,
 }
 
-impl Error {
-    pub fn bad(message: impl Into<String>) -> Self {
+impl AdminError {
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self { status: 400, code: "InvalidRequest", message: message.into() }
     }
 
@@ -56,19 +56,19 @@ impl Error {
     }
 }
 
-impl fmt::Display for Error {
+impl fmt::Display for AdminError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.code, self.message)
     }
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        Self::bad(refusal.to_string())
+impl From<CommandError> for AdminError {
+    fn from(refusal: CommandError) -> Self {
+        Self::invalid(refusal.to_string())
     }
 }
 
-impl From<domain::Error> for Error {
+impl From<domain::Error> for AdminError {
     fn from(error: domain::Error) -> Self {
         use domain::Error as E;
         let (status, code, message) = match error {
@@ -99,10 +99,10 @@ impl From<domain::Error> for Error {
             E::NameTaken(name) => {
                 (409, "BucketAlreadyExists", format!("another bucket already has the alias `{name}`"))
             }
-            E::OtherName(name) => {
+            E::NoSuchAlias(name) => {
                 (400, "InvalidRequest", format!("this bucket has no alias `{name}`"))
             }
-            E::LastName => (
+            E::LastAlias => (
                 400,
                 "InvalidRequest",
                 "cannot remove the last alias of a bucket; add another alias first, or delete the bucket"
@@ -127,7 +127,7 @@ impl From<domain::Error> for Error {
     }
 }
 
-impl From<PeerError> for Error {
+impl From<PeerError> for AdminError {
     fn from(error: PeerError) -> Self {
         if !error.is_temporary() {
             return Self::internal(error.to_string());
@@ -140,19 +140,19 @@ impl From<PeerError> for Error {
     }
 }
 
-impl From<StoreError> for Error {
+impl From<StoreError> for AdminError {
     fn from(error: StoreError) -> Self {
         Self::from(PeerError::Store(error))
     }
 }
 
-impl From<InvalidName> for Error {
+impl From<InvalidName> for AdminError {
     fn from(error: InvalidName) -> Self {
         S3Error::from(error).into()
     }
 }
 
-impl From<S3Error> for Error {
+impl From<S3Error> for AdminError {
     fn from(error: S3Error) -> Self {
         let message = match error.cause {
             Some(cause) => format!("{} ({cause})", error.message),
@@ -162,11 +162,11 @@ impl From<S3Error> for Error {
     }
 }
 
-impl From<BodyError> for Error {
+impl From<BodyError> for AdminError {
     fn from(error: BodyError) -> Self {
         match error {
-            BodyError::TooLarge => Self { status: 413, ..Self::bad("the body is too large") },
-            BodyError::TimedOut => Self { status: 408, ..Self::bad("the body stalled") },
+            BodyError::TooLarge => Self { status: 413, ..Self::invalid("the body is too large") },
+            BodyError::TimedOut => Self { status: 408, ..Self::invalid("the body stalled") },
             BodyError::Incomplete
             | BodyError::OverLimit
             | BodyError::Malformed(_)
@@ -175,7 +175,7 @@ impl From<BodyError> for Error {
             | BodyError::Sha256Mismatch
             | BodyError::BadDigest
             | BodyError::BadChecksum
-            | BodyError::LengthMismatch => Self::bad(format!("invalid body: {error:?}")),
+            | BodyError::LengthMismatch => Self::invalid(format!("invalid body: {error:?}")),
         }
     }
 }

@@ -7,14 +7,14 @@ use crate::{
     id::NodeId,
     node::{
         gossip::{Problem, Space},
-        status::{Copying, NodeStatus, Status},
+        status::{CopyProgress, NodeStatus, Status},
     },
     view::Consistency,
 };
 
 /// Whether the status claims that every object has all its copies, and can be read at every node.
 pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
-    health(status, mode).status == "healthy"
+    compute_health(status, mode).status == "healthy"
 }
 
 pub(super) struct Health {
@@ -26,28 +26,28 @@ pub(super) struct Health {
     /// Directories that cannot be written, on all nodes that are up.
     unwritable: u64,
     /// Requests that have failed lately, on all nodes that are up.
-    failed: u64,
+    failed_requests: u64,
     /// Nodes that are up and need their operator: they report a problem, or rows that only they have.
-    pub troubled: usize,
+    pub with_problems: usize,
     /// Nodes that are up and know of objects that they cannot read.
     unreadable: usize,
     /// Storage nodes that are up and may lack recent writes.
     lagging: usize,
     pub partitions: usize,
     /// Partitions with the quorums that the consistency mode requires, in every layout version in force.
-    pub quorum: usize,
+    pub with_quorum: usize,
     /// Those that also have a quorum of nodes with free disk space.
     writable: usize,
     /// Partitions whose nodes are all up.
-    pub all: usize,
+    pub fully_replicated: usize,
     /// Blocks that lack a copy.
-    pub copying: Copying,
+    pub copying: CopyProgress,
 }
 
 impl Health {
     /// Whether everything can be read, and written where disks have space.
     pub fn is_available(&self) -> bool {
-        self.partitions > 0 && self.quorum == self.partitions
+        self.partitions > 0 && self.with_quorum == self.partitions
     }
 
     /// Whether everything can be written.
@@ -56,7 +56,7 @@ impl Health {
     }
 }
 
-pub(super) fn health(status: &Status, mode: Consistency) -> Health {
+pub(super) fn compute_health(status: &Status, mode: Consistency) -> Health {
     let history = &status.history;
     let mut storage: Vec<NodeId> =
         history.active().flat_map(|layout| history.storage(layout)).collect();
@@ -68,11 +68,11 @@ pub(super) fn health(status: &Status, mode: Consistency) -> Health {
     // A recovering node accepts writes, while others answer reads for it.
     let recovering = status.nodes.iter().filter(|node| node.recovering).map(|node| node.id);
     let recovering: Vec<NodeId> = recovering.collect();
-    let is_whole = |node: &NodeId| is_up(node) && !recovering.contains(node);
+    let is_complete = |node: &NodeId| is_up(node) && !recovering.contains(node);
     let up = || status.nodes.iter().filter(|node| node.up);
     let full: Vec<NodeId> = up().filter(|node| is_full(node)).map(|node| node.id).collect();
     let partitions = history.current().map_or(0, |layout| layout.partitions());
-    let (mut quorum, mut writable, mut all) = (0, 0, 0);
+    let (mut with_quorum, mut writable, mut fully_replicated) = (0, 0, 0);
     for partition in 0..partitions {
         let (mut has_quorum, mut has_room, mut has_all) = (true, true, true);
         for layout in history.active() {
@@ -82,46 +82,48 @@ pub(super) fn health(status: &Status, mode: Consistency) -> Health {
                 continue;
             }
             let up = nodes.iter().filter(|node| is_up(node)).count();
-            let whole = nodes.iter().filter(|node| is_whole(node)).count();
+            let complete = nodes.iter().filter(|node| is_complete(node)).count();
             let needed = mode.quorums(nodes.len(), layout.replicas(partition).len());
-            has_quorum &= up >= needed.write && whole >= needed.read;
+            has_quorum &= up >= needed.write && complete >= needed.read;
             let stores = |node: &&NodeId| is_up(node) && !full.contains(node);
             has_room &= nodes.iter().filter(stores).count() >= needed.write;
-            has_all &= whole == nodes.len();
+            has_all &= complete == nodes.len();
         }
-        quorum += usize::from(has_quorum);
+        with_quorum += usize::from(has_quorum);
         writable += usize::from(has_quorum && has_room);
-        all += usize::from(has_all);
+        fully_replicated += usize::from(has_all);
     }
-    let copying = status.copying();
+    let copying = status.copy_progress();
     let full = full.iter().filter(|node| is_up(node)).count();
     let unwritable = up().map(|node| node.condition.unwritable).sum();
-    let failed = up().map(|node| node.condition.failed).sum();
+    let failed_requests = up().map(|node| node.condition.failed).sum();
     let cannot_read = |node: &&NodeStatus| {
         let lacks_key =
             history.role(node.id).is_some() && !status.list_missing_keys(node).is_empty();
-        lacks_key || node.damaged > 0 || node.notices.problems.contains_key(&Problem::Unreadable)
+        lacks_key
+            || node.damaged_rows > 0
+            || node.notices.problems.contains_key(&Problem::Unreadable)
     };
     let unreadable = up().filter(cannot_read).count();
-    let is_troubled = |node: &&NodeStatus| {
-        cannot_read(node) || node.unconfirmed > 0 || !node.notices.problems.is_empty()
+    let has_problems = |node: &&NodeStatus| {
+        cannot_read(node) || node.unconfirmed_rows > 0 || !node.notices.problems.is_empty()
     };
-    let troubled = up().filter(is_troubled).count();
+    let with_problems = up().filter(has_problems).count();
     // Until a node has counted its blocks under a later layout, it does not know what it lacks.
     let has_moved = storage.len() > 1 && history.version() > 1;
     let is_lagging = |node: &&NodeStatus| {
         node.notices.may_lack_writes || (has_moved && copying.unknown.contains(&node.id))
     };
     let lagging = up().filter(is_lagging).count();
-    let summary = if partitions == 0 || quorum < partitions {
+    let summary = if partitions == 0 || with_quorum < partitions {
         "unavailable"
     } else if reachable.len() < storage.len()
-        || all < partitions
+        || fully_replicated < partitions
         || copying.blocks > 0
         || full > 0
         || unwritable > 0
-        || failed > 0
-        || troubled > 0
+        || failed_requests > 0
+        || with_problems > 0
         || lagging > 0
     {
         "degraded"
@@ -135,14 +137,14 @@ pub(super) fn health(status: &Status, mode: Consistency) -> Health {
         up,
         full,
         unwritable,
-        failed,
-        troubled,
+        failed_requests,
+        with_problems,
         unreadable,
         lagging,
         partitions,
-        quorum,
+        with_quorum,
         writable,
-        all,
+        fully_replicated,
         copying,
     }
 }
@@ -153,7 +155,7 @@ pub(super) fn is_full(node: &NodeStatus) -> bool {
 }
 
 pub(super) fn get_health(status: &Status, mode: Consistency) -> Value {
-    let health = health(status, mode);
+    let health = compute_health(status, mode);
     let mut json = json!({
         "status": health.status,
         "knownNodes": status.nodes.len(),
@@ -164,36 +166,36 @@ pub(super) fn get_health(status: &Status, mode: Consistency) -> Value {
         "storageNodesOk": health.up,
         "storageNodesFull": health.full,
         "unwritableDirectories": health.unwritable,
-        "failedRequests": health.failed,
-        "nodesWithProblems": health.troubled,
+        "failedRequests": health.failed_requests,
+        "nodesWithProblems": health.with_problems,
         "nodesWithUnreadableData": health.unreadable,
         "nodesCatchingUp": health.lagging,
         "partitions": health.partitions,
-        "partitionsQuorum": health.quorum,
+        "partitionsQuorum": health.with_quorum,
         "partitionsWritable": health.writable,
-        "partitionsAllOk": health.all,
+        "partitionsAllOk": health.fully_replicated,
         "blocksMissing": health.copying.blocks,
         "blocksFailed": health.copying.failed,
-        "bytesMissing": status.nodes.iter().map(|node| status.count_lag(node)).fold(0, u64::saturating_add),
+        "bytesMissing": status.nodes.iter().map(|node| status.count_lag_bytes(node)).fold(0, u64::saturating_add),
     });
-    json["message"] = json!(advice::of_health(&json).text);
+    json["message"] = json!(advice::describe_health(&json).text);
     json
 }
 
 /// For load balancers: whether requests can be served, and a line that explains it.
 pub(super) fn health_line(status: &Status, mode: Consistency) -> (bool, String) {
-    let health = health(status, mode);
+    let health = compute_health(status, mode);
     let text = format!(
         "Mews is {}: {} of {} partitions have a quorum, {} of {} storage nodes are up, {} are full, {} directories are not writable, {} blocks lack a replica, {} recent requests failed.\n",
         health.status,
-        health.quorum,
+        health.with_quorum,
         health.partitions,
         health.up,
         health.storage.len(),
         health.full,
         health.unwritable,
         health.copying.blocks,
-        health.failed,
+        health.failed_requests,
     );
     (health.is_available(), text)
 }

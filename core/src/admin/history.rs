@@ -2,22 +2,24 @@
 
 use serde_json::{Value, json};
 
-use super::error::Error;
+use super::error::AdminError;
 use crate::{
     node::{
         control::{Command, Report},
-        history::{INTERVAL, Sample},
+        history::{INTERVAL, MetricsSample},
     },
     task::Cx,
 };
 
 /// Answers with columns: a day has 1,440 samples, and names in each would be most of the answer.
-pub(super) async fn here(cx: Cx) -> Result<Value, Error> {
+pub(super) async fn get_node_history(cx: Cx) -> Result<Value, AdminError> {
     let Report::History(samples) = cx.control(Command::History).await? else {
-        return Err(Error::internal("unexpected answer of the node to a request for its history"));
+        return Err(AdminError::internal(
+            "unexpected answer of the node to a request for its history",
+        ));
     };
     let millis = |seconds: Option<f64>| seconds.map(|seconds| (seconds * 10_000.0).round() / 10.0);
-    let column = |of: &dyn Fn(&Sample) -> Value| samples.iter().map(of).collect::<Value>();
+    let column = |of: &dyn Fn(&MetricsSample) -> Value| samples.iter().map(of).collect::<Value>();
     Ok(json!({
         "intervalSecs": INTERVAL.as_secs(),
         "time": column(&|sample| json!(sample.at.0 / 1000)),

@@ -2,16 +2,16 @@
 
 use serde_json::{Value, json};
 
-use super::{error::Error, row};
+use super::{error::AdminError, row};
 use crate::{
     domain, quorum,
     s3::{
         call::Target,
-        egress::{Pieces, Source},
+        egress::{BlockSlices, DataSource},
         manifest::Manifest,
         object::row as object,
     },
-    store::{Entry, From, List, Table},
+    store::{ListEntry, ListQuery, ListStart, Table},
     table::{
         object::{Content, Meta, ObjectRow},
         upload::ManifestPart,
@@ -27,33 +27,43 @@ const BLOCKS_MAX: usize = 100_000;
 const UPLOADS_MAX: usize = 1000;
 
 /// The current version of the object, even if it is a tombstone, and the open uploads of its key.
-pub(super) async fn get(cx: Cx, view: &View, id: &str, key: &str) -> Result<Value, Error> {
-    let id = row::bucket_id(id)?;
+pub(super) async fn inspect_object(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    key: &str,
+) -> Result<Value, AdminError> {
+    let id = row::parse_bucket_id(id)?;
     let bucket = domain::bucket::get(cx, view, id).await?;
     let target = Target::of(id, &bucket, key.as_bytes());
     let mut versions = Vec::new();
     if let Some(stored) = object::read(cx, view, &target, false).await? {
-        versions.push(version(cx, view, &target, &stored.row).await?);
+        versions.push(describe_version(cx, view, &target, &stored.row).await?);
     }
-    versions.extend(uploads(cx, view, &target).await?);
+    versions.extend(list_uploads(cx, view, &target).await?);
     if versions.is_empty() {
         let message = format!("this bucket has no object `{key}`");
-        return Err(Error::not_found("NoSuchKey", message));
+        return Err(AdminError::not_found("NoSuchKey", message));
     }
     Ok(json!({ "bucketId": id.to_string(), "key": key, "versions": versions }))
 }
 
-async fn version(cx: Cx, view: &View, target: &Target, row: &ObjectRow) -> Result<Value, Error> {
+async fn describe_version(
+    cx: Cx,
+    view: &View,
+    target: &Target,
+    row: &ObjectRow,
+) -> Result<Value, AdminError> {
     let blocks = match &row.content {
         Content::Deleted | Content::Marker | Content::Inline(_) => Vec::new(),
         Content::Blocks(meta, data) => {
-            blocks(cx, view, target, meta, &Source::Blocks(*data, None), &[]).await?
+            list_blocks(cx, view, target, meta, &DataSource::Blocks(*data, None), &[]).await?
         }
         Content::Parts(meta, parts) => {
             let manifest = Manifest::new(meta, parts);
             let all = manifest.read_all(cx, view, target.position).await?;
-            let source = Source::Parts(manifest);
-            blocks(cx, view, target, meta, &source, &all).await?
+            let source = DataSource::Parts(manifest);
+            list_blocks(cx, view, target, meta, &source, &all).await?
         }
     };
     let meta = row.content.meta();
@@ -62,7 +72,7 @@ async fn version(cx: Cx, view: &View, target: &Target, row: &ObjectRow) -> Resul
     };
     Ok(json!({
         "uuid": row.version.to_string(),
-        "timestamp": super::row::date(row.written()),
+        "timestamp": super::row::date_json(row.last_modified()),
         "encrypted": meta.is_some_and(|meta| meta.sse.is_some()),
         "uploading": false,
         "aborted": false,
@@ -75,19 +85,19 @@ async fn version(cx: Cx, view: &View, target: &Target, row: &ObjectRow) -> Resul
     }))
 }
 
-async fn blocks(
+async fn list_blocks(
     cx: Cx,
     view: &View,
     target: &Target,
     meta: &Meta,
-    source: &Source,
+    source: &DataSource,
     parts: &[ManifestPart],
-) -> Result<Vec<Value>, Error> {
-    let mut pieces = Pieces::new(target.position, source, meta.size, 0..meta.size, &[]);
+) -> Result<Vec<Value>, AdminError> {
+    let mut pieces = BlockSlices::new(target.position, source, meta.size, 0..meta.size, &[]);
     let (mut blocks, mut at) = (Vec::new(), 0_u64);
     while let Some(piece) = pieces.next(cx, view).await? {
         if blocks.len() == BLOCKS_MAX {
-            return Err(Error::bad(format!(
+            return Err(AdminError::invalid(format!(
                 "the object has more than {BLOCKS_MAX} blocks, the maximum of one response"
             )));
         }
@@ -105,27 +115,27 @@ async fn blocks(
     Ok(blocks)
 }
 
-async fn uploads(cx: Cx, view: &View, target: &Target) -> Result<Vec<Value>, Error> {
-    let list = List {
+async fn list_uploads(cx: Cx, view: &View, target: &Target) -> Result<Vec<Value>, AdminError> {
+    let list = ListQuery {
         table: Table::Upload,
         bucket: target.bucket,
         shards: vec![target.shard],
         prefix: target.key().to_vec(),
         delimiter: Vec::new(),
-        from: From::Start,
+        from: ListStart::Start,
         limit: UPLOADS_MAX,
         merged: false,
     };
-    let listing = quorum::list(cx, view, list).await?;
+    let listing = quorum::list_bucket(cx, view, list).await?;
     // Keys that begin with this one sort after it.
     let open = listing.entries.into_iter().filter_map(|entry| match entry {
-        Entry::Row { key, upload: Some(upload), .. } if key == target.key() => Some(upload),
-        Entry::Row { .. } | Entry::CommonPrefix { .. } => None,
+        ListEntry::Row { key, upload: Some(upload), .. } if key == target.key() => Some(upload),
+        ListEntry::Row { .. } | ListEntry::CommonPrefix { .. } => None,
     });
     let version = |upload: crate::id::VersionId| {
         json!({
             "uuid": upload.to_string(),
-            "timestamp": super::row::date(upload.stamp().wall()),
+            "timestamp": super::row::date_json(upload.stamp().wall()),
             "encrypted": false,
             "uploading": true,
             "aborted": false,

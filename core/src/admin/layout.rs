@@ -4,8 +4,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    cluster::{self, OneNode, node_id, role_json},
-    error::Error,
+    cluster::{self, NodeRequest, parse_node_id, role_json},
+    error::AdminError,
     stored,
 };
 use crate::{
@@ -15,8 +15,8 @@ use crate::{
         status::Status,
     },
     placement::{
-        explain::{Failures, Given, Plan},
-        history::{ApplyError, Draft, History, Waiting},
+        explain::{LayoutPlan, RoundSize, ToleratedFailures},
+        history::{ApplyError, Draft, History, PendingStep},
         layout::{self, Layout, Parameters, Redundancy, Role},
         solve,
         trackers::Step,
@@ -27,7 +27,7 @@ use crate::{
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Update {
+pub(super) struct UpdateLayoutRequest {
     #[serde(default)]
     roles: Vec<RoleChange>,
     #[serde(default)]
@@ -82,23 +82,26 @@ enum ZoneRedundancy {
 }
 
 impl RoleChange {
-    pub(super) fn parse(self) -> Result<(NodeId, Option<Role>), Error> {
-        let id = node_id(&self.id)?;
+    pub(super) fn parse(self) -> Result<(NodeId, Option<Role>), AdminError> {
+        let id = parse_node_id(&self.id)?;
         if self.remove {
             let more = self.zone.is_some() || self.capacity.is_some() || !self.tags.is_empty();
             return if more {
-                Err(Error::bad(format!("{id}: use either `remove` or the fields of a role")))
+                Err(AdminError::invalid(format!(
+                    "{id}: use either `remove` or the fields of a role"
+                )))
             } else {
                 Ok((id, None))
             };
         }
-        let zone = self.zone.ok_or_else(|| Error::bad(format!("{id}: `zone` is missing")))?;
+        let zone =
+            self.zone.ok_or_else(|| AdminError::invalid(format!("{id}: `zone` is missing")))?;
         Ok((id, Some(Role { zone, capacity: self.capacity, tags: self.tags })))
     }
 }
 
 impl ParametersChange {
-    fn parse(self) -> Result<layout::ParametersChange, Error> {
+    fn parse(self) -> Result<layout::ParametersChange, AdminError> {
         let redundancy = self.zone_redundancy.map(|zones| match zones {
             ZoneRedundancy::Maximum => Redundancy::Maximum,
             ZoneRedundancy::AtLeast(zones) => Redundancy::AtLeast(zones),
@@ -107,7 +110,9 @@ impl ParametersChange {
             None => None,
             Some(n) if n.is_power_of_two() => Some(u8::try_from(n.ilog2()).unwrap_or(u8::MAX)),
             Some(n) => {
-                return Err(Error::bad(format!("{n} partitions: it must be a power of two")));
+                return Err(AdminError::invalid(format!(
+                    "{n} partitions: it must be a power of two"
+                )));
             }
         };
         Ok(layout::ParametersChange {
@@ -128,7 +133,7 @@ pub(super) fn get(status: &Status) -> Value {
 fn layout_json(history: &History, parameters: &Parameters, layout: Option<&Layout>) -> Value {
     let staged = history.staged();
     let staged_roles = staged.roles().map(|(node, role)| match role {
-        Some(role) => with(json!({ "id": node.to_string() }), role_json(role)),
+        Some(role) => merge_fields(json!({ "id": node.to_string() }), role_json(role)),
         None => json!({ "id": node.to_string(), "remove": true }),
     });
     json!({
@@ -142,7 +147,7 @@ fn layout_json(history: &History, parameters: &Parameters, layout: Option<&Layou
 }
 
 fn roles_json(layout: &Layout) -> Vec<Value> {
-    let loads = layout.loads();
+    let loads = layout.partitions_per_node();
     let size = layout.partition_size();
     let roles = layout.roles.iter().map(|(node, role)| {
         let load = layout.storage.binary_search(node).ok().map(|index| loads[index]);
@@ -151,7 +156,7 @@ fn roles_json(layout: &Layout) -> Vec<Value> {
             "storedPartitions": load,
             "usableCapacity": load.map(|load| load * size),
         });
-        with(stored, role_json(role))
+        merge_fields(stored, role_json(role))
     });
     roles.collect()
 }
@@ -169,51 +174,51 @@ fn parameters_json(parameters: &Parameters) -> Value {
 }
 
 /// Adds the fields of `more` to `object`.
-fn with(mut object: Value, more: Value) -> Value {
+fn merge_fields(mut object: Value, more: Value) -> Value {
     if let (Value::Object(fields), Value::Object(more)) = (&mut object, more) {
         fields.extend(more);
     }
     object
 }
 
-pub(super) async fn update(cx: Cx, update: Update) -> Result<Value, Error> {
+pub(super) async fn update(cx: Cx, update: UpdateLayoutRequest) -> Result<Value, AdminError> {
     let roles = update.roles.into_iter().map(RoleChange::parse).collect::<Result<_, _>>()?;
     let parameters = update.parameters.map(ParametersChange::parse).transpose()?;
-    staged(cx, Command::Stage { roles, parameters, force: update.force }).await
+    stage_change(cx, Command::Stage { roles, parameters, force: update.force }).await
 }
 
-async fn staged(cx: Cx, command: Command) -> Result<Value, Error> {
+async fn stage_change(cx: Cx, command: Command) -> Result<Value, AdminError> {
     cx.control(command).await?;
-    Ok(get(&cluster::settled(cx).await?))
+    Ok(get(&cluster::wait_for_save(cx).await?))
 }
 
-pub(super) async fn revert(cx: Cx) -> Result<Value, Error> {
-    staged(cx, Command::Revert).await
+pub(super) async fn revert(cx: Cx) -> Result<Value, AdminError> {
+    stage_change(cx, Command::Revert).await
 }
 
-pub(super) async fn drain(cx: Cx, one: OneNode) -> Result<Value, Error> {
-    staged(cx, Command::Drain(node_id(&one.node)?)).await
+pub(super) async fn drain_node(cx: Cx, request: NodeRequest) -> Result<Value, AdminError> {
+    stage_change(cx, Command::Drain(parse_node_id(&request.node)?)).await
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Pair {
+pub(super) struct ReplaceNodeRequest {
     old: String,
     new: String,
 }
 
-pub(super) async fn replace(cx: Cx, pair: Pair) -> Result<Value, Error> {
-    let (old, new) = (node_id(&pair.old)?, node_id(&pair.new)?);
-    staged(cx, Command::Replace { old, new }).await
+pub(super) async fn replace_node(cx: Cx, request: ReplaceNodeRequest) -> Result<Value, AdminError> {
+    let (old, new) = (parse_node_id(&request.old)?, parse_node_id(&request.new)?);
+    stage_change(cx, Command::Replace { old, new }).await
 }
 
-pub(super) async fn preview(cx: Cx, view: &View) -> Result<Value, Error> {
+pub(super) async fn preview(cx: Cx, view: &View) -> Result<Value, AdminError> {
     // Computed here and not under the node's lock, because it takes a while with a hundred nodes.
-    let status = cluster::status(cx).await?;
+    let status = cluster::read_status(cx).await?;
     match status.history.draft() {
         Ok(Draft { layout, mut plan, .. }) => {
-            plan.stored = stored::in_all(cx, view, &status).await?;
-            let mut message = lines(&plan, &status);
+            plan.stored_bytes = stored::estimate_cluster_bytes(cx, view, &status).await?;
+            let mut message = describe_plan(&plan, &status);
             message.extend(
                 describe_proposal(&layout).into_iter().flat_map(|text| [String::new(), text]),
             );
@@ -230,14 +235,15 @@ pub(super) async fn preview(cx: Cx, view: &View) -> Result<Value, Error> {
             error @ (ApplyError::WrongVersion { .. }
             | ApplyError::InTransition
             | ApplyError::Changed),
-        ) => Err(Error::bad(error.to_string())),
+        ) => Err(AdminError::invalid(error.to_string())),
     }
 }
 
 fn describe_proposal(layout: &Layout) -> Option<String> {
     let proposed = solve::propose_primary_zone(layout)?;
-    let usable =
-        |layout: &Layout| Given(layout.partition_size().saturating_mul(layout.partitions() as u64));
+    let usable = |layout: &Layout| {
+        RoundSize(layout.partition_size().saturating_mul(layout.partitions() as u64))
+    };
     Some(format!(
         "If the line between the two zones is cut, neither works. With `mews layout config --primary-zone {}`, that zone would work alone, and the usable capacity would be {} instead of {}.",
         crate::shell::quote(proposed.parameters.primary_zone.as_deref()?),
@@ -247,12 +253,12 @@ fn describe_proposal(layout: &Layout) -> Option<String> {
 }
 
 /// Describes a plan, and the nodes that it will wait for.
-pub(super) fn lines(plan: &Plan, status: &Status) -> Vec<String> {
+pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
     let mut lines: Vec<String> = plan.to_string().lines().map(str::to_owned).collect();
     let missing = plan.nodes.iter().map(|node| node.node).filter(|node| !status.is_up(*node));
     let missing = missing.map(|id| {
-        let met = status.nodes.iter().any(|node| node.id == id && node.version.is_some());
-        let state = if met { "is down" } else { "has never connected" };
+        let has_connected = status.nodes.iter().any(|node| node.id == id && node.version.is_some());
+        let state = if has_connected { "is down" } else { "has never connected" };
         format!(
             "Node {id} {state}, and the layout change waits for it. If it is permanently lost, run `mews layout skip-dead-nodes` after `mews layout apply`."
         )
@@ -265,23 +271,24 @@ pub(super) fn lines(plan: &Plan, status: &Status) -> Vec<String> {
     lines
 }
 
-pub(super) fn plan_json(plan: &Plan) -> Value {
-    let failures = |failures: Failures| json!({ "zones": failures.zones, "nodes": failures.nodes });
+pub(super) fn plan_json(plan: &LayoutPlan) -> Value {
+    let failures =
+        |failures: ToleratedFailures| json!({ "zones": failures.zones, "nodes": failures.nodes });
     json!({
         "version": plan.version,
         "replicationFactor": plan.replication,
         "zones": plan.zones,
         "partitions": plan.partitions,
         "partitionSize": plan.partition_size.1,
-        "usableCapacity": plan.usable(),
-        "usableCapacityBefore": plan.usable_before(),
-        "partitionsMoved": plan.moved(),
-        "bytesStored": plan.stored,
-        "bytesMoved": plan.bytes(plan.moved()),
+        "usableCapacity": plan.usable_capacity(),
+        "usableCapacityBefore": plan.old_usable_capacity(),
+        "partitionsMoved": plan.copies_moved(),
+        "bytesStored": plan.stored_bytes,
+        "bytesMoved": plan.estimate_bytes(plan.copies_moved()),
         "survives": {
-            "writes": failures(plan.survives.writes),
-            "reads": failures(plan.survives.reads),
-            "data": failures(plan.survives.data),
+            "writes": failures(plan.tolerance.writes),
+            "reads": failures(plan.tolerance.reads),
+            "data": failures(plan.tolerance.data),
         },
         "nodes": plan.nodes.iter().map(|node| json!({
             "id": node.node.to_string(),
@@ -291,29 +298,33 @@ pub(super) fn plan_json(plan: &Plan) -> Value {
             "kept": node.kept,
             "gained": node.gained,
             "lost": node.lost,
-            "bytesGained": plan.bytes(node.gained),
+            "bytesGained": plan.estimate_bytes(node.gained),
         })).collect::<Vec<_>>(),
     })
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Version {
+pub(super) struct ApplyLayoutRequest {
     version: u64,
 }
 
-pub(super) async fn apply(cx: Cx, view: &View, which: Version) -> Result<Value, Error> {
-    let status = cluster::status(cx).await?;
-    let stored = stored::in_all(cx, view, &status).await?;
+pub(super) async fn apply(
+    cx: Cx,
+    view: &View,
+    request: ApplyLayoutRequest,
+) -> Result<Value, AdminError> {
+    let status = cluster::read_status(cx).await?;
+    let stored = stored::estimate_cluster_bytes(cx, view, &status).await?;
     let history = &status.history;
-    let draft = history.may_apply(which.version).and_then(|()| history.draft());
-    let draft = draft.map_err(|error| Error::bad(error.to_string()))?;
+    let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
+    let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
     match cx.control(Command::Apply(Box::new(draft))).await? {
         Report::Applied(mut plan) => {
-            plan.stored = stored;
+            plan.stored_bytes = stored;
             Ok(json!({
-                "message": lines(&plan, &status),
-                "layout": get(&cluster::settled(cx).await?),
+                "message": describe_plan(&plan, &status),
+                "layout": get(&cluster::wait_for_save(cx).await?),
                 "plan": plan_json(&plan),
             }))
         }
@@ -327,14 +338,14 @@ pub(super) async fn apply(cx: Cx, view: &View, which: Version) -> Result<Value, 
         | Report::History(_)
         | Report::Names(_)
         | Report::Renewed(..) => {
-            Err(Error::internal("unexpected answer of the node to a layout request"))
+            Err(AdminError::internal("unexpected answer of the node to a layout request"))
         }
     }
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Skip {
+pub(super) struct SkipDeadRequest {
     version: u64,
     #[serde(default)]
     allow_missing_data: bool,
@@ -343,12 +354,12 @@ pub(super) struct Skip {
     nodes: Vec<String>,
 }
 
-pub(super) async fn skip_dead(cx: Cx, skip: Skip) -> Result<Value, Error> {
-    let Skip { version, allow_missing_data: missing_data, nodes } = skip;
-    let nodes = nodes.iter().map(|id| node_id(id)).collect::<Result<_, _>>()?;
+pub(super) async fn skip_dead(cx: Cx, skip: SkipDeadRequest) -> Result<Value, AdminError> {
+    let SkipDeadRequest { version, allow_missing_data: missing_data, nodes } = skip;
+    let nodes = nodes.iter().map(|id| parse_node_id(id)).collect::<Result<_, _>>()?;
     match cx.control(Command::SkipDead { version, nodes, missing_data }).await? {
         Report::Skipped(nodes) => {
-            cluster::settled(cx).await?;
+            cluster::wait_for_save(cx).await?;
             let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
             let synced = if missing_data { ids.clone() } else { Vec::new() };
             Ok(json!({ "ackUpdated": ids, "syncUpdated": synced }))
@@ -363,13 +374,13 @@ pub(super) async fn skip_dead(cx: Cx, skip: Skip) -> Result<Value, Error> {
         | Report::History(_)
         | Report::Names(_)
         | Report::Renewed(..) => {
-            Err(Error::internal("unexpected answer of the node to a request for lost nodes"))
+            Err(AdminError::internal("unexpected answer of the node to a request for lost nodes"))
         }
     }
 }
 
 /// The layout versions, newest first, and the progress of each node.
-pub(super) fn history(status: &Status) -> Value {
+pub(super) fn get_history(status: &Status) -> Value {
     let history = &status.history;
     let current = history.version();
     let version = |layout: &Layout, state: &str| {
@@ -399,17 +410,17 @@ pub(super) fn history(status: &Status) -> Value {
         .collect();
     json!({
         "currentVersion": current,
-        "minAck": history.min(Step::Ack),
+        "minAck": history.min_version(Step::Ack),
         "readVersion": history.read_version(),
         "versions": active.chain(retired).collect::<Vec<_>>(),
         "updateTrackers": trackers,
         "waitingFor": history.waiting_for().iter().map(waiting_json).collect::<Vec<_>>(),
-        "copying": cluster::copying_json(&status.copying()),
+        "copying": cluster::copying_json(&status.copy_progress()),
         "conflicts": history.conflicts().collect::<Vec<_>>(),
     })
 }
 
-pub(super) fn waiting_json(waiting: &Waiting) -> Value {
+pub(super) fn waiting_json(waiting: &PendingStep) -> Value {
     json!({
         "version": waiting.version,
         "step": match waiting.step {

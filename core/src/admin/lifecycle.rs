@@ -6,31 +6,31 @@ use super::row;
 use crate::table::lifecycle::{Expiration, LifecycleRule, Predicate};
 
 /// `null` without rules.
-pub(super) fn show(rules: &[LifecycleRule]) -> Value {
-    if rules.is_empty() { Value::Null } else { rules.iter().map(rule).collect() }
+pub(super) fn to_json(rules: &[LifecycleRule]) -> Value {
+    if rules.is_empty() { Value::Null } else { rules.iter().map(rule_json).collect() }
 }
 
-fn rule(rule: &LifecycleRule) -> Value {
+fn rule_json(rule: &LifecycleRule) -> Value {
     let LifecycleRule { id, enabled, prefix, filter, expiration, noncurrent, abort_days } = rule;
-    let mut shown = Map::new();
-    let mut add = |name: &str, value| shown.insert(name.to_owned(), value);
+    let mut object = Map::new();
+    let mut add = |name: &str, value| object.insert(name.to_owned(), value);
     add("ID", json!(id));
     add("Status", json!(if *enabled { "Enabled" } else { "Disabled" }));
     match prefix {
         Some(prefix) => add("Prefix", json!(prefix)),
-        None => add("Filter", predicates(filter)),
+        None => add("Filter", filter_json(filter)),
     };
     if let Some(expiration) = expiration {
         let expiration = match expiration {
             Expiration::Days(days) => json!({ "Days": days }),
-            Expiration::Date(date) => json!({ "Date": row::date(*date) }),
+            Expiration::Date(date) => json!({ "Date": row::date_json(*date) }),
             Expiration::Marker(marker) => json!({ "ExpiredObjectDeleteMarker": marker }),
         };
         add("Expiration", expiration);
     }
     if let Some(noncurrent) = noncurrent {
         let mut expiration = json!({ "NoncurrentDays": noncurrent.days });
-        if let Some(kept) = noncurrent.kept {
+        if let Some(kept) = noncurrent.versions_kept {
             expiration["NewerNoncurrentVersions"] = json!(kept);
         }
         add("NoncurrentVersionExpiration", expiration);
@@ -38,31 +38,31 @@ fn rule(rule: &LifecycleRule) -> Value {
     if let Some(days) = abort_days {
         add("AbortIncompleteMultipartUpload", json!({ "DaysAfterInitiation": days }));
     }
-    Value::Object(shown)
+    Value::Object(object)
 }
 
-fn predicates(filter: &[Predicate]) -> Value {
-    let mut shown = json!({});
+fn filter_json(filter: &[Predicate]) -> Value {
+    let mut object = json!({});
     let mut tags = Vec::new();
     for predicate in filter {
         match predicate {
-            Predicate::Prefix(prefix) => shown["Prefix"] = json!(prefix),
+            Predicate::Prefix(prefix) => object["Prefix"] = json!(prefix),
             Predicate::Tag(key, value) => tags.push(json!({ "Key": key, "Value": value })),
-            Predicate::Larger(size) => shown["ObjectSizeGreaterThan"] = json!(size),
-            Predicate::Smaller(size) => shown["ObjectSizeLessThan"] = json!(size),
+            Predicate::Larger(size) => object["ObjectSizeGreaterThan"] = json!(size),
+            Predicate::Smaller(size) => object["ObjectSizeLessThan"] = json!(size),
             Predicate::And(all) => {
-                let mut all = predicates(all);
+                let mut all = filter_json(all);
                 if let Some(tag) = all.as_object_mut().and_then(|all| all.remove("Tag")) {
                     all["Tags"] = json!([tag]);
                 }
-                shown["And"] = all;
+                object["And"] = all;
             }
         }
     }
     match tags.len() {
         0 => {}
-        1 => shown["Tag"] = tags.remove(0),
-        _ => shown["Tags"] = Value::Array(tags),
+        1 => object["Tag"] = tags.remove(0),
+        _ => object["Tags"] = Value::Array(tags),
     }
-    shown
+    object
 }

@@ -3,9 +3,9 @@
 use crate::{
     job::events,
     metrics::{
-        Api, Metrics,
+        ApiMetrics, Metrics,
         family::{self, Family},
-        page::Page,
+        page::MetricsPage,
     },
     node::status::{NodeStatus, Status},
     placement::history::History,
@@ -15,44 +15,44 @@ use crate::{
     view::View,
 };
 
-use super::{cluster, error::Error};
+use super::{cluster, error::AdminError};
 
 pub(super) const PATH: &str = "/metrics";
 
 /// Effects that other nodes can perform. Each has metrics even before its first use.
-const ENDPOINTS: [&str; 6] = ["Read", "Commit", "StoreBlock", "LoadBlock", "Holds", "Ask"];
+const RPC_ENDPOINTS: [&str; 6] = ["Read", "Commit", "StoreBlock", "LoadBlock", "Holds", "Ask"];
 
 /// The page for Prometheus. Its cost does not depend on the amount of stored data.
-pub(super) async fn page(cx: Cx, view: &View) -> Result<String, Error> {
-    let status = cluster::status(cx).await?;
+pub(super) async fn get_page(cx: Cx, view: &View) -> Result<String, AdminError> {
+    let status = cluster::read_status(cx).await?;
     let counts = Read::Count(Table::ALL.to_vec());
     let rows = quorum::read_local(cx, view, counts).await?.into_counts();
     let mut webhooks = Vec::new();
     for name in &view.config.webhooks {
-        let (queue, state) = events::state(cx, view, name).await?;
+        let (queue, state) = events::read_state(cx, view, name).await?;
         webhooks.push((&name[..], queue.waiting, queue.dropped + state.expired));
     }
-    Ok(text(view, &status, &rows, &webhooks))
+    Ok(format_page(view, &status, &rows, &webhooks))
 }
 
 /// `rows`: the number of rows in each table. `webhooks`: the number of waiting and of dropped events for each.
-pub(super) fn text(
+pub(super) fn format_page(
     view: &View,
     status: &Status,
     rows: &[u64],
     webhooks: &[(&str, u64, u64)],
 ) -> String {
-    let (mut page, metrics) = (Page::default(), &*view.metrics);
+    let (mut page, metrics) = (MetricsPage::default(), &*view.metrics);
     let sizes: Vec<(Table, u64)> = Table::ALL.into_iter().zip(rows.iter().copied()).collect();
-    node(&mut page, view, status);
-    health(&mut page, view, status);
-    nodes(&mut page, status);
-    layout(&mut page, view, status);
+    write_node(&mut page, view, status);
+    write_health(&mut page, view, status);
+    write_members(&mut page, status);
+    write_layout(&mut page, view, status);
     let s3 = [&family::API_S3_REQUESTS, &family::API_S3_ERRORS, &family::API_S3_DURATION];
-    api(&mut page, &metrics.s3, s3);
+    write_api(&mut page, &metrics.s3, s3);
     page.sample(&family::S3_RECEIVED, &[], metrics.s3.received.get());
     page.sample(&family::S3_SENT, &[], metrics.s3.sent.get());
-    api(
+    write_api(
         &mut page,
         &metrics.web,
         [&family::WEB_REQUESTS, &family::WEB_ERRORS, &family::WEB_DURATION],
@@ -60,41 +60,41 @@ pub(super) fn text(
     page.sample(&family::WEB_SENT, &[], metrics.web.sent.get());
     let admin =
         [&family::API_ADMIN_REQUESTS, &family::API_ADMIN_ERRORS, &family::API_ADMIN_DURATION];
-    api(&mut page, &metrics.admin, admin);
-    blocks(&mut page, view, &sizes);
-    fetches(&mut page, metrics, status, &sizes);
-    refused(&mut page, metrics);
-    rpc(&mut page, metrics);
-    tables(&mut page, metrics, &sizes);
-    events(&mut page, metrics, webhooks);
-    storage(&mut page, metrics);
-    jobs(&mut page, status);
-    pace(&mut page, status);
+    write_api(&mut page, &metrics.admin, admin);
+    write_blocks(&mut page, view, &sizes);
+    write_fetches(&mut page, metrics, status, &sizes);
+    write_refused(&mut page, metrics);
+    write_rpc(&mut page, metrics);
+    write_tables(&mut page, metrics, &sizes);
+    write_events(&mut page, metrics, webhooks);
+    write_storage(&mut page, metrics);
+    write_jobs(&mut page, status);
+    write_pace(&mut page, status);
     page.finish()
 }
 
-fn node(page: &mut Page, view: &View, status: &Status) {
+fn write_node(page: &mut MetricsPage, view: &View, status: &Status) {
     let metrics = &view.metrics;
     let version = env!("CARGO_PKG_VERSION");
     page.sample(&family::BUILD_INFO, &[version], 1);
     page.sample(&family::MEWS_BUILD_INFO, &[version], 1);
     page.sample(&family::UPTIME, &[], status.now.mono.since(Default::default()).as_secs_f64());
     page.sample(&family::REPLICATION_FACTOR, &[], status.parameters.replication);
-    let rooms = [("data", &metrics.data), ("metadata", &metrics.metadata)];
-    let measured = || rooms.iter().filter(|(_, room)| room.total.get() > 0);
-    for (volume, room) in measured() {
-        page.sample(&family::LOCAL_DISK_AVAIL, &[volume], room.available.get());
+    let volumes = [("data", &metrics.data_space), ("metadata", &metrics.metadata_space)];
+    let measured = || volumes.iter().filter(|(_, space)| space.total.get() > 0);
+    for (volume, space) in measured() {
+        page.sample(&family::LOCAL_DISK_AVAIL, &[volume], space.available.get());
     }
-    for (volume, room) in measured() {
-        page.sample(&family::LOCAL_DISK_TOTAL, &[volume], room.total.get());
+    for (volume, space) in measured() {
+        page.sample(&family::LOCAL_DISK_TOTAL, &[volume], space.total.get());
     }
     page.sample(&family::REQUESTS_IN_FLIGHT, &[], status.requests);
-    page.sample(&family::PEER_REQUESTS_IN_FLIGHT, &[], status.served);
+    page.sample(&family::PEER_REQUESTS_IN_FLIGHT, &[], status.peer_requests);
     page.sample(&family::PANICS, &[], metrics.panics.get());
 }
 
-fn health(page: &mut Page, view: &View, status: &Status) {
-    let health = super::health::health(status, view.config.consistency);
+fn write_health(page: &mut MetricsPage, view: &View, status: &Status) {
+    let health = super::health::compute_health(status, view.config.consistency);
     let healthy = !health.storage.is_empty() && health.up == health.storage.len();
     page.flag(&family::CLUSTER_HEALTHY, &[], healthy);
     page.flag(&family::CLUSTER_AVAILABLE, &[], health.is_available());
@@ -104,10 +104,10 @@ fn health(page: &mut Page, view: &View, status: &Status) {
     page.sample(&family::CLUSTER_STORAGE_NODES, &[], health.storage.len());
     page.sample(&family::CLUSTER_STORAGE_NODES_OK, &[], health.up);
     page.sample(&family::CLUSTER_PARTITIONS, &[], health.partitions);
-    page.sample(&family::CLUSTER_PARTITIONS_QUORUM, &[], health.quorum);
-    page.sample(&family::CLUSTER_PARTITIONS_ALL_OK, &[], health.all);
+    page.sample(&family::CLUSTER_PARTITIONS_QUORUM, &[], health.with_quorum);
+    page.sample(&family::CLUSTER_PARTITIONS_ALL_OK, &[], health.fully_replicated);
     page.flag(&family::CLUSTER_WRITABLE, &[], health.is_writable());
-    page.sample(&family::NODES_WITH_PROBLEMS, &[], health.troubled);
+    page.sample(&family::NODES_WITH_PROBLEMS, &[], health.with_problems);
     let me = status.nodes.iter().find(|node| node.id == status.node);
     let unwritable = me.map_or(0, |me| me.condition.unwritable);
     page.sample(&family::UNWRITABLE_DIRECTORIES, &[], unwritable);
@@ -121,7 +121,7 @@ fn health(page: &mut Page, view: &View, status: &Status) {
 }
 
 /// The labels of a node with a role: id, zone, capacity, and whether it is a gateway.
-fn labels(history: &History, node: &NodeStatus) -> [String; 4] {
+fn node_labels(history: &History, node: &NodeStatus) -> [String; 4] {
     let role = history.role(node.id);
     let capacity = role.and_then(|role| role.capacity);
     [
@@ -132,19 +132,23 @@ fn labels(history: &History, node: &NodeStatus) -> [String; 4] {
     ]
 }
 
-fn nodes(page: &mut Page, status: &Status) {
+fn write_members(page: &mut MetricsPage, status: &Status) {
     let members = status.history.members();
     let members = || status.nodes.iter().filter(|node| members.contains(&node.id));
-    let sample = |page: &mut Page, family, node: &NodeStatus, value: f64| {
-        page.sample(family, &labels(&status.history, node).each_ref().map(String::as_str), value);
+    let sample = |page: &mut MetricsPage, family, node: &NodeStatus, value: f64| {
+        page.sample(
+            family,
+            &node_labels(&status.history, node).each_ref().map(String::as_str),
+            value,
+        );
     };
     for node in members() {
         sample(page, &family::CLUSTER_NODE_CONNECTED, node, f64::from(u8::from(node.up)));
     }
     for node in members() {
-        let away = node.seen.map(|seen| status.now.wall.0.saturating_sub(seen.0));
-        let away = away.or(node.up.then_some(0));
-        if let Some(millis) = away {
+        let downtime = node.last_seen.map(|seen| status.now.wall.0.saturating_sub(seen.0));
+        let downtime = downtime.or(node.up.then_some(0));
+        if let Some(millis) = downtime {
             let seconds = std::time::Duration::from_millis(millis).as_secs_f64();
             sample(page, &family::CLUSTER_NODE_DISCONNECTED_TIME, node, seconds);
         }
@@ -157,7 +161,7 @@ fn nodes(page: &mut Page, status: &Status) {
         }
     }
     for node in &status.nodes {
-        if let Some(millis) = node.skew.or(me(node).then_some(0)) {
+        if let Some(millis) = node.clock_skew.or(me(node).then_some(0)) {
             let ahead = std::time::Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
             let seconds = if millis < 0 { -ahead } else { ahead };
             page.sample(&family::PEER_CLOCK_SKEW, &[&node.id.to_string()], seconds);
@@ -171,7 +175,7 @@ fn nodes(page: &mut Page, status: &Status) {
     }
     let storage = || status.nodes.iter().filter(|node| layout.storage.contains(&node.id));
     for node in storage() {
-        page.sample(&family::LAG_BYTES, &[&node.id.to_string()], status.count_lag(node));
+        page.sample(&family::LAG_BYTES, &[&node.id.to_string()], status.count_lag_bytes(node));
     }
     for node in storage().filter(|node| node.up) {
         page.sample(
@@ -195,7 +199,7 @@ fn nodes(page: &mut Page, status: &Status) {
     }
 }
 
-fn layout(page: &mut Page, view: &View, status: &Status) {
+fn write_layout(page: &mut MetricsPage, view: &View, status: &Status) {
     let history = &status.history;
     page.sample(&family::LAYOUT_VERSION, &[], history.version());
     page.sample(&family::LAYOUT_VERSIONS_IN_FORCE, &[], history.active().count());
@@ -203,7 +207,11 @@ fn layout(page: &mut Page, view: &View, status: &Status) {
     page.flag(&family::RECOVERING, &[], view.recovering);
 }
 
-fn api(page: &mut Page, api: &Api, [counts, errors, durations]: [&'static Family; 3]) {
+fn write_api(
+    page: &mut MetricsPage,
+    api: &ApiMetrics,
+    [counts, errors, durations]: [&'static Family; 3],
+) {
     let named =
         || api.operations.iter().map(|(name, requests)| (name.unwrap_or("Other"), requests));
     for (name, requests) in named() {
@@ -220,37 +228,43 @@ fn api(page: &mut Page, api: &Api, [counts, errors, durations]: [&'static Family
     }
 }
 
-fn size(sizes: &[(Table, u64)], table: Table) -> u64 {
+fn count_rows(sizes: &[(Table, u64)], table: Table) -> u64 {
     sizes.iter().find(|(of, _)| *of == table).map_or(0, |(_, rows)| *rows)
 }
 
-fn blocks(page: &mut Page, view: &View, sizes: &[(Table, u64)]) {
+fn write_blocks(page: &mut MetricsPage, view: &View, sizes: &[(Table, u64)]) {
     let blocks = &view.metrics.blocks;
     let level = view.config.compression.unwrap_or(0);
     page.sample(&family::BLOCK_COMPRESSION_LEVEL, &[], level);
-    page.sample(&family::BLOCK_RC_SIZE, &[], size(sizes, Table::BlockCount));
-    let free = blocks.buffers.get().saturating_sub(blocks.buffered.get());
+    page.sample(&family::BLOCK_RC_SIZE, &[], count_rows(sizes, Table::BlockCount));
+    let free = blocks.buffer_capacity.get().saturating_sub(blocks.buffer_used.get());
     page.sample(&family::BLOCK_BUFFER_FREE, &[], free / 1024);
-    page.sample(&family::BLOCK_BYTES_READ, &[], blocks.read.get());
-    page.histogram(&family::BLOCK_READ_DURATION, &[], &blocks.reading);
-    page.sample(&family::BLOCK_BYTES_WRITTEN, &[], blocks.written.get());
-    page.histogram(&family::BLOCK_WRITE_DURATION, &[], &blocks.writing);
-    page.histogram(&family::BLOCK_WRITE_GROUP, &[], &blocks.group);
+    page.sample(&family::BLOCK_BYTES_READ, &[], blocks.bytes_read.get());
+    page.histogram(&family::BLOCK_READ_DURATION, &[], &blocks.read_duration);
+    page.sample(&family::BLOCK_BYTES_WRITTEN, &[], blocks.bytes_written.get());
+    page.histogram(&family::BLOCK_WRITE_DURATION, &[], &blocks.write_duration);
+    page.histogram(&family::BLOCK_WRITE_GROUP, &[], &blocks.group_size);
     page.sample(&family::BLOCK_DELETES, &[], blocks.deleted.get());
     page.sample(&family::BLOCK_CORRUPTIONS, &[], blocks.corrupted.get());
     page.sample(&family::BLOCK_ORPHANS, &[], blocks.orphans.get());
 }
 
-fn fetches(page: &mut Page, metrics: &Metrics, status: &Status, sizes: &[(Table, u64)]) {
+fn write_fetches(
+    page: &mut MetricsPage,
+    metrics: &Metrics,
+    status: &Status,
+    sizes: &[(Table, u64)],
+) {
     let fetches = &metrics.fetches;
-    page.sample(&family::BLOCK_RESYNC_QUEUE, &[], size(sizes, Table::Fetch));
-    page.sample(&family::BLOCK_RESYNC_ERRORED, &[], size(sizes, Table::BlockError));
-    page.sample(&family::BLOCK_RESYNCS, &[], fetches.looked_at.get());
+    page.sample(&family::BLOCK_RESYNC_QUEUE, &[], count_rows(sizes, Table::Fetch));
+    page.sample(&family::BLOCK_RESYNC_ERRORED, &[], count_rows(sizes, Table::BlockError));
+    page.sample(&family::BLOCK_RESYNCS, &[], fetches.checked.get());
     page.sample(&family::BLOCK_RESYNC_ERRORS, &[], fetches.failed.get());
     page.histogram(&family::BLOCK_RESYNC_DURATION, &[], &fetches.duration);
     page.sample(&family::BLOCK_RESYNC_RECEIVED, &[], fetches.fetched.get());
     // For the node itself, 0. Nodes beyond the limit are counted together.
-    let sent = |node| metrics.sent.iter().find(|(to, _)| *to == node).map(|(_, count)| count.get());
+    let sent =
+        |node| metrics.blocks_sent.iter().find(|(to, _)| *to == node).map(|(_, count)| count.get());
     for node in &status.nodes {
         let count = sent(Some(node.id)).unwrap_or(0);
         page.sample(&family::BLOCK_RESYNC_SENT, &[&node.id.to_string()], count);
@@ -260,7 +274,7 @@ fn fetches(page: &mut Page, metrics: &Metrics, status: &Status, sizes: &[(Table,
     }
 }
 
-fn refused(page: &mut Page, metrics: &Metrics) {
+fn write_refused(page: &mut MetricsPage, metrics: &Metrics) {
     let refused = &metrics.refused;
     for (api, reason, count) in [
         ("s3", "limit", &refused.s3),
@@ -273,9 +287,9 @@ fn refused(page: &mut Page, metrics: &Metrics) {
     }
 }
 
-fn rpc(page: &mut Page, metrics: &Metrics) {
-    let calls = ENDPOINTS.map(|endpoint| (endpoint, metrics.rpc.of(endpoint)));
-    let mut counts = |family, count: fn(&crate::metrics::Calls) -> u64| {
+fn write_rpc(page: &mut MetricsPage, metrics: &Metrics) {
+    let calls = RPC_ENDPOINTS.map(|endpoint| (endpoint, metrics.rpc.with_label(endpoint)));
+    let mut counts = |family, count: fn(&crate::metrics::RpcMetrics) -> u64| {
         for (endpoint, calls) in calls {
             page.sample(family, &[endpoint], count(calls));
         }
@@ -289,11 +303,11 @@ fn rpc(page: &mut Page, metrics: &Metrics) {
     }
 }
 
-fn tables(page: &mut Page, metrics: &Metrics, sizes: &[(Table, u64)]) {
+fn write_tables(page: &mut MetricsPage, metrics: &Metrics, sizes: &[(Table, u64)]) {
     for (table, rows) in sizes {
         page.sample(&family::TABLE_SIZE, &[table.name()], rows);
     }
-    let mut counts = |family, count: fn(&crate::metrics::Rows) -> u64| {
+    let mut counts = |family, count: fn(&crate::metrics::TableMetrics) -> u64| {
         for table in Table::ALL {
             page.sample(family, &[table.name()], count(metrics.table(table)));
         }
@@ -305,10 +319,10 @@ fn tables(page: &mut Page, metrics: &Metrics, sizes: &[(Table, u64)]) {
     counts(&family::TABLE_DAMAGED, |rows| rows.damaged.get());
     counts(&family::TABLE_RECEIVED, |rows| rows.received.get());
     counts(&family::TABLE_SENT, |rows| rows.sent.get());
-    page.sample(&family::QUEUE_LENGTH, &[], size(sizes, Table::Queue));
+    page.sample(&family::QUEUE_LENGTH, &[], count_rows(sizes, Table::Queue));
 }
 
-fn events(page: &mut Page, metrics: &Metrics, webhooks: &[(&str, u64, u64)]) {
+fn write_events(page: &mut MetricsPage, metrics: &Metrics, webhooks: &[(&str, u64, u64)]) {
     for (name, waiting, _) in webhooks {
         page.sample(&family::EVENTS_WAITING, &[name], waiting);
     }
@@ -319,7 +333,7 @@ fn events(page: &mut Page, metrics: &Metrics, webhooks: &[(&str, u64, u64)]) {
     }
 }
 
-fn storage(page: &mut Page, metrics: &Metrics) {
+fn write_storage(page: &mut MetricsPage, metrics: &Metrics) {
     for (operation, times) in metrics.storage.iter() {
         page.histogram(&family::STORAGE_DURATION, &[operation.unwrap_or("Other")], times);
     }
@@ -327,19 +341,19 @@ fn storage(page: &mut Page, metrics: &Metrics) {
     page.histogram(&family::COMMIT_BATCHES, &[], &metrics.commits.batches);
 }
 
-fn jobs(page: &mut Page, status: &Status) {
-    for line in &status.jobs {
-        page.flag(&family::JOB_RUNNING, &[line.job.name()], line.due.is_none());
+fn write_jobs(page: &mut MetricsPage, status: &Status) {
+    for entry in &status.jobs {
+        page.flag(&family::JOB_RUNNING, &[entry.job.name()], entry.due.is_none());
     }
-    for line in &status.jobs {
-        page.sample(&family::JOB_FAILURES, &[line.job.name()], line.failures);
+    for entry in &status.jobs {
+        page.sample(&family::JOB_FAILURES, &[entry.job.name()], entry.failures);
     }
-    for line in &status.jobs {
-        page.sample(&family::JOB_ERRORS, &[line.job.name()], line.errors);
+    for entry in &status.jobs {
+        page.sample(&family::JOB_ERRORS, &[entry.job.name()], entry.errors);
     }
 }
 
-fn pace(page: &mut Page, status: &Status) {
+fn write_pace(page: &mut MetricsPage, status: &Status) {
     let pace = &status.pace;
     page.sample(&family::PACE_FACTOR, &[], pace.factor);
     page.sample(&family::PACE_REST, &[], pace.rest.as_secs_f64());
@@ -347,7 +361,7 @@ fn pace(page: &mut Page, status: &Status) {
         page.sample(&family::PACE_RECENT, &[waited.operation.name()], waited.recent.as_secs_f64());
     }
     for waited in &pace.waits {
-        page.sample(&family::PACE_USUAL, &[waited.operation.name()], waited.usual.as_secs_f64());
+        page.sample(&family::PACE_USUAL, &[waited.operation.name()], waited.baseline.as_secs_f64());
     }
 }
 
@@ -369,8 +383,8 @@ mod tests {
     };
 
     #[test]
-    fn every_metric_is_on_the_page_once_it_has_something_to_tell() {
-        let setup = Setup::alone(NodeId([7; 32]), 1, Config::default(), Seed::new([1; 32]));
+    fn metrics_page_lists_every_family_that_has_samples() {
+        let setup = Setup::single_node(NodeId([7; 32]), 1, Config::default(), Seed::new([1; 32]));
         let node = Node::new(
             setup,
             std::sync::Arc::new(crate::service::Service::default()),
@@ -387,13 +401,13 @@ mod tests {
         });
         let metrics = &view.metrics;
         for api in [&metrics.s3, &metrics.web, &metrics.admin] {
-            api.answered("Example", 503, Duration::from_millis(3));
+            api.record_response("Example", 503, Duration::from_millis(3));
         }
-        for room in [&metrics.data, &metrics.metadata] {
-            room.measured(1, 2);
+        for space in [&metrics.data_space, &metrics.metadata_space] {
+            space.set(1, 2);
         }
-        metrics.storage.of("Commit").took(Duration::from_millis(1));
-        let text = text(view, &status, &[3; Table::ALL.len()], &[("photos", 1, 2)]);
+        metrics.storage.with_label("Commit").record_duration(Duration::from_millis(1));
+        let text = format_page(view, &status, &[3; Table::ALL.len()], &[("photos", 1, 2)]);
         let described: Vec<_> = text
             .lines()
             .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())

@@ -46,6 +46,6 @@ mod website;
 mod worker;
 mod zones;
 
-pub use each::answer_peer;
+pub use each::handle_peer_call;
 pub use health::is_healthy;
 pub use serve::serve;

@@ -12,27 +12,27 @@ use std::sync::Arc;
 use percent_encoding::percent_decode;
 
 use super::{
-    admit::{READ_OBJECTS, WRITE_OBJECTS, admit},
+    admit::{READ_OBJECTS, WRITE_OBJECTS, authorize_request},
     auth::Tokens,
-    error::Error,
-    ticket::{self, Subject},
+    error::AdminError,
+    ticket::{self, TicketSubject},
 };
 use crate::{
     http::{RequestHead, ResponseHead},
     id::BucketId,
     s3::{
-        access::Needs,
+        access::Requirement,
         auth::canonical,
         call::Response,
         error::{Code, S3Error},
         operator,
         request::{self, Operation, Request},
-        serve::{deliver, error_response},
+        serve::{error_response, send_response},
     },
     table::access::Permissions,
     task::Cx,
     view::View,
-    visit::Visit,
+    visit::RequestLog,
 };
 
 const PATH: &str = "/s3/";
@@ -41,16 +41,17 @@ const PATH: &str = "/s3/";
 const OPERATION: &str = "Objects";
 
 /// Header fields that mean something else to the S3 API than to this one.
-const NOT_FORWARDED: [&str; 5] = ["authorization", "cookie", "host", "origin", "x-forwarded-host"];
+const STRIPPED_HEADERS: [&str; 5] =
+    ["authorization", "cookie", "host", "origin", "x-forwarded-host"];
 
-pub(super) fn is_path(head: &RequestHead) -> bool {
+pub(super) fn is_object_path(head: &RequestHead) -> bool {
     head.target.starts_with(PATH.as_bytes())
 }
 
 /// Serves a request to an object or to a bucket. Errors are XML documents, as in the S3 API.
 pub(super) async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Tokens>) {
-    let visit = Visit::begin(cx, &head);
-    let response = match Box::pin(answer(cx, &view, head, &tokens)).await {
+    let visit = RequestLog::begin(cx, &head);
+    let response = match Box::pin(handle_request(cx, &view, head, &tokens)).await {
         Ok(response) => response,
         Err(error) => {
             log::debug!("{} {}: {error}", visit.method, visit.path);
@@ -59,44 +60,45 @@ pub(super) async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Ar
     };
     // A HEAD response has no body that could run, so it keeps the stored content type.
     let is_head = visit.method == "HEAD";
-    let head = if is_head { response.head } else { contained(response.head) };
+    let head = if is_head { response.head } else { sandbox_response(response.head) };
     let response = Response { head, ..response };
     let status = response.head.status;
-    let broken = deliver(cx, &view, &visit, response).await;
-    visit.end(cx, &view.metrics.admin, OPERATION, status, broken);
+    let is_aborted = send_response(cx, &view, &visit, response).await;
+    visit.end(cx, &view.metrics.admin, OPERATION, status, is_aborted);
 }
 
-async fn answer(
+async fn handle_request(
     cx: Cx,
     view: &Arc<View>,
     head: RequestHead,
     tokens: &Tokens,
 ) -> Result<Response, S3Error> {
     let authorization = head.get("authorization").map(<[u8]>::to_vec);
-    let Target { bucket, ticket, head } = Target::parse(head)?;
-    let request = request::take_apart(head, &view.config)?;
-    let denied = |error: Error| match error.status {
+    let ObjectTarget { bucket, ticket, head } = ObjectTarget::parse(head)?;
+    let request = request::parse_unchecked(head, &view.config)?;
+    let denied = |error: AdminError| match error.status {
         403 => S3Error::new(Code::AccessDenied, error.message),
         _ => S3Error::new(Code::ServiceUnavailable, error.message),
     };
     let granted = match ticket {
         Some(ticket) if is_read(&request) => {
-            let subject = Subject::of(bucket, &request);
+            let subject = TicketSubject::of(bucket, &request);
             ticket::check(cx, view, &ticket, &subject).await.map_err(denied)?;
             Permissions { read: true, ..Permissions::default() }
         }
         Some(_) => return Err(S3Error::new(Code::AccessDenied, "A ticket only reads its object.")),
         None => {
-            let scope = scope(request.op);
-            let holder = admit(cx, view, tokens, authorization.as_deref(), scope).await;
-            let holder = holder.map_err(denied)?;
+            let scope = required_scope(request.op);
+            let principal =
+                authorize_request(cx, view, tokens, authorization.as_deref(), scope).await;
+            let principal = principal.map_err(denied)?;
             // No other scope than `*` contains the name of an operation of S3.
-            let owner = holder.covers(Operation::PutBucketPolicy.name());
-            let (read, write) = (holder.covers(READ_OBJECTS), holder.covers(WRITE_OBJECTS));
+            let owner = principal.covers(Operation::PutBucketPolicy.name());
+            let (read, write) = (principal.covers(READ_OBJECTS), principal.covers(WRITE_OBJECTS));
             Permissions { read, write, owner }
         }
     };
-    operator::answer(cx, view, bucket, granted, request).await
+    operator::handle_request(cx, view, bucket, granted, request).await
 }
 
 fn is_read(request: &Request) -> bool {
@@ -105,23 +107,23 @@ fn is_read(request: &Request) -> bool {
 
 /// The name that the scope of a token must contain. For settings of buckets, only `*` does: no other scope can contain the
 /// names of S3's operations.
-fn scope(op: Operation) -> &'static str {
+fn required_scope(op: Operation) -> &'static str {
     match op.needs() {
-        Needs::Signature | Needs::CreateBucket | Needs::Owner => op.name(),
-        Needs::Any | Needs::Read | Needs::ReadOrWrite => READ_OBJECTS,
-        Needs::Write => WRITE_OBJECTS,
+        Requirement::Signature | Requirement::CreateBucket | Requirement::Owner => op.name(),
+        Requirement::Any | Requirement::Read | Requirement::ReadOrWrite => READ_OBJECTS,
+        Requirement::Write => WRITE_OBJECTS,
     }
 }
 
 /// The parts of a target `/s3/BUCKET_ID?key=KEY&...`.
-struct Target {
+struct ObjectTarget {
     bucket: BucketId,
     ticket: Option<Vec<u8>>,
     /// The request as the S3 API expects it.
     head: RequestHead,
 }
 
-impl Target {
+impl ObjectTarget {
     fn parse(mut head: RequestHead) -> Result<Self, S3Error> {
         let (path, query) = head.path_and_query();
         let id = std::str::from_utf8(&path[PATH.len()..]).unwrap_or_default();
@@ -145,30 +147,30 @@ impl Target {
         let mut target = format!("/{bucket}");
         if let Some(key) = &key {
             target.push('/');
-            canonical::encode(&mut target, key, false);
+            canonical::uri_encode(&mut target, key, false);
         }
         let rest = rest.join(&b'&');
         head.target = match rest.is_empty() {
             true => target.into_bytes(),
             false => [target.as_bytes(), b"?", &rest].concat(),
         };
-        head.headers.retain(|(name, _)| !NOT_FORWARDED.contains(&name.as_str()));
+        head.headers.retain(|(name, _)| !STRIPPED_HEADERS.contains(&name.as_str()));
         Ok(Self { bucket, ticket, head })
     }
 }
 
 /// Images that browsers show without running anything.
-const IMAGES: [&str; 5] = ["png", "jpeg", "gif", "webp", "avif"];
+const SAFE_IMAGE_TYPES: [&str; 5] = ["png", "jpeg", "gif", "webp", "avif"];
 
 /// The type under which a browser gets an object: media and plain text. `None` for everything else.
-fn shown_type(stored: &[u8]) -> Option<String> {
+fn safe_content_type(stored: &[u8]) -> Option<String> {
     let stored = std::str::from_utf8(stored).ok()?.to_ascii_lowercase();
     let essence = stored.split(';').next().unwrap_or_default().trim();
     let (kind, subtype) = essence.split_once('/')?;
     // Rejects lists such as `video/x,text/html`: a browser may use another entry.
     let is_plain = subtype.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.+".contains(&b));
     match kind {
-        "image" if IMAGES.contains(&subtype) => Some(essence.to_owned()),
+        "image" if SAFE_IMAGE_TYPES.contains(&subtype) => Some(essence.to_owned()),
         "audio" | "video" if is_plain && !subtype.ends_with("xml") => Some(essence.to_owned()),
         "text" => Some("text/plain; charset=utf-8".to_owned()),
         "application" if subtype == "json" => Some("text/plain; charset=utf-8".to_owned()),
@@ -177,7 +179,7 @@ fn shown_type(stored: &[u8]) -> Option<String> {
 }
 
 /// Makes a response harmless: a browser shows media and plain text, and downloads everything else.
-fn contained(mut head: ResponseHead) -> ResponseHead {
+fn sandbox_response(mut head: ResponseHead) -> ResponseHead {
     // Only objects have `last-modified`; XML responses of the S3 API do not.
     let is_object = head.headers.iter().any(|(name, _)| name == "last-modified");
     let take = |head: &mut ResponseHead, name: &str| {
@@ -188,7 +190,7 @@ fn contained(mut head: ResponseHead) -> ResponseHead {
     let stored = take(&mut head, "content-type").unwrap_or_default();
     let disposition = take(&mut head, "content-disposition").unwrap_or_default();
     let shown = if is_object {
-        shown_type(&stored)
+        safe_content_type(&stored)
     } else {
         Some(String::from_utf8_lossy(&stored).into_owned())
     };
@@ -213,7 +215,7 @@ mod tests {
 
     use super::*;
 
-    fn head(target: &str) -> RequestHead {
+    fn request_head(target: &str) -> RequestHead {
         let header = |name: &str| (name.to_owned(), Bytes::from_static(b"x"));
         RequestHead {
             method: "GET".to_owned(),
@@ -226,20 +228,20 @@ mod tests {
     }
 
     #[test]
-    fn the_key_comes_from_the_query() {
+    fn object_key_is_taken_from_the_query() {
         let id = "0b".repeat(16);
         let path = format!("/s3/{id}?list-type=2&key=a%2F..%2Fb%20%26c&prefix=x%2F&ticket=1.2");
-        let Ok(target) = Target::parse(head(&path)) else { panic!("refused") };
+        let Ok(target) = ObjectTarget::parse(request_head(&path)) else { panic!("refused") };
         let expected = format!("/{id}/a%2F..%2Fb%20%26c?list-type=2&prefix=x%2F");
         assert_eq!(String::from_utf8(target.head.target), Ok(expected));
         assert_eq!(target.ticket.as_deref(), Some(&b"1.2"[..]));
         let kept: Vec<_> = target.head.headers.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(kept, ["range"]);
-        assert!(Target::parse(head("/s3/photos?key=a")).is_err());
+        assert!(ObjectTarget::parse(request_head("/s3/photos?key=a")).is_err());
     }
 
     #[test]
-    fn stored_pages_never_run() {
+    fn active_content_is_served_as_text_or_attachment() {
         let of = |kind: &str, disposition: &str| {
             let head = ResponseHead::new(200, 1).header("content-type", kind);
             let head = head.header("last-modified", "Thu, 24 Dec 2026 00:00:00 GMT");
@@ -247,7 +249,7 @@ mod tests {
                 "" => head,
                 _ => head.header("content-disposition", disposition),
             };
-            let head = contained(head);
+            let head = sandbox_response(head);
             let get = |name: &str| {
                 let mut found = head.headers.iter().filter(|(other, _)| other == name);
                 let value = found.next().map(|(_, v)| String::from_utf8_lossy(v).into_owned());

@@ -70,7 +70,7 @@ fn error(description: &str) -> Value {
 fn operation(call: Call, about: &Value) -> Value {
     let name = |of: &str| about[of].as_str();
     let answer = schema(name("answer").unwrap_or_default());
-    let answer = if call.is_about_nodes() { by_node(answer) } else { answer };
+    let answer = if call.is_per_node() { by_node(answer) } else { answer };
     let parameters = call.parameters().iter().map(|name| parameter(call, name));
     let mut operation = json!({
         "operationId": call.name(),

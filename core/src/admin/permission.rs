@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{error::Error, row};
+use super::{error::AdminError, row};
 use crate::{
     domain::{key, limits::KEY_MAX},
     id::BucketId,
@@ -16,22 +16,24 @@ use crate::{
 pub(super) struct PermissionChange {
     bucket_id: String,
     access_key_id: String,
-    permissions: Flags,
+    permissions: PermissionFlags,
     /// Limits the permissions to the objects with this prefix.
     #[serde(default)]
     prefix: Option<String>,
 }
 
 impl PermissionChange {
-    fn prefix(&self) -> Result<Option<&str>, Error> {
+    fn prefix(&self) -> Result<Option<&str>, AdminError> {
         match self.prefix.as_deref() {
-            Some("") => Err(Error::bad("the prefix is empty; leave it out for the whole bucket")),
+            Some("") => {
+                Err(AdminError::invalid("the prefix is empty; leave it out for the whole bucket"))
+            }
             Some(prefix) if prefix.len() > KEY_MAX => {
-                Err(Error::bad(format!("the prefix is longer than {KEY_MAX} bytes")))
+                Err(AdminError::invalid(format!("the prefix is longer than {KEY_MAX} bytes")))
             }
-            Some(_) if self.permissions.owner => {
-                Err(Error::bad("the owner permission is for the whole bucket, not for a prefix"))
-            }
+            Some(_) if self.permissions.owner => Err(AdminError::invalid(
+                "the owner permission is for the whole bucket, not for a prefix",
+            )),
             prefix => Ok(prefix),
         }
     }
@@ -40,7 +42,7 @@ impl PermissionChange {
 /// The permissions to grant or revoke. Those that are `false` stay unchanged.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Flags {
+pub(super) struct PermissionFlags {
     #[serde(default)]
     read: bool,
     #[serde(default)]
@@ -49,8 +51,8 @@ pub(super) struct Flags {
     owner: bool,
 }
 
-impl From<Flags> for Permissions {
-    fn from(Flags { read, write, owner }: Flags) -> Self {
+impl From<PermissionFlags> for Permissions {
+    fn from(PermissionFlags { read, write, owner }: PermissionFlags) -> Self {
         Self { read, write, owner }
     }
 }
@@ -59,18 +61,22 @@ pub(super) async fn allow(
     cx: Cx,
     view: &View,
     change: PermissionChange,
-) -> Result<BucketId, Error> {
-    let bucket = row::bucket_id(&change.bucket_id)?;
+) -> Result<BucketId, AdminError> {
+    let bucket = row::parse_bucket_id(&change.bucket_id)?;
     let prefix = change.prefix()?;
     let permissions = change.permissions.into();
-    key::allow(cx, view, bucket, &change.access_key_id, prefix, permissions).await?;
+    key::grant_permissions(cx, view, bucket, &change.access_key_id, prefix, permissions).await?;
     Ok(bucket)
 }
 
-pub(super) async fn deny(cx: Cx, view: &View, change: PermissionChange) -> Result<BucketId, Error> {
-    let bucket = row::bucket_id(&change.bucket_id)?;
+pub(super) async fn deny(
+    cx: Cx,
+    view: &View,
+    change: PermissionChange,
+) -> Result<BucketId, AdminError> {
+    let bucket = row::parse_bucket_id(&change.bucket_id)?;
     let prefix = change.prefix()?;
     let permissions = change.permissions.into();
-    key::deny(cx, view, bucket, &change.access_key_id, prefix, permissions).await?;
+    key::revoke_permissions(cx, view, bucket, &change.access_key_id, prefix, permissions).await?;
     Ok(bucket)
 }

@@ -2,53 +2,55 @@
 
 use serde_json::{Value, json};
 
-use super::error::Error;
+use super::error::AdminError;
 use crate::{
     domain::{self, limits::NAME_MAX},
     id::BucketId,
     s3::date,
-    table::access::{Permissions, Prefixes},
+    table::access::{Permissions, PrefixPermissions},
     time::Timestamp,
 };
 
-pub(super) fn bucket_id(text: &str) -> Result<BucketId, Error> {
+pub(super) fn parse_bucket_id(text: &str) -> Result<BucketId, AdminError> {
     BucketId::from_hex(text).ok_or_else(|| domain::Error::NoSuchBucket(text.to_owned()).into())
 }
 
 /// Refuses a name of an access key or a token that is too long.
-pub(super) fn check_name(name: Option<String>) -> Result<Option<String>, Error> {
+pub(super) fn check_name(name: Option<String>) -> Result<Option<String>, AdminError> {
     if name.as_ref().is_some_and(|name| name.len() > NAME_MAX) {
-        return Err(Error::bad(format!("`name` is longer than {NAME_MAX} bytes")));
+        return Err(AdminError::invalid(format!("`name` is longer than {NAME_MAX} bytes")));
     }
     Ok(name)
 }
 
 /// Returns `None` to keep the current expiration, and `Some(None)` to remove it.
-pub(super) fn expiration(
+pub(super) fn parse_expiration(
     text: Option<String>,
     never: bool,
-) -> Result<Option<Option<Timestamp>>, Error> {
+) -> Result<Option<Option<Timestamp>>, AdminError> {
     match (text, never) {
-        (Some(_), true) => Err(Error::bad("expiration and neverExpires are mutually exclusive")),
+        (Some(_), true) => {
+            Err(AdminError::invalid("expiration and neverExpires are mutually exclusive"))
+        }
         (None, _) => Ok(never.then_some(None)),
         (Some(text), false) => match date::parse_iso8601(text.as_bytes()) {
             Some(at) => Ok(Some(Some(at))),
-            None => Err(Error::bad(format!(
+            None => Err(AdminError::invalid(format!(
                 "expiration: invalid date `{text}`; example: 2030-12-31T23:59:59Z"
             ))),
         },
     }
 }
 
-pub(super) fn date(at: Timestamp) -> Value {
-    json!(date::iso8601(at))
+pub(super) fn date_json(at: Timestamp) -> Value {
+    json!(date::to_iso8601(at))
 }
 
-pub(super) fn permissions(granted: Permissions) -> Value {
+pub(super) fn permissions_json(granted: Permissions) -> Value {
     json!({ "read": granted.read, "write": granted.write, "owner": granted.owner })
 }
 
-pub(super) fn prefixes(granted: &Prefixes) -> Value {
+pub(super) fn prefixes_json(granted: &PrefixPermissions) -> Value {
     let each = granted.iter().map(|(prefix, granted)| {
         json!({ "prefix": prefix, "read": granted.read, "write": granted.write })
     });

@@ -6,17 +6,17 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{
-    admit::{Holder, METRICS, admit},
+    admit::{AdminPrincipal, METRICS_SCOPE, authorize_request},
     alias,
     auth::Tokens,
     browser, bucket,
     call::{Call, Method},
     check, cluster, console,
-    document::document,
+    document::parse_body,
     each,
-    error::Error,
+    error::AdminError,
     health, inspect, key, layout, metrics, objects, openapi, permission,
-    query::Query,
+    query::AdminQuery,
     recovery, share, ticket, token, upload,
 };
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
     s3::{body::S3BodyDecoder, error::S3Error},
     task::Cx,
     view::View,
-    visit::Visit,
+    visit::RequestLog,
 };
 
 /// The largest body. A role has some 200 bytes, and a body may have one for each of a thousand nodes.
@@ -39,11 +39,11 @@ const METHODS: &str = "OPTIONS, GET, HEAD, POST";
 
 /// Serves one request. Every path through it responds exactly once.
 pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Tokens>) {
-    if view.config.console && objects::is_path(&head) {
+    if view.config.console && objects::is_object_path(&head) {
         return Box::pin(objects::serve(cx, view, head, tokens)).await;
     }
-    let visit = Visit::begin(cx, &head);
-    if let Some((response, content)) = console::answer(&head).filter(|_| view.config.console) {
+    let visit = RequestLog::begin(cx, &head);
+    if let Some((response, content)) = console::serve_file(&head).filter(|_| view.config.console) {
         let (status, is_empty) = (response.status, head.method == "HEAD" || content.is_empty());
         let content = Bytes::from_static(content.as_bytes());
         let body = if is_empty { ResponseBody::Empty } else { ResponseBody::Full(content) };
@@ -51,9 +51,9 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
         return visit.end(cx, &view.metrics.admin, "Console", status, false);
     }
     let path = &visit.path;
-    let operation = operation(&head.method, path);
-    let answered = match Box::pin(answer(cx, &view, &head, path, &tokens)).await {
-        Ok(answered) => answered,
+    let operation = operation_name(&head.method, path);
+    let result = match Box::pin(handle_request(cx, &view, &head, path, &tokens)).await {
+        Ok(result) => result,
         Err(mut error) => {
             if error.status == 503 && view.ring.version() == 0 {
                 error.message = "no node has a role yet; assign roles with `mews layout assign` or on the console's page Layout, then apply them".to_owned();
@@ -63,18 +63,18 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
             } else {
                 log::debug!("{} {path}: {error}", head.method);
             }
-            Answered::Json(error.status, error.to_json(&view.config.region, path))
+            AdminBody::Json(error.status, error.to_json(&view.config.region, path))
         }
     };
-    let (status, kind, body) = match answered {
-        Answered::Json(status, value) => (status, "application/json", value.to_string()),
-        Answered::Text(status, text) => (status, "text/plain; charset=utf-8", text),
-        Answered::Metrics(page) => (200, CONTENT_TYPE, page),
+    let (status, content_type, body) = match result {
+        AdminBody::Json(status, value) => (status, "application/json", value.to_string()),
+        AdminBody::Text(status, text) => (status, "text/plain; charset=utf-8", text),
+        AdminBody::Metrics(page) => (200, CONTENT_TYPE, page),
     };
-    let mut response = response(&head, status, body.len() as u64)
-        .header("content-type", kind)
+    let mut response = build_response_head(&head, status, body.len() as u64)
+        .header("content-type", content_type)
         .header("x-request-id", &visit.id);
-    if let Some(allowed) = allowed(status, path) {
+    if let Some(allowed) = allowed_methods(status, path) {
         response = response.header("allow", allowed);
     }
     let empty = head.method == "HEAD" || body.is_empty();
@@ -84,10 +84,10 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
 }
 
 /// The name of a request in metrics and logs.
-fn operation(method: &str, path: &str) -> &'static str {
+fn operation_name(method: &str, path: &str) -> &'static str {
     match (method, path) {
         ("OPTIONS", _) => "Options",
-        (_, HEALTH) => "Health",
+        (_, HEALTH_PATH) => "Health",
         (_, metrics::PATH) => "Metrics",
         (_, check::PATH) => "CheckDomain",
         (_, openapi::PATH) => "OpenApi",
@@ -96,7 +96,7 @@ fn operation(method: &str, path: &str) -> &'static str {
 }
 
 /// The value of `Allow` in a response with status 405.
-fn allowed(status: u16, path: &str) -> Option<&'static str> {
+fn allowed_methods(status: u16, path: &str) -> Option<&'static str> {
     let call = path.strip_prefix("/v2/").and_then(Call::from_name);
     (status == 405).then(|| match call.map(Call::method) {
         Some(Method::Get) => "OPTIONS, GET",
@@ -107,7 +107,7 @@ fn allowed(status: u16, path: &str) -> Option<&'static str> {
 
 /// The header fields of every response, and of answers to CORS preflight requests. Pages of other websites may only read
 /// answers to calls with a token, and the description of the calls.
-pub(super) fn response(request: &RequestHead, status: u16, len: u64) -> ResponseHead {
+pub(super) fn build_response_head(request: &RequestHead, status: u16, len: u64) -> ResponseHead {
     let path = request.path_and_query().0;
     let is_preflight = request.method == "OPTIONS";
     let head = ResponseHead::new(status, len).header("server", "Mews");
@@ -124,176 +124,188 @@ pub(super) fn response(request: &RequestHead, status: u16, len: u64) -> Response
         .header("access-control-allow-headers", "authorization, content-type, prefer")
 }
 
-enum Answered {
+enum AdminBody {
     Json(u16, Value),
     Text(u16, String),
     Metrics(String),
 }
 
-async fn answer(
+async fn handle_request(
     cx: Cx,
     view: &View,
     head: &RequestHead,
     path: &str,
     tokens: &Tokens,
-) -> Result<Answered, Error> {
+) -> Result<AdminBody, AdminError> {
     match (head.method.as_str(), path) {
-        ("OPTIONS", _) => return Ok(Answered::Text(200, String::new())),
-        ("GET" | "HEAD", HEALTH) => {
+        ("OPTIONS", _) => return Ok(AdminBody::Text(200, String::new())),
+        ("GET" | "HEAD", HEALTH_PATH) => {
             let mode = view.config.consistency;
-            let (well, text) = health::health_line(&cluster::status(cx).await?, mode);
-            return Ok(Answered::Text(if well { 200 } else { 503 }, text));
+            let (is_available, text) = health::health_line(&cluster::read_status(cx).await?, mode);
+            return Ok(AdminBody::Text(if is_available { 200 } else { 503 }, text));
         }
         ("GET" | "HEAD", metrics::PATH) => {
-            browser::check(head)?;
-            admit(cx, view, tokens, head.get("authorization"), METRICS).await?;
-            return metrics::page(cx, view).await.map(Answered::Metrics);
+            browser::check_origin(head)?;
+            authorize_request(cx, view, tokens, head.get("authorization"), METRICS_SCOPE).await?;
+            return metrics::get_page(cx, view).await.map(AdminBody::Metrics);
         }
         ("GET" | "HEAD", check::PATH) => {
-            browser::check(head)?;
+            browser::check_origin(head)?;
             let query = head.path_and_query().1.unwrap_or_default();
-            return Ok(Answered::Text(200, check::domain(cx, view, query).await?));
+            return Ok(AdminBody::Text(200, check::check_domain(cx, view, query).await?));
         }
         ("GET" | "HEAD", openapi::PATH) => {
             let document = openapi::document();
-            let document = document.map_err(|error| Error::internal(error.to_string()))?;
-            return Ok(Answered::Json(200, document));
+            let document = document.map_err(|error| AdminError::internal(error.to_string()))?;
+            return Ok(AdminBody::Json(200, document));
         }
         _ => {}
     }
-    let call = call(&head.method, path)?;
-    let holder = admit(cx, view, tokens, head.get("authorization"), call.name()).await?;
+    let call = route_call(&head.method, path)?;
+    let principal =
+        authorize_request(cx, view, tokens, head.get("authorization"), call.name()).await?;
     view.check_level(Item::Call(call.name())).map_err(S3Error::from)?;
-    let query = Query::parse(call, head.path_and_query().1.unwrap_or_default())?;
+    let query = AdminQuery::parse(call, head.path_and_query().1.unwrap_or_default())?;
     let body = match head.body_len {
         Some(0) => Bytes::new(),
         len => {
-            cx.open(S3BodyDecoder::plain(len));
-            cx.collect(BODY_MAX).await?
+            cx.open_body(S3BodyDecoder::plain(len));
+            cx.collect_body(BODY_MAX).await?
         }
     };
     if !call.takes_body() {
-        nothing(call, &body)?;
+        check_empty_body(call, &body)?;
     }
-    let answer = if call.is_about_nodes() {
+    let answer = if call.is_per_node() {
         each::fan_out(cx, view, call, query.get("node"), &body).await?
     } else {
-        let asked =
-            ClusterRequest { query, body, holder, tokens, is_minimal: prefers_minimal(head) };
-        Box::pin(dispatch(cx, view, call, &asked)).await?
+        let request =
+            ClusterRequest { query, body, principal, tokens, is_minimal: prefers_minimal(head) };
+        Box::pin(dispatch_call(cx, view, call, &request)).await?
     };
-    Ok(Answered::Json(200, answer))
+    Ok(AdminBody::Json(200, answer))
 }
 
 /// For load balancers: whether to send requests to this node.
-const HEALTH: &str = "/health";
+const HEALTH_PATH: &str = "/health";
 
 /// Paths that are not calls. They are read with GET.
-pub(super) const SPECIAL: [&str; 4] = [HEALTH, metrics::PATH, check::PATH, openapi::PATH];
+pub(super) const SPECIAL_PATHS: [&str; 4] =
+    [HEALTH_PATH, metrics::PATH, check::PATH, openapi::PATH];
 
-pub(super) fn call(method: &str, path: &str) -> Result<Call, Error> {
-    if SPECIAL.contains(&path) {
+pub(super) fn route_call(method: &str, path: &str) -> Result<Call, AdminError> {
+    if SPECIAL_PATHS.contains(&path) {
         let message = format!("{path} requires GET");
-        return Err(Error { status: 405, code: "MethodNotAllowed", message });
+        return Err(AdminError { status: 405, code: "MethodNotAllowed", message });
     }
     let Some(name) = path.strip_prefix("/v2/") else {
-        return Err(Error::not_found("NoSuchCall", format!("unknown path {path}")));
+        return Err(AdminError::not_found("NoSuchCall", format!("unknown path {path}")));
     };
     let Some(call) = Call::from_name(name) else {
-        return Err(Error::not_found("NoSuchCall", format!("unknown call {name}")));
+        return Err(AdminError::not_found("NoSuchCall", format!("unknown call {name}")));
     };
     if call.method().name() != method {
         let message = format!("{name} requires {}", call.method().name());
-        return Err(Error { status: 405, code: "MethodNotAllowed", message });
+        return Err(AdminError { status: 405, code: "MethodNotAllowed", message });
     }
     Ok(call)
 }
 
 /// Checks that a call without parameters in its body got none.
-pub(super) fn nothing(call: Call, body: &[u8]) -> Result<(), Error> {
+pub(super) fn check_empty_body(call: Call, body: &[u8]) -> Result<(), AdminError> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Nothing {}
-    let document = document::<Option<Nothing>>(body);
-    document.map(|_| ()).map_err(|_| Error::bad(format!("{} takes no body", call.name())))
+    struct EmptyBody {}
+    let document = parse_body::<Option<EmptyBody>>(body);
+    document.map(|_| ()).map_err(|_| AdminError::invalid(format!("{} takes no body", call.name())))
 }
 
 /// The inputs of a call about the cluster.
 struct ClusterRequest<'a> {
-    query: Query,
+    query: AdminQuery,
     body: Bytes,
-    holder: Holder,
+    principal: AdminPrincipal,
     tokens: &'a Tokens,
     is_minimal: bool,
 }
 
 /// Whether the request has `Prefer: return=minimal` (RFC 7240).
 fn prefers_minimal(head: &RequestHead) -> bool {
-    let mut preferences = head.all("prefer").flat_map(|value| value.split(|byte| *byte == b','));
+    let mut preferences =
+        head.get_all("prefer").flat_map(|value| value.split(|byte| *byte == b','));
     preferences.any(|each| each.trim_ascii().eq_ignore_ascii_case(b"return=minimal"))
 }
 
-async fn dispatch(
+async fn dispatch_call(
     cx: Cx,
     view: &View,
     call: Call,
-    asked: &ClusterRequest<'_>,
-) -> Result<Value, Error> {
-    let (query, body) = (&asked.query, &*asked.body);
+    request: &ClusterRequest<'_>,
+) -> Result<Value, AdminError> {
+    let (query, body) = (&request.query, &*request.body);
     // The whole answer needs every access key, so many changes in a row would be quadratic.
-    let changed = async |id: BucketId| match asked.is_minimal {
+    let changed = async |id: BucketId| match request.is_minimal {
         true => Ok(json!({ "id": id.to_string() })),
-        false => bucket::info(cx, view, id).await,
+        false => bucket::read_info(cx, view, id).await,
     };
     match call {
         Call::GetClusterStatus => cluster::get_status_with_policies(cx, view).await,
         Call::GetClusterHealth => {
-            Ok(health::get_health(&cluster::status(cx).await?, view.config.consistency))
+            Ok(health::get_health(&cluster::read_status(cx).await?, view.config.consistency))
         }
-        Call::GetClusterStatistics => Ok(cluster::get_statistics(&cluster::status(cx).await?)),
-        Call::ConnectClusterNodes => cluster::connect(cx, document(body)?).await,
-        Call::GetClusterLayout => Ok(layout::get(&cluster::status(cx).await?)),
-        Call::UpdateClusterLayout => layout::update(cx, document(body)?).await,
+        Call::GetClusterStatistics => Ok(cluster::get_statistics(&cluster::read_status(cx).await?)),
+        Call::ConnectClusterNodes => cluster::connect_nodes(cx, parse_body(body)?).await,
+        Call::GetClusterLayout => Ok(layout::get(&cluster::read_status(cx).await?)),
+        Call::UpdateClusterLayout => layout::update(cx, parse_body(body)?).await,
         Call::PreviewClusterLayoutChanges => layout::preview(cx, view).await,
-        Call::ApplyClusterLayout => layout::apply(cx, view, document(body)?).await,
+        Call::ApplyClusterLayout => layout::apply(cx, view, parse_body(body)?).await,
         Call::RevertClusterLayout => layout::revert(cx).await,
-        Call::GetClusterLayoutHistory => Ok(layout::history(&cluster::status(cx).await?)),
-        Call::ClusterLayoutSkipDeadNodes => layout::skip_dead(cx, document(body)?).await,
-        Call::RecoverClusterLayout => recovery::recover(cx, document(body)?).await,
-        Call::DrainNode => layout::drain(cx, document(body)?).await,
-        Call::ReplaceNode => layout::replace(cx, document(body)?).await,
-        Call::ForgetNode => cluster::forget(cx, document(body)?).await,
-        Call::ListAdminTokens => token::list(cx, view, asked.tokens).await,
+        Call::GetClusterLayoutHistory => Ok(layout::get_history(&cluster::read_status(cx).await?)),
+        Call::ClusterLayoutSkipDeadNodes => layout::skip_dead(cx, parse_body(body)?).await,
+        Call::RecoverClusterLayout => recovery::recover_layout(cx, parse_body(body)?).await,
+        Call::DrainNode => layout::drain_node(cx, parse_body(body)?).await,
+        Call::ReplaceNode => layout::replace_node(cx, parse_body(body)?).await,
+        Call::ForgetNode => cluster::forget_node(cx, parse_body(body)?).await,
+        Call::ListAdminTokens => token::list(cx, view, request.tokens).await,
         Call::GetAdminTokenInfo => token::get(cx, view, query).await,
-        Call::GetCurrentAdminTokenInfo => Ok(token::current(cx, &asked.holder)),
-        Call::CreateAdminToken => token::create(cx, view, document(body)?).await,
-        Call::UpdateAdminToken => token::update(cx, view, query.need("id")?, document(body)?).await,
+        Call::GetCurrentAdminTokenInfo => Ok(token::get_current(cx, &request.principal)),
+        Call::CreateAdminToken => token::create(cx, view, parse_body(body)?).await,
+        Call::UpdateAdminToken => {
+            token::update(cx, view, query.require("id")?, parse_body(body)?).await
+        }
         Call::DeleteAdminToken => token::delete(cx, view, query).await,
         Call::ListKeys => key::list(cx, view, query.page(key::LIST_MAX)?).await,
-        Call::ListKeysInfo => key::list_info(cx, view, query.page(key::INFO_MAX)?).await,
-        Call::GetKeyInfo => key::get(cx, view, &asked.holder, query).await,
-        Call::CreateKey => key::create(cx, view, document(body)?).await,
-        Call::ImportKey => key::import(cx, view, document(body)?).await,
-        Call::UpdateKey => key::update(cx, view, query.need("id")?, document(body)?).await,
-        Call::DeleteKey => key::delete(cx, view, query.need("id")?).await,
+        Call::ListKeysInfo => key::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await,
+        Call::GetKeyInfo => key::get(cx, view, &request.principal, query).await,
+        Call::CreateKey => key::create(cx, view, parse_body(body)?).await,
+        Call::ImportKey => key::import(cx, view, parse_body(body)?).await,
+        Call::UpdateKey => key::update(cx, view, query.require("id")?, parse_body(body)?).await,
+        Call::DeleteKey => key::delete(cx, view, query.require("id")?).await,
         Call::ListBuckets => bucket::list(cx, view, query.page(key::LIST_MAX)?).await,
-        Call::ListBucketsInfo => bucket::list_info(cx, view, query.page(key::INFO_MAX)?).await,
+        Call::ListBucketsInfo => bucket::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await,
         Call::GetBucketInfo => bucket::get(cx, view, query).await,
-        Call::CreateBucket => changed(bucket::create(cx, view, document(body)?).await?).await,
+        Call::CreateBucket => changed(bucket::create(cx, view, parse_body(body)?).await?).await,
         Call::UpdateBucket => {
-            changed(bucket::update(cx, view, query.need("id")?, document(body)?).await?).await
+            changed(bucket::update(cx, view, query.require("id")?, parse_body(body)?).await?).await
         }
-        Call::DeleteBucket => bucket::delete(cx, view, query.need("id")?).await,
-        Call::AllowBucketKey => changed(permission::allow(cx, view, document(body)?).await?).await,
-        Call::DenyBucketKey => changed(permission::deny(cx, view, document(body)?).await?).await,
-        Call::AddBucketAlias => changed(alias::add(cx, view, document(body)?).await?).await,
-        Call::RemoveBucketAlias => changed(alias::remove(cx, view, document(body)?).await?).await,
-        Call::CleanupIncompleteUploads => upload::cleanup(cx, view, document(body)?).await,
+        Call::DeleteBucket => bucket::delete(cx, view, query.require("id")?).await,
+        Call::AllowBucketKey => {
+            changed(permission::allow(cx, view, parse_body(body)?).await?).await
+        }
+        Call::DenyBucketKey => changed(permission::deny(cx, view, parse_body(body)?).await?).await,
+        Call::AddBucketAlias => changed(alias::add(cx, view, parse_body(body)?).await?).await,
+        Call::RemoveBucketAlias => changed(alias::remove(cx, view, parse_body(body)?).await?).await,
+        Call::CleanupIncompleteUploads => {
+            upload::abort_incomplete(cx, view, parse_body(body)?).await
+        }
         Call::InspectObject => {
-            inspect::get(cx, view, query.need("bucketId")?, query.need("key")?).await
+            inspect::inspect_object(cx, view, query.require("bucketId")?, query.require("key")?)
+                .await
         }
-        Call::CreateObjectTicket => ticket::create(cx, &asked.holder, document(body)?),
-        Call::CreateShareLink => share::create(cx, view, &asked.holder, document(body)?).await,
+        Call::CreateObjectTicket => ticket::create(cx, &request.principal, parse_body(body)?),
+        Call::CreateShareLink => {
+            share::create_link(cx, view, &request.principal, parse_body(body)?).await
+        }
         Call::GetNodeInfo
         | Call::GetNodeHistory
         | Call::GetNodeStatistics
@@ -308,11 +320,11 @@ async fn dispatch(
         | Call::ListBlockErrors
         | Call::GetBlockInfo
         | Call::RetryBlockResync
-        | Call::PurgeBlocks => each::here(cx, view, call, body).await,
+        | Call::PurgeBlocks => each::run_locally(cx, view, call, body).await,
     }
 }
 
 /// The answer of a call that returns nothing.
-pub(super) fn done() -> Value {
+pub(super) fn empty_object() -> Value {
     json!({})
 }

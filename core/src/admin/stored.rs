@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{call::Call, error::Error};
+use super::{call::Call, error::AdminError};
 use crate::{
     id::NodeId,
     node::status::Status,
-    placement::{explain::Bytes, layout::Layout},
+    placement::{explain::BinarySize, layout::Layout},
     quorum,
     rpc::AdminCall,
     store::{Read, Table},
@@ -16,15 +16,15 @@ use crate::{
 };
 
 /// Buckets whose counters are read at a time: some 30 bytes each.
-const PAGE: usize = 1000;
+const PAGE_ROWS: usize = 1000;
 
 /// The objects, bytes and uploads of which this node has a replica.
-pub(super) async fn here(cx: Cx, view: &View) -> Result<Value, Error> {
-    let sum = count(cx, view).await?;
+pub(super) async fn get_node_statistics(cx: Cx, view: &View) -> Result<Value, AdminError> {
+    let sum = sum_counters(cx, view).await?;
     Ok(json!({
         "freeform": format!(
             "{} objects ({}) and {} incomplete uploads on this node.\n",
-            sum.objects, Bytes(sum.bytes), sum.uploads
+            sum.objects, BinarySize(sum.bytes), sum.uploads
         ),
         "objects": sum.objects,
         "bytes": sum.bytes,
@@ -32,14 +32,14 @@ pub(super) async fn here(cx: Cx, view: &View) -> Result<Value, Error> {
     }))
 }
 
-async fn count(cx: Cx, view: &View) -> Result<CounterRow, Error> {
+async fn sum_counters(cx: Cx, view: &View) -> Result<CounterRow, AdminError> {
     let (mut sum, mut from) = (CounterRow::default(), Vec::new());
     loop {
-        let read = Read::Scan { table: Table::Counter, from, until: None, limit: PAGE };
+        let read = Read::Scan { table: Table::Counter, from, until: None, limit: PAGE_ROWS };
         let rows = quorum::read_local(cx, view, read).await?.into_rows();
         for (_, value) in &rows {
             let row: CounterRow = table::decode(Table::Counter, value)
-                .map_err(|error| Error::internal(error.to_string()))?;
+                .map_err(|error| AdminError::internal(error.to_string()))?;
             sum.objects = sum.objects.saturating_add(row.objects);
             sum.bytes = sum.bytes.saturating_add(row.bytes);
             sum.uploads = sum.uploads.saturating_add(row.uploads);
@@ -53,7 +53,11 @@ async fn count(cx: Cx, view: &View) -> Result<CounterRow, Error> {
 
 /// Bytes in the cluster, without replication. Extrapolates from the nodes that respond, assuming partitions of equal
 /// size. `None` if there is no layout, or none of its nodes responds.
-pub(super) async fn in_all(cx: Cx, view: &View, status: &Status) -> Result<Option<u64>, Error> {
+pub(super) async fn estimate_cluster_bytes(
+    cx: Cx,
+    view: &View,
+    status: &Status,
+) -> Result<Option<u64>, AdminError> {
     let Some(layout) = status.history.current() else { return Ok(None) };
     let call = AdminCall {
         call: Call::GetNodeStatistics.name().to_owned(),
@@ -61,14 +65,14 @@ pub(super) async fn in_all(cx: Cx, view: &View, status: &Status) -> Result<Optio
         request: None,
     };
     let others = layout.storage.iter().filter(|node| **node != view.node && status.is_up(**node));
-    let asked: Vec<_> = others.map(|node| (*node, cx.ask(*node, call.clone()))).collect();
+    let asked: Vec<_> = others.map(|node| (*node, cx.call_admin(*node, call.clone()))).collect();
     let mut counts = Vec::new();
     if layout.storage.contains(&view.node) {
-        counts.push((view.node, count(cx, view).await?.bytes));
+        counts.push((view.node, sum_counters(cx, view).await?.bytes));
     }
     for (node, asked) in asked {
         let bytes = match asked.await {
-            Ok(Ok(text)) => bytes_in(&text),
+            Ok(Ok(text)) => parse_stored_bytes(&text),
             Ok(Err(message)) => Err(message),
             Err(error) => Err(error.to_string()),
         };
@@ -78,16 +82,16 @@ pub(super) async fn in_all(cx: Cx, view: &View, status: &Status) -> Result<Optio
             Err(error) => log::debug!("cannot get the usage of {node}: {error}"),
         }
     }
-    Ok(estimate(layout, &counts))
+    Ok(extrapolate_total(layout, &counts))
 }
 
-fn bytes_in(text: &str) -> Result<u64, String> {
+fn parse_stored_bytes(text: &str) -> Result<u64, String> {
     let answer: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     answer["bytes"].as_u64().ok_or_else(|| format!("no bytes in {text}"))
 }
 
-pub(super) fn estimate(layout: &Layout, counts: &[(NodeId, u64)]) -> Option<u64> {
-    let loads = layout.loads();
+pub(super) fn extrapolate_total(layout: &Layout, counts: &[(NodeId, u64)]) -> Option<u64> {
+    let loads = layout.partitions_per_node();
     let (mut bytes, mut copies) = (0_u128, 0_u128);
     for (node, counted) in counts {
         if let Ok(index) = layout.storage.binary_search(node) {

@@ -18,15 +18,15 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::{
-    admit::admit,
+    admit::authorize_request,
     auth::Tokens,
     call::Call,
     cluster,
-    document::document,
+    document::parse_body,
     layout,
-    query::Query,
-    serve::{call, nothing, response},
-    stored::estimate,
+    query::AdminQuery,
+    serve::{build_response_head, check_empty_body, route_call},
+    stored::extrapolate_total,
     token, worker,
 };
 use crate::{
@@ -47,38 +47,38 @@ use crate::{
 
 const ME: NodeId = NodeId([0x11; 32]);
 
-fn node() -> (Node, Status) {
+fn single_node() -> (Node, Status) {
     let now = Now { mono: Instant(0), wall: Timestamp(1_700_000_000_000) };
-    let setup = Setup::alone(ME, 1, Config::default(), Seed::new([1; 32]));
+    let setup = Setup::single_node(ME, 1, Config::default(), Seed::new([1; 32]));
     let mut node = Node::new(setup, Arc::new(crate::service::Service::default()), now)
         .expect("nothing is saved");
-    node.listens_at("127.0.0.1:3901".to_owned());
+    node.set_listen_address("127.0.0.1:3901".to_owned());
     let status = node.status(now);
     (node, status)
 }
 
 #[test]
-fn a_call_is_found_by_its_name_and_method_alone() {
+fn routing_needs_the_exact_call_name_and_method() {
     for known in Call::ALL {
         let path = format!("/v2/{}", known.name());
-        assert_eq!(call(known.method().name(), &path).ok(), Some(*known), "{path}");
+        assert_eq!(route_call(known.method().name(), &path).ok(), Some(*known), "{path}");
         let other = if known.method().name() == "GET" { "POST" } else { "GET" };
-        assert_eq!(call(other, &path).map_err(|error| error.status), Err(405), "{path}");
+        assert_eq!(route_call(other, &path).map_err(|error| error.status), Err(405), "{path}");
     }
     for path in ["/", "/v2/", "/v2/getclusterstatus", "/v1/status", "/v2/GetClusterStatus/"] {
-        assert_eq!(call("GET", path).map_err(|error| error.status), Err(404), "{path}");
+        assert_eq!(route_call("GET", path).map_err(|error| error.status), Err(404), "{path}");
     }
 }
 
 #[test]
-fn what_would_be_ignored_is_refused() {
-    let revert = |body: &[u8]| nothing(Call::RevertClusterLayout, body).is_ok();
+fn unexpected_bodies_and_role_fields_are_refused() {
+    let revert = |body: &[u8]| check_empty_body(Call::RevertClusterLayout, body).is_ok();
     assert!([&b""[..], b"null", b"{}"].into_iter().all(revert));
     assert!(![&b"{\"version\": 3}"[..], b"[1]", b"3", b"not JSON"].into_iter().any(revert));
 
     let role = |mut fields: serde_json::Value| {
         fields["id"] = json!(ME.to_string());
-        document::<layout::RoleChange>(fields.to_string().as_bytes())?.parse()
+        parse_body::<layout::RoleChange>(fields.to_string().as_bytes())?.parse()
     };
     assert!(role(json!({ "remove": true })).is_ok_and(|(_, role)| role.is_none()));
     assert!(role(json!({ "remove": true, "zone": null, "tags": [] })).is_ok());
@@ -90,7 +90,7 @@ fn what_would_be_ignored_is_refused() {
 }
 
 #[test]
-fn a_browser_is_told_what_it_may_send() {
+fn cors_headers_cover_only_token_calls_and_openapi() {
     let names = |method: &str, path: &str, has_token: bool| {
         let token = ("authorization".to_owned(), bytes::Bytes::from_static(b"Bearer x"));
         let request = RequestHead {
@@ -101,7 +101,7 @@ fn a_browser_is_told_what_it_may_send() {
             peer: String::new(),
             is_secure: false,
         };
-        let names = response(&request, 200, 0).headers.into_iter().map(|(name, _)| name);
+        let names = build_response_head(&request, 200, 0).headers.into_iter().map(|(name, _)| name);
         names.filter(|name| name.starts_with("access-control-")).count()
     };
     assert_eq!(names("OPTIONS", "/v2/ListKeys", false), 3);
@@ -115,8 +115,8 @@ fn a_browser_is_told_what_it_may_send() {
 }
 
 #[test]
-fn the_status_of_a_node_alone_has_this_shape() {
-    let (node, status) = node();
+fn single_node_status_has_the_expected_json() {
+    let (node, status) = single_node();
     let mut json = cluster::get_status(node.view(), &status);
     json["jobs"] = json!([]);
     json["clusterId"] = json!(null);
@@ -162,8 +162,8 @@ fn the_status_of_a_node_alone_has_this_shape() {
 }
 
 #[test]
-fn the_health_and_the_history_of_a_node_alone_have_this_shape() {
-    let (_, status) = node();
+fn single_node_health_and_history_have_the_expected_json() {
+    let (_, status) = single_node();
     let health = json!({
         "status": "healthy",
         "message": "All data can be read and written, and all replicas are available: 1 of 1 storage nodes are up.",
@@ -174,7 +174,7 @@ fn the_health_and_the_history_of_a_node_alone_have_this_shape() {
         "nodesWithProblems": 0, "nodesWithUnreadableData": 0, "nodesCatchingUp": 0,
     });
     assert_eq!(super::health::get_health(&status, Consistency::Consistent), health);
-    let history = layout::history(&status);
+    let history = layout::get_history(&status);
     assert_eq!(history["currentVersion"], 1);
     assert_eq!(history["waitingFor"], json!([]));
     let versions =
@@ -183,12 +183,12 @@ fn the_health_and_the_history_of_a_node_alone_have_this_shape() {
 }
 
 #[test]
-fn the_health_is_that_of_the_requests_by_the_mode() {
-    let (_, mut status) = node();
+fn health_depends_on_the_consistency_mode() {
+    let (_, mut status) = single_node();
     let mut history = History::clone(&status.history);
     let now = Timestamp(1_700_000_000_000);
     for node in [NodeId([8; 32]), NodeId([9; 32])] {
-        history.stage(node, Some(default_role(1 << 30)), now).expect("staged");
+        history.stage_role(node, Some(default_role(1 << 30)), now).expect("staged");
     }
     history.stage_parameters(Parameters::default(), now).expect("staged");
     let draft = history.draft().expect("three copies on three nodes");
@@ -209,12 +209,13 @@ fn the_health_is_that_of_the_requests_by_the_mode() {
 
 #[test]
 fn a_cluster_that_lacks_copies_is_degraded() {
-    let (_, mut status) = node();
+    let (_, mut status) = single_node();
     let missing = MissingBlocks { version: 1, queued: 3, failed: 2, bytes: 4096 };
     status.nodes[0].missing = Some(missing);
     let health = super::health::get_health(&status, Consistency::Consistent);
-    let told = ["status", "blocksMissing", "blocksFailed", "bytesMissing"].map(|key| &health[key]);
-    assert_eq!(told, [&json!("degraded"), &json!(5), &json!(2), &json!(4096)]);
+    let reported =
+        ["status", "blocksMissing", "blocksFailed", "bytesMissing"].map(|key| &health[key]);
+    assert_eq!(reported, [&json!("degraded"), &json!(5), &json!(2), &json!(4096)]);
     assert!(super::health::health_line(&status, Consistency::Consistent).0, "everything is served");
     status.nodes[0].missing = Some(MissingBlocks { version: 1, ..MissingBlocks::default() });
     assert_eq!(super::health::get_health(&status, Consistency::Consistent)["status"], "healthy");
@@ -222,7 +223,7 @@ fn a_cluster_that_lacks_copies_is_degraded() {
 
 #[test]
 fn a_cluster_with_a_full_disk_is_degraded() {
-    let (_, mut status) = node();
+    let (_, mut status) = single_node();
     status.nodes[0].disk = Some(Space { total: 100 << 30, available: 1 << 30 });
     let health = super::health::get_health(&status, Consistency::Consistent);
     assert_eq!((&health["status"], &health["storageNodesFull"]), (&json!("degraded"), &json!(1)));
@@ -231,42 +232,43 @@ fn a_cluster_with_a_full_disk_is_degraded() {
 }
 
 #[test]
-fn a_cluster_is_degraded_by_what_its_clients_feel() {
+fn disk_problems_and_failed_requests_degrade_health() {
     let full = Some(Space { total: 100, available: 5 });
     for (condition, field, writable) in [
         (Condition { metadata: full, ..Condition::default() }, "storageNodesFull", 0),
         (Condition { unwritable: 1, ..Condition::default() }, "unwritableDirectories", 256),
         (Condition { failed: 1, ..Condition::default() }, "failedRequests", 256),
     ] {
-        let (_, mut status) = node();
+        let (_, mut status) = single_node();
         status.nodes[0].condition = condition;
         let health = super::health::get_health(&status, Consistency::Consistent);
-        let told = ["status", field, "partitionsWritable"].map(|key| &health[key]);
-        assert_eq!(told, [&json!("degraded"), &json!(1), &json!(writable)]);
+        let reported = ["status", field, "partitionsWritable"].map(|key| &health[key]);
+        assert_eq!(reported, [&json!("degraded"), &json!(1), &json!(writable)]);
     }
 }
 
 #[test]
-fn a_node_without_its_rows_is_no_copy() {
-    let (_, mut status) = node();
+fn recovering_node_does_not_count_as_a_replica() {
+    let (_, mut status) = single_node();
     status.nodes[0].recovering = true;
     let health = super::health::get_health(&status, Consistency::Consistent);
     assert_eq!((&health["partitionsAllOk"], &health["status"]), (&json!(0), &json!("unavailable")));
 }
 
 #[test]
-fn the_last_error_of_a_job_is_told_as_garage_tells_it() {
+fn last_job_error_has_the_json_format_of_garage() {
     let error = JobError { at: Instant(1_000_000_000), reason: "no space".to_owned() };
-    let json = worker::last_error(&error, Instant(8_500_000_000));
+    let json = worker::job_error_json(&error, Instant(8_500_000_000));
     assert_eq!(json, json!({ "message": "no space", "secsAgo": 7 }));
 }
 
 #[test]
-fn whether_a_node_was_met_is_told() {
-    let (mut node, _) = node();
+fn connect_result_reports_pending_failed_and_connected() {
+    let (mut node, _) = single_node();
     let now = |seconds: u64| Now { mono: Instant(seconds * 1_000_000_000), ..Now::default() };
     let contact = Contact { id: None, address: "host:3901".to_owned() };
-    let meeting = |node: &Node, now| cluster::meeting(&Ok(contact.clone()), &node.status(now));
+    let result =
+        |node: &Node, now| cluster::connect_result(&Ok(contact.clone()), &node.status(now));
     let dial = |node: &mut Node, now| loop {
         node.handle_timeout(now);
         match node.poll_effect() {
@@ -277,59 +279,65 @@ fn whether_a_node_was_met_is_told() {
     };
     node.connect(now(1), contact.clone());
     let first = dial(&mut node, now(1));
-    assert!(meeting(&node, now(1)).is_err_and(|error| error.contains("no response yet")));
-    node.link_down(now(2), first, "connection refused");
-    let refused = meeting(&node, now(2)).expect_err("nobody is there");
+    assert!(result(&node, now(1)).is_err_and(|error| error.contains("no response yet")));
+    node.handle_link_down(now(2), first, "connection refused");
+    let refused = result(&node, now(2)).expect_err("nobody is there");
     assert!(refused.contains("host:3901: connection refused"), "{refused}");
     let second = dial(&mut node, now(9));
-    node.link_up(now(9), second, NodeId([9; 32]), crate::wire::VERSIONS.1, contact.address.clone());
-    assert_eq!(meeting(&node, now(9)), Ok(NodeId([9; 32])));
+    node.handle_link_up(
+        now(9),
+        second,
+        NodeId([9; 32]),
+        crate::wire::PROTOCOL_VERSIONS.1,
+        contact.address.clone(),
+    );
+    assert_eq!(result(&node, now(9)), Ok(NodeId([9; 32])));
     let own = "127.0.0.1:3901".parse::<Contact>().expect("it is an address");
     node.connect(now(9), own.clone());
-    let own = cluster::meeting(&Ok(own), &node.status(now(9)));
+    let own = cluster::connect_result(&Ok(own), &node.status(now(9)));
     assert!(own.is_err_and(|error| error.contains("this node itself")));
     assert_eq!(
-        cluster::meeting(&Err("why".to_owned()), &node.status(now(9))),
+        cluster::connect_result(&Err("why".to_owned()), &node.status(now(9))),
         Err("why".to_owned())
     );
 }
 
 #[test]
-fn what_is_stored_is_told_from_the_nodes_that_answer() {
-    let (_, status) = node();
+fn stored_bytes_are_extrapolated_from_responding_nodes() {
+    let (_, status) = single_node();
     let layout = status.history.current().expect("it has one");
-    assert_eq!(estimate(layout, &[]), None);
-    assert_eq!(estimate(layout, &[(ME, 4096)]), Some(4096));
+    assert_eq!(extrapolate_total(layout, &[]), None);
+    assert_eq!(extrapolate_total(layout, &[(ME, 4096)]), Some(4096));
     // A node without a share tells nothing about the total.
-    assert_eq!(estimate(layout, &[(NodeId([9; 32]), 77)]), None);
-    assert_eq!(estimate(layout, &[(ME, u64::MAX), (NodeId([9; 32]), 77)]), Some(u64::MAX));
+    assert_eq!(extrapolate_total(layout, &[(NodeId([9; 32]), 77)]), None);
+    assert_eq!(extrapolate_total(layout, &[(ME, u64::MAX), (NodeId([9; 32]), 77)]), Some(u64::MAX));
 }
 
 #[test]
-fn a_plan_names_the_nodes_that_are_not_there() {
-    let (_, mut status) = node();
+fn layout_plan_lists_down_and_never_connected_nodes() {
+    let (_, mut status) = single_node();
     let mut history = History::clone(&status.history);
     let now = Timestamp(1_700_000_000_000);
-    let (down, slip) = (NodeId([8; 32]), NodeId([9; 32]));
-    for node in [down, slip] {
-        history.stage(node, Some(default_role(1 << 30)), now).expect("staged");
+    let (down, unknown) = (NodeId([8; 32]), NodeId([9; 32]));
+    for node in [down, unknown] {
+        history.stage_role(node, Some(default_role(1 << 30)), now).expect("staged");
     }
     let version = Some("1".to_owned());
     status.nodes.push(NodeStatus { id: down, version, ..NodeStatus::default() });
     let draft = history.draft().expect("a plan");
-    let lines = layout::lines(&draft.plan, &status);
-    let told = lines.iter().filter(|line| line.starts_with("Node ")).collect::<Vec<_>>();
-    assert_eq!(told.len(), 2, "{lines:?}");
-    assert!(told[0].contains(&format!("{down} is down")), "{told:?}");
-    assert!(told[1].contains(&format!("{slip} has never connected")), "{told:?}");
+    let lines = layout::describe_plan(&draft.plan, &status);
+    let reported = lines.iter().filter(|line| line.starts_with("Node ")).collect::<Vec<_>>();
+    assert_eq!(reported.len(), 2, "{lines:?}");
+    assert!(reported[0].contains(&format!("{down} is down")), "{reported:?}");
+    assert!(reported[1].contains(&format!("{unknown} has never connected")), "{reported:?}");
 }
 
 #[test]
-fn a_token_is_known_everywhere_from_its_creation_to_its_deletion() {
+fn admin_token_works_on_all_nodes_until_deleted() {
     let mut cluster = Cluster::replicated(3);
-    cluster.down(&[2]);
-    let made = cluster.flow(0, |cx, view| async move {
-        let scope = document(br#"{"name": "t", "scope": ["ListKeys"]}"#)?;
+    cluster.set_down(&[2]);
+    let made = cluster.run_flow(0, |cx, view| async move {
+        let scope = parse_body(br#"{"name": "t", "scope": ["ListKeys"]}"#)?;
         token::create(cx, &view, scope).await
     });
     let made = made.expect("two of three are up");
@@ -337,37 +345,38 @@ fn a_token_is_known_everywhere_from_its_creation_to_its_deletion() {
     let header = format!("Bearer {}", secret.as_str().expect("it is told once"));
     let admitted = |cluster: &mut Cluster, at, name: &'static str| {
         let header = header.clone();
-        cluster.flow(at, move |cx, view| async move {
+        cluster.run_flow(at, move |cx, view| async move {
             let tokens = Tokens::default();
-            let holder = admit(cx, &view, &tokens, Some(header.as_bytes()), name).await;
-            holder.map(|holder| token::current(cx, &holder)).map_err(|error| error.status)
+            let holder = authorize_request(cx, &view, &tokens, Some(header.as_bytes()), name).await;
+            holder.map(|holder| token::get_current(cx, &holder)).map_err(|error| error.status)
         })
     };
     assert_eq!(admitted(&mut cluster, 2, "ListKeys"), Err(503), "it can ask nobody");
-    cluster.down(&[]);
-    let told = json!({
+    cluster.set_down(&[]);
+    let reported = json!({
         "id": id, "name": "t", "scope": ["ListKeys"], "expiration": null, "expired": false,
         "created": made["created"],
     });
     for node in [2, 0, 1, 2] {
-        assert_eq!(admitted(&mut cluster, node, "ListKeys"), Ok(told.clone()), "node {node}");
+        assert_eq!(admitted(&mut cluster, node, "ListKeys"), Ok(reported.clone()), "node {node}");
         assert_eq!(admitted(&mut cluster, node, "GetKeyInfo"), Err(403), "node {node}");
     }
-    let query = Query::parse(
+    let query = AdminQuery::parse(
         Call::DeleteAdminToken,
         format!("id={}", id.as_str().expect("text")).as_bytes(),
     );
     let query = query.expect("it takes an id");
     let deleted = query.clone();
-    let done = cluster.flow(1, |cx, view| async move { token::delete(cx, &view, &deleted).await });
+    let done =
+        cluster.run_flow(1, |cx, view| async move { token::delete(cx, &view, &deleted).await });
     assert_eq!(done.expect("all are up"), json!(null));
     for node in 0..3 {
         assert_eq!(admitted(&mut cluster, node, "ListKeys"), Err(403), "node {node}");
     }
     let update = |cx, view: Arc<crate::view::View>| async move {
-        let change = document(br#"{"neverExpires": true}"#)?;
-        token::update(cx, &view, query.need("id")?, change).await
+        let change = parse_body(br#"{"neverExpires": true}"#)?;
+        token::update(cx, &view, query.require("id")?, change).await
     };
-    let error = cluster.flow(0, update).expect_err("it stays dead");
+    let error = cluster.run_flow(0, update).expect_err("it stays dead");
     assert_eq!((error.status, error.code), (404, "NoSuchAdminToken"));
 }

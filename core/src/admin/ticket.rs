@@ -13,8 +13,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    admit::{self, Holder, READ_OBJECTS},
-    error::Error,
+    admit::{self, AdminPrincipal, READ_OBJECTS},
+    error::AdminError,
     row,
 };
 use crate::{
@@ -26,17 +26,17 @@ use crate::{
 };
 
 /// Long enough to begin a download, or to watch the beginning of a video. A player that seeks later needs a new one.
-const LIFE: Duration = Duration::from_secs(600);
+const TICKET_LIFETIME: Duration = Duration::from_secs(600);
 
 /// The object that a ticket is for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Subject {
+pub(super) struct TicketSubject {
     bucket: BucketId,
     key: Vec<u8>,
     version: Option<String>,
 }
 
-impl Subject {
+impl TicketSubject {
     pub(super) fn of(bucket: BucketId, request: &Request) -> Self {
         let key = request.key.clone().unwrap_or_default();
         let version = request.query.get("versionId").map(str::to_owned);
@@ -57,28 +57,34 @@ impl Subject {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct New {
+pub(super) struct TicketRequest {
     bucket_id: String,
     key: String,
     version_id: Option<String>,
 }
 
-pub(super) fn create(cx: Cx, holder: &Holder, new: New) -> Result<Value, Error> {
-    let bucket = row::bucket_id(&new.bucket_id)?;
-    let subject = Subject { bucket, key: new.key.into_bytes(), version: new.version_id };
-    holder.needs(READ_OBJECTS)?;
-    let Holder::Token(id, row) = holder else {
+pub(super) fn create(
+    cx: Cx,
+    principal: &AdminPrincipal,
+    request: TicketRequest,
+) -> Result<Value, AdminError> {
+    let bucket = row::parse_bucket_id(&request.bucket_id)?;
+    let subject =
+        TicketSubject { bucket, key: request.key.into_bytes(), version: request.version_id };
+    principal.check_scope(READ_OBJECTS)?;
+    let AdminPrincipal::StoredToken(id, row) = principal else {
         // People choose the configured token, so a ticket would allow to guess it offline.
         let advice = "create a token with CreateAdminToken and use that one";
-        return Err(Error::bad(format!(
+        return Err(AdminError::invalid(format!(
             "the token of the configuration signs no tickets; {advice}"
         )));
     };
-    let expires = Timestamp(cx.now().wall.0 + u64::try_from(LIFE.as_millis()).unwrap_or(u64::MAX));
+    let expires =
+        Timestamp(cx.now().wall.0 + u64::try_from(TICKET_LIFETIME.as_millis()).unwrap_or(u64::MAX));
     let tag = URL_SAFE_NO_PAD.encode(subject.sign(&row.hash, expires));
     Ok(json!({
         "ticket": format!("{id}.{}.{tag}", expires.0),
-        "expiration": date::iso8601(expires),
+        "expiration": date::to_iso8601(expires),
     }))
 }
 
@@ -87,9 +93,10 @@ pub(super) async fn check(
     cx: Cx,
     view: &View,
     ticket: &[u8],
-    subject: &Subject,
-) -> Result<(), Error> {
-    let invalid = || Error::denied("invalid ticket: it is for another object, or its token ended");
+    subject: &TicketSubject,
+) -> Result<(), AdminError> {
+    let invalid =
+        || AdminError::denied("invalid ticket: it is for another object, or its token ended");
     let parsed = std::str::from_utf8(ticket).ok().and_then(|text| {
         let (id, rest) = text.split_once('.')?;
         let (expires, tag) = rest.split_once('.')?;
@@ -98,7 +105,7 @@ pub(super) async fn check(
     });
     let (id, expires, tag) = parsed.ok_or_else(invalid)?;
     if expires <= cx.now().wall {
-        return Err(Error::denied("this ticket has expired; open the object again"));
+        return Err(AdminError::denied("this ticket has expired; open the object again"));
     }
     let signed = |secret: &[u8; 32]| {
         // Verifying recomputes the tag under another key, so that the duration reveals nothing.
@@ -106,6 +113,6 @@ pub(super) async fn check(
         let expected = subject.sign(secret, expires);
         hmac::verify(&key, &tag, hmac::sign(&key, expected.as_ref()).as_ref()).is_ok()
     };
-    let by_token = admit::find(cx, view, id, READ_OBJECTS, |row| signed(&row.hash)).await;
+    let by_token = admit::verify_token(cx, view, id, READ_OBJECTS, |row| signed(&row.hash)).await;
     by_token.map(|_| ())
 }

@@ -11,11 +11,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    admit::{Holder, KEY_INFO_WITHOUT_SECRET, METRICS, READ_OBJECTS, WRITE_OBJECTS, is_id},
-    auth::{Tokens, hashed},
+    admit::{
+        AdminPrincipal, KEY_INFO_WITHOUT_SECRET, METRICS_SCOPE, READ_OBJECTS, WRITE_OBJECTS,
+        is_token_id,
+    },
+    auth::{Tokens, hash_token},
     call::Call,
-    error::Error,
-    query::Query,
+    error::AdminError,
+    query::AdminQuery,
     row,
 };
 use crate::{
@@ -34,7 +37,7 @@ use crate::{
 };
 
 /// Tokens per read, of some 200 bytes each.
-const PAGE: usize = 1000;
+const PAGE_ROWS: usize = 1000;
 
 /// The body of CreateAdminToken and UpdateAdminToken.
 #[derive(Deserialize, Default)]
@@ -48,46 +51,46 @@ pub(super) struct TokenChange {
 
 /// A parsed [`TokenChange`]. `None` leaves a field unchanged.
 #[derive(Debug)]
-struct Parsed {
+struct ParsedTokenChange {
     name: Option<String>,
     expires: Option<Option<Timestamp>>,
     scope: Option<Scope>,
 }
 
 impl TokenChange {
-    fn parse(self) -> Result<Parsed, Error> {
-        let expires = row::expiration(self.expiration, self.never_expires.unwrap_or(false))?;
-        let scope = self.scope.map(|names| scope(&names)).transpose()?;
-        Ok(Parsed { name: row::check_name(self.name)?, expires, scope })
+    fn parse(self) -> Result<ParsedTokenChange, AdminError> {
+        let expires = row::parse_expiration(self.expiration, self.never_expires.unwrap_or(false))?;
+        let scope = self.scope.map(|names| parse_scope(&names)).transpose()?;
+        Ok(ParsedTokenChange { name: row::check_name(self.name)?, expires, scope })
     }
 }
 
 /// All names that a scope may contain.
-fn names() -> impl Iterator<Item = &'static str> {
+fn scope_names() -> impl Iterator<Item = &'static str> {
     let calls = Call::ALL.iter().map(|call| call.name());
-    calls.chain([METRICS, READ_OBJECTS, WRITE_OBJECTS, KEY_INFO_WITHOUT_SECRET])
+    calls.chain([METRICS_SCOPE, READ_OBJECTS, WRITE_OBJECTS, KEY_INFO_WITHOUT_SECRET])
 }
 
-fn scope(given: &[String]) -> Result<Scope, Error> {
+fn parse_scope(given: &[String]) -> Result<Scope, AdminError> {
     let mut scope = BTreeSet::new();
     for name in given {
-        if name != "*" && !names().any(|known| known == name) {
-            let nearest = spelling::nearest(names(), name);
+        if name != "*" && !scope_names().any(|known| known == name) {
+            let nearest = spelling::find_nearest(scope_names(), name);
             let hint = nearest.map(|nearest| format!("; did you mean {nearest}?"));
             let hint = hint.unwrap_or_default();
-            return Err(Error::bad(format!("scope: unknown call `{name}`{hint}")));
+            return Err(AdminError::invalid(format!("scope: unknown call `{name}`{hint}")));
         }
         scope.insert(name.clone());
     }
     Ok(if scope.contains("*") { Scope::All } else { Scope::Calls(scope) })
 }
 
-fn info(id: &str, row: &AdminTokenRow, now: Timestamp) -> Value {
+fn token_json(id: &str, row: &AdminTokenRow, now: Timestamp) -> Value {
     json!({
         "id": id,
-        "created": date::iso8601(row.created),
+        "created": date::to_iso8601(row.created),
         "name": row.name.value,
-        "expiration": row.expires.value.map(date::iso8601),
+        "expiration": row.expires.value.map(date::to_iso8601),
         "expired": row.is_expired(now),
         "scope": match &row.scope.value {
             Scope::All => json!(["*"]),
@@ -97,7 +100,7 @@ fn info(id: &str, row: &AdminTokenRow, now: Timestamp) -> Value {
 }
 
 /// A token of the configuration, which has no row.
-fn configured(key: &str, scope: &str) -> Value {
+fn config_token_json(key: &str, scope: &str) -> Value {
     json!({
         "id": Value::Null,
         "created": Value::Null,
@@ -108,28 +111,28 @@ fn configured(key: &str, scope: &str) -> Value {
     })
 }
 
-pub(super) fn current(cx: Cx, holder: &Holder) -> Value {
-    match holder {
-        Holder::Configured => configured("admin_token", "*"),
-        Holder::Token(id, row) => info(id, row, cx.now().wall),
+pub(super) fn get_current(cx: Cx, principal: &AdminPrincipal) -> Value {
+    match principal {
+        AdminPrincipal::ConfigToken => config_token_json("admin_token", "*"),
+        AdminPrincipal::StoredToken(id, row) => token_json(id, row, cx.now().wall),
     }
 }
 
-pub(super) async fn list(cx: Cx, view: &View, tokens: &Tokens) -> Result<Value, Error> {
+pub(super) async fn list(cx: Cx, view: &View, tokens: &Tokens) -> Result<Value, AdminError> {
     let now = cx.now().wall;
-    let mut rows = all(cx, view).await?;
+    let mut rows = read_all(cx, view).await?;
     rows.sort_by(|(a, x), (b, y)| (x.created, a).cmp(&(y.created, b)));
-    let admin = tokens.has_admin().then(|| configured("admin_token", "*"));
-    let metrics = tokens.has_metrics().then(|| configured("metrics_token", METRICS));
-    let rows = rows.iter().map(|(id, row)| info(id, row, now));
+    let admin = tokens.has_admin().then(|| config_token_json("admin_token", "*"));
+    let metrics = tokens.has_metrics().then(|| config_token_json("metrics_token", METRICS_SCOPE));
+    let rows = rows.iter().map(|(id, row)| token_json(id, row, now));
     Ok(admin.into_iter().chain(metrics).chain(rows).collect())
 }
 
 /// All tokens that were not deleted. These are few. Deleted ones are skipped page by page.
-async fn all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, Error> {
+async fn read_all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, AdminError> {
     let (mut found, mut from) = (Vec::new(), Vec::new());
     loop {
-        let read = Read::Scan { table: Table::AdminToken, from, until: None, limit: PAGE };
+        let read = Read::Scan { table: Table::AdminToken, from, until: None, limit: PAGE_ROWS };
         let rows = quorum::read_local(cx, view, read).await?.into_rows();
         let Some((last, _)) = rows.last() else { return Ok(found) };
         from = [&last[..], &[0]].concat();
@@ -142,22 +145,24 @@ async fn all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, Error>
     }
 }
 
-pub(super) async fn get(cx: Cx, view: &View, query: &Query) -> Result<Value, Error> {
+pub(super) async fn get(cx: Cx, view: &View, query: &AdminQuery) -> Result<Value, AdminError> {
     let (id, row) = match (query.get("id"), query.get("search")) {
-        (Some(id), None) => (id.to_owned(), existing(cx, view, id).await?),
-        (None, Some(pattern)) => search(all(cx, view).await?, pattern)?,
+        (Some(id), None) => (id.to_owned(), read_token(cx, view, id).await?),
+        (None, Some(pattern)) => search_token(read_all(cx, view).await?, pattern)?,
         (Some(_), Some(_)) | (None, None) => {
-            return Err(Error::bad("expected exactly one of the parameters `id` and `search`"));
+            return Err(AdminError::invalid(
+                "expected exactly one of the parameters `id` and `search`",
+            ));
         }
     };
-    Ok(info(&id, &row, cx.now().wall))
+    Ok(token_json(&id, &row, cx.now().wall))
 }
 
 /// The one token with this name. If there is none, the one whose id has this prefix or whose name contains this text.
-fn search(
+fn search_token(
     rows: Vec<(String, AdminTokenRow)>,
     pattern: &str,
-) -> Result<(String, AdminTokenRow), Error> {
+) -> Result<(String, AdminTokenRow), AdminError> {
     let lower = pattern.to_lowercase();
     let (mut named, other): (Vec<_>, Vec<_>) =
         rows.into_iter().partition(|(_, row)| row.name.value == pattern);
@@ -171,46 +176,46 @@ fn search(
         (Some(found), 0) => Ok(found),
         (Some(_), more) => {
             let found = more + 1;
-            Err(Error::bad(format!(
+            Err(AdminError::invalid(format!(
                 "`{pattern}` is ambiguous: {found} tokens match; use a longer prefix of the ID"
             )))
         }
-        (None, _) => Err(unknown(pattern)),
+        (None, _) => Err(no_such_token(pattern)),
     }
 }
 
-fn unknown(id: &str) -> Error {
-    Error::not_found("NoSuchAdminToken", format!("no admin token has the ID `{id}`"))
+fn no_such_token(id: &str) -> AdminError {
+    AdminError::not_found("NoSuchAdminToken", format!("no admin token has the ID `{id}`"))
 }
 
-async fn existing(cx: Cx, view: &View, id: &str) -> Result<AdminTokenRow, Error> {
-    if !is_id(id) {
-        return Err(unknown(id));
+async fn read_token(cx: Cx, view: &View, id: &str) -> Result<AdminTokenRow, AdminError> {
+    if !is_token_id(id) {
+        return Err(no_such_token(id));
     }
-    in_cluster(view)?;
-    let row: Option<AdminTokenRow> = quorum::confirmed(cx, view, id.as_bytes()).await?;
-    row.filter(|row| !row.deleted).ok_or_else(|| unknown(id))
+    check_in_cluster(view)?;
+    let row: Option<AdminTokenRow> = quorum::get_confirmed_row(cx, view, id.as_bytes()).await?;
+    row.filter(|row| !row.deleted).ok_or_else(|| no_such_token(id))
 }
 
-pub(super) async fn create(cx: Cx, view: &View, change: TokenChange) -> Result<Value, Error> {
+pub(super) async fn create(cx: Cx, view: &View, change: TokenChange) -> Result<Value, AdminError> {
     let parsed = change.parse()?;
     let now = cx.now().wall;
     if parsed.expires.flatten().is_some_and(|at| at <= now) {
-        return Err(Error::bad("expiration: the date is in the past"));
+        return Err(AdminError::invalid("expiration: the date is in the past"));
     }
     let id = hex::encode(cx.random::<12>());
     let token = format!("{id}.{}", URL_SAFE_NO_PAD.encode(cx.random::<32>()));
     let at = Stamp::from_wall(now);
     let row = AdminTokenRow {
         created: now,
-        hash: hashed(token.as_bytes()),
+        hash: hash_token(token.as_bytes()),
         deleted: false,
         name: Lww { at, value: parsed.name.unwrap_or_else(|| "Unnamed token".to_owned()) },
         expires: Lww { at, value: parsed.expires.flatten() },
         scope: Lww { at, value: parsed.scope.unwrap_or(Scope::All) },
     };
-    write(cx, view, &id, &row).await?;
-    let mut answer = info(&id, &row, now);
+    write_token(cx, view, &id, &row).await?;
+    let mut answer = token_json(&id, &row, now);
     answer["secretToken"] = json!(token);
     Ok(answer)
 }
@@ -220,34 +225,34 @@ pub(super) async fn update(
     view: &View,
     id: &str,
     change: TokenChange,
-) -> Result<Value, Error> {
+) -> Result<Value, AdminError> {
     let parsed = change.parse()?;
-    let mut row = existing(cx, view, id).await?;
+    let mut row = read_token(cx, view, id).await?;
     let now = cx.now().wall;
     parsed.name.into_iter().for_each(|name| row.name.set(name, now));
     parsed.expires.into_iter().for_each(|expires| row.expires.set(expires, now));
     parsed.scope.into_iter().for_each(|scope| row.scope.set(scope, now));
-    write(cx, view, id, &row).await?;
-    Ok(info(id, &row, now))
+    write_token(cx, view, id, &row).await?;
+    Ok(token_json(id, &row, now))
 }
 
-pub(super) async fn delete(cx: Cx, view: &View, query: &Query) -> Result<Value, Error> {
-    let id = query.need("id")?;
-    let row = AdminTokenRow { deleted: true, ..existing(cx, view, id).await? };
-    write(cx, view, id, &row).await?;
+pub(super) async fn delete(cx: Cx, view: &View, query: &AdminQuery) -> Result<Value, AdminError> {
+    let id = query.require("id")?;
+    let row = AdminTokenRow { deleted: true, ..read_token(cx, view, id).await? };
+    write_token(cx, view, id, &row).await?;
     Ok(Value::Null)
 }
 
 /// Fails before the first layout: no node stores rows yet.
-fn in_cluster(view: &View) -> Result<(), Error> {
+fn check_in_cluster(view: &View) -> Result<(), AdminError> {
     if view.ring.version() > 0 {
         return Ok(());
     }
-    Err(Error::bad("this node belongs to no cluster; apply a layout first"))
+    Err(AdminError::invalid("this node belongs to no cluster; apply a layout first"))
 }
 
-async fn write(cx: Cx, view: &View, id: &str, row: &AdminTokenRow) -> Result<(), Error> {
-    in_cluster(view)?;
+async fn write_token(cx: Cx, view: &View, id: &str, row: &AdminTokenRow) -> Result<(), AdminError> {
+    check_in_cluster(view)?;
     let batch = Batch::new(cx.now().wall, vec![Op::merge(id, row)]);
     match quorum::write_full_copy(cx, view, batch).await? {
         Outcome::Applied(_) => Ok(()),
@@ -259,34 +264,35 @@ async fn write(cx: Cx, view: &View, id: &str, row: &AdminTokenRow) -> Result<(),
 mod tests {
     use super::*;
 
-    fn parse(change: Value) -> Result<Parsed, String> {
+    fn parse_change(change: Value) -> Result<ParsedTokenChange, String> {
         let change: TokenChange =
             serde_json::from_value(change).map_err(|error| error.to_string())?;
         change.parse().map_err(|error| error.message)
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_token_changes_are_refused() {
         for (change, says) in [
             (json!({ "scope": ["GetClusterHelth"] }), "did you mean GetClusterHealth?"),
             (json!({ "expiration": "soon" }), "invalid date"),
             (json!({ "expiration": "2030-01-01T00:00:00Z", "neverExpires": true }), "exclusive"),
             (json!({ "scopes": ["*"] }), "unknown field"),
         ] {
-            let error = parse(change.clone()).expect_err(says);
+            let error = parse_change(change.clone()).expect_err(says);
             assert!(error.contains(says), "{change}: {error}");
         }
-        let parsed = parse(json!({ "scope": ["Metrics", "*"], "expiration": null }));
+        let parsed = parse_change(json!({ "scope": ["Metrics", "*"], "expiration": null }));
         let parsed = parsed.expect("it makes sense");
         assert_eq!((parsed.scope, parsed.expires), (Some(Scope::All), None));
-        let parsed = parse(json!({ "neverExpires": true, "scope": ["Metrics", "CreateKey"] }));
+        let parsed =
+            parse_change(json!({ "neverExpires": true, "scope": ["Metrics", "CreateKey"] }));
         let parsed = parsed.expect("it makes sense");
         let calls = Scope::Calls(["CreateKey".to_owned(), "Metrics".to_owned()].into());
         assert_eq!((parsed.scope, parsed.expires), (Some(calls), Some(None)));
     }
 
     #[test]
-    fn a_search_finds_one_or_says_why_not() {
+    fn token_search_needs_exactly_one_match() {
         let row = |name: &str| {
             let at = Stamp(1);
             AdminTokenRow {
@@ -303,7 +309,7 @@ mod tests {
             ("0b".repeat(12), row("backup of photos")),
             ("1c".repeat(12), row("dashboard")),
         ];
-        let find = |pattern| search(rows.clone(), pattern).map(|(id, _)| id[..2].to_owned());
+        let find = |pattern| search_token(rows.clone(), pattern).map(|(id, _)| id[..2].to_owned());
         assert_eq!(find("Backup"), Ok("0a".to_owned()), "a whole name goes first");
         assert_eq!(find("photos"), Ok("0b".to_owned()));
         assert_eq!(find("1c1"), Ok("1c".to_owned()));

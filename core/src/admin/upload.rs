@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{error::Error, row};
+use super::{error::AdminError, row};
 use crate::{
     domain::{bucket, upload},
     task::Cx,
@@ -14,13 +14,17 @@ use crate::{
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Cleanup {
+pub(super) struct CleanupRequest {
     bucket_id: String,
     older_than_secs: u64,
 }
 
-pub(super) async fn cleanup(cx: Cx, view: &View, body: Cleanup) -> Result<Value, Error> {
-    let id = row::bucket_id(&body.bucket_id)?;
+pub(super) async fn abort_incomplete(
+    cx: Cx,
+    view: &View,
+    body: CleanupRequest,
+) -> Result<Value, AdminError> {
+    let id = row::parse_bucket_id(&body.bucket_id)?;
     let (row, age) = (bucket::get(cx, view, id).await?, Duration::from_secs(body.older_than_secs));
     let aborted = upload::abort_older(cx, view, id, &row, age).await?;
     Ok(json!({ "uploadsDeleted": aborted }))

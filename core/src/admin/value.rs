@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 
-use crate::placement::explain::{Bytes, Given};
+use crate::placement::explain::{BinarySize, RoundSize};
 
 /// The number of characters of an id to show. Enough to distinguish thousands, and accepted as an argument.
-const ID_SHOWN: usize = 16;
+const SHORT_ID_LEN: usize = 16;
 
 /// A field as text; `-` if it is missing.
-pub fn text(value: &Value) -> String {
+pub fn to_text(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.clone(),
@@ -19,25 +19,25 @@ pub fn text(value: &Value) -> String {
 }
 
 /// A shortened id.
-pub fn id(value: &Value) -> String {
-    short(&text(value))
+pub fn short_id(value: &Value) -> String {
+    shorten_id(&to_text(value))
 }
 
 /// A shortened id.
-pub fn short(id: &str) -> String {
-    id.chars().take(ID_SHOWN).collect()
+pub fn shorten_id(id: &str) -> String {
+    id.chars().take(SHORT_ID_LEN).collect()
 }
 
-pub fn bytes(value: &Value) -> String {
-    value.as_u64().map_or("-".to_owned(), |bytes| Bytes(bytes).to_string())
+pub fn format_bytes(value: &Value) -> String {
+    value.as_u64().map_or("-".to_owned(), |bytes| BinarySize(bytes).to_string())
 }
 
 /// A size that an operator has chosen, in the unit that was given.
-pub fn given(value: &Value) -> String {
-    value.as_u64().map_or("-".to_owned(), |bytes| Given(bytes).to_string())
+pub fn format_capacity(value: &Value) -> String {
+    value.as_u64().map_or("-".to_owned(), |bytes| RoundSize(bytes).to_string())
 }
 
 /// The elements; none if it is no list.
-pub fn list(value: &Value) -> &[Value] {
+pub fn as_list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::error::Error;
+use super::error::AdminError;
 use crate::{
     job::{held, watch},
     task::Cx,
@@ -30,9 +30,9 @@ enum Warning {
 pub(super) async fn confirm_warning(
     cx: Cx,
     view: &View,
-    asked: Confirmation,
-) -> Result<Value, Error> {
-    let message = match asked.warning {
+    request: Confirmation,
+) -> Result<Value, AdminError> {
+    let message = match request.warning {
         Warning::Clock => {
             watch::confirm_clock(cx, view).await?;
             "The node trusts its clock.".to_owned()

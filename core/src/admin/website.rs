@@ -3,15 +3,15 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::error::Error;
+use super::error::AdminError;
 use crate::{
-    domain::website::{self, Invalid, Rule, Target},
+    domain::website::{self, RedirectTarget, WebsiteError, WebsiteRule},
     table::access::{RedirectAll, RoutingRule, Website},
-    web::rule::REDIRECT,
+    web::rule::DEFAULT_REDIRECT,
 };
 
 /// The default status of a rule. S3 uses 301, which browsers cache for ever. Clients of this API expect 302.
-const TEMPORARY: u16 = 302;
+const DEFAULT_REDIRECT_STATUS: u16 = 302;
 
 /// The field `websiteAccess` of UpdateBucket.
 #[derive(Deserialize)]
@@ -20,8 +20,8 @@ pub(super) struct WebsiteAccess {
     enabled: bool,
     index_document: Option<String>,
     error_document: Option<String>,
-    routing_rules: Option<Vec<Rule>>,
-    redirect_all_requests_to: Option<Target>,
+    routing_rules: Option<Vec<WebsiteRule>>,
+    redirect_all_requests_to: Option<RedirectTarget>,
 }
 
 /// A parsed [`WebsiteAccess`].
@@ -34,32 +34,34 @@ pub(super) enum WebsiteChange {
         rules: Option<Vec<RoutingRule>>,
     },
     /// Redirects all requests to another host.
-    Moved(RedirectAll),
+    Redirect(RedirectAll),
 }
 
-impl From<Invalid> for Error {
-    fn from(invalid: Invalid) -> Self {
-        Self::bad(invalid.to_string())
+impl From<WebsiteError> for AdminError {
+    fn from(invalid: WebsiteError) -> Self {
+        Self::invalid(invalid.to_string())
     }
 }
 
 impl WebsiteAccess {
-    pub(super) fn parse(self) -> Result<WebsiteChange, Error> {
+    pub(super) fn parse(self) -> Result<WebsiteChange, AdminError> {
         let Self { enabled, index_document: index, error_document: error, .. } = self;
         let rules = self.routing_rules.map(|rules| {
-            let rules = rules.into_iter().map(|rule| rule.or_code(TEMPORARY).parse());
+            let rules = rules
+                .into_iter()
+                .map(|rule| rule.with_default_code(DEFAULT_REDIRECT_STATUS).parse());
             rules.collect::<Result<Vec<_>, _>>()
         });
         let rules = rules.transpose()?;
-        let all = self.redirect_all_requests_to.map(Target::parse).transpose()?;
+        let all = self.redirect_all_requests_to.map(RedirectTarget::parse).transpose()?;
         let is_bare =
             index.is_none() && error.is_none() && rules.as_ref().is_none_or(Vec::is_empty);
         match (enabled, all) {
             (true, None) => Ok(WebsiteChange::On { index, error, rules }),
-            (true, Some(all)) if is_bare => Ok(WebsiteChange::Moved(all)),
-            (true, Some(_)) => Err(Invalid::AllAndMore.into()),
+            (true, Some(all)) if is_bare => Ok(WebsiteChange::Redirect(all)),
+            (true, Some(_)) => Err(WebsiteError::RedirectAllNotAlone.into()),
             (false, None) if is_bare => Ok(WebsiteChange::Off),
-            (false, _) => Err(Error::bad(
+            (false, _) => Err(AdminError::invalid(
                 "`indexDocument`, `errorDocument`, `routingRules` and `redirectAllRequestsTo` require `enabled: true`",
             )),
         }
@@ -72,12 +74,12 @@ impl WebsiteChange {
         &self,
         stored: Option<&Website>,
         default: &str,
-    ) -> Result<Option<Website>, Error> {
+    ) -> Result<Option<Website>, AdminError> {
         let site = match self {
             Self::Off => return Ok(None),
-            Self::Moved(all) => {
+            Self::Redirect(all) => {
                 if stored.is_some_and(|site| !site.rules.is_empty()) {
-                    return Err(Error::bad(
+                    return Err(AdminError::invalid(
                         "a redirect of all requests would delete the routing rules of this website; set `enabled: false` first",
                     ));
                 }
@@ -85,7 +87,7 @@ impl WebsiteChange {
             }
             Self::On { index, error, rules } => {
                 if let Some(all) = stored.and_then(|site| site.redirect_all.as_ref()) {
-                    return Err(Error::bad(format!(
+                    return Err(AdminError::invalid(format!(
                         "documents or rules would delete the redirect of all requests to {}; set `enabled: false` first",
                         all.host
                     )));
@@ -99,21 +101,22 @@ impl WebsiteChange {
                 Website { index, error: error.clone(), redirect_all: None, rules }
             }
         };
-        website::check(&site)?;
+        website::check_config(&site)?;
         Ok(Some(site))
     }
 }
 
 /// A website as GetBucketInfo returns it. Rules always contain their status.
-pub(super) fn show(site: &Website) -> Value {
-    let rules = site.rules.iter().map(|rule| Rule::from(rule).or_code(REDIRECT));
-    let mut shown = json!({
+pub(super) fn to_json(site: &Website) -> Value {
+    let rules =
+        site.rules.iter().map(|rule| WebsiteRule::from(rule).with_default_code(DEFAULT_REDIRECT));
+    let mut object = json!({
         "indexDocument": site.index,
         "errorDocument": site.error,
         "routingRules": rules.collect::<Vec<_>>(),
     });
     if let Some(all) = &site.redirect_all {
-        shown["redirectAllRequestsTo"] = json!(Target::from(all));
+        object["redirectAllRequestsTo"] = json!(RedirectTarget::from(all));
     }
-    shown
+    object
 }

@@ -5,18 +5,18 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{cluster, encryption, error::Error};
+use super::{cluster, encryption, error::AdminError};
 use crate::{
     daemon::plan,
     effect::PeerError,
     job::{
-        Job, Resync, blocks, events, offload,
-        repair::{self, Leftovers, Repair},
+        FetchProgress, Job, blocks, events, offload,
+        repair::{self, Repair, Unrepaired},
         scrub, snapshot,
         variables::{self, SetError, Variable},
     },
     node::{control::Command, pace::PaceStatus, status::JobError},
-    placement::explain::Bytes,
+    placement::explain::BinarySize,
     task::Cx,
     time::{Instant, Timestamp},
     view::View,
@@ -24,7 +24,7 @@ use crate::{
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Launch {
+pub(super) struct RepairRequest {
     repair_type: RepairType,
     /// Cancels the repair instead. Not in Garage's API.
     #[serde(default)]
@@ -51,80 +51,86 @@ enum RepairType {
     Objects,
     /// Not in Garage's API.
     Encryption,
-    Scrub(ScrubCommand),
+    Scrub(ScrubAction),
 }
 
-/// See [`scrub::Command`].
+/// See [`scrub::ScrubRequest`].
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum ScrubCommand {
+enum ScrubAction {
     Start,
     Pause,
     Resume,
     Cancel,
 }
 
-async fn tell_scrub(
+async fn control_scrub(
     cx: Cx,
     view: &View,
-    command: ScrubCommand,
+    command: ScrubAction,
     cancel: bool,
     pause: Option<u64>,
-) -> Result<Value, Error> {
+) -> Result<Value, AdminError> {
     let pause = match (pause, command) {
-        (Some(secs), ScrubCommand::Pause) => Duration::from_secs(secs),
-        (None, _) => scrub::PAUSE,
-        (Some(_), _) => return Err(Error::bad("pauseSecs requires the scrub command pause")),
+        (Some(secs), ScrubAction::Pause) => Duration::from_secs(secs),
+        (None, _) => scrub::DEFAULT_PAUSE,
+        (Some(_), _) => {
+            return Err(AdminError::invalid("pauseSecs requires the scrub command pause"));
+        }
     };
     if pause > scrub::PAUSE_MAX {
         let most = scrub::PAUSE_MAX.as_secs();
-        return Err(Error::bad(format!("pauseSecs: the maximum is {most}")));
+        return Err(AdminError::invalid(format!("pauseSecs: the maximum is {most}")));
     }
-    let status = scrub::status(cx, view).await?;
+    let status = scrub::read_status(cx, view).await?;
     let command = match command {
-        _ if cancel => scrub::Command::Cancel,
-        ScrubCommand::Start => scrub::Command::Start,
-        ScrubCommand::Pause => scrub::Command::Pause(pause),
-        ScrubCommand::Resume => scrub::Command::Resume,
-        ScrubCommand::Cancel => scrub::Command::Cancel,
+        _ if cancel => scrub::ScrubRequest::Cancel,
+        ScrubAction::Start => scrub::ScrubRequest::Start,
+        ScrubAction::Pause => scrub::ScrubRequest::Pause(pause),
+        ScrubAction::Resume => scrub::ScrubRequest::Resume,
+        ScrubAction::Cancel => scrub::ScrubRequest::Cancel,
     };
     match command {
-        scrub::Command::Resume if status.paused_until.is_none() => {
-            return Err(Error::bad("the scrub is not paused"));
+        scrub::ScrubRequest::Resume if status.paused_until.is_none() => {
+            return Err(AdminError::invalid("the scrub is not paused"));
         }
-        scrub::Command::Cancel if status.started.is_none() || status.ended => {
-            return Err(Error::bad("no scrub is running"));
+        scrub::ScrubRequest::Cancel if status.started.is_none() || status.ended => {
+            return Err(AdminError::invalid("no scrub is running"));
         }
-        scrub::Command::Start
-        | scrub::Command::Pause(_)
-        | scrub::Command::Resume
-        | scrub::Command::Cancel => {}
+        scrub::ScrubRequest::Start
+        | scrub::ScrubRequest::Pause(_)
+        | scrub::ScrubRequest::Resume
+        | scrub::ScrubRequest::Cancel => {}
     }
-    scrub::command(cx, view, command).await?;
+    scrub::store_command(cx, view, command).await?;
     // The scrub reads its commands when it runs, so start it now.
     cx.control(Command::Start(Job::Scrub)).await?;
     Ok(Value::Null)
 }
 
 /// Sends rows that only this node has to the other nodes, even if they may have been deleted there.
-async fn hand_over(cx: Cx, view: &View, what: &Launch) -> Result<Value, Error> {
-    if what.cancel || what.pause_secs.is_some() {
-        return Err(Error::bad("the repair handOver supports only start"));
+async fn hand_over_rows(cx: Cx, view: &View, request: &RepairRequest) -> Result<Value, AdminError> {
+    if request.cancel || request.pause_secs.is_some() {
+        return Err(AdminError::invalid("the repair handOver supports only start"));
     }
     if view.recovering {
-        return Err(Error::bad(
+        return Err(AdminError::invalid(
             "this node is still fetching rows; retry when `mews status` shows it as up",
         ));
     }
-    if !offload::restore(cx, view).await? {
-        return Err(Error::bad("this node has no rows to hand over"));
+    if !offload::force_hand_over(cx, view).await? {
+        return Err(AdminError::invalid("this node has no rows to hand over"));
     }
     cx.control(Command::Start(Job::Offload)).await?;
     Ok(Value::Null)
 }
 
-pub(super) async fn launch(cx: Cx, view: &View, what: Launch) -> Result<Value, Error> {
-    let repair = match what.repair_type {
+pub(super) async fn launch_repair(
+    cx: Cx,
+    view: &View,
+    request: RepairRequest,
+) -> Result<Value, AdminError> {
+    let repair = match request.repair_type {
         RepairType::Tables => Repair::Tables,
         RepairType::Blocks => Repair::Blocks,
         RepairType::Versions => Repair::Versions,
@@ -134,25 +140,25 @@ pub(super) async fn launch(cx: Cx, view: &View, what: Launch) -> Result<Value, E
         RepairType::Rebalance => Repair::Rebalance,
         RepairType::Objects => Repair::Objects,
         RepairType::Encryption => Repair::Encryption,
-        RepairType::HandOver => return hand_over(cx, view, &what).await,
+        RepairType::HandOver => return hand_over_rows(cx, view, &request).await,
         RepairType::Scrub(command) => {
-            return tell_scrub(cx, view, command, what.cancel, what.pause_secs).await;
+            return control_scrub(cx, view, command, request.cancel, request.pause_secs).await;
         }
     };
-    if what.pause_secs.is_some() {
-        return Err(Error::bad("pauseSecs requires the scrub command pause"));
+    if request.pause_secs.is_some() {
+        return Err(AdminError::invalid("pauseSecs requires the scrub command pause"));
     }
-    if repair == Repair::Encryption && !what.cancel {
+    if repair == Repair::Encryption && !request.cancel {
         encryption::check_same_key(cx, view).await?;
     }
-    let changed = if what.cancel {
+    let changed = if request.cancel {
         repair::cancel(cx, view, repair).await?
     } else {
         repair::launch(cx, view, repair).await?
     };
     if !changed {
-        let is = if what.cancel { "not running" } else { "already running" };
-        return Err(Error::bad(format!("repair {} is {is}", repair.name())));
+        let is = if request.cancel { "not running" } else { "already running" };
+        return Err(AdminError::invalid(format!("repair {} is {is}", repair.name())));
     }
     // The job finds the new row when it runs. Start it now, instead of within a minute.
     cx.control(Command::Start(Job::Repair)).await?;
@@ -161,14 +167,14 @@ pub(super) async fn launch(cx: Cx, view: &View, what: Launch) -> Result<Value, E
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Filter {
+pub(super) struct WorkerFilter {
     #[serde(default)]
     busy_only: bool,
     #[serde(default)]
     error_only: bool,
 }
 
-fn describe_failures(repair: Repair, Leftovers { count, names }: Leftovers) -> String {
+fn describe_failures(repair: Repair, Unrepaired { count, names }: Unrepaired) -> String {
     let (name, names) = (repair.name(), names.join(", "));
     match (repair, count) {
         (Repair::Rebalance, 0) => "the last rebalance did not finish. Keep all disks in data_dir, and run `mews repair rebalance` again".to_owned(),
@@ -182,14 +188,18 @@ fn describe_failures(repair: Repair, Leftovers { count, names }: Leftovers) -> S
 }
 
 /// Without a filter, lists everything.
-pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<Value, Error> {
+pub(super) async fn list(
+    cx: Cx,
+    view: &View,
+    filter: Option<WorkerFilter>,
+) -> Result<Value, AdminError> {
     let filter = filter.unwrap_or_default();
-    let status = cluster::status(cx).await?;
-    let resync = blocks::resync(cx, view).await?;
-    let scrub = scrub::status(cx, view).await?;
-    let (waiting, webhooks) = webhooks(cx, view).await?;
+    let status = cluster::read_status(cx).await?;
+    let resync = blocks::read_resync_progress(cx, view).await?;
+    let scrub = scrub::read_status(cx, view).await?;
+    let (waiting, webhooks) = describe_webhooks(cx, view).await?;
     // Read running repairs before failures, so that a repair that ends in between is not missed.
-    let repairs = repair::list(cx, view).await?;
+    let repairs = repair::list_running(cx, view).await?;
     let failures = repair::list_failures(cx, view).await?;
     let unrepaired: BTreeMap<&str, String> = failures
         .into_iter()
@@ -202,31 +212,32 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
         let queue = queue.or((job.job == Job::Events).then_some(waiting));
         let errors = (job.job == Job::Fetch).then_some(resync.errors);
         let wait = job.due.map(|due| due.since(now.mono).as_secs());
-        let pace = busy.then(|| pace_text(&status.pace)).flatten();
+        let pace = busy.then(|| describe_pace(&status.pace)).flatten();
         let wait = wait.map(|secs| format!("next run in {secs} s"));
         let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
         freeform.extend(job.stall.map(|reason| format!("no progress: {reason}")));
         let (mut left, mut progress) = (None, Value::Null);
         if job.job == Job::Fetch {
             left = resync.time_left;
-            freeform.extend(resync_text(&resync));
+            freeform.extend(describe_resync(&resync));
         } else if job.job == Job::Events {
             freeform.extend(webhooks.iter().cloned());
         } else if job.job == Job::Repair {
             freeform.extend(unrepaired.values().cloned());
         } else if job.job == Job::Scrub {
-            left = scrub.left;
-            freeform.extend(scrub_text(&scrub, now.wall));
-            progress = scrub.started.map_or(Value::Null, |_| json!(percent(scrub.thousandths)));
+            left = scrub.time_left;
+            freeform.extend(describe_scrub(&scrub, now.wall));
+            progress =
+                scrub.started.map_or(Value::Null, |_| json!(format_percent(scrub.thousandths)));
         }
         json!({
             "name": job.job.name(),
             "state": if busy { "busy" } else { "idle" },
             "errors": job.errors,
             "consecutiveErrors": job.failures,
-            "lastError": job.last_error.as_ref().map(|error| last_error(error, now.mono)),
+            "lastError": job.last_error.as_ref().map(|error| job_error_json(error, now.mono)),
             // The pause after a step, as a multiple of the step's duration.
-            "tranquility": rests(job.job).then_some(status.pace.times()),
+            "tranquility": is_paced(job.job).then_some(status.pace.rest_ratio()),
             "progress": progress,
             "queueLength": queue,
             "persistentErrors": errors,
@@ -248,7 +259,7 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
             "consecutiveErrors": 0,
             "lastError": Value::Null,
             "tranquility": Value::Null,
-            "progress": percent(row.thousandths()),
+            "progress": format_percent(row.thousandths()),
             "queueLength": Value::Null,
             "persistentErrors": Value::Null,
             "freeform": freeform,
@@ -269,32 +280,37 @@ pub(super) async fn list(cx: Cx, view: &View, filter: Option<Filter>) -> Result<
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct OneWorker {
+pub(super) struct WorkerRequest {
     id: u64,
 }
 
-pub(super) async fn info(cx: Cx, view: &View, one: OneWorker) -> Result<Value, Error> {
+pub(super) async fn get_info(
+    cx: Cx,
+    view: &View,
+    request: WorkerRequest,
+) -> Result<Value, AdminError> {
     let all = list(cx, view, None).await?;
-    let found = all.as_array().into_iter().flatten().find(|worker| worker["id"] == one.id);
-    let missing =
-        || Error::not_found("NoSuchWorker", format!("no worker has the number {}", one.id));
+    let found = all.as_array().into_iter().flatten().find(|worker| worker["id"] == request.id);
+    let missing = || {
+        AdminError::not_found("NoSuchWorker", format!("no worker has the number {}", request.id))
+    };
     found.cloned().ok_or_else(missing)
 }
 
 /// The body of GetWorkerVariable. Without a name, the answer contains all variables.
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
-pub(super) struct WhichVariable {
+pub(super) struct GetVariableRequest {
     variable: Option<String>,
 }
 
-pub(super) async fn variables(
+pub(super) async fn get_variables(
     cx: Cx,
     view: &View,
-    which: Option<WhichVariable>,
-) -> Result<Value, Error> {
-    let wanted = match which.unwrap_or_default().variable {
-        Some(name) => vec![Variable::from_name(&name).map_err(no_variable)?],
+    request: Option<GetVariableRequest>,
+) -> Result<Value, AdminError> {
+    let wanted = match request.unwrap_or_default().variable {
+        Some(name) => vec![Variable::from_name(&name).map_err(no_such_variable)?],
         None => Variable::ALL.to_vec(),
     };
     let mut values = serde_json::Map::new();
@@ -304,38 +320,42 @@ pub(super) async fn variables(
     Ok(Value::Object(values))
 }
 
-fn no_variable(reason: String) -> Error {
-    Error::not_found("NoSuchVariable", reason)
+fn no_such_variable(reason: String) -> AdminError {
+    AdminError::not_found("NoSuchVariable", reason)
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct NewValue {
+pub(super) struct SetVariableRequest {
     variable: String,
     value: String,
 }
 
-pub(super) async fn set_variable(cx: Cx, view: &View, new: NewValue) -> Result<Value, Error> {
-    let variable = Variable::from_name(&new.variable).map_err(no_variable)?;
+pub(super) async fn set_variable(
+    cx: Cx,
+    view: &View,
+    request: SetVariableRequest,
+) -> Result<Value, AdminError> {
+    let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
     let tuning =
-        variables::set(cx, view, variable, &new.value).await.map_err(|error| match error {
-            SetError::Value(reason) => Error::bad(reason),
-            SetError::Failed(reason) => Error::internal(reason),
+        variables::set(cx, view, variable, &request.value).await.map_err(|error| match error {
+            SetError::Value(reason) => AdminError::invalid(reason),
+            SetError::Failed(reason) => AdminError::internal(reason),
         })?;
     if variable == Variable::SnapshotsKept {
-        snapshot::tidy(cx, view, tuning.snapshots_kept).await?;
+        snapshot::remove_oldest(cx, view, tuning.snapshots_kept).await?;
     }
-    Ok(json!({ "variable": variable.name(), "value": new.value }))
+    Ok(json!({ "variable": variable.name(), "value": request.value }))
 }
 
-pub(super) async fn take_snapshot(cx: Cx, view: &View) -> Result<Value, Error> {
+pub(super) async fn take_snapshot(cx: Cx, view: &View) -> Result<Value, AdminError> {
     if view.config.tuning.snapshots_kept == 0 {
         let message = "metadata-snapshots-kept is 0 on this node, so no snapshot would be kept; increase it first";
-        return Err(Error::bad(message));
+        return Err(AdminError::invalid(message));
     }
     match snapshot::take(cx, view).await {
         Ok(at) => Ok(json!({ "snapshot": plan::snapshot_name(at) })),
-        Err(PeerError::Busy) => Err(Error {
+        Err(PeerError::Busy) => Err(AdminError {
             status: 409,
             code: "Busy",
             message: "another snapshot is in progress".to_owned(),
@@ -344,27 +364,27 @@ pub(super) async fn take_snapshot(cx: Cx, view: &View) -> Result<Value, Error> {
     }
 }
 
-pub(super) fn last_error(error: &JobError, now: Instant) -> Value {
+pub(super) fn job_error_json(error: &JobError, now: Instant) -> Value {
     json!({ "message": error.reason, "secsAgo": now.since(error.at).as_secs() })
 }
 
-fn percent(thousandths: u16) -> String {
+fn format_percent(thousandths: u16) -> String {
     format!("{}.{} %", thousandths / 10, thousandths % 10)
 }
 
-fn resync_text(resync: &Resync) -> Option<String> {
+fn describe_resync(resync: &FetchProgress) -> Option<String> {
     (resync.queued > 0).then(|| {
         let left = resync.time_left.map(|left| format!(", {} s", left.as_secs()));
-        let bytes = Bytes(resync.bytes_left);
+        let bytes = BinarySize(resync.bytes_left);
         format!("{bytes}{} left", left.unwrap_or_default())
     })
 }
 
 /// The number of events queued on this node, and a line for each webhook with queued events or failures.
-async fn webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> {
+async fn describe_webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> {
     let (mut all, mut lines) = (0, Vec::new());
     for name in &view.config.webhooks {
-        let (queue, state) = events::state(cx, view, name).await?;
+        let (queue, state) = events::read_state(cx, view, name).await?;
         all += queue.waiting;
         if state.failures > 0 {
             let (waiting, error) = (queue.waiting, state.error);
@@ -378,27 +398,27 @@ async fn webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> 
 
 /// Whether the pauses of a job depend on the latency of requests. A snapshot depends only on the configured
 /// pace, and certificates on their authority.
-fn rests(job: Job) -> bool {
+fn is_paced(job: Job) -> bool {
     !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch)
 }
 
 /// Why background jobs are slow, if they yield to requests.
-fn pace_text(pace: &PaceStatus) -> Option<String> {
+fn describe_pace(pace: &PaceStatus) -> Option<String> {
     let slowest = pace.slowest().filter(|_| pace.factor > 1)?;
     let millis = |time: Duration| time.as_secs_f64() * 1000.0;
     let (name, recent, usual) =
-        (slowest.operation.name(), millis(slowest.recent), millis(slowest.usual));
+        (slowest.operation.name(), millis(slowest.recent), millis(slowest.baseline));
     Some(format!("slowed down for requests: {name} takes {recent:.1} ms, usually {usual:.1} ms"))
 }
 
-fn scrub_text(scrub: &scrub::Status, now: Timestamp) -> Vec<String> {
+fn describe_scrub(scrub: &scrub::ScrubStatus, now: Timestamp) -> Vec<String> {
     let mut texts = Vec::new();
     if let Some(until) = scrub.paused_until {
         texts.push(format!("paused for {} min", until.0.saturating_sub(now.0) / 60_000));
     }
     if scrub.started.is_some() {
         let ended = if scrub.ended { "pass complete: " } else { "" };
-        texts.push(format!("{ended}{} checked, {} bad", scrub.checked, scrub.bad));
+        texts.push(format!("{ended}{} checked, {} bad", scrub.checked, scrub.bad_blocks));
     }
     texts
 }

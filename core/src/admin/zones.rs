@@ -64,13 +64,17 @@ pub(super) fn describe_relayed(status: &Status) -> Value {
 
 /// The partitions and operations available to a node that reaches only some nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Ability {
+struct Availability {
     writable: usize,
     readable: usize,
     can_change_buckets: bool,
 }
 
-fn judge_ability(status: &Status, mode: Consistency, reached: &BTreeSet<NodeId>) -> Ability {
+fn compute_availability(
+    status: &Status,
+    mode: Consistency,
+    reached: &BTreeSet<NodeId>,
+) -> Availability {
     let history = &status.history;
     let list_nodes = |test: fn(&NodeStatus) -> bool| -> Vec<NodeId> {
         status
@@ -93,35 +97,42 @@ fn judge_ability(status: &Status, mode: Consistency, reached: &BTreeSet<NodeId>)
         let storage: Vec<NodeId> = history.storage(layout).collect();
         judge_set(&storage, layout.storage.len()).1
     });
-    let mut ability = Ability { can_change_buckets, ..Ability::default() };
+    let mut availability = Availability { can_change_buckets, ..Availability::default() };
     for partition in 0..history.current().map_or(0, |layout| layout.partitions()) {
         let sets = history.active().map(|layout| {
             judge_set(&history.replicas(layout, partition), layout.parameters.replication.into())
         });
         let (can_read, can_write) =
             sets.fold((true, true), |all, set| (all.0 && set.0, all.1 && set.1));
-        ability.readable += usize::from(can_read);
-        ability.writable += usize::from(can_write);
+        availability.readable += usize::from(can_read);
+        availability.writable += usize::from(can_write);
     }
-    ability
+    availability
 }
 
 /// The availability at the best-connected node if this zone failed now.
-fn judge_without(status: &Status, mode: Consistency, zone: &str) -> Ability {
+fn availability_without(status: &Status, mode: Consistency, zone: &str) -> Availability {
     let is_left = |node: &NodeId| find_zone(status, *node).is_some_and(|of| of != zone);
     let left: BTreeSet<NodeId> =
         status.nodes.iter().filter(|node| node.up).map(|node| node.id).filter(is_left).collect();
     // Assumes the worst case: no other relay takes over.
     let relayed = list_relayed(status).into_iter();
-    let apart: BTreeSet<[NodeId; 2]> = relayed
+    let disconnected: BTreeSet<[NodeId; 2]> = relayed
         .filter(|(_, relay)| find_zone(status, *relay) == Some(zone))
         .map(|(pair, _)| pair)
         .collect();
     let list_reached = |from: &NodeId| {
-        left.iter().copied().filter(|to| !apart.contains(&[*from.min(to), *from.max(to)])).collect()
+        left.iter()
+            .copied()
+            .filter(|to| !disconnected.contains(&[*from.min(to), *from.max(to)]))
+            .collect()
     };
     let reaches: BTreeSet<BTreeSet<NodeId>> = left.iter().map(list_reached).collect();
-    reaches.iter().map(|reached| judge_ability(status, mode, reached)).max().unwrap_or_default()
+    reaches
+        .iter()
+        .map(|reached| compute_availability(status, mode, reached))
+        .max()
+        .unwrap_or_default()
 }
 
 pub(super) fn describe_zones(status: &Status, mode: Consistency) -> Value {
@@ -138,9 +149,9 @@ pub(super) fn describe_zones(status: &Status, mode: Consistency) -> Value {
             .fold(0, usize::max);
         // Only a zone that acknowledges writes by itself can have their only copies.
         let outside = status.nodes.iter().filter(|node| !is_inside(node.id));
-        let lag = outside.map(|node| status.count_lag(node)).fold(0, u64::saturating_add);
+        let lag = outside.map(|node| status.count_lag_bytes(node)).fold(0, u64::saturating_add);
         let acknowledges_alone = most_inside >= mode.quorums(copies, copies).write;
-        let ability = judge_without(status, mode, zone);
+        let availability = availability_without(status, mode, zone);
         json!({
             "name": zone,
             "isPrimary": layout.parameters.primary_zone.as_deref() == Some(zone),
@@ -148,9 +159,9 @@ pub(super) fn describe_zones(status: &Status, mode: Consistency) -> Value {
             "bytesOnlyHere": if acknowledges_alone { lag } else { 0 },
             "without": {
                 "partitions": layout.partitions(),
-                "partitionsReadable": ability.readable,
-                "partitionsWritable": ability.writable,
-                "canChangeBuckets": ability.can_change_buckets,
+                "partitionsReadable": availability.readable,
+                "partitionsWritable": availability.writable,
+                "canChangeBuckets": availability.can_change_buckets,
             },
         })
     };
@@ -183,7 +194,7 @@ mod tests {
         primary: Option<&str>,
         change: impl FnOnce(&mut [NodeStatus]),
     ) -> String {
-        let setup = Setup::alone(NodeId([0; 32]), 1, Config::default(), Seed::new([1; 32]));
+        let setup = Setup::single_node(NodeId([0; 32]), 1, Config::default(), Seed::new([1; 32]));
         let node =
             Node::new(setup, Arc::new(crate::service::Service::default()), Now::default()).unwrap();
         let (mut status, mut history) = (node.status(Now::default()), History::default());
@@ -191,7 +202,7 @@ mod tests {
         for (number, zone) in (0..).zip(zones.chars()) {
             let (id, capacity) = (NodeId([number; 32]), zone.is_lowercase().then_some(1 << 30));
             history
-                .stage(
+                .stage_role(
                     id,
                     Some(Role { zone: zone.to_string(), capacity, tags: vec![] }),
                     Timestamp(1),

@@ -31,26 +31,26 @@ pub enum Invocation {
         /// The snapshot.
         from: String,
         /// The store.
-        store: Store,
+        store: RestoreTarget,
     },
     /// Print version and commit.
     Version,
     /// Print this on stdout and exit with 0: `--help`, `config-reference`.
-    Say(String),
+    Print(String),
     /// Print this on stderr and exit with [`EXIT_USAGE`].
-    Misused(String),
+    UsageError(String),
 }
 
 /// The store whose database is restored.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Store {
+pub enum RestoreTarget {
     /// The path of its configuration file.
     Config(String),
     /// The arguments of its quickstart.
     Quickstart(Box<Quickstart>),
 }
 
-pub const EXIT_DONE: u8 = 0;
+pub const EXIT_SUCCESS: u8 = 0;
 pub const EXIT_FAILED: u8 = 1;
 pub const EXIT_USAGE: u8 = 2;
 
@@ -64,22 +64,22 @@ pub const EXIT_USAGE: u8 = 2;
     error_code(1, "Failure."),
     error_code(2, "Usage error.")
 )]
-struct TopLevel {
+struct DaemonArgs {
     /// print version
     #[argh(switch)]
     version: bool,
     #[argh(subcommand)]
-    command: Option<Command>,
+    command: Option<DaemonCommand>,
 }
 
 #[derive(FromArgs, Debug)]
 #[argh(subcommand)]
-enum Command {
+enum DaemonCommand {
     Quickstart(Quickstart),
-    Serve(Serve),
-    Check(Check),
-    Reference(Reference),
-    Restore(Restore),
+    Serve(ServeArgs),
+    Check(CheckArgs),
+    Reference(ReferenceArgs),
+    Restore(RestoreArgs),
 }
 
 /// Restore the metadata database from a snapshot. Stop the daemon first. The current database is kept as a backup.
@@ -89,7 +89,7 @@ enum Command {
     name = "restore",
     example = "  {command_name} --config /etc/mews.toml --from 2026-03-01T12-00-00.000Z"
 )]
-struct Restore {
+struct RestoreArgs {
     /// snapshot: a name in the snapshots directory, or a path
     #[argh(option)]
     from: String,
@@ -104,12 +104,12 @@ struct Restore {
 /// Print the configuration reference (Markdown).
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "config-reference")]
-struct Reference {}
+struct ReferenceArgs {}
 
 /// Start a node with a configuration file.
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "serve", example = "  {command_name} --config /etc/mews.toml")]
-struct Serve {
+struct ServeArgs {
     /// configuration file (default mews.toml)
     #[argh(option, default = "String::from(\"mews.toml\")")]
     config: String,
@@ -121,13 +121,13 @@ struct Serve {
 /// Validate a configuration file and the files that it refers to.
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "check", example = "  {command_name} --config /etc/mews.toml")]
-struct Check {
+struct CheckArgs {
     /// configuration file (default mews.toml)
     #[argh(option, default = "String::from(\"mews.toml\")")]
     config: String,
 }
 
-const fn local(port: u16) -> SocketAddr {
+const fn localhost_address(port: u16) -> SocketAddr {
     SocketAddr::V4(core::net::SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))
 }
 
@@ -144,16 +144,16 @@ pub struct Quickstart {
     #[argh(option, default = "String::from(\"./mews-data\")")]
     pub dir: String,
     /// address of the S3 API (default 127.0.0.1:3900)
-    #[argh(option, default = "local(3900)")]
+    #[argh(option, default = "localhost_address(3900)")]
     pub s3_addr: SocketAddr,
     /// address for connections between nodes (default 127.0.0.1:3901)
-    #[argh(option, default = "local(3901)")]
+    #[argh(option, default = "localhost_address(3901)")]
     pub rpc_addr: SocketAddr,
     /// address of the web server for buckets (default 127.0.0.1:3902, or none if it is in use)
     #[argh(option)]
     pub web_addr: Option<SocketAddr>,
     /// address of the Admin API (default 127.0.0.1:3903)
-    #[argh(option, default = "local(3903)")]
+    #[argh(option, default = "localhost_address(3903)")]
     pub admin_addr: SocketAddr,
     /// bucket to create if missing, repeatable; NAME:public lets everybody read it (default at first start: default)
     #[argh(option)]
@@ -177,55 +177,57 @@ pub fn parse(
 ) -> Invocation {
     let program = program.rsplit('/').next().unwrap_or(program);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    match TopLevel::from_args(&[program], &args) {
-        Err(exit) if exit.status.is_ok() => Invocation::Say(exit.output),
-        Err(exit) => Invocation::Misused(with_hint(program, &exit.output)),
-        Ok(TopLevel { version: true, .. }) => Invocation::Version,
-        Ok(TopLevel { command: Some(Command::Quickstart(args)), .. }) => {
-            match args.completed(environment) {
+    match DaemonArgs::from_args(&[program], &args) {
+        Err(exit) if exit.status.is_ok() => Invocation::Print(exit.output),
+        Err(exit) => Invocation::UsageError(format_usage_error(program, &exit.output)),
+        Ok(DaemonArgs { version: true, .. }) => Invocation::Version,
+        Ok(DaemonArgs { command: Some(DaemonCommand::Quickstart(args)), .. }) => {
+            match args.apply_environment(environment) {
                 Ok(args) => Invocation::Quickstart(args),
-                Err(reason) => Invocation::Misused(with_hint(program, &reason)),
+                Err(reason) => Invocation::UsageError(format_usage_error(program, &reason)),
             }
         }
-        Ok(TopLevel { command: Some(Command::Serve(Serve { config, adopt_data })), .. }) => {
-            Invocation::Serve { config, adopt_data }
-        }
-        Ok(TopLevel { command: Some(Command::Check(Check { config })), .. }) => {
+        Ok(DaemonArgs {
+            command: Some(DaemonCommand::Serve(ServeArgs { config, adopt_data })),
+            ..
+        }) => Invocation::Serve { config, adopt_data },
+        Ok(DaemonArgs { command: Some(DaemonCommand::Check(CheckArgs { config })), .. }) => {
             Invocation::Check { config }
         }
-        Ok(TopLevel { command: Some(Command::Reference(Reference {})), .. }) => {
-            Invocation::Say(config::reference())
+        Ok(DaemonArgs { command: Some(DaemonCommand::Reference(ReferenceArgs {})), .. }) => {
+            Invocation::Print(config::format_reference())
         }
-        Ok(TopLevel { command: Some(Command::Restore(args)), .. }) => {
+        Ok(DaemonArgs { command: Some(DaemonCommand::Restore(args)), .. }) => {
             let store = match (args.config, args.dir) {
-                (Some(config), None) => Store::Config(config),
-                (None, Some(dir)) => Store::Quickstart(Box::new(Quickstart::of(dir))),
+                (Some(config), None) => RestoreTarget::Config(config),
+                (None, Some(dir)) => RestoreTarget::Quickstart(Box::new(Quickstart::with_dir(dir))),
                 (Some(_), Some(_)) | (None, None) => {
                     let reason = "missing --config or --dir";
-                    return Invocation::Misused(with_hint(program, reason));
+                    return Invocation::UsageError(format_usage_error(program, reason));
                 }
             };
             Invocation::Restore { from: args.from, store }
         }
-        Ok(TopLevel { command: None, .. }) => {
-            Invocation::Misused(with_hint(program, "missing command, for example `quickstart`"))
-        }
+        Ok(DaemonArgs { command: None, .. }) => Invocation::UsageError(format_usage_error(
+            program,
+            "missing command, for example `quickstart`",
+        )),
     }
 }
 
-fn with_hint(program: &str, reason: &str) -> String {
+fn format_usage_error(program: &str, reason: &str) -> String {
     format!("{program}: {}\nSee `{program} --help`.\n", reason.trim_end())
 }
 
 impl Quickstart {
     /// The default arguments, with this directory.
-    fn of(dir: String) -> Self {
+    fn with_dir(dir: String) -> Self {
         Self {
             dir,
-            s3_addr: local(3900),
-            rpc_addr: local(3901),
+            s3_addr: localhost_address(3900),
+            rpc_addr: localhost_address(3901),
             web_addr: None,
-            admin_addr: local(3903),
+            admin_addr: localhost_address(3903),
             bucket: Vec::new(),
             access_key: None,
             secret_key: None,
@@ -233,13 +235,16 @@ impl Quickstart {
         }
     }
 
-    pub fn web(&self) -> SocketAddr {
-        self.web_addr.unwrap_or_else(|| local(3902))
+    pub fn web_address(&self) -> SocketAddr {
+        self.web_addr.unwrap_or_else(|| localhost_address(3902))
     }
 
     /// Takes the key and the buckets from the environment if the command line has none, as in containers. Then checks
     /// everything.
-    fn completed(mut self, environment: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+    fn apply_environment(
+        mut self,
+        environment: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, String> {
         // An empty variable counts as unset, because Compose files pass unset variables as empty.
         let variable = |name| environment(name).filter(|value| !value.is_empty());
         if self.dir.is_empty() {
@@ -264,7 +269,7 @@ impl Quickstart {
         }
         match (&self.access_key, &self.secret_key) {
             (None, None) => {}
-            (Some(id), Some(secret)) => key::check(id, secret)?,
+            (Some(id), Some(secret)) => key::check_credentials(id, secret)?,
             (Some(_), None) => return Err(format!("{} requires {}", names[0], names[1])),
             (None, Some(_)) => return Err(format!("{} requires {}", names[1], names[0])),
         }
@@ -285,7 +290,7 @@ impl Quickstart {
         let all = [
             ("--s3-addr", self.s3_addr),
             ("--rpc-addr", self.rpc_addr),
-            ("--web-addr", self.web()),
+            ("--web-addr", self.web_address()),
             ("--admin-addr", self.admin_addr),
         ];
         for (i, (name, address)) in all.iter().enumerate() {
@@ -303,13 +308,13 @@ impl Quickstart {
 mod tests {
     use super::*;
 
-    fn run(line: &str) -> Invocation {
+    fn parse_line(line: &str) -> Invocation {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         parse("/usr/bin/mewsd", &args, |_| None)
     }
 
     #[test]
-    fn containers_are_configured_by_their_environment() {
+    fn quickstart_reads_key_and_buckets_from_the_environment() {
         let start = |line: &str, set: &[(&str, &str)]| {
             let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             let value = |name: &str| set.iter().find(|(each, _)| *each == name);
@@ -338,68 +343,75 @@ mod tests {
             (&[("MEWS_ACCESS_KEY", "me")], "MEWS_ACCESS_KEY requires MEWS_SECRET_KEY"),
             (&[("MEWS_BUCKETS", "a_b:public")], "MEWS_BUCKETS a_b"),
         ] {
-            let Invocation::Misused(text) = start("quickstart", set) else { panic!("accepted") };
+            let Invocation::UsageError(text) = start("quickstart", set) else { panic!("accepted") };
             assert!(text.contains(what), "{text}");
         }
     }
 
-    fn misuse(line: &str) -> String {
-        match run(line) {
-            Invocation::Misused(text) => text,
+    fn expect_usage_error(line: &str) -> String {
+        match parse_line(line) {
+            Invocation::UsageError(text) => text,
             other => panic!("{line}: {other:?}"),
         }
     }
 
     #[test]
     fn quickstart_has_defaults() {
-        let Invocation::Quickstart(args) = run("quickstart") else { panic!("not understood") };
+        let Invocation::Quickstart(args) = parse_line("quickstart") else {
+            panic!("not understood")
+        };
         assert_eq!(args.dir, "./mews-data");
         assert_eq!(args.s3_addr.to_string(), "127.0.0.1:3900");
         assert_eq!(args.admin_addr.to_string(), "127.0.0.1:3903");
-        assert_eq!((args.web_addr, args.web().to_string().as_str()), (None, "127.0.0.1:3902"));
+        assert_eq!(
+            (args.web_addr, args.web_address().to_string().as_str()),
+            (None, "127.0.0.1:3902")
+        );
         assert_eq!((args.bucket, args.access_key), (vec![], None));
     }
 
     #[test]
     fn serve_and_check_take_a_file() {
         let config = || "mews.toml".to_owned();
-        assert_eq!(run("serve"), Invocation::Serve { config: config(), adopt_data: false });
-        assert_eq!(run("check --config mews.toml"), Invocation::Check { config: config() });
+        assert_eq!(parse_line("serve"), Invocation::Serve { config: config(), adopt_data: false });
+        assert_eq!(parse_line("check --config mews.toml"), Invocation::Check { config: config() });
         let config = "/etc/m.toml".to_owned();
         let adopts = Invocation::Serve { config, adopt_data: true };
-        assert_eq!(run("serve --config /etc/m.toml --adopt-data"), adopts);
-        assert!(misuse("serve mews.toml").contains("mews.toml"));
+        assert_eq!(parse_line("serve --config /etc/m.toml --adopt-data"), adopts);
+        assert!(expect_usage_error("serve mews.toml").contains("mews.toml"));
     }
 
     #[test]
     fn restore_takes_a_snapshot_and_a_store() {
-        let Invocation::Restore { from, store } = run("restore --from x --dir d") else {
+        let Invocation::Restore { from, store } = parse_line("restore --from x --dir d") else {
             panic!("not understood")
         };
-        let expected = Store::Quickstart(Box::new(Quickstart::of("d".into())));
+        let expected = RestoreTarget::Quickstart(Box::new(Quickstart::with_dir("d".into())));
         assert_eq!((from.as_str(), store), ("x", expected));
-        let Invocation::Restore { store, .. } = run("restore --from x --config m") else {
+        let Invocation::Restore { store, .. } = parse_line("restore --from x --config m") else {
             panic!("not understood")
         };
-        assert_eq!(store, Store::Config("m".to_owned()));
+        assert_eq!(store, RestoreTarget::Config("m".to_owned()));
         for line in ["restore --from x", "restore --from x --dir d --config m"] {
-            assert!(misuse(line).contains("--config or --dir"), "{line}");
+            assert!(expect_usage_error(line).contains("--config or --dir"), "{line}");
         }
-        assert!(misuse("restore --dir d").contains("--from"));
+        assert!(expect_usage_error("restore --dir d").contains("--from"));
     }
 
     #[test]
     fn version_and_help_go_to_stdout() {
         let version = Invocation::Version;
-        assert_eq!(run("--version"), version);
-        let Invocation::Say(help) = run("--help") else { panic!("help is an error") };
+        assert_eq!(parse_line("--version"), version);
+        let Invocation::Print(help) = parse_line("--help") else { panic!("help is an error") };
         assert!(help.contains("mewsd quickstart --dir /srv/mews"), "no example in:\n{help}");
-        let Invocation::Say(help) = run("quickstart --help") else { panic!("help is an error") };
+        let Invocation::Print(help) = parse_line("quickstart --help") else {
+            panic!("help is an error")
+        };
         assert!(help.contains("--s3-addr"), "{help}");
     }
 
     #[test]
-    fn mistakes_say_what_is_wrong() {
+    fn usage_errors_name_the_invalid_argument() {
         for (line, says) in [
             ("", "quickstart"),
             ("serv", "serv"),
@@ -412,15 +424,15 @@ mod tests {
             ("quickstart --bucket Photos", "--bucket Photos"),
             ("quickstart --bucket 127.0.0.1", "must not be IP addresses"),
         ] {
-            let text = misuse(line);
+            let text = expect_usage_error(line);
             assert!(text.contains(says), "{line}: {text}");
             assert!(text.contains("mewsd --help"), "{line}: {text}");
         }
     }
 
     #[test]
-    fn any_port_never_collides() {
+    fn port_zero_never_conflicts() {
         let line = "quickstart --s3-addr 127.0.0.1:0 --rpc-addr 127.0.0.1:0";
-        assert!(matches!(run(line), Invocation::Quickstart(_)));
+        assert!(matches!(parse_line(line), Invocation::Quickstart(_)));
     }
 }

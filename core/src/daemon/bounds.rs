@@ -1,7 +1,7 @@
 //! Resource limits of a daemon, derived from the machine.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct ResourceLimits {
     /// Client connections of the S3 API and of websites. Further ones are refused with 503.
     pub connections: usize,
     /// Bytes of request bodies in block buffers.
@@ -34,7 +34,7 @@ pub const CONNECTIONS_MIN: usize = 16;
 const MIB: u64 = 1 << 20;
 
 /// Limits for a process that may open `open_files` files, on a machine with `memory` bytes and `cores` cores.
-pub fn bounds(open_files: u64, memory: u64, cores: usize) -> Bounds {
+pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLimits {
     // One file descriptor each. One node should not hold more than 8192 idle connections (13 KiB each, about 100 MiB).
     let connections = open_files.saturating_sub(RESERVED_FILES).clamp(CONNECTIONS_MIN as u64, 8192);
     // A 64th of the memory per direction, and at least 16 blocks of 1 MiB: these keep the disk of a small board busy.
@@ -47,7 +47,7 @@ pub fn bounds(open_files: u64, memory: u64, cores: usize) -> Bounds {
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     // Most threads wait for a disk, some compute.
     let blocking_threads = (cores * 4).clamp(8, 64);
-    Bounds {
+    ResourceLimits {
         connections: size(connections),
         upload_bytes: size(buffers),
         download_bytes: size(buffers - buffers / 4),
@@ -66,17 +66,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_follow_the_machine() {
-        let board = bounds(1024, 1 << 30, 4);
+    fn resource_limits_scale_with_the_machine() {
+        let board = compute_limits(1024, 1 << 30, 4);
         assert_eq!(board.connections, 1024 - 128);
         assert_eq!(board.upload_bytes, 16 << 20);
         assert_eq!((board.cache_bytes, board.is_memory_scarce), (4 << 20, true));
-        let larger = bounds(1024, 1800 << 20, 4);
+        let larger = compute_limits(1024, 1800 << 20, 4);
         assert_eq!((larger.cache_bytes, larger.is_memory_scarce), (8 << 20, false));
-        let server = bounds(1 << 20, 64 << 30, 16);
+        let server = compute_limits(1 << 20, 64 << 30, 16);
         assert_eq!(server.connections, 8192);
         assert_eq!((server.download_bytes, server.load_bytes), (192 << 20, 64 << 20));
-        assert_eq!(bounds(10, 0, 0).connections, 16, "a starved machine still serves");
-        assert_eq!(bounds(10, 0, 0).worker_threads, 1);
+        assert_eq!(compute_limits(10, 0, 0).connections, 16, "a starved machine still serves");
+        assert_eq!(compute_limits(10, 0, 0).worker_threads, 1);
     }
 }

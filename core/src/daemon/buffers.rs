@@ -11,15 +11,15 @@ use crate::time::Instant;
 
 /// The minimum throughput, in bytes per second, of a client that holds memory while others wait for it. 1 Mbit/s: a
 /// block of 1 MiB takes 8 s.
-const PACE: u64 = 128 << 10;
+const CLIENT_RATE_MIN: u64 = 128 << 10;
 
 /// The part of a response that the kernel buffers in addition to the bytes in flight. By default, it buffers up to 4
 /// MiB and then reports no progress until a third of that is sent, which hides a stalled client for long.
-pub const UNSENT: u32 = 512 << 10;
+pub const UNSENT_BYTES_MAX: u32 = 512 << 10;
 
 /// The kernel's buffer for the requests of a nearby client while the node's uplink is slow. By default, it takes a whole
 /// part at once. The client would then wait for its answer without any sign of progress, and time out.
-pub const UNREAD_ON_SLOW_UPLINK: usize = 64 << 10;
+pub const SLOW_UPLINK_RECV_BUFFER: usize = 64 << 10;
 
 /// Whether a client is in the node's own network, where a small buffer costs no speed.
 pub fn is_nearby(client: IpAddr) -> bool {
@@ -29,24 +29,24 @@ pub fn is_nearby(client: IpAddr) -> bool {
     }
 }
 
-/// The maximum delay of a client behind [`PACE`]. The kernel requests more once half of [`UNSENT`] is sent: every 2 s
+/// The maximum delay of a client behind [`CLIENT_RATE_MIN`]. The kernel requests more once half of [`UNSENT_BYTES_MAX`] is sent: every 2 s
 /// at that pace.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CLIENT_LAG_MAX: Duration = Duration::from_secs(2);
 
 /// The waiting time for memory after which slow clients are closed. At 1 Gbit/s, a buffer is released every 8 ms.
-const WAIT: Duration = Duration::from_millis(500);
+const EVICTION_DELAY: Duration = Duration::from_millis(500);
 
 /// After slow clients were closed, one part in this many of the memory is free, so that the next requests do not wait,
 /// too.
-const HEADROOM: usize = 8;
+const HEADROOM_DIVISOR: usize = 8;
 
-/// The interval of [`Buffers::relieve`] while requests wait. Behind clients that have just stalled, a wait ends after
-/// `PATIENCE` plus one interval. Behind clients that stalled earlier, it ends after `WAIT` plus one interval.
-pub const CHECK: Duration = Duration::from_millis(250);
+/// The interval of [`Buffers::evict_slow_clients`] while requests wait. Behind clients that have just stalled, a wait ends after
+/// `CLIENT_LAG_MAX` plus one interval. Behind clients that stalled earlier, it ends after `EVICTION_DELAY` plus one interval.
+pub const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Blocks that an upload may hold while others need the memory: as many as keep a near disk busy, and one that is being
 /// received. More are for nodes that are far away.
-const UPLOAD: usize = 4;
+const UPLOAD_BLOCKS_MAX: usize = 4;
 
 /// Identifies a client of one [`Buffers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,13 +60,13 @@ pub struct Ticket(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From clients. A client may hold several blocks, because they are written to disk without its help. It gets more
-    /// than `UPLOAD` only while a quarter of the memory is free.
-    Up,
+    /// than `UPLOAD_BLOCKS_MAX` only while a quarter of the memory is free.
+    Upload,
     /// To clients. A client that holds a block gets another one only while half of the memory is free.
-    Down,
+    Download,
     /// To other nodes, copies and background jobs. Served strictly in order: a copy may hold a block while it waits for
     /// an earlier one, which it requested first. In any other order, copies could deadlock.
-    Within,
+    Internal,
 }
 
 /// A request for memory.
@@ -75,218 +75,220 @@ pub struct MemoryRequest {
     pub client: ClientId,
     pub bytes: usize,
     /// Whether the client is unsigned. All unsigned clients together get half of the memory.
-    pub public: bool,
+    pub is_anonymous: bool,
 }
 
 /// The memory of one direction, and its holders.
 #[derive(Debug)]
 pub struct Buffers {
     direction: Direction,
-    all: usize,
+    capacity: usize,
     free: usize,
     /// Bytes held by unsigned clients.
-    public: usize,
-    holders: BTreeMap<ClientId, Holder>,
+    anonymous_bytes: usize,
+    clients: BTreeMap<ClientId, ClientUsage>,
     queue: VecDeque<Waiter>,
     /// Whether the newest request is served next.
-    last_first: bool,
-    tickets: u64,
+    newest_first: bool,
+    last_ticket: u64,
 }
 
 #[derive(Debug)]
 struct Waiter {
     ticket: Ticket,
-    wanted: MemoryRequest,
+    request: MemoryRequest,
     since: Instant,
 }
 
 #[derive(Debug, Default)]
-struct Holder {
+struct ClientUsage {
     blocks: usize,
     bytes: usize,
-    public: usize,
+    anonymous_bytes: usize,
     /// The time since which the daemon waits for the client.
-    since: Option<Instant>,
-    /// The delay behind [`PACE`] at that time.
-    behind: Duration,
+    waiting_since: Option<Instant>,
+    /// The delay behind [`CLIENT_RATE_MIN`] at that time.
+    lag: Duration,
     closed: bool,
 }
 
-impl Holder {
-    fn behind(&self, now: Instant) -> Duration {
-        self.behind + self.since.map_or(Duration::ZERO, |since| now.since(since))
+impl ClientUsage {
+    fn lag_at(&self, now: Instant) -> Duration {
+        self.lag + self.waiting_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 }
 
 impl Buffers {
     /// All memory is free.
-    pub fn new(direction: Direction, all: usize) -> Self {
+    pub fn new(direction: Direction, capacity: usize) -> Self {
         Self {
             direction,
-            all,
-            free: all,
-            public: 0,
-            holders: BTreeMap::new(),
+            capacity,
+            free: capacity,
+            anonymous_bytes: 0,
+            clients: BTreeMap::new(),
             queue: VecDeque::new(),
-            last_first: false,
-            tickets: 0,
+            newest_first: false,
+            last_ticket: 0,
         }
     }
 
     /// Takes memory for prefetching, if half of the memory remains free. Returns whether it did.
-    pub fn take_spare(&mut self, wanted: MemoryRequest) -> bool {
+    pub fn try_prefetch(&mut self, request: MemoryRequest) -> bool {
         let spare = self.queue.is_empty()
-            && self.free >= wanted.bytes + self.all / 2
-            && self.has_share(&wanted);
+            && self.free >= request.bytes + self.capacity / 2
+            && self.fits_anonymous_share(&request);
         if spare {
-            self.take(&wanted);
+            self.allocate(&request);
         }
         spare
     }
 
-    /// Requests memory. It is assigned once [`Buffers::serve`] returns the ticket.
-    pub fn ask(&mut self, now: Instant, wanted: MemoryRequest) -> Ticket {
-        self.tickets += 1;
-        let ticket = Ticket(self.tickets);
+    /// Requests memory. It is assigned once [`Buffers::grant_next`] returns the ticket.
+    pub fn enqueue(&mut self, now: Instant, request: MemoryRequest) -> Ticket {
+        self.last_ticket += 1;
+        let ticket = Ticket(self.last_ticket);
         // A request for more than all memory gets all of it.
-        let wanted = MemoryRequest { bytes: self.size(wanted.bytes), ..wanted };
-        self.queue.push_back(Waiter { ticket, wanted, since: now });
+        let request = MemoryRequest { bytes: self.clamp_size(request.bytes), ..request };
+        self.queue.push_back(Waiter { ticket, request, since: now });
         ticket
     }
 
     /// The size that a request for this many bytes takes.
-    pub fn size(&self, bytes: usize) -> usize {
-        bytes.min(self.all)
+    pub fn clamp_size(&self, bytes: usize) -> usize {
+        bytes.min(self.capacity)
     }
 
     /// Cancels a request that was not served yet.
-    pub fn withdraw(&mut self, ticket: Ticket) {
+    pub fn cancel(&mut self, ticket: Ticket) {
         self.queue.retain(|waiter| waiter.ticket != ticket);
     }
 
-    pub fn give_back(&mut self, given: MemoryRequest) {
-        self.free += given.bytes;
-        debug_assert!(self.free <= self.all, "more memory was released than allocated");
-        let holder = self.holders.get_mut(&given.client).expect("it holds what it gives back");
-        holder.blocks -= 1;
-        holder.bytes -= given.bytes;
-        if given.public {
-            self.public -= given.bytes;
-            holder.public -= given.bytes;
+    pub fn release(&mut self, request: MemoryRequest) {
+        self.free += request.bytes;
+        debug_assert!(self.free <= self.capacity, "more memory was released than allocated");
+        let usage = self.clients.get_mut(&request.client).expect("it holds what it gives back");
+        usage.blocks -= 1;
+        usage.bytes -= request.bytes;
+        if request.is_anonymous {
+            self.anonymous_bytes -= request.bytes;
+            usage.anonymous_bytes -= request.bytes;
         }
-        if holder.blocks == 0 {
-            self.holders.remove(&given.client);
+        if usage.blocks == 0 {
+            self.clients.remove(&request.client);
         }
     }
 
     /// Returns the next request for which there is enough memory. Call it until it returns `None` after
-    /// [`Buffers::ask`], [`Buffers::withdraw`] and [`Buffers::give_back`].
-    pub fn serve(&mut self) -> Option<Ticket> {
+    /// [`Buffers::enqueue`], [`Buffers::cancel`] and [`Buffers::release`].
+    pub fn grant_next(&mut self) -> Option<Ticket> {
         // Alternates between the oldest and the newest request. Otherwise, a flood of stalling clients would keep all
         // others from the front of the queue.
-        let may = |waiter: &Waiter| self.may_have(&waiter.wanted);
-        let next = match self.last_first {
+        let may = |waiter: &Waiter| self.is_eligible(&waiter.request);
+        let next = match self.newest_first {
             true => self.queue.iter().rposition(may),
             false => self.queue.iter().position(may),
         };
         // Smaller requests do not overtake, or a large one might wait forever.
-        let next = next.filter(|at| self.queue[*at].wanted.bytes <= self.free)?;
-        let Waiter { ticket, wanted, .. } = self.queue.remove(next)?;
-        self.take(&wanted);
-        self.last_first = !self.last_first && self.direction != Direction::Within;
+        let next = next.filter(|at| self.queue[*at].request.bytes <= self.free)?;
+        let Waiter { ticket, request, .. } = self.queue.remove(next)?;
+        self.allocate(&request);
+        self.newest_first = !self.newest_first && self.direction != Direction::Internal;
         Some(ticket)
     }
 
     /// Whether requests wait for memory.
-    pub fn is_short(&self) -> bool {
+    pub fn has_waiters(&self) -> bool {
         !self.queue.is_empty()
     }
 
     /// The daemon starts to wait for a client, to send or to receive.
-    pub fn await_client(&mut self, now: Instant, client: ClientId) {
-        if let Some(holder) = self.holders.get_mut(&client) {
-            holder.since.get_or_insert(now);
+    pub fn wait_for_client(&mut self, now: Instant, client: ClientId) {
+        if let Some(usage) = self.clients.get_mut(&client) {
+            usage.waiting_since.get_or_insert(now);
         }
     }
 
-    /// A client has moved this many bytes. The wait for it ends until the next [`Buffers::await_client`], because the
+    /// A client has moved this many bytes. The wait for it ends until the next [`Buffers::wait_for_client`], because the
     /// daemon's own delays do not count.
-    pub fn moved(&mut self, now: Instant, client: ClientId, bytes: usize) {
-        if let Some(holder) = self.holders.get_mut(&client) {
-            let worth = Duration::from_millis(bytes as u64 * 1000 / PACE);
-            holder.behind = holder.behind(now).saturating_sub(worth);
-            holder.since = None;
+    pub fn record_progress(&mut self, now: Instant, client: ClientId, bytes: usize) {
+        if let Some(usage) = self.clients.get_mut(&client) {
+            let credit = Duration::from_millis(bytes as u64 * 1000 / CLIENT_RATE_MIN);
+            usage.lag = usage.lag_at(now).saturating_sub(credit);
+            usage.waiting_since = None;
         }
     }
 
-    /// Whether [`Buffers::relieve`] closed the client.
+    /// Whether [`Buffers::evict_slow_clients`] closed the client.
     pub fn is_closed(&self, client: ClientId) -> bool {
-        self.holders.get(&client).is_some_and(|holder| holder.closed)
+        self.clients.get(&client).is_some_and(|usage| usage.closed)
     }
 
-    /// Closes clients slower than `PACE`, the slowest first. Closes only as many as hold the memory for overdue
+    /// Closes clients slower than `CLIENT_RATE_MIN`, the slowest first. Closes only as many as hold the memory for overdue
     /// requests and some headroom.
-    pub fn relieve(&mut self, now: Instant) -> Vec<ClientId> {
+    pub fn evict_slow_clients(&mut self, now: Instant) -> Vec<ClientId> {
         // A client that already holds memory can release it itself, so its requests evict no other client.
-        let waits = |waiter: &&Waiter| !self.holders.contains_key(&waiter.wanted.client);
+        let waits = |waiter: &&Waiter| !self.clients.contains_key(&waiter.request.client);
         let waiting = || self.queue.iter().filter(waits);
-        if !waiting().any(|waiter| now.since(waiter.since) >= WAIT) {
+        if !waiting().any(|waiter| now.since(waiter.since) >= EVICTION_DELAY) {
             return Vec::new();
         }
-        let sum = |waiter: &Waiter| waiter.wanted.bytes;
-        let wanted = waiting().map(sum).sum::<usize>() + self.all / HEADROOM;
-        let public = waiting().filter(|waiter| waiter.wanted.public).map(sum).sum::<usize>();
-        let closed = || self.holders.values().filter(|holder| holder.closed);
-        let coming: usize = closed().map(|holder| holder.bytes).sum();
-        let public_coming: usize = closed().map(|holder| holder.public).sum();
-        let share = (self.all / 2).saturating_sub(self.public);
-        let mut short = wanted.saturating_sub(self.free + coming);
-        let mut public_short = public.saturating_sub(share + public_coming);
+        let sum = |waiter: &Waiter| waiter.request.bytes;
+        let wanted = waiting().map(sum).sum::<usize>() + self.capacity / HEADROOM_DIVISOR;
+        let public = waiting().filter(|waiter| waiter.request.is_anonymous).map(sum).sum::<usize>();
+        let closed = || self.clients.values().filter(|usage| usage.closed);
+        let freeing: usize = closed().map(|usage| usage.bytes).sum();
+        let anonymous_freeing: usize = closed().map(|usage| usage.anonymous_bytes).sum();
+        let share = (self.capacity / 2).saturating_sub(self.anonymous_bytes);
+        let mut deficit = wanted.saturating_sub(self.free + freeing);
+        let mut anonymous_deficit = public.saturating_sub(share + anonymous_freeing);
         let mut slow: Vec<(Duration, ClientId)> = self
-            .holders
+            .clients
             .iter()
-            .filter(|(_, holder)| !holder.closed && holder.since.is_some())
-            .map(|(client, holder)| (holder.behind(now), *client))
-            .filter(|(behind, _)| *behind >= PATIENCE)
+            .filter(|(_, usage)| !usage.closed && usage.waiting_since.is_some())
+            .map(|(client, usage)| (usage.lag_at(now), *client))
+            .filter(|(behind, _)| *behind >= CLIENT_LAG_MAX)
             .collect();
         slow.sort_unstable_by(|a, b| b.cmp(a));
         let mut closing = Vec::new();
         for (_, client) in slow {
-            let holder = self.holders.get_mut(&client).expect("found there");
-            if short > 0 || (public_short > 0 && holder.public > 0) {
-                holder.closed = true;
-                short = short.saturating_sub(holder.bytes);
-                public_short = public_short.saturating_sub(holder.public);
+            let usage = self.clients.get_mut(&client).expect("found there");
+            if deficit > 0 || (anonymous_deficit > 0 && usage.anonymous_bytes > 0) {
+                usage.closed = true;
+                deficit = deficit.saturating_sub(usage.bytes);
+                anonymous_deficit = anonymous_deficit.saturating_sub(usage.anonymous_bytes);
                 closing.push(client);
             }
         }
         closing
     }
 
-    fn take(&mut self, wanted: &MemoryRequest) {
-        self.free -= wanted.bytes;
-        let holder = self.holders.entry(wanted.client).or_default();
-        holder.blocks += 1;
-        holder.bytes += wanted.bytes;
-        if wanted.public {
-            self.public += wanted.bytes;
-            holder.public += wanted.bytes;
+    fn allocate(&mut self, request: &MemoryRequest) {
+        self.free -= request.bytes;
+        let usage = self.clients.entry(request.client).or_default();
+        usage.blocks += 1;
+        usage.bytes += request.bytes;
+        if request.is_anonymous {
+            self.anonymous_bytes += request.bytes;
+            usage.anonymous_bytes += request.bytes;
         }
     }
 
     /// Whether a request may be served if there is enough memory.
-    fn may_have(&self, wanted: &MemoryRequest) -> bool {
-        let held = self.holders.get(&wanted.client).map_or(0, |holder| holder.blocks);
-        let (ahead, spared) = match self.direction {
-            Direction::Up => (held >= UPLOAD, self.all / 4),
-            Direction::Down => (held > 0, self.all / 2),
-            Direction::Within => (false, 0),
+    fn is_eligible(&self, request: &MemoryRequest) -> bool {
+        let held = self.clients.get(&request.client).map_or(0, |usage| usage.blocks);
+        let (ahead, reserve) = match self.direction {
+            Direction::Upload => (held >= UPLOAD_BLOCKS_MAX, self.capacity / 4),
+            Direction::Download => (held > 0, self.capacity / 2),
+            Direction::Internal => (false, 0),
         };
-        (!ahead || self.free >= wanted.bytes + spared) && self.has_share(wanted)
+        (!ahead || self.free >= request.bytes + reserve) && self.fits_anonymous_share(request)
     }
 
-    fn has_share(&self, wanted: &MemoryRequest) -> bool {
-        !wanted.public || self.public == 0 || self.public + wanted.bytes <= self.all / 2
+    fn fits_anonymous_share(&self, request: &MemoryRequest) -> bool {
+        !request.is_anonymous
+            || self.anonymous_bytes == 0
+            || self.anonymous_bytes + request.bytes <= self.capacity / 2
     }
 }
 
@@ -294,94 +296,97 @@ impl Buffers {
 mod tests {
     use super::*;
 
-    fn at(millis: u64) -> Instant {
+    fn at_millis(millis: u64) -> Instant {
         Instant::default().after(Duration::from_millis(millis))
     }
 
-    fn block(client: u64) -> MemoryRequest {
-        MemoryRequest { client: ClientId(client), bytes: 10, public: false }
+    fn signed_request(client: u64) -> MemoryRequest {
+        MemoryRequest { client: ClientId(client), bytes: 10, is_anonymous: false }
     }
 
-    fn public(client: u64) -> MemoryRequest {
-        MemoryRequest { public: true, ..block(client) }
+    fn anonymous_request(client: u64) -> MemoryRequest {
+        MemoryRequest { is_anonymous: true, ..signed_request(client) }
     }
 
     /// Returns memory for this many blocks, all held by clients that have stalled since the start. Client 1 was first.
-    fn stalled(direction: Direction, blocks: u64) -> Buffers {
+    fn stalled_buffers(direction: Direction, blocks: u64) -> Buffers {
         let mut buffers = Buffers::new(direction, usize::try_from(blocks).unwrap() * 10);
         for client in 1..=blocks {
-            buffers.ask(at(0), block(client));
-            assert!(buffers.serve().is_some());
-            buffers.await_client(at(client), ClientId(client));
+            buffers.enqueue(at_millis(0), signed_request(client));
+            assert!(buffers.grant_next().is_some());
+            buffers.wait_for_client(at_millis(client), ClientId(client));
         }
         buffers
     }
 
     #[test]
-    fn old_and_new_requests_take_turns() {
-        let mut buffers = Buffers::new(Direction::Up, 10);
-        let tickets: Vec<Ticket> = (0..5).map(|client| buffers.ask(at(0), block(client))).collect();
+    fn grants_alternate_between_oldest_and_newest_request() {
+        let mut buffers = Buffers::new(Direction::Upload, 10);
+        let tickets: Vec<Ticket> =
+            (0..5).map(|client| buffers.enqueue(at_millis(0), signed_request(client))).collect();
         let mut served = Vec::new();
         for client in [0, 4, 1, 3, 2] {
-            served.push(buffers.serve().unwrap());
-            assert_eq!(buffers.serve(), None, "there is memory for one");
-            buffers.give_back(block(client));
+            served.push(buffers.grant_next().unwrap());
+            assert_eq!(buffers.grant_next(), None, "there is memory for one");
+            buffers.release(signed_request(client));
         }
         assert_eq!(served, [0, 4, 1, 3, 2].map(|at| tickets[at]));
-        assert!(!buffers.is_short());
+        assert!(!buffers.has_waiters());
     }
 
     #[test]
-    fn copies_are_served_strictly_in_turn() {
-        let mut buffers = Buffers::new(Direction::Within, 20);
-        let tickets: Vec<Ticket> = (0..5).map(|client| buffers.ask(at(0), block(client))).collect();
+    fn internal_requests_are_granted_in_fifo_order() {
+        let mut buffers = Buffers::new(Direction::Internal, 20);
+        let tickets: Vec<Ticket> =
+            (0..5).map(|client| buffers.enqueue(at_millis(0), signed_request(client))).collect();
         let served = (0..5).map(|client| {
-            let ticket = buffers.serve().unwrap();
-            buffers.give_back(block(client));
+            let ticket = buffers.grant_next().unwrap();
+            buffers.release(signed_request(client));
             ticket
         });
         assert_eq!(served.collect::<Vec<_>>(), tickets);
     }
 
     #[test]
-    fn a_large_request_is_not_overtaken_and_gets_all_at_most() {
-        let mut buffers = Buffers::new(Direction::Up, 20);
-        buffers.ask(at(0), block(1));
-        buffers.serve().unwrap();
-        let large = buffers.ask(at(0), MemoryRequest { bytes: 1000, ..block(2) });
-        buffers.ask(at(0), block(3));
-        buffers.last_first = false;
-        assert_eq!(buffers.serve(), None);
-        buffers.give_back(block(1));
-        assert_eq!(buffers.serve(), Some(large));
-        buffers.give_back(MemoryRequest { bytes: buffers.size(1000), ..block(2) });
-        assert!(buffers.serve().is_some());
+    fn large_request_is_not_overtaken_and_is_capped_at_capacity() {
+        let mut buffers = Buffers::new(Direction::Upload, 20);
+        buffers.enqueue(at_millis(0), signed_request(1));
+        buffers.grant_next().unwrap();
+        let large =
+            buffers.enqueue(at_millis(0), MemoryRequest { bytes: 1000, ..signed_request(2) });
+        buffers.enqueue(at_millis(0), signed_request(3));
+        buffers.newest_first = false;
+        assert_eq!(buffers.grant_next(), None);
+        buffers.release(signed_request(1));
+        assert_eq!(buffers.grant_next(), Some(large));
+        buffers.release(MemoryRequest { bytes: buffers.clamp_size(1000), ..signed_request(2) });
+        assert!(buffers.grant_next().is_some());
     }
 
     #[test]
-    fn clients_read_ahead_only_while_half_is_free() {
-        let mut buffers = Buffers::new(Direction::Down, 40);
-        assert!(buffers.take_spare(block(1)) && buffers.take_spare(block(1)));
-        assert!(!buffers.take_spare(block(1)), "less than half would be free");
-        buffers.ask(at(0), block(1));
-        assert_eq!(buffers.serve(), None, "it holds some");
-        let other = buffers.ask(at(0), block(2));
-        assert_eq!(buffers.serve(), Some(other));
-        buffers.give_back(block(1));
-        buffers.give_back(block(1));
-        assert!(buffers.serve().is_some(), "it holds none");
+    fn downloads_prefetch_only_while_half_of_memory_is_free() {
+        let mut buffers = Buffers::new(Direction::Download, 40);
+        assert!(buffers.try_prefetch(signed_request(1)) && buffers.try_prefetch(signed_request(1)));
+        assert!(!buffers.try_prefetch(signed_request(1)), "less than half would be free");
+        buffers.enqueue(at_millis(0), signed_request(1));
+        assert_eq!(buffers.grant_next(), None, "it holds some");
+        let other = buffers.enqueue(at_millis(0), signed_request(2));
+        assert_eq!(buffers.grant_next(), Some(other));
+        buffers.release(signed_request(1));
+        buffers.release(signed_request(1));
+        assert!(buffers.grant_next().is_some(), "it holds none");
     }
 
     #[test]
-    fn an_upload_takes_more_than_a_few_blocks_only_while_a_quarter_is_free() {
+    fn upload_gets_extra_blocks_only_while_a_quarter_of_memory_is_free() {
         let all = |blocks: usize| {
-            let mut buffers = Buffers::new(Direction::Up, blocks * 10);
+            let mut buffers = Buffers::new(Direction::Upload, blocks * 10);
             for _ in 0..blocks {
-                buffers.ask(at(0), block(1));
+                buffers.enqueue(at_millis(0), signed_request(1));
             }
-            let held = std::iter::from_fn(|| buffers.serve()).count();
-            buffers.ask(at(0), block(2));
-            (held, buffers.serve().is_some())
+            let held = std::iter::from_fn(|| buffers.grant_next()).count();
+            buffers.enqueue(at_millis(0), signed_request(2));
+            (held, buffers.grant_next().is_some())
         };
         assert_eq!(all(4), (4, false), "they leave for the disk");
         assert_eq!(all(6), (4, true));
@@ -390,90 +395,108 @@ mod tests {
 
     #[test]
     fn the_short_last_block_of_an_upload_waits_no_longer_than_the_others() {
-        let mut buffers = Buffers::new(Direction::Up, 100);
+        let mut buffers = Buffers::new(Direction::Upload, 100);
         for client in [1, 1, 1, 2, 2, 2, 3, 3, 3] {
-            buffers.ask(at(0), block(client));
-            assert!(buffers.serve().is_some());
+            buffers.enqueue(at_millis(0), signed_request(client));
+            assert!(buffers.grant_next().is_some());
         }
-        buffers.ask(at(0), MemoryRequest { bytes: 1, ..block(1) });
-        assert!(buffers.serve().is_some());
+        buffers.enqueue(at_millis(0), MemoryRequest { bytes: 1, ..signed_request(1) });
+        assert!(buffers.grant_next().is_some());
     }
 
     #[test]
-    fn unsigned_requests_share_half() {
-        let mut buffers = Buffers::new(Direction::Down, 40);
+    fn anonymous_requests_get_at_most_half_of_memory() {
+        let mut buffers = Buffers::new(Direction::Download, 40);
         for client in 1..=3 {
-            buffers.ask(at(0), public(client));
+            buffers.enqueue(at_millis(0), anonymous_request(client));
         }
-        assert!(buffers.serve().is_some() && buffers.serve().is_some());
-        assert_eq!(buffers.serve(), None);
-        let signed = buffers.ask(at(0), block(4));
-        assert_eq!(buffers.serve(), Some(signed));
-        let mut small = Buffers::new(Direction::Down, 10);
-        small.ask(at(0), public(1));
-        assert!(small.serve().is_some(), "one block is never too much");
+        assert!(buffers.grant_next().is_some() && buffers.grant_next().is_some());
+        assert_eq!(buffers.grant_next(), None);
+        let signed = buffers.enqueue(at_millis(0), signed_request(4));
+        assert_eq!(buffers.grant_next(), Some(signed));
+        let mut small = Buffers::new(Direction::Download, 10);
+        small.enqueue(at_millis(0), anonymous_request(1));
+        assert!(small.grant_next().is_some(), "one block is never too much");
     }
 
     #[test]
-    fn the_slowest_are_closed_and_no_more_than_needed() {
-        for direction in [Direction::Up, Direction::Down] {
-            let mut buffers = stalled(direction, 4);
-            assert_eq!(buffers.relieve(at(60_000)), [], "nobody waits");
-            buffers.ask(at(60_000), block(8));
-            buffers.ask(at(60_000), block(9));
-            assert_eq!(buffers.relieve(at(60_499)), [], "some memory may come back by itself");
-            assert_eq!(buffers.relieve(at(60_500)), [1, 2, 3].map(ClientId), "two, and headroom");
+    fn only_as_many_slow_clients_as_needed_are_evicted() {
+        for direction in [Direction::Upload, Direction::Download] {
+            let mut buffers = stalled_buffers(direction, 4);
+            assert_eq!(buffers.evict_slow_clients(at_millis(60_000)), [], "nobody waits");
+            buffers.enqueue(at_millis(60_000), signed_request(8));
+            buffers.enqueue(at_millis(60_000), signed_request(9));
+            assert_eq!(
+                buffers.evict_slow_clients(at_millis(60_499)),
+                [],
+                "some memory may come back by itself"
+            );
+            assert_eq!(
+                buffers.evict_slow_clients(at_millis(60_500)),
+                [1, 2, 3].map(ClientId),
+                "two, and headroom"
+            );
             assert!(buffers.is_closed(ClientId(1)) && !buffers.is_closed(ClientId(4)));
-            assert_eq!(buffers.relieve(at(62_000)), [], "that much is about to come back");
-            buffers.give_back(block(1));
-            buffers.give_back(block(2));
-            assert!(buffers.serve().is_some() && buffers.serve().is_some());
+            assert_eq!(
+                buffers.evict_slow_clients(at_millis(62_000)),
+                [],
+                "that much is about to come back"
+            );
+            buffers.release(signed_request(1));
+            buffers.release(signed_request(2));
+            assert!(buffers.grant_next().is_some() && buffers.grant_next().is_some());
         }
     }
 
     #[test]
-    fn a_client_that_keeps_the_pace_stays() {
-        let mut buffers = stalled(Direction::Down, 2);
-        buffers.ask(at(0), block(9));
+    fn client_at_minimum_rate_is_not_evicted() {
+        let mut buffers = stalled_buffers(Direction::Download, 2);
+        buffers.enqueue(at_millis(0), signed_request(9));
         let (slow, steady) = (ClientId(1), ClientId(2));
         // The steady client moves what the kernel requests at once, just in time. The slow one moves half of that.
         for turn in 1..=5 {
-            for (client, bytes) in [(slow, UNSENT / 4), (steady, UNSENT / 2)] {
-                buffers.moved(at(turn * 2000), client, bytes as usize);
-                buffers.await_client(at(turn * 2000), client);
+            for (client, bytes) in [(slow, UNSENT_BYTES_MAX / 4), (steady, UNSENT_BYTES_MAX / 2)] {
+                buffers.record_progress(at_millis(turn * 2000), client, bytes as usize);
+                buffers.wait_for_client(at_millis(turn * 2000), client);
             }
         }
-        assert_eq!(buffers.relieve(at(11_900)), [slow]);
+        assert_eq!(buffers.evict_slow_clients(at_millis(11_900)), [slow]);
         assert!(!buffers.is_closed(steady));
     }
 
     #[test]
-    fn our_own_slowness_closes_nobody() {
-        let mut buffers = stalled(Direction::Up, 1);
-        buffers.moved(at(100), ClientId(1), 10);
-        buffers.ask(at(100), block(9));
-        assert_eq!(buffers.relieve(at(60_000)), [], "its block is on the way to the disk");
+    fn server_delays_evict_no_client() {
+        let mut buffers = stalled_buffers(Direction::Upload, 1);
+        buffers.record_progress(at_millis(100), ClientId(1), 10);
+        buffers.enqueue(at_millis(100), signed_request(9));
+        assert_eq!(
+            buffers.evict_slow_clients(at_millis(60_000)),
+            [],
+            "its block is on the way to the disk"
+        );
     }
 
     #[test]
-    fn for_the_unsigned_only_the_unsigned_are_closed() {
-        let mut buffers = Buffers::new(Direction::Down, 60);
-        for wanted in [block(1), public(2), public(3), public(4)] {
-            buffers.ask(at(0), wanted);
-            buffers.serve().unwrap();
-            buffers.await_client(at(0), wanted.client);
+    fn anonymous_waiters_evict_only_anonymous_clients() {
+        let mut buffers = Buffers::new(Direction::Download, 60);
+        for wanted in
+            [signed_request(1), anonymous_request(2), anonymous_request(3), anonymous_request(4)]
+        {
+            buffers.enqueue(at_millis(0), wanted);
+            buffers.grant_next().unwrap();
+            buffers.wait_for_client(at_millis(0), wanted.client);
         }
-        buffers.ask(at(0), public(5));
-        assert_eq!(buffers.serve(), None);
-        assert_eq!(buffers.relieve(at(5000)), [ClientId(4)]);
+        buffers.enqueue(at_millis(0), anonymous_request(5));
+        assert_eq!(buffers.grant_next(), None);
+        assert_eq!(buffers.evict_slow_clients(at_millis(5000)), [ClientId(4)]);
     }
 
     #[test]
-    fn a_request_can_be_withdrawn() {
-        let mut buffers = stalled(Direction::Up, 1);
-        let ticket = buffers.ask(at(0), block(9));
-        buffers.withdraw(ticket);
-        assert!(!buffers.is_short());
-        assert_eq!(buffers.relieve(at(60_000)), []);
+    fn cancelled_memory_request_leaves_the_queue() {
+        let mut buffers = stalled_buffers(Direction::Upload, 1);
+        let ticket = buffers.enqueue(at_millis(0), signed_request(9));
+        buffers.cancel(ticket);
+        assert!(!buffers.has_waiters());
+        assert_eq!(buffers.evict_slow_clients(at_millis(60_000)), []);
     }
 }

@@ -22,11 +22,11 @@ impl NodeKey {
 
     /// Parses the text of a key file.
     pub fn from_text(text: &str) -> Option<Self> {
-        secret_from_text(text).map(Self)
+        parse_secret(text).map(Self)
     }
 
     pub fn to_text(&self) -> String {
-        secret_text(self.0)
+        format_secret(self.0)
     }
 
     /// The private key, for the handshake with other nodes.
@@ -61,21 +61,21 @@ impl KeyPair {
 }
 
 /// The text of a file with a secret: 64 hexadecimal digits and a line end.
-pub fn secret_text(random: [u8; 32]) -> String {
+pub fn format_secret(random: [u8; 32]) -> String {
     format!("{}\n", hex::encode(random))
 }
 
-/// Parses the text of [`secret_text`].
-pub fn secret_from_text(text: &str) -> Option<[u8; 32]> {
+/// Parses the text of [`format_secret`].
+pub fn parse_secret(text: &str) -> Option<[u8; 32]> {
     let mut secret = [0; 32];
     hex::decode_to_slice(text.trim(), &mut secret).ok()?;
     Some(secret)
 }
 
 /// Parses one or more keys for objects, separated by spaces.
-pub fn encryption_keys(text: &str) -> Option<Vec<EncryptionKey>> {
+pub fn parse_encryption_keys(text: &str) -> Option<Vec<EncryptionKey>> {
     let keys: Option<Vec<_>> =
-        text.split_whitespace().map(|key| secret_from_text(key).map(EncryptionKey::new)).collect();
+        text.split_whitespace().map(|key| parse_secret(key).map(EncryptionKey::new)).collect();
     keys.filter(|keys| !keys.is_empty())
 }
 
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn access_keys_have_the_customary_form() {
+    fn generated_access_keys_have_the_format_of_garage() {
         let mut random = [0xab; 44];
         random[12..].fill(0xcd);
         let key = KeyPair::from_random(random);

@@ -6,18 +6,18 @@ use crate::{
     id::{DatabaseId, NodeId},
 };
 
-/// The content of the file [`plan::OWNER`](super::plan::OWNER).
+/// The content of the file [`plan::OWNER_FILE`](super::plan::OWNER_FILE).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct DataDirOwner {
     /// The last node started with this directory.
     pub node: NodeId,
     /// The number of that start.
-    pub start: u64,
+    pub start_count: u64,
     /// The database of that node. `None` in files of releases whose databases had no ID.
     pub database: Option<DatabaseId>,
 }
 
-impl Owner {
+impl DataDirOwner {
     /// Parses the file; `None` if it is damaged.
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
@@ -25,17 +25,17 @@ impl Owner {
         let database = words.next().map(|id| DatabaseId::from_hex(id).ok_or(()));
         Some(Self {
             node: NodeId::from_hex(node)?,
-            start: start.parse().ok()?,
+            start_count: start.parse().ok()?,
             database: database.transpose().ok()?,
         })
     }
 
     pub fn to_text(self) -> String {
         let database = self.database.map(|id| format!(" {id}")).unwrap_or_default();
-        format!("{} {}{database}\n", self.node, self.start)
+        format!("{} {}{database}\n", self.node, self.start_count)
     }
 
-    /// Checks that `node` may use the data directory `dir` with `database`. Fails with [`StartupError::Foreign`] if the
+    /// Checks that `node` may use the data directory `dir` with `database`. Fails with [`StartupError::ForeignDataDir`] if the
     /// directory belongs to another node or database.
     pub fn check(self, dir: &str, node: NodeId, database: DatabaseId) -> Result<(), StartupError> {
         let of = if self.node != node {
@@ -45,7 +45,7 @@ impl Owner {
         } else {
             return Ok(());
         };
-        Err(StartupError::Foreign { dir: dir.to_owned(), of })
+        Err(StartupError::ForeignDataDir { dir: dir.to_owned(), owner: of })
     }
 }
 
@@ -57,21 +57,21 @@ mod tests {
     const DATABASE: DatabaseId = DatabaseId([2; 16]);
 
     #[test]
-    fn the_owner_is_read_as_it_was_written_also_by_earlier_releases() {
-        let owner = Owner { node: NODE, start: 17, database: Some(DATABASE) };
-        assert_eq!(Owner::parse(&owner.to_text()), Some(owner));
-        let earlier = Owner { database: None, ..owner };
-        assert_eq!(Owner::parse(&format!("{NODE} 17\n")), Some(earlier));
+    fn owner_file_round_trips_and_accepts_the_old_format() {
+        let owner = DataDirOwner { node: NODE, start_count: 17, database: Some(DATABASE) };
+        assert_eq!(DataDirOwner::parse(&owner.to_text()), Some(owner));
+        let earlier = DataDirOwner { database: None, ..owner };
+        assert_eq!(DataDirOwner::parse(&format!("{NODE} 17\n")), Some(earlier));
         for damaged in ["", "x 1", &format!("{NODE} y"), &format!("{NODE} 17 z")] {
-            assert_eq!(Owner::parse(damaged), None, "{damaged}");
+            assert_eq!(DataDirOwner::parse(damaged), None, "{damaged}");
         }
     }
 
     #[test]
-    fn a_data_directory_is_for_its_node_and_its_database() {
-        let owner = Owner { node: NODE, start: 1, database: Some(DATABASE) };
+    fn data_directory_of_another_node_or_database_is_refused() {
+        let owner = DataDirOwner { node: NODE, start_count: 1, database: Some(DATABASE) };
         assert_eq!(owner.check("d", NODE, DATABASE), Ok(()));
-        assert_eq!(Owner { database: None, ..owner }.check("d", NODE, DATABASE), Ok(()));
+        assert_eq!(DataDirOwner { database: None, ..owner }.check("d", NODE, DATABASE), Ok(()));
         for (node, database) in [(NodeId([3; 32]), DATABASE), (NODE, DatabaseId([3; 16]))] {
             let error = owner.check("/srv/data", node, database).expect_err("it is foreign");
             let error = error.to_string();

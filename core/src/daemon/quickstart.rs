@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use crate::{
     daemon::{identity::KeyPair, startup::StartupError},
     domain::{
-        bucket::create::{self, Created, NewSettings, Owner},
-        key::{self, Settings},
+        bucket::create::{self, CreateOutcome, NewOwner, NewSettings},
+        key::{self, KeySettings},
     },
     effect::PeerError,
     quorum,
@@ -21,13 +21,13 @@ use crate::{
         access::{AccessKeyRow, BucketRow, Permissions},
     },
     task::{Cx, Task},
-    view::{Config, View, Web},
+    view::{Config, View, WebConfig},
 };
 
 /// The name of quickstart's access key, by which later starts find it.
 pub const KEY_NAME: &str = "quickstart";
 /// The default bucket of a first start.
-pub const BUCKET: &str = "default";
+pub const DEFAULT_BUCKET: &str = "default";
 
 /// Makes a bucket available at `BUCKET.localhost`. Browsers and resolvers map all names below it to this machine (RFC
 /// 6761, section 6.3).
@@ -37,8 +37,8 @@ pub const ROOT_DOMAIN: &str = "localhost";
 pub const WEB_ROOT_DOMAIN: &str = "web.localhost";
 
 /// The default configuration of quickstart.
-pub fn config() -> Config {
-    let web = Web { root_domain: Some(WEB_ROOT_DOMAIN.to_owned()), ..Web::default() };
+pub fn default_config() -> Config {
+    let web = WebConfig { root_domain: Some(WEB_ROOT_DOMAIN.to_owned()), ..WebConfig::default() };
     Config { root_domain: Some(ROOT_DOMAIN.to_owned()), web, ..Config::default() }
 }
 
@@ -63,11 +63,11 @@ pub struct QuickstartOptions {
     /// `--access-key` and `--secret-key`.
     pub key: Option<KeyPair>,
     /// A random key, for a first start without `--access-key`.
-    pub fresh: KeyPair,
+    pub random_key: KeyPair,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Prepared {
+pub struct QuickstartOutcome {
     /// `None` if a user has deleted it.
     pub key: Option<KeyPair>,
     /// A bucket that the key may use.
@@ -118,13 +118,13 @@ impl From<StoreError> for QuickstartError {
 
 /// Decides whether the start fails. A node of a larger cluster starts anyway if other nodes do not answer, because they
 /// may start later.
-pub fn settle(
+pub fn check_result(
     view: &View,
-    result: Result<Prepared, QuickstartError>,
-) -> Result<Option<Prepared>, StartupError> {
+    result: Result<QuickstartOutcome, QuickstartError>,
+) -> Result<Option<QuickstartOutcome>, StartupError> {
     match result {
         Ok(prepared) => Ok(Some(prepared)),
-        Err(QuickstartError::Peer(error)) if view.ring.everyone() != [view.node] => {
+        Err(QuickstartError::Peer(error)) if view.ring.members() != [view.node] => {
             log::warn!("cannot check the key and bucket of quickstart: {error}");
             Ok(None)
         }
@@ -133,57 +133,61 @@ pub fn settle(
 }
 
 /// Contains the result once the task is done.
-pub type Slot = Arc<OnceLock<Result<Prepared, QuickstartError>>>;
+pub type QuickstartSlot = Arc<OnceLock<Result<QuickstartOutcome, QuickstartError>>>;
 
-/// Runs [`prepare`] as a task.
-pub fn task(view: Arc<View>, seed: Seed, wanted: QuickstartOptions) -> (Task, Slot) {
-    let slot = Slot::default();
+/// Runs [`prepare_store`] as a task.
+pub fn create_task(
+    view: Arc<View>,
+    seed: Seed,
+    options: QuickstartOptions,
+) -> (Task, QuickstartSlot) {
+    let slot = QuickstartSlot::default();
     let result = Arc::clone(&slot);
-    let origin = Origin::of(&view.ring);
+    let origin = Origin::from_ring(&view.ring);
     let task = Task::new("quickstart", seed, |cx| async move {
-        let prepared = prepare(cx, &view, wanted).await;
+        let prepared = prepare_store(cx, &view, options).await;
         slot.set(prepared).expect("the flow ends once");
     });
-    (task.of(origin), result)
+    (task.with_origin(origin), result)
 }
 
 /// Ensures that the key and the bucket exist. A new bucket and its key are created in one commit, so a crash leaves
 /// both or neither.
-pub async fn prepare(
+pub async fn prepare_store(
     cx: Cx,
     view: &View,
-    wanted: QuickstartOptions,
-) -> Result<Prepared, QuickstartError> {
-    let (key, found) = match find_key(cx, view, &wanted).await? {
+    options: QuickstartOptions,
+) -> Result<QuickstartOutcome, QuickstartError> {
+    let (key, found) = match find_key(cx, view, &options).await? {
         FoundKey::Deleted => {
-            let bucket = wanted.buckets.into_iter().next().map(|bucket| bucket.name);
-            return Ok(Prepared { key: None, bucket });
+            let bucket = options.buckets.into_iter().next().map(|bucket| bucket.name);
+            return Ok(QuickstartOutcome { key: None, bucket });
         }
         FoundKey::Live(key, row) => (key, Some(*row)),
-        FoundKey::None => (wanted.key.unwrap_or(wanted.fresh), None),
+        FoundKey::None => (options.key.unwrap_or(options.random_key), None),
     };
     let first = found.is_none();
     let mut row = found.unwrap_or_else(|| {
         let name = Some(KEY_NAME.to_owned());
-        let settings = Settings { name, create_bucket: Some(true), expiration: None };
-        settings.row(key.secret.clone(), cx.now().wall)
+        let settings = KeySettings { name, create_bucket: Some(true), expiration: None };
+        settings.to_row(key.secret.clone(), cx.now().wall)
     });
-    let mut buckets = wanted.buckets;
+    let mut buckets = options.buckets;
     if buckets.is_empty() && first {
-        buckets.push(BUCKET.into());
+        buckets.push(DEFAULT_BUCKET.into());
     }
     for bucket in &buckets {
-        ensure(cx, view, &key, &mut row, bucket).await?;
+        ensure_bucket(cx, view, &key, &mut row, bucket).await?;
     }
     let bucket = match buckets.into_iter().next() {
         Some(bucket) => Some(bucket.name),
-        None => shown_bucket(cx, view, &row).await?,
+        None => find_bucket_to_show(cx, view, &row).await?,
     };
-    Ok(Prepared { key: Some(key), bucket })
+    Ok(QuickstartOutcome { key: Some(key), bucket })
 }
 
 /// Creates a bucket, or gives the key access to an existing one.
-async fn ensure(
+async fn ensure_bucket(
     cx: Cx,
     view: &View,
     key: &KeyPair,
@@ -192,23 +196,23 @@ async fn ensure(
 ) -> Result<(), QuickstartError> {
     let existing = create::read_alias(cx, view, name).await?.and_then(|alias| alias.value);
     let created = match existing {
-        Some(bucket) => Created::Taken(Some(bucket)),
+        Some(bucket) => CreateOutcome::NameTaken(Some(bucket)),
         None => {
             let (id, permissions) = (key.id.as_str(), Permissions::ALL);
-            let owner = Owner { id, key: row, permissions, alias: None };
+            let owner = NewOwner { id, key: row, permissions, alias: None };
             let settings = NewSettings { public: *public, ..NewSettings::default() };
             let bucket = create::NewBucket { name: Some(name), owner: Some(owner), settings };
-            create::create(cx, view, bucket).await?
+            create::create_bucket(cx, view, bucket).await?
         }
     };
     match created {
-        Created::New(_) => {}
-        Created::Taken(None) => return Err(QuickstartError::Raced),
-        Created::Taken(Some(bucket)) => {
+        CreateOutcome::New(_) => {}
+        CreateOutcome::NameTaken(None) => return Err(QuickstartError::Raced),
+        CreateOutcome::NameTaken(Some(bucket)) => {
             // Keep an existing entry, even a revoked one: an operator has set it.
             if !row.buckets.contains_key(&bucket) {
                 row.buckets.entry(bucket).or_default().set(Permissions::ALL, cx.now().wall);
-                key::write(cx, view, &key.id, row, Vec::new()).await?;
+                key::write_row(cx, view, &key.id, row, Vec::new()).await?;
             }
         }
     }
@@ -226,15 +230,15 @@ enum FoundKey {
 async fn find_key(
     cx: Cx,
     view: &View,
-    wanted: &QuickstartOptions,
+    options: &QuickstartOptions,
 ) -> Result<FoundKey, QuickstartError> {
-    let Some(key) = &wanted.key else {
-        return find_own_key(cx, view).await;
+    let Some(key) = &options.key else {
+        return find_quickstart_key(cx, view).await;
     };
     let keys = vec![(Table::AccessKey, key.id.clone().into_bytes())];
     let mut stored = quorum::get_local(cx, view, keys.clone()).await?.pop().flatten();
     if stored.is_none() {
-        stored = quorum::confirm(cx, view, keys).await?.pop().flatten();
+        stored = quorum::get_confirmed(cx, view, keys).await?.pop().flatten();
     }
     let Some(bytes) = stored else { return Ok(FoundKey::None) };
     let row: AccessKeyRow = table::decode(Table::AccessKey, &bytes)?;
@@ -248,25 +252,25 @@ async fn find_key(
 }
 
 /// Rows per read.
-const PAGE: usize = 256;
+const PAGE_ROWS: usize = 256;
 
-async fn find_own_key(cx: Cx, view: &View) -> Result<FoundKey, QuickstartError> {
-    let found = scan_own_key(cx, view, false).await?;
-    if matches!(found, FoundKey::None) && !quorum::is_sole_copy(view) {
-        return scan_own_key(cx, view, true).await;
+async fn find_quickstart_key(cx: Cx, view: &View) -> Result<FoundKey, QuickstartError> {
+    let found = scan_for_key(cx, view, false).await?;
+    if matches!(found, FoundKey::None) && !quorum::has_single_full_copy(view) {
+        return scan_for_key(cx, view, true).await;
     }
     Ok(found)
 }
 
 /// Searches the keys in this node's copy or, if `confirmed`, those of a majority.
-async fn scan_own_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, QuickstartError> {
+async fn scan_for_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, QuickstartError> {
     let mut found = FoundKey::None;
     let mut from = Vec::new();
     loop {
         let rows = if confirmed {
-            quorum::scan_confirmed(cx, view, Table::AccessKey, from, PAGE).await?
+            quorum::scan_confirmed(cx, view, Table::AccessKey, from, PAGE_ROWS).await?
         } else {
-            let scan = Read::Scan { table: Table::AccessKey, from, until: None, limit: PAGE };
+            let scan = Read::Scan { table: Table::AccessKey, from, until: None, limit: PAGE_ROWS };
             quorum::read_local(cx, view, scan).await?.into_rows()
         };
         for (id, bytes) in &rows {
@@ -283,7 +287,7 @@ async fn scan_own_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, 
             }
             found = FoundKey::Deleted;
         }
-        match rows.into_iter().nth(PAGE - 1) {
+        match rows.into_iter().nth(PAGE_ROWS - 1) {
             Some((mut last, _)) => {
                 last.push(0);
                 from = last;
@@ -293,22 +297,22 @@ async fn scan_own_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, 
     }
 }
 
-/// The bucket to print with the key: [`BUCKET`] if the key may use it, otherwise the first by name.
-async fn shown_bucket(
+/// The bucket to print with the key: [`DEFAULT_BUCKET`] if the key may use it, otherwise the first by name.
+async fn find_bucket_to_show(
     cx: Cx,
     view: &View,
     row: &AccessKeyRow,
 ) -> Result<Option<String>, QuickstartError> {
-    let usable = row.buckets.iter().filter(|(_, may)| may.value != Permissions::default());
-    let keys = usable.take(PAGE).map(|(id, _)| (Table::Bucket, id.0.to_vec())).collect();
+    let usable = row.buckets.iter().filter(|(_, granted)| granted.value != Permissions::default());
+    let keys = usable.take(PAGE_ROWS).map(|(id, _)| (Table::Bucket, id.0.to_vec())).collect();
     let mut names = Vec::new();
     for bytes in quorum::get_local(cx, view, keys).await?.into_iter().flatten() {
         let bucket: BucketRow = table::decode(Table::Bucket, &bytes)?;
         if !bucket.deleted {
-            names.extend(bucket.names().map(str::to_owned));
+            names.extend(bucket.global_aliases().map(str::to_owned));
         }
     }
-    names.sort_by_key(|name| (name != BUCKET, name.clone()));
+    names.sort_by_key(|name| (name != DEFAULT_BUCKET, name.clone()));
     Ok(names.into_iter().next())
 }
 
@@ -322,40 +326,40 @@ mod tests {
         id::NodeId,
         store::{
             Batch, Op, Outcome, Snapshot,
-            apply::{self, Delays},
+            apply::{self, DeletionDelays},
             map::MapStore,
             read,
         },
         table::access::{AliasRow, Lww},
-        testing::cluster::{Cluster, Fate},
+        testing::cluster::{Cluster, Delivery},
         time::{Instant, Now, Stamp, Timestamp},
     };
 
     /// A database that persists between starts, and a clock.
     #[derive(Default)]
-    struct World {
+    struct RestartableStore {
         store: MapStore,
         starts: u64,
         commits: usize,
     }
 
-    impl World {
+    impl RestartableStore {
         fn start(
             &mut self,
             bucket: Option<&str>,
             key: Option<(&str, &str)>,
-        ) -> Result<Prepared, QuickstartError> {
+        ) -> Result<QuickstartOutcome, QuickstartError> {
             self.starts += 1;
             let pair =
                 |id: &str, secret: &str| KeyPair { id: id.to_owned(), secret: secret.to_owned() };
-            let wanted = QuickstartOptions {
+            let options = QuickstartOptions {
                 buckets: bucket.map(WantedBucket::from).into_iter().collect(),
                 key: key.map(|(id, secret)| pair(id, secret)),
-                fresh: pair(&format!("GK{}", self.starts), "fresh"),
+                random_key: pair(&format!("GK{}", self.starts), "fresh"),
             };
             let view = View::single(NodeId::default(), self.starts, Config::default());
             let seed = Seed::new([u8::try_from(self.starts).expect("few"); 32]);
-            let (mut task, slot) = task(Arc::new(view), seed, wanted);
+            let (mut task, slot) = create_task(Arc::new(view), seed, options);
             let now = Now { mono: Instant(self.starts), wall: Timestamp(self.starts * 1000) };
             task.start(now);
             while let Some((id, effect)) = task.poll_effect() {
@@ -367,9 +371,9 @@ mod tests {
         fn perform(&mut self, effect: Effect) -> Completion {
             #[allow(clippy::wildcard_enum_match_arm)]
             match effect {
-                Effect::Read { read, .. } => {
-                    Completion::Read(read::read(&read, &self.store).map_err(PeerError::Store))
-                }
+                Effect::Read { read, .. } => Completion::Read(
+                    read::answer_read(&read, &self.store).map_err(PeerError::Store),
+                ),
                 Effect::Commit { batch, .. } => {
                     self.commits += 1;
                     Completion::Committed(self.apply(&batch).map_err(PeerError::Store))
@@ -379,8 +383,8 @@ mod tests {
         }
 
         fn apply(&mut self, batch: &Batch) -> Result<Outcome, StoreError> {
-            let delays = Delays { block: Duration::ZERO, tombstone: Duration::ZERO };
-            apply::apply(batch, &mut self.store, &delays)
+            let delays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
+            apply::apply_batch(batch, &mut self.store, &delays)
         }
 
         /// Changes the only row of a table.
@@ -405,19 +409,19 @@ mod tests {
         }
     }
 
-    fn shown(prepared: &Prepared) -> (Option<&str>, Option<&str>) {
+    fn key_and_bucket(prepared: &QuickstartOutcome) -> (Option<&str>, Option<&str>) {
         (prepared.key.as_ref().map(|key| key.id.as_str()), prepared.bucket.as_deref())
     }
 
     #[test]
-    fn a_first_start_makes_bucket_and_key_and_later_ones_change_nothing() {
-        let mut world = World::default();
+    fn quickstart_creates_bucket_and_key_only_once() {
+        let mut world = RestartableStore::default();
         let first = world.start(None, None).expect("prepared");
-        assert_eq!(shown(&first), (Some("GK1"), Some("default")));
+        assert_eq!(key_and_bucket(&first), (Some("GK1"), Some("default")));
         let row = world.key("GK1");
         assert!(row.create_bucket.value);
         assert_eq!(
-            row.buckets.values().map(|may| may.value).collect::<Vec<_>>(),
+            row.buckets.values().map(|granted| granted.value).collect::<Vec<_>>(),
             [Permissions::ALL]
         );
         assert_eq!(world.commits, 1, "all of it or nothing");
@@ -427,11 +431,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_by_name_is_ensured_at_every_start() {
-        let mut world = World::default();
-        let ask = |world: &mut World| world.start(Some("photos"), Some(("me", "my-secret")));
+    fn named_bucket_and_key_are_ensured_at_every_start() {
+        let mut world = RestartableStore::default();
+        let ask =
+            |world: &mut RestartableStore| world.start(Some("photos"), Some(("me", "my-secret")));
         let first = ask(&mut world).expect("prepared");
-        assert_eq!(shown(&first), (Some("me"), Some("photos")));
+        assert_eq!(key_and_bucket(&first), (Some("me"), Some("photos")));
         assert_eq!(ask(&mut world), Ok(first));
         assert_eq!(world.commits, 1);
         world.start(Some("films"), Some(("me", "my-secret"))).expect("prepared");
@@ -439,48 +444,49 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_bucket_comes_back_only_if_asked_for() {
-        let mut world = World::default();
+    fn deleted_bucket_is_recreated_only_if_named() {
+        let mut world = RestartableStore::default();
         world.start(None, None).expect("prepared");
         world.change(Table::Alias, |row: &mut AliasRow, at| {
             row.bucket = Lww { at, value: None };
         });
         world.change(Table::Bucket, |row: &mut BucketRow, _| row.deleted = true);
         let again = world.start(None, None).expect("prepared");
-        assert_eq!(shown(&again), (Some("GK1"), None));
+        assert_eq!(key_and_bucket(&again), (Some("GK1"), None));
         assert_eq!(world.commits, 1);
         let asked = world.start(Some("default"), None).expect("prepared");
-        assert_eq!(shown(&asked), (Some("GK1"), Some("default")));
+        assert_eq!(key_and_bucket(&asked), (Some("GK1"), Some("default")));
         assert_eq!(world.commits, 2);
     }
 
     #[test]
-    fn permissions_that_were_taken_back_stay_so() {
-        let mut world = World::default();
+    fn quickstart_does_not_restore_revoked_permissions() {
+        let mut world = RestartableStore::default();
         world.start(Some("photos"), None).expect("prepared");
         world.change(Table::AccessKey, |row: &mut AccessKeyRow, at| {
             row.buckets
                 .values_mut()
-                .for_each(|may| *may = Lww { at, value: Permissions::default() });
+                .for_each(|granted| *granted = Lww { at, value: Permissions::default() });
         });
         world.start(Some("photos"), None).expect("prepared");
-        let may: Vec<_> = world.key("GK1").buckets.values().map(|may| may.value).collect();
-        assert_eq!(may, [Permissions::default()]);
+        let granted: Vec<_> =
+            world.key("GK1").buckets.values().map(|granted| granted.value).collect();
+        assert_eq!(granted, [Permissions::default()]);
     }
 
     #[test]
-    fn a_deleted_key_never_comes_back() {
-        let mut world = World::default();
+    fn quickstart_never_recreates_a_deleted_key() {
+        let mut world = RestartableStore::default();
         world.start(None, Some(("me", "my-secret"))).expect("prepared");
         world.change(Table::AccessKey, |row: &mut AccessKeyRow, _| row.deleted = true);
-        assert_eq!(shown(&world.start(None, None).expect("prepared")).0, None);
+        assert_eq!(key_and_bucket(&world.start(None, None).expect("prepared")).0, None);
         let refused = world.start(None, Some(("me", "my-secret")));
         assert_eq!(refused, Err(QuickstartError::KeyDeleted("me".to_owned())));
     }
 
     #[test]
-    fn another_secret_is_refused() {
-        let mut world = World::default();
+    fn existing_key_with_another_secret_is_refused() {
+        let mut world = RestartableStore::default();
         world.start(None, Some(("me", "my-secret"))).expect("prepared");
         let refused = world.start(None, Some(("me", "not-my-secret")));
         assert_eq!(refused, Err(QuickstartError::OtherSecret("me".to_owned())));
@@ -498,20 +504,20 @@ mod tests {
         assert!(before.is_some());
         cluster.hosts[2].store = MapStore::default();
         let start = |cluster: &mut Cluster| {
-            let wanted = QuickstartOptions {
+            let options = QuickstartOptions {
                 buckets: vec!["bucket".into()],
                 key: None,
-                fresh: KeyPair { id: "GK1".to_owned(), secret: "fresh".to_owned() },
+                random_key: KeyPair { id: "GK1".to_owned(), secret: "fresh".to_owned() },
             };
-            cluster.flow(2, |cx, view| async move { prepare(cx, &view, wanted).await })
+            cluster.run_flow(2, |cx, view| async move { prepare_store(cx, &view, options).await })
         };
-        cluster.pass(Duration::from_secs(60));
-        cluster.down(&[0, 1]);
+        cluster.elapse(Duration::from_secs(60));
+        cluster.set_down(&[0, 1]);
         assert!(start(&mut cluster).is_err(), "nobody can say whether the bucket exists");
         assert_eq!(alias(&cluster, 2), None);
-        cluster.network(|_| Fate::Answered);
+        cluster.set_network(|_| Delivery::Answered);
         let prepared = start(&mut cluster).expect("prepared");
-        assert_eq!(shown(&prepared), (Some("GK1"), Some("bucket")));
+        assert_eq!(key_and_bucket(&prepared), (Some("GK1"), Some("bucket")));
         for at in 0..2 {
             assert_eq!(alias(&cluster, at), before, "node {at}");
         }

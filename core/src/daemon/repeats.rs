@@ -5,47 +5,49 @@ use std::{collections::BTreeMap, time::Duration};
 
 use log::{Record, kv::Key};
 
-use crate::{time::Timestamp, visit::REFUSED};
+use crate::{time::Timestamp, visit::REFUSED_LOG};
 
 /// The field with the kind of a line.
-const KIND: &str = "kind";
+const KIND_FIELD: &str = "kind";
 
 /// After a line is logged, others of its kind are suppressed for this time.
-const EVERY: Duration = Duration::from_secs(60);
+const THROTTLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The maximum number of separate kinds: more than exist, of about 100 bytes each. Further ones count as one kind.
 const KINDS_MAX: usize = 256;
 
 /// Recently logged kinds.
 #[derive(Debug, Default)]
-pub struct Repeats(BTreeMap<String, Kind>);
+pub struct LogThrottle(BTreeMap<String, ThrottleEntry>);
 
 #[derive(Debug)]
-struct Kind {
-    logged: Timestamp,
+struct ThrottleEntry {
+    logged_at: Timestamp,
     /// Lines suppressed since then.
-    left_out: u64,
+    suppressed: u64,
 }
 
-impl Repeats {
+impl LogThrottle {
     /// Decides whether to log a line. If so, returns the number of similar lines suppressed before it.
     pub fn admit(&mut self, kind: &str, now: Timestamp) -> Option<u64> {
-        let expired = |kind: &Kind| now >= kind.logged.after(EVERY) || now < kind.logged;
+        let expired = |kind: &ThrottleEntry| {
+            now >= kind.logged_at.after(THROTTLE_INTERVAL) || now < kind.logged_at
+        };
         if self.0.len() >= KINDS_MAX && !self.0.contains_key(kind) {
             self.0.retain(|_, kind| !expired(kind));
         }
         let kind = if self.0.len() < KINDS_MAX || self.0.contains_key(kind) { kind } else { "" };
         match self.0.get_mut(kind) {
             Some(known) if !expired(known) => {
-                known.left_out += 1;
+                known.suppressed += 1;
                 None
             }
             Some(known) => {
-                known.logged = now;
-                Some(std::mem::take(&mut known.left_out))
+                known.logged_at = now;
+                Some(std::mem::take(&mut known.suppressed))
             }
             None => {
-                self.0.insert(kind.to_owned(), Kind { logged: now, left_out: 0 });
+                self.0.insert(kind.to_owned(), ThrottleEntry { logged_at: now, suppressed: 0 });
                 Some(0)
             }
         }
@@ -53,8 +55,9 @@ impl Repeats {
 }
 
 /// The kind of a line that is limited; `None` for all others.
-pub fn kind(record: &Record<'_>) -> Option<String> {
-    let kind = record.key_values().get(Key::from(KIND)).filter(|_| record.target() == REFUSED);
+pub fn find_kind(record: &Record<'_>) -> Option<String> {
+    let kind =
+        record.key_values().get(Key::from(KIND_FIELD)).filter(|_| record.target() == REFUSED_LOG);
     kind.map(|kind| kind.to_string())
 }
 
@@ -63,8 +66,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kind_is_logged_once_a_minute_and_says_how_often_it_came() {
-        let (mut repeats, at) = (Repeats::default(), |seconds: u64| Timestamp(1000 * seconds));
+    fn repeated_lines_are_logged_once_a_minute_with_a_count() {
+        let (mut repeats, at) = (LogThrottle::default(), |seconds: u64| Timestamp(1000 * seconds));
         assert_eq!(repeats.admit("a", at(0)), Some(0));
         assert_eq!(repeats.admit("b", at(1)), Some(0));
         assert_eq!([repeats.admit("a", at(2)), repeats.admit("a", at(59))], [None, None]);
@@ -72,8 +75,8 @@ mod tests {
     }
 
     #[test]
-    fn its_memory_is_bounded() {
-        let mut repeats = Repeats::default();
+    fn log_throttle_memory_is_bounded() {
+        let mut repeats = LogThrottle::default();
         for kind in 0..2 * KINDS_MAX {
             repeats.admit(&kind.to_string(), Timestamp(0));
         }

@@ -6,14 +6,14 @@ use crate::{
     block::files::{DataDir, DataFsync},
     daemon::{
         args::Quickstart,
-        bounds::{Bounds, CONNECTIONS_MIN},
+        bounds::{CONNECTIONS_MIN, ResourceLimits},
         identity::KeyPair,
         plan,
         quickstart::{self, WantedBucket},
         startup::StartupError,
         webhook::Webhook,
     },
-    node::{ADMIN_CONNECTIONS, Api, Contact, REQUESTS_MAX},
+    node::{ADMIN_CONNECTIONS_MAX, Api, Contact, REQUESTS_MAX},
     view::Config,
 };
 
@@ -22,14 +22,14 @@ use crate::{
 pub struct Setup {
     /// Quickstart's directory, which also contains its credentials. `None` with a configuration file, which names each
     /// directory.
-    pub home: Option<String>,
+    pub quickstart_dir: Option<String>,
     /// The directory of the database, the keys and the node's state files.
-    pub meta: String,
-    pub data: Vec<DataDir>,
+    pub metadata_dir: String,
+    pub data_dirs: Vec<DataDir>,
     /// Whether to use data directories of other nodes, or without their database.
     pub adopt_data: bool,
-    /// The directory of snapshots. The default is [`plan::SNAPSHOTS`] in `meta`.
-    pub snapshots: Option<String>,
+    /// The directory of snapshots. The default is [`plan::SNAPSHOTS_DIR`] in `meta`.
+    pub snapshots_dir: Option<String>,
     pub data_fsync: DataFsync,
     pub s3: Option<Listen>,
     pub web: Option<Listen>,
@@ -54,7 +54,7 @@ pub struct Setup {
     pub webhooks: Vec<Webhook>,
     /// The configuration of requests and background work.
     pub config: Config,
-    pub quickstart: Option<Promise>,
+    pub quickstart: Option<QuickstartResources>,
 }
 
 /// TLS of the APIs, beside or instead of plain HTTP.
@@ -70,7 +70,7 @@ pub enum Certificate {
     Files { certificate: String, key: String },
     /// Created at the first start, in [`plan::TLS_CERTIFICATE`].
     SelfSigned,
-    /// Signed by [`Config::authority`], for each domain.
+    /// Signed by [`Config::acme`], for each domain.
     Acme,
 }
 
@@ -87,20 +87,20 @@ impl Setup {
     }
 
     /// Whether the API is enabled, with or without TLS.
-    pub fn has(&self, api: Api) -> bool {
+    pub fn has_api(&self, api: Api) -> bool {
         self.apis().chain(self.tls_apis()).any(|(each, _)| each == api)
     }
 
     /// The maximum number of client connections of each port of an API. Further ones get a 503.
-    pub fn connections(&self, api: Api, bounds: &Bounds) -> usize {
+    pub fn max_connections(&self, api: Api, bounds: &ResourceLimits) -> usize {
         // Anybody can visit websites. However many visitors there are, and however slowly they read, most connections
         // and requests in flight are reserved for clients with keys. A connection has at most one request in flight.
         let visitors = (bounds.connections / 4).min(REQUESTS_MAX / 4);
         let all = match api {
-            Api::S3 if !self.has(Api::Web) => bounds.connections,
+            Api::S3 if !self.has_api(Api::Web) => bounds.connections,
             Api::S3 => CONNECTIONS_MIN.max(bounds.connections - visitors),
             Api::Web => visitors,
-            Api::Admin => return ADMIN_CONNECTIONS,
+            Api::Admin => return ADMIN_CONNECTIONS_MAX,
         };
         // Plain HTTP and TLS have a port each.
         let ports = self.apis().chain(self.tls_apis()).filter(|(each, _)| *each == api).count();
@@ -110,7 +110,7 @@ impl Setup {
 
 /// The maximum number of an API's connections that are unproven. The others are reserved for clients that were served
 /// before.
-pub fn unproven(connections: usize) -> usize {
+pub fn max_unproven(connections: usize) -> usize {
     connections.div_ceil(2)
 }
 
@@ -121,18 +121,18 @@ pub struct Listen {
     pub option: &'static str,
     pub address: SocketAddr,
     /// Whether the daemon starts without this listener if it fails, because no user has requested it.
-    pub dispensable: bool,
+    pub is_optional: bool,
 }
 
 impl Listen {
     /// Returns `None` if listening failed and the listener is optional. Fails if it is required.
-    pub fn or_without<T>(
+    pub fn skip_if_optional<T>(
         self,
         listener: Result<T, StartupError>,
     ) -> Result<Option<T>, StartupError> {
         match listener {
             Ok(listener) => Ok(Some(listener)),
-            Err(error) if self.dispensable => {
+            Err(error) if self.is_optional => {
                 log::warn!("{error} Continuing without it.");
                 Ok(None)
             }
@@ -143,7 +143,7 @@ impl Listen {
 
 /// Quickstart's guarantees: a cluster of one node if there is none, a key and a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Promise {
+pub struct QuickstartResources {
     /// `--bucket`.
     pub buckets: Vec<WantedBucket>,
     /// `--access-key` and `--secret-key`.
@@ -155,18 +155,18 @@ impl From<Quickstart> for Setup {
         let dir = args.dir.trim_end_matches('/');
         // If `dir` is "/", this is still an absolute path.
         let within = |name: &str| format!("{dir}/{name}");
-        let listen = |option, address| Listen { option, address, dispensable: false };
+        let listen = |option, address| Listen { option, address, is_optional: false };
         // Few users who try the store need websites, and many already use that port.
-        let dispensable = args.web_addr.is_none();
-        let web = Listen { dispensable, ..listen("--web-addr", args.web()) };
-        let data = DataDir { path: within(plan::DATA), capacity: 1, read_only: false };
+        let is_optional = args.web_addr.is_none();
+        let web = Listen { is_optional, ..listen("--web-addr", args.web_address()) };
+        let data = DataDir { path: within(plan::DATA_DIR), capacity: 1, read_only: false };
         let buckets = args.buckets();
         let key = args.access_key.zip(args.secret_key).map(|(id, secret)| KeyPair { id, secret });
         Self {
-            meta: within(plan::META),
-            data: vec![data],
+            metadata_dir: within(plan::META_DIR),
+            data_dirs: vec![data],
             adopt_data: args.adopt_data,
-            snapshots: None,
+            snapshots_dir: None,
             data_fsync: DataFsync::Batch,
             s3: Some(listen("--s3-addr", args.s3_addr)),
             web: Some(web),
@@ -180,9 +180,9 @@ impl From<Quickstart> for Setup {
             metrics_token: None,
             metrics_require_token: false,
             webhooks: Vec::new(),
-            config: quickstart::config(),
-            quickstart: Some(Promise { buckets, key }),
-            home: Some(args.dir),
+            config: quickstart::default_config(),
+            quickstart: Some(QuickstartResources { buckets, key }),
+            quickstart_dir: Some(args.dir),
         }
     }
 }
@@ -192,10 +192,10 @@ mod tests {
     use super::*;
     use crate::daemon::{
         args::{self, Invocation},
-        bounds::bounds,
+        bounds::compute_limits,
     };
 
-    fn setup(line: &str) -> Setup {
+    fn parse_setup(line: &str) -> Setup {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let Invocation::Quickstart(args) = args::parse("mewsd", &args, |_| None) else {
             panic!("not understood")
@@ -204,12 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn visitors_of_websites_leave_most_connections_to_keys() {
-        let with = setup("quickstart");
+    fn websites_get_at_most_a_quarter_of_connections() {
+        let with = parse_setup("quickstart");
         let without = Setup { web: None, ..with.clone() };
         let of = |setup: &Setup, files| {
-            let bounds = bounds(files, 1 << 30, 4);
-            [Api::S3, Api::Web, Api::Admin].map(|api| setup.connections(api, &bounds))
+            let bounds = compute_limits(files, 1 << 30, 4);
+            [Api::S3, Api::Web, Api::Admin].map(|api| setup.max_connections(api, &bounds))
         };
         assert_eq!(of(&with, 1 << 20), [7680, 512, 64]);
         assert_eq!(of(&without, 1 << 20)[0], 8192);
@@ -217,9 +217,11 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_asked_for_can_be_done_without() {
+    fn only_the_default_web_listener_may_fail_to_bind() {
         let taken = || Err::<(), _>(StartupError::System { reason: "taken".to_owned() });
-        let apis = |line| setup(line).apis().map(|(api, at)| (api, at.or_without(taken()).is_ok()));
+        let apis = |line| {
+            parse_setup(line).apis().map(|(api, at)| (api, at.skip_if_optional(taken()).is_ok()))
+        };
         let asked: Vec<_> = apis("quickstart --web-addr 127.0.0.1:3902").collect();
         assert_eq!(asked, [(Api::S3, false), (Api::Web, false), (Api::Admin, false)]);
         let usual: Vec<_> = apis("quickstart").collect();

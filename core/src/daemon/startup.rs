@@ -8,18 +8,18 @@ use crate::{daemon::plan, id::NodeId, node::StateFile};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartupError {
     /// The directory contains foreign files.
-    NotMews {
+    NotMewsDir {
         dir: String,
         /// One of these files.
-        holds: String,
+        foreign_file: String,
     },
     /// Another daemon uses the directory.
     Locked {
         dir: String,
         /// The process ID in its lock file, if any.
-        by: Option<u32>,
+        pid: Option<u32>,
     },
-    Denied {
+    PermissionDenied {
         path: String,
     },
     ReadOnly {
@@ -67,7 +67,7 @@ pub enum StartupError {
         path: String,
     },
     /// A state file of the node is damaged, or has another version.
-    State {
+    InvalidStateFile {
         file: StateFile,
         path: String,
         reason: String,
@@ -78,10 +78,10 @@ pub enum StartupError {
         path: String,
     },
     /// A data directory belongs to another node or database.
-    Foreign {
+    ForeignDataDir {
         dir: String,
         /// The owner.
-        of: String,
+        owner: String,
     },
     /// There are blocks, but no database that counts them.
     NoDatabase {
@@ -90,10 +90,10 @@ pub enum StartupError {
         /// The data directory with the blocks.
         data: String,
         /// The owner of the blocks, if the node's key is missing, too.
-        former: Option<NodeId>,
+        former_owner: Option<NodeId>,
     },
     /// The data directories cannot be used.
-    Data {
+    UnusableDataDirs {
         /// The error, and its solution.
         reason: String,
     },
@@ -103,7 +103,7 @@ pub enum StartupError {
         reason: String,
     },
     /// The database failed while the daemon was running.
-    Stopped {
+    DatabaseFailed {
         /// From the database engine.
         reason: String,
     },
@@ -117,10 +117,10 @@ pub enum StartupError {
 impl StartupError {
     /// Classifies a file error by its solution.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the enum is not ours and may grow")]
-    pub fn file(path: &str, error: &std::io::Error) -> Self {
+    pub fn from_file_error(path: &str, error: &std::io::Error) -> Self {
         let path = path.to_owned();
         match error.kind() {
-            std::io::ErrorKind::PermissionDenied => Self::Denied { path },
+            std::io::ErrorKind::PermissionDenied => Self::PermissionDenied { path },
             std::io::ErrorKind::ReadOnlyFilesystem => Self::ReadOnly { path },
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
                 Self::NoSpace { path }
@@ -130,7 +130,7 @@ impl StartupError {
         }
     }
 
-    pub fn listen(option: &'static str, address: &str, error: &std::io::Error) -> Self {
+    pub fn from_listen_error(option: &'static str, address: &str, error: &std::io::Error) -> Self {
         let address = address.to_owned();
         if error.kind() == std::io::ErrorKind::AddrInUse {
             Self::AddressInUse { option, address }
@@ -143,19 +143,19 @@ impl StartupError {
 impl fmt::Display for StartupError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotMews { dir, holds } => write!(
+            Self::NotMewsDir { dir, foreign_file } => write!(
                 f,
-                "{dir} is not a Mews data directory: it contains {holds:?}. Choose an empty or new directory with --dir."
+                "{dir} is not a Mews data directory: it contains {foreign_file:?}. Choose an empty or new directory with --dir."
             ),
-            Self::Locked { dir, by: Some(pid) } => write!(
+            Self::Locked { dir, pid: Some(pid) } => write!(
                 f,
                 "{dir} is in use by another Mews daemon (process {pid}). Stop it, or choose another directory."
             ),
-            Self::Locked { dir, by: None } => write!(
+            Self::Locked { dir, pid: None } => write!(
                 f,
                 "{dir} is in use by another Mews daemon. Stop it, or choose another directory."
             ),
-            Self::Denied { path } => write!(
+            Self::PermissionDenied { path } => write!(
                 f,
                 "no permission to read and write {path}. Start the daemon as its owner, or change the owner (chown -R)."
             ),
@@ -179,8 +179,8 @@ impl fmt::Display for StartupError {
             Self::Database { path, reason } => write!(
                 f,
                 "cannot open the database {path}: {reason}. Nothing in {} was changed. Check the disk. Then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config, or restore the {} directory from a backup. If other nodes have replicas of all data, you can instead move the database away and start once with --adopt-data: this node then fetches its rows from them.",
-                plan::DATA,
-                plan::META
+                plan::DATA_DIR,
+                plan::META_DIR
             ),
             Self::NodeKey { path } => write!(
                 f,
@@ -190,12 +190,12 @@ impl fmt::Display for StartupError {
                 f,
                 "{path} is not a cluster secret (64 hexadecimal digits). Copy it from another node of the cluster."
             ),
-            Self::State { file: StateFile::Layout, path, reason } => write!(
+            Self::InvalidStateFile { file: StateFile::Layout, path, reason } => write!(
                 f,
                 "cannot read the cluster layout {path}: {}. If there are other nodes, move the file away: this node fetches the layout from them. Otherwise, restore it from a backup.",
                 reason.trim_end_matches('.')
             ),
-            Self::State { file: StateFile::Peers, path, reason } => write!(
+            Self::InvalidStateFile { file: StateFile::Peers, path, reason } => write!(
                 f,
                 "cannot read the peer list {path}: {}. Move the file away: this node then fetches missing data from the other nodes.",
                 reason.trim_end_matches('.')
@@ -207,21 +207,21 @@ impl fmt::Display for StartupError {
             Self::Snapshot { from, reason } => {
                 write!(f, "cannot restore {from}: {reason}. Nothing was changed.")
             }
-            Self::Foreign { dir, of } => write!(
+            Self::ForeignDataDir { dir, owner } => write!(
                 f,
-                "data directory {dir} belongs to {of}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory and its blocks, start once with --adopt-data."
+                "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory and its blocks, start once with --adopt-data."
             ),
-            Self::NoDatabase { meta, data, former: None } => write!(
+            Self::NoDatabase { meta, data, former_owner: None } => write!(
                 f,
                 "{meta} has no database, but {data} has blocks. Check that the disk of {meta} is mounted. If the database is lost, restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start with an empty database, start once with --adopt-data: the blocks are kept, and a node of a cluster fetches its rows from the others. A single node loses all its objects."
             ),
-            Self::NoDatabase { meta, data, former: Some(node) } => write!(
+            Self::NoDatabase { meta, data, former_owner: Some(node) } => write!(
                 f,
                 "{meta} has no metadata, but {data} has blocks of node {node}. Check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup. Without a backup, start once with --adopt-data: this creates a new node and keeps the blocks. In a cluster, replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects."
             ),
-            Self::Data { reason } => write!(f, "{}.", reason.trim_end_matches('.')),
+            Self::UnusableDataDirs { reason } => write!(f, "{}.", reason.trim_end_matches('.')),
             Self::Quickstart { reason } => write!(f, "{}.", reason.trim_end_matches('.')),
-            Self::Stopped { reason } => write!(
+            Self::DatabaseFailed { reason } => write!(
                 f,
                 "stopped, because the database rejects writes: {}. Check the disk and its free space, then start again. No acknowledged data is lost.",
                 reason.trim_end_matches('.')
@@ -242,19 +242,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_say_what_to_do() {
+    fn startup_errors_suggest_a_remedy() {
         let refused = Error::from(ErrorKind::AddrInUse);
-        let text = StartupError::listen("--s3-addr", "127.0.0.1:3900", &refused).to_string();
+        let text =
+            StartupError::from_listen_error("--s3-addr", "127.0.0.1:3900", &refused).to_string();
         assert!(text.contains("127.0.0.1:3900 is in use") && text.contains("--s3-addr"), "{text}");
         let text =
-            StartupError::file("/srv/m", &Error::from(ErrorKind::PermissionDenied)).to_string();
+            StartupError::from_file_error("/srv/m", &Error::from(ErrorKind::PermissionDenied))
+                .to_string();
         assert!(text.contains("no permission") && text.contains("chown"), "{text}");
         let text =
-            StartupError::file("/srv/m", &Error::from(ErrorKind::ReadOnlyFilesystem)).to_string();
+            StartupError::from_file_error("/srv/m", &Error::from(ErrorKind::ReadOnlyFilesystem))
+                .to_string();
         assert!(text.contains("read-only file system") && !text.contains("permission"), "{text}");
-        let text = StartupError::file("/srv/m", &Error::from(ErrorKind::StorageFull)).to_string();
+        let text = StartupError::from_file_error("/srv/m", &Error::from(ErrorKind::StorageFull))
+            .to_string();
         assert!(text.contains("no space left"), "{text}");
-        let text = StartupError::Locked { dir: "d".to_owned(), by: Some(7) }.to_string();
+        let text = StartupError::Locked { dir: "d".to_owned(), pid: Some(7) }.to_string();
         assert!(text.contains("process 7"), "{text}");
     }
 }

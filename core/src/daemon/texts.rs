@@ -6,28 +6,28 @@ use core::{
 };
 
 use crate::{
-    daemon::{identity::KeyPair, plan, quickstart::Prepared, setup::Setup},
+    daemon::{identity::KeyPair, plan, quickstart::QuickstartOutcome, setup::Setup},
     http::reject::Reject,
     id::NodeId,
     node::Api,
     shell,
     store::redb::Format,
-    view::{Ports, Web},
+    view::{Ports, WebConfig},
 };
 
 /// The bound addresses of a daemon.
 #[derive(Clone, Debug)]
-pub struct Bound {
+pub struct BoundAddresses {
     /// For other nodes.
     pub rpc: SocketAddr,
     /// The enabled APIs, for plain HTTP.
     pub apis: Vec<(Api, SocketAddr)>,
     /// The enabled APIs, for TLS.
-    pub secure: Vec<(Api, SocketAddr)>,
+    pub tls_apis: Vec<(Api, SocketAddr)>,
 }
 
-impl Bound {
-    pub fn of(&self, api: Api) -> Option<SocketAddr> {
+impl BoundAddresses {
+    pub fn find_address(&self, api: Api) -> Option<SocketAddr> {
         self.apis.iter().find(|(each, _)| *each == api).map(|(_, address)| *address)
     }
 
@@ -35,27 +35,27 @@ impl Bound {
         let port = |all: &[(Api, SocketAddr)]| {
             all.iter().find(|(each, _)| *each == api).map(|(_, address)| address.port())
         };
-        Ports { http: port(&self.apis), tls: port(&self.secure) }
+        Ports { http: port(&self.apis), tls: port(&self.tls_apis) }
     }
 }
 
 /// The content of the message after a successful start.
 #[derive(Clone, Copy, Debug)]
-pub struct Ready<'a> {
+pub struct StartupInfo<'a> {
     pub setup: &'a Setup,
-    pub bound: &'a Bound,
+    pub bound: &'a BoundAddresses,
     pub node: NodeId,
     /// The key and the bucket of quickstart.
-    pub prepared: Option<&'a Prepared>,
+    pub prepared: Option<&'a QuickstartOutcome>,
 }
 
 /// The URL at which a client on this machine reaches a listening address.
-pub fn endpoint(address: SocketAddr) -> String {
-    format!("http://{}", connectable(address))
+pub fn endpoint_url(address: SocketAddr) -> String {
+    format!("http://{}", to_connectable(address))
 }
 
 /// The host name pattern of websites.
-fn websites(address: SocketAddr, web: &Web) -> String {
+fn format_website_host(address: SocketAddr, web: &WebConfig) -> String {
     match &web.root_domain {
         Some(root) => format!("BUCKET.{root}:{}", address.port()),
         None => format!("BUCKET:{}", address.port()),
@@ -63,7 +63,7 @@ fn websites(address: SocketAddr, web: &Web) -> String {
 }
 
 /// The address that reaches a listening socket from this machine. An unspecified address becomes the loopback address.
-pub fn connectable(address: SocketAddr) -> SocketAddr {
+pub fn to_connectable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         ip if !ip.is_unspecified() => ip,
         IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
@@ -73,21 +73,21 @@ pub fn connectable(address: SocketAddr) -> SocketAddr {
 }
 
 /// The message on stdout after a successful start. Contains the secret key only if stdout is `private`.
-pub fn ready(ready: &Ready<'_>, private: bool) -> String {
-    let Ready { setup, bound, node, prepared } = *ready;
-    let dir = setup.home.as_deref();
+pub fn format_banner(ready: &StartupInfo<'_>, private: bool) -> String {
+    let StartupInfo { setup, bound, node, prepared } = *ready;
+    let dir = setup.quickstart_dir.as_deref();
     let version = crate::release::Build::current(setup.config.commit);
-    let from = dir.unwrap_or(&setup.meta);
+    let from = dir.unwrap_or(&setup.metadata_dir);
     let mut text = format!("Mews {version} is running. Data directory: {from}\n\n");
     let apis = |wanted| {
         let plain = bound.apis.iter().map(|(api, address)| (*api, "http", *address));
-        let secure = bound.secure.iter().map(|(api, address)| (*api, "https", *address));
+        let secure = bound.tls_apis.iter().map(|(api, address)| (*api, "https", *address));
         plain.chain(secure).filter(move |(api, ..)| *api == wanted)
     };
     for (_, scheme, address) in apis(Api::S3) {
-        text += &format!("  endpoint    {scheme}://{}\n", connectable(address));
+        text += &format!("  endpoint    {scheme}://{}\n", to_connectable(address));
     }
-    if setup.has(Api::S3) {
+    if setup.has_api(Api::S3) {
         text += &format!("  region      {}\n", setup.config.region);
     }
     if let Some(bucket) = prepared.and_then(|prepared| prepared.bucket.as_ref()) {
@@ -103,10 +103,13 @@ pub fn ready(ready: &Ready<'_>, private: bool) -> String {
         }
     }
     for (_, scheme, address) in apis(Api::Web) {
-        text += &format!("  websites    {scheme}://{}\n", websites(address, &setup.config.web));
+        text += &format!(
+            "  websites    {scheme}://{}\n",
+            format_website_host(address, &setup.config.web)
+        );
     }
     for (_, scheme, address) in apis(Api::Admin) {
-        let address = connectable(address);
+        let address = to_connectable(address);
         text += &format!("  admin       {scheme}://{address}\n");
         if setup.config.console {
             text += &format!(
@@ -114,29 +117,30 @@ pub fn ready(ready: &Ready<'_>, private: bool) -> String {
             );
         }
     }
-    let rpc = setup.rpc_public.clone().unwrap_or_else(|| connectable(bound.rpc).to_string());
+    let rpc = setup.rpc_public.clone().unwrap_or_else(|| to_connectable(bound.rpc).to_string());
     text += &format!("  node        {node}@{rpc}\n");
-    match (dir, prepared, bound.of(Api::S3)) {
-        (Some(dir), Some(Prepared { key: Some(_), bucket }), Some(s3)) => {
+    match (dir, prepared, bound.find_address(Api::S3)) {
+        (Some(dir), Some(QuickstartOutcome { key: Some(_), bucket }), Some(s3)) => {
             text += "\n";
-            text += &to_try(dir, &endpoint(s3), &setup.config.region, bucket.as_deref());
+            text +=
+                &format_examples(dir, &endpoint_url(s3), &setup.config.region, bucket.as_deref());
         }
-        (_, Some(Prepared { key: None, .. }), _) => {
+        (_, Some(QuickstartOutcome { key: None, .. }), _) => {
             text += "\nThe access key of quickstart was deleted. To create a new one, start with --access-key and --secret-key.\n";
         }
-        (_, Some(Prepared { key: Some(_), .. }) | None, _) => {}
+        (_, Some(QuickstartOutcome { key: Some(_), .. }) | None, _) => {}
     }
     text += "\nStop with Ctrl-C.\n";
     text
 }
 
 /// The output of `check` for a valid configuration.
-pub fn fine(path: &str, notes: &[String]) -> String {
+pub fn config_is_valid(path: &str, notes: &[String]) -> String {
     let notes = notes.iter().map(|note| format!("note: {note}\n")).collect::<String>();
     format!("{path} is valid.\n{notes}")
 }
 
-fn to_try(dir: &str, endpoint: &str, region: &str, bucket: Option<&str>) -> String {
+fn format_examples(dir: &str, endpoint: &str, region: &str, bucket: Option<&str>) -> String {
     let bucket = bucket.unwrap_or("BUCKET");
     let credentials = credentials_file(dir);
     let (file, region) = (shell::quote(&credentials), shell::quote(region));
@@ -156,7 +160,7 @@ fn credentials_file(dir: &str) -> String {
 }
 
 /// The file [`plan::CREDENTIALS`], in the format of AWS's shared credentials file.
-pub fn credentials(key: &KeyPair) -> String {
+pub fn format_credentials(key: &KeyPair) -> String {
     format!(
         "# Created by mewsd quickstart. Keep this file secret.\n[default]\naws_access_key_id = {}\naws_secret_access_key = {}\n",
         key.id, key.secret
@@ -165,22 +169,22 @@ pub fn credentials(key: &KeyPair) -> String {
 
 /// The file [`plan::ADMIN_URL`], through which `mews` on this machine finds the Admin API.
 pub fn admin_url(admin: SocketAddr) -> String {
-    format!("{}\n", endpoint(admin))
+    format!("{}\n", endpoint_url(admin))
 }
 
 /// Logged for each API when the process receives a signal to stop.
-pub fn stopping(api: Api, open: usize) -> String {
+pub fn stopping_message(api: Api, open: usize) -> String {
     let s = if open == 1 { "" } else { "s" };
     let api = match api {
         Api::S3 => "the S3 API",
         Api::Web => "websites",
         Api::Admin => "the Admin API",
     };
-    format!("stopping {api}: waiting up to {STOP_SECONDS} s for {open} open connection{s}")
+    format!("stopping {api}: waiting up to {SHUTDOWN_GRACE_SECS} s for {open} open connection{s}")
 }
 
 /// Logged at the end of the process. `left` is the number of connections that were cut off.
-pub fn stopped(left: usize) -> String {
+pub fn stopped_message(left: usize) -> String {
     match left {
         0 => "stopped".to_owned(),
         1 => "stopped; 1 connection was closed early".to_owned(),
@@ -189,14 +193,14 @@ pub fn stopped(left: usize) -> String {
 }
 
 /// The time for requests in flight after a signal, in seconds.
-pub const STOP_SECONDS: u64 = 10;
+pub const SHUTDOWN_GRACE_SECS: u64 = 10;
 
-pub const CROWDED: Reject = Reject::new(503, "Too many connections. Try again later.");
+pub const TOO_MANY_CONNECTIONS: Reject = Reject::new(503, "Too many connections. Try again later.");
 /// The response to plain HTTP on a TLS port.
 pub const NEEDS_TLS: Reject =
     Reject::new(400, "This port requires TLS. Use a URL that begins with https://");
 /// The response when the task of a request has panicked.
-pub const BROKEN: Reject = Reject::new(500, "Internal error. See the server log.");
+pub const INTERNAL_ERROR: Reject = Reject::new(500, "Internal error. See the server log.");
 
 /// The advice that ends the log line when the writer of the database has panicked.
 pub const DAMAGED_DATABASE: &str = ". If this repeats after a restart, the database is damaged: check the disk, then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. If other nodes have replicas of all data, you can instead move the database away and start once with --adopt-data: this node then fetches its rows from them";
@@ -263,7 +267,7 @@ pub fn encryption_keys_missing(ids: &str) -> String {
 pub fn slow_connection(address: &str, rtt: Duration, buffer: u64) -> Option<String> {
     // The kernel's own records take about half of a buffer. Bytes per microsecond are MB/s.
     let speed = u128::from(buffer / 2) / rtt.as_micros().max(1);
-    (speed < FAST).then(|| {
+    (speed < GIGABIT_MB_PER_SEC).then(|| {
         format!(
             "{address} is {} ms away. The TCP buffers of this machine limit the connection to about {speed} MB/s. To raise them, see \"Distant sites\" in core/docs/cluster.md",
             rtt.as_millis()
@@ -271,7 +275,7 @@ pub fn slow_connection(address: &str, rtt: Duration, buffer: u64) -> Option<Stri
     })
 }
 
-const FAST: u128 = 100;
+const GIGABIT_MB_PER_SEC: u128 = 100;
 
 /// Why a start could not apply its journal.
 pub fn unusable_journal(path: &str, reason: &str) -> String {
@@ -301,7 +305,7 @@ pub fn no_upgrade_snapshot(reason: &str) -> String {
 }
 
 /// The output of a restore, with the next steps.
-pub fn restored(from: &str, aside: Option<&str>) -> String {
+pub fn restored_message(from: &str, aside: Option<&str>) -> String {
     let kept = aside.map(|aside| format!("The previous database was moved to {aside}.\n"));
     format!(
         "Restored the metadata database from {from}.\n{}Start the daemon now. A node of a cluster fetches later changes from the other nodes. On a single node, they are lost.\n",
@@ -314,7 +318,7 @@ mod tests {
     use super::*;
     use crate::daemon::args::{self, Invocation};
 
-    fn text(address: &str, prepared: &Prepared, private: bool) -> String {
+    fn quickstart_banner(address: &str, prepared: &QuickstartOutcome, private: bool) -> String {
         let line = ["quickstart", "--s3-addr", address].map(str::to_owned);
         let Invocation::Quickstart(args) = args::parse("mewsd", &line, |_| None) else {
             panic!("not understood");
@@ -322,36 +326,37 @@ mod tests {
         let rpc = args.rpc_addr;
         let setup = Setup::from(args);
         let apis = setup.apis().map(|(api, listen)| (api, listen.address)).collect();
-        let bound = Bound { rpc, apis, secure: Vec::new() };
+        let bound = BoundAddresses { rpc, apis, tls_apis: Vec::new() };
         let (setup, bound, node) = (&setup, &bound, NodeId([0xab; 32]));
-        let ready = Ready { setup, bound, node, prepared: Some(prepared) };
-        super::ready(&ready, private).replace(env!("CARGO_PKG_VERSION"), "VERSION")
+        let ready = StartupInfo { setup, bound, node, prepared: Some(prepared) };
+        super::format_banner(&ready, private).replace(env!("CARGO_PKG_VERSION"), "VERSION")
     }
 
-    fn key() -> KeyPair {
+    fn sample_key() -> KeyPair {
         KeyPair { id: "GK0123".to_owned(), secret: "5ec4e7".to_owned() }
     }
 
     #[test]
-    fn what_quickstart_prints_is_golden() {
-        let prepared = Prepared { key: Some(key()), bucket: Some("default".to_owned()) };
-        let shown = text("127.0.0.1:3900", &prepared, true);
+    fn quickstart_banner_matches_golden_file() {
+        let prepared =
+            QuickstartOutcome { key: Some(sample_key()), bucket: Some("default".to_owned()) };
+        let shown = quickstart_banner("127.0.0.1:3900", &prepared, true);
         mews_golden::check("testdata/daemon/ready.txt", &shown);
         let logged = shown.replace("key  5ec4e7", "key  in ./mews-data/credentials");
-        assert_eq!(text("127.0.0.1:3900", &prepared, false), logged);
-        let prepared = Prepared { key: None, bucket: None };
-        let shown = text("[::]:3900", &prepared, true);
+        assert_eq!(quickstart_banner("127.0.0.1:3900", &prepared, false), logged);
+        let prepared = QuickstartOutcome { key: None, bucket: None };
+        let shown = quickstart_banner("[::]:3900", &prepared, true);
         mews_golden::check("testdata/daemon/ready-without-key.txt", &shown);
     }
 
     #[test]
-    fn the_credentials_file_is_golden() {
-        mews_golden::check("testdata/daemon/credentials.txt", &credentials(&key()));
+    fn credentials_file_matches_golden_file() {
+        mews_golden::check("testdata/daemon/credentials.txt", &format_credentials(&sample_key()));
     }
 
     #[test]
-    fn endpoints_can_be_connected_to() {
-        let of = |address: &str| endpoint(address.parse().expect("an address"));
+    fn unspecified_addresses_are_printed_as_loopback() {
+        let of = |address: &str| endpoint_url(address.parse().expect("an address"));
         assert_eq!(of("0.0.0.0:80"), "http://127.0.0.1:80");
         assert_eq!(of("[::]:80"), "http://[::1]:80");
         assert_eq!(of("192.0.2.1:80"), "http://192.0.2.1:80");
@@ -359,10 +364,10 @@ mod tests {
     }
 
     #[test]
-    fn stopping_counts() {
-        assert!(stopping(Api::S3, 1).contains("1 open connection"));
-        assert_eq!(stopped(0), "stopped");
-        assert_eq!(stopped(2), "stopped; 2 connections were closed early");
+    fn shutdown_messages_count_connections() {
+        assert!(stopping_message(Api::S3, 1).contains("1 open connection"));
+        assert_eq!(stopped_message(0), "stopped");
+        assert_eq!(stopped_message(2), "stopped; 2 connections were closed early");
     }
 
     #[test]

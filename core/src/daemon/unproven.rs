@@ -9,9 +9,9 @@ use std::{
 
 /// Connections are counted per network: an IPv4 address, or an IPv6 /64, the smallest allocation of a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Network(IpAddr);
+pub struct Subnet(IpAddr);
 
-impl From<IpAddr> for Network {
+impl From<IpAddr> for Subnet {
     fn from(address: IpAddr) -> Self {
         Self(match address.to_canonical() {
             IpAddr::V4(address) => address.into(),
@@ -22,29 +22,29 @@ impl From<IpAddr> for Network {
 
 /// Up to `max` unproven connections. `C` is the handle that closes a connection.
 #[derive(Debug)]
-pub struct Unproven<C> {
+pub struct UnprovenConnections<C> {
     max: usize,
-    next: u64,
+    next_id: u64,
     /// Sorted by age.
-    open: BTreeMap<u64, (Network, C)>,
+    open: BTreeMap<u64, (Subnet, C)>,
     /// The number of connections per network.
-    networks: BTreeMap<Network, usize>,
+    networks: BTreeMap<Subnet, usize>,
 }
 
-impl<C> Unproven<C> {
+impl<C> UnprovenConnections<C> {
     pub fn new(max: usize) -> Self {
-        Self { max, next: 0, open: BTreeMap::new(), networks: BTreeMap::new() }
+        Self { max, next_id: 0, open: BTreeMap::new(), networks: BTreeMap::new() }
     }
 
     /// Adds a connection. Returns its ID and, at the limit, the connection to close: the oldest one of the network with
     /// the most connections. So each network keeps its share, however many connections another one opens.
     pub fn add(&mut self, from: IpAddr, connection: C) -> (u64, Option<C>) {
-        let (id, network) = (self.next, Network::from(from));
-        self.next += 1;
+        let (id, network) = (self.next_id, Subnet::from(from));
+        self.next_id += 1;
         self.open.insert(id, (network, connection));
         *self.networks.entry(network).or_default() += 1;
         let crowded = self.open.len() > self.max;
-        (id, crowded.then(|| self.oldest_of_most()).and_then(|oldest| self.remove(oldest)))
+        (id, crowded.then(|| self.choose_victim()).and_then(|oldest| self.remove(oldest)))
     }
 
     /// Removes a connection that has proven itself or ended. `None` if it was closed before.
@@ -58,9 +58,9 @@ impl<C> Unproven<C> {
         Some(connection)
     }
 
-    fn oldest_of_most(&self) -> u64 {
+    fn choose_victim(&self) -> u64 {
         let most = self.networks.values().max();
-        let of_most = |(network, _): &(Network, C)| self.networks.get(network) == most;
+        let of_most = |(network, _): &(Subnet, C)| self.networks.get(network) == most;
         let oldest = self.open.iter().find(|(_, connection)| of_most(connection));
         *oldest.expect("one has just been added").0
     }
@@ -70,34 +70,34 @@ impl<C> Unproven<C> {
 mod tests {
     use super::*;
 
-    fn ip(text: &str) -> IpAddr {
+    fn parse_ip(text: &str) -> IpAddr {
         text.parse().unwrap()
     }
 
     #[test]
-    fn the_oldest_makes_room() {
-        let mut open = Unproven::new(2);
-        assert_eq!(open.add(ip("10.0.0.1"), 'a'), (0, None));
-        assert_eq!(open.add(ip("10.0.0.1"), 'b'), (1, None));
-        assert_eq!(open.add(ip("10.0.0.1"), 'c'), (2, Some('a')));
+    fn oldest_unproven_connection_is_closed_at_the_limit() {
+        let mut open = UnprovenConnections::new(2);
+        assert_eq!(open.add(parse_ip("10.0.0.1"), 'a'), (0, None));
+        assert_eq!(open.add(parse_ip("10.0.0.1"), 'b'), (1, None));
+        assert_eq!(open.add(parse_ip("10.0.0.1"), 'c'), (2, Some('a')));
         assert_eq!(open.remove(0), None, "it was closed");
         assert_eq!(open.remove(1), Some('b'), "it has proven itself");
-        assert_eq!(open.add(ip("10.0.0.1"), 'd'), (3, None));
+        assert_eq!(open.add(parse_ip("10.0.0.1"), 'd'), (3, None));
     }
 
     #[test]
-    fn one_address_cannot_close_those_of_others() {
-        let mut open = Unproven::new(4);
-        open.add(ip("10.0.0.1"), 0);
-        open.add(ip("10.0.0.2"), 1);
+    fn one_address_cannot_evict_connections_of_others() {
+        let mut open = UnprovenConnections::new(4);
+        open.add(parse_ip("10.0.0.1"), 0);
+        open.add(parse_ip("10.0.0.2"), 1);
         let closed: Vec<i32> =
-            (2..100).filter_map(|each| open.add(ip("10.0.0.3"), each).1).collect();
+            (2..100).filter_map(|each| open.add(parse_ip("10.0.0.3"), each).1).collect();
         assert_eq!(closed, (2..98).collect::<Vec<_>>());
     }
 
     #[test]
-    fn an_ipv6_subscriber_is_one_address() {
-        let network = |text| Network::from(ip(text));
+    fn ipv6_addresses_are_grouped_by_64_bit_prefix() {
+        let network = |text| Subnet::from(parse_ip(text));
         assert_eq!(network("2001:db8:1:2::1"), network("2001:db8:1:2:ffff::"));
         assert_ne!(network("2001:db8:1:2::1"), network("2001:db8:1:3::1"));
         assert_eq!(network("::ffff:10.0.0.1"), network("10.0.0.1"));

@@ -24,7 +24,7 @@ impl fmt::Debug for Webhook {
 }
 
 /// The value of the `Authorization` header for a token. Like MinIO, a text of two words is a value with its own scheme.
-pub fn authorization(token: &str) -> String {
+pub fn format_authorization(token: &str) -> String {
     if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") }
 }
 
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_needs_a_scheme_and_a_host() {
+    fn webhook_url_needs_a_scheme_and_a_host() {
         let read = |text: &str| {
             let Url { is_secure, host, port, authority, target } = text.parse().ok()?;
             Some(format!("{is_secure} {host} {port} {authority} {target}"))
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_token_is_a_bearer_token_unless_it_has_a_scheme() {
-        assert_eq!(authorization("abc"), "Bearer abc");
-        assert_eq!(authorization("Basic YTpi"), "Basic YTpi");
+        assert_eq!(format_authorization("abc"), "Bearer abc");
+        assert_eq!(format_authorization("Basic YTpi"), "Basic YTpi");
     }
 }

@@ -15,36 +15,36 @@ use crate::{
 };
 
 /// Stands for the cluster in keys of [`Table::Setting`]. The IDs of buckets are random.
-const CLUSTER: BucketId = BucketId([0; 16]);
+const CLUSTER_SETTINGS_ID: BucketId = BucketId([0; 16]);
 
 /// The prefix of the keys of all certificates. The domain follows.
-pub const CERTIFICATES: &str = "tls/certificate/";
+pub const CERTIFICATE_PREFIX: &str = "tls/certificate/";
 
 /// The prefix of the keys of all [`OrderState`]s. The domain follows.
-pub const ORDERS: &str = "tls/order/";
+pub const ORDER_PREFIX: &str = "tls/order/";
 
 /// The prefix of the keys of accounts. The URL of the authority's directory follows.
-pub const ACCOUNTS: &str = "tls/account/";
+pub const ACCOUNT_PREFIX: &str = "tls/account/";
 
 /// The key of a row in [`Table::Setting`].
 pub fn row_key(prefix: &str, name: &str) -> Vec<u8> {
-    key::setting(CLUSTER, &format!("{prefix}{name}"))
+    key::setting(CLUSTER_SETTINGS_ID, &format!("{prefix}{name}"))
 }
 
 /// The domain in a row's key.
-pub fn name_of(prefix: &str, row_key: &[u8]) -> Option<String> {
-    let name = row_key.strip_prefix(&*key::setting(CLUSTER, prefix))?;
+pub fn name_from_key(prefix: &str, row_key: &[u8]) -> Option<String> {
+    let name = row_key.strip_prefix(&*key::setting(CLUSTER_SETTINGS_ID, prefix))?;
     String::from_utf8(name.to_vec()).ok()
 }
 
 /// The contents of a row; `None` if it does not exist or was deleted.
-pub fn read<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, PeerError> {
+pub fn decode_value<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, PeerError> {
     let Some(value) = value else { return Ok(None) };
-    document(&table::decode(Table::Setting, value).map_err(PeerError::Store)?)
+    parse_row(&table::decode(Table::Setting, value).map_err(PeerError::Store)?)
 }
 
 /// The contents of a decoded row.
-pub fn document<T: DeserializeOwned>(row: &SettingRow) -> Result<Option<T>, PeerError> {
+pub fn parse_row<T: DeserializeOwned>(row: &SettingRow) -> Result<Option<T>, PeerError> {
     let found = row.document.value.as_deref().map(serde_json::from_str).transpose();
     found.map_err(|error| {
         let reason = format!("TLS certificates: {error}");
@@ -52,7 +52,7 @@ pub fn document<T: DeserializeOwned>(row: &SettingRow) -> Result<Option<T>, Peer
     })
 }
 
-pub fn print<T: Serialize>(contents: &T) -> Option<String> {
+pub fn to_json<T: Serialize>(contents: &T) -> Option<String> {
     Some(serde_json::to_string(contents).expect("plain data with text as keys"))
 }
 
@@ -76,12 +76,12 @@ pub struct OrderState {
 
 impl OrderState {
     /// Whether this node is to order the certificate.
-    pub fn is_of(&self, node: NodeId, now: Timestamp) -> bool {
+    pub fn is_claimed_by(&self, node: NodeId, now: Timestamp) -> bool {
         now < self.until && self.node.as_deref() == Some(&*node.to_string())
     }
 
     /// The challenge that the authority may look for now.
-    pub fn pending(&self, method: Method, now: Timestamp) -> Option<&Challenge> {
+    pub fn pending_challenge(&self, method: Method, now: Timestamp) -> Option<&Challenge> {
         self.challenge.as_ref().filter(|challenge| challenge.method == method && now < self.until)
     }
 }
@@ -93,17 +93,20 @@ mod tests {
 
     /// Documents of earlier releases, which are never changed.
     #[test]
-    fn stored_documents_stay_readable() {
+    fn acme_rows_of_earlier_releases_round_trip() {
         let check =
             |text: &str, printed: Option<String>| assert_eq!(printed.as_deref(), Some(text));
         let account = r#"{"url":"https://ca.example.org/1","key":"a2V5"}"#;
-        check(account, print(&serde_json::from_str::<Account>(account).expect("an account")));
+        check(account, to_json(&serde_json::from_str::<Account>(account).expect("an account")));
         let certificate = r#"{"chain":"PEM","key":"PEM","valid":{"f":1,"u":2}}"#;
         let read: Certificate = serde_json::from_str(certificate).expect("a certificate");
-        check(certificate, print(&read));
+        check(certificate, to_json(&read));
         let order = r#"{"node":"07","until":1,"began":2,"challenge":{"method":"tls-alpn-01","token":"t","answer":"a"},"failures":3,"error":"e","next":4}"#;
-        check(order, print(&serde_json::from_str::<OrderState>(order).expect("an order")));
-        assert_eq!(row_key(ORDERS, "a.b"), [&[0; 16][..], b"tls/order/a.b"].concat());
-        assert_eq!(name_of(ORDERS, &row_key(ORDERS, "a.b")).as_deref(), Some("a.b"));
+        check(order, to_json(&serde_json::from_str::<OrderState>(order).expect("an order")));
+        assert_eq!(row_key(ORDER_PREFIX, "a.b"), [&[0; 16][..], b"tls/order/a.b"].concat());
+        assert_eq!(
+            name_from_key(ORDER_PREFIX, &row_key(ORDER_PREFIX, "a.b")).as_deref(),
+            Some("a.b")
+        );
     }
 }

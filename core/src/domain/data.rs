@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::notification::Occasion;
+use super::notification::EventContext;
 use crate::{
     id::{BucketId, Hash, Position, VersionId},
     quorum,
@@ -12,7 +12,7 @@ use crate::{
         block::BlockRefRow,
         key,
         lock::Lock,
-        object::{ObjectRow, Slot},
+        object::{ObjectRow, VersionSlot},
         upload::{IntentRow, RowRef},
     },
     time::Stamp,
@@ -30,15 +30,15 @@ pub struct Target {
     /// The key of its row in [`Table::Object`].
     pub row_key: Vec<u8>,
     /// Where the bucket keeps versions written now, if it has versioning.
-    pub slot: Option<Slot>,
+    pub slot: Option<VersionSlot>,
     /// The last change of the bucket's rules that the writer knows. `None` if the write does not depend on them.
-    pub rules: Option<Stamp>,
+    pub rules_stamp: Option<Stamp>,
     /// The lock of versions written now.
     pub lock: Option<Lock>,
     /// The version that the client asks for. `None` for the current one.
     pub version: Option<Version>,
     /// Set if writes queue event notifications.
-    pub occasion: Option<Arc<Occasion>>,
+    pub event_context: Option<Arc<EventContext>>,
 }
 
 /// A client's name for a version.
@@ -60,8 +60,8 @@ impl Version {
     /// The name of the version in a row.
     pub fn of(row: &ObjectRow) -> Self {
         match row.slot {
-            Some(Slot::Id) => Self::Id(row.version),
-            Some(Slot::Null) | None => Self::Null,
+            Some(VersionSlot::Id) => Self::Id(row.version),
+            Some(VersionSlot::Null) | None => Self::Null,
         }
     }
 }
@@ -78,27 +78,27 @@ impl fmt::Display for Version {
 impl Target {
     /// The location of a key, in the shard that the bucket's row assigns.
     pub fn of(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
-        Self::at(bucket, row.shard_of(key), key)
+        Self::in_shard(bucket, row.shard_of(key), key)
     }
 
-    pub fn at(bucket: BucketId, shard: u16, key: &[u8]) -> Self {
+    pub fn in_shard(bucket: BucketId, shard: u16, key: &[u8]) -> Self {
         Self {
             bucket,
             shard,
             position: Position::of_shard(bucket, shard),
             row_key: key::object(bucket, shard, key),
             slot: None,
-            rules: None,
+            rules_stamp: None,
             lock: None,
             version: None,
-            occasion: None,
+            event_context: None,
         }
     }
 
     /// For writes that follow the bucket's versioning status and other rules.
-    pub fn by_rules(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
-        let (slot, rules) = (row.slot(), Some(row.rules_changed()));
-        Self { slot, rules, ..Self::of(bucket, row, key) }
+    pub fn with_bucket_rules(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
+        let (slot, rules_stamp) = (row.new_version_slot(), Some(row.rules_changed_at()));
+        Self { slot, rules_stamp, ..Self::of(bucket, row, key) }
     }
 
     /// The key of the row that keeps a version.
@@ -113,7 +113,7 @@ impl Target {
     }
 
     /// The object with this key in [`Table::Object`].
-    pub fn of_row(row_key: Vec<u8>) -> Option<Self> {
+    pub fn from_row_key(row_key: Vec<u8>) -> Option<Self> {
         let bucket = key::bucket_of(&row_key)?;
         let shard = row_key.get(18..key::SHARD_PREFIX_LEN)?;
         let shard = u16::from_be_bytes(shard.try_into().ok()?);
@@ -123,16 +123,16 @@ impl Target {
             position: Position::of_shard(bucket, shard),
             row_key,
             slot: None,
-            rules: None,
+            rules_stamp: None,
             lock: None,
             version: None,
-            occasion: None,
+            event_context: None,
         })
     }
 
     /// A guard that the bucket's rules have not changed since the writer read them.
-    pub fn same_rules(&self) -> Option<Guard> {
-        self.rules.map(|since| Guard::Rules { bucket: self.bucket, since })
+    pub fn rules_guard(&self) -> Option<Guard> {
+        self.rules_stamp.map(|since| Guard::Rules { bucket: self.bucket, since })
     }
 
     pub fn row_ref(&self) -> RowRef {
@@ -140,20 +140,20 @@ impl Target {
     }
 
     pub fn key(&self) -> &[u8] {
-        key::object_key(&self.row_key)
+        key::parse_object_key(&self.row_key)
     }
 }
 
 /// Removes a block reference if only one node has ever held it. Otherwise, replaces it with a tombstone.
-pub(crate) fn unrefer(view: &View, block: Hash, data: VersionId) -> Op {
+pub(crate) fn drop_reference_op(view: &View, block: Hash, data: VersionId) -> Op {
     let key = key::block_ref(block, data);
-    if quorum::is_sole_ever(view, Position::of_block(block)) {
+    if quorum::has_single_source(view, Position::of_block(block)) {
         return Op::Remove { table: Table::BlockRef, key };
     }
     Op::merge(key, &BlockRefRow::Dropped)
 }
 
 /// Sets the intent of data: being written, done or dropped.
-pub(crate) fn intent_row(position: Position, data: VersionId, row: IntentRow) -> Op {
+pub(crate) fn intent_op(position: Position, data: VersionId, row: IntentRow) -> Op {
     Op::merge(key::intent(position, data), &row)
 }

@@ -14,9 +14,9 @@ pub enum Error {
     KeyDeleted(String),
     NameTaken(String),
     /// The bucket does not have this name.
-    OtherName(String),
+    NoSuchAlias(String),
     /// A bucket keeps its last name: without one, nobody could reach its objects.
-    LastName,
+    LastAlias,
     /// The key keeps these permissions for a prefix, because it has them for this shorter one, or for the whole bucket.
     BroaderGrant(Option<String>, crate::table::access::Permissions),
     /// A collection is full. The text names the limit, and what to do.

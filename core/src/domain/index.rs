@@ -1,10 +1,10 @@
-//! The index of a bucket, also while it [moves](crate::table::reshard) to more shards.
+//! The index of a bucket, also while it [moves](crate::table::any_reshard) to more shards.
 
 use crate::{
     effect::PeerError,
     id::{BucketId, Position},
     quorum,
-    store::{Batch, Entry, From, List, Listing, Op, Read, Table},
+    store::{Batch, ListEntry, ListQuery, ListStart, Listing, Op, Read, Table},
     table::{self, access::BucketRow, key, merge::Row, reshard::KeyBound},
     task::Cx,
     time::Instant,
@@ -18,19 +18,22 @@ pub(crate) fn is_outgrown(view: &View, shards: u16) -> bool {
 }
 
 /// Whether this node may not know of a move: it has lost rows, or had no role when the move was announced.
-pub(crate) fn may_have_missed(view: &View) -> bool {
-    let lacks_rows = view.recovering || view.complete < view.ring.version();
+pub(crate) fn may_have_missed_reshard(view: &View) -> bool {
+    let lacks_rows = view.recovering || view.complete_version < view.ring.version();
     lacks_rows && is_outgrown(view, view.config.index_shards)
 }
 
 /// Whether a move may have frozen keys since the bucket's row was read without one. A move first notifies all nodes,
 /// and then waits twice as long as this function allows.
-pub(crate) fn may_have_begun(view: &View, read: Instant, now: Instant) -> bool {
-    may_have_missed(view)
-        || view.config.resharding.is_some_and(|config| now.since(read) > config.notice() / 2)
+pub(crate) fn may_reshard_have_begun(view: &View, read_at: Instant, now: Instant) -> bool {
+    may_have_missed_reshard(view)
+        || view
+            .config
+            .resharding
+            .is_some_and(|config| now.since(read_at) > config.start_delay() / 2)
 }
 
-pub(crate) async fn own_row(
+pub(crate) async fn read_local_row(
     cx: Cx,
     view: &View,
     id: BucketId,
@@ -42,7 +45,7 @@ pub(crate) async fn own_row(
 
 /// The bucket's row as a read quorum of this old shard knows it, merged with `known`. Every step of a move is on a write
 /// quorum of each shard. Also updates the local row if it is outdated.
-pub(crate) async fn known_at(
+pub(crate) async fn read_row_at_shard(
     cx: Cx,
     view: &View,
     (bucket, known): (BucketId, &BucketRow),
@@ -66,13 +69,13 @@ pub(crate) fn old_shard(row: &BucketRow, key: &[u8]) -> u16 {
 
 /// The rows that a listing reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Listed {
+pub(crate) enum ListKind {
     Objects,
     Versions,
     Uploads,
 }
 
-impl Listed {
+impl ListKind {
     pub const ALL: [Self; 3] = [Self::Objects, Self::Versions, Self::Uploads];
 
     pub fn table(self) -> Table {
@@ -81,76 +84,77 @@ impl Listed {
 
     /// The number of a shard in the keys of these rows.
     pub fn shard(self, shard: u16) -> u16 {
-        if self == Self::Versions { shard | Position::VERSIONS } else { shard }
+        if self == Self::Versions { shard | Position::VERSIONS_FLAG } else { shard }
     }
 
-    /// The first page of a listing of all keys. [`list`] chooses its shards.
-    pub fn page(self, bucket: BucketId, limit: usize) -> List {
+    /// The first page of a listing of all keys. [`list_page`] chooses its shards.
+    pub fn first_page(self, bucket: BucketId, limit: usize) -> ListQuery {
         let (shards, prefix, delimiter) = Default::default();
-        let (table, from) = (self.table(), From::Start);
-        List { table, bucket, shards, prefix, delimiter, from, limit, merged: false }
+        let (table, from) = (self.table(), ListStart::Start);
+        ListQuery { table, bucket, shards, prefix, delimiter, from, limit, merged: false }
     }
 }
 
 /// One page of a listing, from the shards in which its keys are. During a move, a majority must have confirmed `row`
 /// since the request began.
-pub(crate) async fn list(
+pub(crate) async fn list_page(
     cx: Cx,
     view: &View,
     row: &BucketRow,
-    listed: Listed,
-    page: List,
+    kind: ListKind,
+    page: ListQuery,
 ) -> Result<Listing, PeerError> {
-    let of = |shards: std::ops::Range<u16>, page| List {
-        shards: shards.map(|shard| listed.shard(shard)).collect(),
+    let with_shards = |shards: std::ops::Range<u16>, page| ListQuery {
+        shards: shards.map(|shard| kind.shard(shard)).collect(),
         ..page
     };
     match row.reshard.as_ref().map(|reshard| (reshard.new_shards(), &reshard.copied)) {
         None | Some((_, KeyBound::Nothing)) => {
-            quorum::list(cx, view, of(0..row.shards, page)).await
+            quorum::list_bucket(cx, view, with_shards(0..row.shards, page)).await
         }
-        Some((new, KeyBound::All)) => quorum::list(cx, view, of(new, page)).await,
+        Some((new, KeyBound::All)) => quorum::list_bucket(cx, view, with_shards(new, page)).await,
         Some((new, KeyBound::Through(last))) => {
-            let (new, old) = (of(new, page.clone()), of(0..row.shards, page));
-            Box::pin(across(cx, view, new, last, old)).await
+            let (new, old) = (with_shards(new, page.clone()), with_shards(0..row.shards, page));
+            Box::pin(list_across_reshard(cx, view, new, last, old)).await
         }
     }
 }
 
 /// A page with the keys up to `last` from the new shards, and later ones from the old shards.
-async fn across(
+async fn list_across_reshard(
     cx: Cx,
     view: &View,
-    new: List,
+    new: ListQuery,
     last: &[u8],
-    old: List,
+    old: ListQuery,
 ) -> Result<Listing, PeerError> {
     let after = match &old.from {
-        From::Start => None,
-        From::After(key) | From::AfterUpload(key, _) => Some(key.clone()),
+        ListStart::Start => None,
+        ListStart::After(key) | ListStart::AfterUpload(key, _) => Some(key.clone()),
     };
     if after.as_deref() > Some(last) {
-        return quorum::list(cx, view, old).await;
+        return quorum::list_bucket(cx, view, old).await;
     }
-    let Listing { mut entries, truncated } = quorum::list(cx, view, new).await?;
+    let Listing { mut entries, truncated } = quorum::list_bucket(cx, view, new).await?;
     let all = entries.len();
     entries.retain(|entry| entry.key() <= last);
     if truncated && entries.len() == all {
         return Ok(Listing { entries, truncated });
     }
-    let old = List { from: From::After(last.to_vec()), ..old };
+    let old = ListQuery { from: ListStart::After(last.to_vec()), ..old };
     // The rest of the page skips the common prefix of `last`, which may have only later keys.
     let is_missing = |prefix: &Vec<u8>| {
         after.as_ref() < Some(prefix) && entries.last().is_none_or(|entry| entry.key() != prefix)
     };
     if let Some(prefix) = old.common_prefix(last).filter(is_missing) {
-        let under = List { prefix: prefix.clone(), delimiter: Vec::new(), limit: 1, ..old.clone() };
-        if !quorum::list(cx, view, under).await?.entries.is_empty() {
-            entries.push(Entry::CommonPrefix { prefix, witnesses: Vec::new() });
+        let under =
+            ListQuery { prefix: prefix.clone(), delimiter: Vec::new(), limit: 1, ..old.clone() };
+        if !quorum::list_bucket(cx, view, under).await?.entries.is_empty() {
+            entries.push(ListEntry::CommonPrefix { prefix, witnesses: Vec::new() });
         }
     }
     let limit = old.limit;
-    let rest = quorum::list(cx, view, old).await?;
+    let rest = quorum::list_bucket(cx, view, old).await?;
     entries.extend(rest.entries);
     let truncated = rest.truncated || entries.len() > limit;
     entries.truncate(limit);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Error, bucket,
-    limits::{BUCKETS_OF_KEY_MAX, GRANTED_PREFIXES_MAX},
+    limits::{BUCKETS_PER_KEY_MAX, GRANTED_PREFIXES_MAX},
 };
 use crate::{
     effect::PeerError,
@@ -13,7 +13,7 @@ use crate::{
     store::{Batch, Guard, Op, Table},
     table::{
         self,
-        access::{AccessKeyRow, BucketRow, Permissions, Prefixes},
+        access::{AccessKeyRow, BucketRow, Permissions, PrefixPermissions},
     },
     task::Cx,
     time::Timestamp,
@@ -22,16 +22,16 @@ use crate::{
 
 /// Changes to an access key. `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
-pub struct Settings {
+pub struct KeySettings {
     pub name: Option<String>,
     /// `Some(None)` removes the expiry.
     pub expiration: Option<Option<Timestamp>>,
     pub create_bucket: Option<bool>,
 }
 
-impl Settings {
+impl KeySettings {
     /// The row of a new key.
-    pub fn row(&self, secret: String, now: Timestamp) -> AccessKeyRow {
+    pub fn to_row(&self, secret: String, now: Timestamp) -> AccessKeyRow {
         let mut key = AccessKeyRow { created: now, secret, ..AccessKeyRow::default() };
         self.apply(&mut key, now);
         key
@@ -48,7 +48,7 @@ impl Settings {
 ///
 /// # Errors
 /// The rule that it breaks.
-pub fn check(id: &str, secret: &str) -> Result<(), &'static str> {
+pub fn check_credentials(id: &str, secret: &str) -> Result<(), &'static str> {
     // The ID is between `Credential=` and the first `/`. A comma or space would end it.
     let id_ok = |b: u8| b.is_ascii_graphic() && !matches!(b, b'/' | b',' | b'=');
     if !(1..=128).contains(&id.len()) || !id.bytes().all(id_ok) {
@@ -62,30 +62,30 @@ pub fn check(id: &str, secret: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-pub async fn all(cx: Cx, view: &View) -> Result<BTreeMap<String, AccessKeyRow>, PeerError> {
-    let rows = quorum::all_confirmed(cx, view, |key: &AccessKeyRow| !key.deleted).await?;
+pub async fn list_all(cx: Cx, view: &View) -> Result<BTreeMap<String, AccessKeyRow>, PeerError> {
+    let rows = quorum::list_confirmed_rows(cx, view, |key: &AccessKeyRow| !key.deleted).await?;
     let text = |id: Vec<u8>| String::from_utf8_lossy(&id).into_owned();
     Ok(rows.into_iter().map(|(id, key)| (text(id), key)).collect())
 }
 
 pub async fn get(cx: Cx, view: &View, id: &str) -> Result<AccessKeyRow, Error> {
-    live(id, quorum::confirmed(cx, view, id.as_bytes()).await?)
+    require_live(id, quorum::get_confirmed_row(cx, view, id.as_bytes()).await?)
 }
 
-fn live(id: &str, key: Option<AccessKeyRow>) -> Result<AccessKeyRow, Error> {
+fn require_live(id: &str, key: Option<AccessKeyRow>) -> Result<AccessKeyRow, Error> {
     key.filter(|key| !key.deleted).ok_or_else(|| Error::NoSuchKey(id.to_owned()))
 }
 
 /// Finds a key by its ID, or else by a unique name or ID prefix.
 pub async fn find(cx: Cx, view: &View, text: &str) -> Result<(String, AccessKeyRow), Error> {
-    let mut keys = all(cx, view).await?;
+    let mut keys = list_all(cx, view).await?;
     if let Some(exact) = keys.remove_entry(text) {
         return Ok(exact);
     }
-    let fits = |(id, key): &(String, AccessKeyRow)| {
+    let is_match = |(id, key): &(String, AccessKeyRow)| {
         id.starts_with(text) || key.name.value.eq_ignore_ascii_case(text)
     };
-    let mut found = keys.into_iter().filter(fits);
+    let mut found = keys.into_iter().filter(is_match);
     match (found.next(), found.next()) {
         (Some((a, _)), Some((b, _))) => Err(Error::Ambiguous(text.to_owned(), [a, b])),
         (found, _) => found.ok_or_else(|| Error::NoSuchKey(text.to_owned())),
@@ -98,20 +98,20 @@ pub async fn create(
     view: &View,
     id: &str,
     secret: String,
-    settings: &Settings,
+    settings: &KeySettings,
 ) -> Result<AccessKeyRow, Error> {
     let exists = |stored: AccessKeyRow| match stored.deleted {
         false => Error::KeyExists(id.to_owned()),
         true => Error::KeyDeleted(id.to_owned()),
     };
-    if let Some(stored) = quorum::confirmed(cx, view, id.as_bytes()).await? {
+    if let Some(stored) = quorum::get_confirmed_row(cx, view, id.as_bytes()).await? {
         return Err(exists(stored));
     }
-    let key = settings.row(secret, cx.now().wall);
+    let key = settings.to_row(secret, cx.now().wall);
     let absent = Guard::Absent { table: Table::AccessKey, key: id.as_bytes().to_vec() };
-    write(cx, view, id, &key, vec![absent]).await?;
+    write_row(cx, view, id, &key, vec![absent]).await?;
     // Another request may have imported the same ID concurrently.
-    match quorum::confirmed::<AccessKeyRow>(cx, view, id.as_bytes()).await? {
+    match quorum::get_confirmed_row::<AccessKeyRow>(cx, view, id.as_bytes()).await? {
         Some(stored) if !stored.deleted && stored.secret == key.secret => Ok(stored),
         Some(stored) => Err(exists(stored)),
         None => Err(Error::Contended(id.to_owned())),
@@ -119,7 +119,7 @@ pub async fn create(
 }
 
 /// Merges a key's row on every reachable node. The caller must read the row again to detect a refusal by a guard.
-pub async fn write(
+pub async fn write_row(
     cx: Cx,
     view: &View,
     id: &str,
@@ -134,31 +134,32 @@ pub async fn update(
     cx: Cx,
     view: &View,
     id: &str,
-    settings: &Settings,
+    settings: &KeySettings,
 ) -> Result<AccessKeyRow, Error> {
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
         settings.apply(key, now);
         Ok(())
     };
-    edit(cx, view, id, change).await
+    edit_row(cx, view, id, change).await
 }
 
 /// Changes the row of a key, and returns the result.
-pub(super) async fn edit(
+pub(super) async fn edit_row(
     cx: Cx,
     view: &View,
     id: &str,
     change: impl Fn(&mut AccessKeyRow) -> Result<(), Error>,
 ) -> Result<AccessKeyRow, Error> {
-    let edited = quorum::edit(cx, view, id.as_bytes(), |key| live(id, key), change).await?;
+    let edited =
+        quorum::edit_row(cx, view, id.as_bytes(), |key| require_live(id, key), change).await?;
     edited.ok_or_else(|| Error::Contended(id.to_owned()))
 }
 
 /// Deletes a key. The row stays, so that the ID is never reused.
 pub async fn delete(cx: Cx, view: &View, id: &str) -> Result<(), Error> {
     let key = AccessKeyRow { deleted: true, ..get(cx, view, id).await? };
-    Ok(write(cx, view, id, &key, Vec::new()).await?)
+    Ok(write_row(cx, view, id, &key, Vec::new()).await?)
 }
 
 /// The buckets for which a key has permissions or local aliases. Some may be deleted.
@@ -176,7 +177,7 @@ pub async fn check_bucket_limit(
     key: &AccessKeyRow,
     bucket: Option<BucketId>,
 ) -> Result<(), Error> {
-    if key.buckets.len() + key.prefixes.len() + key.aliases.len() < BUCKETS_OF_KEY_MAX {
+    if key.buckets.len() + key.prefixes.len() + key.aliases.len() < BUCKETS_PER_KEY_MAX {
         return Ok(());
     }
     let ids = list_buckets(key);
@@ -190,16 +191,16 @@ pub async fn check_bucket_limit(
             live += usize::from(!table::decode::<BucketRow>(Table::Bucket, &value)?.deleted);
         }
     }
-    if live < BUCKETS_OF_KEY_MAX {
+    if live < BUCKETS_PER_KEY_MAX {
         return Ok(());
     }
     Err(Error::Limit(format!(
-        "an access key can have at most {BUCKETS_OF_KEY_MAX} buckets; delete some, or use another key"
+        "an access key can have at most {BUCKETS_PER_KEY_MAX} buckets; delete some, or use another key"
     )))
 }
 
 /// Adds permissions for a bucket, or for its objects with a prefix.
-pub async fn allow(
+pub async fn grant_permissions(
     cx: Cx,
     view: &View,
     bucket: BucketId,
@@ -208,7 +209,7 @@ pub async fn allow(
     granted: Permissions,
 ) -> Result<(), Error> {
     check_bucket_limit(cx, view, &get(cx, view, id).await?, Some(bucket)).await?;
-    let change = |whole: &mut Permissions, prefixes: &mut Prefixes| {
+    let change = |whole: &mut Permissions, prefixes: &mut PrefixPermissions| {
         let permissions = match prefix {
             None => whole,
             Some(prefix)
@@ -230,7 +231,7 @@ pub async fn allow(
 
 /// Removes permissions for a bucket or a prefix, and for all longer prefixes. Then fails if a broader grant still gives
 /// one of them.
-pub async fn deny(
+pub async fn revoke_permissions(
     cx: Cx,
     view: &View,
     bucket: BucketId,
@@ -238,7 +239,7 @@ pub async fn deny(
     prefix: Option<&str>,
     revoked: Permissions,
 ) -> Result<(), Error> {
-    let change = |whole: &mut Permissions, prefixes: &mut Prefixes| {
+    let change = |whole: &mut Permissions, prefixes: &mut PrefixPermissions| {
         if prefix.is_none() {
             *whole = whole.without(revoked);
         }
@@ -252,7 +253,8 @@ pub async fn deny(
     edit_permissions(cx, view, bucket, id, change).await?;
     let Some(prefix) = prefix else { return Ok(()) };
     let key = get(cx, view, id).await?;
-    let shorter = key.prefixes(bucket).into_iter().filter(|(each, _)| prefix.starts_with(each));
+    let shorter =
+        key.prefix_permissions(bucket).into_iter().filter(|(each, _)| prefix.starts_with(each));
     let broader = shorter.map(|(each, granted)| (Some(each), granted));
     for (scope, granted) in [(None, key.permissions(bucket))].into_iter().chain(broader) {
         let kept = granted.without(granted.without(revoked));
@@ -269,21 +271,21 @@ async fn edit_permissions(
     view: &View,
     bucket: BucketId,
     id: &str,
-    change: impl Fn(&mut Permissions, &mut Prefixes) -> Result<(), Error>,
+    change: impl Fn(&mut Permissions, &mut PrefixPermissions) -> Result<(), Error>,
 ) -> Result<(), Error> {
     bucket::get(cx, view, bucket).await?;
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
-        let (mut whole, mut prefixes) = (key.permissions(bucket), key.prefixes(bucket));
+        let (mut whole, mut prefixes) = (key.permissions(bucket), key.prefix_permissions(bucket));
         change(&mut whole, &mut prefixes)?;
         prefixes.retain(|_, granted| *granted != Permissions::default());
         if whole != key.permissions(bucket) {
             key.buckets.entry(bucket).or_default().set(whole, now);
         }
-        if prefixes != key.prefixes(bucket) {
+        if prefixes != key.prefix_permissions(bucket) {
             key.prefixes.entry(bucket).or_default().set(prefixes, now);
         }
         Ok(())
     };
-    edit(cx, view, id, change).await.map(drop)
+    edit_row(cx, view, id, change).await.map(drop)
 }

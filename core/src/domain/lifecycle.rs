@@ -10,12 +10,12 @@ use crate::{
     time::Timestamp,
 };
 
-pub const DAY: u64 = 24 * 3600 * 1000;
+pub const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// An object version, delete marker or upload that a rule may remove.
 #[derive(Clone, Copy, Debug)]
-pub struct Item<'a> {
-    pub kind: Kind,
+pub struct LifecycleItem<'a> {
+    pub kind: ItemKind,
     pub key: &'a [u8],
     /// `None` for delete markers and uploads.
     pub size: Option<u64>,
@@ -26,7 +26,7 @@ pub struct Item<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ItemKind {
     /// The current version of an object.
     Current,
     Noncurrent {
@@ -41,41 +41,47 @@ pub enum Kind {
 
 /// A matching rule, and the time at which it removes the item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Due<'a> {
+pub struct DueRule<'a> {
     pub at: Timestamp,
     pub rule: &'a LifecycleRule,
 }
 
 /// The rule that removes the item first.
-pub fn due<'a>(rules: &'a [LifecycleRule], item: &Item<'_>) -> Option<Due<'a>> {
-    let applies = |rule: &&LifecycleRule| rule.enabled && covers(rule, item);
+pub fn find_due_rule<'a>(
+    rules: &'a [LifecycleRule],
+    item: &LifecycleItem<'_>,
+) -> Option<DueRule<'a>> {
+    let applies = |rule: &&LifecycleRule| rule.enabled && filter_matches(rule, item);
     let due = rules.iter().filter(applies).filter_map(|rule| {
-        let at = moment(rule, item.kind, item.since)?;
-        Some(Due { at, rule })
+        let at = due_time(rule, item.kind, item.since)?;
+        Some(DueRule { at, rule })
     });
     due.min_by_key(|due| due.at)
 }
 
-fn moment(rule: &LifecycleRule, kind: Kind, since: Timestamp) -> Option<Timestamp> {
+fn due_time(rule: &LifecycleRule, kind: ItemKind, since: Timestamp) -> Option<Timestamp> {
     match (kind, rule.expiration) {
-        (Kind::Current | Kind::Marker, Some(Expiration::Days(days))) => Some(after(since, days)),
-        (Kind::Current, Some(Expiration::Date(at))) => Some(at),
-        (Kind::Marker, Some(Expiration::Marker(true))) => Some(since),
-        (Kind::Current | Kind::Marker, _) => None,
-        (Kind::Noncurrent { newer }, _) => {
-            let noncurrent = rule.noncurrent.filter(|rule| newer >= rule.kept.unwrap_or(0))?;
-            Some(after(since, noncurrent.days))
+        (ItemKind::Current | ItemKind::Marker, Some(Expiration::Days(days))) => {
+            Some(midnight_after(since, days))
         }
-        (Kind::Upload, _) => rule.abort_days.map(|days| after(since, days)),
+        (ItemKind::Current, Some(Expiration::Date(at))) => Some(at),
+        (ItemKind::Marker, Some(Expiration::Marker(true))) => Some(since),
+        (ItemKind::Current | ItemKind::Marker, _) => None,
+        (ItemKind::Noncurrent { newer }, _) => {
+            let noncurrent =
+                rule.noncurrent.filter(|rule| newer >= rule.versions_kept.unwrap_or(0))?;
+            Some(midnight_after(since, noncurrent.days))
+        }
+        (ItemKind::Upload, _) => rule.abort_days.map(|days| midnight_after(since, days)),
     }
 }
 
 /// The first midnight UTC at which this number of days has passed.
-fn after(since: Timestamp, days: u32) -> Timestamp {
-    Timestamp((since.0.div_ceil(DAY) + u64::from(days)) * DAY)
+fn midnight_after(since: Timestamp, days: u32) -> Timestamp {
+    Timestamp((since.0.div_ceil(DAY_MILLIS) + u64::from(days)) * DAY_MILLIS)
 }
 
-fn covers(rule: &LifecycleRule, item: &Item<'_>) -> bool {
+fn filter_matches(rule: &LifecycleRule, item: &LifecycleItem<'_>) -> bool {
     let begins = |prefix: &String| item.key.starts_with(prefix.as_bytes());
     let holds = |predicate: &Predicate| match predicate {
         Predicate::Prefix(prefix) => begins(prefix),
@@ -118,57 +124,58 @@ mod tests {
     use crate::table::lifecycle::Noncurrent;
 
     /// A time in January 2014, the month of AWS's examples.
-    fn january(day: u64, hour: u64, minute: u64) -> Timestamp {
-        Timestamp((16_070 + day) * DAY + (hour * 60 + minute) * 60_000)
+    fn january_2014(day: u64, hour: u64, minute: u64) -> Timestamp {
+        Timestamp((16_070 + day) * DAY_MILLIS + (hour * 60 + minute) * 60_000)
     }
 
-    fn rule() -> LifecycleRule {
+    fn three_day_rule() -> LifecycleRule {
         let expiration = Some(Expiration::Days(3));
         LifecycleRule { enabled: true, expiration, ..LifecycleRule::default() }
     }
 
     /// An item as old as in AWS's examples.
-    fn item(kind: Kind, key: &str) -> Item<'_> {
-        let since = january(15, 10, 30);
-        Item { kind, key: key.as_bytes(), size: None, tags: None, since }
+    fn sample_item(kind: ItemKind, key: &str) -> LifecycleItem<'_> {
+        let since = january_2014(15, 10, 30);
+        LifecycleItem { kind, key: key.as_bytes(), size: None, tags: None, since }
     }
 
-    fn when(rule: LifecycleRule, item: &Item<'_>) -> Option<Timestamp> {
-        due(&[rule], item).map(|due| due.at)
+    fn due_at(rule: LifecycleRule, item: &LifecycleItem<'_>) -> Option<Timestamp> {
+        find_due_rule(&[rule], item).map(|due| due.at)
     }
 
     /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/intro-lifecycle-rules.html#intro-lifecycle-rules-actions>
     #[test]
-    fn days_end_at_the_next_midnight_as_in_the_examples_of_aws() {
-        let midnight = Some(january(19, 0, 0));
-        assert_eq!(when(rule(), &item(Kind::Current, "k")), midnight);
+    fn expiry_is_rounded_up_to_midnight_as_on_aws() {
+        let midnight = Some(january_2014(19, 0, 0));
+        assert_eq!(due_at(three_day_rule(), &sample_item(ItemKind::Current, "k")), midnight);
         // Created on 1 January, and replaced on the 15th.
-        let noncurrent = Some(Noncurrent { days: 3, kept: None });
-        let old = LifecycleRule { noncurrent, expiration: None, ..rule() };
-        assert_eq!(when(old, &item(Kind::Noncurrent { newer: 0 }, "k")), midnight);
-        let unfinished = LifecycleRule { abort_days: Some(3), ..rule() };
-        assert_eq!(when(unfinished, &item(Kind::Upload, "k")), midnight);
-        let early = Item { since: january(16, 0, 0), ..item(Kind::Current, "k") };
-        assert_eq!(when(rule(), &early), midnight);
+        let noncurrent = Some(Noncurrent { days: 3, versions_kept: None });
+        let old = LifecycleRule { noncurrent, expiration: None, ..three_day_rule() };
+        assert_eq!(due_at(old, &sample_item(ItemKind::Noncurrent { newer: 0 }, "k")), midnight);
+        let unfinished = LifecycleRule { abort_days: Some(3), ..three_day_rule() };
+        assert_eq!(due_at(unfinished, &sample_item(ItemKind::Upload, "k")), midnight);
+        let early =
+            LifecycleItem { since: january_2014(16, 0, 0), ..sample_item(ItemKind::Current, "k") };
+        assert_eq!(due_at(three_day_rule(), &early), midnight);
     }
 
     #[test]
-    fn each_action_applies_to_its_kind() {
-        let days = rule();
-        let (date, marker) = (Expiration::Date(january(1, 0, 0)), Expiration::Marker(true));
-        let of = |expiration| LifecycleRule { expiration: Some(expiration), ..rule() };
+    fn lifecycle_actions_apply_only_to_their_item_kind() {
+        let days = three_day_rule();
+        let (date, marker) = (Expiration::Date(january_2014(1, 0, 0)), Expiration::Marker(true));
+        let of = |expiration| LifecycleRule { expiration: Some(expiration), ..three_day_rule() };
         let versions = LifecycleRule {
             expiration: None,
-            noncurrent: Some(Noncurrent { days: 1, kept: Some(2) }),
-            ..rule()
+            noncurrent: Some(Noncurrent { days: 1, versions_kept: Some(2) }),
+            ..three_day_rule()
         };
-        let uploads = LifecycleRule { expiration: None, abort_days: Some(1), ..rule() };
+        let uploads = LifecycleRule { expiration: None, abort_days: Some(1), ..three_day_rule() };
         let kinds = [
-            Kind::Current,
-            Kind::Noncurrent { newer: 1 },
-            Kind::Noncurrent { newer: 2 },
-            Kind::Marker,
-            Kind::Upload,
+            ItemKind::Current,
+            ItemKind::Noncurrent { newer: 1 },
+            ItemKind::Noncurrent { newer: 2 },
+            ItemKind::Marker,
+            ItemKind::Upload,
         ];
         for (rule, applies) in [
             (days, [true, false, false, true, false]),
@@ -177,9 +184,9 @@ mod tests {
             (of(Expiration::Marker(false)), [false; 5]),
             (versions, [false, false, true, false, false]),
             (uploads, [false, false, false, false, true]),
-            (LifecycleRule { enabled: false, ..rule() }, [false; 5]),
+            (LifecycleRule { enabled: false, ..three_day_rule() }, [false; 5]),
         ] {
-            let found = kinds.map(|kind| when(rule.clone(), &item(kind, "k")).is_some());
+            let found = kinds.map(|kind| due_at(rule.clone(), &sample_item(kind, "k")).is_some());
             assert_eq!(found, applies, "{rule:?}");
         }
     }
@@ -189,7 +196,11 @@ mod tests {
         let prefix = |prefix: &str| Predicate::Prefix(prefix.to_owned());
         let tag = |key: &str, value: &str| Predicate::Tag(key.to_owned(), value.to_owned());
         let tags = Tags::from([("k".to_owned(), "v".to_owned()), ("l".to_owned(), String::new())]);
-        let object = Item { size: Some(500), tags: Some(&tags), ..item(Kind::Current, "tax/2014") };
+        let object = LifecycleItem {
+            size: Some(500),
+            tags: Some(&tags),
+            ..sample_item(ItemKind::Current, "tax/2014")
+        };
         for (filter, covered) in [
             (vec![], true),
             (vec![prefix("")], true),
@@ -205,35 +216,37 @@ mod tests {
             (vec![Predicate::And(vec![prefix("tax/"), tag("k", "v"), tag("l", "v")])], false),
             (vec![prefix("logs/"), Predicate::And(vec![tag("k", "v")])], false),
         ] {
-            let found = when(LifecycleRule { filter: filter.clone(), ..rule() }, &object);
+            let found =
+                due_at(LifecycleRule { filter: filter.clone(), ..three_day_rule() }, &object);
             assert_eq!(found.is_some(), covered, "{filter:?}");
         }
-        let old = |prefix: &str| LifecycleRule { prefix: Some(prefix.to_owned()), ..rule() };
-        assert!(when(old("tax/"), &object).is_some() && when(old("taxi"), &object).is_none());
+        let old =
+            |prefix: &str| LifecycleRule { prefix: Some(prefix.to_owned()), ..three_day_rule() };
+        assert!(due_at(old("tax/"), &object).is_some() && due_at(old("taxi"), &object).is_none());
         // A delete marker has neither size nor tags.
-        let small = LifecycleRule { filter: vec![Predicate::Smaller(1)], ..rule() };
-        assert_eq!(when(small, &item(Kind::Marker, "k")), None);
+        let small = LifecycleRule { filter: vec![Predicate::Smaller(1)], ..three_day_rule() };
+        assert_eq!(due_at(small, &sample_item(ItemKind::Marker, "k")), None);
     }
 
     #[test]
-    fn the_first_of_several_rules_counts() {
-        let later = LifecycleRule { id: "later".to_owned(), ..rule() };
+    fn earliest_due_rule_wins() {
+        let later = LifecycleRule { id: "later".to_owned(), ..three_day_rule() };
         let first = LifecycleRule {
             id: "first".to_owned(),
             expiration: Some(Expiration::Days(1)),
-            ..rule()
+            ..three_day_rule()
         };
         let rules = [later, first];
-        let due = due(&rules, &item(Kind::Current, "k")).expect("both apply");
-        assert_eq!((&due.rule.id[..], due.at), ("first", january(17, 0, 0)));
+        let due = find_due_rule(&rules, &sample_item(ItemKind::Current, "k")).expect("both apply");
+        assert_eq!((&due.rule.id[..], due.at), ("first", january_2014(17, 0, 0)));
     }
 
     #[test]
-    fn only_keys_under_the_prefixes_are_read() {
-        let old = LifecycleRule { prefix: Some("c/".to_owned()), ..rule() };
+    fn next_key_skips_keys_outside_rule_prefixes() {
+        let old = LifecycleRule { prefix: Some("c/".to_owned()), ..three_day_rule() };
         let filter = vec![Predicate::Prefix("a/".to_owned()), Predicate::Larger(1)];
-        let new = LifecycleRule { filter, ..rule() };
-        let rules = [old, new, LifecycleRule { enabled: false, ..rule() }];
+        let new = LifecycleRule { filter, ..three_day_rule() };
+        let rules = [old, new, LifecycleRule { enabled: false, ..three_day_rule() }];
         let next = |key: &str| {
             next_key(&rules, key.as_bytes()).map(|key| String::from_utf8(key).expect("text"))
         };
@@ -241,6 +254,6 @@ mod tests {
         assert_eq!(next("a/x").as_deref(), Some("a/x"));
         assert_eq!(next("b").as_deref(), Some("c/"));
         assert_eq!(next("d"), None);
-        assert_eq!(next_key(&[rule()], b"b"), Some(b"b".to_vec()));
+        assert_eq!(next_key(&[three_day_rule()], b"b"), Some(b"b".to_vec()));
     }
 }

@@ -14,10 +14,10 @@ pub const ALIASES_MAX: usize = 100;
 pub const GRANTED_PREFIXES_MAX: usize = 1000;
 
 /// The most buckets for which an access key has permissions or local aliases. Each of its requests reads them all.
-pub const BUCKETS_OF_KEY_MAX: usize = 10_000;
+pub const BUCKETS_PER_KEY_MAX: usize = 10_000;
 
 /// Whether XML 1.0 allows every character of `text`.
-pub fn is_representable(text: &str) -> bool {
+pub fn is_xml_text(text: &str) -> bool {
     // Without branches, many bytes are compared at a time: a listing has hundreds of kilobytes. 0xEF begins the encoding
     // of U+FFFE and U+FFFF, among others.
     let (control, rare) = text.bytes().fold((false, false), |(control, rare), byte| {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use super::{
     data::Target,
-    index::{self, Listed},
+    index::{self, ListKind},
 };
 use crate::{
     effect::PeerError,
     flow,
     id::{BucketId, VersionId},
     quorum,
-    store::{Batch, Entry, From, Guard, List, Op, Outcome, Read, Table},
+    store::{Batch, Guard, ListEntry, ListQuery, ListStart, Op, Outcome, Read, Table},
     table::{
         self,
         access::BucketRow,
@@ -25,13 +25,13 @@ use crate::{
 };
 
 /// Small, because each row holds the headers of the future object.
-const PAGE: usize = 100;
+const UPLOADS_PER_READ: usize = 100;
 
 /// 1,000 part rows are about 150 KiB.
-const PARTS: usize = 1000;
+const PARTS_PER_READ: usize = 1000;
 
 /// Uploads whose parts are counted concurrently.
-const WINDOW: usize = 8;
+const CONCURRENT_COUNTS: usize = 8;
 
 /// An upload by its ID, whether or not it exists.
 #[derive(Clone, Debug)]
@@ -43,25 +43,25 @@ pub(crate) struct Upload {
 
 impl Upload {
     fn row_key(&self) -> Vec<u8> {
-        key::upload_beside(&self.target.row_key, self.id)
+        key::upload_of_object(&self.target.row_key, self.id)
     }
 
     /// A guard that the upload is still open. Among several replicas, some may not have its row yet.
-    pub fn alive(&self, view: &View) -> Guard {
+    pub fn open_guard(&self, view: &View) -> Guard {
         let (table, key) = (Table::Upload, self.row_key());
-        if quorum::is_sole(view, self.target.position) {
+        if quorum::has_single_replica(view, self.target.position) {
             Guard::Live { table, key }
         } else {
             Guard::NotDeleted { table, key }
         }
     }
 
-    pub fn merge(&self, row: &UploadRow) -> Op {
+    pub fn merge_op(&self, row: &UploadRow) -> Op {
         Op::merge(self.row_key(), row)
     }
 
     /// A missing upload counts as aborted.
-    pub async fn row(&self, cx: Cx, view: &View) -> Result<UploadRow, PeerError> {
+    pub async fn read_row(&self, cx: Cx, view: &View) -> Result<UploadRow, PeerError> {
         let read = Read::Get(vec![(Table::Upload, self.row_key())]);
         let answer = quorum::read(cx, view, self.target.position, read).await?;
         match answer.into_values().pop().flatten() {
@@ -70,19 +70,19 @@ impl Upload {
         }
     }
 
-    pub fn part(&self, number: u16) -> RowRef {
+    pub fn part_ref(&self, number: u16) -> RowRef {
         RowRef { table: Table::Part, key: key::part(self.target.position, self.id, number) }
     }
 
     /// Reads at most `limit` parts from number `first` on, as (number, decoded row, encoded row).
-    pub async fn parts(
+    pub async fn read_parts(
         &self,
         cx: Cx,
         view: &View,
         first: u16,
         limit: usize,
     ) -> Result<Vec<(u16, PartRow, Vec<u8>)>, PeerError> {
-        let (from, until) = (self.part(first).key, Some(self.part(u16::MAX).key));
+        let (from, until) = (self.part_ref(first).key, Some(self.part_ref(u16::MAX).key));
         let read = Read::Scan { table: Table::Part, from, until, limit };
         let answer = quorum::read(cx, view, self.target.position, read).await?;
         let decoded = answer.into_rows().into_iter().map(|(row_key, value)| {
@@ -94,98 +94,99 @@ impl Upload {
     }
 
     /// Visits the number and the row of each part.
-    pub async fn each_part(
+    pub async fn for_each_part(
         &self,
         cx: Cx,
         view: &View,
-        mut see: impl FnMut(u16, &PartRow),
+        mut visit: impl FnMut(u16, &PartRow),
     ) -> Result<(), PeerError> {
         let mut first = 0;
         loop {
-            let page = self.parts(cx, view, first, PARTS).await?;
-            page.iter().for_each(|(number, part, _)| see(*number, part));
+            let page = self.read_parts(cx, view, first, PARTS_PER_READ).await?;
+            page.iter().for_each(|(number, part, _)| visit(*number, part));
             match page.last() {
-                Some((last, ..)) if page.len() == PARTS => first = last + 1,
+                Some((last, ..)) if page.len() == PARTS_PER_READ => first = last + 1,
                 Some(_) | None => return Ok(()),
             }
         }
     }
 
     /// The time of the upload's creation, or of its latest part.
-    pub async fn last_use(&self, cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
+    pub async fn last_activity(&self, cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
         let mut last = self.id.stamp();
-        self.each_part(cx, view, |_, part| last = last.max(part.finished())).await?;
+        self.for_each_part(cx, view, |_, part| last = last.max(part.finished_at())).await?;
         Ok(last.wall())
     }
 
     /// Returns false if the upload is already closed or never existed.
     pub async fn abort(&self, cx: Cx, view: &View) -> Result<bool, PeerError> {
-        if quorum::is_sole(view, self.target.position) {
+        if quorum::has_single_replica(view, self.target.position) {
             return self.close(cx, view).await;
         }
         // The guard accepts a missing row, because a replica may lag. So a quorum read must detect unknown uploads.
-        if !self.row(cx, view).await?.is_open() {
+        if !self.read_row(cx, view).await?.is_open() {
             return Ok(false);
         }
         // A refusal means that the upload was closed meanwhile, perhaps by this request: the first replica begins to
         // drop the upload, and a slow replica may see that before the request.
         Ok(self.close(cx, view).await?
-            || !matches!(self.row(cx, view).await?, UploadRow::Closed { etag: Some(_) }))
+            || !matches!(self.read_row(cx, view).await?, UploadRow::Closed { etag: Some(_) }))
     }
 
     /// Closes the upload if it is open. The row's hook queues the parts to be dropped. Parts in flight are refused.
     pub async fn close(&self, cx: Cx, view: &View) -> Result<bool, PeerError> {
-        let closed = self.merge(&UploadRow::Closed { etag: None });
-        let batch = Batch::new(cx.now().wall, vec![closed]).guarded(self.alive(view));
+        let closed = self.merge_op(&UploadRow::Closed { etag: None });
+        let batch = Batch::new(cx.now().wall, vec![closed]).with_guard(self.open_guard(view));
         let outcome = quorum::write(cx, view, self.target.position, batch).await?;
         Ok(matches!(outcome, Outcome::Applied(_)))
     }
 }
 
 /// A page of the open uploads of a bucket, and where the next one begins.
-async fn page(
+async fn read_upload_page(
     cx: Cx,
     view: &View,
     bucket: BucketId,
     row: &BucketRow,
-    from: From,
-) -> Result<(Vec<Upload>, Option<From>), PeerError> {
-    let list = List { from, ..Listed::Uploads.page(bucket, PAGE) };
-    let page = index::list(cx, view, row, Listed::Uploads, list).await?;
+    from: ListStart,
+) -> Result<(Vec<Upload>, Option<ListStart>), PeerError> {
+    let list = ListQuery { from, ..ListKind::Uploads.first_page(bucket, UPLOADS_PER_READ) };
+    let page = index::list_page(cx, view, row, ListKind::Uploads, list).await?;
     let upload = |entry| match entry {
-        Entry::Row { key, upload: Some(id), .. } => {
+        ListEntry::Row { key, upload: Some(id), .. } => {
             Some(Upload { target: Target::of(bucket, row, &key), id })
         }
-        Entry::Row { upload: None, .. } | Entry::CommonPrefix { .. } => None,
+        ListEntry::Row { upload: None, .. } | ListEntry::CommonPrefix { .. } => None,
     };
     let uploads: Vec<Upload> = page.entries.into_iter().filter_map(upload).collect();
     let last = uploads.last().filter(|_| page.truncated);
-    let next = last.map(|last| From::AfterUpload(last.target.key().to_vec(), last.id));
+    let next = last.map(|last| ListStart::AfterUpload(last.target.key().to_vec(), last.id));
     Ok((uploads, next))
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Unfinished {
+pub(crate) struct OpenUploadTotals {
     pub uploads: u64,
     pub parts: u64,
     pub bytes: u64,
 }
 
 /// Counts the open uploads of a bucket, and their parts.
-pub(crate) async fn unfinished(
+pub(crate) async fn count_open_uploads(
     cx: Cx,
     view: &View,
     bucket: BucketId,
     row: &BucketRow,
-) -> Result<Unfinished, PeerError> {
-    let (mut sum, mut from) = (Unfinished::default(), Some(From::Start));
+) -> Result<OpenUploadTotals, PeerError> {
+    let (mut sum, mut from) = (OpenUploadTotals::default(), Some(ListStart::Start));
     while let Some(begin) = from {
-        let (uploads, next) = page(cx, view, bucket, row, begin).await?;
+        let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
         from = next;
         sum.uploads += uploads.len() as u64;
-        for some in uploads.chunks(WINDOW) {
-            let counts = some.iter().map(|upload| Box::pin(count(cx, view, upload))).collect();
-            for (parts, bytes) in flow::quorum(counts, some.len()).await? {
+        for chunk in uploads.chunks(CONCURRENT_COUNTS) {
+            let counts =
+                chunk.iter().map(|upload| Box::pin(count_parts(cx, view, upload))).collect();
+            for (parts, bytes) in flow::wait_for_quorum(counts, chunk.len()).await? {
                 sum.parts += parts;
                 sum.bytes = sum.bytes.saturating_add(bytes);
             }
@@ -194,13 +195,13 @@ pub(crate) async fn unfinished(
     Ok(sum)
 }
 
-async fn count(cx: Cx, view: &View, upload: &Upload) -> Result<(u64, u64), PeerError> {
+async fn count_parts(cx: Cx, view: &View, upload: &Upload) -> Result<(u64, u64), PeerError> {
     let (mut parts, mut bytes) = (0, 0_u64);
     let add = |_, part: &PartRow| {
         parts += 1;
         bytes = bytes.saturating_add(part.size);
     };
-    upload.each_part(cx, view, add).await?;
+    upload.for_each_part(cx, view, add).await?;
     Ok((parts, bytes))
 }
 
@@ -213,9 +214,9 @@ pub(crate) async fn abort_older(
     age: Duration,
 ) -> Result<u64, PeerError> {
     let before = cx.now().wall.before(age);
-    let (mut aborted, mut from) = (0, Some(From::Start));
+    let (mut aborted, mut from) = (0, Some(ListStart::Start));
     while let Some(begin) = from {
-        let (uploads, next) = page(cx, view, bucket, row, begin).await?;
+        let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
         from = next;
         for upload in uploads.iter().filter(|upload| upload.id.stamp().wall() <= before) {
             aborted += u64::from(upload.close(cx, view).await?);

@@ -11,11 +11,11 @@ use crate::{
     effect::PeerError,
     id::{Position, VersionId},
     quorum,
-    store::{Batch, Found, Op, Outcome, Read, Table},
+    store::{Batch, ObjectReply, Op, Outcome, Read, Table},
     table::{
         self, key,
         lock::Lock,
-        object::{Content, ObjectRow, Slot},
+        object::{Content, ObjectRow, VersionSlot},
     },
     task::Cx,
     time::{Stamp, Timestamp},
@@ -23,26 +23,27 @@ use crate::{
 };
 
 /// Version rows in each of the first two reads of a search. A row has about 300 bytes.
-const PAGE: usize = 100;
+const FIRST_PAGE_ROWS: usize = 100;
 
 /// Version rows in each later read, after the first pages held only tombstones.
-const LONG_PAGE: usize = 1000;
+const LONG_PAGE_ROWS: usize = 1000;
 
-/// Limits the retries of [`settle`]. Each means that another version was deleted or written at the same time.
-const ROUNDS: usize = 64;
+/// Limits the retries of [`promote_newest_version`]. Each means that another version was deleted or written at the same time.
+const RETRIES_MAX: usize = 64;
 
-/// The change that deletes a version for good, given its row. [`settle`] must follow.
+/// The change that deletes a version for good, given its row. [`promote_newest_version`] must follow.
 ///
 /// The place of the tombstone is directly after the version. So it never deletes a later null version, whatever the
 /// clocks of their writers.
-pub fn deletion(cx: Cx, view: &View, target: &Target, version: Version, row: &ObjectRow) -> Op {
-    let id = cx.version_past(row.stamp());
-    let tombstone = ObjectRow::conditional(id, Content::Deleted, Some(row), id, oldest(view, id));
+pub fn deletion_op(cx: Cx, view: &View, target: &Target, version: Version, row: &ObjectRow) -> Op {
+    let id = cx.new_version_after(row.stamp());
+    let tombstone =
+        ObjectRow::conditional(id, Content::Deleted, Some(row), id, oldest_place_time(view, id));
     Op::merge(target.version_key(version), &tombstone)
 }
 
 /// See [`ObjectRow::conditional`].
-fn oldest(view: &View, ballot: VersionId) -> Timestamp {
+fn oldest_place_time(view: &View, ballot: VersionId) -> Timestamp {
     ballot.stamp().wall().before(view.config.tombstone_delay / 2)
 }
 
@@ -50,38 +51,38 @@ fn oldest(view: &View, ballot: VersionId) -> Timestamp {
 /// there.
 ///
 /// Of two concurrent deletions, at least one finds what the other has written, because each writes its tombstone before
-/// it reads. If the node fails in between, a queued job does the same: see [`settle_thoroughly`].
+/// it reads. If the node fails in between, a queued job does the same: see [`promote_with_full_scan`].
 ///
 /// Tombstones of versions stay for a day. The search reads the newest rows and then skips to the current version.
 /// Otherwise, deleting all versions newest first would take quadratic time.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer; [`PeerError::Busy`] if others write too fast.
-pub async fn settle(
+pub async fn promote_newest_version(
     cx: Cx,
     view: &View,
     position: Position,
     row_key: &[u8],
 ) -> Result<(), PeerError> {
-    promote_newest(cx, view, position, row_key, Search::FromCurrent).await
+    promote_newest(cx, view, position, row_key, SearchScope::FromCurrent).await
 }
 
-/// Like [`settle`], but also finds a version among many deleted ones that are newer than the current one. Only a write
+/// Like [`promote_newest_version`], but also finds a version among many deleted ones that are newer than the current one. Only a write
 /// that has failed or lost a race leaves it there.
 ///
 /// # Errors
-/// As [`settle`]'s.
-pub async fn settle_thoroughly(
+/// As [`promote_newest_version`]'s.
+pub async fn promote_with_full_scan(
     cx: Cx,
     view: &View,
     position: Position,
     row_key: &[u8],
 ) -> Result<(), PeerError> {
-    promote_newest(cx, view, position, row_key, Search::AllRows).await
+    promote_newest(cx, view, position, row_key, SearchScope::AllRows).await
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Search {
+enum SearchScope {
     FromCurrent,
     AllRows,
 }
@@ -91,10 +92,11 @@ async fn promote_newest(
     view: &View,
     position: Position,
     row_key: &[u8],
-    search: Search,
+    search: SearchScope,
 ) -> Result<(), PeerError> {
-    for _ in 0..ROUNDS {
-        let current = read(cx, view, position, row_key.to_vec(), false).await?.map(|(row, _)| row);
+    for _ in 0..RETRIES_MAX {
+        let current =
+            read_row(cx, view, position, row_key.to_vec(), false).await?.map(|(row, _)| row);
         let is_gone = match &current {
             Some(row) => is_deleted(cx, view, position, row_key, row).await?,
             None => false,
@@ -105,39 +107,42 @@ async fn promote_newest(
             // An ordinary write is newer than all versions. Skip the search, which is slow if many were deleted.
             return Ok(());
         }
-        let resume = current.as_ref().filter(|_| search == Search::FromCurrent && !is_absent);
+        let resume = current.as_ref().filter(|_| search == SearchScope::FromCurrent && !is_absent);
         let newest =
             find_newest(cx, view, position, row_key, resume.map(|row| row.version)).await?;
         let is_live = newest.as_ref().is_some_and(|row| row.content.meta().is_some());
         // A conditional write has followed the deleted version, too, and lost to an earlier round of this loop.
-        let later =
-            |row: &ObjectRow| newest.as_ref().is_some_and(|newest| newest.rank() > row.rank());
+        let later = |row: &ObjectRow| {
+            newest.as_ref().is_some_and(|newest| newest.version_rank() > row.version_rank())
+        };
         let is_older = !is_absent && current.as_ref().is_some_and(later);
         let is_wrong = is_gone || is_older || (is_absent && is_live);
         if !is_wrong {
             return Ok(());
         }
         let seen = current.as_ref().map_or(Stamp(0), ObjectRow::stamp);
-        let ballot = cx.version_past(seen);
-        let (current, oldest) = (current.as_ref(), oldest(view, ballot));
+        let ballot = cx.new_version_after(seen);
+        let (current, oldest) = (current.as_ref(), oldest_place_time(view, ballot));
         let (row, inline) = match newest {
-            None => (ObjectRow::last_deleted(current, ballot, oldest), None),
+            None => (ObjectRow::final_tombstone(current, ballot, oldest), None),
             Some(newest) => {
-                let found = successor(cx, view, position, row_key, newest).await?;
-                let Some((ObjectRow { version, content, marks, slot, lock, late, .. }, inline)) =
-                    found
+                let found = read_successor(cx, view, position, row_key, newest).await?;
+                let Some((
+                    ObjectRow { version, content, marks, slot, lock, written_at, .. },
+                    inline,
+                )) = found
                 else {
                     continue;
                 };
                 let row = ObjectRow::conditional(version, content, current, ballot, oldest);
                 // The null version has another place than its own row, and must not replace that one.
-                let lock = lock.filter(|_| slot == Some(Slot::Id));
+                let lock = lock.filter(|_| slot == Some(VersionSlot::Id));
                 let lock = lock.map(|lock| Lock { ballot: None, ..lock });
-                (ObjectRow { marks, slot, lock, late, ..row }, inline)
+                (ObjectRow { marks, slot, lock, written_at, ..row }, inline)
             }
         };
-        let found = Found { row: table::encode(&row), inline, blocks: Vec::new() };
-        let ops = quorum::whole(cx, view, position, row_key, &found).await?;
+        let found = ObjectReply { row: table::encode(&row), inline, blocks: Vec::new() };
+        let ops = quorum::build_object_ops(cx, view, position, row_key, &found).await?;
         let batch = Batch::new(cx.now().wall, ops);
         if let Outcome::Refused { .. } = quorum::write(cx, view, position, batch).await? {
             panic!("a batch without guards was refused");
@@ -147,41 +152,41 @@ async fn promote_newest(
 }
 
 /// The changes that write an object row, and in a bucket with versioning also the row that keeps this version.
-pub fn merges(
+pub fn object_row_ops(
     row_key: &[u8],
     row: &ObjectRow,
     inline: Option<Bytes>,
 ) -> impl Iterator<Item = Op> + use<> {
-    let kept = row.kept(row_key, false).map(|(key, row)| Op::merge(key, &row));
+    let version_row = row.to_version_row(row_key, false).map(|(key, row)| Op::merge(key, &row));
     let (table, key) = (Table::Object, row_key.to_vec());
     let current = Op::Merge { table, key, value: table::encode(row), inline };
-    [current].into_iter().chain(kept)
+    [current].into_iter().chain(version_row)
 }
 
-type Row = (ObjectRow, Option<Bytes>);
+type RowWithPayload = (ObjectRow, Option<Bytes>);
 
-async fn read(
+async fn read_row(
     cx: Cx,
     view: &View,
     position: Position,
     key: Vec<u8>,
     payload: bool,
-) -> Result<Option<Row>, PeerError> {
+) -> Result<Option<RowWithPayload>, PeerError> {
     let read = Read::Object { key, payload };
     let found = quorum::read(cx, view, position, read).await?.into_object();
-    let Some(Found { row, inline, .. }) = found else { return Ok(None) };
+    let Some(ObjectReply { row, inline, .. }) = found else { return Ok(None) };
     let row = table::decode(Table::Object, &row).map_err(PeerError::Store)?;
     Ok(Some((row, inline)))
 }
 
 /// The row for an object whose newest version is `newest`, with its payload. `None` if that has been deleted meanwhile.
-async fn successor(
+async fn read_successor(
     cx: Cx,
     view: &View,
     position: Position,
     row_key: &[u8],
     newest: ObjectRow,
-) -> Result<Option<Row>, PeerError> {
+) -> Result<Option<RowWithPayload>, PeerError> {
     if newest.content == Content::Marker {
         return Ok(Some((ObjectRow { content: Content::Deleted, ..newest }, None)));
     }
@@ -190,7 +195,7 @@ async fn successor(
         Version::Id(id) => Some(id),
     };
     // Its writer may have reached too few replicas. This read repairs the row and its dependent rows on the others.
-    let found = read(cx, view, position, key::version(row_key, id), true).await?;
+    let found = read_row(cx, view, position, key::version(row_key, id), true).await?;
     Ok(found.filter(|(row, _)| row.version == newest.version))
 }
 
@@ -202,16 +207,18 @@ async fn is_deleted(
     row_key: &[u8],
     row: &ObjectRow,
 ) -> Result<bool, PeerError> {
-    let Some((key, row)) = row.kept(row_key, true) else { return Ok(false) };
-    let kept = read(cx, view, position, key, false).await?;
-    Ok(kept.is_some_and(|(kept, _)| kept.content == Content::Deleted && kept.place() > row.place()))
+    let Some((key, row)) = row.to_version_row(row_key, true) else { return Ok(false) };
+    let version_row = read_row(cx, view, position, key, false).await?;
+    Ok(version_row.is_some_and(|(version_row, _)| {
+        version_row.content == Content::Deleted && version_row.write_order() > row.write_order()
+    }))
 }
 
 /// The newest version with a row of its own, delete markers included.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
-pub async fn newest(
+pub async fn newest_version(
     cx: Cx,
     view: &View,
     position: Position,
@@ -229,14 +236,14 @@ async fn find_newest(
 ) -> Result<Option<ObjectRow>, PeerError> {
     let has_id = |rows: &[ObjectRow]| rows.iter().any(|row| Version::of(row) != Version::Null);
     let rows = read_versions(cx, view, position, row_key, resume, has_id).await?;
-    Ok(rows.into_iter().max_by_key(ObjectRow::rank))
+    Ok(rows.into_iter().max_by_key(ObjectRow::version_rank))
 }
 
 /// Whether the object has exactly one version with a row of its own, delete markers included.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
-pub async fn is_only(
+pub async fn has_single_version(
     cx: Cx,
     view: &View,
     position: Position,
@@ -255,11 +262,13 @@ async fn read_versions(
     resume: Option<VersionId>,
     are_enough: impl Fn(&[ObjectRow]) -> bool,
 ) -> Result<Vec<ObjectRow>, PeerError> {
-    let mut from = key::versions(row_key);
+    let mut from = key::versions_prefix(row_key);
     let until = key::after_prefix(&from);
     let resume = resume.map(|id| key::version(row_key, Some(id))).unwrap_or_default();
     let mut versions = Vec::new();
-    for limit in [PAGE, PAGE].into_iter().chain(std::iter::repeat(LONG_PAGE)) {
+    for limit in
+        [FIRST_PAGE_ROWS, FIRST_PAGE_ROWS].into_iter().chain(std::iter::repeat(LONG_PAGE_ROWS))
+    {
         let read = Read::Scan { table: Table::Object, from, until: until.clone(), limit };
         let rows = quorum::read(cx, view, position, read).await?.into_rows();
         for (_, value) in &rows {

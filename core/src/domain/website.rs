@@ -9,23 +9,23 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{KEY_MAX, is_representable};
-use crate::table::access::{Protocol, RedirectAll, Replace, RoutingRule, Website};
+use super::limits::{KEY_MAX, is_xml_text};
+use crate::table::access::{KeyRewrite, Protocol, RedirectAll, RoutingRule, Website};
 
 /// The maximum number of routing rules. Every website request scans them.
 pub const RULES_MAX: usize = 1000;
 
 /// The most bytes of all the texts of a website: every request for the bucket, also over S3, reads its row.
-pub const TEXT_MAX: usize = 64 << 10;
+pub const TOTAL_TEXT_MAX: usize = 64 << 10;
 
 /// The most bytes of a host: a name of 253, and a port.
 const HOST_MAX: usize = 253 + ":65535".len();
 
 /// AWS also accepts 304 and 305, which do not redirect.
-const REDIRECTS: &[u16] = &[301, 302, 303, 307, 308];
+const REDIRECT_CODES: &[u16] = &[301, 302, 303, 307, 308];
 
 /// The codes that show another object instead. AWS has none of these.
-const REWRITES: &[u16] = &[200, 404];
+const REWRITE_CODES: &[u16] = &[200, 404];
 
 /// Whether a response with this status serves an object instead of redirecting.
 pub fn is_rewrite(status: u16) -> bool {
@@ -33,14 +33,14 @@ pub fn is_rewrite(status: u16) -> bool {
 }
 
 /// The index document is appended to a folder's key, so it has no slash.
-pub fn is_index(text: &str) -> bool {
+pub fn is_valid_index(text: &str) -> bool {
     !text.is_empty() && !text.contains('/')
 }
 
 /// A routing rule in its JSON and XML format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub struct Rule {
+pub struct WebsiteRule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     condition: Option<Condition>,
     redirect: Redirect,
@@ -73,54 +73,56 @@ struct Redirect {
 /// `RedirectAllRequestsTo` in its JSON and XML format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub struct Target {
+pub struct RedirectTarget {
     host_name: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     protocol: Option<String>,
 }
 
-impl Rule {
+impl WebsiteRule {
     /// Sets the redirect code if the rule has none.
     #[must_use]
-    pub fn or_code(mut self, code: u16) -> Self {
+    pub fn with_default_code(mut self, code: u16) -> Self {
         self.redirect.http_redirect_code.get_or_insert(code.into());
         self
     }
 
     /// Validates the rule, and converts it to its stored form.
-    pub fn parse(self) -> Result<RoutingRule, Invalid> {
+    pub fn parse(self) -> Result<RoutingRule, WebsiteError> {
         let Self { condition, redirect } = self;
         let (prefix, error) = match condition {
             None => (None, None),
             Some(Condition { key_prefix_equals: None, http_error_code_returned_equals: None }) => {
-                return Err(Invalid::EmptyCondition);
+                return Err(WebsiteError::EmptyCondition);
             }
             Some(condition) => {
-                let error = condition.http_error_code_returned_equals.map(error_code);
+                let error = condition.http_error_code_returned_equals.map(parse_error_code);
                 (condition.key_prefix_equals, error.transpose()?)
             }
         };
         let replace = match (redirect.replace_key_prefix_with, redirect.replace_key_with) {
             (None, None) => None,
-            (Some(text), None) => Some(Replace::Prefix(text)),
-            (None, Some(text)) => Some(Replace::Key(text)),
-            (Some(_), Some(_)) => return Err(Invalid::TwoReplacements),
+            (Some(text), None) => Some(KeyRewrite::Prefix(text)),
+            (None, Some(text)) => Some(KeyRewrite::Key(text)),
+            (Some(_), Some(_)) => return Err(WebsiteError::TwoReplacements),
         };
-        let status = redirect.http_redirect_code.map(redirect_code).transpose()?;
+        let status = redirect.http_redirect_code.map(parse_redirect_code).transpose()?;
         let (host, protocol) = (redirect.host_name, redirect.protocol);
         host.as_deref().map_or(Ok(()), check_host)?;
-        let protocol = protocol.as_deref().map(protocol_named).transpose()?;
-        let stays = host.is_none() && protocol.is_none();
+        let protocol = protocol.as_deref().map(parse_protocol).transpose()?;
+        let is_same_origin = host.is_none() && protocol.is_none();
         match status.filter(|status| is_rewrite(*status)) {
-            Some(status) if !stays => return Err(Invalid::RewriteElsewhere(status)),
-            None if stays && replace.is_none() => return Err(Invalid::EmptyRedirect),
+            Some(status) if !is_same_origin => {
+                return Err(WebsiteError::RewriteToOtherHost(status));
+            }
+            None if is_same_origin && replace.is_none() => return Err(WebsiteError::EmptyRedirect),
             Some(_) | None => {}
         }
         Ok(RoutingRule { prefix, error, host, protocol, status, replace })
     }
 }
 
-impl From<&RoutingRule> for Rule {
+impl From<&RoutingRule> for WebsiteRule {
     fn from(rule: &RoutingRule) -> Self {
         let condition = Condition {
             http_error_code_returned_equals: rule.error.map(Into::into),
@@ -128,8 +130,8 @@ impl From<&RoutingRule> for Rule {
         };
         let (replace_key_prefix_with, replace_key_with) = match rule.replace.clone() {
             None => (None, None),
-            Some(Replace::Prefix(text)) => (Some(text), None),
-            Some(Replace::Key(text)) => (None, Some(text)),
+            Some(KeyRewrite::Prefix(text)) => (Some(text), None),
+            Some(KeyRewrite::Key(text)) => (None, Some(text)),
         };
         let is_conditional = rule.error.is_some() || rule.prefix.is_some();
         Self {
@@ -145,16 +147,16 @@ impl From<&RoutingRule> for Rule {
     }
 }
 
-impl Target {
+impl RedirectTarget {
     /// Validates the target, and converts it to its stored form.
-    pub fn parse(self) -> Result<RedirectAll, Invalid> {
+    pub fn parse(self) -> Result<RedirectAll, WebsiteError> {
         check_host(&self.host_name)?;
-        let protocol = self.protocol.as_deref().map(protocol_named).transpose()?;
+        let protocol = self.protocol.as_deref().map(parse_protocol).transpose()?;
         Ok(RedirectAll { host: self.host_name, protocol })
     }
 }
 
-impl From<&RedirectAll> for Target {
+impl From<&RedirectAll> for RedirectTarget {
     fn from(all: &RedirectAll) -> Self {
         let protocol = all.protocol.map(|protocol| protocol_name(protocol).to_owned());
         Self { host_name: all.host.clone(), protocol }
@@ -162,58 +164,58 @@ impl From<&RedirectAll> for Target {
 }
 
 /// Checks the constraints between the settings of a website, and their total size.
-pub fn check(site: &Website) -> Result<(), Invalid> {
+pub fn check_config(site: &Website) -> Result<(), WebsiteError> {
     let Website { index, error, redirect_all, rules } = site;
     if redirect_all.is_some() {
         if !index.is_empty() || error.is_some() || !rules.is_empty() {
-            return Err(Invalid::AllAndMore);
+            return Err(WebsiteError::RedirectAllNotAlone);
         }
-    } else if !is_index(index) {
-        return Err(Invalid::Index(index.clone()));
+    } else if !is_valid_index(index) {
+        return Err(WebsiteError::Index(index.clone()));
     }
     if error.as_ref().is_some_and(String::is_empty) {
-        return Err(Invalid::EmptyErrorDocument);
+        return Err(WebsiteError::EmptyErrorDocument);
     }
     if rules.len() > RULES_MAX {
-        return Err(Invalid::TooManyRules(rules.len()));
+        return Err(WebsiteError::TooManyRules(rules.len()));
     }
     let hosts = redirect_all.iter().map(|all| &all.host);
     let texts: Vec<_> = std::iter::once(index)
         .chain(error)
         .chain(hosts)
-        .chain(rules.iter().flat_map(texts))
+        .chain(rules.iter().flat_map(rule_texts))
         .collect();
     if let Some(text) = texts.iter().find(|text| text.len() > KEY_MAX) {
-        return Err(Invalid::LongText(text.chars().take(32).collect()));
+        return Err(WebsiteError::TextTooLong(text.chars().take(32).collect()));
     }
-    if let Some(text) = texts.iter().find(|text| !is_representable(text)) {
-        return Err(Invalid::Unwritable(text.to_string()));
+    if let Some(text) = texts.iter().find(|text| !is_xml_text(text)) {
+        return Err(WebsiteError::IllegalXmlCharacter(text.to_string()));
     }
     let size: usize = texts.iter().map(|text| text.len()).sum();
-    if size > TEXT_MAX { Err(Invalid::MuchText(size)) } else { Ok(()) }
+    if size > TOTAL_TEXT_MAX { Err(WebsiteError::ConfigTooLarge(size)) } else { Ok(()) }
 }
 
-fn texts(rule: &RoutingRule) -> impl Iterator<Item = &String> {
+fn rule_texts(rule: &RoutingRule) -> impl Iterator<Item = &String> {
     let replacement = rule.replace.as_ref().map(|replace| match replace {
-        Replace::Prefix(text) | Replace::Key(text) => text,
+        KeyRewrite::Prefix(text) | KeyRewrite::Key(text) => text,
     });
     rule.prefix.iter().chain(&rule.host).chain(replacement)
 }
 
-fn error_code(code: i64) -> Result<u16, Invalid> {
+fn parse_error_code(code: i64) -> Result<u16, WebsiteError> {
     let known = u16::try_from(code).ok().filter(|code| (400..500).contains(code));
-    known.ok_or(Invalid::ErrorCode(code))
+    known.ok_or(WebsiteError::ErrorCode(code))
 }
 
-fn redirect_code(code: i64) -> Result<u16, Invalid> {
-    let known = |code: &u16| REDIRECTS.contains(code) || REWRITES.contains(code);
-    u16::try_from(code).ok().filter(known).ok_or(Invalid::RedirectCode(code))
+fn parse_redirect_code(code: i64) -> Result<u16, WebsiteError> {
+    let known = |code: &u16| REDIRECT_CODES.contains(code) || REWRITE_CODES.contains(code);
+    u16::try_from(code).ok().filter(known).ok_or(WebsiteError::RedirectCode(code))
 }
 
-fn protocol_named(name: &str) -> Result<Protocol, Invalid> {
+fn parse_protocol(name: &str) -> Result<Protocol, WebsiteError> {
     let known = [Protocol::Http, Protocol::Https].into_iter();
     let mut named = known.filter(|protocol| protocol_name(*protocol) == name);
-    named.next().ok_or_else(|| Invalid::Protocol(name.to_owned()))
+    named.next().ok_or_else(|| WebsiteError::Protocol(name.to_owned()))
 }
 
 pub fn protocol_name(protocol: Protocol) -> &'static str {
@@ -224,19 +226,19 @@ pub fn protocol_name(protocol: Protocol) -> &'static str {
 }
 
 /// A host is a name or an address, with an optional port. It goes into a header unescaped.
-fn check_host(host: &str) -> Result<(), Invalid> {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
-    if (1..=HOST_MAX).contains(&host.len()) && host.bytes().all(fits) {
+fn check_host(host: &str) -> Result<(), WebsiteError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+    if (1..=HOST_MAX).contains(&host.len()) && host.bytes().all(is_allowed) {
         return Ok(());
     }
-    Err(Invalid::Host(host.chars().take(HOST_MAX).collect()))
+    Err(WebsiteError::Host(host.chars().take(HOST_MAX).collect()))
 }
 
 /// Why a website configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Invalid {
+pub enum WebsiteError {
     /// `RedirectAllRequestsTo` is combined with documents or rules.
-    AllAndMore,
+    RedirectAllNotAlone,
     EmptyCondition,
     /// An error document without a key.
     EmptyErrorDocument,
@@ -248,26 +250,26 @@ pub enum Invalid {
     /// An index document that is empty or has a slash.
     Index(String),
     /// The beginning of a text that is longer than any key.
-    LongText(String),
+    TextTooLong(String),
     /// All texts together have this many bytes.
-    MuchText(usize),
+    ConfigTooLarge(usize),
     Protocol(String),
     /// A status that is neither a redirect nor a rewrite.
     RedirectCode(i64),
     /// A rewrite with this status also names a host or protocol.
-    RewriteElsewhere(u16),
+    RewriteToOtherHost(u16),
     TooManyRules(usize),
     /// Both `ReplaceKeyWith` and `ReplaceKeyPrefixWith`.
     TwoReplacements,
-    Unwritable(String),
+    IllegalXmlCharacter(String),
 }
 
-impl std::error::Error for Invalid {}
+impl std::error::Error for WebsiteError {}
 
-impl fmt::Display for Invalid {
+impl fmt::Display for WebsiteError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::AllAndMore => f.write_str(
+            Self::RedirectAllNotAlone => f.write_str(
                 "RedirectAllRequestsTo excludes IndexDocument, ErrorDocument and RoutingRules",
             ),
             Self::EmptyCondition => f.write_str(
@@ -289,13 +291,13 @@ impl fmt::Display for Invalid {
                 f,
                 "invalid index document `{index}`; use a name without a slash, such as index.html"
             ),
-            Self::LongText(text) => write!(
+            Self::TextTooLong(text) => write!(
                 f,
                 "the text that begins with `{text}` exceeds the maximum key length of {KEY_MAX} bytes"
             ),
-            Self::MuchText(size) => write!(
+            Self::ConfigTooLarge(size) => write!(
                 f,
-                "the website configuration has {size} bytes of text, but the maximum is {TEXT_MAX}"
+                "the website configuration has {size} bytes of text, but the maximum is {TOTAL_TEXT_MAX}"
             ),
             Self::Protocol(protocol) => {
                 write!(f, "the Protocol must be http or https, not `{protocol}`")
@@ -303,9 +305,9 @@ impl fmt::Display for Invalid {
             Self::RedirectCode(code) => write!(
                 f,
                 "HttpRedirectCode is {code}; use one of {} for a redirect, or 200 or 404 to serve another object",
-                REDIRECTS.iter().map(u16::to_string).collect::<Vec<_>>().join(", ")
+                REDIRECT_CODES.iter().map(u16::to_string).collect::<Vec<_>>().join(", ")
             ),
-            Self::RewriteElsewhere(status) => write!(
+            Self::RewriteToOtherHost(status) => write!(
                 f,
                 "HttpRedirectCode {status} serves another object of the same bucket, so HostName and Protocol are not allowed"
             ),
@@ -315,7 +317,7 @@ impl fmt::Display for Invalid {
             Self::TwoReplacements => {
                 f.write_str("ReplaceKeyPrefixWith and ReplaceKeyWith are mutually exclusive")
             }
-            Self::Unwritable(text) => write!(
+            Self::IllegalXmlCharacter(text) => write!(
                 f,
                 "{text:?} has a character that XML does not allow, so S3 clients could not read these settings"
             ),

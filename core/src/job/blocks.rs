@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::Resync;
+use super::FetchProgress;
 use crate::{
     effect::PeerError,
     id::{Hash, VersionId},
@@ -20,16 +20,16 @@ use crate::{
 };
 
 use super::{
-    commit_local, damaged,
+    commit_local,
     fetch::{self, FetchedRow},
-    repair,
+    malformed_key, repair,
 };
 
-/// Referrers that [`info`] returns at most. A block of zeros may have millions.
+/// Referrers that [`read_info`] returns at most. A block of zeros may have millions.
 pub const REFS_MAX: usize = 1000;
 
-/// Blocks per page of [`errors`].
-pub const ERRORS_MAX: usize = 1000;
+/// Blocks per page of [`list_errors`].
+pub const ERRORS_PER_PAGE: usize = 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockInfo {
@@ -38,7 +38,7 @@ pub struct BlockInfo {
     pub refs: Option<u64>,
     /// The first [`REFS_MAX`] references.
     pub referrers: Vec<Referrer>,
-    pub held: bool,
+    pub has_file: bool,
     /// Whether it is queued to be checked and fetched.
     pub queued: bool,
     /// Failed attempts to fetch it.
@@ -53,7 +53,7 @@ pub struct Referrer {
 }
 
 /// The state of a block on this node.
-pub async fn info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, PeerError> {
+pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, PeerError> {
     let block_key = key::block_count(block);
     let tables = [Table::BlockCount, Table::Fetch, Table::BlockError];
     let keys = tables.map(|table| (table, block_key.clone())).to_vec();
@@ -67,7 +67,7 @@ pub async fn info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, PeerErr
     let rows = quorum::read_local(cx, view, read).await?.into_rows().into_iter();
     let referrers = rows.map(|(row_key, value)| {
         let data = row_key.get(32..).and_then(VersionId::from_slice);
-        let data = data.ok_or_else(|| damaged(Table::BlockRef, &row_key))?;
+        let data = data.ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
         let row = table::decode(Table::BlockRef, &value).map_err(PeerError::Store)?;
         Ok(Referrer { data, row })
     });
@@ -75,24 +75,24 @@ pub async fn info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, PeerErr
         block,
         refs: count.transpose().map_err(PeerError::Store)?.map(|row| row.refs),
         referrers: referrers.collect::<Result<_, PeerError>>()?,
-        held: cx.holds(view.node, vec![block]).await?.first().copied().unwrap_or(false),
+        has_file: cx.has_blocks(view.node, vec![block]).await?.first().copied().unwrap_or(false),
         queued: queued.is_some(),
         error: error.transpose().map_err(PeerError::Store)?,
     })
 }
 
-/// Blocks that could not be fetched, after `after` in order of hash: at most [`ERRORS_MAX`].
-pub async fn errors(
+/// Blocks that could not be fetched, after `after` in order of hash: at most [`ERRORS_PER_PAGE`].
+pub async fn list_errors(
     cx: Cx,
     view: &View,
     after: Option<Hash>,
 ) -> Result<Vec<(Hash, BlockErrorRow)>, PeerError> {
     let from = after.map_or_else(Vec::new, |after| [&after.0[..], &[0]].concat());
-    let read = Read::Scan { table: Table::BlockError, from, until: None, limit: ERRORS_MAX };
+    let read = Read::Scan { table: Table::BlockError, from, until: None, limit: ERRORS_PER_PAGE };
     let rows = quorum::read_local(cx, view, read).await?.into_rows().into_iter();
     rows.map(|(row_key, value)| {
         let block = Hash::from_slice(&row_key);
-        let block = block.ok_or_else(|| damaged(Table::BlockError, &row_key))?;
+        let block = block.ok_or_else(|| malformed_key(Table::BlockError, &row_key))?;
         let row = table::decode(Table::BlockError, &value).map_err(PeerError::Store)?;
         Ok((block, row))
     })
@@ -100,9 +100,9 @@ pub async fn errors(
 }
 
 /// Queues these blocks to be checked at once, and fetched if necessary.
-pub async fn retry(cx: Cx, view: &View, blocks: &[Hash]) -> Result<(), PeerError> {
+pub async fn queue_retry(cx: Cx, view: &View, blocks: &[Hash]) -> Result<(), PeerError> {
     let due = cx.now().wall;
-    for page in blocks.chunks(super::PAGE) {
+    for page in blocks.chunks(super::PAGE_ROWS) {
         let ops =
             page.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
         commit_local(cx, view, ops.collect()).await?;
@@ -114,9 +114,9 @@ pub async fn retry(cx: Cx, view: &View, blocks: &[Hash]) -> Result<(), PeerError
 pub async fn retry_all(cx: Cx, view: &View) -> Result<u64, PeerError> {
     let (mut after, mut count) = (None, 0);
     loop {
-        let page = errors(cx, view, after).await?;
+        let page = list_errors(cx, view, after).await?;
         let blocks: Vec<Hash> = page.iter().map(|(block, _)| *block).collect();
-        retry(cx, view, &blocks).await?;
+        queue_retry(cx, view, &blocks).await?;
         count += blocks.len() as u64;
         match blocks.last() {
             Some(last) => after = Some(*last),
@@ -126,24 +126,24 @@ pub async fn retry_all(cx: Cx, view: &View) -> Result<u64, PeerError> {
 }
 
 /// The progress of fetching this node's missing blocks, with estimates of the bytes and the time left.
-pub async fn resync(cx: Cx, view: &View) -> Result<Resync, PeerError> {
+pub async fn read_resync_progress(cx: Cx, view: &View) -> Result<FetchProgress, PeerError> {
     let counts = Read::Count(vec![Table::Fetch, Table::BlockError]);
     let counts = quorum::read_local(cx, view, counts).await?.into_counts();
     let [queued, errors] = counts[..] else { panic!("two counts were asked for: {counts:?}") };
-    let FetchedRow { since, checked, fetched, bytes } = fetch::load(cx, view).await?;
-    let share = |of: u64| (u128::from(of) * u128::from(queued)).checked_div(checked.into());
+    let FetchedRow { since, checked, fetched, bytes } = fetch::load_progress(cx, view).await?;
+    let extrapolate = |of: u64| (u128::from(of) * u128::from(queued)).checked_div(checked.into());
     let bytes_left =
-        share(bytes).unwrap_or(u128::from(queued) * u128::from(view.config.block_size));
+        extrapolate(bytes).unwrap_or(u128::from(queued) * u128::from(view.config.block_size));
     let elapsed = cx.now().wall.0.saturating_sub(since.0);
     let saturated = |number: u128| u64::try_from(number).unwrap_or(u64::MAX);
-    Ok(Resync {
+    Ok(FetchProgress {
         queued,
         errors,
         checked,
         fetched,
         bytes,
         bytes_left: saturated(bytes_left),
-        time_left: share(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
-        damaged_rows: repair::known_damage(cx, view).await?.unwrap_or(0),
+        time_left: extrapolate(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
+        damaged_rows: repair::read_damage_count(cx, view).await?.unwrap_or(0),
     })
 }

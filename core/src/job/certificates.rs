@@ -12,14 +12,15 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{PAGE, Verdict, scan_local};
+use super::{JobOutcome, PAGE_ROWS, scan_local};
 use crate::{
     acme::{
         Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate, Method,
         Validity,
     },
     domain::certificate::{
-        ACCOUNTS, CERTIFICATES, ORDERS, OrderState, document, name_of, print, read, row_key,
+        ACCOUNT_PREFIX, CERTIFICATE_PREFIX, ORDER_PREFIX, OrderState, decode_value, name_from_key,
+        parse_row, row_key, to_json,
     },
     effect::PeerError,
     flow::Window,
@@ -41,57 +42,57 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// How long a node may take for an order. It has three steps at most, and the host gives up each after 90 s.
-const CLAIM: Duration = MINUTE.saturating_mul(5);
+const CLAIM_DURATION: Duration = MINUTE.saturating_mul(5);
 
 /// How long a node waits for concurrent claims of others.
-const CONTEST: Duration = Duration::from_millis(300);
+const CLAIM_RACE_WAIT: Duration = Duration::from_millis(300);
 
 /// How long clients wait for a certificate that another node orders.
-const PATIENCE: Duration = Duration::from_secs(15);
+const PEER_ORDER_TIMEOUT: Duration = Duration::from_secs(15);
 
-const FIRST_DELAY: Duration = Duration::from_secs(10);
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-const ORDERS_MAX: usize = 4;
+const CONCURRENT_ORDERS: usize = 4;
 
 /// The maximum number of orders per hour and cluster for domains that are not configured. Let's Encrypt allows 100 an
 /// hour for an account.
-const HOURLY: usize = 20;
+const ORDERS_PER_HOUR: usize = 20;
 
 /// In characters, for the status.
-const ERROR_MAX: usize = 300;
+const ERROR_LEN_MAX: usize = 300;
 
 /// The delay after so many failures: 10 s, 1, 6 and 36 minutes, and so on, up to an hour for configured domains, and a day
 /// for others. Let's Encrypt allows five failures an hour for a domain.
-fn delay(failures: u32, is_configured: bool) -> Duration {
-    let all = FIRST_DELAY.saturating_mul(6_u32.saturating_pow(failures.saturating_sub(1)));
+fn retry_delay(failures: u32, is_configured: bool) -> Duration {
+    let all = FIRST_RETRY_DELAY.saturating_mul(6_u32.saturating_pow(failures.saturating_sub(1)));
     all.min(if is_configured { HOUR } else { DAY })
 }
 
 /// The longest delay after an authority did not answer, because it has counted no failure.
-const UNAVAILABLE: Duration = MINUTE.saturating_mul(10);
+const OUTAGE_DELAY_MAX: Duration = MINUTE.saturating_mul(10);
 
 /// Orders all certificates that are due.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
-    let Some(authority) = &view.config.authority else { return Ok(Verdict::Done) };
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let Some(authority) = &view.config.acme else { return Ok(JobOutcome::Done) };
     let wanted: BTreeSet<String> = match cx.control(Command::WantedCertificates).await {
         Ok(Report::Names(names)) => names.into_iter().collect(),
         other => panic!("asked for names, the node answered {other:?}"),
     };
     // A node without a role has no copy of the rows.
-    let run = if view.ring.everyone().contains(&view.node) {
+    let result = if view.ring.members().contains(&view.node) {
         Box::pin(order_due(cx, view, authority, &wanted)).await
     } else {
         Ok(())
     };
     for name in wanted {
-        settle(cx, &name).await;
+        wake_waiting_clients(cx, &name).await;
     }
-    run?;
-    tell(cx, view, authority).await?;
-    Ok(Verdict::Done)
+    result?;
+    report_first_expiry(cx, view, authority).await?;
+    Ok(JobOutcome::Done)
 }
 
-async fn settle(cx: Cx, name: &str) {
+async fn wake_waiting_clients(cx: Cx, name: &str) {
     let settled = cx.control(Command::SettleCertificate(name.to_owned())).await;
     settled.expect("the node accepts every name");
 }
@@ -102,15 +103,15 @@ async fn order_due(
     authority: &Authority,
     wanted: &BTreeSet<String>,
 ) -> Result<(), PeerError> {
-    let due = due(cx, view, authority, wanted).await?;
-    let (mut window, mut result) = (Window::new(ORDERS_MAX), Ok(()));
+    let due = list_due_domains(cx, view, authority, wanted).await?;
+    let (mut window, mut result) = (Window::new(CONCURRENT_ORDERS), Ok(()));
     for name in &due {
         if window.is_full() {
             result = result.and(window.next().await.unwrap_or(Ok(())));
         }
         window.push(async move {
-            let ended = obtain(cx, view, authority, name).await;
-            settle(cx, name).await;
+            let ended = obtain_certificate(cx, view, authority, name).await;
+            wake_waiting_clients(cx, name).await;
             ended
         });
     }
@@ -122,7 +123,7 @@ async fn order_due(
 
 /// The rows with this prefix, as this node has them. Those of a thousand websites have some 100 KiB without their
 /// certificates.
-async fn all<T: DeserializeOwned, V>(
+async fn collect_settings<T: DeserializeOwned, V>(
     cx: Cx,
     view: &View,
     prefix: &str,
@@ -131,9 +132,11 @@ async fn all<T: DeserializeOwned, V>(
     let (mut found, mut from) = (BTreeMap::new(), Some(row_key(prefix, "")));
     let until = key::after_prefix(&row_key(prefix, ""));
     while let Some(first) = from {
-        let page = scan_local(cx, view, Table::Setting, first, until.clone(), PAGE).await?;
+        let page = scan_local(cx, view, Table::Setting, first, until.clone(), PAGE_ROWS).await?;
         for (row_key, value) in &page.rows {
-            if let (Some(name), Some(contents)) = (name_of(prefix, row_key), read(Some(value))?) {
+            if let (Some(name), Some(contents)) =
+                (name_from_key(prefix, row_key), decode_value(Some(value))?)
+            {
                 found.insert(name, keep(contents));
             }
         }
@@ -143,37 +146,42 @@ async fn all<T: DeserializeOwned, V>(
 }
 
 /// The domains whose certificates are to be ordered now.
-async fn due(
+async fn list_due_domains(
     cx: Cx,
     view: &View,
     authority: &Authority,
     wanted: &BTreeSet<String>,
 ) -> Result<Vec<String>, PeerError> {
     let now = cx.now().wall;
-    let held = all(cx, view, CERTIFICATES, |found: Certificate| found.valid).await?;
-    let orders = all(cx, view, ORDERS, |order: OrderState| order).await?;
+    let certificates =
+        collect_settings(cx, view, CERTIFICATE_PREFIX, |found: Certificate| found.valid).await?;
+    let orders = collect_settings(cx, view, ORDER_PREFIX, |order: OrderState| order).await?;
     let is_configured = |name: &String| authority.domains.contains(name);
     let is_due = |name: &&String| {
-        held.get(*name).is_none_or(|valid| now >= valid.renewal())
-            && orders.get(*name).is_none_or(|order| now >= order.next || is_taken(view, order, now))
+        certificates.get(*name).is_none_or(|valid| now >= valid.renewal_time())
+            && orders
+                .get(*name)
+                .is_none_or(|order| now >= order.next || is_claimed(view, order, now))
     };
-    let lately = |(name, order): &(&String, &OrderState)| {
+    let is_recent = |(name, order): &(&String, &OrderState)| {
         !is_configured(name) && order.began.after(HOUR) > now
     };
-    let mut left = HOURLY.saturating_sub(orders.iter().filter(lately).count());
+    let mut orders_left = ORDERS_PER_HOUR.saturating_sub(orders.iter().filter(is_recent).count());
     let mut due: Vec<String> = authority.domains.iter().filter(is_due).cloned().collect();
-    let others: BTreeSet<&String> = held.keys().chain(wanted).collect();
+    let others: BTreeSet<&String> = certificates.keys().chain(wanted).collect();
     for name in others.into_iter().filter(|name| !is_configured(name)).filter(is_due) {
-        if site::owner(cx, view, name).await?.is_none() {
-            if held.contains_key(name) {
-                forget(cx, view, name).await?;
+        if site::find_domain_owner(cx, view, name).await?.is_none() {
+            if certificates.contains_key(name) {
+                delete_certificate(cx, view, name).await?;
             }
-        } else if left == 0 {
+        } else if orders_left == 0 {
             if wanted.contains(name) {
-                log::warn!("no TLS certificate for {name} yet: {HOURLY} were ordered in an hour");
+                log::warn!(
+                    "no TLS certificate for {name} yet: {ORDERS_PER_HOUR} were ordered in an hour"
+                );
             }
         } else {
-            left -= 1;
+            orders_left -= 1;
             due.push(name.clone());
         }
     }
@@ -181,14 +189,14 @@ async fn due(
 }
 
 /// Deletes a certificate that is due for renewal, and that no bucket needs any more.
-async fn forget(cx: Cx, view: &View, name: &str) -> Result<(), PeerError> {
+async fn delete_certificate(cx: Cx, view: &View, name: &str) -> Result<(), PeerError> {
     log::info!(
         "deleting the TLS certificate {name}: no website and no public bucket has this domain"
     );
-    let certificate = row_key(CERTIFICATES, name);
-    let deleted = change(cx, view, &certificate, |row| {
+    let certificate = row_key(CERTIFICATE_PREFIX, name);
+    let deleted = edit_setting(cx, view, &certificate, |row| {
         let now = cx.now().wall;
-        if document::<Certificate>(row)?.is_some_and(|found| now >= found.valid.renewal()) {
+        if parse_row::<Certificate>(row)?.is_some_and(|found| now >= found.valid.renewal_time()) {
             row.document.set(None, now);
         }
         Ok(())
@@ -197,14 +205,14 @@ async fn forget(cx: Cx, view: &View, name: &str) -> Result<(), PeerError> {
 }
 
 /// Replaces the contents of a row, on every node that can be reached.
-async fn write<T: Serialize>(
+async fn write_setting<T: Serialize>(
     cx: Cx,
     view: &View,
     row_key: &[u8],
     contents: Option<&T>,
 ) -> Result<(), PeerError> {
-    let wanted = contents.and_then(print);
-    change(cx, view, row_key, |row| {
+    let wanted = contents.and_then(to_json);
+    edit_setting(cx, view, row_key, |row| {
         row.document.set(wanted.clone(), cx.now().wall);
         Ok(())
     })
@@ -212,151 +220,157 @@ async fn write<T: Serialize>(
     .map(drop)
 }
 
-async fn change(
+async fn edit_setting(
     cx: Cx,
     view: &View,
     row_key: &[u8],
     change: impl Fn(&mut SettingRow) -> Result<(), PeerError>,
 ) -> Result<SettingRow, PeerError> {
     let live = |row: Option<SettingRow>| Ok::<_, PeerError>(row.unwrap_or_default());
-    quorum::edit(cx, view, row_key, live, change).await?.ok_or(PeerError::Busy)
+    quorum::edit_row(cx, view, row_key, live, change).await?.ok_or(PeerError::Busy)
 }
 
 /// Orders a certificate, unless another node has it or orders it.
-async fn obtain(cx: Cx, view: &View, authority: &Authority, name: &str) -> Result<(), PeerError> {
-    let certificate = row_key(CERTIFICATES, name);
-    let row = quorum::confirmed::<SettingRow>(cx, view, &certificate).await?.unwrap_or_default();
-    let stored = document::<Certificate>(&row)?;
-    if stored.is_some_and(|stored| cx.now().wall < stored.valid.renewal()) {
+async fn obtain_certificate(
+    cx: Cx,
+    view: &View,
+    authority: &Authority,
+    name: &str,
+) -> Result<(), PeerError> {
+    let certificate = row_key(CERTIFICATE_PREFIX, name);
+    let row =
+        quorum::get_confirmed_row::<SettingRow>(cx, view, &certificate).await?.unwrap_or_default();
+    let stored = parse_row::<Certificate>(&row)?;
+    if stored.is_some_and(|stored| cx.now().wall < stored.valid.renewal_time()) {
         return Ok(());
     }
     let is_configured = authority.domains.iter().any(|domain| domain == name);
-    let Some(state) = claim(cx, view, name, is_configured).await? else {
-        return ordered_elsewhere(cx, view, name).await;
+    let Some(state) = claim_order(cx, view, name, is_configured).await? else {
+        return wait_for_peer_order(cx, view, name).await;
     };
     log::info!("ordering a TLS certificate for {name}");
-    let ended = match order(cx, view, authority, name, &state).await {
+    let ended = match place_order(cx, view, authority, name, &state).await {
         Ok(issued) => {
-            write(cx, view, &certificate, Some(&issued)).await?;
+            write_setting(cx, view, &certificate, Some(&issued)).await?;
             log::info!("new TLS certificate for {name}");
             OrderState { began: state.began, ..OrderState::default() }
         }
-        Err(Failure::Peer(error)) => return Err(error),
-        Err(Failure::Acme(error)) => {
-            let delay = delay(state.failures, is_configured);
-            failed(cx, name, &state, &error, delay)
+        Err(OrderError::Peer(error)) => return Err(error),
+        Err(OrderError::Acme(error)) => {
+            let delay = retry_delay(state.failures, is_configured);
+            record_failure(cx, name, &state, &error, delay)
         }
     };
-    write(cx, view, &row_key(ORDERS, name), Some(&ended)).await
+    write_setting(cx, view, &row_key(ORDER_PREFIX, name), Some(&ended)).await
 }
 
 /// Logs a failed attempt, and returns the order's new state.
-fn failed(
+fn record_failure(
     cx: Cx,
     name: &str,
     state: &OrderState,
     error: &AcmeError,
     delay: Duration,
 ) -> OrderState {
-    let is_away = error.kind == AcmeErrorKind::Unavailable;
-    let delay = if is_away { delay.min(UNAVAILABLE) } else { delay };
+    let is_unavailable = error.kind == AcmeErrorKind::Unavailable;
+    let delay = if is_unavailable { delay.min(OUTAGE_DELAY_MAX) } else { delay };
     let delay = delay.max(error.retry_after.unwrap_or_default());
-    let wait = span::show(delay);
+    let wait = span::format_duration(delay);
     log::warn!("cannot get a TLS certificate for {name}: {error}; retrying in {wait}");
     OrderState {
         began: state.began,
         failures: state.failures,
-        error: Some(error.reason.chars().take(ERROR_MAX).collect()),
+        error: Some(error.reason.chars().take(ERROR_LEN_MAX).collect()),
         next: cx.now().wall.after(delay),
         ..OrderState::default()
     }
 }
 
 /// Whether another node that is up has claimed the order.
-fn is_taken(view: &View, state: &OrderState, now: Timestamp) -> bool {
+fn is_claimed(view: &View, state: &OrderState, now: Timestamp) -> bool {
     let mut up = view.peers.iter().filter(|(_, peer)| peer.up);
-    up.any(|(node, _)| state.is_of(*node, now))
+    up.any(|(node, _)| state.is_claimed_by(*node, now))
 }
 
 /// Claims the order of a certificate. `None` if another node that is up has claimed it, or has just failed.
 ///
 /// An attempt counts as failed until it has succeeded. So nodes that crash during orders do not repeat them at once.
-async fn claim(
+async fn claim_order(
     cx: Cx,
     view: &View,
     name: &str,
     is_configured: bool,
 ) -> Result<Option<OrderState>, PeerError> {
-    let (order, now) = (row_key(ORDERS, name), cx.now().wall);
-    let row = change(cx, view, &order, |row| {
-        let state = document::<OrderState>(row)?.unwrap_or_default();
-        if !is_taken(view, &state, now) && now >= state.next {
+    let (order, now) = (row_key(ORDER_PREFIX, name), cx.now().wall);
+    let row = edit_setting(cx, view, &order, |row| {
+        let state = parse_row::<OrderState>(row)?.unwrap_or_default();
+        if !is_claimed(view, &state, now) && now >= state.next {
             let failures = state.failures.saturating_add(1);
             let claimed = OrderState {
                 node: Some(view.node.to_string()),
-                until: now.after(CLAIM),
+                until: now.after(CLAIM_DURATION),
                 began: now,
                 challenge: None,
                 failures,
-                next: now.after(delay(failures, is_configured)),
+                next: now.after(retry_delay(failures, is_configured)),
                 error: state.error,
             };
-            row.document.set(print(&claimed), now);
+            row.document.set(to_json(&claimed), now);
         }
         Ok(())
     });
     let mut row = row.await?;
-    if !quorum::is_sole_copy(view) {
-        cx.sleep(CONTEST, Reason("other nodes may claim the same order")).await;
-        row = quorum::confirmed(cx, view, &order).await?.unwrap_or_default();
+    if !quorum::has_single_full_copy(view) {
+        cx.sleep(CLAIM_RACE_WAIT, Reason("other nodes may claim the same order")).await;
+        row = quorum::get_confirmed_row(cx, view, &order).await?.unwrap_or_default();
     }
-    let is_ours = |state: &OrderState| state.is_of(view.node, now) && state.began == now;
-    Ok(document::<OrderState>(&row)?.filter(is_ours))
+    let is_ours = |state: &OrderState| state.is_claimed_by(view.node, now) && state.began == now;
+    Ok(parse_row::<OrderState>(&row)?.filter(is_ours))
 }
 
 /// Waits while another node orders the certificate, because clients of this node may wait for it, too.
-async fn ordered_elsewhere(cx: Cx, view: &View, name: &str) -> Result<(), PeerError> {
+async fn wait_for_peer_order(cx: Cx, view: &View, name: &str) -> Result<(), PeerError> {
     let began = cx.now().mono;
     loop {
-        let keys = vec![(Table::Setting, row_key(ORDERS, name))];
+        let keys = vec![(Table::Setting, row_key(ORDER_PREFIX, name))];
         let value = quorum::get_local(cx, view, keys).await?.pop().flatten();
-        let state = read::<OrderState>(value.as_deref())?.unwrap_or_default();
+        let state = decode_value::<OrderState>(value.as_deref())?.unwrap_or_default();
         let now = cx.now();
-        if !is_taken(view, &state, now.wall) || now.mono.since(began) > PATIENCE {
+        if !is_claimed(view, &state, now.wall) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
             return Ok(());
         }
-        cx.sleep(CONTEST, Reason("another node orders the certificate")).await;
+        cx.sleep(CLAIM_RACE_WAIT, Reason("another node orders the certificate")).await;
     }
 }
 
-enum Failure {
+enum OrderError {
     Peer(PeerError),
     Acme(AcmeError),
 }
 
-impl From<PeerError> for Failure {
+impl From<PeerError> for OrderError {
     fn from(error: PeerError) -> Self {
         Self::Peer(error)
     }
 }
 
-impl From<AcmeError> for Failure {
+impl From<AcmeError> for OrderError {
     fn from(error: AcmeError) -> Self {
         Self::Acme(error)
     }
 }
 
-async fn order(
+async fn place_order(
     cx: Cx,
     view: &View,
     authority: &Authority,
     name: &str,
     state: &OrderState,
-) -> Result<Certificate, Failure> {
+) -> Result<Certificate, OrderError> {
     let directory = || authority.directory.clone();
     // Alternate the methods: one of the two works wherever clients reach the node.
     let method = if state.failures.is_multiple_of(2) { Method::Http } else { Method::TlsAlpn };
-    let account = account(cx, view, authority).await?;
+    let account = load_or_create_account(cx, view, authority).await?;
     let command = AcmeCommand::Order {
         directory: directory(),
         account: account.clone(),
@@ -369,15 +383,15 @@ async fn order(
         Err(error) => {
             if error.kind == AcmeErrorKind::NoAccount {
                 // The next attempt creates another one.
-                let accounts = row_key(ACCOUNTS, &authority.directory);
-                write::<Account>(cx, view, &accounts, None).await?;
+                let accounts = row_key(ACCOUNT_PREFIX, &authority.directory);
+                write_setting::<Account>(cx, view, &accounts, None).await?;
             }
             return Err(error.into());
         }
     };
     if challenge.is_some() {
         let state = OrderState { challenge, ..state.clone() };
-        write(cx, view, &row_key(ORDERS, name), Some(&state)).await?;
+        write_setting(cx, view, &row_key(ORDER_PREFIX, name), Some(&state)).await?;
     }
     match cx.acme(AcmeCommand::Finish { directory: directory(), account, order }).await? {
         AcmeReport::Issued(certificate) => Ok(certificate),
@@ -387,10 +401,15 @@ async fn order(
     }
 }
 
-async fn account(cx: Cx, view: &View, authority: &Authority) -> Result<Account, Failure> {
-    let row_key = row_key(ACCOUNTS, &authority.directory);
-    let row = quorum::confirmed::<SettingRow>(cx, view, &row_key).await?.unwrap_or_default();
-    if let Some(account) = document(&row)? {
+async fn load_or_create_account(
+    cx: Cx,
+    view: &View,
+    authority: &Authority,
+) -> Result<Account, OrderError> {
+    let row_key = row_key(ACCOUNT_PREFIX, &authority.directory);
+    let row =
+        quorum::get_confirmed_row::<SettingRow>(cx, view, &row_key).await?.unwrap_or_default();
+    if let Some(account) = parse_row(&row)? {
         return Ok(account);
     }
     let created = match cx.acme(AcmeCommand::Register { authority: authority.clone() }).await? {
@@ -400,29 +419,31 @@ async fn account(cx: Cx, view: &View, authority: &Authority) -> Result<Account, 
         }
     };
     // Another node may have created one at the same time.
-    let row = change(cx, view, &row_key, |row| {
+    let row = edit_setting(cx, view, &row_key, |row| {
         if row.document.value.is_none() {
-            row.document.set(print(&created), cx.now().wall);
+            row.document.set(to_json(&created), cx.now().wall);
         }
         Ok(())
     });
-    Ok(document(&row.await?)?.unwrap_or(created))
+    Ok(parse_row(&row.await?)?.unwrap_or(created))
 }
 
 /// Reports the certificate that expires first, or a missing one, for the status.
-async fn tell(cx: Cx, view: &View, authority: &Authority) -> Result<(), PeerError> {
-    let held = all(cx, view, CERTIFICATES, |found: Certificate| found.valid).await?;
-    let mut orders = all(cx, view, ORDERS, |order: OrderState| order.error).await?;
-    let names: BTreeSet<&String> = held.keys().chain(&authority.domains).collect();
+async fn report_first_expiry(cx: Cx, view: &View, authority: &Authority) -> Result<(), PeerError> {
+    let certificates =
+        collect_settings(cx, view, CERTIFICATE_PREFIX, |found: Certificate| found.valid).await?;
+    let mut orders =
+        collect_settings(cx, view, ORDER_PREFIX, |order: OrderState| order.error).await?;
+    let names: BTreeSet<&String> = certificates.keys().chain(&authority.domains).collect();
     let infos = names.into_iter().map(|name| CertificateInfo {
         name: name.clone(),
-        valid: held.get(name).copied(),
+        valid: certificates.get(name).copied(),
         error: orders.remove(name).flatten(),
     });
     let end =
         |info: &CertificateInfo| info.valid.map_or(Timestamp(0), |Validity { until, .. }| until);
     let first = infos.min_by_key(end);
-    let told = cx.control(Command::Certificate(first)).await;
-    told.expect("the node accepts every certificate");
+    let reported = cx.control(Command::Certificate(first)).await;
+    reported.expect("the node accepts every certificate");
     Ok(())
 }

@@ -7,14 +7,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{commit_local, damaged, position, queue, remove};
+use super::{commit_local, malformed_key, parse_position, queue, remove_op};
 use crate::{
     effect::PeerError,
     flow::Window,
     id::{NodeId, Position},
     store::{
         Batch, Op, Read, Table,
-        digest::{self, Question, RowHash, RowKey},
+        digest::{self, CompareQuery, RowHash, RowKey},
     },
     table::queue::QueueItem,
     task::Cx,
@@ -24,12 +24,12 @@ use crate::{
 
 /// Maximum retry delay of a tombstone that waits for a node. While a node is away for weeks, a million tombstones cost
 /// some ten rows a second.
-pub(super) const RETRY_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(super) const RETRY_DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Groups of tombstones that are checked concurrently. A cluster of ten nodes has 120 groups of three holders. One
 /// after the other, each page of the queue would take some hundred round trips. A group then has two or three rows of a
 /// page, so this takes little memory.
-const GROUPS: usize = 16;
+const CONCURRENT_GROUPS: usize = 16;
 
 /// A queued [`QueueItem::Collect`].
 #[derive(Clone)]
@@ -38,30 +38,30 @@ pub(super) struct Tombstone {
     pub(super) key: Vec<u8>,
     pub(super) value: Vec<u8>,
     /// Since when it has waited for other nodes to have it.
-    pub(super) since: Option<Timestamp>,
-    pub(super) queued: Vec<u8>,
+    pub(super) waiting_since: Option<Timestamp>,
+    pub(super) queue_key: Vec<u8>,
 }
 
 impl Tombstone {
     fn table(&self) -> Result<Table, PeerError> {
         let table = Table::ALL.get(usize::from(self.table));
-        table.copied().ok_or_else(|| damaged(Table::Queue, &self.queued))
+        table.copied().ok_or_else(|| malformed_key(Table::Queue, &self.queue_key))
     }
 
     fn position(&self) -> Result<Position, PeerError> {
-        position(Table::Queue, &self.key)
+        parse_position(Table::Queue, &self.key)
     }
 
     fn hash(&self) -> RowHash {
         RowHash::of(&self.key, &self.value)
     }
 
-    pub(super) fn job(self) -> QueueItem {
-        let Self { table, key, value, since, .. } = self;
-        QueueItem::Collect { table, key, value, since }
+    pub(super) fn into_queue_item(self) -> QueueItem {
+        let Self { table, key, value, waiting_since, .. } = self;
+        QueueItem::Collect { table, key, value, since: waiting_since }
     }
 
-    fn op(&self) -> Result<Op, PeerError> {
+    fn collect_op(&self) -> Result<Op, PeerError> {
         let (key, value) = (self.key.clone(), self.value.clone());
         Ok(Op::Collect { table: self.table()?, key, value })
     }
@@ -69,32 +69,32 @@ impl Tombstone {
 
 /// Collects the tombstones of a page that every holder has, removes the jobs of those that were replaced, and postpones
 /// the others. Fails only if this node's database does.
-pub(super) async fn collect(
+pub(super) async fn collect_tombstones(
     cx: Cx,
     view: &View,
     tombstones: Vec<Tombstone>,
 ) -> Result<(), PeerError> {
-    let mut groups: BTreeMap<Keepers, Vec<Tombstone>> = BTreeMap::new();
+    let mut groups: BTreeMap<HolderGroup, Vec<Tombstone>> = BTreeMap::new();
     let mut ops = Vec::new();
     for tombstone in tombstones {
         match (tombstone.table(), tombstone.position()) {
             (Ok(_), Ok(position)) => {
                 let (holders, former) =
                     (view.ring.holders(position), view.ring.former_holders(position));
-                groups.entry(Keepers { holders, former }).or_default().push(tombstone);
+                groups.entry(HolderGroup { holders, former }).or_default().push(tombstone);
             }
             (Err(error), _) | (_, Err(error)) => {
                 log::error!("dropping an invalid tombstone from the queue: {error}");
-                ops.push(remove(Table::Queue, tombstone.queued));
+                ops.push(remove_op(Table::Queue, tombstone.queue_key));
             }
         }
     }
-    let mut window = Window::new(GROUPS);
+    let mut window = Window::new(CONCURRENT_GROUPS);
     for (keepers, tombstones) in groups {
         if window.is_full() {
             ops.extend(window.next().await.expect("a full window is not empty")?);
         }
-        window.push(group(cx, view, keepers, tombstones));
+        window.push(collect_group(cx, view, keepers, tombstones));
     }
     while let Some(done) = window.next().await {
         ops.extend(done?);
@@ -104,74 +104,76 @@ pub(super) async fn collect(
 
 /// The nodes that may have a deleted row.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Keepers {
+struct HolderGroup {
     holders: Vec<NodeId>,
     former: Vec<NodeId>,
 }
 
 /// Collects tombstones with the same holders. Returns the changes to this node's rows.
-async fn group(
+async fn collect_group(
     cx: Cx,
     view: &View,
-    Keepers { holders, former }: Keepers,
+    HolderGroup { holders, former }: HolderGroup,
     tombstones: Vec<Tombstone>,
 ) -> Result<Vec<Op>, PeerError> {
-    let here = same(cx, view, &tombstones).await?;
+    let is_current = are_current(cx, view, &tombstones).await?;
     let (tombstones, gone): (Vec<_>, Vec<_>) =
-        tombstones.into_iter().zip(here).partition(|(_, here)| *here);
+        tombstones.into_iter().zip(is_current).partition(|(_, is_current)| *is_current);
     let mut ops: Vec<Op> =
-        gone.into_iter().map(|(gone, _)| remove(Table::Queue, gone.queued)).collect();
+        gone.into_iter().map(|(gone, _)| remove_op(Table::Queue, gone.queue_key)).collect();
     let (now, delay) = (cx.now().wall, view.config.tombstone_delay);
     let is_recent = |each: &Tombstone| {
-        each.table()
-            .is_ok_and(|table| digest::is_recent(table, &each.value, now, delay).unwrap_or(false))
+        each.table().is_ok_and(|table| {
+            digest::is_recent_tombstone(table, &each.value, now, delay).unwrap_or(false)
+        })
     };
     let tombstones = tombstones.into_iter().map(|(tombstone, _)| tombstone);
     // Holders keep what is recent by their own clocks.
-    let (mut waiting, mut open): (Vec<_>, Vec<_>) = tombstones.partition(is_recent);
+    let (mut waiting, mut collectable): (Vec<_>, Vec<_>) = tombstones.partition(is_recent);
     let others = holders.iter().filter(|node| **node != view.node);
     let is_down = |node: &NodeId| view.peers.get(node).is_some_and(|peer| !peer.up);
     if others.clone().chain(&former).any(is_down) {
         // The node that is down delays them anyway, so the others need not be asked.
-        waiting.append(&mut open);
+        waiting.append(&mut collectable);
     }
     for node in &former {
-        let (spent, rest) = split(cx, view, *node, open, false).await?;
-        open = spent;
+        let (confirmed, rest) = split_collectable(cx, view, *node, collectable, false).await?;
+        collectable = confirmed;
         waiting.extend(rest);
     }
     // This node is last, here and below: while its own jobs are queued, it retries.
     for node in others.clone().chain([&view.node]) {
-        let (spent, rest) = split(cx, view, *node, open, true).await?;
-        open = spent;
+        let (confirmed, rest) = split_collectable(cx, view, *node, collectable, true).await?;
+        collectable = confirmed;
         waiting.extend(rest);
     }
     for node in others {
-        if open.is_empty() {
+        if collectable.is_empty() {
             break;
         }
-        let forget: Vec<Op> = open.iter().map(Tombstone::op).collect::<Result<_, _>>()?;
+        let forget: Vec<Op> =
+            collectable.iter().map(Tombstone::collect_op).collect::<Result<_, _>>()?;
         if let Err(error) = cx.commit(*node, Batch::new(cx.now().wall, forget)).await {
             // That node collects them later. Nodes that have collected them sync them back from it, and wait again.
-            log::debug!("cannot collect {} tombstones on {node}: {error}", open.len());
-            waiting.append(&mut open);
+            log::debug!("cannot collect {} tombstones on {node}: {error}", collectable.len());
+            waiting.append(&mut collectable);
         }
     }
-    for tombstone in open {
-        ops.extend([tombstone.op()?, remove(Table::Queue, tombstone.queued)]);
+    for tombstone in collectable {
+        ops.extend([tombstone.collect_op()?, remove_op(Table::Queue, tombstone.queue_key)]);
     }
     let now = cx.now().wall;
     for mut tombstone in waiting {
-        let since = *tombstone.since.get_or_insert(now);
-        let due = now.after(queue::patience(now, since, RETRY_MAX));
-        ops.push(remove(Table::Queue, tombstone.queued.clone()));
-        ops.push(Op::Enqueue { due, job: tombstone.job() });
+        let since = *tombstone.waiting_since.get_or_insert(now);
+        let due = now.after(queue::backoff_since(now, since, RETRY_DELAY_MAX));
+        ops.push(remove_op(Table::Queue, tombstone.queue_key.clone()));
+        ops.push(Op::Enqueue { due, job: tombstone.into_queue_item() });
     }
     Ok(ops)
 }
 
 /// Separates the tombstones that `node` no longer needs from the others. Without an answer, it needs them.
-async fn split(
+async fn split_collectable(
     cx: Cx,
     view: &View,
     node: NodeId,
@@ -182,7 +184,7 @@ async fn split(
         return Ok((Vec::new(), Vec::new()));
     }
     let asked = if is_holder {
-        are_spent(cx, node, &tombstones).await
+        are_collectable(cx, node, &tombstones).await
     } else {
         are_removed(cx, node, &tombstones).await
     };
@@ -198,20 +200,25 @@ async fn split(
             vec![false; tombstones.len()]
         }
     };
-    let (spent, rest): (Vec<_>, Vec<_>) =
+    let (collectable, rest): (Vec<_>, Vec<_>) =
         tombstones.into_iter().zip(flags).partition(|(_, flag)| *flag);
-    let bare = |pairs: Vec<(Tombstone, bool)>| pairs.into_iter().map(|(each, _)| each).collect();
-    Ok((bare(spent), bare(rest)))
+    let without_flags =
+        |pairs: Vec<(Tombstone, bool)>| pairs.into_iter().map(|(each, _)| each).collect();
+    Ok((without_flags(collectable), without_flags(rest)))
 }
 
 /// For each tombstone, whether a holder has exactly this row, and none that it voids.
-async fn are_spent(cx: Cx, node: NodeId, tombstones: &[Tombstone]) -> Result<Vec<bool>, PeerError> {
+async fn are_collectable(
+    cx: Cx,
+    node: NodeId,
+    tombstones: &[Tombstone],
+) -> Result<Vec<bool>, PeerError> {
     let rows = tombstones
         .iter()
         .map(|each| Ok((each.table()?, RowKey::from(each.key.clone()), each.hash())));
-    let question = Question::Forgettable(rows.collect::<Result<_, _>>()?);
+    let question = CompareQuery::Forgettable(rows.collect::<Result<_, _>>()?);
     let answer = cx.read(node, Read::Compare(question)).await?;
-    Ok(answer.into_compared().flags().unwrap_or_default())
+    Ok(answer.into_compared().into_flags().unwrap_or_default())
 }
 
 /// For each tombstone, whether a former holder has removed the deleted row.
@@ -220,18 +227,22 @@ async fn are_removed(
     node: NodeId,
     tombstones: &[Tombstone],
 ) -> Result<Vec<bool>, PeerError> {
-    let values = cx.read(node, Read::Get(keys(tombstones)?)).await?.into_values();
+    let values = cx.read(node, Read::Get(list_row_keys(tombstones)?)).await?.into_values();
     let pairs = tombstones.iter().zip(values);
     Ok(pairs.map(|(each, value)| value.is_none_or(|value| value == each.value)).collect())
 }
 
-fn keys(tombstones: &[Tombstone]) -> Result<Vec<(Table, Vec<u8>)>, PeerError> {
+fn list_row_keys(tombstones: &[Tombstone]) -> Result<Vec<(Table, Vec<u8>)>, PeerError> {
     tombstones.iter().map(|each| Ok((each.table()?, each.key.clone()))).collect()
 }
 
 /// For each tombstone, whether it is still the current row on this node.
-async fn same(cx: Cx, view: &View, tombstones: &[Tombstone]) -> Result<Vec<bool>, PeerError> {
-    let values = crate::quorum::get_local(cx, view, keys(tombstones)?).await?;
+async fn are_current(
+    cx: Cx,
+    view: &View,
+    tombstones: &[Tombstone],
+) -> Result<Vec<bool>, PeerError> {
+    let values = crate::quorum::get_local(cx, view, list_row_keys(tombstones)?).await?;
     let pairs = tombstones.iter().zip(values);
     Ok(pairs.map(|(each, value)| value.as_ref() == Some(&each.value)).collect())
 }

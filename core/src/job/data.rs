@@ -1,13 +1,13 @@
 //! Drops data that only one node holds: its references, then its block list. Blocks without other references are
 //! deleted later. For data on several nodes see [`super::void`].
 
-use super::{PAGE, commit, remove, rest, scan};
+use super::{PAGE_ROWS, commit_quorum, remove_op, scan_quorum, yield_to_requests};
 use crate::{
-    domain::data::unrefer,
+    domain::data::drop_reference_op,
     effect::PeerError,
     flow::Window,
     id::{Position, VersionId},
-    node::pace::Work,
+    node::pace::WorkKind,
     quorum,
     store::{Batch, Op, Table},
     table::{self, block::BlockListRow, key},
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// References that are dropped concurrently, if their replicas are not those of the list.
-const WINDOW: usize = 16;
+const CONCURRENT_DROPS: usize = 16;
 
 /// Drops everything listed under `data`. Idempotent, also after a crash: a block's reference is dropped in the same
 /// transaction as its line in the list, or before it.
@@ -32,38 +32,38 @@ pub(super) async fn drop_data(
     loop {
         let began = cx.now().mono;
         let range = (first.clone(), until.clone());
-        let page = scan(cx, view, position, Table::BlockList, range, PAGE).await?;
+        let page = scan_quorum(cx, view, position, Table::BlockList, range, PAGE_ROWS).await?;
         let mut ops = Vec::with_capacity(2 * page.rows.len());
         let mut elsewhere = Vec::new();
         for (row_key, value) in page.rows {
             let block = table::decode::<BlockListRow>(Table::BlockList, &value);
             let block = block.map_err(PeerError::Store)?.block;
-            let reference = unrefer(view, block, data);
+            let reference = drop_reference_op(view, block, data);
             let at = Position::of_block(block);
-            if quorum::same_replicas(view, position, at) {
+            if quorum::have_same_replicas(view, position, at) {
                 ops.push(reference);
             } else {
                 elsewhere.push((at, reference));
             }
-            ops.push(remove(Table::BlockList, row_key));
+            ops.push(remove_op(Table::BlockList, row_key));
         }
-        drop_elsewhere(cx, view, elsewhere).await?;
+        drop_remote_references(cx, view, elsewhere).await?;
         if !ops.is_empty() {
-            commit(cx, view, position, ops).await?;
+            commit_quorum(cx, view, position, ops).await?;
         }
         if page.next.is_none() {
             return Ok(());
         }
-        rest(cx, Work::Owed, began, 1).await;
+        yield_to_requests(cx, WorkKind::Backlog, began, 1).await;
     }
 }
 
-async fn drop_elsewhere(
+async fn drop_remote_references(
     cx: Cx,
     view: &View,
     references: Vec<(Position, Op)>,
 ) -> Result<(), PeerError> {
-    let mut window = Window::new(WINDOW);
+    let mut window = Window::new(CONCURRENT_DROPS);
     for (position, reference) in references {
         if window.is_full() {
             window.next().await.expect("a full window is not empty")?;

@@ -5,14 +5,14 @@
 
 use serde_bytes::ByteBuf;
 
-use super::{commit_local, damaged, proof, read_meta, remove, scan_meta, set_meta};
+use super::{commit_local, malformed_key, proof, read_meta, remove_op, scan_meta, set_meta_op};
 use crate::{
     effect::PeerError,
     id::{NodeId, Position},
     quorum,
     store::{
         Batch, Guard, Op, Outcome, Read, Table,
-        digest::{self, FullRow, Question, RowKey},
+        digest::{self, CompareQuery, FullRow, RowKey},
     },
     table::{self, key},
     task::Cx,
@@ -26,7 +26,7 @@ const PREFIX: &[u8] = b"held/";
 const COUNT_KEY: &[u8] = b"held";
 
 /// Rows per batch: at most some 1 MiB with their payloads.
-const ROWS: usize = 64;
+const ROWS_PER_BATCH: usize = 64;
 
 /// Holds back the rows of a table at these keys, unless they have other values by now.
 pub(super) async fn hold_back(
@@ -35,15 +35,15 @@ pub(super) async fn hold_back(
     table: Table,
     rows: &[(&[u8], &[u8])],
 ) -> Result<(), PeerError> {
-    for rows in rows.chunks(ROWS) {
+    for rows in rows.chunks(ROWS_PER_BATCH) {
         let keys = rows.iter().map(|(row_key, _)| RowKey::from(row_key.to_vec())).collect();
-        let question = Question::Rows { table, keys, bytes: usize::MAX };
+        let question = CompareQuery::Rows { table, keys, bytes: usize::MAX };
         let found = quorum::read_local(cx, view, Read::Compare(question)).await?;
-        let found = found.into_compared().rows().unwrap_or_default();
+        let found = found.into_compared().into_rows().unwrap_or_default();
         let mut batch = Batch::new(cx.now().wall, Vec::new());
         for ((row_key, value), row) in rows.iter().zip(found) {
             let Some(row) = row.filter(|(stored, _)| stored[..] == **value) else { continue };
-            batch.ops.push(set_meta([PREFIX, row_key, &[u8::from(table)]].concat(), &row));
+            batch.ops.push(set_meta_op([PREFIX, row_key, &[u8::from(table)]].concat(), &row));
             batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
             batch.guards.push(Guard::Unchanged {
                 table,
@@ -52,7 +52,7 @@ pub(super) async fn hold_back(
             });
         }
         let count = count_rows(cx, view).await? + batch.guards.len() as u64;
-        batch.ops.push(set_meta(COUNT_KEY, &count));
+        batch.ops.push(set_meta_op(COUNT_KEY, &count));
         if let Outcome::Refused { .. } = cx.commit(view.node, batch).await? {
             // A client has written one of them just now. The next sync looks at the others again.
             return Err(PeerError::Busy);
@@ -76,7 +76,7 @@ pub(super) async fn has_rows_at(
     let from = [PREFIX, &position.0.to_be_bytes()].concat();
     let until = key::after_prefix(&from);
     let read = Read::Scan { table: Table::Meta, from, until, limit: 1 };
-    Ok(!proof::ask(cx, view, node, read).await?.into_rows().is_empty())
+    Ok(!proof::read_holder(cx, view, node, read).await?.into_rows().is_empty())
 }
 
 /// Puts the rows back into their tables, from where other nodes fetch them. Returns their number.
@@ -84,11 +84,11 @@ pub async fn publish_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
     release_rows(cx, view, |held_key, value| {
         let parts = held_key[PREFIX.len()..].split_last();
         let parts = parts.and_then(|(table, key)| Some((Table::try_from(*table).ok()?, key)));
-        let (table, key) = parts.ok_or_else(|| damaged(Table::Meta, held_key))?;
+        let (table, key) = parts.ok_or_else(|| malformed_key(Table::Meta, held_key))?;
         let (value, inline): FullRow =
             table::decode(Table::Meta, value).map_err(PeerError::Store)?;
         let (key, value) = (key.to_vec(), ByteBuf::into_vec(value));
-        Ok(Some(Op::Merge { table, key, value, inline: digest::payload(inline) }))
+        Ok(Some(Op::Merge { table, key, value, inline: digest::to_inline_bytes(inline) }))
     })
     .await
 }
@@ -106,14 +106,14 @@ async fn release_rows(
 ) -> Result<u64, PeerError> {
     let mut released = 0;
     loop {
-        let page = scan_meta(cx, view, PREFIX, ROWS).await?;
+        let page = scan_meta(cx, view, PREFIX, ROWS_PER_BATCH).await?;
         let mut ops = Vec::new();
         for (held_key, value) in page.rows {
             ops.extend(replace(&held_key, &value)?);
-            ops.push(remove(Table::Meta, held_key));
+            ops.push(remove_op(Table::Meta, held_key));
             released += 1;
         }
-        ops.extend(page.next.is_none().then(|| remove(Table::Meta, COUNT_KEY.to_vec())));
+        ops.extend(page.next.is_none().then(|| remove_op(Table::Meta, COUNT_KEY.to_vec())));
         commit_local(cx, view, ops).await?;
         if page.next.is_none() {
             return Ok(released);

@@ -5,8 +5,8 @@
 use std::fmt;
 
 use super::{
-    PAGE, damaged, position,
-    repair::{RepairRow, is_first},
+    PAGE_ROWS, malformed_key, parse_position,
+    repair::{RepairRow, is_first_holder},
     scan_local,
 };
 use crate::{
@@ -56,13 +56,13 @@ async fn locate_row(
     table: Table,
     row_key: &[u8],
 ) -> Result<Option<(BucketId, BucketRow, Vec<u8>)>, PeerError> {
-    let place = key::bucket_of(row_key).zip(key::located(table, row_key));
-    let (id, (shard, key)) = place.ok_or_else(|| damaged(table, row_key))?;
+    let place = key::bucket_of(row_key).zip(key::parse_shard_and_key(table, row_key));
+    let (id, (shard, key)) = place.ok_or_else(|| malformed_key(table, row_key))?;
     let value =
         quorum::get_local(cx, view, vec![(Table::Bucket, id.0.to_vec())]).await?.pop().flatten();
     let bucket = value.map(|value| table::decode::<BucketRow>(Table::Bucket, &value));
     let bucket = bucket.transpose().map_err(PeerError::Store)?;
-    let bucket = bucket.filter(|bucket| !bucket.deleted && bucket.is_home(shard, &key));
+    let bucket = bucket.filter(|bucket| !bucket.deleted && bucket.is_active_shard(shard, &key));
     Ok(bucket.map(|bucket| (id, bucket, key)))
 }
 
@@ -78,10 +78,10 @@ pub(super) async fn name_version(
     };
     let last = row_key.last_chunk().copied().map(VersionId);
     let version = last.filter(|_| table == Table::Object && key::is_version(row_key)).map(|last| {
-        if last.0 == key::NULL { Version::Null } else { Version::Id(key::inverted(last)) }
+        if last.0 == key::NULL_VERSION { Version::Null } else { Version::Id(key::invert_id(last)) }
     });
     Ok(Some(VersionName {
-        bucket: bucket.names().next().map_or_else(|| id.to_string(), str::to_owned),
+        bucket: bucket.global_aliases().next().map_or_else(|| id.to_string(), str::to_owned),
         key: String::from_utf8_lossy(&key).into_owned(),
         version,
         upload: last.filter(|_| table == Table::Upload),
@@ -96,23 +96,23 @@ fn find_old_key(view: &View, table: Table, row_key: &[u8], value: &[u8]) -> Opti
         table::decode::<ObjectRow>(table, value).ok()?.content.meta()?.sse
     };
     let current = view.config.encryption_keys.first().map(|key| key.id());
-    let is_ours = is_first(view, position(table, row_key).ok()?);
-    key_use::find_needed(sse).filter(|id| is_ours && Some(*id) != current)
+    let is_ours = is_first_holder(view, parse_position(table, row_key).ok()?);
+    key_use::find_cluster_key(sse).filter(|id| is_ours && Some(*id) != current)
 }
 
 /// Where [`list_old`] continues: the table, and the key of the next row.
-pub type Cursor = (Table, Vec<u8>);
+pub type ScanCursor = (Table, Vec<u8>);
 
 /// Some objects, versions and uploads that need an old key, from `cursor` on. Also returns the next cursor, if rows are left.
 pub async fn list_old(
     cx: Cx,
     view: &View,
-    mut cursor: Cursor,
-) -> Result<(Vec<(VersionName, KeyId)>, Option<Cursor>), PeerError> {
+    mut cursor: ScanCursor,
+) -> Result<(Vec<(VersionName, KeyId)>, Option<ScanCursor>), PeerError> {
     let mut found = Vec::new();
     for _ in 0..PAGES_PER_CALL {
         let (table, from) = cursor;
-        let page = scan_local(cx, view, table, from, None, PAGE).await?;
+        let page = scan_local(cx, view, table, from, None, PAGE_ROWS).await?;
         for (row_key, value) in &page.rows {
             let Some(id) = find_old_key(view, table, row_key, value) else { continue };
             let has_version_row = table == Table::Object
@@ -127,7 +127,7 @@ pub async fn list_old(
             None if table == Table::Object => (Table::Upload, Vec::new()),
             None => return Ok((found, None)),
         };
-        if found.len() >= PAGE {
+        if found.len() >= PAGE_ROWS {
             break;
         }
     }
@@ -140,7 +140,7 @@ pub(super) async fn rewrite_next(
     view: &View,
     row: &mut RepairRow,
 ) -> Result<bool, PeerError> {
-    let page = scan_local(cx, view, Table::Object, row.after.clone(), None, PAGE).await?;
+    let page = scan_local(cx, view, Table::Object, row.after.clone(), None, PAGE_ROWS).await?;
     for (row_key, value) in &page.rows {
         row.checked += 1;
         if key::is_version(row_key) || find_old_key(view, Table::Object, row_key, value).is_none() {
@@ -149,7 +149,9 @@ pub(super) async fn rewrite_next(
         let Some((id, bucket, key)) = locate_row(cx, view, Table::Object, row_key).await? else {
             continue;
         };
-        match Box::pin(reencrypt_object(cx, view, &Target::by_rules(id, &bucket, &key))).await {
+        match Box::pin(reencrypt_object(cx, view, &Target::with_bucket_rules(id, &bucket, &key)))
+            .await
+        {
             Ok(is_rewritten) => row.repaired += u64::from(is_rewritten),
             Err(error) if matches!(error.code, Code::ServiceUnavailable | Code::SlowDown) => {
                 log::warn!("repair encryption: retrying an object later: {error}");
@@ -158,12 +160,12 @@ pub(super) async fn rewrite_next(
             Err(error) => {
                 if let Some(name) = name_version(cx, view, Table::Object, row_key).await? {
                     log::error!("cannot rewrite {name}: {error}");
-                    row.leave_object(name.to_string());
+                    row.record_unrepaired(name.to_string());
                 }
             }
         }
         // An object may take long, so the progress is saved after each.
-        return Ok(row.go_on(Some([row_key, &[0][..]].concat())));
+        return Ok(row.advance_to(Some([row_key, &[0][..]].concat())));
     }
-    Ok(row.go_on(page.next))
+    Ok(row.advance_to(page.next))
 }

@@ -39,7 +39,9 @@ pub mod watch;
 
 use std::{sync::Arc, time::Duration};
 
-pub use mews_cluster::job::{Ended, Job, Offloaded, Resync, Slot, Verdict};
+pub use mews_cluster::job::{
+    FetchProgress, Job, JobOutcome, JobResult, OffloadProgress, ResultSlot,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -47,11 +49,11 @@ use crate::{
     id::{Hash, Position},
     node::{
         control::{Command, Report},
-        pace::{Ask, Backoff, Work},
+        pace::{RestAdvice, RestQuery, WorkKind},
     },
     quorum,
     seed::Seed,
-    store::{Batch, Op, Outcome, Read, SYNCED_KEY, StoreError, Table, is_damaged},
+    store::{Batch, Op, Outcome, Read, SYNCED_LAYOUT_KEY, StoreError, Table, is_damaged},
     table::{self, block::BlockCountRow, key},
     task::{Cx, Reason, Task},
     time::Instant,
@@ -60,13 +62,13 @@ use crate::{
 
 /// The job as a task, and the slot for its result. If the slot is empty after the end of the task, the task has
 /// panicked.
-pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
-    let slot = Slot::default();
+pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
+    let slot = ResultSlot::default();
     let result = Arc::clone(&slot);
     let view = view.for_deletion();
     let task = Task::new(job.name(), seed, |cx| async move {
         let before = read_progress(cx, &view, job).await;
-        let verdict = match job {
+        let outcome = match job {
             Job::Queue => queue::run(cx, &view).await,
             Job::Intents => intents::run(cx, &view).await,
             Job::Uploads => uploads::run(cx, &view).await,
@@ -83,12 +85,12 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
             Job::Reshard => reshard::run(cx, &view).await,
             Job::Watch => watch::run(cx, &view).await,
         };
-        let is_stalled = verdict == Ok(Verdict::Paused)
+        let is_stalled = outcome == Ok(JobOutcome::Paused)
             && before.is_some()
             && before == read_progress(cx, &view, job).await;
-        let verdict = if is_stalled { Ok(Verdict::Stalled(SAME_STEP)) } else { verdict };
+        let outcome = if is_stalled { Ok(JobOutcome::Stalled(NO_PROGRESS)) } else { outcome };
         let missing = match job {
-            Job::Fetch | Job::Repair => missing(cx, &view).await,
+            Job::Fetch | Job::Repair => count_missing_blocks(cx, &view).await,
             Job::Queue
             | Job::Intents
             | Job::Uploads
@@ -103,13 +105,14 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
             | Job::Reshard
             | Job::Watch => None,
         };
-        let offloaded = if job == Job::Offload { offloaded(cx, &view).await } else { None };
-        let ended = match verdict {
-            Ok(verdict) => Ended { verdict, error: None, missing, offloaded },
+        let offloaded =
+            if job == Job::Offload { read_offload_state(cx, &view).await } else { None };
+        let ended = match outcome {
+            Ok(outcome) => JobResult { outcome, error: None, missing, offloaded },
             Err(error) => {
                 log::error!("{}: {error}", job.name());
                 let error = Some(error.to_string());
-                Ended { verdict: Verdict::Failed, error, missing, offloaded }
+                JobResult { outcome: JobOutcome::Failed, error, missing, offloaded }
             }
         };
         slot.set(ended).expect("a job ends once");
@@ -118,19 +121,19 @@ pub fn task(job: Job, view: Arc<View>, seed: Seed) -> (Task, Slot) {
 }
 
 /// Why a job makes no progress.
-const SAME_STEP: &str = "each run begins with the same step again; see the log";
+const NO_PROGRESS: &str = "each run begins with the same step again; see the log";
 const NO_AGREED_TIME: &str = "it deletes nothing by age until a majority of the storage nodes is up and its clock is confirmed";
 
 /// The rows in which a job that works in slices records where it continues. `None` for other jobs, and if the database
 /// fails: the job then reports that itself.
 async fn read_progress(cx: Cx, view: &View, job: Job) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
-    let prefixes = [(Job::Lifecycle, lifecycle::KEY), (Job::Repair, repair::PREFIX)];
+    let prefixes = [(Job::Lifecycle, lifecycle::PROGRESS_KEY), (Job::Repair, repair::PREFIX)];
     let (_, prefix) = prefixes.into_iter().find(|(each, _)| *each == job)?;
-    scan_meta(cx, view, prefix, PAGE).await.ok().map(|page| page.rows)
+    scan_meta(cx, view, prefix, PAGE_ROWS).await.ok().map(|page| page.rows)
 }
 
 /// The first rows of [`Table::Meta`] with this prefix.
-async fn scan_meta(cx: Cx, view: &View, prefix: &[u8], limit: usize) -> Result<Page, PeerError> {
+async fn scan_meta(cx: Cx, view: &View, prefix: &[u8], limit: usize) -> Result<RowPage, PeerError> {
     scan_local(cx, view, Table::Meta, prefix.to_vec(), key::after_prefix(prefix), limit).await
 }
 
@@ -145,61 +148,61 @@ async fn read_meta<T: DeserializeOwned>(
     Ok(value.map(|value| table::decode(Table::Meta, &value).ok()))
 }
 
-fn set_meta<T: Serialize>(row_key: impl Into<Vec<u8>>, row: &T) -> Op {
+fn set_meta_op<T: Serialize>(row_key: impl Into<Vec<u8>>, row: &T) -> Op {
     Op::Merge { table: Table::Meta, key: row_key.into(), value: table::encode(row), inline: None }
 }
 
 /// The rows of [`Table::Meta`] with which a new database founds a cluster: it lacks nothing, and has never lost anything.
 pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
     let witness = table::encode(&sync::Witness::default());
-    [(sync::WITNESS_KEY, witness), (SYNCED_KEY, 1_u64.to_be_bytes().to_vec())]
+    [(sync::WITNESS_KEY, witness), (SYNCED_LAYOUT_KEY, 1_u64.to_be_bytes().to_vec())]
 }
 
 /// The blocks that this node lacks. `None` if the database fails.
-async fn missing(cx: Cx, view: &View) -> Option<Resync> {
-    let missing = blocks::resync(cx, view).await;
+async fn count_missing_blocks(cx: Cx, view: &View) -> Option<FetchProgress> {
+    let missing = blocks::read_resync_progress(cx, view).await;
     missing.inspect_err(|error| log::error!("cannot count missing blocks: {error}")).ok()
 }
 
 /// The progress of offloading. `None` if the database fails.
-async fn offloaded(cx: Cx, view: &View) -> Option<Offloaded> {
-    let offloaded = offload::offloaded(cx, view).await;
+async fn read_offload_state(cx: Cx, view: &View) -> Option<OffloadProgress> {
+    let offloaded = offload::read_state(cx, view).await;
     offloaded.inspect_err(|error| log::error!("cannot read the state of offload: {error}")).ok()
 }
 
 /// Rows that a job reads and changes at a time. Their commit occupies the writer for some ten milliseconds, which
 /// bounds the delay of a request.
-const PAGE: usize = 256;
+const PAGE_ROWS: usize = 256;
 
 /// Rests after the step that began at `began`, for as long as [`crate::node::pace`] says. If requests wait no longer
 /// than usual and the operator has set nothing, that is `times` the duration of the step.
-async fn rest(cx: Cx, work: Work, began: Instant, times: u32) {
+async fn yield_to_requests(cx: Cx, work: WorkKind, began: Instant, times: u32) {
     let taken = cx.now().mono.since(began).saturating_mul(times);
     let mut rested = Duration::ZERO;
     loop {
-        let ask = Ask { work, took: taken, rested };
-        let Backoff { rest, again } = match cx.control(Command::Rest(ask)).await {
-            Ok(Report::Rest(turn)) => turn,
+        let ask = RestQuery { work, took: taken, rested };
+        let RestAdvice { rest, ask_again } = match cx.control(Command::Rest(ask)).await {
+            Ok(Report::Rest(backoff)) => backoff,
             other => panic!("asked how long to rest, the node answered {other:?}"),
         };
         if !rest.is_zero() {
             cx.sleep(rest, Reason("yielding to requests")).await;
         }
         rested += rest;
-        if !again {
+        if !ask_again {
             return;
         }
     }
 }
 
 /// A page of a range of rows.
-struct Page {
+struct RowPage {
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     /// The first key of the next page; `None` after the last page.
     next: Option<Vec<u8>>,
 }
 
-impl Page {
+impl RowPage {
     fn new(rows: Vec<(Vec<u8>, Vec<u8>)>, limit: usize) -> Self {
         let last = rows.last().filter(|_| rows.len() >= limit);
         // The smallest key greater than the last.
@@ -215,22 +218,22 @@ async fn scan_local(
     from: Vec<u8>,
     until: Option<Vec<u8>>,
     limit: usize,
-) -> Result<Page, PeerError> {
+) -> Result<RowPage, PeerError> {
     let read = Read::Scan { table, from, until, limit };
-    Ok(Page::new(quorum::read_local(cx, view, read).await?.into_rows(), limit))
+    Ok(RowPage::new(quorum::read_local(cx, view, read).await?.into_rows(), limit))
 }
 
 /// A page of rows at a position, from a read quorum.
-async fn scan(
+async fn scan_quorum(
     cx: Cx,
     view: &View,
     position: Position,
     table: Table,
     (from, until): (Vec<u8>, Option<Vec<u8>>),
     limit: usize,
-) -> Result<Page, PeerError> {
+) -> Result<RowPage, PeerError> {
     let read = Read::Scan { table, from, until, limit };
-    Ok(Page::new(quorum::read(cx, view, position, read).await?.into_rows(), limit))
+    Ok(RowPage::new(quorum::read(cx, view, position, read).await?.into_rows(), limit))
 }
 
 async fn commit_local(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError> {
@@ -241,7 +244,12 @@ async fn commit_local(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError
 }
 
 /// Commits changes without guards on a write quorum of the position.
-async fn commit(cx: Cx, view: &View, position: Position, ops: Vec<Op>) -> Result<(), PeerError> {
+async fn commit_quorum(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    ops: Vec<Op>,
+) -> Result<(), PeerError> {
     let batch = Batch::new(cx.now().wall, ops);
     match quorum::write(cx, view, position, batch).await? {
         Outcome::Applied(_) => Ok(()),
@@ -250,7 +258,7 @@ async fn commit(cx: Cx, view: &View, position: Position, ops: Vec<Op>) -> Result
 }
 
 /// Whether this node has a reference to the block. A damaged count means yes.
-async fn is_needed(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
+async fn is_referenced(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
     let keys = vec![(Table::BlockCount, key::block_count(block))];
     let Some(value) = quorum::get_local(cx, view, keys).await?.pop().flatten() else {
         return Ok(false);
@@ -262,17 +270,17 @@ async fn is_needed(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> 
     Ok(row.refs > 0)
 }
 
-fn remove(table: Table, key: Vec<u8>) -> Op {
+fn remove_op(table: Table, key: Vec<u8>) -> Op {
     Op::Remove { table, key }
 }
 
 /// The ring position at the beginning of a sharded row's key.
-fn position(table: Table, row_key: &[u8]) -> Result<Position, PeerError> {
+fn parse_position(table: Table, row_key: &[u8]) -> Result<Position, PeerError> {
     let position = row_key.first_chunk().map(|bytes| Position(u16::from_be_bytes(*bytes)));
-    position.ok_or_else(|| damaged(table, row_key))
+    position.ok_or_else(|| malformed_key(table, row_key))
 }
 
-fn damaged(table: Table, key: &[u8]) -> PeerError {
+fn malformed_key(table: Table, key: &[u8]) -> PeerError {
     let reason = format!("malformed key {}", hex::encode(key));
     PeerError::Store(StoreError::Damaged { table, reason })
 }

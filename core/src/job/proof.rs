@@ -7,11 +7,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{PAGE, Page, damaged, rest};
+use super::{PAGE_ROWS, RowPage, malformed_key, yield_to_requests};
 use crate::{
     effect::PeerError,
     id::{NodeId, Position, VersionId},
-    node::pace::Work,
+    node::pace::WorkKind,
     store::{Answer, Read, Table, claim::ClaimRow},
     table::{
         self, key,
@@ -23,10 +23,10 @@ use crate::{
 };
 
 /// Manifest pages per read, of 500 parts and about 40 KiB each.
-const MANIFEST_PAGE: usize = 2;
+const MANIFESTS_PER_READ: usize = 2;
 
 /// Reads from one holder, which may be this node. While this node recovers, its own rows prove nothing.
-pub(super) async fn ask(
+pub(super) async fn read_holder(
     cx: Cx,
     view: &View,
     holder: NodeId,
@@ -39,7 +39,7 @@ pub(super) async fn ask(
 }
 
 /// The intent of the data on this holder.
-pub(super) async fn fate_at(
+pub(super) async fn read_intent_at(
     cx: Cx,
     view: &View,
     holder: NodeId,
@@ -47,55 +47,74 @@ pub(super) async fn fate_at(
     id: VersionId,
 ) -> Result<Option<IntentRow>, PeerError> {
     let read = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
-    let value = ask(cx, view, holder, read).await?.into_values().into_iter().flatten().next();
+    let value =
+        read_holder(cx, view, holder, read).await?.into_values().into_iter().flatten().next();
     let row = value.map(|value| table::decode(Table::Intent, &value));
     row.transpose().map_err(PeerError::Store)
 }
 
-/// Whether a row on this holder refers to the data. With `named_by`, the row that was to refer to it, this takes one or
+/// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer to it, this takes one or
 /// two lookups. Without, as in intents of earlier releases, it reads all rows of the position.
-pub(super) async fn is_named_at(
+pub(super) async fn is_referenced_at(
     cx: Cx,
     view: &View,
     holder: NodeId,
     (position, data): (Position, VersionId),
-    named_by: Option<&RowRef>,
+    referrer: Option<&RowRef>,
 ) -> Result<bool, PeerError> {
-    let mut left = BTreeSet::from([data]);
-    match named_by {
+    let mut unreferenced = BTreeSet::from([data]);
+    match referrer {
         Some(RowRef { table: table @ (Table::Object | Table::Part), key: row_key }) => {
             let read = Read::Get(vec![(*table, row_key.clone())]);
-            let value = ask(cx, view, holder, read).await?.into_values().into_iter().flatten();
+            let value =
+                read_holder(cx, view, holder, read).await?.into_values().into_iter().flatten();
             for value in value {
-                take(&mut left, &named(*table, row_key, &value, Names::Data)?);
+                remove_ids(
+                    &mut unreferenced,
+                    &list_referenced_ids(*table, row_key, &value, IdKind::Data)?,
+                );
             }
             // In a bucket with versioning, another version may have replaced the object that refers to it.
             if *table == Table::Object && !key::is_version(row_key) {
-                let versions = key::versions(row_key);
+                let versions = key::versions_prefix(row_key);
                 let range = (versions.clone(), key::after_prefix(&versions));
-                take_named(cx, view, holder, (Table::Object, range), Names::Data, &mut left)
-                    .await?;
+                remove_referenced(
+                    cx,
+                    view,
+                    holder,
+                    (Table::Object, range),
+                    IdKind::Data,
+                    &mut unreferenced,
+                )
+                .await?;
             }
             // The completion of its upload moves a part into the manifest.
             if let (Table::Part, Some(upload)) = (table, row_key.get(..18)) {
                 let range = (upload.to_vec(), key::after_prefix(upload));
-                take_named(cx, view, holder, (Table::Manifest, range), Names::Data, &mut left)
-                    .await?;
+                remove_referenced(
+                    cx,
+                    view,
+                    holder,
+                    (Table::Manifest, range),
+                    IdKind::Data,
+                    &mut unreferenced,
+                )
+                .await?;
             }
         }
         Some(_) | None => {
             for table in [Table::Object, Table::Part, Table::Manifest] {
-                let rows = (table, all_of(position));
-                take_named(cx, view, holder, rows, Names::Data, &mut left).await?;
+                let rows = (table, position_range(position));
+                remove_referenced(cx, view, holder, rows, IdKind::Data, &mut unreferenced).await?;
             }
         }
     }
-    Ok(left.is_empty())
+    Ok(unreferenced.is_empty())
 }
 
 /// The kind of ids to look for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Names {
+pub(super) enum IdKind {
     Data,
     Uploads,
 }
@@ -104,50 +123,50 @@ pub(super) enum Names {
 type KeyRange = (Vec<u8>, Option<Vec<u8>>);
 
 /// All rows at a position.
-pub(super) fn all_of(position: Position) -> KeyRange {
+pub(super) fn position_range(position: Position) -> KeyRange {
     let from = position.0.to_be_bytes().to_vec();
     let until = key::after_prefix(&from);
     (from, until)
 }
 
 /// Removes from `ids` those that rows in this range refer to on this holder.
-pub(super) async fn take_named(
+pub(super) async fn remove_referenced(
     cx: Cx,
     view: &View,
     holder: NodeId,
     (table, (mut from, until)): (Table, KeyRange),
-    names: Names,
+    kind: IdKind,
     ids: &mut BTreeSet<VersionId>,
 ) -> Result<(), PeerError> {
-    let limit = if table == Table::Manifest { MANIFEST_PAGE } else { PAGE };
+    let limit = if table == Table::Manifest { MANIFESTS_PER_READ } else { PAGE_ROWS };
     while !ids.is_empty() {
         let began = cx.now().mono;
         let read = Read::Scan { table, from, until: until.clone(), limit };
-        let page = Page::new(ask(cx, view, holder, read).await?.into_rows(), limit);
+        let page = RowPage::new(read_holder(cx, view, holder, read).await?.into_rows(), limit);
         for (row_key, value) in &page.rows {
-            take(ids, &named(table, row_key, value, names)?);
+            remove_ids(ids, &list_referenced_ids(table, row_key, value, kind)?);
         }
         let Some(next) = page.next else { break };
         from = next;
-        rest(cx, Work::Upkeep, began, 1).await;
+        yield_to_requests(cx, WorkKind::Maintenance, began, 1).await;
     }
     Ok(())
 }
 
-fn take(ids: &mut BTreeSet<VersionId>, named: &[VersionId]) {
+fn remove_ids(ids: &mut BTreeSet<VersionId>, named: &[VersionId]) {
     for id in named {
         ids.remove(id);
     }
 }
 
 /// The ids of the data, or of the uploads, that a row refers to.
-fn named(
+fn list_referenced_ids(
     table: Table,
     row_key: &[u8],
     value: &[u8],
-    names: Names,
+    kind: IdKind,
 ) -> Result<Vec<VersionId>, PeerError> {
-    let uploads = names == Names::Uploads;
+    let uploads = kind == IdKind::Uploads;
     let named = match table {
         Table::Object => match table::decode::<ObjectRow>(table, value).map(|row| row.content) {
             Ok(Content::Parts(_, parts)) if uploads => Ok(vec![parts.upload]),
@@ -164,14 +183,15 @@ fn named(
         Table::Claim => {
             let row = table::decode::<ClaimRow>(table, value).map_err(PeerError::Store)?;
             let Some((_, found)) = row.accepted else { return Ok(Vec::new()) };
-            return named(Table::Object, row_key, &found.row, names);
+            return list_referenced_ids(Table::Object, row_key, &found.row, kind);
         }
         Table::Part => table::decode::<PartRow>(table, value).map(|row| vec![row.data]),
         Table::Manifest => table::decode::<ManifestRow>(table, value)
             .map(|row| row.parts.iter().map(|part| part.part.data).collect()),
         // A closed upload refers to nothing: the object of a completed one does.
         Table::Upload => {
-            let parts = key::upload_parts(row_key).ok_or_else(|| damaged(table, row_key))?;
+            let parts =
+                key::parse_key_and_id(row_key).ok_or_else(|| malformed_key(table, row_key))?;
             let row = table::decode::<UploadRow>(table, value);
             row.map(|row| if row.is_open() { vec![parts.1] } else { Vec::new() })
         }

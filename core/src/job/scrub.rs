@@ -10,12 +10,15 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Verdict, commit_local, damaged, is_needed, pace::Slice, remove, repair, rest};
+use super::{
+    JobOutcome, commit_local, is_referenced, malformed_key, pace::TimeSlice, remove_op, repair,
+    yield_to_requests,
+};
 use crate::{
-    block::chore::{Chore, ChoreReport, Soundness},
+    block::chore::{BlockChore, BlockHealth, ChoreReport},
     effect::PeerError,
     id::Hash,
-    node::pace::Work,
+    node::pace::WorkKind,
     quorum,
     store::{Batch, Guard, Op, Read, Table},
     table::{self, queue::QueueItem},
@@ -26,19 +29,19 @@ use crate::{
 
 /// The default duration of a pass.
 #[cfg(test)]
-pub(super) const PASS: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(super) const DEFAULT_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The key of the [`ScrubRow`] in [`Table::Meta`].
-pub(super) const KEY: &[u8] = b"scrub";
+pub(super) const PROGRESS_KEY: &[u8] = b"scrub";
 
 /// Blocks between two commits of the position. After a crash, at most this many are checked again.
-const PAGE: usize = 32;
+const PAGE_BLOCKS: usize = 32;
 
 /// The rest after each block, as a multiple of the time that the block took. So the scrub uses a third of the disk,
 /// unless an operator has requested the pass.
-const REST: u32 = 2;
+const REST_FACTOR: u32 = 2;
 
-/// The progress of the scrub: the value of the row at [`KEY`].
+/// The progress of the scrub: the value of the row at [`PROGRESS_KEY`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ScrubRow {
     #[serde(rename = "s")]
@@ -53,18 +56,18 @@ pub(super) struct ScrubRow {
     pub checked: u64,
     /// Damaged and missing blocks in this pass.
     #[serde(rename = "b")]
-    pub bad: u64,
+    pub bad_blocks: u64,
 }
 
 impl ScrubRow {
     fn new(started: Timestamp) -> Self {
-        Self { started, after: None, ended: false, checked: 0, bad: 0 }
+        Self { started, after: None, ended: false, checked: 0, bad_blocks: 0 }
     }
 
     /// Where the pass should be by now: the first hash that need not be checked yet, or `None` for all of them.
-    fn target(&self, now: Timestamp, pass: Duration) -> Option<Hash> {
+    fn scheduled_hash(&self, now: Timestamp, interval: Duration) -> Option<Hash> {
         let elapsed = u128::from(now.0.saturating_sub(self.started.0));
-        let share = (elapsed << 64) / pass.as_millis().max(1);
+        let share = (elapsed << 64) / interval.as_millis().max(1);
         let share = u64::try_from(share).ok()?;
         let mut hash = [0; 32];
         hash[..8].copy_from_slice(&share.to_be_bytes());
@@ -77,13 +80,13 @@ impl ScrubRow {
     }
 
     /// Whether the interval of a complete pass is over. Also if the clock was set back to before the start of the pass.
-    fn is_over(&self, now: Timestamp, pass: Duration) -> bool {
-        now < self.started || (self.ended && now >= self.started.after(pass))
+    fn is_new_pass_due(&self, now: Timestamp, interval: Duration) -> bool {
+        now < self.started || (self.ended && now >= self.started.after(interval))
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum ScrubRequest {
     /// Start a pass at once, and run it at full speed.
     Start,
     Pause(Duration),
@@ -92,9 +95,10 @@ pub enum Command {
     Cancel,
 }
 
-impl Command {
+impl ScrubRequest {
     /// With the default pause.
-    pub const ALL: [Self; 4] = [Self::Start, Self::Pause(PAUSE), Self::Resume, Self::Cancel];
+    pub const ALL: [Self; 4] =
+        [Self::Start, Self::Pause(DEFAULT_PAUSE), Self::Resume, Self::Cancel];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -111,7 +115,7 @@ impl Command {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Status {
+pub struct ScrubStatus {
     /// The start of the pass; `None` before the first.
     pub started: Option<Timestamp>,
     /// Whether the pass is complete.
@@ -120,24 +124,24 @@ pub struct Status {
     pub thousandths: u16,
     pub checked: u64,
     /// Damaged and missing blocks in this pass.
-    pub bad: u64,
+    pub bad_blocks: u64,
     pub paused_until: Option<Timestamp>,
     /// The remaining time of the pass: by its schedule, or extrapolated from its speed if an operator started it.
-    pub left: Option<Duration>,
+    pub time_left: Option<Duration>,
 }
 
 /// The default length of a pause. It ends by itself, in case the operator forgets it.
-pub const PAUSE: Duration = Duration::from_secs(24 * 3600);
+pub const DEFAULT_PAUSE: Duration = Duration::from_secs(24 * 3600);
 
 pub const PAUSE_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// The key of the [`Control`] row in [`Table::Meta`]. It is separate, because a run of the job keeps the other row in
+/// The key of the [`ScrubControl`] row in [`Table::Meta`]. It is separate, because a run of the job keeps the other row in
 /// memory.
 const CONTROL_KEY: &[u8] = b"scrub-control";
 
 /// The commands of the operator: the value of the row at [`CONTROL_KEY`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Control {
+struct ScrubControl {
     /// When a pass was requested.
     #[serde(rename = "s")]
     start: Option<Timestamp>,
@@ -145,66 +149,70 @@ struct Control {
     #[serde(rename = "c")]
     cancel: Option<Timestamp>,
     #[serde(rename = "p")]
-    paused: Option<Timestamp>,
+    paused_until: Option<Timestamp>,
 }
 
-impl Control {
+impl ScrubControl {
     fn is_paused(self, now: Timestamp) -> bool {
         // A date beyond the longest pause is from a wrong clock.
-        self.paused.is_some_and(|until| now < until && until <= now.after(PAUSE_MAX))
+        self.paused_until.is_some_and(|until| now < until && until <= now.after(PAUSE_MAX))
     }
 
     /// Whether this pass was cancelled.
-    fn ends(self, row: &ScrubRow) -> bool {
+    fn has_cancelled(self, row: &ScrubRow) -> bool {
         self.cancel.is_some_and(|at| at >= row.started)
     }
 
-    fn wants_another(self, row: &ScrubRow) -> bool {
+    fn wants_new_pass(self, row: &ScrubRow) -> bool {
         self.start.is_some_and(|at| at > row.started)
     }
 
     /// Whether an operator requested this pass.
-    fn hurries(self, row: &ScrubRow) -> bool {
+    fn has_requested(self, row: &ScrubRow) -> bool {
         self.start.is_some_and(|at| at <= row.started)
     }
 }
 
 /// Stores a command. The scrub follows it within a minute.
-pub async fn command(cx: Cx, view: &View, command: Command) -> Result<(), PeerError> {
+pub async fn store_command(cx: Cx, view: &View, command: ScrubRequest) -> Result<(), PeerError> {
     let mut control = load_control(cx, view).await?;
     let now = cx.now().wall;
     match command {
-        Command::Start => control = Control { start: Some(now), ..Control::default() },
-        Command::Pause(time) => control.paused = Some(now.after(time.min(PAUSE_MAX))),
-        Command::Resume => control.paused = None,
-        Command::Cancel => control = Control { cancel: Some(now), ..Control::default() },
+        ScrubRequest::Start => {
+            control = ScrubControl { start: Some(now), ..ScrubControl::default() }
+        }
+        ScrubRequest::Pause(time) => control.paused_until = Some(now.after(time.min(PAUSE_MAX))),
+        ScrubRequest::Resume => control.paused_until = None,
+        ScrubRequest::Cancel => {
+            control = ScrubControl { cancel: Some(now), ..ScrubControl::default() }
+        }
     }
     let (key, value) = (CONTROL_KEY.to_vec(), table::encode(&control));
     commit_local(cx, view, vec![Op::Merge { table: Table::Meta, key, value, inline: None }]).await
 }
 
-pub async fn status(cx: Cx, view: &View) -> Result<Status, PeerError> {
-    let row = load(cx, view).await?;
+pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> {
+    let row = load_progress(cx, view).await?;
     let control = load_control(cx, view).await?;
     let started = row.map(|row| row.started);
     let row = row.unwrap_or_else(|| ScrubRow::new(Timestamp(0)));
     let share = row.after.map_or(0, |hash| (u32::from(hash.0[0]) << 8) | u32::from(hash.0[1]));
     let thousandths = if row.ended { 1000 } else { (share * 1000) >> 16 };
-    Ok(Status {
+    Ok(ScrubStatus {
         started,
         ended: row.ended,
         thousandths: u16::try_from(thousandths).expect("at most 1000"),
         checked: row.checked,
-        bad: row.bad,
-        left: time_left(&row, thousandths, control, view, cx.now().wall),
-        paused_until: control.paused.filter(|_| control.is_paused(cx.now().wall)),
+        bad_blocks: row.bad_blocks,
+        time_left: time_left(&row, thousandths, control, view, cx.now().wall),
+        paused_until: control.paused_until.filter(|_| control.is_paused(cx.now().wall)),
     })
 }
 
 fn time_left(
     row: &ScrubRow,
     thousandths: u32,
-    control: Control,
+    control: ScrubControl,
     view: &View,
     now: Timestamp,
 ) -> Option<Duration> {
@@ -212,13 +220,13 @@ fn time_left(
         return None;
     }
     let taken = Duration::from_millis(now.0.saturating_sub(row.started.0));
-    if control.hurries(row) {
+    if control.has_requested(row) {
         return taken.saturating_mul(1000 - thousandths.min(1000)).checked_div(thousandths);
     }
     Some(view.config.tuning.scrub_interval.saturating_sub(taken))
 }
 
-async fn load_control(cx: Cx, view: &View) -> Result<Control, PeerError> {
+async fn load_control(cx: Cx, view: &View) -> Result<ScrubControl, PeerError> {
     let keys = vec![(Table::Meta, CONTROL_KEY.to_vec())];
     let value = quorum::get_local(cx, view, keys).await?.pop().flatten();
     let control = value.map(|value| table::decode(Table::Meta, &value)).transpose();
@@ -226,69 +234,74 @@ async fn load_control(cx: Cx, view: &View) -> Result<Control, PeerError> {
 }
 
 /// Checks the blocks that are due, for one time slice.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
-    repair::sample(cx, view).await?;
-    let (slice, pass) = (Slice::begin(cx, view), view.config.tuning.scrub_interval);
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    repair::check_sample(cx, view).await?;
+    let (slice, interval) = (TimeSlice::begin(cx, view), view.config.tuning.scrub_interval);
     let control = load_control(cx, view).await?;
     if control.is_paused(cx.now().wall) {
-        return Ok(Verdict::Done);
+        return Ok(JobOutcome::Done);
     }
-    let mut row = match load(cx, view).await? {
-        Some(row) if !row.is_over(cx.now().wall, pass) && !control.wants_another(&row) => row,
+    let mut row = match load_progress(cx, view).await? {
+        Some(row)
+            if !row.is_new_pass_due(cx.now().wall, interval) && !control.wants_new_pass(&row) =>
+        {
+            row
+        }
         Some(_) | None => {
             log::info!("scrub: starting a new pass");
             let row = ScrubRow::new(cx.now().wall);
-            save(cx, view, &row).await?;
+            save_progress(cx, view, &row).await?;
             row
         }
     };
     while !row.ended {
         let before = row;
         let control = load_control(cx, view).await?;
-        if control.is_paused(cx.now().wall) || control.wants_another(&row) {
-            return Ok(Verdict::Paused);
+        if control.is_paused(cx.now().wall) || control.wants_new_pass(&row) {
+            return Ok(JobOutcome::Paused);
         }
-        if control.ends(&row) {
+        if control.has_cancelled(&row) {
             log::info!("scrub: cancelled");
             row.ended = true;
-            save(cx, view, &row).await?;
+            save_progress(cx, view, &row).await?;
             break;
         }
-        let hurried = control.hurries(&row);
-        let target = if hurried { None } else { row.target(cx.now().wall, pass) };
-        let page = next(cx, view, &row, target).await?;
+        let is_requested = control.has_requested(&row);
+        let target = if is_requested { None } else { row.scheduled_hash(cx.now().wall, interval) };
+        let page = list_next_blocks(cx, view, &row, target).await?;
         for block in &page {
             let began = cx.now().mono;
             row.checked += 1;
-            row.bad += u64::from(!check(cx, view, *block).await?);
+            row.bad_blocks += u64::from(!verify_block(cx, view, *block).await?);
             row.after = Some(*block);
-            rest(cx, Work::Upkeep, began, REST).await;
+            yield_to_requests(cx, WorkKind::Maintenance, began, REST_FACTOR).await;
         }
-        let caught_up = page.len() < PAGE;
+        let caught_up = page.len() < PAGE_BLOCKS;
         row.ended = caught_up && target.is_none();
         if row != before {
-            save(cx, view, &row).await?;
-            tell(&before, &row, cx.now().wall, pass);
+            save_progress(cx, view, &row).await?;
+            log_progress(&before, &row, cx.now().wall, interval);
         }
-        if row.ended && hurried {
+        if row.ended && is_requested {
             // The next pass runs on schedule. A command that arrived just now stays.
             let (key, value) = (CONTROL_KEY.to_vec(), table::encode(&control));
             let unchanged = Guard::Unchanged { table: Table::Meta, key: key.clone(), value };
-            let batch = Batch::new(cx.now().wall, vec![remove(Table::Meta, key)]);
-            cx.commit(view.node, batch.guarded(unchanged)).await?;
+            let batch = Batch::new(cx.now().wall, vec![remove_op(Table::Meta, key)]);
+            cx.commit(view.node, batch.with_guard(unchanged)).await?;
         }
         if caught_up {
             break;
         }
         if slice.is_over(cx) {
-            return Ok(Verdict::Paused);
+            return Ok(JobOutcome::Paused);
         }
     }
-    Ok(Verdict::Done)
+    Ok(JobOutcome::Done)
 }
 
-async fn load(cx: Cx, view: &View) -> Result<Option<ScrubRow>, PeerError> {
-    let mut values = quorum::get_local(cx, view, vec![(Table::Meta, KEY.to_vec())]).await?;
+async fn load_progress(cx: Cx, view: &View) -> Result<Option<ScrubRow>, PeerError> {
+    let mut values =
+        quorum::get_local(cx, view, vec![(Table::Meta, PROGRESS_KEY.to_vec())]).await?;
     let Some(value) = values.pop().flatten() else { return Ok(None) };
     match table::decode(Table::Meta, &value) {
         Ok(row) => Ok(Some(row)),
@@ -300,13 +313,13 @@ async fn load(cx: Cx, view: &View) -> Result<Option<ScrubRow>, PeerError> {
     }
 }
 
-async fn save(cx: Cx, view: &View, row: &ScrubRow) -> Result<(), PeerError> {
-    let (key, value) = (KEY.to_vec(), table::encode(row));
+async fn save_progress(cx: Cx, view: &View, row: &ScrubRow) -> Result<(), PeerError> {
+    let (key, value) = (PROGRESS_KEY.to_vec(), table::encode(row));
     commit_local(cx, view, vec![Op::Merge { table: Table::Meta, key, value, inline: None }]).await
 }
 
 /// The next blocks with a reference count, in order of hash, up to the target.
-async fn next(
+async fn list_next_blocks(
     cx: Cx,
     view: &View,
     row: &ScrubRow,
@@ -314,17 +327,17 @@ async fn next(
 ) -> Result<Vec<Hash>, PeerError> {
     let from = row.after.map_or_else(Vec::new, |after| [&after.0[..], &[0]].concat());
     let until = target.map(|target| target.0.to_vec());
-    let read = Read::Scan { table: Table::BlockCount, from, until, limit: PAGE };
+    let read = Read::Scan { table: Table::BlockCount, from, until, limit: PAGE_BLOCKS };
     let rows = quorum::read_local(cx, view, read).await?.into_rows().into_iter();
     rows.map(|(row_key, _)| {
-        Hash::from_slice(&row_key).ok_or_else(|| damaged(Table::BlockCount, &row_key))
+        Hash::from_slice(&row_key).ok_or_else(|| malformed_key(Table::BlockCount, &row_key))
     })
     .collect()
 }
 
 /// Whether the block is sound or no longer needed. Otherwise queues it to be fetched.
-async fn check(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
-    let soundness = match cx.chore(Chore::Verify(block)).await {
+async fn verify_block(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
+    let soundness = match cx.run_chore(BlockChore::Verify(block)).await {
         Ok(ChoreReport::Checked(soundness)) => soundness,
         Ok(other @ (ChoreReport::Files(_) | ChoreReport::Orphan(_) | ChoreReport::Moved(_))) => {
             panic!("the block store answered Verify with {other:?}")
@@ -332,40 +345,42 @@ async fn check(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
         // A read error counts as damage, and the scrub continues with the other blocks.
         Err(PeerError::Disk(reason)) => {
             log::error!("scrub: block {block}: {reason}");
-            heal(cx, view, block).await?;
+            queue_fetch(cx, view, block).await?;
             return Ok(false);
         }
         Err(error) => return Err(error),
     };
     let what = match soundness {
-        Soundness::Sound => return Ok(true),
-        Soundness::Damaged => "damaged",
-        Soundness::Missing => "missing",
+        BlockHealth::Sound => return Ok(true),
+        BlockHealth::Damaged => "damaged",
+        BlockHealth::Missing => "missing",
     };
-    if !is_needed(cx, view, block).await? {
+    if !is_referenced(cx, view, block).await? {
         // The block was dropped, and perhaps deleted, since the page was read.
         return Ok(true);
     }
     log::error!("scrub: block {block} is {what} and still in use");
-    heal(cx, view, block).await?;
+    queue_fetch(cx, view, block).await?;
     Ok(false)
 }
 
-async fn heal(cx: Cx, view: &View, block: Hash) -> Result<(), PeerError> {
+async fn queue_fetch(cx: Cx, view: &View, block: Hash) -> Result<(), PeerError> {
     let job = QueueItem::Fetch { block };
     commit_local(cx, view, vec![Op::Enqueue { due: cx.now().wall, job }]).await
 }
 
 /// Logs the progress at every tenth of the pass.
-fn tell(before: &ScrubRow, row: &ScrubRow, now: Timestamp, pass: Duration) {
-    let ScrubRow { checked, bad, .. } = row;
+fn log_progress(before: &ScrubRow, row: &ScrubRow, now: Timestamp, interval: Duration) {
+    let ScrubRow { checked, bad_blocks, .. } = row;
     if row.ended {
-        log::info!("scrub: pass complete: {checked} blocks checked, {bad} damaged or missing");
+        log::info!(
+            "scrub: pass complete: {checked} blocks checked, {bad_blocks} damaged or missing"
+        );
     } else if row.tenths() > before.tenths() {
-        let end = row.started.after(pass);
+        let end = row.started.after(interval);
         let days = Duration::from_millis(end.0.saturating_sub(now.0)).as_secs() / 86400;
         log::info!(
-            "scrub: {} % of the pass: {checked} blocks checked, {bad} damaged or missing; {days} days left",
+            "scrub: {} % of the pass: {checked} blocks checked, {bad_blocks} damaged or missing; {days} days left",
             u32::from(row.tenths()) * 10
         );
     }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{Verdict, commit_local, remove, scan_local};
+use super::{JobOutcome, commit_local, remove_op, scan_local};
 use crate::{
     effect::{PeerError, SnapshotCommand},
     store::{Op, Table},
@@ -18,15 +18,19 @@ use crate::{
 };
 
 /// The limit of a scan: more snapshots than are ever kept.
-const ROWS: usize = 2000;
+const SNAPSHOTS_MAX: usize = 2000;
 
 /// Tolerated difference between clocks. Another node may date the drop of a block before a snapshot that precedes it.
-const SKEW: Duration = Duration::from_secs(3600);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3600);
 
 /// The times of snapshots that have a row, oldest first. Those from before upgrades only `with_upgrades`.
-async fn rows(cx: Cx, view: &View, with_upgrades: bool) -> Result<Vec<Timestamp>, PeerError> {
+async fn list_recorded(
+    cx: Cx,
+    view: &View,
+    with_upgrades: bool,
+) -> Result<Vec<Timestamp>, PeerError> {
     let (from, until) = (key::SNAPSHOT_PREFIX.to_vec(), key::after_prefix(key::SNAPSHOT_PREFIX));
-    let page = scan_local(cx, view, Table::Meta, from, until, ROWS).await?;
+    let page = scan_local(cx, view, Table::Meta, from, until, SNAPSHOTS_MAX).await?;
     let at = |(row_key, _): (Vec<u8>, _)| {
         let (at, suffix) = row_key.strip_prefix(key::SNAPSHOT_PREFIX)?.split_first_chunk()?;
         (with_upgrades || suffix.is_empty()).then_some(Timestamp(u64::from_be_bytes(*at)))
@@ -54,66 +58,66 @@ pub async fn take(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
     match cx.snapshot(SnapshotCommand::Take { at, rest }).await {
         Ok(_) => {}
         Err(error) => {
-            commit_local(cx, view, vec![remove(Table::Meta, key::snapshot(at))]).await?;
+            commit_local(cx, view, vec![remove_op(Table::Meta, key::snapshot(at))]).await?;
             return Err(error);
         }
     }
-    prune(cx, view, at, kept).await?;
+    prune_through(cx, view, at, kept).await?;
     Ok(at)
 }
 
 /// Removes all snapshots but the newest `kept`. Also removes the rows up to `last` whose snapshot no longer exists.
-async fn prune(cx: Cx, view: &View, last: Timestamp, kept: u32) -> Result<(), PeerError> {
-    let mut there = list(cx).await?;
-    while there.len() > usize::try_from(kept).unwrap_or(usize::MAX) {
-        there = cx.snapshot(SnapshotCommand::Remove { at: there[0] }).await?;
+async fn prune_through(cx: Cx, view: &View, last: Timestamp, kept: u32) -> Result<(), PeerError> {
+    let mut on_disk = list(cx).await?;
+    while on_disk.len() > usize::try_from(kept).unwrap_or(usize::MAX) {
+        on_disk = cx.snapshot(SnapshotCommand::Remove { at: on_disk[0] }).await?;
     }
-    let rows = rows(cx, view, false).await?.into_iter();
-    let gone = rows.filter(|at| *at <= last && !there.contains(at));
-    let ops: Vec<Op> = gone.map(|at| remove(Table::Meta, key::snapshot(at))).collect();
+    let rows = list_recorded(cx, view, false).await?.into_iter();
+    let gone = rows.filter(|at| *at <= last && !on_disk.contains(at));
+    let ops: Vec<Op> = gone.map(|at| remove_op(Table::Meta, key::snapshot(at))).collect();
     if ops.is_empty() { Ok(()) } else { commit_local(cx, view, ops).await }
 }
 
 /// Removes the oldest snapshots beyond `kept`.
-pub async fn tidy(cx: Cx, view: &View, kept: u32) -> Result<(), PeerError> {
+pub async fn remove_oldest(cx: Cx, view: &View, kept: u32) -> Result<(), PeerError> {
     let now = cx.now().wall;
     // A snapshot that is being made has a row, but no file yet. Its row stays if any snapshots are kept.
     let last = if kept == 0 { now } else { now.before(Duration::from_secs(24 * 3600)) };
-    prune(cx, view, last, kept).await
+    prune_through(cx, view, last, kept).await
 }
 
 /// Makes a snapshot if one is due.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let now = cx.now().wall;
-    let known = rows(cx, view, false).await?;
+    let known = list_recorded(cx, view, false).await?;
     let due = view.config.snapshot_interval.is_some_and(|every| {
         // Also if the clock was set back to before the last snapshot.
         known.last().is_none_or(|last| now < *last || now >= last.after(every))
     });
     if !due || view.config.tuning.snapshots_kept == 0 {
-        return Ok(Verdict::Done);
+        return Ok(JobOutcome::Done);
     }
     match take(cx, view).await {
-        Ok(_) | Err(PeerError::Busy) => Ok(Verdict::Done),
+        Ok(_) | Err(PeerError::Busy) => Ok(JobOutcome::Done),
         Err(error) => Err(error),
     }
 }
 
 /// The snapshots that keep blocks from being deleted.
-pub(super) struct Hold {
+pub(super) struct SnapshotHold {
     /// The times of snapshots that hold blocks.
     snapshots: Vec<Timestamp>,
-    hold: Duration,
+    duration: Duration,
     /// For a hold that has ended by this node's clock, but not by the agreed time.
-    again: Timestamp,
+    recheck_at: Timestamp,
 }
 
-impl Hold {
+impl SnapshotHold {
     pub(super) async fn load(cx: Cx, view: &View) -> Result<Self, PeerError> {
-        let (now, hold) = (cx.now(), view.config.tuning.snapshot_hold);
-        let mut snapshots = rows(cx, view, true).await?;
-        snapshots.retain(|at| !hold.is_zero() && !view.has_reached(at.after(hold), now));
-        Ok(Self { snapshots, hold, again: now.wall.after(Duration::from_secs(600)) })
+        let (now, duration) = (cx.now(), view.config.tuning.snapshot_hold);
+        let mut snapshots = list_recorded(cx, view, true).await?;
+        snapshots.retain(|at| !duration.is_zero() && !view.has_reached(at.after(duration), now));
+        Ok(Self { snapshots, duration, recheck_at: now.wall.after(Duration::from_secs(600)) })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -122,10 +126,14 @@ impl Hold {
 
     /// Until when to keep a block that has had no references since `dropped`; `None` if no snapshot holds it. An
     /// unknown `dropped` is from a release without snapshots.
-    pub(super) fn of(&self, dropped: Option<Timestamp>) -> Option<Timestamp> {
-        let before = dropped?.after(SKEW);
-        let named = |at: &&Timestamp| **at < before;
+    pub(super) fn held_until(&self, dropped: Option<Timestamp>) -> Option<Timestamp> {
+        let before = dropped?.after(CLOCK_SKEW_MAX);
+        let may_reference = |at: &&Timestamp| **at < before;
         // The newest snapshot holds the longest.
-        self.snapshots.iter().filter(named).max().map(|at| at.after(self.hold).max(self.again))
+        self.snapshots
+            .iter()
+            .filter(may_reference)
+            .max()
+            .map(|at| at.after(self.duration).max(self.recheck_at))
     }
 }

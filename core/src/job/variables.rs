@@ -6,18 +6,18 @@ use std::{collections::BTreeMap, time::Duration};
 use super::scrub;
 use crate::{
     effect::PeerError,
-    node::control::{Command, Refusal},
+    node::control::{Command, CommandError},
     quorum, rate, span, spelling,
     store::{Batch, Guard, Op, Outcome, Snapshot, StoreError, Table},
     table,
     task::Cx,
-    view::{Hours, Pace, Tuning, View},
+    view::{DailyHours, Pace, Tuning, View},
 };
 
 /// The key of the row in [`Table::Meta`] with all changed settings, as they were entered: name → value.
-const KEY: &[u8] = b"variables";
+const VARIABLES_KEY: &[u8] = b"variables";
 
-type Row = BTreeMap<String, String>;
+type SavedVariables = BTreeMap<String, String>;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -77,7 +77,7 @@ impl Variable {
     pub fn from_name(name: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|variable| variable.name() == name);
         found.ok_or_else(|| {
-            let nearest = spelling::nearest(Self::ALL.map(Self::name), name);
+            let nearest = spelling::find_nearest(Self::ALL.map(Self::name), name);
             let nearest = nearest.expect("there are some");
             format!("unknown variable `{name}`; did you mean {nearest}?")
         })
@@ -95,13 +95,13 @@ impl Variable {
         } = view.config.tuning;
         Ok(match self {
             Self::Pace => pace.name().to_owned(),
-            Self::ScrubInterval => span::show(scrub_interval),
-            Self::ScrubCorruptions => scrub::status(cx, view).await?.bad.to_string(),
+            Self::ScrubInterval => span::format_duration(scrub_interval),
+            Self::ScrubCorruptions => scrub::read_status(cx, view).await?.bad_blocks.to_string(),
             Self::SnapshotsKept => snapshots_kept.to_string(),
-            Self::SnapshotHold => span::show(snapshot_hold),
+            Self::SnapshotHold => span::format_duration(snapshot_hold),
             Self::OrphansMax => orphans_max.to_string(),
             Self::BackgroundRate => {
-                background_rate.map_or_else(|| UNLIMITED.to_owned(), rate::show_exactly)
+                background_rate.map_or_else(|| UNLIMITED.to_owned(), rate::format_exact)
             }
             Self::BackgroundHours => {
                 background_hours.map_or_else(|| NEVER.to_owned(), |hours| hours.to_string())
@@ -114,7 +114,7 @@ impl Variable {
         let name = self.name();
         let time = |least: Duration, most: Duration| {
             let span = span::parse(value).filter(|span| (least..=most).contains(span));
-            let (least, most) = (span::show(least), span::show(most));
+            let (least, most) = (span::format_duration(least), span::format_duration(most));
             span.ok_or_else(|| {
                 format!("{name} must be a duration from {least} to {most}, such as 30d or 12h")
             })
@@ -128,8 +128,8 @@ impl Variable {
             Self::ScrubInterval => tuning.scrub_interval = time(DAY, 366 * DAY)?,
             Self::ScrubCorruptions => return Err(format!("{name} is read-only")),
             Self::SnapshotsKept => {
-                let kept = value.parse().ok().filter(|kept| *kept <= Self::KEPT_MAX);
-                let most = Self::KEPT_MAX;
+                let kept = value.parse().ok().filter(|kept| *kept <= Self::SNAPSHOTS_KEPT_MAX);
+                let most = Self::SNAPSHOTS_KEPT_MAX;
                 tuning.snapshots_kept =
                     kept.ok_or_else(|| format!("{name} must be a number from 0 to {most}"))?;
             }
@@ -142,7 +142,7 @@ impl Variable {
             Self::BackgroundRate if value == UNLIMITED => tuning.background_rate = None,
             Self::BackgroundRate => {
                 let rate = rate::parse(value).filter(|rate| *rate >= RATE_MIN);
-                let least = rate::show_exactly(RATE_MIN);
+                let least = rate::format_exact(RATE_MIN);
                 let wrong = || {
                     format!(
                         "{name} must be {UNLIMITED}, or a rate of at least {least}, such as 5Mbit"
@@ -157,14 +157,14 @@ impl Variable {
                         "{name} must be {NEVER}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
                     )
                 };
-                tuning.background_hours = Some(Hours::parse(value).ok_or_else(wrong)?);
+                tuning.background_hours = Some(DailyHours::parse(value).ok_or_else(wrong)?);
             }
         }
         Ok(())
     }
 
     /// Each snapshot is as large as the database.
-    const KEPT_MAX: u32 = 1000;
+    const SNAPSHOTS_KEPT_MAX: u32 = 1000;
 }
 
 #[derive(Debug)]
@@ -187,8 +187,8 @@ impl From<StoreError> for SetError {
     }
 }
 
-impl From<Refusal> for SetError {
-    fn from(refusal: Refusal) -> Self {
+impl From<CommandError> for SetError {
+    fn from(refusal: CommandError) -> Self {
         Self::Failed(refusal.to_string())
     }
 }
@@ -198,23 +198,25 @@ pub async fn set(cx: Cx, view: &View, variable: Variable, value: &str) -> Result
     let mut tuning = view.config.tuning;
     variable.set_in(&mut tuning, value).map_err(SetError::Value)?;
     loop {
-        let keys = vec![(Table::Meta, KEY.to_vec())];
+        let keys = vec![(Table::Meta, VARIABLES_KEY.to_vec())];
         let before = quorum::get_local(cx, view, keys).await?.pop().flatten();
-        let mut row: Row = match &before {
+        let mut row: SavedVariables = match &before {
             Some(value) => table::decode(Table::Meta, value)?,
-            None => Row::new(),
+            None => SavedVariables::new(),
         };
         row.insert(variable.name().to_owned(), value.to_owned());
         let guard = match before {
-            Some(value) => Guard::Unchanged { table: Table::Meta, key: KEY.to_vec(), value },
-            None => Guard::Absent { table: Table::Meta, key: KEY.to_vec() },
+            Some(value) => {
+                Guard::Unchanged { table: Table::Meta, key: VARIABLES_KEY.to_vec(), value }
+            }
+            None => Guard::Absent { table: Table::Meta, key: VARIABLES_KEY.to_vec() },
         };
-        let (key, value) = (KEY.to_vec(), table::encode(&row));
+        let (key, value) = (VARIABLES_KEY.to_vec(), table::encode(&row));
         let op = Op::Merge { table: Table::Meta, key, value, inline: None };
-        let batch = Batch::new(cx.now().wall, vec![op]).guarded(guard);
+        let batch = Batch::new(cx.now().wall, vec![op]).with_guard(guard);
         match cx.commit(view.node, batch).await? {
             Outcome::Applied(_) => {
-                apply(&row, &mut tuning);
+                apply_saved(&row, &mut tuning);
                 cx.control(Command::Tune(tuning)).await?;
                 return Ok(tuning);
             }
@@ -225,14 +227,14 @@ pub async fn set(cx: Cx, view: &View, variable: Variable, value: &str) -> Result
 }
 
 /// Applies the settings that earlier runs of the process have stored.
-pub fn restore(snapshot: &dyn Snapshot, tuning: &mut Tuning) -> Result<(), StoreError> {
-    if let Some(value) = snapshot.get(Table::Meta, KEY)? {
-        apply(&table::decode(Table::Meta, &value)?, tuning);
+pub fn restore_saved(snapshot: &dyn Snapshot, tuning: &mut Tuning) -> Result<(), StoreError> {
+    if let Some(value) = snapshot.get(Table::Meta, VARIABLES_KEY)? {
+        apply_saved(&table::decode(Table::Meta, &value)?, tuning);
     }
     Ok(())
 }
 
-fn apply(row: &Row, tuning: &mut Tuning) {
+fn apply_saved(row: &SavedVariables, tuning: &mut Tuning) {
     for (name, value) in row {
         let set = Variable::from_name(name).and_then(|variable| variable.set_in(tuning, value));
         if let Err(reason) = set {
@@ -248,19 +250,20 @@ mod tests {
     use crate::store::{Writer, map::MapStore};
 
     #[test]
-    fn what_was_set_is_there_after_a_restart() {
+    fn saved_variables_are_restored_after_restart() {
         let mut store = MapStore::default();
         let row = [("pace", "fast"), ("scrub-interval", "10d"), ("of-another-release", "1")];
-        let row: Row = row.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        store.put(Table::Meta, KEY, &table::encode(&row)).expect("a map");
+        let row: SavedVariables =
+            row.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        store.put(Table::Meta, VARIABLES_KEY, &table::encode(&row)).expect("a map");
         let mut tuning = Tuning::default();
-        restore(&store, &mut tuning).expect("it decodes");
+        restore_saved(&store, &mut tuning).expect("it decodes");
         let expected = Tuning { pace: Pace::Fast, scrub_interval: 10 * DAY, ..Tuning::default() };
         assert_eq!(tuning, expected);
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_values_and_names_are_rejected() {
         for (variable, value, says) in [
             (Variable::Pace, "quick", "idle, normal, fast"),
             (Variable::ScrubInterval, "5min", "from 1d to 366d"),

@@ -7,14 +7,15 @@
 use std::time::Duration;
 
 use super::{
-    PAGE, Page, commit, commit_local, damaged, data, proof, remove, rest, scan, scan_local, upload,
+    PAGE_ROWS, RowPage, commit_local, commit_quorum, data, malformed_key, proof, remove_op,
+    scan_local, scan_quorum, upload, yield_to_requests,
 };
 use crate::{
-    domain::data::{Target, intent_row, unrefer},
+    domain::data::{Target, drop_reference_op, intent_op},
     effect::PeerError,
     id::{Hash, NodeId, Position, VersionId},
-    node::pace::Work,
-    quorum::{self, Grant},
+    node::pace::WorkKind,
+    quorum::{self, ClaimQuorum},
     s3::{error::Code, object::register},
     store::{Read, Table},
     table::{
@@ -30,20 +31,20 @@ use crate::{
 
 /// Data or an upload: both have rows under an id at a position, and an intent there.
 #[derive(Clone, Copy)]
-pub(super) struct Listed {
+pub(super) struct DataRef {
     pub(super) position: Position,
     pub(super) id: VersionId,
 }
 
 /// Drops the data or upload, unless the object row at the key `unless` refers to it.
-pub(super) async fn drop_listed(
+pub(super) async fn drop_replicated(
     cx: Cx,
     view: &View,
-    listed: Listed,
+    listed: DataRef,
     unless: Option<&[u8]>,
 ) -> Result<(), PeerError> {
-    if is_left(cx, view, listed, unless).await? {
-        give_up(cx, view, listed).await?;
+    if needs_drop(cx, view, listed, unless).await? {
+        mark_dropped(cx, view, listed).await?;
     }
     Ok(())
 }
@@ -53,28 +54,28 @@ pub(super) async fn drop_listed(
 pub(super) async fn drop_sole(
     cx: Cx,
     view: &View,
-    listed: Listed,
+    listed: DataRef,
     unless: Option<&[u8]>,
 ) -> Result<(), PeerError> {
-    if is_left(cx, view, listed, unless).await? {
+    if needs_drop(cx, view, listed, unless).await? {
         data::drop_data(cx, view, listed.position, listed.id).await?;
     }
     Ok(())
 }
 
 /// Whether the data or upload is still to be dropped. If it has been, clears what is left under its id.
-async fn is_left(
+async fn needs_drop(
     cx: Cx,
     view: &View,
-    listed: Listed,
+    listed: DataRef,
     unless: Option<&[u8]>,
 ) -> Result<bool, PeerError> {
-    if fate(cx, view, listed).await? == Some(IntentRow::Dropped) {
-        clear(cx, view, listed).await?;
+    if read_local_intent(cx, view, listed).await? == Some(IntentRow::Dropped) {
+        remove_local_rows(cx, view, listed).await?;
         return Ok(false);
     }
     match unless {
-        Some(row_key) => Ok(!is_named(cx, view, listed, row_key).await?),
+        Some(row_key) => Ok(!is_referenced(cx, view, listed, row_key).await?),
         None => Ok(true),
     }
 }
@@ -82,24 +83,24 @@ async fn is_left(
 /// Marks an id as *dropped* on a write quorum. Each replica that merges this, including this node, queues its cleanup.
 /// If nothing is left under the id, it was dropped and collected long ago, and another mark would only have to be
 /// collected again.
-pub(super) async fn give_up(cx: Cx, view: &View, listed: Listed) -> Result<(), PeerError> {
-    if !is_known(cx, view, listed).await? {
+pub(super) async fn mark_dropped(cx: Cx, view: &View, listed: DataRef) -> Result<(), PeerError> {
+    if !has_rows(cx, view, listed).await? {
         return Ok(());
     }
-    let Listed { position, id } = listed;
-    commit(cx, view, position, vec![intent_row(position, id, IntentRow::Dropped)]).await
+    let DataRef { position, id } = listed;
+    commit_quorum(cx, view, position, vec![intent_op(position, id, IntentRow::Dropped)]).await
 }
 
 /// Whether this node or a read quorum has rows under an id.
-async fn is_known(cx: Cx, view: &View, listed: Listed) -> Result<bool, PeerError> {
-    let Listed { position, id } = listed;
+async fn has_rows(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerError> {
+    let DataRef { position, id } = listed;
     let from = key::intent(position, id);
     let until = key::after_prefix(&from);
     for table in [Table::Intent, Table::BlockList, Table::Part, Table::Manifest] {
         let range = (from.clone(), until.clone());
         let here = scan_local(cx, view, table, from.clone(), until.clone(), 1).await?;
         if !here.rows.is_empty()
-            || !scan(cx, view, position, table, range, 1).await?.rows.is_empty()
+            || !scan_quorum(cx, view, position, table, range, 1).await?.rows.is_empty()
         {
             return Ok(true);
         }
@@ -112,15 +113,15 @@ async fn is_known(cx: Cx, view: &View, listed: Listed) -> Result<bool, PeerError
 pub(super) async fn drop_aborted(
     cx: Cx,
     view: &View,
-    listed: Listed,
+    listed: DataRef,
     object: Option<&[u8]>,
 ) -> Result<(), PeerError> {
-    match fate(cx, view, listed).await? {
-        Some(IntentRow::Dropped) => clear(cx, view, listed).await,
+    match read_local_intent(cx, view, listed).await? {
+        Some(IntentRow::Dropped) => remove_local_rows(cx, view, listed).await,
         // The hook of that row queues the remaining cleanup.
         Some(IntentRow::Done) => Ok(()),
         None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
-            if !abandon(cx, view, listed, Kind::Upload(object)).await? {
+            if !drop_if_unused(cx, view, listed, DataKind::Upload(object)).await? {
                 log::info!(
                     "upload {:?} was aborted and completed concurrently; keeping it as complete",
                     listed.id
@@ -132,10 +133,10 @@ pub(super) async fn drop_aborted(
 }
 
 /// The intent of an id on this node.
-pub(super) async fn fate(
+pub(super) async fn read_local_intent(
     cx: Cx,
     view: &View,
-    listed: Listed,
+    listed: DataRef,
 ) -> Result<Option<IntentRow>, PeerError> {
     let key = key::intent(listed.position, listed.id);
     let values = quorum::get_local(cx, view, vec![(Table::Intent, key)]).await?;
@@ -146,7 +147,12 @@ pub(super) async fn fate(
 /// Whether the object contains this data after all, because its writer has retried with a later version, or another
 /// version of it does. Several versions have the same data if a completed upload seemed to have failed and was completed
 /// again.
-async fn is_named(cx: Cx, view: &View, listed: Listed, row_key: &[u8]) -> Result<bool, PeerError> {
+async fn is_referenced(
+    cx: Cx,
+    view: &View,
+    listed: DataRef,
+    row_key: &[u8],
+) -> Result<bool, PeerError> {
     let is_named = |value: &[u8]| {
         let row: ObjectRow = table::decode(Table::Object, value).map_err(PeerError::Store)?;
         Ok(match row.content {
@@ -156,11 +162,11 @@ async fn is_named(cx: Cx, view: &View, listed: Listed, row_key: &[u8]) -> Result
         })
     };
     let current = if key::is_version(row_key) {
-        key::current(row_key).ok_or_else(|| damaged(Table::Object, row_key))?
+        key::current_of_version(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))?
     } else {
         row_key.to_vec()
     };
-    let versions = key::versions(&current);
+    let versions = key::versions_prefix(&current);
     // First the current version: once another one replaces it, it is among the others.
     let version = key::is_version(row_key).then(|| row_key.to_vec());
     let null_version = key::version(&current, None);
@@ -180,7 +186,7 @@ async fn is_named(cx: Cx, view: &View, listed: Listed, row_key: &[u8]) -> Result
     let mut has_versions = false;
     loop {
         let range = (from, until.clone());
-        let page = scan(cx, view, listed.position, Table::Object, range, PAGE).await?;
+        let page = scan_quorum(cx, view, listed.position, Table::Object, range, PAGE_ROWS).await?;
         for (_, value) in &page.rows {
             has_versions = true;
             if is_named(value)? {
@@ -195,12 +201,19 @@ async fn is_named(cx: Cx, view: &View, listed: Listed, row_key: &[u8]) -> Result
         return Ok(false);
     }
     // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
-    for holder in view.ring.keepers(listed.position) {
+    for holder in view.ring.possible_holders(listed.position) {
         let mut from = Some(versions.clone());
         while let Some(first) = from {
-            let read =
-                Read::Scan { table: Table::Object, from: first, until: until.clone(), limit: PAGE };
-            let page = Page::new(proof::ask(cx, view, holder, read).await?.into_rows(), PAGE);
+            let read = Read::Scan {
+                table: Table::Object,
+                from: first,
+                until: until.clone(),
+                limit: PAGE_ROWS,
+            };
+            let page = RowPage::new(
+                proof::read_holder(cx, view, holder, read).await?.into_rows(),
+                PAGE_ROWS,
+            );
             for (_, value) in &page.rows {
                 if is_named(value)? {
                     return Ok(true);
@@ -213,22 +226,22 @@ async fn is_named(cx: Cx, view: &View, listed: Listed, row_key: &[u8]) -> Result
 }
 
 /// Removes this node's rows under an id that is dropped.
-async fn clear(cx: Cx, view: &View, listed: Listed) -> Result<(), PeerError> {
-    upload::clear(cx, view, listed).await?;
-    let Listed { position, id } = listed;
+async fn remove_local_rows(cx: Cx, view: &View, listed: DataRef) -> Result<(), PeerError> {
+    upload::remove_local_rows(cx, view, listed).await?;
+    let DataRef { position, id } = listed;
     let mut first = key::block_list(position, id, 0);
     first.truncate(first.len() - size_of::<u64>());
     let until = key::after_prefix(&first);
     loop {
         let began = cx.now().mono;
         let page =
-            scan_local(cx, view, Table::BlockList, first.clone(), until.clone(), PAGE).await?;
+            scan_local(cx, view, Table::BlockList, first.clone(), until.clone(), PAGE_ROWS).await?;
         let mut blocks = Vec::with_capacity(page.rows.len());
         let mut ops = Vec::with_capacity(page.rows.len());
         for (row_key, value) in page.rows {
             let row = table::decode::<BlockListRow>(Table::BlockList, &value);
             blocks.push(row.map_err(PeerError::Store)?.block);
-            ops.push(remove(Table::BlockList, row_key));
+            ops.push(remove_op(Table::BlockList, row_key));
         }
         drop_references(cx, view, id, blocks).await?;
         if !ops.is_empty() {
@@ -237,7 +250,7 @@ async fn clear(cx: Cx, view: &View, listed: Listed) -> Result<(), PeerError> {
         if page.next.is_none() {
             return Ok(());
         }
-        rest(cx, Work::Owed, began, 1).await;
+        yield_to_requests(cx, WorkKind::Backlog, began, 1).await;
     }
 }
 
@@ -253,7 +266,7 @@ async fn drop_references(
     let mut groups: Vec<(Position, Vec<Hash>)> = Vec::new();
     for block in blocks {
         let at = Position::of_block(block);
-        match groups.iter_mut().find(|(first, _)| quorum::same_replicas(view, *first, at)) {
+        match groups.iter_mut().find(|(first, _)| quorum::have_same_replicas(view, *first, at)) {
             Some((_, blocks)) => blocks.push(block),
             None => groups.push((at, vec![block])),
         }
@@ -267,11 +280,11 @@ async fn drop_references(
             let is_dropped =
                 row.transpose().map_err(PeerError::Store)? == Some(BlockRefRow::Dropped);
             if !is_dropped {
-                ops.push(unrefer(view, block, data));
+                ops.push(drop_reference_op(view, block, data));
             }
         }
         if !ops.is_empty() {
-            commit(cx, view, at, ops).await?;
+            commit_quorum(cx, view, at, ops).await?;
         }
     }
     Ok(())
@@ -280,13 +293,13 @@ async fn drop_references(
 /// The minimum age of data before this node examines another node's intent. By then, its writer can no longer refer to
 /// the data, and cannot be disturbed. See [`Guard::Before`](crate::store::Guard::Before). An hour is for clocks that
 /// differ.
-pub(super) fn foreign(view: &View) -> Duration {
+pub(super) fn peer_intent_min_age(view: &View) -> Duration {
     view.config.tombstone_delay + Duration::from_secs(3600)
 }
 
 /// The kind of an id, which determines what shows that it is in use.
 #[derive(Clone, Copy)]
-pub(super) enum Kind<'a> {
+pub(super) enum DataKind<'a> {
     /// Data is in use if its intent is done, or if a row refers to it. Contains the row that was to do so, if known.
     Data(Option<&'a RowRef>),
     /// An upload is in use if it was completed and has a manifest. Its intent becomes *done* in the same batch. But
@@ -307,57 +320,59 @@ pub(super) enum Kind<'a> {
 /// Both signs of use are needed. A done intent shows a batch that was applied a moment ago. It does so even if its row
 /// has been replaced since, and the replacement has not reached all holders. The intent is collected after a day. From
 /// then on, the row itself is the sign, and every replica that holds the current version has it.
-pub(super) async fn abandon(
+pub(super) async fn drop_if_unused(
     cx: Cx,
     view: &View,
-    listed: Listed,
-    kind: Kind<'_>,
+    listed: DataRef,
+    kind: DataKind<'_>,
 ) -> Result<bool, PeerError> {
-    let Listed { position, id } = listed;
+    let DataRef { position, id } = listed;
     let holders = view.ring.holders(position);
     // If an old intent has come back, the first holder usually shows that its data is in use. Then no holder has to
     // refuse batches.
-    let mut in_use = any_uses(cx, view, &holders[..holders.len().min(1)], listed, kind).await?;
+    let mut in_use =
+        is_used_by_any(cx, view, &holders[..holders.len().min(1)], listed, kind).await?;
     if !in_use {
         for node in &holders {
-            let ops = vec![intent_row(position, id, IntentRow::Abandoned)];
+            let ops = vec![intent_op(position, id, IntentRow::Abandoned)];
             cx.commit(*node, crate::store::Batch::new(cx.now().wall, ops)).await?;
         }
-        settle(cx, view, &holders, listed, kind).await?;
-        in_use = any_uses(cx, view, &view.ring.keepers(position), listed, kind).await?;
+        complete_proposals(cx, view, &holders, listed, kind).await?;
+        in_use =
+            is_used_by_any(cx, view, &view.ring.possible_holders(position), listed, kind).await?;
     }
     let verdict = if in_use { IntentRow::Done } else { IntentRow::Dropped };
-    commit(cx, view, position, vec![intent_row(position, id, verdict)]).await?;
+    commit_quorum(cx, view, position, vec![intent_op(position, id, verdict)]).await?;
     Ok(!in_use)
 }
 
 /// Completes the proposals of conditional writes that may refer to the id.
-async fn settle(
+async fn complete_proposals(
     cx: Cx,
     view: &View,
     holders: &[NodeId],
-    Listed { position, id }: Listed,
-    kind: Kind<'_>,
+    DataRef { position, id }: DataRef,
+    kind: DataKind<'_>,
 ) -> Result<(), PeerError> {
-    let mut named_by = match kind {
-        Kind::Data(named_by) => named_by.cloned(),
-        Kind::Upload(None) => return Ok(()),
-        Kind::Upload(Some(key)) => Some(RowRef { table: Table::Object, key: key.to_vec() }),
+    let mut referrer = match kind {
+        DataKind::Data(referrer) => referrer.cloned(),
+        DataKind::Upload(None) => return Ok(()),
+        DataKind::Upload(Some(key)) => Some(RowRef { table: Table::Object, key: key.to_vec() }),
     };
     for holder in holders {
-        if named_by.is_some() {
+        if referrer.is_some() {
             break;
         }
         // A holder that has missed the writer's intent knows only that it is abandoned.
-        if let Some(IntentRow::Writing { named_by: known, .. }) =
-            proof::fate_at(cx, view, *holder, position, id).await?
+        if let Some(IntentRow::Writing { referrer: known, .. }) =
+            proof::read_intent_at(cx, view, *holder, position, id).await?
         {
-            named_by = known;
+            referrer = known;
         }
     }
-    let target = named_by.filter(|row| row.table == Table::Object);
-    let Some(target) = target.and_then(|row| Target::of_row(row.key)) else { return Ok(()) };
-    match register::settle(cx, view, &target, Grant::All).await {
+    let target = referrer.filter(|row| row.table == Table::Object);
+    let Some(target) = target.and_then(|row| Target::from_row_key(row.key)) else { return Ok(()) };
+    match register::complete_proposals(cx, view, &target, ClaimQuorum::All).await {
         Ok(()) => Ok(()),
         // No object appears in a deleted bucket.
         Err(error) if error.code == Code::NoSuchBucket => Ok(()),
@@ -368,27 +383,27 @@ async fn settle(
     }
 }
 
-async fn any_uses(
+async fn is_used_by_any(
     cx: Cx,
     view: &View,
     holders: &[NodeId],
-    listed: Listed,
-    kind: Kind<'_>,
+    listed: DataRef,
+    kind: DataKind<'_>,
 ) -> Result<bool, PeerError> {
-    let Listed { position, id } = listed;
+    let DataRef { position, id } = listed;
     for holder in holders {
         let uses = match kind {
-            Kind::Data(named_by) => {
+            DataKind::Data(referrer) => {
                 // In this order: a row that is written and replaced in between leaves the intent.
-                proof::is_named_at(cx, view, *holder, (position, id), named_by).await?
-                    || proof::fate_at(cx, view, *holder, position, id).await?
+                proof::is_referenced_at(cx, view, *holder, (position, id), referrer).await?
+                    || proof::read_intent_at(cx, view, *holder, position, id).await?
                         == Some(IntentRow::Done)
             }
-            Kind::Upload(_) => {
+            DataKind::Upload(_) => {
                 let from = key::manifest(position, id, 0);
                 let until = Some(key::manifest(position, id, u16::MAX));
                 let manifest = Read::Scan { table: Table::Manifest, from, until, limit: 1 };
-                !proof::ask(cx, view, *holder, manifest).await?.into_rows().is_empty()
+                !proof::read_holder(cx, view, *holder, manifest).await?.into_rows().is_empty()
             }
         };
         if uses {

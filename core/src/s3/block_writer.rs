@@ -17,11 +17,11 @@
 
 use std::pin::Pin;
 
-use super::{body::Summary, error::S3Error, in_flight::Trip};
+use super::{body::BodySummary, error::S3Error, in_flight::BlockTiming};
 use crate::{
     block::{Payload, encoding},
-    domain::data::{intent_row, unrefer},
-    effect::{Chunk, PeerError, Pulled},
+    domain::data::{drop_reference_op, intent_op},
+    effect::{Chunk, PeerError, PulledChunk},
     flow::{self, Window},
     id::{Position, VersionId},
     quorum,
@@ -30,7 +30,7 @@ use crate::{
         self,
         block::{BlockListRow, BlockRefRow},
         key,
-        object::Data,
+        object::BlockListRef,
         queue::QueueItem,
         upload::{IntentRow, RowRef},
     },
@@ -41,79 +41,88 @@ use crate::{
 
 /// Concurrently stored blocks of one request: one being written, one queued behind it, and one arriving while these two
 /// wait for their sync. Only [distant](super::in_flight) nodes need more.
-const WINDOW: usize = 3;
+const BLOCKS_IN_FLIGHT: usize = 3;
 
-/// Behind a slow uplink, [turns](quorum::take_turn) limit an upload. With a smaller window, it would miss its turn.
-const WINDOW_SLOW: usize = 6;
+/// Behind a slow uplink, [turns](quorum::take_uplink_turn) limit an upload. With a smaller window, it would miss its turn.
+const SLOW_LINE_BLOCKS_IN_FLIGHT: usize = 6;
 
-/// A completely received and verified body. Not visible yet; see [`finish`].
+/// A completely received and verified body. Not visible yet; see [`commit_body`].
 #[derive(Clone, Debug)]
-pub struct Ingested {
+pub struct StoredBody {
     /// The data ID of its block list.
     pub data: VersionId,
-    pub summary: Summary,
+    pub summary: BodySummary,
     /// The length in bytes of the longest block; 0 without blocks.
     pub block_max: u32,
     /// The open intent, if any. The batch that names the data closes it.
     pub intent: Option<IntentRow>,
     /// A single block that is not stored yet. It is stored with the batch that names the data. Only where one replica
     /// decides.
-    pub pending: Option<(Payload, Vec<Op>)>,
+    pub pending_block: Option<(Payload, Vec<Op>)>,
 }
 
 /// The guards of a batch that names data among several replicas. They ensure that the data was not dropped, and that the
 /// batch arrives before the record of a drop could be collected.
-pub(crate) fn in_time(view: &View, position: Position, data: VersionId) -> [Guard; 2] {
+pub(crate) fn not_dropped_guards(view: &View, position: Position, data: VersionId) -> [Guard; 2] {
     let deadline = data.stamp().wall().after(view.config.tombstone_delay);
     [Guard::Wanted { position, data }, Guard::Before { deadline }]
 }
 
 /// Receives the rest of the body, and stores it in blocks listed at `position`. An inline `first` becomes a block, too.
-/// On failure, queues the stored data to be dropped. The data ID is later than `seen`. The row `named_by` will name the
+/// On failure, queues the stored data to be dropped. The data ID is later than `seen`. The row `find_referrer` will name the
 /// data.
-pub async fn blocks(
+pub async fn store_body(
     cx: Cx,
     view: &View,
     position: Position,
     named_by: RowRef,
-    first: Pulled,
+    first: PulledChunk,
     seen: Stamp,
-) -> Result<Ingested, S3Error> {
-    let data = cx.version_past(seen);
-    match (block_of(first.chunk, view), first.end) {
+) -> Result<StoredBody, S3Error> {
+    let data = cx.new_version_after(seen);
+    match (chunk_to_block(first.chunk, view), first.end) {
         (None, Some(summary)) => {
-            Ok(Ingested { data, summary, block_max: 0, intent: None, pending: None })
+            Ok(StoredBody { data, summary, block_max: 0, intent: None, pending_block: None })
         }
         (Some(block), Some(summary))
-            if quorum::is_sole(view, position)
-                && quorum::same_replicas(view, position, Position::of_block(block.hash())) =>
+            if quorum::has_single_replica(view, position)
+                && quorum::have_same_replicas(view, position, Position::of_block(block.hash())) =>
         {
             let block_max = block.len();
-            let rows = vec![list_row(position, data, 0, &block), ref_row(position, data, &block)];
-            Ok(Ingested { data, summary, block_max, intent: None, pending: Some((block, rows)) })
+            let rows = vec![
+                block_list_op(position, data, 0, &block),
+                block_ref_op(position, data, &block),
+            ];
+            Ok(StoredBody {
+                data,
+                summary,
+                block_max,
+                intent: None,
+                pending_block: Some((block, rows)),
+            })
         }
         (block, end) => {
-            let blocks = Blocks::new(cx, view, position, data, writing(view, named_by));
-            Box::pin(many(blocks, block, end)).await
+            let writer = BlockWriter::new(cx, view, position, data, new_intent(view, named_by));
+            Box::pin(store_with_intent(writer, block, end)).await
         }
     }
 }
 
 /// Commits `ops` as the batch that names the data. Also stores the pending block, or closes the intent. If a guard
 /// refuses or the commit fails where one replica decides, nothing has changed, and the caller retries or calls
-/// [`discard`]. Among several replicas, some may have applied it.
-pub async fn finish(
+/// [`discard_body`]. Among several replicas, some may have applied it.
+pub async fn commit_body(
     cx: Cx,
     view: &View,
     position: Position,
-    ingested: &Ingested,
+    body: &StoredBody,
     guards: Vec<Guard>,
     mut ops: Vec<Op>,
 ) -> Result<Outcome, S3Error> {
-    if ingested.intent.is_some() {
-        ops.push(intent_row(position, ingested.data, IntentRow::Done));
+    if body.intent.is_some() {
+        ops.push(intent_op(position, body.data, IntentRow::Done));
     }
-    let outcome = match &ingested.pending {
+    let outcome = match &body.pending_block {
         Some((block, rows)) => {
             // Readers of the batch expect lists and references before the row that depends on them.
             let ops = rows.iter().cloned().chain(ops).collect();
@@ -130,14 +139,14 @@ pub async fn finish(
 
 /// Queues the data to be dropped, unless the batch that names it has closed the intent: a failed commit may still have
 /// been applied. If queueing fails, the collection of intents finds the data later.
-pub async fn discard(cx: Cx, view: &View, position: Position, ingested: &Ingested) {
-    if let Some(intent) = &ingested.intent {
-        drop_data(cx, view, position, ingested.data, intent).await;
+pub async fn discard_body(cx: Cx, view: &View, position: Position, body: &StoredBody) {
+    if let Some(intent) = &body.intent {
+        drop_data(cx, view, position, body.data, intent).await;
     }
 }
 
-/// The intent of data that this process writes. The row `named_by` will name the data.
-pub(crate) fn writing(view: &View, named_by: RowRef) -> IntentRow {
+/// The intent of data that this process writes. The row `find_referrer` will name the data.
+pub(crate) fn new_intent(view: &View, named_by: RowRef) -> IntentRow {
     IntentRow::writing(view.boot, view.node, Some(named_by))
 }
 
@@ -151,8 +160,8 @@ pub(crate) async fn drop_data(
     intent: &IntentRow,
 ) {
     let now = cx.now().wall;
-    if !quorum::is_sole(view, position) {
-        let batch = Batch::new(now, vec![intent_row(position, data, IntentRow::Dropped)]);
+    if !quorum::has_single_replica(view, position) {
+        let batch = Batch::new(now, vec![intent_op(position, data, IntentRow::Dropped)]);
         if let Err(error) = quorum::write(cx, view, position, batch).await {
             log::debug!("cannot drop data {data:?}, left to the intents job: {error}");
         }
@@ -160,9 +169,9 @@ pub(crate) async fn drop_data(
     }
     let ops = vec![
         Op::Enqueue { due: now, job: QueueItem::DropData { position, data, unless: None } },
-        intent_row(position, data, IntentRow::Done),
+        intent_op(position, data, IntentRow::Done),
     ];
-    let batch = Batch::new(now, ops).guarded(Guard::Unchanged {
+    let batch = Batch::new(now, ops).with_guard(Guard::Unchanged {
         table: Table::Intent,
         key: key::intent(position, data),
         value: table::encode(intent),
@@ -172,7 +181,7 @@ pub(crate) async fn drop_data(
     }
 }
 
-fn block_of(chunk: Chunk, view: &View) -> Option<Payload> {
+fn chunk_to_block(chunk: Chunk, view: &View) -> Option<Payload> {
     match chunk {
         Chunk::None => None,
         Chunk::Inline(bytes) if bytes.is_empty() => None,
@@ -182,58 +191,59 @@ fn block_of(chunk: Chunk, view: &View) -> Option<Payload> {
 }
 
 /// Stores several blocks, or one whose rows are written separately.
-async fn many(
-    blocks: Blocks<'_>,
+async fn store_with_intent(
+    writer: BlockWriter<'_>,
     first: Option<Payload>,
-    end: Option<Summary>,
-) -> Result<Ingested, S3Error> {
-    let Received { summary, mut blocks } = take(blocks, first, end).await?;
-    if let Err(error) = blocks.settle().await {
-        blocks.discard().await;
+    end: Option<BodySummary>,
+) -> Result<StoredBody, S3Error> {
+    let ReceivedBody { summary, mut writer } = receive_or_discard(writer, first, end).await?;
+    if let Err(error) = writer.flush().await {
+        writer.discard().await;
         return Err(error.into());
     }
-    let Blocks { data, block_max, intent, .. } = blocks;
-    Ok(Ingested { data, summary, block_max, intent: Some(intent), pending: None })
+    let BlockWriter { data, block_max, intent, .. } = writer;
+    Ok(StoredBody { data, summary, block_max, intent: Some(intent), pending_block: None })
 }
 
 /// A completely received and verified body, whose last blocks are still being stored.
-pub(crate) struct Received<'a> {
-    pub summary: Summary,
-    pub blocks: Blocks<'a>,
+pub(crate) struct ReceivedBody<'a> {
+    pub summary: BodySummary,
+    pub writer: BlockWriter<'a>,
 }
 
-/// Like [`blocks`], but returns before the last blocks are stored. They always get an intent.
-pub(crate) async fn receive<'a>(
+/// Like [`store_body`], but returns before the last blocks are stored. They always get an intent.
+pub(crate) async fn receive_body<'a>(
     cx: Cx,
     view: &'a View,
     position: Position,
     named_by: RowRef,
-    first: Pulled,
-) -> Result<Received<'a>, S3Error> {
-    let data = cx.version_past(Stamp(0));
-    let blocks = Blocks::new(cx, view, position, data, writing(view, named_by));
-    take(blocks, block_of(first.chunk, view), first.end).await
+    first: PulledChunk,
+) -> Result<ReceivedBody<'a>, S3Error> {
+    let data = cx.new_version_after(Stamp(0));
+    let writer = BlockWriter::new(cx, view, position, data, new_intent(view, named_by));
+    receive_or_discard(writer, chunk_to_block(first.chunk, view), first.end).await
 }
 
-async fn take(
-    mut blocks: Blocks<'_>,
+async fn receive_or_discard(
+    mut writer: BlockWriter<'_>,
     first: Option<Payload>,
-    end: Option<Summary>,
-) -> Result<Received<'_>, S3Error> {
-    match blocks.take(first, end).await {
-        Ok(summary) => Ok(Received { summary, blocks }),
+    end: Option<BodySummary>,
+) -> Result<ReceivedBody<'_>, S3Error> {
+    match writer.receive_blocks(first, end).await {
+        Ok(summary) => Ok(ReceivedBody { summary, writer }),
         Err(error) => {
-            blocks.discard().await;
+            writer.discard().await;
             Err(error)
         }
     }
 }
 
-type Storing<'a> = Pin<Box<dyn Future<Output = (Trip, Result<(), PeerError>)> + Send + 'a>>;
+type StoreFuture<'a> =
+    Pin<Box<dyn Future<Output = (BlockTiming, Result<(), PeerError>)> + Send + 'a>>;
 
 /// Stores several blocks concurrently. While waiting for the next block, it holds only blocks that are being
 /// stored. Otherwise, uploads could deadlock over the bounded memory pool.
-pub(crate) struct Blocks<'a> {
+pub(crate) struct BlockWriter<'a> {
     cx: Cx,
     view: &'a View,
     position: Position,
@@ -242,22 +252,32 @@ pub(crate) struct Blocks<'a> {
     offset: u64,
     block_max: u32,
     /// Whether the first block and the intent are stored. On a single node, no row leads to other blocks before that.
-    begun: bool,
-    window: Window<Storing<'a>>,
+    is_intent_stored: bool,
+    window: Window<StoreFuture<'a>>,
 }
 
-impl<'a> Blocks<'a> {
+impl<'a> BlockWriter<'a> {
     fn new(cx: Cx, view: &'a View, position: Position, data: VersionId, intent: IntentRow) -> Self {
-        let window = Window::new(WINDOW);
-        Self { cx, view, position, data, intent, offset: 0, block_max: 0, begun: false, window }
+        let window = Window::new(BLOCKS_IN_FLIGHT);
+        Self {
+            cx,
+            view,
+            position,
+            data,
+            intent,
+            offset: 0,
+            block_max: 0,
+            is_intent_stored: false,
+            window,
+        }
     }
 
     /// Receives a body, starting with its first block.
-    async fn take(
+    async fn receive_blocks(
         &mut self,
         first: Option<Payload>,
-        end: Option<Summary>,
-    ) -> Result<Summary, S3Error> {
+        end: Option<BodySummary>,
+    ) -> Result<BodySummary, S3Error> {
         let (mut block, mut end) = (first, end);
         loop {
             if let Some(block) = block {
@@ -266,68 +286,78 @@ impl<'a> Blocks<'a> {
             if let Some(summary) = end {
                 return Ok(summary);
             }
-            let pull = self.cx.pull(self.view.config.block_size, 0);
-            let pulled = self.window.during(pull).await?;
-            (block, end) = (block_of(pulled.chunk, self.view), pulled.end);
+            let pull = self.cx.pull_chunk(self.view.config.block_size, 0);
+            let pulled = self.window.run_during(pull).await?;
+            (block, end) = (chunk_to_block(pulled.chunk, self.view), pulled.end);
         }
     }
 
     async fn push(&mut self, block: Payload) -> Result<(), S3Error> {
-        let sole = quorum::is_sole_copy(self.view);
-        let mut rows = vec![list_row(self.position, self.data, self.offset, &block)];
-        if self.offset == 0 || !sole {
-            rows.insert(0, intent_row(self.position, self.data, self.intent.clone()));
+        let is_single_node = quorum::has_single_full_copy(self.view);
+        let mut rows = vec![block_list_op(self.position, self.data, self.offset, &block)];
+        if self.offset == 0 || !is_single_node {
+            rows.insert(0, intent_op(self.position, self.data, self.intent.clone()));
         }
-        let turn = self.window.during(quorum::take_turn(self.cx, self.view, &block)).await?;
-        let least = if turn.is_some() { WINDOW_SLOW } else { WINDOW };
-        self.window.resize(self.window.max().max(least));
-        while self.offset > 0 && ((!self.begun && sole) || self.window.is_full()) {
-            let (trip, stored) =
+        let turn =
+            self.window.run_during(quorum::take_uplink_turn(self.cx, self.view, &block)).await?;
+        let min_window = if turn.is_some() { SLOW_LINE_BLOCKS_IN_FLIGHT } else { BLOCKS_IN_FLIGHT };
+        self.window.resize(self.window.max().max(min_window));
+        while self.offset > 0
+            && ((!self.is_intent_stored && is_single_node) || self.window.is_full())
+        {
+            let (timing, stored) =
                 self.window.next().await.expect("the first is under way, or all places are taken");
             stored?;
-            trip.adapt(self.cx, self.view, &mut self.window, least);
-            self.begun = true;
+            timing.adapt_window(self.cx, self.view, &mut self.window, min_window);
+            self.is_intent_stored = true;
         }
-        let reference = ref_row(self.position, self.data, &block);
+        let reference = block_ref_op(self.position, self.data, &block);
         self.offset += u64::from(block.len());
         self.block_max = self.block_max.max(block.len());
-        let trip = Trip::begin(self.cx, quorum::store_distance(self.view, block.hash()));
-        let stored = store(self.cx, self.view, (self.position, self.data), block, rows, reference);
+        let timing = BlockTiming::begin(self.cx, quorum::store_rtt(self.view, block.hash()));
+        let stored = store_listed_block(
+            self.cx,
+            self.view,
+            (self.position, self.data),
+            block,
+            rows,
+            reference,
+        );
         let cx = self.cx;
         self.window.push(Box::pin(async move {
             let stored = stored.await;
             if let Some(turn) = turn {
-                quorum::end_turn(cx, turn).await;
+                quorum::end_uplink_turn(cx, turn).await;
             }
-            (trip, stored)
+            (timing, stored)
         }));
         Ok(())
     }
 
     /// The reference to the block list, for the object row.
-    pub(crate) fn listed(&self) -> Data {
-        Data { data: self.data, block_max: self.block_max }
+    pub(crate) fn data_ref(&self) -> BlockListRef {
+        BlockListRef { data: self.data, block_max: self.block_max }
     }
 
     /// Waits for all blocks being stored.
-    pub(crate) async fn settle(&mut self) -> Result<(), PeerError> {
-        let mut settled = Ok(());
+    pub(crate) async fn flush(&mut self) -> Result<(), PeerError> {
+        let mut result = Ok(());
         while let Some((_, stored)) = self.window.next().await {
-            settled = settled.and(stored);
+            result = result.and(stored);
         }
-        settled
+        result
     }
 
     /// Drops the data. Only valid if no proposal or batch that names it was sent.
     pub(crate) async fn discard(mut self) {
         // A block stored after its data was dropped would never be found again. Whether it was stored does not matter.
-        let _ = self.settle().await;
+        let _ = self.flush().await;
         drop_data(self.cx, self.view, self.position, self.data, &self.intent).await;
     }
 }
 
 /// `rows` belong to the replicas of `position`, `reference` to those of the block.
-async fn store(
+async fn store_listed_block(
     cx: Cx,
     view: &View,
     (position, data): (Position, VersionId),
@@ -336,7 +366,7 @@ async fn store(
     reference: Op,
 ) -> Result<(), PeerError> {
     let (now, hash) = (cx.now().wall, block.hash());
-    if quorum::same_replicas(view, position, Position::of_block(hash)) {
+    if quorum::have_same_replicas(view, position, Position::of_block(hash)) {
         rows.push(reference);
         quorum::store_block(cx, view, block, Batch::new(now, rows)).await?;
         return Ok(());
@@ -346,7 +376,7 @@ async fn store(
     let (listed, stored) = flow::join(listed, stored).await;
     if listed.is_err() {
         // The data is dropped by its block list, which lacks this reference.
-        let batch = Batch::new(now, vec![unrefer(view, hash, data)]);
+        let batch = Batch::new(now, vec![drop_reference_op(view, hash, data)]);
         if let Err(error) = quorum::write(cx, view, Position::of_block(hash), batch).await {
             log::warn!(
                 "cannot drop a reference to block {hash}, left to the block-refs repair: {error}"
@@ -357,12 +387,17 @@ async fn store(
     listed.and(stored).map(drop)
 }
 
-pub(crate) fn list_row(position: Position, data: VersionId, offset: u64, block: &Payload) -> Op {
+pub(crate) fn block_list_op(
+    position: Position,
+    data: VersionId,
+    offset: u64,
+    block: &Payload,
+) -> Op {
     let row = BlockListRow { block: block.hash(), len: block.len() };
     Op::merge(key::block_list(position, data, offset), &row)
 }
 
-fn ref_row(position: Position, data: VersionId, block: &Payload) -> Op {
+fn block_ref_op(position: Position, data: VersionId, block: &Payload) -> Op {
     let row = BlockRefRow::Live { owner: Some(position) };
     Op::merge(key::block_ref(block.hash(), data), &row)
 }

@@ -5,23 +5,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    access::{Access, Allowed, policy::STEPS_MAX},
-    auth::{self, Verified},
+    access::{AccessCheck, AccessGrant, policy::STEPS_MAX},
+    auth::{self, VerifiedRequest},
     body::S3BodyDecoder,
-    egress::Egress,
+    egress::BodyStream,
     error::{Code, S3Error},
     request::Request,
-    sse::Seal,
+    sse::Encryptor,
 };
 pub use crate::domain::data::{Target, Version};
-use crate::domain::notification::Occasion;
+use crate::domain::notification::EventContext;
 use crate::{
     checksum::Algorithm,
     http::ResponseHead,
     id::{BucketId, Position},
     quorum,
     store::{Guard, Table},
-    table::access::{AccessKeyRow, BucketRow, Permissions, Prefixes},
+    table::access::{AccessKeyRow, BucketRow, Permissions, PrefixPermissions},
     task::Cx,
     time::Instant,
     view::View,
@@ -29,57 +29,57 @@ use crate::{
 
 /// An authorised request.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct S3Call {
     /// The cluster and the configuration at the start of the request.
     pub view: Arc<View>,
     pub request: Request,
     /// `None` for unsigned requests.
     pub signer: Option<Signer>,
     /// `None` if the request names no bucket, or one that does not exist.
-    pub bucket: Option<Bucket>,
-    pub allowed: Allowed,
+    pub bucket: Option<ResolvedBucket>,
+    pub allowed: AccessGrant,
 }
 
 /// The access key that signed a request.
 #[derive(Clone, Debug)]
 pub struct Signer {
     /// Also decodes and checks the body.
-    pub verified: Verified,
+    pub verified: VerifiedRequest,
     pub id: String,
     pub key: Arc<AccessKeyRow>,
 }
 
 /// A bucket that is not deleted, as a request sees it.
 #[derive(Clone, Debug)]
-pub struct Bucket {
+pub struct ResolvedBucket {
     /// The name in the request, which may be a local alias.
     pub name: String,
     pub id: BucketId,
     pub row: Arc<BucketRow>,
     /// A time before the row was read.
-    pub read: Instant,
+    pub read_at: Instant,
     /// The permissions of the request's key.
     pub permissions: Permissions,
     /// The key's permissions for single prefixes.
-    pub prefixes: Prefixes,
+    pub prefixes: PrefixPermissions,
     /// Set if the request writes to a bucket with event notifications.
-    pub occasion: Option<Arc<Occasion>>,
+    pub event_context: Option<Arc<EventContext>>,
 }
 
-impl Call {
+impl S3Call {
     /// Only for operations on an existing bucket: `serve` checks that it exists.
-    pub fn bucket(&self) -> &Bucket {
+    pub fn bucket(&self) -> &ResolvedBucket {
         self.bucket.as_ref().expect("serve answers NoSuchBucket before it calls such a handler")
     }
 
-    /// Only for operations that need a signature; see [`is_for_everybody`](super::access::is_for_everybody).
+    /// Only for operations that need a signature; see [`may_be_anonymous`](super::access::may_be_anonymous).
     pub fn signer(&self) -> &Signer {
         self.signer.as_ref().expect("serve refuses the operation without a signature")
     }
 
     /// The request's access to its bucket and object.
-    pub(super) fn access(&self, cx: Cx) -> Access<'_> {
-        Access {
+    pub(super) fn access(&self, cx: Cx) -> AccessCheck<'_> {
+        AccessCheck {
             view: &self.view,
             now: cx.now().wall,
             request: &self.request,
@@ -88,7 +88,7 @@ impl Call {
             key: self.request.key.as_deref(),
             op: self.request.op,
             version: self.request.version(),
-            steps: STEPS_MAX,
+            max_steps: STEPS_MAX,
         }
     }
 
@@ -102,7 +102,7 @@ impl Call {
     pub fn require_digest(&self) -> Result<(), S3Error> {
         let head = &self.request.head;
         let checksum = head.headers.iter().any(|(name, _)| Algorithm::from_header(name).is_some());
-        let trailer = head.all("x-amz-trailer").any(|names| {
+        let trailer = head.get_all("x-amz-trailer").any(|names| {
             names.split(|byte| *byte == b',').any(|name| {
                 let name = String::from_utf8_lossy(name.trim_ascii()).to_ascii_lowercase();
                 Algorithm::from_header(&name).is_some()
@@ -112,7 +112,7 @@ impl Call {
             return Ok(());
         }
         if head.body_len == Some(0) {
-            return Err(empty_body());
+            return Err(empty_body_error());
         }
         Err(S3Error::new(
             Code::InvalidRequest,
@@ -121,53 +121,53 @@ impl Call {
     }
 
     /// Tells the shell how to decode and check the request's body. Call it once, before the first pull.
-    pub fn open(&self, cx: Cx) -> Result<(), S3Error> {
-        cx.open(self.intake()?);
+    pub fn open_body(&self, cx: Cx) -> Result<(), S3Error> {
+        cx.open_body(self.body_decoder()?);
         Ok(())
     }
 
-    /// Like [`Call::open`], for the data of an object. Encrypts it with `seal`, and computes a checksum of this algorithm.
-    pub(super) fn open_data(
+    /// Like [`S3Call::open_body`], for the data of an object. Encrypts it with `encryptor`, and computes a checksum of this algorithm.
+    pub(super) fn open_object_body(
         &self,
         cx: Cx,
-        seal: Option<&Seal>,
+        encryptor: Option<&Encryptor>,
         checksum: Option<Algorithm>,
     ) -> Result<(), S3Error> {
-        let mut intake = self.intake()?;
+        let mut decoder = self.body_decoder()?;
         if let Some(algorithm) = checksum {
-            intake.wants(algorithm)?;
+            decoder.require_checksum(algorithm)?;
         }
-        if let Some(seal) = seal {
-            intake.encrypt(seal);
+        if let Some(encryptor) = encryptor {
+            decoder.encrypt(encryptor);
         }
-        cx.open(intake);
+        cx.open_body(decoder);
         Ok(())
     }
 
     /// Reads the XML document in the request's body.
-    pub async fn document(&self, cx: Cx) -> Result<Bytes, S3Error> {
-        self.open(cx)?;
-        let document = cx.collect(self.request.op.document_max()).await?;
+    pub async fn read_document(&self, cx: Cx) -> Result<Bytes, S3Error> {
+        self.open_body(cx)?;
+        let document = cx.collect_body(self.request.op.document_max()).await?;
         if document.is_empty() {
-            return Err(empty_body());
+            return Err(empty_body_error());
         }
         Ok(document)
     }
 
-    fn intake(&self) -> Result<S3BodyDecoder, S3Error> {
+    fn body_decoder(&self) -> Result<S3BodyDecoder, S3Error> {
         match &self.signer {
-            Some(signer) => signer.verified.intake(&self.request),
-            None => auth::unsigned_intake(&self.request),
+            Some(signer) => signer.verified.open_decoder(&self.request),
+            None => auth::open_unsigned_decoder(&self.request),
         }
     }
 }
 
-impl Bucket {
+impl ResolvedBucket {
     /// A guard that the bucket is not deleted when a batch is applied at `position`. Among several nodes, some may not
     /// have the bucket's row yet.
-    pub fn alive(&self, view: &View, position: Position) -> Guard {
+    pub fn exists_guard(&self, view: &View, position: Position) -> Guard {
         let (table, key) = (Table::Bucket, self.id.0.to_vec());
-        if quorum::is_sole(view, position) && quorum::is_sole_copy(view) {
+        if quorum::has_single_replica(view, position) && quorum::has_single_full_copy(view) {
             Guard::Live { table, key }
         } else {
             Guard::NotDeleted { table, key }
@@ -176,11 +176,11 @@ impl Bucket {
 
     /// The location of a key's rows.
     pub fn target(&self, key: &[u8]) -> Target {
-        Target::by_rules(self.id, &self.row, key).on(self.occasion.as_ref())
+        Target::with_bucket_rules(self.id, &self.row, key).with_events(self.event_context.as_ref())
     }
 }
 
-fn empty_body() -> S3Error {
+fn empty_body_error() -> S3Error {
     S3Error::new(Code::MissingRequestBodyError, "Request Body is empty")
 }
 
@@ -197,7 +197,7 @@ pub enum Body {
     Empty,
     Full(Bytes),
     /// Part of an object, streamed block by block. Its length is the declared one.
-    Stream(Box<Egress>),
+    Stream(Box<BodyStream>),
 }
 
 impl Response {

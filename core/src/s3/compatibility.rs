@@ -2,7 +2,7 @@
 
 use super::request::{Operation, operations};
 
-const BEGINNING: &str = "# S3 compatibility
+const PAGE_INTRO: &str = "# S3 compatibility
 
 What Mews does with each operation of S3. A test creates this page from the program's own table of operations.
 
@@ -14,7 +14,7 @@ Anything that is not supported is refused with `501 NotImplemented` and its name
 
 ";
 
-const END: &str = "## Differences from AWS
+const DIFFERENCES_SECTION: &str = "## Differences from AWS
 
 | subject | Mews |
 |---|---|
@@ -33,13 +33,13 @@ const END: &str = "## Differences from AWS
 | requester pays, MFA delete, replication, inventory, access points | refused |
 ";
 
-fn list(names: &[&str]) -> String {
+fn format_list(names: &[&str]) -> String {
     let names: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
     format!("{}.\n\n", names.join(", "))
 }
 
 #[test]
-fn the_page_in_the_repository_is_that_of_the_table() {
+fn compatibility_page_matches_operation_table() {
     let names = |wanted: fn(&Operation) -> bool| {
         let mut names: Vec<_> = operations().filter(wanted).map(Operation::name).collect();
         names.sort_unstable();
@@ -51,11 +51,11 @@ fn the_page_in_the_repository_is_that_of_the_table() {
     let is_supported =
         |op: &Operation| !matches!(op, Operation::ReadUnset { .. } | Operation::Unsupported { .. });
     let page = format!(
-        "{BEGINNING}## Supported\n\n{}## Answered as if never set\n\nThese settings do not exist. A read gets the answer of AWS for a \
-         bucket without them, because clients read them first.\n\n{}## Not supported\n\n{}{END}",
-        list(&names(is_supported)),
-        list(&names(is_unset)),
-        list(&names(is_missing)),
+        "{PAGE_INTRO}## Supported\n\n{}## Answered as if never set\n\nThese settings do not exist. A read gets the answer of AWS for a \
+         bucket without them, because clients read them first.\n\n{}## Not supported\n\n{}{DIFFERENCES_SECTION}",
+        format_list(&names(is_supported)),
+        format_list(&names(is_unset)),
+        format_list(&names(is_missing)),
     );
     mews_golden::check("core/docs/compatibility.md", &page);
 }

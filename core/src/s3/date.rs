@@ -12,16 +12,16 @@ use time::{
 
 use crate::time::Timestamp;
 
-const AMZ: &[BorrowedFormatItem<'_>] =
+const AMZ_DATE_FORMAT: &[BorrowedFormatItem<'_>] =
     format_description!("[year][month][day]T[hour][minute][second]Z");
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// The last millisecond of the year 9999, the limit of all formats.
-const LAST: u64 = 253_402_300_799_999;
+const MAX_MILLIS: u64 = 253_402_300_799_999;
 
 /// For XML documents: `2009-10-12T17:50:30.000Z`.
-pub fn iso8601(at: Timestamp) -> String {
+pub fn to_iso8601(at: Timestamp) -> String {
     let mut text = String::with_capacity(24);
     push_iso8601(&mut text, at);
     text
@@ -34,7 +34,8 @@ pub fn push_iso8601(text: &mut String, at: Timestamp) {
 
 fn iso8601_bytes(at: Timestamp) -> [u8; 24] {
     const EPOCH: i32 = OffsetDateTime::UNIX_EPOCH.to_julian_day();
-    let (days, millis) = (at.0.min(LAST) / 86_400_000, (at.0.min(LAST) % 86_400_000) as u32);
+    let (days, millis) =
+        (at.0.min(MAX_MILLIS) / 86_400_000, (at.0.min(MAX_MILLIS) % 86_400_000) as u32);
     let day =
         Date::from_julian_day(EPOCH + days as i32).expect("years up to 9999 are in its range");
     let (year, month, day) = day.to_calendar_date();
@@ -56,12 +57,12 @@ fn iso8601_bytes(at: Timestamp) -> [u8; 24] {
 }
 
 /// For HTTP headers (RFC 9110, 5.6.7): `Mon, 12 Oct 2009 17:50:30 GMT`. Rounded down to whole seconds.
-pub fn http(at: Timestamp) -> String {
-    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(at.0.min(LAST) / 1000))
+pub fn to_http(at: Timestamp) -> String {
+    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(at.0.min(MAX_MILLIS) / 1000))
 }
 
 /// For `x-amz-date` and strings to sign: `20091012T175030Z`.
-pub fn amz(at: Timestamp) -> String {
+pub fn to_amz(at: Timestamp) -> String {
     let [a, b, c, d, _, e, f, _, g, h, _, i, j, _, k, l, _, m, n, ..] = iso8601_bytes(at);
     let date = [a, b, c, d, e, f, g, h, b'T', i, j, k, l, m, n, b'Z'];
     str::from_utf8(&date).expect("ASCII").to_owned()
@@ -86,7 +87,7 @@ pub fn parse_amz(text: &[u8]) -> Option<Timestamp> {
     if text.len() != 16 {
         return None;
     }
-    let at = PrimitiveDateTime::parse(std::str::from_utf8(text).ok()?, AMZ).ok()?;
+    let at = PrimitiveDateTime::parse(std::str::from_utf8(text).ok()?, AMZ_DATE_FORMAT).ok()?;
     let seconds = u64::try_from(at.assume_utc().unix_timestamp()).ok()?;
     Some(Timestamp(seconds.checked_mul(1000)?))
 }
@@ -100,20 +101,20 @@ pub fn parse_iso8601(text: &[u8]) -> Option<Timestamp> {
 
 /// The same time of day so many days later, but no later than the formats allow.
 pub fn days_after(at: Timestamp, days: u32) -> Timestamp {
-    Timestamp(at.after(DAY * days).0.min(LAST))
+    Timestamp(at.after(DAY * days).0.min(MAX_MILLIS))
 }
 
 /// The same date so many years later. The 29th of February may become the 1st of March.
 pub fn years_after(at: Timestamp, years: u32) -> Timestamp {
-    let before = at_utc(at);
+    let before = to_utc(at);
     let year = i32::try_from(years).map_or(i32::MAX, |years| before.year().saturating_add(years));
     let after = before.replace_year(year).or_else(|_| (before + DAY).replace_year(year));
     let after = after.map(|after| u64::try_from(after.unix_timestamp_nanos() / 1_000_000));
-    Timestamp(after.ok().and_then(Result::ok).unwrap_or(LAST).min(LAST))
+    Timestamp(after.ok().and_then(Result::ok).unwrap_or(MAX_MILLIS).min(MAX_MILLIS))
 }
 
-fn at_utc(at: Timestamp) -> OffsetDateTime {
-    let nanos = i128::from(at.0.min(LAST)) * 1_000_000;
+fn to_utc(at: Timestamp) -> OffsetDateTime {
+    let nanos = i128::from(at.0.min(MAX_MILLIS)) * 1_000_000;
     OffsetDateTime::from_unix_timestamp_nanos(nanos).expect("years up to 9999 are within its range")
 }
 
@@ -121,32 +122,32 @@ fn at_utc(at: Timestamp) -> OffsetDateTime {
 mod tests {
     use super::*;
 
-    const AT: Timestamp = Timestamp(1_255_369_830_123);
+    const SAMPLE_TIME: Timestamp = Timestamp(1_255_369_830_123);
 
     #[test]
-    fn every_format_writes_the_same_moment() {
-        assert_eq!(iso8601(AT), "2009-10-12T17:50:30.123Z");
-        assert_eq!(http(AT), "Mon, 12 Oct 2009 17:50:30 GMT");
+    fn timestamp_is_formatted_as_iso8601_http_and_amz_date() {
+        assert_eq!(to_iso8601(SAMPLE_TIME), "2009-10-12T17:50:30.123Z");
+        assert_eq!(to_http(SAMPLE_TIME), "Mon, 12 Oct 2009 17:50:30 GMT");
         let second = Some(Timestamp(1_255_369_830_000));
         assert_eq!(parse_mail(b"Mon, 12 Oct 2009 17:50:30 GMT"), second);
         assert_eq!(parse_mail(b"Mon, 12 Oct 2009 17:50:30 -0000"), second);
-        assert_eq!(amz(AT), "20091012T175030Z");
-        assert_eq!(iso8601(Timestamp(u64::MAX)), "9999-12-31T23:59:59.999Z");
+        assert_eq!(to_amz(SAMPLE_TIME), "20091012T175030Z");
+        assert_eq!(to_iso8601(Timestamp(u64::MAX)), "9999-12-31T23:59:59.999Z");
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
-        let second = Timestamp(AT.0 / 1000 * 1000);
-        assert_eq!(parse_http(http(AT).as_bytes()), Some(second));
+    fn date_formats_round_trip() {
+        let second = Timestamp(SAMPLE_TIME.0 / 1000 * 1000);
+        assert_eq!(parse_http(to_http(SAMPLE_TIME).as_bytes()), Some(second));
         assert_eq!(parse_http(b"Monday, 12-Oct-09 17:50:30 GMT"), Some(second));
         assert_eq!(parse_http(b"Mon Oct 12 17:50:30 2009"), Some(second));
-        assert_eq!(parse_amz(amz(AT).as_bytes()), Some(second));
-        assert_eq!(parse_iso8601(iso8601(AT).as_bytes()), Some(AT));
+        assert_eq!(parse_amz(to_amz(SAMPLE_TIME).as_bytes()), Some(second));
+        assert_eq!(parse_iso8601(to_iso8601(SAMPLE_TIME).as_bytes()), Some(SAMPLE_TIME));
         assert_eq!(parse_iso8601(b"2009-10-12T19:50:30+02:00"), Some(second));
     }
 
     #[test]
-    fn what_is_no_date_is_nothing() {
+    fn invalid_dates_parse_to_none() {
         for text in [
             "",
             "20091012",

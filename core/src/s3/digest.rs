@@ -12,10 +12,10 @@ use crate::checksum::{Algorithm, Checksum, Scope};
 /// Computes an additional checksum incrementally.
 pub struct Hasher {
     algorithm: Algorithm,
-    state: State,
+    state: HasherState,
 }
 
-enum State {
+enum HasherState {
     Crc(crc_fast::Digest),
     Ring(Context),
     Md5(Md5),
@@ -27,15 +27,17 @@ enum State {
 impl Hasher {
     pub fn new(algorithm: Algorithm) -> Self {
         let state = match algorithm {
-            Algorithm::Sha1 => State::Ring(Context::new(&SHA1_FOR_LEGACY_USE_ONLY)),
-            Algorithm::Sha256 => State::Ring(Context::new(&SHA256)),
-            Algorithm::Sha512 => State::Ring(Context::new(&SHA512)),
-            Algorithm::Md5 => State::Md5(Md5::new()),
-            Algorithm::XxHash64 => State::XxHash64(Xxh64::new(0)),
-            Algorithm::XxHash3 | Algorithm::XxHash128 => State::XxHash3(Box::default()),
-            Algorithm::Crc32 => State::Crc(crc_fast::Digest::new(CrcAlgorithm::Crc32IsoHdlc)),
-            Algorithm::Crc32c => State::Crc(crc_fast::Digest::new(CrcAlgorithm::Crc32Iscsi)),
-            Algorithm::Crc64Nvme => State::Crc(crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme)),
+            Algorithm::Sha1 => HasherState::Ring(Context::new(&SHA1_FOR_LEGACY_USE_ONLY)),
+            Algorithm::Sha256 => HasherState::Ring(Context::new(&SHA256)),
+            Algorithm::Sha512 => HasherState::Ring(Context::new(&SHA512)),
+            Algorithm::Md5 => HasherState::Md5(Md5::new()),
+            Algorithm::XxHash64 => HasherState::XxHash64(Xxh64::new(0)),
+            Algorithm::XxHash3 | Algorithm::XxHash128 => HasherState::XxHash3(Box::default()),
+            Algorithm::Crc32 => HasherState::Crc(crc_fast::Digest::new(CrcAlgorithm::Crc32IsoHdlc)),
+            Algorithm::Crc32c => HasherState::Crc(crc_fast::Digest::new(CrcAlgorithm::Crc32Iscsi)),
+            Algorithm::Crc64Nvme => {
+                HasherState::Crc(crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme))
+            }
         };
         Self { algorithm, state }
     }
@@ -46,24 +48,24 @@ impl Hasher {
 
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.state {
-            State::Crc(digest) => digest.update(bytes),
-            State::Ring(context) => context.update(bytes),
-            State::Md5(digest) => digest.update(bytes),
-            State::XxHash64(state) => state.update(bytes),
-            State::XxHash3(state) => state.update(bytes),
+            HasherState::Crc(digest) => digest.update(bytes),
+            HasherState::Ring(context) => context.update(bytes),
+            HasherState::Md5(digest) => digest.update(bytes),
+            HasherState::XxHash64(state) => state.update(bytes),
+            HasherState::XxHash3(state) => state.update(bytes),
         }
     }
 
     pub fn finish(self) -> Checksum {
         let value = match self.state {
-            State::Crc(digest) => crc_bytes(self.algorithm, digest.finalize()),
-            State::Ring(context) => context.finish().as_ref().to_vec(),
-            State::Md5(digest) => digest.finalize().to_vec(),
-            State::XxHash64(state) => state.digest().to_be_bytes().to_vec(),
-            State::XxHash3(state) if self.algorithm == Algorithm::XxHash128 => {
+            HasherState::Crc(digest) => crc_bytes(self.algorithm, digest.finalize()),
+            HasherState::Ring(context) => context.finish().as_ref().to_vec(),
+            HasherState::Md5(digest) => digest.finalize().to_vec(),
+            HasherState::XxHash64(state) => state.digest().to_be_bytes().to_vec(),
+            HasherState::XxHash3(state) if self.algorithm == Algorithm::XxHash128 => {
                 state.digest128().to_be_bytes().to_vec()
             }
-            State::XxHash3(state) => state.digest().to_be_bytes().to_vec(),
+            HasherState::XxHash3(state) => state.digest().to_be_bytes().to_vec(),
         };
         Checksum::new(self.algorithm, Scope::FullObject, value)
     }
@@ -75,7 +77,7 @@ impl fmt::Debug for Hasher {
     }
 }
 
-pub fn checksum(algorithm: Algorithm, bytes: &[u8]) -> Checksum {
+pub fn compute_checksum(algorithm: Algorithm, bytes: &[u8]) -> Checksum {
     let mut hasher = Hasher::new(algorithm);
     hasher.update(bytes);
     hasher.finish()
@@ -86,11 +88,11 @@ pub fn md5(bytes: &[u8]) -> [u8; 16] {
 }
 
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    hexadecimal(ring::digest::digest(&SHA256, bytes).as_ref())
+    to_hex(ring::digest::digest(&SHA256, bytes).as_ref())
 }
 
 /// Faster than `hex::encode`, which appends characters one by one.
-pub fn hexadecimal(bytes: &[u8]) -> String {
+pub fn to_hex(bytes: &[u8]) -> String {
     let mut text = vec![0; 2 * bytes.len()];
     hex::encode_to_slice(bytes, &mut text).expect("two digits for each byte");
     String::from_utf8(text).expect("ASCII")
@@ -108,13 +110,13 @@ pub fn multipart_etag<'a>(parts: impl IntoIterator<Item = &'a [u8; 16]>) -> Stri
 
 /// The composite checksum of a multipart object: the checksum of the parts' checksums. `None` if a part's value does
 /// not fit the algorithm.
-pub fn composite<'a>(
+pub fn composite_checksum<'a>(
     algorithm: Algorithm,
     parts: impl IntoIterator<Item = &'a [u8]>,
 ) -> Option<Checksum> {
     let mut hasher = Hasher::new(algorithm);
     for part in parts {
-        if part.len() != algorithm.width() {
+        if part.len() != algorithm.digest_len() {
             return None;
         }
         hasher.update(part);
@@ -124,7 +126,7 @@ pub fn composite<'a>(
 
 /// The full-object checksum of a multipart object, from each part's checksum and length. `None` if a part's value does
 /// not fit the algorithm, and for algorithms whose values cannot be combined (all but the CRCs).
-pub fn full_object<'a>(
+pub fn combine_crcs<'a>(
     algorithm: Algorithm,
     parts: impl IntoIterator<Item = (&'a [u8], u64)>,
 ) -> Option<Checksum> {
@@ -142,7 +144,7 @@ pub fn full_object<'a>(
     };
     let mut whole = crc_fast::Digest::new(crc).finalize();
     for (value, len) in parts {
-        if value.len() != algorithm.width() {
+        if value.len() != algorithm.digest_len() {
             return None;
         }
         let part = value.iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
@@ -153,7 +155,7 @@ pub fn full_object<'a>(
 }
 
 fn crc_bytes(algorithm: Algorithm, value: u64) -> Vec<u8> {
-    value.to_be_bytes()[8 - algorithm.width()..].to_vec()
+    value.to_be_bytes()[8 - algorithm.digest_len()..].to_vec()
 }
 
 #[cfg(test)]
@@ -163,8 +165,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_check_values_of_the_algorithms() {
-        let hexadecimal = |algorithm| hex::encode(checksum(algorithm, b"123456789").value);
+    fn checksum_algorithms_match_known_test_vectors() {
+        let hexadecimal = |algorithm| hex::encode(compute_checksum(algorithm, b"123456789").value);
         assert_eq!(hexadecimal(Algorithm::Crc32), "cbf43926");
         assert_eq!(hexadecimal(Algorithm::Crc32c), "e3069283");
         assert_eq!(hexadecimal(Algorithm::Crc64Nvme), "ae8b14860a799888");
@@ -185,13 +187,16 @@ mod tests {
     }
 
     #[test]
-    fn nothing_has_a_checksum_too() {
-        assert_eq!(checksum(Algorithm::Crc32, b"").text(None), "AAAAAA==");
-        assert_eq!(full_object(Algorithm::Crc32c, []).unwrap(), checksum(Algorithm::Crc32c, b""));
+    fn empty_input_has_a_checksum() {
+        assert_eq!(compute_checksum(Algorithm::Crc32, b"").to_base64(None), "AAAAAA==");
+        assert_eq!(
+            combine_crcs(Algorithm::Crc32c, []).unwrap(),
+            compute_checksum(Algorithm::Crc32c, b"")
+        );
     }
 
     #[test]
-    fn the_etag_of_parts_is_the_md5_of_their_md5s() {
+    fn multipart_etag_is_md5_of_part_md5s() {
         // By `printf a | md5sum` and `printf b | md5sum`, then the MD5 of both in binary.
         let parts = [md5(b"a"), md5(b"b")];
         let whole = hex::encode(md5(&parts.concat()));
@@ -199,25 +204,27 @@ mod tests {
     }
 
     #[test]
-    fn composite_checksums_are_those_of_the_parts_checksums() {
-        let parts =
-            [checksum(Algorithm::Sha256, b"a").value, checksum(Algorithm::Sha256, b"b").value];
-        let whole = composite(Algorithm::Sha256, parts.iter().map(Vec::as_slice)).unwrap();
+    fn composite_checksum_hashes_the_part_checksums() {
+        let parts = [
+            compute_checksum(Algorithm::Sha256, b"a").value,
+            compute_checksum(Algorithm::Sha256, b"b").value,
+        ];
+        let whole = composite_checksum(Algorithm::Sha256, parts.iter().map(Vec::as_slice)).unwrap();
         assert_eq!(whole.scope, Scope::Composite);
-        assert_eq!(whole.value, checksum(Algorithm::Sha256, &parts.concat()).value);
-        assert!(whole.text(Some(2)).ends_with("=-2"));
-        assert_eq!(composite(Algorithm::Sha1, parts.iter().map(Vec::as_slice)), None);
-        assert_eq!(full_object(Algorithm::Sha256, [(&parts[0][..], 1)]), None);
-        assert_eq!(full_object(Algorithm::Crc32, [(&parts[0][..], 1)]), None);
+        assert_eq!(whole.value, compute_checksum(Algorithm::Sha256, &parts.concat()).value);
+        assert!(whole.to_base64(Some(2)).ends_with("=-2"));
+        assert_eq!(composite_checksum(Algorithm::Sha1, parts.iter().map(Vec::as_slice)), None);
+        assert_eq!(combine_crcs(Algorithm::Sha256, [(&parts[0][..], 1)]), None);
+        assert_eq!(combine_crcs(Algorithm::Crc32, [(&parts[0][..], 1)]), None);
     }
 
     proptest! {
         #[test]
         fn parts_combine_to_the_whole(parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 0..6)) {
             for algorithm in [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme] {
-                let sums: Vec<_> = parts.iter().map(|part| (checksum(algorithm, part).value, part.len() as u64)).collect();
-                let whole = full_object(algorithm, sums.iter().map(|(value, len)| (value.as_slice(), *len)));
-                prop_assert_eq!(whole.unwrap(), checksum(algorithm, &parts.concat()));
+                let sums: Vec<_> = parts.iter().map(|part| (compute_checksum(algorithm, part).value, part.len() as u64)).collect();
+                let whole = combine_crcs(algorithm, sums.iter().map(|(value, len)| (value.as_slice(), *len)));
+                prop_assert_eq!(whole.unwrap(), compute_checksum(algorithm, &parts.concat()));
             }
         }
 
@@ -228,7 +235,7 @@ mod tests {
                 let mut hasher = Hasher::new(algorithm);
                 hasher.update(&bytes[..at]);
                 hasher.update(&bytes[at..]);
-                prop_assert_eq!(hasher.finish(), checksum(algorithm, &bytes));
+                prop_assert_eq!(hasher.finish(), compute_checksum(algorithm, &bytes));
             }
         }
     }

@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::{
     error::S3Error,
-    in_flight::Trip,
+    in_flight::BlockTiming,
     manifest::Manifest,
-    object::row::torn,
-    sse::{Opener, Salt},
+    object::row::damaged_error,
+    sse::{Decryptor, Salt},
 };
 use crate::{
     block::Payload,
@@ -18,7 +18,7 @@ use crate::{
     id::{Hash, Position, VersionId},
     quorum,
     store::{Read, Table},
-    table::{self, block::BlockListRow, key, object::Data, upload::ManifestPart},
+    table::{self, block::BlockListRow, key, object::BlockListRef, upload::ManifestPart},
     task::{Cx, Reason, Wait},
     time::Instant,
     view::View,
@@ -26,31 +26,31 @@ use crate::{
 
 /// Prefetched blocks: while one is sent to the client, the next is read from disk. Only [distant](super::in_flight) nodes
 /// need more.
-const WINDOW: usize = 2;
+const PREFETCH_BLOCKS: usize = 2;
 
 /// Enough to keep the slow uplinks of several holders busy.
-const WINDOW_SLOW: usize = 5;
+const SLOW_LINE_PREFETCH_BLOCKS: usize = 5;
 
 /// A response renews its view after this time. Most responses end earlier, and need no renewal.
-const VIEW_AGE: Duration = Duration::from_secs(1);
+const VIEW_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Rows of a block list per read: 256 MiB of an object in about 20 KiB.
-const PAGE: usize = 256;
+const BLOCK_LIST_PAGE: usize = 256;
 
 /// The location of an object's bytes, unless they are inline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum DataSource {
     /// In blocks under one data ID. With a salt, they are encrypted.
-    Blocks(Data, Option<Salt>),
+    Blocks(BlockListRef, Option<Salt>),
     Parts(Manifest),
 }
 
 /// The part of a block within a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct BlockSlice {
     pub block: Hash,
     /// The uncompressed length of the whole block.
-    pub len: u32,
+    pub block_len: u32,
     /// The offset of the piece in the block.
     pub skip: u32,
     pub take: u32,
@@ -60,62 +60,63 @@ pub struct Piece {
 
 /// Iterates over the blocks of a range in order. Keeps one page of each list in memory, however long the object is.
 #[derive(Debug)]
-pub struct Pieces {
+pub struct BlockSlices {
     position: Position,
     /// The remaining range, as offsets in the object.
     from: u64,
     until: u64,
     /// The run whose blocks are being read.
-    current: Option<Run>,
-    parts: Option<PartList>,
+    current: Option<BlockListCursor>,
+    parts: Option<ManifestCursor>,
 }
 
 /// A run of blocks under one data ID.
 #[derive(Debug)]
-struct Run {
+struct BlockListCursor {
     data: VersionId,
     salt: Option<Salt>,
     /// The offset in the object at which the data begins.
-    base: u64,
+    start: u64,
     /// The offset in the object at which the data ends.
     end: u64,
     /// The first offset in the data that no page has covered.
-    next: u64,
+    next_offset: u64,
     rows: VecDeque<(u64, BlockListRow)>,
 }
 
 #[derive(Debug)]
-struct PartList {
-    of: Manifest,
-    pages: u16,
+struct ManifestCursor {
+    manifest: Manifest,
+    page_count: u16,
     next_page: u16,
     parts: VecDeque<ManifestPart>,
 }
 
-impl Pieces {
+impl BlockSlices {
     /// `range` must lie within the object of `size` bytes, whose rows are at `position`. `known` is the beginning of
     /// the block list, if it was read with the object.
     pub fn new(
         position: Position,
-        source: &Source,
+        source: &DataSource,
         size: u64,
         range: std::ops::Range<u64>,
         known: &[(Vec<u8>, Vec<u8>)],
     ) -> Self {
         let (current, parts) = match source {
-            Source::Blocks(data, salt) => {
-                let mut run = Run::new(data.data, data.block_max, 0, size, range.start);
-                run.salt = *salt;
-                run.learn(known);
-                (Some(run), None)
+            DataSource::Blocks(data, salt) => {
+                let mut cursor =
+                    BlockListCursor::new(data.data, data.block_max, 0, size, range.start);
+                cursor.salt = *salt;
+                cursor.add_known_rows(known);
+                (Some(cursor), None)
             }
-            Source::Parts(manifest) => {
+            DataSource::Parts(manifest) => {
                 let parts = &manifest.parts;
                 // The page that contains the part of the first byte.
                 let page = parts.pages.partition_point(|begin| *begin <= range.start);
-                let list = PartList {
-                    of: manifest.clone(),
-                    pages: u16::try_from(parts.pages.len()).unwrap_or(u16::MAX),
+                let list = ManifestCursor {
+                    manifest: manifest.clone(),
+                    page_count: u16::try_from(parts.pages.len()).unwrap_or(u16::MAX),
                     next_page: u16::try_from(page.saturating_sub(1)).unwrap_or(u16::MAX),
                     parts: VecDeque::new(),
                 };
@@ -127,16 +128,16 @@ impl Pieces {
 
     /// Returns the next piece, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
     /// was overwritten and its data dropped, or the database is damaged.
-    pub async fn next(&mut self, cx: Cx, view: &View) -> Result<Option<Piece>, PeerError> {
+    pub async fn next(&mut self, cx: Cx, view: &View) -> Result<Option<BlockSlice>, PeerError> {
         while self.from < self.until {
             match &mut self.current {
-                Some(run) if self.from < run.end => {
-                    if run.rows.is_empty() {
-                        run.read(cx, view, self.position).await?;
+                Some(cursor) if self.from < cursor.end => {
+                    if cursor.rows.is_empty() {
+                        cursor.read_page(cx, view, self.position).await?;
                     }
-                    if let Some(piece) = run.piece(self.from, self.until)? {
-                        self.from += u64::from(piece.take);
-                        return Ok(Some(piece));
+                    if let Some(slice) = cursor.next_slice(self.from, self.until)? {
+                        self.from += u64::from(slice.take);
+                        return Ok(Some(slice));
                     }
                 }
                 Some(_) | None => self.current = Some(self.next_part(cx, view).await?),
@@ -145,15 +146,16 @@ impl Pieces {
         Ok(None)
     }
 
-    async fn next_part(&mut self, cx: Cx, view: &View) -> Result<Run, PeerError> {
-        let short = || torn(Table::Manifest, "the parts end before the object does");
-        let list = self.parts.as_mut().ok_or_else(short)?;
+    async fn next_part(&mut self, cx: Cx, view: &View) -> Result<BlockListCursor, PeerError> {
+        let truncated_error =
+            || damaged_error(Table::Manifest, "the parts end before the object does");
+        let list = self.parts.as_mut().ok_or_else(truncated_error)?;
         loop {
             if list.parts.is_empty() {
-                if list.next_page >= list.pages {
-                    return Err(short());
+                if list.next_page >= list.page_count {
+                    return Err(truncated_error());
                 }
-                let page = list.of.read_page(cx, view, self.position, list.next_page);
+                let page = list.manifest.read_page(cx, view, self.position, list.next_page);
                 list.parts = page.await?.into();
                 list.next_page += 1;
             }
@@ -161,24 +163,25 @@ impl Pieces {
                 let end = part.offset.saturating_add(part.part.size);
                 if end > self.from {
                     let ManifestPart { offset, part, .. } = part;
-                    let run = Run::new(part.data, part.block_max, offset, end, self.from);
-                    return Ok(Run { salt: part.salt, ..run });
+                    let cursor =
+                        BlockListCursor::new(part.data, part.block_max, offset, end, self.from);
+                    return Ok(BlockListCursor { salt: part.salt, ..cursor });
                 }
             }
         }
     }
 }
 
-impl Run {
-    fn new(data: VersionId, block_max: u32, base: u64, end: u64, from: u64) -> Self {
+impl BlockListCursor {
+    fn new(data: VersionId, block_max: u32, start: u64, end: u64, from: u64) -> Self {
         // The block with the first byte begins at most this many bytes earlier.
         let reach = u64::from(block_max.saturating_sub(1));
-        let next = from.saturating_sub(base).saturating_sub(reach);
-        Self { data, salt: None, base, end, next, rows: VecDeque::new() }
+        let next_offset = from.saturating_sub(start).saturating_sub(reach);
+        Self { data, salt: None, start, end, next_offset, rows: VecDeque::new() }
     }
 
-    /// Uses rows that are already known, up to the first missing or damaged one. [`Run::read`] reports that one.
-    fn learn(&mut self, known: &[(Vec<u8>, Vec<u8>)]) {
+    /// Uses rows that are already known, up to the first missing or damaged one. [`BlockListCursor::read_page`] reports that one.
+    fn add_known_rows(&mut self, known: &[(Vec<u8>, Vec<u8>)]) {
         let mut end = 0;
         for (row_key, value) in known {
             let row = table::decode::<BlockListRow>(Table::BlockList, value);
@@ -187,50 +190,56 @@ impl Run {
                 return;
             }
             end = offset + u64::from(row.len.max(1));
-            if offset >= self.next {
-                self.next = end;
+            if offset >= self.next_offset {
+                self.next_offset = end;
                 self.rows.push_back((offset, row));
             }
         }
     }
 
-    async fn read(&mut self, cx: Cx, view: &View, position: Position) -> Result<(), PeerError> {
+    async fn read_page(
+        &mut self,
+        cx: Cx,
+        view: &View,
+        position: Position,
+    ) -> Result<(), PeerError> {
         let until = key::after_prefix(&key::block_list(position, self.data, 0)[..18]);
-        let from = key::block_list(position, self.data, self.next);
-        let rows = scan(cx, view, position, Table::BlockList, from, until, PAGE).await?;
+        let from = key::block_list(position, self.data, self.next_offset);
+        let rows =
+            scan_rows(cx, view, position, Table::BlockList, from, until, BLOCK_LIST_PAGE).await?;
         for (row_key, value) in rows {
             let offset = key::block_list_offset(&row_key)
-                .ok_or_else(|| torn(Table::BlockList, "a key without an offset"))?;
+                .ok_or_else(|| damaged_error(Table::BlockList, "a key without an offset"))?;
             let row: BlockListRow =
                 table::decode(Table::BlockList, &value).map_err(PeerError::Store)?;
-            self.next = offset + u64::from(row.len.max(1));
+            self.next_offset = offset + u64::from(row.len.max(1));
             self.rows.push_back((offset, row));
         }
         if self.rows.is_empty() {
-            return Err(torn(Table::BlockList, "the blocks end before the object does"));
+            return Err(damaged_error(Table::BlockList, "the blocks end before the object does"));
         }
         Ok(())
     }
 
     /// Returns the piece of the next row; `None` if the row lies before `from`.
-    fn piece(&mut self, from: u64, until: u64) -> Result<Option<Piece>, PeerError> {
+    fn next_slice(&mut self, from: u64, until: u64) -> Result<Option<BlockSlice>, PeerError> {
         let (offset, row) = self.rows.pop_front().expect("rows have just been read");
-        let begin = self.base + offset;
+        let begin = self.start + offset;
         let end = begin + u64::from(row.len);
         if end <= from {
             return Ok(None);
         }
         if begin > from {
-            return Err(torn(Table::BlockList, "a block is missing in the list"));
+            return Err(damaged_error(Table::BlockList, "a block is missing in the list"));
         }
         let within = |n: u64| u32::try_from(n).expect("not longer than the block");
         let (skip, take) = (within(from - begin), within(end.min(until) - from));
-        let salt = self.salt.map(|salt| (salt, from - self.base));
-        Ok(Some(Piece { block: row.block, len: row.len, skip, take, salt }))
+        let salt = self.salt.map(|salt| (salt, from - self.start));
+        Ok(Some(BlockSlice { block: row.block, block_len: row.len, skip, take, salt }))
     }
 }
 
-pub(crate) async fn scan(
+pub(crate) async fn scan_rows(
     cx: Cx,
     view: &View,
     position: Position,
@@ -246,28 +255,28 @@ pub(crate) async fn scan(
 /// The body of a response. Its first piece is already loaded, so that errors before the first byte result in an error
 /// response.
 #[derive(Debug)]
-pub struct Egress {
+pub struct BodyStream {
     first: Bytes,
-    rest: Pieces,
-    public: bool,
+    rest: BlockSlices,
+    is_unsigned: bool,
     /// For encrypted data.
-    opener: Option<Opener>,
+    decryptor: Option<Decryptor>,
 }
 
-impl Egress {
+impl BodyStream {
     /// Loads the first block of a non-empty range.
-    pub(crate) async fn begin(
+    pub(crate) async fn start(
         cx: Cx,
         view: &View,
-        mut pieces: Pieces,
-        public: bool,
-        opener: Option<Opener>,
+        mut slices: BlockSlices,
+        is_unsigned: bool,
+        decryptor: Option<Decryptor>,
     ) -> Result<Self, S3Error> {
-        let first = pieces.next(cx, view).await?;
-        let first = first.ok_or_else(|| torn(Table::BlockList, "nothing to send"))?;
-        reserve(cx, &first, public).await?;
-        let first = load(cx, view, first, opener.as_ref()).await?;
-        Ok(Self { first, rest: pieces, public, opener })
+        let first = slices.next(cx, view).await?;
+        let first = first.ok_or_else(|| damaged_error(Table::BlockList, "nothing to send"))?;
+        reserve_memory(cx, &first, is_unsigned).await?;
+        let first = load_slice(cx, view, first, decryptor.as_ref()).await?;
+        Ok(Self { first, rest: slices, is_unsigned, decryptor })
     }
 
     /// Sends the whole body after the shell has received the head. An error ends the response before its declared
@@ -275,56 +284,57 @@ impl Egress {
     ///
     /// Prefetching uses only spare memory. A response never waits for memory while it holds a block that is not being
     /// sent: otherwise, responses could deadlock.
-    pub async fn run(self, cx: Cx, view: &Arc<View>) -> Result<(), S3Error> {
-        let Self { first, mut rest, public, opener } = self;
-        let opener = opener.as_ref();
-        let mut window = Window::new(WINDOW);
-        let mut least = WINDOW;
-        let mut guide = Guide { cx, view: Arc::clone(view), since: cx.now().mono, renewed: false };
+    pub async fn send(self, cx: Cx, view: &Arc<View>) -> Result<(), S3Error> {
+        let Self { first, mut rest, is_unsigned, decryptor } = self;
+        let decryptor = decryptor.as_ref();
+        let mut window = Window::new(PREFETCH_BLOCKS);
+        let mut min_window = PREFETCH_BLOCKS;
+        let mut renewing =
+            RenewingView { cx, view: Arc::clone(view), renewed_at: cx.now().mono, renewed: false };
         let mut ready = first;
         // The next piece, which has no memory yet.
         let mut next = None;
         loop {
             while !window.is_full() {
-                if guide.is_old() {
-                    window.during(guide.renew()).await;
+                if renewing.is_old() {
+                    window.run_during(renewing.renew()).await;
                 }
-                let view = Arc::clone(&guide.view);
+                let view = Arc::clone(&renewing.view);
                 if next.is_none() {
-                    next = match window.during(rest.next(cx, &view)).await {
+                    next = match window.run_during(rest.next(cx, &view)).await {
                         // The layout has changed since the last renewal of the view.
                         Err(PeerError::Outdated) => {
-                            window.during(guide.renew()).await;
-                            window.during(rest.next(cx, &guide.view)).await?
+                            window.run_during(renewing.renew()).await;
+                            window.run_during(rest.next(cx, &renewing.view)).await?
                         }
                         found => found?,
                     };
                 }
-                let Some(piece) = next else { break };
-                if !window.during(cx.reserve(piece.len, true, public)).await {
+                let Some(slice) = next else { break };
+                if !window.run_during(cx.reserve_memory(slice.block_len, true, is_unsigned)).await {
                     break;
                 }
                 next = None;
-                if quorum::is_behind_slow_lines(&view, piece.block) {
-                    least = WINDOW_SLOW;
-                    window.resize(window.max().max(least));
+                if quorum::is_behind_slow_lines(&view, slice.block) {
+                    min_window = SLOW_LINE_PREFETCH_BLOCKS;
+                    window.resize(window.max().max(min_window));
                 }
-                let trip = Trip::begin(cx, quorum::load_distance(&view, piece.block));
-                window.push(async move { (trip, load(cx, &view, piece, opener).await) });
+                let timing = BlockTiming::begin(cx, quorum::load_rtt(&view, slice.block));
+                window.push(async move { (timing, load_slice(cx, &view, slice, decryptor).await) });
             }
-            window.during(guide.wait_for(cx.send(ready))).await?;
+            window.run_during(renewing.wait_for_send(cx.send(ready))).await?;
             ready = match (window.next().await, next) {
-                (Some((trip, bytes)), _) => {
-                    trip.adapt(cx, &guide.view, &mut window, least);
+                (Some((timing, bytes)), _) => {
+                    timing.adapt_window(cx, &renewing.view, &mut window, min_window);
                     bytes?
                 }
-                (None, Some(piece)) => {
+                (None, Some(slice)) => {
                     next = None;
-                    reserve(cx, &piece, public).await?;
-                    if guide.is_old() {
-                        guide.renew().await;
+                    reserve_memory(cx, &slice, is_unsigned).await?;
+                    if renewing.is_old() {
+                        renewing.renew().await;
                     }
-                    load(cx, &guide.view, piece, opener).await?
+                    load_slice(cx, &renewing.view, slice, decryptor).await?
                 }
                 (None, None) => return Ok(()),
             };
@@ -333,8 +343,10 @@ impl Egress {
 }
 
 /// Reserves memory for the block of a piece.
-async fn reserve(cx: Cx, piece: &Piece, public: bool) -> Result<(), S3Error> {
-    match either(cx.reserve(piece.len, false, public), cx.client_gone()).await {
+async fn reserve_memory(cx: Cx, slice: &BlockSlice, is_unsigned: bool) -> Result<(), S3Error> {
+    match either(cx.reserve_memory(slice.block_len, false, is_unsigned), cx.wait_for_disconnect())
+        .await
+    {
         Either::Left(_) => Ok(()),
         Either::Right(()) => Err(ClientGone.into()),
     }
@@ -342,31 +354,34 @@ async fn reserve(cx: Cx, piece: &Piece, public: bool) -> Result<(), S3Error> {
 
 /// The view of a response. Long responses renew it: an old view would delay new layouts, and would not find blocks that
 /// have moved.
-struct Guide {
+struct RenewingView {
     cx: Cx,
     view: Arc<View>,
-    since: Instant,
+    renewed_at: Instant,
     /// Whether new layouts no longer wait for this request.
     renewed: bool,
 }
 
-impl Guide {
+impl RenewingView {
     async fn renew(&mut self) {
-        let view = self.cx.renew().await;
+        let view = self.cx.renew_view().await;
         self.view =
             if self.view.is_for_stale_reads() { Arc::new(view.for_stale_reads()) } else { view };
-        (self.since, self.renewed) = (self.cx.now().mono, true);
+        (self.renewed_at, self.renewed) = (self.cx.now().mono, true);
     }
 
     fn is_old(&self) -> bool {
-        self.cx.now().mono.since(self.since) >= VIEW_AGE
+        self.cx.now().mono.since(self.renewed_at) >= VIEW_MAX_AGE
     }
 
     /// Waits until a piece is sent, even to a slow client.
-    async fn wait_for(&mut self, sent: Wait<Result<(), ClientGone>>) -> Result<(), ClientGone> {
+    async fn wait_for_send(
+        &mut self,
+        sent: Wait<Result<(), ClientGone>>,
+    ) -> Result<(), ClientGone> {
         let mut sent = pin!(sent);
         if !self.renewed {
-            let slow = self.cx.sleep(VIEW_AGE, Reason("a client that reads slowly"));
+            let slow = self.cx.sleep(VIEW_MAX_AGE, Reason("a client that reads slowly"));
             match either(sent.as_mut(), slow).await {
                 Either::Left(sent) => return sent,
                 Either::Right(()) => self.renew().await,
@@ -377,25 +392,26 @@ impl Guide {
 }
 
 /// Loads a piece, and decrypts it if necessary.
-pub(super) async fn load(
+pub(super) async fn load_slice(
     cx: Cx,
     view: &View,
-    piece: Piece,
-    opener: Option<&Opener>,
+    slice: BlockSlice,
+    decryptor: Option<&Decryptor>,
 ) -> Result<Bytes, PeerError> {
-    let bytes = match quorum::load_block(cx, view, piece.block, piece.len).await {
-        Ok(block) => cut(&block, piece).map(|bytes| Opener::piece(opener, &piece, bytes)),
+    let bytes = match quorum::load_block(cx, view, slice.block, slice.block_len).await {
+        Ok(block) => slice_block(&block, slice)
+            .map(|bytes| Decryptor::decrypt_slice(decryptor, &slice, bytes)),
         Err(error) => Err(error),
     };
     // The client only learns that a block is damaged. The log also names it.
-    bytes.inspect_err(|error| log::error!("block {}: {error}", piece.block))
+    bytes.inspect_err(|error| log::error!("block {}: {error}", slice.block))
 }
 
-fn cut(block: &Payload, piece: Piece) -> Result<Bytes, PeerError> {
-    let plain = block.plain().expect("the shell gives loaded blocks in plain form");
-    let end = piece.skip as usize + piece.take as usize;
-    if plain.len() != piece.len as usize || end > plain.len() {
+fn slice_block(block: &Payload, slice: BlockSlice) -> Result<Bytes, PeerError> {
+    let plain = block.plain_bytes().expect("the shell gives loaded blocks in plain form");
+    let end = slice.skip as usize + slice.take as usize;
+    if plain.len() != slice.block_len as usize || end > plain.len() {
         return Err(PeerError::Corrupt);
     }
-    Ok(plain.slice(piece.skip as usize..end))
+    Ok(plain.slice(slice.skip as usize..end))
 }

@@ -162,7 +162,7 @@ codes! {
 }
 
 /// The `Retry-After` of a 503, in seconds.
-const RETRY_AFTER: &str = "1";
+const RETRY_AFTER_SECS: &str = "1";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Error {
@@ -182,7 +182,7 @@ impl S3Error {
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         let mut headers = Vec::new();
         if code.status() == 503 {
-            headers.push(("retry-after".to_owned(), RETRY_AFTER.to_owned()));
+            headers.push(("retry-after".to_owned(), RETRY_AFTER_SECS.to_owned()));
         }
         Self { code, message: message.into(), headers, details: Vec::new(), cause: None }
     }
@@ -224,7 +224,7 @@ impl S3Error {
 
     /// Adds the internal cause, for the log.
     #[must_use]
-    pub fn because(mut self, cause: impl std::fmt::Display) -> Self {
+    pub fn with_cause(mut self, cause: impl std::fmt::Display) -> Self {
         self.cause = Some(cause.to_string());
         self
     }
@@ -239,7 +239,7 @@ impl S3Error {
         let fixed = [("Code", self.code.name()), ("Message", &self.message)];
         let ends = [("Resource", resource), ("RequestId", request_id), ("HostId", host_id)];
         for (name, value) in fixed.into_iter().chain(details).chain(ends) {
-            xml::element_lossy(&mut text, name, value);
+            xml::push_element_lossy(&mut text, name, value);
         }
         text.push_str("</Error>");
         Bytes::from(text)
@@ -257,7 +257,7 @@ impl std::error::Error for S3Error {}
 impl Code {
     /// Whether the store is at fault. It is not if it refuses an unsupported request or asks for fewer requests,
     /// because any client can send too many.
-    pub fn is_failure(self) -> bool {
+    pub fn is_server_fault(self) -> bool {
         self.status() >= 500 && !matches!(self, Self::NotImplemented | Self::SlowDown)
     }
 }
@@ -320,7 +320,7 @@ impl From<PeerError> for S3Error {
                 "A disk error occurred. Please try again. See the server log for the reason.",
             ),
         };
-        error.because(cause)
+        error.with_cause(cause)
     }
 }
 
@@ -348,7 +348,7 @@ impl From<StoreError> for S3Error {
                 "The metadata of this request is damaged. See the server log for details.",
             ),
         };
-        error.because(cause)
+        error.with_cause(cause)
     }
 }
 
@@ -421,7 +421,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_can_come_back_is_told_when() {
+    fn temporary_errors_are_503_with_retry_after() {
         let full = S3Error::from(PeerError::Full);
         assert_eq!((full.code.status(), full.code.name()), (503, "ServiceUnavailable"));
         assert_eq!(full.headers, [("retry-after".to_owned(), "1".to_owned())]);
@@ -439,13 +439,13 @@ mod tests {
     }
 
     #[test]
-    fn reasons_of_the_machine_stay_on_the_machine() {
+    fn disk_error_message_hides_local_paths() {
         let disk = S3Error::from(PeerError::Disk("/srv/secret: I/O error".to_owned()));
         assert!(!disk.message.contains("/srv"));
     }
 
     #[test]
-    fn broken_bodies_are_the_clients_doing() {
+    fn body_errors_have_4xx_status() {
         for error in [
             BodyError::Incomplete,
             BodyError::TimedOut,
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_codes_share_a_name() {
+    fn error_code_names_are_unique() {
         let names: std::collections::BTreeSet<_> =
             Code::ALL.iter().map(|code| code.name()).collect();
         assert_eq!(names.len(), Code::ALL.len());

@@ -10,19 +10,19 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
 
 use super::{
-    access::{Needs, policy::client},
-    call::{Bucket, Target},
+    access::{Requirement, policy::resolve_client},
+    call::{ResolvedBucket, Target},
     date,
     error::S3Error,
     request::{Operation, Request},
 };
 use crate::{
-    domain::notification::{Occasion, TEST},
+    domain::notification::{EventContext, TEST_EVENT},
     id::Position,
     quorum,
     store::{Batch, Op, Outcome},
     table::{
-        event::{Cause, EventRow},
+        event::{EventRow, EventSource},
         key,
         object::ObjectRow,
     },
@@ -32,82 +32,87 @@ use crate::{
 };
 
 /// How long the replicas remember that an event was delivered. Also covers writes that reach one of them late.
-pub(crate) const REMEMBERED: Duration = Duration::from_secs(600);
+pub(crate) const DELIVERY_RETENTION: Duration = Duration::from_secs(600);
 
 /// `None` unless the request writes to a bucket with event notifications.
-pub(super) fn occasion(
+pub(super) fn build_context(
     cx: Cx,
     view: &View,
     request: &Request,
     sender: Option<&str>,
-    bucket: &Bucket,
-) -> Option<Arc<Occasion>> {
+    bucket: &ResolvedBucket,
+) -> Option<Arc<EventContext>> {
     let rules = &bucket.row.notifications.value;
-    if rules.is_empty() || request.op.needs() != Needs::Write {
+    if rules.is_empty() || request.op.needs() != Requirement::Write {
         return None;
     }
     #[allow(clippy::wildcard_enum_match_arm, reason = "the others create no objects")]
-    let created = match request.op {
+    let created_event = match request.op {
         Operation::PostObject => "s3:ObjectCreated:Post",
         Operation::CopyObject => "s3:ObjectCreated:Copy",
         Operation::CompleteMultipartUpload => "s3:ObjectCreated:CompleteMultipartUpload",
         _ => "s3:ObjectCreated:Put",
     };
-    Some(Arc::new(Occasion {
+    Some(Arc::new(EventContext {
         rules: rules.clone(),
         bucket: bucket.name.clone(),
-        created,
-        removed: "s3:ObjectRemoved",
-        cause: cause(cx, view, request, sender),
+        created_event,
+        removed_prefix: "s3:ObjectRemoved",
+        cause: build_cause(cx, view, request, sender),
     }))
 }
 
-pub(super) fn cause(cx: Cx, view: &View, request: &Request, sender: Option<&str>) -> Cause {
-    let address = client(request, &view.config).0.map(|address| address.to_string());
-    let (request, sender) = (cx.request().to_text(), sender.map(str::to_owned));
-    Cause { request, node: view.node, sender, address }
+pub(super) fn build_cause(
+    cx: Cx,
+    view: &View,
+    request: &Request,
+    sender: Option<&str>,
+) -> EventSource {
+    let address = resolve_client(request, &view.config).0.map(|address| address.to_string());
+    let (request, sender) = (cx.request_id().to_text(), sender.map(str::to_owned));
+    EventSource { request, node: view.node, sender, address }
 }
 
 /// Queues the event of an earlier try of the same request, which may have reached too few replicas. Idempotent.
-pub(crate) async fn report(
+pub(crate) async fn report_change(
     cx: Cx,
     view: &View,
     target: &Target,
     row: &ObjectRow,
 ) -> Result<(), S3Error> {
-    queue(cx, view, target, row.written(), target.event(row)).await
+    enqueue_event(cx, view, target, row.last_modified(), target.event_op(row)).await
 }
 
 /// Queues the event of a change made `at` this time, in a batch of its own. Skips old changes: replicas have forgotten
 /// their delivery, and no client retries for so long.
-pub(crate) async fn queue(
+pub(crate) async fn enqueue_event(
     cx: Cx,
     view: &View,
     target: &Target,
     at: Timestamp,
     event: Option<Op>,
 ) -> Result<(), S3Error> {
-    let event = event.filter(|_| is_remembered(cx, at));
-    queue_all(cx, view, target.position, event.into_iter().collect()).await
+    let event = event.filter(|_| is_recent(cx, at));
+    enqueue_all(cx, view, target.position, event.into_iter().collect()).await
 }
 
-fn is_remembered(cx: Cx, at: Timestamp) -> bool {
-    cx.now().wall < at.after(REMEMBERED / 2)
+fn is_recent(cx: Cx, at: Timestamp) -> bool {
+    cx.now().wall < at.after(DELIVERY_RETENTION / 2)
 }
 
-/// Like [`report`], for several objects at one position.
-pub(crate) async fn report_all(
+/// Like [`report_change`], for several objects at one position.
+pub(crate) async fn report_changes(
     cx: Cx,
     view: &View,
     position: Position,
     changes: Vec<(&Target, ObjectRow)>,
 ) -> Result<(), S3Error> {
-    let recent = changes.into_iter().filter(|(_, row)| is_remembered(cx, row.written()));
-    let events = recent.filter_map(|(target, row)| target.event(&row)).collect();
-    queue_all(cx, view, position, events).await
+    let recent = changes.into_iter().filter(|(_, row)| is_recent(cx, row.last_modified()));
+    let events = recent.filter_map(|(target, row)| target.event_op(&row)).collect();
+    enqueue_all(cx, view, position, events).await
 }
 
-async fn queue_all(
+async fn enqueue_all(
     cx: Cx,
     view: &View,
     position: Position,
@@ -123,15 +128,15 @@ async fn queue_all(
 }
 
 /// Keys are form-encoded, except for their slashes.
-const KEY: &AsciiSet =
+const KEY_ENCODE_SET: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'*').remove(b'/').remove(b' ');
 
 /// The JSON document that a webhook receives: that of AWS, with the two fields that MinIO adds.
-pub fn document(event: &EventRow, region: &str) -> Value {
+pub fn to_json(event: &EventRow, region: &str) -> Value {
     let EventRow { name, row_key, sequencer, version, object, rule, bucket, cause, .. } = event;
-    let time = date::iso8601(event.arrived.unwrap_or_default());
+    let time = date::to_iso8601(event.arrived_at.unwrap_or_default());
     let host = STANDARD.encode(cause.node.0);
-    if name == TEST {
+    if name == TEST_EVENT {
         return json!({
             "Service": "Amazon S3",
             "Event": "s3:TestEvent",
@@ -141,14 +146,14 @@ pub fn document(event: &EventRow, region: &str) -> Value {
             "HostId": host,
         });
     }
-    let key = key::object_key(row_key);
-    let encoded = percent_encode(key, KEY).to_string().replace(' ', "+");
-    let mut about = json!({ "key": encoded, "sequencer": hex::encode_upper(sequencer.0) });
+    let key = key::parse_object_key(row_key);
+    let encoded = percent_encode(key, KEY_ENCODE_SET).to_string().replace(' ', "+");
+    let mut object_json = json!({ "key": encoded, "sequencer": hex::encode_upper(sequencer.0) });
     if let Some((size, etag)) = object {
-        (about["size"], about["eTag"]) = (json!(size), json!(etag));
+        (object_json["size"], object_json["eTag"]) = (json!(size), json!(etag));
     }
     if let Some(version) = version {
-        about["versionId"] = json!(version);
+        object_json["versionId"] = json!(version);
     }
     // AWS reports this principal and address in lifecycle events.
     let by_rule = name.starts_with("Lifecycle").then_some("s3.amazonaws.com");
@@ -174,7 +179,7 @@ pub fn document(event: &EventRow, region: &str) -> Value {
                     "ownerIdentity": { "principalId": key::bucket_of(row_key).map(|id| id.to_string()) },
                     "arn": format!("arn:aws:s3:::{bucket}"),
                 },
-                "object": about,
+                "object": object_json,
             },
         }],
     })

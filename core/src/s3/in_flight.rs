@@ -8,47 +8,56 @@ use crate::{
     task::Cx,
     time::Instant,
     view::View,
-    wire::{Priority, limits::WINDOWS},
+    wire::{Priority, limits::WINDOW_BYTES},
 };
 
 /// The longest round trip that needs more blocks: halfway around the earth. A longer one is due to full queues in the
 /// network, and more blocks would only lengthen these.
-const FARTHEST: Duration = Duration::from_millis(300);
+const RTT_MAX: Duration = Duration::from_millis(300);
 
 /// The maximum number of blocks in flight of one stream. It matters for small blocks only.
-const BLOCKS: usize = 32;
+const BLOCKS_IN_FLIGHT_MAX: usize = 32;
 
 /// A block in flight.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Trip {
+pub(super) struct BlockTiming {
     began: Instant,
     /// The round-trip time to the nodes that store or load the block.
     rtt: Duration,
 }
 
-impl Trip {
+impl BlockTiming {
     pub fn begin(cx: Cx, rtt: Duration) -> Self {
         Self { began: cx.now().mono, rtt }
     }
 
-    /// Adapts the `window` of a stream that has just taken this block from it. `least` blocks keep a near disk busy.
-    pub fn adapt<F: Future>(&self, cx: Cx, view: &View, window: &mut Window<F>, least: usize) {
+    /// Adapts the `window` of a stream that has just taken this block from it. `min_window` blocks keep a near disk busy.
+    pub fn adapt_window<F: Future>(
+        &self,
+        cx: Cx,
+        view: &View,
+        window: &mut Window<F>,
+        min_window: usize,
+    ) {
         let took = cx.now().mono.since(self.began);
         // The connection to a node has no room for more blocks, of all streams together.
-        let most = WINDOWS[Priority::Bulk as usize] / view.config.block_size.max(1);
-        let most = usize::try_from(most).unwrap_or(BLOCKS).min(BLOCKS).max(least);
-        let wanted = wanted(least, window.max(), took, self.rtt).min(most);
+        let max_window = WINDOW_BYTES[Priority::Bulk as usize] / view.config.block_size.max(1);
+        let max_window = usize::try_from(max_window)
+            .unwrap_or(BLOCKS_IN_FLIGHT_MAX)
+            .min(BLOCKS_IN_FLIGHT_MAX)
+            .max(min_window);
+        let wanted = target_window_size(min_window, window.max(), took, self.rtt).min(max_window);
         // Shrinks slowly, because the next block may be on a farther node.
         window.resize(wanted.max(window.max() - 1));
     }
 }
 
-/// `least`, and twice the blocks that the stream moves during a round trip: with only as many as it moves now, it could
+/// `min_window`, and twice the blocks that the stream moves during a round trip: with only as many as it moves now, it could
 /// not become faster. A block is delayed by two round trips at most, even behind a slow line, disk or client.
-fn wanted(least: usize, open: usize, took: Duration, rtt: Duration) -> usize {
-    // Little's law: `open` blocks, each in flight for `took`, are `open / took` blocks per second.
-    let moved = 2 * open as u128 * rtt.min(FARTHEST).as_nanos() / took.as_nanos().max(1);
-    least.saturating_add(usize::try_from(moved).unwrap_or(usize::MAX))
+fn target_window_size(min_window: usize, in_flight: usize, took: Duration, rtt: Duration) -> usize {
+    // Little's law: `in_flight` blocks, each in flight for `took`, are `open / took` blocks per second.
+    let moved = 2 * in_flight as u128 * rtt.min(RTT_MAX).as_nanos() / took.as_nanos().max(1);
+    min_window.saturating_add(usize::try_from(moved).unwrap_or(usize::MAX))
 }
 
 #[cfg(test)]
@@ -57,22 +66,31 @@ mod tests {
 
     /// The number of blocks in flight in the end, if each takes `rtt`, and the stream moves one in `block`. Both in
     /// milliseconds.
-    fn settled(rtt: u64, block: u64) -> usize {
+    fn converged_window_size(rtt: u64, block: u64) -> usize {
         let mut open = 2;
         for _ in 0..100 {
             let took = (open as u64 * block).max(rtt + block);
-            open = wanted(2, open, Duration::from_millis(took), Duration::from_millis(rtt))
-                .min(BLOCKS);
+            open = target_window_size(
+                2,
+                open,
+                Duration::from_millis(took),
+                Duration::from_millis(rtt),
+            )
+            .min(BLOCKS_IN_FLIGHT_MAX);
         }
         open
     }
 
     #[test]
-    fn the_window_follows_distance_and_speed() {
-        assert_eq!(settled(0, 10), 2, "the own disk");
-        assert_eq!(settled(1, 10), 2, "the same site");
-        assert_eq!(settled(100, 10), 22, "100 MB/s over 100 ms: ten, and as many to become faster");
-        assert_eq!(settled(100, 1000), 2, "a slow line or client");
-        assert_eq!(settled(5000, 1000), 2, "a slow line with full queues");
+    fn block_window_grows_with_latency_and_throughput() {
+        assert_eq!(converged_window_size(0, 10), 2, "the own disk");
+        assert_eq!(converged_window_size(1, 10), 2, "the same site");
+        assert_eq!(
+            converged_window_size(100, 10),
+            22,
+            "100 MB/s over 100 ms: ten, and as many to become faster"
+        );
+        assert_eq!(converged_window_size(100, 1000), 2, "a slow line or client");
+        assert_eq!(converged_window_size(5000, 1000), 2, "a slow line with full queues");
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the manifest of an object: the list of its parts.
 
-use super::{multipart::parts, object::row::torn};
+use super::{multipart::parts, object::row::damaged_error};
 use crate::{
     effect::PeerError,
     id::Position,
@@ -8,7 +8,7 @@ use crate::{
     store::{Answer, Read, Table},
     table::{
         self,
-        object::{Meta, Parts},
+        object::{ManifestRef, Meta},
         upload::{ManifestPart, ManifestRow},
     },
     task::Cx,
@@ -18,12 +18,12 @@ use crate::{
 /// What an object's row says about its manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    pub parts: Parts,
+    pub parts: ManifestRef,
     etag: String,
 }
 
 impl Manifest {
-    pub fn new(meta: &Meta, parts: &Parts) -> Self {
+    pub fn new(meta: &Meta, parts: &ManifestRef) -> Self {
         Self { parts: parts.clone(), etag: meta.etag.clone() }
     }
 
@@ -49,12 +49,15 @@ impl Manifest {
         let read = quorum::read_from_write_quorum(cx, view, position, Read::Get(keys.collect()));
         let mut rows = decode_pages(Box::pin(read).await?)?;
         if rows.len() != self.parts.pages.len() || usize::from(page) >= rows.len() {
-            return Err(torn(Table::Manifest, "a page of the manifest is missing"));
+            return Err(damaged_error(Table::Manifest, "a page of the manifest is missing"));
         }
         // Whichever completion has listed them, parts with this entity tag have the object's bytes.
         let etags = rows.iter().flat_map(|row| &row.parts).map(|part| &part.part.etag[..]);
-        if !rows.iter().all(is_ours) && parts::etag(etags).as_ref() != Some(&self.etag) {
-            return Err(torn(Table::Manifest, "the upload was completed again with other parts"));
+        if !rows.iter().all(is_ours) && parts::combine_etags(etags).as_ref() != Some(&self.etag) {
+            return Err(damaged_error(
+                Table::Manifest,
+                "the upload was completed again with other parts",
+            ));
         }
         Ok(rows.swap_remove(usize::from(page)).parts)
     }

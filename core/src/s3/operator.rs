@@ -4,13 +4,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    access::{self, Rows},
-    auth::Verified,
-    call::{Call, Response, Signer},
+    access::{self, RowSource},
+    auth::VerifiedRequest,
+    call::{Response, S3Call, Signer},
     error::{Code, S3Error},
     event, moving,
     request::{self, Operation, Request},
-    serve::admit,
+    serve::authorize_and_validate,
 };
 use crate::{
     id::BucketId,
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The ID of the operator where responses and policies name an access key.
-pub(super) const ID: &str = "operator";
+pub(super) const OPERATOR_ID: &str = "operator";
 
 /// Whether operators can use an operation. They create and delete buckets by calls of the Admin API.
 pub(crate) fn is_for_operators(op: Operation) -> bool {
@@ -37,7 +37,7 @@ pub(crate) fn is_for_operators(op: Operation) -> bool {
 
 /// Runs the operation of a request that names `bucket` by its ID. `granted` also decides about what else the request
 /// does: reading the source of a copy, comparing the object, or bypassing its lock.
-pub(crate) async fn answer(
+pub(crate) async fn handle_request(
     cx: Cx,
     view: &Arc<View>,
     bucket: BucketId,
@@ -51,24 +51,26 @@ pub(crate) async fn answer(
         let message = format!("{} is not available here.", request.op.name());
         return Err(S3Error::new(Code::MethodNotAllowed, message));
     }
-    request::check_repeated(&request)?;
+    request::check_duplicates(&request)?;
     let (name, key) = (bucket.to_string(), temporary_key(bucket, granted));
-    let mut found = access::resolve(cx, view, &key, &name, None, Rows::Own).await?;
+    let mut found = access::resolve_alias(cx, view, &key, &name, None, RowSource::Local).await?;
     if found.is_none() {
         // It may be too new for this node's copy.
-        found = access::resolve(cx, view, &key, &name, None, Rows::Confirmed).await?;
+        found = access::resolve_alias(cx, view, &key, &name, None, RowSource::Quorum).await?;
     }
-    let sender = Some((ID, &key));
-    let allowed = admit(cx, view, &mut request, sender, found.as_ref(), Rows::Own).await?;
+    let sender = Some((OPERATOR_ID, &key));
+    let allowed =
+        authorize_and_validate(cx, view, &mut request, sender, found.as_ref(), RowSource::Local)
+            .await?;
     if let Some(bucket) = &mut found {
         // Other clients know the bucket by its name.
-        bucket.name = bucket.row.names().next().map_or(name, str::to_owned);
-        bucket.occasion = event::occasion(cx, view, &request, Some(ID), bucket);
+        bucket.name = bucket.row.global_aliases().next().map_or(name, str::to_owned);
+        bucket.event_context = event::build_context(cx, view, &request, Some(OPERATOR_ID), bucket);
     }
-    let verified = Verified::elsewhere(ID);
-    let signer = Some(Signer { id: ID.to_owned(), verified, key: Arc::new(key) });
-    let call = Call { view: Arc::clone(view), request, signer, bucket: found, allowed };
-    moving::run(cx, &call).await
+    let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
+    let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });
+    let call = S3Call { view: Arc::clone(view), request, signer, bucket: found, allowed };
+    moving::run_operation(cx, &call).await
 }
 
 /// A key that exists for one request. Its local alias for the bucket is the ID.

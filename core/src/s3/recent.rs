@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 
 /// More than the number of clients that are busy at the same time in a usual store.
-const REMEMBERED: usize = 16;
+const CACHE_CAPACITY: usize = 16;
 
 /// Arguments and results.
-pub struct Recent<K, V>(VecDeque<(K, V)>);
+pub struct RecentCache<K, V>(VecDeque<(K, V)>);
 
-impl<K, V: Clone> Recent<K, V> {
+impl<K, V: Clone> RecentCache<K, V> {
     pub const fn new() -> Self {
         Self(VecDeque::new())
     }
@@ -19,12 +19,12 @@ impl<K, V: Clone> Recent<K, V> {
 
     /// Replaces the oldest result if there are too many.
     pub fn add(&mut self, key: K, value: V) {
-        self.0.truncate(REMEMBERED - 1);
+        self.0.truncate(CACHE_CAPACITY - 1);
         self.0.push_front((key, value));
     }
 }
 
-impl<K: AsRef<[u8]>, V> Recent<K, V> {
+impl<K: AsRef<[u8]>, V> RecentCache<K, V> {
     /// Forgets the oldest results until their arguments have at most this size.
     pub fn limit_bytes(&mut self, max: usize) {
         let mut bytes = 0;

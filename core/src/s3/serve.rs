@@ -5,18 +5,18 @@ use std::sync::Arc;
 use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::{
-    access::{self, Allowed, Rows},
+    access::{self, AccessGrant, RowSource},
     acl, auth,
     bucket::{
-        self, cors::Cors, encryption::BucketEncryption, lifecycle::Lifecycle, lock::BucketLock,
-        notification::Notifications, ownership::BucketOwnership,
+        self, cors::BucketCors, encryption::BucketEncryption, lifecycle::BucketLifecycle,
+        lock::BucketLock, notification::Notifications, ownership::BucketOwnership,
         public_access_block::BucketPublicAccess, setting, versioning::BucketVersioning,
         website::BucketWebsite,
     },
-    call::{Body, Bucket, Call, Response, Signer},
+    call::{Body, ResolvedBucket, Response, S3Call, Signer},
     copy,
     cors::{self, CorsRequest},
-    egress::Egress,
+    egress::BodyStream,
     error::{Code, S3Error},
     event, health, list, moving, multipart, object, post,
     request::{self, Operation, Request},
@@ -30,116 +30,131 @@ use crate::{
     level::Item,
     node::{
         control::{Command, Report},
-        lookups::Lookup,
+        lookups::LookupDecision,
     },
     quorum,
     store::Table,
     table::access::AccessKeyRow,
     task::Cx,
     view::View,
-    visit::{self, Visit},
+    visit::{self, RequestLog},
 };
 
 /// The operation in metrics and logs if a request cannot be parsed.
-const INVALID: &str = "Invalid";
+const INVALID_LABEL: &str = "Invalid";
 
 /// The operation in metrics and logs of a health check.
-const HEALTH: &str = "Health";
+const HEALTH_LABEL: &str = "Health";
 
 /// The operation in metrics and logs if a request is refused unread.
-const REFUSED: &str = "Refused";
+const REFUSED_LABEL: &str = "Refused";
 
 /// Responds exactly once on every path. Errors are XML documents, and responses to HEAD have no body.
-pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead) {
-    let visit = Visit::begin(cx, &head);
-    let mut learned = Learned::of(&head);
-    let response = match Box::pin(answer(cx, view.clone(), head, &mut learned)).await {
+pub async fn serve_request(cx: Cx, view: Arc<View>, head: RequestHead) {
+    let visit = RequestLog::begin(cx, &head);
+    let mut context = RequestContext::new(&head);
+    let response = match Box::pin(handle_request(cx, view.clone(), head, &mut context)).await {
         Ok(response) => response,
         Err(error) => {
             log_error(cx, &error, &visit);
             error_response(&error, &visit, &host_id(&view))
         }
     };
-    let fields = match learned.cors.take() {
+    let fields = match context.cors_headers.take() {
         Some(fields) => fields,
-        None => Box::pin(learned.sought(cx, &view, &visit)).await,
+        None => Box::pin(context.load_cors_headers(cx, &view, &visit)).await,
     };
-    let response = cors::tell(response, &fields);
+    let response = cors::add_headers(response, &fields);
     let status = response.head.status;
-    let broken = deliver(cx, &view, &visit, response).await;
-    visit.end(cx, &view.metrics.s3, learned.operation, status, broken);
+    let is_aborted = send_response(cx, &view, &visit, response).await;
+    visit.end(cx, &view.metrics.s3, context.operation, status, is_aborted);
 }
 
 /// Facts about a request for its response, its metrics and its logs, whatever the outcome.
-struct Learned {
+struct RequestContext {
     operation: &'static str,
     /// The CORS fields of the request, if any.
-    asked: Option<CorsRequest>,
+    cors_request: Option<CorsRequest>,
     /// The bucket's name, for requests with an `Origin`.
     bucket: Option<String>,
     /// The CORS fields of the response; `None` until the bucket's rules were read.
-    cors: Option<cors::Fields>,
+    cors_headers: Option<cors::CorsHeaders>,
 }
 
-impl Learned {
-    fn of(head: &RequestHead) -> Self {
-        Self { operation: INVALID, asked: CorsRequest::of(head), bucket: None, cors: None }
+impl RequestContext {
+    fn new(head: &RequestHead) -> Self {
+        Self {
+            operation: INVALID_LABEL,
+            cors_request: CorsRequest::parse(head),
+            bucket: None,
+            cors_headers: None,
+        }
     }
 
     /// Applies the CORS rules of the bucket. Until the request is allowed, the response only depends on rules that
     /// allow it.
-    fn found(&mut self, bucket: Option<&Bucket>) {
-        let granted = bucket.zip(self.asked.as_ref());
-        let granted =
-            granted.and_then(|(found, asked)| cors::granted(&found.row.cors.value, asked));
-        self.cors = Some(granted.unwrap_or_default());
+    fn set_cors_before_auth(&mut self, bucket: Option<&ResolvedBucket>) {
+        let granted = bucket.zip(self.cors_request.as_ref());
+        let granted = granted
+            .and_then(|(found, request)| cors::allow_headers(&found.row.cors.value, request));
+        self.cors_headers = Some(granted.unwrap_or_default());
     }
 
     /// Once the request is allowed, caches may also learn that the response depends on the origin.
-    fn allowed(&mut self, call: &Call) {
-        if self.cors.as_ref().is_some_and(|fields| !fields.is_empty()) {
+    fn set_cors_after_auth(&mut self, call: &S3Call) {
+        if self.cors_headers.as_ref().is_some_and(|fields| !fields.is_empty()) {
             return;
         }
         let bucket = call.bucket.as_ref();
         let rules = bucket.map(|bucket| &bucket.row.cors.value[..]).unwrap_or_default();
-        self.cors = Some(cors::fields(rules, self.asked.as_ref()));
+        self.cors_headers = Some(cors::response_headers(rules, self.cors_request.as_ref()));
     }
 
     /// Returns the CORS fields for an error that occurred before the bucket was resolved. Reads this node's copy only,
     /// so that no error response waits for other nodes.
-    async fn sought(&self, cx: Cx, view: &View, visit: &Visit) -> cors::Fields {
-        let (Some(asked), Some(name)) = (&self.asked, &self.bucket) else {
-            return cors::Fields::new();
+    async fn load_cors_headers(
+        &self,
+        cx: Cx,
+        view: &View,
+        visit: &RequestLog,
+    ) -> cors::CorsHeaders {
+        let (Some(request), Some(name)) = (&self.cors_request, &self.bucket) else {
+            return cors::CorsHeaders::new();
         };
-        match access::known(cx, view, name).await {
+        match access::find_bucket_locally(cx, view, name).await {
             Ok(bucket) => bucket
-                .and_then(|bucket| cors::granted(&bucket.row.cors.value, asked))
+                .and_then(|bucket| cors::allow_headers(&bucket.row.cors.value, request))
                 .unwrap_or_default(),
             Err(error) => {
                 log_error(cx, &error.into(), visit);
-                cors::Fields::new()
+                cors::CorsHeaders::new()
             }
         }
     }
 }
 
 /// Sends a complete response. Returns true if it was aborted midway.
-pub(crate) async fn deliver(cx: Cx, view: &Arc<View>, visit: &Visit, response: Response) -> bool {
-    let Some(egress) = respond(cx, view, &visit.id, response) else { return false };
+pub(crate) async fn send_response(
+    cx: Cx,
+    view: &Arc<View>,
+    visit: &RequestLog,
+    response: Response,
+) -> bool {
+    let Some(stream) = start_response(cx, view, &visit.id, response) else { return false };
     // Too late for a status: the response ends before its declared length, and the shell closes the connection.
-    let sent = Box::pin(egress.run(cx, view)).await;
+    let sent = Box::pin(stream.send(cx, view)).await;
     sent.inspect_err(|error| log_error(cx, error, visit)).is_err()
 }
 
 /// Responds with an error, without reading the request.
-pub fn refuse(cx: Cx, view: &View, head: &RequestHead, error: &S3Error) {
-    let visit = Visit::begin(cx, head);
+pub fn refuse_request(cx: Cx, view: &View, head: &RequestHead, error: &S3Error) {
+    let visit = RequestLog::begin(cx, head);
     log_error(cx, error, &visit);
     let response = error_response(error, &visit, &host_id(view));
     let status = response.head.status;
-    let streamed = respond(cx, view, &visit.id, response);
+    let streamed = start_response(cx, view, &visit.id, response);
     assert!(streamed.is_none(), "error documents are not streamed");
-    visit.end(cx, &view.metrics.s3, REFUSED, status, false);
+    visit.end(cx, &view.metrics.s3, REFUSED_LABEL, status, false);
 }
 
 fn host_id(view: &View) -> String {
@@ -147,12 +162,12 @@ fn host_id(view: &View) -> String {
 }
 
 /// Sends the head and the body, except a streamed body, which it returns.
-fn respond(
+fn start_response(
     cx: Cx,
     view: &View,
     id: &str,
     Response { head, body }: Response,
-) -> Option<Box<Egress>> {
+) -> Option<Box<BodyStream>> {
     let head = head
         .header("x-amz-request-id", id)
         .header("x-amz-id-2", host_id(view))
@@ -160,26 +175,26 @@ fn respond(
     match body {
         Body::Empty => cx.respond(head, ResponseBody::Empty),
         Body::Full(bytes) => cx.respond(head, ResponseBody::Full(bytes)),
-        Body::Stream(egress) => {
+        Body::Stream(stream) => {
             cx.respond(head, ResponseBody::Stream);
-            return Some(egress);
+            return Some(stream);
         }
     }
     None
 }
 
 /// Logs an error response, as a warning if the store is at fault.
-pub(crate) fn log_error(cx: Cx, error: &S3Error, visit: &Visit) {
-    let Visit { method, path, .. } = visit;
+pub(crate) fn log_error(cx: Cx, error: &S3Error, visit: &RequestLog) {
+    let RequestLog { method, path, .. } = visit;
     let cause = error.cause.as_deref().unwrap_or_default();
-    if error.code.is_failure() {
-        cx.failed();
+    if error.code.is_server_fault() {
+        cx.record_failure();
         // These messages are written for this store, and say more than the code.
         let kind = error.message.as_str();
-        log::warn!(target: visit::REFUSED, kind = kind; "{method} {path}: {error} {cause}");
-    } else if let Some(advice) = advice(error.code) {
+        log::warn!(target: visit::REFUSED_LOG, kind = kind; "{method} {path}: {error} {cause}");
+    } else if let Some(advice) = operator_advice(error.code) {
         let kind = error.code.name();
-        log::info!(target: visit::REFUSED, kind = kind; "{method} {path}: {error} {cause} {advice}");
+        log::info!(target: visit::REFUSED_LOG, kind = kind; "{method} {path}: {error} {cause} {advice}");
     } else {
         log::debug!("{method} {path}: {error} {cause}");
     }
@@ -190,7 +205,7 @@ pub(crate) fn log_error(cx: Cx, error: &S3Error, visit: &Visit) {
     clippy::wildcard_enum_match_arm,
     reason = "most codes are about what a client has asked for"
 )]
-fn advice(code: Code) -> Option<&'static str> {
+fn operator_advice(code: Code) -> Option<&'static str> {
     match code {
         Code::AccessDenied => Some(
             "Check the permissions with `mews key info KEY`; grant more with `mews bucket allow BUCKET --key KEY --read --write`.",
@@ -207,8 +222,8 @@ fn advice(code: Code) -> Option<&'static str> {
     }
 }
 
-pub(crate) fn error_response(error: &S3Error, visit: &Visit, host: &str) -> Response {
-    let Visit { id, method, path, .. } = visit;
+pub(crate) fn error_response(error: &S3Error, visit: &RequestLog, host: &str) -> Response {
+    let RequestLog { id, method, path, .. } = visit;
     let mut response = if method == "HEAD" || error.code == Code::NotModified {
         Response::empty(error.code.status())
     } else {
@@ -220,25 +235,25 @@ pub(crate) fn error_response(error: &S3Error, visit: &Visit, host: &str) -> Resp
     response
 }
 
-async fn answer(
+async fn handle_request(
     cx: Cx,
     view: Arc<View>,
     head: RequestHead,
-    learned: &mut Learned,
+    context: &mut RequestContext,
 ) -> Result<Response, S3Error> {
-    if let Some(response) = health::answer(cx, &view, &head).await {
-        learned.operation = HEALTH;
+    if let Some(response) = health::handle_check(cx, &view, &head).await {
+        context.operation = HEALTH_LABEL;
         return response;
     }
-    let mut request = request::take_apart(head, &view.config)?;
-    learned.operation = request.op.name();
-    if learned.asked.is_some() {
-        learned.bucket.clone_from(&request.bucket);
+    let mut request = request::parse_unchecked(head, &view.config)?;
+    context.operation = request.op.name();
+    if context.cors_request.is_some() {
+        context.bucket.clone_from(&request.bucket);
     }
     if request.op == Operation::PostObject {
-        request = Box::pin(post::read(cx, request)).await?;
+        request = Box::pin(post::read_form(cx, request)).await?;
     }
-    request::check_repeated(&request)?;
+    request::check_duplicates(&request)?;
     if let Operation::Unsupported { name } = request.op {
         return Err(S3Error::not_implemented(name));
     }
@@ -247,11 +262,11 @@ async fn answer(
     let (claim, key_id) = if unsigned {
         let is_of_service = request.bucket.is_none() && request.op != Operation::Options;
         if is_of_service || request.op == Operation::CreateBucket {
-            return Err(auth::unsigned());
+            return Err(auth::unsigned_error());
         }
         (None, None)
     } else {
-        let claim = auth::claim(&request, cx.now().wall, &view.config)?;
+        let claim = auth::parse_claim(&request, cx.now().wall, &view.config)?;
         let key_id = claim.key_id().as_bytes().to_vec();
         (Some(claim), Some(key_id))
     };
@@ -259,23 +274,36 @@ async fn answer(
     let key = key_id.map(|id| (Table::AccessKey, id));
     let keys: Vec<_> = key.into_iter().chain(alias).collect();
     let rows = quorum::get_local(cx, &view, keys.clone()).await?;
-    if quorum::is_sole_copy(&view) {
-        let call = allowed(cx, &view, request, claim, &rows, Rows::Own, learned).await?;
-        return run(cx, &call, learned).await;
+    if quorum::has_single_full_copy(&view) {
+        let call =
+            authenticate_and_authorize(cx, &view, request, claim, &rows, RowSource::Local, context)
+                .await?;
+        return run_call(cx, &call, context).await;
     }
-    let own = allowed(cx, &view, request.clone(), claim.clone(), &rows, Rows::Own, learned).await;
+    let local = authenticate_and_authorize(
+        cx,
+        &view,
+        request.clone(),
+        claim.clone(),
+        &rows,
+        RowSource::Local,
+        context,
+    )
+    .await;
     // This node's copy may lag behind, so a refusal needs confirmation by other nodes.
-    let refusal = match own {
-        Ok(call) if call.allowed == Allowed::Everything => return run(cx, &call, learned).await,
+    let refusal = match local {
+        Ok(call) if call.allowed == AccessGrant::Everything => {
+            return run_call(cx, &call, context).await;
+        }
         // The body can be read only once, so confirm the permissions before the operation runs.
         Ok(call) if call.request.op.document_is_read() => {
-            call.signer.is_none().then(auth::unsigned)
+            call.signer.is_none().then(auth::unsigned_error)
         }
-        Ok(call) => match run(cx, &call, learned).await {
-            Err(error) if may_have_changed(error.code) => Some(error),
+        Ok(call) => match run_call(cx, &call, context).await {
+            Err(error) if may_be_stale_refusal(error.code) => Some(error),
             answered => return answered,
         },
-        Err(error) if may_have_changed(error.code) => Some(error),
+        Err(error) if may_be_stale_refusal(error.code) => Some(error),
         Err(error) => return Err(error),
     };
     let key = claim.as_ref().map(|claim| claim.key_id().to_owned());
@@ -283,74 +311,88 @@ async fn answer(
     if let Some(error) = refusal
         && (key.is_none() || error.code == Code::InvalidAccessKeyId)
     {
-        may_ask(cx, key.clone(), error).await?;
+        check_lookup_limit(cx, key.clone(), error).await?;
     }
     // Boxed to keep this rarely needed future out of every request's task.
-    let call = match Box::pin(confirmed(cx, &view, &request, &claim, &keys, learned)).await {
-        Err(error)
-            if error.code == Code::NoSuchBucket
-                && claim.is_some()
-                && Box::pin(finish(cx, &view, &request)).await? =>
-        {
-            Box::pin(confirmed(cx, &view, &request, &claim, &keys, learned)).await
-        }
-        // The key was read first, perhaps before the creation of the bucket gave it its permissions.
-        call if claim.is_some() && is_bucket_new && may_be_denied(&call) => {
-            Box::pin(confirmed(cx, &view, &request, &claim, &keys, learned)).await
-        }
-        call => call,
-    };
+    let call =
+        match Box::pin(authorize_by_quorum(cx, &view, &request, &claim, &keys, context)).await {
+            Err(error)
+                if error.code == Code::NoSuchBucket
+                    && claim.is_some()
+                    && Box::pin(finish_bucket_creation(cx, &view, &request)).await? =>
+            {
+                Box::pin(authorize_by_quorum(cx, &view, &request, &claim, &keys, context)).await
+            }
+            // The key was read first, perhaps before the creation of the bucket gave it its permissions.
+            call if claim.is_some() && is_bucket_new && may_be_denied(&call) => {
+                Box::pin(authorize_by_quorum(cx, &view, &request, &claim, &keys, context)).await
+            }
+            call => call,
+        };
     if let (Err(error), Some(key)) = (&call, key)
         && error.code == Code::InvalidAccessKeyId
     {
         cx.control(Command::Absent(key)).detach();
     }
-    run(cx, &call?, learned).await
+    run_call(cx, &call?, context).await
 }
 
-fn may_be_denied(call: &Result<Call, S3Error>) -> bool {
+fn may_be_denied(call: &Result<S3Call, S3Error>) -> bool {
     match call {
-        Ok(call) => call.allowed != Allowed::Everything,
+        Ok(call) => call.allowed != AccessGrant::Everything,
         Err(error) => error.code == Code::AccessDenied,
     }
 }
 
 /// Runs the operation of an allowed request.
-async fn run(cx: Cx, call: &Call, learned: &mut Learned) -> Result<Response, S3Error> {
+async fn run_call(
+    cx: Cx,
+    call: &S3Call,
+    context: &mut RequestContext,
+) -> Result<Response, S3Error> {
     call.view.check_level(Item::Operation(call.request.op.name()))?;
-    if call.allowed == Allowed::Everything {
-        learned.allowed(call);
-        return moving::run(cx, call).await;
+    if call.allowed == AccessGrant::Everything {
+        context.set_cors_after_auth(call);
+        return moving::run_operation(cx, call).await;
     }
-    let response = moving::run(cx, call).await?;
-    learned.allowed(call);
+    let response = moving::run_operation(cx, call).await?;
+    context.set_cors_after_auth(call);
     Ok(response)
 }
 
 /// Finishes an interrupted creation of the request's bucket.
-async fn finish(cx: Cx, view: &View, request: &Request) -> Result<bool, PeerError> {
+async fn finish_bucket_creation(cx: Cx, view: &View, request: &Request) -> Result<bool, PeerError> {
     match &request.bucket {
-        Some(name) => quorum::finish(cx, view, name).await,
+        Some(name) => quorum::finish_alias_change(cx, view, name).await,
         None => Ok(false),
     }
 }
 
-/// Like [`allowed`], with the rows of a quorum.
-async fn confirmed(
+/// Like [`authenticate_and_authorize`], with the rows of a quorum.
+async fn authorize_by_quorum(
     cx: Cx,
     view: &Arc<View>,
     request: &Request,
-    claim: &Option<auth::Claim>,
+    claim: &Option<auth::SignatureClaim>,
     keys: &[(Table, Vec<u8>)],
-    learned: &mut Learned,
-) -> Result<Call, S3Error> {
-    let rows = quorum::confirm(cx, view, keys.to_vec()).await?;
-    allowed(cx, view, request.clone(), claim.clone(), &rows, Rows::Confirmed, learned).await
+    context: &mut RequestContext,
+) -> Result<S3Call, S3Error> {
+    let rows = quorum::get_confirmed(cx, view, keys.to_vec()).await?;
+    authenticate_and_authorize(
+        cx,
+        view,
+        request.clone(),
+        claim.clone(),
+        &rows,
+        RowSource::Quorum,
+        context,
+    )
+    .await
 }
 
 /// Limits how often other nodes are asked on behalf of unauthenticated clients. This node has refused the request with
 /// `error`. See [`lookups`](crate::node::lookups).
-async fn may_ask(cx: Cx, key: Option<String>, error: S3Error) -> Result<(), S3Error> {
+async fn check_lookup_limit(cx: Cx, key: Option<String>, error: S3Error) -> Result<(), S3Error> {
     let is_signed = key.is_some();
     let Ok(Report::Lookup(lookup)) = cx.control(Command::LookUp(key)).await else {
         return Err(S3Error::new(
@@ -359,17 +401,17 @@ async fn may_ask(cx: Cx, key: Option<String>, error: S3Error) -> Result<(), S3Er
         ));
     };
     match lookup {
-        Lookup::Ask => Ok(()),
-        Lookup::Later if is_signed => Err(S3Error::new(
+        LookupDecision::Ask => Ok(()),
+        LookupDecision::Later if is_signed => Err(S3Error::new(
             Code::SlowDown,
             "This node does not know the access key, and the limit of lookups on other nodes is reached. Please try again.",
         )),
-        Lookup::Absent | Lookup::Later => Err(error),
+        LookupDecision::Absent | LookupDecision::Later => Err(error),
     }
 }
 
 /// Whether a refusal may be due to a key, a permission or a bucket that is too new for this node's copy.
-fn may_have_changed(code: Code) -> bool {
+fn may_be_stale_refusal(code: Code) -> bool {
     matches!(
         code,
         Code::InvalidAccessKeyId | Code::NoSuchBucket | Code::AccessDenied | Code::AccessForbidden
@@ -378,28 +420,31 @@ fn may_have_changed(code: Code) -> bool {
 
 /// Authenticates and authorises a request. `rows` are those of its access key, if signed, and of its bucket's alias, if
 /// any.
-async fn allowed(
+async fn authenticate_and_authorize(
     cx: Cx,
     view: &Arc<View>,
     mut request: Request,
-    claim: Option<auth::Claim>,
+    claim: Option<auth::SignatureClaim>,
     rows: &[Option<Vec<u8>>],
-    whose: Rows,
-    learned: &mut Learned,
-) -> Result<Call, S3Error> {
+    row_source: RowSource,
+    context: &mut RequestContext,
+) -> Result<S3Call, S3Error> {
     let mut rows = rows.iter().map(Option::as_deref);
     let Some(claim) = claim else {
         let name = request.bucket.as_deref().unwrap_or_default();
         let alias = rows.next().flatten();
-        let mut bucket = access::shared(cx, view, None, name, alias, whose).await?;
-        learned.found(bucket.as_ref());
-        let allowed = admit(cx, view, &mut request, None, bucket.as_ref(), whose).await?;
+        let mut bucket =
+            access::resolve_global_alias(cx, view, None, name, alias, row_source).await?;
+        context.set_cors_before_auth(bucket.as_ref());
+        let allowed =
+            authorize_and_validate(cx, view, &mut request, None, bucket.as_ref(), row_source)
+                .await?;
         if let Some(bucket) = &mut bucket {
-            bucket.occasion = event::occasion(cx, view, &request, None, bucket);
+            bucket.event_context = event::build_context(cx, view, &request, None, bucket);
         }
-        return Ok(Call { view: Arc::clone(view), request, signer: None, bucket, allowed });
+        return Ok(S3Call { view: Arc::clone(view), request, signer: None, bucket, allowed });
     };
-    let key = access::live_key(rows.next().flatten())?.ok_or_else(|| {
+    let key = access::decode_live_key(rows.next().flatten())?.ok_or_else(|| {
         S3Error::new(
             Code::InvalidAccessKeyId,
             "The AWS Access Key Id you provided does not exist in our records.",
@@ -408,41 +453,45 @@ async fn allowed(
     })?;
     let verified = claim.verify(&key.secret, &request)?;
     if let Some(form) = &request.form {
-        form.check()?;
+        form.check_policy()?;
     }
     access::check_expiration(&key, cx.now().wall)?;
     let mut bucket = match &request.bucket {
-        Some(name) => access::resolve(cx, view, &key, name, rows.next().flatten(), whose).await?,
+        Some(name) => {
+            access::resolve_alias(cx, view, &key, name, rows.next().flatten(), row_source).await?
+        }
         None => None,
     };
-    learned.found(bucket.as_ref());
+    context.set_cors_before_auth(bucket.as_ref());
     let sender = Some((verified.key_id(), &*key));
-    let allowed = admit(cx, view, &mut request, sender, bucket.as_ref(), whose).await?;
+    let allowed =
+        authorize_and_validate(cx, view, &mut request, sender, bucket.as_ref(), row_source).await?;
     if let Some(bucket) = &mut bucket {
-        bucket.occasion = event::occasion(cx, view, &request, Some(verified.key_id()), bucket);
+        bucket.event_context =
+            event::build_context(cx, view, &request, Some(verified.key_id()), bucket);
     }
     let signer = Some(Signer { id: verified.key_id().to_owned(), verified, key });
-    Ok(Call { view: Arc::clone(view), request, signer, bucket, allowed })
+    Ok(S3Call { view: Arc::clone(view), request, signer, bucket, allowed })
 }
 
 /// Authorises a request, and then checks its headers and parameters, in this order, as AWS does.
-pub(super) async fn admit(
+pub(super) async fn authorize_and_validate(
     cx: Cx,
     view: &View,
     request: &mut Request,
     sender: Option<(&str, &AccessKeyRow)>,
-    bucket: Option<&Bucket>,
-    whose: Rows,
-) -> Result<Allowed, S3Error> {
-    access::check_owner(cx, view, request, bucket, whose).await?;
-    request.has_sealed_upload = sse::has_sealed_upload(cx, view, request, bucket).await?;
-    let allowed = access::check(view, cx.now().wall, request, sender, bucket)?;
-    request::check(request)?;
+    bucket: Option<&ResolvedBucket>,
+    row_source: RowSource,
+) -> Result<AccessGrant, S3Error> {
+    access::check_owner(cx, view, request, bucket, row_source).await?;
+    request.is_upload_encrypted = sse::has_encrypted_upload(cx, view, request, bucket).await?;
+    let allowed = access::authorize_request(view, cx.now().wall, request, sender, bucket)?;
+    request::check_supported(request)?;
     Ok(allowed)
 }
 
 /// Boxes every handler, so that a request only needs memory for its own one.
-pub(super) async fn operate(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(super) async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     match call.request.op {
         Operation::ListBuckets => Box::pin(bucket::list::list_buckets(cx, call)).await,
         Operation::CreateBucket => Box::pin(bucket::create::create_bucket(cx, call)).await,
@@ -553,26 +602,28 @@ pub(super) async fn operate(cx: Cx, call: &Call) -> Result<Response, S3Error> {
         Operation::ListMultipartUploads => {
             Box::pin(multipart::list_uploads::list_multipart_uploads(cx, call)).await
         }
-        Operation::GetBucketCors => Box::pin(setting::get::<Cors>(cx, call)).await,
-        Operation::PutBucketCors => Box::pin(setting::put::<Cors>(cx, call)).await,
-        Operation::DeleteBucketCors => Box::pin(setting::delete::<Cors>(cx, call)).await,
+        Operation::GetBucketCors => Box::pin(setting::get::<BucketCors>(cx, call)).await,
+        Operation::PutBucketCors => Box::pin(setting::put::<BucketCors>(cx, call)).await,
+        Operation::DeleteBucketCors => Box::pin(setting::delete::<BucketCors>(cx, call)).await,
         Operation::GetBucketTagging => Box::pin(setting::get::<BucketTagging>(cx, call)).await,
         Operation::PutBucketTagging => Box::pin(setting::put::<BucketTagging>(cx, call)).await,
         Operation::DeleteBucketTagging => {
             Box::pin(setting::delete::<BucketTagging>(cx, call)).await
         }
         Operation::GetBucketLifecycleConfiguration => {
-            Box::pin(setting::get::<Lifecycle>(cx, call)).await
+            Box::pin(setting::get::<BucketLifecycle>(cx, call)).await
         }
         Operation::PutBucketLifecycleConfiguration => {
-            Box::pin(setting::put::<Lifecycle>(cx, call)).await
+            Box::pin(setting::put::<BucketLifecycle>(cx, call)).await
         }
-        Operation::DeleteBucketLifecycle => Box::pin(setting::delete::<Lifecycle>(cx, call)).await,
+        Operation::DeleteBucketLifecycle => {
+            Box::pin(setting::delete::<BucketLifecycle>(cx, call)).await
+        }
         Operation::GetObjectTagging => Box::pin(tagging::get_object_tagging(cx, call)).await,
         Operation::PutObjectTagging => Box::pin(tagging::put_object_tagging(cx, call)).await,
         Operation::DeleteObjectTagging => Box::pin(tagging::delete_object_tagging(cx, call)).await,
-        Operation::Options => Ok(bucket::cors::options()),
-        Operation::ReadUnset { name, .. } => unset::read(call, name),
+        Operation::Options => Ok(bucket::cors::preflight_response()),
+        Operation::ReadUnset { name, .. } => unset::get_setting(call, name),
         Operation::Unsupported { .. } => Err(S3Error::not_implemented(call.request.op.name())),
     }
 }

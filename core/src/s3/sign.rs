@@ -13,29 +13,29 @@ use crate::{
     http::RequestHead,
     s3::{
         auth::{
-            Chain,
-            canonical::{self, ALGORITHM, CredentialScope, Parts},
+            SignatureChain,
+            canonical::{self, ALGORITHM, CanonicalRequest, CredentialScope},
         },
         date,
         error::S3Error,
-        request::Query,
+        request::QueryParams,
     },
     time::Timestamp,
 };
 
 /// Signs requests with one access key for one region.
 #[derive(Clone)]
-pub struct Signer {
+pub struct RequestSigner {
     key_id: String,
     secret: String,
     region: String,
     /// The signing key of a day takes four HMACs. Clients with thousands of requests per second reuse it.
-    today: Option<(String, hmac::Key)>,
+    cached_key: Option<(String, hmac::Key)>,
 }
 
 /// How the signature covers the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Payload<'a> {
+pub enum PayloadSigning<'a> {
     /// The signature does not cover the body.
     Unsigned,
     /// The signature covers the SHA-256 of these bytes.
@@ -48,25 +48,25 @@ pub enum Payload<'a> {
 
 /// Encodes a body with `aws-chunked` framing and continues the signature chain of the request head.
 #[derive(Debug)]
-pub struct Framer {
-    chain: Option<Chain>,
+pub struct ChunkEncoder {
+    chain: Option<SignatureChain>,
     trailer: Option<Algorithm>,
 }
 
-impl Signer {
+impl RequestSigner {
     pub fn new(
         key_id: impl Into<String>,
         secret: impl Into<String>,
         region: impl Into<String>,
     ) -> Self {
         let (key_id, secret, region) = (key_id.into(), secret.into(), region.into());
-        Self { key_id, secret, region, today: None }
+        Self { key_id, secret, region, cached_key: None }
     }
 
     /// Keeps the key ID and the region.
     #[must_use]
     pub fn with_secret(self, secret: impl Into<String>) -> Self {
-        Self { secret: secret.into(), today: None, ..self }
+        Self { secret: secret.into(), cached_key: None, ..self }
     }
 
     /// Signs all relevant fields of the head, which must contain `host`. Adds `x-amz-date`, `x-amz-content-sha256`,
@@ -75,30 +75,32 @@ impl Signer {
     pub fn sign(
         &mut self,
         head: &mut RequestHead,
-        payload: Payload<'_>,
+        payload: PayloadSigning<'_>,
         now: Timestamp,
-    ) -> Result<Framer, S3Error> {
-        let stamp = date::amz(now);
+    ) -> Result<ChunkEncoder, S3Error> {
+        let stamp = date::to_amz(now);
         let (value, trailer) = match payload {
-            Payload::Unsigned => ("UNSIGNED-PAYLOAD".to_owned(), None),
-            Payload::Signed(bytes) => (hex::encode(digest(&SHA256, bytes)), None),
-            Payload::Chunked(None) => ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD".to_owned(), None),
-            Payload::Chunked(trailer) => {
+            PayloadSigning::Unsigned => ("UNSIGNED-PAYLOAD".to_owned(), None),
+            PayloadSigning::Signed(bytes) => (hex::encode(digest(&SHA256, bytes)), None),
+            PayloadSigning::Chunked(None) => {
+                ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD".to_owned(), None)
+            }
+            PayloadSigning::Chunked(trailer) => {
                 ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER".to_owned(), trailer)
             }
-            Payload::UnsignedChunked(trailer) => {
+            PayloadSigning::UnsignedChunked(trailer) => {
                 ("STREAMING-UNSIGNED-PAYLOAD-TRAILER".to_owned(), Some(trailer))
             }
         };
         if let Some(trailer) = trailer {
-            let name = Bytes::from_static(trailer.header().as_bytes());
+            let name = Bytes::from_static(trailer.header_name().as_bytes());
             head.headers.push(("x-amz-trailer".to_owned(), name));
         }
         head.headers.push(("x-amz-date".to_owned(), Bytes::from(stamp.clone())));
         head.headers.push(("x-amz-content-sha256".to_owned(), Bytes::from(value.clone())));
 
         let (path, query) = head.path_and_query();
-        let query = Query::parse(query.unwrap_or_default())?;
+        let query = QueryParams::parse(query.unwrap_or_default())?;
         let mut signed: Vec<&str> = head.headers.iter().map(|(name, _)| name.as_str()).collect();
         signed.retain(|name| {
             name.starts_with("x-amz-")
@@ -106,18 +108,18 @@ impl Signer {
         });
         signed.sort_unstable();
         signed.dedup();
-        let parts = Parts {
+        let parts = CanonicalRequest {
             method: &head.method,
             path,
             query: &query,
-            presigned: false,
+            is_presigned: false,
             headers: &head.headers,
-            signed: &signed,
-            payload: &value,
+            signed_headers: &signed,
+            payload_hash: &value,
         };
         let scope = self.scope(&stamp);
-        let key = self.key(&scope);
-        let text = canonical::string_to_sign(&stamp, &scope, &parts.canonical());
+        let key = self.signing_key(&scope);
+        let text = canonical::string_to_sign(&stamp, &scope, &parts.format());
         let seed = hmac::sign(&key, text.as_bytes());
         let authorization = format!(
             "{ALGORITHM} Credential={}/{scope}, SignedHeaders={}, Signature={}",
@@ -126,9 +128,9 @@ impl Signer {
             hex::encode(seed)
         );
         head.headers.push(("authorization".to_owned(), Bytes::from(authorization)));
-        let chain = matches!(payload, Payload::Chunked(_))
-            .then(|| Chain::new(key, &stamp, &scope, seed.as_ref()));
-        Ok(Framer { chain, trailer })
+        let chain = matches!(payload, PayloadSigning::Chunked(_))
+            .then(|| SignatureChain::new(key, &stamp, &scope, seed.as_ref()));
+        Ok(ChunkEncoder { chain, trailer })
     }
 
     /// Returns the raw target of a presigned URL for `method` on `target` (a path with an optional query) at `host`. It
@@ -141,10 +143,14 @@ impl Signer {
         expires: Duration,
         now: Timestamp,
     ) -> Result<String, S3Error> {
-        let stamp = date::amz(now);
+        let stamp = date::to_amz(now);
         let scope = self.scope(&stamp);
         let mut credential = String::new();
-        canonical::encode(&mut credential, format!("{}/{scope}", self.key_id).as_bytes(), false);
+        canonical::uri_encode(
+            &mut credential,
+            format!("{}/{scope}", self.key_id).as_bytes(),
+            false,
+        );
         let separator = if target.contains('?') { '&' } else { '?' };
         let target = format!(
             "{target}{separator}X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={credential}&X-Amz-Date={stamp}\
@@ -152,19 +158,19 @@ impl Signer {
             expires.as_secs()
         );
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
-        let query = Query::parse(query.as_bytes())?;
+        let query = QueryParams::parse(query.as_bytes())?;
         let headers = [("host".to_owned(), Bytes::copy_from_slice(host.as_bytes()))];
-        let parts = Parts {
+        let parts = CanonicalRequest {
             method,
             path: path.as_bytes(),
             query: &query,
-            presigned: true,
+            is_presigned: true,
             headers: &headers,
-            signed: &["host"],
-            payload: "UNSIGNED-PAYLOAD",
+            signed_headers: &["host"],
+            payload_hash: "UNSIGNED-PAYLOAD",
         };
-        let text = canonical::string_to_sign(&stamp, &scope, &parts.canonical());
-        let signature = hmac::sign(&self.key(&scope), text.as_bytes());
+        let text = canonical::string_to_sign(&stamp, &scope, &parts.format());
+        let signature = hmac::sign(&self.signing_key(&scope), text.as_bytes());
         Ok(format!("{target}&X-Amz-Signature={}", hex::encode(signature)))
     }
 
@@ -176,19 +182,19 @@ impl Signer {
         }
     }
 
-    fn key(&mut self, scope: &CredentialScope) -> hmac::Key {
-        if let Some((day, key)) = &self.today
+    fn signing_key(&mut self, scope: &CredentialScope) -> hmac::Key {
+        if let Some((day, key)) = &self.cached_key
             && *day == scope.day
         {
             return key.clone();
         }
         let key = canonical::signing_key(&self.secret, scope);
-        self.today = Some((scope.day.clone(), key.clone()));
+        self.cached_key = Some((scope.day.clone(), key.clone()));
         key
     }
 }
 
-impl std::fmt::Debug for Signer {
+impl std::fmt::Debug for RequestSigner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Signer")
             .field("key_id", &self.key_id)
@@ -197,23 +203,23 @@ impl std::fmt::Debug for Signer {
     }
 }
 
-impl Framer {
+impl ChunkEncoder {
     /// Encodes the whole `body` in chunks of `chunk` bytes. Returns it unchanged if the head was not signed for chunks.
-    pub fn frame(mut self, body: &[u8], chunk: usize) -> Vec<u8> {
+    pub fn encode(mut self, body: &[u8], chunk: usize) -> Vec<u8> {
         assert!(chunk > 0, "a chunk of no bytes ends the body");
         if self.chain.is_none() && self.trailer.is_none() {
             return body.to_vec();
         }
         let mut out = Vec::with_capacity(body.len() + (body.len() / chunk + 2) * 100);
         for piece in body.chunks(chunk) {
-            self.head(&mut out, piece);
+            self.write_chunk_header(&mut out, piece);
             out.extend_from_slice(piece);
             out.extend_from_slice(b"\r\n");
         }
-        self.head(&mut out, b"");
+        self.write_chunk_header(&mut out, b"");
         if let Some(algorithm) = self.trailer {
-            let checksum: Checksum = crate::s3::digest::checksum(algorithm, body);
-            let line = format!("{}:{}", algorithm.header(), checksum.text(None));
+            let checksum: Checksum = crate::s3::digest::compute_checksum(algorithm, body);
+            let line = format!("{}:{}", algorithm.header_name(), checksum.to_base64(None));
             out.extend_from_slice(line.as_bytes());
             out.extend_from_slice(b"\r\n");
             if let Some(chain) = &mut self.chain {
@@ -228,7 +234,7 @@ impl Framer {
         out
     }
 
-    fn head(&mut self, out: &mut Vec<u8>, piece: &[u8]) {
+    fn write_chunk_header(&mut self, out: &mut Vec<u8>, piece: &[u8]) {
         out.extend_from_slice(format!("{:x}", piece.len()).as_bytes());
         if let Some(chain) = &mut self.chain {
             out.extend_from_slice(b";chunk-signature=");

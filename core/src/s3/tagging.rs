@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     bucket::setting::Setting,
-    call::{Call, Response},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     object::{get, marks, version},
-    request::{Query, Request},
+    request::{QueryParams, Request},
     xml,
 };
 use crate::{
@@ -23,20 +23,20 @@ use crate::{
     task::Cx,
 };
 
-const OBJECT_MAX: usize = 10;
+const OBJECT_TAGS_MAX: usize = 10;
 
-const BUCKET_MAX: usize = 50;
-
-/// In characters.
-const KEY_MAX: usize = 128;
+const BUCKET_TAGS_MAX: usize = 50;
 
 /// In characters.
-const VALUE_MAX: usize = 256;
+const TAG_KEY_MAX: usize = 128;
+
+/// In characters.
+const TAG_VALUE_MAX: usize = 256;
 
 /// The header field with the tags of a new object.
-const HEADER: &str = "x-amz-tagging";
+const TAGGING_HEADER: &str = "x-amz-tagging";
 
-const ROOT: &str = "Tagging";
+const XML_ROOT: &str = "Tagging";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -58,28 +58,28 @@ struct Tag {
     value: String,
 }
 
-pub(crate) async fn get_object_tagging(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
-    let stored = get::current(cx, call, &target, false).await?;
+    let stored = get::read_authorized(cx, call, &target, false).await?;
     let response = Response::xml(200, to_xml(&stored.row.marks.tags.value)?);
-    Ok(version::tell_read(response, &target, &stored.row))
+    Ok(version::add_read_id(response, &target, &stored.row))
 }
 
-pub(crate) async fn put_object_tagging(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     call.require_digest()?;
-    let document = call.document(cx).await?;
-    let row = set(cx, call, parse(&document, OBJECT_MAX)?).await?;
-    Ok(version::tell_read(Response::empty(200), &call.target(), &row))
+    let document = call.read_document(cx).await?;
+    let row = set_object_tags(cx, call, parse_tags(&document, OBJECT_TAGS_MAX)?).await?;
+    Ok(version::add_read_id(Response::empty(200), &call.target(), &row))
 }
 
-pub(crate) async fn delete_object_tagging(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let row = set(cx, call, Tags::new()).await?;
-    Ok(version::tell_read(Response::empty(204), &call.target(), &row))
+pub(crate) async fn delete_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let row = set_object_tags(cx, call, Tags::new()).await?;
+    Ok(version::add_read_id(Response::empty(204), &call.target(), &row))
 }
 
-async fn set(cx: Cx, call: &Call, tags: Tags) -> Result<ObjectRow, S3Error> {
+async fn set_object_tags(cx: Cx, call: &S3Call, tags: Tags) -> Result<ObjectRow, S3Error> {
     let new = tags.clone();
-    marks::change(cx, call, Some(&tags), |marks, now| marks.tags.set(new, now)).await
+    marks::update_marks(cx, call, Some(&tags), |marks, now| marks.tags.set(new, now)).await
 }
 
 /// The tags of a bucket, stored as their XML document.
@@ -90,104 +90,106 @@ impl Setting for BucketTagging {
     type Row = SettingRow;
     const NAME: &str = "tagging";
     const PUT_STATUS: u16 = 204;
-    const UNSET: Option<(Code, &str)> = Some((Code::NoSuchTagSet, "The TagSet does not exist"));
+    const UNSET_ERROR: Option<(Code, &str)> =
+        Some((Code::NoSuchTagSet, "The TagSet does not exist"));
 
-    fn register(row: &mut SettingRow) -> &mut Lww<Option<String>> {
+    fn field_mut(row: &mut SettingRow) -> &mut Lww<Option<String>> {
         &mut row.document
     }
 
     fn parse(document: &[u8]) -> Result<Option<String>, S3Error> {
-        let tags = parse(document, BUCKET_MAX)?;
+        let tags = parse_tags(document, BUCKET_TAGS_MAX)?;
         if tags.is_empty() {
             return Ok(None);
         }
         Ok(Some(String::from_utf8_lossy(&to_xml(&tags)?).into_owned()))
     }
 
-    fn print(document: &Option<String>) -> Result<Bytes, S3Error> {
+    fn to_xml(document: &Option<String>) -> Result<Bytes, S3Error> {
         Ok(document.clone().unwrap_or_default().into())
     }
 }
 
 /// Parses a document with at most `max` tags.
-fn parse(document: &[u8], max: usize) -> Result<Tags, S3Error> {
-    let Tagging { tag_set } = xml::parse_known(document, ROOT)?;
+fn parse_tags(document: &[u8], max: usize) -> Result<Tags, S3Error> {
+    let Tagging { tag_set } = xml::parse_strict(document, XML_ROOT)?;
     let mut tags = Tags::new();
     for Tag { key, value } in tag_set.tag {
         if tags.insert(key, value).is_some() {
-            return Err(invalid("Cannot provide multiple Tags with the same key"));
+            return Err(invalid_tag_error("Cannot provide multiple Tags with the same key"));
         }
     }
-    check(&tags, max)?;
+    check_tags(&tags, max)?;
     Ok(tags)
 }
 
 /// Returns the XML document, with tags sorted by key.
 fn to_xml(tags: &Tags) -> Result<Bytes, S3Error> {
     let tag = tags.iter().map(|(key, value)| Tag { key: key.clone(), value: value.clone() });
-    xml::to_xml(ROOT, &Tagging { tag_set: TagSet { tag: tag.collect() } })
+    xml::to_xml(XML_ROOT, &Tagging { tag_set: TagSet { tag: tag.collect() } })
 }
 
 /// Converts a document with tags to the format of the header.
 pub(super) fn to_header(document: &str) -> Result<String, S3Error> {
-    let tags = parse(document.as_bytes(), OBJECT_MAX)?;
+    let tags = parse_tags(document.as_bytes(), OBJECT_TAGS_MAX)?;
     let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let pairs = tags.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value)));
     Ok(pairs.collect::<Vec<_>>().join("&"))
 }
 
 /// Parses the tags of a new object from `x-amz-tagging`, which has the format of a query.
-pub fn of_header(request: &Request) -> Result<Tags, S3Error> {
-    let value = request.header(HEADER).unwrap_or_default();
+pub fn parse_header(request: &Request) -> Result<Tags, S3Error> {
+    let value = request.header(TAGGING_HEADER).unwrap_or_default();
     let wrong = || {
         let message = "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without \
                        tag name duplicates.";
-        S3Error::invalid_argument(HEADER, String::from_utf8_lossy(value), message)
+        S3Error::invalid_argument(TAGGING_HEADER, String::from_utf8_lossy(value), message)
     };
-    let pairs = Query::parse(value).map_err(|_| wrong())?;
+    let pairs = QueryParams::parse(value).map_err(|_| wrong())?;
     let mut tags = Tags::new();
     for (key, value) in pairs.iter() {
         if tags.insert(key.to_owned(), value.to_owned()).is_some() {
             return Err(wrong());
         }
     }
-    check(&tags, OBJECT_MAX)?;
+    check_tags(&tags, OBJECT_TAGS_MAX)?;
     Ok(tags)
 }
 
-fn check(tags: &Tags, max: usize) -> Result<(), S3Error> {
+fn check_tags(tags: &Tags, max: usize) -> Result<(), S3Error> {
     if tags.len() > max {
-        return Err(invalid(format!(
+        return Err(invalid_tag_error(format!(
             "There are {} tags, and at most {max} are allowed",
             tags.len()
         )));
     }
     for (key, value) in tags {
-        if key.is_empty() || !is_text(key, KEY_MAX) {
-            return Err(invalid("The TagKey you have provided is invalid").detail("TagKey", key));
-        }
-        if !is_text(value, VALUE_MAX) {
+        if key.is_empty() || !is_valid_text(key, TAG_KEY_MAX) {
             return Err(
-                invalid("The TagValue you have provided is invalid").detail("TagValue", value)
+                invalid_tag_error("The TagKey you have provided is invalid").detail("TagKey", key)
             );
+        }
+        if !is_valid_text(value, TAG_VALUE_MAX) {
+            return Err(invalid_tag_error("The TagValue you have provided is invalid")
+                .detail("TagValue", value));
         }
         if key.get(..4).is_some_and(|prefix| prefix.eq_ignore_ascii_case("aws:")) {
             let message = "System tags cannot be added/updated by requester";
-            return Err(invalid(message).detail("TagKey", key));
+            return Err(invalid_tag_error(message).detail("TagKey", key));
         }
     }
     Ok(())
 }
 
 /// Whether a text has only characters that AWS allows, and at most `max` of them.
-fn is_text(text: &str, max: usize) -> bool {
+fn is_valid_text(text: &str, max: usize) -> bool {
     let is_allowed = |c: char| {
         c.is_alphanumeric() || "+-=._:/@".contains(c) || (c.is_whitespace() && !c.is_control())
     };
     text.chars().count() <= max && text.chars().all(is_allowed)
 }
 
-fn invalid(message: impl Into<String>) -> S3Error {
+fn invalid_tag_error(message: impl Into<String>) -> S3Error {
     S3Error::new(Code::InvalidTag, message)
 }
 
@@ -196,11 +198,11 @@ mod tests {
     use super::*;
     use crate::{http::RequestHead, s3::request, view::Config};
 
-    fn tags(pairs: &[(&str, &str)]) -> Tags {
+    fn to_tags(pairs: &[(&str, &str)]) -> Tags {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
-    fn document(pairs: &[(&str, &str)]) -> String {
+    fn tagging_xml(pairs: &[(&str, &str)]) -> String {
         let tag = |(key, value): &(&str, &str)| {
             format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>")
         };
@@ -208,26 +210,26 @@ mod tests {
         format!("<Tagging xmlns=\"{}\"><TagSet>{tags}</TagSet></Tagging>", xml::NAMESPACE)
     }
 
-    fn header(value: &str) -> Result<Tags, Code> {
+    fn parse_header_value(value: &str) -> Result<Tags, Code> {
         let head = RequestHead {
             method: "PUT".to_owned(),
             target: b"/b/k".to_vec(),
-            headers: vec![(HEADER.to_owned(), Bytes::from(value.to_owned()))],
+            headers: vec![(TAGGING_HEADER.to_owned(), Bytes::from(value.to_owned()))],
             body_len: Some(0),
             peer: String::new(),
             is_secure: false,
         };
         let request = request::parse(head, &Config::default()).expect("a request");
-        of_header(&request).map_err(|error| error.code)
+        parse_header(&request).map_err(|error| error.code)
     }
 
     #[test]
-    fn a_document_is_written_as_it_is_read() {
+    fn tagging_xml_round_trips_and_malformed_xml_is_refused() {
         for pairs in [&[][..], &[("a", ""), ("colour of the sky", "blue + grey/é")]] {
-            let read = parse(document(pairs).as_bytes(), OBJECT_MAX);
-            assert_eq!(read, Ok(tags(pairs)));
-            let written = to_xml(&tags(pairs)).expect("plain text");
-            assert_eq!(parse(&written, OBJECT_MAX), read);
+            let read = parse_tags(tagging_xml(pairs).as_bytes(), OBJECT_TAGS_MAX);
+            assert_eq!(read, Ok(to_tags(pairs)));
+            let written = to_xml(&to_tags(pairs)).expect("plain text");
+            assert_eq!(parse_tags(&written, OBJECT_TAGS_MAX), read);
         }
         for wrong in [
             "<Tagging/>",
@@ -235,18 +237,18 @@ mod tests {
             "<Tagging><TagSet><Tag><Key>a</Key><Value/><More/></Tag></TagSet></Tagging>",
             "<TagSet/>",
         ] {
-            let error = parse(wrong.as_bytes(), OBJECT_MAX).expect_err(wrong);
+            let error = parse_tags(wrong.as_bytes(), OBJECT_TAGS_MAX).expect_err(wrong);
             assert_eq!(error.code, Code::MalformedXML, "{wrong}");
         }
     }
 
     #[test]
-    fn tags_have_the_limits_of_aws() {
-        let (key, value) = ("é".repeat(KEY_MAX), "é".repeat(VALUE_MAX));
-        let names: Vec<String> = (0..=OBJECT_MAX).map(|n| format!("k{n}")).collect();
+    fn tags_beyond_aws_limits_are_refused() {
+        let (key, value) = ("é".repeat(TAG_KEY_MAX), "é".repeat(TAG_VALUE_MAX));
+        let names: Vec<String> = (0..=OBJECT_TAGS_MAX).map(|n| format!("k{n}")).collect();
         let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "")).collect();
-        assert!(parse(document(&[(&key, &value)]).as_bytes(), 1).is_ok());
-        assert!(parse(document(&many[1..]).as_bytes(), OBJECT_MAX).is_ok());
+        assert!(parse_tags(tagging_xml(&[(&key, &value)]).as_bytes(), 1).is_ok());
+        assert!(parse_tags(tagging_xml(&many[1..]).as_bytes(), OBJECT_TAGS_MAX).is_ok());
         for refused in [
             &many[..],
             &[("", "v")],
@@ -258,19 +260,20 @@ mod tests {
             &[(&format!("{key}a"), "")],
             &[("a", &format!("{value}a"))],
         ] {
-            let error = parse(document(refused).as_bytes(), OBJECT_MAX).expect_err("refused");
+            let error =
+                parse_tags(tagging_xml(refused).as_bytes(), OBJECT_TAGS_MAX).expect_err("refused");
             assert_eq!(error.code, Code::InvalidTag, "{refused:?}");
         }
     }
 
     #[test]
-    fn the_header_is_written_like_a_query() {
-        assert_eq!(header("a=1&b"), Ok(tags(&[("a", "1"), ("b", "")])));
-        assert_eq!(header("a%20b=c+d%2B"), Ok(tags(&[("a b", "c d+")])));
-        assert_eq!(header(""), Ok(Tags::new()));
-        assert_eq!(header("a=1&a=2"), Err(Code::InvalidArgument));
-        assert_eq!(header("a=%FF"), Err(Code::InvalidArgument));
-        assert_eq!(header("=1"), Err(Code::InvalidTag));
-        assert_eq!(header("aws:a=1"), Err(Code::InvalidTag));
+    fn tagging_header_is_parsed_as_query_string() {
+        assert_eq!(parse_header_value("a=1&b"), Ok(to_tags(&[("a", "1"), ("b", "")])));
+        assert_eq!(parse_header_value("a%20b=c+d%2B"), Ok(to_tags(&[("a b", "c d+")])));
+        assert_eq!(parse_header_value(""), Ok(Tags::new()));
+        assert_eq!(parse_header_value("a=1&a=2"), Err(Code::InvalidArgument));
+        assert_eq!(parse_header_value("a=%FF"), Err(Code::InvalidArgument));
+        assert_eq!(parse_header_value("=1"), Err(Code::InvalidTag));
+        assert_eq!(parse_header_value("aws:a=1"), Err(Code::InvalidTag));
     }
 }

@@ -4,13 +4,13 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations_Amazon_Simple_Storage_Service.html>
 
 use super::{
-    call::{Call, Response},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     xml,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum UnsetResponse {
     /// The error for a missing setting.
     Error(Code, &'static str),
     /// A document with this root and this content.
@@ -19,10 +19,10 @@ enum Answer {
     List(&'static str),
 }
 
-use Answer::{Document, Error, List};
+use UnsetResponse::{Document, Error, List};
 
 /// By the name of the operation on AWS.
-const READS: &[(&str, Answer)] = &[
+const UNSET_RESPONSES: &[(&str, UnsetResponse)] = &[
     ("GetBucketAccelerateConfiguration", Document("AccelerateConfiguration", "")),
     ("GetBucketAnalyticsConfiguration", List("ListBucketAnalyticsConfigurationResult")),
     (
@@ -45,23 +45,23 @@ const READS: &[(&str, Answer)] = &[
     ),
 ];
 
-pub(crate) fn read(call: &Call, name: &str) -> Result<Response, S3Error> {
-    let read = READS.iter().find(|(each, _)| *each == name);
-    let (_, answer) = *read.expect("each operation of this kind has an answer");
+pub(crate) fn get_setting(call: &S3Call, name: &str) -> Result<Response, S3Error> {
+    let read = UNSET_RESPONSES.iter().find(|(each, _)| *each == name);
+    let (_, response) = *read.expect("each operation of this kind has an answer");
     let missing =
         |code, message| S3Error::new(code, message).detail("BucketName", &call.bucket().name);
-    match answer {
+    match response {
         Error(code, message) => Err(missing(code, message)),
         List(_) if call.request.query.has("id") => {
             Err(missing(Code::NoSuchConfiguration, "The specified configuration does not exist."))
         }
-        List(root) => Ok(document(root, "<IsTruncated>false</IsTruncated>")),
-        Document(root, inside) => Ok(document(root, inside)),
+        List(root) => Ok(xml_response(root, "<IsTruncated>false</IsTruncated>")),
+        Document(root, content) => Ok(xml_response(root, content)),
     }
 }
 
-fn document(root: &str, inside: &str) -> Response {
+fn xml_response(root: &str, content: &str) -> Response {
     let (declaration, namespace) = (xml::DECLARATION, xml::NAMESPACE);
-    let text = format!("{declaration}<{root} xmlns=\"{namespace}\">{inside}</{root}>");
+    let text = format!("{declaration}<{root} xmlns=\"{namespace}\">{content}</{root}>");
     Response::xml(200, text)
 }

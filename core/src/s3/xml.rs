@@ -14,26 +14,26 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::s3::error::{Code, S3Error};
 
-pub use elements::{Element, Elements, each};
+pub use elements::{Element, ElementReader, for_each_element};
 
 pub const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 
 /// The namespace of all S3 documents except errors.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
-/// The maximum size of a `Delete` document: 1,000 keys of 1,024 bytes with their markup, and the same again for
+/// The maximum size of a `SampleDelete` document: 1,000 keys of 1,024 bytes with their markup, and the same again for
 /// references.
-pub const DELETE_MAX: u32 = 2 << 20;
+pub const DELETE_XML_MAX: u32 = 2 << 20;
 
 /// The maximum size of a `CompleteMultipartUpload` document: 10,000 parts, each with an ETag and every kind of
 /// checksum.
-pub const COMPLETE_MAX: u32 = 6 << 20;
+pub const COMPLETE_XML_MAX: u32 = 6 << 20;
 
 /// The maximum size of a `WebsiteConfiguration`: 1,000 rules with all their markup, and the maximum text of a website.
-pub const WEBSITE_MAX: u32 = 1 << 20;
+pub const WEBSITE_XML_MAX: u32 = 1 << 20;
 
 /// The maximum size of a `LifecycleConfiguration`: 1,000 rules with all their markup, and the maximum text of them.
-pub const LIFECYCLE_MAX: u32 = 1 << 20;
+pub const LIFECYCLE_XML_MAX: u32 = 1 << 20;
 
 /// The maximum size of any other document.
 pub const DOCUMENT_MAX: u32 = 64 << 10;
@@ -43,7 +43,7 @@ const DEPTH_MAX: usize = 16;
 
 /// Events that the parser buffers while it searches the rest of a list whose elements are not adjacent: 1.5 MiB. A CORS
 /// configuration of [`DOCUMENT_MAX`] has fewer, and no other document that is parsed as a whole has such lists.
-const EVENTS_MAX: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("not zero");
+const BUFFERED_EVENTS_MAX: NonZeroUsize = NonZeroUsize::new(16 << 10).expect("not zero");
 
 /// Serialises `value` as an element `root` of the S3 namespace.
 pub fn to_xml<T: Serialize>(root: &str, value: &T) -> Result<Bytes, S3Error> {
@@ -56,7 +56,7 @@ pub fn to_xml_with<T: Serialize>(root: &str, value: &T, more: &str) -> Result<By
     text.push_str(DECLARATION);
     let start = text.len();
     quick_xml::se::to_writer_with_root(&mut text, root, value)
-        .map_err(|error| unwritable(&error))?;
+        .map_err(|error| encoding_error(&error))?;
     text.insert_str(start + 1 + root.len(), &format!(" xmlns=\"{NAMESPACE}\""));
     if !more.is_empty() {
         let end = format!("</{root}>");
@@ -65,61 +65,61 @@ pub fn to_xml_with<T: Serialize>(root: &str, value: &T, more: &str) -> Result<By
         text.extend([more, &end]);
     }
     // Our markup contains no such characters, so all of them are text.
-    if is_representable(&text) && !text.contains('\r') {
+    if is_xml_text(&text) && !text.contains('\r') {
         return Ok(Bytes::from(text));
     }
-    let mut whole = String::with_capacity(text.len() + 64);
+    let mut escaped = String::with_capacity(text.len() + 64);
     for c in text.chars() {
         // Parsers turn a bare carriage return into a line feed.
-        if is_character(c) && c != '\r' {
-            whole.push(c);
+        if is_xml_char(c) && c != '\r' {
+            escaped.push(c);
         } else {
-            whole.push_str(&format!("&#{};", u32::from(c)));
+            escaped.push_str(&format!("&#{};", u32::from(c)));
         }
     }
-    Ok(Bytes::from(whole))
+    Ok(Bytes::from(escaped))
 }
 
 /// Serialises `value` as an element within a document.
-pub fn element<T: Serialize>(name: &str, value: &T) -> Result<String, S3Error> {
-    quick_xml::se::to_string_with_root(name, value).map_err(|error| unwritable(&error))
+pub fn to_element<T: Serialize>(name: &str, value: &T) -> Result<String, S3Error> {
+    quick_xml::se::to_string_with_root(name, value).map_err(|error| encoding_error(&error))
 }
 
-fn unwritable(error: &quick_xml::SeError) -> S3Error {
+fn encoding_error(error: &quick_xml::SeError) -> S3Error {
     let message = format!("The response could not be encoded as XML: {error}.");
     S3Error::new(Code::InternalError, message)
 }
 
 /// Parses a document with the root element `root`, in any namespace. Fails with `MalformedXML`.
 pub fn parse<T: DeserializeOwned>(document: &[u8], root: &str) -> Result<T, S3Error> {
-    deserialize(checked(document, root)?)
+    deserialize_text(decode_and_check(document, root)?)
 }
 
 /// Like [`parse`], for types that refuse unknown elements. Ignores attributes, which only declare namespaces here.
-pub fn parse_known<T: DeserializeOwned>(document: &[u8], root: &str) -> Result<T, S3Error> {
-    let bare = without_attributes(checked(document, root)?);
-    deserialize(&bare.map_err(|error| malformed(&error.to_string()))?)
+pub fn parse_strict<T: DeserializeOwned>(document: &[u8], root: &str) -> Result<T, S3Error> {
+    let bare = without_attributes(decode_and_check(document, root)?);
+    deserialize_text(&bare.map_err(|error| malformed_error(&error.to_string()))?)
 }
 
-fn checked<'a>(document: &'a [u8], root: &str) -> Result<&'a str, S3Error> {
-    let text = text(document)?;
-    check(text, root).map_err(|what| malformed(&what))?;
+fn decode_and_check<'a>(document: &'a [u8], root: &str) -> Result<&'a str, S3Error> {
+    let text = decode_utf8(document)?;
+    check_structure(text, root).map_err(|what| malformed_error(&what))?;
     Ok(text)
 }
 
-fn text(document: &[u8]) -> Result<&str, S3Error> {
+fn decode_utf8(document: &[u8]) -> Result<&str, S3Error> {
     let document = document.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(document);
-    std::str::from_utf8(document).map_err(|_| malformed("not UTF-8"))
+    std::str::from_utf8(document).map_err(|_| malformed_error("not UTF-8"))
 }
 
-fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, S3Error> {
+fn deserialize_text<T: DeserializeOwned>(text: &str) -> Result<T, S3Error> {
     let mut deserializer = Deserializer::from_str(text);
-    deserializer.event_buffer_size(Some(EVENTS_MAX));
-    T::deserialize(&mut deserializer).map_err(|error| malformed(&error.to_string()))
+    deserializer.event_buffer_size(Some(BUFFERED_EVENTS_MAX));
+    T::deserialize(&mut deserializer).map_err(|error| malformed_error(&error.to_string()))
 }
 
 /// The error for a document that does not fit the operation.
-pub fn malformed(what: &str) -> S3Error {
+pub fn malformed_error(what: &str) -> S3Error {
     S3Error::new(
         Code::MalformedXML,
         format!(
@@ -142,36 +142,36 @@ fn without_attributes(text: &str) -> Result<String, quick_xml::Error> {
     }
 }
 
-fn check(text: &str, root: &str) -> Result<(), String> {
-    let (mut reader, mut walk) = (Reader::from_str(text), Walk::new(root));
-    while !walk.event(&reader.read_event().map_err(|error| error.to_string())?)? {}
+fn check_structure(text: &str, root: &str) -> Result<(), String> {
+    let (mut reader, mut checker) = (Reader::from_str(text), StructureChecker::new(root));
+    while !checker.check_event(&reader.read_event().map_err(|error| error.to_string())?)? {}
     Ok(())
 }
 
 /// Checks the structure of a document: one root with the right name, only blanks and comments around it, no document
 /// type, limited nesting.
-struct Walk<'a> {
+struct StructureChecker<'a> {
     root: &'a str,
     depth: usize,
-    seen: bool,
+    has_root: bool,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> StructureChecker<'a> {
     fn new(root: &'a str) -> Self {
-        Self { root, depth: 0, seen: false }
+        Self { root, depth: 0, has_root: false }
     }
 
     /// Checks the next event. Returns true at the end.
-    fn event(&mut self, event: &Event<'_>) -> Result<bool, String> {
-        let Self { root, depth, seen } = self;
+    fn check_event(&mut self, event: &Event<'_>) -> Result<bool, String> {
+        let Self { root, depth, has_root } = self;
         match event {
             Event::Start(element) | Event::Empty(element) => {
                 if *depth == 0 {
                     let name = element.local_name();
-                    if *seen || name.as_ref() != *root {
+                    if *has_root || name.as_ref() != *root {
                         return Err(format!("the root element must be {root}"));
                     }
-                    *seen = true;
+                    *has_root = true;
                 }
                 if matches!(event, Event::Start(_)) {
                     *depth += 1;
@@ -191,7 +191,7 @@ impl<'a> Walk<'a> {
                 return Err("text outside of the root element".to_owned());
             }
             Event::DocType(_) => return Err("document types are not allowed".to_owned()),
-            Event::Eof if *depth == 0 && *seen => return Ok(true),
+            Event::Eof if *depth == 0 && *has_root => return Ok(true),
             Event::Eof => return Err(format!("no whole {root} element")),
             Event::Text(_)
             | Event::CData(_)
@@ -204,11 +204,11 @@ impl<'a> Walk<'a> {
     }
 }
 
-pub use crate::domain::limits::is_representable;
+pub use crate::domain::limits::is_xml_text;
 
 /// Appends `<name>value</name>`, and replaces characters that XML cannot represent with U+FFFD. For texts that people
 /// read.
-pub(crate) fn element_lossy(out: &mut String, name: &str, value: &str) {
+pub(crate) fn push_element_lossy(out: &mut String, name: &str, value: &str) {
     out.push('<');
     out.push_str(name);
     out.push('>');
@@ -218,7 +218,7 @@ pub(crate) fn element_lossy(out: &mut String, name: &str, value: &str) {
             '>' => out.push_str("&gt;"),
             '&' => out.push_str("&amp;"),
             '\r' => out.push_str("&#13;"),
-            c if is_character(c) => out.push(c),
+            c if is_xml_char(c) => out.push(c),
             _ => out.push(char::REPLACEMENT_CHARACTER),
         }
     }
@@ -228,7 +228,7 @@ pub(crate) fn element_lossy(out: &mut String, name: &str, value: &str) {
 }
 
 /// The `Char` production of XML 1.0 (section 2.2). A `char` is never a surrogate.
-fn is_character(c: char) -> bool {
+fn is_xml_char(c: char) -> bool {
     matches!(c, '\t' | '\n' | '\r' | ' '..='\u{FFFD}' | '\u{10000}'..)
 }
 
@@ -240,27 +240,27 @@ mod tests {
     use super::*;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Delete {
+    struct SampleDelete {
         #[serde(rename = "Object", default)]
-        objects: Vec<Object>,
+        objects: Vec<SampleObject>,
         #[serde(rename = "Quiet", default)]
         quiet: bool,
     }
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Object {
+    struct SampleObject {
         #[serde(rename = "Key")]
         key: String,
     }
 
-    fn delete(keys: &[&str]) -> Delete {
-        let objects = keys.iter().map(|key| Object { key: (*key).to_owned() }).collect();
-        Delete { objects, quiet: true }
+    fn sample_delete(keys: &[&str]) -> SampleDelete {
+        let objects = keys.iter().map(|key| SampleObject { key: (*key).to_owned() }).collect();
+        SampleDelete { objects, quiet: true }
     }
 
     #[test]
-    fn a_document_has_its_declaration_and_namespace() {
-        let text = to_xml("Delete", &delete(&["a<&>\r\nb"])).unwrap();
+    fn xml_output_has_declaration_and_namespace() {
+        let text = to_xml("Delete", &sample_delete(&["a<&>\r\nb"])).unwrap();
         assert_eq!(
             std::str::from_utf8(&text).unwrap(),
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
@@ -276,14 +276,14 @@ mod tests {
     }
 
     #[test]
-    fn characters_beyond_xml_are_references_as_on_aws() {
-        let text = to_xml("Delete", &delete(&["a\u{1}b\u{FFFF}"])).unwrap();
+    fn illegal_xml_characters_are_written_as_character_references() {
+        let text = to_xml("Delete", &sample_delete(&["a\u{1}b\u{FFFF}"])).unwrap();
         assert!(text.windows(17).any(|part| part == b"<Key>a&#1;b&#6553"), "{text:?}");
-        assert!(is_representable("tab\tand é and \u{10FFFF}") && !is_representable("\u{0}"));
+        assert!(is_xml_text("tab\tand é and \u{10FFFF}") && !is_xml_text("\u{0}"));
     }
 
     #[test]
-    fn an_error_is_readable_whatever_was_asked_for() {
+    fn error_xml_escapes_markup_and_replaces_illegal_characters() {
         let error =
             S3Error::new(Code::NoSuchKey, "The <key> does not exist.").detail("Key", "a\u{0}&b");
         assert_eq!(
@@ -295,9 +295,9 @@ mod tests {
     }
 
     #[test]
-    fn documents_of_clients_are_read() {
+    fn parser_accepts_bom_namespaces_comments_and_entities() {
         let keys = |text: &str| {
-            parse::<Delete>(text.as_bytes(), "Delete").map(|delete| {
+            parse::<SampleDelete>(text.as_bytes(), "Delete").map(|delete| {
                 delete.objects.into_iter().map(|object| object.key).collect::<Vec<_>>()
             })
         };
@@ -318,14 +318,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_keeps_the_blanks_around_it() {
+    fn parser_preserves_whitespace_around_keys() {
         let text = "<Delete><Object><Key> a </Key></Object><Object><Key>\n</Key></Object></Delete>";
-        let delete: Delete = parse(text.as_bytes(), "Delete").unwrap();
+        let delete: SampleDelete = parse(text.as_bytes(), "Delete").unwrap();
         assert_eq!((delete.objects[0].key.as_str(), delete.objects[1].key.as_str()), (" a ", "\n"));
     }
 
     #[test]
-    fn what_is_no_such_document_is_malformed() {
+    fn invalid_documents_fail_with_malformed_xml() {
         let deep = format!("<Delete>{}{}</Delete>", "<a>".repeat(100_000), "</a>".repeat(100_000));
         for text in [
             "",
@@ -341,40 +341,40 @@ mod tests {
             "<Delete><Object><Key>&unknown;</Key></Object></Delete>",
             &deep,
         ] {
-            let error = parse::<Delete>(text.as_bytes(), "Delete").unwrap_err();
+            let error = parse::<SampleDelete>(text.as_bytes(), "Delete").unwrap_err();
             assert_eq!(error.code, Code::MalformedXML, "{}", &text[..text.len().min(80)]);
         }
-        assert!(parse::<Delete>(b"<Delete>\xFF</Delete>", "Delete").is_err());
+        assert!(parse::<SampleDelete>(b"<Delete>\xFF</Delete>", "Delete").is_err());
     }
 
     #[test]
-    fn the_parser_keeps_a_bounded_number_of_events() {
+    fn parser_event_buffer_is_bounded() {
         let interrupted = |by: usize| {
             let one = "<Object><Key>a</Key></Object>";
             let document = format!("<Delete>{one}{}{one}</Delete>", "<a/>".repeat(by));
-            parse::<Delete>(document.as_bytes(), "Delete").map(|delete| delete.objects.len())
+            parse::<SampleDelete>(document.as_bytes(), "Delete").map(|delete| delete.objects.len())
         };
-        assert_eq!(interrupted(EVENTS_MAX.get() / 2).expect("within the bound"), 2);
-        assert_eq!(interrupted(EVENTS_MAX.get()).unwrap_err().code, Code::MalformedXML);
+        assert_eq!(interrupted(BUFFERED_EVENTS_MAX.get() / 2).expect("within the bound"), 2);
+        assert_eq!(interrupted(BUFFERED_EVENTS_MAX.get()).unwrap_err().code, Code::MalformedXML);
     }
 
     proptest! {
         #[test]
         fn what_is_written_is_read_back(key in "[\\PC\\t\\n\\r]{1,20}") {
-            prop_assume!(is_representable(&key));
-            let document = to_xml("Delete", &delete(&[&key])).unwrap();
-            prop_assert_eq!(parse::<Delete>(&document, "Delete").unwrap(), delete(&[&key]));
+            prop_assume!(is_xml_text(&key));
+            let document = to_xml("Delete", &sample_delete(&[&key])).unwrap();
+            prop_assert_eq!(parse::<SampleDelete>(&document, "Delete").unwrap(), sample_delete(&[&key]));
         }
 
         #[test]
         fn what_is_representable_consists_of_characters(text in "[\\x00-\\x7F\u{FFF0}-\u{FFFF}\u{10FFFF}]{0,4}") {
-            prop_assert_eq!(is_representable(&text), text.chars().all(is_character));
+            prop_assert_eq!(is_xml_text(&text), text.chars().all(is_xml_char));
         }
 
         #[test]
         fn any_bytes_are_read_or_refused(text in "[<>/a-cDelete&;#x0-9 =\"\\]\\[!?-]{0,60}") {
-            let _ = parse::<Delete>(text.as_bytes(), "Delete");
-            let _ = parse::<Delete>(format!("<Delete>{text}</Delete>").as_bytes(), "Delete");
+            let _ = parse::<SampleDelete>(text.as_bytes(), "Delete");
+            let _ = parse::<SampleDelete>(format!("<Delete>{text}</Delete>").as_bytes(), "Delete");
         }
     }
 }

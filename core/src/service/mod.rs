@@ -13,7 +13,7 @@ use crate::{
     http::RequestHead,
     id::NodeId,
     job::{self, Job},
-    node::{self, Unserved},
+    node::{self, RefusalReason},
     rpc,
     s3::{
         self,
@@ -39,25 +39,27 @@ impl Service {
 }
 
 impl node::Service for Service {
-    fn request(
+    fn create_request_task(
         &self,
         api: Api,
         view: Arc<View>,
         seed: Seed,
         head: RequestHead,
-        refusal: Option<Unserved>,
+        refusal: Option<RefusalReason>,
     ) -> Task {
-        match (api, refusal.map(refused)) {
-            (Api::S3 | Api::Web, None) if challenge::token(&head, &view).is_some() => {
-                Task::new("challenge", seed, move |cx| challenged(cx, api, view, head))
+        match (api, refusal.map(refusal_error)) {
+            (Api::S3 | Api::Web, None) if challenge::find_token(&head, &view).is_some() => {
+                Task::new("challenge", seed, move |cx| serve_acme_challenge(cx, api, view, head))
             }
-            (Api::S3, None) => Task::new("request", seed, |cx| s3::serve::serve(cx, view, head)),
+            (Api::S3, None) => {
+                Task::new("request", seed, |cx| s3::serve::serve_request(cx, view, head))
+            }
             (Api::S3, Some(error)) => Task::new("refusal", seed, move |cx| async move {
-                s3::serve::refuse(cx, &view, &head, &error);
+                s3::serve::refuse_request(cx, &view, &head, &error);
             }),
             (Api::Web, None) => Task::new("page", seed, |cx| web::serve::serve(cx, view, head)),
             (Api::Web, Some(error)) => {
-                Task::new("refusal", seed, |cx| web::serve::refuse(cx, view, head, error))
+                Task::new("refusal", seed, |cx| web::serve::refuse_request(cx, view, head, error))
             }
             (Api::Admin, _) => {
                 let tokens = Arc::clone(&self.tokens);
@@ -66,44 +68,44 @@ impl node::Service for Service {
         }
     }
 
-    fn peer(
+    fn create_peer_task(
         &self,
         view: Arc<View>,
         peer: NodeId,
         message: Message,
         seed: Seed,
-    ) -> (Task, rpc::Slot) {
+    ) -> (Task, rpc::ReplySlot) {
         peer::serve(view, peer, message, seed)
     }
 
-    fn job(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::Slot) {
-        job::task(job, view, seed)
+    fn create_job_task(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::ResultSlot) {
+        job::create_task(job, view, seed)
     }
 }
 
 /// Serves a request of an ACME authority, or one for an object with such a key.
-async fn challenged(cx: Cx, api: Api, view: Arc<View>, head: RequestHead) {
+async fn serve_acme_challenge(cx: Cx, api: Api, view: Arc<View>, head: RequestHead) {
     let metrics = &view.metrics;
     let operation = match api {
         Api::S3 => (&metrics.s3, "AcmeChallenge"),
         Api::Web | Api::Admin => (&metrics.web, "GET"),
     };
-    if challenge::answer(cx, &view, &head, operation).await {
+    if challenge::try_respond(cx, &view, &head, operation).await {
         return;
     }
     match api {
-        Api::S3 => Box::pin(s3::serve::serve(cx, view, head)).await,
+        Api::S3 => Box::pin(s3::serve::serve_request(cx, view, head)).await,
         Api::Web | Api::Admin => Box::pin(web::serve::serve(cx, view, head)).await,
     }
 }
 
-fn refused(why: Unserved) -> S3Error {
-    let unable = |why| S3Error::new(Code::ServiceUnavailable, why);
-    match why {
-        Unserved::Busy => S3Error::new(Code::SlowDown, "Please reduce your request rate."),
-        Unserved::NoCluster => unable(
+fn refusal_error(reason: RefusalReason) -> S3Error {
+    let unavailable = |reason| S3Error::new(Code::ServiceUnavailable, reason);
+    match reason {
+        RefusalReason::Busy => S3Error::new(Code::SlowDown, "Please reduce your request rate."),
+        RefusalReason::NoCluster => unavailable(
             "This node belongs to no cluster. Assign it a role with `mews layout assign`, then run `mews layout apply`.",
         ),
-        Unserved::NoRole => unable("This node has no role in the cluster layout."),
+        RefusalReason::NoRole => unavailable("This node has no role in the cluster layout."),
     }
 }

@@ -14,11 +14,11 @@ use crate::{
         uplink::Admission,
     },
     quorum,
-    rpc::{BlockHead, Reply, Request, Slot, decode_request, encode_reply},
+    rpc::{BlockHead, Reply, ReplySlot, Request, decode_request, encode_reply},
     seed::Seed,
     store::{
         Answer, Batch, Op, Outcome, Read, Table,
-        digest::{Findings, Question},
+        digest::{CompareQuery, CompareResult},
     },
     task::{Cx, Reason, Task},
     view::View,
@@ -26,12 +26,12 @@ use crate::{
 };
 
 /// Creates the task for a peer's request. It only performs effects on this node, and has no client.
-pub fn serve(view: Arc<View>, peer: NodeId, message: Message, seed: Seed) -> (Task, Slot) {
-    let slot = Slot::default();
+pub fn serve(view: Arc<View>, peer: NodeId, message: Message, seed: Seed) -> (Task, ReplySlot) {
+    let slot = ReplySlot::default();
     let result = Arc::clone(&slot);
     let task = Task::new("peer's request", seed, |cx| async move {
         let answered = match decode_request(&message) {
-            Ok(request) => logged(cx, &view, peer, request, message.payload).await,
+            Ok(request) => handle_and_log(cx, &view, peer, request, message.payload).await,
             Err(error) => Err(error),
         };
         let (reply, payload) =
@@ -42,50 +42,52 @@ pub fn serve(view: Arc<View>, peer: NodeId, message: Message, seed: Seed) -> (Ta
 }
 
 /// The log target for requests of other nodes.
-pub const PEERS: &str = "peers";
+pub const PEER_LOG: &str = "peers";
 
 /// Answers a request. All log lines meanwhile contain the ID of the client's request behind it.
-async fn logged(
+async fn handle_and_log(
     cx: Cx,
     view: &View,
     peer: NodeId,
     request: Request,
     payload: Bytes,
 ) -> Result<(Reply, Bytes), PeerError> {
-    let (name, began, serves) = (request.name(), cx.now().mono, request.request());
-    if let Some(id) = serves {
-        cx.serves(id);
+    let (name, began, client_request) = (request.name(), cx.now().mono, request.request_id());
+    if let Some(id) = client_request {
+        cx.set_request(id);
     }
-    let answered = answer(cx, view, request, payload).await;
-    if serves.is_none() && matches!(answered, Ok((Reply::Block(_), _))) {
-        view.metrics.sent.of(peer).increment();
+    let result = handle_request(cx, view, request, payload).await;
+    if client_request.is_none() && matches!(result, Ok((Reply::Block(_), _))) {
+        view.metrics.blocks_sent.with_label(peer).increment();
     }
-    let failure = answered.as_ref().err();
+    let failure = result.as_ref().err();
     log::debug!(
-        target: PEERS,
+        target: PEER_LOG,
         operation = name,
         millis = cx.now().mono.since(began).as_secs_f64() * 1000.0,
         peer = peer.to_string().as_str();
         "{name} for {peer}{}", failure.map(|error| format!(": {error}")).unwrap_or_default()
     );
-    answered
+    result
 }
 
 /// A recovering node may have lost later versions of the rows, so its outcome must not rule them out.
-fn vouched(view: &View, outcome: Outcome, ops: &[Op]) -> Outcome {
+fn adjust_for_recovery(view: &View, outcome: Outcome, ops: &[Op]) -> Outcome {
     match outcome {
-        Outcome::Applied(applied) if view.recovering => Outcome::Applied(applied.by_lacking(ops)),
+        Outcome::Applied(applied) if view.recovering => {
+            Outcome::Applied(applied.mark_uncertain(ops))
+        }
         Outcome::Applied(_) | Outcome::Refused { .. } => outcome,
     }
 }
 
 /// Sets the batch's time to this node's clock, which decides when queued jobs are due and whether the batch meets its
 /// deadline.
-fn arrived(cx: Cx, batch: Batch) -> Batch {
+fn with_local_time(cx: Cx, batch: Batch) -> Batch {
     Batch { at: cx.now().wall, ..batch }
 }
 
-async fn answer(
+async fn handle_request(
     cx: Cx,
     view: &View,
     request: Request,
@@ -103,7 +105,7 @@ async fn answer(
             if !view.vouches_for(vouched) && !matches!(read, Read::Compare(_)) {
                 return Err(PeerError::Syncing);
             }
-            let wanted = wanted_rows(&read);
+            let wanted = find_synced_table(&read);
             let answer = cx.read(at, read).await?;
             count_sent(view, wanted, &answer);
             Reply::Answer(answer)
@@ -114,13 +116,21 @@ async fn answer(
                 return Err(PeerError::Syncing);
             }
             let ops = if view.recovering { batch.ops.clone() } else { Vec::new() };
-            Reply::Outcome(vouched(view, cx.commit(at, arrived(cx, batch)).await?, &ops))
+            Reply::Outcome(adjust_for_recovery(
+                view,
+                cx.commit(at, with_local_time(cx, batch)).await?,
+                &ops,
+            ))
         }
         Request::StoreBlock { layout, block, then, .. } => {
             check_layout(view, layout)?;
-            let block = verified(block, payload)?;
+            let block = verify_payload(block, payload)?;
             let ops = if view.recovering { then.ops.clone() } else { Vec::new() };
-            Reply::Outcome(vouched(view, cx.store_block(at, block, arrived(cx, then)).await?, &ops))
+            Reply::Outcome(adjust_for_recovery(
+                view,
+                cx.store_block(at, block, with_local_time(cx, then)).await?,
+                &ops,
+            ))
         }
         Request::LoadBlock { hash, is_new, request } => {
             let is_limited =
@@ -130,11 +140,13 @@ async fn answer(
             } else {
                 load_block(cx, view, hash).await?
             };
-            let (head, bytes) = BlockHead::of(&block);
+            let (head, bytes) = BlockHead::split_block(&block);
             return Ok((Reply::Block(head), bytes));
         }
-        Request::Holds { blocks, .. } => Reply::Held(cx.holds(at, blocks).await?),
-        Request::Admin(call) => Reply::Admin(Box::pin(admin::answer_peer(cx, view, &call)).await),
+        Request::Holds { blocks, .. } => Reply::Held(cx.has_blocks(at, blocks).await?),
+        Request::Admin(call) => {
+            Reply::Admin(Box::pin(admin::handle_peer_call(cx, view, &call)).await)
+        }
         // The node's machine answers these without a task.
         Request::Gossip(_) | Request::Meet(_) => return Err(PeerError::Malformed),
     };
@@ -153,7 +165,7 @@ async fn load_block(cx: Cx, view: &View, hash: Hash) -> Result<Payload, PeerErro
 /// Loads a block for a peer's background job, once `background-rate` allows that.
 async fn load_within_limit(cx: Cx, view: &View, hash: Hash) -> Result<Payload, PeerError> {
     let block = load_block(cx, view, hash).await?;
-    match cx.control(Command::AdmitBackground(block.stored().1.len() as u64)).await {
+    match cx.control(Command::AdmitBackground(block.stored_bytes().1.len() as u64)).await {
         Ok(Report::Admission(Admission::Now)) => Ok(block),
         Ok(Report::Admission(Admission::After(wait))) => {
             // Requests of clients need its memory meanwhile.
@@ -167,12 +179,12 @@ async fn load_within_limit(cx: Cx, view: &View, hash: Hash) -> Result<Payload, P
 }
 
 /// The table whose rows another replica requests because they differ.
-fn wanted_rows(read: &Read) -> Option<Table> {
-    if let Read::Compare(Question::Rows { table, .. }) = read { Some(*table) } else { None }
+fn find_synced_table(read: &Read) -> Option<Table> {
+    if let Read::Compare(CompareQuery::Rows { table, .. }) = read { Some(*table) } else { None }
 }
 
 fn count_sent(view: &View, wanted: Option<Table>, answer: &Answer) {
-    if let (Some(table), Answer::Compared(Findings::Rows(rows))) = (wanted, answer) {
+    if let (Some(table), Answer::Compared(CompareResult::Rows(rows))) = (wanted, answer) {
         view.metrics.table(table).sent.add(rows.iter().flatten().count() as u64);
     }
 }
@@ -183,7 +195,7 @@ fn check_layout(view: &View, layout: u64) -> Result<(), PeerError> {
     if layout < view.ring.oldest() { Err(PeerError::Outdated) } else { Ok(()) }
 }
 
-fn verified(head: BlockHead, bytes: Bytes) -> Result<Payload, PeerError> {
+fn verify_payload(head: BlockHead, bytes: Bytes) -> Result<Payload, PeerError> {
     let BlockHead { hash, form } = head;
     encoding::verify_block(hash, form, bytes, encoding::BLOCK_MAX).map_err(|error| {
         log::error!("received a damaged block {hash} from a peer: {error}");

@@ -4,42 +4,44 @@ use super::*;
 use crate::{
     effect::{Completion, Effect},
     id::{Hash, Position, RequestId},
-    rpc::{Expect, Origin, call, completion, decode_reply, encode_request},
+    rpc::{ExpectedReply, Origin, build_call, decode_reply, encode_request, to_completion},
     store::{
         Guard, Op, Table,
-        digest::{Question, RowKey},
+        digest::{CompareQuery, RowKey},
         recount::Recount,
     },
-    testing::cluster::{layout, node},
+    testing::cluster::{build_layout, node_id},
     time::{Now, Timestamp},
     view::{Config, Consistency, Ring},
     wire::Priority,
 };
 
-const HERE: NodeId = NodeId([1; 32]);
+const LOCAL_NODE: NodeId = NodeId([1; 32]);
 const HASH: Hash = Hash([2; 32]);
 
-fn batch() -> Batch {
+fn sample_batch() -> Batch {
     let op = Op::Remove { table: Table::Part, key: vec![5] };
     let guard = Guard::Absent { table: Table::Alias, key: b"name".to_vec() };
-    Batch::new(Timestamp(7), vec![op]).guarded(guard)
+    Batch::new(Timestamp(7), vec![op]).with_guard(guard)
 }
 
 #[test]
-fn what_is_logged_names_the_client_s_request() {
+fn peer_task_carries_the_client_request_id() {
     for request in [None, Some(RequestId([0xab; 8]))] {
         let load = Request::LoadBlock { hash: HASH, is_new: false, request };
         let message = encode_request(&load, Bytes::new());
-        let (mut task, _slot) = serve(Arc::new(view()), HERE, message, Seed::new([0; 32]));
+        let (mut task, _slot) =
+            serve(Arc::new(single_view()), LOCAL_NODE, message, Seed::new([0; 32]));
         task.start(Now::default());
-        assert_eq!(task.request(), request);
+        assert_eq!(task.request_id(), request);
     }
 }
 
 /// Runs a peer's request up to its first effect. Returns that effect, or the reply.
 fn serve_one(view: View, request: &Request, payload: Bytes) -> Result<Effect, Reply> {
     let message = encode_request(request, payload);
-    let (mut task, slot): (Task, Slot) = serve(Arc::new(view), HERE, message, Seed::new([0; 32]));
+    let (mut task, slot): (Task, ReplySlot) =
+        serve(Arc::new(view), LOCAL_NODE, message, Seed::new([0; 32]));
     task.start(Now::default());
     match task.poll_effect() {
         Some((_, effect)) => Ok(effect),
@@ -47,24 +49,25 @@ fn serve_one(view: View, request: &Request, payload: Bytes) -> Result<Effect, Re
     }
 }
 
-fn view() -> View {
-    View::single(HERE, 1, Config::default())
+fn single_view() -> View {
+    View::single(LOCAL_NODE, 1, Config::default())
 }
 
 #[test]
-fn a_sender_that_knows_no_layout_in_force_is_refused() {
-    let commit = |layout| Request::Commit { layout, batch: batch(), vouched: None, request: None };
-    let refused = serve_one(view(), &commit(0), Bytes::new());
+fn peer_request_with_an_outdated_layout_is_refused() {
+    let commit =
+        |layout| Request::Commit { layout, batch: sample_batch(), vouched: None, request: None };
+    let refused = serve_one(single_view(), &commit(0), Bytes::new());
     assert!(matches!(refused, Err(Reply::Failed(PeerError::Outdated))));
     for layout in [1, 2] {
-        let served = serve_one(view(), &commit(layout), Bytes::new());
-        assert!(matches!(served, Ok(Effect::Commit { at: HERE, .. })), "newer is fine");
+        let served = serve_one(single_view(), &commit(layout), Bytes::new());
+        assert!(matches!(served, Ok(Effect::Commit { at: LOCAL_NODE, .. })), "newer is fine");
     }
 }
 
 #[test]
-fn a_node_that_has_lost_rows_answers_no_reads_and_takes_writes() {
-    let view = || View { recovering: true, ..view() };
+fn recovering_node_refuses_reads_and_accepts_writes() {
+    let view = || View { recovering: true, ..single_view() };
     let read = Request::Read {
         layout: 1,
         vouched: 1,
@@ -73,40 +76,40 @@ fn a_node_that_has_lost_rows_answers_no_reads_and_takes_writes() {
     };
     let answer = serve_one(view(), &read, Bytes::new());
     assert!(matches!(answer, Err(Reply::Failed(PeerError::Syncing))));
-    let commit = Request::Commit { layout: 1, batch: batch(), vouched: None, request: None };
+    let commit = Request::Commit { layout: 1, batch: sample_batch(), vouched: None, request: None };
     assert!(serve_one(view(), &commit, Bytes::new()).is_ok());
 }
 
 /// Two nodes. The second one joins with the second layout.
-fn changing() -> Ring {
+fn ring_in_transition() -> Ring {
     let near = |node: NodeId| (0, node);
     let [first, second] = [(1, 1), (2, 2)].map(|(version, holders)| {
         let all = || (0..holders).collect();
-        layout(version, holders, |_| all())
+        build_layout(version, holders, |_| all())
     });
     Ring::new(&[&first, &second], 1, &[], Consistency::Consistent, &near)
 }
 
 #[test]
-fn what_a_node_does_not_find_counts_only_if_it_has_all_that_others_count_on() {
-    let (first, second) = (node(0), node(1));
+fn node_serves_reads_only_if_synced_for_the_readers_layout() {
+    let (first, second) = (node_id(0), node_id(1));
     let none = Ring::empty();
-    for (node, ring, complete, vouched, answers) in [
+    for (node, ring, complete_version, vouched, answers) in [
         (first, none.clone(), 0, 0, false),
         (first, none, 0, 1, false),
         // In the first layout of a cluster, nothing can have been lost.
-        (first, changing(), 0, 0, true),
-        (first, changing(), 0, 1, false),
-        (first, changing(), 1, 1, true),
+        (first, ring_in_transition(), 0, 0, true),
+        (first, ring_in_transition(), 0, 1, false),
+        (first, ring_in_transition(), 1, 1, true),
         // The node only knows that the second layout exists, but the reader knows that the node had all of its data.
-        (second, changing(), 1, 2, false),
-        (second, changing(), 2, 2, true),
+        (second, ring_in_transition(), 1, 2, false),
+        (second, ring_in_transition(), 2, 2, true),
         // In the first layout, no reader relies on this node.
-        (second, changing(), 0, 1, true),
+        (second, ring_in_transition(), 0, 1, true),
         // The node does not know this layout.
-        (second, changing(), 2, 3, false),
+        (second, ring_in_transition(), 2, 3, false),
     ] {
-        let view = View { node, ring, complete, ..view() };
+        let view = View { node, ring, complete_version, ..single_view() };
         let read = Read::Get(vec![(Table::Object, vec![1, 2, 3])]);
         let served = serve_one(
             view,
@@ -114,29 +117,34 @@ fn what_a_node_does_not_find_counts_only_if_it_has_all_that_others_count_on() {
             Bytes::new(),
         );
         let refused = matches!(served, Err(Reply::Failed(PeerError::Syncing)));
-        assert_eq!(!refused, answers, "{node} complete for {complete}, asked by {vouched}");
+        assert_eq!(!refused, answers, "{node} complete for {complete_version}, asked by {vouched}");
     }
 }
 
 #[test]
-fn a_peer_gets_no_more_than_a_page() {
+fn unbounded_peer_reads_are_refused() {
     let scan = |limit| {
         let (table, from) = (Table::Object, vec![]);
         Read::Scan { table, from, until: None, limit }
     };
     let hashes = |limit| {
         let range = (RowKey::from(vec![]), None);
-        Read::Compare(Question::Hashes { table: Table::Object, range, limit })
+        Read::Compare(CompareQuery::Hashes { table: Table::Object, range, limit })
     };
     let ranges = |rows| {
-        Read::Compare(Question::Ranges { table: Table::Object, ranges: vec![], rows: Some(rows) })
+        Read::Compare(CompareQuery::Ranges {
+            table: Table::Object,
+            ranges: vec![],
+            rows: Some(rows),
+        })
     };
-    let rows = |bytes| Read::Compare(Question::Rows { table: Table::Object, keys: vec![], bytes });
+    let rows =
+        |bytes| Read::Compare(CompareQuery::Rows { table: Table::Object, keys: vec![], bytes });
     let range = (RowKey::from(vec![]), None);
-    let cut = Question::Cut { table: Table::Object, range, rows: 1, pieces: 1 };
+    let cut = CompareQuery::Cut { table: Table::Object, range, rows: 1, pieces: 1 };
     let served = |read| {
         serve_one(
-            view(),
+            single_view(),
             &Request::Read { layout: 1, vouched: 1, read, request: None },
             Bytes::new(),
         )
@@ -161,28 +169,31 @@ fn a_peer_gets_no_more_than_a_page() {
 }
 
 #[test]
-fn a_block_is_verified_where_it_arrives_and_keeps_its_form() {
+fn received_block_is_verified_and_keeps_its_encoding() {
     let plain = Bytes::from(vec![7; 10_000]);
     let block = encoding::encode_block(plain.clone(), Some(1));
-    let effect = Effect::StoreBlock { at: HERE, block: block.clone(), then: batch() };
-    let sent = call(effect, Origin { layout: 1, ..Origin::default() }).unwrap();
-    assert_eq!((sent.to, sent.priority, sent.expect), (HERE, Priority::Bulk, Expect::Committed));
+    let effect = Effect::StoreBlock { at: LOCAL_NODE, block: block.clone(), then: sample_batch() };
+    let sent = build_call(effect, Origin { layout: 1, ..Origin::default() }).unwrap();
+    assert_eq!(
+        (sent.to, sent.priority, sent.expected),
+        (LOCAL_NODE, Priority::Bulk, ExpectedReply::Committed)
+    );
     let request = decode_request(&sent.message).unwrap();
-    match serve_one(view(), &request, sent.message.payload.clone()) {
+    match serve_one(single_view(), &request, sent.message.payload.clone()) {
         Ok(Effect::StoreBlock { block: arrived, .. }) => assert_eq!(arrived, block),
         other => panic!("{other:?}"),
     }
     let mut damaged = sent.message.payload.to_vec();
     damaged[12] ^= 1;
-    let answer = serve_one(view(), &request, damaged.into());
+    let answer = serve_one(single_view(), &request, damaged.into());
     assert!(matches!(answer, Err(Reply::Failed(PeerError::Corrupt))), "{answer:?}");
     // The same for the opposite direction.
-    let (head, bytes) = BlockHead::of(&block);
+    let (head, bytes) = BlockHead::split_block(&block);
     let reply = encode_reply(&Reply::Block(head), bytes);
-    match completion(Expect::Loaded(block.hash()), Ok(reply.clone())) {
-        Completion::Loaded(Ok(loaded)) => assert_eq!(loaded.plain(), Some(plain)),
+    match to_completion(ExpectedReply::Loaded(block.hash()), Ok(reply.clone())) {
+        Completion::Loaded(Ok(loaded)) => assert_eq!(loaded.plain_bytes(), Some(plain)),
         other => panic!("{other:?}"),
     }
-    let other = completion(Expect::Loaded(HASH), Ok(reply));
+    let other = to_completion(ExpectedReply::Loaded(HASH), Ok(reply));
     assert!(matches!(other, Completion::Loaded(Err(PeerError::Malformed))), "another block");
 }

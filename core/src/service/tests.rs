@@ -7,22 +7,22 @@ use crate::{
     effect::{Completion, Effect, ResponseBody},
     id::Hash,
     node::{Node, NodeEffect, NodeEvent, REQUESTS_MAX, Setup},
-    store::{Table, Writer, map::MapStore, read::read},
+    store::{Table, Writer, map::MapStore, read::answer_read},
     table::{self, block::BlockErrorRow, key},
     time::{Instant, Now, Timestamp},
     view::Config,
 };
 
-const HERE: NodeId = NodeId([1; 32]);
+const LOCAL_NODE: NodeId = NodeId([1; 32]);
 const NOW: Now = Now { mono: Instant(0), wall: Timestamp(1_700_000_000_000) };
 const SECOND: Duration = Duration::from_secs(1);
 
-fn alone() -> Node {
-    let setup = Setup::alone(HERE, 1, Config::default(), Seed::new([1; 32]));
+fn single_node() -> Node {
+    let setup = Setup::single_node(LOCAL_NODE, 1, Config::default(), Seed::new([1; 32]));
     Node::new(setup, Arc::new(Service::default()), NOW).expect("nothing is saved")
 }
 
-fn head() -> RequestHead {
+fn request_head() -> RequestHead {
     RequestHead {
         method: "GET".to_owned(),
         target: b"/bucket/key".to_vec(),
@@ -34,7 +34,7 @@ fn head() -> RequestHead {
 }
 
 /// Returns the status and body of a task that responds without other effects.
-fn answer(task: &mut Task) -> (u16, String) {
+fn run_to_response(task: &mut Task) -> (u16, String) {
     task.start(NOW);
     match task.poll_effect() {
         Some((_, Effect::Respond { head, body: ResponseBody::Full(body) })) => {
@@ -45,29 +45,34 @@ fn answer(task: &mut Task) -> (u16, String) {
 }
 
 #[test]
-fn one_request_too_many_is_told_to_slow_down() {
-    let mut node = alone();
-    let tasks: Vec<Task> = (0..REQUESTS_MAX).map(|_| node.admit(Api::S3, NOW, head())).collect();
+fn request_over_the_limit_gets_slow_down() {
+    let mut node = single_node();
+    let tasks: Vec<Task> =
+        (0..REQUESTS_MAX).map(|_| node.admit(Api::S3, NOW, request_head())).collect();
     assert!(tasks.iter().all(|task| task.name() == "request"));
-    let mut refused = node.admit(Api::S3, NOW, head());
-    let (status, body) = answer(&mut refused);
+    let mut refused = node.admit(Api::S3, NOW, request_head());
+    let (status, body) = run_to_response(&mut refused);
     assert_eq!(status, 503);
     assert!(body.contains("<Code>SlowDown</Code>") && body.contains("/bucket/key"), "{body}");
     assert!(refused.is_done());
-    node.released(NOW, tasks[0].origin());
-    assert_eq!(node.admit(Api::S3, NOW, head()).name(), "refusal", "the refused one counts too");
-    node.released(NOW, tasks[1].origin());
-    node.released(NOW, refused.origin());
-    assert_eq!(node.admit(Api::S3, NOW, head()).name(), "request");
+    node.end_request(NOW, tasks[0].origin());
+    assert_eq!(
+        node.admit(Api::S3, NOW, request_head()).name(),
+        "refusal",
+        "the refused one counts too"
+    );
+    node.end_request(NOW, tasks[1].origin());
+    node.end_request(NOW, refused.origin());
+    assert_eq!(node.admit(Api::S3, NOW, request_head()).name(), "request");
 }
 
 #[test]
 fn a_request_that_is_admitted_is_served() {
-    let mut node = alone();
-    let list = RequestHead { target: "/".into(), ..head() };
+    let mut node = single_node();
+    let list = RequestHead { target: "/".into(), ..request_head() };
     let mut task = node.admit(Api::S3, NOW, list);
     assert_eq!(
-        answer(&mut task).0,
+        run_to_response(&mut task).0,
         403,
         "an anonymous listing is answered without a look at the store"
     );
@@ -75,16 +80,16 @@ fn a_request_that_is_admitted_is_served() {
 }
 
 #[test]
-fn a_node_tells_what_it_lacks_after_each_look_at_its_queue() {
+fn fetch_job_updates_missing_blocks_in_the_status() {
     let now = Now { wall: Timestamp(1_700_000_000_000), ..Now::default() };
-    let setup = Setup::alone(HERE, 1, Config::default(), Seed::new([1; 32]));
+    let setup = Setup::single_node(LOCAL_NODE, 1, Config::default(), Seed::new([1; 32]));
     let mut node = Node::new(setup, Arc::new(Service::default()), now).unwrap();
     let mut store = MapStore::default();
     let row = BlockErrorRow {
         errors: 1,
-        first: now.wall,
-        last: now.wall,
-        next: now.wall.after(SECOND * 60),
+        first_failure: now.wall,
+        last_failure: now.wall,
+        next_attempt: now.wall.after(SECOND * 60),
         reason: "no other node stores it".to_owned(),
     };
     let row_key = key::block_count(Hash([7; 32]));
@@ -100,11 +105,11 @@ fn a_node_tells_what_it_lacks_after_each_look_at_its_queue() {
     task.start(now);
     while let Some((effect, what)) = task.poll_effect() {
         let Effect::Read { read: plan, .. } = what else { panic!("{what:?}") };
-        task.handle_event(now, effect, Completion::Read(Ok(read(&plan, &store).unwrap())));
+        task.handle_event(now, effect, Completion::Read(Ok(answer_read(&plan, &store).unwrap())));
     }
     assert!(task.is_done());
-    assert_eq!(node.status(now).copying().unknown, [HERE], "nothing was counted yet");
+    assert_eq!(node.status(now).copy_progress().unknown, [LOCAL_NODE], "nothing was counted yet");
     node.handle_event(now, run, NodeEvent::Done);
-    let copying = node.status(now).copying();
+    let copying = node.status(now).copy_progress();
     assert_eq!((copying.blocks, copying.failed, &copying.unknown[..]), (1, 1, &[][..]));
 }

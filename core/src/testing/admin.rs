@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::{BodyReader, Host, Reply, Running, cluster::Cluster};
+use super::{BodyReader, Host, Reply, RunningTask, cluster::Cluster};
 use crate::{
     admin::{self, auth::Tokens, call::Call},
     http::RequestHead,
@@ -18,14 +18,14 @@ use crate::{
 const TOKEN: &str = "token";
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct AdminResponse {
     pub status: u16,
     pub json: Value,
 }
 
-impl Answer {
+impl AdminResponse {
     fn of(reply: &Reply) -> Self {
-        assert_eq!(reply.responses, 1, "{}", reply.text());
+        assert_eq!(reply.response_count, 1, "{}", reply.text());
         let json = serde_json::from_slice(&reply.body).expect("JSON");
         Self { status: reply.status, json }
     }
@@ -48,7 +48,7 @@ impl Answer {
 }
 
 /// The request of a call such as `GetKeyInfo?id=GK1`.
-fn request(token: &str, call: &str, body: &Value) -> (RequestHead, Bytes) {
+fn build_request(token: &str, call: &str, body: &Value) -> (RequestHead, Bytes) {
     let name = call.split('?').next().unwrap_or_default();
     let known = Call::from_name(name).unwrap_or_else(|| panic!("there is no call {name}"));
     let body = if body.is_null() { Bytes::new() } else { Bytes::from(body.to_string()) };
@@ -64,11 +64,11 @@ fn request(token: &str, call: &str, body: &Value) -> (RequestHead, Bytes) {
 }
 
 /// A request below `/s3/`, without a token if it is empty.
-fn object_request(
+fn build_object_request(
     line: &str,
     token: &str,
     body: &[u8],
-    more: &[(&str, String)],
+    extra_headers: &[(&str, String)],
 ) -> (RequestHead, Bytes) {
     let (method, target) = line.split_once(' ').expect("METHOD TARGET");
     let value = Bytes::from(format!("Bearer {token}"));
@@ -78,7 +78,11 @@ fn object_request(
         target: format!("/s3/{target}").into_bytes(),
         headers: header
             .into_iter()
-            .chain(more.iter().map(|(name, value)| ((*name).to_owned(), value.clone().into())))
+            .chain(
+                extra_headers
+                    .iter()
+                    .map(|(name, value)| ((*name).to_owned(), value.clone().into())),
+            )
             .collect(),
         body_len: Some(body.len() as u64),
         peer: "192.0.2.1:4242".to_owned(),
@@ -87,40 +91,40 @@ fn object_request(
     (head, Bytes::copy_from_slice(body))
 }
 
-fn task(seed: crate::seed::Seed, view: Arc<View>, head: RequestHead) -> Task {
+fn admin_task(seed: crate::seed::Seed, view: Arc<View>, head: RequestHead) -> Task {
     let tokens = Arc::new(Tokens::new(Some(TOKEN), None));
     Task::new("admin", seed, |cx| admin::serve(cx, view, head, tokens))
 }
 
 impl Host {
     /// Makes a call of the Admin API, such as `GetKeyInfo?id=GK1`; `null` is no body.
-    pub fn admin(&mut self, call: &str, body: &Value) -> Answer {
-        let (head, body) = request(TOKEN, call, body);
-        let task = task(self.seed.child(), Arc::clone(&self.view), head);
-        let mut running = Running::start(self, task, BodyReader::new(body, None));
+    pub fn admin(&mut self, call: &str, body: &Value) -> AdminResponse {
+        let (head, body) = build_request(TOKEN, call, body);
+        let task = admin_task(self.seed.child(), Arc::clone(&self.view), head);
+        let mut running = RunningTask::start(self, task, BodyReader::new(body, None));
         while running.step(self) {}
-        Answer::of(&running.reply)
+        AdminResponse::of(&running.reply)
     }
 }
 
 impl Cluster {
     /// Makes a call of the Admin API at a node, such as `GetKeyInfo?id=GK1`; `null` is no body.
-    pub fn admin(&mut self, at: usize, call: &str, body: &Value) -> Answer {
-        Answer::of(&self.admin_request(at, request(TOKEN, call, body)))
+    pub fn admin(&mut self, at: usize, call: &str, body: &Value) -> AdminResponse {
+        AdminResponse::of(&self.admin_request(at, build_request(TOKEN, call, body)))
     }
 
     /// Makes a call with another token than the configured one.
-    pub fn admin_as(&mut self, token: &str, call: &str, body: &Value) -> Answer {
-        Answer::of(&self.admin_request(0, request(token, call, body)))
+    pub fn admin_as(&mut self, token: &str, call: &str, body: &Value) -> AdminResponse {
+        AdminResponse::of(&self.admin_request(0, build_request(token, call, body)))
     }
 
     /// Makes a request of the console to an object, such as `GET BUCKET_ID?key=KEY`.
-    pub fn object(&mut self, at: usize, line: &str, token: &str, body: &[u8]) -> Reply {
-        self.object_with(at, line, token, body, &[])
+    pub fn object_request(&mut self, at: usize, line: &str, token: &str, body: &[u8]) -> Reply {
+        self.object_request_with(at, line, token, body, &[])
     }
 
     /// A request of the console with extra header fields.
-    pub fn object_with(
+    pub fn object_request_with(
         &mut self,
         at: usize,
         line: &str,
@@ -128,14 +132,14 @@ impl Cluster {
         body: &[u8],
         headers: &[(&str, String)],
     ) -> Reply {
-        self.admin_request(at, object_request(line, token, body, headers))
+        self.admin_request(at, build_object_request(line, token, body, headers))
     }
 
     fn admin_request(&mut self, at: usize, (head, body): (RequestHead, Bytes)) -> Reply {
         let view = Arc::clone(&self.hosts[at].view);
-        let origin = rpc::Origin::of(&view.ring);
-        let task = task(self.seed.child(), view, head);
-        let mut session = self.start(at, task, BodyReader::new(body, None), origin);
+        let origin = rpc::Origin::from_ring(&view.ring);
+        let task = admin_task(self.seed.child(), view, head);
+        let mut session = self.start_task(at, task, BodyReader::new(body, None), origin);
         session.run(self);
         session.running.reply
     }

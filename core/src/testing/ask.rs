@@ -8,29 +8,29 @@ use crate::{
     http::RequestHead,
     s3::{
         digest,
-        sign::{self, Signer},
+        sign::{self, RequestSigner},
     },
     time::Timestamp,
 };
 
 /// Builds an S3 request. It is signed with the test key by default.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct Req {
     method: String,
     target: String,
     headers: Vec<(String, Bytes)>,
     body: Bytes,
-    cut: Option<usize>,
-    signed: bool,
+    disconnect_at: Option<usize>,
+    is_signed: bool,
     payload: PayloadKind,
-    key: (String, String),
-    framing: Framing,
+    credentials: (String, String),
+    framing: LengthFraming,
     peer: &'static str,
 }
 
 /// How a request marks the end of its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Framing {
+enum LengthFraming {
     Length,
     Chunked,
     None,
@@ -52,10 +52,10 @@ pub struct Reply {
     pub len: u64,
     pub body: Vec<u8>,
     /// Exactly one is correct.
-    pub responses: usize,
+    pub response_count: usize,
 }
 
-impl Ask {
+impl Req {
     /// A request without a body.
     pub fn new(method: &str, target: &str) -> Self {
         Self {
@@ -63,11 +63,11 @@ impl Ask {
             target: target.to_owned(),
             headers: vec![("host".to_owned(), Bytes::from_static(HOST.as_bytes()))],
             body: Bytes::new(),
-            cut: None,
-            signed: true,
+            disconnect_at: None,
+            is_signed: true,
             payload: PayloadKind::Unsigned,
-            key: (KEY_ID.to_owned(), SECRET.to_owned()),
-            framing: Framing::Length,
+            credentials: (KEY_ID.to_owned(), SECRET.to_owned()),
+            framing: LengthFraming::Length,
             peer: "192.0.2.1:4242",
         }
     }
@@ -81,9 +81,9 @@ impl Ask {
     }
 
     /// Sets the lifecycle rules of the bucket called `bucket`.
-    pub fn lifecycle(rules: &str) -> Self {
+    pub fn put_lifecycle(rules: &str) -> Self {
         let document = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
-        Self::put("/bucket?lifecycle", document).digested()
+        Self::put("/bucket?lifecycle", document).with_md5()
     }
 
     /// Adds a header field.
@@ -95,21 +95,21 @@ impl Ask {
 
     /// Adds the MD5 of the body, which some operations require.
     #[must_use]
-    pub fn digested(self) -> Self {
+    pub fn with_md5(self) -> Self {
         let digest = STANDARD.encode(digest::md5(&self.body));
         self.header("content-md5", digest)
     }
 
     /// Replaces the Host header.
     #[must_use]
-    pub fn to(mut self, host: &str) -> Self {
+    pub fn host(mut self, host: &str) -> Self {
         self.headers.retain(|(name, _)| name != "host");
         self.header("host", host)
     }
 
     /// Sets the client's address and port.
     #[must_use]
-    pub fn from(self, peer: &'static str) -> Self {
+    pub fn peer(self, peer: &'static str) -> Self {
         Self { peer, ..self }
     }
 
@@ -125,15 +125,15 @@ impl Ask {
 
     /// The client disconnects after this many bytes of the body.
     #[must_use]
-    pub fn cut(mut self, after: usize) -> Self {
-        self.cut = Some(after);
+    pub fn disconnect_at(mut self, after: usize) -> Self {
+        self.disconnect_at = Some(after);
         self
     }
 
     /// Without a signature.
     #[must_use]
     pub fn anonymous(mut self) -> Self {
-        self.signed = false;
+        self.is_signed = false;
         self
     }
 
@@ -147,21 +147,21 @@ impl Ask {
     /// With a body in chunks, whose length is not declared.
     #[must_use]
     pub fn without_length(mut self) -> Self {
-        self.framing = Framing::Chunked;
+        self.framing = LengthFraming::Chunked;
         self
     }
 
     /// With neither `Content-Length` nor `Transfer-Encoding`.
     #[must_use]
     pub fn unframed(mut self) -> Self {
-        self.framing = Framing::None;
+        self.framing = LengthFraming::None;
         self
     }
 
     /// Signed with another key.
     #[must_use]
     pub fn key(mut self, id: &str, secret: &str) -> Self {
-        self.key = (id.to_owned(), secret.to_owned());
+        self.credentials = (id.to_owned(), secret.to_owned());
         self
     }
 
@@ -170,32 +170,32 @@ impl Ask {
             method: self.method,
             target: self.target.into_bytes(),
             headers: self.headers,
-            body_len: (self.framing != Framing::Chunked).then_some(self.body.len() as u64),
+            body_len: (self.framing != LengthFraming::Chunked).then_some(self.body.len() as u64),
             peer: self.peer.to_owned(),
             is_secure: false,
         };
         let mut body = self.body;
-        if self.signed {
-            let (id, secret) = self.key;
-            let mut signer = Signer::new(id, secret, "mews");
+        if self.is_signed {
+            let (id, secret) = self.credentials;
+            let mut signer = RequestSigner::new(id, secret, "mews");
             let payload = match self.payload {
-                PayloadKind::Unsigned => sign::Payload::Unsigned,
+                PayloadKind::Unsigned => sign::PayloadSigning::Unsigned,
                 PayloadKind::Chunked => {
                     let len = body.len().to_string();
                     head.headers.push(("x-amz-decoded-content-length".to_owned(), len.into()));
-                    sign::Payload::Chunked(None)
+                    sign::PayloadSigning::Chunked(None)
                 }
             };
             let framer = signer.sign(&mut head, payload, now).expect("a target that can be read");
             if matches!(self.payload, PayloadKind::Chunked) {
-                body = framer.frame(&body, 64).into();
+                body = framer.encode(&body, 64).into();
                 head.body_len = Some(body.len() as u64);
             }
         }
-        if let Some(len) = head.body_len.filter(|_| self.framing == Framing::Length) {
+        if let Some(len) = head.body_len.filter(|_| self.framing == LengthFraming::Length) {
             head.headers.push(("content-length".to_owned(), len.to_string().into()));
         }
-        (head, body, self.cut)
+        (head, body, self.disconnect_at)
     }
 }
 

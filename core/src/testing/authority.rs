@@ -8,12 +8,12 @@ use crate::{
         Account, AcmeCommand, AcmeError, AcmeReport, Certificate, Challenge, Method, Order,
         Validity,
     },
-    domain::certificate::{ORDERS, OrderState, read, row_key},
+    domain::certificate::{ORDER_PREFIX, OrderState, decode_value, row_key},
     node::gossip::CertificateInfo,
     store::{Snapshot, Table},
 };
 
-const LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
+const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 
 #[derive(Debug, Default)]
 pub struct TestAuthority {
@@ -22,15 +22,15 @@ pub struct TestAuthority {
     /// The domain and challenge method of each order.
     pub orders: Vec<(String, Method)>,
     /// The error of all further orders.
-    pub refusal: Option<AcmeError>,
+    pub order_error: Option<AcmeError>,
     /// Domains for whose certificates clients wait.
-    pub wanted: Vec<String>,
+    pub wanted_domains: Vec<String>,
     /// The last report for the status.
-    pub told: Option<CertificateInfo>,
+    pub reported: Option<CertificateInfo>,
 }
 
 impl Host {
-    pub(super) fn acme(&mut self, command: AcmeCommand) -> Result<AcmeReport, AcmeError> {
+    pub(super) fn handle_acme(&mut self, command: AcmeCommand) -> Result<AcmeReport, AcmeError> {
         let authority = &mut self.authority;
         match command {
             AcmeCommand::Register { .. } => {
@@ -40,7 +40,7 @@ impl Host {
             }
             AcmeCommand::Order { name, method, .. } => {
                 authority.orders.push((name.clone(), method));
-                if let Some(refusal) = &authority.refusal {
+                if let Some(refusal) = &authority.order_error {
                     return Err(refusal.clone());
                 }
                 let challenge = Challenge {
@@ -58,10 +58,13 @@ impl Host {
                 Ok(AcmeReport::Ordered(order, Some(challenge)))
             }
             AcmeCommand::Finish { order, .. } => {
-                let state = self.order(&order.name);
+                let state = self.order_state(&order.name);
                 let found = state.challenge.map(|challenge| challenge.token);
                 assert_eq!(found, order.challenge, "the challenge is not answered yet");
-                let valid = Validity { from: self.now.wall, until: self.now.wall.after(LIFE) };
+                let valid = Validity {
+                    from: self.now.wall,
+                    until: self.now.wall.after(CERTIFICATE_LIFETIME),
+                };
                 let chain = format!("{} from {}", order.name, valid.from.0);
                 Ok(AcmeReport::Issued(Certificate { chain, key: "key".to_owned(), valid }))
             }
@@ -69,8 +72,8 @@ impl Host {
     }
 
     /// The state of an order in this node's database.
-    pub fn order(&self, name: &str) -> OrderState {
-        let row = self.store.get(Table::Setting, &row_key(ORDERS, name)).expect("a map");
-        read(row.as_deref()).expect("an order").unwrap_or_default()
+    pub fn order_state(&self, name: &str) -> OrderState {
+        let row = self.store.get(Table::Setting, &row_key(ORDER_PREFIX, name)).expect("a map");
+        decode_value(row.as_deref()).expect("an order").unwrap_or_default()
     }
 }

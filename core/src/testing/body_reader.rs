@@ -4,35 +4,35 @@ use bytes::Bytes;
 
 use crate::{
     block::encoding,
-    daemon::chunker::{Chunker, Piece, Step},
-    effect::{Chunk, Pulled},
+    daemon::chunker::{ChunkContent, Chunker, ChunkerStep},
+    effect::{Chunk, PulledChunk},
     http::decode::{BodyDecoder, BodyError},
 };
 
 /// A prime, so that pieces do not align with blocks or chunks.
-const PIECE: usize = 37;
+const PIECE_LEN: usize = 37;
 
 #[derive(Debug)]
 pub(super) struct BodyReader {
     chunker: Chunker,
     raw: Bytes,
     /// The client disconnects when this many bytes are left.
-    stop: usize,
-    gone: bool,
+    unsent_len: usize,
+    is_disconnected: bool,
 }
 
 impl BodyReader {
     pub(super) fn new(raw: Bytes, cut: Option<usize>) -> Self {
-        let stop = cut.map_or(0, |cut| raw.len() - cut);
-        Self { chunker: Chunker::default(), raw, stop, gone: false }
+        let unsent_len = cut.map_or(0, |cut| raw.len() - cut);
+        Self { chunker: Chunker::default(), raw, unsent_len, is_disconnected: false }
     }
 
-    pub(super) fn open(&mut self, intake: Box<dyn BodyDecoder>) {
-        self.chunker.open(intake);
+    pub(super) fn open(&mut self, decoder: Box<dyn BodyDecoder>) {
+        self.chunker.open(decoder);
     }
 
-    pub(super) fn is_gone(&self) -> bool {
-        self.gone
+    pub(super) fn is_disconnected(&self) -> bool {
+        self.is_disconnected
     }
 
     pub(super) fn pull(
@@ -40,18 +40,20 @@ impl BodyReader {
         block: u32,
         inline: u32,
         level: Option<i32>,
-    ) -> Result<Pulled, BodyError> {
+    ) -> Result<PulledChunk, BodyError> {
         loop {
             match self.chunker.pull(block, inline)? {
-                Step::More => self.feed(),
-                Step::Permit(bytes) => self.chunker.grant(bytes),
-                Step::Done(cut) => {
-                    let chunk = match cut.piece {
-                        Piece::None => Chunk::None,
-                        Piece::Inline(bytes) => Chunk::Inline(bytes),
-                        Piece::Block(bytes) => Chunk::Block(encoding::encode_block(bytes, level)),
+                ChunkerStep::NeedInput => self.feed(),
+                ChunkerStep::NeedMemory(bytes) => self.chunker.grant(bytes),
+                ChunkerStep::Done(cut) => {
+                    let chunk = match cut.content {
+                        ChunkContent::None => Chunk::None,
+                        ChunkContent::Inline(bytes) => Chunk::Inline(bytes),
+                        ChunkContent::Block(bytes) => {
+                            Chunk::Block(encoding::encode_block(bytes, level))
+                        }
                     };
-                    return Ok(Pulled { chunk, end: cut.end });
+                    return Ok(PulledChunk { chunk, end: cut.summary });
                 }
             }
         }
@@ -60,19 +62,19 @@ impl BodyReader {
     pub(super) fn collect(&mut self, max: u32) -> Result<Bytes, BodyError> {
         loop {
             match self.chunker.collect(max)? {
-                Step::More => self.feed(),
-                Step::Permit(bytes) => self.chunker.grant(bytes),
-                Step::Done(bytes) => return Ok(bytes),
+                ChunkerStep::NeedInput => self.feed(),
+                ChunkerStep::NeedMemory(bytes) => self.chunker.grant(bytes),
+                ChunkerStep::Done(bytes) => return Ok(bytes),
             }
         }
     }
 
     fn feed(&mut self) {
-        let len = (self.raw.len() - self.stop).min(PIECE);
+        let len = (self.raw.len() - self.unsent_len).min(PIECE_LEN);
         if len > 0 {
             self.chunker.feed(self.raw.split_to(len));
-        } else if self.stop > 0 {
-            self.gone = true;
+        } else if self.unsent_len > 0 {
+            self.is_disconnected = true;
             self.chunker.fail(BodyError::Incomplete);
         } else {
             self.chunker.end(Vec::new());

@@ -9,7 +9,9 @@ use std::{
     time::Duration,
 };
 
-use super::{Ask, BodyReader, Host, KEY_ID, Reply, Running, SECRET, START, running::Step, trace};
+use super::{
+    BodyReader, Host, KEY_ID, Reply, Req, RunningTask, SECRET, START, running::EffectStep, trace,
+};
 use crate::{
     effect::{Completion, Effect, EffectId, PeerError},
     id::NodeId,
@@ -20,7 +22,7 @@ use crate::{
     service,
     store::{
         Answer, Op, Read, Table,
-        digest::{Findings, Question},
+        digest::{CompareQuery, CompareResult},
     },
     task::Task,
     time::{Instant, Now},
@@ -32,11 +34,11 @@ use crate::{
 /// How long a call to another node takes.
 pub const RTT: Duration = Duration::from_millis(10);
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the network treats a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     /// The peer serves it after half a round trip, and the response arrives after a whole one.
     Answered,
     /// Answered, with this round-trip time.
@@ -51,18 +53,18 @@ pub enum Fate {
 
 /// A call to another node, as a test sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Call {
+pub struct PeerCall {
     pub from: usize,
     pub to: usize,
     /// Its line in [`Host::trace`].
-    pub what: String,
+    pub effect: String,
     /// Set for a comparison of rows (anti-entropy).
-    pub question: Option<Question>,
+    pub question: Option<CompareQuery>,
 }
 
-type Network = Box<dyn FnMut(&Call) -> Fate>;
+type DeliveryFn = Box<dyn FnMut(&PeerCall) -> Delivery>;
 
-type Meanwhile = Box<dyn FnOnce(&mut Cluster)>;
+type ClusterHook = Box<dyn FnOnce(&mut Cluster)>;
 
 /// Counters of the calls between nodes.
 #[derive(Debug, Default)]
@@ -70,33 +72,33 @@ pub struct Traffic {
     /// Bytes of loaded blocks, by sender and receiver.
     pub blocks: BTreeMap<(usize, usize), u64>,
     /// Blocks that writers have sent.
-    pub stored: usize,
+    pub stored_blocks: usize,
     /// Anti-entropy requests, and the rows and hashes in their responses.
-    pub asked: usize,
+    pub comparisons: usize,
     pub rows: usize,
     pub hashes: usize,
     /// Pages of listings, and their entries.
     pub pages: usize,
     pub entries: usize,
     /// The most concurrent calls of one task.
-    pub side_by_side: usize,
+    pub max_in_flight: usize,
 }
 
 impl Traffic {
-    fn count(&mut self, call: &Call, answer: &Completion) {
+    fn count(&mut self, call: &PeerCall, answer: &Completion) {
         if let Completion::Read(Ok(Answer::Listing(page))) = answer {
             self.pages += 1;
             self.entries += page.entries.len();
         }
-        self.stored += usize::from(call.what.starts_with("StoreBlock"));
+        self.stored_blocks += usize::from(call.effect.starts_with("StoreBlock"));
         if let Completion::Loaded(Ok(block)) = answer {
             *self.blocks.entry((call.to, call.from)).or_default() += u64::from(block.len());
         }
         if let Completion::Read(Ok(Answer::Compared(findings))) = answer {
-            self.asked += 1;
+            self.comparisons += 1;
             match findings {
-                Findings::Rows(rows) => self.rows += rows.len(),
-                Findings::Hashes(hashes) => self.hashes += hashes.len(),
+                CompareResult::Rows(rows) => self.rows += rows.len(),
+                CompareResult::Hashes(hashes) => self.hashes += hashes.len(),
                 _ => {}
             }
         }
@@ -115,45 +117,46 @@ pub struct Cluster {
     /// The consistency mode, from the next layouts on.
     pub mode: Consistency,
     /// The newest version that went ahead without a write quorum, from the next layouts on.
-    pub forced: u64,
+    pub forced_version: u64,
     /// Runs once, just before a node merges an object's row into its own tables.
-    pub before_merge: Option<Meanwhile>,
+    pub before_merge: Option<ClusterHook>,
     /// Local effects complete only after all calls and timers.
     pub slow_disks: bool,
     /// All layouts that have been in force, as far as the nodes remember.
     layouts: BTreeMap<u64, Layout>,
     /// The nodes that may have rows of forgotten layouts.
-    hoarders: BTreeSet<NodeId>,
-    network: Network,
+    former_holders: BTreeSet<NodeId>,
+    network: DeliveryFn,
     pub(super) seed: Seed,
 }
 
-pub use mews_cluster::testing::{layout, node};
+pub use mews_cluster::testing::{build_layout, node_id};
 
 impl Cluster {
     /// Nodes with an access key and a bucket called `bucket`, created by the first. Each node holds all partitions.
     pub fn replicated(count: usize) -> Self {
-        Self::new(count, &layout(1, count, |_| (0..count).collect()))
+        Self::new(count, &build_layout(1, count, |_| (0..count).collect()))
     }
 
     /// Nodes with an access key, a bucket and this layout.
     pub fn new(count: usize, layout: &Layout) -> Self {
-        let mut cluster = Self::empty(count, layout);
-        let created = cluster.ask(0, Ask::put("/bucket", ""));
+        let mut cluster = Self::without_bucket(count, layout);
+        let created = cluster.send(0, Req::put("/bucket", ""));
         assert_eq!(created.status, 200, "{}", created.text());
         cluster
     }
 
     /// Nodes with only an access key.
-    pub fn empty(count: usize, layout: &Layout) -> Self {
-        let mut cluster = Self::bare(count, layout);
+    pub fn without_bucket(count: usize, layout: &Layout) -> Self {
+        let mut cluster = Self::without_rows(count, layout);
         cluster.hosts.iter_mut().for_each(|host| host.add_key(KEY_ID, SECRET, true));
         cluster
     }
 
-    pub fn bare(count: usize, layout: &Layout) -> Self {
+    pub fn without_rows(count: usize, layout: &Layout) -> Self {
         let now = Now { mono: Instant(0), wall: START };
-        let hosts = (0..count).map(|index| Host::bare(node(index), Seed::new([index as u8; 32])));
+        let hosts = (0..count)
+            .map(|index| Host::without_rows(node_id(index), Seed::new([index as u8; 32])));
         let mut cluster = Self {
             hosts: hosts.collect(),
             now,
@@ -161,12 +164,12 @@ impl Cluster {
             traffic: Traffic::default(),
             down: BTreeSet::new(),
             mode: Consistency::Consistent,
-            forced: 0,
+            forced_version: 0,
             before_merge: None,
             slow_disks: false,
             layouts: BTreeMap::new(),
-            hoarders: BTreeSet::new(),
-            network: Box::new(|_| Fate::Answered),
+            former_holders: BTreeSet::new(),
+            network: Box::new(|_| Delivery::Answered),
             seed: Seed::new([9; 32]),
         };
         cluster.set_layouts(&[layout], layout.version);
@@ -180,7 +183,7 @@ impl Cluster {
         let retired: Vec<_> = retired.map(|(_, layout)| layout).collect();
         let count = self.hosts.len();
         for (index, host) in self.hosts.iter_mut().enumerate() {
-            let me = node(index);
+            let me = node_id(index);
             let near = |other: NodeId| (u64::from(other != me), other);
             let others = (0..count).filter(|other| *other != index);
             let clock = Some(PeerClock::new(self.now.wall, self.now.mono));
@@ -189,85 +192,89 @@ impl Cluster {
                 rtt: Some(RTT),
                 clock,
                 boot: 0,
-                slow: crate::view::SlowRates::default(),
+                slow_rates: crate::view::SlowRates::default(),
             };
             let ring = Ring::new(active, read, &retired, self.mode, &near);
             // A node without a storage role has not synced any partition.
             let stores = self.layouts[&read].storage.contains(&me);
             host.view = Arc::new(View {
-                ring: ring.with_forced(self.forced).with_hoarders(self.hoarders.clone()),
-                peers: others.map(|other| (node(other), peer)).collect(),
-                complete: if stores { read } else { host.view.complete },
+                ring: ring
+                    .with_forced(self.forced_version)
+                    .with_stale_holders(self.former_holders.clone()),
+                peers: others.map(|other| (node_id(other), peer)).collect(),
+                complete_version: if stores { read } else { host.view.complete_version },
                 ..View::clone(&host.view)
             });
         }
     }
 
     /// All nodes forget the past layouts. The given node may still have rows of them.
-    pub fn forget_layouts(&mut self, hoarder: usize) {
+    pub fn forget_layouts(&mut self, former_holder: usize) {
         self.layouts.clear();
-        self.hoarders.insert(node(hoarder));
+        self.former_holders.insert(node_id(former_holder));
     }
 
     /// Decides the delivery of all further calls, and brings all nodes up.
-    pub fn network(&mut self, fate: impl FnMut(&Call) -> Fate + 'static) {
-        self.network = Box::new(fate);
+    pub fn set_network(&mut self, delivery: impl FnMut(&PeerCall) -> Delivery + 'static) {
+        self.network = Box::new(delivery);
         self.down.clear();
     }
 
     /// Calls to and from these nodes fail, and all others are answered.
-    pub fn down(&mut self, nodes: &[usize]) {
-        self.network(|_| Fate::Answered);
+    pub fn set_down(&mut self, nodes: &[usize]) {
+        self.set_network(|_| Delivery::Answered);
         self.down.extend(nodes);
     }
 
     /// Runs a request at a node to its end, including its detached calls.
-    pub fn ask(&mut self, at: usize, ask: Ask) -> Reply {
-        let mut session = self.begin(at, ask);
+    pub fn send(&mut self, at: usize, req: Req) -> Reply {
+        let mut session = self.begin(at, req);
         session.run(self);
         session.running.reply
     }
 
     /// Runs a request at a node to its end. Returns its outcome and its number of round trips.
-    pub fn timed(&mut self, at: usize, ask: Ask) -> (String, u32) {
-        let mut session = self.begin(at, ask);
+    pub fn send_timed(&mut self, at: usize, req: Req) -> (String, u32) {
+        let mut session = self.begin(at, req);
         session.run(self);
         (session.running.reply.outcome(), session.round_trips())
     }
 
     /// Starts a request at a node.
-    pub fn begin(&mut self, at: usize, ask: Ask) -> Session {
-        let (head, body, cut) = ask.into_head(self.now.wall);
+    pub fn begin(&mut self, at: usize, req: Req) -> Session {
+        let (head, body, cut) = req.into_head(self.now.wall);
         let view = Arc::clone(&self.hosts[at].view);
-        let origin = rpc::Origin::of(&view.ring);
-        let task = Task::new("s3", self.seed.child(), |cx| serve::serve(cx, view, head));
-        self.start(at, task, BodyReader::new(body, cut), origin)
+        let origin = rpc::Origin::from_ring(&view.ring);
+        let task = Task::new("s3", self.seed.child(), |cx| serve::serve_request(cx, view, head));
+        self.start_task(at, task, BodyReader::new(body, cut), origin)
     }
 
     /// Runs a request to a website, sent to a node, to its end.
-    pub fn browse(&mut self, at: usize, ask: Ask) -> Reply {
-        let (head, body, cut) = ask.anonymous().into_head(self.now.wall);
+    pub fn send_web(&mut self, at: usize, req: Req) -> Reply {
+        let (head, body, cut) = req.anonymous().into_head(self.now.wall);
         let view = Arc::clone(&self.hosts[at].view);
-        let origin = rpc::Origin::of(&view.ring);
+        let origin = rpc::Origin::from_ring(&view.ring);
         let task = Task::new("page", self.seed.child(), |cx| web::serve::serve(cx, view, head));
-        let mut session = self.start(at, task, BodyReader::new(body, cut), origin);
+        let mut session = self.start_task(at, task, BodyReader::new(body, cut), origin);
         session.run(self);
         session.running.reply
     }
 
-    pub(super) fn start(
+    pub(super) fn start_task(
         &mut self,
-        at: usize,
+        node_index: usize,
         task: Task,
-        pump: BodyReader,
+        body_reader: BodyReader,
         origin: rpc::Origin,
     ) -> Session {
-        self.set_clock(at);
-        let running = Running::start(&self.hosts[at], task.of(origin), pump);
-        let began = self.now.mono;
+        self.set_clock(node_index);
+        let running =
+            RunningTask::start(&self.hosts[node_index], task.with_origin(origin), body_reader);
+        let started_at = self.now.mono;
         let (calls, due) = (BTreeMap::new(), BTreeMap::new());
-        let mut session = Session { running, at, calls, due, began, responded: None };
-        session.settle(self);
+        let mut session =
+            Session { running, node_index, calls, due, started_at, responded_at: None };
+        session.drain_effects(self);
         session
     }
 
@@ -277,11 +284,11 @@ impl Cluster {
     }
 
     /// Tells every node the clocks of the others, as gossip does.
-    pub fn compare_clocks(&mut self) {
+    pub fn gossip_clocks(&mut self) {
         for (at, skew) in self.skew.iter().enumerate() {
             let time = self.now.wall.after(Duration::from_millis(*skew));
             for host in &mut self.hosts {
-                if let Some(peer) = host.view_mut().peers.get_mut(&node(at)) {
+                if let Some(peer) = host.view_mut().peers.get_mut(&node_id(at)) {
                     peer.clock = Some(PeerClock::new(time, self.now.mono));
                 }
             }
@@ -289,43 +296,44 @@ impl Cluster {
     }
 
     /// Advances the clocks of all nodes.
-    pub fn pass(&mut self, time: Duration) {
+    pub fn elapse(&mut self, time: Duration) {
         self.now = Now { mono: self.now.mono.after(time), wall: self.now.wall.after(time) };
         (0..self.hosts.len()).for_each(|at| self.set_clock(at));
     }
 
-    fn serve(&mut self, from: usize, at: usize, message: Message) -> Message {
+    fn serve_peer(&mut self, from: usize, at: usize, message: Message) -> Message {
         self.set_clock(at);
         let (view, seed) = (Arc::clone(&self.hosts[at].view), self.seed.child());
         let (task, slot) = service::peer::serve(view, self.hosts[from].view.node, message, seed);
         let host = &mut self.hosts[at];
-        let mut running = Running::start(host, task, BodyReader::new(bytes::Bytes::new(), None));
+        let mut running =
+            RunningTask::start(host, task, BodyReader::new(bytes::Bytes::new(), None));
         while let Some((id, step)) = running.queue.pop_front() {
-            running.finish(host, id, step);
+            running.finish_effect(host, id, step);
         }
         drop(running);
         Arc::into_inner(slot).and_then(OnceLock::into_inner).expect("a request is answered")
     }
 }
 
-struct Away {
-    call: Call,
+struct PendingCall {
+    call: PeerCall,
     message: Message,
-    expect: rpc::Expect,
-    fate: Fate,
+    expect: rpc::ExpectedReply,
+    delivery: Delivery,
     /// Set once the peer has served the call.
     answer: Option<Result<Message, PeerError>>,
 }
 
 /// A request or job in progress in a cluster.
 pub struct Session {
-    pub running: Running,
-    at: usize,
-    calls: BTreeMap<EffectId, Away>,
+    pub running: RunningTask,
+    node_index: usize,
+    calls: BTreeMap<EffectId, PendingCall>,
     /// The time of each call's next event: its arrival at the peer, or its completion.
     due: BTreeMap<(Instant, EffectId), ()>,
-    began: Instant,
-    responded: Option<Instant>,
+    started_at: Instant,
+    responded_at: Option<Instant>,
 }
 
 impl Session {
@@ -334,28 +342,28 @@ impl Session {
         while self.step(cluster) {}
     }
 
-    pub fn respond(&mut self, cluster: &mut Cluster) {
-        while self.responded.is_none() {
+    pub fn run_until_response(&mut self, cluster: &mut Cluster) {
+        while self.responded_at.is_none() {
             assert!(self.step(cluster), "the request ended without a response");
         }
     }
 
     /// The number of sequential round trips before the response.
     pub fn round_trips(&self) -> u32 {
-        let took = self.responded.expect("a response").since(self.began);
+        let took = self.responded_at.expect("a response").since(self.started_at);
         let trips = took.as_nanos() / RTT.as_nanos();
         assert_eq!(took.as_nanos() % RTT.as_nanos(), 0, "took {took:?}");
         u32::try_from(trips).expect("a short request")
     }
 
-    pub fn took(&self) -> Duration {
-        self.responded.expect("a response").since(self.began)
+    pub fn latency(&self) -> Duration {
+        self.responded_at.expect("a response").since(self.started_at)
     }
 
     /// The calls that no peer has served yet, oldest first.
-    pub fn calls(&self) -> Vec<(EffectId, Call)> {
-        let open = self.calls.iter().filter(|(_, away)| away.answer.is_none());
-        open.map(|(id, away)| (*id, away.call.clone())).collect()
+    pub fn pending_calls(&self) -> Vec<(EffectId, PeerCall)> {
+        let open = self.calls.iter().filter(|(_, pending)| pending.answer.is_none());
+        open.map(|(id, pending)| (*id, pending.call.clone())).collect()
     }
 
     /// Whether the task has ended; calls may still be in flight.
@@ -365,21 +373,21 @@ impl Session {
 
     /// Serves and completes a call now, whatever the network has decided for it.
     pub fn deliver(&mut self, cluster: &mut Cluster, id: EffectId) {
-        let mut away = self.calls.remove(&id).expect("a call under way");
+        let mut pending = self.calls.remove(&id).expect("a call under way");
         self.due.retain(|(_, each), ()| *each != id);
-        let message = away.message.clone();
-        away.answer = Some(Ok(cluster.serve(self.at, away.call.to, message)));
-        self.complete(cluster, id, away);
+        let message = pending.message.clone();
+        pending.answer = Some(Ok(cluster.serve_peer(self.node_index, pending.call.to, message)));
+        self.complete_call(cluster, id, pending);
     }
 
     /// Lets a timer of the request fire, if it has one. For tests that deliver calls themselves.
-    pub fn wake(&mut self, cluster: &mut Cluster) -> bool {
+    pub fn fire_timer(&mut self, cluster: &mut Cluster) -> bool {
         let Some((at, _)) = self.running.task.poll_timeout() else { return false };
-        cluster.pass(at.since(cluster.now.mono));
-        cluster.set_clock(self.at);
-        self.running.task.handle_timeout(cluster.hosts[self.at].now);
-        self.running.drain();
-        self.settle(cluster);
+        cluster.elapse(at.since(cluster.now.mono));
+        cluster.set_clock(self.node_index);
+        self.running.task.handle_timeout(cluster.hosts[self.node_index].now);
+        self.running.collect_effects();
+        self.drain_effects(cluster);
         true
     }
 
@@ -390,16 +398,16 @@ impl Session {
         match (call, timer) {
             (Some((at, id)), timer) if timer.is_none_or(|timer| at <= timer) => {
                 self.due.remove(&(at, id));
-                cluster.pass(at.since(cluster.now.mono));
-                self.happen(cluster, at, id);
+                cluster.elapse(at.since(cluster.now.mono));
+                self.handle_due_call(cluster, at, id);
                 true
             }
-            (_, Some(_)) => self.wake(cluster),
+            (_, Some(_)) => self.fire_timer(cluster),
             (_, None) if !self.running.queue.is_empty() => {
                 let (id, step) = self.running.queue.pop_front().expect("the disk is at work");
-                cluster.set_clock(self.at);
-                self.running.finish(&mut cluster.hosts[self.at], id, step);
-                self.settle(cluster);
+                cluster.set_clock(self.node_index);
+                self.running.finish_effect(&mut cluster.hosts[self.node_index], id, step);
+                self.drain_effects(cluster);
                 true
             }
             (_, None) => {
@@ -410,73 +418,82 @@ impl Session {
         }
     }
 
-    fn happen(&mut self, cluster: &mut Cluster, at: Instant, id: EffectId) {
-        let Some(mut away) = self.calls.remove(&id) else { return };
-        if away.answer.is_some() || matches!(away.fate, Fate::Unreachable | Fate::Lost) {
-            let error = match away.fate {
-                Fate::Unreachable => Some(PeerError::Unreachable),
-                Fate::Lost | Fate::AnswerLost => Some(PeerError::TimedOut),
-                Fate::Answered | Fate::Slow(_) => None,
+    fn handle_due_call(&mut self, cluster: &mut Cluster, at: Instant, id: EffectId) {
+        let Some(mut pending) = self.calls.remove(&id) else { return };
+        if pending.answer.is_some()
+            || matches!(pending.delivery, Delivery::Unreachable | Delivery::Lost)
+        {
+            let error = match pending.delivery {
+                Delivery::Unreachable => Some(PeerError::Unreachable),
+                Delivery::Lost | Delivery::AnswerLost => Some(PeerError::TimedOut),
+                Delivery::Answered | Delivery::Slow(_) => None,
             };
             if let Some(error) = error {
-                away.answer = Some(Err(error));
+                pending.answer = Some(Err(error));
             }
-            self.complete(cluster, id, away);
+            self.complete_call(cluster, id, pending);
             return;
         }
-        let message = away.message.clone();
-        away.answer = Some(Ok(cluster.serve(self.at, away.call.to, message)));
-        let rest = match away.fate {
-            Fate::Answered => RTT / 2,
-            Fate::Slow(time) => time / 2,
-            Fate::AnswerLost => PATIENCE,
-            Fate::Unreachable | Fate::Lost => unreachable!("handled above"),
+        let message = pending.message.clone();
+        pending.answer = Some(Ok(cluster.serve_peer(self.node_index, pending.call.to, message)));
+        let rest = match pending.delivery {
+            Delivery::Answered => RTT / 2,
+            Delivery::Slow(time) => time / 2,
+            Delivery::AnswerLost => RPC_TIMEOUT,
+            Delivery::Unreachable | Delivery::Lost => unreachable!("handled above"),
         };
         self.due.insert((at.after(rest), id), ());
-        self.calls.insert(id, away);
+        self.calls.insert(id, pending);
     }
 
-    fn complete(&mut self, cluster: &mut Cluster, id: EffectId, away: Away) {
-        let answer = away.answer.expect("it is done");
-        let completion = rpc::completion(away.expect, answer);
-        cluster.traffic.count(&away.call, &completion);
-        self.tell(cluster, id, completion);
-        self.settle(cluster);
+    fn complete_call(&mut self, cluster: &mut Cluster, id: EffectId, pending: PendingCall) {
+        let answer = pending.answer.expect("it is done");
+        let completion = rpc::to_completion(pending.expect, answer);
+        cluster.traffic.count(&pending.call, &completion);
+        self.notify_task(cluster, id, completion);
+        self.drain_effects(cluster);
     }
 
-    fn tell(&mut self, cluster: &mut Cluster, id: EffectId, completion: Completion) {
-        cluster.set_clock(self.at);
-        self.running.task.handle_event(cluster.hosts[self.at].now, id, completion);
-        self.running.drain();
+    fn notify_task(&mut self, cluster: &mut Cluster, id: EffectId, completion: Completion) {
+        cluster.set_clock(self.node_index);
+        self.running.task.handle_event(cluster.hosts[self.node_index].now, id, completion);
+        self.running.collect_effects();
     }
 
     /// The next effect that does not wait for a slow disk.
-    fn next(&mut self, slow_disks: bool) -> Option<(EffectId, Step)> {
-        let me = Some(node(self.at));
-        let waits = |step: &Step| matches!(step, Step::Effect(effect) if effect.at() == me);
+    fn next_step(&mut self, slow_disks: bool) -> Option<(EffectId, EffectStep)> {
+        let me = Some(node_id(self.node_index));
+        let waits =
+            |step: &EffectStep| matches!(step, EffectStep::Effect(effect) if effect.at() == me);
         let queue = &mut self.running.queue;
         let at = queue.iter().position(|(_, step)| !(slow_disks && waits(step)))?;
         queue.remove(at)
     }
 
     /// Performs the queued local effects, and sends the others to their nodes.
-    fn settle(&mut self, cluster: &mut Cluster) {
-        while let Some((id, step)) = self.next(cluster.slow_disks) {
-            let Step::Effect(effect) = step else { unreachable!("effects are finished at once") };
-            if let Some(to) = effect.at().filter(|to| *to != node(self.at)) {
-                self.send(cluster, id, to, *effect);
+    fn drain_effects(&mut self, cluster: &mut Cluster) {
+        while let Some((id, step)) = self.next_step(cluster.slow_disks) {
+            let EffectStep::Effect(effect) = step else {
+                unreachable!("effects are finished at once")
+            };
+            if let Some(to) = effect.at().filter(|to| *to != node_id(self.node_index)) {
+                self.send_call(cluster, id, to, *effect);
                 continue;
             }
             if matches!(*effect, Effect::Respond { .. }) {
-                self.responded = Some(cluster.now.mono);
+                self.responded_at = Some(cluster.now.mono);
             }
             if merges_object(&effect)
-                && let Some(meanwhile) = cluster.before_merge.take()
+                && let Some(hook) = cluster.before_merge.take()
             {
-                meanwhile(cluster);
+                hook(cluster);
             }
-            cluster.set_clock(self.at);
-            self.running.finish(&mut cluster.hosts[self.at], id, Step::Effect(effect));
+            cluster.set_clock(self.node_index);
+            self.running.finish_effect(
+                &mut cluster.hosts[self.node_index],
+                id,
+                EffectStep::Effect(effect),
+            );
         }
         let cancelled = std::mem::take(&mut self.running.cancelled);
         for id in cancelled {
@@ -485,28 +502,34 @@ impl Session {
         }
     }
 
-    fn send(&mut self, cluster: &mut Cluster, id: EffectId, to: NodeId, effect: Effect) {
+    fn send_call(&mut self, cluster: &mut Cluster, id: EffectId, to: NodeId, effect: Effect) {
         let to = usize::from(to.0[0]) - 1;
         let what = trace::describe(&effect);
         let question = match &effect {
             Effect::Read { read: Read::Compare(question), .. } => Some(question.clone()),
             _ => None,
         };
-        let sent =
-            rpc::call(effect, self.running.task.origin()).expect("an effect of another node's");
-        let call = Call { from: self.at, to, what, question };
-        let is_down = [to, self.at].iter().any(|node| cluster.down.contains(node));
-        let fate = if is_down { Fate::Unreachable } else { (cluster.network)(&call) };
-        let wait = match fate {
-            Fate::Answered | Fate::AnswerLost => RTT / 2,
-            Fate::Slow(time) => time / 2,
-            Fate::Unreachable => Duration::ZERO,
-            Fate::Lost => PATIENCE,
+        let sent = rpc::build_call(effect, self.running.task.origin())
+            .expect("an effect of another node's");
+        let call = PeerCall { from: self.node_index, to, effect: what, question };
+        let is_down = [to, self.node_index].iter().any(|node| cluster.down.contains(node));
+        let delivery = if is_down { Delivery::Unreachable } else { (cluster.network)(&call) };
+        let wait = match delivery {
+            Delivery::Answered | Delivery::AnswerLost => RTT / 2,
+            Delivery::Slow(time) => time / 2,
+            Delivery::Unreachable => Duration::ZERO,
+            Delivery::Lost => RPC_TIMEOUT,
         };
         self.due.insert((cluster.now.mono.after(wait), id), ());
-        let away = Away { call, message: sent.message, expect: sent.expect, fate, answer: None };
-        self.calls.insert(id, away);
-        cluster.traffic.side_by_side = cluster.traffic.side_by_side.max(self.calls.len());
+        let pending = PendingCall {
+            call,
+            message: sent.message,
+            expect: sent.expected,
+            delivery,
+            answer: None,
+        };
+        self.calls.insert(id, pending);
+        cluster.traffic.max_in_flight = cluster.traffic.max_in_flight.max(self.calls.len());
     }
 }
 

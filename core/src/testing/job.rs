@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::{
-    BodyReader, Host, Running,
+    BodyReader, Host, RunningTask,
     cluster::{Cluster, Session},
 };
 use crate::{
-    job::{self, Ended, Job, Slot, Verdict},
+    job::{self, Job, JobOutcome, JobResult, ResultSlot},
     rpc::Origin,
     seed::Seed,
     task::{Cx, Task},
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Wraps a future in a task. Also returns the slot for its result.
-fn task<F>(
+fn flow_task<F>(
     view: &Arc<View>,
     seed: Seed,
     flow: impl FnOnce(Cx, Arc<View>) -> F,
@@ -37,40 +37,40 @@ where
 
 impl Host {
     /// Starts a task that has no client.
-    pub fn start(&self, task: Task) -> Running {
-        Running::start(self, task, BodyReader::new(Bytes::new(), None))
+    pub fn start_task(&self, task: Task) -> RunningTask {
+        RunningTask::start(self, task, BodyReader::new(Bytes::new(), None))
     }
 
     /// Runs a task without a client to its end.
-    pub fn complete(&mut self, task: Task) {
-        let mut running = self.start(task);
+    pub fn run_task(&mut self, task: Task) {
+        let mut running = self.start_task(task);
         while !running.is_done() {
             running.advance(self, 0);
         }
     }
 
     /// Runs any flow to its end.
-    pub fn flow<F>(&mut self, flow: impl FnOnce(Cx, Arc<View>) -> F) -> F::Output
+    pub fn run_flow<F>(&mut self, flow: impl FnOnce(Cx, Arc<View>) -> F) -> F::Output
     where
         F: Future + Send + 'static,
         F::Output: Send + Sync + 'static,
     {
-        let (task, slot) = task(&self.view, self.seed.child(), flow);
-        self.complete(task);
+        let (task, slot) = flow_task(&self.view, self.seed.child(), flow);
+        self.run_task(task);
         Arc::into_inner(slot).and_then(OnceLock::into_inner).expect("the flow has ended")
     }
 
     /// Runs a job to its end.
-    pub fn run(&mut self, job: Job) -> Verdict {
-        let (task, slot) = job::task(job, self.view.clone(), self.seed.child());
-        self.complete(task);
-        slot.get().expect("a job leaves a verdict").verdict
+    pub fn run(&mut self, job: Job) -> JobOutcome {
+        let (task, slot) = job::create_task(job, self.view.clone(), self.seed.child());
+        self.run_task(task);
+        slot.get().expect("a job leaves a verdict").outcome
     }
 
     /// Aborts a job after this many steps of its effects. False if it has ended before.
-    pub fn break_off(&mut self, job: Job, after: usize) -> bool {
-        let (task, _) = job::task(job, self.view.clone(), self.seed.child());
-        let mut running = self.start(task);
+    pub fn interrupt_job(&mut self, job: Job, after: usize) -> bool {
+        let (task, _) = job::create_task(job, self.view.clone(), self.seed.child());
+        let mut running = self.start_task(task);
         for _ in 0..after {
             if running.is_done() {
                 return false;
@@ -83,43 +83,43 @@ impl Host {
 
 impl Cluster {
     /// Runs any flow on a node to its end.
-    pub fn flow<F>(&mut self, at: usize, flow: impl FnOnce(Cx, Arc<View>) -> F) -> F::Output
+    pub fn run_flow<F>(&mut self, at: usize, flow: impl FnOnce(Cx, Arc<View>) -> F) -> F::Output
     where
         F: Future + Send + 'static,
         F::Output: Send + Sync + 'static,
     {
         let view = &self.hosts[at].view;
-        let origin = Origin::of(&view.ring);
-        let (task, slot) = task(view, self.seed.child(), flow);
-        self.start(at, task, BodyReader::new(Bytes::new(), None), origin).run(self);
+        let origin = Origin::from_ring(&view.ring);
+        let (task, slot) = flow_task(view, self.seed.child(), flow);
+        self.start_task(at, task, BodyReader::new(Bytes::new(), None), origin).run(self);
         Arc::into_inner(slot).and_then(OnceLock::into_inner).expect("the flow has ended")
     }
 
     /// Runs a job of a node to its end.
-    pub fn run(&mut self, at: usize, job: Job) -> Verdict {
-        self.end(at, job).verdict
+    pub fn run(&mut self, at: usize, job: Job) -> JobOutcome {
+        self.run_to_end(at, job).outcome
     }
 
     /// Runs a job of a node to its end, and returns its whole result.
-    pub fn end(&mut self, at: usize, job: Job) -> Ended {
-        let (mut session, slot) = self.job(at, job);
+    pub fn run_to_end(&mut self, at: usize, job: Job) -> JobResult {
+        let (mut session, slot) = self.start_job(at, job);
         session.run(self);
         let ended = slot.get().expect("a job leaves a verdict").clone();
-        if let Verdict::Synced { version } = ended.verdict {
-            self.hosts[at].view_mut().complete = version;
+        if let JobOutcome::Synced { version } = ended.outcome {
+            self.hosts[at].view_mut().complete_version = version;
         }
         ended
     }
 
     /// Starts a job at a node.
     pub fn begin_job(&mut self, at: usize, job: Job) -> Session {
-        self.job(at, job).0
+        self.start_job(at, job).0
     }
 
-    fn job(&mut self, at: usize, job: Job) -> (Session, Slot) {
+    fn start_job(&mut self, at: usize, job: Job) -> (Session, ResultSlot) {
         let view = self.hosts[at].view.clone();
-        let origin = Origin { background: true, ..Origin::of(&view.ring) };
-        let (task, slot) = job::task(job, view, self.seed.child());
-        (self.start(at, task, BodyReader::new(Bytes::new(), None), origin), slot)
+        let origin = Origin { background: true, ..Origin::from_ring(&view.ring) };
+        let (task, slot) = job::create_task(job, view, self.seed.child());
+        (self.start_task(at, task, BodyReader::new(Bytes::new(), None), origin), slot)
     }
 }

@@ -1,6 +1,6 @@
 //! Nodes in memory. They perform effects on maps and on a disk that can fail, in an order that the test decides.
 //!
-//! [`Host::ask`] runs a request to its end, and [`Host::run`] a job. [`Host::begin`] and [`Running::step`] perform
+//! [`Host::send`] runs a request to its end, and [`Host::run`] a job. [`Host::begin`] and [`RunningTask::step`] perform
 //! one effect at a time, so that a test can interleave requests, or stop. [`Host::trace`] records every effect.
 //! [`cluster`] has several nodes and the network between them.
 
@@ -17,13 +17,13 @@ mod trace;
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    block::{disk::MemDisk, files::Files},
+    block::{disk::MemDisk, files::BlockStore},
     effect::PeerError,
     id::NodeId,
-    node::{lookups::Lookups, pace::Pacer},
+    node::{lookups::LookupLimiter, pace::Pacer},
     s3::{
         access, auth,
-        call::{self, Bucket, Call},
+        call::{self, ResolvedBucket, S3Call},
         request, serve,
     },
     seed::Seed,
@@ -38,11 +38,11 @@ use crate::{
     web,
 };
 
-pub use admin::Answer;
-pub use ask::{Ask, Reply};
+pub use admin::AdminResponse;
+pub use ask::{Reply, Req};
 pub use authority::TestAuthority;
 use body_reader::BodyReader;
-pub use running::Running;
+pub use running::RunningTask;
 
 /// The access key that signs requests by default.
 pub const KEY_ID: &str = "MKtest";
@@ -60,10 +60,10 @@ pub struct Host {
     pub store: MapStore,
     /// The disk, and the block store on it.
     pub disk: Arc<MemDisk>,
-    pub files: Arc<Files>,
+    pub files: Arc<BlockStore>,
     /// When the snapshots of the database were made.
     pub snapshots: Vec<Timestamp>,
-    pub notified: Vec<String>,
+    pub webhook_events: Vec<String>,
     /// Both clocks; a millisecond passes with every effect.
     pub now: Now,
     /// The effects performed, a line each.
@@ -71,9 +71,9 @@ pub struct Host {
     pub faults: Faults,
     pub authority: TestAuthority,
     /// The last report of `Job::Watch`.
-    pub watched: Option<crate::node::Watched>,
+    pub watch_report: Option<crate::node::WatchReport>,
     pub seed: Seed,
-    lookups: Lookups,
+    lookups: LookupLimiter,
     pacer: Pacer,
 }
 
@@ -93,8 +93,8 @@ pub struct Faults {
 /// Whether a failing commit has changed the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommitFault {
-    Nothing(PeerError),
-    Done(PeerError),
+    NotApplied(PeerError),
+    Applied(PeerError),
 }
 
 impl Default for Host {
@@ -106,35 +106,35 @@ impl Default for Host {
 impl Host {
     /// A node with a key that may create buckets, and a bucket called `bucket`.
     pub fn new() -> Self {
-        let mut host = Self::bare(NodeId([7; 32]), Seed::new([1; 32]));
+        let mut host = Self::without_rows(NodeId([7; 32]), Seed::new([1; 32]));
         host.add_key(KEY_ID, SECRET, true);
-        let created = host.ask(Ask::put("/bucket", ""));
+        let created = host.send(Req::put("/bucket", ""));
         assert_eq!(created.status, 200, "{}", created.text());
         host.trace.clear();
         host
     }
 
     /// A single node with an empty database.
-    pub fn bare(node: NodeId, seed: Seed) -> Self {
+    pub fn without_rows(node: NodeId, seed: Seed) -> Self {
         let config = Config { block_size: 1000, inline_max: 100, ..Config::default() };
         let disk = Arc::new(MemDisk::new());
         let mut host = Self {
             view: Arc::new(View::single(node, 1, config)),
             store: MapStore::default(),
-            files: disk::open(&disk, false),
+            files: disk::open_files(&disk, false),
             disk,
             snapshots: Vec::new(),
-            notified: Vec::new(),
+            webhook_events: Vec::new(),
             now: Now { mono: Instant(0), wall: START },
             trace: Vec::new(),
             faults: Faults::default(),
             authority: TestAuthority::default(),
-            watched: None,
+            watch_report: None,
             seed,
-            lookups: Lookups::default(),
+            lookups: LookupLimiter::default(),
             pacer: Pacer::new(Instant(0)),
         };
-        host.pass(Duration::ZERO);
+        host.elapse(Duration::ZERO);
         host
     }
 
@@ -156,16 +156,16 @@ impl Host {
     }
 
     /// Changes the database directly, without a request.
-    pub fn change(&mut self, ops: Vec<Op>) {
+    pub fn apply_ops(&mut self, ops: Vec<Op>) {
         // No copy of the store for a rollback: this batch must not fail.
         let (batch, delays) = (Batch::new(self.now.wall, ops), self.delays());
-        let outcome = apply::apply(&batch, &mut self.store, &delays);
+        let outcome = apply::apply_batch(&batch, &mut self.store, &delays);
         assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
     }
 
     /// Merges a row directly, without a request.
     pub fn merge(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
-        self.change(vec![Op::Merge { table, key: key.to_vec(), value, inline: None }]);
+        self.apply_ops(vec![Op::Merge { table, key: key.to_vec(), value, inline: None }]);
     }
 
     /// How many rows there are in a table.
@@ -174,32 +174,32 @@ impl Host {
     }
 
     /// Runs a request to its end.
-    pub fn ask(&mut self, ask: Ask) -> Reply {
-        let mut running = self.begin(ask);
+    pub fn send(&mut self, req: Req) -> Reply {
+        let mut running = self.begin(req);
         while running.step(self) {}
         running.reply
     }
 
     /// Starts a request, up to its first wait.
-    pub fn begin(&mut self, ask: Ask) -> Running {
-        let (head, body, cut) = ask.into_head(self.now.wall);
+    pub fn begin(&mut self, req: Req) -> RunningTask {
+        let (head, body, cut) = req.into_head(self.now.wall);
         let view = self.view.clone();
-        let task = Task::new("s3", self.seed.child(), |cx| serve::serve(cx, view, head));
-        Running::start(self, task, BodyReader::new(body, cut))
+        let task = Task::new("s3", self.seed.child(), |cx| serve::serve_request(cx, view, head));
+        RunningTask::start(self, task, BodyReader::new(body, cut))
     }
 
     /// Runs a request to a website to its end.
-    pub fn browse(&mut self, ask: Ask) -> Reply {
-        let (head, body, cut) = ask.anonymous().into_head(self.now.wall);
+    pub fn send_web(&mut self, req: Req) -> Reply {
+        let (head, body, cut) = req.anonymous().into_head(self.now.wall);
         let view = self.view.clone();
         let task = Task::new("page", self.seed.child(), |cx| web::serve::serve(cx, view, head));
-        let mut running = Running::start(self, task, BodyReader::new(body, cut));
+        let mut running = RunningTask::start(self, task, BodyReader::new(body, cut));
         while running.step(self) {}
         running.reply
     }
 
     /// Advances both clocks.
-    pub fn pass(&mut self, time: Duration) {
+    pub fn elapse(&mut self, time: Duration) {
         self.set_clock(Now { mono: self.now.mono.after(time), wall: self.now.wall.after(time) });
     }
 
@@ -209,10 +209,10 @@ impl Host {
     }
 
     /// A verified request on an existing bucket, for tests that call handlers directly.
-    pub fn call(&self, ask: Ask) -> Call {
-        let (head, ..) = ask.into_head(self.now.wall);
+    pub fn build_call(&self, req: Req) -> S3Call {
+        let (head, ..) = req.into_head(self.now.wall);
         let request = request::parse(head, &self.view.config).expect("a request");
-        let claim = auth::claim(&request, self.now.wall, &self.view.config).expect("a claim");
+        let claim = auth::parse_claim(&request, self.now.wall, &self.view.config).expect("a claim");
         let row = |table: Table, key: &[u8]| {
             self.store.get(table, key).expect("a map").expect("a row of that key")
         };
@@ -226,23 +226,23 @@ impl Host {
         let bucket = row(Table::Bucket, &id.0);
         let permissions = key.buckets.get(&id).map(|each| each.value).unwrap_or_default();
         let bucket: BucketRow = table::decode(Table::Bucket, &bucket).expect("a bucket");
-        Call {
+        S3Call {
             view: self.view.clone(),
             request,
-            allowed: access::Allowed::Everything,
+            allowed: access::AccessGrant::Everything,
             signer: Some(call::Signer {
                 id: verified.key_id().to_owned(),
                 verified,
                 key: key.into(),
             }),
-            bucket: Some(Bucket {
-                read: Default::default(),
+            bucket: Some(ResolvedBucket {
+                read_at: Default::default(),
                 name,
                 id,
                 row: bucket.into(),
                 permissions,
                 prefixes: Default::default(),
-                occasion: None,
+                event_context: None,
             }),
         }
     }
@@ -259,13 +259,13 @@ impl Host {
     pub fn apply(&mut self, batch: &Batch) -> Result<Outcome, PeerError> {
         let mut changed = self.store.clone();
         let outcome =
-            apply::apply(batch, &mut changed, &self.delays()).map_err(PeerError::Store)?;
+            apply::apply_batch(batch, &mut changed, &self.delays()).map_err(PeerError::Store)?;
         self.store = changed;
         Ok(outcome)
     }
 
-    fn delays(&self) -> apply::Delays {
+    fn delays(&self) -> apply::DeletionDelays {
         let config = &self.view.config;
-        apply::Delays { block: config.block_delay, tombstone: config.tombstone_delay }
+        apply::DeletionDelays { block: config.block_delay, tombstone: config.tombstone_delay }
     }
 }

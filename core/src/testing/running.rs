@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use super::{BodyReader, CommitFault, Host, Reply, trace};
 use crate::{
-    block::files::Pin,
+    block::files::BlockPin,
     effect::{Completion, Effect, EffectId, PeerError, ResponseBody, SnapshotCommand},
     http::ResponseHead,
     node::control::{Command, Report},
@@ -14,54 +14,54 @@ use crate::{
 };
 
 /// A request, a job or another flow in progress.
-pub struct Running {
+pub struct RunningTask {
     pub(super) task: Task,
-    pub(super) queue: VecDeque<(EffectId, Step)>,
+    pub(super) queue: VecDeque<(EffectId, EffectStep)>,
     /// Effects that are no longer waited for.
     pub(super) cancelled: Vec<EffectId>,
-    pump: BodyReader,
+    body_reader: BodyReader,
     /// The response so far.
     pub reply: Reply,
 }
 
 /// The next step of an effect in progress.
-pub(super) enum Step {
+pub(super) enum EffectStep {
     Effect(Box<Effect>),
     /// A block that is on disk, pinned; its rows are to be committed.
-    Rows {
+    CommitRows {
         then: Box<Batch>,
-        pin: Pin,
+        pin: BlockPin,
     },
     /// The rows are committed. Unlinks reaped blocks, drops the pin, and completes the effect.
-    After {
-        pin: Option<Pin>,
+    AfterCommit {
+        pin: Option<BlockPin>,
         outcome: Box<Outcome>,
     },
 }
 
-enum Progress {
-    Next(Step),
+enum StepResult {
+    Next(EffectStep),
     Done(Completion),
-    Unanswered,
+    NoCompletion,
 }
 
-impl Step {
+impl EffectStep {
     /// Its line in the trace.
     fn describe(&self) -> String {
         match self {
             Self::Effect(effect) => trace::describe(effect),
-            Self::Rows { .. } => "the rows of a block".to_owned(),
-            Self::After { .. } => "what follows a commit".to_owned(),
+            Self::CommitRows { .. } => "the rows of a block".to_owned(),
+            Self::AfterCommit { .. } => "what follows a commit".to_owned(),
         }
     }
 }
 
-impl Running {
-    pub(super) fn start(host: &Host, mut task: Task, pump: BodyReader) -> Self {
+impl RunningTask {
+    pub(super) fn start(host: &Host, mut task: Task, body_reader: BodyReader) -> Self {
         task.start(host.now);
         let (queue, cancelled) = (VecDeque::new(), Vec::new());
-        let mut running = Self { task, queue, cancelled, pump, reply: Reply::default() };
-        running.drain();
+        let mut running = Self { task, queue, cancelled, body_reader, reply: Reply::default() };
+        running.collect_effects();
         running
     }
 
@@ -70,7 +70,7 @@ impl Running {
     }
 
     /// The trace line of the next effect.
-    pub fn next(&self) -> Option<String> {
+    pub fn peek_effect(&self) -> Option<String> {
         self.queue.front().map(|(_, step)| step.describe())
     }
 
@@ -81,9 +81,9 @@ impl Running {
 
     /// Performs the oldest effect, or fires the task's timer. False if the task has ended and no effect is left.
     pub fn step(&mut self, host: &mut Host) -> bool {
-        let Some((id, step)) = self.queue.pop_front() else { return self.wait(host) };
-        host.pass(Duration::from_millis(1));
-        self.finish(host, id, step);
+        let Some((id, step)) = self.queue.pop_front() else { return self.fire_timer(host) };
+        host.elapse(Duration::from_millis(1));
+        self.finish_effect(host, id, step);
         true
     }
 
@@ -92,22 +92,22 @@ impl Running {
         let at = choice % self.queue.len().max(1);
         match self.queue.remove(at) {
             Some((id, step)) => {
-                if let Some(next) = self.perform(host, id, step) {
+                if let Some(next) = self.perform_step(host, id, step) {
                     self.queue.push_back((id, next));
                 }
             }
-            None => drop(self.wait(host)),
+            None => drop(self.fire_timer(host)),
         }
     }
 
-    fn wait(&mut self, host: &mut Host) -> bool {
+    fn fire_timer(&mut self, host: &mut Host) -> bool {
         let Some((at, _)) = self.task.poll_timeout() else {
             assert!(self.is_done(), "waits for {:?}", self.task.waiting_for());
             return false;
         };
-        host.pass(at.since(host.now.mono));
+        host.elapse(at.since(host.now.mono));
         self.task.handle_timeout(host.now);
-        self.drain();
+        self.collect_effects();
         true
     }
 
@@ -125,78 +125,83 @@ impl Running {
 
     /// Performs effects until the next one is of this kind: the beginning of its line in the trace.
     pub fn run_until(&mut self, host: &mut Host, next: &str) {
-        while !self.next().is_some_and(|line| line.starts_with(next)) {
+        while !self.peek_effect().is_some_and(|line| line.starts_with(next)) {
             assert!(self.step(host), "the request ended before any {next}");
         }
     }
 
-    pub(super) fn drain(&mut self) {
+    pub(super) fn collect_effects(&mut self) {
         while let Some((id, effect)) = self.task.poll_effect() {
             if let Effect::Cancel(cancelled) = effect {
                 self.queue.retain(|(each, _)| *each != cancelled);
                 self.cancelled.push(cancelled);
             } else {
-                self.queue.push_back((id, Step::Effect(Box::new(effect))));
+                self.queue.push_back((id, EffectStep::Effect(Box::new(effect))));
             }
         }
     }
 
     /// Performs an effect to its end.
-    pub(super) fn finish(&mut self, host: &mut Host, id: EffectId, mut step: Step) {
-        while let Some(next) = self.perform(host, id, step) {
+    pub(super) fn finish_effect(&mut self, host: &mut Host, id: EffectId, mut step: EffectStep) {
+        while let Some(next) = self.perform_step(host, id, step) {
             step = next;
         }
     }
 
     /// Returns the effect's next step, if any.
-    fn perform(&mut self, host: &mut Host, id: EffectId, step: Step) -> Option<Step> {
+    fn perform_step(
+        &mut self,
+        host: &mut Host,
+        id: EffectId,
+        step: EffectStep,
+    ) -> Option<EffectStep> {
         let progress = match step {
-            Step::Effect(effect) => {
+            EffectStep::Effect(effect) => {
                 host.trace.push(trace::describe(&effect));
-                self.begin(host, *effect)
+                self.begin_effect(host, *effect)
             }
-            Step::Rows { then, pin } => host.commit(&then, Some(pin)),
-            Step::After { pin, outcome } => {
+            EffectStep::CommitRows { then, pin } => host.commit(&then, Some(pin)),
+            EffectStep::AfterCommit { pin, outcome } => {
                 if let Outcome::Applied(applied) = &*outcome {
-                    host.unlink(&applied.reaped);
+                    host.unlink_reaped(&applied.reaped);
                 }
                 drop(pin);
-                Progress::Done(Completion::Committed(Ok(*outcome)))
+                StepResult::Done(Completion::Committed(Ok(*outcome)))
             }
         };
-        if let Progress::Next(step) = progress {
+        if let StepResult::Next(step) = progress {
             return Some(step);
         }
-        if self.pump.is_gone() {
+        if self.body_reader.is_disconnected() {
             self.task.handle_disconnect(host.now);
-            self.drain();
+            self.collect_effects();
         }
-        if let Progress::Done(completion) = progress {
+        if let StepResult::Done(completion) = progress {
             self.task.handle_event(host.now, id, completion);
         }
-        self.drain();
+        self.collect_effects();
         None
     }
 
-    fn begin(&mut self, host: &mut Host, effect: Effect) -> Progress {
+    fn begin_effect(&mut self, host: &mut Host, effect: Effect) -> StepResult {
         let completion = match effect {
             Effect::Read { read, .. } => {
-                Completion::Read(read::read(&read, &host.store).map_err(PeerError::Store))
+                Completion::Read(read::answer_read(&read, &host.store).map_err(PeerError::Store))
             }
             Effect::Commit { batch, .. } => return host.commit(&batch, None),
             Effect::StoreBlock { block, then, .. } => {
                 let pin = host.files.pin(block.hash());
                 match host.files.store(std::slice::from_ref(&block)).remove(0) {
                     Ok(()) => {
-                        let then = Box::new(then.with_stored(block.hash()));
-                        return Progress::Next(Step::Rows { then, pin });
+                        let then = Box::new(then.with_stored_block(block.hash()));
+                        return StepResult::Next(EffectStep::CommitRows { then, pin });
                     }
                     Err(error) => Completion::Committed(Err(error)),
                 }
             }
-            Effect::LoadBlock { hash, .. } => Completion::Loaded(host.load(hash)),
-            Effect::Holds { blocks, .. } => Completion::Held(host.files.holds(&blocks)),
-            Effect::Chore(chore) => Completion::Chore(host.chore(&chore)),
+            Effect::LoadBlock { hash, .. } => Completion::Loaded(host.load_block(hash)),
+            Effect::Holds { blocks, .. } => Completion::Held(host.files.has_files(&blocks)),
+            Effect::Chore(chore) => Completion::Chore(host.run_chore(&chore)),
             Effect::Snapshot(shot) => {
                 match shot {
                     SnapshotCommand::List => {}
@@ -205,19 +210,19 @@ impl Running {
                 }
                 Completion::Snapshots(Ok(host.snapshots.clone()))
             }
-            Effect::Acme(command) => Completion::Acme(host.acme(*command)),
-            Effect::Open(intake) => {
-                self.pump.open(intake);
-                return Progress::Unanswered;
+            Effect::Acme(command) => Completion::Acme(host.handle_acme(*command)),
+            Effect::Open(decoder) => {
+                self.body_reader.open(decoder);
+                return StepResult::NoCompletion;
             }
             Effect::Pull { block, inline } => {
                 let level = host.view.config.compression;
-                Completion::Pulled(self.pump.pull(block, inline, level))
+                Completion::Pulled(self.body_reader.pull(block, inline, level))
             }
-            Effect::Collect { max } => Completion::Collected(self.pump.collect(max)),
+            Effect::Collect { max } => Completion::Collected(self.body_reader.collect(max)),
             Effect::Respond { head, body } => {
-                self.respond(head, body);
-                return Progress::Unanswered;
+                self.record_response(head, body);
+                return StepResult::NoCompletion;
             }
             Effect::Reserve { spare, .. } => {
                 Completion::Reserved(!spare || !host.faults.no_spare_memory)
@@ -226,26 +231,26 @@ impl Running {
                 self.reply.body.extend_from_slice(&bytes);
                 Completion::Sent(Ok(()))
             }
-            Effect::Control(command) => Completion::Control(Ok(host.control(*command))),
+            Effect::Control(command) => Completion::Control(Ok(host.handle_control(*command))),
             Effect::Ask { .. } => panic!("no request of S3 asks for this"),
             Effect::Notify { document, .. } => {
                 let answer = host.faults.webhook.clone().map_or(Ok(200), Err);
                 if answer.is_ok() {
-                    host.notified.push(document);
+                    host.webhook_events.push(document);
                 }
                 Completion::Notified(answer)
             }
-            Effect::Waited(_) => return Progress::Unanswered,
+            Effect::Waited(_) => return StepResult::NoCompletion,
             Effect::Cancel(_) => unreachable!("taken out when drained"),
         };
-        Progress::Done(completion)
+        StepResult::Done(completion)
     }
 
-    fn respond(&mut self, head: ResponseHead, body: ResponseBody) {
+    fn record_response(&mut self, head: ResponseHead, body: ResponseBody) {
         self.reply.status = head.status;
         self.reply.len = head.len;
         self.reply.headers = head.headers;
-        self.reply.responses += 1;
+        self.reply.response_count += 1;
         match body {
             ResponseBody::Empty | ResponseBody::Stream => {}
             ResponseBody::Full(bytes) => self.reply.body = bytes.to_vec(),
@@ -254,10 +259,10 @@ impl Running {
 }
 
 impl Host {
-    fn commit(&mut self, batch: &Batch, pin: Option<Pin>) -> Progress {
+    fn commit(&mut self, batch: &Batch, pin: Option<BlockPin>) -> StepResult {
         let outcome = match self.faults.commit.take() {
-            Some((0, CommitFault::Nothing(error))) => Err(error),
-            Some((0, CommitFault::Done(error))) => self.apply(batch).and(Err(error)),
+            Some((0, CommitFault::NotApplied(error))) => Err(error),
+            Some((0, CommitFault::Applied(error))) => self.apply(batch).and(Err(error)),
             Some((n, fault)) => {
                 self.faults.commit = Some((n - 1, fault));
                 self.apply(batch)
@@ -265,42 +270,45 @@ impl Host {
             None => self.apply(batch),
         };
         match outcome {
-            Ok(outcome) => Progress::Next(Step::After { pin, outcome: Box::new(outcome) }),
-            Err(error) => Progress::Done(Completion::Committed(Err(error))),
+            Ok(outcome) => {
+                StepResult::Next(EffectStep::AfterCommit { pin, outcome: Box::new(outcome) })
+            }
+            Err(error) => StepResult::Done(Completion::Committed(Err(error))),
         }
     }
 
     #[allow(clippy::wildcard_enum_match_arm)]
-    fn control(&mut self, command: Command) -> Report {
+    fn handle_control(&mut self, command: Command) -> Report {
         let now = self.now.mono;
         match command {
             Command::LookUp(key) => {
-                Report::Lookup(self.lookups.begin(now, key.as_deref().map(str::as_bytes)))
+                Report::Lookup(self.lookups.admit_lookup(now, key.as_deref().map(str::as_bytes)))
             }
             Command::Absent(key) => {
-                self.lookups.absent(now, key.as_bytes());
+                self.lookups.record_absent(now, key.as_bytes());
                 Report::Done
             }
             Command::Renew(origin) => {
-                let renewed = Origin { request: origin.request, ..Origin::of(&self.view.ring) };
+                let renewed =
+                    Origin { request: origin.request, ..Origin::from_ring(&self.view.ring) };
                 Report::Renewed(Arc::clone(&self.view), renewed)
             }
-            Command::WantedCertificates => Report::Names(self.authority.wanted.clone()),
+            Command::WantedCertificates => Report::Names(self.authority.wanted_domains.clone()),
             Command::SettleCertificate(name) => {
-                self.authority.wanted.retain(|wanted| *wanted != name);
+                self.authority.wanted_domains.retain(|wanted| *wanted != name);
                 Report::Done
             }
             Command::Certificate(info) => {
-                self.authority.told = info;
+                self.authority.reported = info;
                 Report::Done
             }
             Command::Watched(watched) => {
                 self.view_mut().trusted_clock = Some(watched.trusted_clock);
-                self.watched = Some(watched);
+                self.watch_report = Some(watched);
                 Report::Done
             }
             Command::Rest(ask) => {
-                Report::Rest(self.pacer.rest(now, self.view.config.tuning.pace, 0, ask))
+                Report::Rest(self.pacer.compute_rest(now, self.view.config.tuning.pace, 0, ask))
             }
             Command::TakeTurn(_) | Command::AdmitBackground(_) => {
                 Report::Admission(crate::node::uplink::Admission::Now)

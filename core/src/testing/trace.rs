@@ -8,10 +8,10 @@ use crate::{
 
 pub(super) fn describe(effect: &Effect) -> String {
     match effect {
-        Effect::Read { read, .. } => format!("Read {}", reading(read)),
-        Effect::Commit { batch, .. } => format!("Commit{}", content(batch)),
+        Effect::Read { read, .. } => format!("Read {}", describe_read(read)),
+        Effect::Commit { batch, .. } => format!("Commit{}", describe_batch(batch)),
         Effect::StoreBlock { block, then, .. } => {
-            format!("StoreBlock {} B{}", block.len(), content(then))
+            format!("StoreBlock {} B{}", block.len(), describe_batch(then))
         }
         Effect::LoadBlock { .. } => "LoadBlock".to_owned(),
         Effect::Holds { blocks, .. } => format!("Holds {blocks:?}"),
@@ -39,7 +39,7 @@ pub(super) fn describe(effect: &Effect) -> String {
     }
 }
 
-fn reading(read: &Read) -> String {
+fn describe_read(read: &Read) -> String {
     match read {
         Read::Get(keys) => {
             let tables: Vec<_> = keys.iter().map(|(table, _)| table.name()).collect();
@@ -55,15 +55,15 @@ fn reading(read: &Read) -> String {
     }
 }
 
-fn content(batch: &Batch) -> String {
-    let ops: Vec<_> = batch.ops.iter().map(change).collect();
-    let guards: Vec<_> = batch.guards.iter().map(condition).collect();
+fn describe_batch(batch: &Batch) -> String {
+    let ops: Vec<_> = batch.ops.iter().map(describe_op).collect();
+    let guards: Vec<_> = batch.guards.iter().map(describe_guard).collect();
     let guards =
         if guards.is_empty() { String::new() } else { format!(" if {}", guards.join(", ")) };
     format!(": {}{guards}", ops.join(", "))
 }
 
-fn change(op: &Op) -> String {
+fn describe_op(op: &Op) -> String {
     match op {
         Op::Merge { table: Table::Intent, value, .. } => {
             match table::decode::<IntentRow>(Table::Intent, value) {
@@ -99,7 +99,7 @@ fn change(op: &Op) -> String {
     }
 }
 
-fn condition(guard: &Guard) -> String {
+fn describe_guard(guard: &Guard) -> String {
     match guard {
         Guard::Absent { table, .. } => format!("{} absent", table.name()),
         Guard::Live { table, .. } => format!("{} live", table.name()),

@@ -2,53 +2,53 @@
 
 use std::time::Duration;
 
-use super::put;
+use super::put_object;
 use crate::testing::{
-    Ask,
-    cluster::{Cluster, Fate},
+    Req,
+    cluster::{Cluster, Delivery},
 };
 
-const BLOCK: &str = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets>\
+const PUBLIC_ACCESS_BLOCK: &str = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets>\
                      </PublicAccessBlockConfiguration>";
 
 /// A bucket policy about reads by everybody.
-fn policy(effect: &str) -> Ask {
+fn put_policy(effect: &str) -> Req {
     let document = format!(
         r#"{{"Version": "2012-10-17", "Statement": {{"Effect": "{effect}", "Principal": "*", "Action": "s3:GetObject",
             "Resource": "arn:aws:s3:::bucket/*"}}}}"#
     );
-    Ask::put("/bucket?policy", document)
+    Req::put("/bucket?policy", document)
 }
 
-fn acl(target: &str, name: &str) -> Ask {
-    Ask::put(target, "").header("x-amz-acl", name)
+fn put_acl(target: &str, name: &str) -> Req {
+    Req::put(target, "").header("x-amz-acl", name)
 }
 
 #[test]
-fn access_taken_away_at_one_node_is_refused_at_all() {
+fn revoking_access_on_one_node_takes_effect_on_all() {
     let object = "/bucket/k?acl";
     for (give, take) in [
-        (policy("Allow"), Ask::new("DELETE", "/bucket?policy")),
-        (policy("Allow"), policy("Deny")),
-        (policy("Allow"), Ask::put("/bucket?publicAccessBlock", BLOCK)),
-        (acl(object, "public-read"), acl(object, "private")),
-        (acl(object, "public-read"), policy("Deny")),
+        (put_policy("Allow"), Req::new("DELETE", "/bucket?policy")),
+        (put_policy("Allow"), put_policy("Deny")),
+        (put_policy("Allow"), Req::put("/bucket?publicAccessBlock", PUBLIC_ACCESS_BLOCK)),
+        (put_acl(object, "public-read"), put_acl(object, "private")),
+        (put_acl(object, "public-read"), put_policy("Deny")),
     ] {
         let mut cluster = Cluster::replicated(3);
-        put(&mut cluster, 0, "k", "x");
+        put_object(&mut cluster, 0, "k", "x");
         let case = format!("{give:?}, then {take:?}");
-        assert!(cluster.ask(0, give).status < 300, "{case}");
-        let read = || Ask::get("/bucket/k").anonymous();
+        assert!(cluster.send(0, give).status < 300, "{case}");
+        let read = || Req::get("/bucket/k").anonymous();
         for at in 0..3 {
-            assert_eq!(cluster.ask(at, read()).outcome(), "200", "at {at}: {case}");
+            assert_eq!(cluster.send(at, read()).outcome(), "200", "at {at}: {case}");
         }
-        cluster.network(|call| match (call.to, call.what.starts_with("Commit")) {
-            (2, true) => Fate::Slow(Duration::from_millis(500)),
-            _ => Fate::Answered,
+        cluster.set_network(|call| match (call.to, call.effect.starts_with("Commit")) {
+            (2, true) => Delivery::Slow(Duration::from_millis(500)),
+            _ => Delivery::Answered,
         });
-        assert!(cluster.ask(1, take).status < 300, "{case}");
+        assert!(cluster.send(1, take).status < 300, "{case}");
         for at in 0..3 {
-            assert_eq!(cluster.ask(at, read()).outcome(), "403 AccessDenied", "at {at}: {case}");
+            assert_eq!(cluster.send(at, read()).outcome(), "403 AccessDenied", "at {at}: {case}");
         }
     }
 }

@@ -2,17 +2,17 @@
 
 use serde_json::json;
 
-use super::{get, put, spread};
+use super::{get_object, put_object, spread_cluster};
 use crate::{
     store::{Snapshot, Table, Writer},
     testing::{
-        Ask, KEY_ID, SECRET,
-        cluster::{Cluster, Fate, layout},
+        KEY_ID, Req, SECRET,
+        cluster::{Cluster, Delivery, build_layout},
     },
 };
 
 /// Makes a node forget all access keys, buckets and aliases.
-fn forget(cluster: &mut Cluster, at: usize) {
+fn forget_full_copies(cluster: &mut Cluster, at: usize) {
     for table in [Table::AccessKey, Table::Alias, Table::Bucket] {
         let store = &mut cluster.hosts[at].store;
         let keys: Vec<_> = store.rows(table).map(|(key, _)| key.to_vec()).collect();
@@ -21,40 +21,40 @@ fn forget(cluster: &mut Cluster, at: usize) {
 }
 
 #[test]
-fn a_node_that_lags_behind_asks_before_it_refuses() {
-    for (mut cluster, at) in [(Cluster::replicated(3), 2), (spread(), 6)] {
-        put(&mut cluster, 0, "k", "hello");
-        forget(&mut cluster, at);
-        assert_eq!(get(&mut cluster, at, "k"), Ok(b"hello".to_vec()));
+fn lagging_node_asks_majority_before_refusing() {
+    for (mut cluster, at) in [(Cluster::replicated(3), 2), (spread_cluster(), 6)] {
+        put_object(&mut cluster, 0, "k", "hello");
+        forget_full_copies(&mut cluster, at);
+        assert_eq!(get_object(&mut cluster, at, "k"), Ok(b"hello".to_vec()));
         // The node has stored what it learned.
-        cluster.network(|call| {
-            assert!(!call.what.contains("alias"), "{}", call.what);
-            Fate::Answered
+        cluster.set_network(|call| {
+            assert!(!call.effect.contains("alias"), "{}", call.effect);
+            Delivery::Answered
         });
-        assert_eq!(get(&mut cluster, at, "k"), Ok(b"hello".to_vec()));
-        cluster.down(&[]);
-        forget(&mut cluster, at);
-        let buckets = cluster.ask(at, Ask::get("/"));
+        assert_eq!(get_object(&mut cluster, at, "k"), Ok(b"hello".to_vec()));
+        cluster.set_down(&[]);
+        forget_full_copies(&mut cluster, at);
+        let buckets = cluster.send(at, Req::get("/"));
         assert_eq!(buckets.elements("Name"), ["bucket"]);
-        assert_eq!(cluster.ask(at, Ask::get("/none/k")).outcome(), "404 NoSuchBucket");
-        let stranger = Ask::get("/bucket/k").key("stranger", "secret");
-        assert_eq!(cluster.ask(at, stranger).outcome(), "403 InvalidAccessKeyId");
+        assert_eq!(cluster.send(at, Req::get("/none/k")).outcome(), "404 NoSuchBucket");
+        let stranger = Req::get("/bucket/k").key("stranger", "secret");
+        assert_eq!(cluster.send(at, stranger).outcome(), "403 InvalidAccessKeyId");
     }
 }
 
 #[test]
-fn a_key_may_use_its_bucket_whose_creation_arrives_during_the_request() {
+fn key_may_use_bucket_whose_creation_arrives_during_request() {
     let mut cluster = Cluster::replicated(3);
-    put(&mut cluster, 0, "k", "hello");
+    put_object(&mut cluster, 0, "k", "hello");
     let id = KEY_ID.as_bytes();
     let granted = cluster.hosts[0].store.get(Table::AccessKey, id).expect("a map").expect("a key");
-    forget(&mut cluster, 2);
+    forget_full_copies(&mut cluster, 2);
     for host in &mut cluster.hosts {
         host.store.delete(Table::AccessKey, id).expect("a map");
         host.add_key(KEY_ID, SECRET, true);
     }
-    let mut request = cluster.begin(2, Ask::get("/bucket/k"));
-    while !request.calls().iter().any(|(_, call)| call.what == "Read bucket") {
+    let mut request = cluster.begin(2, Req::get("/bucket/k"));
+    while !request.pending_calls().iter().any(|(_, call)| call.effect == "Read bucket") {
         assert!(request.step(&mut cluster), "the bucket is never confirmed");
     }
     cluster.hosts.iter_mut().for_each(|host| host.merge(Table::AccessKey, id, granted.clone()));
@@ -63,105 +63,107 @@ fn a_key_may_use_its_bucket_whose_creation_arrives_during_the_request() {
 }
 
 #[test]
-fn a_website_is_shown_by_a_node_that_has_not_heard_of_it() {
-    for (mut cluster, at) in [(Cluster::replicated(3), 2), (spread(), 6)] {
-        put(&mut cluster, 0, "index.html", "hello");
+fn lagging_node_serves_website() {
+    for (mut cluster, at) in [(Cluster::replicated(3), 2), (spread_cluster(), 6)] {
+        put_object(&mut cluster, 0, "index.html", "hello");
         let found = cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &json!(null)).ok();
         let update = format!("UpdateBucket?id={}", found["id"].as_str().expect("an id"));
         let site = |enabled| json!({ "websiteAccess": { "enabled": enabled } });
         cluster.admin(0, &update, &site(true)).ok();
-        forget(&mut cluster, at);
-        let visit = |host| Ask::get("/").to(host);
-        assert_eq!(cluster.browse(at, visit("bucket")).text(), "hello");
-        assert_eq!(cluster.browse(at, visit("none")).status, 404);
+        forget_full_copies(&mut cluster, at);
+        let visit = |host| Req::get("/").host(host);
+        assert_eq!(cluster.send_web(at, visit("bucket")).text(), "hello");
+        assert_eq!(cluster.send_web(at, visit("none")).status, 404);
         // Alone, a node cannot tell that a bucket does not exist.
         let all: Vec<usize> = (0..cluster.hosts.len()).filter(|other| *other != at).collect();
-        cluster.down(&all);
-        forget(&mut cluster, at);
-        assert_eq!(cluster.browse(at, visit("none")).status, 503);
-        cluster.down(&[]);
+        cluster.set_down(&all);
+        forget_full_copies(&mut cluster, at);
+        assert_eq!(cluster.send_web(at, visit("none")).status, 503);
+        cluster.set_down(&[]);
         cluster.admin(0, &update, &site(false)).ok();
-        assert_eq!(cluster.browse(at, visit("bucket")).status, 404);
+        assert_eq!(cluster.send_web(at, visit("bucket")).status, 404);
     }
 }
 
 #[test]
-fn replicas_that_have_not_heard_of_a_bucket_take_its_objects() {
+fn replicas_accept_objects_of_bucket_they_do_not_know() {
     let mut cluster = Cluster::replicated(3);
-    forget(&mut cluster, 1);
-    forget(&mut cluster, 2);
-    put(&mut cluster, 0, "k", "hello");
+    forget_full_copies(&mut cluster, 1);
+    forget_full_copies(&mut cluster, 2);
+    put_object(&mut cluster, 0, "k", "hello");
     assert_eq!(cluster.hosts[1].count(Table::Object), 1);
-    let upload = cluster.ask(0, Ask::new("POST", "/bucket/k?uploads"));
+    let upload = cluster.send(0, Req::new("POST", "/bucket/k?uploads"));
     assert_eq!(upload.status, 200);
     assert_eq!(cluster.hosts[2].count(Table::Upload), 1);
 }
 
 #[test]
-fn a_deleted_bucket_takes_nothing_and_its_name_is_free() {
+fn deleted_bucket_refuses_writes_and_frees_its_name() {
     for nodes in [3, 4] {
         let mut cluster = Cluster::replicated(nodes);
-        put(&mut cluster, 0, "k", "x");
-        let delete = || Ask::new("DELETE", "/bucket");
-        assert_eq!(cluster.ask(1, delete()).outcome(), "409 BucketNotEmpty");
-        assert_eq!(cluster.ask(1, Ask::new("DELETE", "/bucket/k")).status, 204);
-        assert_eq!(cluster.ask(1, delete()).outcome(), "204");
+        put_object(&mut cluster, 0, "k", "x");
+        let delete = || Req::new("DELETE", "/bucket");
+        assert_eq!(cluster.send(1, delete()).outcome(), "409 BucketNotEmpty");
+        assert_eq!(cluster.send(1, Req::new("DELETE", "/bucket/k")).status, 204);
+        assert_eq!(cluster.send(1, delete()).outcome(), "204");
         for at in 0..nodes {
-            let reply = cluster.ask(at, Ask::put("/bucket/k", "x"));
+            let reply = cluster.send(at, Req::put("/bucket/k", "x"));
             assert_eq!(reply.outcome(), "404 NoSuchBucket", "at {at}");
         }
-        assert_eq!(cluster.ask(2, Ask::put("/bucket", "")).outcome(), "200");
-        put(&mut cluster, 1, "k", "again");
-        assert_eq!(get(&mut cluster, 0, "k"), Ok(b"again".to_vec()));
-        let again = cluster.ask(1, Ask::put("/bucket", ""));
+        assert_eq!(cluster.send(2, Req::put("/bucket", "")).outcome(), "200");
+        put_object(&mut cluster, 1, "k", "again");
+        assert_eq!(get_object(&mut cluster, 0, "k"), Ok(b"again".to_vec()));
+        let again = cluster.send(1, Req::put("/bucket", ""));
         assert_eq!(again.outcome(), "200");
-        assert_eq!(get(&mut cluster, 0, "k"), Ok(b"again".to_vec()));
+        assert_eq!(get_object(&mut cluster, 0, "k"), Ok(b"again".to_vec()));
     }
 }
 
 /// The object is on two of three replicas. The node that deletes lacks it.
 #[test]
-fn a_bucket_is_empty_only_if_a_quorum_says_so() {
+fn bucket_deletion_checks_emptiness_on_a_quorum() {
     let mut cluster = Cluster::replicated(3);
-    cluster.network(|call| if call.to == 2 { Fate::Unreachable } else { Fate::Answered });
-    put(&mut cluster, 0, "k", "x");
-    cluster.down(&[1]);
-    assert_eq!(cluster.ask(2, Ask::new("DELETE", "/bucket")).outcome(), "409 BucketNotEmpty");
+    cluster
+        .set_network(|call| if call.to == 2 { Delivery::Unreachable } else { Delivery::Answered });
+    put_object(&mut cluster, 0, "k", "x");
+    cluster.set_down(&[1]);
+    assert_eq!(cluster.send(2, Req::new("DELETE", "/bucket")).outcome(), "409 BucketNotEmpty");
 }
 
 /// A node that has missed the deletion accepts the request, but a majority of the replicas refuses it.
 #[test]
-fn refusals_count_where_they_leave_no_quorum() {
+fn write_to_deleted_bucket_is_refused_by_majority() {
     let mut cluster = Cluster::replicated(3);
-    cluster.network(|call| if call.to == 0 { Fate::Unreachable } else { Fate::Answered });
-    assert_eq!(cluster.ask(1, Ask::new("DELETE", "/bucket")).outcome(), "204");
-    cluster.down(&[]);
-    assert_eq!(cluster.ask(0, Ask::put("/bucket/k", "x")).outcome(), "404 NoSuchBucket");
+    cluster
+        .set_network(|call| if call.to == 0 { Delivery::Unreachable } else { Delivery::Answered });
+    assert_eq!(cluster.send(1, Req::new("DELETE", "/bucket")).outcome(), "204");
+    cluster.set_down(&[]);
+    assert_eq!(cluster.send(0, Req::put("/bucket/k", "x")).outcome(), "404 NoSuchBucket");
     assert_eq!(
-        cluster.ask(0, Ask::put("/bucket/k", super::bytes(3500))).outcome(),
+        cluster.send(0, Req::put("/bucket/k", super::test_bytes(3500))).outcome(),
         "404 NoSuchBucket"
     );
-    let upload = cluster.ask(0, Ask::new("POST", "/bucket/k?uploads"));
+    let upload = cluster.send(0, Req::new("POST", "/bucket/k?uploads"));
     assert_eq!(upload.outcome(), "404 NoSuchBucket");
 }
 
 /// One replica that refuses, whatever its reason, does not outvote two that accept.
 #[test]
-fn one_refusal_of_three_changes_nothing() {
+fn guard_refusal_needs_to_prevent_a_quorum_to_fail_write() {
     use crate::{
         id::Position,
         quorum,
         store::{Batch, Guard, Op, Outcome},
     };
-    let mut cluster = Cluster::empty(3, &layout(1, 3, |_| vec![0, 1, 2]));
+    let mut cluster = Cluster::without_bucket(3, &build_layout(1, 3, |_| vec![0, 1, 2]));
     let (table, key) = (Table::AccessKey, b"only there".to_vec());
     for refusing in 0..3 {
         cluster.hosts.iter_mut().for_each(|host| drop(host.store.delete(table, &key)));
         cluster.hosts[refusing].add_key("only there", "secret", true);
         let absent = Guard::Absent { table, key: key.clone() };
         let outcome = |cluster: &mut Cluster, guard: Guard| {
-            cluster.flow(0, |cx, view| async move {
-                let batch = Batch::new(cx.now().wall, Vec::<Op>::new()).guarded(guard);
+            cluster.run_flow(0, |cx, view| async move {
+                let batch = Batch::new(cx.now().wall, Vec::<Op>::new()).with_guard(guard);
                 quorum::write(cx, &view, Position(0), batch).await
             })
         };

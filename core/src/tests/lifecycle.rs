@@ -2,31 +2,33 @@
 
 use std::time::Duration;
 
-use super::{bytes, contest::asked_through_gateways, get, orders::by_chance, put};
+use super::{
+    contest::cluster_with_gateways, get_object, orders::run_in_random_order, put_object, test_bytes,
+};
 use crate::{
     job::Job,
     testing::{
-        Ask,
+        Req,
         cluster::{Cluster, Session},
     },
 };
 
-const RULE: &str =
+const EXPIRE_RULE: &str =
     "<Rule><Prefix/><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>";
 
 /// A cluster in which the object `k` is due, and the job that has found it.
-fn expiring(body: Vec<u8>, versioning: bool) -> (Cluster, Session) {
-    let mut cluster = asked_through_gateways(3);
-    assert_eq!(cluster.ask(0, Ask::lifecycle(RULE)).outcome(), "200");
+fn begin_expiration(body: Vec<u8>, versioning: bool) -> (Cluster, Session) {
+    let mut cluster = cluster_with_gateways(3);
+    assert_eq!(cluster.send(0, Req::put_lifecycle(EXPIRE_RULE)).outcome(), "200");
     if versioning {
         let status = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-        assert_eq!(cluster.ask(0, Ask::put("/bucket?versioning", status)).outcome(), "200");
+        assert_eq!(cluster.send(0, Req::put("/bucket?versioning", status)).outcome(), "200");
     }
-    put(&mut cluster, 0, "k", body);
-    cluster.pass(Duration::from_secs(3 * 24 * 3600));
+    put_object(&mut cluster, 0, "k", body);
+    cluster.elapse(Duration::from_secs(3 * 24 * 3600));
     for at in 0..3 {
         let mut job = cluster.begin_job(at, Job::Lifecycle);
-        while !job.is_done() && job.calls().is_empty() {
+        while !job.is_done() && job.pending_calls().is_empty() {
             job.step(&mut cluster);
         }
         if !job.is_done() {
@@ -37,27 +39,27 @@ fn expiring(body: Vec<u8>, versioning: bool) -> (Cluster, Session) {
 }
 
 /// Checks on every node that the object has this content. Returns whether there is one.
-fn agreed(cluster: &mut Cluster, what: &str) -> Option<Vec<u8>> {
-    let first = get(cluster, 0, "k");
+fn read_on_all_nodes(cluster: &mut Cluster, what: &str) -> Option<Vec<u8>> {
+    let first = get_object(cluster, 0, "k");
     for at in 1..5 {
-        assert_eq!(get(cluster, at, "k"), first, "{what} at {at}");
+        assert_eq!(get_object(cluster, at, "k"), first, "{what} at {at}");
     }
     assert!(first.is_ok() || first == Err("404 NoSuchKey".to_owned()), "{first:?} {what}");
     first.ok()
 }
 
 #[test]
-fn a_write_survives_the_expiration_of_the_object_before() {
+fn concurrent_write_survives_expiration() {
     for seed in 0..10 {
         for versioning in [false, true] {
             for len in [5, 3500] {
-                let (mut cluster, job) = expiring(bytes(10), versioning);
-                let write = cluster.begin(4, Ask::put("/bucket/k", bytes(len)));
+                let (mut cluster, job) = begin_expiration(test_bytes(10), versioning);
+                let write = cluster.begin(4, Req::put("/bucket/k", test_bytes(len)));
                 let mut sessions = [job, write];
-                by_chance(&mut cluster, &mut sessions, seed);
+                run_in_random_order(&mut cluster, &mut sessions, seed);
                 let what = format!("seed {seed}, versioning {versioning}, {len} bytes");
                 assert_eq!(sessions[1].running.reply.outcome(), "200", "{what}");
-                assert_eq!(agreed(&mut cluster, &what), Some(bytes(len)), "{what}");
+                assert_eq!(read_on_all_nodes(&mut cluster, &what), Some(test_bytes(len)), "{what}");
             }
         }
     }
@@ -65,22 +67,22 @@ fn a_write_survives_the_expiration_of_the_object_before() {
 
 /// Such a copy makes an object young again. It comes at the same place in the order of versions as the expiration.
 #[test]
-fn a_copy_of_an_object_onto_itself_survives_its_expiration() {
+fn concurrent_copy_onto_itself_survives_expiration() {
     let (mut copied, mut expired) = (0, 0);
     for seed in 0..24 {
         for len in [5, 3500] {
-            let (mut cluster, job) = expiring(bytes(len), false);
-            let copy = Ask::put("/bucket/k", "")
+            let (mut cluster, job) = begin_expiration(test_bytes(len), false);
+            let copy = Req::put("/bucket/k", "")
                 .header("x-amz-copy-source", "/bucket/k")
                 .header("x-amz-metadata-directive", "REPLACE");
             let mut sessions = [job, cluster.begin(4, copy)];
-            by_chance(&mut cluster, &mut sessions, seed);
+            run_in_random_order(&mut cluster, &mut sessions, seed);
             let what = format!("seed {seed}, {len} bytes");
-            let found = agreed(&mut cluster, &what);
+            let found = read_on_all_nodes(&mut cluster, &what);
             match &sessions[1].running.reply.outcome()[..] {
                 "200" => {
                     copied += 1;
-                    assert_eq!(found, Some(bytes(len)), "{what}");
+                    assert_eq!(found, Some(test_bytes(len)), "{what}");
                 }
                 "404 NoSuchKey" => {
                     expired += 1;

@@ -1,17 +1,17 @@
 //! Concurrent requests for one key are linearizable, with messages in any order and clocks that differ: some order of
 //! the requests explains all answers.
 
-use super::{get, orders::Chance, put};
+use super::{get_object, orders::SeededRandom, put_object};
 use crate::testing::{
-    Ask,
-    cluster::{Cluster, Session, layout},
+    Req,
+    cluster::{Cluster, Session, build_layout},
 };
 
 /// The text of the object, if it exists.
-type Value = Option<&'static str>;
+type ObjectValue = Option<&'static str>;
 
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum ClientOp {
     Put(&'static str),
     Delete,
     DeleteMany,
@@ -24,27 +24,27 @@ enum Kind {
 
 /// A request that is sent once the one at index `after` is answered.
 #[derive(Clone, Copy, Debug)]
-struct Request {
-    kind: Kind,
+struct PlannedRequest {
+    kind: ClientOp,
     after: Option<usize>,
 }
 
 /// A request as its client has seen it. Times are steps of the test. Two events have the same time only if neither can
 /// know of the other.
 #[derive(Clone, Debug)]
-struct Seen {
+struct Observation {
     began: usize,
     /// `None` if the outcome is unknown.
     ended: Option<usize>,
     /// The values that the object may have had before.
-    before: Vec<Value>,
+    before: Vec<ObjectValue>,
     /// The new value; `None` if it has changed nothing.
-    after: Option<Value>,
+    after: Option<ObjectValue>,
 }
 
 const VALUES: [&str; 4] = ["old", "a", "b", "c"];
 
-fn value_of(found: Result<Vec<u8>, String>) -> Value {
+fn value_of(found: Result<Vec<u8>, String>) -> ObjectValue {
     match found {
         Ok(body) => VALUES.into_iter().find(|value| value.as_bytes() == body),
         Err(error) => {
@@ -54,22 +54,22 @@ fn value_of(found: Result<Vec<u8>, String>) -> Value {
     }
 }
 
-impl Kind {
-    fn ask(self) -> Ask {
+impl ClientOp {
+    fn to_request(self) -> Req {
         match self {
-            Self::Put(text) => Ask::put("/bucket/k", text),
-            Self::Delete => Ask::new("DELETE", "/bucket/k"),
+            Self::Put(text) => Req::put("/bucket/k", text),
+            Self::Delete => Req::new("DELETE", "/bucket/k"),
             Self::DeleteMany => super::superseded::delete_many("k"),
-            Self::Get => Ask::get("/bucket/k"),
-            Self::Create(text) => Ask::put("/bucket/k", text).header("if-none-match", "*"),
+            Self::Get => Req::get("/bucket/k"),
+            Self::Create(text) => Req::put("/bucket/k", text).header("if-none-match", "*"),
             Self::Replace(old, text) => {
                 let etag = hex::encode(fast_md5::digest(old.as_bytes()));
-                Ask::put("/bucket/k", text).header("if-match", etag)
+                Req::put("/bucket/k", text).header("if-match", etag)
             }
         }
     }
 
-    fn seen(self, session: &Session, (began, ended): (usize, usize)) -> Seen {
+    fn observe(self, session: &Session, (began, ended): (usize, usize)) -> Observation {
         let reply = &session.running.reply;
         let ended = (reply.status < 500).then_some(ended);
         let all = || [None].into_iter().chain(VALUES.map(Some));
@@ -87,33 +87,37 @@ impl Kind {
             }
             Self::Replace(old, text) => (vec![Some(old)], Some(Some(text))),
         };
-        Seen { began, ended, before, after }
+        Observation { began, ended, before, after }
     }
 }
 
 /// Whether some order of the requests that are not `done` explains their answers, beginning with `value`.
-fn is_explained(history: &[Seen], done: u32, value: Value) -> bool {
+fn is_linearizable(history: &[Observation], done: u32, value: ObjectValue) -> bool {
     let open = || history.iter().enumerate().filter(|(at, _)| done & 1 << at == 0);
     let first = open().filter_map(|(_, seen)| seen.ended).min();
     let Some(first) = first else { return true };
     open().filter(|(_, seen)| seen.began <= first).any(|(at, seen)| {
         seen.before.contains(&value)
-            && is_explained(history, done | 1 << at, seen.after.unwrap_or(value))
+            && is_linearizable(history, done | 1 << at, seen.after.unwrap_or(value))
     })
 }
 
 /// Sends each request through a gateway of its own, and delivers their calls in random order.
-fn play(cluster: &mut Cluster, requests: &[Request], chance: &mut Chance) -> Vec<Seen> {
+fn run_in_random_order(
+    cluster: &mut Cluster,
+    requests: &[PlannedRequest],
+    chance: &mut SeededRandom,
+) -> Vec<Observation> {
     let mut sessions: Vec<Option<Session>> = requests.iter().map(|_| None).collect();
     let mut times = vec![(0, usize::MAX); requests.len()];
     let is_answered = |session: &Option<Session>| {
-        session.as_ref().is_some_and(|session| session.running.reply.responses > 0)
+        session.as_ref().is_some_and(|session| session.running.reply.response_count > 0)
     };
     for step in 1.. {
         for at in 0..requests.len() {
             let may = requests[at].after.is_none_or(|after| is_answered(&sessions[after]));
             if sessions[at].is_none() && may {
-                sessions[at] = Some(cluster.begin(3 + at, requests[at].kind.ask()));
+                sessions[at] = Some(cluster.begin(3 + at, requests[at].kind.to_request()));
                 times[at].0 = 2 * step;
             }
             if is_answered(&sessions[at]) {
@@ -121,7 +125,7 @@ fn play(cluster: &mut Cluster, requests: &[Request], chance: &mut Chance) -> Vec
             }
         }
         let calls_of = |(at, session): (usize, &Option<Session>)| {
-            let calls = session.as_ref().map(Session::calls).unwrap_or_default();
+            let calls = session.as_ref().map(Session::pending_calls).unwrap_or_default();
             calls.into_iter().map(move |(id, _)| (at, id))
         };
         let calls: Vec<_> = sessions.iter().enumerate().flat_map(calls_of).collect();
@@ -131,19 +135,19 @@ fn play(cluster: &mut Cluster, requests: &[Request], chance: &mut Chance) -> Vec
             break;
         } else {
             for session in sessions.iter_mut().flatten() {
-                session.wake(cluster);
+                session.fire_timer(cluster);
             }
         }
     }
     let sessions = sessions.into_iter().flatten().zip(requests).zip(times);
-    sessions.map(|((session, request), times)| request.kind.seen(&session, times)).collect()
+    sessions.map(|((session, request), times)| request.kind.observe(&session, times)).collect()
 }
 
 #[test]
-fn some_order_of_the_requests_explains_all_answers() {
-    use Kind::{Create, Delete, DeleteMany, Get, Put, Replace};
-    let free = |kind| Request { kind, after: None };
-    let after = |kind, after| Request { kind, after: Some(after) };
+fn concurrent_requests_are_linearizable() {
+    use ClientOp::{Create, Delete, DeleteMany, Get, Put, Replace};
+    let free = |kind| PlannedRequest { kind, after: None };
+    let after = |kind, after| PlannedRequest { kind, after: Some(after) };
     let scenarios = [
         vec![free(Put("a")), free(Get), after(Put("b"), 1)],
         vec![free(Delete), free(Get), after(Put("b"), 1)],
@@ -156,24 +160,29 @@ fn some_order_of_the_requests_explains_all_answers() {
         vec![free(Replace("old", "a")), after(Replace("a", "b"), 0), free(Delete), free(Get)],
     ];
     let mut unknown = 0;
-    for (seed, requests) in (0..).zip(scenarios.iter().cycle().take(ORDERS)) {
-        let mut chance = Chance::new(seed);
-        let mut cluster = Cluster::new(7, &layout(1, 7, |_| vec![0, 1, 2]));
-        put(&mut cluster, 0, "k", "old");
-        cluster.pass(std::time::Duration::from_secs(1));
+    for (seed, requests) in (0..).zip(scenarios.iter().cycle().take(ORDERS_TRIED)) {
+        let mut chance = SeededRandom::new(seed);
+        let mut cluster = Cluster::new(7, &build_layout(1, 7, |_| vec![0, 1, 2]));
+        put_object(&mut cluster, 0, "k", "old");
+        cluster.elapse(std::time::Duration::from_secs(1));
         cluster.skew.iter_mut().for_each(|skew| *skew = [0, 1, 60_000][chance.below(3)]);
-        let mut history = play(&mut cluster, requests, &mut chance);
+        let mut history = run_in_random_order(&mut cluster, requests, &mut chance);
         unknown += history.iter().filter(|seen| seen.ended.is_none()).count();
         for at in 0..3 {
             let now = usize::MAX - 3 + at;
-            let value = value_of(get(&mut cluster, at, "k"));
-            history.push(Seen { began: now, ended: Some(now), before: vec![value], after: None });
+            let value = value_of(get_object(&mut cluster, at, "k"));
+            history.push(Observation {
+                began: now,
+                ended: Some(now),
+                before: vec![value],
+                after: None,
+            });
         }
-        assert!(is_explained(&history, 0, Some("old")), "{seed}: {requests:?} {history:?}");
+        assert!(is_linearizable(&history, 0, Some("old")), "{seed}: {requests:?} {history:?}");
     }
     // All replicas answer, so every client can learn the outcome of its request.
     assert_eq!(unknown, 0);
 }
 
 /// Without the rule that rows *stand* before they are shown or written again, one order in 200 is not linearizable.
-const ORDERS: usize = 900;
+const ORDERS_TRIED: usize = 900;

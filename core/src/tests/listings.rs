@@ -8,13 +8,13 @@ use crate::{
     id::{BucketId, NodeId, Position, VersionId},
     placement::layout::Layout,
     quorum,
-    store::{Entry, From, List, Listing, Op, Table},
+    store::{ListEntry, ListQuery, ListStart, Listing, Op, Table},
     table::{
         self, key,
-        object::{Content, Data, Meta, ObjectRow},
+        object::{BlockListRef, Content, Meta, ObjectRow},
         upload::UploadRow,
     },
-    testing::cluster::{Cluster, Fate, layout},
+    testing::cluster::{Cluster, Delivery, build_layout},
     time::Stamp,
 };
 
@@ -23,21 +23,21 @@ const SHARDS: u16 = 6;
 
 /// A change of a key that a write quorum has: two of three replicas. `left_out` is the index of the third.
 #[derive(Clone, Debug)]
-struct Change {
+struct KeyChange {
     key: String,
     live: bool,
     left_out: usize,
 }
 
-fn change() -> impl Strategy<Value = Change> {
-    ("[ab/]{1,4}", any::<bool>(), 0..3_usize).prop_map(|(key, live, left_out)| Change {
+fn any_change() -> impl Strategy<Value = KeyChange> {
+    ("[ab/]{1,4}", any::<bool>(), 0..3_usize).prop_map(|(key, live, left_out)| KeyChange {
         key,
         live,
         left_out,
     })
 }
 
-fn row(table: Table, at: u64, live: bool) -> Vec<u8> {
+fn encode_row(table: Table, at: u64, live: bool) -> Vec<u8> {
     if table == Table::Upload {
         return table::encode(&if live {
             UploadRow::Open(Default::default())
@@ -46,21 +46,21 @@ fn row(table: Table, at: u64, live: bool) -> Vec<u8> {
         });
     }
     let version = VersionId::new(Stamp(at), [0; 8]);
-    let blocks = Content::Blocks(Meta::default(), Data { data: version, block_max: 1 });
+    let blocks = Content::Blocks(Meta::default(), BlockListRef { data: version, block_max: 1 });
     table::encode(&ObjectRow::new(version, if live { blocks } else { Content::Deleted }))
 }
 
-fn upload() -> VersionId {
+fn upload_id() -> VersionId {
     VersionId::new(Stamp(3), [3; 8])
 }
 
 /// Applies the changes in turn, each on two of the three replicas of its key. Returns the keys that exist in the end.
-fn apply(cluster: &mut Cluster, table: Table, changes: &[Change]) -> BTreeSet<String> {
+fn apply_changes(cluster: &mut Cluster, table: Table, changes: &[KeyChange]) -> BTreeSet<String> {
     let mut live = BTreeMap::new();
     for (at, change) in (1..).zip(changes) {
         let shard = key::shard_of(change.key.as_bytes(), SHARDS);
         let key = match table {
-            Table::Upload => key::upload(BUCKET, shard, change.key.as_bytes(), upload()),
+            Table::Upload => key::upload(BUCKET, shard, change.key.as_bytes(), upload_id()),
             _ => key::object(BUCKET, shard, change.key.as_bytes()),
         };
         let ring = cluster.hosts[0].view.ring.clone();
@@ -72,8 +72,8 @@ fn apply(cluster: &mut Cluster, table: Table, changes: &[Change]) -> BTreeSet<St
         }
         for host in &mut cluster.hosts {
             if nodes.contains(&host.view.node) {
-                let value = row(table, at, change.live);
-                host.change(vec![Op::Merge { table, key: key.clone(), value, inline: None }]);
+                let value = encode_row(table, at, change.live);
+                host.apply_ops(vec![Op::Merge { table, key: key.clone(), value, inline: None }]);
             }
         }
         // A closed upload is never opened again.
@@ -84,7 +84,11 @@ fn apply(cluster: &mut Cluster, table: Table, changes: &[Change]) -> BTreeSet<St
 }
 
 /// The expected keys and prefixes, computed in the simplest way.
-fn naive(live: &BTreeSet<String>, list: &List, after: Option<&str>) -> (Vec<String>, bool) {
+fn expected_listing(
+    live: &BTreeSet<String>,
+    list: &ListQuery,
+    after: Option<&str>,
+) -> (Vec<String>, bool) {
     let prefix = std::str::from_utf8(&list.prefix).expect("text");
     let mut lines = Vec::new();
     for key in live.iter().filter(|key| key.starts_with(prefix)) {
@@ -102,33 +106,39 @@ fn naive(live: &BTreeSet<String>, list: &List, after: Option<&str>) -> (Vec<Stri
     (lines, truncated)
 }
 
-fn lines(listing: Listing) -> (Vec<String>, bool) {
+fn listed_names(listing: Listing) -> (Vec<String>, bool) {
     let line = |entry| match entry {
-        Entry::Row { key, .. } => key,
-        Entry::CommonPrefix { prefix, .. } => prefix,
+        ListEntry::Row { key, .. } => key,
+        ListEntry::CommonPrefix { prefix, .. } => prefix,
     };
     let lines = listing.entries.into_iter().map(line);
     (lines.map(|line| String::from_utf8(line).expect("text")).collect(), listing.truncated)
 }
 
-fn plan(table: Table, prefix: &str, delimiter: bool, after: Option<&str>, limit: usize) -> List {
-    List {
+fn build_list(
+    table: Table,
+    prefix: &str,
+    delimiter: bool,
+    after: Option<&str>,
+    limit: usize,
+) -> ListQuery {
+    ListQuery {
         table,
         bucket: BUCKET,
         shards: (0..SHARDS).collect(),
         prefix: prefix.as_bytes().to_vec(),
         delimiter: if delimiter { b"/".to_vec() } else { Vec::new() },
-        from: after.map_or(From::Start, |after| From::After(after.as_bytes().to_vec())),
+        from: after.map_or(ListStart::Start, |after| ListStart::After(after.as_bytes().to_vec())),
         limit,
         merged: false,
     }
 }
 
-fn layouts() -> impl Strategy<Value = Layout> {
+fn any_layout() -> impl Strategy<Value = Layout> {
     prop_oneof![
-        Just(layout(1, 4, |_| vec![0, 1, 2])),
-        Just(layout(1, 6, |p| vec![p % 5, (p + 1) % 5, (p + 2) % 5])),
-        Just(layout(1, 4, |p| vec![p % 3])),
+        Just(build_layout(1, 4, |_| vec![0, 1, 2])),
+        Just(build_layout(1, 6, |p| vec![p % 5, (p + 1) % 5, (p + 2) % 5])),
+        Just(build_layout(1, 4, |p| vec![p % 3])),
     ]
 }
 
@@ -136,10 +146,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn a_listing_by_quorum_is_that_of_what_was_acknowledged(
-        layout in layouts(),
+    fn quorum_listing_contains_exactly_the_acknowledged_keys(
+        layout in any_layout(),
         uploads in proptest::bool::weighted(0.3),
-        changes in vec(change(), 0..60),
+        changes in vec(any_change(), 0..60),
         prefix in "[a/]{0,1}",
         delimiter in any::<bool>(),
         after in proptest::option::of("[ab/]{1,3}"),
@@ -150,73 +160,74 @@ proptest! {
         let table = if uploads { Table::Upload } else { Table::Object };
         let copies = usize::from(layout.parameters.replication);
         let count = layout.roles.len();
-        let mut cluster = Cluster::empty(count, &layout);
-        let live = apply(&mut cluster, table, &changes);
+        let mut cluster = Cluster::without_bucket(count, &layout);
+        let live = apply_changes(&mut cluster, table, &changes);
         // Any one of three replicas may be dead, but not the node that is asked.
         if let Some(dead) = dead.filter(|dead| copies == 3 && *dead != at) {
-            cluster.network(move |call| {
-                if call.to == dead { Fate::Unreachable } else { Fate::Answered }
+            cluster.set_network(move |call| {
+                if call.to == dead { Delivery::Unreachable } else { Delivery::Answered }
             });
         }
         let after = after.as_deref();
-        let list = plan(table, &prefix, delimiter, after, limit);
-        let expected = naive(&live, &list, after);
-        let listing = cluster.flow(at, |cx, view| async move { quorum::list(cx, &view, list).await });
-        prop_assert_eq!(lines(listing.expect("a quorum is there")), expected);
+        let list = build_list(table, &prefix, delimiter, after, limit);
+        let expected = expected_listing(&live, &list, after);
+        let listing = cluster.run_flow(at, |cx, view| async move { quorum::list_bucket(cx, &view, list).await });
+        prop_assert_eq!(listed_names(listing.expect("a quorum is there")), expected);
     }
 }
 
 /// More tombstones in a row than a page has lines, and a page that ends among them.
 #[test]
-fn many_deletions_in_a_row_are_passed_over() {
-    let mut cluster = Cluster::empty(3, &layout(1, 3, |_| vec![0, 1, 2]));
-    let deleted = |n: usize| Change { key: format!("a{n:04}"), live: false, left_out: n % 3 };
-    let mut changes: Vec<Change> = (0..500).map(deleted).collect();
-    changes.push(Change { key: "b".to_owned(), live: true, left_out: 0 });
-    changes.push(Change { key: "c/d".to_owned(), live: true, left_out: 1 });
-    apply(&mut cluster, Table::Object, &changes);
+fn listing_skips_long_runs_of_tombstones() {
+    let mut cluster = Cluster::without_bucket(3, &build_layout(1, 3, |_| vec![0, 1, 2]));
+    let deleted = |n: usize| KeyChange { key: format!("a{n:04}"), live: false, left_out: n % 3 };
+    let mut changes: Vec<KeyChange> = (0..500).map(deleted).collect();
+    changes.push(KeyChange { key: "b".to_owned(), live: true, left_out: 0 });
+    changes.push(KeyChange { key: "c/d".to_owned(), live: true, left_out: 1 });
+    apply_changes(&mut cluster, Table::Object, &changes);
     for limit in [1, 2, 3] {
-        let list = plan(Table::Object, "", true, None, limit);
-        let listing =
-            cluster.flow(1, |cx, view| async move { quorum::list(cx, &view, list).await });
+        let list = build_list(Table::Object, "", true, None, limit);
+        let listing = cluster
+            .run_flow(1, |cx, view| async move { quorum::list_bucket(cx, &view, list).await });
         let expected = ["b", "c/"].map(str::to_owned);
         let expected = (expected[..limit.min(2)].to_vec(), limit == 1);
-        assert_eq!(lines(listing.expect("all answer")), expected);
+        assert_eq!(listed_names(listing.expect("all answer")), expected);
     }
 }
 
 #[test]
-fn each_node_is_asked_once() {
-    let layout = layout(1, 6, |p| vec![p % 6, (p + 1) % 6, (p + 2) % 6]);
-    let mut cluster = Cluster::empty(6, &layout);
-    let changes: Vec<Change> =
-        (0..40).map(|n| Change { key: format!("k{n}/x"), live: true, left_out: 2 }).collect();
-    apply(&mut cluster, Table::Object, &changes);
+fn listing_asks_each_node_once() {
+    let layout = build_layout(1, 6, |p| vec![p % 6, (p + 1) % 6, (p + 2) % 6]);
+    let mut cluster = Cluster::without_bucket(6, &layout);
+    let changes: Vec<KeyChange> =
+        (0..40).map(|n| KeyChange { key: format!("k{n}/x"), live: true, left_out: 2 }).collect();
+    apply_changes(&mut cluster, Table::Object, &changes);
     let mut asked = BTreeSet::new();
-    cluster.network(move |call| {
+    cluster.set_network(move |call| {
         assert!(asked.insert(call.to), "{} is asked twice", call.to);
-        Fate::Answered
+        Delivery::Answered
     });
-    let list = plan(Table::Object, "", false, None, 100);
-    let listing = cluster.flow(0, |cx, view| async move { quorum::list(cx, &view, list).await });
+    let list = build_list(Table::Object, "", false, None, 100);
+    let listing =
+        cluster.run_flow(0, |cx, view| async move { quorum::list_bucket(cx, &view, list).await });
     assert_eq!(listing.expect("all answer").entries.len(), 40);
 }
 
 /// Each node has few of the shards. Only directories that all of them have need a second round.
 #[test]
 fn nodes_with_few_shards_send_their_share_of_a_page() {
-    let layout = layout(1, 18, |p| (0..3).map(|copy| p % 6 * 3 + copy).collect());
-    let mut cluster = Cluster::empty(18, &layout);
+    let layout = build_layout(1, 18, |p| (0..3).map(|copy| p % 6 * 3 + copy).collect());
+    let mut cluster = Cluster::without_bucket(18, &layout);
     let key = |n: usize| format!("{:03}/{}", n / 20, n % 20);
     let changes: Vec<_> =
-        (0..6000).map(|n| Change { key: key(n), live: true, left_out: 2 }).collect();
-    let live = apply(&mut cluster, Table::Object, &changes);
+        (0..6000).map(|n| KeyChange { key: key(n), live: true, left_out: 2 }).collect();
+    let live = apply_changes(&mut cluster, Table::Object, &changes);
     let mut listed = |delimiter, limit| {
-        let list = plan(Table::Object, "", delimiter, None, limit);
-        let expected = naive(&live, &list, None);
-        let listing =
-            cluster.flow(0, |cx, view| async move { quorum::list(cx, &view, list).await });
-        assert_eq!(lines(listing.expect("all answer")), expected);
+        let list = build_list(Table::Object, "", delimiter, None, limit);
+        let expected = expected_listing(&live, &list, None);
+        let listing = cluster
+            .run_flow(0, |cx, view| async move { quorum::list_bucket(cx, &view, list).await });
+        assert_eq!(listed_names(listing.expect("all answer")), expected);
         std::mem::take(&mut cluster.traffic)
     };
     let keys = listed(false, 1000);

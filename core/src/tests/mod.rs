@@ -28,31 +28,31 @@ mod unnamed;
 mod versions;
 
 use crate::testing::{
-    Ask,
-    cluster::{Cluster, layout},
+    Req,
+    cluster::{Cluster, build_layout},
 };
 
 /// Bytes that do not repeat from block to block.
-fn bytes(len: usize) -> Vec<u8> {
+fn test_bytes(len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len];
     blake3::Hasher::new().finalize_xof().fill(&mut bytes);
     bytes
 }
 
 /// Stores an object through a node. Fails the test if the response is an error.
-fn put(cluster: &mut Cluster, at: usize, key: &str, body: impl Into<bytes::Bytes>) {
-    let reply = cluster.ask(at, Ask::put(&format!("/bucket/{key}"), body));
+fn put_object(cluster: &mut Cluster, at: usize, key: &str, body: impl Into<bytes::Bytes>) {
+    let reply = cluster.send(at, Req::put(&format!("/bucket/{key}"), body));
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
 }
 
 /// Reads an object through a node. Returns its bytes, or the error.
-fn get(cluster: &mut Cluster, at: usize, key: &str) -> Result<Vec<u8>, String> {
-    get_at(cluster, at, &format!("/bucket/{key}"))
+fn get_object(cluster: &mut Cluster, at: usize, key: &str) -> Result<Vec<u8>, String> {
+    get_path(cluster, at, &format!("/bucket/{key}"))
 }
 
 /// Does the same with an object in any bucket.
-fn get_at(cluster: &mut Cluster, at: usize, path: &str) -> Result<Vec<u8>, String> {
-    let reply = cluster.ask(at, Ask::get(path));
+fn get_path(cluster: &mut Cluster, at: usize, path: &str) -> Result<Vec<u8>, String> {
+    let reply = cluster.send(at, Req::get(path));
     if reply.status != 200 {
         return Err(reply.outcome());
     }
@@ -61,6 +61,6 @@ fn get_at(cluster: &mut Cluster, at: usize, path: &str) -> Result<Vec<u8>, Strin
 }
 
 /// Six storage nodes and a gateway. Each partition is on three nodes, and adjacent partitions are on different ones.
-fn spread() -> Cluster {
-    Cluster::new(7, &layout(1, 7, |p| vec![p % 6, (p + 1) % 6, (p + 2) % 6]))
+fn spread_cluster() -> Cluster {
+    Cluster::new(7, &build_layout(1, 7, |p| vec![p % 6, (p + 1) % 6, (p + 2) % 6]))
 }

@@ -2,48 +2,48 @@
 
 use std::time::Duration;
 
-use super::{bytes, get, put, spread};
+use super::{get_object, put_object, spread_cluster, test_bytes};
 use crate::{
-    domain::data::intent_row,
+    domain::data::intent_op,
     id::{Position, VersionId},
-    job::{Job, Verdict},
+    job::{Job, JobOutcome},
     level::Level,
     store::Table,
     table::upload::IntentRow,
     testing::{
-        Ask, Reply,
-        cluster::{Cluster, Fate, layout},
+        Reply, Req,
+        cluster::{Cluster, Delivery, build_layout},
     },
 };
 
-const MIB5: usize = 5 << 20;
+const PART_SIZE_MIN: usize = 5 << 20;
 
-fn begin(cluster: &mut Cluster, at: usize) -> String {
-    let reply = cluster.ask(at, Ask::new("POST", "/bucket/big?uploads"));
+fn create_upload(cluster: &mut Cluster, at: usize) -> String {
+    let reply = cluster.send(at, Req::new("POST", "/bucket/big?uploads"));
     assert_eq!(reply.status, 200);
     reply.element("UploadId").expect("an id").to_owned()
 }
 
-fn part(cluster: &mut Cluster, at: usize, id: &str, number: u16, body: Vec<u8>) -> Reply {
-    cluster.ask(at, Ask::put(&format!("/bucket/big?partNumber={number}&uploadId={id}"), body))
+fn upload_part(cluster: &mut Cluster, at: usize, id: &str, number: u16, body: Vec<u8>) -> Reply {
+    cluster.send(at, Req::put(&format!("/bucket/big?partNumber={number}&uploadId={id}"), body))
 }
 
-fn etag(reply: &Reply) -> String {
+fn expect_etag(reply: &Reply) -> String {
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     reply.header("etag").expect("an etag").to_owned()
 }
 
-fn complete(cluster: &mut Cluster, at: usize, id: &str, etags: &[String]) -> Reply {
+fn complete_upload(cluster: &mut Cluster, at: usize, id: &str, etags: &[String]) -> Reply {
     let lines = etags.iter().zip(1..).map(|(etag, number)| {
         format!("<Part><ETag>{etag}</ETag><PartNumber>{number}</PartNumber></Part>")
     });
     let body =
         format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", lines.collect::<String>());
-    cluster.ask(at, Ask::new("POST", &format!("/bucket/big?uploadId={id}")).body(body))
+    cluster.send(at, Req::new("POST", &format!("/bucket/big?uploadId={id}")).body(body))
 }
 
 /// Larger blocks, so that parts of 5 MiB have few of them.
-fn large(mut cluster: Cluster) -> Cluster {
+fn with_large_blocks(mut cluster: Cluster) -> Cluster {
     for host in &mut cluster.hosts {
         let mut view = crate::view::View::clone(&host.view);
         view.config.block_size = 1 << 20;
@@ -53,9 +53,9 @@ fn large(mut cluster: Cluster) -> Cluster {
 }
 
 #[test]
-fn an_abort_that_its_own_clean_up_has_overtaken_is_done() {
+fn abort_succeeds_if_its_cleanup_arrives_first() {
     let mut cluster = Cluster::replicated(3);
-    let id = begin(&mut cluster, 0);
+    let id = create_upload(&mut cluster, 0);
     // The node that was asked has closed the upload and begun to drop it everywhere, before the request reaches the
     // others.
     let upload = VersionId::from_hex(&id).expect("an id");
@@ -63,72 +63,78 @@ fn an_abort_that_its_own_clean_up_has_overtaken_is_done() {
     let (row_key, _) = rows.first().expect("the upload").to_owned();
     let position = Position(u16::from_be_bytes([row_key[0], row_key[1]]));
     for at in [1, 2] {
-        cluster.hosts[at].change(vec![intent_row(position, upload, IntentRow::Dropped)]);
+        cluster.hosts[at].apply_ops(vec![intent_op(position, upload, IntentRow::Dropped)]);
     }
-    let abort = || Ask::new("DELETE", &format!("/bucket/big?uploadId={id}"));
-    assert_eq!(cluster.ask(0, abort()).outcome(), "204");
+    let abort = || Req::new("DELETE", &format!("/bucket/big?uploadId={id}"));
+    assert_eq!(cluster.send(0, abort()).outcome(), "204");
 }
 
 #[test]
-fn an_upload_goes_through_any_node() {
-    for (cluster, nodes) in [(Cluster::replicated(3), 3), (spread(), 7)] {
-        let mut cluster = large(cluster);
-        let id = begin(&mut cluster, 0);
-        let first = etag(&part(&mut cluster, 1, &id, 1, bytes(MIB5)));
-        let second = etag(&part(&mut cluster, nodes - 1, &id, 2, bytes(70_000)));
-        let second_again = etag(&part(&mut cluster, 0, &id, 2, bytes(80_000)));
-        let listed = cluster.ask(2, Ask::get(&format!("/bucket/big?uploadId={id}")));
+fn multipart_upload_works_through_any_node() {
+    for (cluster, nodes) in [(Cluster::replicated(3), 3), (spread_cluster(), 7)] {
+        let mut cluster = with_large_blocks(cluster);
+        let id = create_upload(&mut cluster, 0);
+        let first = expect_etag(&upload_part(&mut cluster, 1, &id, 1, test_bytes(PART_SIZE_MIN)));
+        let second = expect_etag(&upload_part(&mut cluster, nodes - 1, &id, 2, test_bytes(70_000)));
+        let second_again = expect_etag(&upload_part(&mut cluster, 0, &id, 2, test_bytes(80_000)));
+        let listed = cluster.send(2, Req::get(&format!("/bucket/big?uploadId={id}")));
         assert_eq!(listed.elements("Size"), ["5242880", "80000"]);
-        let uploads = cluster.ask(1, Ask::get("/bucket?uploads"));
+        let uploads = cluster.send(1, Req::get("/bucket?uploads"));
         assert_eq!(uploads.elements("UploadId"), [&id]);
-        let stale = complete(&mut cluster, 1, &id, &[first.clone(), second]);
+        let stale = complete_upload(&mut cluster, 1, &id, &[first.clone(), second]);
         assert_eq!(stale.outcome(), "400 InvalidPart");
         let etags = [first, second_again];
-        assert_eq!(complete(&mut cluster, 1, &id, &etags).outcome(), "200");
-        assert_eq!(complete(&mut cluster, 2, &id, &etags).outcome(), "200", "asked again");
-        let whole = [bytes(MIB5), bytes(80_000)].concat();
+        assert_eq!(complete_upload(&mut cluster, 1, &id, &etags).outcome(), "200");
+        assert_eq!(complete_upload(&mut cluster, 2, &id, &etags).outcome(), "200", "asked again");
+        let whole = [test_bytes(PART_SIZE_MIN), test_bytes(80_000)].concat();
         for at in [0, nodes - 1] {
-            assert_eq!(get(&mut cluster, at, "big").expect("it is there"), whole);
-            assert_eq!(part(&mut cluster, at, &id, 3, bytes(5)).outcome(), "404 NoSuchUpload");
+            assert_eq!(get_object(&mut cluster, at, "big").expect("it is there"), whole);
+            assert_eq!(
+                upload_part(&mut cluster, at, &id, 3, test_bytes(5)).outcome(),
+                "404 NoSuchUpload"
+            );
         }
-        let uploads = cluster.ask(1, Ask::get("/bucket?uploads"));
+        let uploads = cluster.send(1, Req::get("/bucket?uploads"));
         assert_eq!(uploads.elements("UploadId"), Vec::<&str>::new());
-        let abort = Ask::new("DELETE", &format!("/bucket/big?uploadId={id}"));
-        assert_eq!(cluster.ask(0, abort).outcome(), "404 NoSuchUpload");
+        let abort = Req::new("DELETE", &format!("/bucket/big?uploadId={id}"));
+        assert_eq!(cluster.send(0, abort).outcome(), "404 NoSuchUpload");
     }
 }
 
 #[test]
-fn an_aborted_upload_takes_nothing_more() {
+fn aborted_upload_refuses_parts_and_completion() {
     let mut cluster = Cluster::replicated(3);
-    let id = begin(&mut cluster, 0);
-    let first = etag(&part(&mut cluster, 0, &id, 1, bytes(2500)));
+    let id = create_upload(&mut cluster, 0);
+    let first = expect_etag(&upload_part(&mut cluster, 0, &id, 1, test_bytes(2500)));
     // The third node misses the request.
-    cluster.down(&[2]);
-    let abort = || Ask::new("DELETE", &format!("/bucket/big?uploadId={id}"));
-    assert_eq!(cluster.ask(1, abort()).outcome(), "204");
-    cluster.down(&[]);
+    cluster.set_down(&[2]);
+    let abort = || Req::new("DELETE", &format!("/bucket/big?uploadId={id}"));
+    assert_eq!(cluster.send(1, abort()).outcome(), "204");
+    cluster.set_down(&[]);
     for at in 0..3 {
-        assert_eq!(cluster.ask(at, abort()).outcome(), "404 NoSuchUpload");
-        assert_eq!(part(&mut cluster, at, &id, 2, bytes(5)).outcome(), "404 NoSuchUpload");
-        let completed = complete(&mut cluster, at, &id, std::slice::from_ref(&first));
+        assert_eq!(cluster.send(at, abort()).outcome(), "404 NoSuchUpload");
+        assert_eq!(
+            upload_part(&mut cluster, at, &id, 2, test_bytes(5)).outcome(),
+            "404 NoSuchUpload"
+        );
+        let completed = complete_upload(&mut cluster, at, &id, std::slice::from_ref(&first));
         assert_eq!(completed.outcome(), "404 NoSuchUpload");
     }
-    assert_eq!(get(&mut cluster, 0, "big"), Err("404 NoSuchKey".to_owned()));
+    assert_eq!(get_object(&mut cluster, 0, "big"), Err("404 NoSuchKey".to_owned()));
 }
 
 /// An upload whose final batch has reached only the last of three replicas.
-fn half_completed(cluster: &mut Cluster) -> (String, String) {
-    put(cluster, 0, "big", "old");
-    let id = begin(cluster, 0);
-    let first = etag(&part(cluster, 0, &id, 1, bytes(2500)));
-    cluster.network(|call| match call.what.starts_with("Commit: manifest") {
-        true if call.to == 2 => Fate::AnswerLost,
-        true => Fate::Unreachable,
-        false => Fate::Answered,
+fn complete_on_one_replica(cluster: &mut Cluster) -> (String, String) {
+    put_object(cluster, 0, "big", "old");
+    let id = create_upload(cluster, 0);
+    let first = expect_etag(&upload_part(cluster, 0, &id, 1, test_bytes(2500)));
+    cluster.set_network(|call| match call.effect.starts_with("Commit: manifest") {
+        true if call.to == 2 => Delivery::AnswerLost,
+        true => Delivery::Unreachable,
+        false => Delivery::Answered,
     });
     let before = cluster.hosts[0].store.clone();
-    let completed = complete(cluster, 0, &id, std::slice::from_ref(&first));
+    let completed = complete_upload(cluster, 0, &id, std::slice::from_ref(&first));
     assert_eq!(completed.outcome(), "503 ServiceUnavailable");
     cluster.hosts[0].store = before;
     (id, first)
@@ -136,47 +142,53 @@ fn half_completed(cluster: &mut Cluster) -> (String, String) {
 
 /// A read spreads its row, together with the manifest and the closed upload.
 #[test]
-fn a_completion_that_one_replica_has_is_whole_wherever_it_gets() {
+fn read_repair_spreads_completion_with_its_manifest() {
     let mut cluster = Cluster::replicated(3);
-    let (id, _) = half_completed(&mut cluster);
-    cluster.down(&[1]);
-    assert_eq!(get(&mut cluster, 0, "big"), Ok(bytes(2500)));
-    cluster.down(&[2]);
-    assert_eq!(get(&mut cluster, 1, "big"), Ok(bytes(2500)));
-    let abort = Ask::new("DELETE", &format!("/bucket/big?uploadId={id}"));
-    assert_eq!(cluster.ask(1, abort).outcome(), "404 NoSuchUpload");
+    let (id, _) = complete_on_one_replica(&mut cluster);
+    cluster.set_down(&[1]);
+    assert_eq!(get_object(&mut cluster, 0, "big"), Ok(test_bytes(2500)));
+    cluster.set_down(&[2]);
+    assert_eq!(get_object(&mut cluster, 1, "big"), Ok(test_bytes(2500)));
+    let abort = Req::new("DELETE", &format!("/bucket/big?uploadId={id}"));
+    assert_eq!(cluster.send(1, abort).outcome(), "404 NoSuchUpload");
 }
 
 /// With two copies, only one may know a completion that was never acknowledged. A read may get the object's row from
 /// that one, and ask the other for the rest.
 #[test]
-fn a_completion_that_one_of_two_has_is_read_from_that_one() {
-    let mut cluster = Cluster::new(3, &layout(1, 3, |_| vec![0, 1]));
-    let id = begin(&mut cluster, 2);
-    let first = etag(&part(&mut cluster, 2, &id, 1, bytes(2500)));
+fn completion_on_one_of_two_replicas_is_readable() {
+    let mut cluster = Cluster::new(3, &build_layout(1, 3, |_| vec![0, 1]));
+    let id = create_upload(&mut cluster, 2);
+    let first = expect_etag(&upload_part(&mut cluster, 2, &id, 1, test_bytes(2500)));
     let before = cluster.hosts[0].store.clone();
-    assert_eq!(complete(&mut cluster, 2, &id, std::slice::from_ref(&first)).outcome(), "200");
+    assert_eq!(
+        complete_upload(&mut cluster, 2, &id, std::slice::from_ref(&first)).outcome(),
+        "200"
+    );
     // The first copy has missed the completion, and answers too late.
     cluster.hosts[0].store = before;
-    cluster.network(|call| match call.what.starts_with("Read object") {
-        true if call.to == 0 => Fate::Slow(Duration::from_secs(5)),
-        _ => Fate::Answered,
+    cluster.set_network(|call| match call.effect.starts_with("Read object") {
+        true if call.to == 0 => Delivery::Slow(Duration::from_secs(5)),
+        _ => Delivery::Answered,
     });
-    assert_eq!(get(&mut cluster, 2, "big"), Ok(bytes(2500)));
+    assert_eq!(get_object(&mut cluster, 2, "big"), Ok(test_bytes(2500)));
 }
 
 /// A completion that was applied on one replica and never acknowledged has other parts than the acknowledged one after
 /// it.
 #[test]
-fn a_completion_with_other_parts_is_not_mixed_with_one_before_it() {
+fn second_completion_does_not_mix_parts_with_first() {
     let mut cluster = Cluster::replicated(3);
-    let (id, _) = half_completed(&mut cluster);
-    cluster.down(&[2]);
-    let other = etag(&part(&mut cluster, 0, &id, 1, bytes(3000)));
-    assert_eq!(complete(&mut cluster, 1, &id, std::slice::from_ref(&other)).outcome(), "200");
-    cluster.down(&[]);
+    let (id, _) = complete_on_one_replica(&mut cluster);
+    cluster.set_down(&[2]);
+    let other = expect_etag(&upload_part(&mut cluster, 0, &id, 1, test_bytes(3000)));
+    assert_eq!(
+        complete_upload(&mut cluster, 1, &id, std::slice::from_ref(&other)).outcome(),
+        "200"
+    );
+    cluster.set_down(&[]);
     for at in 0..3 {
-        assert_eq!(get(&mut cluster, at, "big"), Ok(bytes(3000)), "at {at}");
+        assert_eq!(get_object(&mut cluster, at, "big"), Ok(test_bytes(3000)), "at {at}");
     }
 }
 
@@ -185,92 +197,105 @@ fn a_completion_with_other_parts_is_not_mixed_with_one_before_it() {
 fn complete_twice(level: Level, second_len: usize) -> Vec<Result<Vec<u8>, String>> {
     let mut cluster = Cluster::replicated(3);
     cluster.hosts.iter_mut().for_each(|host| host.view_mut().level = level);
-    super::versions::enable(&mut cluster);
-    let (id, _) = half_completed(&mut cluster);
-    cluster.down(&[2]);
-    let second = etag(&part(&mut cluster, 0, &id, 1, bytes(second_len)));
-    assert_eq!(complete(&mut cluster, 1, &id, &[second]).outcome(), "200");
-    cluster.down(&[]);
+    super::versions::enable_versioning(&mut cluster);
+    let (id, _) = complete_on_one_replica(&mut cluster);
+    cluster.set_down(&[2]);
+    let second = expect_etag(&upload_part(&mut cluster, 0, &id, 1, test_bytes(second_len)));
+    assert_eq!(complete_upload(&mut cluster, 1, &id, &[second]).outcome(), "200");
+    cluster.set_down(&[]);
     for job in [Job::Sync, Job::Queue] {
-        (0..3).for_each(|at| assert_ne!(cluster.run(at, job), Verdict::Failed));
+        (0..3).for_each(|at| assert_ne!(cluster.run(at, job), JobOutcome::Failed));
     }
-    let listing = cluster.ask(0, Ask::get("/bucket?versions"));
+    let listing = cluster.send(0, Req::get("/bucket?versions"));
     let ids = listing.elements("VersionId").into_iter().take(2);
-    ids.map(|id| get(&mut cluster, 0, &format!("big?versionId={id}"))).collect()
+    ids.map(|id| get_object(&mut cluster, 0, &format!("big?versionId={id}"))).collect()
 }
 
 #[test]
 fn each_completion_of_an_upload_leaves_a_readable_version() {
     for len in [2500, 3000] {
-        assert_eq!(complete_twice(Level::CURRENT, len), [Ok(bytes(len)), Ok(bytes(2500))]);
+        assert_eq!(
+            complete_twice(Level::CURRENT, len),
+            [Ok(test_bytes(len)), Ok(test_bytes(2500))]
+        );
     }
 }
 
 /// As release 0.2.0 has stored them.
 #[test]
 fn versions_that_share_a_manifest_are_readable_if_their_parts_are_equal() {
-    assert_eq!(complete_twice(Level(2), 2500), [Ok(bytes(2500)), Ok(bytes(2500))]);
+    assert_eq!(complete_twice(Level(2), 2500), [Ok(test_bytes(2500)), Ok(test_bytes(2500))]);
     let lost = Err("500 InternalError".to_owned());
-    assert_eq!(complete_twice(Level(2), 3000), [Ok(bytes(3000)), lost]);
+    assert_eq!(complete_twice(Level(2), 3000), [Ok(test_bytes(3000)), lost]);
 }
 
 /// A client that is told that its upload is complete finds the object.
 #[test]
-fn a_completion_is_acknowledged_again_only_where_its_object_is() {
+fn repeated_completion_succeeds_only_if_object_is_readable() {
     let mut cluster = Cluster::replicated(3);
-    let (id, first) = half_completed(&mut cluster);
+    let (id, first) = complete_on_one_replica(&mut cluster);
     // The only node that knows the object reports on the upload, and then fails.
     let mut told = false;
-    cluster.network(move |call| match call.to {
-        1 if !told => Fate::Unreachable,
-        2 if told => Fate::Unreachable,
+    cluster.set_network(move |call| match call.to {
+        1 if !told => Delivery::Unreachable,
+        2 if told => Delivery::Unreachable,
         _ => {
-            told |= call.to == 2 && call.what == "Read upload";
-            Fate::Answered
+            told |= call.to == 2 && call.effect == "Read upload";
+            Delivery::Answered
         }
     });
-    let again = complete(&mut cluster, 0, &id, std::slice::from_ref(&first));
-    cluster.down(&[2]);
-    let read = get(&mut cluster, 1, "big");
-    assert!(again.status == 503 || read == Ok(bytes(2500)), "{} and {read:?}", again.outcome());
-    cluster.down(&[1]);
-    assert_eq!(complete(&mut cluster, 0, &id, std::slice::from_ref(&first)).outcome(), "200");
+    let again = complete_upload(&mut cluster, 0, &id, std::slice::from_ref(&first));
+    cluster.set_down(&[2]);
+    let read = get_object(&mut cluster, 1, "big");
+    assert!(
+        again.status == 503 || read == Ok(test_bytes(2500)),
+        "{} and {read:?}",
+        again.outcome()
+    );
+    cluster.set_down(&[1]);
+    assert_eq!(
+        complete_upload(&mut cluster, 0, &id, std::slice::from_ref(&first)).outcome(),
+        "200"
+    );
 }
 
 /// An upload may take longer than tombstones and intents live.
 #[test]
-fn an_old_upload_is_completed() {
+fn upload_older_than_tombstone_delay_can_be_completed() {
     let mut cluster = Cluster::replicated(3);
-    let id = begin(&mut cluster, 0);
-    let first = etag(&part(&mut cluster, 0, &id, 1, bytes(2500)));
-    cluster.pass(2 * cluster.hosts[0].view.config.tombstone_delay);
-    assert_eq!(complete(&mut cluster, 1, &id, std::slice::from_ref(&first)).outcome(), "200");
-    assert_eq!(get(&mut cluster, 2, "big"), Ok(bytes(2500)));
+    let id = create_upload(&mut cluster, 0);
+    let first = expect_etag(&upload_part(&mut cluster, 0, &id, 1, test_bytes(2500)));
+    cluster.elapse(2 * cluster.hosts[0].view.config.tombstone_delay);
+    assert_eq!(
+        complete_upload(&mut cluster, 1, &id, std::slice::from_ref(&first)).outcome(),
+        "200"
+    );
+    assert_eq!(get_object(&mut cluster, 2, "big"), Ok(test_bytes(2500)));
 }
 
 #[test]
-fn copies_refer_to_blocks_wherever_they_are() {
-    for mut cluster in [Cluster::replicated(3), spread()] {
-        put(&mut cluster, 0, "small", "hello");
-        put(&mut cluster, 0, "big", bytes(12_500));
+fn copies_share_blocks_across_nodes() {
+    for mut cluster in [Cluster::replicated(3), spread_cluster()] {
+        put_object(&mut cluster, 0, "small", "hello");
+        put_object(&mut cluster, 0, "big", test_bytes(12_500));
         let copy = |from: &str, to: &str| {
-            Ask::put(&format!("/bucket/{to}"), "")
+            Req::put(&format!("/bucket/{to}"), "")
                 .header("x-amz-copy-source", format!("bucket/{from}"))
         };
-        assert_eq!(cluster.ask(1, copy("small", "small2")).outcome(), "200");
-        assert_eq!(get(&mut cluster, 2, "small2"), Ok(b"hello".to_vec()));
-        assert_eq!(cluster.ask(1, copy("big", "big2")).outcome(), "200");
-        assert_eq!(cluster.ask(1, Ask::new("DELETE", "/bucket/big")).status, 204);
-        assert_eq!(get(&mut cluster, 2, "big2"), Ok(bytes(12_500)));
+        assert_eq!(cluster.send(1, copy("small", "small2")).outcome(), "200");
+        assert_eq!(get_object(&mut cluster, 2, "small2"), Ok(b"hello".to_vec()));
+        assert_eq!(cluster.send(1, copy("big", "big2")).outcome(), "200");
+        assert_eq!(cluster.send(1, Req::new("DELETE", "/bucket/big")).status, 204);
+        assert_eq!(get_object(&mut cluster, 2, "big2"), Ok(test_bytes(12_500)));
         let relabel = copy("big2", "big2").header("x-amz-metadata-directive", "REPLACE");
         let relabel = relabel.header("content-type", "text/plain");
-        assert_eq!(cluster.ask(0, relabel).outcome(), "200");
-        let reply = cluster.ask(2, Ask::get("/bucket/big2"));
+        assert_eq!(cluster.send(0, relabel).outcome(), "200");
+        let reply = cluster.send(2, Req::get("/bucket/big2"));
         assert_eq!(reply.header("content-type"), Some("text/plain"));
-        assert_eq!(reply.body, bytes(12_500));
-        let id = begin(&mut cluster, 2);
+        assert_eq!(reply.body, test_bytes(12_500));
+        let id = create_upload(&mut cluster, 2);
         let part = copy("big2", &format!("big?partNumber=1&uploadId={id}"));
         let part = part.header("x-amz-copy-source-range", "bytes=500-10499");
-        assert_eq!(cluster.ask(0, part).outcome(), "200");
+        assert_eq!(cluster.send(0, part).outcome(), "200");
     }
 }

@@ -4,18 +4,18 @@ use crate::testing::cluster::{Cluster, Session};
 
 /// Runs both to their ends. `schedule` contains the index of the next call among the pending ones of both; after its
 /// end, the first one is next. Returns how many calls were pending at each step.
-pub(super) fn in_order(
+pub(super) fn run_schedule(
     cluster: &mut Cluster,
     sessions: &mut [Session; 2],
     schedule: &[usize],
 ) -> Vec<usize> {
     let mut choices = Vec::new();
     while !sessions.iter().all(Session::is_done) {
-        let calls = calls(sessions);
+        let calls = list_pending_calls(sessions);
         if calls.is_empty() {
             // Each request waits for the other one to finish.
             for session in &mut *sessions {
-                session.wake(cluster);
+                session.fire_timer(cluster);
             }
             continue;
         }
@@ -30,9 +30,9 @@ pub(super) fn in_order(
     choices
 }
 
-/// Tries every order of the first `depth` calls; later ones go as they come. `play` plays one order by [`in_order`].
+/// Tries every order of the first `depth` calls; later ones go as they come. `play` plays one order by [`run_schedule`].
 /// Returns the number of orders.
-pub(super) fn every_order(depth: usize, mut play: impl FnMut(&[usize]) -> Vec<usize>) -> usize {
+pub(super) fn try_every_order(depth: usize, mut play: impl FnMut(&[usize]) -> Vec<usize>) -> usize {
     let mut played = 0;
     let mut schedule: Vec<usize> = Vec::new();
     loop {
@@ -53,9 +53,9 @@ pub(super) fn every_order(depth: usize, mut play: impl FnMut(&[usize]) -> Vec<us
 }
 
 /// Pseudorandom numbers from a seed.
-pub(super) struct Chance(u64);
+pub(super) struct SeededRandom(u64);
 
-impl Chance {
+impl SeededRandom {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -68,17 +68,17 @@ impl Chance {
 }
 
 /// Runs both to their ends, with their calls in a random order drawn from `seed`, and timers in between.
-pub(super) fn by_chance(cluster: &mut Cluster, sessions: &mut [Session; 2], seed: u64) {
-    let mut chance = Chance::new(seed);
+pub(super) fn run_in_random_order(cluster: &mut Cluster, sessions: &mut [Session; 2], seed: u64) {
+    let mut random = SeededRandom::new(seed);
     while !sessions.iter().all(Session::is_done) {
-        let calls = calls(sessions);
-        if calls.is_empty() || chance.below(20) == 0 {
+        let calls = list_pending_calls(sessions);
+        if calls.is_empty() || random.below(20) == 0 {
             let waiting = sessions.iter_mut().filter(|session| !session.is_done());
             for session in waiting {
-                session.wake(cluster);
+                session.fire_timer(cluster);
             }
         } else {
-            let (at, id) = calls[chance.below(calls.len())];
+            let (at, id) = calls[random.below(calls.len())];
             sessions[at].deliver(cluster, id);
         }
     }
@@ -87,7 +87,7 @@ pub(super) fn by_chance(cluster: &mut Cluster, sessions: &mut [Session; 2], seed
     }
 }
 
-fn calls(sessions: &[Session; 2]) -> Vec<(usize, crate::effect::EffectId)> {
-    let of = |at: usize| sessions[at].calls().into_iter().map(move |(id, _)| (at, id));
+fn list_pending_calls(sessions: &[Session; 2]) -> Vec<(usize, crate::effect::EffectId)> {
+    let of = |at: usize| sessions[at].pending_calls().into_iter().map(move |(id, _)| (at, id));
     (0..2).flat_map(of).collect()
 }

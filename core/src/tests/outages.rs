@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{bytes, get, put, spread};
+use super::{get_object, put_object, spread_cluster, test_bytes};
 use crate::{
     id::Hash,
     seed::Seed,
@@ -13,51 +13,51 @@ use crate::{
         upload::IntentRow,
     },
     testing::{
-        Ask, Host,
-        cluster::{Cluster, Fate, RTT, layout, node},
+        Host, Req,
+        cluster::{Cluster, Delivery, RTT, build_layout, node_id},
     },
     view::{Ring, View},
 };
 
 #[test]
-fn one_of_three_may_be_dead() {
+fn requests_succeed_with_one_of_three_nodes_down() {
     for dead in 0..3 {
         let mut cluster = Cluster::replicated(3);
-        put(&mut cluster, 0, "before", bytes(2500));
-        cluster.down(&[dead]);
+        put_object(&mut cluster, 0, "before", test_bytes(2500));
+        cluster.set_down(&[dead]);
         for at in (0..3).filter(|at| *at != dead) {
             for (key, len) in [("inline", 5), ("block", 1000), ("blocks", 3500)] {
-                put(&mut cluster, at, key, bytes(len));
-                assert_eq!(get(&mut cluster, at, key), Ok(bytes(len)));
+                put_object(&mut cluster, at, key, test_bytes(len));
+                assert_eq!(get_object(&mut cluster, at, key), Ok(test_bytes(len)));
             }
-            assert_eq!(get(&mut cluster, at, "before"), Ok(bytes(2500)));
-            let list = cluster.ask(at, Ask::get("/bucket?list-type=2"));
+            assert_eq!(get_object(&mut cluster, at, "before"), Ok(test_bytes(2500)));
+            let list = cluster.send(at, Req::get("/bucket?list-type=2"));
             assert_eq!(list.elements("Key"), ["before", "block", "blocks", "inline"]);
-            let delete = cluster.ask(at, Ask::new("DELETE", "/bucket/inline"));
+            let delete = cluster.send(at, Req::new("DELETE", "/bucket/inline"));
             assert_eq!(delete.status, 204);
-            assert_eq!(get(&mut cluster, at, "inline"), Err("404 NoSuchKey".to_owned()));
+            assert_eq!(get_object(&mut cluster, at, "inline"), Err("404 NoSuchKey".to_owned()));
         }
     }
 }
 
 #[test]
-fn without_a_quorum_nothing_is_promised() {
+fn requests_without_quorum_return_503() {
     let mut cluster = Cluster::replicated(3);
-    put(&mut cluster, 0, "k", "old");
-    cluster.down(&[1, 2]);
+    put_object(&mut cluster, 0, "k", "old");
+    cluster.set_down(&[1, 2]);
     for ask in [
-        Ask::put("/bucket/k", "new"),
-        Ask::put("/bucket/k", bytes(1000)),
-        Ask::put("/bucket/k", bytes(3500)),
-        Ask::get("/bucket/k"),
-        Ask::new("DELETE", "/bucket/k"),
-        Ask::get("/bucket?list-type=2"),
-        Ask::get("/"),
-        Ask::put("/another", ""),
-        Ask::new("DELETE", "/bucket"),
-        Ask::get("/unknown/k"),
+        Req::put("/bucket/k", "new"),
+        Req::put("/bucket/k", test_bytes(1000)),
+        Req::put("/bucket/k", test_bytes(3500)),
+        Req::get("/bucket/k"),
+        Req::new("DELETE", "/bucket/k"),
+        Req::get("/bucket?list-type=2"),
+        Req::get("/"),
+        Req::put("/another", ""),
+        Req::new("DELETE", "/bucket"),
+        Req::get("/unknown/k"),
     ] {
-        let reply = cluster.ask(0, ask);
+        let reply = cluster.send(0, ask);
         assert_eq!(reply.outcome(), "503 ServiceUnavailable");
         assert_eq!(reply.header("retry-after"), Some("1"));
     }
@@ -65,61 +65,69 @@ fn without_a_quorum_nothing_is_promised() {
 
 /// Any row of the list may be the only one that is stored, and the writer may not survive to drop the data.
 #[test]
-fn each_line_of_a_list_comes_with_the_intent() {
-    for (mut cluster, at) in [(Cluster::replicated(3), 0), (spread(), 6)] {
+fn each_block_list_row_is_written_with_its_intent() {
+    for (mut cluster, at) in [(Cluster::replicated(3), 0), (spread_cluster(), 6)] {
         let lines = std::rc::Rc::new(std::cell::Cell::new(0));
         let seen = std::rc::Rc::clone(&lines);
-        cluster.network(move |call| {
-            if call.what.contains("block_list") {
-                assert!(call.what.contains("intent writing"), "{}", call.what);
+        cluster.set_network(move |call| {
+            if call.effect.contains("block_list") {
+                assert!(call.effect.contains("intent writing"), "{}", call.effect);
                 seen.set(seen.get() + 1);
             }
-            Fate::Answered
+            Delivery::Answered
         });
-        put(&mut cluster, at, "k", bytes(3500));
+        put_object(&mut cluster, at, "k", test_bytes(3500));
         assert!(lines.get() > 4, "{} lines", lines.get());
     }
 }
 
 /// The node does not know that a layout exists, or does not know yet that it had vouched for one.
 #[test]
-fn a_node_that_has_lost_everything_counts_for_no_read() {
+fn wiped_node_does_not_count_towards_read_quorum() {
     for knows_the_layout in [false, true] {
         let mut cluster = Cluster::replicated(3);
-        cluster.down(&[2]);
-        put(&mut cluster, 0, "k", "acknowledged");
-        let lost =
-            std::mem::replace(&mut cluster.hosts[1], Host::bare(node(1), Seed::new([7; 32])));
-        let mut view = View { complete: 0, ..View::clone(&lost.view) };
+        cluster.set_down(&[2]);
+        put_object(&mut cluster, 0, "k", "acknowledged");
+        let lost = std::mem::replace(
+            &mut cluster.hosts[1],
+            Host::without_rows(node_id(1), Seed::new([7; 32])),
+        );
+        let mut view = View { complete_version: 0, ..View::clone(&lost.view) };
         if !knows_the_layout {
             view.ring = Ring::empty();
         }
         cluster.hosts[1].view = view.into();
-        cluster.down(&[0]);
+        cluster.set_down(&[0]);
         let unsure = Err("503 ServiceUnavailable".to_owned());
-        assert_eq!(get(&mut cluster, 2, "k"), unsure, "knows the layout: {knows_the_layout}");
-        cluster.down(&[]);
-        assert_eq!(get(&mut cluster, 2, "k"), Ok(b"acknowledged".to_vec()));
+        assert_eq!(
+            get_object(&mut cluster, 2, "k"),
+            unsure,
+            "knows the layout: {knows_the_layout}"
+        );
+        cluster.set_down(&[]);
+        assert_eq!(get_object(&mut cluster, 2, "k"), Ok(b"acknowledged".to_vec()));
     }
 }
 
 #[test]
-fn a_silent_replica_is_hedged() {
+fn reads_are_hedged_around_silent_replica() {
     let mut cluster = Cluster::replicated(3);
-    put(&mut cluster, 0, "inline", "hello");
-    put(&mut cluster, 0, "block", bytes(1000));
+    put_object(&mut cluster, 0, "inline", "hello");
+    put_object(&mut cluster, 0, "block", test_bytes(1000));
     for silent in 1..3 {
-        cluster.network(move |call| if call.to == silent { Fate::Lost } else { Fate::Answered });
+        cluster.set_network(
+            move |call| if call.to == silent { Delivery::Lost } else { Delivery::Answered },
+        );
         for target in ["/bucket/inline", "/bucket/block", "/bucket?list-type=2"] {
-            let mut session = cluster.begin(0, Ask::get(target));
-            session.respond(&mut cluster);
+            let mut session = cluster.begin(0, Req::get(target));
+            session.run_until_response(&mut cluster);
             assert_eq!(session.running.reply.status, 200);
             // At most three round trips until another replica is asked, and one for its answer.
-            assert!(session.took() <= RTT * 4, "{target}: {:?}", session.took());
+            assert!(session.latency() <= RTT * 4, "{target}: {:?}", session.latency());
             session.run(&mut cluster);
         }
-        let mut session = cluster.begin(0, Ask::put("/bucket/inline", "hello"));
-        session.respond(&mut cluster);
+        let mut session = cluster.begin(0, Req::put("/bucket/inline", "hello"));
+        session.run_until_response(&mut cluster);
         assert_eq!(session.round_trips(), 1, "a write asks all");
         session.run(&mut cluster);
     }
@@ -127,66 +135,66 @@ fn a_silent_replica_is_hedged() {
 
 /// The block list continues on another page, which is slow, too. Meanwhile, blocks are requested from other replicas.
 #[test]
-fn blocks_are_hedged_while_the_next_page_of_their_list_is_waited_for() {
-    let mut cluster = Cluster::new(4, &layout(1, 4, |_| vec![0, 1, 2]));
-    let body = bytes(300 * 1024);
-    put(&mut cluster, 3, "k", body.clone());
-    cluster.network(|call| match call.what.as_str() {
-        "Read scan block_list" => Fate::Slow(Duration::from_secs(1)),
-        "LoadBlock" if call.to == 0 => Fate::Slow(Duration::from_secs(5)),
-        _ => Fate::Answered,
+fn block_loads_are_hedged_while_list_page_is_pending() {
+    let mut cluster = Cluster::new(4, &build_layout(1, 4, |_| vec![0, 1, 2]));
+    let body = test_bytes(300 * 1024);
+    put_object(&mut cluster, 3, "k", body.clone());
+    cluster.set_network(|call| match call.effect.as_str() {
+        "Read scan block_list" => Delivery::Slow(Duration::from_secs(1)),
+        "LoadBlock" if call.to == 0 => Delivery::Slow(Duration::from_secs(5)),
+        _ => Delivery::Answered,
     });
-    assert_eq!(get(&mut cluster, 3, "k"), Ok(body));
-    let copy = Ask::put("/bucket/copy", "").header("x-amz-copy-source", "bucket/k");
-    assert_eq!(cluster.ask(3, copy.header("x-amz-checksum-algorithm", "SHA256")).outcome(), "200");
+    assert_eq!(get_object(&mut cluster, 3, "k"), Ok(body));
+    let copy = Req::put("/bucket/copy", "").header("x-amz-copy-source", "bucket/k");
+    assert_eq!(cluster.send(3, copy.header("x-amz-checksum-algorithm", "SHA256")).outcome(), "200");
 }
 
 #[test]
-fn a_block_that_is_slow_to_come_is_asked_of_another() {
+fn slow_block_load_is_hedged() {
     let mut cluster = Cluster::replicated(3);
-    put(&mut cluster, 0, "k", bytes(1000));
+    put_object(&mut cluster, 0, "k", test_bytes(1000));
     cluster.hosts[0].lose_blocks();
-    cluster.network(|call| match (call.to, call.what.as_str()) {
-        (1, "LoadBlock") => Fate::Slow(Duration::from_secs(5)),
-        _ => Fate::Answered,
+    cluster.set_network(|call| match (call.to, call.effect.as_str()) {
+        (1, "LoadBlock") => Delivery::Slow(Duration::from_secs(5)),
+        _ => Delivery::Answered,
     });
-    let mut session = cluster.begin(0, Ask::get("/bucket/k"));
+    let mut session = cluster.begin(0, Req::get("/bucket/k"));
     session.run(&mut cluster);
-    assert_eq!(session.running.reply.body, bytes(1000));
-    assert!(session.took() < Duration::from_millis(300), "{:?}", session.took());
+    assert_eq!(session.running.reply.body, test_bytes(1000));
+    assert!(session.latency() < Duration::from_millis(300), "{:?}", session.latency());
 }
 
 #[test]
-fn a_block_lost_here_comes_from_there_and_is_queued_to_be_fetched() {
+fn lost_block_is_served_by_peer_and_queued_for_repair() {
     let mut cluster = Cluster::replicated(3);
-    put(&mut cluster, 0, "k", bytes(3500));
+    put_object(&mut cluster, 0, "k", test_bytes(3500));
     cluster.hosts[0].lose_blocks();
-    assert_eq!(get(&mut cluster, 0, "k"), Ok(bytes(3500)));
+    assert_eq!(get_object(&mut cluster, 0, "k"), Ok(test_bytes(3500)));
     assert_eq!(cluster.hosts[0].count(Table::Fetch), 4);
     for host in &mut cluster.hosts {
         host.lose_blocks();
     }
-    assert_eq!(get(&mut cluster, 1, "k"), Err("500 InternalError".to_owned()));
-    cluster.down(&[2]);
+    assert_eq!(get_object(&mut cluster, 1, "k"), Err("500 InternalError".to_owned()));
+    cluster.set_down(&[2]);
     let unsure = Err("503 ServiceUnavailable".to_owned());
-    assert_eq!(get(&mut cluster, 1, "k"), unsure, "the node that is down may have it");
+    assert_eq!(get_object(&mut cluster, 1, "k"), unsure, "the node that is down may have it");
 }
 
 /// The final batch may have been applied on a node that does not answer. So the data stays, and its intent leads to it.
 #[test]
-fn data_that_may_be_named_is_not_dropped() {
+fn data_of_commit_with_unknown_outcome_is_kept() {
     for applied in [None, Some(1), Some(2)] {
         let mut cluster = Cluster::replicated(3);
-        cluster.network(move |call| {
-            if !call.what.starts_with("Commit: object") {
-                Fate::Answered
+        cluster.set_network(move |call| {
+            if !call.effect.starts_with("Commit: object") {
+                Delivery::Answered
             } else if Some(call.to) == applied {
-                Fate::AnswerLost
+                Delivery::AnswerLost
             } else {
-                Fate::Unreachable
+                Delivery::Unreachable
             }
         });
-        let reply = cluster.ask(0, Ask::put("/bucket/k", bytes(3500)));
+        let reply = cluster.send(0, Req::put("/bucket/k", test_bytes(3500)));
         assert_eq!(reply.outcome(), "503 ServiceUnavailable");
         for (index, host) in cluster.hosts.iter().enumerate() {
             assert_eq!(host.count(Table::BlockList), 4);
@@ -195,25 +203,25 @@ fn data_that_may_be_named_is_not_dropped() {
             let done = index == 0 || Some(index) == applied;
             assert_eq!(intent == IntentRow::Done, done, "{intent:?} at {index}");
         }
-        cluster.down(&[]);
+        cluster.set_down(&[]);
         // The coordinator has applied the batch. So a read through it returns the object, and from then on every read
         // does.
-        assert_eq!(get(&mut cluster, 0, "k"), Ok(bytes(3500)));
-        cluster.down(&[0]);
-        assert_eq!(get(&mut cluster, 1, "k"), Ok(bytes(3500)));
+        assert_eq!(get_object(&mut cluster, 0, "k"), Ok(test_bytes(3500)));
+        cluster.set_down(&[0]);
+        assert_eq!(get_object(&mut cluster, 1, "k"), Ok(test_bytes(3500)));
     }
 }
 
 /// A block was stored, but its row in the list was not. The writer drops the block's reference, because no other node
 /// would find it.
 #[test]
-fn a_block_without_its_line_is_let_go() {
-    let mut cluster = spread();
-    cluster.network(|call| {
-        let is_list = call.what.starts_with("Commit:") && call.what.contains("block_list");
-        if is_list { Fate::Unreachable } else { Fate::Answered }
+fn failed_put_drops_references_of_unlisted_blocks() {
+    let mut cluster = spread_cluster();
+    cluster.set_network(|call| {
+        let is_list = call.effect.starts_with("Commit:") && call.effect.contains("block_list");
+        if is_list { Delivery::Unreachable } else { Delivery::Answered }
     });
-    let reply = cluster.ask(6, Ask::put("/bucket/k", bytes(3500)));
+    let reply = cluster.send(6, Req::put("/bucket/k", test_bytes(3500)));
     assert_eq!(reply.outcome(), "503 ServiceUnavailable");
     let mut let_go = 0;
     for host in &cluster.hosts {
@@ -236,9 +244,9 @@ fn a_block_without_its_line_is_let_go() {
 
 /// A write that fails before its final batch is dropped on all replicas.
 #[test]
-fn data_that_was_never_named_is_dropped() {
+fn data_of_incomplete_put_is_dropped() {
     let mut cluster = Cluster::replicated(3);
-    let reply = cluster.ask(0, Ask::put("/bucket/k", bytes(3500)).cut(2700));
+    let reply = cluster.send(0, Req::put("/bucket/k", test_bytes(3500)).disconnect_at(2700));
     assert_eq!(reply.outcome(), "400 IncompleteBody");
     for host in &cluster.hosts {
         let (_, intent) = host.store.rows(Table::Intent).next().expect("the intent");

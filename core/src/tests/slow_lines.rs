@@ -1,36 +1,36 @@
 //! Nodes behind slow lines, and websites without a quorum. The simulator has the scenarios with rates.
 
-use super::{bytes, get, put};
+use super::{get_object, put_object, test_bytes};
 use crate::{
     job::Job,
     level::Level,
     store::Table,
     testing::{
-        Ask,
-        cluster::{Cluster, layout, node},
+        Req,
+        cluster::{Cluster, build_layout, node_id},
     },
     view::SlowRates,
 };
 
 /// Three blocks.
-const SIZE: usize = 3000;
+const OBJECT_SIZE: usize = 3000;
 
-fn three_homes() -> Cluster {
+fn cluster_with_slow_lines() -> Cluster {
     let mut cluster = Cluster::replicated(3);
     for peer in cluster.hosts.iter_mut().flat_map(|host| host.view_mut().peers.values_mut()) {
-        peer.slow = SlowRates { incoming: Some(625_000), outgoing: Some(625_000) };
+        peer.slow_rates = SlowRates { incoming: Some(625_000), outgoing: Some(625_000) };
     }
     cluster
 }
 
 #[test]
-fn the_third_copy_is_a_row_until_it_is_fetched_from_the_other_holder() {
-    let mut cluster = three_homes();
-    put(&mut cluster, 0, "key", bytes(SIZE));
+fn slow_lines_defer_third_copy_to_background_fetch() {
+    let mut cluster = cluster_with_slow_lines();
+    put_object(&mut cluster, 0, "key", test_bytes(OBJECT_SIZE));
     let count_queued = |cluster: &Cluster| {
         cluster.hosts.iter().map(|host| host.count(Table::Fetch)).sum::<usize>()
     };
-    assert_eq!((cluster.traffic.stored, count_queued(&cluster)), (3, 3));
+    assert_eq!((cluster.traffic.stored_blocks, count_queued(&cluster)), (3, 3));
     for node in [1, 2] {
         cluster.run(node, Job::Fetch);
     }
@@ -41,50 +41,51 @@ fn the_third_copy_is_a_row_until_it_is_fetched_from_the_other_holder() {
 #[test]
 fn a_write_over_slow_lines_is_on_a_quorum_or_fails() {
     for dead in [1, 2] {
-        let mut cluster = three_homes();
+        let mut cluster = cluster_with_slow_lines();
         cluster.down.insert(dead);
-        put(&mut cluster, 0, "key", bytes(SIZE));
+        put_object(&mut cluster, 0, "key", test_bytes(OBJECT_SIZE));
         cluster.down = [0].into();
-        assert_eq!(get(&mut cluster, dead, "key"), Ok(bytes(SIZE)));
+        assert_eq!(get_object(&mut cluster, dead, "key"), Ok(test_bytes(OBJECT_SIZE)));
         cluster.down = [1, 2].into();
-        assert_eq!(cluster.ask(0, Ask::put("/bucket/other", bytes(SIZE))).status, 503);
+        assert_eq!(cluster.send(0, Req::put("/bucket/other", test_bytes(OBJECT_SIZE))).status, 503);
     }
 }
 
 #[test]
-fn a_cluster_with_a_node_of_the_release_before_sends_every_copy() {
-    let mut cluster = three_homes();
+fn slow_lines_send_all_copies_at_old_cluster_level() {
+    let mut cluster = cluster_with_slow_lines();
     cluster.hosts[0].view_mut().level = Level::OLDEST_PEER;
-    put(&mut cluster, 0, "key", bytes(SIZE));
-    assert_eq!(cluster.traffic.stored, 6);
+    put_object(&mut cluster, 0, "key", test_bytes(OBJECT_SIZE));
+    assert_eq!(cluster.traffic.stored_blocks, 6);
 }
 
 #[test]
 fn only_websites_are_served_without_a_quorum_and_only_if_configured() {
     let mut cluster = Cluster::replicated(3);
     let website = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>";
-    assert_eq!(cluster.ask(0, Ask::put("/bucket?website", website).digested()).status, 200);
-    put(&mut cluster, 0, "index.html", bytes(SIZE));
+    assert_eq!(cluster.send(0, Req::put("/bucket?website", website).with_md5()).status, 200);
+    put_object(&mut cluster, 0, "index.html", test_bytes(OBJECT_SIZE));
     for (down, serve_stale, status, mark) in
         [(1, true, 200, None), (2, false, 503, None), (2, true, 200, Some("true"))]
     {
-        cluster.down(&[1, 2][..down]);
+        cluster.set_down(&[1, 2][..down]);
         cluster.hosts[0].view_mut().config.web.serve_stale = serve_stale;
-        let page = cluster.browse(0, Ask::get("/").to("bucket"));
+        let page = cluster.send_web(0, Req::get("/").host("bucket"));
         assert_eq!((page.status, page.header("x-mews-stale")), (status, mark));
-        assert_eq!(page.body == bytes(SIZE), status == 200);
+        assert_eq!(page.body == test_bytes(OBJECT_SIZE), status == 200);
     }
-    assert_eq!(get(&mut cluster, 0, "index.html"), Err("503 ServiceUnavailable".to_owned()));
+    assert_eq!(get_object(&mut cluster, 0, "index.html"), Err("503 ServiceUnavailable".to_owned()));
 }
 
 #[test]
-fn a_block_whose_holder_was_out_of_reach_is_fetched_as_soon_as_that_is_back() {
-    let mut cluster = Cluster::new(4, &layout(1, 4, |_| vec![0, 1, 2]));
-    cluster.hosts[0].view_mut().peers.get_mut(&node(2)).expect("a peer").slow.outgoing = Some(1);
-    put(&mut cluster, 0, "key", bytes(SIZE));
+fn failed_fetch_is_retried_as_soon_as_holder_returns() {
+    let mut cluster = Cluster::new(4, &build_layout(1, 4, |_| vec![0, 1, 2]));
+    cluster.hosts[0].view_mut().peers.get_mut(&node_id(2)).expect("a peer").slow_rates.outgoing =
+        Some(1);
+    put_object(&mut cluster, 0, "key", test_bytes(OBJECT_SIZE));
     // The gateway answers, so the node does not count as cut off.
     for (down, errors) in [(&[0, 1][..], 3), (&[], 0)] {
-        cluster.down(down);
+        cluster.set_down(down);
         cluster.run(2, Job::Fetch);
         assert_eq!(
             [Table::Fetch, Table::BlockError].map(|table| cluster.hosts[2].count(table)),

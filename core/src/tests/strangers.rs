@@ -2,48 +2,48 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use super::put;
+use super::put_object;
 use crate::testing::{
-    Ask,
-    cluster::{Cluster, Fate},
+    Req,
+    cluster::{Cluster, Delivery},
 };
 
 /// Three nodes, and the number of calls between them.
-fn counted() -> (Cluster, Rc<Cell<usize>>) {
+fn cluster_counting_calls() -> (Cluster, Rc<Cell<usize>>) {
     let mut cluster = Cluster::replicated(3);
     let calls = Rc::new(Cell::new(0));
     let count = Rc::clone(&calls);
-    cluster.network(move |_| {
+    cluster.set_network(move |_| {
         count.set(count.get() + 1);
-        Fate::Answered
+        Delivery::Answered
     });
     (cluster, calls)
 }
 
 #[test]
-fn a_key_that_nobody_knows_is_asked_for_once() {
-    let (mut cluster, calls) = counted();
-    let ask = || Ask::get("/bucket").key("made up", "secret");
-    assert_eq!(cluster.ask(2, ask()).outcome(), "403 InvalidAccessKeyId");
+fn unknown_access_key_is_looked_up_once() {
+    let (mut cluster, calls) = cluster_counting_calls();
+    let ask = || Req::get("/bucket").key("made up", "secret");
+    assert_eq!(cluster.send(2, ask()).outcome(), "403 InvalidAccessKeyId");
     let once = calls.replace(0);
     assert!(once > 0, "the others may know it");
     for _ in 0..20 {
-        assert_eq!(cluster.ask(2, ask()).outcome(), "403 InvalidAccessKeyId");
+        assert_eq!(cluster.send(2, ask()).outcome(), "403 InvalidAccessKeyId");
     }
     assert_eq!(calls.get(), 0);
     // After the refusal, the key was imported while this node was unreachable.
     cluster.hosts[..2].iter_mut().for_each(|host| host.add_key("made up", "secret", true));
-    cluster.pass(Duration::from_secs(5));
-    assert_eq!(cluster.ask(2, ask()).outcome(), "403 AccessDenied", "it is known");
+    cluster.elapse(Duration::from_secs(5));
+    assert_eq!(cluster.send(2, ask()).outcome(), "403 AccessDenied", "it is known");
 }
 
 #[test]
-fn a_stream_of_made_up_keys_costs_a_bounded_number_of_calls() {
-    let (mut cluster, calls) = counted();
+fn lookups_of_unknown_access_keys_are_rate_limited() {
+    let (mut cluster, calls) = cluster_counting_calls();
     let mut refused = 0;
     for number in 0..500 {
-        let ask = Ask::get("/bucket").key(&format!("made up {number}"), "secret");
-        match &cluster.ask(2, ask).outcome()[..] {
+        let ask = Req::get("/bucket").key(&format!("made up {number}"), "secret");
+        match &cluster.send(2, ask).outcome()[..] {
             "403 InvalidAccessKeyId" => refused += 1,
             other => assert_eq!(other, "503 SlowDown"),
         }
@@ -51,26 +51,26 @@ fn a_stream_of_made_up_keys_costs_a_bounded_number_of_calls() {
     assert!((50..500).contains(&refused), "{refused}");
     assert_eq!(calls.get(), refused, "one call for each that was looked up");
     // Clients with a valid signature are not delayed.
-    put(&mut cluster, 2, "k", "hello");
+    put_object(&mut cluster, 2, "k", "hello");
 }
 
 #[test]
-fn so_does_a_stream_of_unsigned_requests() {
-    let (mut cluster, calls) = counted();
+fn lookups_for_unsigned_requests_are_rate_limited() {
+    let (mut cluster, calls) = cluster_counting_calls();
     for number in 0..500 {
-        let reply = cluster.ask(2, Ask::get(&format!("/none-{number}/k")).anonymous());
+        let reply = cluster.send(2, Req::get(&format!("/none-{number}/k")).anonymous());
         assert_eq!(reply.outcome(), "404 NoSuchBucket");
     }
     assert!(calls.get() < 500, "{} calls", calls.get());
 }
 
 #[test]
-fn a_new_key_works_at_once_on_a_node_that_has_yet_to_hear_of_it() {
-    let (mut cluster, _) = counted();
+fn new_access_key_works_at_once_on_lagging_node() {
+    let (mut cluster, _) = cluster_counting_calls();
     for number in 0..10 {
         let id = format!("new {number}");
         cluster.hosts[..2].iter_mut().for_each(|host| host.add_key(&id, "secret", true));
-        let ask = Ask::put(&format!("/bucket-{number}"), "").key(&id, "secret");
-        assert_eq!(cluster.ask(2, ask).outcome(), "200");
+        let ask = Req::put(&format!("/bucket-{number}"), "").key(&id, "secret");
+        assert_eq!(cluster.send(2, ask).outcome(), "200");
     }
 }

@@ -4,48 +4,49 @@ use bytes::Bytes;
 
 use crate::{
     acme::Method,
-    domain::certificate::{self, ORDERS, OrderState},
+    domain::certificate::{self, ORDER_PREFIX, OrderState},
     effect::ResponseBody,
     http::{RequestHead, ResponseHead, host},
-    metrics::Api,
+    metrics::ApiMetrics,
     quorum,
     store::Table,
     task::Cx,
     view::View,
-    visit::Visit,
+    visit::RequestLog,
 };
 
-const FOLDER: &str = "/.well-known/acme-challenge/";
+const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 
 /// The token of a request that may come from an authority. Buckets may have objects at such paths, too.
-pub fn token<'a>(head: &'a RequestHead, view: &View) -> Option<&'a str> {
+pub fn find_token<'a>(head: &'a RequestHead, view: &View) -> Option<&'a str> {
     let path = head.path_and_query().0;
-    let token = std::str::from_utf8(path).ok()?.strip_prefix(FOLDER)?;
-    (view.config.authority.is_some() && head.method == "GET").then_some(token)
+    let token = std::str::from_utf8(path).ok()?.strip_prefix(CHALLENGE_PREFIX)?;
+    (view.config.acme.is_some() && head.method == "GET").then_some(token)
 }
 
 /// Answers the request if the token belongs to a pending challenge. Otherwise, it returns false.
-pub async fn answer(
+pub async fn try_respond(
     cx: Cx,
     view: &View,
     head: &RequestHead,
-    (api, operation): (&Api, &'static str),
+    (api, operation): (&ApiMetrics, &'static str),
 ) -> bool {
-    let Some(token) = token(head, view) else { return false };
-    let host = host::name(&String::from_utf8_lossy(head.get("host").unwrap_or_default()));
-    let keys = vec![(Table::Setting, certificate::row_key(ORDERS, &host))];
+    let Some(token) = find_token(head, view) else { return false };
+    let host = host::normalize_name(&String::from_utf8_lossy(head.get("host").unwrap_or_default()));
+    let keys = vec![(Table::Setting, certificate::row_key(ORDER_PREFIX, &host))];
     let order = quorum::get_local(cx, view, keys).await.and_then(|rows| {
-        certificate::read::<OrderState>(rows.into_iter().next().flatten().as_deref())
+        certificate::decode_value::<OrderState>(rows.into_iter().next().flatten().as_deref())
     });
     let order = order.unwrap_or_else(|error| {
         log::error!("cannot read the challenge for {host}: {error}");
         None
     });
-    let challenge = order.as_ref().and_then(|order| order.pending(Method::Http, cx.now().wall));
+    let challenge =
+        order.as_ref().and_then(|order| order.pending_challenge(Method::Http, cx.now().wall));
     let Some(challenge) = challenge.filter(|challenge| challenge.token == token) else {
         return false;
     };
-    let visit = Visit::begin(cx, head).at_host(&host);
+    let visit = RequestLog::begin(cx, head).with_host(&host);
     let answer = Bytes::from(challenge.answer.clone());
     let response = ResponseHead::new(200, answer.len() as u64);
     let response = response.header("content-type", "application/octet-stream");

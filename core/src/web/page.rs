@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quick_xml::escape::escape;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Page<'a> {
+pub struct ErrorPage<'a> {
     pub status: u16,
     /// The S3 error code.
     pub code: &'a str,
@@ -13,16 +13,16 @@ pub struct Page<'a> {
     /// An additional paragraph.
     pub note: Option<&'a str>,
     /// The request ID, to find the request in the log.
-    pub request: &'a str,
+    pub request_id: &'a str,
 }
 
-pub const TYPE: &str = "text/html; charset=utf-8";
+pub const CONTENT_TYPE: &str = "text/html; charset=utf-8";
 
-impl Page<'_> {
+impl ErrorPage<'_> {
     /// Escapes all texts, which may come from the client.
     pub fn to_html(&self) -> Bytes {
-        let Self { status, code, message, note, request } = *self;
-        let title = format!("{status} {}", reason(status));
+        let Self { status, code, message, note, request_id } = *self;
+        let title = format!("{status} {}", reason_phrase(status));
         let paragraphs = [Some(message), note].into_iter().flatten();
         let paragraphs: String =
             paragraphs.map(|text| format!("<p>{}</p>\n", escape(text))).collect();
@@ -30,13 +30,13 @@ impl Page<'_> {
             "<!DOCTYPE html>\n<html lang=\"en\">\n<head><meta charset=\"utf-8\"><title>{title}</title></head>\n<body>\n\
              <h1>{title}</h1>\n{paragraphs}<p><small>{} &middot; request {}</small></p>\n</body>\n</html>\n",
             escape(code),
-            escape(request)
+            escape(request_id)
         ))
     }
 }
 
 /// The reason phrases (RFC 9110, section 15) of the statuses that websites use.
-pub fn reason(status: u16) -> &'static str {
+pub fn reason_phrase(status: u16) -> &'static str {
     match status {
         400 => "Bad Request",
         403 => "Forbidden",
@@ -56,22 +56,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_golden() {
-        let page = Page {
+    fn error_page_matches_golden_file() {
+        let page = ErrorPage {
             status: 404,
             code: "NoSuchKey",
             message: "/a does not exist.",
             note: None,
-            request: "0123",
+            request_id: "0123",
         };
         mews_golden::check("testdata/web/404.html", &String::from_utf8_lossy(&page.to_html()));
     }
 
     #[test]
-    fn what_a_client_has_sent_is_no_markup() {
+    fn error_page_escapes_client_text() {
         let message = "There is nothing at /<script>alert('x')</script>&\".";
-        let page =
-            Page { status: 404, code: "NoSuchKey", message, note: Some("<b>"), request: "0" };
+        let page = ErrorPage {
+            status: 404,
+            code: "NoSuchKey",
+            message,
+            note: Some("<b>"),
+            request_id: "0",
+        };
         let html = String::from_utf8(page.to_html().to_vec()).expect("UTF-8");
         assert!(!html.contains("<script") && !html.contains("<b>"), "{html}");
         assert!(

@@ -12,17 +12,17 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::domain::website;
-use crate::table::access::{Protocol, RedirectAll, Replace, RoutingRule, Website};
+use crate::table::access::{KeyRewrite, Protocol, RedirectAll, RoutingRule, Website};
 
 /// The default status of a redirect, as on AWS.
-pub const REDIRECT: u16 = 301;
+pub const DEFAULT_REDIRECT: u16 = 301;
 
 /// Characters to escape in a key.
-const KEY: &AsciiSet =
+const KEY_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 /// Characters to escape in the text of a rule. It may have its own query or fragment, such as `resize?key=` and `#!/`.
-const TEXT: &AsciiSet = &KEY
+const RULE_TEXT_ESCAPES: &AsciiSet = &KEY_ESCAPES
     .remove(b'!')
     .remove(b'#')
     .remove(b'$')
@@ -39,12 +39,12 @@ const TEXT: &AsciiSet = &KEY
     .remove(b'@');
 
 /// Characters to escape in the host of a request. Names, addresses and ports contain none.
-const HOST: &AsciiSet =
+const HOST_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b':').remove(b'[').remove(b']');
 
 /// The effect of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum RoutingAction {
     Redirect {
         /// 301, 302, 303, 307 or 308.
         status: u16,
@@ -62,59 +62,69 @@ pub enum Action {
 
 /// The action for a key before any object is read. `key` is the decoded path without its first slash. `host` is that of
 /// the request, with its port.
-pub fn before(site: &Website, key: &[u8], host: &str) -> Option<Action> {
+pub fn route_request(site: &Website, key: &[u8], host: &str) -> Option<RoutingAction> {
     if let Some(RedirectAll { host, protocol }) = &site.redirect_all {
-        let location = location(*protocol, Some(host), "", &path(key));
-        return Some(Action::Redirect { status: REDIRECT, location });
+        let location = build_location(*protocol, Some(host), "", &escape_key(key));
+        return Some(RoutingAction::Redirect { status: DEFAULT_REDIRECT, location });
     }
-    first(site, key, None, host)
+    apply_first_match(site, key, None, host)
 }
 
 /// The action for a request that would result in this error.
-pub fn after(site: &Website, key: &[u8], status: u16, host: &str) -> Option<Action> {
-    first(site, key, Some(status), host)
+pub fn route_error(site: &Website, key: &[u8], status: u16, host: &str) -> Option<RoutingAction> {
+    apply_first_match(site, key, Some(status), host)
 }
 
-fn first(site: &Website, key: &[u8], error: Option<u16>, host: &str) -> Option<Action> {
-    let fits = |rule: &&RoutingRule| rule.error == error && key.starts_with(prefix(rule));
-    site.rules.iter().find(fits).map(|rule| follow(rule, key, host))
+fn apply_first_match(
+    site: &Website,
+    key: &[u8],
+    error: Option<u16>,
+    host: &str,
+) -> Option<RoutingAction> {
+    let fits = |rule: &&RoutingRule| rule.error == error && key.starts_with(rule_prefix(rule));
+    site.rules.iter().find(fits).map(|rule| apply_rule(rule, key, host))
 }
 
-fn prefix(rule: &RoutingRule) -> &[u8] {
+fn rule_prefix(rule: &RoutingRule) -> &[u8] {
     rule.prefix.as_deref().unwrap_or_default().as_bytes()
 }
 
 /// Applies a matching rule to a key.
-fn follow(rule: &RoutingRule, key: &[u8], host: &str) -> Action {
-    let rest = &key[prefix(rule).len()..];
-    let status = rule.status.unwrap_or(REDIRECT);
+fn apply_rule(rule: &RoutingRule, key: &[u8], host: &str) -> RoutingAction {
+    let rest = &key[rule_prefix(rule).len()..];
+    let status = rule.status.unwrap_or(DEFAULT_REDIRECT);
     if website::is_rewrite(status) {
         let key = match &rule.replace {
             None => key.to_vec(),
-            Some(Replace::Prefix(text)) => [text.as_bytes(), rest].concat(),
-            Some(Replace::Key(text)) => text.as_bytes().to_vec(),
+            Some(KeyRewrite::Prefix(text)) => [text.as_bytes(), rest].concat(),
+            Some(KeyRewrite::Key(text)) => text.as_bytes().to_vec(),
         };
-        return Action::Serve { status, key };
+        return RoutingAction::Serve { status, key };
     }
     let path = match &rule.replace {
-        None => path(key),
-        Some(Replace::Prefix(text)) => reference(text) + &path(rest),
-        Some(Replace::Key(text)) => reference(text),
+        None => escape_key(key),
+        Some(KeyRewrite::Prefix(text)) => escape_rule_text(text) + &escape_key(rest),
+        Some(KeyRewrite::Key(text)) => escape_rule_text(text),
     };
-    let location = location(rule.protocol, rule.host.as_deref(), host, &path);
-    Action::Redirect { status, location }
+    let location = build_location(rule.protocol, rule.host.as_deref(), host, &path);
+    RoutingAction::Redirect { status, location }
 }
 
 /// The URL of a path on the host of the rule, or else on that of the request. `path` has no leading slash.
-fn location(protocol: Option<Protocol>, host: Option<&str>, asked: &str, path: &str) -> String {
+fn build_location(
+    protocol: Option<Protocol>,
+    host: Option<&str>,
+    request_host: &str,
+    path: &str,
+) -> String {
     let protocol = protocol.map(|protocol| match protocol {
         Protocol::Http => "http:",
         Protocol::Https => "https:",
     });
     match (protocol, host) {
         (protocol, Some(host)) => format!("{}//{host}/{path}", protocol.unwrap_or_default()),
-        (Some(protocol), None) if !asked.is_empty() => {
-            format!("{protocol}//{}/{path}", percent_encode(asked.as_bytes(), HOST))
+        (Some(protocol), None) if !request_host.is_empty() => {
+            format!("{protocol}//{}/{path}", percent_encode(request_host.as_bytes(), HOST_ESCAPES))
         }
         // Browsers remove the dot and keep both slashes.
         (Some(_) | None, None) if path.starts_with('/') => format!("/./{path}"),
@@ -123,19 +133,19 @@ fn location(protocol: Option<Protocol>, host: Option<&str>, asked: &str, path: &
 }
 
 /// Escapes a key, or the end of one, for the path of a URL.
-fn path(key: &[u8]) -> String {
-    percent_encode(key, KEY).to_string()
+fn escape_key(key: &[u8]) -> String {
+    percent_encode(key, KEY_ESCAPES).to_string()
 }
 
 /// Escapes a text of a rule for a URL. Existing escapes stay as they are.
-fn reference(text: &str) -> String {
+fn escape_rule_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut pieces = text.split('%');
-    out.extend(percent_encode(pieces.next().unwrap_or_default().as_bytes(), TEXT));
+    out.extend(percent_encode(pieces.next().unwrap_or_default().as_bytes(), RULE_TEXT_ESCAPES));
     for piece in pieces {
         let is_escape = matches!(piece.as_bytes(), [a, b, ..] if a.is_ascii_hexdigit() && b.is_ascii_hexdigit());
         out.push_str(if is_escape { "%" } else { "%25" });
-        out.extend(percent_encode(piece.as_bytes(), TEXT));
+        out.extend(percent_encode(piece.as_bytes(), RULE_TEXT_ESCAPES));
     }
     out
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{
-    page::{self, Page},
+    page::{self, ErrorPage},
     site::Site,
-    visitor::Visitor,
+    visitor::PageRequest,
 };
 use crate::{
     http::{RequestHead, ResponseHead},
@@ -13,84 +13,96 @@ use crate::{
         call::{Body, Response},
         cors::{self, CorsRequest},
         error::{Code, S3Error},
-        serve::{deliver, log_error},
+        serve::{log_error, send_response},
     },
     task::Cx,
     view::{Consistency, View},
-    visit::Visit,
+    visit::RequestLog,
 };
 
 /// The methods of websites.
 const METHODS: &str = "GET, HEAD, OPTIONS";
 
 /// Marks a response that was made without a quorum.
-const STALE: &str = "x-mews-stale";
+const STALE_HEADER: &str = "x-mews-stale";
 
 /// Every path through it responds exactly once.
 pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead) {
-    let (visit, method) = begin(cx, &head);
+    let (visit, method) = begin_request(cx, &head);
     let may_be_stale =
         view.config.web.serve_stale && view.config.consistency == Consistency::Consistent;
-    let again = may_be_stale.then(|| head.clone());
-    let mut response = find_response(cx, &view, head, &visit).await;
+    let retry_head = may_be_stale.then(|| head.clone());
+    let mut response = build_response(cx, &view, head, &visit).await;
     let mut view = view;
-    if let Some(head) = again.filter(|_| response.head.status == Code::ServiceUnavailable.status())
+    if let Some(head) =
+        retry_head.filter(|_| response.head.status == Code::ServiceUnavailable.status())
     {
         view = Arc::new(view.for_stale_reads());
-        response = find_response(cx, &view, head, &visit).await.header(STALE, "true");
+        response = build_response(cx, &view, head, &visit).await.header(STALE_HEADER, "true");
     }
-    finish(cx, &view, visit, method, response).await;
+    respond_and_log(cx, &view, visit, method, response).await;
 }
 
-async fn find_response(cx: Cx, view: &Arc<View>, head: RequestHead, visit: &Visit) -> Response {
-    let answered = Box::pin(answer(cx, view, head, visit)).await;
-    answered.unwrap_or_else(|error| refusal(cx, &error, visit))
+async fn build_response(
+    cx: Cx,
+    view: &Arc<View>,
+    head: RequestHead,
+    visit: &RequestLog,
+) -> Response {
+    let result = Box::pin(handle_request(cx, view, head, visit)).await;
+    result.unwrap_or_else(|error| log_error_page(cx, &error, visit))
 }
 
 /// Responds with an error, without reading the request.
-pub async fn refuse(cx: Cx, view: Arc<View>, head: RequestHead, error: S3Error) {
-    let (visit, method) = begin(cx, &head);
-    let response = refusal(cx, &error, &visit);
-    finish(cx, &view, visit, method, response).await;
+pub async fn refuse_request(cx: Cx, view: Arc<View>, head: RequestHead, error: S3Error) {
+    let (visit, method) = begin_request(cx, &head);
+    let response = log_error_page(cx, &error, &visit);
+    respond_and_log(cx, &view, visit, method, response).await;
 }
 
-fn refusal(cx: Cx, error: &S3Error, visit: &Visit) -> Response {
+fn log_error_page(cx: Cx, error: &S3Error, visit: &RequestLog) -> Response {
     log_error(cx, error, visit);
     error_page(error, None, visit)
 }
 
-async fn finish(cx: Cx, view: &Arc<View>, visit: Visit, method: &'static str, response: Response) {
+async fn respond_and_log(
+    cx: Cx,
+    view: &Arc<View>,
+    visit: RequestLog,
+    method: &'static str,
+    response: Response,
+) {
     let status = response.head.status;
-    let broken = deliver(cx, view, &visit, response).await;
-    visit.end(cx, &view.metrics.web, method, status, broken);
+    let is_aborted = send_response(cx, view, &visit, response).await;
+    visit.end(cx, &view.metrics.web, method, status, is_aborted);
 }
 
 /// Also returns the method for the metrics.
-fn begin(cx: Cx, head: &RequestHead) -> (Visit, &'static str) {
+fn begin_request(cx: Cx, head: &RequestHead) -> (RequestLog, &'static str) {
     let method = match head.method.as_str() {
         "GET" => "GET",
         "HEAD" => "HEAD",
         "OPTIONS" => "OPTIONS",
         _ => "other",
     };
-    (Visit::begin(cx, head).at_host(&host(head)), method)
+    (RequestLog::begin(cx, head).with_host(&request_host(head)), method)
 }
 
-/// The requested host. [`crate::http::check`] requires one, except from HTTP/1.0 clients.
-fn host(head: &RequestHead) -> String {
+/// The requested host. [`crate::http::check_head`] requires one, except from HTTP/1.0 clients.
+fn request_host(head: &RequestHead) -> String {
     String::from_utf8_lossy(head.get("host").unwrap_or_default()).into_owned()
 }
 
-async fn answer(
+async fn handle_request(
     cx: Cx,
     view: &Arc<View>,
     head: RequestHead,
-    visit: &Visit,
+    visit: &RequestLog,
 ) -> Result<Response, S3Error> {
     match head.method.as_str() {
         "GET" | "HEAD" => {}
         "OPTIONS" if CorsRequest::is_preflight(&head) => {
-            return Box::pin(preflight(cx, view, &head)).await;
+            return Box::pin(handle_preflight(cx, view, &head)).await;
         }
         "OPTIONS" => return Ok(Response::empty(200).header("allow", METHODS)),
         method => {
@@ -98,23 +110,28 @@ async fn answer(
             return Err(S3Error::new(Code::MethodNotAllowed, message).header("allow", METHODS));
         }
     }
-    let host = host(&head);
-    let site = Site::of(cx, view, &host).await?.ok_or_else(|| no_site(&host))?;
-    let fields = cors::fields(&site.bucket.row.cors.value, CorsRequest::of(&head).as_ref());
-    Ok(cors::tell(Visitor::new(view, head, host, site).answer(cx, visit).await, &fields))
+    let host = request_host(&head);
+    let site = Site::find(cx, view, &host).await?.ok_or_else(|| no_such_website(&host))?;
+    let fields =
+        cors::response_headers(&site.bucket.row.cors.value, CorsRequest::parse(&head).as_ref());
+    Ok(cors::add_headers(
+        PageRequest::new(view, head, host, site).respond(cx, visit).await,
+        &fields,
+    ))
 }
 
 /// Answers a CORS preflight. The error does not reveal which websites exist.
-async fn preflight(cx: Cx, view: &View, head: &RequestHead) -> Result<Response, S3Error> {
-    let asked = cors::request::preflight(head)?;
-    let site = Site::asked(cx, view, &host(head), &asked).await?;
-    let fields = site.and_then(|site| cors::granted(&site.bucket.row.cors.value, &asked));
-    let fields = fields.ok_or_else(|| cors::request::forbidden(&asked, "OBJECT"))?;
-    Ok(cors::tell(Response::empty(200), &fields))
+async fn handle_preflight(cx: Cx, view: &View, head: &RequestHead) -> Result<Response, S3Error> {
+    let cors_request = cors::request::parse_preflight(head)?;
+    let site = Site::find_for_cors(cx, view, &request_host(head), &cors_request).await?;
+    let fields =
+        site.and_then(|site| cors::allow_headers(&site.bucket.row.cors.value, &cors_request));
+    let fields = fields.ok_or_else(|| cors::request::forbidden_error(&cors_request, "OBJECT"))?;
+    Ok(cors::add_headers(Response::empty(200), &fields))
 }
 
 /// The 404 for a host without a website. It does not reveal whether a bucket of that name exists.
-fn no_site(host: &str) -> S3Error {
+fn no_such_website(host: &str) -> S3Error {
     let message = format!(
         "No website exists for \"{host}\". Create a bucket with this name, then run: mews bucket website BUCKET --allow"
     );
@@ -122,7 +139,7 @@ fn no_site(host: &str) -> S3Error {
 }
 
 /// The built-in page for an error.
-pub(super) fn error_page(error: &S3Error, note: Option<&str>, visit: &Visit) -> Response {
+pub(super) fn error_page(error: &S3Error, note: Option<&str>, visit: &RequestLog) -> Response {
     let status = error.code.status();
     let message = if error.code == Code::NoSuchKey {
         format!("{} does not exist.", visit.path)
@@ -130,14 +147,15 @@ pub(super) fn error_page(error: &S3Error, note: Option<&str>, visit: &Visit) -> 
         error.message.clone()
     };
     let code = error.code.name();
-    let html = Page { status, code, message: &message, note, request: &visit.id }.to_html();
-    let head = ResponseHead::new(status, html.len() as u64).header("content-type", page::TYPE);
+    let html = ErrorPage { status, code, message: &message, note, request_id: &visit.id }.to_html();
+    let head =
+        ResponseHead::new(status, html.len() as u64).header("content-type", page::CONTENT_TYPE);
     let body = if visit.method == "HEAD" { Body::Empty } else { Body::Full(html) };
-    tell(Response { head, body }, error)
+    add_error_headers(Response { head, body }, error)
 }
 
 /// Adds the error's header fields, like AWS.
-pub(super) fn tell(mut response: Response, error: &S3Error) -> Response {
+pub(super) fn add_error_headers(mut response: Response, error: &S3Error) -> Response {
     for (name, value) in &error.headers {
         response = response.header(name, value);
     }

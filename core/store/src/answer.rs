@@ -32,16 +32,16 @@ pub enum Read {
     /// Row counts of these tables, in constant time → [`Answer::Counts`], in order.
     Count(Vec<Table>),
     /// One page of a bucket's listing, merged over index shards → [`Answer::Listing`].
-    List(List),
+    List(ListQuery),
     /// An anti-entropy query → [`Answer::Compared`].
-    Compare(digest::Question),
+    Compare(digest::CompareQuery),
     /// Finds wrong counts → [`Answer::Recounted`]. Local only, because it may read all counted rows.
     Recount(recount::Recount),
 }
 
 impl Read {
     /// Whether it takes microseconds. Others may occupy a thread for long enough to delay requests.
-    pub fn is_quick(&self) -> bool {
+    pub fn is_point_read(&self) -> bool {
         match self {
             Self::Get(_) | Self::Object { .. } | Self::Count(_) => true,
             Self::Scan { .. } | Self::List(_) | Self::Compare(_) | Self::Recount(_) => false,
@@ -67,7 +67,7 @@ impl Read {
 
 /// One page of the objects (or open uploads) of a bucket, in key order over the given index shards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct List {
+pub struct ListQuery {
     /// [`Table::Object`] or [`Table::Upload`].
     pub table: Table,
     pub bucket: BucketId,
@@ -77,7 +77,7 @@ pub struct List {
     /// Keys that contain this string after the prefix are rolled up into one common prefix, and skipped with a seek.
     #[serde(with = "serde_bytes")]
     pub delimiter: Vec<u8>,
-    pub from: From,
+    pub from: ListStart,
     /// Entries at most, common prefixes included.
     pub limit: usize,
     /// Whether several replicas are read and their pages merged. Then deleted rows are entries too, because another
@@ -85,10 +85,10 @@ pub struct List {
     pub merged: bool,
 }
 
-impl List {
+impl ListQuery {
     /// Whether a key may have several entries: uploads, or versions.
     pub fn has_ids(&self) -> bool {
-        let is_versions = |shard: &u16| shard & Position::VERSIONS != 0;
+        let is_versions = |shard: &u16| shard & Position::VERSIONS_FLAG != 0;
         self.table == Table::Upload || self.shards.iter().all(is_versions)
     }
 
@@ -105,7 +105,7 @@ impl List {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum From {
+pub enum ListStart {
     Start,
     /// After this key and all its uploads. If the key ends with a common prefix of the listing, after that prefix.
     After(#[serde(with = "serde_bytes")] Vec<u8>),
@@ -116,18 +116,18 @@ pub enum From {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
     /// In byte order of the key.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<ListEntry>,
     /// Whether more entries follow.
     pub truncated: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Entry {
-    /// Live, unless [`List::merged`] is set.
+pub enum ListEntry {
+    /// Live, unless [`ListQuery::merged`] is set.
     Row {
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
-        /// In a listing of uploads: the upload's id. Of versions: the inverted id, or [`key::NULL`](crate::table::key::NULL).
+        /// In a listing of uploads: the upload's id. Of versions: the inverted id, or [`key::NULL_VERSION`](crate::table::key::NULL_VERSION).
         upload: Option<VersionId>,
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
@@ -136,13 +136,13 @@ pub enum Entry {
         /// Ends with the delimiter.
         #[serde(with = "serde_bytes")]
         prefix: Vec<u8>,
-        /// With [`List::merged`], live rows that prove the prefix: the first of each index shard, in order of shards,
+        /// With [`ListQuery::merged`], live rows that prove the prefix: the first of each index shard, in order of shards,
         /// at most [`Witness::MAX`]. Two replicas with one witness in common agree on the prefix.
         witnesses: Vec<Witness>,
     },
 }
 
-impl Entry {
+impl ListEntry {
     /// The key or the common prefix.
     pub fn key(&self) -> &[u8] {
         match self {
@@ -171,73 +171,73 @@ pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// One replica's object row, with its payload or first blocks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct ObjectReply {
     /// The encoded row.
     #[serde(with = "serde_bytes")]
     pub row: Vec<u8>,
     /// The inline payload, if requested.
     pub inline: Option<Bytes>,
-    /// The first rows of the block list, if requested: keys and values, at most [`Found::BLOCKS`].
+    /// The first rows of the block list, if requested: keys and values, at most [`ObjectReply::BLOCK_ROWS_MAX`].
     #[serde(with = "serial::rows")]
     pub blocks: Rows,
 }
 
-impl Found {
+impl ObjectReply {
     /// Rows of a block list that come with an object: 64 MiB of the object in about 5 KiB.
-    pub const BLOCKS: usize = 64;
+    pub const BLOCK_ROWS_MAX: usize = 64;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     Values(#[serde(with = "serial::values")] Vec<Option<Vec<u8>>>),
-    Object(Option<Found>),
+    Object(Option<ObjectReply>),
     /// Keys and encoded rows.
     Rows(#[serde(with = "serial::rows")] Rows),
     /// Rows in each table.
     Counts(Vec<u64>),
     Listing(Listing),
-    Compared(digest::Findings),
-    Recounted(recount::Recounted),
+    Compared(digest::CompareResult),
+    Recounted(recount::RecountResult),
 }
 
 impl Answer {
     /// The answer to a [`Read::Get`]. Panics on any other, as do the methods below: it would be a bug.
     pub fn into_values(self) -> Vec<Option<Vec<u8>>> {
-        let Self::Values(values) = self else { self.unasked("a Get") };
+        let Self::Values(values) = self else { self.panic_wrong_answer("a Get") };
         values
     }
 
-    pub fn into_object(self) -> Option<Found> {
-        let Self::Object(object) = self else { self.unasked("a read of an object") };
+    pub fn into_object(self) -> Option<ObjectReply> {
+        let Self::Object(object) = self else { self.panic_wrong_answer("a read of an object") };
         object
     }
 
     pub fn into_rows(self) -> Rows {
-        let Self::Rows(rows) = self else { self.unasked("a Scan") };
+        let Self::Rows(rows) = self else { self.panic_wrong_answer("a Scan") };
         rows
     }
 
     pub fn into_counts(self) -> Vec<u64> {
-        let Self::Counts(counts) = self else { self.unasked("a Count") };
+        let Self::Counts(counts) = self else { self.panic_wrong_answer("a Count") };
         counts
     }
 
     pub fn into_listing(self) -> Listing {
-        let Self::Listing(listing) = self else { self.unasked("a List") };
+        let Self::Listing(listing) = self else { self.panic_wrong_answer("a List") };
         listing
     }
 
-    pub fn into_compared(self) -> digest::Findings {
-        let Self::Compared(findings) = self else { self.unasked("a Compare") };
+    pub fn into_compared(self) -> digest::CompareResult {
+        let Self::Compared(findings) = self else { self.panic_wrong_answer("a Compare") };
         findings
     }
 
-    pub fn into_recounted(self) -> recount::Recounted {
-        let Self::Recounted(recounted) = self else { self.unasked("a Recount") };
+    pub fn into_recounted(self) -> recount::RecountResult {
+        let Self::Recounted(recounted) = self else { self.panic_wrong_answer("a Recount") };
         recounted
     }
 
-    fn unasked(&self, question: &str) -> ! {
+    fn panic_wrong_answer(&self, question: &str) -> ! {
         panic!("the store answered {question} with {self:?}")
     }
 }

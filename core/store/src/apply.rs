@@ -26,7 +26,7 @@ use crate::table::{
 
 /// How long hooks delay the work that they queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Delays {
+pub struct DeletionDelays {
     /// How long an unreferenced block stays on disk.
     pub block: Duration,
     /// How long a tombstone is kept.
@@ -38,30 +38,39 @@ pub struct Delays {
 /// # Errors
 /// Those of the engine, or [`StoreError::Damaged`] for a stored or incoming row that does not decode. The transaction
 /// then holds a part of the batch and must be aborted.
-pub fn apply(
+pub fn apply_batch(
     batch: &Batch,
     writer: &mut dyn Writer,
-    delays: &Delays,
+    delays: &DeletionDelays,
 ) -> Result<Outcome, StoreError> {
-    if let Some(guard) = guard::first_failing(batch, writer)? {
+    if let Some(guard) = guard::find_failing_guard(batch, writer)? {
         return Ok(Outcome::Refused { guard });
     }
-    let (at, stored) = (batch.at, batch.stored);
+    let (at, stored_block) = (batch.at, batch.stored);
     let (ops, applied) = (&batch.ops[..], Applied::default());
     let delays = *delays;
-    let mut body = Body { writer, at, stored, ops, op: 0, delays, applied, is_counted: false };
+    let mut applier = BatchApplier {
+        writer,
+        at,
+        stored_block,
+        ops,
+        op_index: 0,
+        delays,
+        applied,
+        replaces_damaged: false,
+    };
     for (index, op) in batch.ops.iter().enumerate() {
-        body.op = index;
-        body.op(op)?;
+        applier.op_index = index;
+        applier.apply_op(op)?;
     }
-    Ok(Outcome::Applied(body.applied))
+    Ok(Outcome::Applied(applier.applied))
 }
 
-fn invalid(table: Table, reason: &str) -> StoreError {
+fn invalid_row_error(table: Table, reason: &str) -> StoreError {
     StoreError::Damaged { table, reason: reason.to_owned() }
 }
 
-pub(super) fn intent_of(
+pub(super) fn read_intent(
     intent_key: &[u8],
     snapshot: &dyn Writer,
 ) -> Result<Option<IntentRow>, StoreError> {
@@ -70,7 +79,7 @@ pub(super) fn intent_of(
 }
 
 /// Whether this intent voids the rows of `table` under its id. Void rows are never stored again, even from a peer.
-pub(super) fn voids(table: Table, intent: Option<IntentRow>) -> bool {
+pub(super) fn is_voided_by(table: Table, intent: Option<IntentRow>) -> bool {
     match intent {
         None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => false,
         Some(IntentRow::Done) => table == Table::Part,
@@ -78,40 +87,40 @@ pub(super) fn voids(table: Table, intent: Option<IntentRow>) -> bool {
     }
 }
 
-pub(super) struct Body<'a> {
+pub(super) struct BatchApplier<'a> {
     pub(super) writer: &'a mut dyn Writer,
     pub(super) at: Timestamp,
     /// The block whose file is known to be on this node.
-    pub(super) stored: Option<Hash>,
+    pub(super) stored_block: Option<Hash>,
     ops: &'a [Op],
     /// Index of the current change in `ops`.
-    pub(super) op: usize,
-    pub(super) delays: Delays,
+    pub(super) op_index: usize,
+    pub(super) delays: DeletionDelays,
     pub(super) applied: Applied,
     /// Whether the row being merged replaces a damaged one, which all counts and the fingerprint include already.
     /// Usually it is the same row. If not, the counts are wrong until the next repair of tables.
-    pub(super) is_counted: bool,
+    pub(super) replaces_damaged: bool,
 }
 
-impl Body<'_> {
-    fn op(&mut self, op: &Op) -> Result<(), StoreError> {
+impl BatchApplier<'_> {
+    fn apply_op(&mut self, op: &Op) -> Result<(), StoreError> {
         match op {
             Op::Merge { table, key, value, inline } => {
                 if inline.is_some() && *table != Table::Object {
-                    return Err(invalid(*table, "only object rows carry a payload"));
+                    return Err(invalid_row_error(*table, "only object rows carry a payload"));
                 }
                 self.merge(*table, key, value, inline.as_deref())?;
-                self.is_counted = false;
+                self.replaces_damaged = false;
                 Ok(())
             }
-            Op::Remove { table, key } => self.remove(*table, key),
-            Op::Forget { table, key } => hook::forget(self, *table, key),
-            Op::Correct(correction) => recount::correct(self, correction),
-            Op::Collect { table, key, value } => self.collect(*table, key, value),
+            Op::Remove { table, key } => self.remove_with_hooks(*table, key),
+            Op::Forget { table, key } => hook::forget_row(self, *table, key),
+            Op::Correct(correction) => recount::apply_correction(self, correction),
+            Op::Collect { table, key, value } => self.collect_tombstone(*table, key, value),
             Op::Enqueue { due, job } => self.enqueue(*due, job),
-            Op::Reap { block } => self.reap(*block),
+            Op::Reap { block } => self.reap_block(*block),
             Op::Claim { key, ballot, proposal, writer } => {
-                let claimed = claim::claim(
+                let claimed = claim::apply_claim(
                     self.writer,
                     self.at,
                     key,
@@ -133,7 +142,7 @@ impl Body<'_> {
         inline: Option<&[u8]>,
     ) -> Result<(), StoreError> {
         if self.is_void(table, key)? {
-            return self.comes_too_late(table, key, value);
+            return self.drop_late_part(table, key, value);
         }
         #[allow(clippy::wildcard_enum_match_arm, reason = "other tables are refused")]
         match table {
@@ -143,31 +152,31 @@ impl Body<'_> {
                     self.writer,
                     merged.after.content.meta().and_then(|meta| meta.sse),
                 )?;
-                hook::object(self, key, &merged, inline)?;
-                versions::give_slot(self, key, &merged)
+                hook::on_object_merged(self, key, &merged, inline)?;
+                versions::assign_missing_slot(self, key, &merged)
             }
             Table::Upload => {
                 let merged = self.merge_row::<UploadRow>(key, value)?;
                 key_use::record_use(self.writer, merged.after.sse())?;
-                hook::upload(self, key, &merged)
+                hook::on_upload_merged(self, key, &merged)
             }
             Table::Part => {
                 let merged = self.merge_row::<PartRow>(key, value)?;
-                hook::part(self, key, &merged)
+                hook::on_part_merged(self, key, &merged)
             }
             Table::Intent => {
                 let merged = self.merge_row::<IntentRow>(key, value)?;
-                hook::intent(self, key, &merged)
+                hook::on_intent_merged(self, key, &merged)
             }
             Table::BlockRef => {
                 let merged = self.merge_row::<BlockRefRow>(key, value)?;
-                hook::block_ref(self, key, merged.before, Some(merged.after))?;
-                hook::dropped_ref(self, key, &merged)
+                hook::on_block_ref_changed(self, key, merged.before, Some(merged.after))?;
+                hook::collect_dropped_ref(self, key, &merged)
             }
             Table::Alias => self.merge_row::<AliasRow>(key, value).map(drop),
             Table::Bucket => {
                 let merged = self.merge_row::<BucketRow>(key, value)?;
-                reshard::note(self.writer, key, &merged.after)?;
+                reshard::track_unfinished(self.writer, key, &merged.after)?;
                 if merged.after.deleted { self.delete_settings(key) } else { Ok(()) }
             }
             Table::AccessKey => self.merge_access_key(key, value),
@@ -176,39 +185,44 @@ impl Body<'_> {
             Table::Manifest => self.merge_row::<ManifestRow>(key, value).map(drop),
             Table::BlockList => self.merge_row::<BlockListRow>(key, value).map(drop),
             // A local register: the last write wins. Batches must not change the format marker.
-            Table::Meta if key == super::FORMAT_KEY || key == super::BOOT_KEY => {
-                Err(invalid(table, "the format marker and the boot counter are set at open only"))
+            Table::Meta if key == super::FORMAT_KEY || key == super::BOOT_COUNT_KEY => {
+                Err(invalid_row_error(
+                    table,
+                    "the format marker and the boot counter are set at open only",
+                ))
             }
             Table::Meta | Table::BlockError => self.writer.put(table, key, value),
-            Table::Event => events::queue(self, key, value),
-            Table::Delivered => events::delivered(self, key),
+            Table::Event => events::enqueue_event(self, key, value),
+            Table::Delivered => events::mark_delivered(self, key),
             Table::Ballot => {
                 // A local register too. Its writers guard it with the value that they read.
                 table::decode::<BallotRow>(table, value)?;
                 self.writer.put(table, key, value)
             }
-            _ => Err(invalid(table, "rows of this kind are kept by hooks, not merged")),
+            _ => Err(invalid_row_error(table, "rows of this kind are kept by hooks, not merged")),
         }
     }
 
     /// Whether a row's data or upload has been dropped, or its bucket deleted, so that the row must not be stored again.
     fn is_void(&self, table: Table, row_key: &[u8]) -> Result<bool, StoreError> {
         if table == Table::Setting {
-            let bucket = row_key.get(..16).ok_or_else(|| invalid(table, "key too short"))?;
-            return self.is_deleted(bucket);
+            let bucket =
+                row_key.get(..16).ok_or_else(|| invalid_row_error(table, "key too short"))?;
+            return self.is_bucket_deleted(bucket);
         }
         if !matches!(table, Table::Part | Table::Manifest | Table::BlockList) {
             return Ok(false);
         }
         // Such keys begin with the intent's key: position and id.
-        let intent_key = row_key.get(..18).ok_or_else(|| invalid(table, "key too short"))?;
-        Ok(voids(table, intent_of(intent_key, self.writer)?))
+        let intent_key =
+            row_key.get(..18).ok_or_else(|| invalid_row_error(table, "key too short"))?;
+        Ok(is_voided_by(table, read_intent(intent_key, self.writer)?))
     }
 
     /// Queues the removal of a part that arrives after its upload has ended. Its writer closes the intent of its data,
     /// so nothing else would collect the data. The job keeps it if the object contains the part. Replicas that send the
     /// part later send no intent.
-    fn comes_too_late(
+    fn drop_late_part(
         &mut self,
         table: Table,
         row_key: &[u8],
@@ -218,20 +232,20 @@ impl Body<'_> {
             return Ok(());
         }
         let data = table::decode::<PartRow>(table, value)?.data;
-        let position = super::read::position_of(table, row_key)?;
+        let position = super::read::parse_position(table, row_key)?;
         let intent = key::intent(position, data);
-        let closes =
+        let closes_intent =
             |op: &Op| matches!(op, Op::Merge { table: Table::Intent, key, .. } if *key == intent);
-        if !self.ops.iter().any(closes) {
+        if !self.ops.iter().any(closes_intent) {
             return Ok(());
         }
         let upload = row_key.get(2..18).and_then(VersionId::from_slice);
-        let upload = upload.ok_or_else(|| invalid(table, "key too short"))?;
+        let upload = upload.ok_or_else(|| invalid_row_error(table, "key too short"))?;
         self.enqueue(self.at, &QueueItem::DropPart { position, upload, data, since: None })
     }
 
     /// Replaces a row's value, or removes the row, and updates its fingerprint.
-    fn replace(
+    fn replace_row(
         &mut self,
         table: Table,
         row_key: &[u8],
@@ -242,8 +256,8 @@ impl Body<'_> {
             Some(value) => self.writer.put(table, row_key, value)?,
             None => self.writer.delete(table, row_key)?,
         }
-        let Some(position) = digest::counted_at(table, row_key)? else { return Ok(()) };
-        if before == after || self.is_counted {
+        let Some(position) = digest::fingerprint_position(table, row_key)? else { return Ok(()) };
+        if before == after || self.replaces_damaged {
             return Ok(());
         }
         let key = digest::fingerprint_key(table, position);
@@ -266,26 +280,26 @@ impl Body<'_> {
         }
     }
 
-    pub(super) fn delete(&mut self, table: Table, row_key: &[u8]) -> Result<(), StoreError> {
+    pub(super) fn delete_row(&mut self, table: Table, row_key: &[u8]) -> Result<(), StoreError> {
         let before = self.writer.get(table, row_key)?;
         match before {
-            Some(before) => self.replace(table, row_key, Some(&before), None),
+            Some(before) => self.replace_row(table, row_key, Some(&before), None),
             None => Ok(()),
         }
     }
 
     /// Judges by this node's row alone. A deleted bucket stays deleted.
-    fn is_deleted(&self, bucket: &[u8]) -> Result<bool, StoreError> {
-        let found = self.writer.get(Table::Bucket, bucket)?;
-        let found = found.filter(|value| !is_damaged(Table::Bucket, value));
-        let found = found.map(|value| table::decode::<BucketRow>(Table::Bucket, &value));
-        Ok(found.transpose()?.is_some_and(|row| row.deleted))
+    fn is_bucket_deleted(&self, bucket: &[u8]) -> Result<bool, StoreError> {
+        let row_value = self.writer.get(Table::Bucket, bucket)?;
+        let row_value = row_value.filter(|value| !is_damaged(Table::Bucket, value));
+        let row_value = row_value.map(|value| table::decode::<BucketRow>(Table::Bucket, &value));
+        Ok(row_value.transpose()?.is_some_and(|row| row.deleted))
     }
 
     /// Deletes the settings of a deleted bucket, because its own row stays for ever.
     fn delete_settings(&mut self, bucket: &[u8]) -> Result<(), StoreError> {
         // Whether the bucket's row was damaged does not matter for these rows.
-        self.is_counted = false;
+        self.replaces_damaged = false;
         let mut keys = Vec::new();
         let until = key::after_prefix(bucket);
         let mut cursor = self.writer.cursor(Table::Setting, bucket, until.as_deref())?;
@@ -293,7 +307,7 @@ impl Body<'_> {
             keys.push(cursor.key().to_vec());
         }
         drop(cursor);
-        keys.iter().try_for_each(|key| self.delete(Table::Setting, key))
+        keys.iter().try_for_each(|key| self.delete_row(Table::Setting, key))
     }
 
     /// Removes entries of deleted buckets from the key's list of buckets, also when another node sends them again.
@@ -303,7 +317,7 @@ impl Body<'_> {
         let mut row = self.merge_row::<AccessKeyRow>(key, value)?.after;
         let mut deleted = Vec::new();
         for bucket in row.buckets.keys() {
-            if self.is_deleted(&bucket.0)? {
+            if self.is_bucket_deleted(&bucket.0)? {
                 deleted.push(*bucket);
             }
         }
@@ -312,7 +326,7 @@ impl Body<'_> {
         }
         row.buckets.retain(|bucket, _| !deleted.contains(bucket));
         let stored = self.writer.get(Table::AccessKey, key)?;
-        self.replace(Table::AccessKey, key, stored.as_deref(), Some(&table::encode(&row)))
+        self.replace_row(Table::AccessKey, key, stored.as_deref(), Some(&table::encode(&row)))
     }
 
     fn merge_row<R: merge::Row>(
@@ -321,41 +335,44 @@ impl Body<'_> {
         value: &[u8],
     ) -> Result<merge::Merged<R>, StoreError> {
         let stored = self.writer.get(R::TABLE, key)?;
-        self.is_counted = stored.as_ref().is_some_and(|stored| is_damaged(R::TABLE, stored));
-        let stored = stored.filter(|_| !self.is_counted);
-        let merged = merge::rows::<R>(stored.as_deref(), value)?;
-        if let Some(bytes) = &merged.write {
-            self.replace(R::TABLE, key, stored.as_deref(), Some(bytes))?;
+        self.replaces_damaged = stored.as_ref().is_some_and(|stored| is_damaged(R::TABLE, stored));
+        let stored = stored.filter(|_| !self.replaces_damaged);
+        let merged = merge::merge_with_stored::<R>(stored.as_deref(), value)?;
+        if let Some(bytes) = &merged.bytes_to_write {
+            self.replace_row(R::TABLE, key, stored.as_deref(), Some(bytes))?;
         }
         Ok(merged)
     }
 
-    fn remove(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
+    fn remove_with_hooks(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
         #[allow(clippy::wildcard_enum_match_arm, reason = "most rows have no hook")]
         match table {
             Table::Object => {
                 if let Some(value) = self.writer.get(table, key)? {
-                    hook::object_removed(self, key, &table::decode(table, &value)?)?;
+                    hook::on_object_removed(self, key, &table::decode(table, &value)?)?;
                 }
             }
             Table::Upload => {
                 if let Some(value) = self.writer.get(table, key)? {
-                    hook::upload_removed(self, key, &table::decode(table, &value)?)?;
+                    hook::on_upload_removed(self, key, &table::decode(table, &value)?)?;
                 }
             }
             Table::BlockRef => {
                 if let Some(value) = self.writer.get(table, key)? {
                     let before: BlockRefRow = table::decode(table, &value)?;
-                    hook::block_ref(self, key, Some(before), None)?;
+                    hook::on_block_ref_changed(self, key, Some(before), None)?;
                 }
             }
-            Table::Meta if key == super::FORMAT_KEY || key == super::BOOT_KEY => {
-                return Err(invalid(table, "the format marker and the boot counter stay"));
+            Table::Meta if key == super::FORMAT_KEY || key == super::BOOT_COUNT_KEY => {
+                return Err(invalid_row_error(
+                    table,
+                    "the format marker and the boot counter stay",
+                ));
             }
-            Table::Event => events::removed(self, key)?,
+            Table::Event => events::on_event_removed(self, key)?,
             Table::Part => {
                 if let Some(value) = self.writer.get(table, key)? {
-                    hook::part_removed(self, key, &value)?;
+                    hook::on_part_removed(self, key, &value)?;
                 }
             }
             Table::Inline
@@ -363,27 +380,35 @@ impl Body<'_> {
             | Table::Counter
             | Table::Fingerprint
             | Table::OpenUpload => {
-                return Err(invalid(table, "rows of this kind are kept by hooks, not removed"));
+                return Err(invalid_row_error(
+                    table,
+                    "rows of this kind are kept by hooks, not removed",
+                ));
             }
             // No hook: the job that removes these rows also drops their data.
             _ => {}
         }
-        self.delete(table, key)
+        self.delete_row(table, key)
     }
 
-    fn collect(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    fn collect_tombstone(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), StoreError> {
         if !digest::is_tombstone(table, value)? {
-            return Err(invalid(table, "only tombstones are collected"));
+            return Err(invalid_row_error(table, "only tombstones are collected"));
         }
         if self.writer.get(table, key)?.as_deref() == Some(value)
-            && digest::is_spent(&*self.writer, table, key, value)?
-            && !digest::is_recent(table, value, self.at, self.delays.tombstone)?
+            && digest::is_tombstone_obsolete(&*self.writer, table, key, value)?
+            && !digest::is_recent_tombstone(table, value, self.at, self.delays.tombstone)?
         {
-            self.replace(table, key, Some(value), None)?;
-            let count = self.writer.get(Table::Meta, super::COLLECTED_KEY)?;
+            self.replace_row(table, key, Some(value), None)?;
+            let count = self.writer.get(Table::Meta, super::COLLECTED_COUNT_KEY)?;
             let count = count.and_then(|count| Some(u64::from_be_bytes(count.try_into().ok()?)));
             let count = count.unwrap_or(0) + 1;
-            self.writer.put(Table::Meta, super::COLLECTED_KEY, &count.to_be_bytes())?;
+            self.writer.put(Table::Meta, super::COLLECTED_COUNT_KEY, &count.to_be_bytes())?;
         }
         Ok(())
     }
@@ -394,7 +419,7 @@ impl Body<'_> {
         if let QueueItem::Fetch { block } | QueueItem::Follow { block, .. } = job {
             let writer =
                 if let QueueItem::Follow { writer, .. } = job { Some(*writer) } else { None };
-            let row = FetchRow { queued: due, writer };
+            let row = FetchRow { queued_at: due, writer };
             return self.writer.put(Table::Fetch, &key::block_count(*block), &table::encode(&row));
         }
         let value = table::encode(job);
@@ -410,7 +435,7 @@ impl Body<'_> {
         }
     }
 
-    fn reap(&mut self, block: Hash) -> Result<(), StoreError> {
+    fn reap_block(&mut self, block: Hash) -> Result<(), StoreError> {
         let key = key::block_count(block);
         let Some(value) = self.writer.get(Table::BlockCount, &key)? else { return Ok(()) };
         if is_damaged(Table::BlockCount, &value) {
@@ -428,18 +453,18 @@ impl Body<'_> {
     }
 
     /// Changes a bucket's counters by these differences. Deletes the row if all are zero.
-    pub(super) fn count(
+    pub(super) fn add_to_counters(
         &mut self,
         bucket: BucketId,
         objects: i64,
         bytes: i128,
         uploads: i64,
     ) -> Result<(), StoreError> {
-        if (objects, bytes, uploads) == (0, 0, 0) || self.is_counted {
+        if (objects, bytes, uploads) == (0, 0, 0) || self.replaces_damaged {
             return Ok(());
         }
         self.change_counter(bucket, |row| {
-            let counted = *row;
+            let before = *row;
             let changed = (|| {
                 row.objects = row.objects.checked_add_signed(objects)?;
                 row.bytes = u64::try_from(i128::from(row.bytes).checked_add(bytes)?).ok()?;
@@ -449,32 +474,36 @@ impl Body<'_> {
             changed.ok_or_else(|| StoreError::Damaged {
                 table: Table::Counter,
                 reason: format!(
-                    "bucket {bucket}: {counted:?} cannot change by {objects} objects, {bytes} bytes, {uploads} uploads"
+                    "bucket {bucket}: {before:?} cannot change by {objects} objects, {bytes} bytes, {uploads} uploads"
                 ),
             })
         })
     }
 
     /// Changes the bytes counted for parts of a bucket's open uploads.
-    pub(super) fn count_parts(&mut self, bucket: BucketId, by: i128) -> Result<(), StoreError> {
-        if by == 0 {
+    pub(super) fn add_part_bytes(
+        &mut self,
+        bucket: BucketId,
+        delta: i128,
+    ) -> Result<(), StoreError> {
+        if delta == 0 {
             return Ok(());
         }
         self.change_counter(bucket, |row| {
             // Clamped at zero, a wrong count is right again once the open uploads end.
-            let parts = (i128::from(row.parts) + by).max(0);
+            let parts = (i128::from(row.parts) + delta).max(0);
             row.parts = u64::try_from(parts).unwrap_or(u64::MAX);
             Ok(())
         })
     }
 
-    pub(super) fn count_versions(&mut self, bucket: BucketId, by: i64) -> Result<(), StoreError> {
-        if by == 0 || self.is_counted {
+    pub(super) fn add_versions(&mut self, bucket: BucketId, delta: i64) -> Result<(), StoreError> {
+        if delta == 0 || self.replaces_damaged {
             return Ok(());
         }
         self.change_counter(bucket, |row| {
-            row.versions = row.versions.checked_add_signed(by).ok_or_else(|| {
-                invalid(Table::Counter, "a bucket cannot have less than no versions")
+            row.versions = row.versions.checked_add_signed(delta).ok_or_else(|| {
+                invalid_row_error(Table::Counter, "a bucket cannot have less than no versions")
             })?;
             Ok(())
         })

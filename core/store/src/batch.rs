@@ -8,8 +8,8 @@ use mews_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Claimed, Found, Table,
-    digest::SHARDED,
+    ClaimReply, ObjectReply, Table,
+    digest::SHARDED_TABLES,
     recount,
     table::{encode, key, merge::Row},
 };
@@ -39,17 +39,19 @@ impl Batch {
 
     /// Whether it writes rows that other replicas get, too.
     pub fn is_replicated(&self) -> bool {
-        self.ops.iter().any(|op| matches!(op, Op::Merge { table, .. } if SHARDED.contains(table)))
+        self.ops
+            .iter()
+            .any(|op| matches!(op, Op::Merge { table, .. } if SHARDED_TABLES.contains(table)))
     }
 
     #[must_use]
-    pub fn with_stored(mut self, block: Hash) -> Self {
+    pub fn with_stored_block(mut self, block: Hash) -> Self {
         self.stored = Some(block);
         self
     }
 
     #[must_use]
-    pub fn guarded(mut self, guard: Guard) -> Self {
+    pub fn with_guard(mut self, guard: Guard) -> Self {
         self.guards.push(guard);
         self
     }
@@ -92,17 +94,17 @@ pub enum Op {
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
     },
-    /// One replica's part in the consensus on a conditional write. See [`claim`](crate::claim).
+    /// One replica's part in the consensus on a conditional write. See [`claim`](crate::apply_claim).
     Claim {
         /// The key of the object row.
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
         ballot: VersionId,
         /// The object row to accept, with its payload. `None` asks for a promise.
-        proposal: Option<Found>,
+        proposal: Option<ObjectReply>,
         /// The process that proposes it. `None` below level 3.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        writer: Option<Box<crate::claim::Process>>,
+        writer: Option<Box<crate::claim::ProcessId>>,
     },
     /// Corrects a count by the difference that [`Read::Recount`](super::Read::Recount) has found. Only on the own node.
     Correct(recount::Correction),
@@ -124,7 +126,7 @@ impl Op {
     }
 
     /// Whether it writes the current row of an object.
-    pub fn is_object(&self) -> bool {
+    pub fn is_object_write(&self) -> bool {
         matches!(self, Self::Merge { table: Table::Object, key, .. } if !key::is_version(key))
     }
 }
@@ -225,7 +227,7 @@ pub struct Applied {
     pub superseded: Vec<Superseded>,
     /// The answer to the batch's [`Op::Claim`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claimed: Option<Box<Claimed>>,
+    pub claimed: Option<Box<ClaimReply>>,
 }
 
 /// An object row that lost against a later version.
@@ -243,9 +245,9 @@ pub struct Superseded {
 impl Applied {
     /// Marks every object write as possibly superseded. A replica that has lost rows cannot rule out later versions.
     #[must_use]
-    pub fn by_lacking(mut self, ops: &[Op]) -> Self {
-        let objects = ops.iter().enumerate().filter(|(_, op)| op.is_object());
-        let unsure = objects.filter(|(op, _)| self.superseded(*op).is_none());
+    pub fn mark_uncertain(mut self, ops: &[Op]) -> Self {
+        let objects = ops.iter().enumerate().filter(|(_, op)| op.is_object_write());
+        let unsure = objects.filter(|(op, _)| self.find_superseded(*op).is_none());
         let unsure: Vec<_> =
             unsure.map(|(op, _)| Superseded { op, by: Stamp(0), stood: None }).collect();
         self.superseded.extend(unsure);
@@ -254,7 +256,7 @@ impl Applied {
     }
 
     /// The later version that superseded the object row at this index of [`Batch::ops`].
-    pub fn superseded(&self, op: usize) -> Option<Superseded> {
+    pub fn find_superseded(&self, op: usize) -> Option<Superseded> {
         let at = self.superseded.binary_search_by_key(&op, |row| row.op).ok()?;
         Some(self.superseded[at])
     }

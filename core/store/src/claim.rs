@@ -2,7 +2,7 @@
 //!
 //! A writer first claims the key under a ballot: the replica promises to refuse smaller ballots, and reports its object
 //! row and the last proposal that may still take effect. Then the writer proposes a row under the same ballot. Once a
-//! majority has accepted it, the row is written like any other. `quorum::claim` counts the answers, and
+//! majority has accepted it, the row is written like any other. `quorum::claim_key` counts the answers, and
 //! `s3::object::conditional` is the writer.
 
 use std::time::Duration;
@@ -13,27 +13,27 @@ use mews_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{CLAIMS_KEY, Found, Op, StoreError, Table, Writer, is_damaged, read};
+use super::{CLAIM_SUSPENSION_KEY, ObjectReply, Op, StoreError, Table, Writer, is_damaged, read};
 use crate::table::{
     self,
-    object::{Content, ObjectRow, Place},
+    object::{Content, ObjectRow, WriteOrder},
 };
 
 /// Longer than any conditional write takes: 20 s until its last claim, and 10 s for each of its last four answers. After
 /// this time, a lost promise does no harm, and another writer may complete a proposal.
-pub const LONGEST_WRITE: Duration = Duration::from_secs(60);
+pub const WRITE_DURATION_MAX: Duration = Duration::from_secs(60);
 
 /// The key in [`Table::Meta`] of the greatest ballot among the promises that this replica has deleted. A proposal under
 /// such a ballot may wait at an absent replica. It would replace the write of a node whose clock is behind.
-pub const FORGOTTEN_KEY: &[u8] = b"forgotten-ballot";
+pub const FORGOTTEN_BALLOT_KEY: &[u8] = b"forgotten-ballot";
 
 /// The greatest difference between clocks for which that ballot counts. Beyond it, a node refuses its clients as well.
 /// Otherwise, one fast clock would push the ballots of all conditional writes into the future.
-const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// One run of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Process {
+pub struct ProcessId {
     #[serde(rename = "n")]
     pub node: NodeId,
     /// The number of its start.
@@ -43,17 +43,17 @@ pub struct Process {
 
 /// A replica's answer to [`Op::Claim`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Claimed {
+pub enum ClaimReply {
     Granted {
         /// The current object row, without its payload.
-        row: Option<Found>,
+        row: Option<ObjectReply>,
         /// The accepted proposal that comes after the row, with its payload. Not reported to a proposer.
-        proposal: Option<Found>,
+        proposal: Option<ObjectReply>,
         /// Whether the writer of the proposal has ended, without writing the row to a quorum.
         abandoned: bool,
         /// The writer of the proposal. If its node has started again, it has ended, too.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        writer: Option<Process>,
+        writer: Option<ProcessId>,
     },
     /// This replica has promised to refuse ballots smaller than this one.
     Refused { promised: VersionId },
@@ -71,50 +71,58 @@ pub struct ClaimRow {
     pub promised: VersionId,
     /// The last accepted proposal, and when it was accepted.
     #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
-    pub accepted: Option<(Timestamp, Found)>,
+    pub accepted: Option<(Timestamp, ObjectReply)>,
     /// The writer of that proposal.
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
-    pub writer: Option<Process>,
+    pub writer: Option<ProcessId>,
 }
 
-pub(super) fn claim(
+pub(super) fn apply_claim(
     writer: &mut dyn Writer,
     at: Timestamp,
     key: &[u8],
     ballot: VersionId,
-    proposal: Option<(&Found, Option<Process>)>,
-    tombstone: Duration,
-) -> Result<Claimed, StoreError> {
-    if decode_suspension(writer.get(Table::Meta, CLAIMS_KEY)?).is_some_and(|end| at < end) {
-        return Ok(Claimed::Unable);
+    proposal: Option<(&ObjectReply, Option<ProcessId>)>,
+    tombstone_ttl: Duration,
+) -> Result<ClaimReply, StoreError> {
+    if decode_suspension(writer.get(Table::Meta, CLAIM_SUSPENSION_KEY)?).is_some_and(|end| at < end)
+    {
+        return Ok(ClaimReply::Unable);
     }
     let stored = writer.get(Table::Claim, key)?;
     if stored.as_ref().is_some_and(|stored| is_damaged(Table::Claim, stored)) {
         // The job that deletes old promises suspends this replica.
-        return Ok(Claimed::Unable);
+        return Ok(ClaimReply::Unable);
     }
     let stored: Option<ClaimRow> =
         stored.map(|stored| table::decode(Table::Claim, &stored)).transpose()?;
     let promised = match &stored {
         Some(stored) => Some(stored.promised),
-        None => decode_forgotten(writer.get(Table::Meta, FORGOTTEN_KEY)?, ballot.stamp().wall()),
+        None => decode_forgotten_ballot(
+            writer.get(Table::Meta, FORGOTTEN_BALLOT_KEY)?,
+            ballot.stamp().wall(),
+        ),
     };
     if let Some(promised) = promised
         && (ballot < promised || (ballot == promised && proposal.is_none()))
     {
-        return Ok(Claimed::Refused { promised });
+        return Ok(ClaimReply::Refused { promised });
     }
-    let row = read::object(key, false, &*writer)?;
-    let current = row.as_ref().map(place).transpose()?;
+    let row = read::read_object(key, false, &*writer)?;
+    let current = row.as_ref().map(decode_place).transpose()?;
     let known = match stored.and_then(|stored| Some((stored.accepted?, stored.writer))) {
-        Some(((_, found), _)) if is_void(&found, ballot.stamp().wall(), tombstone)? => None,
+        Some(((_, found), _))
+            if is_proposal_expired(&found, ballot.stamp().wall(), tombstone_ttl)? =>
+        {
+            None
+        }
         known => known,
     };
     let proposed = proposal.map(|(found, proposer)| ((at, found.clone()), proposer));
     let (mut claim, mut latest) =
         (ClaimRow { at, promised: ballot, accepted: None, writer: None }, current);
     for ((accepted, found), proposer) in known.into_iter().chain(proposed) {
-        let place = Some(place(&found)?);
+        let place = Some(decode_place(&found)?);
         if place > latest {
             // A date in the future is from a clock that has been corrected since.
             (claim.accepted, claim.writer) = (Some((accepted.min(at), found)), proposer);
@@ -124,70 +132,75 @@ pub(super) fn claim(
     writer.put(Table::Claim, key, &table::encode(&claim))?;
     let reported = claim.accepted.filter(|_| proposal.is_none());
     let abandoned =
-        reported.as_ref().is_some_and(|(accepted, _)| accepted.after(LONGEST_WRITE) <= at);
+        reported.as_ref().is_some_and(|(accepted, _)| accepted.after(WRITE_DURATION_MAX) <= at);
     let writer = claim.writer.filter(|_| reported.is_some());
-    Ok(Claimed::Granted { row, proposal: reported.map(|(_, found)| found), abandoned, writer })
+    Ok(ClaimReply::Granted { row, proposal: reported.map(|(_, found)| found), abandoned, writer })
 }
 
 /// Whether a proposal is so old that nobody may complete it: its row may have been written and deleted again, and the
-/// tombstone may be collected. `tombstone` is how long one is kept. Like the age of tombstones, that of proposals follows
+/// tombstone may be collected. `tombstone_ttl` is how long one is kept. Like the age of tombstones, that of proposals follows
 /// from their stamps, because the clocks of their writers may have been wrong. A new lock of an old version is a new
 /// proposal.
-fn is_void(proposal: &Found, now: Timestamp, tombstone: Duration) -> Result<bool, StoreError> {
+fn is_proposal_expired(
+    proposal: &ObjectReply,
+    now: Timestamp,
+    tombstone_ttl: Duration,
+) -> Result<bool, StoreError> {
     let row: ObjectRow = table::decode(Table::Object, &proposal.row)?;
-    Ok(row.changed().wall().after((tombstone / 2).max(LONGEST_WRITE)) <= now)
+    Ok(row.changed_at().wall().after((tombstone_ttl / 2).max(WRITE_DURATION_MAX)) <= now)
 }
 
 /// The state of a conditional write at one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum ClaimState {
     /// Its writer may still be running.
-    Open,
+    InProgress,
     /// Its writer has ended, and this replica has its proposal but not its row.
     Unfinished,
     /// The row of the claim may be deleted.
-    Over,
+    Finished,
 }
 
 impl ClaimRow {
-    /// The state of the write, given the encoded object row `row`. `tombstone` is how long a tombstone is kept.
+    /// The state of the write, given the encoded object row `row`. `tombstone_ttl` is how long a tombstone is kept.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] if a row does not decode.
-    pub fn fate(
+    pub fn state_at(
         &self,
         at: Timestamp,
         row: Option<&[u8]>,
-        tombstone: Duration,
-    ) -> Result<Fate, StoreError> {
-        if self.at.after(LONGEST_WRITE) > at {
-            return Ok(Fate::Open);
+        tombstone_ttl: Duration,
+    ) -> Result<ClaimState, StoreError> {
+        if self.at.after(WRITE_DURATION_MAX) > at {
+            return Ok(ClaimState::InProgress);
         }
         let decode = |row: &[u8]| table::decode::<ObjectRow>(Table::Object, row);
         let current = row.map(decode).transpose()?;
         let accepted = match &self.accepted {
-            Some((_, found)) if is_void(found, at, tombstone)? => None,
+            Some((_, found)) if is_proposal_expired(found, at, tombstone_ttl)? => None,
             accepted => accepted.as_ref(),
         };
         let accepted = accepted.map(|(_, found)| decode(&found.row)).transpose()?;
         // Its tombstone may be collected already.
         let deletes_nothing = current.is_none()
             && accepted.as_ref().is_some_and(|row| row.content == Content::Deleted);
-        let place = |row: Option<ObjectRow>| row.map(|row| row.place());
+        let place = |row: Option<ObjectRow>| row.map(|row| row.write_order());
         let is_stored = place(accepted) <= place(current);
-        Ok(if is_stored || deletes_nothing { Fate::Over } else { Fate::Unfinished })
+        Ok(if is_stored || deletes_nothing { ClaimState::Finished } else { ClaimState::Unfinished })
     }
 }
 
 /// The change that suspends a replica that has lost promises, until all conditional writes in flight have ended.
-pub fn suspension(at: Timestamp) -> Op {
-    let (key, value) = (CLAIMS_KEY.to_vec(), at.after(LONGEST_WRITE).0.to_be_bytes().to_vec());
+pub fn suspend_claims(at: Timestamp) -> Op {
+    let (key, value) =
+        (CLAIM_SUSPENSION_KEY.to_vec(), at.after(WRITE_DURATION_MAX).0.to_be_bytes().to_vec());
     Op::Merge { table: Table::Meta, key, value, inline: None }
 }
 
-/// The ballot that is stored under [`FORGOTTEN_KEY`], unless it is far ahead of this time.
-pub fn decode_forgotten(value: Option<Vec<u8>>, at: Timestamp) -> Option<VersionId> {
-    VersionId::from_slice(&value?).filter(|ballot| is_plausible(*ballot, at))
+/// The ballot that is stored under [`FORGOTTEN_BALLOT_KEY`], unless it is far ahead of this time.
+pub fn decode_forgotten_ballot(value: Option<Vec<u8>>, at: Timestamp) -> Option<VersionId> {
+    VersionId::from_slice(&value?).filter(|ballot| is_within_skew(*ballot, at))
 }
 
 /// Raises `forgotten` to the ballot of a deleted promise. Returns the change that stores it, if any.
@@ -196,28 +209,28 @@ pub fn forget_promise(
     promised: VersionId,
     at: Timestamp,
 ) -> Option<Op> {
-    *forgotten = (*forgotten).max(Some(promised).filter(|ballot| is_plausible(*ballot, at)));
-    let (key, value) = (FORGOTTEN_KEY.to_vec(), forgotten.as_ref()?.0.to_vec());
+    *forgotten = (*forgotten).max(Some(promised).filter(|ballot| is_within_skew(*ballot, at)));
+    let (key, value) = (FORGOTTEN_BALLOT_KEY.to_vec(), forgotten.as_ref()?.0.to_vec());
     Some(Op::Merge { table: Table::Meta, key, value, inline: None })
 }
 
-fn is_plausible(ballot: VersionId, at: Timestamp) -> bool {
-    ballot.stamp().wall() <= at.after(SKEW_MAX)
+fn is_within_skew(ballot: VersionId, at: Timestamp) -> bool {
+    ballot.stamp().wall() <= at.after(CLOCK_SKEW_MAX)
 }
 
-/// The end of the suspension that is stored under [`CLAIMS_KEY`].
+/// The end of the suspension that is stored under [`CLAIM_SUSPENSION_KEY`].
 fn decode_suspension(value: Option<Vec<u8>>) -> Option<Timestamp> {
     value?.try_into().ok().map(u64::from_be_bytes).map(Timestamp)
 }
 
 /// The change that begins a suspension anew if the clock has gone back since. It would otherwise last for as long as the
-/// clock was ahead. `value` is that of [`CLAIMS_KEY`].
+/// clock was ahead. `value` is that of [`CLAIM_SUSPENSION_KEY`].
 pub fn shorten_suspension(value: Option<Vec<u8>>, at: Timestamp) -> Option<Op> {
-    (decode_suspension(value)? > at.after(LONGEST_WRITE * 2)).then(|| suspension(at))
+    (decode_suspension(value)? > at.after(WRITE_DURATION_MAX * 2)).then(|| suspend_claims(at))
 }
 
-fn place(found: &Found) -> Result<Place, StoreError> {
-    table::decode::<ObjectRow>(Table::Object, &found.row).map(|row| row.place())
+fn decode_place(found: &ObjectReply) -> Result<WriteOrder, StoreError> {
+    table::decode::<ObjectRow>(Table::Object, &found.row).map(|row| row.write_order())
 }
 
 #[cfg(test)]
@@ -225,212 +238,224 @@ mod tests {
     use super::*;
     use crate::{
         Applied, Batch, Outcome, Snapshot,
-        apply::{Delays, apply},
+        apply::{DeletionDelays, apply_batch},
         map::MapStore,
         table::object::Meta,
     };
     use mews_base::time::Stamp;
 
-    const AT: Timestamp = Timestamp(1 << 40);
+    const NOW: Timestamp = Timestamp(1 << 40);
     const KEY: &[u8] = b"\0\0the key of an object row";
     const DAY: Duration = Duration::from_secs(86_400);
 
-    fn ballot(n: u64) -> VersionId {
-        VersionId::new(Stamp(Stamp::from_wall(AT).0 + n), [0; 8])
+    fn ballot_no(n: u64) -> VersionId {
+        VersionId::new(Stamp(Stamp::from_wall(NOW).0 + n), [0; 8])
     }
 
-    fn run(store: &mut MapStore, at: Timestamp, op: Op) -> Applied {
-        let delays = Delays { block: Duration::ZERO, tombstone: DAY };
-        match apply(&Batch::new(at, vec![op]), store, &delays) {
+    fn apply_op(store: &mut MapStore, at: Timestamp, op: Op) -> Applied {
+        let delays = DeletionDelays { block: Duration::ZERO, tombstone: DAY };
+        match apply_batch(&Batch::new(at, vec![op]), store, &delays) {
             Ok(Outcome::Applied(applied)) => applied,
             other => panic!("{other:?}"),
         }
     }
 
-    fn claimed(store: &mut MapStore, by: u64, proposal: Option<&Found>) -> Claimed {
+    fn send_claim(store: &mut MapStore, by: u64, proposal: Option<&ObjectReply>) -> ClaimReply {
         let op = Op::Claim {
             key: KEY.to_vec(),
-            ballot: ballot(by),
+            ballot: ballot_no(by),
             proposal: proposal.cloned(),
             writer: None,
         };
-        *run(store, AT, op).claimed.expect("an answer to the claim")
+        *apply_op(store, NOW, op).claimed.expect("an answer to the claim")
     }
 
-    fn found(row: &ObjectRow) -> Found {
-        Found { row: table::encode(row), inline: Some("x".into()), blocks: Vec::new() }
+    fn to_found(row: &ObjectRow) -> ObjectReply {
+        ObjectReply { row: table::encode(row), inline: Some("x".into()), blocks: Vec::new() }
     }
 
-    fn write(base: Option<&ObjectRow>, by: u64) -> ObjectRow {
+    fn write_row(base: Option<&ObjectRow>, by: u64) -> ObjectRow {
         let content = Content::Inline(Meta { size: 1, ..Meta::default() });
-        ObjectRow::conditional(ballot(by), content, base, ballot(by), Timestamp(0))
+        ObjectRow::conditional(ballot_no(by), content, base, ballot_no(by), Timestamp(0))
     }
 
     #[test]
     fn smaller_ballots_are_refused_and_proposals_reported() {
         let mut store = MapStore::default();
         assert_eq!(
-            claimed(&mut store, 5, None),
-            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None }
+            send_claim(&mut store, 5, None),
+            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None }
         );
-        let refused = Claimed::Refused { promised: ballot(5) };
-        assert_eq!(claimed(&mut store, 5, None), refused, "two writers never share a ballot");
-        let (early, row) = (found(&write(None, 4)), found(&write(None, 5)));
-        assert_eq!(claimed(&mut store, 4, Some(&early)), refused);
+        let refused = ClaimReply::Refused { promised: ballot_no(5) };
+        assert_eq!(send_claim(&mut store, 5, None), refused, "two writers never share a ballot");
+        let (early, row) = (to_found(&write_row(None, 4)), to_found(&write_row(None, 5)));
+        assert_eq!(send_claim(&mut store, 4, Some(&early)), refused);
         let granted =
-            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None };
-        assert_eq!(claimed(&mut store, 5, Some(&row)), granted);
+            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };
+        assert_eq!(send_claim(&mut store, 5, Some(&row)), granted);
         let granted =
-            Claimed::Granted { row: None, proposal: Some(row), abandoned: false, writer: None };
-        assert_eq!(claimed(&mut store, 6, None), granted);
+            ClaimReply::Granted { row: None, proposal: Some(row), abandoned: false, writer: None };
+        assert_eq!(send_claim(&mut store, 6, None), granted);
     }
 
     #[test]
-    fn a_deleted_promise_still_refuses_the_ballot_of_a_slow_clock() {
+    fn deleted_promise_still_refuses_smaller_ballots() {
         let mut store = MapStore::default();
-        run(&mut store, AT, forget_promise(&mut None, ballot(5), AT).expect("a change"));
-        assert_eq!(claimed(&mut store, 4, None), Claimed::Refused { promised: ballot(5) });
-        assert!(matches!(claimed(&mut store, 6, None), Claimed::Granted { .. }));
+        apply_op(&mut store, NOW, forget_promise(&mut None, ballot_no(5), NOW).expect("a change"));
+        assert_eq!(send_claim(&mut store, 4, None), ClaimReply::Refused { promised: ballot_no(5) });
+        assert!(matches!(send_claim(&mut store, 6, None), ClaimReply::Granted { .. }));
     }
 
     #[test]
-    fn a_deleted_promise_of_a_very_fast_clock_refuses_nothing() {
-        let ahead = VersionId::new(Stamp::from_wall(AT.after(DAY)), [0; 8]);
-        assert!(forget_promise(&mut None, ahead, AT).is_none());
+    fn deleted_promise_dated_far_in_the_future_is_ignored() {
+        let ahead = VersionId::new(Stamp::from_wall(NOW.after(DAY)), [0; 8]);
+        assert!(forget_promise(&mut None, ahead, NOW).is_none());
         let mut store = MapStore::default();
-        run(&mut store, AT, forget_promise(&mut None, ahead, AT.after(DAY)).expect("a change"));
-        assert!(matches!(claimed(&mut store, 1, None), Claimed::Granted { .. }));
+        apply_op(
+            &mut store,
+            NOW,
+            forget_promise(&mut None, ahead, NOW.after(DAY)).expect("a change"),
+        );
+        assert!(matches!(send_claim(&mut store, 1, None), ClaimReply::Granted { .. }));
     }
 
     #[test]
     fn a_proposal_is_dropped_once_a_later_row_is_stored() {
         let mut store = MapStore::default();
-        let row = write(None, 1);
-        claimed(&mut store, 1, Some(&found(&row)));
-        let plain = ObjectRow::new(ballot(2), Content::Deleted);
-        run(&mut store, AT, Op::merge(KEY, &plain));
-        let stored = Found { row: table::encode(&plain), inline: None, blocks: Vec::new() };
-        let granted =
-            Claimed::Granted { row: Some(stored), proposal: None, abandoned: false, writer: None };
-        assert_eq!(claimed(&mut store, 3, None), granted);
+        let row = write_row(None, 1);
+        send_claim(&mut store, 1, Some(&to_found(&row)));
+        let plain = ObjectRow::new(ballot_no(2), Content::Deleted);
+        apply_op(&mut store, NOW, Op::merge(KEY, &plain));
+        let stored = ObjectReply { row: table::encode(&plain), inline: None, blocks: Vec::new() };
+        let granted = ClaimReply::Granted {
+            row: Some(stored),
+            proposal: None,
+            abandoned: false,
+            writer: None,
+        };
+        assert_eq!(send_claim(&mut store, 3, None), granted);
     }
 
     #[test]
     fn an_abandoned_proposal_is_kept_for_the_next_writer() {
         let mut store = MapStore::default();
-        let row = found(&write(None, 1));
-        claimed(&mut store, 1, Some(&row));
-        let later = AT.after(LONGEST_WRITE);
+        let row = to_found(&write_row(None, 1));
+        send_claim(&mut store, 1, Some(&row));
+        let later = NOW.after(WRITE_DURATION_MAX);
         let claim: ClaimRow = table::decode(
             Table::Claim,
             &store.get(Table::Claim, KEY).expect("sound").expect("a promise"),
         )
         .expect("sound");
-        assert_eq!(claim.fate(later, None, DAY), Ok(Fate::Unfinished));
-        assert_eq!(claim.fate(later, Some(&row.row), DAY), Ok(Fate::Over));
-        assert_eq!(claim.fate(AT, Some(&row.row), DAY), Ok(Fate::Open));
-        let op = Op::Claim { key: KEY.to_vec(), ballot: ballot(3), proposal: None, writer: None };
+        assert_eq!(claim.state_at(later, None, DAY), Ok(ClaimState::Unfinished));
+        assert_eq!(claim.state_at(later, Some(&row.row), DAY), Ok(ClaimState::Finished));
+        assert_eq!(claim.state_at(NOW, Some(&row.row), DAY), Ok(ClaimState::InProgress));
+        let op =
+            Op::Claim { key: KEY.to_vec(), ballot: ballot_no(3), proposal: None, writer: None };
         let granted =
-            Claimed::Granted { row: None, proposal: Some(row), abandoned: true, writer: None };
-        assert_eq!(run(&mut store, later, op).claimed, Some(Box::new(granted)));
+            ClaimReply::Granted { row: None, proposal: Some(row), abandoned: true, writer: None };
+        assert_eq!(apply_op(&mut store, later, op).claimed, Some(Box::new(granted)));
     }
 
     /// The row was written, deleted, and its tombstone collected. Another writer must not bring the object back.
     #[test]
-    fn a_proposal_does_not_outlive_the_tombstone_of_its_row() {
+    fn proposal_expires_before_the_tombstone_of_its_row() {
         let mut store = MapStore::default();
-        claimed(&mut store, 1, Some(&found(&write(None, 1))));
-        let later = AT.after(DAY);
+        send_claim(&mut store, 1, Some(&to_found(&write_row(None, 1))));
+        let later = NOW.after(DAY);
         let ballot_then = VersionId::new(Stamp::from_wall(later), [0; 8]);
         let op = Op::Claim { key: KEY.to_vec(), ballot: ballot_then, proposal: None, writer: None };
         let granted =
-            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None };
-        assert_eq!(run(&mut store, later, op).claimed, Some(Box::new(granted)));
+            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };
+        assert_eq!(apply_op(&mut store, later, op).claimed, Some(Box::new(granted)));
         let claim = ClaimRow {
-            at: AT,
-            promised: ballot(1),
-            accepted: Some((AT, found(&write(None, 1)))),
+            at: NOW,
+            promised: ballot_no(1),
+            accepted: Some((NOW, to_found(&write_row(None, 1)))),
             writer: None,
         };
-        assert_eq!(claim.fate(later, None, DAY), Ok(Fate::Over));
+        assert_eq!(claim.state_at(later, None, DAY), Ok(ClaimState::Finished));
     }
 
     #[test]
-    fn the_promise_for_a_deletion_ends_after_its_tombstone() {
-        let row = ObjectRow::conditional(ballot(1), Content::Deleted, None, ballot(1), AT);
+    fn claim_of_a_delete_is_finished_once_its_tombstone_is_collected() {
+        let row = ObjectRow::conditional(ballot_no(1), Content::Deleted, None, ballot_no(1), NOW);
         let claim = ClaimRow {
-            at: AT,
-            promised: ballot(1),
-            accepted: Some((AT, found(&row))),
+            at: NOW,
+            promised: ballot_no(1),
+            accepted: Some((NOW, to_found(&row))),
             writer: None,
         };
-        assert_eq!(claim.fate(AT.after(LONGEST_WRITE), None, DAY), Ok(Fate::Over));
+        assert_eq!(
+            claim.state_at(NOW.after(WRITE_DURATION_MAX), None, DAY),
+            Ok(ClaimState::Finished)
+        );
     }
 
     #[test]
-    fn a_completed_write_keeps_its_payload_when_its_first_message_arrives_late() {
+    fn conditional_write_keeps_its_payload_if_an_older_ballot_arrives_late() {
         let mut store = MapStore::default();
-        let row = write(None, 1);
+        let row = write_row(None, 1);
         let merge = |row: &ObjectRow| Op::Merge {
             table: Table::Object,
             key: KEY.to_vec(),
             value: table::encode(row),
             inline: Some("x".into()),
         };
-        run(&mut store, AT, merge(&row.clone().with_ballot(ballot(2), Timestamp(0))));
-        run(&mut store, AT, merge(&row));
-        let stored = read::object(KEY, true, &store).expect("sound").expect("an object");
+        apply_op(&mut store, NOW, merge(&row.clone().with_ballot(ballot_no(2), Timestamp(0))));
+        apply_op(&mut store, NOW, merge(&row));
+        let stored = read::read_object(KEY, true, &store).expect("sound").expect("an object");
         assert_eq!(stored.inline.as_deref(), Some(&b"x"[..]));
     }
 
     #[test]
-    fn a_replica_that_has_lost_promises_takes_no_part_for_a_while() {
+    fn replica_that_lost_promises_refuses_claims_for_a_minute() {
         let mut store = MapStore::default();
-        run(&mut store, AT, suspension(AT));
-        assert_eq!(claimed(&mut store, 1, None), Claimed::Unable);
+        apply_op(&mut store, NOW, suspend_claims(NOW));
+        assert_eq!(send_claim(&mut store, 1, None), ClaimReply::Unable);
         let claim =
-            Op::Claim { key: KEY.to_vec(), ballot: ballot(1), proposal: None, writer: None };
-        let later = run(&mut store, AT.after(LONGEST_WRITE), claim);
+            Op::Claim { key: KEY.to_vec(), ballot: ballot_no(1), proposal: None, writer: None };
+        let later = apply_op(&mut store, NOW.after(WRITE_DURATION_MAX), claim);
         let granted =
-            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None };
+            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };
         assert_eq!(later.claimed, Some(Box::new(granted)));
     }
 
     #[test]
-    fn a_suspension_by_a_fast_clock_ends_a_minute_after_the_correction() {
+    fn claim_suspension_ends_a_minute_after_a_fast_clock_is_corrected() {
         let mut store = MapStore::default();
-        run(&mut store, AT.after(DAY), suspension(AT.after(DAY)));
-        let stored = store.get(Table::Meta, CLAIMS_KEY).unwrap();
-        assert_eq!(shorten_suspension(stored.clone(), AT.after(DAY)), None);
-        run(&mut store, AT, shorten_suspension(stored, AT).expect("it is a day too long"));
-        assert_eq!(claimed(&mut store, 1, None), Claimed::Unable);
+        apply_op(&mut store, NOW.after(DAY), suspend_claims(NOW.after(DAY)));
+        let stored = store.get(Table::Meta, CLAIM_SUSPENSION_KEY).unwrap();
+        assert_eq!(shorten_suspension(stored.clone(), NOW.after(DAY)), None);
+        apply_op(&mut store, NOW, shorten_suspension(stored, NOW).expect("it is a day too long"));
+        assert_eq!(send_claim(&mut store, 1, None), ClaimReply::Unable);
         let claim =
-            Op::Claim { key: KEY.to_vec(), ballot: ballot(1), proposal: None, writer: None };
-        let later = run(&mut store, AT.after(LONGEST_WRITE), claim);
+            Op::Claim { key: KEY.to_vec(), ballot: ballot_no(1), proposal: None, writer: None };
+        let later = apply_op(&mut store, NOW.after(WRITE_DURATION_MAX), claim);
         let granted =
-            Claimed::Granted { row: None, proposal: None, abandoned: false, writer: None };
+            ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };
         assert_eq!(later.claimed, Some(Box::new(granted)));
     }
 
     #[test]
-    fn a_proposal_accepted_by_a_fast_clock_is_abandoned_a_minute_after_the_correction() {
+    fn proposal_is_abandoned_a_minute_after_a_fast_clock_is_corrected() {
         let mut store = MapStore::default();
-        let row = found(&write(None, 1));
+        let row = to_found(&write_row(None, 1));
         let claim = |by, proposal| Op::Claim {
             key: KEY.to_vec(),
-            ballot: ballot(by),
+            ballot: ballot_no(by),
             proposal,
             writer: None,
         };
-        run(&mut store, AT.after(DAY), claim(1, Some(row.clone())));
-        for (by, at, abandoned) in [(2, AT, false), (3, AT.after(LONGEST_WRITE), true)] {
-            let granted = Claimed::Granted {
+        apply_op(&mut store, NOW.after(DAY), claim(1, Some(row.clone())));
+        for (by, at, abandoned) in [(2, NOW, false), (3, NOW.after(WRITE_DURATION_MAX), true)] {
+            let granted = ClaimReply::Granted {
                 row: None,
                 proposal: Some(row.clone()),
                 abandoned,
                 writer: None,
             };
-            assert_eq!(run(&mut store, at, claim(by, None)).claimed, Some(Box::new(granted)));
+            assert_eq!(apply_op(&mut store, at, claim(by, None)).claimed, Some(Box::new(granted)));
         }
     }
 }

@@ -22,7 +22,7 @@ pub fn count_read(metrics: &Metrics, read: &Read) {
 
 /// Counts batches that were applied in one durable transaction.
 pub fn count_commit(metrics: &Metrics, batches: &[Batch], took: Duration) {
-    metrics.commits.duration.took(took);
+    metrics.commits.duration.record_duration(took);
     metrics.commits.batches.record(batches.len() as u64);
     for op in batches.iter().flat_map(|batch| &batch.ops) {
         if let Op::Merge { table, .. } = op {

@@ -46,7 +46,7 @@ impl RowHash {
         Self(hash)
     }
 
-    fn number(self) -> u128 {
+    fn to_u128(self) -> u128 {
         u128::from_le_bytes(self.0)
     }
 }
@@ -60,33 +60,33 @@ impl std::fmt::Debug for RowHash {
 impl Fingerprint {
     pub fn add(&mut self, row: RowHash) {
         self.rows = self.rows.wrapping_add(1);
-        self.sum = RowHash(self.sum.number().wrapping_add(row.number()).to_le_bytes());
+        self.sum = RowHash(self.sum.to_u128().wrapping_add(row.to_u128()).to_le_bytes());
     }
 
     /// Removes a row. A fingerprint that wraps around becomes that of no rows; the next recount finds the error.
     pub fn subtract(&mut self, row: RowHash) {
         self.rows = self.rows.wrapping_sub(1);
-        self.sum = RowHash(self.sum.number().wrapping_sub(row.number()).to_le_bytes());
+        self.sum = RowHash(self.sum.to_u128().wrapping_sub(row.to_u128()).to_le_bytes());
     }
 
     /// The difference: added to the other one, it gives this one.
     #[must_use]
-    pub fn less(self, other: Self) -> Self {
-        let sum = self.sum.number().wrapping_sub(other.sum.number());
+    pub fn minus(self, other: Self) -> Self {
+        let sum = self.sum.to_u128().wrapping_sub(other.sum.to_u128());
         Self { rows: self.rows.wrapping_sub(other.rows), sum: RowHash(sum.to_le_bytes()) }
     }
 
     /// The fingerprint of two disjoint sets of rows.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
-        let sum = self.sum.number().wrapping_add(other.sum.number());
+    pub fn plus(self, other: Self) -> Self {
+        let sum = self.sum.to_u128().wrapping_add(other.sum.to_u128());
         Self { rows: self.rows.wrapping_add(other.rows), sum: RowHash(sum.to_le_bytes()) }
     }
 }
 
 /// The sharded tables that replicas compare, in the order in which they are pulled. Rows that void others come first,
 /// and referenced rows come before the rows that refer to them.
-pub const SHARDED: [Table; 7] = [
+pub const SHARDED_TABLES: [Table; 7] = [
     Table::Intent,
     Table::BlockRef,
     Table::BlockList,
@@ -97,17 +97,17 @@ pub const SHARDED: [Table; 7] = [
 ];
 
 /// The tables that every node has in full. Their fingerprints are at position 0.
-pub const FULL_COPY: [Table; 5] =
+pub const FULL_COPY_TABLES: [Table; 5] =
     [Table::Bucket, Table::Alias, Table::AccessKey, Table::AdminToken, Table::Setting];
 
 /// The position whose fingerprint includes a row; `None` for tables that are not compared.
 ///
 /// # Errors
 /// [`StoreError::Damaged`] for a sharded row's key that is too short for a position.
-pub fn counted_at(table: Table, row_key: &[u8]) -> Result<Option<Position>, StoreError> {
-    if SHARDED.contains(&table) {
-        read::position_of(table, row_key).map(Some)
-    } else if FULL_COPY.contains(&table) {
+pub fn fingerprint_position(table: Table, row_key: &[u8]) -> Result<Option<Position>, StoreError> {
+    if SHARDED_TABLES.contains(&table) {
+        read::parse_position(table, row_key).map(Some)
+    } else if FULL_COPY_TABLES.contains(&table) {
         Ok(Some(Position(0)))
     } else {
         Ok(None)
@@ -122,11 +122,11 @@ pub fn fingerprint_key(table: Table, position: Position) -> [u8; 3] {
 
 /// An anti-entropy query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
-    /// The fingerprint of each of these ranges of positions, both ends included → [`Findings::Fingerprints`].
+pub enum CompareQuery {
+    /// The fingerprint of each of these ranges of positions, both ends included → [`CompareResult::Fingerprints`].
     Positions(Vec<(Table, Position, Position)>),
     /// The fingerprint of each of these ranges of rows; a range without an end goes to the table's →
-    /// [`Findings::Fingerprints`].
+    /// [`CompareResult::Fingerprints`].
     Ranges {
         table: Table,
         ranges: Vec<KeyRange>,
@@ -135,7 +135,7 @@ pub enum Question {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         rows: Option<u64>,
     },
-    /// Cuts the beginning of a range of rows into smaller ranges; only on the own node → [`Findings::Cut`].
+    /// Cuts the beginning of a range of rows into smaller ranges; only on the own node → [`CompareResult::Cut`].
     Cut {
         table: Table,
         range: KeyRange,
@@ -144,27 +144,27 @@ pub enum Question {
         /// Pieces at most. The last one ends where the next would begin.
         pieces: usize,
     },
-    /// Keys and hashes of rows, in key order → [`Findings::Hashes`].
+    /// Keys and hashes of rows, in key order → [`CompareResult::Hashes`].
     Hashes { table: Table, range: KeyRange, limit: usize },
-    /// Whether this node has exactly these rows → [`Findings::Flags`].
+    /// Whether this node has exactly these rows → [`CompareResult::Flags`].
     Same { table: Table, rows: Vec<(RowKey, RowHash)> },
-    /// These rows, with the payloads of inline objects → [`Findings::Rows`].
+    /// These rows, with the payloads of inline objects → [`CompareResult::Rows`].
     Rows {
         table: Table,
         keys: Vec<RowKey>,
         /// The answer ends with the row that reaches this size.
         bytes: usize,
     },
-    /// Whether this node has exactly these tombstones, and has removed everything that they void → [`Findings::Flags`].
+    /// Whether this node has exactly these tombstones, and has removed everything that they void → [`CompareResult::Flags`].
     Forgettable(Vec<(Table, RowKey, RowHash)>),
 }
 
-impl Question {
+impl CompareQuery {
     /// Bytes of rows in one answer to a peer at most. A full message has as much again, for the last row.
     const BYTES_MAX: usize = 2 << 20;
 
     /// Rows that a peer may have hashed for one answer: about a second of one core of a small board.
-    pub const HASHED_MAX: u64 = 1 << 19;
+    pub const HASHED_ROWS_MAX: u64 = 1 << 19;
 
     /// Whether the answer has at most this many rows or facts about rows, and does not grow with the table.
     pub fn is_bounded(&self, rows: usize) -> bool {
@@ -172,7 +172,7 @@ impl Question {
             Self::Hashes { limit, .. } => *limit <= rows,
             Self::Rows { bytes, .. } => *bytes <= Self::BYTES_MAX,
             Self::Cut { .. } => false,
-            Self::Ranges { rows, .. } => rows.is_none_or(|rows| rows <= Self::HASHED_MAX),
+            Self::Ranges { rows, .. } => rows.is_none_or(|rows| rows <= Self::HASHED_ROWS_MAX),
             Self::Positions(_) | Self::Same { .. } | Self::Forgettable(_) => true,
         }
     }
@@ -187,7 +187,7 @@ pub type KeyRange = (RowKey, Option<RowKey>);
 pub type FullRow = (RowKey, Option<serde_bytes::ByteBuf>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Findings {
+pub enum CompareResult {
     /// One for each range, in order; fewer if there are too many rows.
     Fingerprints(Vec<Fingerprint>),
     /// For each piece the first key after it (`None` at the end of an unbounded range), and its fingerprint.
@@ -200,74 +200,77 @@ pub enum Findings {
     Flags(Vec<bool>),
 }
 
-impl Findings {
-    pub fn fingerprints(self) -> Option<Vec<Fingerprint>> {
+impl CompareResult {
+    pub fn into_fingerprints(self) -> Option<Vec<Fingerprint>> {
         if let Self::Fingerprints(each) = self { Some(each) } else { None }
     }
 
-    pub fn cut(self) -> Option<Vec<(Option<RowKey>, Fingerprint)>> {
+    pub fn into_pieces(self) -> Option<Vec<(Option<RowKey>, Fingerprint)>> {
         if let Self::Cut(pieces) = self { Some(pieces) } else { None }
     }
 
-    pub fn hashes(self) -> Option<Vec<(RowKey, RowHash)>> {
+    pub fn into_hashes(self) -> Option<Vec<(RowKey, RowHash)>> {
         if let Self::Hashes(hashes) = self { Some(hashes) } else { None }
     }
 
-    pub fn rows(self) -> Option<Vec<Option<FullRow>>> {
+    pub fn into_rows(self) -> Option<Vec<Option<FullRow>>> {
         if let Self::Rows(rows) = self { Some(rows) } else { None }
     }
 
-    pub fn flags(self) -> Option<Vec<bool>> {
+    pub fn into_flags(self) -> Option<Vec<bool>> {
         if let Self::Flags(flags) = self { Some(flags) } else { None }
     }
 }
 
-pub fn answer(question: &Question, snapshot: &dyn Snapshot) -> Result<Findings, StoreError> {
+pub fn answer_comparison(
+    question: &CompareQuery,
+    snapshot: &dyn Snapshot,
+) -> Result<CompareResult, StoreError> {
     match question {
-        Question::Positions(ranges) => {
+        CompareQuery::Positions(ranges) => {
             let each = ranges.iter().map(|(table, from, last)| {
                 let until = fingerprint_key(*table, *last);
-                positions(snapshot, fingerprint_key(*table, *from), until)
+                sum_fingerprints(snapshot, fingerprint_key(*table, *from), until)
             });
-            each.collect::<Result<_, _>>().map(Findings::Fingerprints)
+            each.collect::<Result<_, _>>().map(CompareResult::Fingerprints)
         }
-        Question::Ranges { table, ranges, rows } => {
+        CompareQuery::Ranges { table, ranges, rows } => {
             let rows = rows.unwrap_or(u64::MAX);
-            recount(snapshot, *table, ranges, rows).map(Findings::Fingerprints)
+            fingerprint_ranges(snapshot, *table, ranges, rows).map(CompareResult::Fingerprints)
         }
-        Question::Cut { table, range, rows, pieces } => {
-            cut(snapshot, *table, range, *rows, *pieces).map(Findings::Cut)
+        CompareQuery::Cut { table, range, rows, pieces } => {
+            split_range(snapshot, *table, range, *rows, *pieces).map(CompareResult::Cut)
         }
-        Question::Hashes { table, range: (from, until), limit } => {
+        CompareQuery::Hashes { table, range: (from, until), limit } => {
             let mut hashes = Vec::new();
             let mut cursor = snapshot.cursor(*table, from, until.as_ref().map(|key| &key[..]))?;
             while hashes.len() < *limit && cursor.advance()? {
                 let hash = RowHash::of(cursor.key(), cursor.value());
                 hashes.push((RowKey::from(cursor.key()), hash));
             }
-            Ok(Findings::Hashes(hashes))
+            Ok(CompareResult::Hashes(hashes))
         }
-        Question::Rows { table, keys, bytes } => {
-            full_rows(snapshot, *table, keys, *bytes).map(Findings::Rows)
+        CompareQuery::Rows { table, keys, bytes } => {
+            read_full_rows(snapshot, *table, keys, *bytes).map(CompareResult::Rows)
         }
-        Question::Same { table, rows } => {
+        CompareQuery::Same { table, rows } => {
             let same = |(row_key, hash): &(RowKey, RowHash)| {
                 let value = snapshot.get(*table, row_key)?;
                 Ok(value.is_some_and(|value| RowHash::of(row_key, &value) == *hash))
             };
-            rows.iter().map(same).collect::<Result<_, _>>().map(Findings::Flags)
+            rows.iter().map(same).collect::<Result<_, _>>().map(CompareResult::Flags)
         }
-        Question::Forgettable(tombstones) => {
+        CompareQuery::Forgettable(tombstones) => {
             let each = tombstones
                 .iter()
-                .map(|(table, row_key, hash)| forgettable(snapshot, *table, row_key, *hash));
-            each.collect::<Result<_, _>>().map(Findings::Flags)
+                .map(|(table, row_key, hash)| is_collectable(snapshot, *table, row_key, *hash));
+            each.collect::<Result<_, _>>().map(CompareResult::Flags)
         }
     }
 }
 
 /// The sum of stored fingerprints, both ends included.
-fn positions(
+fn sum_fingerprints(
     snapshot: &dyn Snapshot,
     from: [u8; 3],
     last: [u8; 3],
@@ -279,7 +282,7 @@ fn positions(
     while cursor.advance()? {
         // Without the damaged one the sums differ, so replicas compare the rows themselves.
         if !is_damaged(Table::Fingerprint, cursor.value()) {
-            sum = sum.and(table::decode(Table::Fingerprint, cursor.value())?);
+            sum = sum.plus(table::decode(Table::Fingerprint, cursor.value())?);
         }
     }
     Ok(sum)
@@ -287,7 +290,7 @@ fn positions(
 
 /// The fingerprints of ranges of rows, computed from the rows. Stops before the range in which the total exceeds
 /// `limit` rows.
-fn recount(
+fn fingerprint_ranges(
     snapshot: &dyn Snapshot,
     table: Table,
     ranges: &[KeyRange],
@@ -310,7 +313,7 @@ fn recount(
     Ok(sums)
 }
 
-fn cut(
+fn split_range(
     snapshot: &dyn Snapshot,
     table: Table,
     (from, until): &KeyRange,
@@ -333,7 +336,7 @@ fn cut(
     Ok(pieces)
 }
 
-fn full_rows(
+fn read_full_rows(
     snapshot: &dyn Snapshot,
     table: Table,
     keys: &[RowKey],
@@ -345,7 +348,7 @@ fn full_rows(
         if size >= bytes && !rows.is_empty() {
             break;
         }
-        let row = full_row(snapshot, table, row_key)?;
+        let row = read_full_row(snapshot, table, row_key)?;
         if let Some((value, inline)) = &row {
             size += row_key.len() + value.len() + inline.as_ref().map_or(0, |bytes| bytes.len());
         }
@@ -354,7 +357,7 @@ fn full_rows(
     Ok(rows)
 }
 
-fn full_row(
+fn read_full_row(
     snapshot: &dyn Snapshot,
     table: Table,
     row_key: &[u8],
@@ -367,8 +370,8 @@ fn full_row(
     let row: ObjectRow = table::decode(table, &value)?;
     let payload = match &row.content {
         Content::Inline(meta) => {
-            let position = read::position_of(table, row_key)?;
-            match read::payload_of(snapshot, position, row.version, meta.size) {
+            let position = read::parse_position(table, row_key)?;
+            match read::read_payload(snapshot, position, row.version, meta.size) {
                 Ok(payload) => Some(RowKey::from(payload)),
                 // One damaged payload must not hold up the other rows of the page.
                 Err(error @ StoreError::Damaged { .. }) => {
@@ -383,7 +386,7 @@ fn full_row(
     Ok(Some((RowKey::from(value), payload)))
 }
 
-fn forgettable(
+fn is_collectable(
     snapshot: &dyn Snapshot,
     table: Table,
     row_key: &[u8],
@@ -391,7 +394,7 @@ fn forgettable(
 ) -> Result<bool, StoreError> {
     match snapshot.get(table, row_key)? {
         Some(value) if RowHash::of(row_key, &value) == hash => {
-            is_spent(snapshot, table, row_key, &value)
+            is_tombstone_obsolete(snapshot, table, row_key, &value)
         }
         Some(_) | None => Ok(false),
     }
@@ -420,7 +423,7 @@ pub fn is_tombstone(table: Table, value: &[u8]) -> Result<bool, StoreError> {
 ///
 /// # Errors
 /// [`StoreError::Damaged`] for a row that does not decode.
-pub fn is_recent(
+pub fn is_recent_tombstone(
     table: Table,
     value: &[u8],
     now: Timestamp,
@@ -429,13 +432,13 @@ pub fn is_recent(
     if table != Table::Object {
         return Ok(false);
     }
-    let made = table::decode::<ObjectRow>(table, value)?.changed().wall();
+    let deleted_at = table::decode::<ObjectRow>(table, value)?.changed_at().wall();
     // An eighth less, because clocks differ.
-    Ok(made.after(delay - delay / 8) > now && made <= now.after(delay))
+    Ok(deleted_at.after(delay - delay / 8) > now && deleted_at <= now.after(delay))
 }
 
 /// Whether this node has removed everything that a tombstone voids.
-pub(super) fn is_spent(
+pub(super) fn is_tombstone_obsolete(
     snapshot: &dyn Snapshot,
     table: Table,
     row_key: &[u8],
@@ -446,7 +449,11 @@ pub(super) fn is_spent(
         let is_claimed = snapshot.get(Table::Claim, row_key)?.is_some();
         return Ok(!is_claimed
             && (!key::is_version(row_key)
-                || !versions::is_shown(snapshot, row_key, &table::decode(table, value)?)?));
+                || !versions::is_deleted_but_current(
+                    snapshot,
+                    row_key,
+                    &table::decode(table, value)?,
+                )?));
     }
     if table != Table::Intent {
         return Ok(true);
@@ -466,7 +473,7 @@ pub(super) fn is_spent(
     Ok(true)
 }
 
-pub fn payload(inline: Option<serde_bytes::ByteBuf>) -> Option<Bytes> {
+pub fn to_inline_bytes(inline: Option<serde_bytes::ByteBuf>) -> Option<Bytes> {
     inline.map(|bytes| Bytes::from(bytes.into_vec()))
 }
 

@@ -7,7 +7,7 @@ use proptest::{collection::vec, prelude::*};
 use super::*;
 use crate::{
     Batch, Op, Outcome,
-    apply::{Delays, apply},
+    apply::{DeletionDelays, apply_batch},
     map::MapStore,
     table::{
         access::{AliasRow, Lww},
@@ -18,20 +18,20 @@ use crate::{
     },
 };
 
-const DELAYS: Delays = Delays {
+const DELAYS: DeletionDelays = DeletionDelays {
     block: std::time::Duration::from_secs(600),
     tombstone: std::time::Duration::from_secs(86_400),
 };
 
-fn id(number: u64) -> VersionId {
+fn data_id(number: u64) -> VersionId {
     VersionId::new(Stamp(number), [1; 8])
 }
 
-fn position() -> impl Strategy<Value = Position> {
+fn any_position() -> impl Strategy<Value = Position> {
     prop_oneof![Just(Position(0)), Just(Position(0x1234)), Just(Position(0xffff))]
 }
 
-fn merge<R: Row>(key: Vec<u8>, row: &R) -> Op {
+fn merge_op<R: Row>(key: Vec<u8>, row: &R) -> Op {
     Op::Merge { table: R::TABLE, key, value: table::encode(row), inline: None }
 }
 
@@ -39,7 +39,7 @@ fn object_key(name: u8) -> Vec<u8> {
     key::object(BucketId([2; 16]), 0, &[name])
 }
 
-fn object(name: u8, at: u64) -> Op {
+fn object_op(name: u8, at: u64) -> Op {
     let live = at.is_multiple_of(2);
     let content = if live { Content::Inline(Meta::default()) } else { Content::Deleted };
     let version = VersionId::new(Stamp(at), [name; 8]);
@@ -48,7 +48,7 @@ fn object(name: u8, at: u64) -> Op {
     Op::Merge { table: Table::Object, key: object_key(name), value, inline }
 }
 
-fn intent(row: u8) -> IntentRow {
+fn intent_row(row: u8) -> IntentRow {
     match row {
         0 => IntentRow::writing(1, NodeId([1; 32]), None),
         1 => IntentRow::Abandoned,
@@ -59,34 +59,34 @@ fn intent(row: u8) -> IntentRow {
 
 /// Rows of all kinds are stored, replaced, collected, removed and handed over.
 fn any_op() -> impl Strategy<Value = Op> {
-    let reference = |hash: u8, data: u64| key::block_ref(Hash([hash; 32]), id(data));
-    let line = |position, data, offset| key::block_list(position, id(data), offset);
+    let reference = |hash: u8, data: u64| key::block_ref(Hash([hash; 32]), data_id(data));
+    let line = |position, data, offset| key::block_list(position, data_id(data), offset);
     let tombstone = table::encode(&BlockRefRow::Dropped);
     prop_oneof![
-        4 => (0..3_u8, 0..4_u64).prop_map(|(name, at)| object(name, at)),
+        4 => (0..3_u8, 0..4_u64).prop_map(|(name, at)| object_op(name, at)),
         1 => (0..3_u8).prop_map(|name| Op::Remove { table: Table::Object, key: object_key(name) }),
         1 => (0..3_u8).prop_map(|name| Op::Forget { table: Table::Object, key: object_key(name) }),
-        2 => (position(), 0..2_u64, 0..4_u8)
-            .prop_map(|(position, data, row)| merge(key::intent(position, id(data)), &intent(row))),
-        1 => (position(), 0..2_u64).prop_map(|(position, data)| {
-            let (key, value) = (key::intent(position, id(data)), table::encode(&IntentRow::Dropped));
+        2 => (any_position(), 0..2_u64, 0..4_u8)
+            .prop_map(|(position, data, row)| merge_op(key::intent(position, data_id(data)), &intent_row(row))),
+        1 => (any_position(), 0..2_u64).prop_map(|(position, data)| {
+            let (key, value) = (key::intent(position, data_id(data)), table::encode(&IntentRow::Dropped));
             Op::Collect { table: Table::Intent, key, value }
         }),
-        3 => (position(), 0..2_u64, 0..3_u64).prop_map(move |(position, data, offset)| {
-            merge(line(position, data, offset), &BlockListRow { block: Hash([7; 32]), len: 1 })
+        3 => (any_position(), 0..2_u64, 0..3_u64).prop_map(move |(position, data, offset)| {
+            merge_op(line(position, data, offset), &BlockListRow { block: Hash([7; 32]), len: 1 })
         }),
-        1 => (position(), 0..2_u64, 0..3_u64).prop_map(move |(position, data, offset)| {
+        1 => (any_position(), 0..2_u64, 0..3_u64).prop_map(move |(position, data, offset)| {
             Op::Remove { table: Table::BlockList, key: line(position, data, offset) }
         }),
-        1 => (position(), 0..2_u64, 0..3_u64).prop_map(|(position, upload, data)| {
+        1 => (any_position(), 0..2_u64, 0..3_u64).prop_map(|(position, upload, data)| {
             let row = PartRow {
-                data: id(data), size: 1, block_max: 1, etag: String::new(), checksum: None, salt: None, finished: None
+                data: data_id(data), size: 1, block_max: 1, etag: String::new(), checksum: None, salt: None, finished: None
             };
-            merge(key::part(position, id(upload), 1), &row)
+            merge_op(key::part(position, data_id(upload), 1), &row)
         }),
         2 => (0..2_u8, 0..2_u64, any::<bool>()).prop_map(move |(hash, data, live)| {
             let live = live.then_some(BlockRefRow::Live { owner: None });
-            merge(reference(hash, data), &live.unwrap_or(BlockRefRow::Dropped))
+            merge_op(reference(hash, data), &live.unwrap_or(BlockRefRow::Dropped))
         }),
         1 => (0..2_u8, 0..2_u64).prop_map(move |(hash, data)| Op::Collect {
             table: Table::BlockRef,
@@ -94,16 +94,16 @@ fn any_op() -> impl Strategy<Value = Op> {
             value: tombstone.clone(),
         }),
         1 => (0..3_u64).prop_map(|at| {
-            merge(b"name".to_vec(), &AliasRow { bucket: Lww { at: Stamp(at), value: None } })
+            merge_op(b"name".to_vec(), &AliasRow { bucket: Lww { at: Stamp(at), value: None } })
         }),
     ]
 }
 
 /// The fingerprint of a table at a position, computed from the rows.
-fn counted(store: &MapStore, wanted: Table, at: Position) -> Fingerprint {
+fn compute_fingerprint(store: &MapStore, wanted: Table, at: Position) -> Fingerprint {
     let mut sum = Fingerprint::default();
     for (row_key, value) in store.rows(wanted) {
-        if counted_at(wanted, row_key) == Ok(Some(at)) {
+        if fingerprint_position(wanted, row_key) == Ok(Some(at)) {
             sum.add(RowHash::of(row_key, value));
         }
     }
@@ -115,15 +115,15 @@ proptest! {
     fn fingerprints_always_equal_a_recount(batches in vec(vec(any_op(), 1..6), 1..30)) {
         let mut store = MapStore::default();
         for ops in batches {
-            let outcome = apply(&Batch::new(Timestamp(1), ops), &mut store, &DELAYS);
+            let outcome = apply_batch(&Batch::new(Timestamp(1), ops), &mut store, &DELAYS);
             prop_assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{:?}", outcome);
         }
         let mut expected = std::collections::BTreeMap::new();
-        for table in SHARDED.into_iter().chain(FULL_COPY) {
+        for table in SHARDED_TABLES.into_iter().chain(FULL_COPY_TABLES) {
             for (row_key, _) in store.rows(table) {
-                let at = counted_at(table, row_key).unwrap().unwrap();
+                let at = fingerprint_position(table, row_key).unwrap().unwrap();
                 let key = fingerprint_key(table, at).to_vec();
-                expected.insert(key, table::encode(&counted(&store, table, at)));
+                expected.insert(key, table::encode(&compute_fingerprint(&store, table, at)));
             }
         }
         let stored = store.rows(Table::Fingerprint);
@@ -132,15 +132,15 @@ proptest! {
     }
 
     #[test]
-    fn ranges_add_up_to_the_whole(names in vec(any::<[u8; 2]>(), 0..60), rows in 1..20_u64) {
+    fn range_fingerprints_sum_to_the_table_fingerprint(names in vec(any::<[u8; 2]>(), 0..60), rows in 1..20_u64) {
         let mut store = MapStore::default();
         for name in &names {
             let key = key::object(BucketId([2; 16]), 0, name);
             crate::Writer::put(&mut store, Table::Upload, &key, name).unwrap();
         }
-        let count = |ranges: &[KeyRange], limit| recount(&store, Table::Upload, ranges, limit).unwrap();
+        let count = |ranges: &[KeyRange], limit| fingerprint_ranges(&store, Table::Upload, ranges, limit).unwrap();
         let whole = (RowKey::new(), None);
-        let all = cut(&store, Table::Upload, &whole, rows, usize::MAX).unwrap();
+        let all = split_range(&store, Table::Upload, &whole, rows, usize::MAX).unwrap();
         let (mut ranges, mut from) = (Vec::new(), RowKey::new());
         for (until, piece) in &all {
             prop_assert!(piece.rows <= rows);
@@ -149,12 +149,12 @@ proptest! {
         }
         let fingerprints: Vec<Fingerprint> = all.iter().map(|(_, piece)| *piece).collect();
         prop_assert_eq!(count(&ranges, u64::MAX), &fingerprints[..]);
-        let sum = fingerprints.iter().fold(Fingerprint::default(), |sum, piece| sum.and(*piece));
+        let sum = fingerprints.iter().fold(Fingerprint::default(), |sum, piece| sum.plus(*piece));
         prop_assert_eq!(count(std::slice::from_ref(&whole), u64::MAX), [sum]);
         prop_assert_eq!(all.last().map(|(until, _)| until.clone()), Some(None));
         // The answer is a prefix of the unlimited one.
         for limit in 1..=all.len() {
-            let some = cut(&store, Table::Upload, &whole, rows, limit).unwrap();
+            let some = split_range(&store, Table::Upload, &whole, rows, limit).unwrap();
             prop_assert_eq!(&some, &all[..limit]);
         }
         for limit in 0..=sum.rows {
@@ -168,6 +168,6 @@ proptest! {
 }
 
 #[test]
-fn keys_and_values_do_not_run_into_each_other() {
+fn row_hash_depends_on_the_key_value_boundary() {
     assert_ne!(RowHash::of(b"ab", b"c"), RowHash::of(b"a", b"bc"));
 }

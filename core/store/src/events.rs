@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{StoreError, Table, apply::Body, is_damaged};
+use super::{StoreError, Table, apply::BatchApplier, is_damaged};
 use crate::table::{
     self,
     event::{DeliveredRow, EventRow},
@@ -28,8 +28,8 @@ pub fn queue_key(webhook: &str) -> Vec<u8> {
     [b"events ", webhook.as_bytes()].concat()
 }
 
-fn edit_queue(
-    body: &mut Body<'_>,
+fn update_queue_counts(
+    applier: &mut BatchApplier<'_>,
     event_key: &[u8],
     change: impl FnOnce(&mut QueueRow) -> bool,
 ) -> Result<bool, StoreError> {
@@ -38,25 +38,29 @@ fn edit_queue(
         reason: format!("malformed key {}", hex::encode(event_key)),
     })?;
     let row_key = queue_key(webhook);
-    let stored = body.writer.get(Table::Meta, &row_key)?;
+    let stored = applier.writer.get(Table::Meta, &row_key)?;
     // A damaged count restarts at zero.
     let stored = stored.filter(|value| !is_damaged(Table::Meta, value));
     let row = stored.map(|value| table::decode(Table::Meta, &value)).transpose()?;
     let mut row: QueueRow = row.unwrap_or_default();
     let accepted = change(&mut row);
-    body.writer.put(Table::Meta, &row_key, &table::encode(&row))?;
+    applier.writer.put(Table::Meta, &row_key, &table::encode(&row))?;
     Ok(accepted)
 }
 
 /// Queues an event, unless it is queued or delivered already.
-pub(super) fn queue(body: &mut Body<'_>, row_key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+pub(super) fn enqueue_event(
+    applier: &mut BatchApplier<'_>,
+    row_key: &[u8],
+    value: &[u8],
+) -> Result<(), StoreError> {
     let event: EventRow = table::decode(Table::Event, value)?;
-    if body.writer.get(Table::Delivered, row_key)?.is_some()
-        || body.writer.get(Table::Event, row_key)?.is_some()
+    if applier.writer.get(Table::Delivered, row_key)?.is_some()
+        || applier.writer.get(Table::Event, row_key)?.is_some()
     {
         return Ok(());
     }
-    let accepted = edit_queue(body, row_key, |queue| {
+    let accepted = update_queue_counts(applier, row_key, |queue| {
         let has_room = queue.waiting < QUEUE_MAX;
         queue.waiting += u64::from(has_room);
         queue.dropped += u64::from(!has_room);
@@ -65,24 +69,30 @@ pub(super) fn queue(body: &mut Body<'_>, row_key: &[u8], value: &[u8]) -> Result
     if !accepted {
         return Ok(());
     }
-    let event = EventRow { arrived: Some(event.arrived.unwrap_or(body.at)), ..event };
-    body.writer.put(Table::Event, row_key, &table::encode(&event))
+    let event = EventRow { arrived_at: Some(event.arrived_at.unwrap_or(applier.at)), ..event };
+    applier.writer.put(Table::Event, row_key, &table::encode(&event))
 }
 
 /// Ends an event that was delivered. The write itself may reach this replica later, so the delivery is remembered.
-pub(super) fn delivered(body: &mut Body<'_>, row_key: &[u8]) -> Result<(), StoreError> {
-    removed(body, row_key)?;
-    body.writer.delete(Table::Event, row_key)?;
-    let row = DeliveredRow { at: body.at };
-    body.writer.put(Table::Delivered, row_key, &table::encode(&row))
+pub(super) fn mark_delivered(
+    applier: &mut BatchApplier<'_>,
+    row_key: &[u8],
+) -> Result<(), StoreError> {
+    on_event_removed(applier, row_key)?;
+    applier.writer.delete(Table::Event, row_key)?;
+    let row = DeliveredRow { at: applier.at };
+    applier.writer.put(Table::Delivered, row_key, &table::encode(&row))
 }
 
 /// Decrements the queue's length. Runs before an event is removed.
-pub(super) fn removed(body: &mut Body<'_>, row_key: &[u8]) -> Result<(), StoreError> {
-    if body.writer.get(Table::Event, row_key)?.is_none() {
+pub(super) fn on_event_removed(
+    applier: &mut BatchApplier<'_>,
+    row_key: &[u8],
+) -> Result<(), StoreError> {
+    if applier.writer.get(Table::Event, row_key)?.is_none() {
         return Ok(());
     }
-    edit_queue(body, row_key, |queue| {
+    update_queue_counts(applier, row_key, |queue| {
         queue.waiting = queue.waiting.saturating_sub(1);
         true
     })

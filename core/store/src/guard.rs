@@ -4,27 +4,27 @@ use mews_base::id::BucketId;
 
 use super::{
     Batch, Guard, StoreError, Table, Writer,
-    apply::{intent_of, voids},
+    apply::{is_voided_by, read_intent},
     hook, is_damaged,
-    reshard::writes_frozen,
+    reshard::writes_frozen_key,
 };
 use crate::table::{
     self, CounterRow,
     access::{AccessKeyRow, AliasRow, BucketRow},
     key,
-    object::{self, ObjectRow, Place},
+    object::{self, ObjectRow, WriteOrder},
     token::AdminTokenRow,
     upload::UploadRow,
 };
 
 /// The index of the first guard that does not hold.
-pub(super) fn first_failing(
+pub(super) fn find_failing_guard(
     batch: &Batch,
     snapshot: &dyn Writer,
 ) -> Result<Option<usize>, StoreError> {
-    let mut buckets = Buckets::default();
+    let mut buckets = BucketRowCache::default();
     for (index, guard) in batch.guards.iter().enumerate() {
-        if !holds(guard, batch, snapshot, &mut buckets)? {
+        if !evaluate_guard(guard, batch, snapshot, &mut buckets)? {
             return Ok(Some(index));
         }
     }
@@ -33,9 +33,9 @@ pub(super) fn first_failing(
 
 /// The bucket of a batch's guards. Several of them need its row, which takes longer to decode than others.
 #[derive(Default)]
-struct Buckets(Option<(Vec<u8>, Option<BucketRow>)>);
+struct BucketRowCache(Option<(Vec<u8>, Option<BucketRow>)>);
 
-impl Buckets {
+impl BucketRowCache {
     fn get(&mut self, id: &[u8], snapshot: &dyn Writer) -> Result<Option<&BucketRow>, StoreError> {
         if self.0.as_ref().is_none_or(|(known, _)| known != id) {
             let row = snapshot.get(Table::Bucket, id)?;
@@ -46,11 +46,11 @@ impl Buckets {
     }
 }
 
-fn holds(
+fn evaluate_guard(
     guard: &Guard,
     Batch { at, ops, .. }: &Batch,
     snapshot: &dyn Writer,
-    buckets: &mut Buckets,
+    buckets: &mut BucketRowCache,
 ) -> Result<bool, StoreError> {
     match guard {
         Guard::Live { table: Table::Bucket, key } => {
@@ -70,7 +70,7 @@ fn holds(
             Ok(snapshot.get(*table, key)?.as_ref() == Some(value))
         }
         Guard::Empty { bucket } => {
-            let counter = counter(*bucket, snapshot)?;
+            let counter = read_counter(*bucket, snapshot)?;
             Ok(counter.is_none_or(|counter| (counter.objects, counter.versions) == (0, 0)))
         }
         Guard::Unsealed { bucket } => {
@@ -78,7 +78,8 @@ fn holds(
         }
         Guard::Rules { bucket, since } => {
             let row = buckets.get(&bucket.0, snapshot)?;
-            Ok(row.is_none_or(|row| row.rules_changed() <= *since && !writes_frozen(row, ops)))
+            Ok(row
+                .is_none_or(|row| row.rules_changed_at() <= *since && !writes_frozen_key(row, ops)))
         }
         Guard::Uncopied { bucket, key } => {
             let reshard = buckets.get(&bucket.0, snapshot)?.and_then(|row| row.reshard.as_ref());
@@ -88,13 +89,13 @@ fn holds(
             Some(value) if is_damaged(Table::Object, &value) => Ok(true),
             Some(value) => {
                 let row: ObjectRow = table::decode(Table::Object, &value)?;
-                Ok(row.place() < Place::of(*version))
+                Ok(row.write_order() < WriteOrder::of(*version))
             }
             None => Ok(true),
         },
         Guard::Wanted { position, data } => {
-            let intent = intent_of(&key::intent(*position, *data), snapshot)?;
-            Ok(!intent.is_some_and(|intent| intent.is_given_up()))
+            let intent = read_intent(&key::intent(*position, *data), snapshot)?;
+            Ok(!intent.is_some_and(|intent| intent.is_abandoned_or_dropped()))
         }
         Guard::Held { block } => {
             Ok(snapshot.get(Table::BlockCount, &key::block_count(*block))?.is_some())
@@ -117,15 +118,15 @@ fn is_live(table: Table, key: &[u8], snapshot: &dyn Writer) -> Result<bool, Stor
             let row: UploadRow = table::decode(table, &value)?;
             // An upload closed on another node: the intent that voids its parts may arrive before the closed upload
             // row.
-            let (position, upload) = hook::upload_of(key)?;
-            let intent = intent_of(&key::intent(position, upload), snapshot)?;
-            Ok(row.is_open() && !voids(Table::Part, intent))
+            let (position, upload) = hook::parse_upload_key(key)?;
+            let intent = read_intent(&key::intent(position, upload), snapshot)?;
+            Ok(row.is_open() && !is_voided_by(Table::Part, intent))
         }
         _ => Ok(true),
     }
 }
 
-pub(super) fn counter(
+pub(super) fn read_counter(
     bucket: BucketId,
     snapshot: &dyn Writer,
 ) -> Result<Option<CounterRow>, StoreError> {

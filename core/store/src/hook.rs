@@ -6,13 +6,13 @@ use mews_base::id::{BucketId, Hash, Position, VersionId};
 
 use super::{
     Snapshot, StoreError, Superseded, Table,
-    apply::Body,
-    digest::SHARDED,
+    apply::BatchApplier,
+    digest::SHARDED_TABLES,
     is_damaged,
-    read::{payload_of, position_of},
+    read::{parse_position, read_payload},
     versions::{
-        is_current, is_kept_under_id, is_shared, keep_loser, keep_replaced, look_for_null,
-        needs_promotion, promote,
+        is_current, is_kept_under_id, is_payload_shared, needs_promotion, promote_remaining_null,
+        queue_promotion, version_row_of_loser, version_row_of_replaced,
     },
 };
 use crate::table::{
@@ -25,18 +25,18 @@ use crate::table::{
     upload::{IntentRow, OpenUploadRow, PartRow, UploadRow},
 };
 
-pub(super) fn short_key(table: Table, row_key: &[u8]) -> StoreError {
+pub(super) fn short_key_error(table: Table, row_key: &[u8]) -> StoreError {
     StoreError::Damaged { table, reason: format!("key {} is too short", hex::encode(row_key)) }
 }
 
 /// The bucket in a key that begins with an index shard's prefix.
-fn bucket_of(table: Table, row_key: &[u8]) -> Result<BucketId, StoreError> {
+fn parse_bucket_id(table: Table, row_key: &[u8]) -> Result<BucketId, StoreError> {
     let bucket = row_key.get(2..18).and_then(BucketId::from_slice);
-    bucket.ok_or_else(|| short_key(table, row_key))
+    bucket.ok_or_else(|| short_key_error(table, row_key))
 }
 
 /// The objects, bytes and versions that a row adds to its bucket's counters.
-pub(super) fn weight(row_key: &[u8], row: Option<&ObjectRow>) -> (i64, i128, i64) {
+pub(super) fn counter_contribution(row_key: &[u8], row: Option<&ObjectRow>) -> (i64, i128, i64) {
     let Some(row) = row.filter(|row| row.content != Content::Deleted) else { return (0, 0, 0) };
     let size = row.content.meta().map_or(0, |meta| i128::from(meta.size));
     if key::is_version(row_key) {
@@ -47,91 +47,99 @@ pub(super) fn weight(row_key: &[u8], row: Option<&ObjectRow>) -> (i64, i128, i64
     }
 }
 
-fn count(
-    body: &mut Body<'_>,
+fn count_object(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     before: Option<&ObjectRow>,
     after: Option<&ObjectRow>,
 ) -> Result<(), StoreError> {
-    let (objects_before, bytes_before, versions_before) = weight(row_key, before);
-    let (objects, bytes, versions) = weight(row_key, after);
-    let bucket = bucket_of(Table::Object, row_key)?;
-    body.count(bucket, objects - objects_before, bytes - bytes_before, 0)?;
-    body.count_versions(bucket, versions - versions_before)
+    let (objects_before, bytes_before, versions_before) = counter_contribution(row_key, before);
+    let (objects, bytes, versions) = counter_contribution(row_key, after);
+    let bucket = parse_bucket_id(Table::Object, row_key)?;
+    applier.add_to_counters(bucket, objects - objects_before, bytes - bytes_before, 0)?;
+    applier.add_versions(bucket, versions - versions_before)
 }
 
-pub(super) fn object(
-    body: &mut Body<'_>,
+pub(super) fn on_object_merged(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     merged: &Merged<ObjectRow>,
     inline: Option<&[u8]>,
 ) -> Result<(), StoreError> {
-    let Merged { before, incoming, after, write } = merged;
-    let position = position_of(Table::Object, row_key)?;
-    let is_counted = body.is_counted;
+    let Merged { before, incoming, after, bytes_to_write } = merged;
+    let position = parse_position(Table::Object, row_key)?;
+    let is_counted = applier.replaces_damaged;
     let is_current = after.is_same_version(incoming);
     if !is_current || before.as_ref().is_some_and(|before| before.is_same_version(after)) {
         // The incoming row lost, or its hooks ran when it was first stored. Changed tags and ACLs need no hooks.
         if let (Content::Inline(meta), Some(payload), true) =
             (&incoming.content, inline, is_current)
         {
-            restore_payload(body, position, incoming.version, meta, payload)?;
+            restore_payload(applier, position, incoming.version, meta, payload)?;
         }
         if before.as_ref().is_some_and(|before| before.slot != after.slot) {
             // A null version from before versioning gets a row of its own.
-            count(body, row_key, before.as_ref(), Some(after))?;
+            count_object(applier, row_key, before.as_ref(), Some(after))?;
         }
-        if let (Content::Deleted, Some(tombstone)) = (&after.content, write) {
+        if let (Content::Deleted, Some(tombstone)) = (&after.content, bytes_to_write) {
             // Concurrent tagging has changed the tombstone's bytes, and collection needs an exact match.
-            collect(body, Table::Object, row_key, tombstone)?;
+            queue_collection(applier, Table::Object, row_key, tombstone)?;
         }
     } else {
-        won(body, row_key, position, merged, inline)?;
-        if let (Content::Deleted, Some(tombstone)) = (&after.content, write) {
-            collect(body, Table::Object, row_key, tombstone)?;
+        store_winner_payload(applier, row_key, position, merged, inline)?;
+        if let (Content::Deleted, Some(tombstone)) = (&after.content, bytes_to_write) {
+            queue_collection(applier, Table::Object, row_key, tombstone)?;
             if key::is_version(row_key)
-                && needs_promotion(&*body.writer, row_key, before.as_ref(), after)?
+                && needs_promotion(&*applier.writer, row_key, before.as_ref(), after)?
             {
-                promote(body, row_key)?;
+                queue_promotion(applier, row_key)?;
             }
         }
-        count(body, row_key, before.as_ref(), Some(after))?;
+        count_object(applier, row_key, before.as_ref(), Some(after))?;
     }
     let Some(before) = before else { return Ok(()) };
-    let (loser, inline, kept) = match before.place().cmp(&incoming.place()) {
+    let (loser, inline, kept) = match before.write_order().cmp(&incoming.write_order()) {
         Ordering::Equal => return Ok(()),
         // Its data may be gone, so it is kept only if every replica keeps it.
-        Ordering::Greater => (incoming, inline, keep_loser(row_key, incoming, after)),
-        Ordering::Less => (before, None, keep_replaced(&*body.writer, row_key, before, after)?),
+        Ordering::Greater => (incoming, inline, version_row_of_loser(row_key, incoming, after)),
+        Ordering::Less => {
+            (before, None, version_row_of_replaced(&*applier.writer, row_key, before, after)?)
+        }
     };
     if !key::is_version(row_key) {
-        note_replaced(body, row_key, before, incoming);
+        record_replacement(applier, row_key, before, incoming);
     }
     match kept {
         Some((key, version)) => {
-            body.merge(Table::Object, &key, &table::encode(&version), inline)?
+            applier.merge(Table::Object, &key, &table::encode(&version), inline)?
         }
-        None => drop_content(body, row_key, position, loser, Some(after))?,
+        None => drop_content(applier, row_key, position, loser, Some(after))?,
     }
-    look_for_null(body, row_key, after)?;
+    promote_remaining_null(applier, row_key, after)?;
     // Merging a version row above may have overwritten the flag.
-    body.is_counted = is_counted;
+    applier.replaces_damaged = is_counted;
     Ok(())
 }
 
 /// Records which of two versions of an object has replaced the other, for the writer of the older one.
-fn note_replaced(body: &mut Body<'_>, row_key: &[u8], before: &ObjectRow, incoming: &ObjectRow) {
-    if before.place() < incoming.place() {
-        return body.writer.replaced().add(body.at, row_key, before.version);
+fn record_replacement(
+    applier: &mut BatchApplier<'_>,
+    row_key: &[u8],
+    before: &ObjectRow,
+    incoming: &ObjectRow,
+) {
+    if before.write_order() < incoming.write_order() {
+        return applier.writer.replaced_versions().add(applier.at, row_key, before.version);
     }
-    let (op, by) = (body.op, before.stamp());
-    let stood = body.writer.replaced().has(body.at, row_key, incoming.version);
-    body.applied.superseded.push(Superseded { op, by, stood });
-    body.applied.superseded_by = body.applied.superseded_by.max(Some(by));
+    let (op, by) = (applier.op_index, before.stamp());
+    let stood =
+        applier.writer.replaced_versions().was_replaced(applier.at, row_key, incoming.version);
+    applier.applied.superseded.push(Superseded { op, by, stood });
+    applier.applied.superseded_by = applier.applied.superseded_by.max(Some(by));
 }
 
-fn won(
-    body: &mut Body<'_>,
+fn store_winner_payload(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     position: Position,
     merged: &Merged<ObjectRow>,
@@ -140,7 +148,7 @@ fn won(
     let row = &merged.after;
     match (&row.content, inline) {
         (Content::Inline(_), Some(payload)) => {
-            body.writer.put(Table::Inline, &key::inline(position, row.version), payload)
+            applier.writer.put(Table::Inline, &key::inline(position, row.version), payload)
         }
         // The payload came with the object row. If it is damaged here, another replica may have it.
         (Content::Inline(_), None) if key::is_version(row_key) => Ok(()),
@@ -160,38 +168,38 @@ fn won(
 
 /// Restores a payload that is missing or damaged.
 fn restore_payload(
-    body: &mut Body<'_>,
+    applier: &mut BatchApplier<'_>,
     position: Position,
     version: VersionId,
     meta: &Meta,
     payload: &[u8],
 ) -> Result<(), StoreError> {
-    match payload_of(&*body.writer, position, version, meta.size) {
+    match read_payload(&*applier.writer, position, version, meta.size) {
         Ok(_) => Ok(()),
         Err(StoreError::Damaged { .. }) => {
-            body.writer.put(Table::Inline, &key::inline(position, version), payload)
+            applier.writer.put(Table::Inline, &key::inline(position, version), payload)
         }
         Err(error) => Err(error),
     }
 }
 
 /// Runs before an object row is removed, usually a collected tombstone.
-pub(super) fn object_removed(
-    body: &mut Body<'_>,
+pub(super) fn on_object_removed(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     row: &ObjectRow,
 ) -> Result<(), StoreError> {
-    let position = position_of(Table::Object, row_key)?;
-    if key::is_version(row_key) || !is_shared(&*body.writer, row_key, row)? {
-        drop_content(body, row_key, position, row, None)?;
+    let position = parse_position(Table::Object, row_key)?;
+    if key::is_version(row_key) || !is_payload_shared(&*applier.writer, row_key, row)? {
+        drop_content(applier, row_key, position, row, None)?;
     }
-    count(body, row_key, Some(row), None)
+    count_object(applier, row_key, Some(row), None)
 }
 
 /// Drops the data of the losing row, unless the winner has the same data. Blocks and parts stay listed for as long as
 /// an unreferenced block stays on disk: a GET that has read the losing row continues to read their lists, page by page.
 fn drop_content(
-    body: &mut Body<'_>,
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     position: Position,
     loser: &ObjectRow,
@@ -201,18 +209,18 @@ fn drop_content(
         // A conditional write that was completed under another ballot.
         return Ok(());
     }
-    if key::is_version(row_key) && is_current(&*body.writer, row_key, loser)? {
+    if key::is_version(row_key) && is_current(&*applier.writer, row_key, loser)? {
         // The data is dropped when another version replaces the object row.
         return Ok(());
     }
-    if is_kept_under_id(&*body.writer, row_key, loser)? {
+    if is_kept_under_id(&*applier.writer, row_key, loser)? {
         return Ok(());
     }
-    let due = body.at.after(body.delays.block);
+    let due = applier.at.after(applier.delays.block);
     match (&loser.content, winner.map(|row| &row.content)) {
         (Content::Deleted | Content::Marker, _) => Ok(()),
         (Content::Inline(_), _) => {
-            body.writer.delete(Table::Inline, &key::inline(position, loser.version))
+            applier.writer.delete(Table::Inline, &key::inline(position, loser.version))
         }
         (Content::Blocks(_, lost), Some(Content::Blocks(_, kept))) if lost.data == kept.data => {
             Ok(())
@@ -222,108 +230,114 @@ fn drop_content(
         }
         (Content::Blocks(_, lost), _) => {
             let unless = Some(row_key.to_vec());
-            body.enqueue(due, &QueueItem::DropData { position, data: lost.data, unless })
+            applier.enqueue(due, &QueueItem::DropData { position, data: lost.data, unless })
         }
         (Content::Parts(_, lost), _) => {
             let unless = Some(row_key.to_vec());
             let (upload, aborted) = (lost.upload, None);
-            body.enqueue(due, &QueueItem::DropUpload { position, upload, unless, aborted })
+            applier.enqueue(due, &QueueItem::DropUpload { position, upload, unless, aborted })
         }
     }
 }
 
-fn collect(
-    body: &mut Body<'_>,
+fn queue_collection(
+    applier: &mut BatchApplier<'_>,
     table: Table,
     row_key: &[u8],
     tombstone: &[u8],
 ) -> Result<(), StoreError> {
-    let due = body.at.after(body.delays.tombstone);
+    let due = applier.at.after(applier.delays.tombstone);
     let (key, value) = (row_key.to_vec(), tombstone.to_vec());
-    body.enqueue(due, &QueueItem::Collect { table: u8::from(table), key, value, since: None })
+    applier.enqueue(due, &QueueItem::Collect { table: u8::from(table), key, value, since: None })
 }
 
-pub(super) fn upload_of(row_key: &[u8]) -> Result<(Position, VersionId), StoreError> {
-    let parts = key::upload_parts(row_key).ok_or_else(|| short_key(Table::Upload, row_key))?;
-    Ok((position_of(Table::Upload, row_key)?, parts.1))
+pub(super) fn parse_upload_key(row_key: &[u8]) -> Result<(Position, VersionId), StoreError> {
+    let parts =
+        key::parse_key_and_id(row_key).ok_or_else(|| short_key_error(Table::Upload, row_key))?;
+    Ok((parse_position(Table::Upload, row_key)?, parts.1))
 }
 
-pub(super) fn upload(
-    body: &mut Body<'_>,
+pub(super) fn on_upload_merged(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     merged: &Merged<UploadRow>,
 ) -> Result<(), StoreError> {
-    let Merged { before, after, incoming: _, write } = merged;
+    let Merged { before, after, incoming: _, bytes_to_write } = merged;
     if before.as_ref() == Some(after) {
         return Ok(());
     }
-    let (position, upload) = upload_of(row_key)?;
+    let (position, upload) = parse_upload_key(row_key)?;
     let opened = i64::from(after.is_open());
     if after.is_open() {
-        open_upload(body, row_key)?;
+        start_counting_parts(applier, row_key)?;
     } else {
-        close_upload(body, row_key)?;
+        stop_counting_parts(applier, row_key)?;
     }
     if let UploadRow::Closed { etag } = after {
         let job = match etag {
             Some(_) => QueueItem::TidyUpload { position, upload },
-            None => drop_aborted(row_key, position, upload),
+            None => drop_upload_job(row_key, position, upload),
         };
-        body.enqueue(body.at, &job)?;
-        let tombstone = write.as_ref().expect("a row that changed is written");
-        collect(body, Table::Upload, row_key, tombstone)?;
+        applier.enqueue(applier.at, &job)?;
+        let tombstone = bytes_to_write.as_ref().expect("a row that changed is written");
+        queue_collection(applier, Table::Upload, row_key, tombstone)?;
     }
     let was_open = i64::from(before.as_ref().is_some_and(UploadRow::is_open));
-    body.count(bucket_of(Table::Upload, row_key)?, 0, 0, opened - was_open)
+    applier.add_to_counters(parse_bucket_id(Table::Upload, row_key)?, 0, 0, opened - was_open)
 }
 
-fn drop_aborted(row_key: &[u8], position: Position, upload: VersionId) -> QueueItem {
-    let aborted = key::object_beside(row_key).map(|(object, _)| object);
+fn drop_upload_job(row_key: &[u8], position: Position, upload: VersionId) -> QueueItem {
+    let aborted = key::object_of_upload(row_key).map(|(object, _)| object);
     QueueItem::DropUpload { position, upload, unless: None, aborted }
 }
 
 /// Runs before an upload row is removed, usually one that was closed long ago.
-pub(super) fn upload_removed(
-    body: &mut Body<'_>,
+pub(super) fn on_upload_removed(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     row: &UploadRow,
 ) -> Result<(), StoreError> {
     if !row.is_open() {
         return Ok(());
     }
-    let (position, upload) = upload_of(row_key)?;
-    body.enqueue(body.at, &drop_aborted(row_key, position, upload))?;
-    close_upload(body, row_key)?;
-    body.count(bucket_of(Table::Upload, row_key)?, 0, 0, -1)
+    let (position, upload) = parse_upload_key(row_key)?;
+    applier.enqueue(applier.at, &drop_upload_job(row_key, position, upload))?;
+    stop_counting_parts(applier, row_key)?;
+    applier.add_to_counters(parse_bucket_id(Table::Upload, row_key)?, 0, 0, -1)
 }
 
 /// Adds the parts of an upload to its bucket's counter, now and as they arrive.
-pub(super) fn open_upload(body: &mut Body<'_>, row_key: &[u8]) -> Result<(), StoreError> {
-    let (position, upload) = upload_of(row_key)?;
+pub(super) fn start_counting_parts(
+    applier: &mut BatchApplier<'_>,
+    row_key: &[u8],
+) -> Result<(), StoreError> {
+    let (position, upload) = parse_upload_key(row_key)?;
     let key = key::intent(position, upload);
-    if counted_upload(&*body.writer, &key)?.is_some() {
+    if find_upload_bucket(&*applier.writer, &key)?.is_some() {
         return Ok(());
     }
-    let bucket = bucket_of(Table::Upload, row_key)?;
-    body.writer.put(Table::OpenUpload, &key, &table::encode(&OpenUploadRow { bucket }))?;
-    body.count_parts(bucket, i128::from(parts_size(&*body.writer, &key)?))
+    let bucket = parse_bucket_id(Table::Upload, row_key)?;
+    applier.writer.put(Table::OpenUpload, &key, &table::encode(&OpenUploadRow { bucket }))?;
+    applier.add_part_bytes(bucket, i128::from(total_part_bytes(&*applier.writer, &key)?))
 }
 
 /// Subtracts the parts of an upload from its bucket's counter: they now belong to an object, or their data is being
 /// dropped. Reads at most 10,000 rows.
-fn close_upload(body: &mut Body<'_>, row_key: &[u8]) -> Result<(), StoreError> {
-    let (position, upload) = upload_of(row_key)?;
+fn stop_counting_parts(applier: &mut BatchApplier<'_>, row_key: &[u8]) -> Result<(), StoreError> {
+    let (position, upload) = parse_upload_key(row_key)?;
     let key = key::intent(position, upload);
-    let bucket = counted_upload(&*body.writer, &key)?;
-    body.writer.delete(Table::OpenUpload, &key)?;
+    let bucket = find_upload_bucket(&*applier.writer, &key)?;
+    applier.writer.delete(Table::OpenUpload, &key)?;
     match bucket {
-        Some(bucket) => body.count_parts(bucket, -i128::from(parts_size(&*body.writer, &key)?)),
+        Some(bucket) => {
+            applier.add_part_bytes(bucket, -i128::from(total_part_bytes(&*applier.writer, &key)?))
+        }
         None => Ok(()),
     }
 }
 
 /// The bucket whose counter includes the parts of this upload, given the key of the upload's intent.
-pub(super) fn counted_upload(
+pub(super) fn find_upload_bucket(
     snapshot: &dyn Snapshot,
     upload: &[u8],
 ) -> Result<Option<BucketId>, StoreError> {
@@ -339,7 +353,7 @@ pub(super) fn counted_upload(
 }
 
 /// The total size of an upload's parts on this node.
-pub(super) fn parts_size(snapshot: &dyn Snapshot, upload: &[u8]) -> Result<u64, StoreError> {
+pub(super) fn total_part_bytes(snapshot: &dyn Snapshot, upload: &[u8]) -> Result<u64, StoreError> {
     let until = key::after_prefix(upload);
     let mut cursor = snapshot.cursor(Table::Part, upload, until.as_deref())?;
     let mut size = 0_u64;
@@ -356,132 +370,141 @@ fn part_size(value: &[u8]) -> Result<u64, StoreError> {
     table::decode::<PartRow>(Table::Part, value).map(|row| row.size)
 }
 
-fn resize_part(body: &mut Body<'_>, row_key: &[u8], by: i128) -> Result<(), StoreError> {
-    let upload = row_key.get(..18).ok_or_else(|| short_key(Table::Part, row_key))?;
-    match counted_upload(&*body.writer, upload)? {
-        Some(bucket) => body.count_parts(bucket, by),
+fn count_part_bytes(
+    applier: &mut BatchApplier<'_>,
+    row_key: &[u8],
+    delta: i128,
+) -> Result<(), StoreError> {
+    let upload = row_key.get(..18).ok_or_else(|| short_key_error(Table::Part, row_key))?;
+    match find_upload_bucket(&*applier.writer, upload)? {
+        Some(bucket) => applier.add_part_bytes(bucket, delta),
         None => Ok(()),
     }
 }
 
 /// Runs before a part row is removed.
-pub(super) fn part_removed(
-    body: &mut Body<'_>,
+pub(super) fn on_part_removed(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     value: &[u8],
 ) -> Result<(), StoreError> {
     let size = part_size(value)?;
-    resize_part(body, row_key, -i128::from(size))
+    count_part_bytes(applier, row_key, -i128::from(size))
 }
 
 /// Drops the blocks of the earlier upload of the same part.
-pub(super) fn part(
-    body: &mut Body<'_>,
+pub(super) fn on_part_merged(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     merged: &Merged<PartRow>,
 ) -> Result<(), StoreError> {
-    if !body.is_counted {
+    if !applier.replaces_damaged {
         let size = |row: &PartRow| i128::from(row.size);
         let size_before = merged.before.as_ref().map_or(0, size);
-        resize_part(body, row_key, size(&merged.after) - size_before)?;
+        count_part_bytes(applier, row_key, size(&merged.after) - size_before)?;
     }
     let Some(before) = &merged.before else { return Ok(()) };
-    let position = position_of(Table::Part, row_key)?;
+    let position = parse_position(Table::Part, row_key)?;
     let upload = row_key.get(2..18).and_then(VersionId::from_slice);
-    let upload = upload.ok_or_else(|| short_key(Table::Part, row_key))?;
-    let at = body.at;
+    let upload = upload.ok_or_else(|| short_key_error(Table::Part, row_key))?;
+    let at = applier.at;
     for lost in [before.data, merged.incoming.data] {
         if lost != merged.after.data {
-            body.enqueue(at, &QueueItem::DropPart { position, upload, data: lost, since: None })?;
+            applier
+                .enqueue(at, &QueueItem::DropPart { position, upload, data: lost, since: None })?;
         }
     }
     Ok(())
 }
 
-pub(super) fn intent(
-    body: &mut Body<'_>,
+pub(super) fn on_intent_merged(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     merged: &Merged<IntentRow>,
 ) -> Result<(), StoreError> {
-    let Some(written) = &merged.write else { return Ok(()) };
+    let Some(written) = &merged.bytes_to_write else { return Ok(()) };
     match merged.after {
         IntentRow::Writing { .. } | IntentRow::Abandoned => Ok(()),
-        IntentRow::Done => collect(body, Table::Intent, row_key, written),
+        IntentRow::Done => queue_collection(applier, Table::Intent, row_key, written),
         IntentRow::Dropped => {
-            let position = position_of(Table::Intent, row_key)?;
+            let position = parse_position(Table::Intent, row_key)?;
             let data = row_key.get(2..).and_then(VersionId::from_slice);
-            let data = data.ok_or_else(|| short_key(Table::Intent, row_key))?;
-            body.enqueue(body.at, &QueueItem::DropData { position, data, unless: None })?;
-            collect(body, Table::Intent, row_key, written)
+            let data = data.ok_or_else(|| short_key_error(Table::Intent, row_key))?;
+            applier.enqueue(applier.at, &QueueItem::DropData { position, data, unless: None })?;
+            queue_collection(applier, Table::Intent, row_key, written)
         }
     }
 }
 
 /// Counts the block's live references. Runs after a reference was merged, and before one is removed (`after` is then
 /// `None`).
-pub(super) fn block_ref(
-    body: &mut Body<'_>,
+pub(super) fn on_block_ref_changed(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     before: Option<BlockRefRow>,
     after: Option<BlockRefRow>,
 ) -> Result<(), StoreError> {
-    let malformed = || short_key(Table::BlockRef, row_key);
+    let malformed = || short_key_error(Table::BlockRef, row_key);
     let (hash, data) = row_key.split_at_checked(32).ok_or_else(malformed)?;
     let block = Hash::from_slice(hash).ok_or_else(malformed)?;
     VersionId::from_slice(data).ok_or_else(malformed)?;
     let live = |row: Option<BlockRefRow>| i64::from(row.is_some_and(BlockRefRow::is_live));
     let change = live(after) - live(before);
-    if change == 0 || body.is_counted {
+    if change == 0 || applier.replaces_damaged {
         return Ok(());
     }
-    let refs = change_references(body, block, change)?;
-    if change > 0 && refs == 1 && body.stored != Some(block) {
+    let refs = change_refcount(applier, block, change)?;
+    if change > 0 && refs == 1 && applier.stored_block != Some(block) {
         // A new block whose file did not come with the reference: it may be missing on this node.
-        body.enqueue(body.at, &QueueItem::Fetch { block })?;
+        applier.enqueue(applier.at, &QueueItem::Fetch { block })?;
     }
     Ok(())
 }
 
 /// Changes a block's reference count, and returns the new one. At zero, the block is queued to be reaped.
-pub(super) fn change_references(
-    body: &mut Body<'_>,
+pub(super) fn change_refcount(
+    applier: &mut BatchApplier<'_>,
     block: Hash,
-    by: i64,
+    delta: i64,
 ) -> Result<u64, StoreError> {
     let key = key::block_count(block);
-    let counted = match body.writer.get(Table::BlockCount, &key)? {
+    let counted = match applier.writer.get(Table::BlockCount, &key)? {
         // The count is unknown until the repair of counters: the block is kept.
         Some(value) if is_damaged(Table::BlockCount, &value) => return Ok(u64::MAX),
         Some(value) => table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs,
         None => 0,
     };
-    let refs = counted.checked_add_signed(by).ok_or_else(|| StoreError::Damaged {
+    let refs = counted.checked_add_signed(delta).ok_or_else(|| StoreError::Damaged {
         table: Table::BlockCount,
-        reason: format!("block {block}: {counted} references cannot change by {by}"),
+        reason: format!("block {block}: {counted} references cannot change by {delta}"),
     })?;
-    let dropped = (refs == 0).then_some(body.at);
-    let row = BlockCountRow { refs, dropped };
-    body.writer.put(Table::BlockCount, &key, &table::encode(&row))?;
+    let unreferenced_at = (refs == 0).then_some(applier.at);
+    let row = BlockCountRow { refs, unreferenced_at };
+    applier.writer.put(Table::BlockCount, &key, &table::encode(&row))?;
     if refs == 0 {
-        let due = body.at.after(body.delays.block);
-        body.enqueue(due, &QueueItem::Reap { block })?;
-        if body.writer.get(Table::BlockError, &key)?.is_some() {
+        let due = applier.at.after(applier.delays.block);
+        applier.enqueue(due, &QueueItem::Reap { block })?;
+        if applier.writer.get(Table::BlockError, &key)?.is_some() {
             // A block without references is not missing.
-            body.writer.delete(Table::BlockError, &key)?;
+            applier.writer.delete(Table::BlockError, &key)?;
         }
     }
     Ok(refs)
 }
 
 /// Removes a row that this node no longer holds, and subtracts it from the counters.
-pub(super) fn forget(body: &mut Body<'_>, table: Table, row_key: &[u8]) -> Result<(), StoreError> {
-    let Some(value) = body.writer.get(table, row_key)? else { return Ok(()) };
+pub(super) fn forget_row(
+    applier: &mut BatchApplier<'_>,
+    table: Table,
+    row_key: &[u8],
+) -> Result<(), StoreError> {
+    let Some(value) = applier.writer.get(table, row_key)? else { return Ok(()) };
     if is_damaged(table, &value) {
         // Other nodes hold it now. What it added to the counters is unknown: they are wrong until the next repair of
         // tables.
-        return body.writer.delete(table, row_key);
+        return applier.writer.delete(table, row_key);
     }
-    if !SHARDED.contains(&table) {
+    if !SHARDED_TABLES.contains(&table) {
         let reason = "only sharded rows are forgotten".to_owned();
         return Err(StoreError::Damaged { table, reason });
     }
@@ -490,34 +513,41 @@ pub(super) fn forget(body: &mut Body<'_>, table: Table, row_key: &[u8]) -> Resul
         Table::Object => {
             let row: ObjectRow = table::decode(table, &value)?;
             if matches!(row.content, Content::Inline(_))
-                && !is_shared(&*body.writer, row_key, &row)?
+                && !is_payload_shared(&*applier.writer, row_key, &row)?
             {
-                let position = position_of(table, row_key)?;
-                body.writer.delete(Table::Inline, &key::inline(position, row.version))?;
+                let position = parse_position(table, row_key)?;
+                applier.writer.delete(Table::Inline, &key::inline(position, row.version))?;
             }
-            count(body, row_key, Some(&row), None)?;
+            count_object(applier, row_key, Some(&row), None)?;
         }
         Table::Upload => {
             let row: UploadRow = table::decode(table, &value)?;
-            close_upload(body, row_key)?;
-            body.count(bucket_of(table, row_key)?, 0, 0, -i64::from(row.is_open()))?;
+            stop_counting_parts(applier, row_key)?;
+            applier.add_to_counters(
+                parse_bucket_id(table, row_key)?,
+                0,
+                0,
+                -i64::from(row.is_open()),
+            )?;
         }
-        Table::Part => part_removed(body, row_key, &value)?,
-        Table::BlockRef => block_ref(body, row_key, Some(table::decode(table, &value)?), None)?,
+        Table::Part => on_part_removed(applier, row_key, &value)?,
+        Table::BlockRef => {
+            on_block_ref_changed(applier, row_key, Some(table::decode(table, &value)?), None)?
+        }
         _ => {}
     }
-    body.delete(table, row_key)
+    applier.delete_row(table, row_key)
 }
 
 /// Runs after a reference was merged. A dropped one is kept as a tombstone until every replica has it.
-pub(super) fn dropped_ref(
-    body: &mut Body<'_>,
+pub(super) fn collect_dropped_ref(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     merged: &Merged<BlockRefRow>,
 ) -> Result<(), StoreError> {
-    match (merged.after, &merged.write) {
+    match (merged.after, &merged.bytes_to_write) {
         (BlockRefRow::Dropped, Some(tombstone)) => {
-            collect(body, Table::BlockRef, row_key, tombstone)
+            queue_collection(applier, Table::BlockRef, row_key, tombstone)
         }
         (BlockRefRow::Dropped, None) | (BlockRefRow::Live { .. }, _) => Ok(()),
     }

@@ -25,117 +25,124 @@ use mews_base::id::Hash;
 
 use super::{Applied, Batch, Outcome, StoreError};
 
-/// The beginning of a journal: name and number of the format. The run's ID follows, and the [`Syncs`].
-const NAME: &str = "mews-journal 2 ";
+/// The beginning of a journal: name and number of the format. The run's ID follows, and the [`SyncPolicy`].
+const HEADER_V2: &str = "mews-journal 2 ";
 
 /// The first format: only for `metadata_fsync = false`, with records one after another. The ID of the machine's boot
 /// follows.
-const NAME_1: &str = "mews-journal 1 ";
+const HEADER_V1: &str = "mews-journal 1 ";
 
-/// Stands for [`Syncs::Each`].
-const EACH: &str = "synced";
+/// Stands for [`SyncPolicy::EachRecord`].
+const SYNCED_FLAG: &str = "synced";
 
 /// The unit of writes: a page of the operating system, and at least a sector of any disk.
-const BLOCK: usize = 4 << 10;
+const PAGE_BYTES: usize = 4 << 10;
 
 /// The length of a journal. A small board replays it within two seconds.
-pub const BYTES: usize = 4 << 20;
+pub const JOURNAL_BYTES: usize = 4 << 20;
 
 /// A random ID of one run of the process.
 pub type RunId = [u8; 16];
 
 /// When records are synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Syncs<'a> {
+pub enum SyncPolicy<'a> {
     /// Before each transaction is committed.
-    Each,
+    EachRecord,
     /// Once a second. Has the ID of the machine's current boot; empty on systems without one.
-    Later { machine: &'a str },
+    Periodic { boot_id: &'a str },
 }
 
 /// The contents of a new journal without records.
-pub fn blank(run: &RunId, syncs: Syncs<'_>, bytes: usize) -> Vec<u8> {
+pub fn empty_journal(run: &RunId, syncs: SyncPolicy<'_>, bytes: usize) -> Vec<u8> {
     let run = hex::encode(run);
     let mut blank = match syncs {
-        Syncs::Each => format!("{NAME}{run} {EACH}\n"),
-        Syncs::Later { machine } => format!("{NAME}{run} {machine}\n"),
+        SyncPolicy::EachRecord => format!("{HEADER_V2}{run} {SYNCED_FLAG}\n"),
+        SyncPolicy::Periodic { boot_id } => format!("{HEADER_V2}{run} {boot_id}\n"),
     }
     .into_bytes();
-    blank.resize(bytes.max(BLOCK), 0);
+    blank.resize(bytes.max(PAGE_BYTES), 0);
     blank
 }
 
 /// The contents of a journal after an unclean shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remains<'a> {
+pub struct RecoveredJournal<'a> {
     /// Whether the last records may be missing, because the machine may have been down before their sync.
-    pub torn: bool,
-    pub records: Records<'a>,
+    pub may_be_truncated: bool,
+    pub records: JournalRecords<'a>,
 }
 
 /// Why a journal cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unreadable {
+pub enum JournalError {
     /// A later release has written it.
     Newer,
     Damaged,
 }
 
-impl Remains<'_> {
+impl RecoveredJournal<'_> {
     /// The run that has written it; `None` in the first format.
-    pub(super) fn run(&self) -> Option<RunId> {
+    pub(super) fn run_id(&self) -> Option<RunId> {
         self.records.run.as_slice().try_into().ok()
     }
 }
 
 /// Parses the header of a journal.
-pub fn open<'a>(bytes: &'a [u8], machine: &str) -> Result<Remains<'a>, Unreadable> {
-    parse(bytes, machine).ok_or_else(|| {
-        let known = [NAME, NAME_1].iter().any(|name| bytes.starts_with(name.as_bytes()));
-        let ours = bytes.starts_with(b"mews-journal ") && !known;
-        if ours { Unreadable::Newer } else { Unreadable::Damaged }
+pub fn parse_journal<'a>(
+    bytes: &'a [u8],
+    boot_id: &str,
+) -> Result<RecoveredJournal<'a>, JournalError> {
+    parse_header(bytes, boot_id).ok_or_else(|| {
+        let known = [HEADER_V2, HEADER_V1].iter().any(|name| bytes.starts_with(name.as_bytes()));
+        let is_newer = bytes.starts_with(b"mews-journal ") && !known;
+        if is_newer { JournalError::Newer } else { JournalError::Damaged }
     })
 }
 
-fn parse<'a>(bytes: &'a [u8], machine: &str) -> Option<Remains<'a>> {
+fn parse_header<'a>(bytes: &'a [u8], boot_id: &str) -> Option<RecoveredJournal<'a>> {
     let end = bytes.iter().position(|byte| *byte == b'\n')?;
     let header = std::str::from_utf8(&bytes[..end]).ok()?;
-    let torn = |written: &str| machine.is_empty() || written != machine;
-    if let Some(written) = header.strip_prefix(NAME_1) {
+    let torn = |written: &str| boot_id.is_empty() || written != boot_id;
+    if let Some(written) = header.strip_prefix(HEADER_V1) {
         let bytes = &bytes[end + 1..];
-        let records = Records { run: Vec::new(), block: 1, bytes, expected: None };
-        return Some(Remains { torn: torn(written), records });
+        let records = JournalRecords { run: Vec::new(), alignment: 1, bytes, next_number: None };
+        return Some(RecoveredJournal { may_be_truncated: torn(written), records });
     }
-    let (run, syncs) = header.strip_prefix(NAME)?.split_once(' ')?;
-    let (run, bytes) = (hex::decode(run).ok()?, bytes.get(BLOCK..)?);
-    let records = Records { run, block: BLOCK, bytes, expected: None };
-    Some(Remains { torn: syncs != EACH && torn(syncs), records })
+    let (run, syncs) = header.strip_prefix(HEADER_V2)?.split_once(' ')?;
+    let (run, bytes) = (hex::decode(run).ok()?, bytes.get(PAGE_BYTES..)?);
+    let records = JournalRecords { run, alignment: PAGE_BYTES, bytes, next_number: None };
+    Some(RecoveredJournal { may_be_truncated: syncs != SYNCED_FLAG && torn(syncs), records })
 }
 
 /// The head of a record: length of the body, record number, and a checksum of run, number and body.
-const HEAD: usize = 4 + 8 + CHECKSUM;
-const CHECKSUM: usize = 16;
+const RECORD_HEAD_LEN: usize = 4 + 8 + CHECKSUM_LEN;
+const CHECKSUM_LEN: usize = 16;
 
-pub(super) const START: u64 = BLOCK as u64;
+pub(super) const FIRST_RECORD_OFFSET: u64 = PAGE_BYTES as u64;
 
 /// Encodes a record, with zeros up to the end of its last page.
-pub(super) fn record(run: &RunId, number: u64, batches: &[(&Batch, Option<Hash>)]) -> Vec<u8> {
-    let mut bytes = vec![0; HEAD];
+pub(super) fn encode_record(
+    run: &RunId,
+    number: u64,
+    batches: &[(&Batch, Option<Hash>)],
+) -> Vec<u8> {
+    let mut bytes = vec![0; RECORD_HEAD_LEN];
     ciborium::into_writer(batches, &mut bytes)
         .expect("batches are plain data and memory does not fail");
-    let len = u32::try_from(bytes.len() - HEAD).expect("a group is bounded far below");
+    let len = u32::try_from(bytes.len() - RECORD_HEAD_LEN).expect("a group is bounded far below");
     bytes[..4].copy_from_slice(&len.to_be_bytes());
     bytes[4..12].copy_from_slice(&number.to_be_bytes());
-    let sum = checksum(run, number, &bytes[HEAD..]);
-    bytes[12..HEAD].copy_from_slice(&sum);
-    bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
+    let sum = record_checksum(run, number, &bytes[RECORD_HEAD_LEN..]);
+    bytes[12..RECORD_HEAD_LEN].copy_from_slice(&sum);
+    bytes.resize(bytes.len().next_multiple_of(PAGE_BYTES), 0);
     bytes
 }
 
-fn checksum(run: &[u8], number: u64, body: &[u8]) -> [u8; CHECKSUM] {
+fn record_checksum(run: &[u8], number: u64, body: &[u8]) -> [u8; CHECKSUM_LEN] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(run).update(&number.to_be_bytes()).update(body);
-    let mut sum = [0; CHECKSUM];
+    let mut sum = [0; CHECKSUM_LEN];
     hasher.finalize_xof().fill(&mut sum);
     sum
 }
@@ -143,53 +150,53 @@ fn checksum(run: &[u8], number: u64, body: &[u8]) -> [u8; CHECKSUM] {
 /// The records of a journal, up to the first that is incomplete or out of sequence. After a crash, only older records or
 /// garbage can follow it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Records<'a> {
+pub struct JournalRecords<'a> {
     /// Empty in the first format.
     run: Vec<u8>,
     /// Each record begins at a multiple of this many bytes.
-    block: usize,
+    alignment: usize,
     bytes: &'a [u8],
-    expected: Option<u64>,
+    next_number: Option<u64>,
 }
 
-impl<'a> Records<'a> {
+impl<'a> JournalRecords<'a> {
     /// The record at the beginning of these bytes: its number, which must pass the filter, and its body.
-    fn parse(
+    fn parse_record(
         &self,
         bytes: &'a [u8],
         is_wanted: impl FnOnce(u64) -> bool,
     ) -> Option<(u64, &'a [u8])> {
-        let (head, rest) = bytes.split_at_checked(HEAD)?;
+        let (head, rest) = bytes.split_at_checked(RECORD_HEAD_LEN)?;
         let len = usize::try_from(u32::from_be_bytes(head[..4].try_into().ok()?)).ok()?;
         let number = u64::from_be_bytes(head[4..12].try_into().ok()?);
         let body = rest.get(..len).filter(|_| is_wanted(number))?;
-        (checksum(&self.run, number, body) == head[12..]).then_some((number, body))
+        (record_checksum(&self.run, number, body) == head[12..]).then_some((number, body))
     }
 
     /// Whether a later record than this one remains behind the end. Only damage explains that, because a record is written
     /// after its predecessor. The first format does not allow to tell.
-    pub(super) fn has_later_than(&self, last: u64) -> bool {
-        let mut blocks = (0..self.bytes.len()).step_by(self.block).map(|at| &self.bytes[at..]);
-        self.block == BLOCK
-            && blocks.any(|bytes| self.parse(bytes, |number| number > last).is_some())
+    pub(super) fn has_record_after(&self, last: u64) -> bool {
+        let mut blocks = (0..self.bytes.len()).step_by(self.alignment).map(|at| &self.bytes[at..]);
+        self.alignment == PAGE_BYTES
+            && blocks.any(|bytes| self.parse_record(bytes, |number| number > last).is_some())
     }
 }
 
-impl Iterator for Records<'_> {
+impl Iterator for JournalRecords<'_> {
     /// The record's number and batches. An error if it is whole, but this release cannot decode it.
     type Item = (u64, io::Result<Vec<Batch>>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let follows = |number| self.expected.is_none_or(|expected| expected == number);
-        let (number, body) = self.parse(self.bytes, follows)?;
-        self.expected = number.checked_add(1);
-        let end = (HEAD + body.len()).next_multiple_of(self.block);
+        let follows = |number| self.next_number.is_none_or(|expected| expected == number);
+        let (number, body) = self.parse_record(self.bytes, follows)?;
+        self.next_number = number.checked_add(1);
+        let end = (RECORD_HEAD_LEN + body.len()).next_multiple_of(self.alignment);
         self.bytes = self.bytes.get(end..).unwrap_or_default();
-        Some((number, decode(body)))
+        Some((number, decode_batches(body)))
     }
 }
 
-fn decode(mut body: &[u8]) -> io::Result<Vec<Batch>> {
+fn decode_batches(mut body: &[u8]) -> io::Result<Vec<Batch>> {
     // `&mut` as everywhere: for another type of reader, all of the decoder would be in the program twice.
     let batches: Vec<(Batch, Option<Hash>)> =
         ciborium::from_reader(&mut body).map_err(io::Error::other)?;
@@ -198,7 +205,7 @@ fn decode(mut body: &[u8]) -> io::Result<Vec<Batch>> {
 }
 
 /// The batches of one transaction that have changed something.
-pub(super) fn applied<'b>(
+pub(super) fn applied_batches<'b>(
     batches: &'b [Batch],
     outcomes: &[Result<Outcome, StoreError>],
 ) -> Vec<(&'b Batch, Option<Hash>)> {
@@ -218,75 +225,78 @@ mod tests {
 
     const RUN: RunId = [3; 16];
 
-    fn batch(name: u8) -> Batch {
+    fn test_batch(name: u8) -> Batch {
         let op = Op::Remove { table: Table::Object, key: vec![name; 20] };
         Batch::new(Timestamp(u64::from(name)), vec![op])
     }
 
-    fn one(run: &RunId, number: u64) -> Vec<u8> {
-        let (one, two) = (batch(1), batch(2).with_stored(Hash([7; 32])));
-        record(run, number, &[(&one, one.stored), (&two, two.stored)])
+    fn test_record(run: &RunId, number: u64) -> Vec<u8> {
+        let (one, two) = (test_batch(1), test_batch(2).with_stored_block(Hash([7; 32])));
+        encode_record(run, number, &[(&one, one.stored), (&two, two.stored)])
     }
 
     /// A journal with these records, as left by a process.
-    fn journal(numbers: &[u64]) -> Vec<u8> {
-        let mut bytes = blank(&RUN, Syncs::Each, 0);
-        numbers.iter().for_each(|number| bytes.extend(one(&RUN, *number)));
+    fn build_journal(numbers: &[u64]) -> Vec<u8> {
+        let mut bytes = empty_journal(&RUN, SyncPolicy::EachRecord, 0);
+        numbers.iter().for_each(|number| bytes.extend(test_record(&RUN, *number)));
         bytes
     }
 
-    fn numbers(journal: &[u8]) -> Vec<u64> {
-        let remains = open(journal, "").expect("it has a header");
+    fn record_numbers(journal: &[u8]) -> Vec<u64> {
+        let remains = parse_journal(journal, "").expect("it has a header");
         remains.records.map(|(number, _)| number).collect()
     }
 
     #[test]
-    fn records_come_back_as_they_were_written() {
-        let bytes = journal(&[5, 6]);
-        let records = open(&bytes, "").expect("it has a header").records;
+    fn journal_records_round_trip() {
+        let bytes = build_journal(&[5, 6]);
+        let records = parse_journal(&bytes, "").expect("it has a header").records;
         let read: Vec<_> = records.map(|(n, batches)| (n, batches.expect("readable"))).collect();
-        let batches = vec![batch(1), batch(2).with_stored(Hash([7; 32]))];
+        let batches = vec![test_batch(1), test_batch(2).with_stored_block(Hash([7; 32]))];
         assert_eq!(read, [(5, batches.clone()), (6, batches)]);
     }
 
     #[test]
-    fn a_record_that_is_not_whole_or_not_the_next_is_the_end() {
-        let bytes = journal(&[5, 6, 7]);
-        let used = one(&RUN, 6).iter().rposition(|byte| *byte != 0).expect("it has bytes") + 1;
-        for at in 2 * BLOCK..2 * BLOCK + used {
+    fn journal_ends_at_a_torn_or_out_of_sequence_record() {
+        let bytes = build_journal(&[5, 6, 7]);
+        let used =
+            test_record(&RUN, 6).iter().rposition(|byte| *byte != 0).expect("it has bytes") + 1;
+        for at in 2 * PAGE_BYTES..2 * PAGE_BYTES + used {
             let mut bytes = bytes.clone();
             bytes[at] ^= 1;
-            assert_eq!(numbers(&bytes), [5], "changed at {at}");
-            assert_eq!(numbers(&bytes[..at]), [5], "cut at {at}");
+            assert_eq!(record_numbers(&bytes), [5], "changed at {at}");
+            assert_eq!(record_numbers(&bytes[..at]), [5], "cut at {at}");
         }
-        assert_eq!(numbers(&journal(&[5, 6, 3, 4])), [5, 6], "older ones behind");
-        assert_eq!(numbers(&journal(&[5, 7])), [5], "a gap");
+        assert_eq!(record_numbers(&build_journal(&[5, 6, 3, 4])), [5, 6], "older ones behind");
+        assert_eq!(record_numbers(&build_journal(&[5, 7])), [5], "a gap");
         let lost = |journal: &[u8], last| {
-            let mut records = open(journal, "").expect("it has a header").records;
+            let mut records = parse_journal(journal, "").expect("it has a header").records;
             records.by_ref().for_each(drop);
-            records.has_later_than(last)
+            records.has_record_after(last)
         };
-        assert!(lost(&journal(&[5, 7]), 5) && lost(&journal(&[5, 3, 4, 6]), 5));
-        assert!(!lost(&bytes, 7) && !lost(&journal(&[5, 6, 3, 4]), 6));
-        assert_eq!(numbers(&journal(&[])), []);
+        assert!(lost(&build_journal(&[5, 7]), 5) && lost(&build_journal(&[5, 3, 4, 6]), 5));
+        assert!(!lost(&bytes, 7) && !lost(&build_journal(&[5, 6, 3, 4]), 6));
+        assert_eq!(record_numbers(&build_journal(&[])), []);
     }
 
     #[test]
-    fn records_of_another_run_do_not_count() {
-        let mut bytes = journal(&[5]);
-        bytes.extend(one(&[4; 16], 6));
-        assert_eq!(numbers(&bytes), [5]);
+    fn journal_records_of_another_run_are_ignored() {
+        let mut bytes = build_journal(&[5]);
+        bytes.extend(test_record(&[4; 16], 6));
+        assert_eq!(record_numbers(&bytes), [5]);
     }
 
     #[test]
-    fn only_a_journal_that_is_synced_later_may_be_torn() {
-        let torn = |syncs, machine| open(&blank(&RUN, syncs, 0), machine).map(|left| left.torn);
-        assert_eq!(torn(Syncs::Each, "other"), Ok(false));
-        assert_eq!(torn(Syncs::Later { machine: "this" }, "this"), Ok(false));
-        assert_eq!(torn(Syncs::Later { machine: "this" }, "other"), Ok(true));
-        assert_eq!(torn(Syncs::Later { machine: "" }, ""), Ok(true));
-        assert_eq!(open(b"", "x"), Err(Unreadable::Damaged));
-        assert_eq!(open(b"mews-journal 3 x\n", "x"), Err(Unreadable::Newer));
+    fn only_a_periodically_synced_journal_may_be_truncated() {
+        let torn = |syncs, machine| {
+            parse_journal(&empty_journal(&RUN, syncs, 0), machine).map(|left| left.may_be_truncated)
+        };
+        assert_eq!(torn(SyncPolicy::EachRecord, "other"), Ok(false));
+        assert_eq!(torn(SyncPolicy::Periodic { boot_id: "this" }, "this"), Ok(false));
+        assert_eq!(torn(SyncPolicy::Periodic { boot_id: "this" }, "other"), Ok(true));
+        assert_eq!(torn(SyncPolicy::Periodic { boot_id: "" }, ""), Ok(true));
+        assert_eq!(parse_journal(b"", "x"), Err(JournalError::Damaged));
+        assert_eq!(parse_journal(b"mews-journal 3 x\n", "x"), Err(JournalError::Newer));
     }
 
     /// Written by the last release with this format.
@@ -294,11 +304,14 @@ mod tests {
     fn journals_of_the_first_format_are_read() {
         let text = include_str!("../../../testdata/encodings/journal-1.txt");
         let bytes = hex::decode(text.trim()).expect("hexadecimal");
-        let left = open(&bytes, "this-start").expect("it has a header");
-        assert!(!left.torn && open(&bytes, "another").is_ok_and(|left| left.torn));
+        let left = parse_journal(&bytes, "this-start").expect("it has a header");
+        assert!(
+            !left.may_be_truncated
+                && parse_journal(&bytes, "another").is_ok_and(|left| left.may_be_truncated)
+        );
         let read: Vec<_> =
             left.records.map(|(n, batches)| (n, batches.expect("readable"))).collect();
-        let batches = vec![batch(1), batch(2).with_stored(Hash([7; 32]))];
+        let batches = vec![test_batch(1), test_batch(2).with_stored_block(Hash([7; 32]))];
         assert_eq!(read, [(5, batches.clone()), (6, batches)]);
     }
 }

@@ -11,21 +11,21 @@ use crate::table::{
 };
 
 /// The prefix of the rows' keys. The ID of the encryption key follows.
-pub const PREFIX: &[u8] = b"key/";
+pub const ROW_KEY_PREFIX: &[u8] = b"key/";
 
 /// The ID of an encryption key of the cluster.
 pub type KeyId = [u8; 8];
 
 pub fn row_key(id: KeyId) -> Vec<u8> {
-    [PREFIX, &id].concat()
+    [ROW_KEY_PREFIX, &id].concat()
 }
 
 pub fn parse_row_key(row_key: &[u8]) -> Option<KeyId> {
-    row_key.strip_prefix(PREFIX)?.try_into().ok()
+    row_key.strip_prefix(ROW_KEY_PREFIX)?.try_into().ok()
 }
 
 /// The key of the cluster that data with this encryption needs.
-pub fn find_needed(sse: Option<Sse>) -> Option<KeyId> {
+pub fn find_cluster_key(sse: Option<Sse>) -> Option<KeyId> {
     match sse?.key {
         SseKey::Cluster(id) => Some(id),
         SseKey::Customer(_) => None,
@@ -33,7 +33,7 @@ pub fn find_needed(sse: Option<Sse>) -> Option<KeyId> {
 }
 
 pub(super) fn record_use(writer: &mut dyn Writer, sse: Option<Sse>) -> Result<(), StoreError> {
-    let Some(id) = find_needed(sse) else { return Ok(()) };
+    let Some(id) = find_cluster_key(sse) else { return Ok(()) };
     let (row_key, used) = (row_key(id), table::encode(&true));
     if writer.get(Table::Meta, &row_key)?.as_ref() == Some(&used) {
         return Ok(());
@@ -42,8 +42,12 @@ pub(super) fn record_use(writer: &mut dyn Writer, sse: Option<Sse>) -> Result<()
 }
 
 /// The keys that rows of this node may need.
-pub fn list_used(snapshot: &dyn Snapshot) -> Result<Vec<KeyId>, StoreError> {
-    let mut cursor = snapshot.cursor(Table::Meta, PREFIX, key::after_prefix(PREFIX).as_deref())?;
+pub fn list_used_keys(snapshot: &dyn Snapshot) -> Result<Vec<KeyId>, StoreError> {
+    let mut cursor = snapshot.cursor(
+        Table::Meta,
+        ROW_KEY_PREFIX,
+        key::after_prefix(ROW_KEY_PREFIX).as_deref(),
+    )?;
     let mut ids = Vec::new();
     while cursor.advance()? {
         ids.extend(parse_row_key(cursor.key()));

@@ -1,9 +1,9 @@
 //! Local metadata: the transaction body, the reads and the table engine.
 //!
-//! [`apply`](apply::apply) is the *transaction body*: a synchronous pure function over [`Writer`] that makes all
+//! [`apply`](apply::apply_batch) is the *transaction body*: a synchronous pure function over [`Writer`] that makes all
 //! changes of one [`Batch`], with hooks, counters and queues. The *commit* is an effect. The shell collects the batches
 //! that arrive during a sync, applies them in one transaction, commits durably once, and then completes the waiters.
-//! Reads ([`read`](read::read)) run on snapshots and never wait for the writer.
+//! Reads ([`read`](read::answer_read)) run on snapshots and never wait for the writer.
 
 #![forbid(unsafe_code)]
 // Tests may match one variant and ignore all others, including future ones.
@@ -37,45 +37,47 @@ mod versions;
 
 pub use mews_base::{error::StoreError, table::Table};
 
-pub use answer::{Answer, Entry, Found, From, List, Listing, Read, Rows, Witness};
+pub use answer::{
+    Answer, ListEntry, ListQuery, ListStart, Listing, ObjectReply, Read, Rows, Witness,
+};
 pub use batch::{Applied, Batch, Guard, Op, Outcome, Superseded};
-pub use claim::Claimed;
+pub use claim::ClaimReply;
 pub use counts::{count_commit, count_read};
-pub use replaced::Replaced;
+pub use replaced::ReplacedVersions;
 
 /// Key in [`Table::Meta`] of the format marker, such as `mews 3`. The only value without a checksum.
 pub const FORMAT_KEY: &[u8] = b"format";
 
 /// Key in [`Table::Meta`] of the boot counter, a big-endian `u64`.
-pub const BOOT_KEY: &[u8] = b"boot";
+pub const BOOT_COUNT_KEY: &[u8] = b"boot";
 
 /// Key in [`Table::Meta`] that marks a [`copy`] of a database, until its node has noticed that it was restored.
-pub const COPY_KEY: &[u8] = b"copy";
+pub const COPY_MARKER_KEY: &[u8] = b"copy";
 
 /// Key in [`Table::Meta`] of the [`DatabaseId`](mews_base::id::DatabaseId). Format 1 has none.
-pub const DATABASE_KEY: &[u8] = b"database";
+pub const DATABASE_ID_KEY: &[u8] = b"database";
 
 /// Key in [`Table::Meta`] of the layout version up to which the database has all rows of this node: a big-endian `u64`,
 /// written by the first sync. If it is missing although other nodes regard this node as synced, the database has lost
 /// rows.
-pub const SYNCED_KEY: &[u8] = b"synced";
+pub const SYNCED_LAYOUT_KEY: &[u8] = b"synced";
 
-/// Value of [`SYNCED_KEY`] in a database that is known to have lost rows.
-pub const LOST: u64 = 0;
+/// Value of [`SYNCED_LAYOUT_KEY`] in a database that is known to have lost rows.
+pub const ROWS_LOST: u64 = 0;
 
 /// Key in [`Table::Meta`] that counts the tombstones collected on this node: a big-endian `u64`. A merge of rows read
 /// from another node checks that it has not changed since: a collected tombstone may have voided such a row.
-pub const COLLECTED_KEY: &[u8] = b"collected";
+pub const COLLECTED_COUNT_KEY: &[u8] = b"collected";
 
 /// Key in [`Table::Meta`] of the time before which this replica takes no part in conditional writes: a big-endian `u64`.
 /// Written after the database has lost rows, and with them its promises.
-pub const CLAIMS_KEY: &[u8] = b"claims";
+pub const CLAIM_SUSPENSION_KEY: &[u8] = b"claims";
 
 /// Key in [`Table::Meta`] that counts damaged rows that no other node could replace. Reading a damaged row sets it to 0
 /// until all rows are verified.
-pub const DAMAGED_KEY: &[u8] = b"damaged";
+pub const DAMAGED_COUNT_KEY: &[u8] = b"damaged";
 
-/// Key in [`Table::Meta`] of the last [`journal`] record that the database contains: a big-endian `u64`, and the ID of
+/// Key in [`Table::Meta`] of the last [`build_journal`] record that the database contains: a big-endian `u64`, and the ID of
 /// the run that has written it. Zeros instead of the ID mean that the database is complete without a journal. Missing if
 /// there never was one.
 pub const JOURNAL_KEY: &[u8] = b"journal";
@@ -123,5 +125,5 @@ pub trait Writer: Snapshot {
     /// Idempotent.
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError>;
     /// Recently replaced versions. Not part of the transaction: entries of a failed one do no harm.
-    fn replaced(&mut self) -> &mut Replaced;
+    fn replaced_versions(&mut self) -> &mut ReplacedVersions;
 }

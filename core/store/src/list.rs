@@ -10,7 +10,10 @@ use std::{
 
 use mews_base::id::VersionId;
 
-use super::{Cursor, Entry, From, List, Listing, Snapshot, StoreError, Table, Witness, is_damaged};
+use super::{
+    Cursor, ListEntry, ListQuery, ListStart, Listing, Snapshot, StoreError, Table, Witness,
+    is_damaged,
+};
 use crate::table::{
     self, key,
     object::{self, Content, Meta, ObjectRow},
@@ -18,26 +21,28 @@ use crate::table::{
 };
 
 /// The entries of a full page of S3, and one more. Memory for them is allocated at once.
-const ENTRIES: usize = 1001;
+const PREALLOCATED_ENTRIES: usize = 1001;
 
-pub(super) fn list(plan: &List, snapshot: &dyn Snapshot) -> Result<Listing, StoreError> {
+pub(super) fn list_page(plan: &ListQuery, snapshot: &dyn Snapshot) -> Result<Listing, StoreError> {
     let mut listing = Listing::default();
     if plan.limit == 0 {
         return Ok(listing);
     }
-    let Some(start) = start(plan) else { return Ok(listing) };
-    let mut merge = Merge::open(plan, snapshot, &start)?;
-    listing.entries.reserve(plan.limit.min(ENTRIES));
+    let Some(start) = first_row_key(plan) else { return Ok(listing) };
+    let mut merge = ShardMerger::open(plan, snapshot, &start)?;
+    listing.entries.reserve(plan.limit.min(PREALLOCATED_ENTRIES));
     while let Some(Reverse(head)) = merge.heads.peek() {
         if listing.entries.len() == plan.limit {
             listing.truncated = true;
             break;
         }
         listing.entries.push(match plan.common_prefix(&head.key) {
-            Some(prefix) => Entry::CommonPrefix { witnesses: merge.skip(&prefix)?, prefix },
+            Some(prefix) => {
+                ListEntry::CommonPrefix { witnesses: merge.skip_prefix(&prefix)?, prefix }
+            }
             None => {
-                let Head { key, upload, value, .. } = merge.take(head.shard)?;
-                Entry::Row { key, upload, value }
+                let ShardHead { key, upload, value, .. } = merge.pop_head(head.shard)?;
+                ListEntry::Row { key, upload, value }
             }
         });
     }
@@ -46,7 +51,7 @@ pub(super) fn list(plan: &List, snapshot: &dyn Snapshot) -> Result<Listing, Stor
 
 /// An S3 key as it appears in a row key, after the shard's prefix. If an id follows, it is escaped, here without its end
 /// mark.
-fn row_key(plan: &List, key: &[u8]) -> Vec<u8> {
+fn encode_key(plan: &ListQuery, key: &[u8]) -> Vec<u8> {
     if plan.has_ids() {
         let mut escaped = key::escape(key);
         escaped.truncate(escaped.len() - 2);
@@ -57,26 +62,28 @@ fn row_key(plan: &List, key: &[u8]) -> Vec<u8> {
 }
 
 /// The first row key of the page, after the shard's prefix; `None` if the page is empty.
-fn start(plan: &List) -> Option<Vec<u8>> {
-    let first = row_key(plan, &plan.prefix);
-    let (From::After(key) | From::AfterUpload(key, _)) = &plan.from else { return Some(first) };
+fn first_row_key(plan: &ListQuery) -> Option<Vec<u8>> {
+    let first = encode_key(plan, &plan.prefix);
+    let (ListStart::After(key) | ListStart::AfterUpload(key, _)) = &plan.from else {
+        return Some(first);
+    };
     let after = match (plan.common_prefix(key), &plan.from) {
         // The common prefix of this key is not after it, so it is not listed, as on AWS.
-        (Some(prefix), _) => key::after_prefix(&row_key(plan, &prefix))?,
-        (None, From::AfterUpload(_, upload)) => {
+        (Some(prefix), _) => key::after_prefix(&encode_key(plan, &prefix))?,
+        (None, ListStart::AfterUpload(_, upload)) => {
             let mut last = key::escape(key);
             last.extend_from_slice(&upload.0);
-            successor(last)
+            next_key(last)
         }
         // After the end mark and all ids, which follow it.
         (None, _) if plan.has_ids() => key::after_prefix(&key::escape(key))?,
-        (None, _) => successor(key.clone()),
+        (None, _) => next_key(key.clone()),
     };
     Some(after.max(first))
 }
 
 /// The least key greater than this one.
-fn successor(mut key: Vec<u8>) -> Vec<u8> {
+fn next_key(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
 }
@@ -84,15 +91,15 @@ fn successor(mut key: Vec<u8>) -> Vec<u8> {
 /// The next row of a shard: a live one, unless the listing is to be merged with others. Ordered by key, and uploads of
 /// one key by id.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Head {
+struct ShardHead {
     key: Vec<u8>,
     upload: Option<VersionId>,
     shard: usize,
     value: Vec<u8>,
 }
 
-impl Head {
-    fn witness(&self, plan: &List) -> Witness {
+impl ShardHead {
+    fn witness(&self, plan: &ListQuery) -> Witness {
         let mut hasher = blake3::Hasher::new();
         // The length prefix makes the boundaries of the three fields unambiguous.
         hasher.update(&(self.key.len() as u64).to_be_bytes()).update(&self.key);
@@ -105,38 +112,42 @@ impl Head {
 
 /// An empty object in place of a damaged row. Without it, a client that mirrors the bucket would take the object for
 /// deleted. The row of any other replica is later and wins.
-fn stand_in() -> Vec<u8> {
+fn placeholder_row() -> Vec<u8> {
     let version = VersionId::default();
     table::encode(&ObjectRow::new(version, Content::Inline(Meta::default())))
 }
 
-struct Merge<'a> {
-    plan: &'a List,
+struct ShardMerger<'a> {
+    plan: &'a ListQuery,
     snapshot: &'a dyn Snapshot,
-    shards: Vec<Shard<'a>>,
-    heads: BinaryHeap<Reverse<Head>>,
+    shards: Vec<ShardCursor<'a>>,
+    heads: BinaryHeap<Reverse<ShardHead>>,
 }
 
-struct Shard<'a> {
+struct ShardCursor<'a> {
     prefix: Vec<u8>,
     until: Option<Vec<u8>>,
     cursor: Box<dyn Cursor + 'a>,
 }
 
-impl<'a> Merge<'a> {
-    fn open(plan: &'a List, snapshot: &'a dyn Snapshot, start: &[u8]) -> Result<Self, StoreError> {
+impl<'a> ShardMerger<'a> {
+    fn open(
+        plan: &'a ListQuery,
+        snapshot: &'a dyn Snapshot,
+        start: &[u8],
+    ) -> Result<Self, StoreError> {
         let mut shards = Vec::with_capacity(plan.shards.len());
         for shard in &plan.shards {
             let prefix = key::shard_prefix(plan.bucket, *shard);
-            let until = key::after_prefix(&[&prefix[..], &row_key(plan, &plan.prefix)].concat());
+            let until = key::after_prefix(&[&prefix[..], &encode_key(plan, &plan.prefix)].concat());
             let from = [&prefix[..], start].concat();
             let cursor = snapshot.cursor(plan.table, &from, until.as_deref())?;
-            shards.push(Shard { prefix, until, cursor });
+            shards.push(ShardCursor { prefix, until, cursor });
         }
         let heads = BinaryHeap::with_capacity(shards.len());
         let mut merge = Self { plan, snapshot, shards, heads };
         for shard in 0..merge.shards.len() {
-            if let Some(head) = merge.next(shard)? {
+            if let Some(head) = merge.read_next_head(shard)? {
                 merge.heads.push(Reverse(head));
             }
         }
@@ -144,11 +155,11 @@ impl<'a> Merge<'a> {
     }
 
     /// Skips rows that do not belong in the listing.
-    fn next(&mut self, shard: usize) -> Result<Option<Head>, StoreError> {
+    fn read_next_head(&mut self, shard: usize) -> Result<Option<ShardHead>, StoreError> {
         let (plan, table) = (self.plan, self.plan.table);
         // Other replicas' pages need deletions for the merge, but not under a common prefix, which only live rows
         // prove.
-        let dead_counts = |key: &[u8]| plan.merged && plan.common_prefix(key).is_none();
+        let lists_tombstone = |key: &[u8]| plan.merged && plan.common_prefix(key).is_none();
         let cursor = &mut self.shards[shard].cursor;
         while cursor.advance()? {
             let (row_key, value) = (cursor.key(), cursor.value());
@@ -162,25 +173,25 @@ impl<'a> Merge<'a> {
                 continue;
             }
             let (key, upload) = if plan.has_ids() {
-                let parts = key::upload_parts(row_key).ok_or_else(|| StoreError::Damaged {
+                let parts = key::parse_key_and_id(row_key).ok_or_else(|| StoreError::Damaged {
                     table,
                     reason: format!("key {} has no id", hex::encode(row_key)),
                 })?;
                 (parts.0, Some(parts.1))
             } else {
-                (key::object_key(row_key).to_vec(), None)
+                (key::parse_object_key(row_key).to_vec(), None)
             };
-            if is_live || dead_counts(&key) {
-                let value = if is_damaged { stand_in() } else { value.to_vec() };
-                return Ok(Some(Head { key, upload, shard, value }));
+            if is_live || lists_tombstone(&key) {
+                let value = if is_damaged { placeholder_row() } else { value.to_vec() };
+                return Ok(Some(ShardHead { key, upload, shard, value }));
             }
         }
         Ok(None)
     }
 
     /// Takes the smallest head, which is that of `shard`, and puts the shard's next one in its place.
-    fn take(&mut self, shard: usize) -> Result<Head, StoreError> {
-        let next = self.next(shard)?;
+    fn pop_head(&mut self, shard: usize) -> Result<ShardHead, StoreError> {
+        let next = self.read_next_head(shard)?;
         let mut smallest = self.heads.peek_mut().expect("the shard has a head");
         debug_assert_eq!(smallest.0.shard, shard);
         Ok(match next {
@@ -191,27 +202,27 @@ impl<'a> Merge<'a> {
 
     /// Moves every shard past the keys that begin with `prefix`, as the smallest head does. Returns the witnesses of
     /// the prefix, if requested.
-    fn skip(&mut self, prefix: &[u8]) -> Result<Vec<Witness>, StoreError> {
-        let (mut witnesses, mut under) = (Vec::new(), Vec::new());
+    fn skip_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Witness>, StoreError> {
+        let (mut witnesses, mut matching_shards) = (Vec::new(), Vec::new());
         while let Some(Reverse(head)) = self.heads.peek()
             && head.key.starts_with(prefix)
         {
-            under.push(head.shard);
+            matching_shards.push(head.shard);
             if self.plan.merged {
                 witnesses.push(head.witness(self.plan));
             }
             self.heads.pop();
         }
-        for shard in under {
+        for shard in matching_shards {
             // Often a shard has only one such key, and a step is cheaper than a seek.
-            let mut head = self.next(shard)?;
+            let mut head = self.read_next_head(shard)?;
             if head.as_ref().is_some_and(|head| head.key.starts_with(prefix)) {
-                head = match key::after_prefix(&row_key(self.plan, prefix)) {
+                head = match key::after_prefix(&encode_key(self.plan, prefix)) {
                     Some(after) => {
-                        let Shard { prefix, until, cursor } = &mut self.shards[shard];
+                        let ShardCursor { prefix, until, cursor } = &mut self.shards[shard];
                         let from = [&prefix[..], &after].concat();
                         *cursor = self.snapshot.cursor(self.plan.table, &from, until.as_deref())?;
-                        self.next(shard)?
+                        self.read_next_head(shard)?
                     }
                     None => None,
                 };

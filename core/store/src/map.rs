@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use super::{Cursor, Replaced, Snapshot, StoreError, Table, Writer};
+use super::{Cursor, ReplacedVersions, Snapshot, StoreError, Table, Writer};
 
 #[derive(Clone, Debug, Default)]
 pub struct MapStore {
     tables: BTreeMap<Table, BTreeMap<Vec<u8>, Vec<u8>>>,
-    replaced: Replaced,
+    replaced: ReplacedVersions,
 }
 
 impl PartialEq for MapStore {
@@ -68,7 +68,7 @@ impl Writer for MapStore {
         Ok(())
     }
 
-    fn replaced(&mut self) -> &mut Replaced {
+    fn replaced_versions(&mut self) -> &mut ReplacedVersions {
         &mut self.replaced
     }
 }

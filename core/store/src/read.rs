@@ -3,34 +3,35 @@
 use mews_base::id::{Position, VersionId};
 
 use super::{
-    Answer, Found, Read, Rows, Snapshot, StoreError, Table,
-    digest::{self, FULL_COPY, SHARDED},
+    Answer, ObjectReply, Read, Rows, Snapshot, StoreError, Table,
+    digest::{self, FULL_COPY_TABLES, SHARDED_TABLES},
     is_damaged, list, recount,
 };
 use crate::table::{
     self, key,
     object::{Content, ObjectRow},
-    summary::Summary,
+    summary::ObjectSummary,
 };
 
 /// Answers `plan` from `snapshot`.
-pub fn read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, StoreError> {
+pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, StoreError> {
     match plan {
         Read::Get(keys) => {
             let values = keys.iter().map(|(table, key)| {
                 let value = snapshot.get(*table, key)?;
                 // Fail for replicated tables, so that another node answers. Local rows exist only here: readers do
                 // without them.
-                let replicated =
-                    SHARDED.contains(table) || FULL_COPY.contains(table) || *table == Table::Ballot;
+                let replicated = SHARDED_TABLES.contains(table)
+                    || FULL_COPY_TABLES.contains(table)
+                    || *table == Table::Ballot;
                 if replicated && value.as_ref().is_some_and(|value| is_damaged(*table, value)) {
-                    return Err(damaged(*table, key));
+                    return Err(checksum_error(*table, key));
                 }
                 Ok(value)
             });
             values.collect::<Result<_, _>>().map(Answer::Values)
         }
-        Read::Object { key, payload } => object(key, *payload, snapshot).map(Answer::Object),
+        Read::Object { key, payload } => read_object(key, *payload, snapshot).map(Answer::Object),
         Read::Scan { table, from, until, limit } => {
             let mut rows = Vec::new();
             let mut cursor = snapshot.cursor(*table, from, until.as_deref())?;
@@ -43,41 +44,43 @@ pub fn read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, StoreError> 
             let counts = tables.iter().map(|table| snapshot.count(*table));
             counts.collect::<Result<_, _>>().map(Answer::Counts)
         }
-        Read::List(plan) => list::list(plan, snapshot).map(Answer::Listing),
-        Read::Recount(question) => recount::recount(question, snapshot).map(Answer::Recounted),
-        Read::Compare(question) => digest::answer(question, snapshot).map(Answer::Compared),
+        Read::List(plan) => list::list_page(plan, snapshot).map(Answer::Listing),
+        Read::Recount(question) => recount::run_recount(question, snapshot).map(Answer::Recounted),
+        Read::Compare(question) => {
+            digest::answer_comparison(question, snapshot).map(Answer::Compared)
+        }
     }
 }
 
 /// Whether any block has a reference count. Then a data directory without its marker has lost blocks. See
-/// [`FilesOptions::used_before`](crate::block::files::FilesOptions::used_before).
-pub fn holds_blocks(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
+/// [`BlockStoreOptions::used_before`](crate::block::files::BlockStoreOptions::used_before).
+pub fn has_block_counts(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
     snapshot.cursor(Table::BlockCount, &[], None)?.advance()
 }
 
-pub(super) fn object(
+pub(super) fn read_object(
     row_key: &[u8],
-    payload: bool,
+    with_payload: bool,
     snapshot: &dyn Snapshot,
-) -> Result<Option<Found>, StoreError> {
+) -> Result<Option<ObjectReply>, StoreError> {
     let Some(row) = snapshot.get(Table::Object, row_key)? else { return Ok(None) };
     if is_damaged(Table::Object, &row) {
-        return Err(damaged(Table::Object, row_key));
+        return Err(checksum_error(Table::Object, row_key));
     }
-    let mut found = Found { row, inline: None, blocks: Vec::new() };
-    if !payload {
+    let mut found = ObjectReply { row, inline: None, blocks: Vec::new() };
+    if !with_payload {
         return Ok(Some(found));
     }
-    let position = position_of(Table::Object, row_key)?;
-    match Summary::decode(&found.row)? {
+    let position = parse_position(Table::Object, row_key)?;
+    match ObjectSummary::decode(&found.row)? {
         None => {}
-        Some(Summary { is_inline: true, version, size, .. }) => {
-            found.inline = Some(payload_of(snapshot, position, version, size)?.into());
+        Some(ObjectSummary { is_inline: true, version, size, .. }) => {
+            found.inline = Some(read_payload(snapshot, position, version, size)?.into());
         }
         Some(_) => {
             let row: ObjectRow = table::decode(Table::Object, &found.row)?;
             if let Content::Blocks(_, data) = row.content {
-                found.blocks = blocks(position, data.data, snapshot)?;
+                found.blocks = read_first_blocks(position, data.data, snapshot)?;
             }
         }
     }
@@ -85,25 +88,25 @@ pub(super) fn object(
 }
 
 /// The payload of an inline object. [`StoreError::Damaged`] if it is missing or fails its checksum.
-pub(super) fn payload_of(
+pub(super) fn read_payload(
     snapshot: &dyn Snapshot,
     position: Position,
     version: VersionId,
     size: u64,
 ) -> Result<Vec<u8>, StoreError> {
     let payload = snapshot.get(Table::Inline, &key::inline(position, version))?;
-    let sound = payload.filter(|payload| payload.len() as u64 == size || size == 0);
-    sound.ok_or_else(|| StoreError::Damaged {
+    let intact = payload.filter(|payload| payload.len() as u64 == size || size == 0);
+    intact.ok_or_else(|| StoreError::Damaged {
         table: Table::Inline,
         reason: format!("the payload of object version {version} is missing or damaged"),
     })
 }
 
-fn damaged(table: Table, row_key: &[u8]) -> StoreError {
+fn checksum_error(table: Table, row_key: &[u8]) -> StoreError {
     StoreError::Damaged { table, reason: format!("wrong checksum at {}", hex::encode(row_key)) }
 }
 
-fn blocks(
+fn read_first_blocks(
     position: Position,
     data: VersionId,
     snapshot: &dyn Snapshot,
@@ -112,9 +115,9 @@ fn blocks(
     let until = key::after_prefix(&first[..first.len() - size_of::<u64>()]);
     let mut rows = Vec::new();
     let mut cursor = snapshot.cursor(Table::BlockList, &first, until.as_deref())?;
-    while rows.len() < Found::BLOCKS && cursor.advance()? {
+    while rows.len() < ObjectReply::BLOCK_ROWS_MAX && cursor.advance()? {
         if is_damaged(Table::BlockList, cursor.value()) {
-            return Err(damaged(Table::BlockList, cursor.key()));
+            return Err(checksum_error(Table::BlockList, cursor.key()));
         }
         rows.push((cursor.key().to_vec(), cursor.value().to_vec()));
     }
@@ -122,11 +125,11 @@ fn blocks(
 }
 
 /// The layout version up to which the database has all rows of its node; 0 before the first sync. See
-/// [`SYNCED_KEY`](super::SYNCED_KEY).
-pub fn synced(snapshot: &dyn Snapshot) -> Result<u64, StoreError> {
-    let Some(value) = snapshot.get(Table::Meta, super::SYNCED_KEY)? else { return Ok(0) };
+/// [`SYNCED_LAYOUT_KEY`](super::SYNCED_LAYOUT_KEY).
+pub fn read_synced_layout(snapshot: &dyn Snapshot) -> Result<u64, StoreError> {
+    let Some(value) = snapshot.get(Table::Meta, super::SYNCED_LAYOUT_KEY)? else { return Ok(0) };
     if is_damaged(Table::Meta, &value) {
-        return Ok(super::LOST);
+        return Ok(super::ROWS_LOST);
     }
     let version = value.try_into().map(u64::from_be_bytes);
     version.map_err(|value: Vec<u8>| StoreError::Damaged {
@@ -136,13 +139,13 @@ pub fn synced(snapshot: &dyn Snapshot) -> Result<u64, StoreError> {
 }
 
 /// Whether the database is known to have lost rows.
-pub fn lost(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
-    let known = snapshot.get(Table::Meta, super::SYNCED_KEY)?.is_some();
-    Ok(known && synced(snapshot)? == super::LOST)
+pub fn has_lost_rows(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
+    let known = snapshot.get(Table::Meta, super::SYNCED_LAYOUT_KEY)?.is_some();
+    Ok(known && read_synced_layout(snapshot)? == super::ROWS_LOST)
 }
 
 /// The ring position at the beginning of every key of a sharded table.
-pub(super) fn position_of(table: Table, row_key: &[u8]) -> Result<Position, StoreError> {
+pub(super) fn parse_position(table: Table, row_key: &[u8]) -> Result<Position, StoreError> {
     match row_key {
         [high, low, ..] => Ok(Position(u16::from_be_bytes([*high, *low]))),
         [] | [_] => Err(StoreError::Damaged {

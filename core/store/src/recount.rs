@@ -13,9 +13,12 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     Batch, Op, Snapshot, StoreError, Table, Writer,
-    apply::{Body, Delays, apply},
-    digest::{FULL_COPY, Fingerprint, RowHash, SHARDED, counted_at, fingerprint_key},
-    hook::{self, change_references},
+    apply::{BatchApplier, DeletionDelays, apply_batch},
+    digest::{
+        FULL_COPY_TABLES, Fingerprint, RowHash, SHARDED_TABLES, fingerprint_key,
+        fingerprint_position,
+    },
+    hook::{self, change_refcount},
     is_damaged,
 };
 use crate::table::{
@@ -74,7 +77,7 @@ pub enum Correction {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recounted {
+pub struct RecountResult {
     pub corrections: Vec<Correction>,
     /// The number of counts checked.
     pub counts: u64,
@@ -82,21 +85,24 @@ pub struct Recounted {
     pub next: Option<Vec<u8>>,
 }
 
-pub fn recount(question: &Recount, snapshot: &dyn Snapshot) -> Result<Recounted, StoreError> {
+pub fn run_recount(
+    question: &Recount,
+    snapshot: &dyn Snapshot,
+) -> Result<RecountResult, StoreError> {
     match question {
-        Recount::Blocks { from, limit } => blocks(snapshot, from, *limit),
-        Recount::Bucket { bucket, shards } => self::bucket(snapshot, *bucket, *shards),
-        Recount::Position(at) => position(snapshot, *at),
+        Recount::Blocks { from, limit } => recount_blocks(snapshot, from, *limit),
+        Recount::Bucket { bucket, shards } => self::recount_bucket(snapshot, *bucket, *shards),
+        Recount::Position(at) => recount_fingerprints(snapshot, *at),
     }
 }
 
-fn difference(found: u64, counted: u64) -> i64 {
+fn signed_difference(actual: u64, stored: u64) -> i64 {
     // Both count rows of one disk.
-    i64::try_from(i128::from(found) - i128::from(counted)).expect("less than 2 to the 63rd rows")
+    i64::try_from(i128::from(actual) - i128::from(stored)).expect("less than 2 to the 63rd rows")
 }
 
 /// The stored count; the default if there is no row. `None` if the row is damaged and must be rebuilt.
-fn counted<R: DeserializeOwned + Default>(
+fn read_stored_count<R: DeserializeOwned + Default>(
     snapshot: &dyn Snapshot,
     table: Table,
     row_key: &[u8],
@@ -108,8 +114,12 @@ fn counted<R: DeserializeOwned + Default>(
     }
 }
 
-fn blocks(snapshot: &dyn Snapshot, from: &[u8], limit: usize) -> Result<Recounted, StoreError> {
-    let mut found: BTreeMap<Hash, u64> = BTreeMap::new();
+fn recount_blocks(
+    snapshot: &dyn Snapshot,
+    from: &[u8],
+    limit: usize,
+) -> Result<RecountResult, StoreError> {
+    let mut actual: BTreeMap<Hash, u64> = BTreeMap::new();
     let block_of = |table, row_key: &[u8]| {
         let block = row_key.get(..32).and_then(Hash::from_slice);
         let short = || StoreError::Damaged { table, reason: "key too short".to_owned() };
@@ -125,7 +135,7 @@ fn blocks(snapshot: &dyn Snapshot, from: &[u8], limit: usize) -> Result<Recounte
                 break;
             }
             let block = block_of(table, cursor.key())?;
-            found.insert(block, 0);
+            actual.insert(block, 0);
             blocks += 1;
             match key::after_prefix(&block.0) {
                 Some(next) => from = next,
@@ -133,16 +143,16 @@ fn blocks(snapshot: &dyn Snapshot, from: &[u8], limit: usize) -> Result<Recounte
             }
         }
     }
-    let mut result = Recounted::default();
-    if found.len() > limit {
-        let first_left = found.keys().nth(limit).copied().expect("there are more");
-        found.split_off(&first_left);
+    let mut result = RecountResult::default();
+    if actual.len() > limit {
+        let first_left = actual.keys().nth(limit).copied().expect("there are more");
+        actual.split_off(&first_left);
     }
-    if found.len() == limit {
-        let last = found.keys().next_back().expect("the limit is not zero");
+    if actual.len() == limit {
+        let last = actual.keys().next_back().expect("the limit is not zero");
         result.next = key::after_prefix(&last.0);
     }
-    for block in found.into_keys() {
+    for block in actual.into_keys() {
         let mut refs = 0;
         let until = key::after_prefix(&block.0);
         let mut cursor = snapshot.cursor(Table::BlockRef, &block.0, until.as_deref())?;
@@ -152,72 +162,79 @@ fn blocks(snapshot: &dyn Snapshot, from: &[u8], limit: usize) -> Result<Recounte
                 || table::decode::<BlockRefRow>(Table::BlockRef, cursor.value())?.is_live();
             refs += u64::from(live);
         }
-        let counted: Option<BlockCountRow> =
-            counted(snapshot, Table::BlockCount, &key::block_count(block))?;
-        let counted = counted.map(|row| row.refs);
+        let stored: Option<BlockCountRow> =
+            read_stored_count(snapshot, Table::BlockCount, &key::block_count(block))?;
+        let stored = stored.map(|row| row.refs);
         result.counts += 1;
-        if counted != Some(refs) {
-            let counted = counted.unwrap_or_default();
-            let refs = difference(refs, counted);
+        if stored != Some(refs) {
+            let stored = stored.unwrap_or_default();
+            let refs = signed_difference(refs, stored);
             result.corrections.push(Correction::Block { block, refs });
         }
     }
     Ok(result)
 }
 
-fn bucket(snapshot: &dyn Snapshot, bucket: BucketId, shards: u16) -> Result<Recounted, StoreError> {
-    let mut found = CounterRow::default();
-    let mut result = Recounted { counts: 1, ..Recounted::default() };
-    for shard in (0..shards).flat_map(|shard| [shard, shard | Position::VERSIONS]) {
+fn recount_bucket(
+    snapshot: &dyn Snapshot,
+    bucket: BucketId,
+    shards: u16,
+) -> Result<RecountResult, StoreError> {
+    let mut actual = CounterRow::default();
+    let mut result = RecountResult { counts: 1, ..RecountResult::default() };
+    for shard in (0..shards).flat_map(|shard| [shard, shard | Position::VERSIONS_FLAG]) {
         let prefix = key::shard_prefix(bucket, shard);
         let until = key::after_prefix(&prefix);
         let mut cursor = snapshot.cursor(Table::Object, &prefix, until.as_deref())?;
         while cursor.advance()? {
             if is_damaged(Table::Object, cursor.value()) {
                 // It may be live: the bucket must not look empty.
-                found.objects += 1;
+                actual.objects += 1;
                 continue;
             }
             let row: ObjectRow = table::decode(Table::Object, cursor.value())?;
-            let (objects, bytes, versions) = hook::weight(cursor.key(), Some(&row));
-            found.objects = found.objects.saturating_add_signed(objects);
-            found.bytes = found.bytes.saturating_add(u64::try_from(bytes).unwrap_or_default());
-            found.versions = found.versions.saturating_add_signed(versions);
+            let (objects, bytes, versions) = hook::counter_contribution(cursor.key(), Some(&row));
+            actual.objects = actual.objects.saturating_add_signed(objects);
+            actual.bytes = actual.bytes.saturating_add(u64::try_from(bytes).unwrap_or_default());
+            actual.versions = actual.versions.saturating_add_signed(versions);
         }
         let mut cursor = snapshot.cursor(Table::Upload, &prefix, until.as_deref())?;
         while cursor.advance()? {
             if is_damaged(Table::Upload, cursor.value()) {
-                found.uploads += 1;
+                actual.uploads += 1;
             } else if table::decode::<UploadRow>(Table::Upload, cursor.value())?.is_open() {
-                found.uploads += 1;
-                let (position, upload) = hook::upload_of(cursor.key())?;
+                actual.uploads += 1;
+                let (position, upload) = hook::parse_upload_key(cursor.key())?;
                 let upload = key::intent(position, upload);
-                if hook::counted_upload(snapshot, &upload)?.is_some() {
-                    let size = hook::parts_size(snapshot, &upload)?;
-                    found.parts = found.parts.saturating_add(size);
+                if hook::find_upload_bucket(snapshot, &upload)?.is_some() {
+                    let size = hook::total_part_bytes(snapshot, &upload)?;
+                    actual.parts = actual.parts.saturating_add(size);
                 } else {
                     result.corrections.push(Correction::Upload { key: cursor.key().to_vec() });
                 }
             }
         }
     }
-    let counted: Option<CounterRow> = counted(snapshot, Table::Counter, &bucket.0)?;
-    if counted != Some(found) {
-        let counted = counted.unwrap_or_default();
+    let stored: Option<CounterRow> = read_stored_count(snapshot, Table::Counter, &bucket.0)?;
+    if stored != Some(actual) {
+        let stored = stored.unwrap_or_default();
         result.corrections.push(Correction::Bucket {
             bucket,
-            objects: difference(found.objects, counted.objects),
-            bytes: i128::from(found.bytes) - i128::from(counted.bytes),
-            uploads: difference(found.uploads, counted.uploads),
-            parts: i128::from(found.parts) - i128::from(counted.parts),
-            versions: difference(found.versions, counted.versions),
+            objects: signed_difference(actual.objects, stored.objects),
+            bytes: i128::from(actual.bytes) - i128::from(stored.bytes),
+            uploads: signed_difference(actual.uploads, stored.uploads),
+            parts: i128::from(actual.parts) - i128::from(stored.parts),
+            versions: signed_difference(actual.versions, stored.versions),
         });
     }
     Ok(result)
 }
 
 /// Counts the parts of all open uploads, which format 1 did not.
-pub(super) fn count_uploads(writer: &mut dyn Writer, delays: &Delays) -> Result<(), StoreError> {
+pub(super) fn count_open_uploads(
+    writer: &mut dyn Writer,
+    delays: &DeletionDelays,
+) -> Result<(), StoreError> {
     let mut open = Vec::new();
     let mut cursor = writer.cursor(Table::Upload, &[], None)?;
     while cursor.advance()? {
@@ -229,33 +246,39 @@ pub(super) fn count_uploads(writer: &mut dyn Writer, delays: &Delays) -> Result<
     }
     drop(cursor);
     // The corrections do not depend on the time.
-    apply(&Batch::new(Timestamp(0), open), writer, delays).map(drop)
+    apply_batch(&Batch::new(Timestamp(0), open), writer, delays).map(drop)
 }
 
-fn position(snapshot: &dyn Snapshot, at: Position) -> Result<Recounted, StoreError> {
-    let mut result = Recounted::default();
+fn recount_fingerprints(
+    snapshot: &dyn Snapshot,
+    at: Position,
+) -> Result<RecountResult, StoreError> {
+    let mut result = RecountResult::default();
     let first = at.0.to_be_bytes();
     let until = key::after_prefix(&first);
     // Fingerprints of full-copy tables are at position 0.
-    let full_copy = FULL_COPY.into_iter().filter(|_| at == Position(0));
-    for table in SHARDED.into_iter().chain(full_copy) {
-        let (from, until) =
-            if SHARDED.contains(&table) { (&first[..], until.as_deref()) } else { (&[][..], None) };
-        let (mut found, mut damaged) = (Fingerprint::default(), false);
+    let full_copy = FULL_COPY_TABLES.into_iter().filter(|_| at == Position(0));
+    for table in SHARDED_TABLES.into_iter().chain(full_copy) {
+        let (from, until) = if SHARDED_TABLES.contains(&table) {
+            (&first[..], until.as_deref())
+        } else {
+            (&[][..], None)
+        };
+        let (mut actual, mut damaged) = (Fingerprint::default(), false);
         let mut cursor = snapshot.cursor(table, from, until)?;
         while cursor.advance()? {
             damaged |= is_damaged(table, cursor.value());
-            found.add(RowHash::of(cursor.key(), cursor.value()));
+            actual.add(RowHash::of(cursor.key(), cursor.value()));
         }
         if damaged {
             // The stored fingerprint has the row's sound value, which the repair restores.
             continue;
         }
-        let counted: Option<Fingerprint> =
-            counted(snapshot, Table::Fingerprint, &fingerprint_key(table, at))?;
+        let stored: Option<Fingerprint> =
+            read_stored_count(snapshot, Table::Fingerprint, &fingerprint_key(table, at))?;
         result.counts += 1;
-        if counted != Some(found) {
-            let by = found.less(counted.unwrap_or_default());
+        if stored != Some(actual) {
+            let by = actual.minus(stored.unwrap_or_default());
             result.corrections.push(Correction::Fingerprint { table, position: at, by });
         }
     }
@@ -263,57 +286,68 @@ fn position(snapshot: &dyn Snapshot, at: Position) -> Result<Recounted, StoreErr
 }
 
 /// Removes the row of a count if it is damaged. Its correction then starts at zero.
-fn discard_damaged(body: &mut Body<'_>, table: Table, row_key: &[u8]) -> Result<(), StoreError> {
-    match body.writer.get(table, row_key)? {
-        Some(value) if is_damaged(table, &value) => body.writer.delete(table, row_key),
+fn discard_damaged(
+    applier: &mut BatchApplier<'_>,
+    table: Table,
+    row_key: &[u8],
+) -> Result<(), StoreError> {
+    match applier.writer.get(table, row_key)? {
+        Some(value) if is_damaged(table, &value) => applier.writer.delete(table, row_key),
         Some(_) | None => Ok(()),
     }
 }
 
-pub(super) fn correct(body: &mut Body<'_>, correction: &Correction) -> Result<(), StoreError> {
+pub(super) fn apply_correction(
+    applier: &mut BatchApplier<'_>,
+    correction: &Correction,
+) -> Result<(), StoreError> {
     match correction {
         Correction::Bucket { bucket, objects, bytes, uploads, parts, versions } => {
-            discard_damaged(body, Table::Counter, &bucket.0)?;
-            body.count(*bucket, *objects, *bytes, *uploads)?;
-            body.count_versions(*bucket, *versions)?;
-            body.count_parts(*bucket, *parts)
+            discard_damaged(applier, Table::Counter, &bucket.0)?;
+            applier.add_to_counters(*bucket, *objects, *bytes, *uploads)?;
+            applier.add_versions(*bucket, *versions)?;
+            applier.add_part_bytes(*bucket, *parts)
         }
-        Correction::Upload { key } => match body.writer.get(Table::Upload, key)? {
+        Correction::Upload { key } => match applier.writer.get(Table::Upload, key)? {
             // The upload may have been closed since.
             Some(value)
                 if !is_damaged(Table::Upload, &value)
                     && table::decode::<UploadRow>(Table::Upload, &value)?.is_open() =>
             {
-                hook::open_upload(body, key)
+                hook::start_counting_parts(applier, key)
             }
             Some(_) | None => Ok(()),
         },
-        Correction::Block { block, refs } => correct_block(body, *block, *refs),
+        Correction::Block { block, refs } => correct_block(applier, *block, *refs),
         Correction::Fingerprint { table, position, by } => {
-            if counted_at(*table, &position.0.to_be_bytes())? != Some(*position) {
+            if fingerprint_position(*table, &position.0.to_be_bytes())? != Some(*position) {
                 let reason = "rows of this kind have no fingerprint there".to_owned();
                 return Err(StoreError::Damaged { table: *table, reason });
             }
             let key = fingerprint_key(*table, *position);
-            discard_damaged(body, Table::Fingerprint, &key)?;
-            let counted = match body.writer.get(Table::Fingerprint, &key)? {
+            discard_damaged(applier, Table::Fingerprint, &key)?;
+            let stored = match applier.writer.get(Table::Fingerprint, &key)? {
                 Some(value) => table::decode(Table::Fingerprint, &value)?,
                 None => Fingerprint::default(),
             };
-            let corrected = counted.and(*by);
+            let corrected = stored.plus(*by);
             if corrected == Fingerprint::default() {
-                body.writer.delete(Table::Fingerprint, &key)
+                applier.writer.delete(Table::Fingerprint, &key)
             } else {
-                body.writer.put(Table::Fingerprint, &key, &table::encode(&corrected))
+                applier.writer.put(Table::Fingerprint, &key, &table::encode(&corrected))
             }
         }
     }
 }
 
-fn correct_block(body: &mut Body<'_>, block: Hash, by: i64) -> Result<(), StoreError> {
-    discard_damaged(body, Table::BlockCount, &key::block_count(block))?;
-    match change_references(body, block, by)? {
+fn correct_block(
+    applier: &mut BatchApplier<'_>,
+    block: Hash,
+    delta: i64,
+) -> Result<(), StoreError> {
+    discard_damaged(applier, Table::BlockCount, &key::block_count(block))?;
+    match change_refcount(applier, block, delta)? {
         0 => Ok(()),
-        _ => body.enqueue(body.at, &QueueItem::Fetch { block }),
+        _ => applier.enqueue(applier.at, &QueueItem::Fetch { block }),
     }
 }

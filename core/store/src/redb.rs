@@ -2,7 +2,7 @@
 //!
 //! A durable commit saves the allocator's state ("quick repair"). So reopening after a kill takes milliseconds at any
 //! size, as measured. That costs two flushes, and 170 KiB for the smallest change. So a daemon's commits are durable by
-//! their [journal](super::journal), and redb's only at a checkpoint. Without a journal, as in a start, each commit is one.
+//! their [journal](super::build_journal), and redb's only at a checkpoint. Without a journal, as in a start, each commit is one.
 
 mod error;
 mod format;
@@ -26,26 +26,26 @@ use ::redb::{
 };
 
 use self::journaled::Journal;
-pub use self::{error::OpenError, format::Format, journaled::Replayed};
+pub use self::{error::OpenError, format::Format, journaled::JournalReplay};
 use super::{
-    BOOT_KEY, Batch, COPY_KEY, Cursor, DATABASE_KEY, LOST, Outcome, Replaced, SYNCED_KEY, Snapshot,
-    StoreError, Table, Writer,
-    apply::{Delays, apply},
+    BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Cursor, DATABASE_ID_KEY, Outcome, ROWS_LOST,
+    ReplacedVersions, SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
+    apply::{DeletionDelays, apply_batch},
 };
 use mews_base::{id::DatabaseId, metrics::Metrics};
 
-type Bytes = &'static [u8];
+type RawBytes = &'static [u8];
 
-pub(super) fn definition(table: Table) -> TableDefinition<'static, Bytes, Bytes> {
+pub(super) fn table_definition(table: Table) -> TableDefinition<'static, RawBytes, RawBytes> {
     TableDefinition::new(table.name())
 }
 
-fn index(table: Table) -> usize {
+fn table_index(table: Table) -> usize {
     let at = Table::ALL.iter().position(|t| *t == table);
     at.expect("every table is in Table::ALL")
 }
 
-pub(super) fn engine(error: impl Into<::redb::Error>) -> StoreError {
+pub(super) fn engine_error(error: impl Into<::redb::Error>) -> StoreError {
     StoreError::Engine(error.into().to_string())
 }
 
@@ -53,14 +53,14 @@ pub(super) fn engine(error: impl Into<::redb::Error>) -> StoreError {
 pub struct Db {
     database: Database,
     format: Format,
-    delays: Delays,
+    delays: DeletionDelays,
     boot: u64,
     /// The snapshot of the last commit, once it was requested. Opening a snapshot and its tables costs more than a read
     /// from it.
-    latest: Mutex<Option<Arc<DbSnapshot>>>,
+    shared_snapshot: Mutex<Option<Arc<DbSnapshot>>>,
     /// Locked for the whole of each commit, so that journal and database have the same order.
     journal: Mutex<Option<Journal>>,
-    replaced: Mutex<Replaced>,
+    replaced: Mutex<ReplacedVersions>,
     metrics: Arc<Metrics>,
 }
 
@@ -73,11 +73,11 @@ impl Db {
     pub fn open(
         backend: impl StorageBackend,
         cache_bytes: usize,
-        delays: Delays,
+        delays: DeletionDelays,
     ) -> Result<Self, OpenError> {
         let open = || {
-            if is_begun_only(&backend).map_err(disk)? {
-                backend.set_len(0).map_err(disk)?;
+            if is_half_created(&backend).map_err(disk_error)? {
+                backend.set_len(0).map_err(disk_error)?;
             }
             let mut builder = Builder::new();
             builder.set_cache_size(cache_bytes);
@@ -86,18 +86,27 @@ impl Db {
                 log::warn!("checking the metadata database after an unclean shutdown: {done:.0} %");
             });
             let database = builder.create_with_backend(backend)?;
-            let (format, boot) = count_boot(&database)?;
-            let (latest, journal) = (Mutex::default(), Mutex::default());
+            let (format, boot) = increment_boot_counter(&database)?;
+            let (shared_snapshot, journal) = (Mutex::default(), Mutex::default());
             let (replaced, metrics) = (Mutex::default(), Arc::default());
-            let db = Self { database, format, delays, boot, latest, journal, replaced, metrics };
+            let db = Self {
+                database,
+                format,
+                delays,
+                boot,
+                shared_snapshot,
+                journal,
+                replaced,
+                metrics,
+            };
             db.finish_migration()?;
             Ok(db)
         };
-        guarded(open)
+        catch_redb_panic(open)
     }
 
     #[must_use]
-    pub fn metered(self, metrics: Arc<Metrics>) -> Self {
+    pub fn with_metrics(self, metrics: Arc<Metrics>) -> Self {
         Self { metrics, ..self }
     }
 
@@ -111,57 +120,61 @@ impl Db {
 
     /// A transaction whose commit is durable by itself, without the journal.
     fn begin_durable(&self) -> Result<WriteTransaction, StoreError> {
-        let mut transaction = self.database.begin_write().map_err(engine)?;
+        let mut transaction = self.database.begin_write().map_err(engine_error)?;
         transaction.set_quick_repair(true);
         Ok(transaction)
     }
 
     /// The number of times this database was opened, including this one.
-    pub fn boot(&self) -> u64 {
+    pub fn boot_count(&self) -> u64 {
         self.boot
     }
 
     /// The id of this database. Sets it to `fresh` if the database has none.
-    pub fn identify(&self, fresh: DatabaseId) -> Result<DatabaseId, StoreError> {
-        if let Some(id) = self.snapshot()?.get(Table::Meta, DATABASE_KEY)? {
+    pub fn get_or_init_id(&self, fresh: DatabaseId) -> Result<DatabaseId, StoreError> {
+        if let Some(id) = self.snapshot()?.get(Table::Meta, DATABASE_ID_KEY)? {
             return DatabaseId::from_slice(&id).ok_or_else(|| StoreError::Damaged {
                 table: Table::Meta,
                 reason: format!("{} bytes instead of the database's id", id.len()),
             });
         }
-        self.set_meta(DATABASE_KEY, &fresh.0)?;
+        self.set_meta(DATABASE_ID_KEY, &fresh.0)?;
         Ok(fresh)
     }
 
     /// Writes a row of [`Table::Meta`] durably. For the start, before the journal has begun.
     pub fn set_meta(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let transaction = self.begin_durable()?;
-        self.format.put_meta(&transaction, key, value).map_err(engine)?;
-        transaction.commit().map_err(engine)?;
-        self.committed();
+        self.format.put_meta(&transaction, key, value).map_err(engine_error)?;
+        transaction.commit().map_err(engine_error)?;
+        self.drop_shared_snapshot();
         Ok(())
     }
 
-    /// Whether this database is a restored [copy](super::copy::copy) on which [`count_on`](Self::count_on) has not run.
-    pub fn is_copy(&self) -> Result<bool, StoreError> {
-        Ok(self.snapshot()?.get(Table::Meta, COPY_KEY)?.is_some())
+    /// Whether this database is a restored [copy](super::copy_database::copy_database) on which [`count_on`](Self::advance_boot_past) has not run.
+    pub fn is_restored_copy(&self) -> Result<bool, StoreError> {
+        Ok(self.snapshot()?.get(Table::Meta, COPY_MARKER_KEY)?.is_some())
     }
 
-    /// Advances the boot counter past `before`, the last start that the node remembers outside of the database: the
+    /// Advances the boot counter past `last_boot`, the last start that the node remembers outside of the database: the
     /// database was restored from an older state. With `incomplete`, also records that it has lost rows.
-    pub fn count_on(&mut self, before: u64, incomplete: bool) -> Result<(), StoreError> {
-        let boot = self.boot.max(before.saturating_add(1));
+    pub fn advance_boot_past(
+        &mut self,
+        last_boot: u64,
+        incomplete: bool,
+    ) -> Result<(), StoreError> {
+        let boot = self.boot.max(last_boot.saturating_add(1));
         let transaction = self.begin_durable()?;
         {
-            let replaced = &mut Replaced::default();
-            let mut tables = Transaction::new(&transaction, self, replaced);
-            tables.put(Table::Meta, BOOT_KEY, &boot.to_be_bytes())?;
-            tables.delete(Table::Meta, COPY_KEY)?;
+            let replaced = &mut ReplacedVersions::default();
+            let mut tables = WriteTables::new(&transaction, self, replaced);
+            tables.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes())?;
+            tables.delete(Table::Meta, COPY_MARKER_KEY)?;
             if incomplete {
-                tables.put(Table::Meta, SYNCED_KEY, &LOST.to_be_bytes())?;
+                tables.put(Table::Meta, SYNCED_LAYOUT_KEY, &ROWS_LOST.to_be_bytes())?;
             }
         }
-        transaction.commit().map_err(engine)?;
+        transaction.commit().map_err(engine_error)?;
         self.boot = boot;
         Ok(())
     }
@@ -169,14 +182,14 @@ impl Db {
     /// The state as of the last commit. Later commits do not change it. As long as it exists, redb cannot reuse its
     /// pages.
     pub fn snapshot(&self) -> Result<DbSnapshot, StoreError> {
-        let transaction = self.database.begin_read().map_err(engine)?;
+        let transaction = self.database.begin_read().map_err(engine_error)?;
         let metrics = Arc::clone(&self.metrics);
         Ok(DbSnapshot { transaction, tables: Default::default(), format: self.format, metrics })
     }
 
     /// Like [`Db::snapshot`], but shared by all readers until the next commit.
-    pub fn latest(&self) -> Result<Arc<DbSnapshot>, StoreError> {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn shared_snapshot(&self) -> Result<Arc<DbSnapshot>, StoreError> {
+        let mut latest = self.shared_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(snapshot) = &*latest {
             return Ok(Arc::clone(snapshot));
         }
@@ -196,8 +209,8 @@ impl Db {
         &self,
         batches: &[Batch],
     ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
-        let mut journal = self.journal();
-        self.transact(batches, |transaction, outcomes| match &mut *journal {
+        let mut journal = self.lock_journal();
+        self.apply_and_commit(batches, |transaction, outcomes| match &mut *journal {
             Some(journal) => journal.append(batches, outcomes, transaction),
             None => {
                 transaction.set_quick_repair(true);
@@ -208,7 +221,7 @@ impl Db {
 
     /// Applies the batches in one transaction, and commits it if that has changed anything. `prepare` is called before
     /// the commit, which does not happen after an error.
-    fn transact(
+    fn apply_and_commit(
         &self,
         batches: &[Batch],
         mut prepare: impl FnMut(
@@ -220,23 +233,23 @@ impl Db {
         // without it, which is expensive, and as rare as a damaged row.
         let mut damaged: BTreeMap<usize, StoreError> = BTreeMap::new();
         loop {
-            let mut transaction = self.database.begin_write().map_err(engine)?;
+            let mut transaction = self.database.begin_write().map_err(engine_error)?;
             match self.apply_all(batches, &transaction, &damaged) {
                 Ok(outcomes) => {
                     let applied =
                         outcomes.iter().any(|outcome| matches!(outcome, Ok(Outcome::Applied(_))));
                     if applied {
                         prepare(&mut transaction, &outcomes)?;
-                        transaction.commit().map_err(engine)?;
-                        self.committed();
+                        transaction.commit().map_err(engine_error)?;
+                        self.drop_shared_snapshot();
                     } else {
-                        transaction.abort().map_err(engine)?;
+                        transaction.abort().map_err(engine_error)?;
                     }
                     return Ok(outcomes);
                 }
                 Err((at, error @ StoreError::Damaged { .. })) => {
                     log::error!("cannot apply a batch: {error}");
-                    transaction.abort().map_err(engine)?;
+                    transaction.abort().map_err(engine_error)?;
                     damaged.insert(at, error);
                 }
                 Err((_, error @ (StoreError::Engine(_) | StoreError::Closed))) => {
@@ -247,8 +260,8 @@ impl Db {
     }
 
     /// Runs before the outcomes are returned, because a client must be able to read an acknowledged commit.
-    fn committed(&self) {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+    fn drop_shared_snapshot(&self) {
+        let mut latest = self.shared_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
         drop(latest.take());
     }
 
@@ -259,10 +272,10 @@ impl Db {
         damaged: &BTreeMap<usize, StoreError>,
     ) -> Result<Vec<Result<Outcome, StoreError>>, (usize, StoreError)> {
         let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut tables = Transaction::new(transaction, self, &mut replaced);
+        let mut tables = WriteTables::new(transaction, self, &mut replaced);
         let outcomes = batches.iter().enumerate().map(|(at, batch)| match damaged.get(&at) {
             Some(error) => Ok(Err(error.clone())),
-            None => match apply(batch, &mut tables, &self.delays) {
+            None => match apply_batch(batch, &mut tables, &self.delays) {
                 Ok(outcome) => Ok(Ok(outcome)),
                 Err(error) => Err((at, error)),
             },
@@ -279,7 +292,9 @@ impl std::fmt::Debug for Db {
 
 /// Opens a database, and turns panics into errors. redb trusts the pages of a file that was closed cleanly, so damage
 /// on disk may make it panic.
-pub(super) fn guarded<T>(open: impl FnOnce() -> Result<T, OpenError>) -> Result<T, OpenError> {
+pub(super) fn catch_redb_panic<T>(
+    open: impl FnOnce() -> Result<T, OpenError>,
+) -> Result<T, OpenError> {
     catch_unwind(AssertUnwindSafe(open)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
@@ -287,21 +302,21 @@ pub(super) fn guarded<T>(open: impl FnOnce() -> Result<T, OpenError>) -> Result<
     })
 }
 
-fn disk(error: std::io::Error) -> OpenError {
+fn disk_error(error: std::io::Error) -> OpenError {
     OpenError::Disk(error.to_string())
 }
 
 /// Whether a crash has interrupted redb's creation of the file. redb writes its header without the magic number first,
 /// and the magic number last. Until then the file has nothing else, and redb would refuse it for ever.
-fn is_begun_only(backend: &impl StorageBackend) -> std::io::Result<bool> {
+fn is_half_created(backend: &impl StorageBackend) -> std::io::Result<bool> {
     /// The header of redb's format: all that a creation writes.
     const HEADER: usize = 512;
     const MAGIC: usize = 9;
     /// Longer than any file that redb has just created.
-    const LONGEST: u64 = 8 << 20;
+    const NEW_FILE_BYTES_MAX: u64 = 8 << 20;
     let len = backend.len()?;
     let mut magic = [0; MAGIC];
-    if len < HEADER as u64 || len > LONGEST {
+    if len < HEADER as u64 || len > NEW_FILE_BYTES_MAX {
         return Ok(false);
     }
     backend.read(0, &mut magic)?;
@@ -314,7 +329,7 @@ fn is_begun_only(backend: &impl StorageBackend) -> std::io::Result<bool> {
 }
 
 /// Checks the format marker and increments the boot counter. In an empty database, creates marker and tables.
-fn count_boot(database: &Database) -> Result<(Format, u64), OpenError> {
+fn increment_boot_counter(database: &Database) -> Result<(Format, u64), OpenError> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
     let empty = transaction.list_tables()?.next().is_none();
@@ -327,15 +342,15 @@ fn count_boot(database: &Database) -> Result<(Format, u64), OpenError> {
         Format::CURRENT.write_marker(&transaction)?;
         (Format::CURRENT, 0)
     } else {
-        let meta = transaction.open_table(definition(Table::Meta))?;
+        let meta = transaction.open_table(table_definition(Table::Meta))?;
         let format = Format::read(&meta)?;
-        (format, format.read_boot(&meta)?)
+        (format, format.read_boot_count(&meta)?)
     };
     let boot = last + 1;
-    format.put_meta(&transaction, BOOT_KEY, &boot.to_be_bytes())?;
+    format.put_meta(&transaction, BOOT_COUNT_KEY, &boot.to_be_bytes())?;
     for table in Table::ALL {
         // Creates the tables that an earlier format lacks. Its release ignores them.
-        transaction.open_table(definition(table))?;
+        transaction.open_table(table_definition(table))?;
     }
     transaction.commit()?;
     Ok((format, boot))
@@ -347,35 +362,35 @@ type TableCells<T> = [T; Table::ALL.len()];
 pub struct DbSnapshot {
     transaction: ReadTransaction,
     /// Opened on first use, since most reads need one or two.
-    tables: TableCells<OnceLock<ReadOnlyTable<Bytes, Bytes>>>,
+    tables: TableCells<OnceLock<ReadOnlyTable<RawBytes, RawBytes>>>,
     pub(super) format: Format,
     metrics: Arc<Metrics>,
 }
 
 impl DbSnapshot {
     /// Every row of a table, with values as stored: with their checksums, damaged or not.
-    pub(super) fn stored(
+    pub(super) fn raw_rows(
         &self,
         table: Table,
-    ) -> Result<::redb::Range<'_, Bytes, Bytes>, StoreError> {
-        self.table(table)?.range::<&[u8]>(..).map_err(engine)
+    ) -> Result<::redb::Range<'_, RawBytes, RawBytes>, StoreError> {
+        self.table(table)?.range::<&[u8]>(..).map_err(engine_error)
     }
 
-    fn table(&self, table: Table) -> Result<&ReadOnlyTable<Bytes, Bytes>, StoreError> {
-        let cell = &self.tables[index(table)];
+    fn table(&self, table: Table) -> Result<&ReadOnlyTable<RawBytes, RawBytes>, StoreError> {
+        let cell = &self.tables[table_index(table)];
         if let Some(open) = cell.get() {
             return Ok(open);
         }
-        let open = self.transaction.open_table(definition(table)).map_err(engine)?;
+        let open = self.transaction.open_table(table_definition(table)).map_err(engine_error)?;
         Ok(cell.get_or_init(|| open))
     }
 }
 
 impl Snapshot for DbSnapshot {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let value = self.table(table)?.get(key).map_err(engine)?;
-        let checks = Checks { table, format: self.format, metrics: &self.metrics };
-        Ok(value.map(|value| checks.sound(key, value.value()).to_vec()))
+        let value = self.table(table)?.get(key).map_err(engine_error)?;
+        let verifier = ValueVerifier { table, format: self.format, metrics: &self.metrics };
+        Ok(value.map(|value| verifier.verify_or_empty(key, value.value()).to_vec()))
     }
 
     fn cursor<'a>(
@@ -384,30 +399,30 @@ impl Snapshot for DbSnapshot {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        cursor(
+        open_cursor(
             self.table(table)?,
-            Checks { table, format: self.format, metrics: &self.metrics },
+            ValueVerifier { table, format: self.format, metrics: &self.metrics },
             from,
             until,
         )
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
-        self.table(table)?.len().map_err(engine)
+        self.table(table)?.len().map_err(engine_error)
     }
 }
 
 /// Verifies stored values and strips their checksums.
 #[derive(Clone, Copy)]
-struct Checks<'a> {
+struct ValueVerifier<'a> {
     table: Table,
     format: Format,
     metrics: &'a Metrics,
 }
 
-impl Checks<'_> {
+impl ValueVerifier<'_> {
     /// The value without its checksum; empty if it [is damaged](super::is_damaged).
-    fn sound<'v>(&self, key: &[u8], stored: &'v [u8]) -> &'v [u8] {
+    fn verify_or_empty<'v>(&self, key: &[u8], stored: &'v [u8]) -> &'v [u8] {
         self.format.verify(self.table, key, stored).unwrap_or_else(|| {
             log::error!("damaged row {} in table {}", hex::encode(key), self.table.name());
             self.metrics.table(self.table).damaged.increment();
@@ -416,37 +431,37 @@ impl Checks<'_> {
     }
 }
 
-fn cursor<'a, T: ReadableTable<Bytes, Bytes>>(
+fn open_cursor<'a, T: ReadableTable<RawBytes, RawBytes>>(
     table: &'a T,
-    checks: Checks<'a>,
+    verifier: ValueVerifier<'a>,
     from: &[u8],
     until: Option<&[u8]>,
 ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
     if until.is_some_and(|until| until <= from) {
-        return Ok(Box::new(RangeCursor { range: None, row: None, len: 0, checks }));
+        return Ok(Box::new(RangeCursor { range: None, row: None, len: 0, checks: verifier }));
     }
     let until = until.map_or(Bound::Unbounded, Bound::Excluded);
-    let range = table.range::<&[u8]>((Bound::Included(from), until)).map_err(engine)?;
-    Ok(Box::new(RangeCursor { range: Some(range), row: None, len: 0, checks }))
+    let range = table.range::<&[u8]>((Bound::Included(from), until)).map_err(engine_error)?;
+    Ok(Box::new(RangeCursor { range: Some(range), row: None, len: 0, checks: verifier }))
 }
 
 struct RangeCursor<'a> {
     /// `None` if the range is empty.
-    range: Option<::redb::Range<'a, Bytes, Bytes>>,
-    row: Option<(AccessGuard<'a, Bytes>, AccessGuard<'a, Bytes>)>,
+    range: Option<::redb::Range<'a, RawBytes, RawBytes>>,
+    row: Option<(AccessGuard<'a, RawBytes>, AccessGuard<'a, RawBytes>)>,
     /// Length of the row's value, without its checksum.
     len: usize,
-    checks: Checks<'a>,
+    checks: ValueVerifier<'a>,
 }
 
 impl Cursor for RangeCursor<'_> {
     fn advance(&mut self) -> Result<bool, StoreError> {
         self.row = match self.range.as_mut().and_then(Iterator::next) {
-            Some(row) => Some(row.map_err(engine)?),
+            Some(row) => Some(row.map_err(engine_error)?),
             None => None,
         };
         if let Some((key, value)) = &self.row {
-            self.len = self.checks.sound(key.value(), value.value()).len();
+            self.len = self.checks.verify_or_empty(key.value(), value.value()).len();
         }
         Ok(self.row.is_some())
     }
@@ -461,43 +476,47 @@ impl Cursor for RangeCursor<'_> {
 }
 
 /// The write transaction for the transaction body. Opens each table once, on first use.
-struct Transaction<'t> {
+struct WriteTables<'t> {
     transaction: &'t WriteTransaction,
-    tables: TableCells<OnceCell<::redb::Table<'t, Bytes, Bytes>>>,
-    replaced: &'t mut Replaced,
+    tables: TableCells<OnceCell<::redb::Table<'t, RawBytes, RawBytes>>>,
+    replaced: &'t mut ReplacedVersions,
     format: Format,
     metrics: &'t Metrics,
 }
 
-impl<'t> Transaction<'t> {
-    fn new(transaction: &'t WriteTransaction, db: &'t Db, replaced: &'t mut Replaced) -> Self {
+impl<'t> WriteTables<'t> {
+    fn new(
+        transaction: &'t WriteTransaction,
+        db: &'t Db,
+        replaced: &'t mut ReplacedVersions,
+    ) -> Self {
         let (format, metrics) = (db.format, &*db.metrics);
         Self { transaction, tables: Default::default(), replaced, format, metrics }
     }
 
-    fn table(&self, table: Table) -> Result<&::redb::Table<'t, Bytes, Bytes>, StoreError> {
-        let cell = &self.tables[index(table)];
+    fn table(&self, table: Table) -> Result<&::redb::Table<'t, RawBytes, RawBytes>, StoreError> {
+        let cell = &self.tables[table_index(table)];
         if let Some(open) = cell.get() {
             return Ok(open);
         }
-        let open = self.transaction.open_table(definition(table)).map_err(engine)?;
+        let open = self.transaction.open_table(table_definition(table)).map_err(engine_error)?;
         Ok(cell.get_or_init(|| open))
     }
 
     fn table_mut(
         &mut self,
         table: Table,
-    ) -> Result<&mut ::redb::Table<'t, Bytes, Bytes>, StoreError> {
+    ) -> Result<&mut ::redb::Table<'t, RawBytes, RawBytes>, StoreError> {
         self.table(table)?;
-        Ok(self.tables[index(table)].get_mut().expect("it was just opened"))
+        Ok(self.tables[table_index(table)].get_mut().expect("it was just opened"))
     }
 }
 
-impl Snapshot for Transaction<'_> {
+impl Snapshot for WriteTables<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let value = self.table(table)?.get(key).map_err(engine)?;
-        let checks = Checks { table, format: self.format, metrics: self.metrics };
-        Ok(value.map(|value| checks.sound(key, value.value()).to_vec()))
+        let value = self.table(table)?.get(key).map_err(engine_error)?;
+        let verifier = ValueVerifier { table, format: self.format, metrics: self.metrics };
+        Ok(value.map(|value| verifier.verify_or_empty(key, value.value()).to_vec()))
     }
 
     fn cursor<'a>(
@@ -506,36 +525,36 @@ impl Snapshot for Transaction<'_> {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        cursor(
+        open_cursor(
             self.table(table)?,
-            Checks { table, format: self.format, metrics: self.metrics },
+            ValueVerifier { table, format: self.format, metrics: self.metrics },
             from,
             until,
         )
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
-        self.table(table)?.len().map_err(engine)
+        self.table(table)?.len().map_err(engine_error)
     }
 }
 
-impl Writer for Transaction<'_> {
+impl Writer for WriteTables<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let stored = self.format.stored(key, value);
-        self.table_mut(table)?.insert(key, &stored[..]).map_err(engine)?;
+        let stored = self.format.encode_value(key, value);
+        self.table_mut(table)?.insert(key, &stored[..]).map_err(engine_error)?;
         self.metrics.table(table).updates.increment();
         Ok(())
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        let removed = self.table_mut(table)?.remove(key).map_err(engine)?.is_some();
+        let removed = self.table_mut(table)?.remove(key).map_err(engine_error)?.is_some();
         if removed {
             self.metrics.table(table).deletes.increment();
         }
         Ok(())
     }
 
-    fn replaced(&mut self) -> &mut Replaced {
+    fn replaced_versions(&mut self) -> &mut ReplacedVersions {
         self.replaced
     }
 }

@@ -15,56 +15,61 @@ use mews_base::{
     time::Timestamp,
 };
 
-/// Bounds the memory to some 2 MiB: the versions of [`WRITER_PATIENCE`] at 3,000 overwrites a second. Beyond that rate,
+/// Bounds the memory to some 2 MiB: the versions of [`VERSION_RETENTION`] at 3,000 overwrites a second. Beyond that rate,
 /// a superseded writer may not learn whether its version had been seen.
 const VERSIONS_MAX: usize = 1 << 16;
 
 /// How long a version is remembered at least, if there is room: longer than a writer waits for an answer.
-pub const WRITER_PATIENCE: Duration = Duration::from_secs(20);
+pub const VERSION_RETENTION: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default)]
-pub struct Replaced {
+pub struct ReplacedVersions {
     /// When the last evicted version was replaced.
-    forgotten: Option<Timestamp>,
+    last_evicted_at: Option<Timestamp>,
     /// In order of replacement.
     order: VecDeque<(Timestamp, u64)>,
-    marks: BTreeSet<u64>,
+    hashes: BTreeSet<u64>,
 }
 
-impl Replaced {
+impl ReplacedVersions {
     pub(super) fn add(&mut self, at: Timestamp, row_key: &[u8], version: VersionId) {
-        let mark = mark(row_key, version);
-        if !self.marks.insert(mark) {
+        let hash = version_hash(row_key, version);
+        if !self.hashes.insert(hash) {
             return;
         }
-        self.order.push_back((at, mark));
-        debug_assert_eq!(self.order.len(), self.marks.len());
+        self.order.push_back((at, hash));
+        debug_assert_eq!(self.order.len(), self.hashes.len());
         if self.order.len() > VERSIONS_MAX
-            && let Some((at, mark)) = self.order.pop_front()
+            && let Some((at, hash)) = self.order.pop_front()
         {
-            self.marks.remove(&mark);
-            self.forgotten = Some(at);
+            self.hashes.remove(&hash);
+            self.last_evicted_at = Some(at);
         }
     }
 
     /// Whether this version was stored here before it was replaced. `None` if it may have been evicted.
-    pub(super) fn has(&self, at: Timestamp, row_key: &[u8], version: VersionId) -> Option<bool> {
-        if self.marks.contains(&mark(row_key, version)) {
+    pub(super) fn was_replaced(
+        &self,
+        at: Timestamp,
+        row_key: &[u8],
+        version: VersionId,
+    ) -> Option<bool> {
+        if self.hashes.contains(&version_hash(row_key, version)) {
             return Some(true);
         }
         let is_complete =
-            self.forgotten.is_none_or(|forgotten| forgotten.after(WRITER_PATIENCE) < at);
+            self.last_evicted_at.is_none_or(|forgotten| forgotten.after(VERSION_RETENTION) < at);
         is_complete.then_some(false)
     }
 }
 
 /// A hash that identifies a version of an object. It includes the key, because one DeleteObjects gives many objects the
 /// same version.
-fn mark(row_key: &[u8], version: VersionId) -> u64 {
+fn version_hash(row_key: &[u8], version: VersionId) -> u64 {
     let Hash(hash) = Hash::of(&[&version.0, row_key].concat());
-    let mut mark = [0; 8];
-    mark.copy_from_slice(&hash[..8]);
-    u64::from_be_bytes(mark)
+    let mut prefix = [0; 8];
+    prefix.copy_from_slice(&hash[..8]);
+    u64::from_be_bytes(prefix)
 }
 
 #[cfg(test)]
@@ -73,20 +78,24 @@ mod tests {
     use mews_base::time::Stamp;
 
     #[test]
-    fn a_version_that_may_be_forgotten_is_not_denied() {
+    fn recently_evicted_replaced_version_is_reported_as_unknown() {
         let version = |n| VersionId::new(Stamp(n), [0; 8]);
         let now = Timestamp(1_000_000);
-        let mut replaced = Replaced::default();
+        let mut replaced = ReplacedVersions::default();
         for n in 0..VERSIONS_MAX as u64 {
             replaced.add(now, b"k", version(n));
         }
-        assert_eq!(replaced.has(now, b"k", version(0)), Some(true));
-        assert_eq!(replaced.has(now, b"l", version(0)), Some(false));
+        assert_eq!(replaced.was_replaced(now, b"k", version(0)), Some(true));
+        assert_eq!(replaced.was_replaced(now, b"l", version(0)), Some(false));
         replaced.add(now, b"k", version(VERSIONS_MAX as u64));
-        assert_eq!(replaced.has(now, b"k", version(0)), None);
-        assert_eq!(replaced.has(now, b"k", version(1)), Some(true));
-        let later = now.after(WRITER_PATIENCE * 2);
-        assert_eq!(replaced.has(later, b"k", version(0)), Some(false), "nobody waits any more");
-        assert_eq!(replaced.order.len(), replaced.marks.len());
+        assert_eq!(replaced.was_replaced(now, b"k", version(0)), None);
+        assert_eq!(replaced.was_replaced(now, b"k", version(1)), Some(true));
+        let later = now.after(VERSION_RETENTION * 2);
+        assert_eq!(
+            replaced.was_replaced(later, b"k", version(0)),
+            Some(false),
+            "nobody waits any more"
+        );
+        assert_eq!(replaced.order.len(), replaced.hashes.len());
     }
 }

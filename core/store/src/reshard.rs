@@ -1,4 +1,4 @@
-//! Hooks and guards for the [move](crate::table::reshard) of a bucket to more shards.
+//! Hooks and guards for the [move](crate::table::any_reshard) of a bucket to more shards.
 
 use mews_base::id::BucketId;
 
@@ -6,7 +6,11 @@ use super::{Op, StoreError, Table, Writer};
 use crate::table::{access::BucketRow, key, reshard::unfinished_key};
 
 /// Runs after a bucket row was merged. Keeps the list of unfinished moves, so that their job need not read all buckets.
-pub(super) fn note(writer: &mut dyn Writer, id: &[u8], row: &BucketRow) -> Result<(), StoreError> {
+pub(super) fn track_unfinished(
+    writer: &mut dyn Writer,
+    id: &[u8],
+    row: &BucketRow,
+) -> Result<(), StoreError> {
     let (Some(reshard), Some(bucket)) = (&row.reshard, BucketId::from_slice(id)) else {
         return Ok(());
     };
@@ -18,11 +22,11 @@ pub(super) fn note(writer: &mut dyn Writer, id: &[u8], row: &BucketRow) -> Resul
 }
 
 /// Whether any of these changes writes an object of a frozen key to its old shard.
-pub(super) fn writes_frozen(row: &BucketRow, ops: &[Op]) -> bool {
+pub(super) fn writes_frozen_key(row: &BucketRow, ops: &[Op]) -> bool {
     let Some(reshard) = &row.reshard else { return false };
     ops.iter().any(|op| {
         let Op::Merge { table: Table::Object, key: row_key, .. } = op else { return false };
-        key::located(Table::Object, row_key)
-            .is_some_and(|(shard, key)| shard < reshard.first && reshard.frozen.covers(&key))
+        key::parse_shard_and_key(Table::Object, row_key)
+            .is_some_and(|(shard, key)| shard < reshard.first_shard && reshard.frozen.covers(&key))
     })
 }

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use super::{Snapshot, StoreError, Table, apply::Body, hook::short_key, is_damaged};
+use super::{Snapshot, StoreError, Table, apply::BatchApplier, hook::short_key_error, is_damaged};
 use crate::table::{
     self,
     access::BucketRow,
     key,
     merge::Merged,
-    object::{self, Content, ObjectRow, Slot},
+    object::{self, Content, ObjectRow, VersionSlot},
     queue::QueueItem,
 };
 
 /// A write that is this much younger than the start of versioning was not in flight beside it, even if clocks differ.
-const ENABLING_MAX: Duration = Duration::from_secs(120);
+const VERSIONING_GRACE: Duration = Duration::from_secs(120);
 
 /// Whether the writer of a row has missed that versioning is enabled: the row is clearly younger than that, and has no ID.
 /// Most replicas have refused such a write. It must not destroy the version that it replaces.
@@ -25,79 +25,80 @@ pub(super) fn has_missed_versioning(
     row: &ObjectRow,
 ) -> Result<bool, StoreError> {
     let deletes_known_row =
-        row.content == Content::Deleted && (row.ballot().is_some() || row.base.is_some());
-    if row.slot == Some(Slot::Id) || deletes_known_row {
+        row.content == Content::Deleted && (row.ballot().is_some() || row.copy_source.is_some());
+    if row.slot == Some(VersionSlot::Id) || deletes_known_row {
         return Ok(false);
     }
-    let id = key::bucket_of(row_key).ok_or_else(|| short_key(Table::Object, row_key))?;
+    let id = key::bucket_of(row_key).ok_or_else(|| short_key_error(Table::Object, row_key))?;
     let value = snapshot.get(Table::Bucket, &id.0)?;
     let Some(value) = value.filter(|value| !is_damaged(Table::Bucket, value)) else {
         return Ok(false);
     };
     let bucket: BucketRow = table::decode(Table::Bucket, &value)?;
     // Resharding deletes the old rows of keys that have moved.
-    let is_home = key::located(Table::Object, row_key)
-        .is_some_and(|(shard, key)| bucket.is_home(shard, &key));
+    let is_home = key::parse_shard_and_key(Table::Object, row_key)
+        .is_some_and(|(shard, key)| bucket.is_active_shard(shard, &key));
     Ok(is_home
-        && bucket.slot() == Some(Slot::Id)
-        && row.version.stamp().wall() > bucket.versioning.at.wall().after(ENABLING_MAX))
+        && bucket.new_version_slot() == Some(VersionSlot::Id)
+        && row.version.stamp().wall() > bucket.versioning.at.wall().after(VERSIONING_GRACE))
 }
 
 /// The row that keeps a version which has lost against `winner`, and its key. `None` if the version is gone.
-pub(super) fn keep_loser(
+pub(super) fn version_row_of_loser(
     row_key: &[u8],
     loser: &ObjectRow,
     winner: &ObjectRow,
 ) -> Option<(Vec<u8>, ObjectRow)> {
-    loser.kept(row_key, winner.slot.is_some() || winner.leaves_none())
+    loser.to_version_row(row_key, winner.slot.is_some() || winner.is_final_tombstone())
 }
 
 /// The same for a version that this replica has stored. It also stays if the winner has missed versioning.
-pub(super) fn keep_replaced(
+pub(super) fn version_row_of_replaced(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
     loser: &ObjectRow,
     winner: &ObjectRow,
 ) -> Result<Option<(Vec<u8>, ObjectRow)>, StoreError> {
-    let kept = keep_loser(row_key, loser, winner);
+    let kept = version_row_of_loser(row_key, loser, winner);
     let is_lost =
         kept.is_none() && loser.content.meta().is_some() && loser.version != winner.version;
     // Nothing but its deletion replaces a version with an ID.
     let is_write = !key::is_version(row_key)
-        || winner.slot == Some(Slot::Null) && row_key.ends_with(&key::NULL);
+        || winner.slot == Some(VersionSlot::Null) && row_key.ends_with(&key::NULL_VERSION);
     if !is_lost || !is_write || !has_missed_versioning(snapshot, row_key, winner)? {
         return Ok(kept);
     }
     if !key::is_version(row_key) {
-        return Ok(loser.kept(row_key, true));
+        return Ok(loser.to_version_row(row_key, true));
     }
     // The refused write has become the null version on a replica that had missed the change too.
-    let current = key::current(row_key).ok_or_else(|| short_key(Table::Object, row_key))?;
-    Ok(ObjectRow { slot: Some(Slot::Id), ..loser.clone() }.kept(&current, true))
+    let current =
+        key::current_of_version(row_key).ok_or_else(|| short_key_error(Table::Object, row_key))?;
+    Ok(ObjectRow { slot: Some(VersionSlot::Id), ..loser.clone() }.to_version_row(&current, true))
 }
 
-/// Gives `Slot::Id` to a row without a slot that has replaced another one in a bucket with versioning. It must not
+/// Gives `VersionSlot::Id` to a row without a slot that has replaced another one in a bucket with versioning. It must not
 /// replace the null version.
-pub(super) fn give_slot(
-    body: &mut Body<'_>,
+pub(super) fn assign_missing_slot(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     Merged { before, incoming, after, .. }: &Merged<ObjectRow>,
 ) -> Result<(), StoreError> {
     let Some(before) = before else { return Ok(()) };
-    if key::is_version(row_key) || after.slot.is_some() || after.leaves_none() {
+    if key::is_version(row_key) || after.slot.is_some() || after.is_final_tombstone() {
         return Ok(());
     }
     let is_versioned = incoming.slot.is_some()
         || before.slot.is_some()
         || (before.version != incoming.version
-            && has_missed_versioning(&*body.writer, row_key, after)?);
+            && has_missed_versioning(&*applier.writer, row_key, after)?);
     if !is_versioned {
         return Ok(());
     }
-    let row = ObjectRow { slot: Some(Slot::Id), ..after.clone() };
-    body.merge(Table::Object, row_key, &table::encode(&row), None)?;
-    match row.kept(row_key, false) {
-        Some((key, version)) => body.merge(Table::Object, &key, &table::encode(&version), None),
+    let row = ObjectRow { slot: Some(VersionSlot::Id), ..after.clone() };
+    applier.merge(Table::Object, row_key, &table::encode(&row), None)?;
+    match row.to_version_row(row_key, false) {
+        Some((key, version)) => applier.merge(Table::Object, &key, &table::encode(&version), None),
         None => Ok(()),
     }
 }
@@ -105,32 +106,36 @@ pub(super) fn give_slot(
 /// How long the node that deletes a version has to replace it in the object row, before the replicas do that.
 const PROMOTION_DELAY: Duration = Duration::from_secs(60);
 
-pub(super) fn promote(body: &mut Body<'_>, version_key: &[u8]) -> Result<(), StoreError> {
-    let key = key::current(version_key).ok_or_else(|| short_key(Table::Object, version_key))?;
-    body.enqueue(body.at.after(PROMOTION_DELAY), &QueueItem::Promote { key })
+pub(super) fn queue_promotion(
+    applier: &mut BatchApplier<'_>,
+    version_key: &[u8],
+) -> Result<(), StoreError> {
+    let key = key::current_of_version(version_key)
+        .ok_or_else(|| short_key_error(Table::Object, version_key))?;
+    applier.enqueue(applier.at.after(PROMOTION_DELAY), &QueueItem::Promote { key })
 }
 
 /// Queues a promotion if the null version is left after all. The node that has deleted the last other version may not
 /// have found it, because replicas that miss that one have the null version in the object row.
-pub(super) fn look_for_null(
-    body: &mut Body<'_>,
+pub(super) fn promote_remaining_null(
+    applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     row: &ObjectRow,
 ) -> Result<(), StoreError> {
-    if !row.leaves_none() {
+    if !row.is_final_tombstone() {
         return Ok(());
     }
-    match body.writer.get(Table::Object, &key::version(row_key, None))? {
+    match applier.writer.get(Table::Object, &key::version(row_key, None))? {
         Some(value) if is_damaged(Table::Object, &value) || object::is_live(&value)? => {
             let job = QueueItem::Promote { key: row_key.to_vec() };
-            body.enqueue(body.at.after(PROMOTION_DELAY), &job)
+            applier.enqueue(applier.at.after(PROMOTION_DELAY), &job)
         }
         Some(_) | None => Ok(()),
     }
 }
 
 /// Whether there is an object row at this key for which `test` holds. A damaged one may be such a row.
-fn is_row(
+fn row_matches(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
     test: impl FnOnce(ObjectRow) -> bool,
@@ -149,25 +154,29 @@ pub(super) fn needs_promotion(
     deleted: Option<&ObjectRow>,
     tombstone: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    let row_key = key::current(version_key).ok_or_else(|| short_key(Table::Object, version_key))?;
+    let row_key = key::current_of_version(version_key)
+        .ok_or_else(|| short_key_error(Table::Object, version_key))?;
     // In the object row, a current delete marker is a tombstone, which is collected after a day.
     let is_marker = deleted.is_some_and(|row| row.content == Content::Marker);
     if is_marker && snapshot.get(Table::Object, &row_key)?.is_none() {
         return Ok(true);
     }
-    is_shown(snapshot, version_key, tombstone)
+    is_deleted_but_current(snapshot, version_key, tombstone)
 }
 
 /// Whether the object row still has the version that the tombstone at this key has deleted.
-pub(super) fn is_shown(
+pub(super) fn is_deleted_but_current(
     snapshot: &dyn Snapshot,
     version_key: &[u8],
     tombstone: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    let row_key = key::current(version_key).ok_or_else(|| short_key(Table::Object, version_key))?;
-    is_row(snapshot, &row_key, |row| {
-        let kept = row.kept(&row_key, true);
-        kept.is_some_and(|(key, kept)| key == version_key && kept.place() < tombstone.place())
+    let row_key = key::current_of_version(version_key)
+        .ok_or_else(|| short_key_error(Table::Object, version_key))?;
+    row_matches(snapshot, &row_key, |row| {
+        let kept = row.to_version_row(&row_key, true);
+        kept.is_some_and(|(key, kept)| {
+            key == version_key && kept.write_order() < tombstone.write_order()
+        })
     })
 }
 
@@ -177,25 +186,29 @@ pub(super) fn is_current(
     version_key: &[u8],
     version: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    let row_key = key::current(version_key).ok_or_else(|| short_key(Table::Object, version_key))?;
-    is_row(snapshot, &row_key, |row| row.version == version.version)
+    let row_key = key::current_of_version(version_key)
+        .ok_or_else(|| short_key_error(Table::Object, version_key))?;
+    row_matches(snapshot, &row_key, |row| row.version == version.version)
 }
 
-/// Whether a null version that has lost its place lives on under its ID; see [`keep_replaced`].
+/// Whether a null version that has lost its place lives on under its ID; see [`version_row_of_replaced`].
 pub(super) fn is_kept_under_id(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
     row: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    if !key::is_version(row_key) || !row_key.ends_with(&key::NULL) {
+    if !key::is_version(row_key) || !row_key.ends_with(&key::NULL_VERSION) {
         return Ok(false);
     }
-    let current = key::current(row_key).ok_or_else(|| short_key(Table::Object, row_key))?;
-    is_row(snapshot, &key::version(&current, Some(row.version)), |kept| kept.version == row.version)
+    let current =
+        key::current_of_version(row_key).ok_or_else(|| short_key_error(Table::Object, row_key))?;
+    row_matches(snapshot, &key::version(&current, Some(row.version)), |kept| {
+        kept.version == row.version
+    })
 }
 
 /// Whether the payload of a row also belongs to another one: the object row, or the row that keeps its version.
-pub(super) fn is_shared(
+pub(super) fn is_payload_shared(
     snapshot: &dyn Snapshot,
     row_key: &[u8],
     row: &ObjectRow,
@@ -203,6 +216,6 @@ pub(super) fn is_shared(
     if key::is_version(row_key) {
         return is_current(snapshot, row_key, row);
     }
-    let Some((version_key, _)) = row.kept(row_key, true) else { return Ok(false) };
-    is_row(snapshot, &version_key, |kept| kept.version == row.version)
+    let Some((version_key, _)) = row.to_version_row(row_key, true) else { return Ok(false) };
+    row_matches(snapshot, &version_key, |kept| kept.version == row.version)
 }

@@ -11,12 +11,13 @@ use mews_core::{
 use syn::{Attribute, Fields, LitStr};
 
 /// The folders with the types of messages and rows.
-const FOLDERS: [&str; 5] = ["base/src", "store/src", "cluster/src", "src/domain", "src/job"];
+const ENCODED_TYPE_FOLDERS: [&str; 5] =
+    ["base/src", "store/src", "cluster/src", "src/domain", "src/job"];
 
 /// An item as in `level-2.txt`: its kind or its type, and its name.
-type Name = (String, String);
+type ItemName = (String, String);
 
-fn name_item(item: Item<'_>) -> Name {
+fn name_item(item: Item<'_>) -> ItemName {
     let (group, name) = match item {
         Item::Table(table) => ("table", table.name()),
         Item::Field { of, name } => (of, name),
@@ -62,7 +63,7 @@ fn list_fields(fields: &Fields) -> Vec<String> {
 }
 
 /// The fields and variants of all types in a source file that derive `Serialize`.
-fn find_fields(source: &str) -> BTreeSet<Name> {
+fn find_fields(source: &str) -> BTreeSet<ItemName> {
     let is_encoded = |attributes: &[Attribute]| {
         list_options(attributes, "derive").iter().any(|(word, _)| word == "Serialize")
     };
@@ -89,9 +90,10 @@ fn find_fields(source: &str) -> BTreeSet<Name> {
     found
 }
 
-fn find_items() -> BTreeSet<Name> {
+fn find_items() -> BTreeSet<ItemName> {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let files = FOLDERS.iter().flat_map(|folder| super::sources(&core.join(folder)));
+    let files =
+        ENCODED_TYPE_FOLDERS.iter().flat_map(|folder| super::list_sources(&core.join(folder)));
     let files = files.filter(|file| {
         !file.strip_prefix(core).unwrap_or(file).to_string_lossy().contains("tests")
     });
@@ -105,7 +107,7 @@ fn find_items() -> BTreeSet<Name> {
     fields.chain(others.map(name_item)).collect()
 }
 
-fn list_items_with_a_level() -> BTreeSet<Name> {
+fn list_items_with_a_level() -> BTreeSet<ItemName> {
     let released = include_str!("../../../testdata/encodings/level-2.txt");
     let lines = released.lines().filter(|line| !line.starts_with('#'));
     let released = lines.flat_map(|line| {
@@ -116,7 +118,7 @@ fn list_items_with_a_level() -> BTreeSet<Name> {
 }
 
 #[test]
-fn every_item_has_a_level() {
+fn every_encoded_field_and_call_has_a_compatibility_level() {
     let (found, listed) = (find_items(), list_items_with_a_level());
     let new: Vec<_> = found.difference(&listed).collect();
     assert!(new.is_empty(), "give these a level in `ADDED` of core/base/src/level.rs: {new:?}");

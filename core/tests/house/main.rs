@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-fn sources(under: &Path) -> Vec<PathBuf> {
+fn list_sources(under: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut folders = vec![under.to_owned()];
     while let Some(folder) = folders.pop() {
@@ -28,14 +28,14 @@ fn sources(under: &Path) -> Vec<PathBuf> {
 }
 
 /// The sources of the pure crates, all but the simulator.
-fn pure() -> [PathBuf; 6] {
+fn pure_crate_dirs() -> [PathBuf; 6] {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
     ["base/src", "http/src", "wire/src", "store/src", "cluster/src", "src"]
         .map(|folder| core.join(folder))
 }
 
 /// The code of a file: without its comments, and without the tests at its end.
-fn code(file: &Path) -> String {
+fn read_code(file: &Path) -> String {
     let text = fs::read_to_string(file).expect("readable source");
     let text = text.split("\n#[cfg(test)]\nmod tests").next().unwrap_or_default();
     let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
@@ -43,11 +43,11 @@ fn code(file: &Path) -> String {
 }
 
 #[test]
-fn long_lived_machines_are_explicit() {
+fn state_machine_modules_contain_no_async() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for room in ["wire/src", "store/src", "cluster/src/node", "cluster/src/placement"] {
-        for file in sources(&core.join(room)) {
-            let code = code(&file);
+    for module in ["wire/src", "store/src", "cluster/src/node", "cluster/src/placement"] {
+        for file in list_sources(&core.join(module)) {
+            let code = read_code(&file);
             let waits =
                 code.contains("async fn") || code.contains("async move") || code.contains(".await");
             assert!(!waits, "{}: no async in this room; write the state machine", file.display());
@@ -56,7 +56,7 @@ fn long_lived_machines_are_explicit() {
 }
 
 #[test]
-fn the_core_names_no_clock_thread_socket_or_file() {
+fn core_uses_no_clock_thread_socket_or_file() {
     let banned = [
         "std::fs",
         "std::net",
@@ -66,8 +66,8 @@ fn the_core_names_no_clock_thread_socket_or_file() {
         "SystemTime",
         "thread::spawn",
     ];
-    for file in pure().iter().flat_map(|folder| sources(folder)) {
-        let code = code(&file);
+    for file in pure_crate_dirs().iter().flat_map(|folder| list_sources(folder)) {
+        let code = read_code(&file);
         for name in banned {
             assert!(!code.contains(name), "{}: {name} belongs to a shell", file.display());
         }
@@ -75,8 +75,8 @@ fn the_core_names_no_clock_thread_socket_or_file() {
 }
 
 /// The folders of `mews-core` that a file uses: as `crate::folder`, or in a group of imports.
-fn named_rooms(file: &Path) -> Vec<String> {
-    let code = code(file);
+fn list_used_modules(file: &Path) -> Vec<String> {
+    let code = read_code(file);
     let mut names: Vec<&str> = code.split("crate::").skip(1).collect();
     for group in code.split("use crate::{\n").skip(1) {
         let group = group.split("\n};").next().unwrap_or_default();
@@ -87,24 +87,24 @@ fn named_rooms(file: &Path) -> Vec<String> {
 }
 
 #[test]
-fn rooms_name_only_those_below_them() {
+fn modules_import_only_lower_layers() {
     let order = ["domain", "s3", "web", "job", "daemon", "admin", "service"];
     let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    for (at, room) in order.iter().enumerate() {
-        let files = sources(&core.join(room));
+    for (at, module) in order.iter().enumerate() {
+        let files = list_sources(&core.join(module));
         for file in files.iter().filter(|file| !file.to_string_lossy().contains("tests")) {
-            let above = named_rooms(file);
+            let above = list_used_modules(file);
             let above = above.iter().find(|name| order[at + 1..].contains(&name.as_str()));
-            assert_eq!(above, None, "{}: {room} is below", file.display());
+            assert_eq!(above, None, "{}: {module} is below", file.display());
         }
     }
 }
 
 #[test]
-fn files_stay_readable() {
+fn source_files_have_at_most_650_lines() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     for folder in ["core", "shell-smol", "shell-tokio", "cli", "testdata"] {
-        for file in sources(&top.join(folder)) {
+        for file in list_sources(&top.join(folder)) {
             let lines = fs::read_to_string(&file).expect("readable source").lines().count();
             assert!(lines <= 650, "{}: {lines} lines; split it by meaning", file.display());
         }

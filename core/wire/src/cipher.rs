@@ -10,19 +10,19 @@ use ring::aead::{
 
 use super::{
     WireError,
-    limits::{LENGTH, REKEY_EVERY},
+    limits::{LENGTH_FIELD_LEN, RECORDS_PER_KEY},
     noise::Cipher,
 };
 
 /// The length of the AEAD tag.
-pub(super) const TAG: usize = MAX_TAG_LEN;
+pub(super) const TAG_LEN: usize = MAX_TAG_LEN;
 
-pub(super) struct Key {
+pub(super) struct AeadKey {
     cipher: Cipher,
     key: LessSafeKey,
 }
 
-impl Key {
+impl AeadKey {
     pub fn new(cipher: Cipher, key: &[u8; 32]) -> Self {
         let algorithm = match cipher {
             Cipher::ChaChaPoly => &CHACHA20_POLY1305,
@@ -46,7 +46,7 @@ impl Key {
         Nonce::assume_unique_for_key(nonce)
     }
 
-    pub fn encrypt(&self, count: u64, ad: &[u8], bytes: &mut [u8]) -> [u8; TAG] {
+    pub fn encrypt(&self, count: u64, ad: &[u8], bytes: &mut [u8]) -> [u8; TAG_LEN] {
         let sealed = self.key.seal_in_place_separate_tag(self.nonce(count), Aad::from(ad), bytes);
         let tag = sealed.expect("a record is shorter than any cipher's limit");
         tag.as_ref().try_into().expect("both ciphers have tags of 16 bytes")
@@ -54,13 +54,13 @@ impl Key {
 
     /// Decrypts in place and returns the length of the plain bytes. `None` if the bytes were not encrypted with this
     /// key and count.
-    pub fn open(&self, count: u64, ad: &[u8], bytes: &mut [u8]) -> Option<usize> {
+    pub fn decrypt(&self, count: u64, ad: &[u8], bytes: &mut [u8]) -> Option<usize> {
         let plain = self.key.open_in_place(self.nonce(count), Aad::from(ad), bytes);
         plain.ok().map(|plain| plain.len())
     }
 
     /// The key after this one (Noise §4.2).
-    fn next(&self) -> Self {
+    fn rekey(&self) -> Self {
         let mut key = [0; 32];
         self.encrypt(u64::MAX, &[], &mut key);
         Self::new(self.cipher, &key)
@@ -68,15 +68,15 @@ impl Key {
 }
 
 /// One direction of a session.
-pub(super) struct Half {
-    key: Key,
-    count: u64,
+pub(super) struct RecordCipher {
+    key: AeadKey,
+    record_count: u64,
     rekey_every: u64,
 }
 
-impl Half {
-    pub fn new(key: Key) -> Self {
-        Self { key, count: 0, rekey_every: REKEY_EVERY }
+impl RecordCipher {
+    pub fn new(key: AeadKey) -> Self {
+        Self { key, record_count: 0, rekey_every: RECORDS_PER_KEY }
     }
 
     pub fn cipher(&self) -> Cipher {
@@ -85,28 +85,29 @@ impl Half {
 
     /// Encrypts the record whose length field is at `start` and whose plain bytes are the rest of `out`.
     pub fn encrypt(&mut self, out: &mut BytesMut, start: usize) {
-        let count = self.advance();
-        let tag = self.key.encrypt(count, &[], &mut out[start + LENGTH..]);
+        let count = self.next_nonce();
+        let tag = self.key.encrypt(count, &[], &mut out[start + LENGTH_FIELD_LEN..]);
         out.extend_from_slice(&tag);
-        let len = u16::try_from(out.len() - start - LENGTH).expect("records are below 64 KiB");
-        out[start..start + LENGTH].copy_from_slice(&len.to_be_bytes());
+        let len =
+            u16::try_from(out.len() - start - LENGTH_FIELD_LEN).expect("records are below 64 KiB");
+        out[start..start + LENGTH_FIELD_LEN].copy_from_slice(&len.to_be_bytes());
     }
 
     /// Decrypts a record, without its length field, and returns its plain bytes.
-    pub fn open<'a>(&mut self, record: &'a mut [u8]) -> Result<&'a [u8], WireError> {
-        let count = self.advance();
-        let plain = self.key.open(count, &[], record).ok_or(WireError::Damaged)?;
+    pub fn decrypt<'a>(&mut self, record: &'a mut [u8]) -> Result<&'a [u8], WireError> {
+        let count = self.next_nonce();
+        let plain = self.key.decrypt(count, &[], record).ok_or(WireError::Damaged)?;
         Ok(&record[..plain])
     }
 
     /// The next record's number, after a change of keys if one is due. Both ends count, so no number is sent. The count
     /// continues under a new key (Noise §11.3); 2⁶⁴ records are out of reach.
-    fn advance(&mut self) -> u64 {
-        let count = self.count;
+    fn next_nonce(&mut self) -> u64 {
+        let count = self.record_count;
         if count > 0 && count.is_multiple_of(self.rekey_every) {
-            self.key = self.key.next();
+            self.key = self.key.rekey();
         }
-        self.count += 1;
+        self.record_count += 1;
         count
     }
 }
@@ -115,44 +116,53 @@ impl Half {
 mod tests {
     use super::*;
 
-    fn halves(cipher: Cipher, rekey_every: u64) -> (Half, Half) {
-        let half = || Half { rekey_every, ..Half::new(Key::new(cipher, &[7; 32])) };
-        (half(), half())
+    fn cipher_pair(cipher: Cipher, rekey_every: u64) -> (RecordCipher, RecordCipher) {
+        let new_cipher =
+            || RecordCipher { rekey_every, ..RecordCipher::new(AeadKey::new(cipher, &[7; 32])) };
+        (new_cipher(), new_cipher())
     }
 
-    fn sealed(half: &mut Half, plain: &[u8]) -> Vec<u8> {
+    fn encrypt_record(cipher: &mut RecordCipher, plain: &[u8]) -> Vec<u8> {
         let mut out = BytesMut::from(&b"before"[..]);
         let start = out.len();
-        out.extend_from_slice(&[0; LENGTH]);
+        out.extend_from_slice(&[0; LENGTH_FIELD_LEN]);
         out.extend_from_slice(plain);
-        half.encrypt(&mut out, start);
+        cipher.encrypt(&mut out, start);
         assert_eq!(&out[..start], b"before");
-        assert_eq!(out[start..start + LENGTH], u16::to_be_bytes((plain.len() + TAG) as u16));
-        out[start + LENGTH..].to_vec()
+        assert_eq!(
+            out[start..start + LENGTH_FIELD_LEN],
+            u16::to_be_bytes((plain.len() + TAG_LEN) as u16)
+        );
+        out[start + LENGTH_FIELD_LEN..].to_vec()
     }
 
     #[test]
-    fn keys_change_on_both_ends_at_the_same_record() {
+    fn both_ends_rekey_at_the_same_record() {
         for cipher in [Cipher::ChaChaPoly, Cipher::AesGcm] {
-            let (mut ours, mut theirs) = halves(cipher, 3);
-            let (mut fixed, _) = halves(cipher, u64::MAX);
+            let (mut ours, mut theirs) = cipher_pair(cipher, 3);
+            let (mut fixed, _) = cipher_pair(cipher, u64::MAX);
             for record in 0..10u8 {
                 let plain = [record; 40];
-                let mut bytes = sealed(&mut ours, &plain);
-                assert_eq!(bytes == sealed(&mut fixed, &plain), record < 3, "record {record}");
-                assert_eq!(theirs.open(&mut bytes), Ok(&plain[..]), "record {record}");
+                let mut bytes = encrypt_record(&mut ours, &plain);
+                assert_eq!(
+                    bytes == encrypt_record(&mut fixed, &plain),
+                    record < 3,
+                    "record {record}"
+                );
+                assert_eq!(theirs.decrypt(&mut bytes), Ok(&plain[..]), "record {record}");
             }
         }
     }
 
     #[test]
-    fn repeated_and_reordered_records_do_not_open() {
-        let (mut ours, mut theirs) = halves(Cipher::AesGcm, 100);
-        let (first, second) = (sealed(&mut ours, b"first"), sealed(&mut ours, b"second"));
-        assert!(theirs.open(&mut second.clone()).is_err());
-        let (mut ours, mut theirs) = halves(Cipher::AesGcm, 100);
-        assert_eq!(sealed(&mut ours, b"first"), first);
-        assert!(theirs.open(&mut first.clone()).is_ok());
-        assert!(theirs.open(&mut first.clone()).is_err());
+    fn replayed_and_reordered_records_fail_to_decrypt() {
+        let (mut ours, mut theirs) = cipher_pair(Cipher::AesGcm, 100);
+        let (first, second) =
+            (encrypt_record(&mut ours, b"first"), encrypt_record(&mut ours, b"second"));
+        assert!(theirs.decrypt(&mut second.clone()).is_err());
+        let (mut ours, mut theirs) = cipher_pair(Cipher::AesGcm, 100);
+        assert_eq!(encrypt_record(&mut ours, b"first"), first);
+        assert!(theirs.decrypt(&mut first.clone()).is_ok());
+        assert!(theirs.decrypt(&mut first.clone()).is_err());
     }
 }

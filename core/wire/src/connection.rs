@@ -11,45 +11,45 @@ use mews_base::{
 };
 
 use super::{
-    Event, Identity, Message, Patience, Priority, StreamId, WireError,
-    cipher::{Half, TAG},
+    Event, Identity, Message, Priority, RequestTimeout, StreamId, WireError,
+    cipher::{RecordCipher, TAG_LEN},
     frame::{
-        self, FAILED_TOO_LONG, Frame, HEADER, Kind, put_cancel, put_credit, put_failed, put_ping,
-        put_pong, put_rate,
+        self, FAILED_TOO_LONG, FRAME_HEADER_LEN, Frame, MessageKind, put_cancel, put_credit,
+        put_failed, put_ping, put_pong, put_rate,
     },
-    gauge::{Gauge, Rates},
-    incoming::{Cancelled, Served},
+    gauge::{RateMeter, Rates},
+    incoming::{CancelOutcome, IncomingRequests},
     limits::{
-        HANDSHAKE_PATIENCE, LENGTH, MESSAGE_MAX, OUTPUT, QUEUE_WINDOWS, RECORD_MAX, STREAMS,
-        WINDOWS,
+        HANDSHAKE_TIMEOUT, LENGTH_FIELD_LEN, MESSAGE_MAX, OUTPUT_BYTES_MAX, QUEUE_WINDOWS,
+        RECORD_MAX, STREAMS_MAX, WINDOW_BYTES,
     },
     noise::Cipher,
-    opening::{Opened, Opening},
-    outgoing::{Answered, Outgoing},
-    pulse::Pulse,
-    receive::Windows,
+    opening::{HandshakeResult, Handshaker},
+    outgoing::{CompletedRequest, OutgoingRequests},
+    pulse::Keepalive,
+    receive::ReceiveWindows,
     send::Outbox,
     throttle::Throttle,
 };
 
 /// A connection to one peer: encryption, streams, priorities, credit, keepalive. It uses no socket and no clock.
 pub struct Connection {
-    dialer: bool,
-    stage: Stage,
+    is_dialer: bool,
+    state: ConnectionState,
     /// Bytes of the preamble and the handshake, sent before any record.
-    pending: BytesMut,
-    asked: Outgoing,
-    served: Served,
+    handshake_output: BytesMut,
+    outgoing: OutgoingRequests,
+    incoming: IncomingRequests,
     outbox: Outbox,
-    windows: Windows,
+    windows: ReceiveWindows,
     /// Short frames about single streams. The number of open streams bounds them: each frame ends a stream, and no
     /// other begins in its place before these frames are written.
-    notes: VecDeque<Note>,
-    events: VecDeque<Told>,
+    control_frames: VecDeque<ControlFrame>,
+    events: VecDeque<QueuedEvent>,
 }
 
-enum Stage {
-    Opening { opening: Box<Opening>, deadline: Instant },
+enum ConnectionState {
+    Handshaking { opening: Box<Handshaker>, deadline: Instant },
     Open(Box<Session>),
     Ended(WireError),
 }
@@ -57,28 +57,28 @@ enum Stage {
 struct Session {
     peer: NodeId,
     version: u8,
-    encrypt: Half,
-    open: Half,
-    pulse: Pulse,
-    gauge: Gauge,
+    encrypt: RecordCipher,
+    decrypt: RecordCipher,
+    keepalive: Keepalive,
+    rate_meter: RateMeter,
     throttle: Throttle,
     /// At the dialer, the deadline for the peer's first record. Until then, it is unknown whether the peer accepts the
     /// secret.
-    unproven: Option<Instant>,
+    auth_deadline: Option<Instant>,
 }
 
-enum Note {
+enum ControlFrame {
     Cancel(u64),
     TooLong(u64),
 }
 
 /// An event, and the credit to return when it is taken.
-struct Told {
+struct QueuedEvent {
     event: Event,
     credit: Option<(Priority, u32)>,
 }
 
-impl From<Event> for Told {
+impl From<Event> for QueuedEvent {
     fn from(event: Event) -> Self {
         Self { event, credit: None }
     }
@@ -98,22 +98,26 @@ impl Connection {
 
     fn new(
         identity: &Identity,
-        dialer: bool,
+        is_dialer: bool,
         expected: Option<NodeId>,
         seed: Seed,
         now: Now,
     ) -> Self {
-        let mut pending = BytesMut::new();
-        let opening = Box::new(Opening::new(identity, dialer, expected, seed, &mut pending));
+        let mut handshake_output = BytesMut::new();
+        let opening =
+            Box::new(Handshaker::new(identity, is_dialer, expected, seed, &mut handshake_output));
         Self {
-            dialer,
-            stage: Stage::Opening { opening, deadline: now.mono.after(HANDSHAKE_PATIENCE) },
-            pending,
-            asked: Outgoing::new(dialer),
-            served: Served::new(),
-            outbox: Outbox::new(dialer),
-            windows: Windows::new(),
-            notes: VecDeque::new(),
+            is_dialer,
+            state: ConnectionState::Handshaking {
+                opening,
+                deadline: now.mono.after(HANDSHAKE_TIMEOUT),
+            },
+            handshake_output,
+            outgoing: OutgoingRequests::new(is_dialer),
+            incoming: IncomingRequests::new(),
+            outbox: Outbox::new(is_dialer),
+            windows: ReceiveWindows::new(),
+            control_frames: VecDeque::new(),
             events: VecDeque::new(),
         }
     }
@@ -122,110 +126,138 @@ impl Connection {
     /// than one record, 16 KiB) in `input`, for the next bytes to be appended. After an error the connection has ended;
     /// take its last events.
     pub fn handle_input(&mut self, now: Now, input: &mut BytesMut) -> Result<(), WireError> {
-        let taken = self.take_input(now, input);
-        self.or_end(taken)
+        let taken = self.process_input(now, input);
+        self.end_on_error(taken)
     }
 
-    fn take_input(&mut self, now: Now, input: &mut BytesMut) -> Result<(), WireError> {
-        if let Stage::Opening { opening, deadline } = &mut self.stage {
+    fn process_input(&mut self, now: Now, input: &mut BytesMut) -> Result<(), WireError> {
+        if let ConnectionState::Handshaking { opening, deadline } = &mut self.state {
             let deadline = *deadline;
-            match opening.handle_input(input, &mut self.pending)? {
-                Some(opened) => self.open(now, opened, deadline),
+            match opening.handle_input(input, &mut self.handshake_output)? {
+                Some(opened) => self.start_session(now, opened, deadline),
                 None => return Ok(()),
             }
         }
-        while let Some(len) = record(input)? {
-            let Stage::Open(session) = &mut self.stage else { break };
-            let Session { open, pulse, .. } = &mut **session;
-            let mut plain = open.open(&mut input[LENGTH..LENGTH + len])?;
-            pulse.heard();
-            if session.unproven.take().is_some() {
+        while let Some(len) = peek_record_len(input)? {
+            let ConnectionState::Open(session) = &mut self.state else { break };
+            let Session { decrypt, keepalive, .. } = &mut **session;
+            let mut plain =
+                decrypt.decrypt(&mut input[LENGTH_FIELD_LEN..LENGTH_FIELD_LEN + len])?;
+            keepalive.mark_alive();
+            if session.auth_deadline.take().is_some() {
                 let (peer, protocol) = (session.peer, session.version);
                 self.events.push_back(Event::Established { peer, protocol }.into());
             }
             let mut last_piece = None;
             while !plain.is_empty() {
-                let frame = frame::next(&mut plain)?;
-                if let Frame::Begin { kind, stream, .. } | Frame::More { kind, stream, .. } = frame
+                let frame = frame::decode_frame(&mut plain)?;
+                if let Frame::Begin { kind, stream, .. }
+                | Frame::Continuation { kind, stream, .. } = frame
                 {
                     last_piece = Some((kind, stream));
                 }
                 self.handle_frame(now, frame)?;
             }
             let is_more_due = last_piece.is_some_and(|(kind, stream)| match kind {
-                Kind::Request => self.served.is_arriving(stream),
+                MessageKind::Request => self.incoming.is_arriving(stream),
                 // A complete response has ended its request.
-                Kind::Response => self.asked.find_priority(stream).is_some(),
+                MessageKind::Response => self.outgoing.find_priority(stream).is_some(),
             });
-            if let Stage::Open(session) = &mut self.stage {
-                session.gauge.note_record(now.mono, LENGTH + len, is_more_due);
+            if let ConnectionState::Open(session) = &mut self.state {
+                session.rate_meter.record_arrival(now.mono, LENGTH_FIELD_LEN + len, is_more_due);
             }
-            input.advance(LENGTH + len);
+            input.advance(LENGTH_FIELD_LEN + len);
         }
-        match &self.stage {
-            Stage::Ended(error) => Err(error.clone()),
-            Stage::Opening { .. } | Stage::Open(_) => Ok(()),
+        match &self.state {
+            ConnectionState::Ended(error) => Err(error.clone()),
+            ConnectionState::Handshaking { .. } | ConnectionState::Open(_) => Ok(()),
         }
     }
 
-    fn open(&mut self, now: Now, opened: Opened, deadline: Instant) {
-        let Opened { peer, hello, version, encrypt, open } = opened;
-        self.outbox.open(hello);
-        let pulse = Pulse::new(now);
-        if !self.dialer {
+    fn start_session(&mut self, now: Now, opened: HandshakeResult, deadline: Instant) {
+        let HandshakeResult { peer, hello, version, encrypt, decrypt } = opened;
+        self.outbox.set_peer_limits(hello);
+        let keepalive = Keepalive::new(now);
+        if !self.is_dialer {
             self.events.push_back(Event::Established { peer, protocol: version }.into());
         }
-        let unproven = self.dialer.then_some(deadline);
-        let (gauge, throttle) = (Gauge::default(), Throttle::new(now.mono));
-        let session = Session { peer, version, encrypt, open, pulse, gauge, throttle, unproven };
-        self.stage = Stage::Open(Box::new(session));
+        let auth_deadline = self.is_dialer.then_some(deadline);
+        let (rate_meter, throttle) = (RateMeter::default(), Throttle::new(now.mono));
+        let session = Session {
+            peer,
+            version,
+            encrypt,
+            decrypt,
+            keepalive,
+            rate_meter,
+            throttle,
+            auth_deadline,
+        };
+        self.state = ConnectionState::Open(Box::new(session));
     }
 
     fn handle_frame(&mut self, now: Now, frame: Frame<'_>) -> Result<(), WireError> {
         if let Some(priority) = self.find_priority(&frame) {
-            self.asked.note_received(now, priority);
+            self.outgoing.record_frame_received(now, priority);
         }
-        let Stage::Open(session) = &mut self.stage else { return Ok(()) };
-        let answered = match frame {
-            Frame::Begin { kind: Kind::Request, stream, priority, head, payload, data } => {
+        let ConnectionState::Open(session) = &mut self.state else { return Ok(()) };
+        let response = match frame {
+            Frame::Begin { kind: MessageKind::Request, stream, priority, head, payload, data } => {
                 let lengths = (head, payload);
                 let windows = &mut self.windows;
-                return self.served.request(self.dialer, stream, priority, lengths, data, windows);
+                return self.incoming.handle_first_frame(
+                    self.is_dialer,
+                    stream,
+                    priority,
+                    lengths,
+                    data,
+                    windows,
+                );
             }
-            Frame::Begin { kind: Kind::Response, stream, priority, head, payload, data } => {
-                self.asked.response(stream, priority, (head, payload), data, &mut self.windows)?
+            Frame::Begin { kind: MessageKind::Response, stream, priority, head, payload, data } => {
+                self.outgoing.handle_first_frame(
+                    stream,
+                    priority,
+                    (head, payload),
+                    data,
+                    &mut self.windows,
+                )?
             }
-            Frame::More { data: [], .. } => return Err(WireError::Protocol("an empty frame")),
-            Frame::More { kind: Kind::Request, stream, data } => {
-                return self.served.more(stream, data);
+            Frame::Continuation { data: [], .. } => {
+                return Err(WireError::Protocol("an empty frame"));
             }
-            Frame::More { kind: Kind::Response, stream, data } => self.asked.more(stream, data)?,
-            Frame::Failed { stream, code } => self.asked.failed(stream, code)?,
+            Frame::Continuation { kind: MessageKind::Request, stream, data } => {
+                return self.incoming.handle_continuation(stream, data);
+            }
+            Frame::Continuation { kind: MessageKind::Response, stream, data } => {
+                self.outgoing.handle_continuation(stream, data)?
+            }
+            Frame::Failed { stream, code } => self.outgoing.handle_failure(stream, code)?,
             Frame::Cancel { stream } => return self.handle_cancel(stream),
             Frame::Credit { kind, priority, bytes } => {
-                let taken = self.outbox.give(kind, priority, bytes);
-                return taken.then_some(()).ok_or(WireError::Protocol("credit for nothing"));
+                let is_valid = self.outbox.add_credit(kind, priority, bytes);
+                return is_valid.then_some(()).ok_or(WireError::Protocol("credit for nothing"));
             }
             Frame::Ping { token } => {
-                session.pulse.ping(token);
+                session.keepalive.handle_ping(token);
                 None
             }
             Frame::Pong { token } => {
-                if let Some(rtt) = session.pulse.pong(now, token) {
+                if let Some(rtt) = session.keepalive.handle_pong(now, token) {
                     session.throttle.end_round(now.mono, rtt);
                 }
                 None
             }
             Frame::Rate { bytes_per_second } => {
-                session.gauge.note_report(now.mono, bytes_per_second);
+                session.rate_meter.handle_report(now.mono, bytes_per_second);
                 None
             }
             Frame::Unknown => None,
         };
-        if let Some(Answered { stream, priority, result, charge }) = answered {
-            self.outbox.end(priority);
+        if let Some(CompletedRequest { stream, priority, result, charge }) = response {
+            self.outbox.end_stream(priority);
             let event = Event::Response { stream, result };
-            self.events.push_back(Told { event, credit: Some((priority, charge)) });
+            self.events.push_back(QueuedEvent { event, credit: Some((priority, charge)) });
         }
         Ok(())
     }
@@ -234,8 +266,12 @@ impl Connection {
     fn find_priority(&self, frame: &Frame<'_>) -> Option<Priority> {
         match frame {
             Frame::Begin { priority, .. } => Some(*priority),
-            Frame::More { kind: Kind::Request, stream, .. } => self.served.find_priority(*stream),
-            Frame::More { kind: Kind::Response, stream, .. } => self.asked.find_priority(*stream),
+            Frame::Continuation { kind: MessageKind::Request, stream, .. } => {
+                self.incoming.find_priority(*stream)
+            }
+            Frame::Continuation { kind: MessageKind::Response, stream, .. } => {
+                self.outgoing.find_priority(*stream)
+            }
             Frame::Cancel { .. }
             | Frame::Failed { .. }
             | Frame::Credit { .. }
@@ -247,13 +283,13 @@ impl Connection {
     }
 
     fn handle_cancel(&mut self, stream: u64) -> Result<(), WireError> {
-        match self.served.cancel(self.dialer, stream, &mut self.windows)? {
-            Cancelled::Unseen => {}
-            Cancelled::Handed => {
+        match self.incoming.cancel(self.is_dialer, stream, &mut self.windows)? {
+            CancelOutcome::NoAction => {}
+            CancelOutcome::InProgress => {
                 self.events.push_back(Event::Cancelled { stream: StreamId(stream) }.into());
             }
-            Cancelled::Answering(priority) => {
-                self.outbox.take_back(Kind::Response, priority, stream);
+            CancelOutcome::Responding(priority) => {
+                self.outbox.remove_message(MessageKind::Response, priority, stream);
             }
         }
         Ok(())
@@ -262,71 +298,81 @@ impl Connection {
     /// Appends encrypted records to `out`, up to 64 KiB. False if there is nothing to send now.
     pub fn poll_output(&mut self, now: Now, out: &mut BytesMut) -> bool {
         let before = out.len();
-        out.extend_from_slice(&self.pending);
-        self.pending = BytesMut::new();
-        if self.dialer && self.unproven() {
+        out.extend_from_slice(&self.handshake_output);
+        self.handshake_output = BytesMut::new();
+        if self.is_dialer && self.is_unauthenticated() {
             return out.len() > before;
         }
-        let most = self.outbox.record(RECORD_MAX, LENGTH + TAG);
-        while out.len() < before + OUTPUT {
+        let plain_max = self.outbox.record_capacity(RECORD_MAX, LENGTH_FIELD_LEN + TAG_LEN);
+        while out.len() < before + OUTPUT_BYTES_MAX {
             let start = out.len();
-            out.extend_from_slice(&[0; LENGTH]);
-            while self.write_frame(now, out, start, most) {}
-            if out.len() == start + LENGTH {
+            out.extend_from_slice(&[0; LENGTH_FIELD_LEN]);
+            while self.write_frame(now, out, start, plain_max) {}
+            if out.len() == start + LENGTH_FIELD_LEN {
                 out.truncate(start);
                 break;
             }
-            let Stage::Open(session) = &mut self.stage else { break };
+            let ConnectionState::Open(session) = &mut self.state else { break };
             session.encrypt.encrypt(out, start);
         }
         out.len() > before
     }
 
-    fn unproven(&self) -> bool {
-        !matches!(&self.stage, Stage::Open(session) if session.unproven.is_none())
+    fn is_unauthenticated(&self) -> bool {
+        !matches!(&self.state, ConnectionState::Open(session) if session.auth_deadline.is_none())
     }
 
-    /// Appends the most urgent frame to the record that begins at `start`, if it fits into `most` plain bytes. False if
+    /// Appends the most urgent frame to the record that begins at `start`, if it fits into `plain_max` plain bytes. False if
     /// no frame was written.
-    fn write_frame(&mut self, now: Now, out: &mut BytesMut, start: usize, most: usize) -> bool {
-        let Stage::Open(session) = &mut self.stage else { return false };
-        let plain = out.len() - start - LENGTH;
-        let room = most.saturating_sub(plain);
+    fn write_frame(
+        &mut self,
+        now: Now,
+        out: &mut BytesMut,
+        start: usize,
+        plain_max: usize,
+    ) -> bool {
+        let ConnectionState::Open(session) = &mut self.state else { return false };
+        let plain = out.len() - start - LENGTH_FIELD_LEN;
+        let room = plain_max.saturating_sub(plain);
         // The longest short frame, a credit, has a body of six bytes.
-        if room < HEADER + 6 {
+        if room < FRAME_HEADER_LEN + 6 {
             return false;
         }
-        if session.throttle.needs_round() {
-            session.pulse.want_ping();
+        if session.throttle.needs_ping() {
+            session.keepalive.schedule_ping();
         }
-        if let Some(token) = session.pulse.take_pong() {
+        if let Some(token) = session.keepalive.take_pong() {
             put_pong(out, token);
-        } else if let Some(token) = session.pulse.take_ping(now) {
+        } else if let Some(token) = session.keepalive.take_ping(now) {
             put_ping(out, token);
-        } else if let Some(rate) = session.gauge.take_report() {
+        } else if let Some(rate) = session.rate_meter.take_report() {
             put_rate(out, rate);
-        } else if let Some(note) = self.notes.pop_front() {
-            match note {
-                Note::Cancel(stream) => put_cancel(out, stream),
-                Note::TooLong(stream) => {
+        } else if let Some(control) = self.control_frames.pop_front() {
+            match control {
+                ControlFrame::Cancel(stream) => put_cancel(out, stream),
+                ControlFrame::TooLong(stream) => {
                     put_failed(out, stream, FAILED_TOO_LONG);
-                    self.served.answered(stream);
+                    self.incoming.finish_response(stream);
                 }
             }
-        } else if let Some((kind, priority, bytes)) = self.windows.credit() {
+        } else if let Some((kind, priority, bytes)) = self.windows.take_credit_update() {
             put_credit(out, kind, priority, bytes);
         } else if let Some(written) =
-            self.outbox.write(out, room, plain == 0, session.throttle.is_open())
+            self.outbox.write_frame(out, room, plain == 0, session.throttle.has_budget())
         {
-            session.throttle.note_sent(written.throttled);
-            self.asked.note_sent(now, written.priority);
-            if let Some(number) = written.began {
-                self.asked.began(written.stream, number);
+            session.throttle.record_sent(written.throttled_bytes);
+            self.outgoing.record_frame_sent(now, written.priority);
+            if let Some(number) = written.wire_number {
+                self.outgoing.set_wire_number(written.stream, number);
             }
             match written.kind {
-                Kind::Request if written.ended => self.asked.sent(now, written.stream),
-                Kind::Response if written.ended => self.served.answered(written.stream),
-                Kind::Request | Kind::Response => {}
+                MessageKind::Request if written.is_last => {
+                    self.outgoing.mark_sent(now, written.stream)
+                }
+                MessageKind::Response if written.is_last => {
+                    self.incoming.finish_response(written.stream)
+                }
+                MessageKind::Request | MessageKind::Response => {}
             }
         } else {
             return false;
@@ -334,7 +380,7 @@ impl Connection {
         true
     }
 
-    /// Sends a request, which times out after `patience`. May be called before the connection is established.
+    /// Sends a request, which times out after `timeout`. May be called before the connection is established.
     ///
     /// # Errors
     /// [`PeerError::Busy`] if too much is queued to this peer, [`PeerError::Unreachable`] if the connection has ended,
@@ -344,59 +390,65 @@ impl Connection {
         now: Now,
         priority: Priority,
         message: Message,
-        patience: impl Into<Patience>,
+        timeout: impl Into<RequestTimeout>,
     ) -> Result<StreamId, PeerError> {
-        if matches!(self.stage, Stage::Ended(_)) {
+        if matches!(self.state, ConnectionState::Ended(_)) {
             return Err(PeerError::Unreachable);
         }
         if message.len() > MESSAGE_MAX {
             return Err(PeerError::Malformed);
         }
-        let streams = QUEUE_WINDOWS * usize::from(STREAMS[priority as usize]);
-        let bytes = QUEUE_WINDOWS * WINDOWS[priority as usize] as usize;
-        let unsent = self.outbox.unsent(Kind::Request, priority);
+        let streams = QUEUE_WINDOWS * usize::from(STREAMS_MAX[priority as usize]);
+        let bytes = QUEUE_WINDOWS * WINDOW_BYTES[priority as usize] as usize;
+        let unsent = self.outbox.unsent(MessageKind::Request, priority);
         // A single message may be longer than the queue.
-        if self.asked.count(priority) >= streams || (unsent > 0 && unsent + message.len() > bytes) {
+        if self.outgoing.count(priority) >= streams
+            || (unsent > 0 && unsent + message.len() > bytes)
+        {
             return Err(PeerError::Busy);
         }
-        let stream = self.asked.begin(now, priority, patience.into(), !message.payload.is_empty());
-        self.outbox.push(Kind::Request, stream, priority, message);
+        let stream =
+            self.outgoing.begin(now, priority, timeout.into(), !message.payload.is_empty());
+        self.outbox.push(MessageKind::Request, stream, priority, message);
         Ok(StreamId(stream))
     }
 
     /// Responds to a request of the peer. Ignored if the peer has cancelled it or the connection has ended. A response
     /// longer than [`MESSAGE_MAX`] makes the peer's request fail with [`PeerError::Malformed`].
     pub fn respond(&mut self, _now: Now, stream: StreamId, message: Message) {
-        let Some(priority) = self.served.respond(stream.0, &mut self.windows) else { return };
+        let Some(priority) = self.incoming.begin_response(stream.0, &mut self.windows) else {
+            return;
+        };
         if message.len() > MESSAGE_MAX {
-            self.notes.push_back(Note::TooLong(stream.0));
+            self.control_frames.push_back(ControlFrame::TooLong(stream.0));
         } else {
-            self.outbox.push(Kind::Response, stream.0, priority, message);
+            self.outbox.push(MessageKind::Response, stream.0, priority, message);
         }
     }
 
     /// Cancels a request of this end: no event will follow for it.
     pub fn cancel(&mut self, _now: Now, stream: StreamId) {
-        if self.give_up(stream.0) {
+        if self.abort_request(stream.0) {
             return;
         }
         // Its result may be in the queue of events.
-        let of = |told: &Told| matches!(&told.event, Event::Response { stream: of, .. } if *of == stream);
-        let told = self.events.iter().position(of).and_then(|at| self.events.remove(at));
-        if let Some((priority, charge)) = told.and_then(|told| told.credit) {
-            self.windows.give_back(Kind::Response, priority, charge);
+        let is_its_response = |queued: &QueuedEvent| matches!(&queued.event, Event::Response { stream: is_its_response, .. } if *is_its_response == stream);
+        let queued =
+            self.events.iter().position(is_its_response).and_then(|at| self.events.remove(at));
+        if let Some((priority, charge)) = queued.and_then(|queued| queued.credit) {
+            self.windows.release(MessageKind::Response, priority, charge);
         }
     }
 
     /// Ends a request of this end that has no result yet; false if there is none.
-    fn give_up(&mut self, stream: u64) -> bool {
-        let Some((priority, number)) = self.asked.end(stream, &mut self.windows) else {
+    fn abort_request(&mut self, stream: u64) -> bool {
+        let Some((priority, number)) = self.outgoing.end(stream, &mut self.windows) else {
             return false;
         };
-        self.outbox.take_back(Kind::Request, priority, stream);
+        self.outbox.remove_message(MessageKind::Request, priority, stream);
         if let Some(number) = number {
-            self.outbox.end(priority);
-            self.notes.push_back(Note::Cancel(number));
+            self.outbox.end_stream(priority);
+            self.control_frames.push_back(ControlFrame::Cancel(number));
         }
         true
     }
@@ -405,54 +457,55 @@ impl Connection {
     /// included: the peer's requests wait while their class has a window of unsent responses.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {
-        if let Some(Told { event, credit }) = self.events.pop_front() {
+        if let Some(QueuedEvent { event, credit }) = self.events.pop_front() {
             if let Some((priority, charge)) = credit {
-                self.windows.give_back(Kind::Response, priority, charge);
+                self.windows.release(MessageKind::Response, priority, charge);
             }
             return Some(event);
         }
         let outbox = &self.outbox;
-        let may = |priority: Priority| {
-            outbox.unsent(Kind::Response, priority) < WINDOWS[priority as usize] as usize
+        let has_room = |priority: Priority| {
+            outbox.unsent(MessageKind::Response, priority)
+                < WINDOW_BYTES[priority as usize] as usize
         };
-        let (stream, priority, message) = self.served.next(may)?;
+        let (stream, priority, message) = self.incoming.take_next(has_room)?;
         Some(Event::Request { stream, priority, message })
     }
 
     /// Schedules pings and times out requests. After an error the connection has ended; take its last events.
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), WireError> {
-        while let Some(stream) = self.asked.find_overdue(now) {
-            self.give_up(stream);
+        while let Some(stream) = self.outgoing.find_overdue(now) {
+            self.abort_request(stream);
             let result = Err(PeerError::TimedOut);
             self.events.push_back(Event::Response { stream: StreamId(stream), result }.into());
         }
-        let alive = match &mut self.stage {
-            Stage::Opening { deadline, .. } if now.mono >= *deadline => {
+        let alive = match &mut self.state {
+            ConnectionState::Handshaking { deadline, .. } if now.mono >= *deadline => {
                 Err(WireError::HandshakeTimedOut)
             }
-            Stage::Opening { .. } => Ok(()),
-            Stage::Open(session) => match session.unproven {
+            ConnectionState::Handshaking { .. } => Ok(()),
+            ConnectionState::Open(session) => match session.auth_deadline {
                 Some(deadline) if now.mono >= deadline => Err(WireError::HandshakeTimedOut),
                 Some(_) => Ok(()),
-                None => session.pulse.handle_timeout(now),
+                None => session.keepalive.handle_timeout(now),
             },
-            Stage::Ended(error) => Err(error.clone()),
+            ConnectionState::Ended(error) => Err(error.clone()),
         };
-        self.or_end(alive)
+        self.end_on_error(alive)
     }
 
     /// The next deadline for [`Connection::handle_timeout`], and its reason. `None` once the connection has ended.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<(Instant, Reason)> {
-        let own = match &self.stage {
-            Stage::Opening { deadline, .. } => (*deadline, Reason("handshake")),
-            Stage::Open(session) => match session.unproven {
+        let own = match &self.state {
+            ConnectionState::Handshaking { deadline, .. } => (*deadline, Reason("handshake")),
+            ConnectionState::Open(session) => match session.auth_deadline {
                 Some(deadline) => (deadline, Reason("handshake")),
-                None => session.pulse.poll_timeout(),
+                None => session.keepalive.poll_timeout(),
             },
-            Stage::Ended(_) => return None,
+            ConnectionState::Ended(_) => return None,
         };
-        match self.asked.first_deadline() {
+        match self.outgoing.first_deadline() {
             Some((deadline, _)) if deadline < own.0 => Some((deadline, Reason("patience"))),
             _ => Some(own),
         }
@@ -462,18 +515,18 @@ impl Connection {
     /// [`PeerError::Unreachable`], by events that can still be taken. Returns the earlier error, or the error
     /// for a closed socket in this state.
     pub fn close(&mut self) -> WireError {
-        let error = match &self.stage {
-            Stage::Ended(error) => return error.clone(),
-            Stage::Open(session) if session.unproven.is_some() => WireError::Refused,
-            Stage::Open(_) | Stage::Opening { .. } => WireError::Closed,
+        let error = match &self.state {
+            ConnectionState::Ended(error) => return error.clone(),
+            ConnectionState::Open(session) if session.auth_deadline.is_some() => WireError::Refused,
+            ConnectionState::Open(_) | ConnectionState::Handshaking { .. } => WireError::Closed,
         };
         self.end(error.clone());
         error
     }
 
-    fn or_end(&mut self, result: Result<(), WireError>) -> Result<(), WireError> {
+    fn end_on_error(&mut self, result: Result<(), WireError>) -> Result<(), WireError> {
         if let Err(error) = &result
-            && !matches!(self.stage, Stage::Ended(_))
+            && !matches!(self.state, ConnectionState::Ended(_))
         {
             self.end(error.clone());
         }
@@ -481,31 +534,31 @@ impl Connection {
     }
 
     fn end(&mut self, error: WireError) {
-        self.stage = Stage::Ended(error);
-        self.pending.clear();
-        self.notes.clear();
-        self.outbox = Outbox::new(self.dialer);
-        for stream in self.asked.drain() {
+        self.state = ConnectionState::Ended(error);
+        self.handshake_output.clear();
+        self.control_frames.clear();
+        self.outbox = Outbox::new(self.is_dialer);
+        for stream in self.outgoing.drain() {
             let result = Err(PeerError::Unreachable);
             self.events.push_back(Event::Response { stream: StreamId(stream), result }.into());
         }
-        for stream in self.served.drain() {
+        for stream in self.incoming.drain() {
             self.events.push_back(Event::Cancelled { stream }.into());
         }
     }
 
     /// When a frame of a class with blocks was last sent or received.
     pub fn last_progress(&self) -> Instant {
-        self.asked.last_progress()
+        self.outgoing.last_progress()
     }
 
     /// The smoothed round-trip time, once measured.
     pub fn rtt(&self) -> Option<Duration> {
-        self.session().and_then(|session| session.pulse.rtt())
+        self.session().and_then(|session| session.keepalive.rtt())
     }
 
     pub fn rates(&self) -> Rates {
-        self.session().map(|session| session.gauge.rates).unwrap_or_default()
+        self.session().map(|session| session.rate_meter.rates).unwrap_or_default()
     }
 
     /// The peer's id, once it is authenticated.
@@ -514,26 +567,30 @@ impl Connection {
     }
 
     /// The negotiated protocol version and cipher.
-    pub fn agreed(&self) -> Option<(u8, Cipher)> {
+    pub fn negotiated(&self) -> Option<(u8, Cipher)> {
         self.session().map(|session| (session.version, session.encrypt.cipher()))
     }
 
     fn session(&self) -> Option<&Session> {
-        match &self.stage {
-            Stage::Open(session) if session.unproven.is_none() => Some(session),
-            Stage::Open(_) | Stage::Opening { .. } | Stage::Ended(_) => None,
+        match &self.state {
+            ConnectionState::Open(session) if session.auth_deadline.is_none() => Some(session),
+            ConnectionState::Open(_)
+            | ConnectionState::Handshaking { .. }
+            | ConnectionState::Ended(_) => None,
         }
     }
 
     /// The bytes that this connection uses in memory: its own, its tables' and its messages'. Shared memory (the parts
     /// of own messages) is counted in full.
-    pub fn footprint(&self) -> usize {
-        let stage = match &self.stage {
-            Stage::Opening { .. } => size_of::<Opening>() + Opening::HANDSHAKE,
-            Stage::Open(_) => size_of::<Session>(),
-            Stage::Ended(_) => 0,
+    pub fn memory_bytes(&self) -> usize {
+        let stage = match &self.state {
+            ConnectionState::Handshaking { .. } => {
+                size_of::<Handshaker>() + Handshaker::NOISE_STATE_BYTES
+            }
+            ConnectionState::Open(_) => size_of::<Session>(),
+            ConnectionState::Ended(_) => 0,
         };
-        let told = |told: &Told| match &told.event {
+        let queued = |queued: &QueuedEvent| match &queued.event {
             Event::Response { result: Ok(message), .. } => message.len(),
             Event::Response { .. }
             | Event::Request { .. }
@@ -542,31 +599,33 @@ impl Connection {
         };
         size_of::<Self>()
             + stage
-            + self.pending.capacity()
-            + self.asked.footprint()
-            + self.served.footprint()
-            + self.outbox.footprint()
-            + self.notes.capacity() * size_of::<Note>()
-            + self.events.capacity() * size_of::<Told>()
-            + self.events.iter().map(told).sum::<usize>()
+            + self.handshake_output.capacity()
+            + self.outgoing.memory_bytes()
+            + self.incoming.memory_bytes()
+            + self.outbox.memory_bytes()
+            + self.control_frames.capacity() * size_of::<ControlFrame>()
+            + self.events.capacity() * size_of::<QueuedEvent>()
+            + self.events.iter().map(queued).sum::<usize>()
     }
 
     /// For tests that violate the protocol.
     #[cfg(any(test, feature = "fuzz"))]
-    pub(super) fn into_seal(self) -> Half {
-        match self.stage {
-            Stage::Open(session) => session.encrypt,
-            Stage::Opening { .. } | Stage::Ended(_) => panic!("not established"),
+    pub(super) fn into_send_cipher(self) -> RecordCipher {
+        match self.state {
+            ConnectionState::Open(session) => session.encrypt,
+            ConnectionState::Handshaking { .. } | ConnectionState::Ended(_) => {
+                panic!("not established")
+            }
         }
     }
 }
 
 /// The length of the first record in `input`, without its length field; `None` if the record is incomplete.
-fn record(input: &[u8]) -> Result<Option<usize>, WireError> {
+fn peek_record_len(input: &[u8]) -> Result<Option<usize>, WireError> {
     let [high, low, ..] = input else { return Ok(None) };
     let len = usize::from(u16::from_be_bytes([*high, *low]));
-    if !(TAG + HEADER..=RECORD_MAX - LENGTH).contains(&len) {
+    if !(TAG_LEN + FRAME_HEADER_LEN..=RECORD_MAX - LENGTH_FIELD_LEN).contains(&len) {
         return Err(WireError::Protocol("a record of a length there is not"));
     }
-    Ok((input.len() >= LENGTH + len).then_some(len))
+    Ok((input.len() >= LENGTH_FIELD_LEN + len).then_some(len))
 }

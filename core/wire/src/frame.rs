@@ -7,24 +7,24 @@ use bytes::{Buf, BufMut, BytesMut};
 
 use super::{
     Priority, WireError,
-    limits::{RECORD_MAX, RECORD_MIN, STREAMS, WINDOW_MIN, WINDOWS},
+    limits::{RECORD_MAX, RECORD_MIN, STREAMS_MAX, WINDOW_BYTES, WINDOW_MIN},
 };
 
 /// The length of a frame's header.
-pub(super) const HEADER: usize = 1 + 2 + 8;
+pub(super) const FRAME_HEADER_LEN: usize = 1 + 2 + 8;
 
 /// The length of the additional fields in a message's first frame: class, length of the head, length of the payload.
-pub(super) const BEGIN: usize = 1 + 4 + 4;
+pub(super) const BEGIN_FIELDS_LEN: usize = 1 + 4 + 4;
 
 /// Requests and responses have separate credit. Otherwise requests that wait for their responses could block these, and
 /// two nodes could wait for each other for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MessageKind {
     Request,
     Response,
 }
 
-impl Kind {
+impl MessageKind {
     pub const ALL: [Self; 2] = [Self::Request, Self::Response];
 
     pub fn from_byte(byte: u8) -> Option<Self> {
@@ -32,7 +32,7 @@ impl Kind {
     }
 }
 
-pub(super) fn priority(byte: u8) -> Option<Priority> {
+pub(super) fn decode_priority(byte: u8) -> Option<Priority> {
     Priority::ALL.get(usize::from(byte)).copied()
 }
 
@@ -51,15 +51,22 @@ const RATE: u8 = 10;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Frame<'a> {
     /// The first frame of a message, with its class and the lengths of its head and payload.
-    Begin { kind: Kind, stream: u64, priority: Priority, head: u32, payload: u32, data: &'a [u8] },
+    Begin {
+        kind: MessageKind,
+        stream: u64,
+        priority: Priority,
+        head: u32,
+        payload: u32,
+        data: &'a [u8],
+    },
     /// A later frame of a message.
-    More { kind: Kind, stream: u64, data: &'a [u8] },
+    Continuation { kind: MessageKind, stream: u64, data: &'a [u8] },
     /// The requester no longer waits.
     Cancel { stream: u64 },
     /// There will be no response; the code says why.
     Failed { stream: u64, code: u8 },
     /// Messages of this kind and class with so many bytes have left the receiver's memory.
-    Credit { kind: Kind, priority: Priority, bytes: u32 },
+    Credit { kind: MessageKind, priority: Priority, bytes: u32 },
     /// A request for a pong with the same token.
     Ping { token: u64 },
     /// The response to a ping.
@@ -74,26 +81,27 @@ pub(super) enum Frame<'a> {
 pub(super) const FAILED_TOO_LONG: u8 = 1;
 
 /// Takes the next frame from a record's plain bytes.
-pub(super) fn next<'a>(record: &mut &'a [u8]) -> Result<Frame<'a>, WireError> {
-    const CUT: WireError = WireError::Protocol("a frame is cut off");
-    let mut header = record.get(..HEADER).ok_or(CUT)?;
+pub(super) fn decode_frame<'a>(record: &mut &'a [u8]) -> Result<Frame<'a>, WireError> {
+    const TRUNCATED: WireError = WireError::Protocol("a frame is cut off");
+    let mut header = record.get(..FRAME_HEADER_LEN).ok_or(TRUNCATED)?;
     let (code, len, stream) = (header.get_u8(), usize::from(header.get_u16()), header.get_u64());
-    let mut body = record.get(HEADER..HEADER + len).ok_or(CUT)?;
-    *record = &record[HEADER + len..];
+    let mut body = record.get(FRAME_HEADER_LEN..FRAME_HEADER_LEN + len).ok_or(TRUNCATED)?;
+    *record = &record[FRAME_HEADER_LEN + len..];
     let frame = match code {
-        REQUEST | RESPONSE if len >= BEGIN => {
-            let kind = if code == REQUEST { Kind::Request } else { Kind::Response };
-            let class =
-                priority(body.get_u8()).ok_or(WireError::Protocol("a class there is not"))?;
+        REQUEST | RESPONSE if len >= BEGIN_FIELDS_LEN => {
+            let kind = if code == REQUEST { MessageKind::Request } else { MessageKind::Response };
+            let class = decode_priority(body.get_u8())
+                .ok_or(WireError::Protocol("a class there is not"))?;
             let (head, payload) = (body.get_u32(), body.get_u32());
             Frame::Begin { kind, stream, priority: class, head, payload, data: body }
         }
-        REQUEST_MORE => Frame::More { kind: Kind::Request, stream, data: body },
-        RESPONSE_MORE => Frame::More { kind: Kind::Response, stream, data: body },
+        REQUEST_MORE => Frame::Continuation { kind: MessageKind::Request, stream, data: body },
+        RESPONSE_MORE => Frame::Continuation { kind: MessageKind::Response, stream, data: body },
         CANCEL => Frame::Cancel { stream },
         FAILED if len >= 1 => Frame::Failed { stream, code: body.get_u8() },
         CREDIT if len >= 6 => {
-            let (kind, class) = (Kind::from_byte(body.get_u8()), priority(body.get_u8()));
+            let (kind, class) =
+                (MessageKind::from_byte(body.get_u8()), decode_priority(body.get_u8()));
             let (Some(kind), Some(priority)) = (kind, class) else {
                 return Err(WireError::Protocol("credit for a class there is not"));
             };
@@ -102,13 +110,13 @@ pub(super) fn next<'a>(record: &mut &'a [u8]) -> Result<Frame<'a>, WireError> {
         PING => Frame::Ping { token: stream },
         PONG => Frame::Pong { token: stream },
         RATE => Frame::Rate { bytes_per_second: stream },
-        REQUEST | RESPONSE | FAILED | CREDIT => return Err(CUT),
+        REQUEST | RESPONSE | FAILED | CREDIT => return Err(TRUNCATED),
         _ => Frame::Unknown,
     };
     Ok(frame)
 }
 
-fn header(out: &mut BytesMut, code: u8, len: usize, stream: u64) {
+fn put_header(out: &mut BytesMut, code: u8, len: usize, stream: u64) {
     out.put_u8(code);
     out.put_u16(u16::try_from(len).expect("a frame fits into a record"));
     out.put_u64(stream);
@@ -117,93 +125,93 @@ fn header(out: &mut BytesMut, code: u8, len: usize, stream: u64) {
 /// Appends the header of a message's first frame, which carries `data` bytes of the message.
 pub(super) fn put_begin(
     out: &mut BytesMut,
-    kind: Kind,
+    kind: MessageKind,
     stream: u64,
     priority: Priority,
     lengths: (u32, u32),
     data: usize,
 ) {
     let code = match kind {
-        Kind::Request => REQUEST,
-        Kind::Response => RESPONSE,
+        MessageKind::Request => REQUEST,
+        MessageKind::Response => RESPONSE,
     };
-    header(out, code, BEGIN + data, stream);
+    put_header(out, code, BEGIN_FIELDS_LEN + data, stream);
     out.put_u8(priority as u8);
     out.put_u32(lengths.0);
     out.put_u32(lengths.1);
 }
 
 /// Appends the header of a later frame, which carries `data` bytes.
-pub(super) fn put_more(out: &mut BytesMut, kind: Kind, stream: u64, data: usize) {
+pub(super) fn put_continuation(out: &mut BytesMut, kind: MessageKind, stream: u64, data: usize) {
     let code = match kind {
-        Kind::Request => REQUEST_MORE,
-        Kind::Response => RESPONSE_MORE,
+        MessageKind::Request => REQUEST_MORE,
+        MessageKind::Response => RESPONSE_MORE,
     };
-    header(out, code, data, stream);
+    put_header(out, code, data, stream);
 }
 
 pub(super) fn put_cancel(out: &mut BytesMut, stream: u64) {
-    header(out, CANCEL, 0, stream);
+    put_header(out, CANCEL, 0, stream);
 }
 
 pub(super) fn put_failed(out: &mut BytesMut, stream: u64, code: u8) {
-    header(out, FAILED, 1, stream);
+    put_header(out, FAILED, 1, stream);
     out.put_u8(code);
 }
 
-pub(super) fn put_credit(out: &mut BytesMut, kind: Kind, priority: Priority, bytes: u32) {
-    header(out, CREDIT, 6, 0);
+pub(super) fn put_credit(out: &mut BytesMut, kind: MessageKind, priority: Priority, bytes: u32) {
+    put_header(out, CREDIT, 6, 0);
     out.put_u8(kind as u8);
     out.put_u8(priority as u8);
     out.put_u32(bytes);
 }
 
 pub(super) fn put_ping(out: &mut BytesMut, token: u64) {
-    header(out, PING, 0, token);
+    put_header(out, PING, 0, token);
 }
 
 pub(super) fn put_pong(out: &mut BytesMut, token: u64) {
-    header(out, PONG, 0, token);
+    put_header(out, PONG, 0, token);
 }
 
 pub(super) fn put_rate(out: &mut BytesMut, bytes_per_second: u64) {
-    header(out, RATE, 0, bytes_per_second);
+    put_header(out, RATE, 0, bytes_per_second);
 }
 
 /// The limits that each end announces in the handshake. Receivers ignore additional bytes of later releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     /// The longest record that it accepts, including the length field.
-    pub record: u16,
+    pub record_max: u16,
     /// Requests of each class that may be open.
     pub streams: [u16; 4],
-    /// Bytes in flight, by [`Kind`] and class.
+    /// Bytes in flight, by [`MessageKind`] and class.
     pub windows: [[u32; 4]; 2],
 }
 
 impl Hello {
     pub fn ours() -> Self {
-        let record = u16::try_from(RECORD_MAX).expect("a record's length has two bytes");
-        Self { record, streams: STREAMS, windows: [WINDOWS; 2] }
+        let record_max = u16::try_from(RECORD_MAX).expect("a record's length has two bytes");
+        Self { record_max, streams: STREAMS_MAX, windows: [WINDOW_BYTES; 2] }
     }
 
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(48);
-        out.put_u16(self.record);
+        out.put_u16(self.record_max);
         self.streams.iter().for_each(|streams| out.put_u16(*streams));
         self.windows.iter().flatten().for_each(|window| out.put_u32(*window));
         out
     }
 
     pub fn decode(mut bytes: &[u8]) -> Result<Self, WireError> {
-        let mut hello = Self { record: 0, streams: [0; 4], windows: [[0; 4]; 2] };
+        let mut hello = Self { record_max: 0, streams: [0; 4], windows: [[0; 4]; 2] };
         if bytes.len() < 2 + 4 * 2 + 8 * 4 {
             return Err(WireError::Protocol("a hello is too short"));
         }
-        hello.record = bytes.get_u16();
+        hello.record_max = bytes.get_u16();
         hello.streams.iter_mut().for_each(|streams| *streams = bytes.get_u16());
         hello.windows.iter_mut().flatten().for_each(|window| *window = bytes.get_u32());
-        let enough = usize::from(hello.record) >= RECORD_MIN
+        let enough = usize::from(hello.record_max) >= RECORD_MIN
             && hello.streams.iter().all(|streams| *streams > 0)
             && hello.windows.iter().flatten().all(|window| *window >= WINDOW_MIN);
         if enough { Ok(hello) } else { Err(WireError::Protocol("a hello with too little room")) }
@@ -215,43 +223,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_of_later_releases_are_skipped() {
+    fn unknown_frame_types_are_skipped() {
         let mut out = BytesMut::new();
-        header(&mut out, 200, 3, 9);
+        put_header(&mut out, 200, 3, 9);
         out.put_slice(b"new");
         put_ping(&mut out, 7);
         let mut record = &out[..];
-        assert_eq!(next(&mut record), Ok(Frame::Unknown));
-        assert_eq!(next(&mut record), Ok(Frame::Ping { token: 7 }));
+        assert_eq!(decode_frame(&mut record), Ok(Frame::Unknown));
+        assert_eq!(decode_frame(&mut record), Ok(Frame::Ping { token: 7 }));
         assert!(record.is_empty());
     }
 
     #[test]
-    fn every_cut_of_a_frame_is_an_error() {
+    fn truncated_frames_are_errors() {
         let mut out = BytesMut::new();
-        put_begin(&mut out, Kind::Request, 1, Priority::Bulk, (2, 3), 5);
+        put_begin(&mut out, MessageKind::Request, 1, Priority::Bulk, (2, 3), 5);
         out.put_slice(b"hello");
         for cut in 0..out.len() {
-            assert!(next(&mut &out[..cut]).is_err(), "{cut} bytes");
+            assert!(decode_frame(&mut &out[..cut]).is_err(), "{cut} bytes");
         }
-        let (kind, priority, data) = (Kind::Request, Priority::Bulk, &b"hello"[..]);
+        let (kind, priority, data) = (MessageKind::Request, Priority::Bulk, &b"hello"[..]);
         let whole = Frame::Begin { kind, stream: 1, priority, head: 2, payload: 3, data };
-        assert_eq!(next(&mut &out[..]), Ok(whole));
+        assert_eq!(decode_frame(&mut &out[..]), Ok(whole));
     }
 
     #[test]
-    fn a_longer_hello_is_read_and_a_stingy_one_is_refused() {
+    fn hello_allows_trailing_bytes_and_rejects_too_small_limits() {
         let hello = Hello::ours();
         let mut bytes = hello.encode();
         assert!(Hello::decode(&bytes[..bytes.len() - 1]).is_err());
         bytes.extend_from_slice(b"more");
         assert_eq!(Hello::decode(&bytes), Ok(hello.clone()));
-        for stingy in [
-            Hello { record: 1023, ..hello.clone() },
+        for too_small in [
+            Hello { record_max: 1023, ..hello.clone() },
             Hello { streams: [1, 1, 0, 1], ..hello.clone() },
             Hello { windows: [[1 << 20; 4], [1 << 20, 1 << 20, 1 << 20, 1]], ..hello },
         ] {
-            assert!(Hello::decode(&stingy.encode()).is_err(), "{stingy:?}");
+            assert!(Hello::decode(&too_small.encode()).is_err(), "{too_small:?}");
         }
     }
 }

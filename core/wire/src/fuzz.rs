@@ -3,15 +3,15 @@
 use bytes::BytesMut;
 use mews_base::{seed::Seed, time::Now};
 
-use crate::{Connection, Identity, WireError, cipher::Half};
+use crate::{Connection, Identity, WireError, cipher::RecordCipher};
 
 /// An established connection, and the key of its other end.
-pub struct Insider {
+pub struct FuzzPeer {
     pub victim: Connection,
-    encrypt: Half,
+    encrypt: RecordCipher,
 }
 
-impl Insider {
+impl FuzzPeer {
     /// # Errors
     /// [`WireError`] if the handshake fails, which would be a bug.
     pub fn connect(now: Now) -> Result<Self, WireError> {
@@ -24,7 +24,7 @@ impl Insider {
             dialer.handle_input(now, &mut to_dialer)?;
         }
         let _established = victim.poll_event();
-        Ok(Self { victim, encrypt: dialer.into_seal() })
+        Ok(Self { victim, encrypt: dialer.into_send_cipher() })
     }
 
     /// Sends one record with these frames.

@@ -12,7 +12,7 @@ const SAMPLE_BYTES: u64 = 256 << 10;
 const SAMPLE_TIME: Duration = Duration::from_millis(250);
 
 /// The least time between two samples, each of which costs a frame.
-const SAMPLE_GAP: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// A measured rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,34 +31,35 @@ pub struct Rates {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Sum {
+struct RateSample {
     bytes: u64,
     time: Duration,
 }
 
 #[derive(Default)]
-pub(super) struct Gauge {
+pub(super) struct RateMeter {
     /// The arrival of the last record, if it left a message incomplete.
-    due_since: Option<Instant>,
-    sample: Sum,
+    last_partial_at: Option<Instant>,
+    sample: RateSample,
     /// All samples. Each new one lowers the weight of the others by a quarter.
-    smoothed: Sum,
+    smoothed: RateSample,
     is_unreported: bool,
     pub rates: Rates,
 }
 
-impl Gauge {
-    pub fn note_record(&mut self, now: Instant, bytes: usize, is_more_due: bool) {
-        let due_since = std::mem::replace(&mut self.due_since, is_more_due.then_some(now));
+impl RateMeter {
+    pub fn record_arrival(&mut self, now: Instant, bytes: usize, is_more_due: bool) {
+        let due_since = std::mem::replace(&mut self.last_partial_at, is_more_due.then_some(now));
         let Some(since) = due_since else { return };
         self.sample.bytes += bytes as u64;
         self.sample.time += now.since(since);
         let is_enough = self.sample.bytes >= SAMPLE_BYTES || self.sample.time >= SAMPLE_TIME;
-        let is_due = self.rates.incoming.is_none_or(|last| now >= last.at.after(SAMPLE_GAP));
+        let is_due =
+            self.rates.incoming.is_none_or(|last| now >= last.at.after(SAMPLE_INTERVAL_MIN));
         if is_enough && is_due {
             let (old, new) = (self.smoothed, std::mem::take(&mut self.sample));
             let (bytes, time) = (old.bytes / 4 * 3 + new.bytes, old.time / 4 * 3 + new.time);
-            self.smoothed = Sum { bytes, time };
+            self.smoothed = RateSample { bytes, time };
             let rate = u128::from(bytes) * 1_000_000 / time.as_micros().max(1);
             let bytes_per_second = u64::try_from(rate).unwrap_or(u64::MAX);
             self.rates.incoming = Some(Rate { bytes_per_second, at: now });
@@ -72,7 +73,7 @@ impl Gauge {
         rate.map(|rate| rate.bytes_per_second)
     }
 
-    pub fn note_report(&mut self, now: Instant, bytes_per_second: u64) {
+    pub fn handle_report(&mut self, now: Instant, bytes_per_second: u64) {
         self.rates.outgoing = Some(Rate { bytes_per_second, at: now });
     }
 }

@@ -48,8 +48,8 @@ pub use self::{
     error::WireError,
     gauge::{Rate, Rates},
     noise::Cipher,
-    patience::Patience,
-    preamble::{PREAMBLE, VERSIONS},
+    patience::RequestTimeout,
+    preamble::{PREAMBLE_LEN, PROTOCOL_VERSIONS},
 };
 use mews_base::{error::PeerError, id::NodeId};
 
@@ -106,22 +106,22 @@ pub struct Identity {
     /// The cluster's pre-shared secret.
     pub secret: [u8; 32],
     /// Whether this machine has instructions for AES. If both ends have them, AES-GCM is used.
-    pub aes: bool,
+    pub has_aes: bool,
     /// The oldest and the newest protocol version to offer.
     pub versions: (u8, u8),
 }
 
 impl Identity {
-    pub fn new(key: [u8; 32], secret: [u8; 32], aes: bool) -> Self {
+    pub fn new(key: [u8; 32], secret: [u8; 32], has_aes: bool) -> Self {
         // RFC 7748 §5: the base point times the clamped scalar.
         let id = NodeId(MontgomeryPoint::mul_base_clamped(key).to_bytes());
-        Self { key, id, secret, aes, versions: VERSIONS }
+        Self { key, id, secret, has_aes, versions: PROTOCOL_VERSIONS }
     }
 }
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identity({:?}, aes: {})", self.id, self.aes)
+        write!(f, "Identity({:?}, aes: {})", self.id, self.has_aes)
     }
 }
 

@@ -13,7 +13,7 @@ use snow::{
 
 use super::{
     Identity, WireError,
-    cipher::{Half, Key},
+    cipher::{AeadKey, RecordCipher},
     limits::HANDSHAKE_MAX,
 };
 
@@ -26,7 +26,7 @@ pub enum Cipher {
 }
 
 impl Cipher {
-    fn protocol(self) -> &'static str {
+    fn noise_protocol_name(self) -> &'static str {
         match self {
             Self::ChaChaPoly => "Noise_XXpsk3_25519_ChaChaPoly_BLAKE2s",
             Self::AesGcm => "Noise_XXpsk3_25519_AESGCM_BLAKE2s",
@@ -35,9 +35,9 @@ impl Cipher {
 }
 
 /// The primitives for snow. Randomness comes from a seed.
-struct Parts(Seed);
+struct NoisePrimitives(Seed);
 
-impl CryptoResolver for Parts {
+impl CryptoResolver for NoisePrimitives {
     fn resolve_rng(&self) -> Option<Box<dyn Random>> {
         Some(Box::new(SeedRandom(self.0.clone())))
     }
@@ -55,7 +55,7 @@ impl CryptoResolver for Parts {
             CipherChoice::ChaChaPoly => Cipher::ChaChaPoly,
             CipherChoice::AESGCM => Cipher::AesGcm,
         };
-        Some(Box::new(SnowCipher(Key::new(cipher, &[0; 32]))))
+        Some(Box::new(SnowCipher(AeadKey::new(cipher, &[0; 32]))))
     }
 }
 
@@ -154,7 +154,7 @@ impl Hash for Blake2s {
 }
 
 /// `ring`'s ciphers behind snow's trait. Only for the two or three encrypted parts of the handshake.
-struct SnowCipher(Key);
+struct SnowCipher(AeadKey);
 
 impl snow::types::Cipher for SnowCipher {
     fn name(&self) -> &'static str {
@@ -165,7 +165,7 @@ impl snow::types::Cipher for SnowCipher {
     }
 
     fn set(&mut self, key: &[u8; 32]) {
-        self.0 = Key::new(self.0.cipher(), key);
+        self.0 = AeadKey::new(self.0.cipher(), key);
     }
 
     fn encrypt(&self, nonce: u64, ad: &[u8], plain: &[u8], out: &mut [u8]) -> usize {
@@ -183,7 +183,7 @@ impl snow::types::Cipher for SnowCipher {
         out: &mut [u8],
     ) -> Result<usize, snow::Error> {
         let mut copy = sealed.to_vec();
-        let plain = self.0.open(nonce, ad, &mut copy).ok_or(snow::Error::Decrypt)?;
+        let plain = self.0.decrypt(nonce, ad, &mut copy).ok_or(snow::Error::Decrypt)?;
         out.get_mut(..plain).ok_or(snow::Error::Decrypt)?.copy_from_slice(&copy[..plain]);
         Ok(plain)
     }
@@ -201,15 +201,15 @@ impl Handshake {
         seed: Seed,
         cipher: Cipher,
         prologue: &[u8],
-        dialer: bool,
+        is_dialer: bool,
     ) -> Self {
         let state = (|| {
-            let params = cipher.protocol().parse()?;
-            let builder = Builder::with_resolver(params, Box::new(Parts(seed)))
+            let params = cipher.noise_protocol_name().parse()?;
+            let builder = Builder::with_resolver(params, Box::new(NoisePrimitives(seed)))
                 .local_private_key(&identity.key)?
                 .psk(3, &identity.secret)?
                 .prologue(prologue)?;
-            if dialer { builder.build_initiator() } else { builder.build_responder() }
+            if is_dialer { builder.build_initiator() } else { builder.build_responder() }
         })();
         // Names, sizes and primitives are all fixed above.
         let state = state.expect("the protocol's parts are all there");
@@ -243,10 +243,10 @@ impl Handshake {
     }
 
     /// The session's ciphers: for sending, and for receiving.
-    pub fn split(mut self) -> (Half, Half) {
+    pub fn split(mut self) -> (RecordCipher, RecordCipher) {
         let (from_dialer, from_acceptor) = self.state.dangerously_get_raw_split();
-        let dialer = Half::new(Key::new(self.cipher, &from_dialer));
-        let acceptor = Half::new(Key::new(self.cipher, &from_acceptor));
+        let dialer = RecordCipher::new(AeadKey::new(self.cipher, &from_dialer));
+        let acceptor = RecordCipher::new(AeadKey::new(self.cipher, &from_acceptor));
         if self.state.is_initiator() { (dialer, acceptor) } else { (acceptor, dialer) }
     }
 }

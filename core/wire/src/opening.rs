@@ -5,131 +5,135 @@ use mews_base::{id::NodeId, seed::Seed};
 
 use super::{
     Identity, WireError,
-    cipher::Half,
+    cipher::RecordCipher,
     frame::Hello,
-    limits::{HANDSHAKE_MAX, LENGTH},
+    limits::{HANDSHAKE_MAX, LENGTH_FIELD_LEN},
     noise::Handshake,
-    preamble::{PREAMBLE, Preamble},
+    preamble::{PREAMBLE_LEN, Preamble},
 };
 
 /// Runs the handshake of a new connection.
-pub(super) struct Opening {
+pub(super) struct Handshaker {
     identity: Identity,
-    dialer: bool,
-    expected: Option<NodeId>,
+    is_dialer: bool,
+    expected_peer: Option<NodeId>,
     seed: Seed,
     /// Set once the peer's preamble has arrived.
-    shaking: Option<Shaking>,
+    progress: Option<HandshakeProgress>,
 }
 
-struct Shaking {
+struct HandshakeProgress {
     handshake: Handshake,
     version: u8,
     /// Whether the next message has the peer's key and hello: the second for the dialer, the third for the acceptor.
-    last: bool,
+    expects_last_message: bool,
 }
 
-pub(super) struct Opened {
+pub(super) struct HandshakeResult {
     pub peer: NodeId,
     pub hello: Hello,
     pub version: u8,
-    pub encrypt: Half,
-    pub open: Half,
+    pub encrypt: RecordCipher,
+    pub decrypt: RecordCipher,
 }
 
-impl Opening {
+impl Handshaker {
     /// Heap memory of snow's handshake: its boxed state and primitives.
-    pub const HANDSHAKE: usize = 4 << 10;
+    pub const NOISE_STATE_BYTES: usize = 4 << 10;
 
-    /// Writes the preamble of this end to `pending`.
+    /// Writes the preamble of this end to `output`.
     pub fn new(
         identity: &Identity,
-        dialer: bool,
-        expected: Option<NodeId>,
+        is_dialer: bool,
+        expected_peer: Option<NodeId>,
         seed: Seed,
-        pending: &mut BytesMut,
+        output: &mut BytesMut,
     ) -> Self {
-        pending.extend_from_slice(&Preamble::new(identity.versions, identity.aes).encode());
-        Self { identity: identity.clone(), dialer, expected, seed, shaking: None }
+        output.extend_from_slice(&Preamble::new(identity.versions, identity.has_aes).encode());
+        Self { identity: identity.clone(), is_dialer, expected_peer, seed, progress: None }
     }
 
-    /// Handles all complete messages in `input` and writes the responses to `pending`. Returns the result at the end of
+    /// Handles all complete messages in `input` and writes the responses to `output`. Returns the result at the end of
     /// the handshake, and must not be called after that.
     pub fn handle_input(
         &mut self,
         input: &mut BytesMut,
-        pending: &mut BytesMut,
-    ) -> Result<Option<Opened>, WireError> {
-        let Some(mut shaking) = self.shaking.take() else {
+        output: &mut BytesMut,
+    ) -> Result<Option<HandshakeResult>, WireError> {
+        let Some(mut progress) = self.progress.take() else {
             let Some(theirs) = Preamble::decode(input)? else { return Ok(None) };
-            input.advance(PREAMBLE);
-            self.shaking = Some(self.begin(theirs, pending)?);
-            return self.handle_input(input, pending);
+            input.advance(PREAMBLE_LEN);
+            self.progress = Some(self.begin(theirs, output)?);
+            return self.handle_input(input, output);
         };
-        let Some(message) = complete(input)? else {
-            self.shaking = Some(shaking);
+        let Some(message) = take_message(input)? else {
+            self.progress = Some(progress);
             return Ok(None);
         };
-        if shaking.last {
-            return self.finish(shaking, &message, pending).map(Some);
+        if progress.expects_last_message {
+            return self.finish(progress, &message, output).map(Some);
         }
-        shaking.handshake.read(&message, &mut [0; HANDSHAKE_MAX])?;
-        shaking.handshake.write(&Hello::ours().encode(), pending);
-        shaking.last = true;
-        self.shaking = Some(shaking);
-        self.handle_input(input, pending)
+        progress.handshake.read(&message, &mut [0; HANDSHAKE_MAX])?;
+        progress.handshake.write(&Hello::ours().encode(), output);
+        progress.expects_last_message = true;
+        self.progress = Some(progress);
+        self.handle_input(input, output)
     }
 
-    fn begin(&self, theirs: Preamble, pending: &mut BytesMut) -> Result<Shaking, WireError> {
-        let ours = Preamble::new(self.identity.versions, self.identity.aes);
-        let (version, cipher) = ours.agree(theirs)?;
-        let (first, second) = if self.dialer { (ours, theirs) } else { (theirs, ours) };
+    fn begin(
+        &self,
+        theirs: Preamble,
+        output: &mut BytesMut,
+    ) -> Result<HandshakeProgress, WireError> {
+        let ours = Preamble::new(self.identity.versions, self.identity.has_aes);
+        let (version, cipher) = ours.negotiate(theirs)?;
+        let (first, second) = if self.is_dialer { (ours, theirs) } else { (theirs, ours) };
         let prologue = [first.encode(), second.encode()].concat();
         let (identity, seed) = (&self.identity, self.seed.clone());
-        let mut handshake = Handshake::new(identity, seed, cipher, &prologue, self.dialer);
-        if self.dialer {
-            handshake.write(&[], pending);
+        let mut handshake = Handshake::new(identity, seed, cipher, &prologue, self.is_dialer);
+        if self.is_dialer {
+            handshake.write(&[], output);
         }
-        Ok(Shaking { handshake, version, last: self.dialer })
+        Ok(HandshakeProgress { handshake, version, expects_last_message: self.is_dialer })
     }
 
     fn finish(
         &self,
-        shaking: Shaking,
+        progress: HandshakeProgress,
         message: &[u8],
-        pending: &mut BytesMut,
-    ) -> Result<Opened, WireError> {
-        let Shaking { mut handshake, version, .. } = shaking;
+        output: &mut BytesMut,
+    ) -> Result<HandshakeResult, WireError> {
+        let HandshakeProgress { mut handshake, version, .. } = progress;
         let mut payload = [0; HANDSHAKE_MAX];
         // The secret is mixed into the third message: only a peer that knows it can make that message.
-        let wrong = if self.dialer { WireError::Handshake } else { WireError::Secret };
-        let hello = handshake.read(message, &mut payload).map_err(|_| wrong)?;
+        let error = if self.is_dialer { WireError::Handshake } else { WireError::Secret };
+        let hello = handshake.read(message, &mut payload).map_err(|_| error)?;
         let hello = Hello::decode(hello)?;
         let peer = handshake.peer().ok_or(WireError::Handshake)?;
         if peer == self.identity.id {
             return Err(WireError::Myself);
         }
-        if let Some(expected) = self.expected.filter(|expected| *expected != peer) {
+        if let Some(expected) = self.expected_peer.filter(|expected| *expected != peer) {
             return Err(WireError::WrongPeer { expected, found: peer });
         }
-        if self.dialer {
-            handshake.write(&Hello::ours().encode(), pending);
+        if self.is_dialer {
+            handshake.write(&Hello::ours().encode(), output);
         }
-        let (encrypt, open) = handshake.split();
-        Ok(Opened { peer, hello, version, encrypt, open })
+        let (encrypt, decrypt) = handshake.split();
+        Ok(HandshakeResult { peer, hello, version, encrypt, decrypt })
     }
 }
 
 /// The first message in `input`, without its length field; `None` if it is incomplete.
-fn complete(input: &mut BytesMut) -> Result<Option<BytesMut>, WireError> {
+fn take_message(input: &mut BytesMut) -> Result<Option<BytesMut>, WireError> {
     let [high, low, ..] = &input[..] else { return Ok(None) };
     let len = usize::from(u16::from_be_bytes([*high, *low]));
     if len > HANDSHAKE_MAX {
         return Err(WireError::Handshake);
     }
-    if input.len() < LENGTH + len {
+    if input.len() < LENGTH_FIELD_LEN + len {
         return Ok(None);
     }
-    input.advance(LENGTH);
+    input.advance(LENGTH_FIELD_LEN);
     Ok(Some(input.split_to(len)))
 }

@@ -8,44 +8,44 @@ use mews_base::{
 };
 
 use super::{
-    Message, Patience, Priority, StreamId, WireError,
-    frame::{FAILED_TOO_LONG, Kind},
-    receive::{Assembly, Windows},
+    Message, Priority, RequestTimeout, StreamId, WireError,
+    frame::{FAILED_TOO_LONG, MessageKind},
+    receive::{PartialMessage, ReceiveWindows},
 };
 
 struct OpenRequest {
     priority: Priority,
-    patience: Patience,
-    began: Instant,
+    timeout: RequestTimeout,
+    began_at: Instant,
     /// The earliest time at which it can time out.
     deadline: Instant,
     /// Whether it brings a payload. Then its response has none, and waits behind no other.
     has_payload: bool,
     /// Its number on the wire, once its first frame is written.
-    number: Option<u64>,
+    wire_number: Option<u64>,
     /// When it has been sent completely. An earlier response breaks the protocol.
-    sent: Option<Instant>,
+    sent_at: Option<Instant>,
     /// The response so far, and the credit charged for it.
-    answer: Option<(Assembly, u32)>,
+    response: Option<(PartialMessage, u32)>,
 }
 
-pub(super) struct Outgoing {
+pub(super) struct OutgoingRequests {
     /// The id of the next request: odd at the dialer, else even, so that the ids of both ends never collide.
-    next: u64,
+    next_stream: u64,
     open: BTreeMap<u64, OpenRequest>,
     /// Requests with a number on the wire, by that number.
-    begun: BTreeMap<u64, u64>,
-    last: u64,
+    by_wire_number: BTreeMap<u64, u64>,
+    last_wire_number: u64,
     deadlines: BTreeSet<(Instant, u64)>,
     counts: [usize; 4],
     /// The last frame of a class with blocks, in each direction.
-    block_sent: Instant,
-    block_received: Instant,
+    block_sent_at: Instant,
+    block_received_at: Instant,
 }
 
 /// A complete response.
 #[derive(Debug)]
-pub(super) struct Answered {
+pub(super) struct CompletedRequest {
     pub stream: StreamId,
     pub priority: Priority,
     pub result: Result<Message, PeerError>,
@@ -53,19 +53,19 @@ pub(super) struct Answered {
     pub charge: u32,
 }
 
-const UNASKED: WireError = WireError::Protocol("a response to what was not asked");
+const UNEXPECTED_RESPONSE: WireError = WireError::Protocol("a response to what was not asked");
 
-impl Outgoing {
-    pub fn new(dialer: bool) -> Self {
+impl OutgoingRequests {
+    pub fn new(is_dialer: bool) -> Self {
         Self {
-            next: if dialer { 1 } else { 2 },
+            next_stream: if is_dialer { 1 } else { 2 },
             open: BTreeMap::new(),
-            begun: BTreeMap::new(),
-            last: 0,
+            by_wire_number: BTreeMap::new(),
+            last_wire_number: 0,
             deadlines: BTreeSet::new(),
             counts: [0; 4],
-            block_sent: Instant::default(),
-            block_received: Instant::default(),
+            block_sent_at: Instant::default(),
+            block_received_at: Instant::default(),
         }
     }
 
@@ -78,16 +78,25 @@ impl Outgoing {
         &mut self,
         now: Now,
         priority: Priority,
-        patience: Patience,
+        timeout: RequestTimeout,
         has_payload: bool,
     ) -> u64 {
-        let (stream, began) = (self.next, now.mono);
-        let deadline = patience.find_deadline(began, began);
-        self.next += 2;
-        let (number, sent, answer) = (None, None, None);
+        let (stream, began_at) = (self.next_stream, now.mono);
+        let deadline = timeout.deadline(began_at, began_at);
+        self.next_stream += 2;
+        let (wire_number, sent_at, response) = (None, None, None);
         self.open.insert(
             stream,
-            OpenRequest { priority, patience, began, deadline, has_payload, number, sent, answer },
+            OpenRequest {
+                priority,
+                timeout,
+                began_at,
+                deadline,
+                has_payload,
+                wire_number,
+                sent_at,
+                response,
+            },
         );
         self.deadlines.insert((deadline, stream));
         self.counts[priority as usize] += 1;
@@ -95,56 +104,60 @@ impl Outgoing {
     }
 
     /// Records the number of a request whose first frame is written.
-    pub fn began(&mut self, stream: u64, number: u64) {
-        if let Some(ask) = self.open.get_mut(&stream) {
-            ask.number = Some(number);
-            self.begun.insert(number, stream);
-            self.last = number;
+    pub fn set_wire_number(&mut self, stream: u64, number: u64) {
+        if let Some(request) = self.open.get_mut(&stream) {
+            request.wire_number = Some(number);
+            self.by_wire_number.insert(number, stream);
+            self.last_wire_number = number;
         }
     }
 
     /// Records that a request has been sent completely.
-    pub fn sent(&mut self, now: Now, stream: u64) {
-        if let Some(ask) = self.open.get_mut(&stream) {
-            ask.sent = Some(now.mono);
+    pub fn mark_sent(&mut self, now: Now, stream: u64) {
+        if let Some(request) = self.open.get_mut(&stream) {
+            request.sent_at = Some(now.mono);
         }
     }
 
     /// Removes a request and returns the credit of its response. The result has the request's class and, if it has one,
     /// its number on the wire. `None` if there is no such request.
-    pub fn end(&mut self, stream: u64, windows: &mut Windows) -> Option<(Priority, Option<u64>)> {
-        let ask = self.remove(stream)?;
-        if let Some((_, charge)) = ask.answer {
-            windows.give_back(Kind::Response, ask.priority, charge);
+    pub fn end(
+        &mut self,
+        stream: u64,
+        windows: &mut ReceiveWindows,
+    ) -> Option<(Priority, Option<u64>)> {
+        let request = self.remove(stream)?;
+        if let Some((_, charge)) = request.response {
+            windows.release(MessageKind::Response, request.priority, charge);
         }
-        Some((ask.priority, ask.number))
+        Some((request.priority, request.wire_number))
     }
 
     fn remove(&mut self, stream: u64) -> Option<OpenRequest> {
-        let ask = self.open.remove(&stream)?;
-        self.deadlines.remove(&(ask.deadline, stream));
-        ask.number.map(|number| self.begun.remove(&number));
-        self.counts[ask.priority as usize] -= 1;
-        Some(ask)
+        let request = self.open.remove(&stream)?;
+        self.deadlines.remove(&(request.deadline, stream));
+        request.wire_number.map(|number| self.by_wire_number.remove(&number));
+        self.counts[request.priority as usize] -= 1;
+        Some(request)
     }
 
     /// Records that a frame of any message has been written.
-    pub fn note_sent(&mut self, now: Now, priority: Priority) {
+    pub fn record_frame_sent(&mut self, now: Now, priority: Priority) {
         if priority >= Priority::Bulk {
-            self.block_sent = now.mono;
+            self.block_sent_at = now.mono;
         }
     }
 
     /// Records that a frame of any message has arrived.
-    pub fn note_received(&mut self, now: Now, priority: Priority) {
+    pub fn record_frame_received(&mut self, now: Now, priority: Priority) {
         if priority >= Priority::Bulk {
-            self.block_received = now.mono;
+            self.block_received_at = now.mono;
         }
     }
 
     /// When a block has last moved in either direction.
     pub fn last_progress(&self) -> Instant {
-        self.block_sent.max(self.block_received)
+        self.block_sent_at.max(self.block_received_at)
     }
 
     /// The next request that has timed out. Extends idle timeouts if the connection has made progress.
@@ -152,25 +165,25 @@ impl Outgoing {
         loop {
             let (deadline, stream) = self.first_deadline().filter(|(at, _)| *at <= now.mono)?;
             let moved = self.last_progress();
-            let ask = self.open.get_mut(&stream)?;
-            let progress = match ask.sent {
+            let request = self.open.get_mut(&stream)?;
+            let progress = match request.sent_at {
                 None => moved,
-                Some(sent) if ask.has_payload => sent,
-                Some(sent) => sent.max(self.block_received),
+                Some(sent) if request.has_payload => sent,
+                Some(sent) => sent.max(self.block_received_at),
             };
-            let later = ask.patience.find_deadline(ask.began, progress);
-            if later <= now.mono {
+            let postponed = request.timeout.deadline(request.began_at, progress);
+            if postponed <= now.mono {
                 return Some(stream);
             }
-            ask.deadline = later;
+            request.deadline = postponed;
             self.deadlines.remove(&(deadline, stream));
-            self.deadlines.insert((later, stream));
+            self.deadlines.insert((postponed, stream));
         }
     }
 
     /// The class of the request with this number on the wire, while it is open.
     pub fn find_priority(&self, number: u64) -> Option<Priority> {
-        Some(self.open.get(self.begun.get(&number)?)?.priority)
+        Some(self.open.get(self.by_wire_number.get(&number)?)?.priority)
     }
 
     /// The request that may time out first.
@@ -181,52 +194,59 @@ impl Outgoing {
     /// Removes all requests, at the end of the connection.
     pub fn drain(&mut self) -> impl Iterator<Item = u64> + use<> {
         self.deadlines.clear();
-        self.begun.clear();
+        self.by_wire_number.clear();
         self.counts = [0; 4];
         std::mem::take(&mut self.open).into_keys()
     }
 
     /// The request with this number on the wire. `None` if it is over: the peer's frame may have crossed the
     /// cancellation.
-    fn find(&self, number: u64) -> Result<Option<u64>, WireError> {
-        match self.begun.get(&number) {
+    fn find_stream(&self, number: u64) -> Result<Option<u64>, WireError> {
+        match self.by_wire_number.get(&number) {
             Some(stream) => Ok(Some(*stream)),
-            None if number % 2 == self.next % 2 && number <= self.last => Ok(None),
-            None => Err(UNASKED),
+            None if number % 2 == self.next_stream % 2 && number <= self.last_wire_number => {
+                Ok(None)
+            }
+            None => Err(UNEXPECTED_RESPONSE),
         }
     }
 
-    pub fn response(
+    pub fn handle_first_frame(
         &mut self,
         number: u64,
         priority: Priority,
         (head, payload): (u32, u32),
         data: &[u8],
-        windows: &mut Windows,
-    ) -> Result<Option<Answered>, WireError> {
-        let stream = self.find(number)?;
+        windows: &mut ReceiveWindows,
+    ) -> Result<Option<CompletedRequest>, WireError> {
+        let stream = self.find_stream(number)?;
         let len = head as usize + payload as usize;
-        let charge = windows.take(Kind::Response, priority, len)?;
-        let Some(ask) = stream.and_then(|stream| self.open.get_mut(&stream)) else {
-            windows.give_back(Kind::Response, priority, charge);
+        let charge = windows.charge(MessageKind::Response, priority, len)?;
+        let Some(request) = stream.and_then(|stream| self.open.get_mut(&stream)) else {
+            windows.release(MessageKind::Response, priority, charge);
             return Ok(None);
         };
-        if ask.sent.is_none() || ask.answer.is_some() || ask.priority != priority {
-            return Err(UNASKED);
+        if request.sent_at.is_none() || request.response.is_some() || request.priority != priority {
+            return Err(UNEXPECTED_RESPONSE);
         }
-        ask.answer = Some((Assembly::new(head, payload)?, charge));
-        self.more(number, data)
+        request.response = Some((PartialMessage::new(head, payload)?, charge));
+        self.handle_continuation(number, data)
     }
 
-    pub fn more(&mut self, number: u64, data: &[u8]) -> Result<Option<Answered>, WireError> {
-        let Some(stream) = self.find(number)? else { return Ok(None) };
-        let answer = self.open.get_mut(&stream).and_then(|ask| ask.answer.as_mut());
-        let (assembly, _) = answer.ok_or(UNASKED)?;
+    pub fn handle_continuation(
+        &mut self,
+        number: u64,
+        data: &[u8],
+    ) -> Result<Option<CompletedRequest>, WireError> {
+        let Some(stream) = self.find_stream(number)? else { return Ok(None) };
+        let answer = self.open.get_mut(&stream).and_then(|request| request.response.as_mut());
+        let (assembly, _) = answer.ok_or(UNEXPECTED_RESPONSE)?;
         if !assembly.push(data)? {
             return Ok(None);
         }
-        let whole = self.remove(stream).and_then(|ask| ask.answer.map(|a| (ask.priority, a)));
-        Ok(whole.map(|(priority, (assembly, charge))| Answered {
+        let whole =
+            self.remove(stream).and_then(|request| request.response.map(|a| (request.priority, a)));
+        Ok(whole.map(|(priority, (assembly, charge))| CompletedRequest {
             stream: StreamId(stream),
             priority,
             result: Ok(assembly.finish()),
@@ -235,24 +255,32 @@ impl Outgoing {
     }
 
     /// Handles a frame that announces a missing response.
-    pub fn failed(&mut self, number: u64, code: u8) -> Result<Option<Answered>, WireError> {
-        let Some(stream) = self.find(number)? else { return Ok(None) };
-        if !self.open.get(&stream).is_some_and(|ask| ask.sent.is_some() && ask.answer.is_none()) {
-            return Err(UNASKED);
+    pub fn handle_failure(
+        &mut self,
+        number: u64,
+        code: u8,
+    ) -> Result<Option<CompletedRequest>, WireError> {
+        let Some(stream) = self.find_stream(number)? else { return Ok(None) };
+        if !self
+            .open
+            .get(&stream)
+            .is_some_and(|request| request.sent_at.is_some() && request.response.is_none())
+        {
+            return Err(UNEXPECTED_RESPONSE);
         }
         // Later releases may have other codes. All of them mean that the peer has no response for this node.
         let error = if code == FAILED_TOO_LONG { PeerError::Malformed } else { PeerError::Busy };
-        Ok(self.remove(stream).map(|ask| Answered {
+        Ok(self.remove(stream).map(|request| CompletedRequest {
             stream: StreamId(stream),
-            priority: ask.priority,
+            priority: request.priority,
             result: Err(error),
             charge: 0,
         }))
     }
 
     /// Bytes in memory, including partial responses.
-    pub fn footprint(&self) -> usize {
-        let arriving = self.open.values().filter_map(|ask| ask.answer.as_ref());
+    pub fn memory_bytes(&self) -> usize {
+        let arriving = self.open.values().filter_map(|request| request.response.as_ref());
         let each =
             size_of::<(u64, OpenRequest)>() + size_of::<(u64, u64)>() + size_of::<(Instant, u64)>();
         self.open.len() * each + arriving.map(|(bytes, _)| bytes.capacity()).sum::<usize>()

@@ -10,29 +10,29 @@ use super::{WireError, noise::Cipher};
 
 /// The oldest and the newest protocol version of this release. They have the same frames: a version tells the
 /// [level](Level::of_protocol) of the peer.
-pub const VERSIONS: (u8, u8) = (Level::OLDEST_PEER.protocol(), Level::CURRENT.protocol());
+pub const PROTOCOL_VERSIONS: (u8, u8) = (Level::OLDEST_PEER.protocol(), Level::CURRENT.protocol());
 
-pub const PREAMBLE: usize = 8;
+pub const PREAMBLE_LEN: usize = 8;
 const MAGIC: &[u8; 4] = b"MEWS";
-const CHACHA: u8 = 1;
-const AES: u8 = 2;
+const CHACHA_BIT: u8 = 1;
+const AES_BIT: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Preamble {
     pub versions: (u8, u8),
     pub ciphers: u8,
-    later: u8,
+    reserved: u8,
 }
 
 impl Preamble {
     pub fn new(versions: (u8, u8), aes: bool) -> Self {
-        let ciphers = if aes { CHACHA | AES } else { CHACHA };
-        Self { versions, ciphers, later: 0 }
+        let ciphers = if aes { CHACHA_BIT | AES_BIT } else { CHACHA_BIT };
+        Self { versions, ciphers, reserved: 0 }
     }
 
-    pub fn encode(self) -> [u8; PREAMBLE] {
+    pub fn encode(self) -> [u8; PREAMBLE_LEN] {
         let [m, e, w, s] = *MAGIC;
-        [m, e, w, s, self.versions.0, self.versions.1, self.ciphers, self.later]
+        [m, e, w, s, self.versions.0, self.versions.1, self.ciphers, self.reserved]
     }
 
     /// Decodes a preamble. `None` if it is incomplete, and the bytes so far are valid.
@@ -43,22 +43,22 @@ impl Preamble {
         }
         match bytes {
             [_, _, _, _, oldest, newest, ciphers, later, ..] => {
-                Ok(Some(Self { versions: (*oldest, *newest), ciphers: *ciphers, later: *later }))
+                Ok(Some(Self { versions: (*oldest, *newest), ciphers: *ciphers, reserved: *later }))
             }
             _ => Ok(None),
         }
     }
 
     /// The newest version and the fastest cipher of both.
-    pub fn agree(self, theirs: Self) -> Result<(u8, Cipher), WireError> {
+    pub fn negotiate(self, theirs: Self) -> Result<(u8, Cipher), WireError> {
         let newest = self.versions.1.min(theirs.versions.1);
         let fits = newest >= self.versions.0 && newest >= theirs.versions.0;
         let ciphers = self.ciphers & theirs.ciphers;
         // A release without ChaChaPoly would be a new version, so a peer of this version must have it.
-        if !fits || ciphers & CHACHA == 0 {
+        if !fits || ciphers & CHACHA_BIT == 0 {
             return Err(WireError::Version { ours: self.versions.1, theirs: theirs.versions });
         }
-        let cipher = if ciphers & AES != 0 { Cipher::AesGcm } else { Cipher::ChaChaPoly };
+        let cipher = if ciphers & AES_BIT != 0 { Cipher::AesGcm } else { Cipher::ChaChaPoly };
         Ok((newest, cipher))
     }
 }
@@ -71,25 +71,25 @@ mod tests {
     fn the_newest_common_version_and_the_fastest_common_cipher_win() {
         let offer = Preamble::new;
         let agree = |a: Preamble, b: Preamble| {
-            assert_eq!(a.agree(b).ok(), b.agree(a).ok(), "both ends must come to the same");
-            a.agree(b).ok()
+            assert_eq!(a.negotiate(b).ok(), b.negotiate(a).ok(), "both ends must come to the same");
+            a.negotiate(b).ok()
         };
         assert_eq!(agree(offer((1, 2), true), offer((1, 1), true)), Some((1, Cipher::AesGcm)));
         assert_eq!(agree(offer((1, 3), true), offer((2, 4), false)), Some((3, Cipher::ChaChaPoly)));
         assert_eq!(agree(offer((1, 1), true), offer((2, 3), true)), None);
-        let none = Preamble { ciphers: 0, ..Preamble::new(VERSIONS, true) };
-        assert_eq!(agree(none, Preamble::new(VERSIONS, true)), None);
+        let none = Preamble { ciphers: 0, ..Preamble::new(PROTOCOL_VERSIONS, true) };
+        assert_eq!(agree(none, Preamble::new(PROTOCOL_VERSIONS, true)), None);
         let nonsense = offer((9, 0), true);
-        assert_eq!(agree(nonsense, Preamble::new(VERSIONS, true)), None);
+        assert_eq!(agree(nonsense, Preamble::new(PROTOCOL_VERSIONS, true)), None);
     }
 
     #[test]
-    fn what_is_no_preamble_is_known_by_its_first_wrong_byte() {
+    fn invalid_preamble_is_rejected_at_its_first_wrong_byte() {
         assert_eq!(Preamble::decode(b""), Ok(None));
         assert_eq!(Preamble::decode(b"MEW"), Ok(None));
         assert_eq!(Preamble::decode(b"G"), Err(WireError::NotMews));
         assert_eq!(Preamble::decode(b"MEX"), Err(WireError::NotMews));
-        let offer = Preamble::new(VERSIONS, true);
+        let offer = Preamble::new(PROTOCOL_VERSIONS, true);
         assert_eq!(Preamble::decode(&offer.encode()), Ok(Some(offer)));
     }
 }

@@ -4,27 +4,27 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
 use crate::{
     daemon::Daemon,
-    lifecycle::{output, refusal},
+    lifecycle::{expect_exit, run_to_exit},
     signed,
-    wire::Wire,
+    wire::RawConnection,
 };
 
 test_both_daemons! {
-    serve_continues_the_store_of_quickstart,
+    serve_opens_a_store_created_by_quickstart,
     a_killed_process_loses_no_change,
     config_reference_matches_the_documentation,
-    all_mistakes_are_reported_and_nothing_starts,
+    invalid_config_reports_all_errors_and_prevents_the_start,
     check_reports_unusable_directories,
-    placeholders_stop_a_check_and_a_first_start,
+    config_placeholders_fail_the_check_and_the_first_start,
     an_existing_store_starts_with_its_placeholder_token_disabled,
 }
 
-fn write(path: &Path, text: &str, mode: u32) {
+fn write_with_mode(path: &Path, text: &str, mode: u32) {
     fs::write(path, text).expect("a file");
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("its mode");
 }
 
-fn serve_continues_the_store_of_quickstart(binary: &Path) {
+fn serve_opens_a_store_created_by_quickstart(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     assert_eq!(signed::put(&daemon, "kept", b"from quickstart").status, 200);
     let dir = daemon.dir().display().to_string();
@@ -41,11 +41,11 @@ fn serve_continues_the_store_of_quickstart(binary: &Path) {
         "#
     );
     let config = daemon.dir().join("mews.toml");
-    write(&config, &text, 0o644);
+    write_with_mode(&config, &text, 0o644);
     let named = config.display().to_string();
-    let checked = output(binary, &["check", "--config", &named]);
-    let said = String::from_utf8_lossy(&checked.stdout).into_owned();
-    assert!(checked.status.success() && said.contains("is valid"), "{checked:?}");
+    let checked = run_to_exit(binary, &["check", "--config", &named]);
+    let message = String::from_utf8_lossy(&checked.stdout).into_owned();
+    assert!(checked.status.success() && message.contains("is valid"), "{checked:?}");
     daemon.restart_as_configured(&config);
     assert_eq!(signed::get(&daemon, "kept").body, b"from quickstart");
     assert_eq!(signed::put(&daemon, "more", b"from serve").status, 200);
@@ -62,14 +62,14 @@ fn a_killed_process_loses_no_change(binary: &Path) {
         let warns = daemon.output().contains("metadata_fsync = false: a power failure");
         assert_eq!(warns, !fsync, "{}", daemon.output());
         for number in 0..20 {
-            let answer = signed::put(&daemon, &format!("{round}-{number}"), b"acknowledged");
-            assert_eq!(answer.status, 200);
+            let response = signed::put(&daemon, &format!("{round}-{number}"), b"acknowledged");
+            assert_eq!(response.status, 200);
         }
         assert!(journal.exists());
         daemon.kill_and_restart();
         for number in 0..20 {
-            let answer = signed::get(&daemon, &format!("{round}-{number}"));
-            assert_eq!(answer.body, b"acknowledged", "object {number} of round {round}");
+            let response = signed::get(&daemon, &format!("{round}-{number}"));
+            assert_eq!(response.body, b"acknowledged", "object {number} of round {round}");
         }
     }
     assert!(daemon.terminate().success(), "{}", daemon.output());
@@ -79,55 +79,55 @@ fn a_killed_process_loses_no_change(binary: &Path) {
 }
 
 fn config_reference_matches_the_documentation(binary: &Path) {
-    let printed = output(binary, &["config-reference"]);
+    let printed = run_to_exit(binary, &["config-reference"]);
     let reference = include_str!("../../../core/CONFIGURATION.md");
     assert!(printed.status.success() && String::from_utf8_lossy(&printed.stdout) == reference);
 }
 
-fn all_mistakes_are_reported_and_nothing_starts(binary: &Path) {
+fn invalid_config_reports_all_errors_and_prevents_the_start(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = dir.path().join("mews.toml");
     let named = config.display().to_string();
     let meta = dir.path().join("meta").display().to_string();
     let text = format!("metadata_dir = \"{meta}\"\ndata_dirs = \"d\"\nrpc_secret = \"5ec4e7\"\n");
-    write(&config, &text, 0o644);
+    write_with_mode(&config, &text, 0o644);
     for command in ["check", "serve"] {
-        let said = refusal(binary, &[command, "--config", &named], 1);
+        let message = expect_exit(binary, &[command, "--config", &named], 1);
         for part in [
             &format!("{named}: data_dir is missing"),
             &format!("{named}:2: unknown key data_dirs; did you mean data_dir?"),
             "rpc_secret must be 64 hexadecimal digits",
             &format!("{named}:3: {named} contains rpc_secret and is world-readable (mode 0644)"),
         ] {
-            assert!(said.contains(part), "{command}: no {part:?} in\n{said}");
+            assert!(message.contains(part), "{command}: no {part:?} in\n{message}");
         }
-        assert!(!said.contains("5ec4e7"), "{command} tells the secret:\n{said}");
+        assert!(!message.contains("5ec4e7"), "{command} tells the secret:\n{message}");
         assert!(!Path::new(&meta).exists(), "{command} has begun to start");
     }
-    let said = refusal(binary, &["check", "--config", "/nowhere/mews.toml"], 1);
-    assert!(said.contains("/nowhere/mews.toml"), "{said}");
+    let message = expect_exit(binary, &["check", "--config", "/nowhere/mews.toml"], 1);
+    assert!(message.contains("/nowhere/mews.toml"), "{message}");
 }
 
 fn check_reports_unusable_directories(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (config, file) = (dir.path().join("mews.toml"), dir.path().join("file"));
-    write(&file, "not a directory", 0o600);
+    write_with_mode(&file, "not a directory", 0o600);
     let (named, file) = (config.display().to_string(), file.display().to_string());
     let text = format!(
         "metadata_dir = \"{file}\"\ndata_dir = [\n{{ path = \"{file}/below\", capacity = 1 }},\n{{ path = \"{named}.d\", read_only = true }},\n]\n"
     );
-    write(&config, &text, 0o600);
-    let said = refusal(binary, &["check", "--config", &named], 1);
+    write_with_mode(&config, &text, 0o600);
+    let message = expect_exit(binary, &["check", "--config", &named], 1);
     for part in [
         format!("metadata_dir: {file} is not a directory"),
         format!("data_dir: cannot create {file}/below"),
         format!("data_dir: {named}.d is read-only and does not exist"),
     ] {
-        assert!(said.contains(&part), "no {part:?} in\n{said}");
+        assert!(message.contains(&part), "no {part:?} in\n{message}");
     }
 }
 
-fn placeholders_stop_a_check_and_a_first_start(binary: &Path) {
+fn config_placeholders_fail_the_check_and_the_first_start(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (config, meta) = (dir.path().join("mews.toml"), dir.path().join("meta"));
     let text = format!(
@@ -143,11 +143,11 @@ fn placeholders_stop_a_check_and_a_first_start(binary: &Path) {
         meta.display(),
         "5e".repeat(32),
     );
-    write(&config, &text, 0o600);
+    write_with_mode(&config, &text, 0o600);
     for command in ["check", "serve"] {
-        let said = refusal(binary, &[command, "--config", &config.display().to_string()], 1);
+        let message = expect_exit(binary, &[command, "--config", &config.display().to_string()], 1);
         for part in ["`~` is not expanded", "remove http://", "admin_token looks like a variable"] {
-            assert!(said.contains(part), "{command}: no {part:?} in\n{said}");
+            assert!(message.contains(part), "{command}: no {part:?} in\n{message}");
         }
         assert!(!meta.exists(), "{command} has begun to start");
     }
@@ -171,15 +171,15 @@ fn an_existing_store_starts_with_its_placeholder_token_disabled(binary: &Path) {
         "#
     );
     let config = daemon.dir().join("mews.toml");
-    write(&config, &text, 0o600);
-    let warned = refusal(binary, &["check", "--config", &config.display().to_string()], 0);
+    write_with_mode(&config, &text, 0o600);
+    let warned = expect_exit(binary, &["check", "--config", &config.display().to_string()], 0);
     assert!(warned.contains("this token is disabled"), "{warned}");
     daemon.restart_as_configured(&config);
     assert_eq!(signed::get(&daemon, "kept").body, b"bytes");
     assert!(daemon.output().contains("this token is disabled"), "{}", daemon.output());
-    let mut wire = Wire::connect(daemon.admin());
+    let mut conn = RawConnection::connect(daemon.admin());
     let head =
         format!("GET /v2/ListKeys HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {TOKEN}\r\n\r\n");
-    wire.send(head.as_bytes());
-    assert_eq!(wire.response(false, Duration::from_secs(20)).expect("a response").status, 403);
+    conn.send(head.as_bytes());
+    assert_eq!(conn.response(false, Duration::from_secs(20)).expect("a response").status, 403);
 }

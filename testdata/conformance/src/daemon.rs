@@ -23,9 +23,9 @@ pub const ACCESS_KEY: &str = "conformance-key";
 pub const SECRET_KEY: &str = "conformance-secret";
 
 /// A start takes milliseconds, but a busy machine with an unoptimised build may need longer.
-const START_MAX: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The daemon gives requests in flight ten seconds. The rest of its shutdown must be short.
-const STOP_MAX: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A running daemon with its own directory. Killed when dropped, and the test fails if the daemon has panicked.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Daemon {
     binary: PathBuf,
     dir: Arc<TempDir>,
     args: Vec<String>,
-    variables: Vec<(String, String)>,
+    env_vars: Vec<(String, String)>,
     child: Child,
     s3: SocketAddr,
     output: Arc<Mutex<String>>,
@@ -46,11 +46,11 @@ impl Daemon {
     }
 
     /// The same with these environment variables.
-    pub fn start_with(binary: impl AsRef<Path>, variables: &[(&str, &str)]) -> Self {
+    pub fn start_with(binary: impl AsRef<Path>, env_vars: &[(&str, &str)]) -> Self {
         let dir =
             tempfile::Builder::new().prefix("mews-").tempdir().expect("a temporary directory");
-        let args = quickstart(dir.path());
-        Self::launch_with(binary.as_ref(), Arc::new(dir), args, owned(variables))
+        let args = quickstart_args(dir.path());
+        Self::launch_with(binary.as_ref(), Arc::new(dir), args, to_owned_pairs(env_vars))
     }
 
     /// Starts `binary` with these arguments, which refer to this directory, and waits until it serves.
@@ -62,25 +62,25 @@ impl Daemon {
         binary: &Path,
         dir: Arc<TempDir>,
         args: Vec<String>,
-        variables: Vec<(String, String)>,
+        env_vars: Vec<(String, String)>,
     ) -> Self {
-        let mut command = command(binary, &args);
-        command.envs(variables.iter().cloned());
+        let mut command = build_command(binary, &args);
+        command.envs(env_vars.iter().cloned());
         let mut child = command.spawn().expect("the daemon's binary runs");
         let output = Arc::new(Mutex::new(String::new()));
-        collect(child.stdout.take().expect("it is piped"), Arc::clone(&output));
-        collect(child.stderr.take().expect("it is piped"), Arc::clone(&output));
+        collect_output(child.stdout.take().expect("it is piped"), Arc::clone(&output));
+        collect_output(child.stderr.take().expect("it is piped"), Arc::clone(&output));
         let began = Instant::now();
         let s3 = loop {
-            if let Some(address) = address(&read(&output), "endpoint") {
+            if let Some(address) = find_address(&read_output(&output), "endpoint") {
                 break address;
             }
             let exited = child.try_wait().expect("the child can be waited for");
-            let late = began.elapsed() > START_MAX;
-            assert!(exited.is_none() && !late, "no start ({exited:?}):\n{}", read(&output));
+            let late = began.elapsed() > START_TIMEOUT;
+            assert!(exited.is_none() && !late, "no start ({exited:?}):\n{}", read_output(&output));
             thread::sleep(Duration::from_millis(5));
         };
-        Self { binary: binary.to_owned(), dir, args, variables, child, s3, output }
+        Self { binary: binary.to_owned(), dir, args, env_vars, child, s3, output }
     }
 
     /// The address of the S3 API.
@@ -93,10 +93,10 @@ impl Daemon {
         let began = Instant::now();
         loop {
             // It is printed a few lines after the endpoint.
-            if let Some(address) = address(&self.output(), "admin") {
+            if let Some(address) = find_address(&self.output(), "admin") {
                 return address;
             }
-            assert!(began.elapsed() < START_MAX, "no Admin API:\n{}", self.output());
+            assert!(began.elapsed() < START_TIMEOUT, "no Admin API:\n{}", self.output());
             thread::sleep(Duration::from_millis(5));
         }
     }
@@ -106,7 +106,7 @@ impl Daemon {
         // It is printed before the line that ends the list.
         let began = Instant::now();
         while !self.output().contains("Stop with Ctrl-C") {
-            assert!(began.elapsed() < START_MAX, "no start:\n{}", self.output());
+            assert!(began.elapsed() < START_TIMEOUT, "no start:\n{}", self.output());
             thread::sleep(Duration::from_millis(5));
         }
         let output = self.output();
@@ -128,7 +128,7 @@ impl Daemon {
             if let Some((_, address)) = node.and_then(|node| node.split_once('@')) {
                 return address.parse().expect("an address");
             }
-            assert!(began.elapsed() < START_MAX, "no node:\n{output}");
+            assert!(began.elapsed() < START_TIMEOUT, "no node:\n{output}");
             thread::sleep(Duration::from_millis(5));
         }
     }
@@ -139,12 +139,12 @@ impl Daemon {
     }
 
     /// Sets the environment variables from the next start on.
-    pub fn set_variables(&mut self, variables: &[(&str, &str)]) {
-        self.variables = owned(variables);
+    pub fn set_env(&mut self, env_vars: &[(&str, &str)]) {
+        self.env_vars = to_owned_pairs(env_vars);
     }
 
     /// The log lines of a request, as JSON.
-    pub fn logged(&self, request: &str) -> Vec<Value> {
+    pub fn find_log_lines(&self, request: &str) -> Vec<Value> {
         let output = self.output();
         let lines = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         lines.filter(|line| line["request"] == *request).collect()
@@ -152,7 +152,7 @@ impl Daemon {
 
     /// All output so far, from stdout and stderr.
     pub fn output(&self) -> String {
-        read(&self.output)
+        read_output(&self.output)
     }
 
     /// Kills the daemon, as a power failure would, and restarts it with the same directory.
@@ -163,8 +163,8 @@ impl Daemon {
 
     /// Restarts a killed daemon with the same directory.
     pub fn start_again(&mut self) {
-        let (args, variables) = (self.args.clone(), self.variables.clone());
-        *self = Self::launch_with(&self.binary, Arc::clone(&self.dir), args, variables);
+        let (args, env_vars) = (self.args.clone(), self.env_vars.clone());
+        *self = Self::launch_with(&self.binary, Arc::clone(&self.dir), args, env_vars);
     }
 
     /// The directory, which outlives the daemon.
@@ -172,13 +172,13 @@ impl Daemon {
         Arc::clone(&self.dir)
     }
 
-    pub fn process(&self) -> u32 {
+    pub fn process_id(&self) -> u32 {
         self.child.id()
     }
 
     /// Starts a killed daemon with the same directory, and kills it again after this time, ready or not.
-    pub fn false_start(&self, after: Duration) {
-        let mut command = command(&self.binary, &self.args);
+    pub fn kill_during_start(&self, after: Duration) {
+        let mut command = build_command(&self.binary, &self.args);
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = command.spawn().expect("the daemon's binary runs");
         thread::sleep(after);
@@ -236,29 +236,30 @@ impl Daemon {
     /// Sends SIGTERM, and waits for the exit.
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        self.wait()
+        self.wait_for_exit()
     }
 
-    pub fn wait(&mut self) -> ExitStatus {
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
         let began = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait().expect("the child can be waited for") {
                 return status;
             }
-            assert!(began.elapsed() < STOP_MAX, "it does not stop:\n{}", self.output());
+            assert!(began.elapsed() < STOP_TIMEOUT, "it does not stop:\n{}", self.output());
             thread::sleep(Duration::from_millis(5));
         }
     }
 
     /// Starts a second daemon with the same directory. Returns whether it succeeded, and its output.
-    pub fn second(&self) -> (bool, String) {
-        let child = command(&self.binary, &self.args).output().expect("the daemon's binary runs");
+    pub fn start_second_instance(&self) -> (bool, String) {
+        let child =
+            build_command(&self.binary, &self.args).output().expect("the daemon's binary runs");
         let text = [child.stdout, child.stderr].concat();
         (child.status.success(), String::from_utf8_lossy(&text).into_owned())
     }
 
     /// The present and the maximum resident memory, in bytes.
-    pub fn memory(&self) -> (u64, u64) {
+    pub fn memory_usage(&self) -> (u64, u64) {
         let status = format!("/proc/{}/status", self.child.id());
         let status = std::fs::read_to_string(status).expect("the process is alive");
         let field = |name: &str| {
@@ -288,7 +289,7 @@ impl Drop for Daemon {
 }
 
 /// The arguments of a quickstart with free ports.
-pub(crate) fn quickstart(dir: &Path) -> Vec<String> {
+pub(crate) fn quickstart_args(dir: &Path) -> Vec<String> {
     let mut args = vec!["quickstart".to_owned(), "--dir".to_owned(), dir.display().to_string()];
     for address in ["--s3-addr", "--rpc-addr", "--web-addr", "--admin-addr"] {
         args.extend([address, "127.0.0.1:0"].map(str::to_owned));
@@ -298,12 +299,12 @@ pub(crate) fn quickstart(dir: &Path) -> Vec<String> {
     args
 }
 
-fn owned(variables: &[(&str, &str)]) -> Vec<(String, String)> {
+fn to_owned_pairs(env_vars: &[(&str, &str)]) -> Vec<(String, String)> {
     let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-    variables.iter().map(pair).collect()
+    env_vars.iter().map(pair).collect()
 }
 
-fn command(binary: &Path, args: &[String]) -> Command {
+fn build_command(binary: &Path, args: &[String]) -> Command {
     let mut command = Command::new(binary);
     command.args(args);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -311,14 +312,14 @@ fn command(binary: &Path, args: &[String]) -> Command {
 }
 
 /// The address of an API, from the line that prints it. `endpoint` is that of S3.
-fn address(output: &str, api: &str) -> Option<SocketAddr> {
+fn find_address(output: &str, api: &str) -> Option<SocketAddr> {
     // Without its end, the line may lack digits of the port.
     let complete = output.rsplit_once('\n')?.0;
     let line = complete.lines().find_map(|line| line.trim().strip_prefix(api))?;
     line.trim().strip_prefix("http://")?.parse().ok()
 }
 
-fn collect(pipe: impl Read + Send + 'static, output: Arc<Mutex<String>>) {
+fn collect_output(pipe: impl Read + Send + 'static, output: Arc<Mutex<String>>) {
     thread::spawn(move || {
         for line in BufReader::new(pipe).lines().map_while(Result::ok) {
             let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
@@ -328,6 +329,6 @@ fn collect(pipe: impl Read + Send + 'static, output: Arc<Mutex<String>>) {
     });
 }
 
-fn read(output: &Mutex<String>) -> String {
+fn read_output(output: &Mutex<String>) -> String {
     output.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }

@@ -22,17 +22,17 @@ use tokio_rustls::rustls::{
 
 use crate::{daemon::Daemon, signed};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The answers of a webhook, in turn. The last one is repeated.
-const ANSWERS: [&str; 3] = [
+const WEBHOOK_RESPONSES: [&str; 3] = [
     "500 Internal Server Error\r\nContent-Length: 0",
     "302 Found\r\nLocation: /elsewhere\r\nContent-Length: 0",
     "200 OK\r\nContent-Length: 2",
 ];
 
 /// The head and the document of a request to a webhook.
-type Request = (String, Value);
+type WebhookRequest = (String, Value);
 
 test_both_daemons! {
     webhooks_over_http_and_https_get_events_after_retries,
@@ -46,12 +46,12 @@ fn webhooks_over_http_and_https_get_events_after_retries(binary: &Path) {
     let tls = ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.cert.der().clone()], key.expect("a key"));
-    let (plain, plain_port) = webhook(None);
-    let (secure, secure_port) = webhook(Some(Arc::new(tls.expect("both fit"))));
+    let (plain, plain_port) = start_webhook(None);
+    let (secure, secure_port) = start_webhook(Some(Arc::new(tls.expect("both fit"))));
     let mut daemon = Daemon::start(binary);
     let trusted = daemon.dir().join("trusted.pem");
     fs::write(&trusted, certificate.cert.pem()).expect("written");
-    daemon.set_variables(&[("SSL_CERT_FILE", &trusted.display().to_string())]);
+    daemon.set_env(&[("SSL_CERT_FILE", &trusted.display().to_string())]);
     let token = daemon.dir().join("webhook.token");
     fs::write(&token, "a secret\n").expect("written");
     fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).expect("its mode");
@@ -83,37 +83,38 @@ fn webhooks_over_http_and_https_get_events_after_retries(binary: &Path) {
         ("b", &secure, "POST / HTTP/1.1\r\n"),
     ] {
         // The test event is refused twice, and then accepted.
-        for _ in ANSWERS {
-            let (head, test) = next(requests, &daemon);
+        for _ in WEBHOOK_RESPONSES {
+            let (head, test) = next_request(requests, &daemon);
             assert!(head.starts_with(start), "{head}");
             assert_eq!(test["Event"], "s3:TestEvent");
         }
         assert_eq!(signed::put(&daemon, key, b"x").status, 200);
-        let (head, event) = next(requests, &daemon);
+        let (head, event) = next_request(requests, &daemon);
         assert_eq!(event["Records"][0]["s3"]["object"]["key"], key, "{event}");
         assert_eq!(head.contains("authorization: a secret\r\n"), key == "a", "{head}");
     }
 }
 
-fn next(requests: &Receiver<Request>, daemon: &Daemon) -> Request {
-    let next = requests.recv_timeout(PATIENCE);
+fn next_request(requests: &Receiver<WebhookRequest>, daemon: &Daemon) -> WebhookRequest {
+    let next = requests.recv_timeout(EVENT_TIMEOUT);
     next.unwrap_or_else(|error| panic!("no event, {error}:\n{}", daemon.output()))
 }
 
 /// Starts a webhook. Returns what it receives, and its port.
-fn webhook(tls: Option<Arc<ServerConfig>>) -> (Receiver<Request>, u16) {
+fn start_webhook(tls: Option<Arc<ServerConfig>>) -> (Receiver<WebhookRequest>, u16) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = listener.local_addr().expect("its address").port();
     let (sender, requests) = channel();
     thread::spawn(move || {
-        let mut answers = ANSWERS.into_iter().chain(std::iter::repeat(ANSWERS[2]));
+        let mut responses =
+            WEBHOOK_RESPONSES.into_iter().chain(std::iter::repeat(WEBHOOK_RESPONSES[2]));
         for stream in listener.incoming() {
             let stream = stream.expect("a connection");
             match &tls {
-                None => serve(stream, &sender, &mut answers),
+                None => serve_connection(stream, &sender, &mut responses),
                 Some(tls) => {
                     let server = ServerConnection::new(Arc::clone(tls)).expect("a server");
-                    serve(StreamOwned::new(server, stream), &sender, &mut answers);
+                    serve_connection(StreamOwned::new(server, stream), &sender, &mut responses);
                 }
             }
         }
@@ -122,10 +123,10 @@ fn webhook(tls: Option<Arc<ServerConfig>>) -> (Receiver<Request>, u16) {
 }
 
 /// Answers all requests of a connection.
-fn serve(
+fn serve_connection(
     mut stream: impl Read + Write,
-    sender: &Sender<Request>,
-    answers: &mut impl Iterator<Item = &'static str>,
+    sender: &Sender<WebhookRequest>,
+    responses: &mut impl Iterator<Item = &'static str>,
 ) {
     let (mut bytes, mut piece) = (Vec::new(), [0; 4096]);
     while let Ok(count @ 1..) = stream.read(&mut piece) {
@@ -133,11 +134,11 @@ fn serve(
         let text = String::from_utf8_lossy(&bytes);
         let Some((head, body)) = text.split_once("\r\n\r\n") else { continue };
         let Ok(document) = serde_json::from_str(body) else { continue };
-        let answer = answers.next().expect("the last is repeated");
-        let body = if answer.starts_with("200") { "ok" } else { "" };
+        let response = responses.next().expect("the last is repeated");
+        let body = if response.starts_with("200") { "ok" } else { "" };
         // The test may have ended.
         let is_over = sender.send((format!("{head}\r\n"), document)).is_err();
-        if is_over || write!(stream, "HTTP/1.1 {answer}\r\n\r\n{body}").is_err() {
+        if is_over || write!(stream, "HTTP/1.1 {response}\r\n\r\n{body}").is_err() {
             return;
         }
         bytes.clear();

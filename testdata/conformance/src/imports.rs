@@ -12,77 +12,85 @@ use serde_json::{Value, json};
 use crate::{
     daemon::{ACCESS_KEY, BUCKET, Daemon, SECRET_KEY},
     programs,
-    signed::{self, Access},
+    signed::{self, BucketAccess},
 };
 
 /// More objects than are copied before the interruption.
 const OBJECTS: usize = 300;
 
 /// The least length of a part that another one follows.
-const PART: usize = 5 << 20;
+const PART_SIZE_MIN: usize = 5 << 20;
 
 test_both_daemons! {
-    a_preview_changes_nothing,
+    import_preview_changes_nothing,
     an_interrupted_import_continues,
     a_repeated_import_copies_only_differences,
     a_repeated_import_keeps_newer_objects,
 }
 
-struct Stores {
+struct ImportPair {
     source: Daemon,
     target: Daemon,
 }
 
-impl Stores {
+impl ImportPair {
     /// A filled source and an empty target.
     fn start(binary: &Path) -> Self {
         let stores = Self { source: Daemon::start(binary), target: Daemon::start(binary) };
-        stores.fill();
+        stores.fill_source();
         stores
     }
 
     /// Imports everything. Returns the summary.
     fn import_all(&self) -> Value {
-        summary(&self.garage(&["--yes", "--json"]).output().expect("it runs"))
+        parse_summary(&self.import_garage(&["--yes", "--json"]).output().expect("it runs"))
     }
 
-    fn command(&self, daemon: &Daemon, words: &[&str]) -> Command {
+    fn command(&self, daemon: &Daemon, args: &[&str]) -> Command {
         let mut command = Command::new(programs::mews());
-        command.env_clear().arg("--dir").arg(daemon.dir()).args(words).stdin(Stdio::null());
+        command.env_clear().arg("--dir").arg(daemon.dir()).args(args).stdin(Stdio::null());
         command
     }
 
     /// Runs a command at the source.
-    fn source(&self, words: &[&str]) {
-        let output = self.command(&self.source, words).output().expect("it runs");
-        assert!(output.status.success(), "{words:?}: {output:?}");
+    fn run_at_source(&self, args: &[&str]) {
+        let output = self.command(&self.source, args).output().expect("it runs");
+        assert!(output.status.success(), "{args:?}: {output:?}");
     }
 
-    fn import(&self, words: &[&str]) -> Command {
+    fn import_command(&self, args: &[&str]) -> Command {
         let mut command = self.command(&self.target, &["import"]);
-        command.args(words).args(["--endpoint", &format!("http://{}", self.target.s3())]);
+        command.args(args).args(["--endpoint", &format!("http://{}", self.target.s3())]);
         command
     }
 
-    fn garage(&self, words: &[&str]) -> Command {
+    fn import_garage(&self, args: &[&str]) -> Command {
         let (admin, s3) = (self.source.admin(), self.source.s3());
         let token =
             std::fs::read_to_string(self.source.dir().join("admin.token")).expect("a token");
-        let mut command = self.import(&["garage", &format!("http://{admin}"), "--token", &token]);
-        command.args(["--s3", &format!("http://{s3}")]).args(words);
+        let mut command =
+            self.import_command(&["garage", &format!("http://{admin}"), "--token", &token]);
+        command.args(["--s3", &format!("http://{s3}")]).args(args);
         command
     }
 
-    fn s3(&self, words: &[&str]) -> Output {
-        let mut command = self.import(&["s3", &format!("http://{}", self.source.s3())]);
-        command.args(["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]).args(words);
+    fn import_s3(&self, args: &[&str]) -> Output {
+        let mut command = self.import_command(&["s3", &format!("http://{}", self.source.s3())]);
+        command.args(["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]).args(args);
         command.output().expect("it runs")
     }
 
-    fn fill(&self) {
-        self.source(&["key", "import", "AKIAPHONE", "secret-of-the-phone", "--name", "phone"]);
-        self.source(&["bucket", "create", "photos"]);
-        self.source(&[
+    fn fill_source(&self) {
+        self.run_at_source(&[
+            "key",
+            "import",
+            "AKIAPHONE",
+            "secret-of-the-phone",
+            "--name",
+            "phone",
+        ]);
+        self.run_at_source(&["bucket", "create", "photos"]);
+        self.run_at_source(&[
             "bucket", "allow", "photos", "--key", "phone", "--read", "--write", "--owner",
         ]);
         for index in 0..OBJECTS {
@@ -92,43 +100,43 @@ impl Stores {
                 200
             );
         }
-        let begun = PHONE.send(&self.source, "POST", "large?uploads=", b"");
+        let begun = PHONE_KEY.send(&self.source, "POST", "large?uploads=", b"");
         let text = String::from_utf8(begun.body).expect("text");
         let upload = text.split("UploadId>").nth(1).expect("an upload").trim_end_matches("</");
-        let parts: String = [vec![1; PART], vec![2; 10]]
+        let parts: String = [vec![1; PART_SIZE_MIN], vec![2; 10]]
             .iter()
             .zip(1..)
             .map(|(part, number)| {
                 let target = format!("large?partNumber={number}&uploadId={upload}");
-                let etag = PHONE.send(&self.source, "PUT", &target, part);
+                let etag = PHONE_KEY.send(&self.source, "PUT", &target, part);
                 let etag = etag.header("etag").expect("a tag").to_owned();
                 format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
             })
             .collect();
         let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         let target = format!("large?uploadId={upload}");
-        let done = PHONE.send(&self.source, "POST", &target, document.as_bytes());
+        let done = PHONE_KEY.send(&self.source, "POST", &target, document.as_bytes());
         assert_eq!(done.status, 200, "{done:?}");
     }
 }
 
-fn a_preview_changes_nothing(binary: &Path) {
-    let stores = Stores::start(binary);
-    let output = stores.garage(&["--diff"]).output().expect("it runs");
+fn import_preview_changes_nothing(binary: &Path) {
+    let stores = ImportPair::start(binary);
+    let output = stores.import_garage(&["--diff"]).output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     for part in ["+ key AKIAPHONE (phone)", "+ bucket photos", "copy 300 objects", "copy 1 object,"]
     {
         assert!(text.contains(part), "`{part}` is missing:\n{text}");
     }
-    assert_eq!(PHONE.send(&stores.target, "GET", "large", b"").status, 403);
-    let output = stores.garage(&[]).output().expect("it runs");
+    assert_eq!(PHONE_KEY.send(&stores.target, "GET", "large", b"").status, 403);
+    let output = stores.import_garage(&[]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(2), "without a confirmation: {output:?}");
 }
 
 fn an_interrupted_import_continues(binary: &Path) {
-    let stores = Stores::start(binary);
-    let mut command = stores.garage(&["--yes", "--connections", "1"]);
+    let stores = ImportPair::start(binary);
+    let mut command = stores.import_garage(&["--yes", "--connections", "1"]);
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
     let began = Instant::now();
     // Listings are sorted, so `all/0` comes first.
@@ -147,46 +155,47 @@ fn an_interrupted_import_continues(binary: &Path) {
         assert_eq!((other.status, &other.body), (200, &one.body), "{key}");
     }
     let [one, other] =
-        [&stores.source, &stores.target].map(|it| PHONE.send(it, "GET", "large", b""));
-    assert_eq!((other.status, other.body.len()), (200, PART + 10));
+        [&stores.source, &stores.target].map(|it| PHONE_KEY.send(it, "GET", "large", b""));
+    assert_eq!((other.status, other.body.len()), (200, PART_SIZE_MIN + 10));
     assert!(other.body == one.body && one.header("etag") == other.header("etag"));
     assert!(one.header("etag").is_some_and(|etag| etag.ends_with("-2\"")), "{:?}", one.headers);
 }
 
 fn a_repeated_import_copies_only_differences(binary: &Path) {
-    let stores = Stores::start(binary);
+    let stores = ImportPair::start(binary);
     stores.import_all();
     assert_eq!(stores.import_all()["objects"], 0);
     // Some stores round times, so a change within two seconds after the copy counts as part of it.
     thread::sleep(Duration::from_millis(2100));
     assert_eq!(signed::put(&stores.source, "all/7", b"changed").status, 200);
     assert_eq!(signed::put(&stores.source, "new", b"new").status, 200);
-    let found = summary(&stores.s3(&["--bucket", BUCKET, "--yes", "--json"]));
+    let found = parse_summary(&stores.import_s3(&["--bucket", BUCKET, "--yes", "--json"]));
     assert_eq!((&found["objects"], &found["failed"]), (&json!(2), &json!(0)), "{found}");
     assert_eq!(signed::get(&stores.target, "all/7").body, b"changed");
 }
 
 /// Somebody who repeats an import after the move must not lose what was written since.
 fn a_repeated_import_keeps_newer_objects(binary: &Path) {
-    let stores = Stores::start(binary);
+    let stores = ImportPair::start(binary);
     assert_eq!(signed::put(&stores.source, "new", b"new").status, 200);
     stores.import_all();
     thread::sleep(Duration::from_millis(2100));
     assert_eq!(signed::put(&stores.target, "new", b"newer").status, 200);
-    let found = summary(&stores.s3(&["--bucket", BUCKET, "--yes", "--json"]));
+    let found = parse_summary(&stores.import_s3(&["--bucket", BUCKET, "--yes", "--json"]));
     assert_eq!(found["objects"], 0, "{found}");
     assert_eq!(signed::get(&stores.target, "new").body, b"newer");
-    let found = summary(&stores.s3(&["--bucket", BUCKET, "--yes", "--json", "--overwrite"]));
+    let found =
+        parse_summary(&stores.import_s3(&["--bucket", BUCKET, "--yes", "--json", "--overwrite"]));
     assert_eq!(found["objects"], 1, "{found}");
     assert_eq!(signed::get(&stores.target, "new").body, b"new");
 }
 
 /// The key that the source has and the target gets.
-const PHONE: Access<'static> =
-    Access { id: "AKIAPHONE", secret: "secret-of-the-phone", bucket: "photos" };
+const PHONE_KEY: BucketAccess<'static> =
+    BucketAccess { id: "AKIAPHONE", secret: "secret-of-the-phone", bucket: "photos" };
 
 /// The result of an import.
-fn summary(output: &Output) -> Value {
+fn parse_summary(output: &Output) -> Value {
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }

@@ -15,45 +15,45 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
     daemon::{ACCESS_KEY, BUCKET, Daemon},
-    signed::{self, Access},
-    wire::Wire,
+    signed::{self, BucketAccess},
+    wire::RawConnection,
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 test_both_daemons! {
     objects_and_secrets_survive_a_restart,
-    a_second_daemon_is_refused,
-    a_stop_completes_requests_in_flight,
-    a_port_in_use_is_named,
+    second_daemon_in_the_same_directory_is_refused,
+    shutdown_completes_requests_in_flight,
+    start_error_names_the_port_in_use,
     quickstart_refuses_a_foreign_directory,
     another_secret_for_a_known_key_is_refused,
-    a_first_start_makes_a_key_that_stays,
+    first_start_creates_an_access_key_that_survives_restarts,
     a_connection_beyond_the_limit_gets_503,
     usage_errors_exit_with_2_and_help_with_0,
 }
 
 /// A quickstart with free ports, except for the S3 API's.
-fn quickstart<'a>(dir: &'a str, s3: &'a str) -> Vec<&'a str> {
+fn quickstart_args<'a>(dir: &'a str, s3: &'a str) -> Vec<&'a str> {
     let any = "127.0.0.1:0";
     let others = ["--rpc-addr", any, "--web-addr", any, "--admin-addr", any];
     [&["quickstart", "--dir", dir, "--s3-addr", s3][..], &others].concat()
 }
 
 /// Runs the daemon until it exits.
-pub(crate) fn output(binary: &Path, args: &[&str]) -> Output {
+pub(crate) fn run_to_exit(binary: &Path, args: &[&str]) -> Output {
     Command::new(binary).args(args).output().expect("the daemon's binary runs")
 }
 
 /// Runs the daemon with invalid arguments. It must fail with this exit code. Returns its output on stderr.
-pub(crate) fn refusal(binary: &Path, args: &[&str], code: i32) -> String {
-    let output = output(binary, args);
+pub(crate) fn expect_exit(binary: &Path, args: &[&str], code: i32) -> String {
+    let output = run_to_exit(binary, args);
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{args:?}: {text}");
     text
 }
 
-fn secrets(dir: &Path) -> Vec<String> {
+fn read_secrets(dir: &Path) -> Vec<String> {
     let names = ["credentials", "admin.token", "meta/node_key", "meta/rpc_secret"];
     let read = |name| {
         let path = dir.join(name);
@@ -67,58 +67,62 @@ fn secrets(dir: &Path) -> Vec<String> {
 fn objects_and_secrets_survive_a_restart(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     assert_eq!(signed::put(&daemon, "kept", b"what was stored").status, 200);
-    let before = secrets(daemon.dir());
+    let before = read_secrets(daemon.dir());
     assert!(before[0].contains(ACCESS_KEY), "{}", before[0]);
     daemon.restart();
     assert_eq!(signed::get(&daemon, "kept").body, b"what was stored");
-    assert_eq!(secrets(daemon.dir()), before);
+    assert_eq!(read_secrets(daemon.dir()), before);
     daemon.kill_and_restart();
     assert_eq!(signed::get(&daemon, "kept").body, b"what was stored");
-    assert_eq!(secrets(daemon.dir()), before);
+    assert_eq!(read_secrets(daemon.dir()), before);
     assert!(daemon.output().contains(BUCKET), "{}", daemon.output());
 }
 
-fn a_second_daemon_is_refused(binary: &Path) {
+fn second_daemon_in_the_same_directory_is_refused(binary: &Path) {
     let daemon = Daemon::start(binary);
-    let (success, text) = daemon.second();
+    let (success, text) = daemon.start_second_instance();
     assert!(!success, "{text}");
     assert!(text.contains("in use by another Mews daemon"), "{text}");
     assert_eq!(signed::put(&daemon, "k", b"v").status, 200, "the first one serves on");
 }
 
-fn a_stop_completes_requests_in_flight(binary: &Path) {
+fn shutdown_completes_requests_in_flight(binary: &Path) {
     let mut daemon = Daemon::start(binary);
-    let mut idle = Wire::connect(daemon.s3());
+    let mut idle = RawConnection::connect(daemon.s3());
     assert!(idle.send(b"GET / HTTP/1.1\r\nhost: h\r\n\r\n"));
-    assert_eq!(idle.response(false, PATIENCE).expect("a response").status, 403);
-    let target = signed::presigned(&daemon, "PUT", "in-flight", &[]);
-    let mut wire = Wire::connect(daemon.s3());
+    assert_eq!(idle.response(false, RESPONSE_TIMEOUT).expect("a response").status, 403);
+    let target = signed::presign_target(&daemon, "PUT", "in-flight", &[]);
+    let mut conn = RawConnection::connect(daemon.s3());
     let head =
         format!("PUT {target} HTTP/1.1\r\nhost: {}\r\ncontent-length: 10\r\n\r\n", daemon.s3());
-    assert!(wire.send(format!("{head}first").as_bytes()));
+    assert!(conn.send(format!("{head}first").as_bytes()));
     thread::sleep(Duration::from_millis(300));
     daemon.signal(Signal::TERM);
-    assert_eq!(idle.closes(PATIENCE), Ok(true), "a connection without a request is closed at once");
+    assert_eq!(
+        idle.wait_for_close(RESPONSE_TIMEOUT),
+        Ok(true),
+        "a connection without a request is closed at once"
+    );
     // The port is closed last. A late client is served, but its connection is closed.
-    let mut late = Wire::connect(daemon.s3());
+    let mut late = RawConnection::connect(daemon.s3());
     assert!(late.send(b"GET / HTTP/1.1\r\nhost: h\r\n\r\n"));
-    let answer = late.response(false, PATIENCE).expect("a response");
+    let answer = late.response(false, RESPONSE_TIMEOUT).expect("a response");
     assert_eq!((answer.status, answer.header("connection")), (403, Some("close")));
-    assert!(wire.send(b" half"));
-    let response = wire.response(false, PATIENCE).expect("a request in flight is answered");
+    assert!(conn.send(b" half"));
+    let response = conn.response(false, RESPONSE_TIMEOUT).expect("a request in flight is answered");
     assert_eq!(response.status, 200);
-    let status = daemon.wait();
+    let status = daemon.wait_for_exit();
     assert!(status.success(), "{status}: {}", daemon.output());
     assert!(TcpStream::connect(daemon.s3()).is_err(), "it is gone");
     daemon.kill_and_restart();
     assert_eq!(signed::get(&daemon, "in-flight").body, b"first half");
 }
 
-fn a_port_in_use_is_named(binary: &Path) {
+fn start_error_names_the_port_in_use(binary: &Path) {
     let daemon = Daemon::start(binary);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (dir, address) = (dir.path().display().to_string(), daemon.s3().to_string());
-    let text = refusal(binary, &quickstart(&dir, &address), 1);
+    let text = expect_exit(binary, &quickstart_args(&dir, &address), 1);
     assert!(text.contains(&address) && text.contains("in use"), "{text}");
     assert!(text.contains("--s3-addr"), "{text}");
 }
@@ -127,7 +131,7 @@ fn quickstart_refuses_a_foreign_directory(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     fs::write(dir.path().join("thesis.txt"), "years").expect("a writable directory");
     let name = dir.path().display().to_string();
-    let text = refusal(binary, &quickstart(&name, "127.0.0.1:0"), 1);
+    let text = expect_exit(binary, &quickstart_args(&name, "127.0.0.1:0"), 1);
     assert!(text.contains("thesis.txt") && text.contains("--dir"), "{text}");
     assert_eq!(fs::read_dir(dir.path()).expect("it is there").count(), 1, "it left something");
 }
@@ -137,12 +141,12 @@ fn another_secret_for_a_known_key_is_refused(binary: &Path) {
     assert!(daemon.terminate().success());
     let dir = daemon.dir().display().to_string();
     let key = ["--access-key", ACCESS_KEY, "--secret-key", "another-secret"];
-    let args = [&quickstart(&dir, "127.0.0.1:0")[..], &key].concat();
-    let text = refusal(binary, &args, 1);
+    let args = [&quickstart_args(&dir, "127.0.0.1:0")[..], &key].concat();
+    let text = expect_exit(binary, &args, 1);
     assert!(text.contains(ACCESS_KEY) && text.contains("another secret"), "{text}");
 }
 
-fn a_first_start_makes_a_key_that_stays(binary: &Path) {
+fn first_start_creates_an_access_key_that_survives_restarts(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let start = dir.path().join("new/data");
     let mut printed = Vec::new();
@@ -169,16 +173,16 @@ fn a_first_start_makes_a_key_that_stays(binary: &Path) {
 /// Starts the daemon without a bucket and a key, and stops it once it serves. Returns its output.
 fn start_and_stop(binary: &Path, dir: &Path) -> String {
     let mut command = Command::new(binary);
-    command.args(quickstart(&dir.display().to_string(), "127.0.0.1:0"));
-    let (child, printed) = start(command);
-    stop(child);
+    command.args(quickstart_args(&dir.display().to_string(), "127.0.0.1:0"));
+    let (child, printed) = start_daemon(command);
+    stop_daemon(child);
     printed
 }
 
 /// A process that is killed if a test fails.
-struct Running(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Running {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // The process may have ended already.
         let _ = self.0.kill();
@@ -187,9 +191,9 @@ impl Drop for Running {
 }
 
 /// Starts a daemon and reads its output until it serves.
-fn start(mut command: Command) -> (Running, String) {
+fn start_daemon(mut command: Command) -> (KillOnDrop, String) {
     let child = command.stdout(Stdio::piped()).spawn().expect("the daemon's binary runs");
-    let mut child = Running(child);
+    let mut child = KillOnDrop(child);
     let mut stdout = BufReader::new(child.0.stdout.take().expect("it is piped"));
     let mut printed = String::new();
     while !printed.contains("Ctrl-C") {
@@ -198,7 +202,7 @@ fn start(mut command: Command) -> (Running, String) {
     (child, printed)
 }
 
-fn stop(mut child: Running) {
+fn stop_daemon(mut child: KillOnDrop) {
     kill_process(Pid::from_child(&child.0), Signal::TERM).expect("the child is ours");
     assert!(child.0.wait().expect("the child can be waited for").success());
 }
@@ -208,30 +212,31 @@ fn a_connection_beyond_the_limit_gets_503(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 144 && exec \"$0\" \"$@\""]).arg(binary);
-    command.args(quickstart(&dir.path().join("data").display().to_string(), "127.0.0.1:0"));
-    let (child, printed) = start(command);
+    command.args(quickstart_args(&dir.path().join("data").display().to_string(), "127.0.0.1:0"));
+    let (child, printed) = start_daemon(command);
     let line = printed.lines().find_map(|line| line.trim().strip_prefix("endpoint"));
     let address = line.and_then(|line| line.trim().strip_prefix("http://"));
     let address = address.and_then(|address| address.parse().ok()).expect("an address");
-    let request = listing(&dir.path().join("data"), address);
+    let request = build_list_request(&dir.path().join("data"), address);
     // One after the other, because only half of the connections may be without a served request.
     let mut open = Vec::new();
     for _ in 0..16 {
-        let mut wire = Wire::connect(address);
-        assert!(wire.send(request.as_bytes()));
-        assert_eq!(wire.response(false, PATIENCE).expect("a response").status, 200);
-        open.push(wire);
+        let mut conn = RawConnection::connect(address);
+        assert!(conn.send(request.as_bytes()));
+        assert_eq!(conn.response(false, RESPONSE_TIMEOUT).expect("a response").status, 200);
+        open.push(conn);
     }
-    let refused = Wire::connect(address).response(false, PATIENCE).expect("a refusal");
-    assert_eq!((refused.status, refused.whole), (503, true));
+    let refused =
+        RawConnection::connect(address).response(false, RESPONSE_TIMEOUT).expect("a refusal");
+    assert_eq!((refused.status, refused.complete), (503, true));
     assert!(String::from_utf8_lossy(&refused.body).contains("SlowDown"));
     drop(open.pop());
     let began = Instant::now();
-    while began.elapsed() < PATIENCE {
-        let mut wire = Wire::connect(address);
-        wire.send(request.as_bytes());
-        if wire.response(false, PATIENCE).expect("a response").status == 200 {
-            return stop(child);
+    while began.elapsed() < RESPONSE_TIMEOUT {
+        let mut conn = RawConnection::connect(address);
+        conn.send(request.as_bytes());
+        if conn.response(false, RESPONSE_TIMEOUT).expect("a response").status == 200 {
+            return stop_daemon(child);
         }
         thread::sleep(Duration::from_millis(20));
     }
@@ -239,24 +244,24 @@ fn a_connection_beyond_the_limit_gets_503(binary: &Path) {
 }
 
 /// A signed request that lists quickstart's bucket.
-fn listing(dir: &Path, address: SocketAddr) -> String {
+fn build_list_request(dir: &Path, address: SocketAddr) -> String {
     let credentials = std::fs::read_to_string(dir.join("credentials")).expect("a file");
     let value = |name: &str| {
         let mut lines = credentials.lines().filter_map(|line| line.split_once(" = "));
         lines.find_map(|(key, value)| (key == name).then_some(value)).expect(name)
     };
     let (id, secret) = (value("aws_access_key_id"), value("aws_secret_access_key"));
-    let access = Access { id, secret, bucket: "default" };
-    let target = access.presigned_at(address, "GET", "?list-type=2", &[]);
+    let access = BucketAccess { id, secret, bucket: "default" };
+    let target = access.presign_at(address, "GET", "?list-type=2", &[]);
     format!("GET {target} HTTP/1.1\r\nhost: {address}\r\n\r\n")
 }
 
 fn usage_errors_exit_with_2_and_help_with_0(binary: &Path) {
     for args in [&[][..], &["serv"], &["quickstart", "--s3-addr", "here"]] {
-        refusal(binary, args, 2);
+        expect_exit(binary, args, 2);
     }
     for args in [&["--version"][..], &["--help"], &["quickstart", "--help"]] {
-        let output = output(binary, args);
+        let output = run_to_exit(binary, args);
         assert_eq!(output.status.code(), Some(0), "{args:?}");
         assert!(!output.stdout.is_empty() && output.stderr.is_empty(), "{args:?}");
     }

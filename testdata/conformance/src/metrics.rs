@@ -16,17 +16,17 @@ use mews_core::metrics::family::{self, Family};
 use serde_json::Value;
 
 use crate::{
-    clients::promtool,
+    clients::find_promtool,
     daemon::{Daemon, SECRET_KEY},
     programs, signed, websites,
-    wire::{Response, Wire},
+    wire::{RawConnection, Response},
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 const METRICS_TOKEN: &str = "for-prometheus-and-for-nobody-else";
 
-const LARGE: usize = (5 << 20) / 2;
+const LARGE_OBJECT_SIZE: usize = (5 << 20) / 2;
 
 test_both_daemons! {
     every_documented_metric_is_exported,
@@ -40,64 +40,64 @@ test_both_daemons! {
 }
 
 /// A daemon that logs each request as JSON.
-fn logging(binary: &Path) -> Daemon {
+fn start_with_json_log(binary: &Path) -> Daemon {
     Daemon::start_with(binary, &[("MEWS_LOG", "info,access=debug"), ("MEWS_LOG_FORMAT", "json")])
 }
 
 /// Sends some requests of each kind. Returns the id of the request that stored the object `small`.
-fn workload(daemon: &Daemon) -> String {
+fn run_workload(daemon: &Daemon) -> String {
     let stored = signed::put(daemon, "small", b"a few bytes");
     assert_eq!(stored.status, 200);
-    assert_eq!(signed::put(daemon, "large", &noise()).status, 200);
-    assert_eq!(signed::get(daemon, "large").body, noise());
+    assert_eq!(signed::put(daemon, "large", &incompressible_bytes()).status, 200);
+    assert_eq!(signed::get(daemon, "large").body, incompressible_bytes());
     assert_eq!(signed::send(daemon, "HEAD", "small", b"").status, 200);
     assert_eq!(signed::get(daemon, "missing").status, 404);
     assert_eq!(signed::send(daemon, "DELETE", "small", b"").status, 204);
     assert_eq!(signed::send(daemon, "GET", "?list-type=2", b"").status, 200);
-    assert_eq!(websites::ask(daemon, "GET", "none.web.localhost", "/", "").status, 404);
-    assert_eq!(admin(daemon, "/v2/NoSuchCall", None).status, 404);
-    assert_eq!(admin(daemon, "/health", None).status, 200);
+    assert_eq!(websites::request_page(daemon, "GET", "none.web.localhost", "/", "").status, 404);
+    assert_eq!(get_admin(daemon, "/v2/NoSuchCall", None).status, 404);
+    assert_eq!(get_admin(daemon, "/health", None).status, 200);
     stored.header("x-amz-request-id").expect("every answer has one").to_owned()
 }
 
 /// The metrics of a new daemon after the workload.
-fn page_after_workload(binary: &Path) -> String {
-    let daemon = logging(binary);
-    workload(&daemon);
-    page(&daemon)
+fn metrics_after_workload(binary: &Path) -> String {
+    let daemon = start_with_json_log(binary);
+    run_workload(&daemon);
+    wait_for_metrics(&daemon)
 }
 
 /// Incompressible bytes.
-fn noise() -> Vec<u8> {
+fn incompressible_bytes() -> Vec<u8> {
     let mut state = 1_u64;
-    let bytes = (0..LARGE).map(|_| {
+    let bytes = (0..LARGE_OBJECT_SIZE).map(|_| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         state.to_be_bytes()[0]
     });
     bytes.collect()
 }
 
-pub(crate) fn admin(daemon: &Daemon, target: &str, token: Option<&str>) -> Response {
+pub(crate) fn get_admin(daemon: &Daemon, target: &str, token: Option<&str>) -> Response {
     let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
     let head = format!(
         "GET {target} HTTP/1.1\r\nHost: admin\r\n{}Connection: close\r\n\r\n",
         token.unwrap_or_default()
     );
-    let mut wire = Wire::connect(daemon.admin());
-    wire.send(head.as_bytes());
-    let response = wire.response(false, PATIENCE);
-    let response = response.unwrap_or_else(|silence| panic!("GET {target}: {silence:?}"));
-    assert!(response.whole, "GET {target}: the response was cut short");
+    let mut conn = RawConnection::connect(daemon.admin());
+    conn.send(head.as_bytes());
+    let response = conn.response(false, WAIT_TIMEOUT);
+    let response = response.unwrap_or_else(|error| panic!("GET {target}: {error:?}"));
+    assert!(response.complete, "GET {target}: the response was cut short");
     assert!(response.header("x-request-id").is_some(), "{response:?}");
     response
 }
 
 /// The metrics, once all background measurements are done and all earlier requests are counted, which happens after
 /// their answers.
-fn page(daemon: &Daemon) -> String {
+fn wait_for_metrics(daemon: &Daemon) -> String {
     let began = Instant::now();
     loop {
-        let response = admin(daemon, "/metrics", None);
+        let response = get_admin(daemon, "/metrics", None);
         assert_eq!(response.status, 200);
         assert_eq!(
             response.header("content-type"),
@@ -107,86 +107,89 @@ fn page(daemon: &Daemon) -> String {
         // The page itself is counted after its creation, so the second one includes it.
         let done = ["garage_local_disk_avail", "api_endpoint=\"Metrics\"", "\"ListObjectsV2\""];
         // Waiting times are only evaluated every second.
-        let unjudged = "mews_pace_wait_usual_seconds{operation=\"StoreBlock\"} 0\n";
-        if done.iter().all(|sign| page.contains(sign)) && !page.contains(unjudged) {
+        let no_wait_yet = "mews_pace_wait_usual_seconds{operation=\"StoreBlock\"} 0\n";
+        if done.iter().all(|sign| page.contains(sign)) && !page.contains(no_wait_yet) {
             return page;
         }
-        assert!(began.elapsed() < PATIENCE, "not all is there:\n{page}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "not all is there:\n{page}");
         thread::sleep(Duration::from_millis(50));
     }
 }
 
-fn samples(page: &str) -> impl Iterator<Item = (&str, &str)> {
+fn parse_samples(page: &str) -> impl Iterator<Item = (&str, &str)> {
     page.lines().filter(|line| !line.starts_with('#')).map(|line| {
         line.rsplit_once(' ').unwrap_or_else(|| panic!("a sample without a value: {line}"))
     })
 }
 
 /// The present value of a series, on a daemon without a metrics token.
-pub(crate) fn told(daemon: &Daemon, series: &str) -> f64 {
-    let page = admin(daemon, "/metrics", None);
-    value(&String::from_utf8(page.body).expect("text"), series)
+pub(crate) fn read_metric(daemon: &Daemon, series: &str) -> f64 {
+    let page = get_admin(daemon, "/metrics", None);
+    metric_value(&String::from_utf8(page.body).expect("text"), series)
 }
 
 /// The value of a series. `series` includes the labels.
-fn value(page: &str, series: &str) -> f64 {
-    let found = samples(page).find(|(name, _)| *name == series);
+fn metric_value(page: &str, series: &str) -> f64 {
+    let found = parse_samples(page).find(|(name, _)| *name == series);
     let (_, text) = found.unwrap_or_else(|| panic!("no {series} in\n{page}"));
     text.parse().unwrap_or_else(|_| panic!("{series} is {text}"))
 }
 
 fn every_documented_metric_is_exported(binary: &Path) {
-    let page = &page_after_workload(binary);
-    let mut told = BTreeSet::new();
-    for (series, value) in samples(page) {
+    let page = &metrics_after_workload(binary);
+    let mut exported = BTreeSet::new();
+    for (series, value) in parse_samples(page) {
         let name = series.split('{').next().unwrap_or(series);
-        let family = family::of_series(name);
-        told.insert(family.unwrap_or_else(|| panic!("{name} is not documented")).name);
+        let family = family::find_by_series(name);
+        exported.insert(family.unwrap_or_else(|| panic!("{name} is not documented")).name);
         assert!(value.parse::<f64>().is_ok_and(f64::is_finite), "{series} {value}");
     }
     // This daemon has no certificate, webhook or second zone.
-    told.extend([
+    exported.extend([
         family::CERTIFICATE_EXPIRY.name,
         family::LINE_ROUND_TRIP.name,
         family::LINE_RATE.name,
     ]);
     for Family { name, .. } in family::ALL.iter().filter(|all| !all.labels.contains(&"webhook")) {
-        assert!(told.contains(name), "{name} is documented, and not in\n{page}");
+        assert!(exported.contains(name), "{name} is documented, and not in\n{page}");
     }
 }
 
 fn requests_bytes_and_blocks_are_counted(binary: &Path) {
-    let page = &page_after_workload(binary);
-    let api = |series: &str| value(page, &format!("api_s3_{series}"));
+    let page = &metrics_after_workload(binary);
+    let api = |series: &str| metric_value(page, &format!("api_s3_{series}"));
     assert_eq!(api("request_counter{api_endpoint=\"PutObject\"}"), 2.0);
     assert_eq!(api("request_counter{api_endpoint=\"GetObject\"}"), 2.0);
     assert_eq!(api("error_counter{api_endpoint=\"GetObject\",status_code=\"404\"}"), 1.0);
     assert_eq!(api("request_duration_count{api_endpoint=\"DeleteObject\"}"), 1.0);
     assert!(api("request_duration_sum{api_endpoint=\"PutObject\"}") > 0.0);
-    let large = f64::from(u32::try_from(LARGE).expect("small"));
-    assert!((value(page, "mews_s3_received_bytes_total") - large - 11.0).abs() < 0.5);
-    assert!(value(page, "mews_s3_sent_bytes_total") > large);
+    let large = f64::from(u32::try_from(LARGE_OBJECT_SIZE).expect("small"));
+    assert!((metric_value(page, "mews_s3_received_bytes_total") - large - 11.0).abs() < 0.5);
+    assert!(metric_value(page, "mews_s3_sent_bytes_total") > large);
     for bytes in ["block_bytes_read", "block_bytes_written"] {
-        assert!(value(page, bytes) >= large, "{bytes}");
+        assert!(metric_value(page, bytes) >= large, "{bytes}");
     }
-    assert_eq!(value(page, "block_read_duration_count"), 3.0);
-    assert!(value(page, "table_put_request_counter{table_name=\"object\"}") >= 3.0);
-    assert!(value(page, "table_size{table_name=\"block_count\"}") >= 3.0);
-    assert!(value(page, "mews_commit_batches_sum") >= value(page, "mews_commit_batches_count"));
+    assert_eq!(metric_value(page, "block_read_duration_count"), 3.0);
+    assert!(metric_value(page, "table_put_request_counter{table_name=\"object\"}") >= 3.0);
+    assert!(metric_value(page, "table_size{table_name=\"block_count\"}") >= 3.0);
+    assert!(
+        metric_value(page, "mews_commit_batches_sum")
+            >= metric_value(page, "mews_commit_batches_count")
+    );
     for waited in ["recent", "usual"] {
         let series = format!("mews_pace_wait_{waited}_seconds{{operation=\"StoreBlock\"}}");
-        assert!(value(page, &series) > 0.0, "{series}");
+        assert!(metric_value(page, &series) > 0.0, "{series}");
     }
     for one in ["cluster_healthy", "cluster_available", "cluster_connected_nodes"] {
-        assert_eq!(value(page, one), 1.0, "{one}");
+        assert_eq!(metric_value(page, one), 1.0, "{one}");
     }
     let errors = "api_admin_error_counter{api_endpoint=\"Invalid\",status_code=\"404\"}";
-    assert_eq!(value(page, errors), 1.0);
-    assert_eq!(value(page, "mews_panics_total"), 0.0);
+    assert_eq!(metric_value(page, errors), 1.0);
+    assert_eq!(metric_value(page, "mews_panics_total"), 0.0);
 }
 
 /// Runs promtool with `text` as its input. Returns its exit code and output.
-fn check(promtool: &Path, args: &[&str], text: &str) -> (Option<i32>, String) {
+fn run_promtool(promtool: &Path, args: &[&str], text: &str) -> (Option<i32>, String) {
     let mut command = Command::new(promtool);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("promtool runs");
@@ -194,30 +197,30 @@ fn check(promtool: &Path, args: &[&str], text: &str) -> (Option<i32>, String) {
     input.write_all(text.as_bytes()).expect("promtool reads");
     drop(input);
     let output = child.wait_with_output().expect("promtool ends");
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&said).into_owned())
+    let message = [output.stdout, output.stderr].concat();
+    (output.status.code(), String::from_utf8_lossy(&message).into_owned())
 }
 
 fn promtool_accepts_the_metrics(binary: &Path) {
-    let page = &page_after_workload(binary);
-    let promtool = promtool();
-    let (code, said) = check(&promtool, &["check", "metrics"], page);
+    let page = &metrics_after_workload(binary);
+    let promtool = find_promtool();
+    let (code, text) = run_promtool(&promtool, &["check", "metrics"], page);
     // Exit code 3: all metrics parse, but promtool recommends other names for some.
-    assert!(matches!(code, Some(0 | 3)), "{code:?}: {said}\n{page}");
-    for line in said.lines().filter(|line| !line.trim().is_empty()) {
+    assert!(matches!(code, Some(0 | 3)), "{code:?}: {text}\n{page}");
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
         assert!(!line.starts_with("mews_"), "{line}");
         let name = line.split(' ').next().unwrap_or(line);
-        assert!(family::of_series(name).is_some() || is_histogram(name), "{line}");
+        assert!(family::find_by_series(name).is_some() || is_histogram(name), "{line}");
     }
-    let (code, said) = check(&promtool, &["check", "metrics"], "no { metric");
-    assert!(code == Some(1), "promtool would accept anything: {code:?} {said}");
+    let (code, text) = run_promtool(&promtool, &["check", "metrics"], "no { metric");
+    assert!(code == Some(1), "promtool would accept anything: {code:?} {text}");
 }
 
 fn is_histogram(name: &str) -> bool {
-    family::of_series(&format!("{name}_count")).is_some()
+    family::find_by_series(&format!("{name}_count")).is_some()
 }
 
-fn printed(what: &str) -> String {
+fn run_metrics_command(what: &str) -> String {
     let output = Command::new(programs::mews()).args(["metrics", what]).output();
     let output = output.expect("mews runs");
     assert!(output.status.success(), "{output:?}");
@@ -225,7 +228,7 @@ fn printed(what: &str) -> String {
 }
 
 /// The names of metrics in a PromQL expression: words with one of our prefixes that are not labels.
-fn named(expression: &str) -> BTreeSet<&str> {
+fn find_metric_names(expression: &str) -> BTreeSet<&str> {
     let prefixes: BTreeSet<&str> =
         family::ALL.iter().filter_map(|family| family.name.split('_').next()).collect();
     let labels: BTreeSet<&str> =
@@ -239,31 +242,31 @@ fn named(expression: &str) -> BTreeSet<&str> {
 }
 
 fn dashboard_and_alerts_use_only_exported_metrics(binary: &Path) {
-    let page = &page_after_workload(binary);
-    let mut there: BTreeSet<&str> =
-        samples(page).map(|(series, _)| series.split('{').next().unwrap_or(series)).collect();
+    let page = &metrics_after_workload(binary);
+    let mut exported: BTreeSet<&str> =
+        parse_samples(page).map(|(series, _)| series.split('{').next().unwrap_or(series)).collect();
     // It needs a second zone; `cluster::homes` has one.
-    there.insert(family::LINE_ROUND_TRIP.name);
-    let dashboard = printed("dashboard");
+    exported.insert(family::LINE_ROUND_TRIP.name);
+    let dashboard = run_metrics_command("dashboard");
     let dashboard: Value = serde_json::from_str(&dashboard).expect("a dashboard is JSON");
-    let expressions = expressions_of(&dashboard);
+    let expressions = list_queries(&dashboard);
     for expression in &expressions {
-        let named = named(expression);
+        let named = find_metric_names(expression);
         assert!(!named.is_empty(), "{expression} is about nothing");
         assert!(
-            named.iter().all(|name| there.contains(name)),
+            named.iter().all(|name| exported.contains(name)),
             "{expression} names what is not there"
         );
     }
-    let alerts = printed("alerts");
+    let alerts = run_metrics_command("alerts");
     let rules = alerts.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
     let mut count = 0;
     for expression in rules {
         // `up` belongs to Prometheus itself.
-        let named = named(expression);
+        let named = find_metric_names(expression);
         assert!(!named.is_empty() || expression.contains("up{"), "{expression} is about nothing");
         assert!(
-            named.iter().all(|name| there.contains(name)),
+            named.iter().all(|name| exported.contains(name)),
             "{expression} names what is not there"
         );
         count += 1;
@@ -275,10 +278,11 @@ fn dashboard_and_alerts_use_only_exported_metrics(binary: &Path) {
 #[test]
 #[ignore = "needs promtool, or Debian's packages"]
 fn promtool_accepts_the_alerts_and_the_dashboard_queries() {
-    let promtool = promtool();
-    let alerts = printed("alerts");
-    let dashboard = serde_json::from_str(&printed("dashboard")).expect("a dashboard is JSON");
-    let expressions = expressions_of(&dashboard);
+    let promtool = find_promtool();
+    let alerts = run_metrics_command("alerts");
+    let dashboard =
+        serde_json::from_str(&run_metrics_command("dashboard")).expect("a dashboard is JSON");
+    let expressions = list_queries(&dashboard);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("alerts.yml");
     let queries = dir.path().join("queries.yml");
@@ -295,13 +299,13 @@ fn promtool_accepts_the_alerts_and_the_dashboard_queries() {
         .expect("a file");
     for file in [file, queries] {
         let file = file.display().to_string();
-        let (code, said) = check(&promtool, &["check", "rules", &file], "");
-        assert_eq!(code, Some(0), "{said}");
+        let (code, text) = run_promtool(&promtool, &["check", "rules", &file], "");
+        assert_eq!(code, Some(0), "{text}");
     }
 }
 
 /// The queries of a dashboard. Checks that each panel has the fields that Grafana needs.
-fn expressions_of(dashboard: &Value) -> Vec<String> {
+fn list_queries(dashboard: &Value) -> Vec<String> {
     for field in ["title", "uid", "schemaVersion", "templating", "time"] {
         assert!(!dashboard[field].is_null(), "a dashboard has {field}");
     }
@@ -329,16 +333,16 @@ fn expressions_of(dashboard: &Value) -> Vec<String> {
 }
 
 fn the_access_log_has_each_request_and_no_secret(binary: &Path) {
-    let daemon = &logging(binary);
-    let request = &workload(daemon);
+    let daemon = &start_with_json_log(binary);
+    let request = &run_workload(daemon);
     let began = Instant::now();
     let line = loop {
-        let mut about = daemon.logged(request).into_iter();
+        let mut about = daemon.find_log_lines(request).into_iter();
         if let Some(line) = about.find(|line| line["target"] == "access") {
             break line;
         }
         let waited = began.elapsed();
-        assert!(waited < PATIENCE, "nothing of request {request} in\n{}", daemon.output());
+        assert!(waited < WAIT_TIMEOUT, "nothing of request {request} in\n{}", daemon.output());
         thread::sleep(Duration::from_millis(10));
     };
     for (field, expected) in [
@@ -363,8 +367,8 @@ fn the_access_log_has_each_request_and_no_secret(binary: &Path) {
 }
 
 fn a_damaged_block_is_counted(binary: &Path) {
-    let daemon = &logging(binary);
-    workload(daemon);
+    let daemon = &start_with_json_log(binary);
+    run_workload(daemon);
     let mut folders = vec![daemon.dir().to_owned()];
     let mut block: Option<PathBuf> = None;
     while let Some(folder) = folders.pop() {
@@ -382,12 +386,12 @@ fn a_damaged_block_is_counted(binary: &Path) {
     let mut bytes = fs::read(&block).expect("a block");
     bytes[1000] ^= 1;
     fs::write(&block, bytes).expect("a block");
-    let (target, patience) = (signed::presigned(daemon, "GET", "large", &[]), PATIENCE);
-    let mut wire = Wire::connect(daemon.s3());
-    wire.send(format!("GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", daemon.s3()).as_bytes());
-    let response = wire.response(false, patience).expect("an answer begins");
-    assert!(response.status == 500 || !response.whole, "{}", response.status);
-    assert_eq!(value(&page(daemon), "block_corruption_counter"), 1.0);
+    let (target, timeout) = (signed::presign_target(daemon, "GET", "large", &[]), WAIT_TIMEOUT);
+    let mut conn = RawConnection::connect(daemon.s3());
+    conn.send(format!("GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", daemon.s3()).as_bytes());
+    let response = conn.response(false, timeout).expect("an answer begins");
+    assert!(response.status == 500 || !response.complete, "{}", response.status);
+    assert_eq!(metric_value(&wait_for_metrics(daemon), "block_corruption_counter"), 1.0);
 }
 
 fn a_configured_metrics_token_is_required(binary: &Path) {
@@ -406,10 +410,10 @@ fn a_configured_metrics_token_is_required(binary: &Path) {
     fs::write(&token, METRICS_TOKEN).expect("a file");
     daemon.restart_with("", &admin_api);
     for wrong in [None, Some(&METRICS_TOKEN[1..]), Some("")] {
-        let response = admin(&daemon, "/metrics", wrong);
+        let response = get_admin(&daemon, "/metrics", wrong);
         assert_eq!(response.status, 403, "{wrong:?}");
     }
-    assert_eq!(admin(&daemon, "/metrics", Some(METRICS_TOKEN)).status, 200);
-    let others = admin(&daemon, "/v2/GetClusterStatus", Some(METRICS_TOKEN));
+    assert_eq!(get_admin(&daemon, "/metrics", Some(METRICS_TOKEN)).status, 200);
+    let others = get_admin(&daemon, "/v2/GetClusterStatus", Some(METRICS_TOKEN));
     assert_eq!(others.status, 403, "a token for metrics reads more");
 }

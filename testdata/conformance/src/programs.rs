@@ -8,23 +8,23 @@ use std::{
 };
 
 /// The folder with the programs, `target/PROFILE`.
-static BUILT: LazyLock<PathBuf> = LazyLock::new(build_programs);
+static BINARY_DIR: LazyLock<PathBuf> = LazyLock::new(build_programs);
 
 pub fn mewsd() -> PathBuf {
-    BUILT.join("mewsd")
+    BINARY_DIR.join("mewsd")
 }
 
 pub fn mewsd_smol() -> PathBuf {
-    BUILT.join("mewsd-smol")
+    BINARY_DIR.join("mewsd-smol")
 }
 
 pub fn mews() -> PathBuf {
-    BUILT.join("mews")
+    BINARY_DIR.join("mews")
 }
 
 /// The folder `target`.
 pub fn target_dir() -> &'static Path {
-    BUILT.parent().expect("a profile's folder is in another one")
+    BINARY_DIR.parent().expect("a profile's folder is in another one")
 }
 
 /// Brings the programs up to date: a test cannot depend on the programs of other packages. Returns their folder.

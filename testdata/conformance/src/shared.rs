@@ -8,9 +8,9 @@ use std::{
 
 /// One fixture for each daemon's binary. It ends with the last test that uses it: a static is never dropped, so a strong
 /// reference would leave a process behind.
-pub struct Shared<T>(Mutex<BTreeMap<PathBuf, Weak<T>>>);
+pub struct SharedFixture<T>(Mutex<BTreeMap<PathBuf, Weak<T>>>);
 
-impl<T> Shared<T> {
+impl<T> SharedFixture<T> {
     pub const fn new() -> Self {
         Self(Mutex::new(BTreeMap::new()))
     }

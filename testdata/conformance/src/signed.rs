@@ -14,45 +14,51 @@ use ring::{digest, hmac};
 
 use crate::{
     daemon::{ACCESS_KEY, BUCKET, Daemon, SECRET_KEY},
-    wire::{Response, Wire},
+    wire::{RawConnection, Response},
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
-const VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-const PATH: &AsciiSet = &VALUE.remove(b'/');
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const QUERY_ESCAPES: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const PATH_ESCAPES: &AsciiSet = &QUERY_ESCAPES.remove(b'/');
 
 /// An access key and the bucket to use.
 #[derive(Clone, Copy, Debug)]
-pub struct Access<'a> {
+pub struct BucketAccess<'a> {
     pub id: &'a str,
     pub secret: &'a str,
     pub bucket: &'a str,
 }
 
 /// The key and the bucket of every daemon under test.
-pub(crate) const FIRST: Access<'static> =
-    Access { id: ACCESS_KEY, secret: SECRET_KEY, bucket: BUCKET };
+pub(crate) const DEFAULT_ACCESS: BucketAccess<'static> =
+    BucketAccess { id: ACCESS_KEY, secret: SECRET_KEY, bucket: BUCKET };
 
 /// The target of a request for `key` in the bucket, valid for a minute. `?` and an encoded query may follow `key`. The
 /// request must have `headers` (names in lower case, in order, none before `host`), which are signed too.
-pub fn presigned(daemon: &Daemon, method: &str, key: &str, headers: &[(&str, &str)]) -> String {
-    FIRST.presigned(daemon, method, key, headers)
+pub fn presign_target(
+    daemon: &Daemon,
+    method: &str,
+    key: &str,
+    headers: &[(&str, &str)],
+) -> String {
+    DEFAULT_ACCESS.presign(daemon, method, key, headers)
 }
 
-impl Access<'_> {
-    /// As [`presigned`], with this key.
-    pub fn presigned(
+impl BucketAccess<'_> {
+    /// As [`presign_target`], with this key.
+    pub fn presign(
         &self,
         daemon: &Daemon,
         method: &str,
         key: &str,
         headers: &[(&str, &str)],
     ) -> String {
-        self.presigned_at(daemon.s3(), method, key, headers)
+        self.presign_at(daemon.s3(), method, key, headers)
     }
 
     /// The same for a server at this address.
-    pub fn presigned_at(
+    pub fn presign_at(
         &self,
         address: SocketAddr,
         method: &str,
@@ -60,10 +66,11 @@ impl Access<'_> {
         headers: &[(&str, &str)],
     ) -> String {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is past 1970");
-        let now =
-            date::amz(Timestamp(u64::try_from(since.as_millis()).expect("before the year 9999")));
+        let now = date::to_amz(Timestamp(
+            u64::try_from(since.as_millis()).expect("before the year 9999"),
+        ));
         let (key, query) = key.split_once('?').unwrap_or((key, ""));
-        let path = format!("/{}/{}", self.bucket, utf8_percent_encode(key, PATH));
+        let path = format!("/{}/{}", self.bucket, utf8_percent_encode(key, PATH_ESCAPES));
         let scope = format!("{}/mews/s3/aws4_request", &now[..8]);
         let credential = format!("{}/{scope}", self.id);
         let names: Vec<&str> =
@@ -72,7 +79,7 @@ impl Access<'_> {
             headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
         let mut pairs = vec![
             "X-Amz-Algorithm=AWS4-HMAC-SHA256".to_owned(),
-            format!("X-Amz-Credential={}", utf8_percent_encode(&credential, VALUE)),
+            format!("X-Amz-Credential={}", utf8_percent_encode(&credential, QUERY_ESCAPES)),
             format!("X-Amz-Date={now}"),
             "X-Amz-Expires=60".to_owned(),
             format!("X-Amz-SignedHeaders={}", names.join("%3B")),
@@ -108,15 +115,15 @@ impl Access<'_> {
         key: &str,
         body: &[u8],
     ) -> Result<Response, String> {
-        let (target, length) = (self.presigned_at(address, method, key, &[]), body.len());
+        let (target, length) = (self.presign_at(address, method, key, &[]), body.len());
         let head = format!(
             "{method} {target} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
         );
-        let mut wire = Wire::try_connect(address).ok_or("nobody listens")?;
-        wire.send(&[head.as_bytes(), body].concat());
-        let response = wire.response(method == "HEAD", PATIENCE);
-        let response = response.map_err(|silence| format!("{silence:?}"))?;
-        if response.whole { Ok(response) } else { Err("the response was cut short".to_owned()) }
+        let mut conn = RawConnection::try_connect(address).ok_or("nobody listens")?;
+        conn.send(&[head.as_bytes(), body].concat());
+        let response = conn.response(method == "HEAD", RESPONSE_TIMEOUT);
+        let response = response.map_err(|error| format!("{error:?}"))?;
+        if response.complete { Ok(response) } else { Err("the response was cut short".to_owned()) }
     }
 }
 
@@ -139,7 +146,7 @@ pub fn get(daemon: &Daemon, key: &str) -> Response {
 
 /// Sends a signed request on its own connection; panics without a complete response.
 pub fn send(daemon: &Daemon, method: &str, key: &str, body: &[u8]) -> Response {
-    FIRST.send(daemon, method, key, body)
+    DEFAULT_ACCESS.send(daemon, method, key, body)
 }
 
 /// The same, to a daemon that may be down.
@@ -152,38 +159,38 @@ pub fn try_send(
     key: &str,
     body: &[u8],
 ) -> Result<Response, String> {
-    FIRST.try_send(address, method, key, body)
+    DEFAULT_ACCESS.try_send(address, method, key, body)
 }
 
 /// A connection for many signed requests.
-pub struct Session<'a> {
+pub struct SignedSession<'a> {
     daemon: &'a Daemon,
-    wire: Wire,
+    wire: RawConnection,
 }
 
-impl<'a> Session<'a> {
+impl<'a> SignedSession<'a> {
     /// A connection to `daemon`, if it listens.
     pub fn open(daemon: &'a Daemon) -> Option<Self> {
-        Wire::try_connect(daemon.s3()).map(|wire| Self { daemon, wire })
+        RawConnection::try_connect(daemon.s3()).map(|conn| Self { daemon, wire: conn })
     }
 
     /// Sends a request and waits for its answer; `None` if that is not complete in time.
-    pub fn ask(
+    pub fn send(
         &mut self,
         method: &str,
         key: &str,
         headers: &[(&str, &str)],
         body: &[u8],
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Response> {
-        let target = presigned(self.daemon, method, key, headers);
+        let target = presign_target(self.daemon, method, key, headers);
         let mut head = format!("{method} {target} HTTP/1.1\r\nHost: {}\r\n", self.daemon.s3());
         for (name, value) in headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         head.push_str(&format!("Content-Length: {}\r\n\r\n", body.len()));
         self.wire.send(&[head.as_bytes(), body].concat());
-        let response = self.wire.response(method == "HEAD", patience);
-        response.ok().filter(|response| response.whole)
+        let response = self.wire.response(method == "HEAD", timeout);
+        response.ok().filter(|response| response.complete)
     }
 }

@@ -8,44 +8,44 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_host::peers::HANDSHAKES;
+use mews_host::peers::HANDSHAKES_MAX;
 
 use crate::{
     daemon::{BUCKET, Daemon},
-    metrics::told,
-    signed::{self, presigned},
-    wire::Wire,
+    metrics::read_metric,
+    signed::{self, presign_target},
+    wire::RawConnection,
 };
 
 /// The size of a block.
 const MIB: usize = 1 << 20;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 test_both_daemons! {
-    a_refused_request_ends_before_its_body,
-    silent_connections_make_room_for_nodes,
-    stalled_clients_make_room_for_others,
+    refused_request_ends_without_waiting_for_its_body,
+    oldest_silent_rpc_connection_is_closed_at_the_handshake_limit,
+    stalled_clients_cannot_exhaust_the_block_buffers,
 }
 
-fn a_refused_request_ends_before_its_body(binary: &Path) {
+fn refused_request_ends_without_waiting_for_its_body(binary: &Path) {
     let daemon = &Daemon::start(binary);
     // Includes the request for the metrics.
-    let idle = told(daemon, "mews_requests_in_flight");
-    let mut wire = Wire::connect(daemon.s3());
+    let idle = read_metric(daemon, "mews_requests_in_flight");
+    let mut conn = RawConnection::connect(daemon.s3());
     let head = format!("PUT /{BUCKET}/refused HTTP/1.1\r\nHost: {}\r\n", daemon.s3());
-    wire.send(format!("{head}Content-Length: 60000\r\n\r\nthe beginning").as_bytes());
-    assert_eq!(wire.response(false, PATIENCE).expect("an answer").status, 403);
+    conn.send(format!("{head}Content-Length: 60000\r\n\r\nthe beginning").as_bytes());
+    assert_eq!(conn.response(false, RESPONSE_TIMEOUT).expect("an answer").status, 403);
     let began = Instant::now();
-    while told(daemon, "mews_requests_in_flight") > idle {
+    while read_metric(daemon, "mews_requests_in_flight") > idle {
         // The daemon waits longer than this for the rest of the body.
-        assert!(began.elapsed() < PATIENCE, "the refused request is still in flight");
+        assert!(began.elapsed() < RESPONSE_TIMEOUT, "the refused request is still in flight");
         thread::sleep(Duration::from_millis(20));
     }
-    drop(wire);
+    drop(conn);
 }
 
-fn silent_connections_make_room_for_nodes(binary: &Path) {
+fn oldest_silent_rpc_connection_is_closed_at_the_handshake_limit(binary: &Path) {
     let daemon = &Daemon::start(binary);
     let connect = || {
         let stream = TcpStream::connect(daemon.rpc()).expect("the daemon listens");
@@ -54,7 +54,7 @@ fn silent_connections_make_room_for_nodes(binary: &Path) {
     };
     let began = Instant::now();
     let mut oldest = connect();
-    let mut others: Vec<TcpStream> = (0..HANDSHAKES).map(|_| connect()).collect();
+    let mut others: Vec<TcpStream> = (0..HANDSHAKES_MAX).map(|_| connect()).collect();
     let closed = |stream: &mut TcpStream| {
         loop {
             match stream.read(&mut [0; 64]) {
@@ -73,13 +73,13 @@ fn silent_connections_make_room_for_nodes(binary: &Path) {
 }
 
 /// As many clients stall as there are buffers. Without a limit to that, no other client would be served for 30 s.
-fn stalled_clients_make_room_for_others(binary: &Path) {
+fn stalled_clients_cannot_exhaust_the_block_buffers(binary: &Path) {
     let daemon = &Daemon::start(binary);
     let body = vec![7; MIB];
     assert_eq!(signed::put(daemon, "read-slowly", &vec![7; 4 * MIB]).status, 200);
-    let buffers = told(daemon, "block_ram_buffer_free_kb") as usize / 1024;
+    let buffers = read_metric(daemon, "block_ram_buffer_free_kb") as usize / 1024;
     let begin = |method, key: &str, length: usize, body: &[u8]| {
-        let target = presigned(daemon, method, key, &[]);
+        let target = presign_target(daemon, method, key, &[]);
         let head = format!("{method} {target} HTTP/1.1\r\nHost: {}\r\n", daemon.s3());
         let mut stream = TcpStream::connect(daemon.s3()).expect("the daemon listens");
         let head = format!("{head}Content-Length: {length}\r\n\r\n");

@@ -19,12 +19,12 @@ use tokio_rustls::rustls::{
 
 use crate::{daemon::Daemon, programs, signed};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 test_both_daemons! {
     mews_connects_only_with_a_trusted_certificate,
     a_replaced_certificate_is_used_without_a_restart,
-    answers_are_complete_after_a_stop,
+    shutdown_flushes_buffered_tls_responses,
 }
 
 /// Starts a daemon with a self-signed certificate and the object `kept`. Returns it, and its address for HTTPS.
@@ -43,7 +43,7 @@ fn start_with_tls(binary: &Path) -> (Daemon, SocketAddr) {
     );
     daemon.restart_with("", &with_tls);
     assert_eq!(signed::put(&daemon, "kept", b"over plain HTTP").status, 200);
-    let address = secure(&daemon, "endpoint").parse().expect("an address");
+    let address = wait_for_https_address(&daemon, "endpoint").parse().expect("an address");
     (daemon, address)
 }
 
@@ -60,21 +60,26 @@ fn mews_connects_only_with_a_trusted_certificate(binary: &Path) {
     let dir = daemon.dir().display().to_string();
     let ask = |trusted: &str| {
         let mut mews = Command::new(programs::mews());
-        mews.args(["--admin", &format!("https://{}", secure(&daemon, "admin")), "--dir", &dir]);
+        mews.args([
+            "--admin",
+            &format!("https://{}", wait_for_https_address(&daemon, "admin")),
+            "--dir",
+            &dir,
+        ]);
         mews.arg("status").env("SSL_CERT_FILE", trusted).output().expect("mews runs")
     };
     let status = ask(&certificate_file(&daemon).display().to_string());
     assert!(status.status.success(), "{}", String::from_utf8_lossy(&status.stderr));
     let unknown = ask("/dev/null");
-    let said = String::from_utf8_lossy(&unknown.stderr);
-    assert!(!unknown.status.success() && said.contains("SSL_CERT_FILE"), "{said}");
+    let text = String::from_utf8_lossy(&unknown.stderr);
+    assert!(!unknown.status.success() && text.contains("SSL_CERT_FILE"), "{text}");
 }
 
 fn a_replaced_certificate_is_used_without_a_restart(binary: &Path) {
     let (daemon, address) = start_with_tls(binary);
     let first = read_certificate(&daemon);
-    let mut open = connect(address, &first).expect("the certificate is valid for the address");
-    assert_eq!(get(&mut open, &daemon, address), "over plain HTTP");
+    let mut open = connect_tls(address, &first).expect("the certificate is valid for the address");
+    assert_eq!(get_object(&mut open, &daemon, address), "over plain HTTP");
 
     let next = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     fs::write(daemon.dir().join("meta/tls-key.pem"), next.signing_key.serialize_pem())
@@ -82,19 +87,19 @@ fn a_replaced_certificate_is_used_without_a_restart(binary: &Path) {
     fs::write(certificate_file(&daemon), next.cert.pem()).expect("written");
     let began = Instant::now();
     let mut second = loop {
-        match connect(address, &next.cert.pem()) {
+        match connect_tls(address, &next.cert.pem()) {
             Ok(stream) => break stream,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "{error}:\n{}", daemon.output()),
+            Err(error) => assert!(began.elapsed() < WAIT_TIMEOUT, "{error}:\n{}", daemon.output()),
         }
         thread::sleep(Duration::from_millis(200));
     };
-    assert_eq!(get(&mut second, &daemon, address), "over plain HTTP");
-    assert_eq!(get(&mut open, &daemon, address), "over plain HTTP", "it has stayed open");
-    assert!(connect(address, &first).is_err(), "the old certificate is still in use");
+    assert_eq!(get_object(&mut second, &daemon, address), "over plain HTTP");
+    assert_eq!(get_object(&mut open, &daemon, address), "over plain HTTP", "it has stayed open");
+    assert!(connect_tls(address, &first).is_err(), "the old certificate is still in use");
 }
 
 /// TLS buffers bytes that hyper considers sent. Also, a connection without a handshake must not delay the shutdown.
-fn answers_are_complete_after_a_stop(binary: &Path) {
+fn shutdown_flushes_buffered_tls_responses(binary: &Path) {
     let (mut daemon, address) = start_with_tls(binary);
     let trusted = &read_certificate(&daemon);
     let lengths = [530_000, 534_000, 540_000, 545_000, 560_000];
@@ -104,8 +109,8 @@ fn answers_are_complete_after_a_stop(binary: &Path) {
         let socket = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
         set_socket_recv_buffer_size(&socket, 4096).expect("a small buffer");
         rustix::net::connect(&socket, &address).expect("the daemon listens");
-        let mut stream = secured(socket.into(), address, trusted).expect("a connection");
-        let target = signed::FIRST.presigned_at(address, "GET", &key, &[]);
+        let mut stream = handshake_by_ip(socket.into(), address, trusted).expect("a connection");
+        let target = signed::DEFAULT_ACCESS.presign_at(address, "GET", &key, &[]);
         write!(stream, "GET {target} HTTP/1.1\r\nhost: {address}\r\n\r\n").expect("it is open");
         (length, stream)
     });
@@ -114,15 +119,15 @@ fn answers_are_complete_after_a_stop(binary: &Path) {
     let readers = clients.map(|(length, mut stream)| {
         thread::spawn(move || {
             thread::sleep(Duration::from_millis(300));
-            let (mut answer, mut piece) = (Vec::new(), [0; 1 << 14]);
-            let body = |answer: &[u8]| {
-                let head = answer.windows(4).position(|end| end == b"\r\n\r\n")?;
-                Some(answer.len() - head - 4)
+            let (mut response, mut piece) = (Vec::new(), [0; 1 << 14]);
+            let body = |response: &[u8]| {
+                let head = response.windows(4).position(|end| end == b"\r\n\r\n")?;
+                Some(response.len() - head - 4)
             };
-            while body(&answer) < Some(length) {
+            while body(&response) < Some(length) {
                 match stream.read(&mut piece) {
-                    Ok(count @ 1..) => answer.extend_from_slice(&piece[..count]),
-                    ended => panic!("{ended:?} after {} of {length} bytes", answer.len()),
+                    Ok(count @ 1..) => response.extend_from_slice(&piece[..count]),
+                    ended => panic!("{ended:?} after {} of {length} bytes", response.len()),
                 }
             }
         })
@@ -136,7 +141,7 @@ fn answers_are_complete_after_a_stop(binary: &Path) {
 }
 
 /// The address of an API with TLS, from the daemon's output.
-fn secure(daemon: &Daemon, api: &str) -> String {
+fn wait_for_https_address(daemon: &Daemon, api: &str) -> String {
     let began = Instant::now();
     loop {
         let output = daemon.output();
@@ -144,32 +149,32 @@ fn secure(daemon: &Daemon, api: &str) -> String {
         if let Some(address) = lines.find_map(|line| line.trim().strip_prefix("https://")) {
             return address.to_owned();
         }
-        assert!(began.elapsed() < PATIENCE, "no {api} with TLS:\n{output}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "no {api} with TLS:\n{output}");
         thread::sleep(Duration::from_millis(5));
     }
 }
 
-pub(crate) type Secure = StreamOwned<ClientConnection, TcpStream>;
+pub(crate) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
 /// Connects to a server that must have this certificate.
-fn connect(address: SocketAddr, certificate: &str) -> Result<Secure, std::io::Error> {
-    secured(TcpStream::connect(address)?, address, certificate)
+fn connect_tls(address: SocketAddr, certificate: &str) -> Result<TlsStream, std::io::Error> {
+    handshake_by_ip(TcpStream::connect(address)?, address, certificate)
 }
 
-fn secured(
+fn handshake_by_ip(
     stream: TcpStream,
     address: SocketAddr,
     certificate: &str,
-) -> Result<Secure, std::io::Error> {
-    handshake(stream, ServerName::from(address.ip()), certificate)
+) -> Result<TlsStream, std::io::Error> {
+    tls_handshake(stream, ServerName::from(address.ip()), certificate)
 }
 
 /// Begins TLS with a server that must have this name, and this certificate or one that it has signed.
-pub(crate) fn handshake(
+pub(crate) fn tls_handshake(
     stream: TcpStream,
     name: ServerName<'static>,
     certificate: &str,
-) -> Result<Secure, std::io::Error> {
+) -> Result<TlsStream, std::io::Error> {
     let mut roots = RootCertStore::empty();
     let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("PEM");
     roots.add(certificate).expect("a certificate");
@@ -177,14 +182,14 @@ pub(crate) fn handshake(
     let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     let client = ClientConnection::new(Arc::new(config), name).expect("a client");
     let mut stream = StreamOwned::new(client, stream);
-    stream.sock.set_read_timeout(Some(PATIENCE))?;
+    stream.sock.set_read_timeout(Some(WAIT_TIMEOUT))?;
     stream.conn.complete_io(&mut stream.sock)?;
     Ok(stream)
 }
 
 /// The object `kept`, over an open connection.
-fn get(stream: &mut Secure, daemon: &Daemon, address: SocketAddr) -> String {
-    let target = signed::FIRST.presigned_at(address, "GET", "kept", &[]);
+fn get_object(stream: &mut TlsStream, daemon: &Daemon, address: SocketAddr) -> String {
+    let target = signed::DEFAULT_ACCESS.presign_at(address, "GET", "kept", &[]);
     write!(stream, "GET {target} HTTP/1.1\r\nhost: {address}\r\n\r\n").expect("it is open");
     let (mut text, mut piece) = (String::new(), [0; 4096]);
     loop {

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Features that quickstart's daemon refuses. It only has to report that.
-const REFUSED: [&str; 9] = [
+const REFUSED_FEATURES: [&str; 9] = [
     "acl",
     "storage-class",
     "object-lock",
@@ -30,44 +30,44 @@ test_both_daemons! {
     bench_compares_two_endpoints,
 }
 
-fn tool(daemon: &Daemon, words: &[&str]) -> Output {
+fn run_tool(daemon: &Daemon, args: &[&str]) -> Output {
     let mut command = Command::new(programs::mews());
-    command.args(words).args(["--endpoint", &format!("http://{}", daemon.s3())]).env_clear();
+    command.args(args).args(["--endpoint", &format!("http://{}", daemon.s3())]).env_clear();
     command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
     command.output().expect("it runs")
 }
 
-fn document(output: &Output) -> Value {
+fn parse_json_output(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
 fn doctor_finds_no_silently_ignored_feature(binary: &Path) {
     let daemon = &Daemon::start(binary);
-    let output = tool(daemon, &["doctor", "s3", "--json"]);
-    let found = document(&output);
+    let output = run_tool(daemon, &["doctor", "s3", "--json"]);
+    let found = parse_json_output(&output);
     assert!(output.status.success(), "{found:#}");
     let features = found["features"].as_array().expect("a list");
     for line in features {
         let feature = line["feature"].as_str().expect("a name");
         let verdict = line["verdict"].as_str().expect("a verdict");
         // Later releases may support more, but the features that every client relies on must work.
-        let refusable =
-            REFUSED.contains(&feature) || ["lifecycle", "unknown-operation"].contains(&feature);
+        let refusable = REFUSED_FEATURES.contains(&feature)
+            || ["lifecycle", "unknown-operation"].contains(&feature);
         assert!(verdict == "honoured" || refusable && verdict == "refused", "{line}");
     }
     assert!(features.len() > 50, "{} features", features.len());
-    let listed = tool(daemon, &["doctor", "s3", "--json"]);
+    let listed = run_tool(daemon, &["doctor", "s3", "--json"]);
     assert!(listed.status.success(), "a second time, on what the first has left behind");
 }
 
 fn bench_compares_two_endpoints(binary: &Path) {
     let (one, two) = (&Daemon::start(binary), &Daemon::start(binary));
     let other = format!("http://{}", two.s3());
-    let pid = one.process().to_string();
-    let words = ["bench", "put", "--count", "60", "--compare", &other, "--pid", &pid, "--json"];
-    let output = tool(one, &words);
+    let pid = one.process_id().to_string();
+    let args = ["bench", "put", "--count", "60", "--compare", &other, "--pid", &pid, "--json"];
+    let output = run_tool(one, &args);
     assert!(output.status.success(), "{output:?}");
-    let found = document(&output);
+    let found = parse_json_output(&output);
     for rows in [&found["rows"], &found["compared"]["rows"]] {
         assert_eq!(rows[0]["operations"], 60, "{rows:#}");
         let latency = &rows[0]["latency_ms"];
@@ -83,10 +83,10 @@ fn bench_compares_two_endpoints(binary: &Path) {
     assert!(ratio.is_some_and(|ratio| (ratio / expected - 1.0).abs() < 1e-6), "{found:#}");
     // Compares a daemon with itself, too: both sides share a bucket then.
     let itself = format!("http://{}", one.s3());
-    let output = tool(one, &["bench", "put", "--count", "8", "--compare", &itself]);
+    let output = run_tool(one, &["bench", "put", "--count", "8", "--compare", &itself]);
     assert!(output.status.success(), "{output:?}");
     let table =
-        tool(one, &["bench", "head", "--count", "20", "--objects", "5", "--compare", &other]);
+        run_tool(one, &["bench", "head", "--count", "20", "--objects", "5", "--compare", &other]);
     let text = String::from_utf8_lossy(&table.stdout);
     assert!(table.status.success() && text.contains("ratio"), "{text}");
 }

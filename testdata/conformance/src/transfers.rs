@@ -11,8 +11,8 @@ use std::{
 
 use crate::{
     daemon::Daemon,
-    signed::{self, presigned},
-    wire::{Response, Wire},
+    signed::{self, presign_target},
+    wire::{RawConnection, Response},
 };
 
 const MIB: usize = 1 << 20;
@@ -30,7 +30,7 @@ test_both_daemons! {
 }
 
 /// Bytes that neither compress nor repeat, determined by `seed`.
-fn noise(seed: u64, len: usize) -> Vec<u8> {
+fn incompressible_bytes(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut next = || {
         // xorshift64 (Marsaglia, 2003).
@@ -44,43 +44,43 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-fn expect(response: &Response, status: u16) {
+fn expect_status(response: &Response, status: u16) {
     let start = &response.body[..response.body.len().min(1000)];
     assert_eq!(response.status, status, "{}", String::from_utf8_lossy(start));
 }
 
-fn put(daemon: &Daemon, key: &str, body: &[u8]) {
-    expect(&signed::put(daemon, key, body), 200);
+fn put_object(daemon: &Daemon, key: &str, body: &[u8]) {
+    expect_status(&signed::put(daemon, key, body), 200);
 }
 
 fn expect_object(daemon: &Daemon, key: &str, body: &[u8]) {
     let response = signed::get(daemon, key);
-    expect(&response, 200);
+    expect_status(&response, 200);
     assert!(response.body == body, "{key} came back different");
 }
 
 fn assert_memory_is_bounded(daemon: &Daemon) {
-    let (_, most) = daemon.memory();
+    let (_, most) = daemon.memory_usage();
     assert!(most < MEMORY_MAX, "the daemon took {} MiB of memory", most >> 20);
 }
 
 /// Stores an object that exceeds all buffers of a connection. Returns its key and its content.
 fn put_large_object(daemon: &Daemon) -> (&'static str, Vec<u8>) {
-    let body = noise(4, 24 * MIB + 17);
-    put(daemon, "large", &body);
+    let body = incompressible_bytes(4, 24 * MIB + 17);
+    put_object(daemon, "large", &body);
     ("large", body)
 }
 
 fn large_objects_round_trip(binary: &Path) {
     let daemon = &Daemon::start(binary);
     for (seed, len) in [(1, MIB - 1), (2, MIB), (3, MIB + 1), (4, 24 * MIB + 17)] {
-        let (key, body) = (format!("large-{len}"), noise(seed, len));
-        put(daemon, &key, &body);
+        let (key, body) = (format!("large-{len}"), incompressible_bytes(seed, len));
+        put_object(daemon, &key, &body);
         expect_object(daemon, &key, &body);
     }
     // Compressible, so that it is stored in another form.
     let body = b"all work and no play ".repeat(200_000);
-    put(daemon, "compressible", &body);
+    put_object(daemon, "compressible", &body);
     expect_object(daemon, "compressible", &body);
     assert_memory_is_bounded(daemon);
 }
@@ -93,13 +93,13 @@ fn ranges_across_blocks_are_exact(binary: &Path) {
     {
         let head = format!(
             "GET {} HTTP/1.1\r\nHost: {}\r\nRange: bytes={start}-{end}\r\n\r\n",
-            presigned(daemon, "GET", key, &[]),
+            presign_target(daemon, "GET", key, &[]),
             daemon.s3()
         );
-        let mut wire = Wire::connect(daemon.s3());
-        wire.send(head.as_bytes());
-        let response = wire.response(false, Duration::from_secs(20)).expect("a response");
-        expect(&response, 206);
+        let mut conn = RawConnection::connect(daemon.s3());
+        conn.send(head.as_bytes());
+        let response = conn.response(false, Duration::from_secs(20)).expect("a response");
+        expect_status(&response, 206);
         assert!(response.body == body[start..=end], "{start}-{end} came back different");
     }
     assert_memory_is_bounded(daemon);
@@ -107,10 +107,14 @@ fn ranges_across_blocks_are_exact(binary: &Path) {
 
 fn chunked_bodies_of_many_blocks_are_joined(binary: &Path) {
     let daemon = &Daemon::start(binary);
-    let body = noise(5, 3 * MIB + 5);
+    let body = incompressible_bytes(5, 3 * MIB + 5);
     let length = body.len().to_string();
-    let target =
-        presigned(daemon, "PUT", "chunked-large", &[("x-amz-decoded-content-length", &length)]);
+    let target = presign_target(
+        daemon,
+        "PUT",
+        "chunked-large",
+        &[("x-amz-decoded-content-length", &length)],
+    );
     let mut sent = format!(
         "PUT {target} HTTP/1.1\r\nHost: {}\r\nTransfer-Encoding: chunked\r\nX-Amz-Decoded-Content-Length: {length}\r\n\r\n",
         daemon.s3()
@@ -126,16 +130,16 @@ fn chunked_bodies_of_many_blocks_are_joined(binary: &Path) {
         }
     }
     sent.extend_from_slice(b"0\r\n\r\n");
-    let mut wire = Wire::connect(daemon.s3());
-    wire.send(&sent);
-    expect(&wire.response(false, Duration::from_secs(20)).expect("a response"), 200);
+    let mut conn = RawConnection::connect(daemon.s3());
+    conn.send(&sent);
+    expect_status(&conn.response(false, Duration::from_secs(20)).expect("a response"), 200);
     expect_object(daemon, "chunked-large", &body);
     assert_memory_is_bounded(daemon);
 }
 
 fn begin_put(daemon: &Daemon, key: &str, len: usize, body: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(daemon.s3()).expect("the daemon listens");
-    let target = presigned(daemon, "PUT", key, &[]);
+    let target = presign_target(daemon, "PUT", key, &[]);
     let host = daemon.s3();
     let head = format!("PUT {target} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {len}\r\n\r\n");
     stream.write_all(head.as_bytes()).expect("the daemon reads");
@@ -145,7 +149,7 @@ fn begin_put(daemon: &Daemon, key: &str, len: usize, body: &[u8]) -> TcpStream {
 
 fn begin_get(daemon: &Daemon, key: &str) -> TcpStream {
     let mut stream = TcpStream::connect(daemon.s3()).expect("the daemon listens");
-    let target = presigned(daemon, "GET", key, &[]);
+    let target = presign_target(daemon, "GET", key, &[]);
     let head = format!("GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", daemon.s3());
     stream.write_all(head.as_bytes()).expect("the daemon reads");
     // The answer has begun.
@@ -156,8 +160,8 @@ fn begin_get(daemon: &Daemon, key: &str) -> TcpStream {
 fn aborted_transfers_change_nothing(binary: &Path) {
     let daemon = &Daemon::start(binary);
     let (large, _) = put_large_object(daemon);
-    put(daemon, "kept", b"before");
-    let part = noise(6, 3 * MIB);
+    put_object(daemon, "kept", b"before");
+    let part = incompressible_bytes(6, 3 * MIB);
     for how in [Shutdown::Write, Shutdown::Both] {
         let stream = begin_put(daemon, "kept", 5 * MIB, &part);
         stream.shutdown(how).expect("it is connected");
@@ -171,18 +175,18 @@ fn aborted_transfers_change_nothing(binary: &Path) {
 fn stalled_transfers_delay_no_other_client(binary: &Path) {
     let daemon = &Daemon::start(binary);
     let (large, _) = put_large_object(daemon);
-    let (_, before) = daemon.memory();
-    let part = noise(7, MIB / 2);
+    let (_, before) = daemon.memory_usage();
+    let part = incompressible_bytes(7, MIB / 2);
     let writers: Vec<TcpStream> =
         (0..6).map(|n| begin_put(daemon, &format!("stalled-{n}"), 5 * MIB, &part)).collect();
     let readers: Vec<TcpStream> = (0..6).map(|_| begin_get(daemon, large)).collect();
     // Long enough for the daemon to fill all buffers.
     thread::sleep(Duration::from_millis(500));
     let began = Instant::now();
-    put(daemon, "beside", b"hello");
+    put_object(daemon, "beside", b"hello");
     expect_object(daemon, "beside", b"hello");
     assert!(began.elapsed() < Duration::from_secs(5), "it took {:?}", began.elapsed());
-    let (_, most) = daemon.memory();
+    let (_, most) = daemon.memory_usage();
     // A stalled writer holds the block that it has begun, a reader two or three. Some buffers come on top.
     let allowed = 6 * (MIB + 4 * MIB) as u64 + (8 << 20);
     assert!(most < before.max(MEMORY_MAX / 2) + allowed, "{} MiB of memory", most >> 20);
@@ -192,16 +196,21 @@ fn stalled_transfers_delay_no_other_client(binary: &Path) {
 fn acknowledged_objects_survive_a_kill(binary: &Path) {
     let daemon = &mut Daemon::start(binary);
     let objects: Vec<(String, Vec<u8>)> = (0..20)
-        .map(|n| (format!("survives-{n}"), noise(100 + n, if n % 2 == 0 { 100 } else { 2 * MIB })))
+        .map(|n| {
+            (
+                format!("survives-{n}"),
+                incompressible_bytes(100 + n, if n % 2 == 0 { 100 } else { 2 * MIB }),
+            )
+        })
         .collect();
     for (key, body) in &objects {
-        put(daemon, key, body);
+        put_object(daemon, key, body);
     }
-    let unfinished = begin_put(daemon, "unfinished", 5 * MIB, &noise(8, 3 * MIB));
+    let unfinished = begin_put(daemon, "unfinished", 5 * MIB, &incompressible_bytes(8, 3 * MIB));
     daemon.kill_and_restart();
     drop(unfinished);
     for (key, body) in &objects {
         expect_object(daemon, key, body);
     }
-    expect(&signed::get(daemon, "unfinished"), 404);
+    expect_status(&signed::get(daemon, "unfinished"), 404);
 }

@@ -11,19 +11,19 @@ use std::{
 /// A connection. A separate thread reads, as in a real client. So an answer that arrives during a send is not lost to a
 /// reset.
 #[derive(Debug)]
-pub struct Wire {
+pub struct RawConnection {
     stream: TcpStream,
     inbox: Arc<Inbox>,
 }
 
 #[derive(Debug, Default)]
 struct Inbox {
-    state: Mutex<State>,
+    state: Mutex<InboxState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct InboxState {
     bytes: Vec<u8>,
     ended: bool,
 }
@@ -36,7 +36,7 @@ pub struct Response {
     /// The body, without its framing.
     pub body: Vec<u8>,
     /// Whether the body ended as its framing says.
-    pub whole: bool,
+    pub complete: bool,
 }
 
 impl Response {
@@ -48,16 +48,16 @@ impl Response {
 
 /// The reason why no response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Silence {
+pub enum NoResponse {
     /// The connection ended before the first byte of a response.
     Closed,
     /// The connection ended inside a response's head.
-    Broken,
+    TruncatedHead,
     /// No complete head arrived in time.
     TimedOut,
 }
 
-impl Wire {
+impl RawConnection {
     pub fn connect(address: SocketAddr) -> Self {
         Self::try_connect(address).expect("the daemon listens")
     }
@@ -96,27 +96,27 @@ impl Wire {
     }
 
     /// The next response. `head_only` if it answers a HEAD.
-    pub fn response(&mut self, head_only: bool, patience: Duration) -> Result<Response, Silence> {
-        let until = Instant::now() + patience;
+    pub fn response(&mut self, head_only: bool, timeout: Duration) -> Result<Response, NoResponse> {
+        let until = Instant::now() + timeout;
         let mut state = self.inbox.lock();
         loop {
             let (ended, late) = (state.ended, Instant::now() >= until);
-            match cut(&state.bytes, head_only, ended || late) {
+            match parse_response(&state.bytes, head_only, ended || late) {
                 Some((response, used)) => {
                     state.bytes.drain(..used);
                     return Ok(response);
                 }
-                None if ended && state.bytes.is_empty() => return Err(Silence::Closed),
-                None if ended => return Err(Silence::Broken),
-                None if late => return Err(Silence::TimedOut),
+                None if ended && state.bytes.is_empty() => return Err(NoResponse::Closed),
+                None if ended => return Err(NoResponse::TruncatedHead),
+                None if late => return Err(NoResponse::TimedOut),
                 None => state = self.inbox.wait(state, until),
             }
         }
     }
 
     /// Whether the peer closes in time. Fails with the bytes that it sends before.
-    pub fn closes(&mut self, patience: Duration) -> Result<bool, Vec<u8>> {
-        let until = Instant::now() + patience;
+    pub fn wait_for_close(&mut self, timeout: Duration) -> Result<bool, Vec<u8>> {
+        let until = Instant::now() + timeout;
         let mut state = self.inbox.lock();
         while !state.ended && state.bytes.is_empty() && Instant::now() < until {
             state = self.inbox.wait(state, until);
@@ -125,7 +125,7 @@ impl Wire {
     }
 }
 
-impl Drop for Wire {
+impl Drop for RawConnection {
     fn drop(&mut self) {
         // Ends the reading thread, if the peer has not done so.
         let _ = self.stream.shutdown(Shutdown::Both);
@@ -133,11 +133,15 @@ impl Drop for Wire {
 }
 
 impl Inbox {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, InboxState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wait<'a>(&self, state: MutexGuard<'a, State>, until: Instant) -> MutexGuard<'a, State> {
+    fn wait<'a>(
+        &self,
+        state: MutexGuard<'a, InboxState>,
+        until: Instant,
+    ) -> MutexGuard<'a, InboxState> {
         let left = until.saturating_duration_since(Instant::now());
         self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
     }
@@ -145,7 +149,7 @@ impl Inbox {
 
 /// Splits one response off the front of `bytes`. Returns it with its length in bytes. If `last`, no more bytes will
 /// arrive, so an incomplete body is returned as it is.
-fn cut(bytes: &[u8], head_only: bool, last: bool) -> Option<(Response, usize)> {
+fn parse_response(bytes: &[u8], head_only: bool, last: bool) -> Option<(Response, usize)> {
     let head_len = bytes.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
     let head = String::from_utf8_lossy(&bytes[..head_len]);
     let mut lines = head.split("\r\n");
@@ -155,13 +159,13 @@ fn cut(bytes: &[u8], head_only: bool, last: bool) -> Option<(Response, usize)> {
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    let mut response = Response { status, headers, body: Vec::new(), whole: true };
+    let mut response = Response { status, headers, body: Vec::new(), complete: true };
     if head_only || status < 200 || status == 204 || status == 304 {
         return Some((response, head_len));
     }
     let rest = &bytes[head_len..];
     let (body, used, whole) = if response.header("transfer-encoding") == Some("chunked") {
-        chunks(rest)
+        decode_chunks(rest)
     } else if let Some(length) = response.header("content-length") {
         let length: usize = length.parse().expect("Content-Length is a number");
         let here = rest.len().min(length);
@@ -173,13 +177,13 @@ fn cut(bytes: &[u8], head_only: bool, last: bool) -> Option<(Response, usize)> {
     } else {
         (rest.to_vec(), rest.len(), last)
     };
-    (response.body, response.whole) = (body, whole);
+    (response.body, response.complete) = (body, whole);
     (whole || last).then_some((response, head_len + used))
 }
 
 /// Joins chunks. Returns the body so far, the number of bytes used, and whether the body has ended. Trailers are not
 /// supported.
-fn chunks(bytes: &[u8]) -> (Vec<u8>, usize, bool) {
+fn decode_chunks(bytes: &[u8]) -> (Vec<u8>, usize, bool) {
     let (mut body, mut at) = (Vec::new(), 0);
     while let Some(line) = bytes[at..].windows(2).position(|window| window == b"\r\n") {
         let size = String::from_utf8_lossy(&bytes[at..at + line]);
@@ -200,10 +204,10 @@ fn chunks(bytes: &[u8]) -> (Vec<u8>, usize, bool) {
 mod tests {
     use super::*;
 
-    fn of(text: &str, last: bool) -> Option<(u16, String, bool, usize)> {
-        cut(text.as_bytes(), false, last).map(|(response, used)| {
+    fn parse_text(text: &str, last: bool) -> Option<(u16, String, bool, usize)> {
+        parse_response(text.as_bytes(), false, last).map(|(response, used)| {
             let body = String::from_utf8_lossy(&response.body).into_owned();
-            (response.status, body, response.whole, used)
+            (response.status, body, response.complete, used)
         })
     }
 
@@ -211,27 +215,27 @@ mod tests {
     fn responses_end_where_their_framing_says() {
         let length = "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc";
         assert_eq!(
-            of(&format!("{length}HTTP"), false),
+            parse_text(&format!("{length}HTTP"), false),
             Some((200, "abc".into(), true, length.len()))
         );
-        assert_eq!(of(&length[..length.len() - 1], false), None);
+        assert_eq!(parse_text(&length[..length.len() - 1], false), None);
         let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n";
-        assert_eq!(of(chunked, false), Some((200, "abc".into(), true, chunked.len())));
-        assert_eq!(of(&chunked[..chunked.len() - 2], false), None);
+        assert_eq!(parse_text(chunked, false), Some((200, "abc".into(), true, chunked.len())));
+        assert_eq!(parse_text(&chunked[..chunked.len() - 2], false), None);
         let close = "HTTP/1.0 200 OK\r\n\r\nabc";
-        assert_eq!(of(close, false), None);
-        assert_eq!(of(close, true), Some((200, "abc".into(), true, close.len())));
+        assert_eq!(parse_text(close, false), None);
+        assert_eq!(parse_text(close, true), Some((200, "abc".into(), true, close.len())));
     }
 
     #[test]
-    fn a_body_cut_short_is_not_whole() {
+    fn truncated_body_is_marked_incomplete() {
         let text = "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\na";
-        assert_eq!(of(text, true), Some((200, "a".into(), false, text.len())));
+        assert_eq!(parse_text(text, true), Some((200, "a".into(), false, text.len())));
     }
 
     #[test]
-    fn bodyless_responses_have_no_body() {
+    fn status_304_has_no_body_despite_content_length() {
         let text = "HTTP/1.1 304 Not Modified\r\nContent-Length: 3\r\n\r\n";
-        assert_eq!(of(text, false), Some((304, String::new(), true, text.len())));
+        assert_eq!(parse_text(text, false), Some((304, String::new(), true, text.len())));
     }
 }

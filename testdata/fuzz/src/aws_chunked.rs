@@ -9,17 +9,17 @@ use mews_core::{
         auth,
         body::{BodyDecoder, S3BodyDecoder},
         request,
-        sign::{Framer, Payload, Signer},
+        sign::{ChunkEncoder, PayloadSigning, RequestSigner},
     },
     view::Config,
 };
 
 use crate::routing::{NOW, read_head};
 
-const PAYLOADS: [Payload<'_>; 3] = [
-    Payload::Chunked(None),
-    Payload::Chunked(Some(Algorithm::Sha256)),
-    Payload::UnsignedChunked(Algorithm::Crc32),
+const PAYLOADS: [PayloadSigning<'_>; 3] = [
+    PayloadSigning::Chunked(None),
+    PayloadSigning::Chunked(Some(Algorithm::Sha256)),
+    PayloadSigning::UnsignedChunked(Algorithm::Crc32),
 ];
 
 pub fn check_input(input: &[u8]) {
@@ -45,15 +45,18 @@ pub(crate) fn decode_body(
     decoder.finish(&[]).ok().map(|_| plain)
 }
 
-fn open_upload(payload: u8, len: u8) -> (S3BodyDecoder, Framer) {
+fn open_upload(payload: u8, len: u8) -> (S3BodyDecoder, ChunkEncoder) {
     let mut head =
         read_head(format!("PUT /b/k\nhost h\nx-amz-decoded-content-length {len}").as_bytes());
     let (payload, config) = (PAYLOADS[usize::from(payload) % PAYLOADS.len()], Config::default());
-    let framer =
-        Signer::new("MK1", "secret", "r").sign(&mut head, payload, NOW).expect("a valid head");
+    let framer = RequestSigner::new("MK1", "secret", "r")
+        .sign(&mut head, payload, NOW)
+        .expect("a valid head");
     head.body_len = None;
     let decoder = request::parse(head, &config).and_then(|request| {
-        auth::claim(&request, NOW, &config)?.verify("secret", &request)?.intake(&request)
+        auth::parse_claim(&request, NOW, &config)?
+            .verify("secret", &request)?
+            .open_decoder(&request)
     });
     (decoder.expect("a valid request"), framer)
 }
@@ -61,7 +64,7 @@ fn open_upload(payload: u8, len: u8) -> (S3BodyDecoder, Framer) {
 pub fn list_samples() -> Vec<Vec<u8>> {
     let make_sample = |payload, len: u8| {
         let (decoder, framer) = open_upload(payload, len);
-        let raw = framer.frame(&vec![b'x'; usize::from(len)], 16);
+        let raw = framer.encode(&vec![b'x'; usize::from(len)], 16);
         assert!(decode_body(decoder, &raw, 1).is_some());
         [&[payload, len, 7][..], &raw].concat()
     };

@@ -2,14 +2,14 @@
 //!
 //! The input is taken as a file, and as the body of a record. No fuzzer would guess a record's checksum.
 
-use mews_core::store::journal::{self, Syncs};
+use mews_core::store::journal::{self, SyncPolicy};
 
 use crate::decode_lines;
 
-const RUN: journal::RunId = [7; 16];
+const RUN_ID: journal::RunId = [7; 16];
 
 /// A record's length, number and checksum.
-const HEAD_LEN: usize = 4 + 8 + 16;
+const RECORD_HEADER_LEN: usize = 4 + 8 + 16;
 
 pub fn check_input(input: &[u8]) {
     count_records(input);
@@ -17,7 +17,7 @@ pub fn check_input(input: &[u8]) {
 }
 
 fn count_records(file: &[u8]) -> usize {
-    let Ok(remains) = journal::open(file, "machine") else { return 0 };
+    let Ok(remains) = journal::parse_journal(file, "machine") else { return 0 };
     let numbers: Vec<u64> = remains.records.map(|(number, _)| number).collect();
     assert!(numbers.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1])));
     numbers.len()
@@ -25,8 +25,8 @@ fn count_records(file: &[u8]) -> usize {
 
 fn wrap_in_journal(body: &[u8]) -> Vec<u8> {
     let (len, number) = (u32::try_from(body.len()).expect("a short input"), 1u64.to_be_bytes());
-    let checksum = blake3::hash(&[&RUN[..], &number, body].concat());
-    let header = journal::blank(&RUN, Syncs::Each, 0);
+    let checksum = blake3::hash(&[&RUN_ID[..], &number, body].concat());
+    let header = journal::empty_journal(&RUN_ID, SyncPolicy::EachRecord, 0);
     [&header[..], &len.to_be_bytes(), &number, &checksum.as_bytes()[..16], body].concat()
 }
 
@@ -34,7 +34,7 @@ pub fn list_samples() -> Vec<Vec<u8>> {
     let mut samples = Vec::new();
     for file in decode_lines(include_str!("../../encodings/journal-1.txt")) {
         let first = file.iter().position(|byte| *byte == b'\n').expect("a header") + 1;
-        let body = &file[first + HEAD_LEN..];
+        let body = &file[first + RECORD_HEADER_LEN..];
         samples.extend([body.to_vec(), wrap_in_journal(body), file.clone()]);
     }
     samples

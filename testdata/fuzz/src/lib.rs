@@ -13,7 +13,7 @@ pub mod zip;
 
 /// A parser under test.
 #[derive(Clone, Copy, Debug)]
-pub struct Target {
+pub struct FuzzTarget {
     pub name: &'static str,
     /// Panics if the input shows a bug.
     pub check_input: fn(&[u8]),
@@ -22,11 +22,11 @@ pub struct Target {
 
 macro_rules! targets {
     ($($name:ident),*) => {
-        [$(Target { name: stringify!($name), check_input: $name::check_input, list_samples: $name::list_samples }),*]
+        [$(FuzzTarget { name: stringify!($name), check_input: $name::check_input, list_samples: $name::list_samples }),*]
     };
 }
 
-pub const TARGETS: [Target; 8] =
+pub const TARGETS: [FuzzTarget; 8] =
     targets!(aws_chunked, form, journal, policy, routing, rows, wire, zip);
 
 /// The lines of a file in `testdata/encodings` as bytes, without their names.

@@ -6,7 +6,7 @@ use mews_core::{
     s3::{
         auth,
         request::{self, KEY_MAX},
-        sign::{Payload, Signer},
+        sign::{PayloadSigning, RequestSigner},
     },
     time::Timestamp,
     view::Config,
@@ -20,9 +20,9 @@ pub fn check_input(input: &[u8]) {
     if let Some(key) = &request.key {
         assert!(request.bucket.is_some() && (1..=KEY_MAX).contains(&key.len()));
     }
-    let verified =
-        auth::claim(&request, NOW, &config).and_then(|claim| claim.verify("secret", &request));
-    drop(verified.and_then(|verified| verified.intake(&request)));
+    let verified = auth::parse_claim(&request, NOW, &config)
+        .and_then(|claim| claim.verify("secret", &request));
+    drop(verified.and_then(|verified| verified.open_decoder(&request)));
 }
 
 /// Reads a method and a target from the first line, and a header from each other one. HTTP's syntax is the shells' job.
@@ -56,7 +56,9 @@ pub fn list_samples() -> Vec<Vec<u8>> {
     let add_signature = |text: &str| {
         let mut head = read_head(text.as_bytes());
         let unsigned = head.headers.len();
-        Signer::new("MK1", "secret", "r").sign(&mut head, Payload::Unsigned, NOW).ok()?;
+        RequestSigner::new("MK1", "secret", "r")
+            .sign(&mut head, PayloadSigning::Unsigned, NOW)
+            .ok()?;
         let lines = head.headers[unsigned..]
             .iter()
             .map(|(name, value)| [b"\n", name.as_bytes(), b" ", value].concat());

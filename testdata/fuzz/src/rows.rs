@@ -17,8 +17,8 @@ pub fn check_input(input: &[u8]) {
     };
     let (first, second) = (&input[..at], &input[at + SEPARATOR.len()..]);
     for table in Table::ALL {
-        if let Ok(merged) = merge::encoded(table, first.to_vec(), second.to_vec()) {
-            let again = merge::encoded(table, merged.clone(), second.to_vec());
+        if let Ok(merged) = merge::merge_encoded(table, first.to_vec(), second.to_vec()) {
+            let again = merge::merge_encoded(table, merged.clone(), second.to_vec());
             assert_eq!(again, Ok(merged), "{}", table.name());
         }
     }

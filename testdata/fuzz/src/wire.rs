@@ -6,14 +6,14 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::BytesMut;
 use mews_core::time::Now;
-use mews_wire::{Event, Message, Priority, fuzz::Insider};
+use mews_wire::{Event, Message, Priority, fuzz::FuzzPeer};
 
 const FOOTPRINT_MAX: usize = 80 << 20;
 
 pub fn check_input(mut input: &[u8]) {
     let mut now = Now::default();
-    let mut insider = Insider::connect(now).expect("an honest handshake");
-    let (mut asked, mut served) = (BTreeSet::new(), BTreeSet::new());
+    let mut insider = FuzzPeer::connect(now).expect("an honest handshake");
+    let (mut own_requests, mut peer_requests) = (BTreeSet::new(), BTreeSet::new());
     while let [action, size, rest @ ..] = input {
         input = rest;
         let size = usize::from(*size);
@@ -22,15 +22,15 @@ pub fn check_input(mut input: &[u8]) {
         let victim = &mut insider.victim;
         match action % 8 {
             0 => {
-                let patience = Duration::from_secs(20);
-                asked.extend(
-                    victim.request(now, Priority::ALL[size % 4], make_message(), patience).ok(),
+                let timeout = Duration::from_secs(20);
+                own_requests.extend(
+                    victim.request(now, Priority::ALL[size % 4], make_message(), timeout).ok(),
                 );
             }
-            1 => {
-                served.pop_first().map_or((), |stream| victim.respond(now, stream, make_message()))
-            }
-            2 => asked.pop_first().map_or((), |stream| victim.cancel(now, stream)),
+            1 => peer_requests
+                .pop_first()
+                .map_or((), |stream| victim.respond(now, stream, make_message())),
+            2 => own_requests.pop_first().map_or((), |stream| victim.cancel(now, stream)),
             3 => while victim.poll_output(now, &mut BytesMut::new()) {},
             4 => {
                 now.mono = now.mono.after(Duration::from_millis(100 * size as u64));
@@ -44,17 +44,20 @@ pub fn check_input(mut input: &[u8]) {
         }
         while let Some(event) = insider.victim.poll_event() {
             match event {
-                Event::Request { stream, .. } => assert!(served.insert(stream)),
-                Event::Response { stream, .. } => assert!(asked.remove(&stream)),
-                Event::Cancelled { stream } => drop(served.remove(&stream)),
+                Event::Request { stream, .. } => assert!(peer_requests.insert(stream)),
+                Event::Response { stream, .. } => assert!(own_requests.remove(&stream)),
+                Event::Cancelled { stream } => drop(peer_requests.remove(&stream)),
                 Event::Established { .. } => panic!("established twice"),
             }
         }
-        assert!(insider.victim.footprint() < FOOTPRINT_MAX);
+        assert!(insider.victim.memory_bytes() < FOOTPRINT_MAX);
     }
     insider.victim.close();
     let events = std::iter::from_fn(|| insider.victim.poll_event());
-    assert_eq!(events.filter(|event| matches!(event, Event::Response { .. })).count(), asked.len());
+    assert_eq!(
+        events.filter(|event| matches!(event, Event::Response { .. })).count(),
+        own_requests.len()
+    );
 }
 
 pub fn list_samples() -> Vec<Vec<u8>> {

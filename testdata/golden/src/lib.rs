@@ -10,21 +10,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const ACCEPT: &str = "run BLESS=1 cargo test to accept";
+const BLESS_HINT: &str = "run BLESS=1 cargo test to accept";
 
 /// The most lines of a difference that are printed.
-const SHOWN_MAX: usize = 60;
+const DIFF_LINES_MAX: usize = 60;
 
-fn blesses() -> bool {
+fn is_blessing() -> bool {
     std::env::var_os("BLESS").is_some_and(|value| !value.is_empty() && value != "0")
 }
 
-fn full(path: &str) -> PathBuf {
+fn repository_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }
 
-fn write(path: &str, text: &str) {
-    let file = full(path);
+fn write_file(path: &str, text: &str) {
+    let file = repository_path(path);
     let folder = file.parent().expect("a path inside the repository");
     fs::create_dir_all(folder).unwrap_or_else(|error| panic!("{path}: {error}"));
     fs::write(file, text).unwrap_or_else(|error| panic!("{path}: {error}"));
@@ -34,14 +34,17 @@ fn write(path: &str, text: &str) {
 #[track_caller]
 pub fn check(path: &str, found: &str) {
     let found = if found.ends_with('\n') { found.to_owned() } else { format!("{found}\n") };
-    let golden = fs::read_to_string(full(path)).unwrap_or_default();
+    let golden = fs::read_to_string(repository_path(path)).unwrap_or_default();
     if golden == found {
         return;
     }
-    if blesses() {
-        return write(path, &found);
+    if is_blessing() {
+        return write_file(path, &found);
     }
-    panic!("{path} differs (- golden file, + found):\n{}{ACCEPT}", difference(&golden, &found));
+    panic!(
+        "{path} differs (- golden file, + found):\n{}{BLESS_HINT}",
+        format_diff(&golden, &found)
+    );
 }
 
 /// Compares texts, by file name, with all files of a folder.
@@ -50,26 +53,27 @@ pub fn check_folder(folder: &str, texts: &BTreeMap<String, String>) {
     for (name, text) in texts {
         check(&format!("{folder}/{name}"), text);
     }
-    let entries = fs::read_dir(full(folder)).unwrap_or_else(|error| panic!("{folder}: {error}"));
+    let entries =
+        fs::read_dir(repository_path(folder)).unwrap_or_else(|error| panic!("{folder}: {error}"));
     for entry in entries {
         let file = entry.expect("a readable folder").path();
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         if texts.contains_key(name.as_ref()) {
             continue;
         }
-        assert!(blesses(), "{folder}/{name} is obsolete; {ACCEPT}");
+        assert!(is_blessing(), "{folder}/{name} is obsolete; {BLESS_HINT}");
         fs::remove_file(&file).unwrap_or_else(|error| panic!("{folder}/{name}: {error}"));
     }
 }
 
 /// The lines between the first and the last that differ.
-fn difference(golden: &str, found: &str) -> String {
+fn format_diff(golden: &str, found: &str) -> String {
     let (old, new): (Vec<_>, Vec<_>) = (golden.lines().collect(), found.lines().collect());
     let same = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
     let (old, new) = (&old[same..], &new[same..]);
     let tail = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
     let marked = |sign: char, lines: &[&str]| {
-        let shown = lines[..lines.len() - tail].iter().take(SHOWN_MAX);
+        let shown = lines[..lines.len() - tail].iter().take(DIFF_LINES_MAX);
         shown.map(|line| format!("{sign} {line}\n")).collect::<String>()
     };
     format!("line {}:\n{}{}", same + 1, marked('-', old), marked('+', new))
@@ -77,38 +81,39 @@ fn difference(golden: &str, found: &str) -> String {
 
 /// Samples of released encodings, `name: hex` on a line each. Data in the field has these bytes, so `BLESS=1` adds new samples and
 /// never changes old ones.
-pub struct Samples {
+pub struct EncodingSamples {
     path: &'static str,
     text: String,
     unused: BTreeMap<String, String>,
-    new: String,
+    added: String,
 }
 
-impl Samples {
+impl EncodingSamples {
     pub fn load(path: &'static str) -> Self {
-        let text = fs::read_to_string(full(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
+        let text = fs::read_to_string(repository_path(path))
+            .unwrap_or_else(|error| panic!("{path}: {error}"));
         let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let pairs = lines.map(|line| line.split_once(": ").expect("name: hex"));
         let unused = pairs.map(|(name, hex)| (name.to_owned(), hex.to_owned())).collect();
-        Self { path, text, unused, new: String::new() }
+        Self { path, text, unused, added: String::new() }
     }
 
     /// The sample of this name in hexadecimal. Without one, `current` becomes a new sample.
     pub fn take(&mut self, name: &str, current: &str) -> Option<String> {
         let sample = self.unused.remove(name);
         if sample.is_none() {
-            self.new.push_str(&format!("{name}: {current}\n"));
+            self.added.push_str(&format!("{name}: {current}\n"));
         }
         sample
     }
 
     pub fn finish(self) {
-        let Self { path, text, unused, new } = self;
+        let Self { path, text, unused, added } = self;
         assert!(unused.is_empty(), "{path}: samples without a test: {:?}", unused.keys());
-        if blesses() && !new.is_empty() {
-            return write(path, &(text + &new));
+        if is_blessing() && !added.is_empty() {
+            return write_file(path, &(text + &added));
         }
-        assert!(new.is_empty(), "{path}: new samples; {ACCEPT}:\n{new}");
+        assert!(added.is_empty(), "{path}: new samples; {BLESS_HINT}:\n{added}");
     }
 }
 
@@ -118,8 +123,8 @@ mod tests {
 
     #[test]
     fn a_difference_shows_only_lines_that_differ() {
-        let shown = difference("a\nb\nc\nd\n", "a\nB\nB\nc\nd\n");
+        let shown = format_diff("a\nb\nc\nd\n", "a\nB\nB\nc\nd\n");
         assert_eq!(shown, "line 2:\n- b\n+ B\n+ B\n");
-        assert_eq!(difference("a\na\n", "a\n"), "line 2:\n- a\n");
+        assert_eq!(format_diff("a\na\n", "a\n"), "line 2:\n- a\n");
     }
 }

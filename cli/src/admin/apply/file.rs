@@ -15,20 +15,20 @@ use toml::{
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DesiredState {
     /// Roles, by host name or prefix of a node id.
-    pub nodes: BTreeMap<String, Role>,
+    pub nodes: BTreeMap<String, DesiredRole>,
     /// The number of copies of each object.
     pub replication_factor: Option<u64>,
     /// The number of zones of each object; `None` inside is the maximum.
     pub zone_redundancy: Option<Option<u64>>,
     /// By name.
-    pub keys: BTreeMap<String, Key>,
+    pub keys: BTreeMap<String, DesiredKey>,
     /// By name.
-    pub buckets: BTreeMap<String, Bucket>,
+    pub buckets: BTreeMap<String, DesiredBucket>,
 }
 
 /// The role of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Role {
+pub struct DesiredRole {
     pub zone: String,
     /// The offered bytes; `None` for a gateway.
     pub capacity: Option<u64>,
@@ -37,7 +37,7 @@ pub struct Role {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Key {
+pub struct DesiredKey {
     pub create_bucket: Option<bool>,
     /// When the key expires; `None` inside is never.
     pub expires: Option<Option<Timestamp>>,
@@ -47,7 +47,7 @@ pub struct Key {
 
 /// Website settings. Those that the file does not name stay as they are, or have the cluster's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Site {
+pub struct DesiredWebsite {
     /// The object to serve for a folder.
     pub index: Option<String>,
     /// The object to serve for an error; `None` inside is Mews's own page.
@@ -55,7 +55,7 @@ pub struct Site {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Bucket {
+pub struct DesiredBucket {
     /// Additional global aliases.
     pub aliases: Vec<String>,
     /// Local aliases, by the name of their key.
@@ -65,77 +65,78 @@ pub struct Bucket {
     /// The quota in objects; `None` inside is unlimited.
     pub max_objects: Option<Option<u64>>,
     /// The website settings; `None` inside disables the website.
-    pub website: Option<Option<Site>>,
+    pub website: Option<Option<DesiredWebsite>>,
     /// Prefixes of publicly readable keys, or all keys if there are no prefixes; `None` inside disables public access.
     pub public: Option<Option<BTreeSet<String>>>,
     /// The permissions of each key (read, write, owner), by the key's name.
     pub allow: BTreeMap<String, [bool; 3]>,
 }
 
-impl Bucket {
+impl DesiredBucket {
     /// The names of all keys in the bucket's settings.
-    pub fn keys(&self) -> impl Iterator<Item = &String> {
+    pub fn key_names(&self) -> impl Iterator<Item = &String> {
         self.allow.keys().chain(self.local_aliases.keys())
     }
 }
 
-/// The permissions, in the order of [`Bucket::allow`].
+/// The permissions, in the order of [`DesiredBucket::allow`].
 pub const PERMISSIONS: [&str; 3] = ["read", "write", "owner"];
 
 /// Parses a file. `Err` contains all errors in it.
-pub fn read(text: &str) -> Result<DesiredState, Vec<String>> {
-    let mut reader = Reader { text, problems: Vec::new() };
-    let wanted = reader.file();
+pub fn parse_state(text: &str) -> Result<DesiredState, Vec<String>> {
+    let mut reader = StateParser { text, problems: Vec::new() };
+    let wanted = reader.parse_file();
     if reader.problems.is_empty() { Ok(wanted) } else { Err(reader.problems) }
 }
 
-struct Reader<'a> {
+struct StateParser<'a> {
     text: &'a str,
     problems: Vec<String>,
 }
 
 type Value<'i> = Spanned<DeValue<'i>>;
 
-impl Reader<'_> {
-    fn wrong(&mut self, at: usize, what: impl std::fmt::Display) {
+impl StateParser<'_> {
+    fn report(&mut self, at: usize, what: impl std::fmt::Display) {
         let before = self.text.as_bytes().iter().take(at);
         let line = 1 + before.filter(|byte| **byte == b'\n').count();
         self.problems.push(format!("line {line}: {what}"));
     }
 
-    fn file(&mut self) -> DesiredState {
+    fn parse_file(&mut self) -> DesiredState {
         let (top, errors) = DeTable::parse_recoverable(self.text);
         for error in &errors {
             let at = error.span().map_or(0, |span| span.start);
-            self.wrong(at, format!("not TOML: {}", error.message()));
+            self.report(at, format!("not TOML: {}", error.message()));
         }
         let mut wanted = DesiredState::default();
         if !errors.is_empty() {
             return wanted;
         }
         let top = top.get_ref();
-        self.strangers("", top, &["layout", "keys", "buckets"]);
-        if let Some(layout) = self.table("layout", top.get("layout")) {
-            self.layout(layout, &mut wanted);
+        self.check_unknown_keys("", top, &["layout", "keys", "buckets"]);
+        if let Some(layout) = self.read_table("layout", top.get("layout")) {
+            self.read_layout(layout, &mut wanted);
         }
-        for (name, table) in self.tables("keys", top.get("keys")) {
-            let key = self.key(&name, table);
+        for (name, table) in self.read_subtables("keys", top.get("keys")) {
+            let key = self.read_key(&name, table);
             wanted.keys.insert(name, key);
         }
-        for (name, table) in self.tables("buckets", top.get("buckets")) {
-            let bucket = self.bucket(&name, table);
+        for (name, table) in self.read_subtables("buckets", top.get("buckets")) {
+            let bucket = self.read_bucket(&name, table);
             wanted.buckets.insert(name, bucket);
         }
         wanted
     }
 
-    fn strangers(&mut self, at: &str, table: &DeTable<'_>, known: &[&str]) {
+    fn check_unknown_keys(&mut self, at: &str, table: &DeTable<'_>, known: &[&str]) {
         for key in table.keys() {
             let name = key.get_ref().as_ref();
             if !known.contains(&name) {
-                let nearest = spelling::nearest(known.iter().copied(), name).unwrap_or_default();
+                let nearest =
+                    spelling::find_nearest(known.iter().copied(), name).unwrap_or_default();
                 let place = if at.is_empty() { String::new() } else { format!(" in [{at}]") };
-                self.wrong(
+                self.report(
                     key.span().start,
                     format!("unknown key {name}{place}; did you mean {nearest}?"),
                 );
@@ -143,11 +144,11 @@ impl Reader<'_> {
         }
     }
 
-    fn must(&mut self, value: &Value<'_>, name: &str, be: &str) {
-        self.wrong(value.span().start, format!("{name} must be {be}"));
+    fn report_expected(&mut self, value: &Value<'_>, name: &str, expected: &str) {
+        self.report(value.span().start, format!("{name} must be {expected}"));
     }
 
-    fn table<'t, 'i>(
+    fn read_table<'t, 'i>(
         &mut self,
         name: &str,
         value: Option<&'t Value<'i>>,
@@ -155,58 +156,58 @@ impl Reader<'_> {
         let value = value?;
         let table = value.get_ref().as_table();
         if table.is_none() {
-            self.must(value, name, "a table");
+            self.report_expected(value, name, "a table");
         }
         table
     }
 
     /// The tables in a table, by name.
-    fn tables<'t, 'i>(
+    fn read_subtables<'t, 'i>(
         &mut self,
         name: &str,
         value: Option<&'t Value<'i>>,
     ) -> Vec<(String, &'t DeTable<'i>)> {
-        let Some(table) = self.table(name, value) else { return Vec::new() };
+        let Some(table) = self.read_table(name, value) else { return Vec::new() };
         let below = table.iter().filter_map(|(key, value)| {
-            let below = self.table(&format!("{name}.{}", key.get_ref()), Some(value))?;
+            let below = self.read_table(&format!("{name}.{}", key.get_ref()), Some(value))?;
             Some((key.get_ref().to_string(), below))
         });
         below.collect()
     }
 
-    fn string(&mut self, name: &str, value: Option<&Value<'_>>) -> Option<String> {
+    fn read_string(&mut self, name: &str, value: Option<&Value<'_>>) -> Option<String> {
         let value = value?;
         let text = value.get_ref().as_str().filter(|text| !text.is_empty());
         if text.is_none() {
-            self.must(value, name, "a quoted string");
+            self.report_expected(value, name, "a quoted string");
         }
         text.map(str::to_owned)
     }
 
-    fn bool(&mut self, name: &str, value: Option<&Value<'_>>) -> Option<bool> {
+    fn read_bool(&mut self, name: &str, value: Option<&Value<'_>>) -> Option<bool> {
         let value = value?;
         let is = value.get_ref().as_bool();
         if is.is_none() {
-            self.must(value, name, "true or false");
+            self.report_expected(value, name, "true or false");
         }
         is
     }
 
-    fn strings(&mut self, name: &str, value: Option<&Value<'_>>) -> Vec<String> {
+    fn read_strings(&mut self, name: &str, value: Option<&Value<'_>>) -> Vec<String> {
         let Some(value) = value else { return Vec::new() };
         let Some(list) = value.get_ref().as_array() else {
-            self.must(value, name, "a list of strings");
+            self.report_expected(value, name, "a list of strings");
             return Vec::new();
         };
-        list.iter().filter_map(|text| self.string(name, Some(text))).collect()
+        list.iter().filter_map(|text| self.read_string(name, Some(text))).collect()
     }
 
     /// An integer, or a string that `word` parses.
-    fn number<T>(
+    fn read_number<T>(
         &mut self,
         name: &str,
         value: Option<&Value<'_>>,
-        be: &str,
+        expected: &str,
         word: impl Fn(&str) -> Option<T>,
         number: impl Fn(u64) -> T,
     ) -> Option<T> {
@@ -214,39 +215,43 @@ impl Reader<'_> {
         let plain = value.get_ref().as_integer().and_then(|integer| integer.as_str().parse().ok());
         let found = plain.map(number).or_else(|| word(value.get_ref().as_str()?));
         if found.is_none() {
-            self.must(value, name, be);
+            self.report_expected(value, name, expected);
         }
         found
     }
 
-    fn layout(&mut self, layout: &DeTable<'_>, wanted: &mut DesiredState) {
-        self.strangers("layout", layout, &["replication_factor", "zone_redundancy", "nodes"]);
-        wanted.replication_factor = self.number(
+    fn read_layout(&mut self, layout: &DeTable<'_>, wanted: &mut DesiredState) {
+        self.check_unknown_keys(
+            "layout",
+            layout,
+            &["replication_factor", "zone_redundancy", "nodes"],
+        );
+        wanted.replication_factor = self.read_number(
             "replication_factor",
             layout.get("replication_factor"),
             "a number",
             |_| None,
             |number| number,
         );
-        wanted.zone_redundancy = self.number(
+        wanted.zone_redundancy = self.read_number(
             "zone_redundancy",
             layout.get("zone_redundancy"),
             "a number, or \"maximum\"",
             |word| (word == "maximum").then_some(None),
             Some,
         );
-        for (name, table) in self.tables("layout.nodes", layout.get("nodes")) {
-            let role = self.role(&name, table);
+        for (name, table) in self.read_subtables("layout.nodes", layout.get("nodes")) {
+            let role = self.read_role(&name, table);
             wanted.nodes.insert(name, role);
         }
     }
 
-    fn role(&mut self, node: &str, table: &DeTable<'_>) -> Role {
+    fn read_role(&mut self, node: &str, table: &DeTable<'_>) -> DesiredRole {
         let at = format!("layout.nodes.{node}");
-        self.strangers(&at, table, &["zone", "capacity", "gateway", "tags"]);
-        let zone = self.string("zone", table.get("zone"));
-        let gateway = self.bool("gateway", table.get("gateway")) == Some(true);
-        let capacity = self.number(
+        self.check_unknown_keys(&at, table, &["zone", "capacity", "gateway", "tags"]);
+        let zone = self.read_string("zone", table.get("zone"));
+        let gateway = self.read_bool("gateway", table.get("gateway")) == Some(true);
+        let capacity = self.read_number(
             "capacity",
             table.get("capacity"),
             "a size, such as \"500G\" or \"2T\"",
@@ -259,90 +264,102 @@ impl Reader<'_> {
         if gateway == table.contains_key("capacity") {
             self.problems.push(format!("[{at}] needs either capacity or gateway = true"));
         }
-        let tags = self.strings("tags", table.get("tags"));
-        Role { zone: zone.unwrap_or_default(), capacity, tags }
+        let tags = self.read_strings("tags", table.get("tags"));
+        DesiredRole { zone: zone.unwrap_or_default(), capacity, tags }
     }
 
-    fn key(&mut self, name: &str, table: &DeTable<'_>) -> Key {
+    fn read_key(&mut self, name: &str, table: &DeTable<'_>) -> DesiredKey {
         let at = format!("keys.{name}");
-        self.strangers(&at, table, &["create_bucket", "expires", "id", "secret_file"]);
-        let create_bucket = self.bool("create_bucket", table.get("create_bucket"));
-        let expires = self.expiry(table.get("expires"));
-        let id = self.string("id", table.get("id"));
-        let secret = self.string("secret_file", table.get("secret_file"));
+        self.check_unknown_keys(&at, table, &["create_bucket", "expires", "id", "secret_file"]);
+        let create_bucket = self.read_bool("create_bucket", table.get("create_bucket"));
+        let expires = self.read_expiry(table.get("expires"));
+        let id = self.read_string("id", table.get("id"));
+        let secret = self.read_string("secret_file", table.get("secret_file"));
         if id.is_some() != secret.is_some() {
             self.problems.push(format!("[{at}] needs both id and secret_file, or neither"));
         }
-        Key { create_bucket, expires, import: id.zip(secret.map(PathBuf::from)) }
+        DesiredKey { create_bucket, expires, import: id.zip(secret.map(PathBuf::from)) }
     }
 
     /// A TOML date, or a string with a date or `never`.
-    fn expiry(&mut self, value: Option<&Value<'_>>) -> Option<Option<Timestamp>> {
+    fn read_expiry(&mut self, value: Option<&Value<'_>>) -> Option<Option<Timestamp>> {
         let value = value?;
         let written = value.get_ref().as_datetime().map(ToString::to_string);
-        let said = match written.as_deref().or_else(|| value.get_ref().as_str()) {
+        let expiry = match written.as_deref().or_else(|| value.get_ref().as_str()) {
             Some("never") => Some(None),
             Some(text) if text.contains('T') => date::parse_iso8601(text.as_bytes()).map(Some),
             Some(day) => date::parse_iso8601(format!("{day}T00:00:00Z").as_bytes()).map(Some),
             None => None,
         };
-        if said.is_none() {
-            self.must(
+        if expiry.is_none() {
+            self.report_expected(
                 value,
                 "expires",
                 "a date or time, such as 2030-01-31 or 2030-01-31T12:00:00Z, or \"never\"",
             );
         }
-        said
+        expiry
     }
 
-    fn bucket(&mut self, name: &str, table: &DeTable<'_>) -> Bucket {
+    fn read_bucket(&mut self, name: &str, table: &DeTable<'_>) -> DesiredBucket {
         let at = format!("buckets.{name}");
         let known =
             ["aliases", "local_aliases", "max_size", "max_objects", "website", "public", "allow"];
-        self.strangers(&at, table, &known);
+        self.check_unknown_keys(&at, table, &known);
         let none = |word: &str| (word == "none").then_some(None);
-        Bucket {
-            aliases: self.strings("aliases", table.get("aliases")),
-            local_aliases: self.local_aliases(&at, table.get("local_aliases")),
-            max_size: self.number(
+        DesiredBucket {
+            aliases: self.read_strings("aliases", table.get("aliases")),
+            local_aliases: self.read_local_aliases(&at, table.get("local_aliases")),
+            max_size: self.read_number(
                 "max_size",
                 table.get("max_size"),
                 "a size, such as \"10G\", or \"none\"",
                 |text| none(text).or_else(|| size::parse(text).ok().map(Some)),
                 Some,
             ),
-            max_objects: self.number(
+            max_objects: self.read_number(
                 "max_objects",
                 table.get("max_objects"),
                 "a number, or \"none\"",
                 none,
                 Some,
             ),
-            website: self.website(&at, table.get("website")),
-            public: self.public(&at, table.get("public")),
-            allow: self.allow(&at, table.get("allow")),
+            website: self.read_website(&at, table.get("website")),
+            public: self.read_public(&at, table.get("public")),
+            allow: self.read_permissions(&at, table.get("allow")),
         }
     }
 
-    fn website(&mut self, at: &str, value: Option<&Value<'_>>) -> Option<Option<Site>> {
+    fn read_website(
+        &mut self,
+        at: &str,
+        value: Option<&Value<'_>>,
+    ) -> Option<Option<DesiredWebsite>> {
         let value = value?;
         match value.get_ref().as_bool() {
-            Some(true) => return Some(Some(Site::default())),
+            Some(true) => return Some(Some(DesiredWebsite::default())),
             Some(false) => return Some(None),
             None => {}
         }
         let Some(table) = value.get_ref().as_table() else {
-            self.must(value, "website", "true, false, or { index = \"...\", error = \"...\" }");
+            self.report_expected(
+                value,
+                "website",
+                "true, false, or { index = \"...\", error = \"...\" }",
+            );
             return None;
         };
-        self.strangers(&format!("{at}.website"), table, &["index", "error"]);
-        let index = self.string("index", table.get("index"));
-        let error = self.string("error", table.get("error"));
-        Some(Some(Site { index, error: error.map(|key| (key != "none").then_some(key)) }))
+        self.check_unknown_keys(&format!("{at}.website"), table, &["index", "error"]);
+        let index = self.read_string("index", table.get("index"));
+        let error = self.read_string("error", table.get("error"));
+        Some(Some(DesiredWebsite { index, error: error.map(|key| (key != "none").then_some(key)) }))
     }
 
-    fn public(&mut self, at: &str, value: Option<&Value<'_>>) -> Option<Option<BTreeSet<String>>> {
+    fn read_public(
+        &mut self,
+        at: &str,
+        value: Option<&Value<'_>>,
+    ) -> Option<Option<BTreeSet<String>>> {
         let value = value?;
         if let Some(is) = value.get_ref().as_bool() {
             return Some(is.then(BTreeSet::new));
@@ -353,40 +370,44 @@ impl Reader<'_> {
         let given = prefixes
             .is_some_and(|list| list.get_ref().as_array().is_none_or(|list| !list.is_empty()));
         let (Some(table), true) = (table, given) else {
-            self.must(value, "public", "true, false, or { prefixes = [\"...\"] }");
+            self.report_expected(value, "public", "true, false, or { prefixes = [\"...\"] }");
             return None;
         };
-        self.strangers(&format!("{at}.public"), table, &["prefixes"]);
-        Some(Some(self.strings("prefixes", prefixes).into_iter().collect()))
+        self.check_unknown_keys(&format!("{at}.public"), table, &["prefixes"]);
+        Some(Some(self.read_strings("prefixes", prefixes).into_iter().collect()))
     }
 
-    fn local_aliases(
+    fn read_local_aliases(
         &mut self,
         at: &str,
         value: Option<&Value<'_>>,
     ) -> BTreeMap<String, Vec<String>> {
-        let Some(table) = self.table(&format!("{at}.local_aliases"), value) else {
+        let Some(table) = self.read_table(&format!("{at}.local_aliases"), value) else {
             return BTreeMap::new();
         };
         let names = table.iter().map(|(key, value)| {
             let key = key.get_ref().to_string();
-            let names = self.strings(&key, Some(value));
+            let names = self.read_strings(&key, Some(value));
             (key, names)
         });
         names.collect()
     }
 
-    fn allow(&mut self, at: &str, value: Option<&Value<'_>>) -> BTreeMap<String, [bool; 3]> {
-        let Some(table) = self.table(&format!("{at}.allow"), value) else {
+    fn read_permissions(
+        &mut self,
+        at: &str,
+        value: Option<&Value<'_>>,
+    ) -> BTreeMap<String, [bool; 3]> {
+        let Some(table) = self.read_table(&format!("{at}.allow"), value) else {
             return BTreeMap::new();
         };
         let mut allow = BTreeMap::new();
         for (key, value) in table.iter() {
             let name = key.get_ref().to_string();
-            let words = self.strings(&name, Some(value));
+            let words = self.read_strings(&name, Some(value));
             for word in &words {
                 if !PERMISSIONS.contains(&word.as_str()) {
-                    self.wrong(
+                    self.report(
                         value.span().start,
                         format!("{word}: unknown permission; use read, write or owner"),
                     );
@@ -403,8 +424,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_says_what_there_shall_be() {
-        let wanted = read(
+    fn full_apply_file_is_parsed() {
+        let wanted = parse_state(
             r#"
             [layout]
             replication_factor = 3
@@ -435,7 +456,7 @@ mod tests {
             "#,
         );
         let wanted = wanted.expect("it is right");
-        let attic = Role {
+        let attic = DesiredRole {
             zone: "home".to_owned(),
             capacity: Some(2_000_000_000_000),
             tags: vec!["ssd".to_owned()],
@@ -443,9 +464,9 @@ mod tests {
         assert_eq!(wanted.nodes["attic"], attic);
         assert_eq!(wanted.nodes["1f3a"].capacity, None);
         assert_eq!((wanted.replication_factor, wanted.zone_redundancy), (Some(3), Some(None)));
-        assert_eq!(wanted.keys["phone"], Key::default());
+        assert_eq!(wanted.keys["phone"], DesiredKey::default());
         let import = Some(("AKIA".to_owned(), PathBuf::from("old.secret")));
-        let old = Key { create_bucket: Some(false), expires: Some(None), import };
+        let old = DesiredKey { create_bucket: Some(false), expires: Some(None), import };
         assert_eq!(wanted.keys["old"], old);
         let day = Timestamp(1_896_048_000_000);
         assert_eq!(wanted.keys["guest"].expires, Some(Some(day)));
@@ -454,7 +475,7 @@ mod tests {
         assert_eq!(photos.local_aliases["phone"], ["mine"]);
         assert_eq!(photos.max_size, Some(Some(200_000_000_000)));
         assert_eq!(photos.max_objects, Some(None));
-        let site = Site { index: None, error: Some(Some("404.html".to_owned())) };
+        let site = DesiredWebsite { index: None, error: Some(Some("404.html".to_owned())) };
         assert_eq!(photos.website, Some(Some(site)));
         let shared = ["img/", "doc/"].map(str::to_owned);
         assert_eq!(photos.public, Some(Some(shared.into())));
@@ -463,22 +484,22 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_written_as_one_or_as_a_text() {
+    fn expiry_accepts_toml_datetimes_and_strings() {
         let noon = Timestamp(1_896_048_000_000 + 12 * 3_600_000);
         for time in ["2030-01-31T12:00:00Z", "\"2030-01-31T12:00:00Z\"", "2030-01-31 12:00:00Z"] {
-            let wanted = read(&format!("[keys.k]\nexpires = {time}\n")).expect(time);
+            let wanted = parse_state(&format!("[keys.k]\nexpires = {time}\n")).expect(time);
             assert_eq!(wanted.keys["k"].expires, Some(Some(noon)), "{time}");
         }
         for wrong in ["\"soon\"", "30", "2030-01-31T12:00:00", "12:00:00", "\"30d\""] {
-            let problems = read(&format!("[keys.k]\nexpires = {wrong}\n")).expect_err(wrong);
+            let problems = parse_state(&format!("[keys.k]\nexpires = {wrong}\n")).expect_err(wrong);
             assert!(problems[0].starts_with("line 2: expires must be a date or time"), "{wrong}");
         }
     }
 
     #[test]
-    fn a_bucket_is_public_as_a_whole_or_in_parts_or_not() {
+    fn public_accepts_a_bool_or_a_nonempty_prefix_list() {
         let public = |value: &str| {
-            read(&format!("[buckets.b]\npublic = {value}\n"))
+            parse_state(&format!("[buckets.b]\npublic = {value}\n"))
                 .map(|wanted| wanted.buckets["b"].public.clone())
         };
         assert_eq!(public("true"), Ok(Some(Some(BTreeSet::new()))));
@@ -500,8 +521,8 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_is_wrong_is_named_with_its_line() {
-        let problems = read(
+    fn all_file_errors_are_reported_with_line_numbers() {
+        let problems = parse_state(
             "[bucket.photos]\n[buckets.music]\nmax_size = \"much\"\nmax_object = 1\n\
              allow = { phone = [\"reed\"] }\nwebsite = 3\n[layout.nodes.attic]\ncapacity = \"1T\"\ngateway = true\n\
              [keys.k]\nid = \"A\"\ncreate_bucket = \"yes\"\n",
@@ -518,7 +539,7 @@ mod tests {
             "line 5: reed: unknown permission; use read, write or owner",
         ];
         assert_eq!(problems.expect_err("much is wrong"), expected);
-        let problems = read("[buckets").expect_err("it is no TOML");
+        let problems = parse_state("[buckets").expect_err("it is no TOML");
         assert!(problems[0].starts_with("line 1: not TOML"), "{problems:?}");
     }
 }

@@ -13,11 +13,11 @@ use serde_json::{Map, Value, json};
 
 use self::{
     file::{DesiredState, PERMISSIONS},
-    plan::{Change, Documents, Found},
+    plan::{ApplyChange, CurrentState, WebsiteDocuments},
 };
 use super::{
-    Client, Done, Failure, INFO_PAGE, LIST_PAGE, find,
-    value::{list, text},
+    Client, Failure, INFO_PAGE_SIZE, LIST_PAGE_SIZE, Output, find,
+    value::{as_list, to_text},
     wait,
 };
 use crate::page::Page;
@@ -43,30 +43,30 @@ pub struct Apply {
 }
 
 /// `mews apply`.
-pub fn apply(client: &Client, args: &Apply) -> Result<Done, Failure> {
+pub fn run_apply(client: &Client, args: &Apply) -> Result<Output, Failure> {
     let path = Path::new(&args.file);
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::Failed(format!("{}: {error}", args.file)))?;
-    let wanted = file::read(&text).map_err(|problems| {
+    let wanted = file::parse_state(&text).map_err(|problems| {
         let lines = problems.iter().map(|problem| format!("{}: {problem}", args.file));
         Failure::Unconfirmed(lines.collect::<Vec<_>>().join("\n"))
     })?;
-    let found = look(client, &wanted)?;
-    let changes = plan::changes(&wanted, &found)?;
+    let current = fetch_current_state(client, &wanted)?;
+    let changes = plan::plan_changes(&wanted, &current)?;
     if !args.diff {
-        Maker::new(&client.with_minimal_answers(), path, &found).make(&changes)?;
+        ChangeApplier::new(&client.with_minimal_responses(), path, &current).apply_all(&changes)?;
     }
     let json = json!({ "applied": !args.diff, "changes": json!(changes) });
-    let done = Done::said(json, told(&changes, args.diff));
-    Ok(done.but((args.diff && !changes.is_empty()).then(String::new)))
+    let done = Output::with_page(json, show_changes(&changes, args.diff));
+    Ok(done.with_failure((args.diff && !changes.is_empty()).then(String::new)))
 }
 
-fn told(changes: &[Change], diff: bool) -> Page {
+fn show_changes(changes: &[ApplyChange], diff: bool) -> Page {
     if changes.is_empty() {
         return Page::new().line("No changes.");
     }
     let page = changes.iter().fold(Page::new(), |page, change| page.line(change));
-    let made = changes.iter().any(|change| matches!(change, Change::MakeKey { .. }));
+    let made = changes.iter().any(|change| matches!(change, ApplyChange::MakeKey { .. }));
     match (diff, made) {
         (true, _) => page.line("Not applied. Run without --diff to apply these changes."),
         (false, true) => page.line("To show the secret of a key: mews key info KEY --show-secret"),
@@ -75,33 +75,33 @@ fn told(changes: &[Change], diff: bool) -> Page {
 }
 
 /// The present state of everything that the file names.
-fn look(client: &Client, wanted: &DesiredState) -> Result<Found, Failure> {
-    let mut found = Found::default();
+fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<CurrentState, Failure> {
+    let mut current = CurrentState::default();
     let has_layout = !wanted.nodes.is_empty()
         || wanted.replication_factor.is_some()
         || wanted.zone_redundancy.is_some();
     if has_layout {
-        found.status = client.get("GetClusterStatus", &[])?;
-        found.layout = client.get("GetClusterLayout", &[])?;
-        if found.layout["version"] == 0 {
+        current.status = client.get("GetClusterStatus", &[])?;
+        current.layout = client.get("GetClusterLayout", &[])?;
+        if current.layout["version"] == 0 {
             // The first layout creates the cluster. Before it, there are no keys and buckets, and requests for them fail.
-            return Ok(found);
+            return Ok(current);
         }
     }
-    found.keys = read_keys(client, wanted)?;
-    found.buckets = read_buckets(client, wanted)?;
-    Ok(found)
+    current.keys = read_keys(client, wanted)?;
+    current.buckets = read_buckets(client, wanted)?;
+    Ok(current)
 }
 
 fn read_keys(client: &Client, wanted: &DesiredState) -> Result<BTreeMap<String, Value>, Failure> {
-    let keys = find::keys(client)?;
+    let keys = find::list_keys(client)?;
     let mut by_name: BTreeMap<&String, BTreeSet<&String>> = BTreeMap::new();
     for key in &keys {
         for name in key.names.iter().chain([&key.id]) {
             by_name.entry(name).or_default().insert(&key.id);
         }
     }
-    let granted = wanted.buckets.values().flat_map(|bucket| bucket.keys());
+    let granted = wanted.buckets.values().flat_map(|bucket| bucket.key_names());
     let mut found = BTreeMap::new();
     for name in wanted.keys.keys().chain(granted).collect::<BTreeSet<_>>() {
         let imported = wanted.keys.get(name).and_then(|key| Some(&key.import.as_ref()?.0));
@@ -123,23 +123,23 @@ fn read_keys(client: &Client, wanted: &DesiredState) -> Result<BTreeMap<String, 
 }
 
 /// From this number of buckets on, all are read at once: each `GetBucketInfo` reads every access key.
-const MANY_BUCKETS: usize = 32;
+const BULK_READ_MIN_BUCKETS: usize = 32;
 
 fn read_buckets(
     client: &Client,
     wanted: &DesiredState,
 ) -> Result<BTreeMap<String, Value>, Failure> {
     // The token or the daemon may lack this call. Other failures repeat below.
-    let infos = (wanted.buckets.len() >= MANY_BUCKETS)
-        .then(|| client.get_all("ListBucketsInfo", INFO_PAGE).ok())
+    let infos = (wanted.buckets.len() >= BULK_READ_MIN_BUCKETS)
+        .then(|| client.get_all("ListBucketsInfo", INFO_PAGE_SIZE).ok())
         .flatten();
     let has_details = infos.is_some();
-    let buckets = infos.map_or_else(|| client.get_all("ListBuckets", LIST_PAGE), Ok)?;
+    let buckets = infos.map_or_else(|| client.get_all("ListBuckets", LIST_PAGE_SIZE), Ok)?;
     let mut found = BTreeMap::new();
-    for bucket in list(&buckets) {
-        let names = list(&bucket["globalAliases"]).iter().map(text);
+    for bucket in as_list(&buckets) {
+        let names = as_list(&bucket["globalAliases"]).iter().map(to_text);
         for name in names.filter(|name| wanted.buckets.contains_key(name)) {
-            let read = || client.get("GetBucketInfo", &[("id", &text(&bucket["id"]))]);
+            let read = || client.get("GetBucketInfo", &[("id", &to_text(&bucket["id"]))]);
             found.insert(name, if has_details { bucket.clone() } else { read()? });
         }
     }
@@ -147,33 +147,33 @@ fn read_buckets(
 }
 
 /// Applies changes. Resolves names to ids.
-struct Maker<'a> {
+struct ChangeApplier<'a> {
     client: &'a Client,
     /// The file. Paths of secrets are relative to it.
     path: &'a Path,
-    keys: BTreeMap<String, String>,
-    buckets: BTreeMap<String, String>,
-    version: u64,
+    key_ids: BTreeMap<String, String>,
+    bucket_ids: BTreeMap<String, String>,
+    layout_version: u64,
 }
 
-impl<'a> Maker<'a> {
-    fn new(client: &'a Client, path: &'a Path, found: &Found) -> Self {
+impl<'a> ChangeApplier<'a> {
+    fn new(client: &'a Client, path: &'a Path, current: &CurrentState) -> Self {
         let ids = |all: &BTreeMap<String, Value>, id: &str| {
-            all.iter().map(|(name, it)| (name.clone(), text(&it[id]))).collect()
+            all.iter().map(|(name, it)| (name.clone(), to_text(&it[id]))).collect()
         };
         Self {
             client,
             path,
-            keys: ids(&found.keys, "accessKeyId"),
-            buckets: ids(&found.buckets, "id"),
-            version: found.layout["version"].as_u64().unwrap_or(0),
+            key_ids: ids(&current.keys, "accessKeyId"),
+            bucket_ids: ids(&current.buckets, "id"),
+            layout_version: current.layout["version"].as_u64().unwrap_or(0),
         }
     }
 
-    fn make(&mut self, changes: &[Change]) -> Result<(), Failure> {
-        self.lay_out(changes)?;
+    fn apply_all(&mut self, changes: &[ApplyChange]) -> Result<(), Failure> {
+        self.apply_layout(changes)?;
         for change in changes {
-            self.one(change).map_err(|failure| match failure {
+            self.apply_change(change).map_err(|failure| match failure {
                 Failure::Failed(reason) => Failure::Failed(format!(
                     "{change}\n{reason}\nEarlier changes were applied. Fix the problem, then repeat the command"
                 )),
@@ -184,13 +184,13 @@ impl<'a> Maker<'a> {
     }
 
     /// Stages all layout changes and applies them together.
-    fn lay_out(&self, changes: &[Change]) -> Result<(), Failure> {
+    fn apply_layout(&self, changes: &[ApplyChange]) -> Result<(), Failure> {
         let (mut roles, mut parameters) = (Vec::new(), Map::new());
         for change in changes {
-            if let Change::Role { id, zone, capacity, tags } = change {
+            if let ApplyChange::Role { id, zone, capacity, tags } = change {
                 roles.push(json!({ "id": id, "zone": zone, "capacity": capacity, "tags": tags }));
             }
-            if let Change::Parameters { replication_factor, zone_redundancy } = change {
+            if let ApplyChange::Parameters { replication_factor, zone_redundancy } = change {
                 let copies = replication_factor.map(|copies| ("replicationFactor", json!(copies)));
                 let zones = zone_redundancy.clone().map(|zones| ("zoneRedundancy", zones));
                 let set = copies.into_iter().chain(zones);
@@ -205,100 +205,101 @@ impl<'a> Maker<'a> {
             body.insert("parameters".to_owned(), Value::Object(parameters));
         }
         self.client.post("UpdateClusterLayout", &Value::Object(body))?;
-        let version = self.version + 1;
+        let version = self.layout_version + 1;
         self.client.post("ApplyClusterLayout", &json!({ "version": version }))?;
-        let is_layout =
-            |change: &Change| matches!(change, Change::Role { .. } | Change::Parameters { .. });
+        let is_layout = |change: &ApplyChange| {
+            matches!(change, ApplyChange::Role { .. } | ApplyChange::Parameters { .. })
+        };
         if version == 1 && !changes.iter().all(is_layout) {
             // A new cluster accepts keys and buckets only after its nodes have synced their tables.
-            wait::transition(self.client)?;
+            wait::for_layout_change(self.client)?;
         }
         Ok(())
     }
 
-    fn key<'b>(&'b self, name: &'b str) -> &'b str {
-        self.keys.get(name).map_or(name, String::as_str)
+    fn key_id<'b>(&'b self, name: &'b str) -> &'b str {
+        self.key_ids.get(name).map_or(name, String::as_str)
     }
 
-    fn bucket<'b>(&'b self, name: &'b str) -> &'b str {
-        self.buckets.get(name).map_or(name, String::as_str)
+    fn bucket_id<'b>(&'b self, name: &'b str) -> &'b str {
+        self.bucket_ids.get(name).map_or(name, String::as_str)
     }
 
-    fn update(&self, bucket: &str, change: &Value) -> Result<Value, Failure> {
-        self.client.post_at("UpdateBucket", &[("id", self.bucket(bucket))], change)
+    fn update_bucket(&self, bucket: &str, change: &Value) -> Result<Value, Failure> {
+        self.client.post_with_query("UpdateBucket", &[("id", self.bucket_id(bucket))], change)
     }
 
-    fn one(&mut self, change: &Change) -> Result<(), Failure> {
+    fn apply_change(&mut self, change: &ApplyChange) -> Result<(), Failure> {
         match change {
             // Applied together.
-            Change::Role { .. } | Change::Parameters { .. } => return Ok(()),
-            Change::MakeKey { key } => {
+            ApplyChange::Role { .. } | ApplyChange::Parameters { .. } => return Ok(()),
+            ApplyChange::MakeKey { key } => {
                 let made = self.client.post("CreateKey", &json!({ "name": key }))?;
-                self.keys.insert(key.clone(), text(&made["accessKeyId"]));
+                self.key_ids.insert(key.clone(), to_text(&made["accessKeyId"]));
             }
-            Change::ImportKey { key, id, secret_file } => {
-                let secret = self.secret(secret_file)?;
+            ApplyChange::ImportKey { key, id, secret_file } => {
+                let secret = self.read_secret(secret_file)?;
                 let body = json!({ "accessKeyId": id, "secretAccessKey": secret, "name": key });
                 self.client.post("ImportKey", &body)?;
-                self.keys.insert(key.clone(), id.clone());
+                self.key_ids.insert(key.clone(), id.clone());
             }
-            Change::CreateBucket { key, allow } => {
+            ApplyChange::CreateBucket { key, allow } => {
                 let how = if *allow { "allow" } else { "deny" };
                 let body = Map::from_iter([(how.to_owned(), json!({ "createBucket": true }))]);
-                let query = [("id", self.key(key))];
-                self.client.post_at("UpdateKey", &query, &Value::Object(body))?;
+                let query = [("id", self.key_id(key))];
+                self.client.post_with_query("UpdateKey", &query, &Value::Object(body))?;
             }
-            Change::Expiry { key, expiration } => {
+            ApplyChange::Expiry { key, expiration } => {
                 let body = match expiration {
                     None => json!({ "neverExpires": true }),
                     Some(at) => json!({ "expiration": at }),
                 };
-                self.client.post_at("UpdateKey", &[("id", self.key(key))], &body)?;
+                self.client.post_with_query("UpdateKey", &[("id", self.key_id(key))], &body)?;
             }
-            Change::MakeBucket { bucket } => {
+            ApplyChange::MakeBucket { bucket } => {
                 let made = self.client.post("CreateBucket", &json!({ "globalAlias": bucket }))?;
-                self.buckets.insert(bucket.clone(), text(&made["id"]));
+                self.bucket_ids.insert(bucket.clone(), to_text(&made["id"]));
             }
-            Change::Alias { bucket, alias } => {
-                let body = json!({ "bucketId": self.bucket(bucket), "globalAlias": alias });
+            ApplyChange::Alias { bucket, alias } => {
+                let body = json!({ "bucketId": self.bucket_id(bucket), "globalAlias": alias });
                 self.client.post("AddBucketAlias", &body)?;
             }
-            Change::LocalAlias { bucket, key, alias } => {
-                let (bucket, key) = (self.bucket(bucket), self.key(key));
+            ApplyChange::LocalAlias { bucket, key, alias } => {
+                let (bucket, key) = (self.bucket_id(bucket), self.key_id(key));
                 let body = json!({ "bucketId": bucket, "accessKeyId": key, "localAlias": alias });
                 self.client.post("AddBucketAlias", &body)?;
             }
-            Change::Quotas { bucket, max_size, max_objects } => {
+            ApplyChange::Quotas { bucket, max_size, max_objects } => {
                 let quotas = json!({ "maxSize": max_size, "maxObjects": max_objects });
-                self.update(bucket, &json!({ "quotas": quotas }))?;
+                self.update_bucket(bucket, &json!({ "quotas": quotas }))?;
             }
-            Change::Website { bucket, site, .. } => {
+            ApplyChange::Website { bucket, site, .. } => {
                 let access = match site {
                     None => json!({ "enabled": false }),
-                    Some(Documents { index, error }) => json!({
+                    Some(WebsiteDocuments { index, error }) => json!({
                         "enabled": true, "indexDocument": index, "errorDocument": error,
                     }),
                 };
-                self.update(bucket, &json!({ "websiteAccess": access }))?;
+                self.update_bucket(bucket, &json!({ "websiteAccess": access }))?;
             }
-            Change::Public { bucket, prefixes } => {
+            ApplyChange::Public { bucket, prefixes } => {
                 let public = match prefixes {
                     None => json!({ "enabled": false }),
                     Some(prefixes) => json!({ "enabled": true, "prefixes": prefixes }),
                 };
-                self.update(bucket, &json!({ "publicRead": public }))?;
+                self.update_bucket(bucket, &json!({ "publicRead": public }))?;
             }
-            Change::Allow { bucket, key, permissions } => {
-                self.permit("AllowBucketKey", bucket, key, *permissions)?;
+            ApplyChange::Allow { bucket, key, permissions } => {
+                self.change_permissions("AllowBucketKey", bucket, key, *permissions)?;
             }
-            Change::Deny { bucket, key, permissions } => {
-                self.permit("DenyBucketKey", bucket, key, *permissions)?;
+            ApplyChange::Deny { bucket, key, permissions } => {
+                self.change_permissions("DenyBucketKey", bucket, key, *permissions)?;
             }
         }
         Ok(())
     }
 
-    fn permit(
+    fn change_permissions(
         &self,
         call: &str,
         bucket: &str,
@@ -309,14 +310,14 @@ impl<'a> Maker<'a> {
         let permissions: Map<String, Value> =
             named.map(|(word, is)| ((*word).to_owned(), json!(is))).collect();
         let body = json!({
-            "bucketId": self.bucket(bucket),
-            "accessKeyId": self.key(key),
+            "bucketId": self.bucket_id(bucket),
+            "accessKeyId": self.key_id(key),
             "permissions": permissions,
         });
         self.client.post(call, &body)
     }
 
-    fn secret(&self, file: &Path) -> Result<String, Failure> {
+    fn read_secret(&self, file: &Path) -> Result<String, Failure> {
         let path = self.path.parent().unwrap_or(Path::new("")).join(file);
         let text = std::fs::read_to_string(&path)
             .map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))?;

@@ -6,21 +6,21 @@ use std::{
     path::PathBuf,
 };
 
-use mews_core::{placement::explain::Given, s3::date};
+use mews_core::{placement::explain::RoundSize, s3::date};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::file::{Bucket, DesiredState, PERMISSIONS, Role, Site};
+use super::file::{DesiredBucket, DesiredRole, DesiredState, DesiredWebsite, PERMISSIONS};
 use crate::admin::{
     Failure,
     bucket::site,
     find,
-    value::{list, short, text, words},
+    value::{as_list, join_list, shorten_id, to_text},
 };
 
 /// The present state of everything that a file names.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct CurrentState {
     /// Answers of `GetKeyInfo`, by the keys' names in the file.
     pub keys: BTreeMap<String, Value>,
     /// Answers of `GetBucketInfo`, by the buckets' names in the file.
@@ -34,7 +34,7 @@ pub struct Found {
 /// A necessary change.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "change", rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub enum Change {
+pub enum ApplyChange {
     /// A role in the layout.
     Role { id: String, zone: String, capacity: Option<u64>, tags: Vec<String> },
     /// The number of copies and zones.
@@ -56,7 +56,7 @@ pub enum Change {
     /// Both quotas, as desired.
     Quotas { bucket: String, max_size: Option<u64>, max_objects: Option<u64> },
     /// The website's documents; `None` disables the website. Its `rules` are kept, or deleted with it.
-    Website { bucket: String, site: Option<Documents>, rules: usize },
+    Website { bucket: String, site: Option<WebsiteDocuments>, rules: usize },
     /// Prefixes of publicly readable keys; an empty set means all keys, and `None` disables public access.
     Public { bucket: String, prefixes: Option<BTreeSet<String>> },
     /// Permissions to grant.
@@ -65,40 +65,40 @@ pub enum Change {
     Deny { bucket: String, key: String, permissions: [bool; 3] },
 }
 
-fn granted(permissions: [bool; 3]) -> String {
+fn format_permissions(permissions: [bool; 3]) -> String {
     let verbs = ["read", "write", "own"].into_iter().zip(permissions);
     let verbs: Vec<&str> = verbs.filter(|(_, is)| *is).map(|(verb, _)| verb).collect();
     verbs.join(", ")
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Documents {
+pub struct WebsiteDocuments {
     /// The document for folders. `None` uses the cluster's default.
     pub index: Option<String>,
     /// The document for errors.
     pub error: Option<String>,
 }
 
-impl Documents {
-    fn of(config: &Value) -> Self {
+impl WebsiteDocuments {
+    fn from_config(config: &Value) -> Self {
         let named = |name: &str| config[name].as_str().map(str::to_owned);
         Self { index: named("indexDocument"), error: named("errorDocument") }
     }
 
     /// The desired documents. Those that the file does not name are kept.
-    fn filled(wanted: &Site, config: &Value) -> Self {
-        let Self { index, error } = Self::of(config);
-        let Site { index: new_index, error: new_error } = wanted.clone();
+    fn merge(wanted: &DesiredWebsite, config: &Value) -> Self {
+        let Self { index, error } = Self::from_config(config);
+        let DesiredWebsite { index: new_index, error: new_error } = wanted.clone();
         Self { index: new_index.or(index), error: new_error.unwrap_or(error) }
     }
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for ApplyChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Role { id, zone, capacity, tags } => {
-                let gives = capacity.map_or("gateway".to_owned(), |it| Given(it).to_string());
-                write!(f, "~ node {}: zone {zone}, {gives}", short(id))?;
+                let gives = capacity.map_or("gateway".to_owned(), |it| RoundSize(it).to_string());
+                write!(f, "~ node {}: zone {zone}, {gives}", shorten_id(id))?;
                 if tags.is_empty() { Ok(()) } else { write!(f, ", tags {}", tags.join(", ")) }
             }
             Self::Parameters { replication_factor, zone_redundancy } => {
@@ -126,7 +126,7 @@ impl fmt::Display for Change {
                 write!(f, "~ bucket {bucket}: alias {alias} for key {key}")
             }
             Self::Quotas { bucket, max_size, max_objects } => {
-                let size = max_size.map(|size| Given(size).to_string());
+                let size = max_size.map(|size| RoundSize(size).to_string());
                 let objects = max_objects.map(|objects| format!("{objects} objects"));
                 let bounds: Vec<String> = size.into_iter().chain(objects).collect();
                 match &bounds[..] {
@@ -136,9 +136,13 @@ impl fmt::Display for Change {
             }
             Self::Website { bucket, site: None, rules } => {
                 write!(f, "- bucket {bucket}: disable website")?;
-                if *rules == 0 { Ok(()) } else { write!(f, ", delete {}", site::many(*rules)) }
+                if *rules == 0 {
+                    Ok(())
+                } else {
+                    write!(f, ", delete {}", site::format_rule_count(*rules))
+                }
             }
-            Self::Website { bucket, site: Some(Documents { index, error }), .. } => {
+            Self::Website { bucket, site: Some(WebsiteDocuments { index, error }), .. } => {
                 write!(f, "~ bucket {bucket}: enable website")?;
                 index.as_ref().map_or(Ok(()), |index| write!(f, ", index {index}"))?;
                 error.as_ref().map_or(Ok(()), |error| write!(f, ", error document {error}"))
@@ -154,187 +158,213 @@ impl fmt::Display for Change {
                 }
             }
             Self::Allow { bucket, key, permissions } => {
-                write!(f, "~ bucket {bucket}: allow {key} to {}", granted(*permissions))
+                write!(f, "~ bucket {bucket}: allow {key} to {}", format_permissions(*permissions))
             }
             Self::Deny { bucket, key, permissions } => {
-                write!(f, "- bucket {bucket}: revoke from {key}: {}", granted(*permissions))
+                write!(
+                    f,
+                    "- bucket {bucket}: revoke from {key}: {}",
+                    format_permissions(*permissions)
+                )
             }
         }
     }
 }
 
 /// The changes, in a valid order.
-pub fn changes(wanted: &DesiredState, found: &Found) -> Result<Vec<Change>, Failure> {
-    let mut changes = layout(wanted, found)?;
+pub fn plan_changes(
+    wanted: &DesiredState,
+    current: &CurrentState,
+) -> Result<Vec<ApplyChange>, Failure> {
+    let mut changes = plan_layout(wanted, current)?;
     for (name, key) in &wanted.keys {
-        let there = found.keys.get(name);
-        match (there, &key.import) {
+        let existing = current.keys.get(name);
+        match (existing, &key.import) {
             (Some(_), _) => {}
-            (None, None) => changes.push(Change::MakeKey { key: name.clone() }),
-            (None, Some((id, secret_file))) => changes.push(Change::ImportKey {
+            (None, None) => changes.push(ApplyChange::MakeKey { key: name.clone() }),
+            (None, Some((id, secret_file))) => changes.push(ApplyChange::ImportKey {
                 key: name.clone(),
                 id: id.clone(),
                 secret_file: secret_file.clone(),
             }),
         }
-        let may = there.is_some_and(|key| key["permissions"]["createBucket"] == true);
+        let may = existing.is_some_and(|key| key["permissions"]["createBucket"] == true);
         if let Some(allow) = key.create_bucket.filter(|allow| *allow != may) {
-            changes.push(Change::CreateBucket { key: name.clone(), allow });
+            changes.push(ApplyChange::CreateBucket { key: name.clone(), allow });
         }
-        let at = there.and_then(|key| key["expiration"].as_str());
+        let at = existing.and_then(|key| key["expiration"].as_str());
         let at = at.and_then(|at| date::parse_iso8601(at.as_bytes()));
         if let Some(expires) = key.expires.filter(|expires| *expires != at) {
-            let expiration = expires.map(|at| date::iso8601(at).replace(".000Z", "Z"));
-            changes.push(Change::Expiry { key: name.clone(), expiration });
+            let expiration = expires.map(|at| date::to_iso8601(at).replace(".000Z", "Z"));
+            changes.push(ApplyChange::Expiry { key: name.clone(), expiration });
         }
     }
     for (name, bucket) in &wanted.buckets {
-        for key in bucket.keys() {
-            if !wanted.keys.contains_key(key) && !found.keys.contains_key(key) {
+        for key in bucket.key_names() {
+            if !wanted.keys.contains_key(key) && !current.keys.contains_key(key) {
                 return Err(Failure::Failed(format!(
                     "bucket {name} refers to the unknown key {key}; add [keys.{key}] to the file"
                 )));
             }
         }
-        changes.extend(bucket_changes(name, bucket, found)?);
+        changes.extend(plan_bucket(name, bucket, current)?);
     }
     Ok(changes)
 }
 
-fn bucket_changes(name: &str, wanted: &Bucket, all: &Found) -> Result<Vec<Change>, Failure> {
+fn plan_bucket(
+    name: &str,
+    wanted: &DesiredBucket,
+    all: &CurrentState,
+) -> Result<Vec<ApplyChange>, Failure> {
     let mut changes = Vec::new();
     let name = name.to_owned();
     let nothing = Value::Null;
-    let found = all.buckets.get(&name).unwrap_or(&nothing);
-    if found.is_null() {
-        changes.push(Change::MakeBucket { bucket: name.clone() });
+    let current = all.buckets.get(&name).unwrap_or(&nothing);
+    if current.is_null() {
+        changes.push(ApplyChange::MakeBucket { bucket: name.clone() });
     }
     for alias in &wanted.aliases {
-        if !list(&found["globalAliases"]).iter().any(|there| there == alias.as_str()) {
-            changes.push(Change::Alias { bucket: name.clone(), alias: alias.clone() });
+        if !as_list(&current["globalAliases"]).iter().any(|existing| existing == alias.as_str()) {
+            changes.push(ApplyChange::Alias { bucket: name.clone(), alias: alias.clone() });
         }
     }
     for (key, names) in &wanted.local_aliases {
-        let grant = grant(found, all.keys.get(key));
-        let has = grant.map(|grant| list(&grant["bucketLocalAliases"])).unwrap_or_default();
+        let grant = find_grant(current, all.keys.get(key));
+        let has = grant.map(|grant| as_list(&grant["bucketLocalAliases"])).unwrap_or_default();
         for alias in names.iter().filter(|name| !has.iter().any(|has| has == name.as_str())) {
             let (bucket, key, alias) = (name.clone(), key.clone(), alias.clone());
-            changes.push(Change::LocalAlias { bucket, key, alias });
+            changes.push(ApplyChange::LocalAlias { bucket, key, alias });
         }
     }
-    let there = |field: &str| found["quotas"][field].as_u64();
-    let quotas = (there("maxSize"), there("maxObjects"));
+    let existing = |field: &str| current["quotas"][field].as_u64();
+    let quotas = (existing("maxSize"), existing("maxObjects"));
     let max_size = wanted.max_size.unwrap_or(quotas.0);
     let max_objects = wanted.max_objects.unwrap_or(quotas.1);
     if (max_size, max_objects) != quotas {
-        changes.push(Change::Quotas { bucket: name.clone(), max_size, max_objects });
+        changes.push(ApplyChange::Quotas { bucket: name.clone(), max_size, max_objects });
     }
-    let config = &found["websiteConfig"];
-    let site = (found["websiteAccess"] == true).then(|| Documents::of(config));
+    let config = &current["websiteConfig"];
+    let site = (current["websiteAccess"] == true).then(|| WebsiteDocuments::from_config(config));
     let website = wanted.website.as_ref();
-    let website = website.map(|site| site.as_ref().map(|site| Documents::filled(site, config)));
+    let website =
+        website.map(|site| site.as_ref().map(|site| WebsiteDocuments::merge(site, config)));
     if let Some(wanted) = website.filter(|wanted| *wanted != site) {
-        if let (Some(_), Some(host)) = (&wanted, site::moved(config)) {
+        if let (Some(_), Some(host)) = (&wanted, site::find_redirect_all(config)) {
             return Err(Failure::Failed(format!(
                 "the website {name} redirects all requests to {host}. Remove the redirect first: mews bucket website {name} --deny"
             )));
         }
-        let rules = site::rules(config);
-        changes.push(Change::Website { bucket: name.clone(), site: wanted, rules });
+        let rules = site::count_rules(config);
+        changes.push(ApplyChange::Website { bucket: name.clone(), site: wanted, rules });
     }
-    let public = (found["publicRead"]["enabled"] == true).then(|| {
-        let prefixes = list(&found["publicRead"]["prefixes"]).iter();
-        prefixes.map(text).collect::<BTreeSet<_>>()
+    let public = (current["publicRead"]["enabled"] == true).then(|| {
+        let prefixes = as_list(&current["publicRead"]["prefixes"]).iter();
+        prefixes.map(to_text).collect::<BTreeSet<_>>()
     });
     if let Some(prefixes) = wanted.public.clone().filter(|wanted| *wanted != public) {
-        changes.push(Change::Public { bucket: name.clone(), prefixes });
+        changes.push(ApplyChange::Public { bucket: name.clone(), prefixes });
     }
     for (key, may) in &wanted.allow {
-        changes.extend(permissions(&name, key, *may, grant(found, all.keys.get(key))));
+        changes.extend(plan_permissions(&name, key, *may, find_grant(current, all.keys.get(key))));
     }
     Ok(changes)
 }
 
 /// The bucket's entry for a key.
-fn grant<'a>(bucket: &'a Value, key: Option<&Value>) -> Option<&'a Value> {
+fn find_grant<'a>(bucket: &'a Value, key: Option<&Value>) -> Option<&'a Value> {
     let id = &key?["accessKeyId"];
-    list(&bucket["keys"]).iter().find(|grant| grant["accessKeyId"] == *id)
+    as_list(&bucket["keys"]).iter().find(|grant| grant["accessKeyId"] == *id)
 }
 
 /// The permissions to grant to a key, and those to revoke.
-fn permissions(bucket: &str, key: &str, may: [bool; 3], grant: Option<&Value>) -> Vec<Change> {
+fn plan_permissions(
+    bucket: &str,
+    key: &str,
+    desired: [bool; 3],
+    grant: Option<&Value>,
+) -> Vec<ApplyChange> {
     let has = PERMISSIONS.map(|what| grant.is_some_and(|it| it["permissions"][what] == true));
-    let gets = std::array::from_fn(|at| may[at] && !has[at]);
-    let prefixes = grant.map(|it| list(&it["prefixes"])).unwrap_or_default();
+    let to_grant = std::array::from_fn(|at| desired[at] && !has[at]);
+    let prefixes = grant.map(|it| as_list(&it["prefixes"])).unwrap_or_default();
     let has_in_part = PERMISSIONS.map(|what| prefixes.iter().any(|it| it[what] == true));
-    let loses = std::array::from_fn(|at| (has[at] || has_in_part[at]) && !may[at]);
+    let to_revoke = std::array::from_fn(|at| (has[at] || has_in_part[at]) && !desired[at]);
     let (bucket, key) = (bucket.to_owned(), key.to_owned());
     let mut changes = Vec::new();
-    if gets != [false; 3] {
-        changes.push(Change::Allow { bucket: bucket.clone(), key: key.clone(), permissions: gets });
+    if to_grant != [false; 3] {
+        changes.push(ApplyChange::Allow {
+            bucket: bucket.clone(),
+            key: key.clone(),
+            permissions: to_grant,
+        });
     }
-    if loses != [false; 3] {
-        changes.push(Change::Deny { bucket, key, permissions: loses });
+    if to_revoke != [false; 3] {
+        changes.push(ApplyChange::Deny { bucket, key, permissions: to_revoke });
     }
     changes
 }
 
-fn layout(wanted: &DesiredState, found: &Found) -> Result<Vec<Change>, Failure> {
-    let nodes = find::nodes_of(&found.status);
+fn plan_layout(wanted: &DesiredState, current: &CurrentState) -> Result<Vec<ApplyChange>, Failure> {
+    let nodes = find::list_nodes(&current.status);
     let mut changes = Vec::new();
     for (name, role) in &wanted.nodes {
-        let id = find::one(find::NODES, &nodes, name)?.id.clone();
-        let there = list(&found.layout["roles"]).iter().find(|role| role["id"] == id.as_str());
-        if there.is_none_or(|there| !same(there, role)) {
-            let Role { zone, capacity, tags } = role.clone();
-            changes.push(Change::Role { id, zone, capacity, tags });
+        let id = find::by_prefix(find::NODES, &nodes, name)?.id.clone();
+        let existing =
+            as_list(&current.layout["roles"]).iter().find(|role| role["id"] == id.as_str());
+        if existing.is_none_or(|existing| !is_same_role(existing, role)) {
+            let DesiredRole { zone, capacity, tags } = role.clone();
+            changes.push(ApplyChange::Role { id, zone, capacity, tags });
         }
     }
-    let there = &found.layout["parameters"];
-    let copies = wanted.replication_factor.filter(|it| there["replicationFactor"] != *it);
+    let existing = &current.layout["parameters"];
+    let copies = wanted.replication_factor.filter(|it| existing["replicationFactor"] != *it);
     let zones = wanted.zone_redundancy.map(|zones| match zones {
         None => json!("maximum"),
         Some(least) => json!({ "atLeast": least }),
     });
-    let zones = zones.filter(|zones| there["zoneRedundancy"] != *zones);
+    let zones = zones.filter(|zones| existing["zoneRedundancy"] != *zones);
     if copies.is_some() || zones.is_some() {
-        changes.push(Change::Parameters { replication_factor: copies, zone_redundancy: zones });
+        changes
+            .push(ApplyChange::Parameters { replication_factor: copies, zone_redundancy: zones });
     }
-    strangers(&changes, &found.layout)?;
+    check_staged_changes(&changes, &current.layout)?;
     Ok(changes)
 }
 
-fn same(there: &Value, role: &Role) -> bool {
-    there["zone"] == role.zone.as_str()
-        && there["capacity"].as_u64() == role.capacity
-        && words(&there["tags"]) == role.tags.join(", ")
+fn is_same_role(existing: &Value, role: &DesiredRole) -> bool {
+    existing["zone"] == role.zone.as_str()
+        && existing["capacity"].as_u64() == role.capacity
+        && join_list(&existing["tags"]) == role.tags.join(", ")
 }
 
 /// Fails if there are staged changes that the file does not contain, because they would be applied too.
-fn strangers(changes: &[Change], layout: &Value) -> Result<(), Failure> {
+fn check_staged_changes(changes: &[ApplyChange], layout: &Value) -> Result<(), Failure> {
     let ours = |staged: &Value| {
         changes.iter().any(|change| match change {
-            Change::Role { id, zone, capacity, tags } => {
-                let role = Role { zone: zone.clone(), capacity: *capacity, tags: tags.clone() };
-                staged["id"] == id.as_str() && staged["remove"] != true && same(staged, &role)
+            ApplyChange::Role { id, zone, capacity, tags } => {
+                let role =
+                    DesiredRole { zone: zone.clone(), capacity: *capacity, tags: tags.clone() };
+                staged["id"] == id.as_str()
+                    && staged["remove"] != true
+                    && is_same_role(staged, &role)
             }
-            Change::Parameters { .. }
-            | Change::MakeKey { .. }
-            | Change::ImportKey { .. }
-            | Change::CreateBucket { .. }
-            | Change::Expiry { .. }
-            | Change::MakeBucket { .. }
-            | Change::Alias { .. }
-            | Change::LocalAlias { .. }
-            | Change::Quotas { .. }
-            | Change::Website { .. }
-            | Change::Public { .. }
-            | Change::Allow { .. }
-            | Change::Deny { .. } => false,
+            ApplyChange::Parameters { .. }
+            | ApplyChange::MakeKey { .. }
+            | ApplyChange::ImportKey { .. }
+            | ApplyChange::CreateBucket { .. }
+            | ApplyChange::Expiry { .. }
+            | ApplyChange::MakeBucket { .. }
+            | ApplyChange::Alias { .. }
+            | ApplyChange::LocalAlias { .. }
+            | ApplyChange::Quotas { .. }
+            | ApplyChange::Website { .. }
+            | ApplyChange::Public { .. }
+            | ApplyChange::Allow { .. }
+            | ApplyChange::Deny { .. } => false,
         })
     };
-    let sets = changes.iter().any(|change| matches!(change, Change::Parameters { .. }));
-    let staged = list(&layout["stagedRoleChanges"]);
+    let sets = changes.iter().any(|change| matches!(change, ApplyChange::Parameters { .. }));
+    let staged = as_list(&layout["stagedRoleChanges"]);
     if staged.iter().all(ours) && (sets || layout["stagedParameters"].is_null()) {
         return Ok(());
     }
@@ -367,19 +397,19 @@ mod tests {
         allow = { phone = ["read", "write"] }
     "#;
 
-    fn status() -> Value {
+    fn one_node_status() -> Value {
         json!({ "nodes": [{ "id": "1f".repeat(32), "hostname": "attic" }] })
     }
 
-    fn said(found: &Found) -> Vec<String> {
-        let wanted = file::read(FILE).expect("it is right");
-        let changes = changes(&wanted, found).expect("they can be made");
-        changes.iter().map(Change::to_string).collect()
+    fn planned_lines(current: &CurrentState) -> Vec<String> {
+        let wanted = file::parse_state(FILE).expect("it is right");
+        let changes = plan_changes(&wanted, current).expect("they can be made");
+        changes.iter().map(ApplyChange::to_string).collect()
     }
 
     #[test]
-    fn everything_is_made_where_nothing_is() {
-        let found = Found { status: status(), ..Found::default() };
+    fn empty_cluster_gets_every_change() {
+        let current = CurrentState { status: one_node_status(), ..CurrentState::default() };
         let expected = [
             "~ node 1f1f1f1f1f1f1f1f: zone home, 1 TB",
             "~ layout: 3 copies in at least 2 zones",
@@ -394,10 +424,10 @@ mod tests {
             "~ bucket photos: public read access to objects with the prefix doc/, img/",
             "~ bucket photos: allow phone to read, write",
         ];
-        assert_eq!(said(&found), expected);
+        assert_eq!(planned_lines(&current), expected);
     }
 
-    fn as_wanted() -> Found {
+    fn matching_state() -> CurrentState {
         let key = json!({
             "accessKeyId": "GK1", "permissions": { "createBucket": true },
             "expiration": "2030-01-31T00:00:00Z",
@@ -420,23 +450,23 @@ mod tests {
             }],
             "stagedRoleChanges": [], "stagedParameters": null,
         });
-        Found {
+        CurrentState {
             keys: [("phone".to_owned(), key)].into(),
             buckets: [("photos".to_owned(), bucket)].into(),
-            status: status(),
+            status: one_node_status(),
             layout,
         }
     }
 
     #[test]
-    fn nothing_changes_where_all_is_as_wanted() {
-        assert_eq!(said(&as_wanted()), [""; 0]);
+    fn matching_cluster_gets_no_changes() {
+        assert_eq!(planned_lines(&matching_state()), [""; 0]);
     }
 
     #[test]
-    fn only_what_differs_changes_and_what_is_not_named_stays() {
-        let mut found = as_wanted();
-        let bucket = found.buckets.get_mut("photos").expect("it is there");
+    fn only_differences_change_and_omitted_settings_stay() {
+        let mut current = matching_state();
+        let bucket = current.buckets.get_mut("photos").expect("it is there");
         bucket["keys"][0]["permissions"] = json!({ "read": true, "write": false, "owner": true });
         bucket["quotas"]["maxSize"] = Value::Null;
         let expected = [
@@ -444,17 +474,18 @@ mod tests {
             "~ bucket photos: allow phone to write",
             "- bucket photos: revoke from phone: own",
         ];
-        assert_eq!(said(&found), expected);
+        assert_eq!(planned_lines(&current), expected);
     }
 
     #[test]
-    fn what_is_public_is_exactly_what_the_file_names() {
-        let said = |file: &str, there: Value| {
-            let wanted = file::read(&format!("[buckets.photos]\n{file}\n")).expect("it is right");
-            let mut found = as_wanted();
-            found.buckets.get_mut("photos").expect("it is there")["publicRead"] = there;
-            let changes = changes(&wanted, &found).expect("they can be made");
-            changes.iter().map(Change::to_string).collect::<Vec<_>>()
+    fn public_prefixes_are_replaced_by_those_in_the_file() {
+        let said = |file: &str, existing: Value| {
+            let wanted =
+                file::parse_state(&format!("[buckets.photos]\n{file}\n")).expect("it is right");
+            let mut current = matching_state();
+            current.buckets.get_mut("photos").expect("it is there")["publicRead"] = existing;
+            let changes = plan_changes(&wanted, &current).expect("they can be made");
+            changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>()
         };
         let parts = || json!({ "enabled": true, "prefixes": ["doc/", "img/"] });
         let nothing = || json!({ "enabled": false, "prefixes": [] });
@@ -475,15 +506,16 @@ mod tests {
     }
 
     #[test]
-    fn a_website_keeps_the_documents_that_are_not_named() {
-        let mut found = as_wanted();
-        let bucket = found.buckets.get_mut("photos").expect("it is there");
+    fn website_keeps_documents_that_the_file_omits() {
+        let mut current = matching_state();
+        let bucket = current.buckets.get_mut("photos").expect("it is there");
         bucket["websiteConfig"] =
             json!({ "indexDocument": "main.html", "errorDocument": "oops.html" });
         let said = |website: &str| {
-            let wanted = file::read(&format!("[buckets.photos]\nwebsite = {website}\n"));
-            let changes = changes(&wanted.expect("it is right"), &found).expect("they can be made");
-            changes.iter().map(Change::to_string).collect::<Vec<_>>()
+            let wanted = file::parse_state(&format!("[buckets.photos]\nwebsite = {website}\n"));
+            let changes =
+                plan_changes(&wanted.expect("it is right"), &current).expect("they can be made");
+            changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>()
         };
         assert_eq!(said("true"), [""; 0]);
         assert_eq!(said("{ index = \"main.html\" }"), [""; 0]);
@@ -496,49 +528,49 @@ mod tests {
     }
 
     #[test]
-    fn a_website_keeps_its_rules_unless_it_is_none_any_more() {
-        let mut found = as_wanted();
-        let bucket = found.buckets.get_mut("photos").expect("it is there");
+    fn routing_rules_are_deleted_only_when_website_is_disabled() {
+        let mut current = matching_state();
+        let bucket = current.buckets.get_mut("photos").expect("it is there");
         bucket["websiteConfig"]["routingRules"] = json!([{}, {}]);
-        assert_eq!(said(&found), [""; 0]);
-        let wanted = file::read("[buckets.photos]\nwebsite = false\n").expect("it is right");
-        let changes = changes(&wanted, &found).expect("they can be made");
+        assert_eq!(planned_lines(&current), [""; 0]);
+        let wanted = file::parse_state("[buckets.photos]\nwebsite = false\n").expect("it is right");
+        let changes = plan_changes(&wanted, &current).expect("they can be made");
         let expected = "- bucket photos: disable website, delete 2 routing rules";
-        assert_eq!(changes.iter().map(Change::to_string).collect::<Vec<_>>(), [expected]);
+        assert_eq!(changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>(), [expected]);
     }
 
     #[test]
-    fn a_redirect_of_everything_is_not_ended_by_a_file() {
+    fn apply_refuses_to_replace_a_redirect_all_website() {
         let site = "[buckets.photos]\nwebsite = { index = \"index.html\" }\n";
-        let wanted = file::read(site).expect("it is right");
-        let mut found = as_wanted();
-        let bucket = found.buckets.get_mut("photos").expect("it is there");
+        let wanted = file::parse_state(site).expect("it is right");
+        let mut current = matching_state();
+        let bucket = current.buckets.get_mut("photos").expect("it is there");
         let all = json!({ "HostName": "o.example" });
         bucket["websiteConfig"] = json!({ "indexDocument": "", "redirectAllRequestsTo": all });
-        let Err(Failure::Failed(text)) = changes(&wanted, &found) else { panic!("ended") };
+        let Err(Failure::Failed(text)) = plan_changes(&wanted, &current) else { panic!("ended") };
         assert!(text.contains("mews bucket website photos --deny"), "{text}");
     }
 
     #[test]
-    fn what_somebody_else_has_staged_is_not_applied_along_with_it() {
-        let wanted = file::read(FILE).expect("it is right");
-        let mut found = as_wanted();
-        found.layout["stagedRoleChanges"] = json!([{ "id": "22", "remove": true }]);
-        let Err(Failure::Failed(text)) = changes(&wanted, &found) else { panic!("applied") };
+    fn apply_refuses_unrelated_staged_layout_changes() {
+        let wanted = file::parse_state(FILE).expect("it is right");
+        let mut current = matching_state();
+        current.layout["stagedRoleChanges"] = json!([{ "id": "22", "remove": true }]);
+        let Err(Failure::Failed(text)) = plan_changes(&wanted, &current) else { panic!("applied") };
         assert!(text.contains("other staged changes"), "{text}");
         // Changes that an interrupted `mews apply` has staged are accepted.
-        found.layout["roles"] = json!([]);
-        found.layout["stagedRoleChanges"] = json!([{
+        current.layout["roles"] = json!([]);
+        current.layout["stagedRoleChanges"] = json!([{
             "id": "1f".repeat(32), "zone": "home", "capacity": 1_000_000_000_000_u64, "tags": [],
         }]);
-        assert!(changes(&wanted, &found).is_ok());
+        assert!(plan_changes(&wanted, &current).is_ok());
     }
 
     #[test]
-    fn a_key_that_is_nowhere_is_a_mistake() {
-        let wanted = file::read("[buckets.b]\nallow = { ghost = [\"read\"] }\n");
+    fn grant_to_an_unknown_key_is_an_error() {
+        let wanted = file::parse_state("[buckets.b]\nallow = { ghost = [\"read\"] }\n");
         let wanted = wanted.expect("it is right");
-        let Err(Failure::Failed(text)) = changes(&wanted, &Found::default()) else {
+        let Err(Failure::Failed(text)) = plan_changes(&wanted, &CurrentState::default()) else {
             panic!("made")
         };
         assert!(text.contains("add [keys.ghost]"), "{text}");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::admin::value::span;
+use crate::admin::value::parse_duration;
 
 /// Manage buckets: permissions, aliases, quotas, websites.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -13,7 +13,7 @@ use crate::admin::value::span;
     name = "bucket",
     example = "  {command_name} create photos\n  {command_name} allow photos --key phone --read --write\n  {command_name} set-quotas photos --max-size 200G"
 )]
-pub struct Bucket {
+pub struct BucketArgs {
     #[argh(subcommand)]
     pub command: BucketCommand,
 }
@@ -251,7 +251,7 @@ pub struct BucketCleanup {
         option,
         arg_name = "duration",
         default = "Duration::from_secs(86_400)",
-        from_str_fn(span)
+        from_str_fn(parse_duration)
     )]
     pub older_than: Duration,
 }

@@ -2,47 +2,50 @@
 
 use serde_json::{Value, json};
 
-use super::{args::BucketPublic, show, update};
+use super::{args::BucketPublic, show, update_bucket};
 use crate::{
     admin::{
-        Client, Done, Failure, find,
-        value::{list, text, words},
+        Client, Failure, Output, find,
+        value::{as_list, join_list, to_text},
     },
     page::Page,
 };
 
-const OBJECT_ACLS: &str = "objects with a public ACL of their own are readable";
+const OBJECT_ACL_NOTE: &str = "objects with a public ACL of their own are readable";
 
-pub fn change_public_access(client: &Client, args: &BucketPublic) -> Result<Done, Failure> {
+pub fn change_public_access(client: &Client, args: &BucketPublic) -> Result<Output, Failure> {
     let (resolve, change): (fn(_, _) -> _, _) = match (args.read, args.off, args.all) {
         (true, false, false) => {
             (find::bucket_for_grant, json!({ "enabled": true, "prefixes": args.prefix }))
         }
-        (false, true, _) if args.prefix.is_empty() => (find::bucket, json!({ "enabled": false })),
+        (false, true, _) if args.prefix.is_empty() => {
+            (find::bucket_id, json!({ "enabled": false }))
+        }
         _ => {
             let reason = "use either --read, with optional --prefix, or --off, with optional --all";
             return Err(Failure::Usage(reason.to_owned()));
         }
     };
     if args.all {
-        return close_all(client, &args.bucket);
+        return close_public_access(client, &args.bucket);
     }
-    let json = update(client, &resolve(client, &args.bucket)?, &json!({ "publicRead": change }))?;
-    Ok(Done::new(json, |bucket| describe_change(bucket, args.off)))
+    let json =
+        update_bucket(client, &resolve(client, &args.bucket)?, &json!({ "publicRead": change }))?;
+    Ok(Output::new(json, |bucket| describe_change(bucket, args.off)))
 }
 
 fn describe_change(bucket: &Value, is_off: bool) -> Page {
-    let name = show::name(bucket);
+    let name = show::display_name(bucket);
     let is_public = bucket["publicAccess"]["isPublic"].as_bool();
     if is_off && is_public == Some(true) {
         let page = Page::new().line(format!("Removed the public prefixes of bucket {name}."));
-        return page.then(warn_if_public(bucket));
+        return page.append(warn_if_public(bucket));
     }
     let page = Page::new()
         .line(format!("Public read access to bucket {name}: {}.", describe_prefixes(bucket)));
     match (is_off, is_public) {
         (true, _) if bucket["publicAccess"]["objectAcls"] == true => {
-            page.line(format!("Still, {OBJECT_ACLS}; --all ends that, too."))
+            page.line(format!("Still, {OBJECT_ACL_NOTE}; --all ends that, too."))
         }
         (false, Some(false)) => page.warning(
             "This has no effect while the public access block of the bucket has RestrictPublicBuckets.",
@@ -52,16 +55,16 @@ fn describe_change(bucket: &Value, is_off: bool) -> Page {
 }
 
 /// This deletes settings, so it needs the full name.
-fn close_all(client: &Client, wanted: &str) -> Result<Done, Failure> {
-    let id = find::exactly(find::BUCKETS, &find::buckets(client)?, wanted)?.id.clone();
+fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure> {
+    let id = find::by_full_name(find::BUCKETS, &find::list_buckets(client)?, wanted)?.id.clone();
     let before = client.get("GetBucketInfo", &[("id", &id)])?;
-    let json = update(client, &id, &json!({ "closePublicAccess": true }))?;
+    let json = update_bucket(client, &id, &json!({ "closePublicAccess": true }))?;
     let closed = list_openings(&before).into_iter().map(|opening| format!("Closed: {opening}."));
     let page = closed.fold(Page::new(), Page::line);
-    let page = page.line(format!("Bucket {} is private.", show::name(&json))).line(
+    let page = page.line(format!("Bucket {} is private.", show::display_name(&json))).line(
         "Public ACLs are ignored from now on. To undo that, delete the public access block of the bucket with an S3 client.",
     );
-    Ok(Done::said(json, page))
+    Ok(Output::with_page(json, page))
 }
 
 /// Warns of the public access that remains after one setting was disabled.
@@ -78,13 +81,16 @@ pub fn warn_if_public(bucket: &Value) -> Page {
 }
 
 fn list_openings(bucket: &Value) -> Vec<String> {
-    list(&bucket["publicAccess"]["openings"]).iter().map(|opening| text(&opening["text"])).collect()
+    as_list(&bucket["publicAccess"]["openings"])
+        .iter()
+        .map(|opening| to_text(&opening["text"]))
+        .collect()
 }
 
 /// For `bucket list`. Earlier releases lack the field.
-pub fn summarize(bucket: &Value) -> String {
-    let openings = list(&bucket["publicAccess"]["openings"]).iter();
-    let settings: Vec<String> = openings.map(|opening| text(&opening["setting"])).collect();
+pub fn summarize_access(bucket: &Value) -> String {
+    let openings = as_list(&bucket["publicAccess"]["openings"]).iter();
+    let settings: Vec<String> = openings.map(|opening| to_text(&opening["setting"])).collect();
     match bucket["publicAccess"]["isPublic"].as_bool() {
         Some(true) => format!("yes ({})", settings.join(", ")),
         Some(false) => "no".to_owned(),
@@ -93,11 +99,11 @@ pub fn summarize(bucket: &Value) -> String {
 }
 
 /// For `bucket info`.
-pub fn describe(bucket: &Value) -> String {
+pub fn describe_access(bucket: &Value) -> String {
     let public = &bucket["publicAccess"];
     match public["isPublic"].as_bool() {
         Some(true) => format!("yes: {}", list_openings(bucket).join("; ")),
-        Some(false) if public["objectAcls"] == true => format!("no, but {OBJECT_ACLS}"),
+        Some(false) if public["objectAcls"] == true => format!("no, but {OBJECT_ACL_NOTE}"),
         Some(false) => "no".to_owned(),
         None => format!("{}, apart from website, policy and ACLs", describe_prefixes(bucket)),
     }
@@ -105,9 +111,9 @@ pub fn describe(bucket: &Value) -> String {
 
 fn describe_prefixes(bucket: &Value) -> String {
     let public = &bucket["publicRead"];
-    match (public["enabled"] == true, list(&public["prefixes"])) {
+    match (public["enabled"] == true, as_list(&public["prefixes"])) {
         (false, _) => "no objects".to_owned(),
         (true, []) => "all objects".to_owned(),
-        (true, _) => format!("objects with the prefix {}", words(&public["prefixes"])),
+        (true, _) => format!("objects with the prefix {}", join_list(&public["prefixes"])),
     }
 }

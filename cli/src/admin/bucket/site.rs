@@ -2,19 +2,19 @@
 
 use serde_json::Value;
 
-use super::show::name;
-use crate::admin::value::{count, list, text};
+use super::show::display_name;
+use crate::admin::value::{as_list, format_count, to_text};
 
 /// Whether a bucket is a website, and its documents, without the rules.
-pub fn summary(bucket: &Value) -> String {
+pub fn summarize_website(bucket: &Value) -> String {
     if bucket["websiteAccess"] != true {
         return "no".to_owned();
     }
     let site = &bucket["websiteConfig"];
-    if let Some(host) = moved(site) {
+    if let Some(host) = find_redirect_all(site) {
         return format!("yes, redirects all requests to {host}");
     }
-    let index = text(&site["indexDocument"]);
+    let index = to_text(&site["indexDocument"]);
     match site["errorDocument"].as_str() {
         None => format!("yes, index {index}"),
         Some(error) => format!("yes, index {index}, error document {error}"),
@@ -22,27 +22,27 @@ pub fn summary(bucket: &Value) -> String {
 }
 
 /// The target of a website that redirects all requests.
-pub fn moved(site: &Value) -> Option<String> {
+pub fn find_redirect_all(site: &Value) -> Option<String> {
     let all = &site["redirectAllRequestsTo"];
-    all["HostName"].as_str().map(|_| address(all))
+    all["HostName"].as_str().map(|_| format_redirect_host(all))
 }
 
-pub fn rules(site: &Value) -> usize {
-    list(&site["routingRules"]).len()
+pub fn count_rules(site: &Value) -> usize {
+    as_list(&site["routingRules"]).len()
 }
 
-pub fn many(rules: usize) -> String {
-    count(&rules.into(), "routing rule", "routing rules")
+pub fn format_rule_count(rules: usize) -> String {
+    format_count(&rules.into(), "routing rule", "routing rules")
 }
 
 /// The effect of each routing rule, in order. The first match applies.
 pub fn rule_rows(bucket: &Value) -> Vec<Vec<String>> {
-    let rules = list(&bucket["websiteConfig"]["routingRules"]).iter().enumerate();
-    rules.map(|(at, rule)| vec![format!("rule {}", at + 1), told(rule)]).collect()
+    let rules = as_list(&bucket["websiteConfig"]["routingRules"]).iter().enumerate();
+    rules.map(|(at, rule)| vec![format!("rule {}", at + 1), format_rule(rule)]).collect()
 }
 
 /// One rule, such as `docs/...: redirect to /documents/... (301)`.
-fn told(rule: &Value) -> String {
+fn format_rule(rule: &Value) -> String {
     let (condition, redirect) = (&rule["Condition"], &rule["Redirect"]);
     let keys = match condition["KeyPrefixEquals"].as_str() {
         None | Some("") => "all requests".to_owned(),
@@ -58,12 +58,12 @@ fn told(rule: &Value) -> String {
         (None, Some(prefix)) => Some(format!("{prefix}...")),
         (None, None) => None,
     };
-    let code = text(&redirect["HttpRedirectCode"]);
+    let code = to_text(&redirect["HttpRedirectCode"]);
     if matches!(code.as_str(), "200" | "404") {
         let key = key.unwrap_or_else(|| "the same object".to_owned());
         return format!("{which}: serve {key} ({code})");
     }
-    let host = address(redirect);
+    let host = format_redirect_host(redirect);
     match key {
         Some(key) => format!("{which}: redirect to {host}/{key} ({code})"),
         None => format!("{which}: redirect to {host}, same key ({code})"),
@@ -71,7 +71,7 @@ fn told(rule: &Value) -> String {
 }
 
 /// The protocol and host of a redirect, as far as they are set.
-fn address(target: &Value) -> String {
+fn format_redirect_host(target: &Value) -> String {
     match (target["Protocol"].as_str(), target["HostName"].as_str()) {
         (None, host) => host.unwrap_or_default().to_owned(),
         (Some(protocol), Some(host)) => format!("{protocol}://{host}"),
@@ -80,17 +80,17 @@ fn address(target: &Value) -> String {
 }
 
 /// The effects of a change of website settings, in sentences.
-pub fn changed(bucket: &Value, before: &Value) -> String {
-    let name = name(bucket);
-    match (bucket["websiteAccess"] == true, rules(before)) {
+pub fn describe_change(bucket: &Value, before: &Value) -> String {
+    let name = display_name(bucket);
+    match (bucket["websiteAccess"] == true, count_rules(before)) {
         (true, 0) => format!("Website hosting for bucket {name}: enabled."),
         (true, rules) => {
-            let rules = many(rules);
+            let rules = format_rule_count(rules);
             format!("Website hosting for bucket {name}: enabled, {rules} kept.")
         }
         (false, 0) => format!("Website hosting for bucket {name}: disabled."),
         (false, rules) => {
-            let rules = many(rules);
+            let rules = format_rule_count(rules);
             format!("Website hosting for bucket {name}: disabled, {rules} deleted.")
         }
     }
@@ -102,12 +102,12 @@ mod tests {
 
     use super::*;
 
-    fn site(config: Value) -> Value {
+    fn website_bucket(config: Value) -> Value {
         json!({ "globalAliases": ["photos"], "websiteAccess": true, "websiteConfig": config })
     }
 
     #[test]
-    fn a_rule_is_told_in_words() {
+    fn routing_rules_are_formatted_as_text() {
         for (rule, expected) in [
             (
                 json!({
@@ -142,7 +142,7 @@ mod tests {
                 "all requests: redirect to https://(same host), same key (301)",
             ),
         ] {
-            assert_eq!(told(&rule), expected);
+            assert_eq!(format_rule(&rule), expected);
         }
     }
 
@@ -150,30 +150,33 @@ mod tests {
     fn rules_are_numbered_in_their_order() {
         let rule =
             |key: &str| json!({ "Redirect": { "ReplaceKeyWith": key, "HttpRedirectCode": 301 } });
-        let rows = rule_rows(&site(json!({ "routingRules": [rule("a"), rule("b")] })));
+        let rows = rule_rows(&website_bucket(json!({ "routingRules": [rule("a"), rule("b")] })));
         assert_eq!(rows[1], ["rule 2", "all requests: redirect to /b (301)"]);
         assert_eq!(rule_rows(&json!({ "websiteConfig": null })).len(), 0);
     }
 
     #[test]
-    fn a_website_that_redirects_everything_says_where() {
+    fn redirect_all_summary_shows_the_target() {
         let all = json!({ "HostName": "o.example", "Protocol": "https" });
-        let moved = site(json!({ "indexDocument": "", "redirectAllRequestsTo": all }));
-        assert_eq!(summary(&moved), "yes, redirects all requests to https://o.example");
+        let moved = website_bucket(json!({ "indexDocument": "", "redirectAllRequestsTo": all }));
+        assert_eq!(summarize_website(&moved), "yes, redirects all requests to https://o.example");
     }
 
     #[test]
-    fn a_change_says_what_becomes_of_the_rules() {
+    fn website_change_reports_kept_or_deleted_rules() {
         let before = json!({ "routingRules": [{}] });
-        let mut bucket = site(before.clone());
+        let mut bucket = website_bucket(before.clone());
         let kept = "Website hosting for bucket photos: enabled, 1 routing rule kept.";
-        assert_eq!(changed(&bucket, &before), kept);
-        assert_eq!(changed(&bucket, &Value::Null), "Website hosting for bucket photos: enabled.");
+        assert_eq!(describe_change(&bucket, &before), kept);
+        assert_eq!(
+            describe_change(&bucket, &Value::Null),
+            "Website hosting for bucket photos: enabled."
+        );
         bucket["websiteAccess"] = json!(false);
         let several = json!({ "routingRules": [{}, {}] });
         let gone = "Website hosting for bucket photos: disabled, 2 routing rules deleted.";
-        assert_eq!(changed(&bucket, &several), gone);
+        assert_eq!(describe_change(&bucket, &several), gone);
         let none = "Website hosting for bucket photos: disabled.";
-        assert_eq!(changed(&bucket, &Value::Null), none);
+        assert_eq!(describe_change(&bucket, &Value::Null), none);
     }
 }

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Family {
     pub name: &'static str,
-    pub kind: Kind,
+    pub kind: MetricKind,
     pub labels: &'static [&'static str],
     /// One line of help.
     pub help: &'static str,
@@ -17,7 +17,7 @@ pub struct Family {
 
 /// The type of a metric in Prometheus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricKind {
     /// Only grows, until the process ends.
     Counter,
     Gauge,
@@ -25,7 +25,7 @@ pub enum Kind {
     Histogram,
 }
 
-impl Kind {
+impl MetricKind {
     fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",
@@ -40,7 +40,7 @@ macro_rules! families {
         $(
             #[doc = $help]
             pub static $id: Family =
-                Family { name: $name, kind: Kind::$kind, labels: &[$($label),*], help: $help };
+                Family { name: $name, kind: MetricKind::$kind, labels: &[$($label),*], help: $help };
         )*
 
         /// In the order of the page.
@@ -160,7 +160,7 @@ families! {
 }
 
 /// All metrics as a table in Markdown, as printed by `mews metrics list`.
-pub fn reference() -> String {
+pub fn format_reference() -> String {
     let mut text = "| name | type | labels | description |\n|---|---|---|---|\n".to_owned();
     for Family { name, kind, labels, help } in ALL {
         let labels: Vec<String> = labels.iter().map(|label| format!("`{label}`")).collect();
@@ -171,12 +171,12 @@ pub fn reference() -> String {
 }
 
 /// The family of a series; a histogram has several series.
-pub fn of_series(series: &str) -> Option<&'static Family> {
+pub fn find_by_series(series: &str) -> Option<&'static Family> {
     ALL.iter().copied().find(|family| {
         let rest = series.strip_prefix(family.name);
         rest.is_some_and(|rest| match family.kind {
-            Kind::Counter | Kind::Gauge => rest.is_empty(),
-            Kind::Histogram => matches!(rest, "_bucket" | "_sum" | "_count"),
+            MetricKind::Counter | MetricKind::Gauge => rest.is_empty(),
+            MetricKind::Histogram => matches!(rest, "_bucket" | "_sum" | "_count"),
         })
     })
 }
@@ -186,26 +186,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_unique_and_ours_follow_the_rules() {
+    fn metric_names_are_unique_and_counters_end_in_total() {
         let mut names: Vec<_> = ALL.iter().map(|family| family.name).collect();
         names.sort_unstable();
         assert!(names.is_sorted_by(|a, b| a < b), "a name stands twice");
         for Family { name, kind, .. } in
             ALL.iter().filter(|family| family.name.starts_with("mews_"))
         {
-            assert_eq!(name.ends_with("_total"), *kind == Kind::Counter, "{name}");
+            assert_eq!(name.ends_with("_total"), *kind == MetricKind::Counter, "{name}");
         }
     }
 
     #[test]
-    fn the_reference_is_what_there_is() {
+    fn metrics_reference_is_up_to_date() {
         let written = include_str!("../../../METRICS.md");
         let (page, _) = written.split_once("\n\n| ").expect("a table after the introduction");
-        mews_golden::check("core/METRICS.md", &format!("{page}\n\n{}", reference()));
+        mews_golden::check("core/METRICS.md", &format!("{page}\n\n{}", format_reference()));
     }
 
     /// The metrics in Garage's reference, which its dashboards use.
-    const GARAGES: &str = "garage_build_info garage_replication_factor garage_local_disk_avail garage_local_disk_total
+    const GARAGE_METRICS: &str = "garage_build_info garage_replication_factor garage_local_disk_avail garage_local_disk_total
         cluster_healthy cluster_available cluster_known_nodes cluster_connected_nodes cluster_storage_nodes
         cluster_storage_nodes_ok cluster_partitions cluster_partitions_quorum cluster_partitions_all_ok
         cluster_layout_node_connected cluster_layout_node_disconnected_time
@@ -225,20 +225,20 @@ mod tests {
         table_sync_items_sent table_sync_items_received";
 
     #[test]
-    fn each_of_garage_s_is_here_or_the_page_says_why_not() {
+    fn garage_metrics_are_exported_or_documented_as_absent() {
         let (page, _) = include_str!("../../../METRICS.md").split_once("\n\n| ").expect("a table");
-        for name in GARAGES.split_whitespace() {
+        for name in GARAGE_METRICS.split_whitespace() {
             let here = ALL.iter().any(|family| family.name == name);
             assert!(here || page.contains(&format!("`{name}`")), "{name}");
         }
     }
 
     #[test]
-    fn a_series_is_found_by_its_name() {
-        assert_eq!(of_series("api_s3_request_duration_bucket"), Some(&API_S3_DURATION));
-        assert_eq!(of_series("api_s3_request_counter"), Some(&API_S3_REQUESTS));
+    fn series_name_resolves_to_its_metric_family() {
+        assert_eq!(find_by_series("api_s3_request_duration_bucket"), Some(&API_S3_DURATION));
+        assert_eq!(find_by_series("api_s3_request_counter"), Some(&API_S3_REQUESTS));
         for none in ["api_s3_request_duration", "api_s3_request_counter_sum", "up"] {
-            assert_eq!(of_series(none), None, "{none}");
+            assert_eq!(find_by_series(none), None, "{none}");
         }
     }
 }

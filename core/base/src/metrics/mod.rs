@@ -25,38 +25,38 @@ use value::{Counter, Gauge, Histogram, Labelled, Seconds, Sizes};
 /// All metrics of a node.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    pub s3: Api,
+    pub s3: ApiMetrics,
     /// Websites, by method.
-    pub web: Api,
-    pub admin: Api,
-    pub blocks: Blocks,
+    pub web: ApiMetrics,
+    pub admin: ApiMetrics,
+    pub blocks: BlockMetrics,
     /// Blocks fetched from other nodes.
-    pub fetches: Fetches,
-    pub events: Events,
+    pub fetches: FetchMetrics,
+    pub events: EventMetrics,
     /// The database's tables, by name.
-    pub tables: Labelled<&'static str, Rows, 32>,
-    pub commits: Commits,
+    pub tables: Labelled<&'static str, TableMetrics, 32>,
+    pub commits: CommitMetrics,
     /// How long tasks wait for the own database and disk, by kind of effect.
     pub storage: Labelled<&'static str, Histogram<Seconds>, 16>,
     /// Requests to other nodes, by kind of effect.
-    pub rpc: Labelled<&'static str, Calls, 16>,
+    pub rpc: Labelled<&'static str, RpcMetrics, 16>,
     /// Blocks that other nodes have fetched from this one, by node.
-    pub sent: Labelled<NodeId, Counter, 64>,
+    pub blocks_sent: Labelled<NodeId, Counter, 64>,
     /// Connections that were not served.
-    pub refused: Refused,
+    pub refused: RefusedConnections,
     /// Panics that were caught.
     pub panics: Counter,
     /// Space in the data directories.
-    pub data: Room,
+    pub data_space: SpaceMetrics,
     /// Space in the metadata directory.
-    pub metadata: Room,
+    pub metadata_space: SpaceMetrics,
 }
 
 /// Requests to one API.
 #[derive(Debug, Default)]
-pub struct Api {
+pub struct ApiMetrics {
     /// By operation, including unsupported ones of S3.
-    pub operations: Labelled<&'static str, Requests, 128>,
+    pub operations: Labelled<&'static str, RequestMetrics, 128>,
     /// Bytes of request bodies.
     pub received: Counter,
     /// Bytes of response bodies.
@@ -65,7 +65,7 @@ pub struct Api {
 
 /// Requests for one operation.
 #[derive(Debug, Default)]
-pub struct Requests {
+pub struct RequestMetrics {
     /// Requests answered.
     pub count: Counter,
     /// Responses with an error, by status.
@@ -74,45 +74,45 @@ pub struct Requests {
     pub duration: Histogram<Seconds>,
 }
 
-impl Api {
-    pub fn answered(&self, operation: &'static str, status: u16, took: Duration) {
-        let requests = self.operations.of(operation);
+impl ApiMetrics {
+    pub fn record_response(&self, operation: &'static str, status: u16, elapsed: Duration) {
+        let requests = self.operations.with_label(operation);
         requests.count.increment();
-        requests.duration.took(took);
+        requests.duration.record_duration(elapsed);
         if status >= 400 {
-            requests.errors.of(status).increment();
+            requests.errors.with_label(status).increment();
         }
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Blocks {
+pub struct BlockMetrics {
     /// Bytes read, as stored.
-    pub read: Counter,
+    pub bytes_read: Counter,
     /// Bytes written, as stored.
-    pub written: Counter,
+    pub bytes_written: Counter,
     /// Duration of a read.
-    pub reading: Histogram<Seconds>,
+    pub read_duration: Histogram<Seconds>,
     /// Time until a group of blocks is durable.
-    pub writing: Histogram<Seconds>,
+    pub write_duration: Histogram<Seconds>,
     /// Blocks in a group.
-    pub group: Histogram<Sizes>,
+    pub group_size: Histogram<Sizes>,
     pub deleted: Counter,
     /// Damaged files that were set aside.
     pub corrupted: Counter,
     /// Blocks that no row counts, as of the last scan of all files.
     pub orphans: Gauge,
     /// Bytes of the buffers for uploads.
-    pub buffers: Gauge,
+    pub buffer_capacity: Gauge,
     /// Bytes of these buffers in use.
-    pub buffered: Gauge,
+    pub buffer_used: Gauge,
 }
 
 /// Blocks fetched from other nodes.
 #[derive(Debug, Default)]
-pub struct Fetches {
+pub struct FetchMetrics {
     /// Blocks checked.
-    pub looked_at: Counter,
+    pub checked: Counter,
     /// Checked blocks that could not be fetched.
     pub failed: Counter,
     /// Checked blocks that were fetched.
@@ -123,14 +123,14 @@ pub struct Fetches {
 
 /// Events for webhooks.
 #[derive(Debug, Default)]
-pub struct Events {
+pub struct EventMetrics {
     pub delivered: Counter,
     /// Deliveries that failed and are repeated.
     pub failed: Counter,
 }
 
 #[derive(Debug, Default)]
-pub struct Rows {
+pub struct TableMetrics {
     /// Reads.
     pub gets: Counter,
     /// Rows to be merged.
@@ -146,7 +146,7 @@ pub struct Rows {
 }
 
 #[derive(Debug, Default)]
-pub struct Commits {
+pub struct CommitMetrics {
     /// Duration of a transaction.
     pub duration: Histogram<Seconds>,
     /// Batches in a transaction.
@@ -155,7 +155,7 @@ pub struct Commits {
 
 /// Requests to other nodes.
 #[derive(Debug, Default)]
-pub struct Calls {
+pub struct RpcMetrics {
     pub count: Counter,
     /// Requests without a timely response.
     pub timeouts: Counter,
@@ -167,10 +167,10 @@ pub struct Calls {
     pub duration: Histogram<Seconds>,
 }
 
-impl Calls {
+impl RpcMetrics {
     /// Records the outcome of a request.
-    pub fn answered(&self, took: Duration, failure: Option<&PeerError>) {
-        self.duration.took(took);
+    pub fn record_reply(&self, elapsed: Duration, failure: Option<&PeerError>) {
+        self.duration.record_duration(elapsed);
         match failure {
             None => {}
             Some(PeerError::TimedOut) => self.timeouts.increment(),
@@ -192,7 +192,7 @@ impl Calls {
 
 /// Connections that were closed before they sent a request.
 #[derive(Debug, Default)]
-pub struct Refused {
+pub struct RefusedConnections {
     /// Over the limit of the S3 API.
     pub s3: Counter,
     /// Over the limit of the websites.
@@ -205,9 +205,9 @@ pub struct Refused {
     pub handshakes: Counter,
 }
 
-impl Refused {
+impl RefusedConnections {
     /// Connections over the limit of an API.
-    pub fn of(&self, api: api::Api) -> &Counter {
+    pub fn for_api(&self, api: api::Api) -> &Counter {
         match api {
             api::Api::S3 => &self.s3,
             api::Api::Web => &self.web,
@@ -218,21 +218,21 @@ impl Refused {
 
 /// Space on some file systems.
 #[derive(Debug, Default)]
-pub struct Room {
+pub struct SpaceMetrics {
     pub available: Gauge,
     /// 0 before the first measurement.
     pub total: Gauge,
 }
 
-impl Room {
-    pub fn measured(&self, available: u64, total: u64) {
+impl SpaceMetrics {
+    pub fn set(&self, available: u64, total: u64) {
         self.available.set(available);
         self.total.set(total);
     }
 }
 
 impl Metrics {
-    pub fn table(&self, table: Table) -> &Rows {
-        self.tables.of(table.name())
+    pub fn table(&self, table: Table) -> &TableMetrics {
+        self.tables.with_label(table.name())
     }
 }

@@ -5,7 +5,7 @@
 use std::fmt::{Display, Write as _};
 
 use super::{
-    family::{Family, Kind},
+    family::{Family, MetricKind},
     value::{Histogram, Scale},
 };
 
@@ -13,16 +13,16 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A page of samples, grouped by family.
 #[derive(Debug, Default)]
-pub struct Page {
+pub struct MetricsPage {
     text: String,
-    last: Option<&'static str>,
+    last_family: Option<&'static str>,
 }
 
-impl Page {
+impl MetricsPage {
     /// Adds a sample, with a value for each of the family's labels. Samples of one family must follow each other.
     pub fn sample(&mut self, family: &'static Family, labels: &[&str], value: impl Display) {
-        self.begin(family);
-        self.line(family, "", (labels, None), value);
+        self.begin_family(family);
+        self.write_line(family, "", (labels, None), value);
     }
 
     /// Adds a sample of 1 for true or 0 for false.
@@ -36,35 +36,35 @@ impl Page {
         labels: &[&str],
         histogram: &Histogram<S>,
     ) {
-        self.begin(family);
+        self.begin_family(family);
         let mut count = 0;
         for (limit, below) in histogram.cumulative() {
-            self.line(family, "_bucket", (labels, Some(limit)), below);
+            self.write_line(family, "_bucket", (labels, Some(limit)), below);
             count = below;
         }
-        self.line(family, "_sum", (labels, None), histogram.sum());
-        self.line(family, "_count", (labels, None), count);
+        self.write_line(family, "_sum", (labels, None), histogram.sum());
+        self.write_line(family, "_count", (labels, None), count);
     }
 
     pub fn finish(self) -> String {
         self.text
     }
 
-    fn begin(&mut self, family: &'static Family) {
-        if self.last == Some(family.name) {
+    fn begin_family(&mut self, family: &'static Family) {
+        if self.last_family == Some(family.name) {
             return;
         }
-        self.last = Some(family.name);
+        self.last_family = Some(family.name);
         let kind = match family.kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
         };
         let (name, help) = (family.name, family.help);
         writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("text grows");
     }
 
-    fn line(
+    fn write_line(
         &mut self,
         family: &Family,
         suffix: &str,
@@ -74,20 +74,20 @@ impl Page {
         assert_eq!(values.len(), family.labels.len(), "labels of {}", family.name);
         write!(self.text, "{}{suffix}", family.name).expect("text grows");
         let labels = family.labels.iter().zip(values).map(|(name, value)| (*name, *value));
-        let mut before = '{';
+        let mut separator = '{';
         for (name, value) in labels.chain(limit.map(|limit| ("le", limit))) {
-            write!(self.text, "{before}{name}=\"").expect("text grows");
-            self.escaped(value);
+            write!(self.text, "{separator}{name}=\"").expect("text grows");
+            self.write_escaped(value);
             self.text.push('"');
-            before = ',';
+            separator = ',';
         }
-        if before == ',' {
+        if separator == ',' {
             self.text.push('}');
         }
         writeln!(self.text, " {value}").expect("text grows");
     }
 
-    fn escaped(&mut self, value: &str) {
+    fn write_escaped(&mut self, value: &str) {
         for c in value.chars() {
             match c {
                 '\\' => self.text.push_str("\\\\"),
@@ -108,8 +108,8 @@ mod tests {
     };
 
     #[test]
-    fn a_family_is_described_once_and_its_labels_are_escaped() {
-        let mut page = Page::default();
+    fn family_header_is_written_once_and_labels_are_escaped() {
+        let mut page = MetricsPage::default();
         page.flag(&CLUSTER_HEALTHY, &[], true);
         page.sample(&LOCAL_DISK_AVAIL, &["data"], 12);
         page.sample(&LOCAL_DISK_AVAIL, &["a\"b\\c\nd"], 0.5);
@@ -129,8 +129,8 @@ mod tests {
 
     #[test]
     fn a_histogram_ends_with_its_sum_and_count() {
-        let (mut page, times) = (Page::default(), Histogram::<Seconds>::default());
-        times.took(std::time::Duration::from_millis(30));
+        let (mut page, times) = (MetricsPage::default(), Histogram::<Seconds>::default());
+        times.record_duration(std::time::Duration::from_millis(30));
         page.histogram(&BLOCK_READ_DURATION, &[], &times);
         let text = page.finish();
         assert!(text.contains("block_read_duration_bucket{le=\"0.025\"} 0\n"), "{text}");

@@ -110,22 +110,22 @@ impl Scale for Sizes {
 /// Counts values by size.
 pub struct Histogram<S> {
     /// One for each limit, and one for greater values.
-    ranges: Box<[AtomicU64]>,
+    buckets: Box<[AtomicU64]>,
     sum: AtomicU64,
     _scale: PhantomData<S>,
 }
 
 impl<S: Scale> Default for Histogram<S> {
     fn default() -> Self {
-        let ranges = (0..=S::LIMITS.len()).map(|_| AtomicU64::new(0)).collect();
-        Self { ranges, sum: AtomicU64::new(0), _scale: PhantomData }
+        let buckets = (0..=S::LIMITS.len()).map(|_| AtomicU64::new(0)).collect();
+        Self { buckets, sum: AtomicU64::new(0), _scale: PhantomData }
     }
 }
 
 impl<S: Scale> Histogram<S> {
     pub fn record(&self, value: u64) {
         let range = S::LIMITS.partition_point(|(limit, _)| *limit < value);
-        self.ranges[range].fetch_add(1, Relaxed);
+        self.buckets[range].fetch_add(1, Relaxed);
         self.sum.fetch_add(value, Relaxed);
     }
 
@@ -133,7 +133,7 @@ impl<S: Scale> Histogram<S> {
     pub fn cumulative(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let limits = S::LIMITS.iter().map(|(_, text)| *text).chain(["+Inf"]);
         let mut below = 0;
-        limits.zip(&self.ranges).map(move |(limit, count)| {
+        limits.zip(&self.buckets).map(move |(limit, count)| {
             below += count.load(Relaxed);
             (limit, below)
         })
@@ -150,7 +150,7 @@ impl<S: Scale> Histogram<S> {
 }
 
 impl Histogram<Seconds> {
-    pub fn took(&self, time: Duration) {
+    pub fn record_duration(&self, time: Duration) {
         self.record(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
     }
 }
@@ -165,32 +165,32 @@ impl<S: Scale> fmt::Debug for Histogram<S> {
 /// ones share one `T`.
 pub struct Labelled<K, T, const N: usize> {
     slots: [OnceLock<(K, Box<T>)>; N],
-    rest: OnceLock<Box<T>>,
+    overflow: OnceLock<Box<T>>,
 }
 
 impl<K, T, const N: usize> Default for Labelled<K, T, N> {
     fn default() -> Self {
-        Self { slots: std::array::from_fn(|_| OnceLock::new()), rest: OnceLock::new() }
+        Self { slots: std::array::from_fn(|_| OnceLock::new()), overflow: OnceLock::new() }
     }
 }
 
 impl<K: Copy + Ord, T: Default, const N: usize> Labelled<K, T, N> {
     /// The `T` of this key, created on first use.
-    pub fn of(&self, key: K) -> &T {
+    pub fn with_label(&self, key: K) -> &T {
         for slot in &self.slots {
-            let (holder, value) = slot.get_or_init(|| (key, Box::default()));
-            if *holder == key {
+            let (slot_key, value) = slot.get_or_init(|| (key, Box::default()));
+            if *slot_key == key {
                 return value;
             }
         }
-        self.rest.get_or_init(Box::default)
+        self.overflow.get_or_init(Box::default)
     }
 
     /// All entries, sorted by key. The overflow entry is last, without a key.
     pub fn iter(&self) -> impl Iterator<Item = (Option<K>, &T)> {
         let mut all: Vec<_> = self.slots.iter().filter_map(OnceLock::get).collect();
         all.sort_by_key(|(key, _)| *key);
-        let rest = self.rest.get().map(|value| (None, &**value));
+        let rest = self.overflow.get().map(|value| (None, &**value));
         all.into_iter().map(|(key, value)| (Some(*key), &**value)).chain(rest)
     }
 }
@@ -208,10 +208,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_counts_in_every_range_that_it_is_at_most_the_end_of() {
+    fn histogram_buckets_are_cumulative_and_inclusive() {
         let times = Histogram::<Seconds>::default();
         for nanos in [100_000, 100_001, 2_000_000_000, u64::from(u32::MAX) * 1000] {
-            times.took(Duration::from_nanos(nanos));
+            times.record_duration(Duration::from_nanos(nanos));
         }
         let counts: Vec<_> = times.cumulative().collect();
         assert_eq!(counts[0], ("0.0001", 1));
@@ -223,8 +223,8 @@ mod tests {
     }
 
     #[test]
-    fn limits_ascend_and_are_written_as_what_they_are() {
-        fn check<S: Scale>() {
+    fn bucket_limits_ascend_and_match_their_labels() {
+        fn check_scale<S: Scale>() {
             assert!(S::LIMITS.is_sorted_by(|a, b| a.0 < b.0));
             for (limit, text) in S::LIMITS {
                 let written: f64 = text.parse().expect("a number");
@@ -233,15 +233,15 @@ mod tests {
                 assert!((written * S::UNIT - limit).abs() < 0.5, "{text}");
             }
         }
-        check::<Seconds>();
-        check::<Sizes>();
+        check_scale::<Seconds>();
+        check_scale::<Sizes>();
     }
 
     #[test]
-    fn keys_beyond_the_room_share_what_is_left() {
+    fn labels_beyond_the_limit_share_an_overflow_counter() {
         let counts = Labelled::<&'static str, Counter, 2>::default();
         for key in ["b", "a", "c", "d", "a"] {
-            counts.of(key).increment();
+            counts.with_label(key).increment();
         }
         let all: Vec<_> = counts.iter().map(|(key, count)| (key, count.get())).collect();
         assert_eq!(all, [(Some("a"), 2), (Some("b"), 1), (None, 2)]);

@@ -10,18 +10,18 @@ use mews_base::{
 use mews_wire::Rates;
 
 use super::{
-    Contact, Node, Watched,
+    Contact, Node, WatchReport,
     gossip::CertificateInfo,
-    history::Sample,
-    lookups::Lookup,
-    pace::{Ask, Backoff},
+    history::MetricsSample,
+    lookups::LookupDecision,
+    pace::{RestAdvice, RestQuery},
     status::Status,
-    uplink::{Admission, Turn},
+    uplink::{Admission, UplinkTurn},
 };
 use crate::{
-    job::{Job, Resync},
+    job::{FetchProgress, Job},
     placement::{
-        explain::Plan,
+        explain::LayoutPlan,
         history::{ApplyError, Draft, History, StageError},
         layout::{Parameters, ParametersChange, Role},
     },
@@ -74,17 +74,17 @@ pub enum Command {
     /// Run a job as soon as its slot is free → [`Report::Done`].
     Start(Job),
     /// Return how long a job has to rest now → [`Report::Rest`].
-    Rest(Ask),
+    Rest(RestQuery),
     /// Return whether an upload may send its next block over a slow line → [`Report::Admission`].
-    TakeTurn(Turn),
+    TakeTurn(UplinkTurn),
     /// That block has arrived, or has failed → [`Report::Done`].
-    EndTurn(Turn),
+    EndTurn(UplinkTurn),
     /// Return when to send a block of this size for another node's background job → [`Report::Admission`].
     AdmitBackground(u64),
     /// Return the latest measurements of the line to a peer → [`Report::Rates`].
     Rates(NodeId),
     /// Show this count of the running [`Job::Fetch`] in the status → [`Report::Done`].
-    Missing(Resync),
+    Missing(FetchProgress),
     /// Return whether to ask the other nodes about an unknown access key, or about a request without a key →
     /// [`Report::Lookup`].
     LookUp(Option<String>),
@@ -97,7 +97,7 @@ pub enum Command {
     /// Show this certificate in the status → [`Report::Done`].
     Certificate(Option<CertificateInfo>),
     /// Show these findings in the status → [`Report::Done`].
-    Watched(Watched),
+    Watched(WatchReport),
     /// Give a client's request the newest view → [`Report::Renewed`]. From now on, the request only reads an object's
     /// data, which is immutable, and writes nothing. So no new layout has to wait for its end.
     Renew(Origin),
@@ -109,15 +109,15 @@ pub enum Report {
     /// The command is done, or has been started.
     Done,
     Status(Box<Status>),
-    History(Vec<Sample>),
+    History(Vec<MetricsSample>),
     /// A layout was applied, with these consequences.
-    Applied(Box<Plan>),
+    Applied(Box<LayoutPlan>),
     /// These nodes are no longer waited for.
     Skipped(Vec<NodeId>),
-    Rest(Backoff),
+    Rest(RestAdvice),
     Admission(Admission),
     Rates(Rates),
-    Lookup(Lookup),
+    Lookup(LookupDecision),
     Names(Vec<String>),
     /// The request's new view, and the new origin of its calls to other nodes.
     Renewed(Arc<View>, Origin),
@@ -125,7 +125,7 @@ pub enum Report {
 
 /// The reason for which a command fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum CommandError {
     Stage(StageError),
     Apply(ApplyError),
     /// No such version is in force.
@@ -150,7 +150,7 @@ pub enum Refusal {
     },
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for CommandError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Stage(error) => error.fmt(f),
@@ -184,19 +184,19 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for CommandError {}
 
 impl Node {
     /// Executes a command. Then drain [`Node::poll_effect`].
     ///
     /// # Errors
     /// The command is invalid in the present state; nothing has changed.
-    pub fn control(&mut self, now: Now, command: Command) -> Result<Report, Refusal> {
+    pub fn control(&mut self, now: Now, command: Command) -> Result<Report, CommandError> {
         let wall = now.wall;
         match command {
             Command::Status => return Ok(Report::Status(Box::new(self.status(now)))),
-            Command::History => return Ok(Report::History(self.history.samples())),
-            Command::Rest(ask) => return Ok(Report::Rest(self.rest(now, ask))),
+            Command::History => return Ok(Report::History(self.metrics_history.samples())),
+            Command::Rest(query) => return Ok(Report::Rest(self.compute_rest(now, query))),
             Command::TakeTurn(turn) => {
                 return Ok(Report::Admission(self.uplink.take_turn(now.mono, turn)));
             }
@@ -212,17 +212,17 @@ impl Node {
             Command::Missing(missing) => self.record_interim_count(missing),
             Command::LookUp(key) => {
                 let key = key.as_deref().map(str::as_bytes);
-                return Ok(Report::Lookup(self.lookups.begin(now.mono, key)));
+                return Ok(Report::Lookup(self.lookups.admit_lookup(now.mono, key)));
             }
-            Command::Absent(key) => self.lookups.absent(now.mono, key.as_bytes()),
+            Command::Absent(key) => self.lookups.record_absent(now.mono, key.as_bytes()),
             Command::WantedCertificates => {
                 return Ok(Report::Names(self.wanted_certificates()));
             }
-            Command::SettleCertificate(name) => self.settle_certificate(&name),
-            Command::Certificate(info) => self.certificate(now, info),
-            Command::Watched(watched) => self.record_watched(watched),
+            Command::SettleCertificate(name) => self.end_certificate_wait(&name),
+            Command::Certificate(info) => self.report_certificate(now, info),
+            Command::Watched(watched) => self.record_watch_report(watched),
             Command::Renew(origin) => {
-                let origin = self.renew(now, origin);
+                let origin = self.renew_origin(now, origin);
                 return Ok(Report::Renewed(Arc::clone(&self.view), origin));
             }
             Command::Connect(contacts) => {
@@ -234,7 +234,7 @@ impl Node {
                 for (node, _) in roles.iter().filter(|(_, role)| role.is_some()) {
                     self.check_may_get_role(*node)?;
                     if !force {
-                        self.is_known(*node)?;
+                        self.check_known(*node)?;
                     }
                 }
                 if parameters
@@ -245,44 +245,50 @@ impl Node {
                 }
                 let first = self.first_parameters();
                 let old = first.clone().unwrap_or_else(|| self.history().proposed().1);
-                let parameters = parameters.map(|change| change.upon(old)).or(first);
+                let parameters = parameters.map(|change| change.apply_to(old)).or(first);
                 self.change_layout(now, |history| {
                     roles
                         .into_iter()
-                        .try_for_each(|(node, role)| history.stage(node, role, wall))?;
+                        .try_for_each(|(node, role)| history.stage_role(node, role, wall))?;
                     parameters.map_or(Ok(()), |new| history.stage_parameters(new, wall))
                 })
-                .map_err(Refusal::Stage)?;
+                .map_err(CommandError::Stage)?;
             }
-            Command::Drain(node) => self.stage(now, |history| history.drain(node, wall))?,
+            Command::Drain(node) => {
+                self.stage_change(now, |history| history.stage_drain(node, wall))?
+            }
             Command::Replace { old, new } => {
-                self.is_known(new)?;
+                self.check_known(new)?;
                 self.check_may_get_role(new)?;
-                self.stage(now, |history| history.replace(old, new, wall))?;
+                self.stage_change(now, |history| history.stage_replacement(old, new, wall))?;
             }
-            Command::Forget(node) if node == self.view.node => return Err(Refusal::Myself),
+            Command::Forget(node) if node == self.view.node => return Err(CommandError::Myself),
             Command::Forget(node) => {
-                self.stage(now, |history| history.forget_node(node, wall))?;
-                self.forget(now, node);
+                self.stage_change(now, |history| history.forget_node(node, wall))?;
+                self.forget_peer(now, node);
             }
             Command::Apply(draft) => {
-                self.are_gone(&draft.lost)?;
+                self.check_unreachable(&draft.lost)?;
                 // The level may have risen since the roles were staged.
                 draft.layout.roles.keys().try_for_each(|node| self.check_may_get_role(*node))?;
-                let fresh = ClusterId(self.seed.bytes());
-                let plan = self.change_layout(now, |history| history.apply(*draft, fresh, wall));
-                return plan.map(|plan| Report::Applied(Box::new(plan))).map_err(Refusal::Apply);
+                let new_cluster = ClusterId(self.seed.bytes());
+                let plan =
+                    self.change_layout(now, |history| history.apply(*draft, new_cluster, wall));
+                return plan
+                    .map(|plan| Report::Applied(Box::new(plan)))
+                    .map_err(CommandError::Apply);
             }
-            Command::Revert => self.stage(now, |history| {
+            Command::Revert => self.stage_change(now, |history| {
                 history.revert(wall);
                 Ok(())
             })?,
             Command::SkipDead { version, nodes, missing_data } => {
-                let dead = self.dead(now, version, nodes)?;
+                let dead = self.select_dead_nodes(now, version, nodes)?;
                 let members = self.history().members().into_iter();
-                let away = members.filter(|node| !self.is_here(*node)).collect::<Vec<_>>();
-                self.stage(now, |history| {
-                    history.skip_dead(version, &dead, &away, missing_data);
+                let unreachable_nodes =
+                    members.filter(|node| !self.is_reachable(*node)).collect::<Vec<_>>();
+                self.stage_change(now, |history| {
+                    history.skip_dead(version, &dead, &unreachable_nodes, missing_data);
                     Ok(())
                 })?;
                 return Ok(Report::Skipped(dead));
@@ -291,34 +297,36 @@ impl Node {
                 let config = Config { tuning, ..self.view.config.clone() };
                 self.view = Arc::new(View { config, ..View::clone(&self.view) });
             }
-            Command::Start(job) => self.schedule.hasten(now.mono, job),
+            Command::Start(job) => self.schedule.make_due(now.mono, job),
         }
         Ok(Report::Done)
     }
 
-    fn is_known(&self, node: NodeId) -> Result<(), Refusal> {
+    fn check_known(&self, node: NodeId) -> Result<(), CommandError> {
         let known = node == self.view.node
             || self.membership.peers.contains_key(&node)
             || self.history().members().contains(&node);
-        if known { Ok(()) } else { Err(Refusal::Unknown(node)) }
+        if known { Ok(()) } else { Err(CommandError::Unknown(node)) }
     }
 
     /// Checks that a node may get a role. One that has a role already may keep it until its upgrade.
-    fn check_may_get_role(&self, node: NodeId) -> Result<(), Refusal> {
+    fn check_may_get_role(&self, node: NodeId) -> Result<(), CommandError> {
         match self.membership.explain_refusal(node) {
-            Some(reason) if self.history().role(node).is_none() => Err(Refusal::BelowLevel(reason)),
+            Some(reason) if self.history().role(node).is_none() => {
+                Err(CommandError::BelowLevel(reason))
+            }
             Some(_) | None => Ok(()),
         }
     }
 
     /// Nodes of release 0.2.0 would drop the primary zone from the layouts.
-    fn check_primary_zone_level(&self) -> Result<(), Refusal> {
+    fn check_primary_zone_level(&self) -> Result<(), CommandError> {
         let item = Item::Field { of: "Parameters", name: "p" };
         if self.history().version() > 0 {
             return self
                 .view
                 .check_level(item)
-                .map_err(|error| Refusal::BelowLevel(error.to_string()));
+                .map_err(|error| CommandError::BelowLevel(error.to_string()));
         }
         // A cluster has no level before its first layout.
         let mut peers = self.membership.peers.iter();
@@ -328,7 +336,7 @@ impl Node {
                     needed: item.level(),
                     obstacle: format!("upgrade node {id} first"),
                 };
-                Err(Refusal::BelowLevel(error.to_string()))
+                Err(CommandError::BelowLevel(error.to_string()))
             }
             None => Ok(()),
         }
@@ -349,53 +357,59 @@ impl Node {
     }
 
     /// The layout's replication factor, if it differs from the configured one. The layout's is in effect.
-    pub fn other_replication(&self) -> Option<u16> {
+    pub fn find_replication_mismatch(&self) -> Option<u16> {
         let layout = self.history().current()?;
         let replication = layout.parameters.replication;
         (replication != self.view.config.replication_factor).then_some(replication)
     }
 
-    fn stage(
+    fn stage_change(
         &mut self,
         now: Now,
         change: impl FnOnce(&mut History) -> Result<(), StageError>,
-    ) -> Result<(), Refusal> {
-        self.change_layout(now, change).map_err(Refusal::Stage)
+    ) -> Result<(), CommandError> {
+        self.change_layout(now, change).map_err(CommandError::Stage)
     }
 
     /// Whether this is the own node or a connected one.
-    fn is_here(&self, node: NodeId) -> bool {
+    fn is_reachable(&self, node: NodeId) -> bool {
         node == self.view.node || self.membership.is_up(node)
     }
 
     /// Checks that these are members, and that this node is not connected to them.
-    fn are_gone(&self, named: &[NodeId]) -> Result<(), Refusal> {
+    fn check_unreachable(&self, named: &[NodeId]) -> Result<(), CommandError> {
         let members = self.history().members();
-        if let Some(stranger) = named.iter().find(|node| !members.contains(node)) {
-            return Err(Refusal::NoMember(*stranger));
+        if let Some(non_member) = named.iter().find(|node| !members.contains(node)) {
+            return Err(CommandError::NoMember(*non_member));
         }
-        let alive: Vec<NodeId> = named.iter().copied().filter(|node| self.is_here(*node)).collect();
-        if alive.is_empty() { Ok(()) } else { Err(Refusal::Alive(alive)) }
+        let alive: Vec<NodeId> =
+            named.iter().copied().filter(|node| self.is_reachable(*node)).collect();
+        if alive.is_empty() { Ok(()) } else { Err(CommandError::Alive(alive)) }
     }
 
     /// The nodes for [`Command::SkipDead`]. A missing connection proves little: a line may be cut, this node may be the
     /// partitioned one, or the other may be restarting. So either the operator names the dead nodes, or this node must
     /// reach a majority.
-    fn dead(&self, now: Now, version: u64, named: Vec<NodeId>) -> Result<Vec<NodeId>, Refusal> {
+    fn select_dead_nodes(
+        &self,
+        now: Now,
+        version: u64,
+        named: Vec<NodeId>,
+    ) -> Result<Vec<NodeId>, CommandError> {
         if !self.history().active().any(|layout| layout.version == version) {
-            return Err(Refusal::NoSuchVersion(version));
+            return Err(CommandError::NoSuchVersion(version));
         }
         if !named.is_empty() {
-            return self.are_gone(&named).map(|()| named);
+            return self.check_unreachable(&named).map(|()| named);
         }
         let members = self.history().members();
         let (up, down): (Vec<NodeId>, Vec<NodeId>) =
-            members.iter().copied().partition(|node| self.is_here(*node));
+            members.iter().copied().partition(|node| self.is_reachable(*node));
         if up.len() * 2 <= members.len() {
-            return Err(Refusal::Minority { reached: up.len(), members: members.len() });
+            return Err(CommandError::Minority { reached: up.len(), members: members.len() });
         }
-        let just_now = |node: &NodeId| self.membership.away(*node, now) < DEAD_AFTER;
-        let alive: Vec<NodeId> = down.iter().copied().filter(just_now).collect();
-        if alive.is_empty() { Ok(down) } else { Err(Refusal::Alive(alive)) }
+        let is_recent = |node: &NodeId| self.membership.downtime(*node, now) < DEAD_AFTER;
+        let alive: Vec<NodeId> = down.iter().copied().filter(is_recent).collect();
+        if alive.is_empty() { Ok(down) } else { Err(CommandError::Alive(alive)) }
     }
 }

@@ -16,7 +16,7 @@ use crate::acme::Validity;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gossip {
     #[serde(rename = "c")]
-    pub card: NodeInfo,
+    pub info: NodeInfo,
     /// The sender's wall clock at the time of sending.
     #[serde(rename = "w")]
     pub clock: Timestamp,
@@ -28,17 +28,17 @@ pub struct Gossip {
     pub peers: Vec<Known>,
     /// A write of the sender has not reached the receiver, which should sync.
     #[serde(rename = "m", default, skip_serializing_if = "std::ops::Not::not")]
-    pub missed: bool,
+    pub missed_write: bool,
     /// The hash of the sender's layout history; `None` if that is empty.
     #[serde(rename = "l")]
-    pub layout: Option<Digest>,
+    pub history_digest: Option<HistoryDigest>,
     /// The hash of the layouts in that history. A receiver with the same layouts sends its history without them.
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
-    pub layouts: Option<Hash>,
+    pub layouts_hash: Option<Hash>,
     /// The greatest [`NodeInfo::progress`] of the receiver that the sender knows. If the receiver's own is smaller, its
     /// disks were restored from an older state.
     #[serde(rename = "y", default, skip_serializing_if = "is_zero")]
-    pub yours: u64,
+    pub receiver_progress: u64,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -48,7 +48,7 @@ fn is_zero(number: &u64) -> bool {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Digest(#[serde(with = "serde_bytes")] pub [u8; 16]);
+pub struct HistoryDigest(#[serde(with = "serde_bytes")] pub [u8; 16]);
 
 /// A node's description of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +75,7 @@ pub struct NodeInfo {
     #[serde(rename = "r", default, skip_serializing_if = "std::ops::Not::not")]
     pub recovering: bool,
     /// Rows that only this node has, and that may have been deleted elsewhere; see
-    /// [`Verdict::Kept`](crate::job::Verdict::Kept).
+    /// [`JobOutcome::KeptRows`](crate::job::JobOutcome::KeptRows).
     #[serde(rename = "k", default, skip_serializing_if = "is_zero")]
     pub unconfirmed: u64,
     /// The newest layout version for which the present holders have all rows that the node no longer holds. `None` in
@@ -223,14 +223,14 @@ pub struct CertificateInfo {
 impl CertificateInfo {
     /// Whether clients refuse the certificate, or soon will.
     pub fn needs_attention(&self, now: Timestamp) -> bool {
-        self.valid.map_or(self.error.is_some(), |valid| valid.ends_soon(now))
+        self.valid.map_or(self.error.is_some(), |valid| valid.expires_soon(now))
     }
 
     /// The state of the certificate, and the reason if it was not renewed.
-    pub fn sentence(&self, now: Timestamp) -> String {
+    pub fn describe(&self, now: Timestamp) -> String {
         let state = match self.valid {
             None => "is missing".to_owned(),
-            Some(valid) if valid.is_over(now) => "has expired".to_owned(),
+            Some(valid) if valid.is_expired(now) => "has expired".to_owned(),
             Some(valid) => {
                 let left = valid.until.seconds().saturating_sub(now.seconds());
                 let (count, unit) = match left {
@@ -268,7 +268,7 @@ impl Condition {
 
 /// A measurement of a node's disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Disks {
+pub struct DiskReport {
     /// The space of all data directories together; `None` if unknown. A directory that is not writable has none.
     pub data: Option<Space>,
     /// See [`Condition::metadata`].
@@ -317,7 +317,7 @@ impl Space {
     /// Whether only the default reserve is left, so that nothing more is stored there.
     pub fn is_full(self) -> bool {
         let Self { total, available } = self;
-        disk::Space { total, available }.spare(None) == 0
+        disk::Space { total, available }.usable_bytes(None) == 0
     }
 }
 

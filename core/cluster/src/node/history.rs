@@ -12,11 +12,11 @@ use mews_base::{
 pub const INTERVAL: Duration = Duration::from_secs(60);
 
 /// A day. At 72 bytes each, these are 100 KiB.
-const SAMPLES: usize = 24 * 60;
+const SAMPLES_MAX: usize = 24 * 60;
 
 /// The requests to the S3 API and the websites in one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Sample {
+pub struct MetricsSample {
     /// The end of the interval.
     pub at: Timestamp,
     pub requests: u64,
@@ -34,8 +34,8 @@ pub struct Sample {
 
 #[derive(Debug)]
 pub(super) struct MetricsHistory {
-    next: Instant,
-    samples: VecDeque<Sample>,
+    next_sample_at: Instant,
+    samples: VecDeque<MetricsSample>,
     last: Totals,
 }
 
@@ -48,16 +48,16 @@ struct Totals {
     /// The number of requests up to each limit of the histograms.
     durations: Vec<(&'static str, u64)>,
     commits: u64,
-    committing: f64,
+    commit_seconds: f64,
 }
 
 impl Totals {
-    fn of(metrics: &Metrics) -> Self {
+    fn from_metrics(metrics: &Metrics) -> Self {
         let mut totals = Self {
             received: metrics.s3.received.get() + metrics.web.received.get(),
             sent: metrics.s3.sent.get() + metrics.web.sent.get(),
-            commits: count(&metrics.commits.duration),
-            committing: metrics.commits.duration.sum(),
+            commits: count_observations(&metrics.commits.duration),
+            commit_seconds: metrics.commits.duration.sum(),
             ..Self::default()
         };
         let operations = metrics.s3.operations.iter().chain(metrics.web.operations.iter());
@@ -80,22 +80,23 @@ impl Totals {
     }
 
     #[allow(clippy::cast_precision_loss, reason = "a mean for people")]
-    fn since(&self, last: &Self, at: Timestamp) -> Sample {
+    fn sample_since(&self, last: &Self, at: Timestamp) -> MetricsSample {
         let commits = self.commits.saturating_sub(last.commits);
-        Sample {
+        MetricsSample {
             at,
             requests: self.requests().saturating_sub(last.requests()),
             errors: self.errors.saturating_sub(last.errors),
             received: self.received.saturating_sub(last.received),
             sent: self.sent.saturating_sub(last.sent),
-            median: self.within(last, 50),
-            slow: self.within(last, 99),
-            commit: (commits > 0).then(|| (self.committing - last.committing) / commits as f64),
+            median: self.percentile_since(last, 50),
+            slow: self.percentile_since(last, 99),
+            commit: (commits > 0)
+                .then(|| (self.commit_seconds - last.commit_seconds) / commits as f64),
         }
     }
 
     /// The seconds within which this share of the interval's requests was answered: a limit of the histogram.
-    fn within(&self, last: &Self, percent: u64) -> Option<f64> {
+    fn percentile_since(&self, last: &Self, percent: u64) -> Option<f64> {
         let before = |at: usize| last.durations.get(at).map_or(0, |(_, count)| *count);
         let mut counts =
             self.durations.iter().enumerate().map(|(at, (limit, n))| (*limit, n - before(at)));
@@ -106,33 +107,37 @@ impl Totals {
     }
 }
 
-fn count<S: mews_base::metrics::value::Scale>(histogram: &Histogram<S>) -> u64 {
+fn count_observations<S: mews_base::metrics::value::Scale>(histogram: &Histogram<S>) -> u64 {
     histogram.cumulative().last().map_or(0, |(_, all)| all)
 }
 
 impl MetricsHistory {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: now.after(INTERVAL), samples: VecDeque::new(), last: Totals::default() }
+        Self {
+            next_sample_at: now.after(INTERVAL),
+            samples: VecDeque::new(),
+            last: Totals::default(),
+        }
     }
 
     pub(super) fn next_timeout(&self) -> Instant {
-        self.next
+        self.next_sample_at
     }
 
     pub(super) fn handle_timeout(&mut self, now: Now, metrics: &Metrics) {
-        if now.mono < self.next {
+        if now.mono < self.next_sample_at {
             return;
         }
-        self.next = now.mono.after(INTERVAL);
-        let totals = Totals::of(metrics);
-        if self.samples.len() == SAMPLES {
+        self.next_sample_at = now.mono.after(INTERVAL);
+        let totals = Totals::from_metrics(metrics);
+        if self.samples.len() == SAMPLES_MAX {
             self.samples.pop_front();
         }
-        self.samples.push_back(totals.since(&self.last, now.wall));
+        self.samples.push_back(totals.sample_since(&self.last, now.wall));
         self.last = totals;
     }
 
-    pub(super) fn samples(&self) -> Vec<Sample> {
+    pub(super) fn samples(&self) -> Vec<MetricsSample> {
         self.samples.iter().copied().collect()
     }
 }
@@ -151,15 +156,15 @@ mod tests {
         };
         let mut history = MetricsHistory::new(at(0).mono);
         for _ in 0..98 {
-            metrics.s3.answered("GetObject", 200, Duration::from_millis(2));
+            metrics.s3.record_response("GetObject", 200, Duration::from_millis(2));
         }
-        metrics.s3.answered("PutObject", 404, Duration::from_millis(2));
-        metrics.web.answered("GET", 503, Duration::from_millis(400));
+        metrics.s3.record_response("PutObject", 404, Duration::from_millis(2));
+        metrics.web.record_response("GET", 503, Duration::from_millis(400));
         metrics.s3.sent.add(7);
         history.handle_timeout(at(0), &metrics);
         assert!(history.samples().is_empty());
         history.handle_timeout(at(1), &metrics);
-        metrics.s3.answered("GetObject", 200, Duration::from_secs(300));
+        metrics.s3.record_response("GetObject", 200, Duration::from_secs(300));
         history.handle_timeout(at(2), &metrics);
         history.handle_timeout(at(3), &metrics);
         let [first, second, third] = history.samples()[..] else { panic!("three minutes") };
@@ -170,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn a_day_is_kept() {
+    fn history_keeps_one_day_of_samples() {
         let (metrics, mut now) = (Metrics::default(), Now::default());
         let mut history = MetricsHistory::new(now.mono);
         for _ in 0..2000 {
             now.mono = now.mono.after(INTERVAL);
             history.handle_timeout(now, &metrics);
         }
-        assert_eq!(history.samples().len(), SAMPLES);
+        assert_eq!(history.samples().len(), SAMPLES_MAX);
     }
 }

@@ -1,11 +1,11 @@
 //! Tracks whether this node may lack writes that others have acknowledged. Until it knows that it lacks none, the
 //! cluster is not healthy.
 
-use crate::job::{Job, Verdict};
+use crate::job::{Job, JobOutcome};
 
 /// The steps from a possibly missed write to the proof that none is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Lag {
+pub(super) enum CatchUpState {
     /// Also the initial state.
     #[default]
     NeedsSync,
@@ -13,10 +13,10 @@ pub(super) enum Lag {
     /// The rows are synced, but the missing blocks are not counted yet.
     NeedsCount,
     Counting,
-    None,
+    CaughtUp,
 }
 
-impl Lag {
+impl CatchUpState {
     pub(super) fn after_start(self, job: Job) -> Self {
         match (self, job) {
             (Self::NeedsSync, Job::Sync) => Self::Syncing,
@@ -25,11 +25,11 @@ impl Lag {
         }
     }
 
-    pub(super) fn after_end(self, job: Job, verdict: Verdict) -> Self {
-        match (self, job, verdict) {
-            (Self::Syncing, Job::Sync, Verdict::Synced { .. }) => Self::NeedsCount,
+    pub(super) fn after_end(self, job: Job, outcome: JobOutcome) -> Self {
+        match (self, job, outcome) {
+            (Self::Syncing, Job::Sync, JobOutcome::Synced { .. }) => Self::NeedsCount,
             (Self::Syncing, Job::Sync, _) => Self::NeedsSync,
-            (Self::Counting, Job::Fetch, _) => Self::None,
+            (Self::Counting, Job::Fetch, _) => Self::CaughtUp,
             _ => self,
         }
     }

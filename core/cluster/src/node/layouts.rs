@@ -21,11 +21,14 @@ use mews_base::{
     time::{Instant, Now},
 };
 
-use super::{NodeEffect, Saved, StateFile, effects::Effects, gossip::Digest, membership::Brief};
+use super::{
+    NodeEffect, SavedState, StateFile, effects::Effects, gossip::HistoryDigest,
+    membership::HistorySummary,
+};
 use crate::{
     effect::EffectId,
     placement::{
-        history::{History, OtherCluster},
+        history::{ClusterMismatch, History},
         layout::{CAPACITY_MIN, Layout, Role},
         trackers::Step,
     },
@@ -37,7 +40,7 @@ use crate::{
 const DEFAULT_ZONE: &str = "default";
 
 /// The wait after a failed save.
-const SAVE_AGAIN: Duration = Duration::from_secs(2);
+const SAVE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The role of the first node of a new cluster, with `capacity` bytes.
 pub fn default_role(capacity: u64) -> Role {
@@ -46,12 +49,12 @@ pub fn default_role(capacity: u64) -> Role {
 }
 
 /// The saved layout of a new cluster with `node` as its only member.
-pub fn found(node: NodeId, role: Role, cluster: ClusterId) -> Vec<u8> {
+pub fn encode_first_layout(node: NodeId, role: Role, cluster: ClusterId) -> Vec<u8> {
     let mut history = History::new(cluster, Layout::single(node, role));
     history.raise_level(Level::CURRENT);
     // No other node has any data, so there is nothing to wait for.
     for step in [Step::Ack, Step::Sync, Step::Read, Step::Offload] {
-        history.reach(step, node, 1);
+        history.record_step(step, node, 1);
     }
     history.encode()
 }
@@ -59,12 +62,12 @@ pub fn found(node: NodeId, role: Role, cluster: ClusterId) -> Vec<u8> {
 /// Whether a node without a saved layout may found a new cluster. It may not if it knows other nodes, or if its
 /// database has followed layout changes. In that case the layout was lost, and a new cluster would separate the node
 /// from its own for good. Losing the first layout of a single node does no harm, because it can be recreated.
-pub fn may_found(saved: &Saved) -> bool {
-    saved.layout.is_none() && saved.peers.is_none() && saved.synced <= 1
+pub fn may_create_cluster(saved: &SavedState) -> bool {
+    saved.layout.is_none() && saved.peers.is_none() && saved.synced_version <= 1
 }
 
 /// Whether `node` is the only member in this saved layout. Then no peer can replace its lost data.
-pub fn is_alone(node: NodeId, saved: Option<&[u8]>) -> bool {
+pub fn is_only_member(node: NodeId, saved: Option<&[u8]>) -> bool {
     let history = saved.and_then(|saved| History::decode(saved).ok());
     history.is_some_and(|history| history.members() == BTreeSet::from([node]))
 }
@@ -85,7 +88,7 @@ struct Epoch {
 }
 
 /// The latest ring, with the inputs that it was made from.
-struct Made {
+struct CachedRing {
     active: Vec<Arc<Layout>>,
     retired: Vec<Arc<Layout>>,
     ring: Ring,
@@ -96,28 +99,28 @@ pub(super) struct Layouts {
     me: NodeId,
     saved: Arc<History>,
     /// [`History::vouched_version`] of the saved history.
-    vouched: u64,
-    brief: Brief,
+    vouched_version: u64,
+    summary: HistorySummary,
     /// The saved history with all later changes.
     working: History,
     dirty: bool,
     /// The number of saves begun, and the number of the last successful one.
-    saves: (u64, u64),
+    save_counts: (u64, u64),
     /// The save in progress: its effect, the history and its encoded bytes.
     saving: Option<(EffectId, Arc<History>, Bytes)>,
     save_at: Instant,
     /// The newest version that this node may claim as synced.
-    synced: u64,
+    synced_version: u64,
     /// The newest version for which this node had nothing to offload. 0 until the first report after a start.
-    offloaded: u64,
+    offloaded_version: u64,
     /// The version for which the own database records that it is complete.
-    complete: u64,
+    complete_version: u64,
     epoch: u64,
     epochs: BTreeMap<u64, Epoch>,
-    /// Requests in flight that do not count in any epoch: see [`Layouts::renew`]. At most as many as requests in
+    /// Requests in flight that do not count in any epoch: see [`Layouts::renew_origin`]. At most as many as requests in
     /// flight.
     renewed: BTreeSet<RequestId>,
-    made: Option<Made>,
+    cached_ring: Option<CachedRing>,
 }
 
 impl Layouts {
@@ -125,36 +128,36 @@ impl Layouts {
         me: NodeId,
         level: Level,
         saved: Option<&[u8]>,
-        complete: u64,
+        complete_version: u64,
         lost: bool,
     ) -> Result<Self, String> {
         let mut history = saved.map_or(Ok(History::default()), History::decode)?;
         history.cap_levels(level);
         if lost && history.members().contains(&me) {
             // As in `remember`. Repeated at each start until the rows have been fetched.
-            history.reach(Step::Sync, me, history.read_version());
+            history.record_step(Step::Sync, me, history.read_version());
         }
-        let synced = history.trackers().get(Step::Sync, me).min(complete);
+        let synced_version = history.trackers().get(Step::Sync, me).min(complete_version);
         let mut this = Self {
             me,
             saved: Arc::default(),
-            vouched: 0,
-            brief: Brief::default(),
+            vouched_version: 0,
+            summary: HistorySummary::default(),
             working: history.clone(),
             dirty: false,
-            saves: (0, 0),
+            save_counts: (0, 0),
             saving: None,
             save_at: Instant(0),
-            synced,
-            offloaded: 0,
-            complete,
+            synced_version,
+            offloaded_version: 0,
+            complete_version,
             epoch: 0,
             epochs: BTreeMap::new(),
             renewed: BTreeSet::new(),
-            made: None,
+            cached_ring: None,
         };
         let bytes = Bytes::from(history.encode());
-        this.settle(Arc::new(history), bytes);
+        this.activate_history(Arc::new(history), bytes);
         Ok(this)
     }
 
@@ -164,94 +167,96 @@ impl Layouts {
     }
 
     /// The working history, saved or not. Changes apply to this one.
-    pub(super) fn known(&self) -> &History {
+    pub(super) fn working(&self) -> &History {
         &self.working
     }
 
     /// The number of the save that will contain the present state, and of the last one on disk. Changes never cease, so
     /// a caller that waits for a change waits for its save, not for the moment when nothing is left to save.
-    pub(super) fn saves(&self) -> (u64, u64) {
-        let (begun, saved) = self.saves;
+    pub(super) fn save_numbers(&self) -> (u64, u64) {
+        let (begun, saved) = self.save_counts;
         (begun + u64::from(self.dirty), saved)
     }
 
     /// The summary of the saved history, for gossip.
-    pub(super) fn brief(&self) -> &Brief {
-        &self.brief
+    pub(super) fn summary(&self) -> &HistorySummary {
+        &self.summary
     }
 
-    fn settle(&mut self, history: Arc<History>, bytes: Bytes) {
+    fn activate_history(&mut self, history: Arc<History>, bytes: Bytes) {
         let digest = (*history != History::default()).then(|| {
             let mut digest = [0; 16];
             digest.copy_from_slice(&blake3::hash(&bytes).as_bytes()[..16]);
-            Digest(digest)
+            HistoryDigest(digest)
         });
         let (cluster, members) = (history.cluster(), history.members());
-        let before = self.brief.layouts.filter(|_| self.saved.has_layouts_of(&history));
-        let layouts = digest.map(|_| before.unwrap_or_else(|| history.layouts_hash()));
-        let news = layouts.map(|hash| Bytes::from(history.encode_upon(hash))).unwrap_or_default();
+        let before = self.summary.layouts_hash.filter(|_| self.saved.has_layouts_of(&history));
+        let layouts_hash = digest.map(|_| before.unwrap_or_else(|| history.layouts_hash()));
+        let delta =
+            layouts_hash.map(|hash| Bytes::from(history.encode_delta(hash))).unwrap_or_default();
         let is_gateway =
             |id: &NodeId| history.role(*id).is_some_and(|role| role.capacity.is_none());
         let gateways = members.iter().copied().filter(is_gateway).collect();
-        self.brief = Brief { cluster, digest, bytes, layouts, news, members, gateways };
-        self.vouched = history.vouched_version().unwrap_or(0);
+        self.summary =
+            HistorySummary { cluster, digest, bytes, layouts_hash, delta, members, gateways };
+        self.vouched_version = history.vouched_version().unwrap_or(0);
         self.saved = history;
         self.begin_epoch();
     }
 
     fn begin_epoch(&mut self) {
         let (layout, read) = (self.saved.version(), self.saved.read_version());
-        if self.current().is_some_and(|now| (now.layout, now.read) == (layout, read)) {
+        if self.current_epoch().is_some_and(|now| (now.layout, now.read) == (layout, read)) {
             return;
         }
         self.epoch += 1;
         self.epochs.insert(self.epoch, Epoch { layout, read, tasks: 0 });
-        self.drop_idle();
+        self.drop_idle_epochs();
     }
 
-    fn current(&self) -> Option<&Epoch> {
+    fn current_epoch(&self) -> Option<&Epoch> {
         self.epochs.last_key_value().map(|(_, epoch)| epoch)
     }
 
-    fn drop_idle(&mut self) {
+    fn drop_idle_epochs(&mut self) {
         let current = self.epoch;
         self.epochs.retain(|number, epoch| *number == current || epoch.tasks > 0);
     }
 
     /// Counts a new task.
-    pub(super) fn begin(&mut self, background: bool) -> Origin {
+    pub(super) fn begin_task(&mut self, background: bool) -> Origin {
         let epoch = self.epochs.get_mut(&self.epoch).expect("the current epoch is kept");
         epoch.tasks += 1;
-        Origin { background, ..self.newest() }
+        Origin { background, ..self.current_origin() }
     }
 
     /// The origin of a task that begins now.
-    fn newest(&self) -> Origin {
-        let now = self.current().expect("the current epoch is kept");
-        let (layout, vouched) = (now.layout, self.vouched.min(now.read));
+    fn current_origin(&self) -> Origin {
+        let now = self.current_epoch().expect("the current epoch is kept");
+        let (layout, vouched) = (now.layout, self.vouched_version.min(now.read));
         Origin { layout, vouched, epoch: self.epoch, background: false, request: None }
     }
 
     /// Gives a client's request the newest view. The request writes nothing any more, so it cannot break the promise of
     /// an acknowledgement, and no longer counts in an epoch. Replicas refuse reads with an outdated view, so the
     /// request must renew it repeatedly.
-    pub(super) fn renew(&mut self, origin: Origin) -> Origin {
+    pub(super) fn renew_origin(&mut self, origin: Origin) -> Origin {
         let request = origin.request.expect("only requests of clients renew their view");
         if !self.renewed.contains(&request) {
-            self.end(origin);
+            self.end_task(origin);
             self.renewed.insert(request);
         }
-        Origin { request: origin.request, ..self.newest() }
+        Origin { request: origin.request, ..self.current_origin() }
     }
 
     /// Counts the end of a task.
-    pub(super) fn end(&mut self, origin: Origin) {
+    pub(super) fn end_task(&mut self, origin: Origin) {
         if origin.request.is_some_and(|request| self.renewed.remove(&request)) {
             return;
         }
         let epoch = self.epochs.get_mut(&origin.epoch).expect("an epoch with tasks is kept");
         epoch.tasks = epoch.tasks.checked_sub(1).expect("a task ends once");
-        self.drop_idle();
+        self.drop_idle_epochs();
     }
 
     /// The epoch in which new tasks begin.
@@ -260,31 +265,31 @@ impl Layouts {
     }
 
     /// Whether tasks of `origin` delay the newest layout.
-    pub(super) fn is_behind(&self, origin: Origin) -> bool {
+    pub(super) fn is_stale(&self, origin: Origin) -> bool {
         origin.epoch < self.epoch
     }
 
     /// The number of tasks with an earlier view.
-    pub(super) fn behind(&self) -> usize {
+    pub(super) fn count_stale_tasks(&self) -> usize {
         self.epochs.range(..self.epoch).map(|(_, epoch)| epoch.tasks).sum()
     }
 
     /// A history with the layouts of this hash.
-    fn with_layouts(&self, hash: Hash) -> Option<&History> {
-        if self.brief.layouts == Some(hash) {
+    fn find_history(&self, hash: Hash) -> Option<&History> {
+        if self.summary.layouts_hash == Some(hash) {
             return Some(&self.saved);
         }
-        let is_it =
+        let is_match =
             !self.working.has_layouts_of(&self.saved) && self.working.layouts_hash() == hash;
-        is_it.then_some(&self.working)
+        is_match.then_some(&self.working)
     }
 
     /// Merges a peer's history. Returns whether anything changed.
-    pub(super) fn merge(&mut self, bytes: &[u8], from: NodeId) -> Result<bool, OtherCluster> {
+    pub(super) fn merge(&mut self, bytes: &[u8], from: NodeId) -> Result<bool, ClusterMismatch> {
         if bytes.is_empty() {
             return Ok(false);
         }
-        let theirs = match History::decode_upon(bytes, |hash| self.with_layouts(hash)) {
+        let theirs = match History::decode_delta(bytes, |hash| self.find_history(hash)) {
             Ok(Some(theirs)) => theirs,
             // The layouts here have changed since the peer learned of them. It will get the new ones, and send its own.
             Ok(None) => return Ok(false),
@@ -305,39 +310,39 @@ impl Layouts {
         let forgotten = claimed > self.working.trackers().get(Step::Ack, self.me);
         self.working = both;
         if forgotten {
-            self.remember(claimed);
+            self.handle_forgotten_claim(claimed);
         }
         if let Some(version) = merged.conflict {
             log::error!(
                 "conflict: during a network partition, two different layouts were applied as version {version}. All nodes now use the same one. Check it with `mews layout show`, then apply a new version"
             );
-            self.contest(version);
+            self.handle_conflict(version);
         }
-        self.dirty |= merged.any();
-        Ok(merged.any())
+        self.dirty |= merged.has_changes();
+        Ok(merged.has_changes())
     }
 
     /// Handles a claim of this node that others know, but this node does not. Every claim is on disk before it is sent,
     /// so this node has lost its data. If reads used it, it counts as having had all rows. That holds even if it never
     /// claimed so, because there was nothing to fetch when the first layout began.
-    fn remember(&mut self, claimed: u64) {
+    fn handle_forgotten_claim(&mut self, claimed: u64) {
         let version = claimed.min(self.working.read_version());
         log::warn!(
             "this node lost its data, but has a role since layout version {claimed}; fetching the data again"
         );
-        self.dirty |= self.working.reach(Step::Sync, self.me, version);
+        self.dirty |= self.working.record_step(Step::Sync, self.me, version);
     }
 
     /// Handles a restore of all directories from an earlier state: the node lacks rows, and fetches them.
-    pub(super) fn lose_rows(&mut self) {
-        (self.complete, self.synced) = (0, 0);
-        self.dirty |= self.working.reach(Step::Sync, self.me, self.working.read_version());
+    pub(super) fn mark_rows_lost(&mut self) {
+        (self.complete_version, self.synced_version) = (0, 0);
+        self.dirty |= self.working.record_step(Step::Sync, self.me, self.working.read_version());
     }
 
     /// Handles a conflict about version `version`: tasks and data of this version may belong to the losing layout.
-    fn contest(&mut self, version: u64) {
+    fn handle_conflict(&mut self, version: u64) {
         let before = version - 1;
-        self.synced = self.synced.min(before);
+        self.synced_version = self.synced_version.min(before);
         for epoch in self.epochs.values_mut() {
             (epoch.layout, epoch.read) = (epoch.layout.min(before), epoch.read.min(before));
         }
@@ -347,58 +352,59 @@ impl Layouts {
     /// acknowledged `acknowledged`. Writes of a node that does not know a version may have bypassed this node.
     ///
     /// Without a role, a node holds nothing under that version, so its rows are as old as before.
-    pub(super) fn synced(&mut self, version: u64, acknowledged: u64) {
-        if !self.brief.members.contains(&self.me) && !self.is_recovering() {
+    pub(super) fn record_sync(&mut self, version: u64, acknowledged: u64) {
+        if !self.summary.members.contains(&self.me) && !self.is_recovering() {
             return;
         }
-        self.complete = self.complete.max(version);
-        self.synced = self.synced.max(version.min(acknowledged));
+        self.complete_version = self.complete_version.max(version);
+        self.synced_version = self.synced_version.max(version.min(acknowledged));
     }
 
     /// Records that this node had nothing to offload while `version` was the only one in force.
-    pub(super) fn offloaded(&mut self, version: u64) {
-        self.offloaded = version;
+    pub(super) fn record_offload(&mut self, version: u64) {
+        self.offloaded_version = version;
     }
 
     /// The version that all nodes have acknowledged.
-    pub(super) fn acknowledged(&self) -> u64 {
+    pub(super) fn acknowledged_version(&self) -> u64 {
         self.saved.sync_version()
     }
 
     /// The newest version that this node has synced: it has every row that the version assigns to it.
     pub(super) fn synced_version(&self) -> u64 {
-        self.synced
+        self.synced_version
     }
 
     /// The version for which the own database records that it is complete.
-    pub(super) fn complete(&self) -> u64 {
-        self.complete
+    pub(super) fn complete_version(&self) -> u64 {
+        self.complete_version
     }
 
     /// Whether the database lacks rows that the layout expects here, because it was lost or the node was skipped as
     /// dead. Also true if it may have rows that were deleted while this node had no role.
     pub(super) fn is_recovering(&self) -> bool {
-        self.complete < self.saved.trackers().get(Step::Sync, self.me) || self.has_returned()
+        self.complete_version < self.saved.trackers().get(Step::Sync, self.me)
+            || self.has_regained_role()
     }
 
     /// Whether this node has regained a role after a time without one, and has not compared its rows since.
-    fn has_returned(&self) -> bool {
+    fn has_regained_role(&self) -> bool {
         let holds = |layout: &&Arc<Layout>| layout.storage.contains(&self.me);
         let Some(joined) = self.saved.active().find(holds).map(|layout| layout.version) else {
             return false;
         };
         let oldest = self.saved.retired().last().map_or(0, |layout| layout.version);
         joined > self.saved.read_version()
-            && self.complete < joined
+            && self.complete_version < joined
             && (self.saved.retired().any(|layout| holds(&layout))
-                || (1..oldest).contains(&self.complete))
+                || (1..oldest).contains(&self.complete_version))
     }
 
     /// The version whose data this node should fetch, if any.
-    pub(super) fn to_sync(&self) -> Option<u64> {
+    pub(super) fn version_to_sync(&self) -> Option<u64> {
         let version = self.saved.sync_version();
-        let is_member = self.brief.members.contains(&self.me);
-        (is_member && self.synced < version).then_some(version)
+        let is_member = self.summary.members.contains(&self.me);
+        (is_member && self.synced_version < version).then_some(version)
     }
 
     /// Replaces the working history by a changed copy of it.
@@ -410,24 +416,24 @@ impl Layouts {
 
     /// Claims this node's progress, retires unused versions, and saves all changes.
     pub(super) fn advance(&mut self, now: Now, effects: &mut Effects) {
-        if self.brief.members.contains(&self.me) {
+        if self.summary.members.contains(&self.me) {
             let oldest = self.epochs.values().next().expect("the current epoch is kept");
             let (layout, read) = (oldest.layout, oldest.read);
-            let synced = self.synced;
-            let offloaded = self.offloaded;
+            let synced = self.synced_version;
+            let offloaded = self.offloaded_version;
             for (step, version) in [
                 (Step::Ack, layout),
                 (Step::Sync, synced),
                 (Step::Read, read),
                 (Step::Offload, offloaded),
             ] {
-                self.dirty |= self.working.reach(step, self.me, version);
+                self.dirty |= self.working.record_step(step, self.me, version);
             }
         }
-        self.dirty |= self.working.advance();
+        self.dirty |= self.working.retire_versions();
         if self.dirty && self.saving.is_none() && self.save_at <= now.mono {
             self.dirty = false;
-            self.saves.0 += 1;
+            self.save_counts.0 += 1;
             let (history, bytes) = (Arc::new(self.working.clone()), self.working.encode());
             let file = StateFile::Layout;
             let save = effects.push(NodeEffect::Save { file, bytes: bytes.clone() });
@@ -451,25 +457,25 @@ impl Layouts {
         let (_, history, bytes) = self.saving.take_if(|(saving, ..)| *saving == effect)?;
         match result {
             Ok(()) => {
-                self.saves.1 = self.saves.0;
-                self.settle(history, bytes);
+                self.save_counts.1 = self.save_counts.0;
+                self.activate_history(history, bytes);
                 Some(true)
             }
             Err(reason) => {
                 log::error!(
                     "cannot save the layout: {reason}. This node blocks layout changes until this succeeds"
                 );
-                (self.dirty, self.save_at) = (true, now.mono.after(SAVE_AGAIN));
+                (self.dirty, self.save_at) = (true, now.mono.after(SAVE_RETRY_DELAY));
                 Some(false)
             }
         }
     }
 
     /// The ring of the saved history.
-    pub(super) fn ring(
+    pub(super) fn build_ring(
         &mut self,
         mode: Consistency,
-        near: &dyn Fn(NodeId) -> (u64, NodeId),
+        distance: &dyn Fn(NodeId) -> (u64, NodeId),
     ) -> Ring {
         let active: Vec<Arc<Layout>> = self.saved.active().cloned().collect();
         if active.is_empty() {
@@ -478,20 +484,24 @@ impl Layouts {
         let retired: Vec<Arc<Layout>> = self.saved.retired().cloned().collect();
         let read = self.saved.read_version();
         // Usually, only a distance has changed: nodes come and go, but layouts stay.
-        let same = |made: &&Made| {
-            (&made.active, &made.retired, made.ring.read_version()) == (&active, &retired, read)
+        let same = |cached: &&CachedRing| {
+            (&cached.active, &cached.retired, cached.ring.read_version())
+                == (&active, &retired, read)
         };
-        let ring = match self.made.as_ref().filter(same) {
-            Some(made) => made.ring.ordered(near),
+        let ring = match self.cached_ring.as_ref().filter(same) {
+            Some(cached) => cached.ring.reordered(distance),
             None => {
                 let new: Vec<&Layout> = active.iter().map(AsRef::as_ref).collect();
                 let old: Vec<&Layout> = retired.iter().map(AsRef::as_ref).collect();
                 let is_lost = |node, version| self.saved.is_lost(node, version);
-                Ring::new(&new, read, &old, mode, near).without(&is_lost, &self.brief.members)
+                Ring::new(&new, read, &old, mode, distance)
+                    .without_lost(&is_lost, &self.summary.members)
             }
         };
-        let ring = ring.with_forced(self.saved.forced()).with_hoarders(self.saved.hoarders());
-        self.made = Some(Made { active, retired, ring: ring.clone() });
+        let ring = ring
+            .with_forced(self.saved.forced_version())
+            .with_stale_holders(self.saved.stale_holders());
+        self.cached_ring = Some(CachedRing { active, retired, ring: ring.clone() });
         ring
     }
 }

@@ -25,9 +25,9 @@ pub(super) struct Link {
     pub(super) boot: Option<u64>,
     /// When the dialling end last showed that it uses this connection: when it was established, or at the peer's latest
     /// request.
-    used: Instant,
+    used_at: Instant,
     /// When the latest request that the peer has answered was sent.
-    answered: Option<Instant>,
+    answered_at: Option<Instant>,
 }
 
 impl Link {
@@ -47,8 +47,8 @@ impl Link {
             address,
             since: now,
             boot: None,
-            used: now,
-            answered: None,
+            used_at: now,
+            answered_at: None,
         }
     }
 }
@@ -56,72 +56,74 @@ impl Link {
 /// All established connections.
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    next: u64,
-    up: BTreeMap<LinkId, Link>,
+    next_id: u64,
+    by_id: BTreeMap<LinkId, Link>,
     /// The same by peer, for the lookup with every request to another node.
-    of: BTreeMap<NodeId, Vec<LinkId>>,
+    by_peer: BTreeMap<NodeId, Vec<LinkId>>,
     /// The number of those with a relay.
-    relayed: usize,
+    relayed_count: usize,
 }
 
 impl Links {
-    pub(super) fn fresh(&mut self) -> LinkId {
-        let id = LinkId(self.next);
-        self.next += 1;
+    pub(super) fn allocate_id(&mut self) -> LinkId {
+        let id = LinkId(self.next_id);
+        self.next_id += 1;
         id
     }
 
     pub(super) fn insert(&mut self, id: LinkId, link: Link) {
-        self.relayed += usize::from(link.relay.is_some());
-        self.of.entry(link.peer).or_default().push(id);
-        self.up.insert(id, link);
+        self.relayed_count += usize::from(link.relay.is_some());
+        self.by_peer.entry(link.peer).or_default().push(id);
+        self.by_id.insert(id, link);
     }
 
     pub(super) fn remove(&mut self, id: LinkId) -> Option<Link> {
-        let link = self.up.remove(&id)?;
-        self.relayed -= usize::from(link.relay.is_some());
-        let of = self.of.get_mut(&link.peer).expect("it is indexed");
+        let link = self.by_id.remove(&id)?;
+        self.relayed_count -= usize::from(link.relay.is_some());
+        let of = self.by_peer.get_mut(&link.peer).expect("it is indexed");
         of.retain(|other| *other != id);
         if of.is_empty() {
-            self.of.remove(&link.peer);
+            self.by_peer.remove(&link.peer);
         }
         Some(link)
     }
 
     pub(super) fn is_up(&self, peer: NodeId) -> bool {
-        self.of.contains_key(&peer)
+        self.by_peer.contains_key(&peer)
     }
 
     /// Whether there is a connection without a relay.
     pub(super) fn is_direct(&self, peer: NodeId) -> bool {
-        self.of(peer).any(|(_, link)| link.relay.is_none())
+        self.of_peer(peer).any(|(_, link)| link.relay.is_none())
     }
 
     /// Like [`Links::is_direct`], for peers in ascending order. The node asks about all of them after each event, and a
     /// pass over both lists is several times faster than a hundred lookups.
-    pub(super) fn are_direct(&self) -> impl FnMut(&NodeId) -> bool {
-        let mut up = self.of.keys().peekable();
+    pub(super) fn direct_checker(&self) -> impl FnMut(&NodeId) -> bool {
+        let mut up = self.by_peer.keys().peekable();
         move |peer| loop {
             match up.next_if(|next| *next <= peer) {
                 Some(next) if next != peer => {}
-                found => return found.is_some() && (self.relayed == 0 || self.is_direct(*peer)),
+                found => {
+                    return found.is_some() && (self.relayed_count == 0 || self.is_direct(*peer));
+                }
             }
         }
     }
 
     pub(super) fn get(&self, id: LinkId) -> Option<&Link> {
-        self.up.get(&id)
+        self.by_id.get(&id)
     }
 
-    pub(super) fn of(&self, peer: NodeId) -> impl Iterator<Item = (LinkId, &Link)> {
-        let ids = self.of.get(&peer).into_iter().flatten();
-        ids.filter_map(|id| Some((*id, self.up.get(id)?)))
+    pub(super) fn of_peer(&self, peer: NodeId) -> impl Iterator<Item = (LinkId, &Link)> {
+        let ids = self.by_peer.get(&peer).into_iter().flatten();
+        ids.filter_map(|id| Some((*id, self.by_id.get(id)?)))
     }
 
     /// Records the boot number of the peer behind `id`. Connections to its earlier processes are dead, whatever TCP
     /// says. They are removed and returned.
-    pub(super) fn booted(&mut self, id: LinkId, boot: u64) -> Vec<LinkId> {
-        let Some(link) = self.up.get_mut(&id) else { return Vec::new() };
+    pub(super) fn record_boot(&mut self, id: LinkId, boot: u64) -> Vec<LinkId> {
+        let Some(link) = self.by_id.get_mut(&id) else { return Vec::new() };
         link.boot = Some(boot);
         let (peer, since) = (link.peer, link.since);
         let earlier = |link: &Link| match link.boot {
@@ -129,7 +131,7 @@ impl Links {
             None => link.since < since,
         };
         let dead: Vec<LinkId> = self
-            .of(peer)
+            .of_peer(peer)
             .filter(|(other, link)| *other != id && earlier(link))
             .map(|(other, _)| other)
             .collect();
@@ -139,45 +141,52 @@ impl Links {
 
     /// Records a request that came through `id`. If the peer has dialled this connection, it uses it, and so does this
     /// node.
-    pub(super) fn heard(&mut self, id: LinkId, now: Instant) {
-        if let Some(link) = self.up.get_mut(&id).filter(|link| !link.outbound) {
-            link.used = now;
+    pub(super) fn record_request(&mut self, id: LinkId, now: Instant) {
+        if let Some(link) = self.by_id.get_mut(&id).filter(|link| !link.outbound) {
+            link.used_at = now;
         }
     }
 
     /// Records the answer to a request that was sent through `id` at this time.
-    pub(super) fn answered(&mut self, id: LinkId, asked: Instant) {
-        if let Some(link) = self.up.get_mut(&id) {
-            link.answered = link.answered.max(Some(asked));
+    pub(super) fn record_reply(&mut self, id: LinkId, sent_at: Instant) {
+        if let Some(link) = self.by_id.get_mut(&id) {
+            link.answered_at = link.answered_at.max(Some(sent_at));
         }
     }
 
     /// The connection to use, if there are several: a direct one, if any. Both ends choose one that the node with the
     /// lesser id has dialled. That node chooses the newest, and the other end the one with the latest request. The
     /// order in which they came up does not help there, because it may differ between the two ends.
-    pub(super) fn to(&self, me: NodeId, peer: NodeId) -> Option<LinkId> {
+    pub(super) fn choose_link(&self, me: NodeId, peer: NodeId) -> Option<LinkId> {
         let best = |(id, link): &(LinkId, &Link)| {
-            (link.relay.is_some(), link.outbound != (me < peer), Reverse(link.used), Reverse(*id))
+            (
+                link.relay.is_some(),
+                link.outbound != (me < peer),
+                Reverse(link.used_at),
+                Reverse(*id),
+            )
         };
-        self.of(peer).min_by_key(best).map(|(id, _)| id)
+        self.of_peer(peer).min_by_key(best).map(|(id, _)| id)
     }
 
     /// Connections that `me` has dialled, that have been up since `before`, and that neither end chooses. If `me` has
     /// dialled the chosen one too, the peer must have answered through it after the other was up at both ends, which
     /// takes at most `handshake`.
-    pub(super) fn superfluous(
+    pub(super) fn list_redundant(
         &self,
         me: NodeId,
         before: Instant,
         handshake: Duration,
     ) -> Vec<LinkId> {
-        let candidates = self.up.iter().filter(|(_, link)| link.outbound && link.since < before);
+        let candidates = self.by_id.iter().filter(|(_, link)| link.outbound && link.since < before);
         let unused = candidates.filter(|(id, link)| {
-            let chosen =
-                self.to(me, link.peer).and_then(|chosen| Some((chosen, self.get(chosen)?)));
+            let chosen = self
+                .choose_link(me, link.peer)
+                .and_then(|chosen| Some((chosen, self.get(chosen)?)));
             chosen.is_some_and(|(chosen, other)| {
                 let both = link.since.max(other.since).after(handshake);
-                let agreed = !other.outbound || other.answered.is_some_and(|asked| asked >= both);
+                let agreed =
+                    !other.outbound || other.answered_at.is_some_and(|asked| asked >= both);
                 chosen != **id && other.since < before && agreed
             })
         });
@@ -196,9 +205,9 @@ mod tests {
         Instant(0).after(Duration::from_secs(seconds))
     }
 
-    fn two(outbound: bool, peer: NodeId) -> (Links, [LinkId; 2]) {
+    fn create_two_links(outbound: bool, peer: NodeId) -> (Links, [LinkId; 2]) {
         let mut links = Links::default();
-        let ids = [links.fresh(), links.fresh()];
+        let ids = [links.allocate_id(), links.allocate_id()];
         for id in ids {
             links.insert(id, Link::new(peer, 1, outbound, "host:1".to_owned(), at(1)));
         }
@@ -206,30 +215,30 @@ mod tests {
     }
 
     #[test]
-    fn who_was_dialled_uses_what_the_dialler_uses() {
+    fn accepting_end_chooses_the_link_that_the_dialler_uses() {
         let names = [b"a", b"b"].map(|name| NodeId(Hash::of(name).0));
         for (me, peer) in [(names[0], names[1]), (names[1], names[0])] {
-            let (mut links, [older, newer]) = two(false, peer);
-            assert_eq!(links.to(me, peer), Some(newer));
-            links.heard(older, at(2));
-            assert_eq!(links.to(me, peer), Some(older));
+            let (mut links, [older, newer]) = create_two_links(false, peer);
+            assert_eq!(links.choose_link(me, peer), Some(newer));
+            links.record_request(older, at(2));
+            assert_eq!(links.choose_link(me, peer), Some(older));
             // The other end has found that one dead, and has dialled again.
-            let newest = links.fresh();
+            let newest = links.allocate_id();
             links.insert(newest, Link::new(peer, 1, false, "host:1".to_owned(), at(3)));
-            assert_eq!(links.to(me, peer), Some(newest));
+            assert_eq!(links.choose_link(me, peer), Some(newest));
         }
     }
 
     #[test]
-    fn what_was_dialled_twice_is_closed_once_the_peer_uses_the_same_one() {
+    fn duplicate_link_is_closed_once_both_ends_use_the_other() {
         let (me, peer) = (NodeId(Hash::of(b"a").0), NodeId(Hash::of(b"b").0));
-        let (mut links, [older, newer]) = two(true, peer);
-        assert_eq!(links.to(me, peer), Some(newer));
-        links.answered(newer, at(20));
+        let (mut links, [older, newer]) = create_two_links(true, peer);
+        assert_eq!(links.choose_link(me, peer), Some(newer));
+        links.record_reply(newer, at(20));
         // The older connection may have come up at the peer only after that.
-        assert_eq!(links.superfluous(me, at(100), HANDSHAKE), []);
-        links.answered(newer, at(40));
-        assert_eq!(links.superfluous(me, at(1), HANDSHAKE), [], "both are young");
-        assert_eq!(links.superfluous(me, at(100), HANDSHAKE), [older]);
+        assert_eq!(links.list_redundant(me, at(100), HANDSHAKE), []);
+        links.record_reply(newer, at(40));
+        assert_eq!(links.list_redundant(me, at(1), HANDSHAKE), [], "both are young");
+        assert_eq!(links.list_redundant(me, at(100), HANDSHAKE), [older]);
     }
 }

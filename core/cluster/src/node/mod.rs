@@ -54,22 +54,22 @@ use certificates::Certificates;
 use effects::Effects;
 use gossip::NodeInfo;
 use history::MetricsHistory;
-use jobs::{JOB_GRACE, Running};
-use lag::Lag;
+use jobs::{RunningJob, STALE_JOB_GRACE};
+use lag::CatchUpState;
 use layouts::Layouts;
-use lookups::Lookups;
-use membership::{Heard, Membership};
+use lookups::LookupLimiter;
+use membership::{Membership, ReceivedGossip};
 use pace::Pacer;
 use schedule::Schedule;
 use upgrade::Upgrade;
 use uplink::Uplink;
 
-pub use condition::Watched;
+pub use condition::WatchReport;
 pub use links::LinkId;
-pub use membership::{Leg, Meeting, Ticket};
-pub use service::{Service, Unserved};
-pub use setup::{Contact, Saved, Setup, SetupError, StateFile};
-pub use upgrade::Obstacle;
+pub use membership::{Meeting, RelayLeg, Ticket};
+pub use service::{RefusalReason, Service};
+pub use setup::{Contact, SavedState, Setup, SetupError, StateFile};
+pub use upgrade::UpgradeObstacle;
 
 /// The maximum number of client requests in flight. The next one gets 503 SlowDown, upon which S3 clients retry more
 /// slowly. At 10 ms each, this many are 200,000 per second, more than a node can serve: further ones would only wait
@@ -79,7 +79,7 @@ pub const REQUESTS_MAX: usize = 2048;
 /// The maximum number of peers' requests in flight. The next one gets [`PeerError::Busy`]. A client request causes a
 /// little more than one request to each node, so this is twice their number. The credit windows of the connections
 /// bound their memory.
-pub const SERVED_MAX: usize = 4096;
+pub const PEER_REQUESTS_MAX: usize = 4096;
 
 /// Work for the host on behalf of the node.
 pub enum NodeEffect {
@@ -88,7 +88,7 @@ pub enum NodeEffect {
     Run(Task),
     /// Abort the task of the [`NodeEffect::Run`] with this id, as a crash would, and report [`NodeEvent::Done`] for it.
     Stop(EffectId),
-    /// Connect to this address, and report [`Node::link_up`] or [`Node::link_down`].
+    /// Connect to this address, and report [`Node::handle_link_up`] or [`Node::handle_link_down`].
     Dial {
         /// The id of the new connection.
         link: LinkId,
@@ -97,9 +97,9 @@ pub enum NodeEffect {
         /// The node that must answer there, if known.
         expected: Option<NodeId>,
         /// The address is that of a relay, and the node answers through it.
-        leg: Option<Leg>,
+        leg: Option<RelayLeg>,
     },
-    /// Close a connection, or stop dialling it. The node has already forgotten it, so [`Node::link_down`] is
+    /// Close a connection, or stop dialling it. The node has already forgotten it, so [`Node::handle_link_down`] is
     /// unnecessary, but harmless.
     Close { link: LinkId },
     /// Send a request → [`NodeEvent::Answered`].
@@ -108,7 +108,7 @@ pub enum NodeEffect {
         priority: Priority,
         message: Message,
         /// The timeout of the answer.
-        patience: Duration,
+        timeout: Duration,
     },
     /// Replace a state file durably → [`NodeEvent::Saved`]. Saves of one file happen in order.
     Save { file: StateFile, bytes: Vec<u8> },
@@ -144,15 +144,15 @@ pub use mews_base::api::Api;
 
 /// The maximum number of connections to the Admin API; the next one gets 503. It serves operators and monitoring, which
 /// cause little load.
-pub const ADMIN_CONNECTIONS: usize = 64;
+pub const ADMIN_CONNECTIONS_MAX: usize = 64;
 
 /// The response to a peer's request.
-pub enum Served {
+pub enum PeerResponse {
     /// Send this answer.
     Reply(Message),
     /// Drive this task to its end, without a client. Then answer with the contents of the slot ([`PeerError::Busy`] if
     /// it is empty after a panic), and call [`Node::served`].
-    Run(Task, rpc::Slot),
+    Run(Task, rpc::ReplySlot),
 }
 
 /// The node's state machine. See the [crate's run loop](crate#the-run-loop); it never ends.
@@ -162,7 +162,7 @@ pub struct Node {
     epoch: (u64, Instant),
     seed: Seed,
     requests: usize,
-    served: usize,
+    peer_requests: usize,
     membership: Membership,
     layouts: Layouts,
     upgrade: Upgrade,
@@ -170,18 +170,18 @@ pub struct Node {
     pacer: Pacer,
     uplink: Uplink,
     service: Arc<dyn Service>,
-    lookups: Lookups,
-    history: MetricsHistory,
+    lookups: LookupLimiter,
+    metrics_history: MetricsHistory,
     /// The layout for which a sync was last started early.
-    hastened: u64,
+    early_sync_version: u64,
     /// The end of the last sync.
     synced_at: Instant,
     /// Whether a sync has ended since the start of the process.
     has_synced: bool,
-    lag: Lag,
+    catch_up: CatchUpState,
     /// The numbers of rows that may have been deleted elsewhere: those that the offload keeps, and those held back.
-    unconfirmed: (u64, u64),
-    running: BTreeMap<EffectId, Running>,
+    unconfirmed_rows: (u64, u64),
+    running_jobs: BTreeMap<EffectId, RunningJob>,
     certificates: Certificates,
     /// The time of the last failed client request.
     failed_at: Instant,
@@ -194,15 +194,16 @@ impl Node {
     /// # Errors
     /// The layout saved by an earlier run is damaged.
     pub fn new(mut setup: Setup, service: Arc<dyn Service>, now: Now) -> Result<Self, SetupError> {
-        let Saved { layout, peers, synced, lost } = setup.saved;
-        let layouts = Layouts::load(setup.id, setup.level, layout.as_deref(), synced, lost)
-            .map_err(|reason| SetupError::Damaged(StateFile::Layout, reason))?;
-        let card = NodeInfo {
+        let SavedState { layout, peers, synced_version, has_lost_rows } = setup.saved;
+        let layouts =
+            Layouts::load(setup.id, setup.level, layout.as_deref(), synced_version, has_lost_rows)
+                .map_err(|reason| SetupError::Damaged(StateFile::Layout, reason))?;
+        let info = NodeInfo {
             boot: setup.boot,
             hostname: setup.hostname,
             version: Build::current(setup.config.commit).to_semver(),
-            address: setup.public,
-            port: setup.listen,
+            address: setup.public_address,
+            port: setup.listen_port,
             disk: setup.disk,
             handed_over: Some(0),
             encryption_keys: {
@@ -212,7 +213,7 @@ impl Node {
             ..NodeInfo::default()
         };
         let (peers, seed) = (peers.as_deref(), setup.seed.child());
-        let membership = Membership::new(setup.id, card, setup.bootstrap, peers, seed, now);
+        let membership = Membership::new(setup.id, info, setup.bootstrap, peers, seed, now);
         let schedule = Schedule::new(now.mono, &setup.config);
         // Until the stored time is known, any time is a jump ahead.
         let trusted_clock = Some(PeerClock::new(Timestamp(0), now.mono));
@@ -222,7 +223,7 @@ impl Node {
             epoch: (0, now.mono),
             seed: setup.seed,
             requests: 0,
-            served: 0,
+            peer_requests: 0,
             membership,
             layouts,
             upgrade: Upgrade { own_level: setup.level, exempt: BTreeSet::new() },
@@ -230,14 +231,14 @@ impl Node {
             pacer: Pacer::new(now.mono),
             uplink: Uplink::default(),
             service,
-            lookups: Lookups::default(),
-            history: MetricsHistory::new(now.mono),
-            hastened: 0,
+            lookups: LookupLimiter::default(),
+            metrics_history: MetricsHistory::new(now.mono),
+            early_sync_version: 0,
             synced_at: now.mono,
             has_synced: false,
-            lag: Lag::default(),
-            unconfirmed: (0, 0),
-            running: BTreeMap::new(),
+            catch_up: CatchUpState::default(),
+            unconfirmed_rows: (0, 0),
+            running_jobs: BTreeMap::new(),
             certificates: Certificates::default(),
             failed_at: now.mono,
             effects: Effects::default(),
@@ -252,36 +253,42 @@ impl Node {
     }
 
     /// Handles a peer's request that came through `link`.
-    pub fn serve(&mut self, now: Now, link: LinkId, message: Message) -> Served {
+    pub fn serve_peer(&mut self, now: Now, link: LinkId, message: Message) -> PeerResponse {
         let Some(peer) = self.membership.peer_of(link) else {
-            return Served::Reply(rpc::failed(PeerError::Unreachable));
+            return PeerResponse::Reply(rpc::encode_error(PeerError::Unreachable));
         };
-        self.membership.links.heard(link, now.mono);
+        self.membership.links.record_request(link, now.mono);
         if rpc::is_for_node(&message) {
-            return Served::Reply(self.hear(now, link, peer, &message));
+            return PeerResponse::Reply(self.handle_node_request(now, link, peer, &message));
         }
         // A peer that is not admitted yet retries after this error. After `Unreachable`, it would wait for a new
         // connection.
-        if !self.membership.is_up(peer) || self.served >= SERVED_MAX {
-            return Served::Reply(rpc::failed(PeerError::Busy));
+        if !self.membership.is_up(peer) || self.peer_requests >= PEER_REQUESTS_MAX {
+            return PeerResponse::Reply(rpc::encode_error(PeerError::Busy));
         }
-        self.served += 1;
-        self.membership.progress.used = true;
+        self.peer_requests += 1;
+        self.membership.progress.has_writes = true;
         let (task, slot) =
-            self.service.peer(Arc::clone(&self.view), peer, message, self.seed.child());
+            self.service.create_peer_task(Arc::clone(&self.view), peer, message, self.seed.child());
         // Counted like own tasks. So requests accepted with an older layout end before this node claims to have left
         // that layout.
-        let origin = self.layouts.begin(false);
-        Served::Run(self.task(task, origin), slot)
+        let origin = self.layouts.begin_task(false);
+        PeerResponse::Run(self.prepare_task(task, origin), slot)
     }
 
-    /// Reports the end of a task of [`Served::Run`]. Call this once for each, with its [`Task::origin`].
-    pub fn served(&mut self, now: Now, origin: Origin) {
-        self.served = self.served.checked_sub(1).expect("each is reported once");
-        self.task_ended(now, origin);
+    /// Reports the end of a task of [`PeerResponse::Run`]. Call this once for each, with its [`Task::origin`].
+    pub fn end_peer_request(&mut self, now: Now, origin: Origin) {
+        self.peer_requests = self.peer_requests.checked_sub(1).expect("each is reported once");
+        self.end_task(now, origin);
     }
 
-    fn hear(&mut self, now: Now, link: LinkId, peer: NodeId, message: &Message) -> Message {
+    fn handle_node_request(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        peer: NodeId,
+        message: &Message,
+    ) -> Message {
         let gossip = match rpc::decode_request(message) {
             Ok(Request::Gossip(gossip)) => *gossip,
             Ok(Request::Meet(meeting)) => {
@@ -289,68 +296,68 @@ impl Node {
                 let reply = served.map_or_else(Reply::Failed, |()| Reply::Agreed);
                 return rpc::encode_reply(&reply, bytes::Bytes::new());
             }
-            Ok(_) => return rpc::failed(PeerError::Malformed),
-            Err(error) => return rpc::failed(error),
+            Ok(_) => return rpc::encode_error(PeerError::Malformed),
+            Err(error) => return rpc::encode_error(error),
         };
-        let (brief, effects) = (self.layouts.brief(), &mut self.effects);
+        let (summary, effects) = (self.layouts.summary(), &mut self.effects);
         let history = message.payload.clone();
-        let heard = self.membership.hear(now, link, gossip, history, brief, effects);
-        if let Some(heard) = heard {
-            self.take_in(now, heard);
+        let received = self.membership.handle_gossip(now, link, gossip, history, summary, effects);
+        if let Some(received) = received {
+            self.merge_gossip(now, received);
         }
         self.report_lag();
         let reply = match self.membership.peer_of(link) {
-            Some(_) => self.membership.reply(peer, now, self.layouts.brief()),
+            Some(_) => self.membership.build_gossip_reply(peer, now, self.layouts.summary()),
             // A refused peer gets no layouts.
-            None => rpc::failed(PeerError::Unreachable),
+            None => rpc::encode_error(PeerError::Unreachable),
         };
-        self.settle(now);
+        self.reconcile(now);
         reply
     }
 
-    fn take_in(&mut self, now: Now, heard: Heard) {
-        if let Err(other) = self.layouts.merge(&heard.history, heard.peer) {
-            log::error!("node {}: {other}", heard.peer);
+    fn merge_gossip(&mut self, now: Now, received: ReceivedGossip) {
+        if let Err(other) = self.layouts.merge(&received.history, received.peer) {
+            log::error!("node {}: {other}", received.peer);
             return;
         }
-        if heard.lost {
+        if received.has_lost_rows {
             log::warn!(
                 "according to node {}, all directories of this node were restored from an older backup. This node serves no rows until it has fetched later writes and deletions from other nodes",
-                heard.peer
+                received.peer
             );
-            self.layouts.lose_rows();
-            self.schedule.hasten(now.mono, Job::Sync);
+            self.layouts.mark_rows_lost();
+            self.schedule.make_due(now.mono, Job::Sync);
         }
-        self.review_level(now);
+        self.try_raise_level(now);
         self.layouts.advance(now, &mut self.effects);
-        self.membership.answer_back(heard.peer, self.layouts.brief());
+        self.membership.push_history_if_behind(received.peer, self.layouts.summary());
     }
 
     /// Reports that another node has failed a task's call. Call this for every such error.
-    pub fn note_failure(&mut self, now: Now, peer: NodeId, error: &PeerError) {
+    pub fn record_peer_failure(&mut self, now: Now, peer: NodeId, error: &PeerError) {
         if *error == PeerError::Outdated {
-            self.membership.ask(peer);
-            self.settle(now);
+            self.membership.schedule_gossip(peer);
+            self.reconcile(now);
         }
     }
 
     /// Reports a write that has not reached `peer`. That node now lacks something, and learns of it when it is
     /// connected again.
-    pub fn note_missed(&mut self, peer: NodeId, bytes: usize) {
-        self.membership.missed(peer, bytes);
+    pub fn record_missed_write(&mut self, peer: NodeId, bytes: usize) {
+        self.membership.record_missed_write(peer, bytes);
     }
 
     /// Reports a block or a [replicated](mews_store::Batch::is_replicated) batch that this node has refused or failed
     /// to store. A quorum of the other replicas may have it.
-    pub fn note_unstored(&mut self) {
+    pub fn record_failed_store(&mut self) {
         let sets = self.view.ring.write_sets(Position(0));
         // The only replica refuses every conditional write that fails.
-        self.membership.behind |= sets.len() > 1 || sets.iter().any(|set| set.nodes.len() > 1);
+        self.membership.needs_sync |= sets.len() > 1 || sets.iter().any(|set| set.nodes.len() > 1);
     }
 
     /// The layouts, as known to this node.
     pub fn history(&self) -> &History {
-        self.layouts.known()
+        self.layouts.working()
     }
 
     /// Applies an operator's change to the layouts. The change takes effect, and is sent to others, once it is saved.
@@ -370,82 +377,82 @@ impl Node {
             }
             self.layouts.replace(changed);
         }
-        self.settle(now);
+        self.reconcile(now);
         result
     }
 
     /// Forgets a peer without a role. If it is still running, it reconnects by itself.
-    pub fn forget(&mut self, now: Now, peer: NodeId) {
+    pub fn forget_peer(&mut self, now: Now, peer: NodeId) {
         // A node that is up comes back at once, and may still have data to hand over.
         if !self.membership.is_up(peer) {
             self.upgrade.exempt.insert(peer);
         }
-        self.membership.forget(peer, now, &mut self.effects);
-        self.review_level(now);
-        self.settle(now);
+        self.membership.forget_peer(peer, now, &mut self.effects);
+        self.try_raise_level(now);
+        self.reconcile(now);
     }
 
-    /// Begins a client's request. Drive the task to its end, then call [`Node::released`].
+    /// Begins a client's request. Drive the task to its end, then call [`Node::end_request`].
     ///
     /// Requests to the Admin API are not refused under load, when they may be needed most. Nor are they refused without
     /// a layout, because they create the first one.
     pub fn admit(&mut self, api: Api, now: Now, head: RequestHead) -> Task {
-        self.membership.progress.used = true;
+        self.membership.progress.has_writes = true;
         self.requests += 1;
-        let refusal = if api == Api::Admin { None } else { self.refusal(now) };
+        let refusal = if api == Api::Admin { None } else { self.find_refusal(now) };
         let (view, seed) = (Arc::clone(&self.view), self.seed.child());
-        let task = self.service.request(api, view, seed, head, refusal);
-        let origin = self.layouts.begin(false);
-        self.task(task.serving(), origin)
+        let task = self.service.create_request_task(api, view, seed, head, refusal);
+        let origin = self.layouts.begin_task(false);
+        self.prepare_task(task.with_request_id(), origin)
     }
 
     /// The reason for refusing a new client request, if any.
-    fn refusal(&mut self, now: Now) -> Option<Unserved> {
-        self.pacer.request(now.mono);
+    fn find_refusal(&mut self, now: Now) -> Option<RefusalReason> {
+        self.pacer.record_request(now.mono);
         if self.requests > REQUESTS_MAX {
-            Some(Unserved::Busy)
+            Some(RefusalReason::Busy)
         } else if self.view.ring.version() == 0 {
-            Some(Unserved::NoCluster)
-        } else if !self.view.ring.everyone().contains(&self.view.node) {
-            Some(Unserved::NoRole)
+            Some(RefusalReason::NoCluster)
+        } else if !self.view.ring.members().contains(&self.view.node) {
+            Some(RefusalReason::NoRole)
         } else {
             None
         }
     }
 
     /// Completes a task with its origin and this node's metrics.
-    fn task(&self, task: Task, origin: Origin) -> Task {
-        task.of(origin).metered(self.view.node, Arc::clone(&self.view.metrics))
+    fn prepare_task(&self, task: Task, origin: Origin) -> Task {
+        task.with_origin(origin).with_metrics(self.view.node, Arc::clone(&self.view.metrics))
     }
 
     /// Reports the end of a request. Call this once for each [`Node::admit`], with its [`Task::origin`].
-    pub fn released(&mut self, now: Now, origin: Origin) {
+    pub fn end_request(&mut self, now: Now, origin: Origin) {
         self.requests = self.requests.checked_sub(1).expect("each request is released once");
         if let Some(request) = origin.request {
             self.uplink.forget_request(request);
         }
-        self.pacer.request(now.mono);
-        self.task_ended(now, origin);
+        self.pacer.record_request(now.mono);
+        self.end_task(now, origin);
     }
 
-    fn task_ended(&mut self, now: Now, origin: Origin) {
-        let was_behind = self.layouts.is_behind(origin);
-        self.layouts.end(origin);
-        self.caught_up(now, was_behind);
+    fn end_task(&mut self, now: Now, origin: Origin) {
+        let was_stale = self.layouts.is_stale(origin);
+        self.layouts.end_task(origin);
+        self.acknowledge_if_caught_up(now, was_stale);
     }
 
     /// See [`control::Command::Renew`].
-    fn renew(&mut self, now: Now, origin: Origin) -> Origin {
-        let was_behind = self.layouts.is_behind(origin);
-        let renewed = self.layouts.renew(origin);
-        self.caught_up(now, was_behind);
+    fn renew_origin(&mut self, now: Now, origin: Origin) -> Origin {
+        let was_stale = self.layouts.is_stale(origin);
+        let renewed = self.layouts.renew_origin(origin);
+        self.acknowledge_if_caught_up(now, was_stale);
         renewed
     }
 
     /// Acknowledges the newest layout once no task delays it any more.
-    fn caught_up(&mut self, now: Now, was_behind: bool) {
-        if was_behind && self.layouts.behind() == 0 {
-            self.settle(now);
+    fn acknowledge_if_caught_up(&mut self, now: Now, was_stale: bool) {
+        if was_stale && self.layouts.count_stale_tasks() == 0 {
+            self.reconcile(now);
         }
     }
 
@@ -456,31 +463,32 @@ impl Node {
 
     /// Notifies the node that time has passed. Spurious calls are harmless. Then drain [`Node::poll_effect`].
     pub fn handle_timeout(&mut self, now: Now) {
-        self.membership.handle_timeout(now, self.layouts.brief(), &mut self.effects);
-        self.history.handle_timeout(now, &self.view.metrics);
-        self.settle(now);
-        self.stop_late_jobs(now);
-        self.hasten_sync(now);
-        self.begin_jobs(now);
+        self.membership.handle_timeout(now, self.layouts.summary(), &mut self.effects);
+        self.metrics_history.handle_timeout(now, &self.view.metrics);
+        self.reconcile(now);
+        self.cancel_stale_jobs(now);
+        self.start_sync_early(now);
+        self.start_due_jobs(now);
     }
 
     /// Delivers the answer to an effect. Then drain [`Node::poll_effect`].
     pub fn handle_event(&mut self, now: Now, id: EffectId, event: NodeEvent) {
         match event {
-            NodeEvent::Done => self.job_done(now, id),
+            NodeEvent::Done => self.handle_job_done(now, id),
             NodeEvent::Answered(answer) => {
-                let (brief, effects) = (self.layouts.brief(), &mut self.effects);
-                self.membership.handle_meeting_answer(now, id, &answer, effects);
-                let heard = self.membership.answered(now, id, answer, brief, effects);
-                if let Some(heard) = heard {
-                    self.take_in(now, heard);
+                let (summary, effects) = (self.layouts.summary(), &mut self.effects);
+                self.membership.handle_meeting_reply(now, id, &answer, effects);
+                let received =
+                    self.membership.handle_gossip_reply(now, id, answer, summary, effects);
+                if let Some(received) = received {
+                    self.merge_gossip(now, received);
                 }
             }
             NodeEvent::Saved(result) => match self.layouts.handle_saved(now, id, &result) {
                 Some(changed) => {
                     if changed {
                         self.use_saved_history(now);
-                        self.membership.tell_all(now, self.layouts.brief());
+                        self.membership.broadcast_history(now, self.layouts.summary());
                     }
                 }
                 None => self.membership.handle_saved(now, id, result),
@@ -493,15 +501,15 @@ impl Node {
     fn use_saved_history(&mut self, now: Now) {
         let required = self.layouts.saved().required_level();
         self.membership.require_level(required, now, &mut self.effects);
-        self.publish(now);
-        self.review_level(now);
+        self.publish_view(now);
+        self.try_raise_level(now);
     }
 
     /// Brings the trackers, the view and the schedule up to date. Call this after every change.
-    fn settle(&mut self, now: Now) {
+    fn reconcile(&mut self, now: Now) {
         self.layouts.advance(now, &mut self.effects);
-        if self.peers_changed() || self.database_changed(now) {
-            self.publish(now);
+        if self.have_peers_changed() || self.has_database_changed(now) {
+            self.publish_view(now);
         }
         self.report_lag();
         self.schedule.allow_deletion(self.has_synced && !self.layouts.is_recovering());
@@ -523,10 +531,11 @@ impl Node {
             }
         };
         sooner(self.layouts.next_timeout(), "saving the layout");
-        sooner(Some(self.history.next_timeout()), "history of metrics");
-        let late = self.running.values().any(|r| !r.stopped && self.layouts.is_behind(r.origin));
-        sooner(late.then(|| self.epoch.1.after(JOB_GRACE)), "jobs of an older layout");
-        if let Some((at, job)) = self.schedule.next() {
+        sooner(Some(self.metrics_history.next_timeout()), "history of metrics");
+        let late =
+            self.running_jobs.values().any(|r| !r.stopped && self.layouts.is_stale(r.origin));
+        sooner(late.then(|| self.epoch.1.after(STALE_JOB_GRACE)), "jobs of an older layout");
+        if let Some((at, job)) = self.schedule.find_next_job() {
             sooner(Some(at), job.name());
         }
         Some(next)

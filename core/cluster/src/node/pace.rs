@@ -10,7 +10,7 @@
 //! Missing copies come first: jobs that fetch them rest at most as long as their last step took, however long requests
 //! wait. Another failure could destroy the last copy, and a new layout waits for them.
 //!
-//! Each job asks after each step how long to rest ([`Ask`]). The rest is proportional to the step's time, so steps on a
+//! Each job asks after each step how long to rest ([`RestQuery`]). The rest is proportional to the step's time, so steps on a
 //! busy disk already lead to longer rests.
 
 use std::time::Duration;
@@ -25,31 +25,31 @@ pub const REST_MAX: Duration = Duration::from_secs(10);
 
 /// The same for work that requests leave behind, which must not pile up. A page of 256 rows per second is more than the
 /// number of objects that such a slow disk can write.
-pub const REST_OWED_MAX: Duration = Duration::from_secs(1);
+pub const REST_BACKLOG_MAX: Duration = Duration::from_secs(1);
 
 /// The longest rest at the pace [`Pace::Fast`].
 pub const REST_FAST_MAX: Duration = Duration::from_millis(50);
 
 /// A longer rest is split into pieces of this length, so that it ends soon after the load has fallen.
-const PIECE: Duration = Duration::from_millis(500);
+const REST_SLICE: Duration = Duration::from_millis(500);
 
 /// With [`Pace::Idle`], how long there must have been no requests.
-const QUIET: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 /// The interval at which the load is judged. Running tasks report as often.
-pub(crate) const WINDOW: Duration = Duration::from_secs(1);
+pub(crate) const LOAD_WINDOW: Duration = Duration::from_secs(1);
 
 /// The maximum number of windows without requests to process. After that, no load is left to forget.
-const QUIET_WINDOWS: u64 = 8;
+const QUIET_WINDOWS_MAX: u64 = 8;
 
 /// The maximum ratio of a rest to the step before it.
-const FACTOR_MAX: u32 = 64;
+const REST_FACTOR_MAX: u32 = 64;
 
 /// With [`Pace::Idle`], rests are longer by this factor.
-const IDLE: u32 = 9;
+const IDLE_REST_FACTOR: u32 = 9;
 
 /// Half a millisecond, in nanoseconds: smaller differences are ignored.
-const NOISE: u64 = 500_000;
+const NOISE_NANOS: u64 = 500_000;
 
 /// The operations that tasks wait for: slow ones that background work can slow down further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +69,7 @@ impl Operation {
         [Self::Read, Self::Commit, Self::StoreBlock, Self::LoadBlock, Self::Remote];
 
     /// The operation that an effect on the own node causes, if it is measured.
-    pub fn of(effect: &Effect) -> Option<Self> {
+    pub fn of_effect(effect: &Effect) -> Option<Self> {
         match effect {
             Effect::Read { .. } => Some(Self::Read),
             Effect::Commit { .. } => Some(Self::Commit),
@@ -107,12 +107,12 @@ impl Operation {
 
 /// The number and the total duration of waits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Sum {
+struct WaitSum {
     count: u64,
     nanos: u64,
 }
 
-impl Sum {
+impl WaitSum {
     fn add(&mut self, other: Self) {
         self.count = self.count.saturating_add(other.count);
         self.nanos = self.nanos.saturating_add(other.nanos);
@@ -126,7 +126,7 @@ impl Sum {
 /// The waits of a foreground task since its last report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Waits {
-    sums: [Sum; 5],
+    sums: [WaitSum; 5],
     /// The client's request has failed, but not through the client's fault.
     pub failed: bool,
 }
@@ -134,7 +134,7 @@ pub struct Waits {
 impl Waits {
     pub fn add(&mut self, operation: Operation, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        self.sums[operation as usize].add(Sum { count: 1, nanos });
+        self.sums[operation as usize].add(WaitSum { count: 1, nanos });
     }
 
     pub fn is_empty(&self) -> bool {
@@ -144,31 +144,31 @@ impl Waits {
 
 /// The kinds of background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum WorkKind {
     /// Maintenance, which can wait.
-    Upkeep,
+    Maintenance,
     /// Work that requests leave behind, or that slows them down until it is done. It must keep up with them.
-    Owed,
+    Backlog,
     /// Fetching rows and blocks that this node should have, but lacks.
-    Missing,
+    Recovery,
 }
 
 /// A job's question after a step: how long should it rest?
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ask {
-    pub work: Work,
+pub struct RestQuery {
+    pub work: WorkKind,
     /// The duration of the step; doubled for a job that should use less of the disk.
     pub took: Duration,
     /// How long the job has rested since the step.
     pub rested: Duration,
 }
 
-/// The answer to [`Ask`].
+/// The answer to [`RestQuery`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Backoff {
+pub struct RestAdvice {
     pub rest: Duration,
     /// Whether to ask again after the rest, because it may have to be longer.
-    pub again: bool,
+    pub ask_again: bool,
 }
 
 /// The state of pacing, for people and metrics.
@@ -181,34 +181,34 @@ pub struct PaceStatus {
     /// The total rest of the last job that asked.
     pub rest: Duration,
     /// The recent and the usual waiting times of requests.
-    pub waits: Vec<Waited>,
+    pub waits: Vec<Latency>,
 }
 
 impl PaceStatus {
     /// The ratio of a rest to the step before it, at the present pace.
-    pub fn times(&self) -> u32 {
-        times(self.pace, self.factor)
+    pub fn rest_ratio(&self) -> u32 {
+        scale_rest_factor(self.pace, self.factor)
     }
 
     /// The operation with the greatest slowdown.
-    pub fn slowest(&self) -> Option<&Waited> {
-        self.waits.iter().max_by_key(|waited| waited.recent.saturating_sub(waited.usual))
+    pub fn slowest(&self) -> Option<&Latency> {
+        self.waits.iter().max_by_key(|latency| latency.recent.saturating_sub(latency.baseline))
     }
 }
 
 /// The waiting times of requests for an operation; zeros until there are any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Waited {
+pub struct Latency {
     pub operation: Operation,
     /// Recent, smoothed.
     pub recent: Duration,
     /// The baseline.
-    pub usual: Duration,
+    pub baseline: Duration,
 }
 
-fn times(pace: Pace, factor: u32) -> u32 {
+fn scale_rest_factor(pace: Pace, factor: u32) -> u32 {
     match pace {
-        Pace::Idle => factor.saturating_mul(IDLE),
+        Pace::Idle => factor.saturating_mul(IDLE_REST_FACTOR),
         Pace::Normal => factor,
         Pace::Fast => factor.saturating_sub(1),
     }
@@ -216,146 +216,161 @@ fn times(pace: Pace, factor: u32) -> u32 {
 
 /// The measurements of an operation.
 #[derive(Clone, Copy, Debug, Default)]
-struct Signal {
+struct LatencyTracker {
     /// The waits of the present window.
-    sum: Sum,
+    sum: WaitSum,
     recent: u64,
-    usual: Option<u64>,
+    baseline: Option<u64>,
     /// Whether there were any waits in the last window.
-    heard: bool,
+    has_samples: bool,
 }
 
-impl Signal {
-    fn close(&mut self) {
+impl LatencyTracker {
+    fn close_window(&mut self) {
         let mean = std::mem::take(&mut self.sum).mean();
-        self.heard = mean.is_some();
+        self.has_samples = mean.is_some();
         let Some(mean) = mean else { return };
-        let usual = *self.usual.get_or_insert_with(|| {
+        let baseline = *self.baseline.get_or_insert_with(|| {
             self.recent = mean;
             mean
         });
         self.recent = self.recent / 2 + mean / 2;
-        self.usual = Some(if mean < usual {
-            usual - (usual - mean) / 8
+        self.baseline = Some(if mean < baseline {
+            baseline - (baseline - mean) / 8
         } else {
             // Caps a stall at four times the usual time. If the slowdown lasts, it becomes usual after some minutes.
-            usual + (mean.min(usual.saturating_mul(4)) - usual).div_ceil(256)
+            baseline + (mean.min(baseline.saturating_mul(4)) - baseline).div_ceil(256)
         });
     }
 
     fn is_slow(&self) -> bool {
-        let usual = self.usual.unwrap_or(self.recent);
-        self.heard && self.recent > usual.saturating_mul(2).max(usual.saturating_add(2 * NOISE))
+        let baseline = self.baseline.unwrap_or(self.recent);
+        self.has_samples
+            && self.recent
+                > baseline.saturating_mul(2).max(baseline.saturating_add(2 * NOISE_NANOS))
     }
 
-    fn is_fine(&self) -> bool {
-        let usual = self.usual.unwrap_or(self.recent);
-        let most = usual.saturating_add(usual / 4).max(usual.saturating_add(NOISE));
-        !self.heard || self.recent <= most
+    fn is_near_baseline(&self) -> bool {
+        let baseline = self.baseline.unwrap_or(self.recent);
+        let limit = baseline.saturating_add(baseline / 4).max(baseline.saturating_add(NOISE_NANOS));
+        !self.has_samples || self.recent <= limit
     }
 }
 
 /// Measures the load and decides about rests.
 #[derive(Clone, Debug)]
 pub struct Pacer {
-    signals: [Signal; 5],
+    trackers: [LatencyTracker; 5],
     /// The start of the present window.
-    window: Instant,
+    window_start: Instant,
     /// When a request was last in progress.
-    served: Option<Instant>,
+    last_request_at: Option<Instant>,
     factor: u32,
-    rest: Duration,
+    last_rest: Duration,
 }
 
 impl Pacer {
     pub fn new(now: Instant) -> Self {
-        let signals = [Signal::default(); 5];
-        Self { signals, window: now, served: None, factor: 1, rest: Duration::ZERO }
+        let trackers = [LatencyTracker::default(); 5];
+        Self {
+            trackers,
+            window_start: now,
+            last_request_at: None,
+            factor: 1,
+            last_rest: Duration::ZERO,
+        }
     }
 
     /// Records the start or end of a request.
-    pub fn request(&mut self, now: Instant) {
-        self.served = Some(now);
+    pub fn record_request(&mut self, now: Instant) {
+        self.last_request_at = Some(now);
     }
 
     /// Records the waits of a foreground task.
-    pub fn waited(&mut self, now: Instant, waits: &Waits) {
-        self.pass(now);
-        self.served = Some(now);
-        for (signal, sum) in self.signals.iter_mut().zip(waits.sums) {
-            signal.sum.add(sum);
+    pub fn record_waits(&mut self, now: Instant, waits: &Waits) {
+        self.close_windows(now);
+        self.last_request_at = Some(now);
+        for (tracker, sum) in self.trackers.iter_mut().zip(waits.sums) {
+            tracker.sum.add(sum);
         }
     }
 
     /// How long a job rests, with this number of requests in flight.
-    pub fn rest(&mut self, now: Instant, pace: Pace, requests: usize, ask: Ask) -> Backoff {
-        self.pass(now);
-        let Ask { work, took, rested } = ask;
+    pub fn compute_rest(
+        &mut self,
+        now: Instant,
+        pace: Pace,
+        requests: usize,
+        query: RestQuery,
+    ) -> RestAdvice {
+        self.close_windows(now);
+        let RestQuery { work, took, rested } = query;
         // Otherwise, deletions in particular would be slower than the clients that make them.
-        let pace = if pace == Pace::Idle && work != Work::Upkeep { Pace::Normal } else { pace };
-        let most = match (pace, work) {
+        let pace =
+            if pace == Pace::Idle && work != WorkKind::Maintenance { Pace::Normal } else { pace };
+        let limit = match (pace, work) {
             (Pace::Fast, _) => REST_FAST_MAX,
-            (Pace::Idle | Pace::Normal, Work::Upkeep) => REST_MAX,
-            (Pace::Idle | Pace::Normal, Work::Owed | Work::Missing) => REST_OWED_MAX,
+            (Pace::Idle | Pace::Normal, WorkKind::Maintenance) => REST_MAX,
+            (Pace::Idle | Pace::Normal, WorkKind::Backlog | WorkKind::Recovery) => REST_BACKLOG_MAX,
         };
-        let factor = if work == Work::Missing { 1 } else { self.factor };
-        let mut rest = took.saturating_mul(times(pace, factor)).min(most);
-        let recent = self.served.is_some_and(|served| now < served.after(QUIET));
+        let factor = if work == WorkKind::Recovery { 1 } else { self.factor };
+        let mut rest = took.saturating_mul(scale_rest_factor(pace, factor)).min(limit);
+        let recent = self.last_request_at.is_some_and(|served| now < served.after(QUIET_PERIOD));
         if pace == Pace::Idle && (requests > 0 || recent) {
-            rest = most;
+            rest = limit;
         }
-        self.rest = rest;
+        self.last_rest = rest;
         let left = rest.saturating_sub(rested);
-        Backoff { rest: left.min(PIECE), again: left > PIECE }
+        RestAdvice { rest: left.min(REST_SLICE), ask_again: left > REST_SLICE }
     }
 
     pub fn status(&self, pace: Pace) -> PaceStatus {
         let waits =
-            Operation::ALL.into_iter().zip(&self.signals).map(|(operation, signal)| Waited {
+            Operation::ALL.into_iter().zip(&self.trackers).map(|(operation, tracker)| Latency {
                 operation,
-                recent: Duration::from_nanos(signal.recent),
-                usual: Duration::from_nanos(signal.usual.unwrap_or(0)),
+                recent: Duration::from_nanos(tracker.recent),
+                baseline: Duration::from_nanos(tracker.baseline.unwrap_or(0)),
             });
-        PaceStatus { pace, factor: self.factor, rest: self.rest, waits: waits.collect() }
+        PaceStatus { pace, factor: self.factor, rest: self.last_rest, waits: waits.collect() }
     }
 
     /// Adjusts the rest factor for each window that has ended.
-    fn pass(&mut self, now: Instant) {
-        let window = u64::try_from(WINDOW.as_nanos()).unwrap_or(u64::MAX);
-        let over = now.0.saturating_sub(self.window.0) / window;
-        if over == 0 {
+    fn close_windows(&mut self, now: Instant) {
+        let window = u64::try_from(LOAD_WINDOW.as_nanos()).unwrap_or(u64::MAX);
+        let elapsed = now.0.saturating_sub(self.window_start.0) / window;
+        if elapsed == 0 {
             return;
         }
-        self.window = Instant(self.window.0 + over * window);
+        self.window_start = Instant(self.window_start.0 + elapsed * window);
         // The reported waits belong to the first of them. The others had no requests.
-        for _ in 0..over.min(QUIET_WINDOWS) {
-            self.signals.iter_mut().for_each(Signal::close);
-            self.judge();
+        for _ in 0..elapsed.min(QUIET_WINDOWS_MAX) {
+            self.trackers.iter_mut().for_each(LatencyTracker::close_window);
+            self.adjust_factor();
         }
     }
 
-    fn judge(&mut self) {
-        let heard = self.signals.iter().any(|signal| signal.heard);
-        let factor = if !heard {
+    fn adjust_factor(&mut self) {
+        let has_samples = self.trackers.iter().any(|tracker| tracker.has_samples);
+        let factor = if !has_samples {
             self.factor / 2
-        } else if self.signals.iter().any(Signal::is_slow) {
+        } else if self.trackers.iter().any(LatencyTracker::is_slow) {
             self.factor * 2
-        } else if self.signals.iter().all(Signal::is_fine) {
+        } else if self.trackers.iter().all(LatencyTracker::is_near_baseline) {
             self.factor - 1
         } else {
             self.factor
         };
-        self.factor = factor.clamp(1, FACTOR_MAX);
+        self.factor = factor.clamp(1, REST_FACTOR_MAX);
     }
 }
 
 impl Node {
     /// How long a job rests after a step. Jobs do not rest while the node lacks rows, because until then it cannot
     /// serve requests.
-    pub(super) fn rest(&mut self, now: Now, ask: Ask) -> Backoff {
+    pub(super) fn compute_rest(&mut self, now: Now, query: RestQuery) -> RestAdvice {
         let pace = self.view.config.tuning.pace;
         let pace = if self.view.recovering { Pace::Fast } else { pace };
-        self.pacer.rest(now.mono, pace, self.requests, ask)
+        self.pacer.compute_rest(now.mono, pace, self.requests, query)
     }
 }
 

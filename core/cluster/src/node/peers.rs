@@ -11,7 +11,7 @@ use mews_base::{
 
 use mews_wire::Rates;
 
-use super::gossip::{Digest, NodeInfo};
+use super::gossip::{HistoryDigest, NodeInfo};
 use crate::{
     effect::EffectId,
     view::{PeerClock, SlowRates},
@@ -24,17 +24,17 @@ pub(super) const ADDRESSES_MAX: usize = 8;
 const ADDRESS_LEN_MAX: usize = 253 + 6;
 
 /// The first wait after a failed attempt. It doubles with each round through the addresses.
-const BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
 /// The longest wait between attempts. A home line that was cut is in use again within a minute of its recovery, and
 /// fifty disconnected nodes cost two attempts per second.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// A connection that has lasted this long counts as stable. Longer than it takes to notice a silent peer.
-const STEADY: Duration = Duration::from_secs(30);
+const STABLE_LINK_AGE: Duration = Duration::from_secs(30);
 
 /// The number of consecutive failures after which all addresses of a peer count as outdated, and the log says so.
-pub(super) const FAILURES_DOWN: u32 = 5;
+pub(super) const FAILURES_UNTIL_DOWN: u32 = 5;
 
 /// Whether this could be the address of a node.
 pub(super) fn is_address(text: &str) -> bool {
@@ -48,7 +48,7 @@ pub(super) fn is_address(text: &str) -> bool {
 
 /// The canonical form of an address. A node that listens on `[::]` sees IPv4 addresses mapped to IPv6 ones (RFC 4291
 /// §2.5.5.2), which hosts without IPv6 cannot dial.
-pub(super) fn canonical(address: &str) -> String {
+pub(super) fn canonicalize_address(address: &str) -> String {
     match address.parse::<SocketAddr>() {
         Ok(socket) if socket.ip().to_canonical() != socket.ip() => {
             SocketAddr::new(socket.ip().to_canonical(), socket.port()).to_string()
@@ -59,41 +59,41 @@ pub(super) fn canonical(address: &str) -> String {
 
 /// Decides when to retry a failed attempt.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Backoff {
+pub(super) struct DialBackoff {
     pub(super) failures: u32,
-    pub(super) at: Instant,
+    pub(super) retry_at: Instant,
 }
 
-impl Backoff {
+impl DialBackoff {
     /// Records a failure. The wait doubles after `round` attempts.
-    pub(super) fn fail(&mut self, now: Instant, round: usize, seed: &mut Seed) {
-        self.fail_up_to(BACKOFF_MAX, now, round, seed);
+    pub(super) fn record_failure(&mut self, now: Instant, round: usize, seed: &mut Seed) {
+        self.record_failure_capped(BACKOFF_MAX, now, round, seed);
     }
 
     /// The same, with a custom limit of the wait.
-    pub(super) fn fail_up_to(
+    pub(super) fn record_failure_capped(
         &mut self,
-        most: Duration,
+        limit: Duration,
         now: Instant,
         round: usize,
         seed: &mut Seed,
     ) {
         let rounds = self.failures / u32::try_from(round.max(1)).unwrap_or(u32::MAX);
         self.failures = self.failures.saturating_add(1);
-        let wait = BACKOFF.saturating_mul(1 << rounds.min(16)).min(most);
+        let wait = BACKOFF_MIN.saturating_mul(1 << rounds.min(16)).min(limit);
         // Half of the wait is random, so that nodes which lost each other at the same time do not retry at the same
         // time.
         let wait = wait / 2 + Duration::from_millis(seed.below(1 + half_millis(wait)));
-        self.at = self.at.max(now.after(wait));
+        self.retry_at = self.retry_at.max(now.after(wait));
     }
 
-    /// Records the end of a connection that had been up for `lived`. After a stable connection, the next attempt is
+    /// Records the end of a connection that had been up for `lifetime`. After a stable connection, the next attempt is
     /// made at once. Otherwise it waits as after a first failure, because the cause may end the next connection too.
-    pub(super) fn fell(&mut self, lived: Duration, now: Instant, seed: &mut Seed) {
+    pub(super) fn record_disconnect(&mut self, lifetime: Duration, now: Instant, seed: &mut Seed) {
         self.failures = 0;
-        match lived >= STEADY {
-            true => self.at = Instant(0),
-            false => self.fail(now, 1, seed),
+        match lifetime >= STABLE_LINK_AGE {
+            true => self.retry_at = Instant(0),
+            false => self.record_failure(now, 1, seed),
         }
     }
 }
@@ -103,9 +103,9 @@ fn half_millis(wait: Duration) -> u64 {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Peer {
+pub(super) struct PeerState {
     /// Its latest description of itself.
-    pub(super) card: Option<NodeInfo>,
+    pub(super) info: Option<NodeInfo>,
     /// Its level at its latest connection, or this node's if that is lower.
     pub(super) level: Option<Level>,
     /// It is connected, and known to have the required level. Until then, only gossip passes.
@@ -113,62 +113,62 @@ pub(super) struct Peer {
     /// The greatest [`NodeInfo::progress`] ever received from it.
     pub(super) progress: u64,
     /// How far its clock is ahead of this node's, in milliseconds.
-    pub(super) skew: Option<i64>,
+    pub(super) clock_skew: Option<i64>,
     /// Its clock at the same comparison.
     pub(super) clock: Option<PeerClock>,
     /// The smoothed round-trip time of the connection in use.
     pub(super) rtt: Option<Duration>,
     /// The latest measurements of the connection in use.
     pub(super) rates: Rates,
-    pub(super) slow: SlowRates,
+    pub(super) slow_rates: SlowRates,
     /// When the next relay may be asked for a connection to it, and how many have been asked in this round.
     pub(super) relay_at: Instant,
     pub(super) relays_asked: usize,
     /// When the latest gossip that it has answered was sent.
-    pub(super) told_at: Option<Instant>,
+    pub(super) gossiped_at: Option<Instant>,
     /// Possible addresses, best first.
     pub(super) addresses: Vec<String>,
     /// The index of the next address to try.
-    pub(super) turn: usize,
-    pub(super) backoff: Backoff,
+    pub(super) address_index: usize,
+    pub(super) backoff: DialBackoff,
     /// An attempt to connect to it is in progress.
     pub(super) dialling: bool,
     /// The gossip exchange with it in progress.
-    pub(super) call: Option<EffectId>,
+    pub(super) pending_gossip: Option<EffectId>,
     /// It has received the list of all peers since this connection was established.
-    pub(super) introduced: bool,
+    pub(super) has_peer_list: bool,
     /// The hash of its layout history, as last received; `None` before it has sent any.
-    pub(super) digest: Option<Option<Digest>>,
+    pub(super) digest: Option<Option<HistoryDigest>>,
     /// The hash of the layouts in its history.
-    pub(super) layouts: Option<Hash>,
+    pub(super) layouts_hash: Option<Hash>,
     /// The hash of this node's history as last sent to it.
-    pub(super) sent: Option<Digest>,
+    pub(super) sent_digest: Option<HistoryDigest>,
     /// It belongs to this other cluster.
-    pub(super) foreign: Option<ClusterId>,
+    pub(super) foreign_cluster: Option<ClusterId>,
     /// A write has not reached it, and it does not know yet.
-    pub(super) missed: bool,
+    pub(super) missed_write: bool,
     /// The bytes of such writes, until it has caught up.
     pub(super) missed_bytes: u64,
     /// When its last connection ended, or when it was first heard of.
-    pub(super) seen: Timestamp,
+    pub(super) last_seen: Timestamp,
     /// The same by the monotonic clock.
-    pub(super) lost: Instant,
+    pub(super) down_since: Instant,
 }
 
-impl Peer {
+impl PeerState {
     /// The number of the start of its process; 0 if that is unknown.
     pub(super) fn boot(&self) -> u64 {
-        self.card.as_ref().map_or(0, |card| card.boot)
+        self.info.as_ref().map_or(0, |info| info.boot)
     }
 
     /// A peer of which this node has just heard.
     pub(super) fn new(now: Now) -> Self {
-        Self { seen: now.wall, lost: now.mono, ..Self::default() }
+        Self { last_seen: now.wall, down_since: now.mono, ..Self::default() }
     }
 
     /// Adds an address. Returns whether it was new.
-    pub(super) fn learn(&mut self, address: &str) -> bool {
-        let address = canonical(address);
+    pub(super) fn add_address(&mut self, address: &str) -> bool {
+        let address = canonicalize_address(address);
         if !is_address(&address) || self.addresses.contains(&address) {
             return false;
         }
@@ -179,13 +179,13 @@ impl Peer {
         self.addresses.insert(self.addresses.len().min(1), address);
         debug_assert!(self.addresses.len() <= ADDRESSES_MAX);
         // A new address may be right, so it does not wait for the backoff of the old ones.
-        self.turn = self.addresses.len().min(2) - 1;
-        self.backoff.at = Instant(0);
+        self.address_index = self.addresses.len().min(2) - 1;
+        self.backoff.retry_at = Instant(0);
         true
     }
 
     /// Records that the peer was reached at this address. Returns whether the address has changed.
-    pub(super) fn reached(&mut self, address: &str) -> bool {
+    pub(super) fn confirm_address(&mut self, address: &str) -> bool {
         let changed = self.addresses.first().is_none_or(|first| first != address);
         self.addresses.retain(|known| known != address);
         self.addresses.insert(0, address.to_owned());
@@ -196,7 +196,7 @@ impl Peer {
     /// Makes this address the next to try, without a wait.
     pub(super) fn try_next(&mut self, address: &str) {
         if let Some(at) = self.addresses.iter().position(|known| known == address) {
-            (self.turn, self.backoff) = (at, Backoff::default());
+            (self.address_index, self.backoff) = (at, DialBackoff::default());
         }
     }
 
@@ -204,8 +204,8 @@ impl Peer {
         if self.addresses.is_empty() {
             return None;
         }
-        let address = self.addresses[self.turn % self.addresses.len()].clone();
-        self.turn = (self.turn + 1) % self.addresses.len();
+        let address = self.addresses[self.address_index % self.addresses.len()].clone();
+        self.address_index = (self.address_index + 1) % self.addresses.len();
         Some(address)
     }
 }
@@ -215,46 +215,51 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_with_each_round_and_stay_below_their_bound() {
-        let (mut backoff, mut seed) = (Backoff::default(), Seed::new([1; 32]));
+    fn dial_backoff_doubles_each_round_up_to_its_limit() {
+        let (mut backoff, mut seed) = (DialBackoff::default(), Seed::new([1; 32]));
         let mut waits = Vec::new();
         for _ in 0..14 {
-            let before = backoff.at;
-            backoff.fail(before, 2, &mut seed);
-            waits.push(backoff.at.since(before).as_millis());
+            let before = backoff.retry_at;
+            backoff.record_failure(before, 2, &mut seed);
+            waits.push(backoff.retry_at.since(before).as_millis());
         }
         for (at, wait) in waits.iter().enumerate() {
             let full = (1000 << (at / 2)).min(30_000);
             assert!((full / 2..=full).contains(wait), "{waits:?}");
         }
-        let (now, second) = (backoff.at, Duration::from_secs(1));
-        backoff.fell(second * 20, now, &mut seed);
+        let (now, second) = (backoff.retry_at, Duration::from_secs(1));
+        backoff.record_disconnect(second * 20, now, &mut seed);
         assert_eq!(backoff.failures, 1, "it was up, and did not stay");
-        assert!((now.after(second / 2)..=now.after(second)).contains(&backoff.at));
-        backoff.fell(second * 60, now, &mut seed);
-        assert_eq!((backoff.failures, backoff.at), (0, Instant(0)));
+        assert!((now.after(second / 2)..=now.after(second)).contains(&backoff.retry_at));
+        backoff.record_disconnect(second * 60, now, &mut seed);
+        assert_eq!((backoff.failures, backoff.retry_at), (0, Instant(0)));
     }
 
     #[test]
-    fn a_new_address_is_tried_at_once_and_the_oldest_goes() {
-        let mut peer = Peer::default();
+    fn new_address_is_tried_next_and_evicts_the_oldest() {
+        let mut peer = PeerState::default();
         for port in 1..=9 {
-            assert!(peer.learn(&format!("host:{port}")));
+            assert!(peer.add_address(&format!("host:{port}")));
         }
         assert_eq!(peer.addresses.len(), ADDRESSES_MAX);
         assert_eq!(peer.addresses[..2], ["host:1", "host:9"]);
         assert_eq!(peer.next_address().as_deref(), Some("host:9"));
-        assert!(!peer.learn("host:9") && !peer.learn("nonsense") && !peer.learn("a@b:1"));
-        assert!(peer.reached("host:9") && !peer.reached("host:9"));
+        assert!(
+            !peer.add_address("host:9")
+                && !peer.add_address("nonsense")
+                && !peer.add_address("a@b:1")
+        );
+        assert!(peer.confirm_address("host:9") && !peer.confirm_address("host:9"));
         assert_eq!(peer.addresses[..2], ["host:9", "host:1"]);
     }
 
     #[test]
-    fn an_address_is_the_same_however_a_socket_names_it() {
-        let mut peer = Peer::default();
-        assert!(peer.learn("[::ffff:10.0.0.1]:3901") && !peer.learn("10.0.0.1:3901"));
+    fn ipv4_mapped_addresses_are_canonicalized() {
+        let mut peer = PeerState::default();
+        assert!(peer.add_address("[::ffff:10.0.0.1]:3901") && !peer.add_address("10.0.0.1:3901"));
         assert!(
-            peer.learn("[2001:db8::1]:3901") && peer.learn("häuschen:1") == peer.learn("a b:1")
+            peer.add_address("[2001:db8::1]:3901")
+                && peer.add_address("häuschen:1") == peer.add_address("a b:1")
         );
         assert_eq!(peer.addresses, ["10.0.0.1:3901", "[2001:db8::1]:3901"]);
     }

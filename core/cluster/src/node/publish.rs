@@ -7,33 +7,33 @@ use mews_base::{id::NodeId, time::Now};
 use super::{Node, peers};
 use crate::view::{Peer, SlowRates, View};
 
-/// A round-trip time must change by this fraction, and by [`RTT_STEP`], before replicas are reordered.
-const RTT_SHARE: u32 = 4;
+/// A round-trip time must change by this fraction, and by [`RTT_CHANGE_MIN`], before replicas are reordered.
+const RTT_CHANGE_DIVISOR: u32 = 4;
 
-/// See [`RTT_SHARE`].
-const RTT_STEP: Duration = Duration::from_millis(1);
+/// See [`RTT_CHANGE_DIVISOR`].
+const RTT_CHANGE_MIN: Duration = Duration::from_millis(1);
 
 /// The clock of a peer must jump or drift by this much before the view changes. It only decides much longer delays.
-pub(super) const CLOCK_STEP: Duration = Duration::from_secs(60);
+pub(super) const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(60);
 
 impl Node {
     /// Whether the peers differ from those of the view.
-    pub(super) fn peers_changed(&self) -> bool {
+    pub(super) fn have_peers_changed(&self) -> bool {
         let differs = |a: Option<Duration>, b: Option<Duration>| match (a, b) {
-            (Some(a), Some(b)) => a.abs_diff(b) > RTT_STEP.max(a / RTT_SHARE),
+            (Some(a), Some(b)) => a.abs_diff(b) > RTT_CHANGE_MIN.max(a / RTT_CHANGE_DIVISOR),
             (a, b) => a.is_some() != b.is_some(),
         };
-        let same = |old: &Peer, peer: &peers::Peer| {
+        let same = |old: &Peer, peer: &peers::PeerState| {
             let clocks = match (old.clock, peer.clock) {
-                (Some(old), Some(new)) => old.distance_to(new) < CLOCK_STEP,
+                (Some(old), Some(new)) => old.distance_to(new) < CLOCK_CHANGE_MIN,
                 (old, new) => old == new,
             };
             clocks
                 && old.boot == peer.boot()
-                && old.slow == peer.slow
+                && old.slow_rates == peer.slow_rates
                 && !differs(old.rtt, peer.rtt)
         };
-        let mut up = self.membership.up();
+        let mut up = self.membership.up_peers();
         let mut before = self.view.peers.iter().filter(|(_, peer)| peer.up);
         loop {
             match (up.next(), before.next()) {
@@ -45,26 +45,27 @@ impl Node {
     }
 
     /// Whether the state of the database differs from that of the view.
-    pub(super) fn database_changed(&self, now: Now) -> bool {
-        let ours = (self.is_recovering(now), self.layouts.complete());
-        (self.view.recovering, self.view.complete) != ours
+    pub(super) fn has_database_changed(&self, now: Now) -> bool {
+        let ours = (self.is_recovering(now), self.layouts.complete_version());
+        (self.view.recovering, self.view.complete_version) != ours
     }
 
     /// Whether the database lacks rows, or may lack some. A node that has just started cannot know that before a peer
     /// tells it.
     fn is_recovering(&self, now: Now) -> bool {
-        let members = &self.layouts.brief().members;
+        let members = &self.layouts.summary().members;
         let others = members.iter().any(|member| *member != self.view.node);
-        let lacks = self.membership.lacks_rows() || self.membership.is_unheard(now);
+        let lacks = self.membership.lacks_rows() || self.membership.is_peer_report_pending(now);
         self.layouts.is_recovering() || (others && lacks)
     }
 
-    pub(super) fn publish(&mut self, now: Now) {
+    pub(super) fn publish_view(&mut self, now: Now) {
         let me = self.view.node;
-        let members = self.layouts.brief().members.iter().filter(|id| **id != me);
-        let down = Peer { up: false, rtt: None, clock: None, boot: 0, slow: SlowRates::default() };
+        let members = self.layouts.summary().members.iter().filter(|id| **id != me);
+        let down =
+            Peer { up: false, rtt: None, clock: None, boot: 0, slow_rates: SlowRates::default() };
         let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down)).collect();
-        peers.extend(self.membership.up().map(|(id, peer)| {
+        peers.extend(self.membership.up_peers().map(|(id, peer)| {
             (
                 id,
                 Peer {
@@ -72,21 +73,21 @@ impl Node {
                     rtt: peer.rtt,
                     clock: peer.clock,
                     boot: peer.boot(),
-                    slow: peer.slow,
+                    slow_rates: peer.slow_rates,
                 },
             )
         }));
-        let near = |id: NodeId| {
-            let far = match peers.get(&id) {
+        let distance = |id: NodeId| {
+            let micros = match peers.get(&id) {
                 _ if id == me => 0,
                 Some(Peer { up: true, rtt, .. }) => rtt.map_or(u64::MAX - 1, |rtt| {
                     1 + u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX - 3)
                 }),
                 Some(Peer { up: false, .. }) | None => u64::MAX,
             };
-            (far, id)
+            (micros, id)
         };
-        let ring = self.layouts.ring(self.view.config.consistency, &near);
+        let ring = self.layouts.build_ring(self.view.config.consistency, &distance);
         if ring.version() != self.view.ring.version() {
             match ring.version() {
                 0 => log::info!("this node has no layout"),
@@ -97,13 +98,14 @@ impl Node {
             self.epoch = (self.layouts.epoch(), now.mono);
         }
         let recovering = self.is_recovering(now);
-        self.membership.card.recovering = self.layouts.is_recovering();
-        let complete = self.layouts.complete();
+        self.membership.info.recovering = self.layouts.is_recovering();
+        let complete_version = self.layouts.complete_version();
         let level = self.layouts.saved().level();
         if level > self.view.level {
             log::info!("the cluster has level {level}: all features of {} work", level.release());
         }
-        let view = View { ring, peers, recovering, complete, level, ..View::clone(&self.view) };
+        let view =
+            View { ring, peers, recovering, complete_version, level, ..View::clone(&self.view) };
         self.view = Arc::new(view);
     }
 }

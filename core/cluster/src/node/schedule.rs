@@ -13,17 +13,17 @@ use mews_base::time::Instant;
 
 use super::status::{JobError, JobStatus};
 use crate::{
-    job::{Job, Verdict},
+    job::{Job, JobOutcome},
     view::Config,
 };
 
 /// The timing of a job.
-struct Plan {
+struct JobTiming {
     job: Job,
     /// From the process's start to the first run.
-    first: Duration,
+    delay: Duration,
     /// From the end of a run to the next.
-    every: Duration,
+    interval: Duration,
     /// The first wait after a failed run. It doubles with each further failure.
     retry: Duration,
     /// The longest wait after a failed run.
@@ -36,104 +36,134 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// In order of precedence among jobs that are due at the same time.
-const PLANS: [Plan; 15] = [
+const JOB_TIMINGS: [JobTiming; 15] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
-    Plan {
+    JobTiming {
         job: Job::Queue,
-        first: Duration::ZERO,
-        every: SECOND,
+        delay: Duration::ZERO,
+        interval: SECOND,
         retry: SECOND,
         retry_max: MINUTE,
     },
     // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
     // missed writes since its stop.
-    Plan {
+    JobTiming {
         job: Job::Sync,
-        first: Duration::from_secs(5),
-        every: Duration::from_secs(600),
+        delay: Duration::from_secs(5),
+        interval: Duration::from_secs(600),
         retry: Duration::from_secs(10),
         retry_max: Duration::from_secs(300),
     },
     // Cleans up after the previous process. Later on, this process leaves nothing.
-    Plan { job: Job::Intents, first: Duration::ZERO, every: DAY, retry: MINUTE, retry_max: HOUR },
-    Plan { job: Job::Uploads, first: MINUTE, every: HOUR, retry: MINUTE, retry_max: HOUR },
+    JobTiming {
+        job: Job::Intents,
+        delay: Duration::ZERO,
+        interval: DAY,
+        retry: MINUTE,
+        retry_max: HOUR,
+    },
+    JobTiming { job: Job::Uploads, delay: MINUTE, interval: HOUR, retry: MINUTE, retry_max: HOUR },
     // One run a day has work. The others cost a read.
-    Plan {
+    JobTiming {
         job: Job::Lifecycle,
-        first: Duration::from_secs(600),
-        every: HOUR,
+        delay: Duration::from_secs(600),
+        interval: HOUR,
         retry: MINUTE,
         retry_max: HOUR,
     },
     // Not in the first minutes, because the disk is busy after a crash.
-    Plan {
+    JobTiming {
         job: Job::Orphans,
-        first: Duration::from_secs(300),
-        every: DAY,
+        delay: Duration::from_secs(300),
+        interval: DAY,
         retry: MINUTE,
         retry_max: HOUR,
     },
     // Each run catches up with the schedule of a 30-day pass. The first run notices a data disk that was replaced while
     // the node was off.
-    Plan {
+    JobTiming {
         job: Job::Scrub,
-        first: Duration::from_secs(3),
-        every: MINUTE,
+        delay: Duration::from_secs(3),
+        interval: MINUTE,
         retry: MINUTE,
         retry_max: HOUR,
     },
     // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
-    Plan { job: Job::Fetch, first: SECOND, every: SECOND, retry: SECOND, retry_max: MINUTE },
+    JobTiming {
+        job: Job::Fetch,
+        delay: SECOND,
+        interval: SECOND,
+        retry: SECOND,
+        retry_max: MINUTE,
+    },
     // An empty run costs two reads. While the new holders still fetch, each run asks them again, which costs them
     // little.
-    Plan {
+    JobTiming {
         job: Job::Offload,
-        first: MINUTE,
-        every: MINUTE,
+        delay: MINUTE,
+        interval: MINUTE,
         retry: MINUTE,
         retry_max: Duration::from_secs(300),
     },
     // An operator may be waiting for it. An empty run costs two reads.
-    Plan {
+    JobTiming {
         job: Job::Repair,
-        first: Duration::from_secs(5),
-        every: Duration::from_secs(5),
+        delay: Duration::from_secs(5),
+        interval: Duration::from_secs(5),
         retry: MINUTE,
         retry_max: HOUR,
     },
     // An empty run costs a read.
-    Plan { job: Job::Snapshot, first: MINUTE, every: MINUTE, retry: MINUTE, retry_max: HOUR },
+    JobTiming {
+        job: Job::Snapshot,
+        delay: MINUTE,
+        interval: MINUTE,
+        retry: MINUTE,
+        retry_max: HOUR,
+    },
     // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
     // that has just started is connected to the others.
-    Plan {
+    JobTiming {
         job: Job::Certificates,
-        first: Duration::from_secs(5),
-        every: Duration::from_secs(10),
+        delay: Duration::from_secs(5),
+        interval: Duration::from_secs(10),
         retry: Duration::from_secs(5),
         retry_max: MINUTE,
     },
     // Somebody waits for the events. An empty run costs a read.
-    Plan { job: Job::Events, first: SECOND, every: SECOND, retry: SECOND, retry_max: MINUTE },
+    JobTiming {
+        job: Job::Events,
+        delay: SECOND,
+        interval: SECOND,
+        retry: SECOND,
+        retry_max: MINUTE,
+    },
     // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
-    Plan { job: Job::Reshard, first: MINUTE, every: MINUTE, retry: SECOND, retry_max: MINUTE },
+    JobTiming {
+        job: Job::Reshard,
+        delay: MINUTE,
+        interval: MINUTE,
+        retry: SECOND,
+        retry_max: MINUTE,
+    },
     // A run costs some reads of single rows.
-    Plan {
+    JobTiming {
         job: Job::Watch,
-        first: Duration::ZERO,
-        every: Duration::from_secs(5),
+        delay: Duration::ZERO,
+        interval: Duration::from_secs(5),
         retry: SECOND,
         retry_max: MINUTE,
     },
 ];
 
 struct JobState {
-    plan: &'static Plan,
+    timing: &'static JobTiming,
     /// From the end of a run to the next: as planned, or sooner.
-    every: Duration,
+    interval: Duration,
     /// When it is due; `None` while it runs.
     due: Option<Instant>,
     /// It was requested during a run, which may have missed the reason for the request.
-    again: bool,
+    rerun: bool,
     failures: u32,
     /// The number of failures since the start, regardless of later successes.
     errors: u64,
@@ -143,7 +173,7 @@ struct JobState {
 }
 
 pub(super) struct Schedule {
-    lines: Vec<JobState>,
+    jobs: Vec<JobState>,
     /// Whether jobs that delete may begin.
     may_delete: bool,
 }
@@ -154,35 +184,35 @@ impl Schedule {
         let snapshots = config.snapshot_interval;
         let resharding = config.resharding.map(|resharding| resharding.interval);
         // A short interval of snapshots needs equally frequent runs of the job.
-        let most = |plan: &Plan| {
-            let snapshots = snapshots.filter(|_| plan.job == Job::Snapshot);
-            snapshots.or(resharding.filter(|_| plan.job == Job::Reshard)).unwrap_or(Duration::MAX)
+        let most = |timing: &JobTiming| {
+            let snapshots = snapshots.filter(|_| timing.job == Job::Snapshot);
+            snapshots.or(resharding.filter(|_| timing.job == Job::Reshard)).unwrap_or(Duration::MAX)
         };
         // Without webhooks, there are only old events to remove.
-        let least = |plan: &Plan| {
-            if plan.job == Job::Events && config.webhooks.is_empty() {
+        let least = |timing: &JobTiming| {
+            if timing.job == Job::Events && config.webhooks.is_empty() {
                 HOUR
             } else {
                 Duration::ZERO
             }
         };
-        let line = |plan: &'static Plan| JobState {
-            plan,
-            every: plan.every.min(most(plan)).max(least(plan)),
-            due: Some(now.after(plan.first.min(most(plan)).max(least(plan)))),
-            again: false,
+        let state = |timing: &'static JobTiming| JobState {
+            timing,
+            interval: timing.interval.min(most(timing)).max(least(timing)),
+            due: Some(now.after(timing.delay.min(most(timing)).max(least(timing)))),
+            rerun: false,
             failures: 0,
             errors: 0,
             last_error: None,
             stall: None,
         };
-        let is_needed = |plan: &&Plan| {
-            (snapshots.is_some() || plan.job != Job::Snapshot)
-                && (resharding.is_some() || plan.job != Job::Reshard)
-                && (config.authority.is_some() || plan.job != Job::Certificates)
+        let is_needed = |timing: &&JobTiming| {
+            (snapshots.is_some() || timing.job != Job::Snapshot)
+                && (resharding.is_some() || timing.job != Job::Reshard)
+                && (config.acme.is_some() || timing.job != Job::Certificates)
         };
-        let plans = PLANS.iter().filter(is_needed);
-        Self { lines: plans.map(line).collect(), may_delete: false }
+        let plans = JOB_TIMINGS.iter().filter(is_needed);
+        Self { jobs: plans.map(state).collect(), may_delete: false }
     }
 
     /// Allows jobs that delete to start, or prevents it.
@@ -191,96 +221,96 @@ impl Schedule {
     }
 
     /// Starts a job that is due and allowed, and whose slot is free.
-    pub(super) fn begin(&mut self, now: Instant) -> Option<Job> {
-        let (due, job) = self.next()?;
+    pub(super) fn start_due_job(&mut self, now: Instant) -> Option<Job> {
+        let (due, job) = self.find_next_job()?;
         if due > now {
             return None;
         }
-        self.line(job).due = None;
+        self.state_mut(job).due = None;
         Some(job)
     }
 
     /// Ends a job's run. Returns the wait until its next run.
-    pub(super) fn end(&mut self, now: Instant, job: Job, verdict: Verdict) -> Duration {
-        let line = self.line(job);
-        line.stall = if let Verdict::Stalled(reason) = verdict { Some(reason) } else { None };
-        let wait = match verdict {
-            Verdict::Stalled(_) => line.plan.retry.min(line.every),
-            Verdict::Done | Verdict::Synced { .. } | Verdict::Kept { .. } => {
-                line.failures = 0;
-                line.every
+    pub(super) fn end_run(&mut self, now: Instant, job: Job, outcome: JobOutcome) -> Duration {
+        let state = self.state_mut(job);
+        state.stall = if let JobOutcome::Stalled(reason) = outcome { Some(reason) } else { None };
+        let wait = match outcome {
+            JobOutcome::Stalled(_) => state.timing.retry.min(state.interval),
+            JobOutcome::Done | JobOutcome::Synced { .. } | JobOutcome::KeptRows { .. } => {
+                state.failures = 0;
+                state.interval
             }
-            Verdict::Paused => {
-                line.failures = 0;
+            JobOutcome::Paused => {
+                state.failures = 0;
                 Duration::ZERO
             }
-            Verdict::Failed | Verdict::Vouched { .. } => {
-                let doubled = line.plan.retry.saturating_mul(1 << line.failures.min(16));
-                line.failures = line.failures.saturating_add(1);
-                doubled.min(line.plan.retry_max)
+            JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. } => {
+                let doubled = state.timing.retry.saturating_mul(1 << state.failures.min(16));
+                state.failures = state.failures.saturating_add(1);
+                doubled.min(state.timing.retry_max)
             }
         };
-        let wait = if std::mem::take(&mut line.again) { Duration::ZERO } else { wait };
-        line.due = Some(now.after(wait));
+        let wait = if std::mem::take(&mut state.rerun) { Duration::ZERO } else { wait };
+        state.due = Some(now.after(wait));
         wait
     }
 
     /// Records the reason for a failure, for the status.
-    pub(super) fn note(&mut self, now: Instant, job: Job, reason: String) {
-        let line = self.line(job);
-        line.errors += 1;
-        line.last_error = Some(JobError { at: now, reason });
+    pub(super) fn record_error(&mut self, now: Instant, job: Job, reason: String) {
+        let state = self.state_mut(job);
+        state.errors += 1;
+        state.last_error = Some(JobError { at: now, reason });
     }
 
     /// Makes an aborted job due again at once.
-    pub(super) fn stopped(&mut self, now: Instant, job: Job) {
-        let line = self.line(job);
-        (line.due, line.again) = (Some(now), false);
+    pub(super) fn record_cancel(&mut self, now: Instant, job: Job) {
+        let state = self.state_mut(job);
+        (state.due, state.rerun) = (Some(now), false);
     }
 
     /// Makes a job due now. If it is running, it runs once more after that.
-    pub(super) fn hasten(&mut self, now: Instant, job: Job) {
-        let line = self.line(job);
-        line.again |= line.due.is_none();
-        line.due = line.due.map(|due| due.min(now));
+    pub(super) fn make_due(&mut self, now: Instant, job: Job) {
+        let state = self.state_mut(job);
+        state.rerun |= state.due.is_none();
+        state.due = state.due.map(|due| due.min(now));
     }
 
     /// The status of each job.
-    pub(super) fn lines(&self) -> impl Iterator<Item = JobStatus> {
-        self.lines.iter().map(|line| JobStatus {
-            job: line.plan.job,
-            due: line.due,
-            failures: line.failures,
-            errors: line.errors,
-            last_error: line.last_error.clone(),
-            stall: line.stall,
+    pub(super) fn list_statuses(&self) -> impl Iterator<Item = JobStatus> {
+        self.jobs.iter().map(|state| JobStatus {
+            job: state.timing.job,
+            due: state.due,
+            failures: state.failures,
+            errors: state.errors,
+            last_error: state.last_error.clone(),
+            stall: state.stall,
         })
     }
 
     /// The next job among those that are allowed and whose slot is free.
-    pub(super) fn next(&self) -> Option<(Instant, Job)> {
-        let free = |line: &&JobState| {
-            (self.may_delete || !line.plan.job.deletes())
-                && self.lines.iter().all(|other| other.due.is_some() || !shares_slot(line, other))
+    pub(super) fn find_next_job(&self) -> Option<(Instant, Job)> {
+        let free = |state: &&JobState| {
+            (self.may_delete || !state.timing.job.may_delete())
+                && self.jobs.iter().all(|other| other.due.is_some() || !shares_slot(state, other))
         };
         let due =
-            self.lines.iter().filter(free).filter_map(|line| Some((line.due?, line.plan.job)));
+            self.jobs.iter().filter(free).filter_map(|state| Some((state.due?, state.timing.job)));
         // Equal times keep the order of the plans.
         due.min_by_key(|(due, _)| *due)
     }
 
-    fn line(&mut self, job: Job) -> &mut JobState {
-        let line = self.lines.iter_mut().find(|line| line.plan.job == job);
-        line.expect("every job has a plan")
+    fn state_mut(&mut self, job: Job) -> &mut JobState {
+        let state = self.jobs.iter_mut().find(|state| state.timing.job == job);
+        state.expect("every job has a plan")
     }
 }
 
 fn shares_slot(a: &JobState, b: &JobState) -> bool {
-    slot(a.plan.job) == slot(b.plan.job)
+    slot_number(a.timing.job) == slot_number(b.timing.job)
 }
 
 /// Jobs in the same slot never run concurrently.
-fn slot(job: Job) -> u8 {
+fn slot_number(job: Job) -> u8 {
     match job {
         Job::Queue => 0,
         // It waits for other nodes' disks more than for its own.

@@ -17,31 +17,31 @@ use crate::{
 /// Creates the tasks that a node runs.
 pub trait Service: Send + Sync {
     /// Answers a client's request, or tells the client why it is refused.
-    fn request(
+    fn create_request_task(
         &self,
         api: Api,
         view: Arc<View>,
         seed: Seed,
         head: RequestHead,
-        refusal: Option<Unserved>,
+        refusal: Option<RefusalReason>,
     ) -> Task;
 
     /// Answers another node's request. The task performs effects of the own node only, and has no client.
-    fn peer(
+    fn create_peer_task(
         &self,
         view: Arc<View>,
         peer: NodeId,
         message: Message,
         seed: Seed,
-    ) -> (Task, rpc::Slot);
+    ) -> (Task, rpc::ReplySlot);
 
     /// The job as a task, and the slot for its result. A task that leaves the slot empty has panicked.
-    fn job(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::Slot);
+    fn create_job_task(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::ResultSlot);
 }
 
 /// The reason for refusing a client's request without handling it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unserved {
+pub enum RefusalReason {
     /// Too many requests are in flight.
     Busy,
     NoCluster,

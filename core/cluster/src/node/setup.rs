@@ -25,22 +25,23 @@ pub struct Setup {
     /// The machine's name, for people.
     pub hostname: String,
     /// The port for connections from peers, if any.
-    pub listen: Option<u16>,
+    pub listen_port: Option<u16>,
     /// The `HOST:PORT` at which peers reach this node, if the operator has set one. Otherwise they try the address that
     /// they see.
-    pub public: Option<String>,
+    pub public_address: Option<String>,
     /// The space of all data directories together.
     pub disk: Option<Space>,
     /// Addresses at which to find the cluster.
     pub bootstrap: Vec<Contact>,
     /// State that an earlier run saved.
-    pub saved: Saved,
+    pub saved: SavedState,
 }
 
 impl Setup {
     /// A single-node cluster that accepts no connections from other nodes.
-    pub fn alone(id: NodeId, boot: u64, config: Config, seed: Seed) -> Self {
-        let layout = Some(layouts::found(id, layouts::default_role(1), ClusterId::default()));
+    pub fn single_node(id: NodeId, boot: u64, config: Config, seed: Seed) -> Self {
+        let layout =
+            Some(layouts::encode_first_layout(id, layouts::default_role(1), ClusterId::default()));
         Self {
             id,
             boot,
@@ -48,11 +49,11 @@ impl Setup {
             config,
             seed,
             hostname: String::new(),
-            listen: None,
-            public: None,
+            listen_port: None,
+            public_address: None,
             disk: None,
             bootstrap: Vec::new(),
-            saved: Saved { layout, peers: None, synced: 1, lost: false },
+            saved: SavedState { layout, peers: None, synced_version: 1, has_lost_rows: false },
         }
     }
 }
@@ -68,14 +69,14 @@ pub enum StateFile {
 
 /// The contents of the [`StateFile`]s at the start; `None` for a file that does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Saved {
+pub struct SavedState {
     pub layout: Option<Vec<u8>>,
     pub peers: Option<Vec<u8>>,
-    /// The layout version for which the database is complete: the result of [`mews_store::read::synced`]; 1 in a
+    /// The layout version for which the database is complete: the result of [`mews_store::read::read_synced_layout`]; 1 in a
     /// cluster that was just founded.
-    pub synced: u64,
-    /// The database has lost rows: the result of [`mews_store::read::lost`].
-    pub lost: bool,
+    pub synced_version: u64,
+    /// The database has lost rows: the result of [`mews_store::read::has_lost_rows`].
+    pub has_lost_rows: bool,
 }
 
 /// The reason for which a node cannot start.
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_an_address_that_peers_can_be_told() {
+    fn contact_parses_only_valid_host_and_port() {
         let id = NodeId([0xab; 32]);
         for good in
             ["host:3901", "10.0.0.1:1", "[2001:db8::1]:3901", "xn--huschen-5wa.example:3901"]

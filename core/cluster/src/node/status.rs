@@ -10,7 +10,7 @@ use mews_base::{
 };
 
 use super::{
-    Contact, Node, Obstacle,
+    Contact, Node, UpgradeObstacle,
     gossip::{CertificateInfo, Condition, MissingBlocks, Network, Notices, Space},
     links::LinkId,
     pace::PaceStatus,
@@ -30,22 +30,22 @@ pub struct Status {
     /// The parameters in force. Before the first layout, those that it gets unless others are staged.
     pub parameters: Parameters,
     /// The number of the save that brings this state to this node's disk, after which others get it.
-    pub save: u64,
+    pub pending_save: u64,
     /// The number of the last save on disk.
-    pub saved: u64,
+    pub last_save: u64,
     /// All known nodes, including this one, in order of id.
     pub nodes: Vec<NodeStatus>,
     /// The nodes that keep the level of the cluster below that of the queried node.
-    pub obstacles: Vec<Obstacle>,
+    pub obstacles: Vec<UpgradeObstacle>,
     /// The addresses at which the queried node looks for others.
-    pub places: Vec<PlaceStatus>,
+    pub contacts: Vec<ContactStatus>,
     pub jobs: Vec<JobStatus>,
     /// The rests of background work.
     pub pace: PaceStatus,
     /// Client requests in flight.
     pub requests: usize,
     /// Other nodes' requests in flight.
-    pub served: usize,
+    pub peer_requests: usize,
     /// The time of this status.
     pub now: Now,
 }
@@ -73,7 +73,7 @@ impl Status {
     }
 
     /// The encryption keys of a node that no node of the newest layout has, and that objects may need.
-    pub fn list_last_keys(&self, node: &NodeStatus) -> BTreeSet<u64> {
+    pub fn list_unshared_keys(&self, node: &NodeStatus) -> BTreeSet<u64> {
         let members = || self.nodes.iter().filter(|node| self.history.role(node.id).is_some());
         let is_needed = |key: u64| {
             self.keys_in_use().any(|used| used == key)
@@ -92,9 +92,9 @@ impl Status {
     }
 
     /// The blocks still to be copied before each storage node of the newest layout has all of its own. Until that is
-    /// [complete](Copying::is_complete), the nodes that held these blocks before may have the only copies.
-    pub fn copying(&self) -> Copying {
-        let mut copying = Copying::default();
+    /// [complete](CopyProgress::is_complete), the nodes that held these blocks before may have the only copies.
+    pub fn copy_progress(&self) -> CopyProgress {
+        let mut copying = CopyProgress::default();
         let Some(layout) = self.history.current() else { return copying };
         for id in &layout.storage {
             let node = self.nodes.iter().find(|node| node.id == *id);
@@ -114,7 +114,7 @@ impl Status {
     }
 
     /// About how many bytes a node lacks: by its own count, or by the writes that have not reached it if that is more.
-    pub fn count_lag(&self, node: &NodeStatus) -> u64 {
+    pub fn count_lag_bytes(&self, node: &NodeStatus) -> u64 {
         let lines = self.nodes.iter().flat_map(|writer| &writer.network.lines);
         let missed = lines.filter(|line| line.peer == node.id).map(|line| line.missed_bytes);
         // A writer that is down does not learn that the node has caught up.
@@ -146,16 +146,16 @@ impl Status {
         let held = layouts.filter(|layout| layout.storage.contains(&node.id));
         let left = held.map(|layout| layout.version).max().unwrap_or(0);
         self.history.waiting_for().is_empty()
-            && self.copying().is_complete()
-            && node.unconfirmed == 0
-            && self.list_last_keys(node).is_empty()
+            && self.copy_progress().is_complete()
+            && node.unconfirmed_rows == 0
+            && self.list_unshared_keys(node).is_empty()
             && node.handed_over.is_some_and(|version| version > left)
     }
 }
 
 /// The blocks still to be copied before the newest layout's storage nodes have all of their own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Copying {
+pub struct CopyProgress {
     /// Blocks that nodes lack or have to check. A block counts once for each of these nodes.
     pub blocks: u64,
     /// Those of them that could not be fetched, and are retried later.
@@ -166,7 +166,7 @@ pub struct Copying {
     pub unknown: Vec<NodeId>,
 }
 
-impl Copying {
+impl CopyProgress {
     /// Whether every storage node is up and has all blocks that the newest layout assigns to it.
     pub fn is_complete(&self) -> bool {
         self.blocks == 0 && self.unknown.is_empty()
@@ -191,23 +191,23 @@ pub struct NodeStatus {
     /// Why it is refused as a peer, and what to do.
     pub refusal: Option<String>,
     /// When the connection to it ended; `None` while it is up, or if there never was one.
-    pub seen: Option<Timestamp>,
+    pub last_seen: Option<Timestamp>,
     /// The round-trip time.
     pub rtt: Option<Duration>,
     /// How many milliseconds its clock is ahead of the queried node's.
-    pub skew: Option<i64>,
+    pub clock_skew: Option<i64>,
     /// The space of all its data directories together.
     pub disk: Option<Space>,
     /// It is still fetching rows that it should have.
     pub recovering: bool,
     /// Rows that only this node has, and that may have been deleted elsewhere.
-    pub unconfirmed: u64,
+    pub unconfirmed_rows: u64,
     /// See [`NodeInfo::handed_over`](super::gossip::NodeInfo::handed_over).
     pub handed_over: Option<u64>,
     /// The blocks that it lacks, by its latest report.
     pub missing: Option<MissingBlocks>,
     /// Damaged rows on it that no other node could replace.
-    pub damaged: u64,
+    pub damaged_rows: u64,
     pub condition: Condition,
     /// Its TLS certificate that expires first, or whose order has failed.
     pub certificate: Option<CertificateInfo>,
@@ -219,12 +219,12 @@ pub struct NodeStatus {
 
 impl NodeStatus {
     pub(super) fn name(&self) -> String {
-        name_node(self.id, self.hostname.as_deref())
+        format_node_name(self.id, self.hostname.as_deref())
     }
 }
 
 /// A node in a message: its host name if that is known, and the beginning of its ID, which commands accept.
-pub(super) fn name_node(id: NodeId, hostname: Option<&str>) -> String {
+pub(super) fn format_node_name(id: NodeId, hostname: Option<&str>) -> String {
     let id = id.to_string();
     match hostname.filter(|hostname| !hostname.is_empty()) {
         Some(hostname) => format!("{hostname} ({id:.16})"),
@@ -234,13 +234,13 @@ pub(super) fn name_node(id: NodeId, hostname: Option<&str>) -> String {
 
 /// The result of looking for a node at an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlaceStatus {
+pub struct ContactStatus {
     /// The address, and the expected node.
     pub contact: Contact,
     /// The connected node that answered there, or was expected there.
-    pub met: Option<NodeId>,
+    pub peer: Option<NodeId>,
     /// The reason for which no node is connected, if an attempt has failed since the last request to look there.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -266,71 +266,71 @@ pub struct JobError {
 
 impl Node {
     /// Sets the `HOST:PORT` at which this node accepts peers, as seen from this machine. Other nodes do not get it.
-    pub fn listens_at(&mut self, address: String) {
-        self.membership.listens_at = Some(address);
+    pub fn set_listen_address(&mut self, address: String) {
+        self.membership.listen_address = Some(address);
     }
 
     /// Reports that the attempt of a [`NodeEffect::Dial`](super::NodeEffect::Dial) has reached this node itself.
-    pub fn link_to_self(&mut self, now: Now, link: LinkId, address: String) {
+    pub fn handle_self_dial(&mut self, now: Now, link: LinkId, address: String) {
         let me = self.view.node;
-        self.link_up(now, link, me, self.upgrade.own_level.protocol(), address);
+        self.handle_link_up(now, link, me, self.upgrade.own_level.protocol(), address);
     }
 
     pub fn status(&self, now: Now) -> Status {
-        let card = &self.membership.card;
-        let build = Build::from_semver(&card.version);
+        let info = &self.membership.info;
+        let build = Build::from_semver(&info.version);
         let me = NodeStatus {
             id: self.view.node,
             up: true,
-            address: card.address.as_ref().or(self.membership.listens_at.as_ref()).cloned(),
-            hostname: Some(card.hostname.clone()),
+            address: info.address.as_ref().or(self.membership.listen_address.as_ref()).cloned(),
+            hostname: Some(info.hostname.clone()),
             version: Some(build.version.to_owned()),
             commit: build.commit.map(str::to_owned),
             level: Some(self.upgrade.own_level),
-            disk: card.disk,
-            recovering: card.recovering,
-            unconfirmed: card.unconfirmed,
-            handed_over: card.handed_over,
-            missing: card.missing,
-            damaged: card.damaged,
-            condition: card.condition,
-            certificate: card.certificate.clone(),
-            encryption_keys: card.encryption_keys.clone(),
-            notices: card.notices.clone(),
-            network: Network { lines: self.membership.list_lines(), ..card.network.clone() },
+            disk: info.disk,
+            recovering: info.recovering,
+            unconfirmed_rows: info.unconfirmed,
+            handed_over: info.handed_over,
+            missing: info.missing,
+            damaged_rows: info.damaged,
+            condition: info.condition,
+            certificate: info.certificate.clone(),
+            encryption_keys: info.encryption_keys.clone(),
+            notices: info.notices.clone(),
+            network: Network { lines: self.membership.list_lines(), ..info.network.clone() },
             ..NodeStatus::default()
         };
         let peers = self.membership.peers.iter().map(|(id, peer)| {
             let up = self.membership.is_up(*id);
-            let card = peer.card.as_ref();
-            let build = card.map(|card| match peer.level {
+            let info = peer.info.as_ref();
+            let build = info.map(|info| match peer.level {
                 // It calls itself 0.1.0.
                 Some(level @ Level(2)) => Build { version: level.release(), commit: None },
-                Some(_) | None => Build::from_semver(&card.version),
+                Some(_) | None => Build::from_semver(&info.version),
             });
             NodeStatus {
                 id: *id,
                 up,
                 address: peer.addresses.first().cloned(),
-                hostname: card.map(|card| card.hostname.clone()),
+                hostname: info.map(|info| info.hostname.clone()),
                 version: build.map(|build| build.version.to_owned()),
                 commit: build.and_then(|build| build.commit).map(str::to_owned),
                 level: peer.level,
                 refusal: self.membership.explain_refusal(*id),
-                seen: (!up && card.is_some()).then_some(peer.seen),
+                last_seen: (!up && info.is_some()).then_some(peer.last_seen),
                 rtt: peer.rtt.filter(|_| up),
-                skew: peer.skew.filter(|_| up),
-                disk: card.and_then(|card| card.disk),
-                recovering: card.is_some_and(|card| card.recovering),
-                unconfirmed: card.map_or(0, |card| card.unconfirmed),
-                handed_over: card.and_then(|card| card.handed_over),
-                missing: card.and_then(|card| card.missing),
-                damaged: card.map_or(0, |card| card.damaged),
-                condition: card.map(|card| card.condition).unwrap_or_default(),
-                certificate: card.and_then(|card| card.certificate.clone()),
-                encryption_keys: card.map(|card| card.encryption_keys.clone()).unwrap_or_default(),
-                notices: card.map(|card| card.notices.clone()).unwrap_or_default(),
-                network: card.map(|card| card.network.clone()).unwrap_or_default(),
+                clock_skew: peer.clock_skew.filter(|_| up),
+                disk: info.and_then(|info| info.disk),
+                recovering: info.is_some_and(|info| info.recovering),
+                unconfirmed_rows: info.map_or(0, |info| info.unconfirmed),
+                handed_over: info.and_then(|info| info.handed_over),
+                missing: info.and_then(|info| info.missing),
+                damaged_rows: info.map_or(0, |info| info.damaged),
+                condition: info.map(|info| info.condition).unwrap_or_default(),
+                certificate: info.and_then(|info| info.certificate.clone()),
+                encryption_keys: info.map(|info| info.encryption_keys.clone()).unwrap_or_default(),
+                notices: info.map(|info| info.notices.clone()).unwrap_or_default(),
+                network: info.map(|info| info.network.clone()).unwrap_or_default(),
             }
         });
         let mut nodes: Vec<NodeStatus> = peers.chain([me]).collect();
@@ -341,21 +341,21 @@ impl Node {
             }
         }
         nodes.sort_by_key(|node| node.id);
-        let (save, saved) = self.layouts.saves();
+        let (pending_save, last_save) = self.layouts.save_numbers();
         let current = self.history().current().map(|layout| layout.parameters.clone());
         let mut status = Status {
             node: self.view.node,
             history: Arc::new(self.history().clone()),
             parameters: current.unwrap_or_else(|| self.configured_parameters()),
-            save,
-            saved,
+            pending_save,
+            last_save,
             nodes,
             obstacles: Vec::new(),
-            places: self.membership.places().collect(),
-            jobs: self.schedule.lines().collect(),
+            contacts: self.membership.list_contacts().collect(),
+            jobs: self.schedule.list_statuses().collect(),
             pace: self.pacer.status(self.view.config.tuning.pace),
             requests: self.requests,
-            served: self.served,
+            peer_requests: self.peer_requests,
             now,
         };
         status.obstacles = self.upgrade.find_obstacles(&status);
@@ -368,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_without_the_key_of_another_is_told() {
+    fn status_detects_a_node_that_lacks_an_encryption_key() {
         let node = |id: u8, up: bool, keys: &[u64]| NodeStatus {
             id: NodeId([id; 32]),
             up,
@@ -376,7 +376,7 @@ mod tests {
             encryption_keys: keys.to_vec(),
             ..NodeStatus::default()
         };
-        let mut status = crate::testing::alone(Now::default()).status(Now::default());
+        let mut status = crate::testing::create_single_node(Now::default()).status(Now::default());
         let mut lacking = |nodes: &[NodeStatus]| {
             status.nodes = nodes.to_vec();
             nodes.iter().map(|node| status.lacks_key(node)).collect::<Vec<_>>()
@@ -390,7 +390,7 @@ mod tests {
 
     #[test]
     fn a_removed_node_is_needed_while_only_it_has_a_key_in_use() {
-        let mut status = crate::testing::alone(Now::default()).status(Now::default());
+        let mut status = crate::testing::create_single_node(Now::default()).status(Now::default());
         let removed = NodeStatus { encryption_keys: vec![7], ..NodeStatus::default() };
         for (has, in_use, are_keys_counted, is_needed) in [
             (vec![], vec![7], true, true),
@@ -403,7 +403,7 @@ mod tests {
                 Notices { keys_in_use: in_use, are_keys_counted, ..Notices::default() };
             member.encryption_keys = has;
             assert_eq!(
-                status.list_last_keys(&removed).contains(&7),
+                status.list_unshared_keys(&removed).contains(&7),
                 is_needed,
                 "{:?}",
                 status.nodes

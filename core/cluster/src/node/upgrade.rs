@@ -19,7 +19,7 @@ use crate::{placement::history::History, view::View};
 
 /// A node that keeps the level of the cluster from rising.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Obstacle {
+pub struct UpgradeObstacle {
     pub node: NodeId,
     /// Why, and what to do about it.
     pub reason: String,
@@ -45,14 +45,14 @@ impl Upgrade {
     }
 
     /// The nodes that count and are not connected with the level of this node. Those that need an upgrade come first.
-    pub(super) fn find_obstacles(&self, status: &Status) -> Vec<Obstacle> {
+    pub(super) fn find_obstacles(&self, status: &Status) -> Vec<UpgradeObstacle> {
         let (counted, members) = (self.counted_nodes(status), status.history.members());
         let (mut older, mut down) = (Vec::new(), Vec::new());
         for id in counted {
             // This node forgets a removed one that is down for long.
             let forgotten = NodeStatus { id, ..NodeStatus::default() };
             let node = status.nodes.iter().find(|node| node.id == id).unwrap_or(&forgotten);
-            let obstacle = |state: &str| Obstacle {
+            let obstacle = |state: &str| UpgradeObstacle {
                 node: node.id,
                 reason: format!("node {} {state}", node.name()),
             };
@@ -73,7 +73,7 @@ impl Upgrade {
 
 impl Node {
     /// Takes the next step towards the level of this node, if the other nodes allow it.
-    pub(super) fn review_level(&mut self, now: Now) {
+    pub(super) fn try_raise_level(&mut self, now: Now) {
         let own = self.upgrade.own_level;
         if self.history().level() >= own || self.history().version() == 0 {
             return;
@@ -107,12 +107,13 @@ impl Node {
 
     /// Whether this node has no unsaved change, and all others that count have saved the same history.
     fn is_history_shared(&self, status: &Status) -> bool {
-        let digest = self.layouts.brief().digest;
+        let digest = self.layouts.summary().digest;
         let has_it = |node: &NodeId| {
             let peer = self.membership.peers.get(node);
             *node == self.view.node || peer.is_some_and(|peer| peer.digest == Some(digest))
         };
-        status.save == status.saved && self.upgrade.counted_nodes(status).iter().all(has_it)
+        status.pending_save == status.last_save
+            && self.upgrade.counted_nodes(status).iter().all(has_it)
     }
 
     /// Gives the first layout of a cluster the level of its nodes at once: nothing is stored yet.

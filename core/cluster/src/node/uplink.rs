@@ -20,7 +20,7 @@ const BLOCKS_IN_FLIGHT: u64 = 3;
 
 /// An upload that has waited this long goes first. Most clients give up after 60 s, and notice progress only once their
 /// kernel has sent a block or two.
-const TRICKLE: Duration = Duration::from_secs(20);
+const TURN_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// A new upload is refused if one block of each waiting upload takes this many seconds. Any client times out by then.
 const WAITING_SECONDS_MAX: u64 = 300;
@@ -30,7 +30,7 @@ const BACKGROUND_WAIT_MAX: Duration = Duration::from_secs(45);
 
 /// An upload's request to send a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Turn {
+pub struct UplinkTurn {
     pub request: RequestId,
     /// The total size of the copies that cross slow lines.
     pub bytes: u64,
@@ -50,7 +50,7 @@ pub enum Admission {
 
 const ASK_AGAIN: Admission = Admission::After(Duration::from_millis(50));
 
-struct Upload {
+struct UploadState {
     unread: u64,
     /// The bytes that wait for their turn, and those that are under way.
     waiting: u64,
@@ -61,25 +61,25 @@ struct Upload {
 
 #[derive(Default)]
 pub struct Uplink {
-    uploads: BTreeMap<RequestId, Upload>,
+    uploads: BTreeMap<RequestId, UploadState>,
     /// Whether the last turn went to an upload because it had waited. Those get every second turn at most.
-    has_trickled: bool,
+    was_last_overdue: bool,
     /// When the background blocks that were admitted so far are within the limit.
-    background_free: Instant,
+    background_free_at: Instant,
 }
 
 impl Uplink {
-    pub fn take_turn(&mut self, now: Instant, turn: Turn) -> Admission {
-        let Turn { request, bytes, unread, rate } = turn;
+    pub fn take_turn(&mut self, now: Instant, turn: UplinkTurn) -> Admission {
+        let UplinkTurn { request, bytes, unread, rate } = turn;
         let waiting: u64 = self.uploads.values().map(|upload| upload.waiting).sum();
         if !self.uploads.contains_key(&request) && waiting > rate * WAITING_SECONDS_MAX {
             return Admission::Refused;
         }
-        let new = Upload { unread, waiting: 0, sending: 0, since: now };
+        let new = UploadState { unread, waiting: 0, sending: 0, since: now };
         let upload = self.uploads.entry(request).or_insert(new);
         (upload.unread, upload.waiting) = (unread, bytes);
-        let rank = |upload: &Upload| {
-            let is_overdue = !self.has_trickled && now >= upload.since.after(TRICKLE);
+        let rank = |upload: &UploadState| {
+            let is_overdue = !self.was_last_overdue && now >= upload.since.after(TURN_WAIT_MAX);
             ((!is_overdue).then_some(upload.unread), upload.since)
         };
         let own = (rank(&self.uploads[&request]), request);
@@ -87,18 +87,18 @@ impl Uplink {
             upload.sending + if (rank(upload), *id) < own { upload.waiting } else { 0 }
         });
         let block = self.uploads.values().map(|upload| upload.waiting).fold(bytes, u64::max);
-        let most = (rate * SECONDS_IN_FLIGHT).max(block * BLOCKS_IN_FLIGHT);
-        if ahead.sum::<u64>() + bytes > most {
+        let limit = (rate * SECONDS_IN_FLIGHT).max(block * BLOCKS_IN_FLIGHT);
+        if ahead.sum::<u64>() + bytes > limit {
             return ASK_AGAIN;
         }
         let ((unread_if_in_order, _), _) = own;
-        self.has_trickled = unread_if_in_order.is_none();
+        self.was_last_overdue = unread_if_in_order.is_none();
         let upload = self.uploads.get_mut(&request).expect("inserted above");
         (upload.waiting, upload.sending, upload.since) = (0, upload.sending + bytes, now);
         Admission::Now
     }
 
-    pub fn end_turn(&mut self, turn: Turn) {
+    pub fn end_turn(&mut self, turn: UplinkTurn) {
         if let Some(upload) = self.uploads.get_mut(&turn.request) {
             upload.sending = upload.sending.saturating_sub(turn.bytes);
         }
@@ -114,12 +114,12 @@ impl Uplink {
         let Some(rate) = tuning.background_rate.filter(|_| !is_lifted) else {
             return Admission::Now;
         };
-        let wait = self.background_free.since(now.mono);
+        let wait = self.background_free_at.since(now.mono);
         if wait > BACKGROUND_WAIT_MAX {
             return Admission::Refused;
         }
         let share = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate.max(1));
-        self.background_free = now.mono.after(wait + share);
+        self.background_free_at = now.mono.after(wait + share);
         if wait.is_zero() { Admission::Now } else { Admission::After(wait) }
     }
 }

@@ -12,7 +12,7 @@ use crate::view::Consistency;
 
 /// The differences between a layout and the next one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub struct LayoutPlan {
     pub version: u64,
     /// The replication factor.
     pub replication: u16,
@@ -25,9 +25,9 @@ pub struct Plan {
     /// All nodes with a role in either layout, in order of id.
     pub nodes: Vec<NodePlan>,
     /// The failures that the new layout survives.
-    pub survives: Survival,
+    pub tolerance: FaultTolerance,
     /// Bytes of stored objects, each counted once; `None` if unknown.
-    pub stored: Option<u64>,
+    pub stored_bytes: Option<u64>,
 }
 
 /// The change for one node.
@@ -52,55 +52,55 @@ impl NodePlan {
 
 /// The number of whole zones, or of nodes, that may fail at once, in any combination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Survival {
+pub struct FaultTolerance {
     /// Writes still succeed.
-    pub writes: Failures,
+    pub writes: ToleratedFailures,
     /// Reads still succeed.
-    pub reads: Failures,
+    pub reads: ToleratedFailures,
     /// No data is lost.
-    pub data: Failures,
+    pub data: ToleratedFailures,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failures {
+pub struct ToleratedFailures {
     pub zones: usize,
     pub nodes: usize,
 }
 
-impl Plan {
+impl LayoutPlan {
     /// Bytes of objects that the cluster can hold, each counted once.
-    pub fn usable(&self) -> u64 {
+    pub fn usable_capacity(&self) -> u64 {
         self.partition_size.1.saturating_mul(self.partitions)
     }
 
     /// The same for the previous layout.
-    pub fn usable_before(&self) -> Option<u64> {
+    pub fn old_usable_capacity(&self) -> Option<u64> {
         self.partition_size.0.map(|size| size.saturating_mul(self.partitions))
     }
 
     /// Copies of partitions to fetch over the network.
-    pub fn moved(&self) -> u64 {
+    pub fn copies_moved(&self) -> u64 {
         self.nodes.iter().map(|node| node.gained).sum()
     }
 
     /// Bytes to fetch over the network if objects of `stored` bytes are stored, each counted once. Partitions fill
     /// evenly, because keys are hashed.
     pub fn bytes_moved(&self, stored: u64) -> u64 {
-        self.share(stored, self.moved())
+        self.bytes_in_copies(stored, self.copies_moved())
     }
 
     /// Bytes in this number of partition copies; `None` if the stored bytes are unknown.
-    pub fn bytes(&self, copies: u64) -> Option<u64> {
-        self.stored.map(|stored| self.share(stored, copies))
+    pub fn estimate_bytes(&self, copies: u64) -> Option<u64> {
+        self.stored_bytes.map(|stored| self.bytes_in_copies(stored, copies))
     }
 
-    fn share(&self, stored: u64, copies: u64) -> u64 {
+    fn bytes_in_copies(&self, stored: u64, copies: u64) -> u64 {
         let bytes = u128::from(stored) * u128::from(copies) / u128::from(self.partitions.max(1));
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
 }
 
-impl std::fmt::Display for Plan {
+impl std::fmt::Display for LayoutPlan {
     /// The plan for people, in several lines: capacity, movement, failures survived, and a line for each node.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let copies = self.partitions * u64::from(self.replication);
@@ -113,17 +113,18 @@ impl std::fmt::Display for Plan {
             self.replication,
             counted(self.zones, "zone"),
             self.partitions,
-            Bytes(self.partition_size.1),
+            BinarySize(self.partition_size.1),
         )?;
-        write!(f, "Usable capacity: {}", Given(self.usable()))?;
-        match self.usable_before() {
-            Some(before) => writeln!(f, " (before: {}).", Given(before))?,
+        write!(f, "Usable capacity: {}", RoundSize(self.usable_capacity()))?;
+        match self.old_usable_capacity() {
+            Some(before) => writeln!(f, " (before: {}).", RoundSize(before))?,
             None => writeln!(f, ".")?,
         }
-        let moved = self.moved();
+        let moved = self.copies_moved();
         // In tenths of a percent, rounded.
         let share = (moved * 1000 + copies / 2) / copies.max(1);
-        let bytes = self.bytes(moved).map(|bytes| format!(", about {}", Bytes(bytes)));
+        let bytes =
+            self.estimate_bytes(moved).map(|bytes| format!(", about {}", BinarySize(bytes)));
         writeln!(
             f,
             "Data to move: {moved} of {copies} partition replicas ({}.{} %){}.",
@@ -132,11 +133,11 @@ impl std::fmt::Display for Plan {
             bytes.unwrap_or_default(),
         )?;
         let kinds = [
-            (self.survives.writes, "all data is writable", "makes some data read-only"),
-            (self.survives.reads, "all data is readable", "makes some data unavailable"),
-            (self.survives.data, "no data is lost", "loses some data"),
+            (self.tolerance.writes, "all data is writable", "makes some data read-only"),
+            (self.tolerance.reads, "all data is readable", "makes some data unavailable"),
+            (self.tolerance.data, "no data is lost", "loses some data"),
         ];
-        for (Failures { zones, nodes }, still, or_else) in kinds {
+        for (ToleratedFailures { zones, nodes }, still, or_else) in kinds {
             match (zones, nodes) {
                 (0, 0) => writeln!(f, "The failure of one node {or_else}.")?,
                 (0, _) => writeln!(
@@ -164,7 +165,7 @@ impl std::fmt::Display for Plan {
             "{:16}  {:12}  {:>10}  {:>10}  {:>6}  {:>6}  {:>6}",
             "node", "zone", "capacity", "partitions", "keeps", "gets", "gives"
         )?;
-        if self.stored.is_some() {
+        if self.stored_bytes.is_some() {
             write!(f, "  {:>9}", "to fetch")?;
         }
         writeln!(f)?;
@@ -174,7 +175,7 @@ impl std::fmt::Display for Plan {
             let capacity = match &node.after {
                 None => "leaves".to_owned(),
                 Some(Role { capacity: None, .. }) => "gateway".to_owned(),
-                Some(Role { capacity: Some(bytes), .. }) => Given(*bytes).to_string(),
+                Some(Role { capacity: Some(bytes), .. }) => RoundSize(*bytes).to_string(),
             };
             let id = node.node.to_string();
             write!(
@@ -186,8 +187,8 @@ impl std::fmt::Display for Plan {
                 node.gained,
                 node.lost
             )?;
-            if let Some(bytes) = self.bytes(node.gained) {
-                write!(f, "  {:>9}", Bytes(bytes))?;
+            if let Some(bytes) = self.estimate_bytes(node.gained) {
+                write!(f, "  {:>9}", BinarySize(bytes))?;
             }
             writeln!(f)?;
         }
@@ -196,9 +197,9 @@ impl std::fmt::Display for Plan {
 }
 
 /// A number of bytes, for people: three digits and a binary unit. Rounded down, so that no capacity is overstated.
-pub struct Bytes(pub u64);
+pub struct BinarySize(pub u64);
 
-impl std::fmt::Display for Bytes {
+impl std::fmt::Display for BinarySize {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
         let unit = (self.0.max(1).ilog2() / 10) as usize;
@@ -215,9 +216,9 @@ impl std::fmt::Display for Bytes {
 }
 
 /// A size that an operator has chosen, in the unit that was probably given: `20 GB` or `512 GiB`, and not `18.6 GiB`.
-pub struct Given(pub u64);
+pub struct RoundSize(pub u64);
 
-impl std::fmt::Display for Given {
+impl std::fmt::Display for RoundSize {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         const UNITS: [(u64, &str); 2] = [(1000, "B"), (1024, "iB")];
         const PREFIXES: [(u32, &str); 6] =
@@ -238,12 +239,12 @@ impl std::fmt::Display for Given {
                 }
             }
         }
-        Bytes(self.0).fmt(f)
+        BinarySize(self.0).fmt(f)
     }
 }
 
 /// The consequences of replacing `old` with `new`.
-pub fn explain(old: Option<&Layout>, new: &Layout) -> Plan {
+pub fn compare_layouts(old: Option<&Layout>, new: &Layout) -> LayoutPlan {
     let mut nodes = BTreeMap::new();
     let roles = |layout: &Layout| layout.roles.keys().copied().collect::<Vec<_>>();
     for node in old.map(roles).into_iter().flatten().chain(roles(new)) {
@@ -275,20 +276,20 @@ pub fn explain(old: Option<&Layout>, new: &Layout) -> Plan {
         .filter_map(|node| new.roles.get(node))
         .map(|r| r.zone.as_str())
         .collect();
-    Plan {
+    LayoutPlan {
         version: new.version,
         replication: new.parameters.replication,
-        zones: solve::redundancy(&new.parameters, zones.len()),
+        zones: solve::zone_redundancy(&new.parameters, zones.len()),
         primary_zone: new.parameters.primary_zone.clone(),
         partitions: new.partitions() as u64,
         partition_size: (old.map(Layout::partition_size), new.partition_size()),
         nodes: nodes.into_values().collect(),
-        survives: survival(new),
-        stored: None,
+        tolerance: compute_fault_tolerance(new),
+        stored_bytes: None,
     }
 }
 
-fn survival(layout: &Layout) -> Survival {
+fn compute_fault_tolerance(layout: &Layout) -> FaultTolerance {
     let copies = usize::from(layout.parameters.replication);
     let quorums = Consistency::Consistent.quorums(copies, copies);
     // The number of copies in each zone, largest first. For each partition, these are the worst zone failures.
@@ -316,9 +317,13 @@ fn survival(layout: &Layout) -> Survival {
                 })
                 .count()
         });
-        Failures { zones: zones.min().unwrap_or(0), nodes: spare }
+        ToleratedFailures { zones: zones.min().unwrap_or(0), nodes: spare }
     };
-    Survival { writes: failures(quorums.write), reads: failures(quorums.read), data: failures(1) }
+    FaultTolerance {
+        writes: failures(quorums.write),
+        reads: failures(quorums.read),
+        data: failures(1),
+    }
 }
 
 #[cfg(test)]
@@ -329,11 +334,11 @@ mod tests {
     fn a_size_is_shown_in_the_unit_that_was_given() {
         for text in ["500 GB", "1.5 TB", "20 GB", "512 GiB", "1.25 TiB", "4 KiB", "1 kB", "1 TiB"] {
             let bytes = mews_base::size::parse(text).expect("a size");
-            assert_eq!(Given(bytes).to_string(), text);
+            assert_eq!(RoundSize(bytes).to_string(), text);
         }
         // Rounded to 256 partitions.
-        assert_eq!(Given(500_000_000_000 / 256 * 256 - 256).to_string(), "500 GB");
-        assert_eq!(Given(123_456_789).to_string(), "117 MiB");
-        assert_eq!(Given(12).to_string(), "12 B");
+        assert_eq!(RoundSize(500_000_000_000 / 256 * 256 - 256).to_string(), "500 GB");
+        assert_eq!(RoundSize(123_456_789).to_string(), "117 MiB");
+        assert_eq!(RoundSize(12).to_string(), "12 B");
     }
 }

@@ -119,11 +119,11 @@ pub const CAPACITY_MIN: u64 = 4096;
 impl Role {
     /// Checks that a layout may contain this role.
     pub fn check(&self) -> Result<(), LayoutError> {
-        let named = |name: &String| !name.is_empty() && name.len() <= NAME_MAX;
-        if !named(&self.zone) {
+        let is_valid_name = |name: &String| !name.is_empty() && name.len() <= NAME_MAX;
+        if !is_valid_name(&self.zone) {
             return Err(LayoutError::Zone);
         }
-        if self.tags.len() > TAGS_MAX || !self.tags.iter().all(named) {
+        if self.tags.len() > TAGS_MAX || !self.tags.iter().all(is_valid_name) {
             return Err(LayoutError::Tags);
         }
         match self.capacity {
@@ -165,7 +165,7 @@ pub struct ParametersChange {
 
 impl ParametersChange {
     /// `old` with these changes.
-    pub fn upon(self, old: Parameters) -> Parameters {
+    pub fn apply_to(self, old: Parameters) -> Parameters {
         Parameters {
             replication: self.replication.unwrap_or(old.replication),
             redundancy: self.redundancy.unwrap_or(old.redundancy),
@@ -239,7 +239,7 @@ impl Layout {
     }
 
     /// The number of partitions of each node in [`Layout::storage`].
-    pub fn loads(&self) -> Vec<u64> {
+    pub fn partitions_per_node(&self) -> Vec<u64> {
         let mut loads = vec![0; self.storage.len()];
         for index in &self.assignment {
             if let Some(load) = loads.get_mut(usize::from(*index)) {
@@ -251,7 +251,8 @@ impl Layout {
 
     /// The bytes that a partition can hold before the first node is full.
     pub fn partition_size(&self) -> u64 {
-        let room = self.storage.iter().zip(self.loads()).filter(|(_, load)| *load > 0);
+        let room =
+            self.storage.iter().zip(self.partitions_per_node()).filter(|(_, load)| *load > 0);
         let size = room.map(|(node, load)| {
             let capacity = self.roles.get(node).and_then(|role| role.capacity);
             capacity.unwrap_or(0) / load

@@ -7,7 +7,7 @@
 //!
 //! *Capacity.* A partition size s is possible if the nodes' quotas ⌊capacity/s⌋ admit an assignment. All partitions are
 //! alike, so the paper's network has a minimum cut that treats them alike, and max-flow reduces to two sums; see
-//! `Problem::possible`. Bisection finds the greatest s.
+//! `AssignmentProblem::is_feasible`. Bisection finds the greatest s.
 //!
 //! For *movement and balance*, see `assign`.
 
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use mews_base::id::NodeId;
 
-pub use self::primary::{PrimaryError, propose_primary_zone};
+pub use self::primary::{PrimaryZoneError, propose_primary_zone};
 use super::layout::{Layout, LayoutError, NODES_MAX, Parameters, Redundancy, Role};
 
 /// The reason for which no layout exists.
@@ -44,7 +44,7 @@ pub enum SolveError {
     /// The capacities are so small, or so unequal, that a partition could not hold a byte.
     NoCapacity,
     /// The primary zone is impossible.
-    Primary(String, PrimaryError),
+    Primary(String, PrimaryZoneError),
     /// Roles or parameters that are invalid in any layout.
     Invalid(LayoutError),
 }
@@ -73,7 +73,7 @@ impl std::fmt::Display for SolveError {
 impl std::error::Error for SolveError {}
 
 /// The best layout for these roles and parameters, with the number `version`, given the `previous` one.
-pub fn solve(
+pub fn compute_layout(
     previous: Option<&Layout>,
     version: u64,
     roles: BTreeMap<NodeId, Role>,
@@ -97,16 +97,20 @@ pub fn solve(
         let nodes = previous.map(|layout| layout.replicas(partition)).unwrap_or_default();
         nodes.iter().filter_map(index).collect()
     };
-    let problem = Problem {
+    let problem = AssignmentProblem {
         replication: usize::from(parameters.replication),
-        redundancy: redundancy(&parameters, zones.len()),
+        redundancy: zone_redundancy(&parameters, zones.len()),
         zones: zones.len(),
         zone_of,
         capacities,
-        before: (0..1 << parameters.bits).map(before).collect(),
+        previous: (0..1 << parameters.bits).map(before).collect(),
     };
     let assignment = match &parameters.primary_zone {
-        Some(name) => primary::solve(&problem, name, zones.iter().position(|zone| zone == name))?,
+        Some(name) => primary::assign_with_primary(
+            &problem,
+            name,
+            zones.iter().position(|zone| zone == name),
+        )?,
         None => problem.solve()?,
     };
     let assignment = assignment.iter().flatten();
@@ -115,10 +119,10 @@ pub fn solve(
 }
 
 /// The number of zones over which each partition is spread, if `zones` have storage.
-pub fn redundancy(parameters: &Parameters, zones: usize) -> usize {
+pub fn zone_redundancy(parameters: &Parameters, zones: usize) -> usize {
     let copies = usize::from(parameters.replication);
     let in_one_zone =
-        if parameters.primary_zone.is_some() { primary::count_quorum(copies) } else { 1 };
+        if parameters.primary_zone.is_some() { primary::write_quorum_size(copies) } else { 1 };
     match parameters.redundancy {
         Redundancy::AtLeast(zones) => usize::from(zones),
         Redundancy::Maximum => zones.min(copies + 1 - in_one_zone),
@@ -127,7 +131,7 @@ pub fn redundancy(parameters: &Parameters, zones: usize) -> usize {
 
 /// The problem in numbers: nodes, zones and partitions are indices from 0.
 #[derive(Clone, Debug)]
-struct Problem {
+struct AssignmentProblem {
     replication: usize,
     /// The minimum number of zones for each partition.
     redundancy: usize,
@@ -135,35 +139,35 @@ struct Problem {
     zone_of: Vec<usize>,
     capacities: Vec<u64>,
     /// For each partition, the nodes that had it.
-    before: Vec<Vec<usize>>,
+    previous: Vec<Vec<usize>>,
 }
 
-impl Problem {
+impl AssignmentProblem {
     fn partitions(&self) -> usize {
-        self.before.len()
+        self.previous.len()
     }
 
     /// The nodes of each partition, in order.
     fn solve(&self) -> Result<Vec<Vec<usize>>, SolveError> {
-        let size = self.size()?;
-        Ok(assign::assign(self, &self.quotas(size)))
+        let size = self.max_partition_size()?;
+        Ok(assign::assign_partitions(self, &self.quotas(size)))
     }
 
     /// Whether `node` may join a partition on these nodes, so that the partition can still get its other nodes.
-    fn admits(&self, nodes: &[usize], node: usize) -> bool {
+    fn can_add(&self, nodes: &[usize], node: usize) -> bool {
         nodes.len() < self.replication
             && !nodes.contains(&node)
-            && self.spreads(nodes.iter().chain([&node]))
+            && self.can_span_zones(nodes.iter().chain([&node]))
     }
 
     /// Whether these nodes can be among those of a partition.
-    fn holds(&self, nodes: &[usize]) -> bool {
+    fn is_valid_set(&self, nodes: &[usize]) -> bool {
         let distinct = nodes.iter().enumerate().all(|(n, node)| !nodes[..n].contains(node));
-        distinct && nodes.len() <= self.replication && self.spreads(nodes.iter())
+        distinct && nodes.len() <= self.replication && self.can_span_zones(nodes.iter())
     }
 
     /// Whether the zones of these nodes, and those of the missing copies, can satisfy the redundancy.
-    fn spreads<'n>(&self, nodes: impl Iterator<Item = &'n usize> + Clone) -> bool {
+    fn can_span_zones<'n>(&self, nodes: impl Iterator<Item = &'n usize> + Clone) -> bool {
         let (mut zones, mut count) = (0, 0);
         for (n, node) in nodes.clone().enumerate() {
             let zone = self.zone_of[*node];
@@ -185,7 +189,7 @@ impl Problem {
     /// Each partition sends `redundancy` units through different zones, and the rest through any zone. A zone takes at
     /// most one unit of the first kind from each partition, and in total no more than its nodes' quotas. By max-flow
     /// min-cut, these conditions suffice.
-    fn possible(&self, quotas: &[usize]) -> bool {
+    fn is_feasible(&self, quotas: &[usize]) -> bool {
         let mut room = vec![0; self.zones];
         for (node, quota) in quotas.iter().enumerate() {
             room[self.zone_of[node]] += quota;
@@ -196,7 +200,7 @@ impl Problem {
     }
 
     /// The greatest possible size of a partition, in bytes.
-    fn size(&self) -> Result<u64, SolveError> {
+    fn max_partition_size(&self) -> Result<u64, SolveError> {
         if self.capacities.len() < self.replication {
             let replication = u16::try_from(self.replication).expect("it was a u16");
             return Err(SolveError::TooFewNodes { nodes: self.capacities.len(), replication });
@@ -209,7 +213,7 @@ impl Problem {
             (0, self.capacities.iter().max().map_or(1, |most| most.saturating_add(1)));
         while impossible - possible > 1 {
             let size = possible + (impossible - possible) / 2;
-            if self.possible(&self.quotas(size)) {
+            if self.is_feasible(&self.quotas(size)) {
                 possible = size;
             } else {
                 impossible = size;

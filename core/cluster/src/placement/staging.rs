@@ -49,7 +49,7 @@ impl Staged {
         self.parameters.as_ref().map(|parameters| parameters.value.clone())
     }
 
-    pub fn names(&self, node: NodeId) -> bool {
+    pub fn has_change_for(&self, node: NodeId) -> bool {
         self.roles.contains_key(&node)
     }
 
@@ -69,31 +69,31 @@ impl Staged {
         if let Some(parameters) = self.parameters() {
             parameters.check().map_err(|error| error.to_string())?;
         }
-        if self.next(Timestamp(0)) > STAMP_MAX {
+        if self.next_stamp(Timestamp(0)) > STAMP_MAX {
             return Err("it was staged by a clock that is thousands of years ahead".to_owned());
         }
         Ok(())
     }
 
     pub(super) fn stage(&mut self, node: NodeId, role: Option<Role>, now: Timestamp) {
-        let at = self.next(now);
+        let at = self.next_stamp(now);
         self.roles.insert(node, Lww { at, value: role });
     }
 
     /// Discards the changes staged for `node`. Staging its removal is something else: a change.
     pub(super) fn unstage(&mut self, node: NodeId, now: Timestamp) {
-        let at = self.next(now);
+        let at = self.next_stamp(now);
         self.unstaged.insert(node, at);
         self.forget_cleared();
     }
 
     pub(super) fn stage_parameters(&mut self, parameters: Parameters, now: Timestamp) {
-        let at = self.next(now);
+        let at = self.next_stamp(now);
         self.parameters = Some(Lww { at, value: parameters });
     }
 
     pub(super) fn clear(&mut self, now: Timestamp) {
-        self.cleared = self.next(now);
+        self.cleared = self.next_stamp(now);
         self.forget_cleared();
     }
 
@@ -124,11 +124,11 @@ impl Staged {
     }
 
     /// A stamp later than all others in here. So commands at one node keep their order, whatever its clock does.
-    fn next(&self, now: Timestamp) -> Stamp {
+    fn next_stamp(&self, now: Timestamp) -> Stamp {
         let roles = self.roles.values().map(|role| role.at);
         let parameters = self.parameters.as_ref().map(|parameters| parameters.at);
         let unstaged = self.unstaged.values().copied();
         let seen = roles.chain(parameters).chain(unstaged).fold(self.cleared, Stamp::max);
-        Stamp::past(now, seen)
+        Stamp::later_than(now, seen)
     }
 }

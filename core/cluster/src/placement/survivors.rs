@@ -33,7 +33,7 @@ impl Survivors {
     }
 
     /// Partitions without any copy.
-    pub fn gone(&self) -> usize {
+    pub fn lost_partitions(&self) -> usize {
         self.copies.first().copied().unwrap_or(0)
     }
 

@@ -39,11 +39,11 @@ pub struct Trackers {
 impl Trackers {
     /// The version that `node` has reached with `step`; 0 if unknown.
     pub fn get(&self, step: Step, node: NodeId) -> u64 {
-        self.of(step).get(&node).copied().unwrap_or(0)
+        self.of_step(step).get(&node).copied().unwrap_or(0)
     }
 
     /// The version that each node has reached with `step`.
-    pub fn of(&self, step: Step) -> &BTreeMap<NodeId, u64> {
+    pub fn of_step(&self, step: Step) -> &BTreeMap<NodeId, u64> {
         match step {
             Step::Ack => &self.ack,
             Step::Sync => &self.sync,
@@ -53,14 +53,14 @@ impl Trackers {
     }
 
     /// A tracker beyond version `last`, if there is one.
-    pub(super) fn above(&self, last: u64) -> Option<u64> {
-        let claims = Step::ALL.into_iter().flat_map(|step| self.of(step).values());
+    pub(super) fn find_above(&self, last: u64) -> Option<u64> {
+        let claims = Step::ALL.into_iter().flat_map(|step| self.of_step(step).values());
         claims.copied().find(|version| *version > last)
     }
 
     /// The number of nodes with a tracker, at the step with the most.
     pub(super) fn len(&self) -> usize {
-        Step::ALL.into_iter().map(|step| self.of(step).len()).max().unwrap_or(0)
+        Step::ALL.into_iter().map(|step| self.of_step(step).len()).max().unwrap_or(0)
     }
 
     /// Raises a tracker. Returns whether it has changed.
@@ -69,22 +69,22 @@ impl Trackers {
         if version == 0 {
             return false;
         }
-        let entry = self.of_mut(step).entry(node).or_insert(0);
-        let news = *entry < version;
+        let entry = self.of_step_mut(step).entry(node).or_insert(0);
+        let changed = *entry < version;
         *entry = version.max(*entry);
-        news
+        changed
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
         for step in Step::ALL {
-            for (node, version) in other.of(step) {
+            for (node, version) in other.of_step(step) {
                 self.raise(step, *node, *version);
             }
         }
     }
 
     /// These trackers, capped below `version`: the claims from there on were made for other layouts.
-    pub(super) fn capped(&self, version: u64) -> Self {
+    pub(super) fn capped_below(&self, version: u64) -> Self {
         let cap = |of: &BTreeMap<NodeId, u64>| {
             of.iter().map(|(node, at)| (*node, (*at).min(version - 1))).collect()
         };
@@ -99,11 +99,11 @@ impl Trackers {
     /// Drops trackers that say nothing about `version` and later ones.
     pub(super) fn forget_before(&mut self, version: u64) {
         for step in Step::ALL {
-            self.of_mut(step).retain(|_, at| *at >= version.max(1));
+            self.of_step_mut(step).retain(|_, at| *at >= version.max(1));
         }
     }
 
-    fn of_mut(&mut self, step: Step) -> &mut BTreeMap<NodeId, u64> {
+    fn of_step_mut(&mut self, step: Step) -> &mut BTreeMap<NodeId, u64> {
         match step {
             Step::Ack => &mut self.ack,
             Step::Sync => &mut self.sync,

@@ -9,7 +9,7 @@ use std::{
 
 use mews_base::id::NodeId;
 
-use super::{graver, slow_lines::await_silence};
+use super::{prefer_temporary, slow_lines::wait_for_stall};
 use crate::{
     effect::PeerError,
     flow::{Either, either},
@@ -18,17 +18,17 @@ use crate::{
 };
 
 /// The shortest wait before a hedged request. Covers a slow local disk or a late timer.
-const HEDGE_MIN: Duration = Duration::from_millis(20);
+const HEDGE_DELAY_MIN: Duration = Duration::from_millis(20);
 
 /// The longest wait before a hedged request: a node that needs longer counts as unreachable.
-const HEDGE_MAX: Duration = Duration::from_secs(2);
+const HEDGE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The assumed round trip to a node without a measurement.
-const RTT_UNKNOWN: Duration = Duration::from_millis(50);
+const ASSUMED_RTT: Duration = Duration::from_millis(50);
 
 /// `nodes` in the order in which to ask them: this one, then connected ones, nearest first, then the others. A node
 /// that is still recovering does not ask itself.
-pub(super) fn order(view: &View, nodes: &[NodeId]) -> Vec<NodeId> {
+pub(super) fn order_for_read(view: &View, nodes: &[NodeId]) -> Vec<NodeId> {
     let mut order: Vec<NodeId> =
         nodes.iter().copied().filter(|node| *node != view.node || !view.recovering).collect();
     order.sort_by_key(|node| {
@@ -44,38 +44,38 @@ pub(super) fn order(view: &View, nodes: &[NodeId]) -> Vec<NodeId> {
 }
 
 /// How long to wait for these nodes before a hedged request: three round trips to the farthest.
-pub(super) fn hedge(view: &View, asked: impl Iterator<Item = NodeId>) -> Duration {
-    farthest(view, asked).saturating_mul(3).clamp(HEDGE_MIN, HEDGE_MAX)
+pub(super) fn hedge_delay(view: &View, asked: impl Iterator<Item = NodeId>) -> Duration {
+    max_rtt(view, asked).saturating_mul(3).clamp(HEDGE_DELAY_MIN, HEDGE_DELAY_MAX)
 }
 
 /// The round-trip time to the farthest of these nodes.
-pub(super) fn farthest(view: &View, nodes: impl Iterator<Item = NodeId>) -> Duration {
+pub(super) fn max_rtt(view: &View, nodes: impl Iterator<Item = NodeId>) -> Duration {
     let rtt = |node: NodeId| match view.peers.get(&node) {
         _ if node == view.node => Duration::ZERO,
-        Some(peer) => peer.rtt.unwrap_or(RTT_UNKNOWN),
-        None => RTT_UNKNOWN,
+        Some(peer) => peer.rtt.unwrap_or(ASSUMED_RTT),
+        None => ASSUMED_RTT,
     };
     nodes.map(rtt).max().unwrap_or_default()
 }
 
 /// Parameters of [`hedged_read`].
-pub(super) struct Plan {
+pub(super) struct ReadPlan {
     /// The nodes to ask, in this order.
     pub order: Vec<NodeId>,
     /// The number of answers needed.
-    pub need: usize,
+    pub needed: usize,
     /// The maximum number of concurrent calls.
-    pub most: usize,
+    pub in_flight_max: usize,
     /// If the answers are blocks: their time on a fast line, in addition to the round trips.
     pub block_time: Option<Duration>,
 }
 
 /// Calls in flight, each with a key.
-pub(super) struct Open<K, F> {
+pub(super) struct PendingCalls<K, F> {
     calls: Vec<(K, F)>,
 }
 
-impl<K, T, F> Open<K, F>
+impl<K, T, F> PendingCalls<K, F>
 where
     F: Future<Output = Result<T, PeerError>> + Unpin,
 {
@@ -83,8 +83,8 @@ where
         Self { calls: Vec::new() }
     }
 
-    pub(super) fn push(&mut self, what: K, call: F) {
-        self.calls.push((what, call));
+    pub(super) fn push(&mut self, key: K, call: F) {
+        self.calls.push((key, call));
     }
 
     pub(super) fn len(&self) -> usize {
@@ -96,7 +96,7 @@ where
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
-        self.calls.iter().map(|(what, _)| what)
+        self.calls.iter().map(|(key, _)| key)
     }
 
     /// The calls that are still in flight.
@@ -109,8 +109,8 @@ where
         poll_fn(|cx| {
             for at in 0..self.calls.len() {
                 if let Poll::Ready(answer) = Pin::new(&mut self.calls[at].1).poll(cx) {
-                    let (what, _) = self.calls.remove(at);
-                    return Poll::Ready((what, answer));
+                    let (key, _) = self.calls.remove(at);
+                    return Poll::Ready((key, answer));
                 }
             }
             Poll::Pending
@@ -120,63 +120,64 @@ where
 }
 
 /// Enough answers, in order of arrival, or the error that made them impossible. Calls still open are dropped, which
-/// cancels them. `failed` is called for each failure.
+/// cancels them. `on_failure` is called for each failure.
 pub(super) async fn hedged_read<T, F>(
     cx: Cx,
     view: &View,
-    plan: Plan,
+    plan: ReadPlan,
     call: impl Fn(NodeId) -> F,
-    mut failed: impl FnMut(NodeId, &PeerError),
+    mut on_failure: impl FnMut(NodeId, &PeerError),
 ) -> Result<Vec<(NodeId, T)>, PeerError>
 where
     F: Future<Output = Result<T, PeerError>> + Unpin,
 {
-    let Plan { order, need, most, block_time } = plan;
-    if need == 0 || order.len() < need {
+    let ReadPlan { order, needed, in_flight_max, block_time } = plan;
+    if needed == 0 || order.len() < needed {
         return Err(if view.recovering { PeerError::Syncing } else { PeerError::Unreachable });
     }
     let mut others = order.into_iter();
-    let mut open = Open::new();
-    for node in others.by_ref().take(need) {
-        open.push(node, call(node));
+    let mut pending = PendingCalls::new();
+    for node in others.by_ref().take(needed) {
+        pending.push(node, call(node));
     }
-    let (mut answers, mut failure) = (Vec::with_capacity(need), None);
-    while answers.len() < need {
+    let (mut answers, mut failure) = (Vec::with_capacity(needed), None);
+    while answers.len() < needed {
         let left = others.len();
-        let event = if left > 0 && open.len() < most {
-            let patience = hedge(view, open.keys().copied()) + block_time.unwrap_or_default();
+        let event = if left > 0 && pending.len() < in_flight_max {
+            let delay = hedge_delay(view, pending.keys().copied()) + block_time.unwrap_or_default();
             let is_on_slow_line = |node: &NodeId| view.slow_rates(*node).incoming.is_some();
-            let on_slow_line = block_time.and_then(|_| open.keys().copied().find(is_on_slow_line));
+            let on_slow_line =
+                block_time.and_then(|_| pending.keys().copied().find(is_on_slow_line));
             let slow = async {
                 match on_slow_line {
-                    Some(node) => Box::pin(await_silence(cx, view, node)).await,
+                    Some(node) => Box::pin(wait_for_stall(cx, view, node)).await,
                     None => {
-                        cx.sleep(patience, Reason("asking another replica beside a slow one")).await
+                        cx.sleep(delay, Reason("asking another replica beside a slow one")).await
                     }
                 }
             };
-            either(open.next(), slow).await
+            either(pending.next(), slow).await
         } else {
-            Either::Left(open.next().await)
+            Either::Left(pending.next().await)
         };
         match event {
             Either::Left((node, Ok(answer))) => answers.push((node, answer)),
             Either::Left((node, Err(error))) => {
-                failed(node, &error);
-                let error = graver(failure.take(), error);
-                if left == 0 && open.len() + answers.len() < need {
+                on_failure(node, &error);
+                let error = prefer_temporary(failure.take(), error);
+                if left == 0 && pending.len() + answers.len() < needed {
                     return Err(error);
                 }
                 failure = Some(error);
-                if open.len() + answers.len() < need
+                if pending.len() + answers.len() < needed
                     && let Some(node) = others.next()
                 {
-                    open.push(node, call(node));
+                    pending.push(node, call(node));
                 }
             }
             Either::Right(()) => {
                 if let Some(node) = others.next() {
-                    open.push(node, call(node));
+                    pending.push(node, call(node));
                 }
             }
         }
@@ -184,44 +185,44 @@ where
     Ok(answers)
 }
 
-/// A replica set in a [`hedged_read_beside`], with the number of answers wanted from it.
-struct Group {
+/// A replica set in a [`hedged_read_of_sets`], with the number of answers wanted from it.
+struct ReadGroup {
     order: Vec<NodeId>,
     /// The number of members that were asked or skipped.
     tried: usize,
-    want: usize,
+    wanted: usize,
 }
 
-/// A [`hedged_read_beside`] in progress.
-struct Asking<C, T, F> {
+/// A [`hedged_read_of_sets`] in progress.
+struct GroupRead<C, T, F> {
     call: C,
-    groups: Vec<Group>,
-    open: Open<NodeId, F>,
+    groups: Vec<ReadGroup>,
+    pending: PendingCalls<NodeId, F>,
     asked: Vec<NodeId>,
     answers: Vec<(NodeId, T)>,
 }
 
-impl<C, T, F> Asking<C, T, F>
+impl<C, T, F> GroupRead<C, T, F>
 where
     C: Fn(NodeId) -> F,
     F: Future<Output = Result<T, PeerError>> + Unpin,
 {
-    fn answered(&self, group: &Group) -> usize {
+    fn count_answered(&self, group: &ReadGroup) -> usize {
         self.answers.iter().filter(|(node, _)| group.order.contains(node)).count()
     }
 
-    fn open(&self, group: &Group) -> usize {
-        self.open.keys().filter(|node| group.order.contains(node)).count()
+    fn count_pending(&self, group: &ReadGroup) -> usize {
+        self.pending.keys().filter(|node| group.order.contains(node)).count()
     }
 
     /// Asks one more member of a group. False if all have been asked.
-    fn ask(&mut self, group: usize) -> bool {
+    fn ask_next(&mut self, group: usize) -> bool {
         let group = &mut self.groups[group];
         while let Some(node) = group.order.get(group.tried).copied() {
             group.tried += 1;
             if !self.asked.contains(&node) {
                 self.asked.push(node);
-                self.open.push(node, (self.call)(node));
+                self.pending.push(node, (self.call)(node));
                 return true;
             }
         }
@@ -229,81 +230,88 @@ where
     }
 
     /// Asks enough members of each group to get the answers wanted, provided that all of them answer.
-    fn top_up(&mut self) {
+    fn ask_enough(&mut self) {
         for at in 0..self.groups.len() {
             let group = &self.groups[at];
-            let lacking = group.want.saturating_sub(self.answered(group) + self.open(group));
-            let _enough = (0..lacking).all(|_| self.ask(at));
+            let lacking =
+                group.wanted.saturating_sub(self.count_answered(group) + self.count_pending(group));
+            let _enough = (0..lacking).all(|_| self.ask_next(at));
         }
     }
 
     fn is_complete(&self) -> bool {
-        self.groups.iter().all(|group| self.answered(group) >= group.want || self.open(group) == 0)
+        self.groups.iter().all(|group| {
+            self.count_answered(group) >= group.wanted || self.count_pending(group) == 0
+        })
     }
 }
 
-/// Answers of `need` replicas, and of enough members of each set in `beside` to prove that a write quorum of it has
-/// what they agree on. It waits for the latter no longer than until a hedged request would be due. `failed` is called
+/// Answers of `need` replicas, and of enough members of each set in `extra_sets` to prove that a write quorum of it has
+/// what they agree on. It waits for the latter no longer than until a hedged request would be due. `on_failure` is called
 /// for each failure.
 ///
 /// # Errors
 /// [`PeerError`] if fewer answer than needed.
-pub(super) async fn hedged_read_beside<T, F>(
+pub(super) async fn hedged_read_of_sets<T, F>(
     cx: Cx,
     view: &View,
     (replicas, need): (Replicas<'_>, usize),
-    beside: &[Replicas<'_>],
+    extra_sets: &[Replicas<'_>],
     call: impl Fn(NodeId) -> F,
-    mut failed: impl FnMut(NodeId, &PeerError),
+    mut on_failure: impl FnMut(NodeId, &PeerError),
 ) -> Result<Vec<(NodeId, T)>, PeerError>
 where
     F: Future<Output = Result<T, PeerError>> + Unpin,
 {
-    let group = |set: &Replicas<'_>, want| Group { order: order(view, set.nodes), tried: 0, want };
+    let group = |set: &Replicas<'_>, wanted| ReadGroup {
+        order: order_for_read(view, set.nodes),
+        tried: 0,
+        wanted,
+    };
     let groups = std::iter::once(group(&replicas, need))
-        .chain(beside.iter().map(|set| group(set, set.sure_quorum())));
-    let groups: Vec<Group> = groups.collect();
+        .chain(extra_sets.iter().map(|set| group(set, set.proof_quorum())));
+    let groups: Vec<ReadGroup> = groups.collect();
     if need == 0 || groups[0].order.len() < need {
         return Err(if view.recovering { PeerError::Syncing } else { PeerError::Unreachable });
     }
-    let (open, asked, answers) = (Open::new(), Vec::new(), Vec::new());
-    let mut asking = Asking { call, groups, open, asked, answers };
-    asking.top_up();
-    let (mut failure, mut until) = (None, None);
+    let (pending, asked, answers) = (PendingCalls::new(), Vec::new(), Vec::new());
+    let mut state = GroupRead { call, groups, pending, asked, answers };
+    state.ask_enough();
+    let (mut failure, mut deadline) = (None, None);
     loop {
-        let first = &asking.groups[0];
-        let (answered, open) = (asking.answered(first), asking.open(first));
-        if answered + open < need {
+        let first = &state.groups[0];
+        let (answered, pending) = (state.count_answered(first), state.count_pending(first));
+        if answered + pending < need {
             return Err(failure.unwrap_or(PeerError::Unreachable));
         }
-        if answered >= need && asking.is_complete() {
-            return Ok(asking.answers);
+        if answered >= need && state.is_complete() {
+            return Ok(state.answers);
         }
-        let others = first.order.iter().any(|node| !asking.asked.contains(node));
-        let patience = hedge(view, asking.open.keys().copied());
-        let patience = if answered >= need {
+        let others = first.order.iter().any(|node| !state.asked.contains(node));
+        let delay = hedge_delay(view, state.pending.keys().copied());
+        let delay = if answered >= need {
             let now = cx.now().mono;
-            Some(until.get_or_insert(now.after(patience)).since(now))
+            Some(deadline.get_or_insert(now.after(delay)).since(now))
         } else {
-            others.then_some(patience)
+            others.then_some(delay)
         };
-        let event = match patience {
-            Some(patience) => {
-                let slow = cx.sleep(patience, Reason("asking another replica beside a slow one"));
-                either(asking.open.next(), slow).await
+        let event = match delay {
+            Some(delay) => {
+                let slow = cx.sleep(delay, Reason("asking another replica beside a slow one"));
+                either(state.pending.next(), slow).await
             }
-            None => Either::Left(asking.open.next().await),
+            None => Either::Left(state.pending.next().await),
         };
         match event {
-            Either::Left((node, Ok(answer))) => asking.answers.push((node, answer)),
+            Either::Left((node, Ok(answer))) => state.answers.push((node, answer)),
             Either::Left((node, Err(error))) => {
-                failed(node, &error);
-                failure = Some(graver(failure.take(), error));
-                asking.top_up();
+                on_failure(node, &error);
+                failure = Some(prefer_temporary(failure.take(), error));
+                state.ask_enough();
             }
-            Either::Right(()) if answered >= need => return Ok(asking.answers),
+            Either::Right(()) if answered >= need => return Ok(state.answers),
             Either::Right(()) => {
-                asking.ask(0);
+                state.ask_next(0);
             }
         }
     }

@@ -28,7 +28,7 @@ use mews_store::{
     },
 };
 
-use super::{ask::Open, graver, write_full_copy};
+use super::{ask::PendingCalls, prefer_temporary, write_full_copy};
 use crate::{
     effect::PeerError,
     task::{Cx, Reason},
@@ -37,13 +37,13 @@ use crate::{
 
 /// The maximum number of rounds lost to other proposers. Each wait is longer than the last, with random jitter, so that
 /// one proposer gets through.
-const ROUNDS: u32 = 24;
+const ROUNDS_MAX: u32 = 24;
 
 /// The maximum number of rounds in which nodes fail that had just answered.
-const FAILURES: u32 = 3;
+const FAILURES_MAX: u32 = 3;
 
 /// The unit of the waits between rounds: about a round trip.
-const PAUSE: Duration = Duration::from_millis(10);
+const BACKOFF_UNIT: Duration = Duration::from_millis(10);
 
 /// A new value for a name.
 #[derive(Clone, Debug)]
@@ -59,27 +59,27 @@ pub struct NameChange {
 ///
 /// # Errors
 /// [`PeerError`] if no majority answers, or others keep changing the name. The change may still take effect later.
-pub async fn change(
+pub async fn change_alias(
     cx: Cx,
     view: &View,
     name: &str,
     decide: impl Fn(&AliasRow) -> Option<NameChange>,
 ) -> Result<AliasRow, PeerError> {
     let (mut failures, mut finished) = (0, None);
-    for round in 0..ROUNDS {
+    for round in 0..ROUNDS_MAX {
         if round > 0 {
             let [byte] = cx.random();
-            let pause = PAUSE * (u32::from(byte) % (1 << round.min(6))) + PAUSE;
+            let pause = BACKOFF_UNIT * (u32::from(byte) % (1 << round.min(6))) + BACKOFF_UNIT;
             cx.sleep(pause, Reason("letting another proposer finish")).await;
         }
-        match Proposer::new(cx, view, name).run(&decide, finished.as_ref()).await {
-            Ok(Round::Settled(settled)) => return Ok(settled),
-            Ok(Round::Finished(ballot)) => finished = Some(ballot),
-            Ok(Round::Lost) => {}
-            Err(Stopped::Before(error)) => return Err(error),
-            Err(Stopped::Within(error)) => {
+        match Proposer::new(cx, view, name).run_round(&decide, finished.as_ref()).await {
+            Ok(RoundOutcome::Decided(settled)) => return Ok(settled),
+            Ok(RoundOutcome::FinishedOther(ballot)) => finished = Some(ballot),
+            Ok(RoundOutcome::Lost) => {}
+            Err(RoundError::NoMajority(error)) => return Err(error),
+            Err(RoundError::Interrupted(error)) => {
                 failures += 1;
-                if failures == FAILURES {
+                if failures == FAILURES_MAX {
                     return Err(error);
                 }
             }
@@ -92,15 +92,15 @@ pub async fn change(
 /// have reached a single node, and this node may have acknowledged objects in the new bucket.
 ///
 /// # Errors
-/// As [`change`].
-pub async fn finish(cx: Cx, view: &View, name: &str) -> Result<bool, PeerError> {
+/// As [`change_alias`].
+pub async fn finish_alias_change(cx: Cx, view: &View, name: &str) -> Result<bool, PeerError> {
     let proposer = Proposer::new(cx, view, name);
-    let acceptors = proposer.read().await?;
-    let (_, accepted) = proposer.current(&acceptors);
+    let acceptors = proposer.read_acceptors().await?;
+    let (_, accepted) = proposer.current_value(&acceptors);
     if !accepted.is_some_and(|accepted| is_half_done(&accepted, &acceptors)) {
         return Ok(false);
     }
-    change(cx, view, name, |_| None).await?;
+    change_alias(cx, view, name, |_| None).await?;
     Ok(true)
 }
 
@@ -113,19 +113,19 @@ struct Acceptor {
 }
 
 /// The reason for which a round ended early.
-enum Stopped {
+enum RoundError {
     /// Too few nodes answer at all.
-    Before(PeerError),
+    NoMajority(PeerError),
     /// Nodes that had answered before have failed.
-    Within(PeerError),
+    Interrupted(PeerError),
 }
 
 /// The outcome of a round.
-enum Round {
+enum RoundOutcome {
     /// The value of the name.
-    Settled(AliasRow),
+    Decided(AliasRow),
     /// Another proposer's incomplete change, now finished. The round did not make its own change.
-    Finished(AliasRow),
+    FinishedOther(AliasRow),
     /// Another proposer interfered.
     Lost,
 }
@@ -144,12 +144,12 @@ impl<'a> Proposer<'a> {
     }
 
     /// `finished` is the value that earlier rounds have written to the tables.
-    async fn run(
+    async fn run_round(
         &self,
         decide: impl Fn(&AliasRow) -> Option<NameChange>,
         finished: Option<&AliasRow>,
-    ) -> Result<Round, Stopped> {
-        let acceptors = self.read().await.map_err(Stopped::Before)?;
+    ) -> Result<RoundOutcome, RoundError> {
+        let acceptors = self.read_acceptors().await.map_err(RoundError::NoMajority)?;
         let highest = acceptors.iter().map(|(_, acceptor)| acceptor.row.promised).max();
         let ballot = Ballot {
             counter: highest.unwrap_or_default().counter.saturating_add(1),
@@ -163,37 +163,39 @@ impl<'a> Proposer<'a> {
                 (*node, acceptor.value.clone(), row)
             })
             .collect();
-        let Some(promised) = self.swap(promised).await? else { return Ok(Round::Lost) };
-        let (current, accepted) = self.current(&acceptors);
+        let Some(promised) = self.compare_and_swap(promised).await? else {
+            return Ok(RoundOutcome::Lost);
+        };
+        let (current, accepted) = self.current_value(&acceptors);
         let half_done = accepted.as_ref().is_some_and(|accepted| {
             finished != Some(&accepted.alias) && is_half_done(accepted, &acceptors)
         });
         let change = decide(&current);
-        let goes_on = change.is_some();
+        let has_change = change.is_some();
         let proposal = match (change, accepted) {
             // Its rows are on too few nodes. Once another value replaces it, nobody would know of them.
             (Some(_), Some(accepted)) if half_done => Accepted { ballot, ..accepted },
             (Some(change), _) => Accepted { ballot, alias: change.alias, rows: change.rows },
             (None, Some(accepted)) => Accepted { ballot, ..accepted },
             // The value is in the table only: it is settled, and there is nothing to finish.
-            (None, None) => return Ok(Round::Settled(current)),
+            (None, None) => return Ok(RoundOutcome::Decided(current)),
         };
         let next = promised.into_iter().map(|(node, row)| {
             let accepted = Some(proposal.clone());
             (node, Some(table::encode(&row)), BallotRow { promised: ballot, accepted })
         });
-        if self.swap(next.collect()).await?.is_none() {
-            return Ok(Round::Lost);
+        if self.compare_and_swap(next.collect()).await?.is_none() {
+            return Ok(RoundOutcome::Lost);
         }
-        self.publish(&proposal).await.map_err(Stopped::Within)?;
-        Ok(match goes_on && half_done {
-            true => Round::Finished(proposal.alias),
-            false => Round::Settled(proposal.alias),
+        self.publish(&proposal).await.map_err(RoundError::Interrupted)?;
+        Ok(match has_change && half_done {
+            true => RoundOutcome::FinishedOther(proposal.alias),
+            false => RoundOutcome::Decided(proposal.alias),
         })
     }
 
     /// The register's value among a majority, and the proposal that it comes from, if any.
-    fn current(&self, acceptors: &[(NodeId, Acceptor)]) -> (AliasRow, Option<Accepted>) {
+    fn current_value(&self, acceptors: &[(NodeId, Acceptor)]) -> (AliasRow, Option<Accepted>) {
         let accepted = acceptors.iter().filter_map(|(_, each)| each.row.accepted.as_ref());
         let accepted = accepted.max_by_key(|accepted| accepted.ballot).cloned();
         let rows = acceptors.iter().filter_map(|(_, each)| each.alias.clone());
@@ -208,36 +210,36 @@ impl<'a> Proposer<'a> {
         }
     }
 
-    async fn read(&self) -> Result<Vec<(NodeId, Acceptor)>, PeerError> {
+    async fn read_acceptors(&self) -> Result<Vec<(NodeId, Acceptor)>, PeerError> {
         let keys = vec![(Table::Ballot, self.key.clone()), (Table::Alias, self.key.clone())];
         let read = Read::Get(keys);
-        let mut open = Open::new();
+        let mut pending = PendingCalls::new();
         for node in self.nodes() {
-            open.push(node, self.cx.read(node, read.clone()));
+            pending.push(node, self.cx.read(node, read.clone()));
         }
         let mut answers = Vec::new();
         let mut failure = None;
         while !self.is_majority(&answers, |(node, _)| *node) {
-            if open.is_empty() {
+            if pending.is_empty() {
                 return Err(failure.unwrap_or(PeerError::Unreachable));
             }
-            let (node, answer) = open.next().await;
-            let answer = answer.and_then(|answer| super::read::fitting(&read, answer));
-            match answer.and_then(|answer| acceptor(answer.into_values())) {
+            let (node, answer) = pending.next().await;
+            let answer = answer.and_then(|answer| super::read::check_answer(&read, answer));
+            match answer.and_then(|answer| decode_acceptor(answer.into_values())) {
                 Ok(acceptor) => answers.push((node, acceptor)),
-                Err(error) => failure = Some(graver(failure.take(), error)),
+                Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
             }
         }
         Ok(answers)
     }
 
     /// Swaps the acceptors' rows, if unchanged. Returns the swapped ones if they are a majority.
-    async fn swap(
+    async fn compare_and_swap(
         &self,
         rows: Vec<(NodeId, Option<Vec<u8>>, BallotRow)>,
-    ) -> Result<Option<Vec<(NodeId, BallotRow)>>, Stopped> {
+    ) -> Result<Option<Vec<(NodeId, BallotRow)>>, RoundError> {
         let (table, key) = (Table::Ballot, self.key.clone());
-        let mut open = Open::new();
+        let mut pending = PendingCalls::new();
         for (node, before, row) in rows {
             let op =
                 Op::Merge { table, key: key.clone(), value: table::encode(&row), inline: None };
@@ -245,19 +247,19 @@ impl<'a> Proposer<'a> {
                 Some(value) => Guard::Unchanged { table, key: key.clone(), value },
                 None => Guard::Absent { table, key: key.clone() },
             };
-            let batch = Batch::new(self.cx.now().wall, vec![op]).guarded(guard);
-            open.push((node, row), self.cx.commit(node, batch));
+            let batch = Batch::new(self.cx.now().wall, vec![op]).with_guard(guard);
+            pending.push((node, row), self.cx.commit(node, batch));
         }
         let (mut swapped, mut failure) = (Vec::new(), None);
         while !self.is_majority(&swapped, |(node, _)| *node) {
-            if open.is_empty() {
-                return failure.map_or(Ok(None), |error| Err(Stopped::Within(error)));
+            if pending.is_empty() {
+                return failure.map_or(Ok(None), |error| Err(RoundError::Interrupted(error)));
             }
-            let (what, outcome) = open.next().await;
+            let (what, outcome) = pending.next().await;
             match outcome {
                 Ok(Outcome::Applied(_)) => swapped.push(what),
                 Ok(Outcome::Refused { .. }) => {}
-                Err(error) => failure = Some(graver(failure.take(), error)),
+                Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
             }
         }
         Ok(Some(swapped))
@@ -290,9 +292,9 @@ impl<'a> Proposer<'a> {
     }
 
     /// Whether these are a majority in each layout in force. Any two such groups share a node.
-    fn is_majority<T>(&self, those: &[T], node: impl Fn(&T) -> NodeId) -> bool {
+    fn is_majority<T>(&self, responses: &[T], node: impl Fn(&T) -> NodeId) -> bool {
         self.sets.iter().all(|set| {
-            let counted = those.iter().filter(|each| set.nodes.contains(&node(each))).count();
+            let counted = responses.iter().filter(|each| set.nodes.contains(&node(each))).count();
             counted > set.nodes.len() / 2
         })
     }
@@ -300,14 +302,14 @@ impl<'a> Proposer<'a> {
 
 /// Whether some acceptor lacks rows of the proposal.
 fn is_half_done(accepted: &Accepted, acceptors: &[(NodeId, Acceptor)]) -> bool {
-    let is_there = |acceptor: &Acceptor| {
+    let has_alias = |acceptor: &Acceptor| {
         let alias = acceptor.alias.as_ref();
         alias.is_some_and(|alias| alias.bucket.at >= accepted.alias.bucket.at)
     };
-    !accepted.rows.is_empty() && !acceptors.iter().all(|(_, acceptor)| is_there(acceptor))
+    !accepted.rows.is_empty() && !acceptors.iter().all(|(_, acceptor)| has_alias(acceptor))
 }
 
-fn acceptor(values: Vec<Option<Vec<u8>>>) -> Result<Acceptor, PeerError> {
+fn decode_acceptor(values: Vec<Option<Vec<u8>>>) -> Result<Acceptor, PeerError> {
     let mut values = values.into_iter();
     let (value, alias) = (values.next().flatten(), values.next().flatten());
     let row = value.as_deref().map(|value| table::decode(Table::Ballot, value));
@@ -317,15 +319,15 @@ fn acceptor(values: Vec<Option<Vec<u8>>>) -> Result<Acceptor, PeerError> {
 }
 
 /// Removes the alias `name` of `bucket`. Does nothing if the name belongs to something else by now.
-pub async fn release(
+pub async fn release_alias(
     cx: Cx,
     view: &View,
     name: &str,
     bucket: BucketId,
 ) -> Result<AliasRow, PeerError> {
     let now = cx.now().wall;
-    change(cx, view, name, |current| {
-        let at = Stamp::past(now, current.bucket.at);
+    change_alias(cx, view, name, |current| {
+        let at = Stamp::later_than(now, current.bucket.at);
         let alias = AliasRow { bucket: Lww { at, value: None } };
         let is_ours = current.bucket.value == Some(bucket);
         is_ours.then(|| NameChange { alias, rows: Vec::new() })

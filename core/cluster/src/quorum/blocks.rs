@@ -10,9 +10,9 @@ use mews_store::{
 };
 
 use super::{
-    ask::{Plan, farthest, hedged_read, order},
+    ask::{ReadPlan, hedged_read, max_rtt, order_for_read},
     get_local, slow_lines,
-    write::{reach, to_sets},
+    write::{write_and_list_nodes, write_to_sets},
 };
 use crate::{
     effect::PeerError,
@@ -21,13 +21,13 @@ use crate::{
 };
 
 /// The maximum number of concurrent loads of a block: one, and a hedged one if it is slow. More would only hold memory.
-const LOADS: usize = 2;
+const CONCURRENT_LOADS_MAX: usize = 2;
 
 /// The expected transfer time of a block on a fast line, in addition to its round trips.
-const TRANSFER: Duration = Duration::from_millis(100);
+const BLOCK_TRANSFER_TIME: Duration = Duration::from_millis(100);
 
 /// Stores a block on a write quorum of its position, together with the rows of `then`, which must belong to the same
-/// replica set (see [`same_replicas`](super::same_replicas)). Outcome and errors as in [`write`](super::write()).
+/// replica set (see [`have_same_replicas`](super::have_same_replicas)). Outcome and errors as in [`write`](super::write()).
 pub async fn store_block(
     cx: Cx,
     view: &View,
@@ -40,20 +40,20 @@ pub async fn store_block(
         return Box::pin(slow_lines::store_on_quorum(cx, view, block, then, spare)).await;
     }
     let sets = view.ring.write_sets(Position::of_block(block.hash()));
-    to_sets(&sets, &[], |node| cx.store_block(node, block.clone(), then.clone())).await
+    write_to_sets(&sets, &[], |node| cx.store_block(node, block.clone(), then.clone())).await
 }
 
 /// The round-trip time of [`store_block`]: to the farthest node of the nearest write quorum.
-pub fn store_distance(view: &View, hash: Hash) -> Duration {
+pub fn store_rtt(view: &View, hash: Hash) -> Duration {
     let sets = view.ring.write_sets(Position::of_block(hash));
     let nearest = sets.iter().flat_map(|set| set.nodes.iter().take(set.write_quorum()));
-    farthest(view, nearest.copied())
+    max_rtt(view, nearest.copied())
 }
 
 /// The round-trip time of [`load_block`]: to the node that it asks first.
-pub fn load_distance(view: &View, hash: Hash) -> Duration {
-    let sources = order(view, &view.ring.sources(Position::of_block(hash)));
-    farthest(view, sources.into_iter().take(1))
+pub fn load_rtt(view: &View, hash: Hash) -> Duration {
+    let sources = order_for_read(view, &view.ring.sources(Position::of_block(hash)));
+    max_rtt(view, sources.into_iter().take(1))
 }
 
 /// [`write()`](super::write()) of references to blocks that are already stored. Also returns the `blocks` that must be
@@ -71,17 +71,19 @@ pub async fn write_references(
 ) -> Result<(Outcome, Vec<Hash>), PeerError> {
     let sets = view.ring.write_sets(position);
     let holders = view.ring.holders(position);
-    let looks = holders.into_iter().map(|node| (node, cx.holds(node, blocks.to_vec())));
-    let looks: Vec<(NodeId, Wait<_>)> = looks.collect();
+    let checks = holders.into_iter().map(|node| (node, cx.has_blocks(node, blocks.to_vec())));
+    let checks: Vec<(NodeId, Wait<_>)> = checks.collect();
     let mut reached = Vec::new();
-    let outcome = reach(&sets, &[], |node| cx.commit(node, batch.clone()), &mut reached).await?;
+    let outcome =
+        write_and_list_nodes(&sets, &[], |node| cx.commit(node, batch.clone()), &mut reached)
+            .await?;
     if let Outcome::Refused { .. } = outcome {
         return Ok((outcome, Vec::new()));
     }
     // For each block, the replicas with both its references and its file.
     let mut complete: Vec<Vec<NodeId>> = vec![Vec::new(); blocks.len()];
-    for (node, look) in looks.into_iter().filter(|(node, _)| reached.contains(node)) {
-        let held = look.await.unwrap_or_else(|error| {
+    for (node, check) in checks.into_iter().filter(|(node, _)| reached.contains(node)) {
+        let held = check.await.unwrap_or_else(|error| {
             log::warn!("cannot get the list of blocks from node {node}: {error}");
             vec![false; blocks.len()]
         });
@@ -120,12 +122,17 @@ pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Pay
     }
     // A node that is recovering its metadata may well have the file.
     let fetching = sources.contains(&view.node) && view.recovering;
-    sources = order(view, &sources);
+    sources = order_for_read(view, &sources);
     slow_lines::choose_source(view, hash, len, &mut sources);
     if fetching {
         sources.push(view.node);
     }
-    let plan = Plan { order: sources, need: 1, most: LOADS, block_time: Some(TRANSFER) };
+    let plan = ReadPlan {
+        order: sources,
+        needed: 1,
+        in_flight_max: CONCURRENT_LOADS_MAX,
+        block_time: Some(BLOCK_TRANSFER_TIME),
+    };
     let mut lost_here = false;
     let loaded = hedged_read(
         cx,
@@ -133,7 +140,7 @@ pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Pay
         plan,
         |node| cx.load_block(node, hash),
         |node, error| {
-            lost_here |= node == view.node && is_lost(error);
+            lost_here |= node == view.node && is_block_lost(error);
         },
     )
     .await;
@@ -145,7 +152,7 @@ pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Pay
 }
 
 /// Whether this error means that the node must fetch the block from another one.
-fn is_lost(error: &PeerError) -> bool {
+fn is_block_lost(error: &PeerError) -> bool {
     matches!(error, PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_))
 }
 
@@ -159,7 +166,7 @@ pub async fn queue_block_repair(cx: Cx, view: &View, block: Hash) {
     if queued.is_ok_and(|rows| rows.iter().all(Option::is_none)) {
         let due = cx.now().wall;
         let batch = Batch::new(due, vec![Op::Enqueue { due, job: QueueItem::Fetch { block } }]);
-        let committed = cx.commit(view.node, batch.guarded(Guard::Held { block })).await;
+        let committed = cx.commit(view.node, batch.with_guard(Guard::Held { block })).await;
         if let Err(error) = committed {
             log::error!("cannot queue block {block} for fetching: {error}");
         }

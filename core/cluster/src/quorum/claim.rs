@@ -1,4 +1,4 @@
-//! Consensus on conditional writes: counts the replicas' answers to claims and proposals. [`mews_store::claim`] is a
+//! Consensus on conditional writes: counts the replicas' answers to claims and proposals. [`mews_store::apply_claim`] is a
 //! replica's part.
 
 use bytes::Bytes;
@@ -7,16 +7,16 @@ use mews_base::{
     level::Item,
 };
 use mews_store::{
-    Answer, Batch, Claimed, Found, Guard, Op, Outcome, Read, Table,
-    claim::Process,
+    Answer, Batch, ClaimReply, Guard, ObjectReply, Op, Outcome, Read, Table,
+    claim::ProcessId,
     table::{self, merge::Row, object::ObjectRow},
 };
 
 use super::{
-    ask::Open,
-    graver,
-    read::merged,
-    repair::{self, Repaired, Terms},
+    ask::PendingCalls,
+    prefer_temporary,
+    read::merge_replica_answers,
+    repair::{self, RepairConditions, RepairOutcome},
 };
 use crate::{
     effect::PeerError,
@@ -26,12 +26,12 @@ use crate::{
 
 /// The outcome of a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Claims {
-    Granted(Box<Granted>),
+pub enum ClaimOutcome {
+    Granted(Box<GrantedClaim>),
     /// Too many replicas have promised to refuse ballots smaller than this one.
     Refused(VersionId),
     /// The guard at this index did not hold on too many replicas.
-    Unwanted {
+    GuardFailed {
         guard: usize,
     },
 }
@@ -47,13 +47,13 @@ pub struct Proposal {
 
 /// The state of the key on a majority of the replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Granted {
+pub struct GrantedClaim {
     /// The latest object row.
     pub row: Option<ObjectRow>,
-    /// Whether the row stands, because a majority has it and nothing later. Otherwise, [`write_back`] may help.
-    pub stands: bool,
+    /// Whether the row stands, because a majority has it and nothing later. Otherwise, [`write_back_latest`] may help.
+    pub row_stands: bool,
     /// The row of each replica.
-    pub rows: Vec<(NodeId, Option<Found>)>,
+    pub rows: Vec<(NodeId, Option<ObjectReply>)>,
     /// A proposal that comes after the row.
     pub proposal: Option<Proposal>,
     /// Whether the writer of the proposal has ended. Otherwise, it may be about to write the row.
@@ -62,12 +62,12 @@ pub struct Granted {
 
 /// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Proposed {
+pub enum ProposalOutcome {
     Accepted,
     /// Every replica has refused it, because of a promise for this ballot or a smaller one.
     Refused(VersionId),
     /// No replica has accepted it, because the guard at this index did not hold.
-    Unwanted {
+    GuardFailed {
         guard: usize,
     },
     /// Some replicas may have accepted it.
@@ -76,7 +76,7 @@ pub enum Proposed {
 
 /// The replicas that have to grant a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grant {
+pub enum ClaimQuorum {
     Majority,
     /// Then no replica has a proposal that is not reported, and none accepts an earlier one again.
     All,
@@ -87,53 +87,56 @@ pub enum Grant {
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
-pub async fn claim(
+pub async fn claim_key(
     cx: Cx,
     view: &View,
     position: Position,
     key: &[u8],
     ballot: VersionId,
-    grant: Grant,
+    grant: ClaimQuorum,
     guards: Vec<Guard>,
-) -> Result<Claims, PeerError> {
+) -> Result<ClaimOutcome, PeerError> {
     let sets = view.ring.write_sets(position);
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: None, writer: None };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
-    let answers = ask(cx, view, &sets, batch, grant).await;
+    let answers = collect_grants(cx, view, &sets, batch, grant).await;
     if !answers.are_enough(&sets, grant) {
-        if let Some(guard) = answers.refused {
-            return Ok(Claims::Unwanted { guard });
+        if let Some(guard) = answers.failed_guard {
+            return Ok(ClaimOutcome::GuardFailed { guard });
         }
         return match (answers.promised, answers.failure) {
-            (Some(promised), _) => Ok(Claims::Refused(promised)),
+            (Some(promised), _) => Ok(ClaimOutcome::Refused(promised)),
             (None, failure) => Err(failure.unwrap_or(PeerError::Unreachable)),
         };
     }
     let (mut row, mut proposal): (Option<ObjectRow>, Option<Proposal>) = (None, None);
     let (mut rows, mut places, mut abandoned) = (Vec::new(), Vec::new(), true);
     for (node, found, accepted, is_old) in answers.granted {
-        let stored = found.as_ref().map(decode).transpose()?;
+        let stored = found.as_ref().map(decode_object_row).transpose()?;
         row = match (row, stored.clone()) {
             (Some(row), Some(stored)) => Some(row.merge(stored)),
             (row, stored) => row.or(stored),
         };
-        places.push((node, stored.as_ref().map(ObjectRow::place)));
+        places.push((node, stored.as_ref().map(ObjectRow::write_order)));
         rows.push((node, found));
         if let Some(found) = accepted {
-            let accepted = decode(&found)?;
+            let accepted = decode_object_row(&found)?;
             abandoned &= is_old;
-            if proposal.as_ref().is_none_or(|latest| accepted.place() > latest.row.place()) {
+            if proposal
+                .as_ref()
+                .is_none_or(|latest| accepted.write_order() > latest.row.write_order())
+            {
                 let (payload, manifest) = (found.inline, found.blocks);
                 proposal = Some(Proposal { row: accepted, payload, manifest });
             }
         }
     }
-    let place = row.as_ref().map(ObjectRow::place);
+    let place = row.as_ref().map(ObjectRow::write_order);
     let have = places.into_iter().filter(|(_, stored)| *stored == place);
     let have: Vec<NodeId> = have.map(|(node, _)| node).collect();
-    Ok(Claims::Granted(Box::new(Granted {
-        stands: sets.iter().all(|set| is_majority(set, &have)),
-        proposal: proposal.filter(|proposal| Some(proposal.row.place()) > place),
+    Ok(ClaimOutcome::Granted(Box::new(GrantedClaim {
+        row_stands: sets.iter().all(|set| is_majority(set, &have)),
+        proposal: proposal.filter(|proposal| Some(proposal.row.write_order()) > place),
         row,
         rows,
         abandoned,
@@ -145,26 +148,28 @@ pub async fn claim(
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
-pub async fn write_back(
+pub async fn write_back_latest(
     cx: Cx,
     view: &View,
     position: Position,
     key: &[u8],
-    rows: Vec<(NodeId, Option<Found>)>,
+    rows: Vec<(NodeId, Option<ObjectReply>)>,
     guards: &[Guard],
 ) -> Result<bool, PeerError> {
     let read = Read::Object { key: key.to_vec(), payload: false };
     let (nodes, answers): (Vec<_>, Vec<_>) =
         rows.into_iter().map(|(node, found)| (node, Answer::Object(found))).unzip();
-    let merged = merged(&read, &answers)?;
-    let (heard, terms) = ((&nodes[..], &answers[..]), Terms { guards, collected: None });
-    let repaired = repair::sharded(cx, view, position, &read, heard, &merged, terms).await?;
-    Ok(repaired == Repaired::Done)
+    let merged = merge_replica_answers(&read, &answers)?;
+    let (responses, terms) =
+        ((&nodes[..], &answers[..]), RepairConditions { guards, collected: None });
+    let repaired =
+        repair::repair_sharded(cx, view, position, &read, responses, &merged, terms).await?;
+    Ok(repaired == RepairOutcome::Done)
 }
 
 /// Proposes a row under a ballot that was granted. Once it is accepted, only this row or a later one can follow the one
 /// on which its condition held. A replica accepts it only if the guards hold.
-pub async fn propose(
+pub async fn propose_row(
     cx: Cx,
     view: &View,
     position: Position,
@@ -172,28 +177,28 @@ pub async fn propose(
     ballot: VersionId,
     Proposal { row, payload, manifest }: &Proposal,
     guards: Vec<Guard>,
-) -> Proposed {
+) -> ProposalOutcome {
     let sets = view.ring.write_sets(position);
     let proposal =
-        Found { row: table::encode(row), inline: payload.clone(), blocks: manifest.clone() };
+        ObjectReply { row: table::encode(row), inline: payload.clone(), blocks: manifest.clone() };
     let is_understood = view.check_level(Item::Field { of: "Op", name: "Claim.writer" }).is_ok();
-    let writer = is_understood.then(|| Box::new(Process { node: view.node, boot: view.boot }));
+    let writer = is_understood.then(|| Box::new(ProcessId { node: view.node, boot: view.boot }));
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal), writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
-    let answers = ask(cx, view, &sets, batch, Grant::Majority).await;
+    let answers = collect_grants(cx, view, &sets, batch, ClaimQuorum::Majority).await;
     if answers.is_majority(&sets) {
-        return Proposed::Accepted;
+        return ProposalOutcome::Accepted;
     }
     if !answers.granted.is_empty() || answers.failure.is_some() {
-        return Proposed::Uncertain;
+        return ProposalOutcome::Uncertain;
     }
-    match (answers.promised, answers.refused) {
-        (None, Some(guard)) => Proposed::Unwanted { guard },
-        (promised, _) => promised.map_or(Proposed::Uncertain, Proposed::Refused),
+    match (answers.promised, answers.failed_guard) {
+        (None, Some(guard)) => ProposalOutcome::GuardFailed { guard },
+        (promised, _) => promised.map_or(ProposalOutcome::Uncertain, ProposalOutcome::Refused),
     }
 }
 
-fn decode(found: &Found) -> Result<ObjectRow, PeerError> {
+fn decode_object_row(found: &ObjectReply) -> Result<ObjectRow, PeerError> {
     table::decode(Table::Object, &found.row).map_err(PeerError::Store)
 }
 
@@ -202,69 +207,75 @@ fn is_majority(set: &Replicas<'_>, nodes: &[NodeId]) -> bool {
 }
 
 #[derive(Default)]
-struct Answers {
+struct ClaimResponses {
     /// Each replica's row and proposal, and whether that is abandoned.
-    granted: Vec<(NodeId, Option<Found>, Option<Found>, bool)>,
+    granted: Vec<(NodeId, Option<ObjectReply>, Option<ObjectReply>, bool)>,
     /// The greatest ballot that a refusing replica has promised.
     promised: Option<VersionId>,
     /// The guard that did not hold on some replica.
-    refused: Option<usize>,
+    failed_guard: Option<usize>,
     failure: Option<PeerError>,
 }
 
-impl Answers {
+impl ClaimResponses {
     fn is_majority(&self, sets: &[Replicas<'_>]) -> bool {
         let granted: Vec<NodeId> = self.granted.iter().map(|(node, ..)| *node).collect();
         sets.iter().all(|set| is_majority(set, &granted))
     }
 
-    fn are_enough(&self, sets: &[Replicas<'_>], grant: Grant) -> bool {
+    fn are_enough(&self, sets: &[Replicas<'_>], grant: ClaimQuorum) -> bool {
         let are_all =
-            || self.promised.is_none() && self.refused.is_none() && self.failure.is_none();
-        self.is_majority(sets) && (grant == Grant::Majority || are_all())
+            || self.promised.is_none() && self.failed_guard.is_none() && self.failure.is_none();
+        self.is_majority(sets) && (grant == ClaimQuorum::Majority || are_all())
     }
 }
 
 /// Asks all replicas, until enough have granted it or all have answered.
-async fn ask(cx: Cx, view: &View, sets: &[Replicas<'_>], batch: Batch, grant: Grant) -> Answers {
-    let mut open = Open::new();
+async fn collect_grants(
+    cx: Cx,
+    view: &View,
+    sets: &[Replicas<'_>],
+    batch: Batch,
+    grant: ClaimQuorum,
+) -> ClaimResponses {
+    let mut pending = PendingCalls::new();
     let mut nodes: Vec<NodeId> = sets.iter().flat_map(|set| set.nodes).copied().collect();
     nodes.sort_unstable();
     nodes.dedup();
-    let mut answers = Answers::default();
+    let mut answers = ClaimResponses::default();
     for node in nodes {
         if node == view.node && view.recovering {
             // It has lost its promises.
             answers.failure = Some(PeerError::Syncing);
             continue;
         }
-        open.push(node, cx.commit(node, batch.clone()));
+        pending.push(node, cx.commit(node, batch.clone()));
     }
-    while !open.is_empty() && (grant == Grant::All || !answers.is_majority(sets)) {
-        let (node, answer) = open.next().await;
+    while !pending.is_empty() && (grant == ClaimQuorum::All || !answers.is_majority(sets)) {
+        let (node, answer) = pending.next().await;
         let error = match answer {
             Ok(Outcome::Applied(applied)) => match applied.claimed.map(|claimed| *claimed) {
-                Some(Claimed::Granted { row, proposal, abandoned, writer }) => {
+                Some(ClaimReply::Granted { row, proposal, abandoned, writer }) => {
                     let abandoned =
                         abandoned || writer.is_some_and(|writer| view.has_ended(writer));
                     answers.granted.push((node, row, proposal, abandoned));
                     continue;
                 }
-                Some(Claimed::Refused { promised }) => {
+                Some(ClaimReply::Refused { promised }) => {
                     answers.promised = answers.promised.max(Some(promised));
                     continue;
                 }
-                Some(Claimed::Unable) => PeerError::Syncing,
+                Some(ClaimReply::Unable) => PeerError::Syncing,
                 None => PeerError::Malformed,
             },
             Ok(Outcome::Refused { guard }) => {
-                answers.refused = Some(guard);
+                answers.failed_guard = Some(guard);
                 continue;
             }
             Err(error) => error,
         };
-        answers.failure = Some(graver(answers.failure.take(), error));
+        answers.failure = Some(prefer_temporary(answers.failure.take(), error));
     }
-    open.into_calls().for_each(Wait::detach);
+    pending.into_calls().for_each(Wait::detach);
     answers
 }

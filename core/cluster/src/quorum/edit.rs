@@ -5,32 +5,34 @@ use mews_store::{
     table::{self, merge::Row},
 };
 
-use super::{FULL_COPY_PAGE, confirm, is_sole_copy, scan_confirmed, write_full_copy_everywhere};
+use super::{
+    FULL_COPY_PAGE, get_confirmed, has_single_full_copy, scan_confirmed, write_full_copy_everywhere,
+};
 use crate::{effect::PeerError, task::Cx, view::View};
 
 /// The maximum number of attempts when others change the same row.
-const ROUNDS: usize = 8;
+const ATTEMPTS_MAX: usize = 8;
 
 /// A row as a majority of the nodes has it, including deleted ones.
 ///
 /// # Errors
 /// [`PeerError`] if too few nodes answer, or the row cannot be read.
-pub async fn confirmed<R: Row>(
+pub async fn get_confirmed_row<R: Row>(
     cx: Cx,
     view: &View,
     row_key: &[u8],
 ) -> Result<Option<R>, PeerError> {
-    Ok(stored(cx, view, row_key).await?.map(|(row, _)| row))
+    Ok(get_row_with_bytes(cx, view, row_key).await?.map(|(row, _)| row))
 }
 
 /// The same, with its encoded bytes.
-async fn stored<R: Row>(
+async fn get_row_with_bytes<R: Row>(
     cx: Cx,
     view: &View,
     row_key: &[u8],
 ) -> Result<Option<(R, Vec<u8>)>, PeerError> {
     let keys = vec![(R::TABLE, row_key.to_vec())];
-    let Some(value) = confirm(cx, view, keys).await?.pop().flatten() else { return Ok(None) };
+    let Some(value) = get_confirmed(cx, view, keys).await?.pop().flatten() else { return Ok(None) };
     let row = table::decode(R::TABLE, &value).map_err(PeerError::Store)?;
     Ok(Some((row, value)))
 }
@@ -39,7 +41,7 @@ async fn stored<R: Row>(
 ///
 /// # Errors
 /// [`PeerError`] if too few nodes answer, or a row cannot be read.
-pub async fn all_confirmed<R: Row>(
+pub async fn list_confirmed_rows<R: Row>(
     cx: Cx,
     view: &View,
     keep: impl Fn(&R) -> bool,
@@ -63,25 +65,25 @@ pub async fn all_confirmed<R: Row>(
 
 /// Changes a row as a majority of the nodes has it. The first callback maps the stored row, if any, to the one to
 /// change. Returns the final row once every reachable node has it; `None` if concurrent writers undo every attempt.
-pub async fn edit<R: Row, E: From<PeerError>>(
+pub async fn edit_row<R: Row, E: From<PeerError>>(
     cx: Cx,
     view: &View,
     row_key: &[u8],
-    live: impl Fn(Option<R>) -> Result<R, E>,
+    require_live: impl Fn(Option<R>) -> Result<R, E>,
     change: impl Fn(&mut R) -> Result<(), E>,
 ) -> Result<Option<R>, E> {
-    for _ in 0..ROUNDS {
-        let (row, stored) = stored(cx, view, row_key).await?.unzip();
-        let row = live(row)?;
+    for _ in 0..ATTEMPTS_MAX {
+        let (row, stored) = get_row_with_bytes(cx, view, row_key).await?.unzip();
+        let row = require_live(row)?;
         let mut new = row.clone();
         change(&mut new)?;
         if new == row {
             return Ok(Some(row));
         }
         let mut batch = Batch::new(cx.now().wall, vec![Op::merge(row_key, &new)]);
-        if let Some(value) = stored.filter(|_| is_sole_copy(view)) {
+        if let Some(value) = stored.filter(|_| has_single_full_copy(view)) {
             let key = row_key.to_vec();
-            batch = batch.guarded(Guard::Unchanged { table: R::TABLE, key, value });
+            batch = batch.with_guard(Guard::Unchanged { table: R::TABLE, key, value });
         }
         // The next read of the row tells whether the change was refused or overwritten.
         write_full_copy_everywhere(cx, view, batch).await?;

@@ -1,15 +1,15 @@
 //! Full-copy tables: read locally, written to all nodes, settled by a majority.
 
 use mews_base::id::{NodeId, Position};
-use mews_store::{Answer, Batch, Op, Outcome, Read, Rows, Table, digest::FULL_COPY};
+use mews_store::{Answer, Batch, Op, Outcome, Read, Rows, Table, digest::FULL_COPY_TABLES};
 
 use super::{
-    ask::{Plan, hedged_read, order},
-    is_sole_copy,
-    read::{fitting, merged},
+    ask::{ReadPlan, hedged_read, order_for_read},
+    has_single_full_copy,
+    read::{check_answer, merge_replica_answers},
     repair,
-    restore::{intact, is_damage, restore},
-    write::{reach, to_all, to_sets},
+    restore::{check_intact, is_damaged_row_error, restore_rows},
+    write::{write_and_list_nodes, write_to_all, write_to_sets},
 };
 use crate::{effect::PeerError, task::Cx, view::View};
 
@@ -19,7 +19,7 @@ use crate::{effect::PeerError, task::Cx, view::View};
 pub const FULL_COPY_PAGE: usize = 128;
 
 /// Reads from the own node, which has a full copy of the tables that are not sharded. It may lag behind: before telling
-/// a client that something does not exist, call [`confirm`].
+/// a client that something does not exist, call [`get_confirmed`].
 pub async fn read_local(cx: Cx, view: &View, read: Read) -> Result<Answer, PeerError> {
     cx.read(view.node, read).await
 }
@@ -31,14 +31,14 @@ pub async fn get_local(
     view: &View,
     keys: Vec<(Table, Vec<u8>)>,
 ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
-    if is_sole_copy(view) {
+    if has_single_full_copy(view) {
         return Ok(read_local(cx, view, Read::Get(keys)).await?.into_values());
     }
     let answer = read_local(cx, view, Read::Get(keys.clone())).await;
-    let replicated = |(table, _): &(Table, Vec<u8>)| FULL_COPY.contains(table);
+    let replicated = |(table, _): &(Table, Vec<u8>)| FULL_COPY_TABLES.contains(table);
     match answer {
-        Err(error) if is_damage(&error) && keys.iter().all(replicated) => {
-            Box::pin(confirm(cx, view, keys)).await
+        Err(error) if is_damaged_row_error(&error) && keys.iter().all(replicated) => {
+            Box::pin(get_confirmed(cx, view, keys)).await
         }
         answer => Ok(answer?.into_values()),
     }
@@ -48,33 +48,33 @@ pub async fn get_local(
 ///
 /// # Errors
 /// [`PeerError`] if too few nodes answer.
-pub async fn confirm(
+pub async fn get_confirmed(
     cx: Cx,
     view: &View,
     keys: Vec<(Table, Vec<u8>)>,
 ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
-    if is_sole_copy(view) {
+    if has_single_full_copy(view) {
         return Ok(read_local(cx, view, Read::Get(keys)).await?.into_values());
     }
     let mut values = Vec::with_capacity(keys.len());
-    for some in keys.chunks(FULL_COPY_PAGE) {
-        values.extend(confirm_page(cx, view, some.to_vec()).await?);
+    for page in keys.chunks(FULL_COPY_PAGE) {
+        values.extend(get_confirmed_page(cx, view, page.to_vec()).await?);
     }
     Ok(values)
 }
 
-async fn confirm_page(
+async fn get_confirmed_page(
     cx: Cx,
     view: &View,
     keys: Vec<(Table, Vec<u8>)>,
 ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
     let read = Read::Get(keys);
-    let answers = from_quorum(cx, view, &read).await?;
-    let merged = merged(&read, &answers)?;
-    repair::full_copy(cx, view, &read, &answers, &merged).await?;
+    let answers = read_from_quorum(cx, view, &read).await?;
+    let merged = merge_replica_answers(&read, &answers)?;
+    repair::repair_full_copy(cx, view, &read, &answers, &merged).await?;
     let values = merged.into_values();
     let Read::Get(keys) = read else { unreachable!("it was a Get a moment ago") };
-    learn(cx, view, keys, &values);
+    copy_to_gateway(cx, view, keys, &values);
     Ok(values)
 }
 
@@ -90,36 +90,41 @@ pub async fn scan_confirmed(
     limit: usize,
 ) -> Result<Rows, PeerError> {
     let read = Read::Scan { table, from, until: None, limit };
-    if is_sole_copy(view) {
+    if has_single_full_copy(view) {
         return Ok(read_local(cx, view, read).await?.into_rows());
     }
-    let answers = from_quorum(cx, view, &read).await?;
-    Ok(merged(&read, &answers)?.into_rows())
+    let answers = read_from_quorum(cx, view, &read).await?;
+    Ok(merge_replica_answers(&read, &answers)?.into_rows())
 }
 
-async fn from_quorum(cx: Cx, view: &View, read: &Read) -> Result<Vec<Answer>, PeerError> {
+async fn read_from_quorum(cx: Cx, view: &View, read: &Read) -> Result<Vec<Answer>, PeerError> {
     let replicas = view.ring.full_copy();
-    let plan = Plan {
-        order: order(view, replicas.nodes),
-        need: replicas.read_quorum(),
-        most: replicas.nodes.len(),
+    let plan = ReadPlan {
+        order: order_for_read(view, replicas.nodes),
+        needed: replicas.read_quorum(),
+        in_flight_max: replicas.nodes.len(),
         block_time: None,
     };
     let mut damaged = Vec::new();
-    let failed = |node, error: &PeerError| damaged.extend(is_damage(error).then_some(node));
-    let call = |node| Box::pin(async move { intact(read, cx.read(node, read.clone()).await?) });
+    let failed =
+        |node, error: &PeerError| damaged.extend(is_damaged_row_error(error).then_some(node));
+    let call =
+        |node| Box::pin(async move { check_intact(read, cx.read(node, read.clone()).await?) });
     let answers = hedged_read(cx, view, plan, call, failed).await?;
-    let answers: Vec<Answer> =
-        answers.into_iter().map(|(_, answer)| fitting(read, answer)).collect::<Result<_, _>>()?;
+    let answers: Vec<Answer> = answers
+        .into_iter()
+        .map(|(_, answer)| check_answer(read, answer))
+        .collect::<Result<_, _>>()?;
     if !damaged.is_empty() {
-        Box::pin(restore(cx, view, &damaged, (read, &merged(read, &answers)?))).await;
+        Box::pin(restore_rows(cx, view, &damaged, (read, &merge_replica_answers(read, &answers)?)))
+            .await;
     }
     Ok(answers)
 }
 
 /// Writes rows of the other nodes to the own one, without waiting. The own node may be a gateway, which does not count
 /// for quorums.
-fn learn(cx: Cx, view: &View, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Vec<u8>>]) {
+fn copy_to_gateway(cx: Cx, view: &View, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Vec<u8>>]) {
     let rows = keys.into_iter().zip(values);
     let ops: Vec<Op> = rows
         .filter_map(|((table, key), value)| {
@@ -136,7 +141,7 @@ fn learn(cx: Cx, view: &View, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Vec<
 /// it, in each layout in force. Outcome and errors as in [`write`](super::write()).
 pub async fn write_full_copy(cx: Cx, view: &View, batch: Batch) -> Result<Outcome, PeerError> {
     let sets = view.ring.full_copy_write_sets();
-    to_sets(&sets, view.ring.everyone(), |node| cx.commit(node, batch.clone())).await
+    write_to_sets(&sets, view.ring.members(), |node| cx.commit(node, batch.clone())).await
 }
 
 /// [`write_full_copy`], but returns only once each other node has applied it too or is unreachable. So a revoked
@@ -147,7 +152,7 @@ pub async fn write_full_copy_everywhere(
     batch: Batch,
 ) -> Result<Outcome, PeerError> {
     let sets = view.ring.full_copy_write_sets();
-    to_all(&sets, view.ring.everyone(), |node| cx.commit(node, batch.clone())).await
+    write_to_all(&sets, view.ring.members(), |node| cx.commit(node, batch.clone())).await
 }
 
 /// [`write_full_copy`], but returns only once a write quorum of each of `positions` has it too. From then on, no write
@@ -169,7 +174,7 @@ pub async fn write_full_copy_at(
     }
     let mut reached = Vec::new();
     let call = |node| cx.commit(node, batch.clone());
-    match reach(&sets, view.ring.everyone(), call, &mut reached).await? {
+    match write_and_list_nodes(&sets, view.ring.members(), call, &mut reached).await? {
         Outcome::Applied(_) => Ok(reached),
         Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
     }

@@ -20,23 +20,26 @@ mod stand;
 mod usage;
 mod write;
 
-pub use ballot::{NameChange, change, finish, release};
+pub use ballot::{NameChange, change_alias, finish_alias_change, release_alias};
 pub use blocks::{
-    load_block, load_distance, queue_block_repair, store_block, store_distance, write_references,
+    load_block, load_rtt, queue_block_repair, store_block, store_rtt, write_references,
 };
-pub use claim::{Claims, Grant, Granted, Proposal, Proposed, claim, propose, write_back};
-pub use edit::{all_confirmed, confirmed, edit};
+pub use claim::{
+    ClaimOutcome, ClaimQuorum, GrantedClaim, Proposal, ProposalOutcome, claim_key, propose_row,
+    write_back_latest,
+};
+pub use edit::{edit_row, get_confirmed_row, list_confirmed_rows};
 pub use full_copy::{
-    FULL_COPY_PAGE, confirm, get_local, read_local, scan_confirmed, write_full_copy,
+    FULL_COPY_PAGE, get_confirmed, get_local, read_local, scan_confirmed, write_full_copy,
     write_full_copy_at, write_full_copy_everywhere,
 };
-pub use list::{list, list_among};
+pub use list::{list_among, list_bucket};
 pub use read::{read, read_from_write_quorum, read_guarded};
-pub use repair::whole;
-pub use restore::{note_damage, restore_own};
-pub use slow_lines::{UplinkFull, end_turn, is_behind_slow_lines, take_turn};
-pub use stand::{Last, write_each, write_last};
-pub use usage::{Usage, usage, usage_near};
+pub use repair::build_object_ops;
+pub use restore::{record_damage, restore_local_rows};
+pub use slow_lines::{UplinkFull, end_uplink_turn, is_behind_slow_lines, take_uplink_turn};
+pub use stand::{LatestWrite, write_as_latest, write_each_as_latest};
+pub use usage::{BucketUsage, read_usage, read_usage_nearby};
 pub use write::write;
 
 use mews_base::id::Position;
@@ -47,34 +50,34 @@ use crate::{
 };
 
 /// Whether rows at these two positions may share a batch and a read.
-pub fn same_replicas(view: &View, a: Position, b: Position) -> bool {
+pub fn have_same_replicas(view: &View, a: Position, b: Position) -> bool {
     view.ring.replicas(a) == view.ring.replicas(b)
         && view.ring.write_sets(a) == view.ring.write_sets(b)
 }
 
 /// Whether a single replica decides about the rows of `position`. Then a guard is exact, because the only writer checks
 /// it inside its transaction. With several replicas, one may apply a batch that another refuses.
-pub fn is_sole(view: &View, position: Position) -> bool {
-    is_one(&view.ring.write_sets(position))
+pub fn has_single_replica(view: &View, position: Position) -> bool {
+    is_single_node(&view.ring.write_sets(position))
 }
 
 /// Whether rows of `position` may be removed without a tombstone: a single node has held it in all remembered layouts.
 /// Another holder might hand over its rows later, and would have to find out that they were dropped.
-pub fn is_sole_ever(view: &View, position: Position) -> bool {
+pub fn has_single_source(view: &View, position: Position) -> bool {
     view.ring.sources(position).len() == 1
 }
 
-/// The same as [`is_sole`] for the full-copy tables.
-pub fn is_sole_copy(view: &View) -> bool {
-    is_one(&view.ring.full_copy_write_sets()) && view.ring.everyone().len() <= 1
+/// The same as [`has_single_replica`] for the full-copy tables.
+pub fn has_single_full_copy(view: &View) -> bool {
+    is_single_node(&view.ring.full_copy_write_sets()) && view.ring.members().len() <= 1
 }
 
-fn is_one(sets: &[Replicas<'_>]) -> bool {
+fn is_single_node(sets: &[Replicas<'_>]) -> bool {
     matches!(sets, [set] if set.nodes.len() == 1)
 }
 
 /// The error to report of two. A temporary error takes precedence, because it tells the client to retry.
-fn graver(a: Option<PeerError>, b: PeerError) -> PeerError {
+fn prefer_temporary(a: Option<PeerError>, b: PeerError) -> PeerError {
     match a {
         Some(a) if a.is_temporary() || !b.is_temporary() => a,
         Some(_) | None => b,

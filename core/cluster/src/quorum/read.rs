@@ -4,15 +4,15 @@ use mews_base::id::Position;
 use mews_store::{Answer, Guard, Read, table::merge};
 
 use super::{
-    ask::hedged_read_beside,
-    repair::{self, Repaired, Terms},
-    restore::{intact, is_damage, note_damage, restore},
+    ask::hedged_read_of_sets,
+    repair::{self, RepairConditions, RepairOutcome},
+    restore::{check_intact, is_damaged_row_error, record_damage, restore_rows},
 };
 use crate::{effect::PeerError, task::Cx, view::View};
 
 /// The maximum number of attempts when a later version arrives between the answers and their repair. Each attempt fails
 /// only if the key was written meanwhile. So this is reached only if it is written faster than replicas get the writes.
-const ROUNDS: usize = 8;
+const ATTEMPTS_MAX: usize = 8;
 
 /// Asks a read quorum of `position` and merges the answers row by row. If replicas differ, the merged rows are first
 /// written back to a write quorum, so that no later read returns older data. An object row must stand then. If a later
@@ -25,7 +25,7 @@ const ROUNDS: usize = 8;
 ///   answer, later reads may miss that row.
 /// * During a layout change, recent writes are written back to the replicas that have not answered.
 ///
-/// For listings, see [`super::list()`]: their pages do not merge row by row.
+/// For listings, see [`super::list_bucket()`]: their pages do not merge row by row.
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer, or too few accept a repair; [`PeerError::Busy`] if others write too fast.
@@ -36,7 +36,7 @@ pub async fn read(
     read: Read,
 ) -> Result<Answer, PeerError> {
     let need = view.ring.replicas(position).read_quorum();
-    let answer = ask(cx, view, position, read, need, &[]).await?;
+    let answer = read_and_repair(cx, view, position, read, need, &[]).await?;
     Ok(answer.expect("no guards, so none is refused"))
 }
 
@@ -52,11 +52,11 @@ pub async fn read_from_write_quorum(
     read: Read,
 ) -> Result<Answer, PeerError> {
     let need = view.ring.replicas(position).write_quorum();
-    let answer = ask(cx, view, position, read, need, &[]).await?;
+    let answer = read_and_repair(cx, view, position, read, need, &[]).await?;
     Ok(answer.expect("no guards, so none is refused"))
 }
 
-/// [`read`], or [`read_from_write_quorum`] if `is_settled`, for callers that must not bring an object to replicas which
+/// [`read`], or [`read_from_write_quorum`] if `needs_write_quorum`, for callers that must not bring an object to replicas which
 /// refuse these `guards`. `None` if that would have been necessary.
 ///
 /// # Errors
@@ -66,15 +66,15 @@ pub fn read_guarded(
     view: &View,
     position: Position,
     read: Read,
-    is_settled: bool,
+    needs_write_quorum: bool,
     guards: &[Guard],
 ) -> impl Future<Output = Result<Option<Answer>, PeerError>> {
     let replicas = view.ring.replicas(position);
-    let need = if is_settled { replicas.write_quorum() } else { replicas.read_quorum() };
-    ask(cx, view, position, read, need, guards)
+    let need = if needs_write_quorum { replicas.write_quorum() } else { replicas.read_quorum() };
+    read_and_repair(cx, view, position, read, need, guards)
 }
 
-async fn ask(
+async fn read_and_repair(
     cx: Cx,
     view: &View,
     position: Position,
@@ -87,51 +87,58 @@ async fn ask(
         if repair::is_written_back(&read) { view.ring.write_sets(position) } else { Vec::new() };
     if let ([node], [] | [_]) = (replicas.nodes, &sets[..]) {
         let answer = cx.read(*node, read.clone()).await;
-        if *node == view.node && answer.as_ref().is_err_and(is_damage) {
-            Box::pin(note_damage(cx, view)).await;
+        if *node == view.node && answer.as_ref().is_err_and(is_damaged_row_error) {
+            Box::pin(record_damage(cx, view)).await;
         }
-        return fitting(&read, answer?).map(Some);
+        return check_answer(&read, answer?).map(Some);
     }
     let mut old = false;
-    for _ in 0..ROUNDS {
-        let collected =
-            if old { Some(Box::pin(repair::collected(cx, view, position)).await) } else { None };
+    for _ in 0..ATTEMPTS_MAX {
+        let collected = if old {
+            Some(Box::pin(repair::read_collected_counts(cx, view, position)).await)
+        } else {
+            None
+        };
         let mut damaged = Vec::new();
-        let failed = |node, error: &PeerError| damaged.extend(is_damage(error).then_some(node));
+        let failed =
+            |node, error: &PeerError| damaged.extend(is_damaged_row_error(error).then_some(node));
         let asked = (replicas, need);
         let answers = if matches!(read, Read::Scan { .. }) {
             let read = &read;
-            let call =
-                |node| Box::pin(async move { intact(read, cx.read(node, read.clone()).await?) });
-            Box::pin(hedged_read_beside(cx, view, asked, &sets, call, failed)).await?
+            let call = |node| {
+                Box::pin(async move { check_intact(read, cx.read(node, read.clone()).await?) })
+            };
+            Box::pin(hedged_read_of_sets(cx, view, asked, &sets, call, failed)).await?
         } else {
-            hedged_read_beside(cx, view, asked, &sets, |node| cx.read(node, read.clone()), failed)
+            hedged_read_of_sets(cx, view, asked, &sets, |node| cx.read(node, read.clone()), failed)
                 .await?
         };
         let (nodes, answers): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
-        let answers: Vec<Answer> =
-            answers.into_iter().map(|answer| fitting(&read, answer)).collect::<Result<_, _>>()?;
-        let merged = merged(&read, &answers)?;
-        let heard = (&nodes[..], &answers[..]);
-        let terms = Terms { guards, collected: collected.as_ref() };
-        let repair = repair::sharded(cx, view, position, &read, heard, &merged, terms);
+        let answers: Vec<Answer> = answers
+            .into_iter()
+            .map(|answer| check_answer(&read, answer))
+            .collect::<Result<_, _>>()?;
+        let merged = merge_replica_answers(&read, &answers)?;
+        let responses = (&nodes[..], &answers[..]);
+        let terms = RepairConditions { guards, collected: collected.as_ref() };
+        let repair = repair::repair_sharded(cx, view, position, &read, responses, &merged, terms);
         match Box::pin(repair).await? {
-            Repaired::Done => {
+            RepairOutcome::Done => {
                 if !damaged.is_empty() {
-                    Box::pin(restore(cx, view, &damaged, (&read, &merged))).await;
+                    Box::pin(restore_rows(cx, view, &damaged, (&read, &merged))).await;
                 }
                 return Ok(Some(merged));
             }
-            Repaired::Replaced => {}
-            Repaired::Refused => return Ok(None),
-            Repaired::Old => old = true,
+            RepairOutcome::Replaced => {}
+            RepairOutcome::Refused => return Ok(None),
+            RepairOutcome::MaybeCollected => old = true,
         }
     }
     Err(PeerError::Busy)
 }
 
 /// Merges the answers of several replicas.
-pub(super) fn merged(read: &Read, answers: &[Answer]) -> Result<Answer, PeerError> {
+pub(super) fn merge_replica_answers(read: &Read, answers: &[Answer]) -> Result<Answer, PeerError> {
     let mut answers = answers.iter().cloned();
     let first = answers.next().expect("a quorum has at least one answer");
     answers
@@ -140,7 +147,7 @@ pub(super) fn merged(read: &Read, answers: &[Answer]) -> Result<Answer, PeerErro
 }
 
 /// Checks that the answer matches the question: a peer may send anything.
-pub(super) fn fitting(read: &Read, answer: Answer) -> Result<Answer, PeerError> {
+pub(super) fn check_answer(read: &Read, answer: Answer) -> Result<Answer, PeerError> {
     let fits = match (read, &answer) {
         (Read::Get(keys), Answer::Values(values)) => keys.len() == values.len(),
         (Read::Scan { limit, .. }, Answer::Rows(rows)) => rows.len() <= *limit,

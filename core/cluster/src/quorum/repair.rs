@@ -7,7 +7,7 @@ use mews_base::{
     time::{Stamp, Timestamp},
 };
 use mews_store::{
-    Answer, Batch, COLLECTED_KEY, Found, Guard, Op, Outcome, Read, Table,
+    Answer, Batch, COLLECTED_COUNT_KEY, Guard, ObjectReply, Op, Outcome, Read, Table,
     table::{
         self, key,
         object::{Content, ObjectRow},
@@ -16,11 +16,11 @@ use mews_store::{
 };
 
 use super::{
-    ask::Open,
+    ask::PendingCalls,
     full_copy,
-    read::fitting,
-    stand::{Last, write_back},
-    write::to_sets,
+    read::check_answer,
+    stand::{LatestWrite, write_back_objects},
+    write::write_to_sets,
 };
 use crate::{
     effect::PeerError,
@@ -30,34 +30,34 @@ use crate::{
 
 /// The outcome of a read repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Repaired {
+pub(super) enum RepairOutcome {
     /// The result of the read may be returned.
     Done,
     /// A later version prevented the repair. The read starts again.
     Replaced,
     /// The row is so old that the tombstone which replaced it may already be collected. The read starts again, with
-    /// [`Collected`].
-    Old,
+    /// [`CollectedCounts`].
+    MaybeCollected,
     Refused,
 }
 
 /// Conditions under which a replica accepts a row.
 #[derive(Clone, Copy)]
-pub(super) struct Terms<'a> {
+pub(super) struct RepairConditions<'a> {
     /// For objects that are not deleted.
     pub(super) guards: &'a [Guard],
-    pub(super) collected: Option<&'a Collected>,
+    pub(super) collected: Option<&'a CollectedCounts>,
 }
 
 /// The number of tombstones that each replica had collected before a read began. A replica merges old rows of the read
 /// only if its number is unchanged, because a tombstone collected later may have kept such a row away. Tombstones
 /// collected earlier were on every replica, so the read would have found them instead of the row.
-pub(super) struct Collected(Vec<(NodeId, Vec<u8>)>);
+pub(super) struct CollectedCounts(Vec<(NodeId, Vec<u8>)>);
 
-impl Collected {
+impl CollectedCounts {
     /// The condition for a node. A node that has not answered must never have collected anything.
     fn guard(&self, node: NodeId) -> Guard {
-        let (table, key) = (Table::Meta, COLLECTED_KEY.to_vec());
+        let (table, key) = (Table::Meta, COLLECTED_COUNT_KEY.to_vec());
         match self.0.iter().find(|(each, _)| *each == node) {
             Some((_, value)) => Guard::Unchanged { table, key, value: value.clone() },
             None => Guard::Absent { table, key },
@@ -67,49 +67,53 @@ impl Collected {
 
 /// Reads from the replicas of `position` how many tombstones they have collected, until a write quorum of each set has
 /// answered.
-pub(super) async fn collected(cx: Cx, view: &View, position: Position) -> Collected {
+pub(super) async fn read_collected_counts(
+    cx: Cx,
+    view: &View,
+    position: Position,
+) -> CollectedCounts {
     let sets = view.ring.write_sets(position);
-    let read = Read::Get(vec![(Table::Meta, COLLECTED_KEY.to_vec())]);
-    let mut open = Open::new();
+    let read = Read::Get(vec![(Table::Meta, COLLECTED_COUNT_KEY.to_vec())]);
+    let mut pending = PendingCalls::new();
     for node in view.ring.holders(position) {
-        open.push(node, cx.read(node, read.clone()));
+        pending.push(node, cx.read(node, read.clone()));
     }
-    let (mut heard, mut counts) = (Vec::new(), Vec::new());
-    let is_enough = |heard: &[NodeId]| {
-        let heard =
-            |set: &Replicas<'_>| set.nodes.iter().filter(|node| heard.contains(node)).count();
-        sets.iter().all(|set| heard(set) >= set.write_quorum())
+    let (mut responded, mut counts) = (Vec::new(), Vec::new());
+    let is_enough = |responded: &[NodeId]| {
+        let responded =
+            |set: &Replicas<'_>| set.nodes.iter().filter(|node| responded.contains(node)).count();
+        sets.iter().all(|set| responded(set) >= set.write_quorum())
     };
-    while !open.is_empty() && !is_enough(&heard) {
-        let (node, answer) = open.next().await;
+    while !pending.is_empty() && !is_enough(&responded) {
+        let (node, answer) = pending.next().await;
         if let Ok(Answer::Values(values)) = answer {
-            heard.push(node);
+            responded.push(node);
             counts.extend(values.into_iter().flatten().map(|count| (node, count)));
         }
     }
-    Collected(counts)
+    CollectedCounts(counts)
 }
 
 /// Writes the rows of `merged` in which `answers` differ back to a write quorum. All rows that were committed together
 /// go along, because a replica must not have only some of them. Rows of scans and listings are left to anti-entropy:
 /// their readers do not expect a page to be complete.
-pub(super) async fn sharded(
+pub(super) async fn repair_sharded(
     cx: Cx,
     view: &View,
     position: Position,
     read: &Read,
-    heard: (&[NodeId], &[Answer]),
+    responses: (&[NodeId], &[Answer]),
     merged: &Answer,
-    Terms { guards, collected }: Terms<'_>,
-) -> Result<Repaired, PeerError> {
+    RepairConditions { guards, collected }: RepairConditions<'_>,
+) -> Result<RepairOutcome, PeerError> {
     let is_object = matches!(read, Read::Object { .. });
     let ops = if is_object {
-        object(cx, view, position, read, heard, merged, collected).await?
+        plan_object_repair(cx, view, position, read, responses, merged, collected).await?
     } else {
-        uploads(cx, view, position, read, heard, merged, collected).await?
+        plan_upload_repair(cx, view, position, read, responses, merged, collected).await?
     };
     let ops = match ops {
-        Ok(ops) if ops.is_empty() => return Ok(Repaired::Done),
+        Ok(ops) if ops.is_empty() => return Ok(RepairOutcome::Done),
         Ok(ops) => ops,
         Err(repaired) => return Ok(repaired),
     };
@@ -117,23 +121,25 @@ pub(super) async fn sharded(
     let batch = Batch { guards: guards.to_vec(), ..Batch::new(cx.now().wall, ops) };
     let sets = view.ring.write_sets(position);
     let guarded = |node| match collected {
-        Some(collected) => batch.clone().guarded(collected.guard(node)),
+        Some(collected) => batch.clone().with_guard(collected.guard(node)),
         None => batch.clone(),
     };
     let call = |node| cx.commit(node, guarded(node));
     let written = if is_object {
-        write_back(view, &sets, &batch.ops, call).await
+        write_back_objects(view, &sets, &batch.ops, call).await
     } else {
-        to_sets(&sets, &[], call).await.map(|outcome| match outcome {
-            Outcome::Applied(_) => Last::Done,
-            Outcome::Refused { guard } => Last::Refused { guard },
+        write_to_sets(&sets, &[], call).await.map(|outcome| match outcome {
+            Outcome::Applied(_) => LatestWrite::Done,
+            Outcome::Refused { guard } => LatestWrite::Refused { guard },
         })
     };
     match written {
-        Ok(Last::Done) => Ok(Repaired::Done),
-        Ok(Last::Refused { guard }) if guard < guards.len() => Ok(Repaired::Refused),
-        Ok(Last::Refused { .. } | Last::Superseded(_) | Last::Doubtful) => Ok(Repaired::Replaced),
-        Err(error) => unrepaired(error).map(|()| Repaired::Done),
+        Ok(LatestWrite::Done) => Ok(RepairOutcome::Done),
+        Ok(LatestWrite::Refused { guard }) if guard < guards.len() => Ok(RepairOutcome::Refused),
+        Ok(LatestWrite::Refused { .. } | LatestWrite::Superseded(_) | LatestWrite::Undecided) => {
+            Ok(RepairOutcome::Replaced)
+        }
+        Err(error) => ignore_full_disk(error).map(|()| RepairOutcome::Done),
     }
 }
 
@@ -144,71 +150,73 @@ fn is_deleted(answer: &Answer) -> Result<bool, PeerError> {
 }
 
 /// The changes that repair an object row, or the outcome if there are none.
-async fn object(
+async fn plan_object_repair(
     cx: Cx,
     view: &View,
     position: Position,
     read: &Read,
     (nodes, answers): (&[NodeId], &[Answer]),
     merged: &Answer,
-    collected: Option<&Collected>,
-) -> Result<Result<Vec<Op>, Repaired>, PeerError> {
+    collected: Option<&CollectedCounts>,
+) -> Result<Result<Vec<Op>, RepairOutcome>, PeerError> {
     let (Read::Object { key, .. }, Answer::Object(Some(found))) = (read, merged) else {
-        return Ok(Err(Repaired::Done));
+        return Ok(Err(RepairOutcome::Done));
     };
-    let has_it = |answer: &Answer| has(answer, &found.row);
-    if all_heard(view, position, nodes) && answers.iter().all(has_it) {
-        return Ok(Err(Repaired::Done));
+    let has_it = |answer: &Answer| has_row(answer, &found.row);
+    if has_read_quorums(view, position, nodes) && answers.iter().all(has_it) {
+        return Ok(Err(RepairOutcome::Done));
     }
     let row: ObjectRow = table::decode(Table::Object, &found.row).map_err(PeerError::Store)?;
     let now = cx.now().wall;
     let readable = view.ring.replicas(position).nodes;
     let mut asked = nodes.iter().zip(answers);
-    let agreed = is_settled(view, row.changed(), now)
+    let agreed = is_fully_replicated(view, row.changed_at(), now)
         && asked.all(|(node, answer)| has_it(answer) || !readable.contains(node));
     // The merged row may have the version of one replica and the marks of another.
-    let has_version =
-        |answer: &Answer| matches!(answer, Answer::Object(Some(found)) if is_version(found, &row));
+    let has_version = |answer: &Answer| matches!(answer, Answer::Object(Some(found)) if is_same_version(found, &row));
     let Some(at) = answers.iter().position(has_version).filter(|_| !agreed) else {
-        return Ok(Err(Repaired::Done));
+        return Ok(Err(RepairOutcome::Done));
     };
-    if collected.is_none() && row.content != Content::Deleted && is_old(view, row.written(), now) {
-        return Ok(Err(Repaired::Old));
+    if collected.is_none()
+        && row.content != Content::Deleted
+        && may_be_collected(view, row.last_modified(), now)
+    {
+        return Ok(Err(RepairOutcome::MaybeCollected));
     }
-    let from = From { cx, position, node: nodes[at] };
-    whole_object(&from, view, key, (nodes, answers), found, row).await
+    let source = RowSource { cx, position, node: nodes[at] };
+    plan_full_repair(&source, view, key, (nodes, answers), found, row).await
 }
 
 /// The changes that repair rows of uploads, or the outcome if there are none.
-async fn uploads(
+async fn plan_upload_repair(
     cx: Cx,
     view: &View,
     position: Position,
     read: &Read,
     (nodes, answers): (&[NodeId], &[Answer]),
     merged: &Answer,
-    collected: Option<&Collected>,
-) -> Result<Result<Vec<Op>, Repaired>, PeerError> {
-    let all_heard = all_heard(view, position, nodes);
-    let rows = values(read, (answers, all_heard), merged, is_repaired);
+    collected: Option<&CollectedCounts>,
+) -> Result<Result<Vec<Op>, RepairOutcome>, PeerError> {
+    let has_quorums = has_read_quorums(view, position, nodes);
+    let rows = collect_differing_rows(read, (answers, has_quorums), merged, is_repairable);
     let is_old = |op: &Op| {
         let Op::Merge { key, .. } = op else { return false };
-        key::upload_parts(key)
-            .is_some_and(|(_, upload)| is_old(view, upload.stamp().wall(), cx.now().wall))
+        key::parse_key_and_id(key)
+            .is_some_and(|(_, upload)| may_be_collected(view, upload.stamp().wall(), cx.now().wall))
     };
     if collected.is_none() && rows.iter().any(is_old) {
-        return Ok(Err(Repaired::Old));
+        return Ok(Err(RepairOutcome::MaybeCollected));
     }
     let mut ops = Vec::new();
     for op in rows {
-        ops.extend(completion(cx, position, (nodes, answers), &op).await?);
+        ops.extend(plan_upload_completion(cx, position, (nodes, answers), &op).await?);
         ops.push(op);
     }
     Ok(Ok(ops))
 }
 
 /// Whether a read quorum of each set in force has answered.
-fn all_heard(view: &View, position: Position, nodes: &[NodeId]) -> bool {
+fn has_read_quorums(view: &View, position: Position, nodes: &[NodeId]) -> bool {
     view.ring.write_sets(position).iter().all(|set| {
         let heard = set.nodes.iter().filter(|node| nodes.contains(node)).count();
         heard >= set.read_quorum()
@@ -216,14 +224,14 @@ fn all_heard(view: &View, position: Position, nodes: &[NodeId]) -> bool {
 }
 
 /// Writes rows of the full-copy tables in which `answers` differ back to a write quorum.
-pub(super) async fn full_copy(
+pub(super) async fn repair_full_copy(
     cx: Cx,
     view: &View,
     read: &Read,
     answers: &[Answer],
     merged: &Answer,
 ) -> Result<(), PeerError> {
-    let ops = values(read, (answers, true), merged, |table| {
+    let ops = collect_differing_rows(read, (answers, true), merged, |table| {
         matches!(table, Table::Alias | Table::Bucket | Table::AccessKey | Table::Setting)
     });
     if ops.is_empty() {
@@ -233,12 +241,12 @@ pub(super) async fn full_copy(
     match full_copy::write_full_copy(cx, view, batch).await {
         Ok(Outcome::Applied(_)) => Ok(()),
         Ok(Outcome::Refused { guard }) => panic!("guard {guard} of a batch without guards"),
-        Err(error) => unrepaired(error),
+        Err(error) => ignore_full_disk(error),
     }
 }
 
 /// A full disk must not prevent reads. Only in this case may a later read return older data.
-fn unrepaired(error: PeerError) -> Result<(), PeerError> {
+fn ignore_full_disk(error: PeerError) -> Result<(), PeerError> {
     if !matches!(error, PeerError::Full | PeerError::MetadataFull) {
         return Err(error);
     }
@@ -247,19 +255,19 @@ fn unrepaired(error: PeerError) -> Result<(), PeerError> {
 }
 
 /// Whether a replica has this version of an object, regardless of its marks.
-fn is_version(found: &Found, row: &ObjectRow) -> bool {
+fn is_same_version(found: &ObjectReply, row: &ObjectRow) -> bool {
     let theirs = table::decode::<ObjectRow>(Table::Object, &found.row);
     theirs.is_ok_and(|theirs| theirs.is_same_version(row))
 }
 
-fn has(answer: &Answer, row: &[u8]) -> bool {
+fn has_row(answer: &Answer, row: &[u8]) -> bool {
     matches!(answer, Answer::Object(Some(found)) if found.row == row)
 }
 
 /// The rows in which the answers differ; all rows if too few replicas have answered.
-fn values(
+fn collect_differing_rows(
     read: &Read,
-    (answers, all_heard): (&[Answer], bool),
+    (answers, has_quorums): (&[Answer], bool),
     merged: &Answer,
     repaired: impl Fn(Table) -> bool,
 ) -> Vec<Op> {
@@ -273,7 +281,7 @@ fn values(
     rows.filter_map(|(at, ((table, key), value))| {
         let value = value
             .as_ref()
-            .filter(|value| repaired(*table) && (!all_heard || differs(at, value)))?;
+            .filter(|value| repaired(*table) && (!has_quorums || differs(at, value)))?;
         let (key, value) = (key.clone(), value.clone());
         Some(Op::Merge { table: *table, key, value, inline: None })
     })
@@ -284,7 +292,7 @@ fn values(
 pub(super) fn is_written_back(read: &Read) -> bool {
     match read {
         Read::Object { .. } => true,
-        Read::Get(keys) => keys.iter().any(|(table, _)| is_repaired(*table)),
+        Read::Get(keys) => keys.iter().any(|(table, _)| is_repairable(*table)),
         Read::Scan { .. }
         | Read::Count(_)
         | Read::List(_)
@@ -295,50 +303,54 @@ pub(super) fn is_written_back(read: &Read) -> bool {
 
 /// Tables whose rows a `Get` writes back. Object rows are excluded because they would need their payload, and rows of
 /// data because the replica that lacks them may have dropped them.
-fn is_repaired(table: Table) -> bool {
+fn is_repairable(table: Table) -> bool {
     matches!(table, Table::Upload)
 }
 
 /// The time after which every replica has a row that it missed at first. Anti-entropy runs every ten minutes, and some
 /// runs may fail.
-const COMPARED: Duration = Duration::from_secs(3600);
+const ANTI_ENTROPY_DELAY: Duration = Duration::from_secs(3600);
 
 /// Whether a row is so old that all replicas have it by now, including those of a layout that reads do not use yet. Its
 /// writer is done, and anti-entropy has run since. Clocks differ by less than the life of tombstones.
-fn is_settled(view: &View, changed: Stamp, now: Timestamp) -> bool {
-    let compared = COMPARED.max(view.config.tombstone_delay / 2);
+fn is_fully_replicated(view: &View, changed: Stamp, now: Timestamp) -> bool {
+    let compared = ANTI_ENTROPY_DELAY.max(view.config.tombstone_delay / 2);
     changed.wall().after(compared) < now
 }
 
 /// Whether the tombstone that replaced a version may already be collected. That takes a day, and clocks differ by less
 /// than half a day.
-fn is_old(view: &View, written: Timestamp, now: Timestamp) -> bool {
+fn may_be_collected(view: &View, written: Timestamp, now: Timestamp) -> bool {
     written.after(view.config.tombstone_delay / 2) < now
 }
 
 /// The node from which to read a row.
-struct From {
+struct RowSource {
     cx: Cx,
     position: Position,
     node: NodeId,
 }
 
-impl From {
+impl RowSource {
     /// The present object row, with its payload. It may be later than the row found before.
-    async fn object(&self, row_key: &[u8]) -> Result<Option<Found>, PeerError> {
+    async fn read_object(&self, row_key: &[u8]) -> Result<Option<ObjectReply>, PeerError> {
         let read = Read::Object { key: row_key.to_vec(), payload: true };
-        Ok(fitting(&read, self.cx.read(self.node, read.clone()).await?)?.into_object())
+        Ok(check_answer(&read, self.cx.read(self.node, read.clone()).await?)?.into_object())
     }
 
     /// An object row with everything that was committed together with it: the payload, the manifest of its parts, the
     /// closed upload, and the intent that marks its data as named. Without the intent, the data would seem to belong to
     /// a writer that is gone. Blocks are on a write quorum before the row that names them.
-    async fn with_all(&self, row_key: &[u8], found: &Found) -> Result<Vec<Op>, PeerError> {
+    async fn build_full_ops(
+        &self,
+        row_key: &[u8],
+        found: &ObjectReply,
+    ) -> Result<Vec<Op>, PeerError> {
         let row: ObjectRow = table::decode(Table::Object, &found.row).map_err(PeerError::Store)?;
         let mut ops = Vec::new();
-        if let Some(read) = parts_read(self.position, row_key, &row) {
-            let answer = fitting(&read, self.cx.read(self.node, read.clone()).await?)?;
-            ops = changes(read, answer);
+        if let Some(read) = build_parts_read(self.position, row_key, &row) {
+            let answer = check_answer(&read, self.cx.read(self.node, read.clone()).await?)?;
+            ops = answer_to_ops(read, answer);
         }
         ops.extend(object_ops(self.position, row_key, found, &row));
         Ok(ops)
@@ -350,34 +362,34 @@ impl From {
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer, or a row does not decode.
-pub async fn whole(
+pub async fn build_object_ops(
     cx: Cx,
     view: &View,
     position: Position,
     row_key: &[u8],
-    found: &Found,
+    found: &ObjectReply,
 ) -> Result<Vec<Op>, PeerError> {
     let row: ObjectRow = table::decode(Table::Object, &found.row).map_err(PeerError::Store)?;
     let mut ops = Vec::new();
-    if let Some(read) = parts_read(position, row_key, &row) {
-        ops = changes(read.clone(), super::read(cx, view, position, read).await?);
+    if let Some(read) = build_parts_read(position, row_key, &row) {
+        ops = answer_to_ops(read.clone(), super::read(cx, view, position, read).await?);
     }
     ops.extend(object_ops(position, row_key, found, &row));
     Ok(ops)
 }
 
 /// The read of the manifest and the closed upload, if the object has parts.
-fn parts_read(position: Position, row_key: &[u8], row: &ObjectRow) -> Option<Read> {
+fn build_parts_read(position: Position, row_key: &[u8], row: &ObjectRow) -> Option<Read> {
     let Content::Parts(_, parts) = &row.content else { return None };
     let pages = parts.page_keys(position).map(|key| (Table::Manifest, key));
-    let current = key::current(row_key).filter(|_| key::is_version(row_key));
+    let current = key::current_of_version(row_key).filter(|_| key::is_version(row_key));
     let row_key = current.as_deref().unwrap_or(row_key);
-    let upload = (Table::Upload, key::upload_beside(row_key, parts.upload));
+    let upload = (Table::Upload, key::upload_of_object(row_key, parts.upload));
     Some(Read::Get(pages.chain([upload]).collect()))
 }
 
 /// The rows of an answer, as changes.
-fn changes(read: Read, answer: Answer) -> Vec<Op> {
+fn answer_to_ops(read: Read, answer: Answer) -> Vec<Op> {
     let Read::Get(keys) = read else { return Vec::new() };
     let rows = keys.into_iter().zip(answer.into_values());
     let change = |((table, key), value): ((Table, Vec<u8>), Option<Vec<u8>>)| {
@@ -387,7 +399,7 @@ fn changes(read: Read, answer: Answer) -> Vec<Op> {
 }
 
 /// The changes that write the object row and mark its data as named.
-fn object_ops(position: Position, row_key: &[u8], found: &Found, row: &ObjectRow) -> Vec<Op> {
+fn object_ops(position: Position, row_key: &[u8], found: &ObjectReply, row: &ObjectRow) -> Vec<Op> {
     let (data, inline) = match &row.content {
         Content::Deleted | Content::Marker => (None, None),
         Content::Inline(_) => (None, found.inline.clone()),
@@ -396,71 +408,84 @@ fn object_ops(position: Position, row_key: &[u8], found: &Found, row: &ObjectRow
     };
     let (key, value) = (row_key.to_vec(), found.row.clone());
     let object = Op::Merge { table: Table::Object, key, value, inline };
-    let kept = row.kept(row_key, false).map(|(key, row)| Op::merge(key, &row));
-    data.map(|data| named(position, data)).into_iter().chain([object]).chain(kept).collect()
+    let kept = row.to_version_row(row_key, false).map(|(key, row)| Op::merge(key, &row));
+    data.map(|data| mark_intent_done(position, data))
+        .into_iter()
+        .chain([object])
+        .chain(kept)
+        .collect()
 }
 
 /// Marks the intent of data, or of an upload, as done: a committed row refers to it.
-fn named(position: Position, data: VersionId) -> Op {
+fn mark_intent_done(position: Position, data: VersionId) -> Op {
     Op::merge(key::intent(position, data), &IntentRow::Done)
 }
 
 /// The changes for an object row on which replicas differ, with all rows that belong to it. None if no reader can see
 /// the difference.
-async fn whole_object(
-    from: &From,
+async fn plan_full_repair(
+    source: &RowSource,
     view: &View,
     row_key: &[u8],
     (nodes, answers): (&[NodeId], &[Answer]),
-    found: &Found,
+    found: &ObjectReply,
     row: ObjectRow,
-) -> Result<Result<Vec<Op>, Repaired>, PeerError> {
+) -> Result<Result<Vec<Op>, RepairOutcome>, PeerError> {
     match row.content {
         // The payload must go with the row.
         Content::Inline(_) if found.inline.is_none() => {
-            let there = from.object(row_key).await?.filter(|there| is_version(there, &row));
-            let Some(there) = there else { return Ok(Err(Repaired::Replaced)) };
-            let whole = Found { inline: there.inline, ..found.clone() };
-            return from.with_all(row_key, &whole).await.map(Ok);
+            let current =
+                source.read_object(row_key).await?.filter(|current| is_same_version(current, &row));
+            let Some(current) = current else { return Ok(Err(RepairOutcome::Replaced)) };
+            let whole = ObjectReply { inline: current.inline, ..found.clone() };
+            return source.build_full_ops(row_key, &whole).await.map(Ok);
         }
         Content::Deleted => {
-            let gone =
-                |answer: &Answer| matches!(answer, Answer::Object(None)) || has(answer, &found.row);
-            if is_old(view, row.written(), from.cx.now().wall)
+            let gone = |answer: &Answer| {
+                matches!(answer, Answer::Object(None)) || has_row(answer, &found.row)
+            };
+            if may_be_collected(view, row.last_modified(), source.cx.now().wall)
                 && answers.iter().all(gone)
-                && others(from, view, row_key, nodes).await.is_some_and(|all| all.iter().all(gone))
+                && read_other_replicas(source, view, row_key, nodes)
+                    .await
+                    .is_some_and(|all| all.iter().all(gone))
             {
                 // Once all replicas have a tombstone, each of them collects it at its own time.
-                return Ok(Err(Repaired::Done));
+                return Ok(Err(RepairOutcome::Done));
             }
         }
         Content::Marker | Content::Inline(_) | Content::Blocks(..) | Content::Parts(..) => {}
     }
-    from.with_all(row_key, found).await.map(Ok)
+    source.build_full_ops(row_key, found).await.map(Ok)
 }
 
 /// The answers of the replicas that were not asked before; `None` unless all of them answer.
-async fn others(from: &From, view: &View, row_key: &[u8], asked: &[NodeId]) -> Option<Vec<Answer>> {
+async fn read_other_replicas(
+    source: &RowSource,
+    view: &View,
+    row_key: &[u8],
+    asked: &[NodeId],
+) -> Option<Vec<Answer>> {
     let read = Read::Object { key: row_key.to_vec(), payload: false };
-    let mut open = Open::new();
-    for node in view.ring.replicas(from.position).nodes {
+    let mut pending = PendingCalls::new();
+    for node in view.ring.replicas(source.position).nodes {
         if *node == view.node && view.recovering {
             return None;
         }
         if !asked.contains(node) {
-            open.push((), from.cx.read(*node, read.clone()));
+            pending.push((), source.cx.read(*node, read.clone()));
         }
     }
-    let mut answers = Vec::with_capacity(open.len());
-    while !open.is_empty() {
-        let ((), answer) = open.next().await;
-        answers.push(answer.and_then(|answer| fitting(&read, answer)).ok()?);
+    let mut answers = Vec::with_capacity(pending.len());
+    while !pending.is_empty() {
+        let ((), answer) = pending.next().await;
+        answers.push(answer.and_then(|answer| check_answer(&read, answer)).ok()?);
     }
     Some(answers)
 }
 
 /// If `op` completes an upload on other replicas: the changes for the resulting object, from a node that knows it.
-async fn completion(
+async fn plan_upload_completion(
     cx: Cx,
     position: Position,
     (nodes, answers): (&[NodeId], &[Answer]),
@@ -470,15 +495,15 @@ async fn completion(
     let row: UploadRow = table::decode(Table::Upload, value).map_err(PeerError::Store)?;
     let knows = |answer: &Answer| matches!(answer, Answer::Values(values) if values.iter().flatten().any(|has| has == value));
     let (Some((object, upload)), UploadRow::Closed { etag: Some(_) }, Some(at)) =
-        (key::object_beside(key), row, answers.iter().position(knows))
+        (key::object_of_upload(key), row, answers.iter().position(knows))
     else {
         return Ok(Vec::new());
     };
-    let from = From { cx, position, node: nodes[at] };
-    let mut ops = match from.object(&object).await? {
-        Some(found) => from.with_all(&object, &found).await?,
+    let source = RowSource { cx, position, node: nodes[at] };
+    let mut ops = match source.read_object(&object).await? {
+        Some(found) => source.build_full_ops(&object, &found).await?,
         None => Vec::new(),
     };
-    ops.push(named(position, upload));
+    ops.push(mark_intent_done(position, upload));
     Ok(ops)
 }

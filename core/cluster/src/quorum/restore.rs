@@ -2,7 +2,7 @@
 
 use mews_base::id::NodeId;
 use mews_store::{
-    Answer, Batch, DAMAGED_KEY, Guard, Op, Read, StoreError, Table, is_damaged,
+    Answer, Batch, DAMAGED_COUNT_KEY, Guard, Op, Read, StoreError, Table, is_damaged,
     table::{
         self,
         object::{Content, ObjectRow},
@@ -12,24 +12,24 @@ use mews_store::{
 use crate::{effect::PeerError, task::Cx, view::View};
 
 /// Whether a node has failed because of a damaged row.
-pub(super) fn is_damage(error: &PeerError) -> bool {
+pub(super) fn is_damaged_row_error(error: &PeerError) -> bool {
     matches!(error, PeerError::Store(StoreError::Damaged { .. }))
 }
 
 /// Records that a row is damaged on this node, unless that is known. Damaged rows are rarely alone, so the repair of
 /// tables then verifies all.
-pub async fn note_damage(cx: Cx, view: &View) {
-    let (table, key) = (Table::Meta, DAMAGED_KEY.to_vec());
+pub async fn record_damage(cx: Cx, view: &View) {
+    let (table, key) = (Table::Meta, DAMAGED_COUNT_KEY.to_vec());
     let value = table::encode(&0_u64);
     let op = Op::Merge { table, key: key.clone(), value, inline: None };
-    let batch = Batch::new(cx.now().wall, vec![op]).guarded(Guard::Absent { table, key });
+    let batch = Batch::new(cx.now().wall, vec![op]).with_guard(Guard::Absent { table, key });
     if let Err(error) = cx.commit(view.node, batch).await {
         log::error!("cannot record a damaged row: {error}");
     }
 }
 
 /// The answer to a scan, if all of its rows are sound. A damaged row may be newer than the other replicas' rows.
-pub(super) fn intact(read: &Read, answer: Answer) -> Result<Answer, PeerError> {
+pub(super) fn check_intact(read: &Read, answer: Answer) -> Result<Answer, PeerError> {
     if let (Read::Scan { table, .. }, Answer::Rows(rows)) = (read, &answer)
         && let Some((row_key, _)) = rows.iter().find(|(_, value)| is_damaged(*table, value))
     {
@@ -41,15 +41,15 @@ pub(super) fn intact(read: &Read, answer: Answer) -> Result<Answer, PeerError> {
 
 /// Gives nodes with a damaged row the rows of a read quorum of the others. Sound rows merge as usual. Failures are
 /// ignored, because the next read and the repair of tables try again.
-pub(super) async fn restore(
+pub(super) async fn restore_rows(
     cx: Cx,
     view: &View,
     nodes: &[NodeId],
     (read, merged): (&Read, &Answer),
 ) {
-    let ops = rows(read, merged);
+    let ops = build_restore_ops(read, merged);
     if nodes.contains(&view.node) {
-        note_damage(cx, view).await;
+        record_damage(cx, view).await;
     }
     for node in nodes.iter().filter(|_| !ops.is_empty()) {
         log::warn!("repaired a damaged row of {node} from other replicas");
@@ -63,14 +63,14 @@ pub(super) async fn restore(
 }
 
 /// Restores rows of the own node from the others' answers, if it cannot answer itself because of a damaged row.
-pub async fn restore_own(cx: Cx, view: &View, read: &Read, merged: &Answer) {
+pub async fn restore_local_rows(cx: Cx, view: &View, read: &Read, merged: &Answer) {
     let answer = cx.read(view.node, read.clone()).await;
-    if answer.is_err_and(|error| is_damage(&error)) {
-        restore(cx, view, &[view.node], (read, merged)).await;
+    if answer.is_err_and(|error| is_damaged_row_error(&error)) {
+        restore_rows(cx, view, &[view.node], (read, merged)).await;
     }
 }
 
-fn rows(read: &Read, merged: &Answer) -> Vec<Op> {
+fn build_restore_ops(read: &Read, merged: &Answer) -> Vec<Op> {
     let merge = |table: Table, key: &[u8], value: &[u8]| Op::Merge {
         table,
         key: key.to_vec(),
@@ -78,7 +78,7 @@ fn rows(read: &Read, merged: &Answer) -> Vec<Op> {
         inline: None,
     };
     // An object's row needs its payload, which only `Read::Object` returns.
-    let alone = |table: Table| table != Table::Object;
+    let needs_no_payload = |table: Table| table != Table::Object;
     match (read, merged) {
         (Read::Object { key, .. }, Answer::Object(Some(found))) => {
             let row = table::decode::<ObjectRow>(Table::Object, &found.row);
@@ -94,11 +94,11 @@ fn rows(read: &Read, merged: &Answer) -> Vec<Op> {
             blocks.chain([object]).collect()
         }
         (Read::Get(keys), Answer::Values(values)) => {
-            let rows = keys.iter().zip(values).filter(|((table, _), _)| alone(*table));
+            let rows = keys.iter().zip(values).filter(|((table, _), _)| needs_no_payload(*table));
             rows.filter_map(|((table, key), value)| Some(merge(*table, key, value.as_ref()?)))
                 .collect()
         }
-        (Read::Scan { table, .. }, Answer::Rows(rows)) if alone(*table) => {
+        (Read::Scan { table, .. }, Answer::Rows(rows)) if needs_no_payload(*table) => {
             rows.iter().map(|(key, value)| merge(*table, key, value)).collect()
         }
         (_, _) => Vec::new(),

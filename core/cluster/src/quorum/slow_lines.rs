@@ -13,16 +13,16 @@ use mews_store::{Batch, Op, Outcome, block::Payload, table::queue::QueueItem};
 use mews_wire::{Rate, Rates};
 
 use super::{
-    ask::{Open, hedge},
-    graver,
-    write::{Commit, merge_answers},
+    ask::{PendingCalls, hedge_delay},
+    prefer_temporary,
+    write::{PendingCommit, merge_outcomes},
 };
 use crate::{
     effect::PeerError,
     flow::{Either, either},
     node::{
         control::{Command, Report},
-        uplink::{Admission, Turn},
+        uplink::{Admission, UplinkTurn},
     },
     task::{Cx, Reason, Wait},
     view::{Replicas, View},
@@ -30,34 +30,34 @@ use crate::{
 
 /// How long nothing may move on a slow line, in addition to its round trips: TCP's wait after a loss, and a disk's
 /// sync.
-const STALL: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the own disk may take before another copy is worth the uplink.
-const OWN_STALL: Duration = Duration::from_secs(5);
+const LOCAL_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a block's time on a slow line matters more than its round trip.
-pub(super) fn is_long(view: &View, len: u32) -> bool {
+pub(super) fn is_large_block(view: &View, len: u32) -> bool {
     len > view.config.block_size / 4
 }
 
 /// A pseudorandom number from a block's hash, independent of the block's position.
-fn draw_lot(hash: Hash) -> u64 {
+fn hash_to_random(hash: Hash) -> u64 {
     u64::from_be_bytes(*hash.0.last_chunk().expect("a hash has 32 bytes"))
 }
 
 /// The holders behind slow lines, with their rates, in the order in which a block goes to them.
 pub(super) fn list_slow_holders(view: &View, block: &Payload) -> Vec<(NodeId, u64)> {
-    let is_any_slow = view.peers.values().any(|peer| peer.slow.outgoing.is_some());
+    let is_any_slow = view.peers.values().any(|peer| peer.slow_rates.outgoing.is_some());
     if !is_any_slow || view.check_level(Item::Field { of: "QueueItem", name: "follow" }).is_err() {
         return Vec::new();
     }
     let holders = view.ring.holders(Position::of_block(block.hash())).into_iter();
     let mut slow: Vec<_> =
         holders.filter_map(|node| Some((node, view.slow_rates(node).outgoing?))).collect();
-    if is_long(view, block.len()) && !slow.is_empty() {
+    if is_large_block(view, block.len()) && !slow.is_empty() {
         // Similar lines take turns, so that their holders share the work of passing the blocks on.
         let best = slow.iter().map(|(_, rate)| *rate).fold(0, u64::max);
-        let first = draw_lot(block.hash()) % slow.len() as u64;
+        let first = hash_to_random(block.hash()) % slow.len() as u64;
         slow.rotate_left(usize::try_from(first).unwrap_or(0));
         slow.sort_by_key(|(_, rate)| Reverse((*rate).min(best / 3)));
     }
@@ -75,14 +75,14 @@ pub(super) fn choose_source(view: &View, hash: Hash, len: u32, sources: &mut [No
     let holders = &mut sources[..count];
     let rate = |node: &NodeId| view.slow_rates(*node).incoming;
     holders.sort_by_key(|node| rate(node).is_some());
-    if !is_long(view, len) || holders.first().and_then(rate).is_none() {
+    if !is_large_block(view, len) || holders.first().and_then(rate).is_none() {
         return;
     }
     // In a fixed order, so that readers of the same block choose the same node, and share one load.
     holders.sort_unstable();
     let total: u64 = holders.iter().filter_map(rate).sum();
     let mut point =
-        u64::try_from((u128::from(draw_lot(hash)) * u128::from(total)) >> 64).unwrap_or(0);
+        u64::try_from((u128::from(hash_to_random(hash)) * u128::from(total)) >> 64).unwrap_or(0);
     let chosen = holders.iter().filter_map(rate).position(|rate| {
         let is_hit = point < rate;
         point = point.saturating_sub(rate);
@@ -98,7 +98,7 @@ pub fn is_behind_slow_lines(view: &View, hash: Hash) -> bool {
 }
 
 /// Whether blocks have moved in one direction between this node and `node` within `time`.
-async fn is_moving(
+async fn is_transferring(
     cx: Cx,
     node: NodeId,
     direction: fn(Rates) -> Option<Rate>,
@@ -113,11 +113,11 @@ async fn is_moving(
 }
 
 /// Waits until nothing arrives any more from a node behind a slow line.
-pub(super) async fn await_silence(cx: Cx, view: &View, node: NodeId) {
-    let patience = STALL + hedge(view, [node].into_iter());
+pub(super) async fn wait_for_stall(cx: Cx, view: &View, node: NodeId) {
+    let timeout = STALL_TIMEOUT + hedge_delay(view, [node].into_iter());
     loop {
-        cx.sleep(patience, Reason("a block on a slow line")).await;
-        if !is_moving(cx, node, |rates| rates.incoming, patience).await {
+        cx.sleep(timeout, Reason("a block on a slow line")).await;
+        if !is_transferring(cx, node, |rates| rates.incoming, timeout).await {
             return;
         }
     }
@@ -128,28 +128,39 @@ pub(super) async fn await_silence(cx: Cx, view: &View, node: NodeId) {
 pub struct UplinkFull;
 
 /// Waits until an upload may store its next block. `None` if its quorum needs no slow line. Otherwise, call
-/// [`end_turn`] once it is stored.
+/// [`end_uplink_turn`] once it is stored.
 ///
 /// # Errors
 /// Only for the first block of a request.
-pub async fn take_turn(cx: Cx, view: &View, block: &Payload) -> Result<Option<Turn>, UplinkFull> {
+pub async fn take_uplink_turn(
+    cx: Cx,
+    view: &View,
+    block: &Payload,
+) -> Result<Option<UplinkTurn>, UplinkFull> {
     let slow = list_slow_holders(view, block);
     let Some(rate) = slow.iter().map(|(_, rate)| *rate).max() else { return Ok(None) };
-    let is_at_hand = |node: &&NodeId| {
+    let is_fast = |node: &&NodeId| {
         **node == view.node
-            || view.peers.get(node).is_some_and(|peer| peer.up && peer.slow.outgoing.is_none())
+            || view
+                .peers
+                .get(node)
+                .is_some_and(|peer| peer.up && peer.slow_rates.outgoing.is_none())
     };
     let sets = view.ring.write_sets(Position::of_block(block.hash()));
     let lacking = sets
         .iter()
-        .map(|set| set.write_quorum().saturating_sub(set.nodes.iter().filter(is_at_hand).count()));
+        .map(|set| set.write_quorum().saturating_sub(set.nodes.iter().filter(is_fast).count()));
     let copies = lacking.fold(0, usize::max);
-    if copies == 0 || !is_long(view, block.len()) {
+    if copies == 0 || !is_large_block(view, block.len()) {
         return Ok(None);
     }
-    let bytes = (copies * block.stored().1.len()) as u64;
-    let turn =
-        Turn { request: cx.request(), bytes, unread: cx.count_unread().unwrap_or(u64::MAX), rate };
+    let bytes = (copies * block.stored_bytes().1.len()) as u64;
+    let turn = UplinkTurn {
+        request: cx.request_id(),
+        bytes,
+        unread: cx.count_unread().unwrap_or(u64::MAX),
+        rate,
+    };
     loop {
         match cx.control(Command::TakeTurn(turn)).await {
             Ok(Report::Admission(Admission::Now)) => return Ok(Some(turn)),
@@ -162,31 +173,31 @@ pub async fn take_turn(cx: Cx, view: &View, block: &Payload) -> Result<Option<Tu
     }
 }
 
-pub async fn end_turn(cx: Cx, turn: Turn) {
+pub async fn end_uplink_turn(cx: Cx, turn: UplinkTurn) {
     cx.control(Command::EndTurn(turn)).await.expect("the end of a turn is never refused");
 }
 
 /// A block on its way to a write quorum.
-struct Delivery<'a> {
+struct BlockDelivery<'a> {
     cx: Cx,
     sets: Vec<Replicas<'a>>,
     block: Payload,
     then: Batch,
     /// Holders behind slow lines that have not been asked.
     spare: Vec<NodeId>,
-    open: Open<NodeId, Commit>,
+    pending: PendingCalls<NodeId, PendingCommit>,
     /// The nodes that have stored it, or probably will.
     counted: Vec<NodeId>,
 }
 
-impl Delivery<'_> {
+impl BlockDelivery<'_> {
     fn send_to(&mut self, node: NodeId) {
         self.counted.push(node);
-        self.open.push(node, self.cx.store_block(node, self.block.clone(), self.then.clone()));
+        self.pending.push(node, self.cx.store_block(node, self.block.clone(), self.then.clone()));
     }
 
     /// Sends to spare holders until each set has enough pending or finished writes for a quorum.
-    fn top_up(&mut self) {
+    fn send_to_spares(&mut self) {
         loop {
             let short: Vec<_> =
                 self.sets.iter().filter(|set| !has_quorum(set, &self.counted)).collect();
@@ -215,23 +226,31 @@ pub(super) async fn store_on_quorum(
 ) -> Result<Outcome, PeerError> {
     let (hash, began) = (block.hash(), cx.now().mono);
     let holders = view.ring.holders(Position::of_block(hash));
-    let patience = STALL + hedge(view, holders.iter().copied());
-    let at_hand: Vec<NodeId> = holders.into_iter().filter(|node| !spare.contains(node)).collect();
+    let timeout = STALL_TIMEOUT + hedge_delay(view, holders.iter().copied());
+    let fast_holders: Vec<NodeId> =
+        holders.into_iter().filter(|node| !spare.contains(node)).collect();
     let sets = view.ring.write_sets(Position::of_block(hash));
-    let mut delivery =
-        Delivery { cx, sets, block, then, spare, open: Open::new(), counted: Vec::new() };
-    at_hand.into_iter().for_each(|node| delivery.send_to(node));
+    let mut delivery = BlockDelivery {
+        cx,
+        sets,
+        block,
+        then,
+        spare,
+        pending: PendingCalls::new(),
+        counted: Vec::new(),
+    };
+    fast_holders.into_iter().for_each(|node| delivery.send_to(node));
     let (mut answers, mut stored, mut refused, mut failure) = (Vec::new(), Vec::new(), None, None);
     while !delivery.sets.iter().all(|set| has_quorum(set, &stored)) {
-        delivery.top_up();
+        delivery.send_to_spares();
         let possible: Vec<NodeId> =
-            stored.iter().chain(delivery.open.keys()).chain(&delivery.spare).copied().collect();
+            stored.iter().chain(delivery.pending.keys()).chain(&delivery.spare).copied().collect();
         if !delivery.sets.iter().all(|set| has_quorum(set, &possible)) {
             let refused = refused.map(|guard| Outcome::Refused { guard });
             return refused.ok_or_else(|| failure.unwrap_or(PeerError::Unreachable));
         }
-        let stall = cx.sleep(patience, Reason("a block on a slow line"));
-        match either(delivery.open.next(), stall).await {
+        let stall = cx.sleep(timeout, Reason("a block on a slow line"));
+        match either(delivery.pending.next(), stall).await {
             Either::Left((node, Ok(Outcome::Applied(applied)))) => {
                 stored.push(node);
                 delivery.counted.push(node);
@@ -242,28 +261,28 @@ pub(super) async fn store_on_quorum(
                 delivery.counted.retain(|other| *other != node);
             }
             Either::Left((node, Err(error))) => {
-                failure = Some(graver(failure.take(), error));
+                failure = Some(prefer_temporary(failure.take(), error));
                 delivery.counted.retain(|other| *other != node);
             }
             Either::Right(()) => {
-                for node in delivery.open.keys().copied().collect::<Vec<_>>() {
+                for node in delivery.pending.keys().copied().collect::<Vec<_>>() {
                     let is_working = if node == view.node {
-                        cx.now().mono.since(began) < OWN_STALL
+                        cx.now().mono.since(began) < LOCAL_STALL_TIMEOUT
                     } else {
-                        is_moving(cx, node, |rates| rates.outgoing, patience).await
+                        is_transferring(cx, node, |rates| rates.outgoing, timeout).await
                     };
                     delivery.counted.retain(|other| is_working || *other != node);
                 }
             }
         }
     }
-    let Delivery { open, spare, mut then, .. } = delivery;
-    open.into_calls().for_each(Wait::detach);
+    let BlockDelivery { pending, spare, mut then, .. } = delivery;
+    pending.into_calls().for_each(Wait::detach);
     // Notify the spare holders only now, so that the block is stored when they fetch it.
     let job = QueueItem::Follow { block: hash, writer: view.node };
     then.ops.push(Op::Enqueue { due: cx.now().wall, job });
     for node in spare {
         cx.commit(node, then.clone()).detach();
     }
-    Ok(merge_answers(&answers))
+    Ok(merge_outcomes(&answers))
 }

@@ -13,7 +13,7 @@ use mews_base::{
 };
 use mews_store::{Applied, Batch, Op, Outcome};
 
-use super::write::{Commit, send};
+use super::write::{PendingCommit, write_until_decided};
 use crate::{
     effect::PeerError,
     task::Cx,
@@ -22,14 +22,14 @@ use crate::{
 
 /// The outcome of writing an object row that is to be the latest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Last {
+pub enum LatestWrite {
     /// The row stands, so it is later than all rows that were acknowledged before the write began.
     Done,
     /// The row can never stand, so no reader has seen it or ever will. The writer may write again, with a stamp later
     /// than this.
     Superseded(Stamp),
     /// Undecided, because too few replicas have answered.
-    Doubtful,
+    Undecided,
     /// As in [`write()`](super::write()).
     Refused { guard: usize },
 }
@@ -38,13 +38,13 @@ pub enum Last {
 ///
 /// # Errors
 /// As [`write()`](super::write())'s.
-pub async fn write_last(
+pub async fn write_as_latest(
     cx: Cx,
     view: &View,
     position: Position,
     batch: Batch,
-) -> Result<Last, PeerError> {
-    let mut each = write_each(cx, view, position, batch).await?;
+) -> Result<LatestWrite, PeerError> {
+    let mut each = write_each_as_latest(cx, view, position, batch).await?;
     Ok(each.pop().expect("a batch with an object row"))
 }
 
@@ -52,65 +52,72 @@ pub async fn write_last(
 ///
 /// # Errors
 /// As [`write()`](super::write())'s.
-pub async fn write_each(
+pub async fn write_each_as_latest(
     cx: Cx,
     view: &View,
     position: Position,
     batch: Batch,
-) -> Result<Vec<Last>, PeerError> {
-    let (sets, rows) = (view.ring.write_sets(position), object_rows(&batch.ops));
-    let of_each = |answers: &[(NodeId, Applied)]| -> Vec<Last> {
-        rows.iter().map(|row| outcome(view, &sets, answers, *row)).collect()
+) -> Result<Vec<LatestWrite>, PeerError> {
+    let (sets, rows) = (view.ring.write_sets(position), list_object_indices(&batch.ops));
+    let of_each = |answers: &[(NodeId, Applied)]| -> Vec<LatestWrite> {
+        rows.iter().map(|row| decide_outcome(view, &sets, answers, *row)).collect()
     };
-    let is_clear = |answers: &[(NodeId, Applied)]| !of_each(answers).contains(&Last::Doubtful);
+    let is_decided =
+        |answers: &[(NodeId, Applied)]| !of_each(answers).contains(&LatestWrite::Undecided);
     let mut answers = Vec::new();
     let call = |node| cx.commit(node, batch.clone());
-    Ok(match send(&sets, &[], call, is_clear, &mut answers).await? {
-        Outcome::Refused { guard } => vec![Last::Refused { guard }; rows.len()],
+    Ok(match write_until_decided(&sets, &[], call, is_decided, &mut answers).await? {
+        Outcome::Refused { guard } => vec![LatestWrite::Refused { guard }; rows.len()],
         Outcome::Applied(_) => of_each(&answers),
     })
 }
 
-/// Writes `ops` back for a reader, with one `call` to each node. Returns [`Last::Done`] if all object rows among them
+/// Writes `ops` back for a reader, with one `call` to each node. Returns [`LatestWrite::Done`] if all object rows among them
 /// stand, as far as is known once a write quorum has them. A new read finds out more than waiting does, unless a member
 /// of the quorum lacks rows.
-pub(super) async fn write_back(
+pub(super) async fn write_back_objects(
     view: &View,
     sets: &[Replicas<'_>],
     ops: &[Op],
-    call: impl Fn(NodeId) -> Commit,
-) -> Result<Last, PeerError> {
-    let rows = object_rows(ops);
+    call: impl Fn(NodeId) -> PendingCommit,
+) -> Result<LatestWrite, PeerError> {
+    let rows = list_object_indices(ops);
     let stand = |answers: &[(NodeId, Applied)]| {
-        rows.iter().all(|row| outcome(view, sets, answers, *row) == Last::Done)
+        rows.iter().all(|row| decide_outcome(view, sets, answers, *row) == LatestWrite::Done)
     };
     let lacks = |(node, applied): &(NodeId, Applied)| {
-        let is_unsure = |row: &usize| applied.superseded(*row).is_some_and(|by| by.by == Stamp(0));
+        let is_unsure =
+            |row: &usize| applied.find_superseded(*row).is_some_and(|by| by.by == Stamp(0));
         (*node == view.node && view.recovering) || rows.iter().any(is_unsure)
     };
-    let is_clear = |answers: &[(NodeId, Applied)]| !answers.iter().any(lacks) || stand(answers);
+    let is_decided = |answers: &[(NodeId, Applied)]| !answers.iter().any(lacks) || stand(answers);
     let mut answers = Vec::new();
-    Ok(match send(sets, &[], call, is_clear, &mut answers).await? {
-        Outcome::Refused { guard } => Last::Refused { guard },
-        Outcome::Applied(_) if stand(&answers) => Last::Done,
-        Outcome::Applied(_) => Last::Doubtful,
+    Ok(match write_until_decided(sets, &[], call, is_decided, &mut answers).await? {
+        Outcome::Refused { guard } => LatestWrite::Refused { guard },
+        Outcome::Applied(_) if stand(&answers) => LatestWrite::Done,
+        Outcome::Applied(_) => LatestWrite::Undecided,
     })
 }
 
 /// The indices of the object rows among the changes.
-fn object_rows(ops: &[Op]) -> Vec<usize> {
-    ops.iter().enumerate().filter(|(_, op)| op.is_object()).map(|(at, _)| at).collect()
+fn list_object_indices(ops: &[Op]) -> Vec<usize> {
+    ops.iter().enumerate().filter(|(_, op)| op.is_object_write()).map(|(at, _)| at).collect()
 }
 
 /// The outcome of the object row at index `row` of the batch, from the answers so far.
-fn outcome(view: &View, sets: &[Replicas<'_>], answers: &[(NodeId, Applied)], row: usize) -> Last {
+fn decide_outcome(
+    view: &View,
+    sets: &[Replicas<'_>],
+    answers: &[(NodeId, Applied)],
+    row: usize,
+) -> LatestWrite {
     let lacks = |node: NodeId| node == view.node && view.recovering;
     let (mut stands, mut barred, mut all) = (true, true, true);
     for set in sets {
         let (mut merged, mut last, mut never) = (0, 0, 0);
         for (node, applied) in answers.iter().filter(|(node, _)| set.nodes.contains(node)) {
             merged += 1;
-            match applied.superseded(row).map(|superseded| superseded.stood) {
+            match applied.find_superseded(row).map(|superseded| superseded.stood) {
                 None if lacks(*node) => {}
                 None | Some(Some(true)) => last += 1,
                 Some(Some(false)) => never += 1,
@@ -122,12 +129,13 @@ fn outcome(view: &View, sets: &[Replicas<'_>], answers: &[(NodeId, Applied)], ro
         barred &= never >= set.write_quorum();
         all &= merged == set.nodes.len() && last == 0;
     }
-    let later = answers.iter().filter_map(|(_, applied)| applied.superseded(row)).map(|by| by.by);
+    let later =
+        answers.iter().filter_map(|(_, applied)| applied.find_superseded(row)).map(|by| by.by);
     match later.max().filter(|later| *later > Stamp(0)) {
-        _ if stands => Last::Done,
+        _ if stands => LatestWrite::Done,
         // Only its writer's messages bring a row into a replica set. If none of them has made it current, no replica
         // has it.
-        Some(stamp) if barred || all => Last::Superseded(stamp),
-        Some(_) | None => Last::Doubtful,
+        Some(stamp) if barred || all => LatestWrite::Superseded(stamp),
+        Some(_) | None => LatestWrite::Undecided,
     }
 }

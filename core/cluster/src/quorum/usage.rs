@@ -8,11 +8,11 @@ use mews_store::{
     table::{self, CounterRow},
 };
 
-use super::graver;
+use super::prefer_temporary;
 use crate::{effect::PeerError, task::Cx, view::View};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct BucketUsage {
     pub objects: u64,
     pub bytes: u64,
     /// Open multipart uploads.
@@ -21,7 +21,7 @@ pub struct Usage {
     pub parts: u64,
 }
 
-impl From<CounterRow> for Usage {
+impl From<CounterRow> for BucketUsage {
     fn from(CounterRow { objects, bytes, uploads, parts, versions: _ }: CounterRow) -> Self {
         Self { objects, bytes, uploads, parts }
     }
@@ -29,13 +29,13 @@ impl From<CounterRow> for Usage {
 
 /// The counts of one node, and the number of the bucket's index shards that they cover.
 #[derive(Clone, Copy, Debug)]
-struct Counted {
+struct NodeCounts {
     shards: usize,
     row: CounterRow,
 }
 
 /// The number of a bucket's index shards that each node holds.
-fn holders(view: &View, bucket: BucketId, shards: &[u16]) -> BTreeMap<NodeId, usize> {
+fn count_shards_per_node(view: &View, bucket: BucketId, shards: &[u16]) -> BTreeMap<NodeId, usize> {
     let mut holders = BTreeMap::new();
     for shard in shards {
         for node in view.ring.replicas(Position::of_shard(bucket, *shard)).nodes {
@@ -50,52 +50,52 @@ fn holders(view: &View, bucket: BucketId, shards: &[u16]) -> BTreeMap<NodeId, us
 ///
 /// # Errors
 /// [`PeerError`] if no node answers.
-pub async fn usage(
+pub async fn read_usage(
     cx: Cx,
     view: &View,
     bucket: BucketId,
     shards: &[u16],
-) -> Result<Usage, PeerError> {
-    let holders = holders(view, bucket, shards);
+) -> Result<BucketUsage, PeerError> {
+    let holders = count_shards_per_node(view, bucket, shards);
     let is_up =
         |node: &NodeId| *node == view.node || view.peers.get(node).is_some_and(|peer| peer.up);
     let asked = holders.iter().filter(|(node, _)| is_up(node));
     let asked: Vec<_> =
-        asked.map(|(node, held)| (*held, cx.read(*node, question(bucket)))).collect();
+        asked.map(|(node, held)| (*held, cx.read(*node, build_counter_read(bucket)))).collect();
     let (mut counts, mut failure) = (Vec::new(), None);
     for (held, asked) in asked {
-        match asked.await.and_then(counted) {
-            Ok(row) => counts.push(Counted { shards: held, row }),
-            Err(error) => failure = Some(graver(failure.take(), error)),
+        match asked.await.and_then(decode_counter) {
+            Ok(row) => counts.push(NodeCounts { shards: held, row }),
+            Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
         }
     }
-    sum(&counts, shards.len()).ok_or_else(|| failure.unwrap_or(PeerError::Unreachable))
+    estimate_total(&counts, shards.len()).ok_or_else(|| failure.unwrap_or(PeerError::Unreachable))
 }
 
 /// The same without waiting for other nodes, if this node holds all shards.
 ///
 /// # Errors
-/// As [`usage`]'s.
-pub async fn usage_near(
+/// As [`read_usage`]'s.
+pub async fn read_usage_nearby(
     cx: Cx,
     view: &View,
     bucket: BucketId,
     shards: &[u16],
-) -> Result<Usage, PeerError> {
-    let here = holders(view, bucket, shards).get(&view.node).copied();
+) -> Result<BucketUsage, PeerError> {
+    let here = count_shards_per_node(view, bucket, shards).get(&view.node).copied();
     if here != Some(shards.len()) || view.recovering {
-        return usage(cx, view, bucket, shards).await;
+        return read_usage(cx, view, bucket, shards).await;
     }
-    let row = counted(cx.read(view.node, question(bucket)).await?)?;
+    let row = decode_counter(cx.read(view.node, build_counter_read(bucket)).await?)?;
     Ok(row.into())
 }
 
-fn question(bucket: BucketId) -> Read {
+fn build_counter_read(bucket: BucketId) -> Read {
     Read::Get(vec![(Table::Counter, bucket.0.to_vec())])
 }
 
-fn counted(answer: Answer) -> Result<CounterRow, PeerError> {
-    let answer = super::read::fitting(&question(BucketId::default()), answer)?;
+fn decode_counter(answer: Answer) -> Result<CounterRow, PeerError> {
+    let answer = super::read::check_answer(&build_counter_read(BucketId::default()), answer)?;
     let Some(value) = answer.into_values().pop().flatten() else {
         return Ok(CounterRow::default());
     };
@@ -105,7 +105,7 @@ fn counted(answer: Answer) -> Result<CounterRow, PeerError> {
 /// The total, from the counts of some nodes. A node that counts all shards is exact; of several, the greatest count
 /// wins, because the others lag behind. Otherwise, the total is extrapolated from the counted shards, as keys are
 /// distributed evenly.
-fn sum(counts: &[Counted], shards: usize) -> Option<Usage> {
+fn estimate_total(counts: &[NodeCounts], shards: usize) -> Option<BucketUsage> {
     let whole = counts.iter().filter(|counted| counted.shards == shards);
     let whole = whole.map(|counted| counted.row).reduce(|a, b| CounterRow {
         objects: a.objects.max(b.objects),
@@ -125,7 +125,7 @@ fn sum(counts: &[Counted], shards: usize) -> Option<Usage> {
         let sum = counts.iter().map(|counted| u128::from(of(&counted.row))).sum::<u128>();
         u64::try_from((sum * shards as u128).div_ceil(copies)).unwrap_or(u64::MAX)
     };
-    Some(Usage {
+    Some(BucketUsage {
         objects: scaled(|row| row.objects),
         bytes: scaled(|row| row.bytes),
         uploads: scaled(|row| row.uploads),
@@ -137,31 +137,35 @@ fn sum(counts: &[Counted], shards: usize) -> Option<Usage> {
 mod tests {
     use super::*;
 
-    fn counts(all: &[(usize, u64)]) -> Vec<Counted> {
+    fn build_counts(all: &[(usize, u64)]) -> Vec<NodeCounts> {
         let counted = |(shards, objects): &(usize, u64)| {
             let (bytes, uploads) = (objects * 10, 1);
             let row = CounterRow { objects: *objects, bytes, uploads, ..CounterRow::default() };
-            Counted { shards: *shards, row }
+            NodeCounts { shards: *shards, row }
         };
         all.iter().map(counted).collect()
     }
 
     #[test]
-    fn who_counts_all_is_believed() {
-        let usage = sum(&counts(&[(4, 7), (4, 9), (2, 100)]), 4).expect("counted");
+    fn usage_prefers_a_node_with_all_shards() {
+        let usage = estimate_total(&build_counts(&[(4, 7), (4, 9), (2, 100)]), 4).expect("counted");
         assert_eq!((usage.objects, usage.bytes, usage.uploads), (9, 90, 1));
     }
 
     #[test]
-    fn each_object_is_counted_once() {
+    fn usage_counts_replicated_objects_once() {
         // Four shards with five objects each, in two copies, on three nodes.
-        let usage = sum(&counts(&[(3, 15), (3, 15), (2, 10)]), 4).expect("counted");
+        let usage =
+            estimate_total(&build_counts(&[(3, 15), (3, 15), (2, 10)]), 4).expect("counted");
         assert_eq!((usage.objects, usage.bytes), (20, 200));
     }
 
     #[test]
-    fn shards_that_nobody_counts_are_taken_for_average() {
-        assert_eq!(sum(&counts(&[(1, 5), (2, 10)]), 4).map(|usage| usage.objects), Some(20));
-        assert_eq!(sum(&[], 4), None);
+    fn usage_extrapolates_uncounted_shards() {
+        assert_eq!(
+            estimate_total(&build_counts(&[(1, 5), (2, 10)]), 4).map(|usage| usage.objects),
+            Some(20)
+        );
+        assert_eq!(estimate_total(&[], 4), None);
     }
 }

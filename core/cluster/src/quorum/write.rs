@@ -3,14 +3,14 @@
 use mews_base::id::{NodeId, Position};
 use mews_store::{Applied, Batch, Outcome};
 
-use super::{ask::Open, graver};
+use super::{ask::PendingCalls, prefer_temporary};
 use crate::{
     effect::PeerError,
     task::{Cx, Wait},
     view::{Replicas, View},
 };
 
-pub(super) type Commit = Wait<Result<Outcome, PeerError>>;
+pub(super) type PendingCommit = Wait<Result<Outcome, PeerError>>;
 
 /// Applies a batch on a write quorum of `position`, in each layout in force. The other replicas get it too, in the
 /// background.
@@ -28,88 +28,89 @@ pub async fn write(
     batch: Batch,
 ) -> Result<Outcome, PeerError> {
     let sets = view.ring.write_sets(position);
-    to_sets(&sets, &[], |node| cx.commit(node, batch.clone())).await
+    write_to_sets(&sets, &[], |node| cx.commit(node, batch.clone())).await
 }
 
-/// Calls every node of `sets` and of `also`. Those of `also` do not count for quorums.
-pub(super) async fn to_sets(
+/// Calls every node of `sets` and of `extra_nodes`. Those of `extra_nodes` do not count for quorums.
+pub(super) async fn write_to_sets(
     sets: &[Replicas<'_>],
-    also: &[NodeId],
-    call: impl Fn(NodeId) -> Commit,
+    extra_nodes: &[NodeId],
+    call: impl Fn(NodeId) -> PendingCommit,
 ) -> Result<Outcome, PeerError> {
-    send(sets, also, call, |_| true, &mut Vec::new()).await
+    write_until_decided(sets, extra_nodes, call, |_| true, &mut Vec::new()).await
 }
 
-/// [`to_sets`], but then waits for the answers of all nodes.
-pub(super) async fn to_all(
+/// [`write_to_sets`], but then waits for the answers of all nodes.
+pub(super) async fn write_to_all(
     sets: &[Replicas<'_>],
-    also: &[NodeId],
-    call: impl Fn(NodeId) -> Commit,
+    extra_nodes: &[NodeId],
+    call: impl Fn(NodeId) -> PendingCommit,
 ) -> Result<Outcome, PeerError> {
-    send(sets, also, call, |_| false, &mut Vec::new()).await
+    write_until_decided(sets, extra_nodes, call, |_| false, &mut Vec::new()).await
 }
 
-/// [`to_sets`], but also returns the nodes that have applied it by then.
-pub(super) async fn reach(
+/// [`write_to_sets`], but also returns the nodes that have applied it by then.
+pub(super) async fn write_and_list_nodes(
     sets: &[Replicas<'_>],
-    also: &[NodeId],
-    call: impl Fn(NodeId) -> Commit,
+    extra_nodes: &[NodeId],
+    call: impl Fn(NodeId) -> PendingCommit,
     reached: &mut Vec<NodeId>,
 ) -> Result<Outcome, PeerError> {
     let mut answers = Vec::new();
-    let outcome = send(sets, also, call, |_| true, &mut answers).await;
+    let outcome = write_until_decided(sets, extra_nodes, call, |_| true, &mut answers).await;
     reached.extend(answers.into_iter().map(|(node, _)| node));
     outcome
 }
 
-/// [`to_sets`], but then waits until the answers make the outcome clear (`is_clear`), or all nodes have answered.
+/// [`write_to_sets`], but then waits until the answers make the outcome clear (`is_decided`), or all nodes have answered.
 /// `answers` collects those of the nodes that have applied the batch.
-pub(super) async fn send(
+pub(super) async fn write_until_decided(
     sets: &[Replicas<'_>],
-    also: &[NodeId],
-    call: impl Fn(NodeId) -> Commit,
-    is_clear: impl Fn(&[(NodeId, Applied)]) -> bool,
+    extra_nodes: &[NodeId],
+    call: impl Fn(NodeId) -> PendingCommit,
+    is_decided: impl Fn(&[(NodeId, Applied)]) -> bool,
     answers: &mut Vec<(NodeId, Applied)>,
 ) -> Result<Outcome, PeerError> {
     let mut nodes: Vec<NodeId> = Vec::new();
-    for node in sets.iter().flat_map(|set| set.nodes).chain(also) {
+    for node in sets.iter().flat_map(|set| set.nodes).chain(extra_nodes) {
         if !nodes.contains(node) {
             nodes.push(*node);
         }
     }
-    let mut open = Open::new();
+    let mut pending = PendingCalls::new();
     for node in nodes {
-        open.push(node, call(node));
+        pending.push(node, call(node));
     }
-    let none = |set| Tally { set, applied: 0, failed: 0 };
-    let mut tallies: Vec<Tally<'_>> = sets.iter().copied().map(none).collect();
+    let none = |set| SetTally { set, applied: 0, failed: 0 };
+    let mut tallies: Vec<SetTally<'_>> = sets.iter().copied().map(none).collect();
     let (mut refused, mut failure) = (None, None);
-    while !tallies.iter().all(Tally::is_reached) || !(is_clear(answers) || open.is_empty()) {
-        if tallies.iter().any(Tally::is_lost) {
+    while !tallies.iter().all(SetTally::is_reached) || !(is_decided(answers) || pending.is_empty())
+    {
+        if tallies.iter().any(SetTally::is_lost) {
             return match refused {
                 Some(guard) => Ok(Outcome::Refused { guard }),
                 None => Err(failure.unwrap_or(PeerError::Unreachable)),
             };
         }
-        let (node, answer) = open.next().await;
+        let (node, answer) = pending.next().await;
         let applied = matches!(answer, Ok(Outcome::Applied(_)));
         match answer {
             Ok(Outcome::Applied(applied)) => answers.push((node, applied)),
             Ok(Outcome::Refused { guard }) => {
                 refused.get_or_insert(guard);
             }
-            Err(error) => failure = Some(graver(failure.take(), error)),
+            Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
         }
         for tally in tallies.iter_mut().filter(|tally| tally.set.nodes.contains(&node)) {
             tally.applied += usize::from(applied);
             tally.failed += usize::from(!applied);
         }
     }
-    open.into_calls().for_each(Wait::detach);
-    Ok(merge_answers(answers))
+    pending.into_calls().for_each(Wait::detach);
+    Ok(merge_outcomes(answers))
 }
 
-pub(super) fn merge_answers(answers: &[(NodeId, Applied)]) -> Outcome {
+pub(super) fn merge_outcomes(answers: &[(NodeId, Applied)]) -> Outcome {
     let mut merged = Applied::default();
     for (_, applied) in answers {
         merged.superseded_by = merged.superseded_by.max(applied.superseded_by);
@@ -119,13 +120,13 @@ pub(super) fn merge_answers(answers: &[(NodeId, Applied)]) -> Outcome {
 }
 
 /// The progress of one replica set.
-struct Tally<'a> {
+struct SetTally<'a> {
     set: Replicas<'a>,
     applied: usize,
     failed: usize,
 }
 
-impl Tally<'_> {
+impl SetTally<'_> {
     fn is_reached(&self) -> bool {
         self.applied >= self.set.write_quorum()
     }

@@ -12,19 +12,19 @@ use crate::effect::PeerError;
 pub const FORMAT: u8 = 1;
 
 pub fn encode_request(request: &Request, payload: Bytes) -> Message {
-    Message { head: encode(request), payload }
+    Message { head: encode_head(request), payload }
 }
 
 pub fn encode_reply(reply: &Reply, payload: Bytes) -> Message {
-    Message { head: encode(reply), payload }
+    Message { head: encode_head(reply), payload }
 }
 
 pub fn decode_request(message: &Message) -> Result<Request, PeerError> {
-    decode(&message.head)
+    decode_head(&message.head)
 }
 
 pub fn decode_reply(message: &Message) -> Result<Reply, PeerError> {
-    decode(&message.head)
+    decode_head(&message.head)
 }
 
 /// Whether a request is gossip or a meeting, which the node's state machine answers itself. Its first bytes tell: a map
@@ -33,7 +33,7 @@ pub fn is_for_node(message: &Message) -> bool {
     matches!(message.head[..], [FORMAT, 0xa1, 0x61, b'm' | b't', ..])
 }
 
-fn encode<T: Serialize>(value: &T) -> Bytes {
+fn encode_head<T: Serialize>(value: &T) -> Bytes {
     let mut bytes = Vec::with_capacity(256);
     bytes.push(FORMAT);
     ciborium::into_writer(value, &mut bytes).expect("plain data, and memory does not fail");
@@ -42,7 +42,7 @@ fn encode<T: Serialize>(value: &T) -> Bytes {
 
 /// The peer may lie about lengths in the head. The decoder reads piece by piece and never allocates for more than has
 /// arrived (4 KiB at a time for strings, at most 1 MiB ahead for lists, as serde bounds its size hints).
-fn decode<T: DeserializeOwned>(head: &[u8]) -> Result<T, PeerError> {
+fn decode_head<T: DeserializeOwned>(head: &[u8]) -> Result<T, PeerError> {
     let malformed = |reason: &dyn std::fmt::Display| {
         log::warn!("invalid message from a peer: {reason}");
         PeerError::Malformed

@@ -18,10 +18,10 @@ use bytes::Bytes;
 use mews_base::id::{Hash, NodeId, RequestId};
 use mews_store::{
     Answer, Batch, Op, Outcome, Read,
-    block::{Form, Payload, encoding},
-    replaced::WRITER_PATIENCE,
+    block::{BlockEncoding, Payload, encoding},
+    replaced::VERSION_RETENTION,
 };
-use mews_wire::{Message, Patience, Priority};
+use mews_wire::{Message, Priority, RequestTimeout};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -33,17 +33,17 @@ use crate::{
 pub use codec::{decode_reply, decode_request, encode_reply, encode_request, is_for_node};
 
 /// Receives the reply to a served request when its task is done. A task that ends without a reply has panicked.
-pub type Slot = Arc<OnceLock<Message>>;
+pub type ReplySlot = Arc<OnceLock<Message>>;
 
 /// Timeout of requests without a block.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
 // Replicas remember replaced versions for longer than that.
-const _: () = assert!(PATIENCE.as_secs() < WRITER_PATIENCE.as_secs());
+const _: () = assert!(RPC_TIMEOUT.as_secs() < VERSION_RETENTION.as_secs());
 
 /// How long a request with a block may make no progress. The rows that go with a block rely on no time limit: a late
 /// one finds its data dropped, or has a guard.
-pub const PATIENCE_BLOCK: Duration = Duration::from_secs(60);
+pub const BLOCK_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
@@ -128,7 +128,7 @@ pub enum Request {
 impl Request {
     /// The client's request that caused this one, if any: its id is in the log lines, and a client waits for the
     /// answer.
-    pub fn request(&self) -> Option<RequestId> {
+    pub fn request_id(&self) -> Option<RequestId> {
         match self {
             Self::Read { request, .. }
             | Self::Commit { request, .. }
@@ -176,12 +176,12 @@ pub struct BlockHead {
     pub hash: Hash,
     /// The encoding of the stored bytes.
     #[serde(rename = "f")]
-    pub form: Form,
+    pub form: BlockEncoding,
 }
 
 impl BlockHead {
-    pub fn of(block: &Payload) -> (Self, Bytes) {
-        let (form, bytes) = block.stored();
+    pub fn split_block(block: &Payload) -> (Self, Bytes) {
+        let (form, bytes) = block.stored_bytes();
         (Self { hash: block.hash(), form }, bytes.clone())
     }
 }
@@ -228,7 +228,7 @@ pub struct Origin {
 
 impl Origin {
     /// The origin of a task that uses this ring. All storage nodes of the ring have vouched for their data.
-    pub fn of(ring: &Ring) -> Self {
+    pub fn from_ring(ring: &Ring) -> Self {
         Self { layout: ring.version(), vouched: ring.read_version(), ..Self::default() }
     }
 }
@@ -239,18 +239,18 @@ pub struct Call {
     pub to: NodeId,
     pub priority: Priority,
     /// The timeout of the answer.
-    pub patience: Patience,
+    pub timeout: RequestTimeout,
     pub message: Message,
     /// The bytes of memory that the call occupies until its answer. A compressed block keeps the buffer of its plain
     /// bytes reserved.
     pub memory: usize,
     /// The kind of answer to expect.
-    pub expect: Expect,
+    pub expected: ExpectedReply,
 }
 
 /// The kind of [`Completion`] that answers a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Expect {
+pub enum ExpectedReply {
     Read,
     Committed,
     /// With this block.
@@ -261,39 +261,39 @@ pub enum Expect {
 }
 
 /// The call to the node at which an effect is to happen. `None` for effects that only the own node performs.
-pub fn call(effect: Effect, origin: Origin) -> Option<Call> {
+pub fn build_call(effect: Effect, origin: Origin) -> Option<Call> {
     let Origin { layout, vouched, request: id, .. } = origin;
     let urgent = if origin.background { Priority::Background } else { Priority::Request };
     let bulk = if origin.background { Priority::Background } else { Priority::Bulk };
     let plain = if let Effect::StoreBlock { block, .. } = &effect { block.len() } else { 0 };
-    let (to, request, payload, priority, expect) = match effect {
+    let (to, request, payload, priority, expected) = match effect {
         Effect::Read { at, read } => {
             let request = Request::Read { layout, vouched, read, request: id };
-            (at, request, Bytes::new(), urgent, Expect::Read)
+            (at, request, Bytes::new(), urgent, ExpectedReply::Read)
         }
         Effect::Commit { at, batch } => {
             let claims = batch.ops.iter().any(|op| matches!(op, Op::Claim { .. }));
             let vouched = claims.then_some(vouched);
             let request = Request::Commit { layout, batch, vouched, request: id };
-            (at, request, Bytes::new(), urgent, Expect::Committed)
+            (at, request, Bytes::new(), urgent, ExpectedReply::Committed)
         }
         Effect::StoreBlock { at, block, then } => {
-            let (block, bytes) = BlockHead::of(&block);
+            let (block, bytes) = BlockHead::split_block(&block);
             let request = Request::StoreBlock { layout, block, then, request: id };
-            (at, request, bytes, bulk, Expect::Committed)
+            (at, request, bytes, bulk, ExpectedReply::Committed)
         }
         Effect::LoadBlock { at, hash, is_new } => {
             let request = Request::LoadBlock { hash, is_new, request: id };
             let priority = if is_new { Priority::Bulk } else { bulk };
-            (at, request, Bytes::new(), priority, Expect::Loaded(hash))
+            (at, request, Bytes::new(), priority, ExpectedReply::Loaded(hash))
         }
         Effect::Holds { at, blocks } => {
-            let expect = Expect::Held(blocks.len());
-            (at, Request::Holds { blocks, request: id }, Bytes::new(), urgent, expect)
+            let expected = ExpectedReply::Held(blocks.len());
+            (at, Request::Holds { blocks, request: id }, Bytes::new(), urgent, expected)
         }
         Effect::Ask { at, call } => {
             let request = Request::Admin(AdminCall { request: id, ..call });
-            (at, request, Bytes::new(), urgent, Expect::Asked)
+            (at, request, Bytes::new(), urgent, ExpectedReply::Asked)
         }
         Effect::Chore(_)
         | Effect::Snapshot(_)
@@ -310,63 +310,78 @@ pub fn call(effect: Effect, origin: Origin) -> Option<Call> {
         | Effect::Cancel(_) => return None,
     };
     let blocks = matches!(request, Request::StoreBlock { .. } | Request::LoadBlock { .. });
-    let patience =
-        if blocks { Patience::Stalled(PATIENCE_BLOCK) } else { Patience::Total(PATIENCE) };
+    let timeout = if blocks {
+        RequestTimeout::Idle(BLOCK_STALL_TIMEOUT)
+    } else {
+        RequestTimeout::Total(RPC_TIMEOUT)
+    };
     let message = encode_request(&request, payload);
     let memory = message.head.len() + message.payload.len().max(plain as usize);
-    Some(Call { to, priority, patience, message, memory, expect })
+    Some(Call { to, priority, timeout, message, memory, expected })
 }
 
 /// Converts an answer to the completion of its effect. Verifies a block, which takes a millisecond for each MiB.
-pub fn completion(expect: Expect, answer: Result<Message, PeerError>) -> Completion {
+pub fn to_completion(expect: ExpectedReply, answer: Result<Message, PeerError>) -> Completion {
     let reply = answer.and_then(|message| decode_reply(&message).map(|reply| (reply, message)));
     let reply = match reply {
         Ok((Reply::Failed(error), _)) => Err(error),
         other @ (Ok(_) | Err(_)) => other,
     };
     match expect {
-        Expect::Read => Completion::Read(reply.and_then(|(reply, _)| {
-            if let Reply::Answer(answer) = reply { Ok(answer) } else { Err(unasked(&reply)) }
+        ExpectedReply::Read => Completion::Read(reply.and_then(|(reply, _)| {
+            if let Reply::Answer(answer) = reply {
+                Ok(answer)
+            } else {
+                Err(log_unexpected_reply(&reply))
+            }
         })),
-        Expect::Committed => Completion::Committed(reply.and_then(|(reply, _)| {
-            if let Reply::Outcome(outcome) = reply { Ok(outcome) } else { Err(unasked(&reply)) }
+        ExpectedReply::Committed => Completion::Committed(reply.and_then(|(reply, _)| {
+            if let Reply::Outcome(outcome) = reply {
+                Ok(outcome)
+            } else {
+                Err(log_unexpected_reply(&reply))
+            }
         })),
-        Expect::Loaded(hash) => Completion::Loaded(reply.and_then(|(reply, message)| {
+        ExpectedReply::Loaded(hash) => Completion::Loaded(reply.and_then(|(reply, message)| {
             if let Reply::Block(head) = reply
                 && head.hash == hash
             {
-                received(head, message.payload)
+                decode_received_block(head, message.payload)
             } else {
-                Err(unasked(&reply))
+                Err(log_unexpected_reply(&reply))
             }
         })),
-        Expect::Held(count) => Completion::Held(reply.and_then(|(reply, _)| {
+        ExpectedReply::Held(count) => Completion::Held(reply.and_then(|(reply, _)| {
             if let Reply::Held(held) = &reply
                 && held.len() == count
             {
                 Ok(held.clone())
             } else {
-                Err(unasked(&reply))
+                Err(log_unexpected_reply(&reply))
             }
         })),
-        Expect::Asked => Completion::Asked(reply.and_then(|(reply, _)| {
-            if let Reply::Admin(answer) = reply { Ok(answer) } else { Err(unasked(&reply)) }
+        ExpectedReply::Asked => Completion::Asked(reply.and_then(|(reply, _)| {
+            if let Reply::Admin(answer) = reply {
+                Ok(answer)
+            } else {
+                Err(log_unexpected_reply(&reply))
+            }
         })),
     }
 }
 
-fn received(head: BlockHead, bytes: Bytes) -> Result<Payload, PeerError> {
+fn decode_received_block(head: BlockHead, bytes: Bytes) -> Result<Payload, PeerError> {
     encoding::decode_block(head.hash, head.form, bytes, encoding::BLOCK_MAX).map_err(|error| {
         log::error!("received a damaged block {} from a peer: {error}", head.hash);
         PeerError::Corrupt
     })
 }
 
-fn unasked(reply: &Reply) -> PeerError {
+fn log_unexpected_reply(reply: &Reply) -> PeerError {
     log::warn!("unexpected answer of a peer: {reply:?}");
     PeerError::Malformed
 }
 
-pub fn failed(error: PeerError) -> Message {
+pub fn encode_error(error: PeerError) -> Message {
     encode_reply(&Reply::Failed(error), Bytes::new())
 }

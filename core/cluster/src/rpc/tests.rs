@@ -7,17 +7,17 @@ use mews_base::{
 };
 use mews_store::{
     Applied, Guard, Op, StoreError, Superseded, Table,
-    digest::{Question, RowKey},
+    digest::{CompareQuery, RowKey},
 };
 use proptest::prelude::*;
 
 use super::*;
-use crate::node::gossip::{Condition, Digest, Known, NodeInfo, Space};
+use crate::node::gossip::{Condition, HistoryDigest, Known, NodeInfo, Space};
 
-const HERE: NodeId = NodeId([1; 32]);
+const NODE: NodeId = NodeId([1; 32]);
 const HASH: Hash = Hash([2; 32]);
 
-fn batch() -> Batch {
+fn sample_batch() -> Batch {
     let merge = Op::Merge {
         table: Table::Object,
         key: vec![1, 2],
@@ -26,12 +26,12 @@ fn batch() -> Batch {
     };
     let remove = Op::Remove { table: Table::Part, key: vec![5] };
     let guard = Guard::Absent { table: Table::Alias, key: b"name".to_vec() };
-    Batch::new(Timestamp(7), vec![merge, remove]).guarded(guard)
+    Batch::new(Timestamp(7), vec![merge, remove]).with_guard(guard)
 }
 
-fn gossip() -> Gossip {
+fn sample_gossip() -> Gossip {
     Gossip {
-        card: NodeInfo {
+        info: NodeInfo {
             boot: 3,
             hostname: "garage".to_owned(),
             version: "0.1.0".to_owned(),
@@ -52,20 +52,20 @@ fn gossip() -> Gossip {
         },
         clock: Timestamp(1_750_000_000_000),
         cluster: Some(ClusterId([8; 16])),
-        peers: vec![Known { id: HERE, addresses: vec!["10.0.0.1:3901".to_owned()], progress: 0 }],
-        missed: true,
-        layout: Some(Digest([9; 16])),
-        layouts: None,
-        yours: 0,
+        peers: vec![Known { id: NODE, addresses: vec!["10.0.0.1:3901".to_owned()], progress: 0 }],
+        missed_write: true,
+        history_digest: Some(HistoryDigest([9; 16])),
+        layouts_hash: None,
+        receiver_progress: 0,
     }
 }
 
-fn requests() -> BTreeMap<&'static str, Request> {
+fn sample_requests() -> BTreeMap<&'static str, Request> {
     let get = Read::Get(vec![(Table::Bucket, vec![1; 16])]);
-    let head = BlockHead { hash: HASH, form: Form::Zstd };
+    let head = BlockHead { hash: HASH, form: BlockEncoding::Zstd };
     let ranges = |rows| {
         let ranges = vec![(RowKey::from(vec![1]), Some(RowKey::from(vec![2])))];
-        let read = Read::Compare(Question::Ranges { table: Table::Object, ranges, rows });
+        let read = Read::Compare(CompareQuery::Ranges { table: Table::Object, ranges, rows });
         Request::Read { layout: 4, vouched: 3, read, request: None }
     };
     BTreeMap::from([
@@ -74,11 +74,11 @@ fn requests() -> BTreeMap<&'static str, Request> {
         ("request read", Request::Read { layout: 4, vouched: 3, read: get, request: None }),
         (
             "request commit",
-            Request::Commit { layout: 4, batch: batch(), vouched: None, request: None },
+            Request::Commit { layout: 4, batch: sample_batch(), vouched: None, request: None },
         ),
         (
             "request store",
-            Request::StoreBlock { layout: 4, block: head, then: batch(), request: None },
+            Request::StoreBlock { layout: 4, block: head, then: sample_batch(), request: None },
         ),
         ("request load", Request::LoadBlock { hash: HASH, is_new: false, request: None }),
         ("request load new", Request::LoadBlock { hash: HASH, is_new: true, request: None }),
@@ -86,16 +86,16 @@ fn requests() -> BTreeMap<&'static str, Request> {
             "request meet",
             Request::Meet(Meeting {
                 ticket: crate::node::Ticket([5; 16]),
-                peer: HERE,
+                peer: NODE,
                 is_forwarded: true,
             }),
         ),
         ("request holds", Request::Holds { blocks: vec![HASH], request: None }),
-        ("request gossip", Request::Gossip(Box::new(gossip()))),
+        ("request gossip", Request::Gossip(Box::new(sample_gossip()))),
     ])
 }
 
-fn replies() -> BTreeMap<&'static str, Reply> {
+fn sample_replies() -> BTreeMap<&'static str, Reply> {
     let applied = Applied { superseded_by: Some(Stamp(6)), ..Applied::default() };
     let superseded = vec![Superseded { op: 2, by: Stamp(6), stood: Some(true) }];
     let late = Applied { superseded, ..applied.clone() };
@@ -106,9 +106,9 @@ fn replies() -> BTreeMap<&'static str, Reply> {
         ("reply applied", Reply::Outcome(Outcome::Applied(applied))),
         ("reply late", Reply::Outcome(Outcome::Applied(late))),
         ("reply refused", Reply::Outcome(Outcome::Refused { guard: 1 })),
-        ("reply block", Reply::Block(BlockHead { hash: HASH, form: Form::Plain })),
+        ("reply block", Reply::Block(BlockHead { hash: HASH, form: BlockEncoding::Plain })),
         ("reply held", Reply::Held(vec![true, false])),
-        ("reply gossip", Reply::Gossip(Box::new(gossip()))),
+        ("reply gossip", Reply::Gossip(Box::new(sample_gossip()))),
         ("reply agreed", Reply::Agreed),
         ("reply outdated", Reply::Failed(PeerError::Outdated)),
         ("reply damaged", Reply::Failed(PeerError::Store(damaged))),
@@ -117,8 +117,8 @@ fn replies() -> BTreeMap<&'static str, Reply> {
 
 /// Nodes of neighbouring releases talk to each other, so the messages on file must decode to the same values for ever.
 #[test]
-fn messages_are_encoded_as_they_are_on_file() {
-    let mut samples = mews_golden::Samples::load("testdata/encodings/messages-1.txt");
+fn message_encodings_match_the_golden_file() {
+    let mut samples = mews_golden::EncodingSamples::load("testdata/encodings/messages-1.txt");
     let mut check = |name: &str, head: Bytes, decodes: &dyn Fn(&Message) -> bool| {
         let ours = hex::encode(&head);
         let Some(theirs) = samples.take(name, &ours) else { return };
@@ -129,11 +129,11 @@ fn messages_are_encoded_as_they_are_on_file() {
         );
         assert_eq!(ours, theirs, "{name} is written in another way now: that is a new format");
     };
-    for (name, request) in requests() {
+    for (name, request) in sample_requests() {
         let head = encode_request(&request, Bytes::new()).head;
         check(name, head, &|message| decode_request(message).as_ref() == Ok(&request));
     }
-    for (name, reply) in replies() {
+    for (name, reply) in sample_replies() {
         let head = encode_reply(&reply, Bytes::new()).head;
         check(name, head, &|message| decode_reply(message).as_ref() == Ok(&reply));
     }
@@ -142,51 +142,52 @@ fn messages_are_encoded_as_they_are_on_file() {
 
 /// An older release ignores the id, and sends requests without one.
 #[test]
-fn a_request_carries_the_id_of_the_client_s_for_sixteen_bytes_at_most() {
+fn request_id_adds_at_most_sixteen_bytes() {
     let id = RequestId([0xab; 8]);
-    let effect = || Effect::LoadBlock { at: HERE, hash: HASH, is_new: false };
-    let sent = |request| call(effect(), Origin { request, ..Origin::default() }).unwrap().message;
+    let effect = || Effect::LoadBlock { at: NODE, hash: HASH, is_new: false };
+    let sent =
+        |request| build_call(effect(), Origin { request, ..Origin::default() }).unwrap().message;
     let (without, with) = (sent(None), sent(Some(id)));
     let block = encoding::encode_block(Bytes::from_static(b"plain"), None);
     let ask = AdminCall { call: String::new(), parameters: String::new(), request: None };
     let effects = || {
         [
             effect(),
-            Effect::Read { at: HERE, read: Read::Get(Vec::new()) },
-            Effect::Commit { at: HERE, batch: batch() },
-            Effect::StoreBlock { at: HERE, block: block.clone(), then: batch() },
-            Effect::Holds { at: HERE, blocks: vec![HASH] },
-            Effect::Ask { at: HERE, call: ask.clone() },
+            Effect::Read { at: NODE, read: Read::Get(Vec::new()) },
+            Effect::Commit { at: NODE, batch: sample_batch() },
+            Effect::StoreBlock { at: NODE, block: block.clone(), then: sample_batch() },
+            Effect::Holds { at: NODE, blocks: vec![HASH] },
+            Effect::Ask { at: NODE, call: ask.clone() },
         ]
     };
     for (plain, marked) in effects().into_iter().zip(effects()) {
         let name = plain.name();
-        let plain = call(plain, Origin::default()).unwrap().message;
-        let marked = call(marked, Origin { request: Some(id), ..Origin::default() }).unwrap();
+        let plain = build_call(plain, Origin::default()).unwrap().message;
+        let marked = build_call(marked, Origin { request: Some(id), ..Origin::default() }).unwrap();
         assert!(marked.message.head.len() <= plain.head.len() + 16, "{name}");
-        assert_eq!(decode_request(&marked.message).unwrap().request(), Some(id), "{name}");
-        assert_eq!(decode_request(&plain).unwrap().request(), None, "{name}");
+        assert_eq!(decode_request(&marked.message).unwrap().request_id(), Some(id), "{name}");
+        assert_eq!(decode_request(&plain).unwrap().request_id(), None, "{name}");
     }
     let old = |message: &Message| {
         #[derive(Debug, PartialEq, serde::Deserialize)]
-        enum Old {
+        enum OldRequest {
             #[serde(rename = "g")]
             LoadBlock {
                 #[serde(rename = "h")]
                 hash: Hash,
             },
         }
-        ciborium::from_reader::<Old, _>(&message.head[1..]).unwrap()
+        ciborium::from_reader::<OldRequest, _>(&message.head[1..]).unwrap()
     };
     assert_eq!(old(&with), old(&without));
     for (message, request) in [(&without, None), (&with, Some(id))] {
-        assert_eq!(decode_request(message).unwrap().request(), request);
+        assert_eq!(decode_request(message).unwrap().request_id(), request);
     }
 }
 
 #[test]
 fn the_node_itself_answers_only_gossip_and_meetings() {
-    for (name, request) in requests() {
+    for (name, request) in sample_requests() {
         let message = encode_request(&request, Bytes::new());
         assert_eq!(
             is_for_node(&message),
@@ -197,42 +198,46 @@ fn the_node_itself_answers_only_gossip_and_meetings() {
 }
 
 #[test]
-fn an_answer_to_another_question_is_no_answer() {
+fn reply_of_the_wrong_kind_is_malformed() {
     let reply = |reply: &Reply| Ok(encode_reply(reply, Bytes::new()));
     let held = Reply::Held(vec![true]);
-    let answer = completion(Expect::Read, reply(&held));
+    let answer = to_completion(ExpectedReply::Read, reply(&held));
     assert!(matches!(answer, Completion::Read(Err(PeerError::Malformed))));
-    let answer = completion(Expect::Held(2), reply(&held));
+    let answer = to_completion(ExpectedReply::Held(2), reply(&held));
     assert!(matches!(answer, Completion::Held(Err(PeerError::Malformed))));
-    let answer = completion(Expect::Held(1), reply(&held));
+    let answer = to_completion(ExpectedReply::Held(1), reply(&held));
     assert!(matches!(answer, Completion::Held(Ok(held)) if held == [true]));
-    let lost = completion(Expect::Committed, Err(PeerError::TimedOut));
+    let lost = to_completion(ExpectedReply::Committed, Err(PeerError::TimedOut));
     assert!(matches!(lost, Completion::Committed(Err(PeerError::TimedOut))));
     let origin = Origin { background: true, ..Origin::default() };
-    let load = call(Effect::LoadBlock { at: HERE, hash: HASH, is_new: false }, origin).unwrap();
+    let load =
+        build_call(Effect::LoadBlock { at: NODE, hash: HASH, is_new: false }, origin).unwrap();
     assert_eq!(
-        (load.priority, load.patience),
-        (Priority::Background, Patience::Stalled(Duration::from_secs(60)))
+        (load.priority, load.timeout),
+        (Priority::Background, RequestTimeout::Idle(Duration::from_secs(60)))
     );
-    assert!(call(Effect::Send(Bytes::new()), origin).is_none(), "not another node's business");
+    assert!(
+        build_call(Effect::Send(Bytes::new()), origin).is_none(),
+        "not another node's business"
+    );
 }
 
 proptest! {
     #[test]
-    fn no_bytes_upset_the_decoder(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoder_never_panics_on_random_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let message = Message { head: bytes.into(), payload: Bytes::new() };
         let _ = decode_request(&message);
         let _ = decode_reply(&message);
     }
 
     #[test]
-    fn damage_decodes_to_an_error_or_to_something(
+    fn damaged_requests_never_panic_and_truncated_ones_fail(
         which in 0usize..6,
         at in any::<proptest::sample::Index>(),
         byte in any::<u8>(),
         cut in any::<bool>(),
     ) {
-        let request = requests().into_values().nth(which).unwrap();
+        let request = sample_requests().into_values().nth(which).unwrap();
         let mut head = encode_request(&request, Bytes::new()).head.to_vec();
         let at = at.index(head.len());
         if cut { head.truncate(at) } else { head[at] = byte }

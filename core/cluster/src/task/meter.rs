@@ -6,12 +6,12 @@ use mews_base::{id::NodeId, metrics::Metrics, time::Instant};
 
 use crate::{
     effect::{Chunk, Completion, Effect},
-    node::pace::{Operation, WINDOW, Waits},
+    node::pace::{LOAD_WINDOW, Operation, Waits},
 };
 
 /// Bytes of bodies that a task has transferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moved {
+pub struct TransferredBytes {
     /// From its client.
     pub received: u64,
     /// To its client.
@@ -19,41 +19,43 @@ pub struct Moved {
 }
 
 /// Records a task's waiting times.
-pub(super) struct Meter {
+pub(super) struct TaskMeter {
     me: NodeId,
     metrics: Arc<Metrics>,
     waits: Waits,
     /// When the waits were last reported.
-    told: Instant,
+    reported_at: Instant,
 }
 
-impl Meter {
+impl TaskMeter {
     pub fn new(me: NodeId, metrics: Arc<Metrics>) -> Self {
-        Self { me, metrics, waits: Waits::default(), told: Instant::default() }
+        Self { me, metrics, waits: Waits::default(), reported_at: Instant::default() }
     }
 
-    pub fn failed(&mut self) {
+    pub fn record_failure(&mut self) {
         self.waits.failed = true;
     }
 
-    pub fn begun(&self, effect: &Effect) {
+    pub fn record_start(&self, effect: &Effect) {
         if effect.at().is_some_and(|at| at != self.me) {
-            self.metrics.rpc.of(effect.name()).count.increment();
+            self.metrics.rpc.with_label(effect.name()).count.increment();
         }
     }
 
     /// Records an effect `at` a node, awaited from `since` until now.
-    pub fn done(
+    pub fn record_completion(
         &mut self,
-        (what, operation): (&'static str, Option<Operation>),
+        (name, operation): (&'static str, Option<Operation>),
         at: Option<NodeId>,
         (since, now): (Instant, Instant),
         completion: &Completion,
     ) {
         let took = now.since(since);
         match at {
-            Some(at) if at == self.me => self.metrics.storage.of(what).took(took),
-            Some(_) => self.metrics.rpc.of(what).answered(took, completion.failure()),
+            Some(at) if at == self.me => {
+                self.metrics.storage.with_label(name).record_duration(took)
+            }
+            Some(_) => self.metrics.rpc.with_label(name).record_reply(took, completion.failure()),
             None => {}
         }
         let operation = if at == Some(self.me) { operation } else { at.map(|_| Operation::Remote) };
@@ -64,18 +66,18 @@ impl Meter {
     }
 
     /// The waits to report: every second those so far, and the rest at the task's end.
-    pub fn tell(&mut self, now: Instant, ended: bool) -> Option<Waits> {
-        if self.waits.is_empty() || !(ended || now >= self.told.after(WINDOW)) {
+    pub fn take_report(&mut self, now: Instant, ended: bool) -> Option<Waits> {
+        if self.waits.is_empty() || !(ended || now >= self.reported_at.after(LOAD_WINDOW)) {
             return None;
         }
-        self.told = now;
+        self.reported_at = now;
         Some(std::mem::take(&mut self.waits))
     }
 }
 
 /// Bytes of the client's body in a completion.
 #[allow(clippy::wildcard_enum_match_arm, reason = "whatever else it is, it brings none")]
-pub(super) fn received(completion: &Completion) -> u64 {
+pub(super) fn count_received_bytes(completion: &Completion) -> u64 {
     match completion {
         Completion::Collected(Ok(bytes)) => bytes.len() as u64,
         Completion::Pulled(Ok(pulled)) => match &pulled.chunk {

@@ -15,11 +15,11 @@ use mews_store::{
     block::{Payload, chore::ChoreReport},
 };
 
-use super::{context, inside};
+use super::{try_with_context, with_context};
 use crate::{
     acme::{AcmeError, AcmeReport},
-    effect::{ClientGone, Completion, Effect, EffectId, PeerError, Pulled},
-    node::control::{Refusal, Report},
+    effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk},
+    node::control::{CommandError, Report},
 };
 
 /// The result types of [`Wait`].
@@ -49,10 +49,10 @@ completes!(
     Chore => Result<ChoreReport, PeerError>,
     Snapshots => Result<Vec<Timestamp>, PeerError>,
     Acme => Result<AcmeReport, AcmeError>,
-    Control => Result<Report, Refusal>,
+    Control => Result<Report, CommandError>,
     Asked => Result<Result<String, String>, PeerError>,
     Notified => Result<u16, String>,
-    Pulled => Result<Pulled, BodyError>,
+    Pulled => Result<PulledChunk, BodyError>,
     Collected => Result<Bytes, BodyError>,
     Reserved => bool,
     Sent => Result<(), ClientGone>,
@@ -72,10 +72,10 @@ impl<T: FromCompletion> Future for Wait<T> {
 
     fn poll(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<T> {
         let id = self.id;
-        let completion = inside(|a| {
-            let completion = a.slots.get_mut(&id)?.done.take();
+        let completion = with_context(|a| {
+            let completion = a.pending.get_mut(&id)?.completion.take();
             if completion.is_some() {
-                a.slots.remove(&id);
+                a.pending.remove(&id);
             }
             completion
         });
@@ -98,7 +98,7 @@ impl<T> Wait<T> {
     /// the other replicas.
     pub fn detach(mut self) {
         self.done = true;
-        inside(|a| a.slots.remove(&self.id));
+        with_context(|a| a.pending.remove(&self.id));
     }
 }
 
@@ -106,9 +106,9 @@ impl<T> Drop for Wait<T> {
     fn drop(&mut self) {
         if !self.done {
             let id = self.id;
-            context(|a| {
-                if a.slots.remove(&id).is_some() {
-                    a.out.push_back((id, Effect::Cancel(id)));
+            try_with_context(|a| {
+                if a.pending.remove(&id).is_some() {
+                    a.outbox.push_back((id, Effect::Cancel(id)));
                 }
             });
         }

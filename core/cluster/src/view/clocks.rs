@@ -11,10 +11,10 @@ use super::View;
 
 /// A node whose clock is further ahead of the majority cannot tell who is wrong. Its deletions would also get dates
 /// that are too early by this much.
-const LEAD_MAX: Duration = Duration::from_secs(3600);
+const CLOCK_LEAD_MAX: Duration = Duration::from_secs(3600);
 
 /// The only storage node doubts its clock if that is further from its [trusted](View::trusted_clock) one.
-pub const JUMP_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const CLOCK_JUMP_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The wall clock of another node. It is continued by this node's monotonic clock, so a jump of this node's wall clock
 /// does not move it.
@@ -30,7 +30,7 @@ impl PeerClock {
         Self { origin: time.before(at.since(Instant(0))) }
     }
 
-    fn read(self, at: Instant) -> Timestamp {
+    fn time_at(self, at: Instant) -> Timestamp {
         self.origin.after(at.since(Instant(0)))
     }
 
@@ -45,7 +45,8 @@ impl View {
     /// Also `None` while the only storage node doubts its clock.
     pub fn agreed_time(&self, now: Now) -> Option<Timestamp> {
         let storage = &self.ring.writes.last()?.storage.nodes;
-        let has_jumped = |trusted: PeerClock| now.wall > trusted.read(now.mono).after(JUMP_MAX);
+        let has_jumped =
+            |trusted: PeerClock| now.wall > trusted.time_at(now.mono).after(CLOCK_JUMP_MAX);
         if storage.len() == 1 && self.trusted_clock.is_some_and(has_jumped) {
             return None;
         }
@@ -53,7 +54,7 @@ impl View {
             storage.iter().filter_map(|node| self.read_clock(*node, now)).collect();
         times.sort_unstable();
         let majority = *times.iter().rev().nth(storage.len() / 2)?;
-        (now.wall <= majority.after(LEAD_MAX)).then(|| now.wall.min(majority))
+        (now.wall <= majority.after(CLOCK_LEAD_MAX)).then(|| now.wall.min(majority))
     }
 
     /// Whether `time` has come by the [agreed time](Self::agreed_time). Jobs ask this before they delete something
@@ -64,7 +65,7 @@ impl View {
 
     /// The time by the clocks of most nodes, or by this node's own, whichever is later. Decides whether a row is so old
     /// that its tombstone may have been collected: a node without a clock of its own starts with an old time.
-    pub fn by_most_clocks(&self, now: Now) -> Timestamp {
+    pub fn median_time(&self, now: Now) -> Timestamp {
         let others = self.peers.keys().filter_map(|node| self.read_clock(*node, now));
         let mut times: Vec<Timestamp> = others.chain([now.wall]).collect();
         times.sort_unstable();
@@ -83,6 +84,6 @@ impl View {
             return Some(now.wall);
         }
         let peer = self.peers.get(&node).filter(|peer| peer.up)?;
-        Some(peer.clock?.read(now.mono))
+        Some(peer.clock?.time_at(now.mono))
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::{Consistency, EncryptionKey, Hours, Pace};
+use super::{Consistency, DailyHours, EncryptionKey, Pace};
 use crate::acme::Authority;
 
 /// Settings of background work that can change at run time: see `job::variables`.
@@ -23,7 +23,7 @@ pub struct Tuning {
     /// The bytes per second that this node may send for repairs and rebalancing of other nodes.
     pub background_rate: Option<u64>,
     /// When that limit is lifted.
-    pub background_hours: Option<Hours>,
+    pub background_hours: Option<DailyHours>,
 }
 
 impl Default for Tuning {
@@ -43,7 +43,7 @@ impl Default for Tuning {
 
 /// The configuration of websites.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Web {
+pub struct WebConfig {
     /// `bucket.ROOT_DOMAIN` in a Host header selects a bucket's website. Lower case, without a leading dot.
     pub root_domain: Option<String>,
     /// The default index document of a website.
@@ -59,7 +59,7 @@ pub struct Ports {
     pub tls: Option<u16>,
 }
 
-impl Default for Web {
+impl Default for WebConfig {
     fn default() -> Self {
         Self { root_domain: None, index: "index.html".to_owned(), serve_stale: false }
     }
@@ -69,25 +69,25 @@ impl Default for Web {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resharding {
     /// A bucket moves once a node has this many of its objects or versions.
-    pub objects: u64,
+    pub objects_min: u64,
     /// The number of new shards: at most 256, one for each partition.
     pub shards: u16,
     /// Rows of each old shard in a slice. With 16 shards, 64 make slices of about 800 keys.
-    pub page: usize,
+    pub page_rows: usize,
     /// The time between two runs of the job.
     pub interval: Duration,
 }
 
 impl Resharding {
     /// The time from the moment that all nodes know of a move to its first slice.
-    pub fn notice(&self) -> Duration {
+    pub fn start_delay(&self) -> Duration {
         6 * self.interval
     }
 }
 
 impl Default for Resharding {
     fn default() -> Self {
-        Self { objects: 100_000, shards: 256, page: 64, interval: Duration::from_secs(10) }
+        Self { objects_min: 100_000, shards: 256, page_rows: 64, interval: Duration::from_secs(10) }
     }
 }
 
@@ -106,7 +106,7 @@ pub struct Config {
     pub signature_v2: bool,
     /// `bucket.ROOT_DOMAIN` in a Host header selects a bucket. Lower case, without a leading dot.
     pub root_domain: Option<String>,
-    pub web: Web,
+    pub web: WebConfig,
     /// The URL of the S3 API for clients, if the configuration names it.
     pub public_url: Option<String>,
     pub s3_ports: Ports,
@@ -150,7 +150,7 @@ pub struct Config {
     /// The cluster's keys for encrypted objects: the first encrypts, all decrypt.
     pub encryption_keys: Vec<EncryptionKey>,
     /// Where TLS certificates come from, if the cluster gets them by ACME.
-    pub authority: Option<Authority>,
+    pub acme: Option<Authority>,
     /// The names of the webhooks to which this node can deliver events.
     pub webhooks: Vec<String>,
 }
@@ -169,7 +169,7 @@ impl Default for Config {
             region_strict: false,
             signature_v2: true,
             root_domain: None,
-            web: Web::default(),
+            web: WebConfig::default(),
             public_url: None,
             s3_ports: Ports::default(),
             web_ports: Ports::default(),
@@ -193,7 +193,7 @@ impl Default for Config {
             allow_public_access: true,
             trusted_proxies: None,
             encryption_keys: Vec::new(),
-            authority: None,
+            acme: None,
             webhooks: Vec::new(),
         }
     }

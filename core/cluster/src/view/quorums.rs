@@ -20,13 +20,13 @@ pub struct Replicas<'a> {
     /// The members, nearest first.
     pub nodes: &'a [NodeId],
     /// The number of members before some were permanently lost.
-    pub(super) before: usize,
+    pub(super) original_len: usize,
     pub(super) mode: Consistency,
 }
 
 impl Replicas<'_> {
     pub fn read_quorum(&self) -> usize {
-        self.mode.quorums(self.nodes.len(), self.before).read
+        self.mode.quorums(self.nodes.len(), self.original_len).read
     }
 
     /// The number of replicas to ask so that one of them knows each write that a write quorum knows. A replica needs it
@@ -34,13 +34,13 @@ impl Replicas<'_> {
     /// later answers build on this one. If writes have no quorum either, a majority is the best that does not wait for
     /// all replicas.
     pub fn sync_quorum(&self) -> usize {
-        Consistency::Consistent.quorums(self.nodes.len(), self.before).read
+        Consistency::Consistent.quorums(self.nodes.len(), self.original_len).read
     }
 
     /// The number of equal answers which prove that a write quorum has what they agree on. With an even number of
     /// replicas, it is one more than a read quorum. In modes where reads may miss writes, it is no larger than a read
     /// quorum.
-    pub fn sure_quorum(&self) -> usize {
+    pub fn proof_quorum(&self) -> usize {
         match self.mode {
             Consistency::Consistent => self.write_quorum(),
             Consistency::Degraded | Consistency::Dangerous => self.read_quorum(),
@@ -48,7 +48,7 @@ impl Replicas<'_> {
     }
 
     pub fn write_quorum(&self) -> usize {
-        self.mode.quorums(self.nodes.len(), self.before).write
+        self.mode.quorums(self.nodes.len(), self.original_len).write
     }
 
     /// Whether these are the same nodes with the same quorums.

@@ -7,11 +7,11 @@ use hyper::body::{Body as _, Frame, Incoming};
 use mews_core::{
     daemon::chunker::Chunker,
     http::decode::BodyError,
-    http::limits::{Limits, Pace},
+    http::limits::{Limits, ProgressDeadline},
 };
 
 use crate::{
-    buffers::Client,
+    buffers::PoolClient,
     clock::Clock,
     runtime::{Deadline, Runtime},
 };
@@ -19,61 +19,69 @@ use crate::{
 pub struct IncomingBody<R: Runtime> {
     clock: Clock,
     body: Incoming,
-    pace: Pace,
+    pace: ProgressDeadline,
     deadline: Deadline<R>,
-    memory: Client,
+    memory: PoolClient,
     /// The longest unread rest that is read at the end, to keep the connection open.
-    drain: u64,
+    drain_max: u64,
 }
 
 impl<R: Runtime> IncomingBody<R> {
-    /// Blocks of the body use `memory`. An unread rest of at most `drain` bytes is read at the end.
-    pub fn new(clock: Clock, body: Incoming, limits: &Limits, memory: Client, drain: u64) -> Self {
-        let (pace, deadline) = (Pace::of_body(limits), Deadline::new(clock));
-        Self { clock, body, pace, deadline, memory, drain }
+    /// Blocks of the body use `memory`. An unread rest of at most `drain_max` bytes is read at the end.
+    pub fn new(
+        clock: Clock,
+        body: Incoming,
+        limits: &Limits,
+        memory: PoolClient,
+        drain_max: u64,
+    ) -> Self {
+        let (pace, deadline) = (ProgressDeadline::of_body(limits), Deadline::new(clock));
+        Self { clock, body, pace, deadline, memory, drain_max }
     }
 
     /// The next frame, or an error after the deadline.
-    async fn frame(&mut self) -> Option<Result<Frame<Bytes>, BodyError>> {
-        self.pace.wait(self.clock.mono());
+    async fn next_frame(&mut self) -> Option<Result<Frame<Bytes>, BodyError>> {
+        self.pace.resume(self.clock.mono());
         let until = self.pace.deadline().expect("waiting has just begun");
         let Self { body, memory, deadline, .. } = self;
         let frame = poll_fn(|cx| match Pin::new(&mut *body).poll_frame(cx) {
             Poll::Ready(frame) => {
-                Poll::Ready(frame.map(|frame| frame.map_err(|error| fault(&error))))
+                Poll::Ready(frame.map(|frame| frame.map_err(|error| to_body_error(&error))))
             }
             // Also closes a slow client while others wait for its memory.
-            Poll::Pending if memory.poll_closed(cx).is_ready() || deadline.is_over(cx, until) => {
+            Poll::Pending
+                if memory.poll_closed(cx).is_ready() || deadline.has_passed(cx, until) =>
+            {
                 Poll::Ready(Some(Err(BodyError::TimedOut)))
             }
             Poll::Pending => Poll::Pending,
         });
         let frame = frame.await?;
         let len = frame.as_ref().ok().and_then(|frame| frame.data_ref()).map_or(0, Bytes::len);
-        self.pace.progress(self.clock.mono(), len as u64);
-        self.memory.moved(len);
+        self.pace.record_progress(self.clock.mono(), len as u64);
+        self.memory.record_progress(len);
         Some(frame)
     }
 
-    pub fn memory(&self) -> &Client {
+    pub fn memory(&self) -> &PoolClient {
         &self.memory
     }
 
     /// Whether the body has been read to its end.
-    pub fn is_over(&self) -> bool {
+    pub fn is_at_end(&self) -> bool {
         self.body.is_end_stream()
     }
 
-    /// Passes the next bytes, the end or an error to `cutter`.
-    pub async fn feed(&mut self, cutter: &mut Chunker) {
-        match self.frame().await {
-            None => cutter.end(Vec::new()),
-            Some(Err(error)) => cutter.fail(error),
+    /// Passes the next bytes, the end or an error to `chunker`.
+    pub async fn feed_chunker(&mut self, chunker: &mut Chunker) {
+        match self.next_frame().await {
+            None => chunker.end(Vec::new()),
+            Some(Err(error)) => chunker.fail(error),
             Some(Ok(frame)) => match frame.into_data() {
                 Ok(data) => {
-                    cutter.feed(data);
-                    if self.is_over() {
-                        cutter.end(Vec::new());
+                    chunker.feed(data);
+                    if self.is_at_end() {
+                        chunker.end(Vec::new());
                     }
                 }
                 Err(frame) => {
@@ -81,7 +89,7 @@ impl<R: Runtime> IncomingBody<R> {
                     let trailers = trailers.iter();
                     let trailers = trailers
                         .map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec()));
-                    cutter.end(trailers.collect());
+                    chunker.end(trailers.collect());
                 }
             },
         }
@@ -89,9 +97,9 @@ impl<R: Runtime> IncomingBody<R> {
 
     /// Reads and drops the rest of the body after the request, if it is short. Then the connection can be used again.
     pub async fn drain(mut self) {
-        let mut left = self.drain;
+        let mut left = self.drain_max;
         while left > 0
-            && let Some(Ok(frame)) = self.frame().await
+            && let Some(Ok(frame)) = self.next_frame().await
         {
             left = left.saturating_sub(frame.data_ref().map_or(1, |data| data.len() as u64));
         }
@@ -99,7 +107,7 @@ impl<R: Runtime> IncomingBody<R> {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is not ours")]
-fn fault(error: &hyper::Error) -> BodyError {
+fn to_body_error(error: &hyper::Error) -> BodyError {
     let mut cause: Option<&(dyn Error + 'static)> = Some(error);
     while let Some(error) = cause {
         if let Some(error) = error.downcast_ref::<io::Error>() {

@@ -24,14 +24,14 @@ use tokio_rustls::{
     rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
 };
 
-use super::tls::cryptography;
-use crate::runtime::{Runtime, either, timeout};
+use super::tls::crypto_provider;
+use crate::runtime::{Runtime, race, timeout};
 
 /// The maximum length of a response's body. A longer one is an error.
-const BODY_MAX: usize = 1 << 20;
+const RESPONSE_BODY_MAX: usize = 1 << 20;
 
 /// How long a request may take, with its connection and its response.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why there is no response, for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,30 +45,30 @@ impl fmt::Display for ClientError {
 
 impl std::error::Error for ClientError {}
 
-fn failed(error: impl fmt::Display) -> ClientError {
+fn client_error(error: impl fmt::Display) -> ClientError {
     ClientError(error.to_string())
 }
 
 /// Trusts the certificates that the system trusts.
 #[derive(Clone)]
-pub struct Client {
+pub struct HttpClient {
     tls: TlsConnector,
 }
 
-impl Client {
+impl HttpClient {
     /// Reads the certificates of the system, or those that the environment variable `SSL_CERT_FILE` names.
     pub async fn new<R: Runtime>(runtime: &R) -> Result<Self, ClientError> {
-        let found = runtime.blocking(rustls_native_certs::load_native_certs).await;
-        let found = found.map_err(failed)?;
+        let found = runtime.run_blocking(rustls_native_certs::load_native_certs).await;
+        let found = found.map_err(client_error)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(found.certs);
         if roots.is_empty() {
-            return Err(failed(
+            return Err(client_error(
                 "the system trusts no certificates; install the package ca-certificates, or set SSL_CERT_FILE",
             ));
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(cryptography()));
-        let config = config.with_safe_default_protocol_versions().map_err(failed)?;
+        let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
+        let config = config.with_safe_default_protocol_versions().map_err(client_error)?;
         let config = config.with_root_certificates(roots).with_no_client_auth();
         Ok(Self { tls: Arc::new(config).into() })
     }
@@ -80,53 +80,56 @@ impl Client {
     ) -> Result<Response<Bytes>, ClientError> {
         let url = request.uri().clone();
         // The future is large: it contains the buffers of TLS.
-        let exchange = Box::pin(self.exchange::<R>(request));
-        let answer = timeout::<R, _>(PATIENCE, exchange).await;
-        let answer = answer.unwrap_or_else(|| Err(failed("no response in time")));
-        answer.map_err(|error| {
+        let exchange = Box::pin(self.connect_and_send::<R>(request));
+        let response = timeout::<R, _>(REQUEST_TIMEOUT, exchange).await;
+        let response = response.unwrap_or_else(|| Err(client_error("no response in time")));
+        response.map_err(|error| {
             // A path or a query may contain secrets.
             let at = url.authority().map(ToString::to_string).unwrap_or_default();
-            failed(format!("{at}: {error}"))
+            client_error(format!("{at}: {error}"))
         })
     }
 
-    async fn exchange<R: Runtime>(
+    async fn connect_and_send<R: Runtime>(
         &self,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, ClientError> {
         let url = request.uri();
         let is_secure = url.scheme_str() == Some("https");
-        let host = url.host().ok_or_else(|| failed("the URL has no host"))?.to_owned();
+        let host = url.host().ok_or_else(|| client_error("the URL has no host"))?.to_owned();
         let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let stream = R::connect(format!("{host}:{port}")).await.map_err(failed)?;
+        let stream = R::connect(format!("{host}:{port}")).await.map_err(client_error)?;
         if !is_secure {
-            return Box::pin(exchange(stream, request)).await;
+            return Box::pin(send_on_stream(stream, request)).await;
         }
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-        let stream = self.tls.connect(name.map_err(failed)?, TokioIo::new(stream)).await;
-        Box::pin(exchange(TokioIo::new(stream.map_err(failed)?), request)).await
+        let stream = self.tls.connect(name.map_err(client_error)?, TokioIo::new(stream)).await;
+        Box::pin(send_on_stream(TokioIo::new(stream.map_err(client_error)?), request)).await
     }
 }
 
-async fn exchange(
+async fn send_on_stream(
     stream: impl Read + Write + Unpin + Send + 'static,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, ClientError> {
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(failed)?;
+    let (mut sender, connection) = http1::handshake(stream).await.map_err(client_error)?;
     let (mut head, body) = request.into_parts();
     let host = head.uri.authority().map(|host| HeaderValue::from_str(host.as_str()));
-    let host = host.transpose().map_err(failed)?.ok_or_else(|| failed("the URL has no host"))?;
+    let host = host
+        .transpose()
+        .map_err(client_error)?
+        .ok_or_else(|| client_error("the URL has no host"))?;
     head.headers.insert(HOST, host);
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-    head.uri = path.parse::<Uri>().map_err(failed)?;
+    head.uri = path.parse::<Uri>().map_err(client_error)?;
     let answer = async {
-        let response = sender.send_request(Request::from_parts(head, Whole(Some(body)))).await;
-        let (head, mut body) = response.map_err(failed)?.into_parts();
+        let response = sender.send_request(Request::from_parts(head, FullBody(Some(body)))).await;
+        let (head, mut body) = response.map_err(client_error)?.into_parts();
         let mut bytes = BytesMut::new();
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            let Ok(piece) = frame.map_err(failed)?.into_data() else { continue };
-            if bytes.len() + piece.len() > BODY_MAX {
-                return Err(failed("the response is too long"));
+            let Ok(piece) = frame.map_err(client_error)?.into_data() else { continue };
+            if bytes.len() + piece.len() > RESPONSE_BODY_MAX {
+                return Err(client_error("the response is too long"));
             }
             bytes.extend_from_slice(&piece);
         }
@@ -137,12 +140,12 @@ async fn exchange(
         drop(connection.await);
         pending().await
     };
-    either(answer, driven).await
+    race(answer, driven).await
 }
 
-struct Whole(Option<Bytes>);
+struct FullBody(Option<Bytes>);
 
-impl Body for Whole {
+impl Body for FullBody {
     type Data = Bytes;
     type Error = Infallible;
 

@@ -14,60 +14,60 @@ use std::{
 
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use mews_core::{
-    http::limits::{Limits, Pace},
+    http::limits::{Limits, ProgressDeadline},
     time::Instant,
 };
 
-use super::tls::Stream;
+use super::tls::MaybeTlsStream;
 use crate::{
-    buffers::Client,
+    buffers::PoolClient,
     clock::Clock,
     runtime::{Deadline, Runtime, timeout},
 };
 
 /// Whether a connection waits for a request, and since when. Shared by its stream and its requests.
 #[derive(Clone)]
-pub struct Idle(Arc<Waiting>);
+pub struct IdleTracker(Arc<IdleState>);
 
-struct Waiting {
+struct IdleState {
     since: AtomicU64,
     /// Whether a part of the last response is unsent. hyper drops a response once it has buffered its last block.
     writing: AtomicBool,
 }
 
-impl Idle {
+impl IdleTracker {
     const BUSY: u64 = u64::MAX;
 
     /// A connection that waits for its first request.
-    pub fn since(now: Instant) -> Self {
+    pub fn new(now: Instant) -> Self {
         let (since, writing) = (AtomicU64::new(now.0), AtomicBool::new(false));
-        Self(Arc::new(Waiting { since, writing }))
+        Self(Arc::new(IdleState { since, writing }))
     }
 
     /// A request has arrived.
-    pub fn end(&self) {
+    pub fn mark_busy(&self) {
         self.0.since.store(Self::BUSY, Ordering::Relaxed);
     }
 
     /// The request was answered.
-    pub fn begin(&self, now: Instant) {
+    pub fn mark_idle(&self, now: Instant) {
         self.0.since.store(now.0, Ordering::Relaxed);
     }
 
     /// Records whether the stream currently accepts bytes.
-    fn write(&self, now: Instant, pending: bool) {
+    fn record_write(&self, now: Instant, pending: bool) {
         let waited = self.0.writing.swap(pending, Ordering::Relaxed);
         if waited && !pending && self.is_idle() {
-            self.begin(now);
+            self.mark_idle(now);
         }
     }
 
     /// Whether the connection waits for a request.
     pub fn is_idle(&self) -> bool {
-        self.get().is_some()
+        self.idle_since().is_some()
     }
 
-    fn get(&self) -> Option<Instant> {
+    fn idle_since(&self) -> Option<Instant> {
         match self.0.since.load(Ordering::Relaxed) {
             Self::BUSY => None,
             _ if self.0.writing.load(Ordering::Relaxed) => None,
@@ -78,37 +78,47 @@ impl Idle {
 
 /// A client's stream with deadlines for heads and writes. [`IncomingBody`](super::body::IncomingBody) has the deadline for
 /// bodies.
-pub struct Paced<R: Runtime> {
-    stream: Stream<R>,
+pub struct TimedStream<R: Runtime> {
+    stream: MaybeTlsStream<R>,
     clock: Clock,
     limits: Limits,
-    idle: Idle,
+    idle: IdleTracker,
     /// When the first bytes of the next head arrived, and the idle period that this ended.
-    head: Option<(Instant, Instant)>,
-    write: Pace,
+    head_start: Option<(Instant, Instant)>,
+    write_pace: ProgressDeadline,
     /// The memory of the responses.
-    memory: Client,
+    memory: PoolClient,
     read_deadline: Deadline<R>,
     write_deadline: Deadline<R>,
 }
 
-fn too_slow(what: &'static str) -> io::Error {
+fn timeout_error(what: &'static str) -> io::Error {
     io::Error::new(ErrorKind::TimedOut, what)
 }
 
-impl<R: Runtime> Paced<R> {
+impl<R: Runtime> TimedStream<R> {
     /// The service must keep `idle` up to date. Responses hold `memory`.
     pub fn new(
-        stream: Stream<R>,
+        stream: MaybeTlsStream<R>,
         clock: Clock,
         limits: &Limits,
-        idle: Idle,
-        memory: Client,
+        idle: IdleTracker,
+        memory: PoolClient,
     ) -> Self {
-        let write = Pace::of_write(limits);
+        let write_pace = ProgressDeadline::of_write(limits);
         let (read_deadline, write_deadline) = (Deadline::new(clock), Deadline::new(clock));
-        let (limits, head) = (*limits, None);
-        Self { stream, clock, limits, idle, head, write, memory, read_deadline, write_deadline }
+        let (limits, head_start) = (*limits, None);
+        Self {
+            stream,
+            clock,
+            limits,
+            idle,
+            head_start,
+            write_pace,
+            memory,
+            read_deadline,
+            write_deadline,
+        }
     }
 
     pub async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
@@ -123,8 +133,8 @@ impl<R: Runtime> Paced<R> {
 
     /// Closes the sending side and reads the rest of the input, within bounds. Otherwise a reset could destroy the last
     /// response before the client reads it.
-    pub async fn linger(mut self) {
-        let patience = self.limits.linger;
+    pub async fn close_lingering(mut self) {
+        let limit = self.limits.linger_timeout;
         let read = async {
             poll_fn(|cx| Pin::new(&mut self.stream).poll_shutdown(cx)).await?;
             let mut left = self.limits.linger_bytes;
@@ -139,13 +149,13 @@ impl<R: Runtime> Paced<R> {
             }
             Ok::<(), io::Error>(())
         };
-        if let Some(Err(error)) = timeout::<R, _>(patience, read).await {
+        if let Some(Err(error)) = timeout::<R, _>(limit, read).await {
             log::trace!("lingering close: {error}");
         }
     }
 
     /// Shuts an idle connection down (TLS `close_notify`), if that is possible without waiting.
-    pub async fn end(mut self) {
+    pub async fn close_idle(mut self) {
         poll_fn(|cx| {
             drop(Pin::new(&mut self.stream).poll_shutdown(cx));
             Poll::Ready(())
@@ -155,33 +165,36 @@ impl<R: Runtime> Paced<R> {
 
     /// The deadline for the next request.
     fn head_deadline(&self) -> Option<Instant> {
-        let since = self.idle.get()?;
-        Some(match self.head {
-            Some((first, awaited)) if awaited == since => first.after(self.limits.head),
-            _ => since.after(self.limits.idle),
+        let since = self.idle.idle_since()?;
+        Some(match self.head_start {
+            Some((first, idle_since)) if idle_since == since => {
+                first.after(self.limits.head_timeout)
+            }
+            _ => since.after(self.limits.idle_timeout),
         })
     }
 
     /// Records the progress of a write, or fails after the deadline.
-    fn written(
+    fn track_write(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         let now = self.clock.mono();
-        self.idle.write(now, written.is_pending());
+        self.idle.record_write(now, written.is_pending());
         match &written {
             Poll::Ready(Ok(n)) => {
-                self.write.progress(now, *n as u64);
-                self.memory.moved(*n);
+                self.write_pace.record_progress(now, *n as u64);
+                self.memory.record_progress(*n);
             }
             Poll::Ready(Err(_)) => {}
             Poll::Pending => {
-                self.write.wait(now);
-                let until = self.write.deadline().expect("waiting has begun");
-                if self.memory.poll_closed(cx).is_ready() || self.write_deadline.is_over(cx, until)
+                self.write_pace.resume(now);
+                let until = self.write_pace.deadline().expect("waiting has begun");
+                if self.memory.poll_closed(cx).is_ready()
+                    || self.write_deadline.has_passed(cx, until)
                 {
-                    return Poll::Ready(Err(too_slow("the client reads too slowly")));
+                    return Poll::Ready(Err(timeout_error("the client reads too slowly")));
                 }
             }
         }
@@ -189,7 +202,7 @@ impl<R: Runtime> Paced<R> {
     }
 }
 
-impl<R: Runtime> Read for Paced<R> {
+impl<R: Runtime> Read for TimedStream<R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -197,30 +210,30 @@ impl<R: Runtime> Read for Paced<R> {
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         if read.is_ready() {
-            if let Some(since) = self.idle.get()
-                && self.head.is_none_or(|(_, awaited)| awaited != since)
+            if let Some(since) = self.idle.idle_since()
+                && self.head_start.is_none_or(|(_, idle_since)| idle_since != since)
             {
-                self.head = Some((self.clock.mono(), since));
+                self.head_start = Some((self.clock.mono(), since));
             }
             return read;
         }
         if let Some(until) = self.head_deadline()
-            && self.read_deadline.is_over(cx, until)
+            && self.read_deadline.has_passed(cx, until)
         {
-            return Poll::Ready(Err(too_slow("timed out waiting for a request")));
+            return Poll::Ready(Err(timeout_error("timed out waiting for a request")));
         }
         Poll::Pending
     }
 }
 
-impl<R: Runtime> Write for Paced<R> {
+impl<R: Runtime> Write for TimedStream<R> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.written(cx, written)
+        self.track_write(cx, written)
     }
 
     fn poll_write_vectored(
@@ -229,7 +242,7 @@ impl<R: Runtime> Write for Paced<R> {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.written(cx, written)
+        self.track_write(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -238,12 +251,12 @@ impl<R: Runtime> Write for Paced<R> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        if let Stream::Plain(_) = self.stream {
+        if let MaybeTlsStream::Plain(_) = self.stream {
             return flushed;
         }
         // TLS may still have bytes that it has accepted.
         let flushed = flushed.map_ok(|()| 0);
-        self.written(cx, flushed).map_ok(drop)
+        self.track_write(cx, flushed).map_ok(drop)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -256,13 +269,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_idle_once_the_client_has_its_answer() {
-        let idle = Idle::since(Instant(0));
-        idle.end();
-        idle.write(Instant(1), true);
-        idle.begin(Instant(2));
+    fn connection_is_idle_only_after_response_is_fully_written() {
+        let idle = IdleTracker::new(Instant(0));
+        idle.mark_busy();
+        idle.record_write(Instant(1), true);
+        idle.mark_idle(Instant(2));
         assert!(!idle.is_idle(), "hyper has the last block, and the client not all of it");
-        idle.write(Instant(9), false);
-        assert_eq!(idle.get(), Some(Instant(9)));
+        idle.record_write(Instant(9), false);
+        assert_eq!(idle.idle_since(), Some(Instant(9)));
     }
 }

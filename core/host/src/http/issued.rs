@@ -10,7 +10,7 @@ use std::{
 use mews_core::{
     acme::{Certificate, Method},
     daemon::setup::Setup,
-    domain::certificate::{CERTIFICATES, ORDERS, OrderState, read, row_key},
+    domain::certificate::{CERTIFICATE_PREFIX, ORDER_PREFIX, OrderState, decode_value, row_key},
     effect::PeerError,
     store::{Read, Table, redb::Db},
     time::Timestamp,
@@ -26,53 +26,58 @@ use tokio_rustls::rustls::{
 };
 
 use super::{
-    certificates::certified,
-    tls::{cryptography, server},
+    certificates::parse_certified_key,
+    tls::{build_server_config, crypto_provider},
 };
 use crate::rows;
 
 /// The ALPN protocol of the TLS-ALPN-01 challenge (RFC 8737).
-pub const PROTOCOL: &[u8] = b"acme-tls/1";
+pub const ACME_ALPN: &[u8] = b"acme-tls/1";
 
 /// The maximum number of parsed certificates, of some 10 KB each.
 const PARSED_MAX: usize = 1000;
 
 /// The certificates in the database. Each handshake reads its row, so a new one is in use at once.
-pub struct Issued {
+pub struct AcmeCertificates {
     db: Arc<Db>,
     /// The domain for clients that name none, or an unknown one.
-    default: Option<String>,
+    default_domain: Option<String>,
     /// Saves the time for parsing: the certificate of each domain, and its text.
     parsed: Mutex<BTreeMap<String, (String, Arc<CertifiedKey>)>>,
 }
 
-impl Issued {
+impl AcmeCertificates {
     pub fn new(db: Arc<Db>, setup: &Setup) -> Self {
-        let authority = setup.config.authority.as_ref();
-        let default = authority.and_then(|authority| authority.domains.first().cloned());
-        Self { db, default, parsed: Mutex::default() }
+        let authority = setup.config.acme.as_ref();
+        let default_domain = authority.and_then(|authority| authority.domains.first().cloned());
+        Self { db, default_domain, parsed: Mutex::default() }
     }
 
-    fn row<T: DeserializeOwned>(&self, prefix: &str, name: &str) -> Result<Option<T>, PeerError> {
+    fn read_row<T: DeserializeOwned>(
+        &self,
+        prefix: &str,
+        name: &str,
+    ) -> Result<Option<T>, PeerError> {
         let keys = vec![(Table::Setting, row_key(prefix, name))];
         let value = rows::read(&self.db, &Read::Get(keys))?.into_values().pop().flatten();
-        read(value.as_deref())
+        decode_value(value.as_deref())
     }
 
-    pub fn has(&self, name: &str) -> bool {
-        self.find(name).is_some()
+    pub fn has_certificate(&self, name: &str) -> bool {
+        self.find_certificate(name).is_some()
     }
 
-    fn find(&self, name: &str) -> Option<Arc<CertifiedKey>> {
-        let found = self.row::<Certificate>(CERTIFICATES, name).unwrap_or_else(|error| {
-            log::error!("cannot read the TLS certificate {name}: {error}");
-            None
-        })?;
+    fn find_certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        let found =
+            self.read_row::<Certificate>(CERTIFICATE_PREFIX, name).unwrap_or_else(|error| {
+                log::error!("cannot read the TLS certificate {name}: {error}");
+                None
+            })?;
         let mut parsed = self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, key)) = parsed.get(name).filter(|(chain, _)| *chain == found.chain) {
             return Some(Arc::clone(key));
         }
-        let key = match certified(&found.chain, &found.key) {
+        let key = match parse_certified_key(&found.chain, &found.key) {
             Ok((key, _)) => key,
             Err(error) => {
                 log::error!("cannot use the TLS certificate {name}: {error}");
@@ -87,10 +92,15 @@ impl Issued {
     }
 
     /// For a TLS-ALPN-01 challenge: a certificate that contains the hash of the key authorization.
-    pub fn challenge(&self, name: Option<&str>, now: Timestamp) -> io::Result<Arc<ServerConfig>> {
+    pub fn build_challenge_config(
+        &self,
+        name: Option<&str>,
+        now: Timestamp,
+    ) -> io::Result<Arc<ServerConfig>> {
         let name = name.unwrap_or_default();
-        let order = self.row::<OrderState>(ORDERS, name).map_err(io::Error::other)?;
-        let challenge = order.as_ref().and_then(|order| order.pending(Method::TlsAlpn, now));
+        let order = self.read_row::<OrderState>(ORDER_PREFIX, name).map_err(io::Error::other)?;
+        let challenge =
+            order.as_ref().and_then(|order| order.pending_challenge(Method::TlsAlpn, now));
         let challenge = challenge.ok_or_else(|| {
             let reason = format!("no certificate is being ordered for {name:?}");
             io::Error::new(ErrorKind::NotFound, reason)
@@ -104,23 +114,25 @@ impl Issued {
         };
         let (certificate, key) = signed().map_err(io::Error::other)?;
         let key = PrivateKeyDer::try_from(key).map_err(io::Error::other)?;
-        let key = cryptography().key_provider.load_private_key(key).map_err(io::Error::other)?;
+        let key = crypto_provider().key_provider.load_private_key(key).map_err(io::Error::other)?;
         // Without the usual checks: rustls does not know the extension.
         let key = CertifiedKey::new(vec![certificate], key);
         log::debug!("answering a challenge for {name}");
-        server(Arc::new(SingleCertAndKey::from(key)), PROTOCOL).map_err(io::Error::other)
+        build_server_config(Arc::new(SingleCertAndKey::from(key)), ACME_ALPN)
+            .map_err(io::Error::other)
     }
 }
 
-impl fmt::Debug for Issued {
+impl fmt::Debug for AcmeCertificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Issued").field("default", &self.default).finish_non_exhaustive()
+        f.debug_struct("Issued").field("default", &self.default_domain).finish_non_exhaustive()
     }
 }
 
-impl ResolvesServerCert for Issued {
+impl ResolvesServerCert for AcmeCertificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let named = hello.server_name().and_then(|name| self.find(&name.to_ascii_lowercase()));
-        named.or_else(|| self.find(self.default.as_deref()?))
+        let named =
+            hello.server_name().and_then(|name| self.find_certificate(&name.to_ascii_lowercase()));
+        named.or_else(|| self.find_certificate(self.default_domain.as_deref()?))
     }
 }

@@ -21,7 +21,7 @@ use mews_core::{
     daemon::texts,
     http::{
         RequestHead, ResponseHead,
-        check::{Framing, Meta, Parsed, Version, check},
+        check::{Framing, ParsedHead, RequestMeta, Version, check_head},
         limits::Limits,
         reject::Reject,
     },
@@ -29,48 +29,54 @@ use mews_core::{
 };
 use tokio::sync::oneshot;
 
-use super::{IncomingBody, io::Idle};
+use super::{IncomingBody, io::IdleTracker};
 use crate::{
     body_reader::BodyReader,
-    buffers::Duplex,
-    client::{Admission, Answer, AnswerBody, Client},
+    buffers::ConnectionMemory,
+    client::{ConnectionSlot, RequestClient, TaskResponse, TaskResponseBody},
     host::Host,
     runtime::Runtime,
 };
 
 /// Serves the requests of one connection.
-pub struct Requests<R: Runtime> {
+pub struct RequestService<R: Runtime> {
     pub host: Arc<Host<R>>,
     pub api: Api,
     pub limits: Limits,
     /// Shared with the tasks: a connection counts as open until all its requests have ended.
-    pub admission: Arc<Admission>,
+    pub slot: Arc<ConnectionSlot>,
     /// Shared with the stream.
-    pub idle: Idle,
+    pub idle: IdleTracker,
     /// The memory for bodies.
-    pub memory: Duplex,
+    pub memory: ConnectionMemory,
     pub peer: String,
     /// Whether the connection uses TLS.
     pub is_secure: bool,
 }
 
-impl<R: Runtime> Service<Request<Incoming>> for Requests<R> {
-    type Response = Response<Outgoing<R>>;
+impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
+    type Response = Response<OutgoingBody<R>>;
     type Error = Infallible;
-    type Future = Waiting<R>;
+    type Future = ResponseFuture<R>;
 
-    fn call(&self, request: Request<Incoming>) -> Waiting<R> {
-        self.idle.end();
-        let (host, admission) = (Arc::clone(&self.host), Arc::clone(&self.admission));
-        let busy = Busy { host, admission, idle: self.idle.clone() };
+    fn call(&self, request: Request<Incoming>) -> ResponseFuture<R> {
+        self.idle.mark_busy();
+        let (host, slot) = (Arc::clone(&self.host), Arc::clone(&self.slot));
+        let busy = BusyGuard { host, slot, idle: self.idle.clone() };
         let (parts, body) = request.into_parts();
-        let checked = self.check(&parts);
-        let fields = emptied(parts.headers);
+        let checked = self.check_head(&parts);
+        let spare_headers = recycle_headers(parts.headers);
         let (head, meta) = match checked {
             Ok(checked) => checked,
             Err(reject) => {
-                let (answer, busy) = (Err(reject), Some(busy));
-                return Waiting { busy, answer, serving: None, drains: false, fields };
+                let (response, busy) = (Err(reject), Some(busy));
+                return ResponseFuture {
+                    busy,
+                    response,
+                    serving: None,
+                    drains: false,
+                    spare_headers,
+                };
             }
         };
         // Reading a short rest of a body keeps the connection open. A body that the client has not begun to send is not
@@ -80,27 +86,35 @@ impl<R: Runtime> Service<Request<Incoming>> for Requests<R> {
             Framing::Length(len) if len <= self.limits.drain_bytes => len,
             Framing::None | Framing::Length(_) | Framing::Chunked => 0,
         };
-        let (reply, answer) = oneshot::channel();
-        let Duplex { up, down } = self.memory.clone();
-        let body = IncomingBody::new(self.host.clock, body, &self.limits, up, drain);
-        let pump = BodyReader::new(Arc::clone(&self.host), body);
-        let client = Client::new(reply, pump, down, Arc::clone(&self.admission));
+        let (reply, response) = oneshot::channel();
+        let ConnectionMemory { upload, download } = self.memory.clone();
+        let body = IncomingBody::new(self.host.clock, body, &self.limits, upload, drain);
+        let body_reader = BodyReader::new(Arc::clone(&self.host), body);
+        let client = RequestClient::new(reply, body_reader, download, Arc::clone(&self.slot));
         let (host, api) = (Arc::clone(&self.host), self.api);
-        let serving = Some(Box::pin(async move { host.serve(api, head, client).await }) as Serving);
-        Waiting { busy: Some(busy), answer: Ok(answer), serving, drains: drain > 0, fields }
+        let serving =
+            Some(Box::pin(async move { host.serve_request(api, head, client).await })
+                as RequestFuture);
+        ResponseFuture {
+            busy: Some(busy),
+            response: Ok(response),
+            serving,
+            drains: drain > 0,
+            spare_headers,
+        }
     }
 }
 
-impl<R: Runtime> Requests<R> {
-    fn check(&self, parts: &Parts) -> Result<(RequestHead, Meta), Reject> {
+impl<R: Runtime> RequestService<R> {
+    fn check_head(&self, parts: &Parts) -> Result<(RequestHead, RequestMeta), Reject> {
         // All values are parts of one buffer.
         let values: Vec<&[u8]> = parts.headers.values().map(HeaderValue::as_bytes).collect();
         let mut values = Bytes::from(values.concat());
         let field = |(name, value): (&HeaderName, &HeaderValue)| {
             (name.as_str().to_owned(), values.split_to(value.len()))
         };
-        let target = target(&parts.uri);
-        check(Parsed {
+        let target = request_target(&parts.uri);
+        check_head(ParsedHead {
             method: parts.method.as_str(),
             target: target.as_bytes(),
             version: match parts.version {
@@ -115,10 +129,10 @@ impl<R: Runtime> Requests<R> {
 }
 
 /// An empty map, with the memory of this one if it has a usual size. An idle connection keeps that memory.
-fn emptied(mut fields: HeaderMap) -> HeaderMap {
+fn recycle_headers(mut fields: HeaderMap) -> HeaderMap {
     /// The capacity for a request of an SDK: about 2.5 KiB.
-    const USUAL: usize = 24;
-    if fields.capacity() > USUAL {
+    const USUAL_CAPACITY: usize = 24;
+    if fields.capacity() > USUAL_CAPACITY {
         return HeaderMap::new();
     }
     fields.clear();
@@ -126,7 +140,7 @@ fn emptied(mut fields: HeaderMap) -> HeaderMap {
 }
 
 /// The request target as sent, as far as hyper preserves it.
-fn target(uri: &Uri) -> std::borrow::Cow<'_, str> {
+fn request_target(uri: &Uri) -> std::borrow::Cow<'_, str> {
     match uri.path_and_query() {
         Some(path) if uri.scheme().is_none() => path.as_str().into(),
         _ => uri.to_string().into(),
@@ -134,36 +148,36 @@ fn target(uri: &Uri) -> std::borrow::Cow<'_, str> {
 }
 
 /// The work for a request.
-type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+type RequestFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-pub struct Waiting<R: Runtime> {
-    busy: Option<Busy<R>>,
-    answer: Result<oneshot::Receiver<Answer>, Reject>,
+pub struct ResponseFuture<R: Runtime> {
+    busy: Option<BusyGuard<R>>,
+    response: Result<oneshot::Receiver<TaskResponse>, Reject>,
     /// The work, until it has begun.
-    serving: Option<Serving>,
+    serving: Option<RequestFuture>,
     /// Whether an unread rest of the request's body is read at the end.
     drains: bool,
     /// The request's emptied map. The response reuses its memory, and hyper then reuses it for the next request.
-    fields: HeaderMap,
+    spare_headers: HeaderMap,
 }
 
 /// Held from a request's arrival until its response is written. Then the connection waits for the next request.
-struct Busy<R: Runtime> {
+struct BusyGuard<R: Runtime> {
     host: Arc<Host<R>>,
-    admission: Arc<Admission>,
-    idle: Idle,
+    slot: Arc<ConnectionSlot>,
+    idle: IdleTracker,
 }
 
-impl<R: Runtime> Drop for Busy<R> {
+impl<R: Runtime> Drop for BusyGuard<R> {
     fn drop(&mut self) {
-        self.idle.begin(self.host.clock.mono());
+        self.idle.mark_idle(self.host.clock.mono());
     }
 }
 
-impl<R: Runtime> Waiting<R> {
+impl<R: Runtime> ResponseFuture<R> {
     /// Begins the work in the connection's own task. Requests that find all they need in memory end here. The others go
     /// on in a task of their own, to their end, even if the client disconnects.
-    fn begin(&mut self, cx: &mut Context<'_>) {
+    fn start_serving(&mut self, cx: &mut Context<'_>) {
         let Some(mut serving) = self.serving.take() else { return };
         // After a panic, which is logged already, the task sends no response.
         let begun = catch_unwind(AssertUnwindSafe(|| serving.as_mut().poll(cx)));
@@ -173,41 +187,42 @@ impl<R: Runtime> Waiting<R> {
     }
 }
 
-impl<R: Runtime> Future for Waiting<R> {
-    type Output = Result<Response<Outgoing<R>>, Infallible>;
+impl<R: Runtime> Future for ResponseFuture<R> {
+    type Output = Result<Response<OutgoingBody<R>>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.begin(cx);
-        let answer = match &mut self.answer {
+        self.start_serving(cx);
+        let answer = match &mut self.response {
             Ok(answer) => ready!(Pin::new(answer).poll(cx)).ok(),
-            Err(reject) => Some(refusal(*reject)),
+            Err(reject) => Some(reject_response(*reject)),
         };
         let busy = self.busy.take().expect("polled after its end");
         // A task that ends without a response has panicked.
-        let answer = answer.unwrap_or_else(|| refusal(texts::BROKEN));
-        let fields = std::mem::take(&mut self.fields);
-        Poll::Ready(Ok(response(answer, self.drains, busy, fields)))
+        let answer = answer.unwrap_or_else(|| reject_response(texts::INTERNAL_ERROR));
+        let fields = std::mem::take(&mut self.spare_headers);
+        Poll::Ready(Ok(to_hyper_response(answer, self.drains, busy, fields)))
     }
 }
 
-fn refusal(reject: Reject) -> Answer {
+fn reject_response(reject: Reject) -> TaskResponse {
     let (head, body) = reject.response();
-    Answer { head, body: AnswerBody::Full(body), is_read: false }
+    TaskResponse { head, body: TaskResponseBody::Full(body), is_request_read: false }
 }
 
-fn response<R: Runtime>(
-    answer: Answer,
+fn to_hyper_response<R: Runtime>(
+    answer: TaskResponse,
     drains: bool,
-    busy: Busy<R>,
+    busy: BusyGuard<R>,
     mut fields: HeaderMap,
-) -> Response<Outgoing<R>> {
-    let Answer { head: ResponseHead { status, headers, len }, body, is_read } = answer;
+) -> Response<OutgoingBody<R>> {
+    let TaskResponse { head: ResponseHead { status, headers, len }, body, is_request_read } =
+        answer;
     if status < 400 {
-        busy.admission.entry.prove();
+        busy.slot.unproven.mark_proven();
     }
-    let mut response = Response::new(Outgoing { body, left: len, _busy: busy });
-    if let AnswerBody::Full(bytes) = &response.body().body {
-        response.body_mut().left = bytes.len() as u64;
+    let mut response = Response::new(OutgoingBody { body, remaining: len, _busy: busy });
+    if let TaskResponseBody::Full(bytes) = &response.body().body {
+        response.body_mut().remaining = bytes.len() as u64;
     }
     *response.status_mut() =
         StatusCode::from_u16(status).expect("the core uses statuses that exist");
@@ -223,7 +238,7 @@ fn response<R: Runtime>(
         fields.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
     }
     // The connection can be reused only after the request's body was read.
-    if !is_read && !drains {
+    if !is_request_read && !drains {
         fields.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     *response.headers_mut() = fields;
@@ -231,11 +246,11 @@ fn response<R: Runtime>(
 }
 
 /// A response's body for hyper.
-pub struct Outgoing<R: Runtime> {
-    body: AnswerBody,
+pub struct OutgoingBody<R: Runtime> {
+    body: TaskResponseBody,
     /// Bytes still to come.
-    left: u64,
-    _busy: Busy<R>,
+    remaining: u64,
+    _busy: BusyGuard<R>,
 }
 
 /// The task ended before its body did, or sent more than it had declared. The connection is closed.
@@ -250,7 +265,7 @@ impl std::fmt::Display for WrongLength {
 
 impl std::error::Error for WrongLength {}
 
-impl<R: Runtime> Body for Outgoing<R> {
+impl<R: Runtime> Body for OutgoingBody<R> {
     type Data = Bytes;
     type Error = WrongLength;
 
@@ -258,16 +273,16 @@ impl<R: Runtime> Body for Outgoing<R> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, WrongLength>>> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             return Poll::Ready(None);
         }
         let piece = match &mut self.body {
-            AnswerBody::Full(bytes) => Some(std::mem::take(bytes)),
-            AnswerBody::Stream(pieces) => ready!(pieces.poll_recv(cx)),
+            TaskResponseBody::Full(bytes) => Some(std::mem::take(bytes)),
+            TaskResponseBody::Stream(pieces) => ready!(pieces.poll_recv(cx)),
         };
         Poll::Ready(Some(match piece {
-            Some(piece) if piece.len() as u64 <= self.left => {
-                self.left -= piece.len() as u64;
+            Some(piece) if piece.len() as u64 <= self.remaining => {
+                self.remaining -= piece.len() as u64;
                 Ok(Frame::data(piece))
             }
             Some(_) | None => Err(WrongLength),
@@ -275,10 +290,10 @@ impl<R: Runtime> Body for Outgoing<R> {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.left == 0
+        self.remaining == 0
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left)
+        SizeHint::with_exact(self.remaining)
     }
 }

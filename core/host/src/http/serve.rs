@@ -12,8 +12,8 @@ use std::{
 use hyper::server::conn::http1;
 use mews_core::{
     daemon::{
-        buffers::{self, UNSENT},
-        setup::unproven,
+        buffers::{self, UNSENT_BYTES_MAX},
+        setup::max_unproven,
         texts,
     },
     http::{limits::Limits, reject::Reject},
@@ -22,45 +22,45 @@ use mews_core::{
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::{
-    io::{Idle, Paced},
-    request::Requests,
-    tls::{NoTls, Stream, Tls},
+    io::{IdleTracker, TimedStream},
+    request::RequestService,
+    tls::{MaybeTlsStream, TlsAcceptError, TlsAcceptor},
 };
 use crate::{
-    client::Admission,
+    client::ConnectionSlot,
     host::Host,
     machine,
-    runtime::{Runtime, either, timeout},
-    unproven::Entrance,
+    runtime::{Runtime, race, timeout},
+    unproven::UnprovenLimiter,
 };
 
 /// Concurrent refusals. Beyond that, connections are closed without a response.
-const REFUSALS: usize = 64;
+const REFUSALS_MAX: usize = 64;
 
 /// The interval between checks whether the node is ready to serve.
-const READY: Duration = Duration::from_millis(20);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a connection that was opened after the stop may wait with its request.
-const LATE: Duration = Duration::from_secs(1);
+const LATE_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves one API.
 pub struct Server<R: Runtime> {
     pub host: Arc<Host<R>>,
     pub api: Api,
     pub limits: Limits,
-    pub connections: usize,
+    pub max_connections: usize,
     /// `None` for plain HTTP.
-    pub tls: Option<Arc<Tls>>,
+    pub tls: Option<Arc<TlsAcceptor>>,
 }
 
-struct Places {
+struct ConnectionLimits {
     open: Arc<Semaphore>,
     refusals: Arc<Semaphore>,
-    unproven: Entrance<Arc<Notify>>,
+    unproven: UnprovenLimiter<Arc<Notify>>,
 }
 
 impl<R: Runtime> Server<R> {
-    /// Serves until `stop` becomes true, and gives requests in flight `patience` to finish. Returns the number of
+    /// Serves until `stop` becomes true, and gives requests in flight `grace_period` to finish. Returns the number of
     /// connections that were cut off.
     ///
     /// The port is closed last. While requests are in flight, each new connection gets one response.
@@ -68,79 +68,83 @@ impl<R: Runtime> Server<R> {
         self: Arc<Self>,
         listener: R::Listener,
         mut stop: watch::Receiver<bool>,
-        patience: Duration,
+        grace_period: Duration,
     ) -> usize {
-        let places = Places {
-            open: Arc::new(Semaphore::new(self.connections)),
-            refusals: Arc::new(Semaphore::new(REFUSALS)),
-            unproven: Entrance::new(unproven(self.connections)),
+        let limits = ConnectionLimits {
+            open: Arc::new(Semaphore::new(self.max_connections)),
+            refusals: Arc::new(Semaphore::new(REFUSALS_MAX)),
+            unproven: UnprovenLimiter::new(max_unproven(self.max_connections)),
         };
         let stopping = stop.clone();
         let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
         let (open, mut closed) = mpsc::channel(1);
         let serving = async {
-            self.ready().await;
-            self.accept(&listener, &places, open, &stopping).await;
+            self.wait_until_ready().await;
+            self.accept_connections(&listener, &limits, open, &stopping).await;
         };
-        either(stopped, serving).await;
-        let left = || self.connections - places.open.available_permits();
-        log::info!("{}", texts::stopping(self.api, left()));
-        let end = Instant::now() + patience;
+        race(stopped, serving).await;
+        let count_open = || self.max_connections - limits.open.available_permits();
+        log::info!("{}", texts::stopping_message(self.api, count_open()));
+        let end = Instant::now() + grace_period;
         let (late, mut late_closed) = mpsc::channel(1);
         let ended = async {
             closed.recv().await;
         };
-        let long = R::sleep_until(end - patience / 2);
-        either(ended, either(long, self.accept(&listener, &places, late, &stopping))).await;
+        let half_time = R::sleep_until(end - grace_period / 2);
+        race(ended, race(half_time, self.accept_connections(&listener, &limits, late, &stopping)))
+            .await;
         drop(listener);
         let ended = async {
             closed.recv().await;
             late_closed.recv().await;
         };
         // The connections that are left are counted.
-        either(ended, R::sleep_until(end)).await;
-        left()
+        race(ended, R::sleep_until(end)).await;
+        count_open()
     }
 
     /// Waits until clients may be served. The Admin API serves at once, because the node may wait for an operator.
-    async fn ready(&self) {
+    async fn wait_until_ready(&self) {
         let is_ready = || {
             let now = self.host.clock.now();
             self.api == Api::Admin || self.host.with_node(|node| node.is_ready(now))
         };
         while !is_ready() {
-            R::sleep_until(Instant::now() + READY).await;
+            R::sleep_until(Instant::now() + READY_POLL_INTERVAL).await;
         }
     }
 
     /// Accepts and serves until it is dropped.
-    async fn accept(
+    async fn accept_connections(
         self: &Arc<Self>,
         listener: &R::Listener,
-        places: &Places,
+        limits: &ConnectionLimits,
         open: mpsc::Sender<Infallible>,
         stop: &watch::Receiver<bool>,
     ) {
         loop {
             match R::accept(listener).await {
-                Ok((stream, peer)) => match Arc::clone(&places.open).try_acquire_owned() {
+                Ok((stream, peer)) => match Arc::clone(&limits.open).try_acquire_owned() {
                     Ok(permit) => {
                         let close = Arc::new(Notify::new());
-                        let (entry, oldest) = places.unproven.enter(peer.ip(), Arc::clone(&close));
+                        let (unproven, oldest) =
+                            limits.unproven.admit(peer.ip(), Arc::clone(&close));
                         if let Some(oldest) = oldest {
-                            self.host.with_node(|node| node.crowded(self.api));
+                            self.host.with_node(|node| node.record_api_overload(self.api));
                             oldest.notify_one();
                         }
                         let _open = open.clone();
-                        let admission = Admission { entry, close, _permit: permit, _open };
+                        let slot = ConnectionSlot { unproven, close, _permit: permit, _open };
                         let server = Arc::clone(self);
-                        let connection = server.connection(stream, peer, admission, stop.clone());
+                        let connection = server.serve_connection(stream, peer, slot, stop.clone());
                         self.host.runtime.spawn_connection(connection);
                     }
                     Err(_) => {
-                        self.host.with_node(|node| node.crowded(self.api));
-                        if let Ok(permit) = Arc::clone(&places.refusals).try_acquire_owned() {
-                            self.host.runtime.spawn(Arc::clone(self).refuse(stream, permit));
+                        self.host.with_node(|node| node.record_api_overload(self.api));
+                        if let Ok(permit) = Arc::clone(&limits.refusals).try_acquire_owned() {
+                            self.host
+                                .runtime
+                                .spawn(Arc::clone(self).refuse_connection(stream, permit));
                         }
                     }
                 },
@@ -154,69 +158,80 @@ impl<R: Runtime> Server<R> {
         }
     }
 
-    async fn refuse(self: Arc<Self>, stream: R::Stream, _permit: OwnedSemaphorePermit) {
+    async fn refuse_connection(self: Arc<Self>, stream: R::Stream, _permit: OwnedSemaphorePermit) {
         // A handshake would cost more than a connection that is served.
         if self.tls.is_none() {
-            self.answer(stream, texts::CROWDED).await;
+            self.send_rejection(stream, texts::TOO_MANY_CONNECTIONS).await;
         }
     }
 
     /// Answers a connection without reading its request, and closes it.
-    async fn answer(&self, stream: R::Stream, reject: Reject) {
+    async fn send_rejection(&self, stream: R::Stream, reject: Reject) {
         let clock = self.host.clock;
-        let (idle, memory) = (Idle::since(clock.mono()), self.host.blocks.client().down);
-        let mut stream = Paced::<R>::new(Stream::Plain(stream), clock, &self.limits, idle, memory);
+        let (idle, memory) =
+            (IdleTracker::new(clock.mono()), self.host.blocks.new_connection_memory().download);
+        let mut stream =
+            TimedStream::<R>::new(MaybeTlsStream::Plain(stream), clock, &self.limits, idle, memory);
         let refusal = reject.to_wire();
-        let written = timeout::<R, _>(self.limits.linger, stream.write_all(&refusal)).await;
+        let written = timeout::<R, _>(self.limits.linger_timeout, stream.write_all(&refusal)).await;
         if let Some(Ok(())) = written {
-            stream.linger().await;
+            stream.close_lingering().await;
         }
     }
 
     fn prepare_socket(&self, stream: &R::Stream, peer: SocketAddr) -> std::io::Result<()> {
-        let socket = R::socket(stream);
+        let socket = R::socket_fd(stream);
         let is_uplink_slow = || {
             self.host.with_node(|node| {
-                node.view().peers.values().any(|peer| peer.slow.outgoing.is_some())
+                node.view().peers.values().any(|peer| peer.slow_rates.outgoing.is_some())
             })
         };
         if buffers::is_nearby(peer.ip()) && is_uplink_slow() {
-            socket2::SockRef::from(&socket).set_recv_buffer_size(buffers::UNREAD_ON_SLOW_UPLINK)?;
+            socket2::SockRef::from(&socket)
+                .set_recv_buffer_size(buffers::SLOW_UPLINK_RECV_BUFFER)?;
         }
-        machine::prepare(&socket, UNSENT)
+        machine::configure_socket(&socket, UNSENT_BYTES_MAX)
     }
 
-    async fn connection(
+    async fn serve_connection(
         self: Arc<Self>,
         stream: R::Stream,
         peer: SocketAddr,
-        admission: Admission,
+        slot: ConnectionSlot,
         mut stop: watch::Receiver<bool>,
     ) {
         if let Err(error) = self.prepare_socket(&stream, peer) {
             log::debug!("{peer}: {error}");
             return;
         }
-        let close = Arc::clone(&admission.close);
+        let close = Arc::clone(&slot.close);
         // Rare steps are boxed, because a future is as large as its largest step for its whole life.
         let stream = match &self.tls {
-            None => Stream::Plain(stream),
-            Some(tls) => match Box::pin(self.secure(tls, stream, peer, &close, &mut stop)).await {
-                Some(stream) => stream,
-                None => return,
-            },
+            None => MaybeTlsStream::Plain(stream),
+            Some(tls) => {
+                match Box::pin(self.accept_tls(tls, stream, peer, &close, &mut stop)).await {
+                    Some(stream) => stream,
+                    None => return,
+                }
+            }
         };
         let clock = self.host.clock;
-        let idle = Idle::since(clock.mono());
+        let idle = IdleTracker::new(clock.mono());
         // A connection opened after the stop gets one response.
         let is_late = *stop.borrow();
-        let memory = self.host.blocks.client();
-        let io = Paced::<R>::new(stream, clock, &self.limits, idle.clone(), memory.down.clone());
-        let requests = Requests {
+        let memory = self.host.blocks.new_connection_memory();
+        let io = TimedStream::<R>::new(
+            stream,
+            clock,
+            &self.limits,
+            idle.clone(),
+            memory.download.clone(),
+        );
+        let requests = RequestService {
             host: Arc::clone(&self.host),
             api: self.api,
             limits: self.limits,
-            admission: Arc::new(admission),
+            slot: Arc::new(slot),
             idle: idle.clone(),
             memory,
             peer: peer.to_string(),
@@ -232,66 +247,68 @@ impl<R: Runtime> Server<R> {
             .serve_connection(io, requests);
         let stopping = async {
             match is_late {
-                true => R::sleep_until(Instant::now() + LATE).await,
+                true => R::sleep_until(Instant::now() + LATE_REQUEST_TIMEOUT).await,
                 false => drop(stop.wait_for(|stop| *stop).await),
             }
-            Event::Stop
+            ConnectionEvent::Stop
         };
         let closing = async {
             close.notified().await;
-            Event::Close
+            ConnectionEvent::Close
         };
         // Polled in this order, so that requests from before the stop are served.
-        let served = async { Event::End(serve(&mut connection).await) };
-        let result = match either(served, either(closing, stopping)).await {
-            Event::End(result) => result,
-            Event::Close => {
+        let served = async { ConnectionEvent::End(serve_requests(&mut connection).await) };
+        let result = match race(served, race(closing, stopping)).await {
+            ConnectionEvent::End(result) => result,
+            ConnectionEvent::Close => {
                 log::debug!("{peer}: closed an unused connection, because there are too many");
                 return;
             }
-            Event::Stop if idle.is_idle() => return connection.into_parts().io.end().await,
-            Event::Stop => {
+            ConnectionEvent::Stop if idle.is_idle() => {
+                return connection.into_parts().io.close_idle().await;
+            }
+            ConnectionEvent::Stop => {
                 Pin::new(&mut connection).graceful_shutdown();
-                serve(&mut connection).await
+                serve_requests(&mut connection).await
             }
         };
         if let Err(error) = result {
             log::debug!("{peer}: {error}");
         }
-        Box::pin(connection.into_parts().io.linger()).await;
+        Box::pin(connection.into_parts().io.close_lingering()).await;
     }
 }
 
 impl<R: Runtime> Server<R> {
     /// `None` if the handshake fails, if the connection is evicted for a newer one, or at a stop.
-    async fn secure(
+    async fn accept_tls(
         &self,
-        tls: &Tls,
+        tls: &TlsAcceptor,
         stream: R::Stream,
         peer: SocketAddr,
         close: &Notify,
         stop: &mut watch::Receiver<bool>,
-    ) -> Option<Stream<R>> {
-        let secured = timeout::<R, _>(self.limits.head, tls.accept(&self.host, stream));
+    ) -> Option<MaybeTlsStream<R>> {
+        let secured = timeout::<R, _>(self.limits.head_timeout, tls.accept(&self.host, stream));
         let closing = async {
             close.notified().await;
             None
         };
         let stopping = async {
             drop(stop.wait_for(|stop| *stop).await);
-            R::sleep_until(Instant::now() + LATE).await;
+            R::sleep_until(Instant::now() + LATE_REQUEST_TIMEOUT).await;
             None
         };
-        match either(secured, either(closing, stopping)).await {
+        match race(secured, race(closing, stopping)).await {
             Some(Ok(stream)) => return Some(stream),
-            Some(Err(NoTls::Plain(stream))) => {
+            Some(Err(TlsAcceptError::Plain(stream))) => {
                 log::debug!("{peer}: a request without TLS");
-                self.answer(stream, texts::NEEDS_TLS).await;
+                self.send_rejection(stream, texts::NEEDS_TLS).await;
             }
-            Some(Err(NoTls::Checked)) => {
+            Some(Err(TlsAcceptError::AcmeChallenge)) => {
                 log::info!("{peer} has checked a domain for a certificate")
             }
-            Some(Err(NoTls::Failed(error))) => log::debug!("{peer}: no TLS: {error}"),
+            Some(Err(TlsAcceptError::Failed(error))) => log::debug!("{peer}: no TLS: {error}"),
             None => log::debug!("{peer}: closed before the end of the TLS handshake"),
         }
         None
@@ -299,15 +316,15 @@ impl<R: Runtime> Server<R> {
 }
 
 /// What ends the wait of a connection.
-enum Event {
+enum ConnectionEvent {
     End(hyper::Result<()>),
     Close,
     Stop,
 }
 
 /// Serves the requests of a connection and leaves its socket open.
-async fn serve<R: Runtime>(
-    connection: &mut http1::Connection<Paced<R>, Requests<R>>,
+async fn serve_requests<R: Runtime>(
+    connection: &mut http1::Connection<TimedStream<R>, RequestService<R>>,
 ) -> hyper::Result<()> {
     poll_fn(|cx| connection.poll_without_shutdown(cx)).await
 }

@@ -22,27 +22,27 @@ use tokio_rustls::{
 };
 
 use super::{
-    certificates::Certificates,
-    issued::{self, Issued},
+    certificates::FileCertificate,
+    issued::{self, AcmeCertificates},
 };
 use crate::{host::Host, runtime::Runtime};
 
-const LOOK: Duration = Duration::from_millis(100);
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The first byte of each TLS connection: the type of a record with a handshake.
-const HANDSHAKE: u8 = 22;
+const HANDSHAKE_RECORD: u8 = 22;
 
 #[expect(deprecated, reason = "the other provider needs a C toolchain for each target")]
-pub fn cryptography() -> CryptoProvider {
+pub fn crypto_provider() -> CryptoProvider {
     provider::default_provider()
 }
 
 /// The TLS settings of a server whose certificates come from `resolver`.
-pub fn server(
+pub fn build_server_config(
     resolver: Arc<dyn ResolvesServerCert>,
     protocol: &[u8],
 ) -> Result<Arc<ServerConfig>, Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::new(cryptography()));
+    let builder = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
     let builder = builder.with_safe_default_protocol_versions()?;
     let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
     config.alpn_protocols = vec![protocol.to_vec()];
@@ -50,38 +50,38 @@ pub fn server(
 }
 
 /// Accepts TLS connections.
-pub struct Tls {
+pub struct TlsAcceptor {
     config: Arc<ServerConfig>,
     /// The certificates by ACME, unless there are files.
-    issued: Option<Arc<Issued>>,
+    acme: Option<Arc<AcmeCertificates>>,
 }
 
 /// Why a connection has no TLS.
-pub enum NoTls<R: Runtime> {
+pub enum TlsAcceptError<R: Runtime> {
     /// The client has sent something else. Its connection is still open, and the first byte is read.
     Plain(R::Stream),
     /// The connection was a TLS-ALPN-01 challenge, which ends with the handshake.
-    Checked,
+    AcmeChallenge,
     Failed(io::Error),
 }
 
-impl Tls {
+impl TlsAcceptor {
     /// With the certificate in `files`, or else with those of the cluster.
     pub fn new<R: Runtime>(
         host: &Host<R>,
         setup: &Setup,
-        files: Option<Arc<Certificates>>,
+        files: Option<Arc<FileCertificate>>,
     ) -> Result<Arc<Self>, StartupError> {
-        let (resolver, issued): (Arc<dyn ResolvesServerCert>, _) = match files {
+        let (resolver, acme): (Arc<dyn ResolvesServerCert>, _) = match files {
             Some(files) => (files, None),
             None => {
-                let issued = Arc::new(Issued::new(Arc::clone(&host.db), setup));
-                (Arc::<Issued>::clone(&issued), Some(issued))
+                let acme = Arc::new(AcmeCertificates::new(Arc::clone(&host.db), setup));
+                (Arc::<AcmeCertificates>::clone(&acme), Some(acme))
             }
         };
-        let config = server(resolver, b"http/1.1");
+        let config = build_server_config(resolver, b"http/1.1");
         let config = config.map_err(|error| StartupError::System { reason: error.to_string() })?;
-        Ok(Arc::new(Self { config, issued }))
+        Ok(Arc::new(Self { config, acme }))
     }
 
     /// Performs the handshake.
@@ -89,53 +89,58 @@ impl Tls {
         &self,
         host: &Arc<Host<R>>,
         stream: R::Stream,
-    ) -> Result<Stream<R>, NoTls<R>> {
-        let stream = TokioIo::new(Opening { stream, is_tls: false });
+    ) -> Result<MaybeTlsStream<R>, TlsAcceptError<R>> {
+        let stream = TokioIo::new(TlsSniffer { stream, is_tls: false });
         let mut acceptor = LazyConfigAcceptor::new(Acceptor::default(), stream);
         let start = match (&mut acceptor).await {
             Ok(start) => start,
             Err(error) if error.get_ref().is_some_and(|error| error.is::<NotTls>()) => {
                 let opening = acceptor.take_io().map(TokioIo::into_inner);
-                return Err(opening.map_or(NoTls::Failed(error), |it| NoTls::Plain(it.stream)));
+                return Err(opening
+                    .map_or(TlsAcceptError::Failed(error), |it| TlsAcceptError::Plain(it.stream)));
             }
-            Err(error) => return Err(NoTls::Failed(error)),
+            Err(error) => return Err(TlsAcceptError::Failed(error)),
         };
         let mut config = Arc::clone(&self.config);
-        if let Some(issued) = &self.issued {
+        if let Some(issued) = &self.acme {
             let hello = start.client_hello();
             let name = hello.server_name().map(str::to_ascii_lowercase);
-            let is_check =
-                hello.alpn().into_iter().flatten().any(|protocol| protocol == issued::PROTOCOL);
-            if is_check {
+            let is_challenge =
+                hello.alpn().into_iter().flatten().any(|protocol| protocol == issued::ACME_ALPN);
+            if is_challenge {
                 config = issued
-                    .challenge(name.as_deref(), host.clock.now().wall)
-                    .map_err(NoTls::Failed)?;
-                start.into_stream(config).await.map_err(NoTls::Failed)?;
-                return Err(NoTls::Checked);
+                    .build_challenge_config(name.as_deref(), host.clock.now().wall)
+                    .map_err(TlsAcceptError::Failed)?;
+                start.into_stream(config).await.map_err(TlsAcceptError::Failed)?;
+                return Err(TlsAcceptError::AcmeChallenge);
             }
             if let Some(name) = name {
                 wait_for_certificate(host, issued, &name).await;
             }
         }
-        let stream = start.into_stream(config).await.map_err(NoTls::Failed)?;
-        Ok(Stream::Secure(Box::new(TokioIo::new(stream))))
+        let stream = start.into_stream(config).await.map_err(TlsAcceptError::Failed)?;
+        Ok(MaybeTlsStream::Secure(Box::new(TokioIo::new(stream))))
     }
 }
 
 /// Waits for the first certificate of a domain, while one is being ordered. The caller has a limit for the handshake.
-async fn wait_for_certificate<R: Runtime>(host: &Arc<Host<R>>, issued: &Issued, name: &str) {
+async fn wait_for_certificate<R: Runtime>(
+    host: &Arc<Host<R>>,
+    issued: &AcmeCertificates,
+    name: &str,
+) {
     let now = host.clock.now();
-    if issued.has(name) || !host.with_node(|node| node.want_certificate(now, name)) {
+    if issued.has_certificate(name) || !host.with_node(|node| node.request_certificate(now, name)) {
         return;
     }
-    host.nudge.notify_one();
-    while host.with_node(|node| node.is_certificate_wanted(name)) && !issued.has(name) {
-        R::sleep_until(Instant::now() + LOOK).await;
+    host.wake_node.notify_one();
+    while host.with_node(|node| node.is_certificate_wanted(name)) && !issued.has_certificate(name) {
+        R::sleep_until(Instant::now() + CERTIFICATE_POLL_INTERVAL).await;
     }
 }
 
 /// A client's stream that fails if its first byte is not one of TLS.
-pub struct Opening<S> {
+pub struct TlsSniffer<S> {
     stream: S,
     is_tls: bool,
 }
@@ -151,7 +156,7 @@ impl std::fmt::Display for NotTls {
 
 impl std::error::Error for NotTls {}
 
-impl<S: Read + Unpin> Read for Opening<S> {
+impl<S: Read + Unpin> Read for TlsSniffer<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -165,9 +170,9 @@ impl<S: Read + Unpin> Read for Opening<S> {
         ready!(Pin::new(&mut self.stream).poll_read(cx, read.unfilled()))?;
         match read.filled() {
             [] => {}
-            [HANDSHAKE] => {
+            [HANDSHAKE_RECORD] => {
                 self.is_tls = true;
-                buffer.put_slice(&[HANDSHAKE]);
+                buffer.put_slice(&[HANDSHAKE_RECORD]);
             }
             _ => return Poll::Ready(Err(io::Error::new(ErrorKind::InvalidData, NotTls))),
         }
@@ -175,7 +180,7 @@ impl<S: Read + Unpin> Read for Opening<S> {
     }
 }
 
-impl<S: Write + Unpin> Write for Opening<S> {
+impl<S: Write + Unpin> Write for TlsSniffer<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -205,12 +210,12 @@ impl<S: Write + Unpin> Write for Opening<S> {
     }
 }
 
-type Secure<R> = TokioIo<TlsStream<TokioIo<Opening<<R as Runtime>::Stream>>>>;
+type SecureStream<R> = TokioIo<TlsStream<TokioIo<TlsSniffer<<R as Runtime>::Stream>>>>;
 
 /// A connection, with or without TLS.
-pub enum Stream<R: Runtime> {
+pub enum MaybeTlsStream<R: Runtime> {
     Plain(R::Stream),
-    Secure(Box<Secure<R>>),
+    Secure(Box<SecureStream<R>>),
 }
 
 macro_rules! each {
@@ -228,7 +233,7 @@ macro_rules! each {
     };
 }
 
-impl<R: Runtime> Read for Stream<R> {
+impl<R: Runtime> Read for MaybeTlsStream<R> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -238,7 +243,7 @@ impl<R: Runtime> Read for Stream<R> {
     }
 }
 
-impl<R: Runtime> Write for Stream<R> {
+impl<R: Runtime> Write for MaybeTlsStream<R> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -26,26 +26,26 @@ use tokio_rustls::{
     rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
 };
 
-use super::tls::cryptography;
+use super::tls::crypto_provider;
 use crate::runtime::{Runtime, timeout};
 
 /// The time for a delivery, connection included. A replica's turn to deliver ends later than that.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest response that is read to its end, so that its connection can be used again.
 const RESPONSE_MAX: usize = 64 << 10;
 
 /// Idle connections for each webhook: as many as there are concurrent deliveries.
-const IDLE_MAX: usize = 16;
+const IDLE_CONNECTIONS_MAX: usize = 16;
 
 /// The webhooks of this node.
 pub struct Webhooks {
-    all: BTreeMap<String, Target>,
+    targets: BTreeMap<String, WebhookTarget>,
     /// Only if one of them uses TLS.
     tls: Option<TlsConnector>,
 }
 
-struct Target {
+struct WebhookTarget {
     webhook: Webhook,
     idle: Mutex<Vec<SendRequest<String>>>,
 }
@@ -54,12 +54,15 @@ impl Webhooks {
     /// Reads the certificates that the system trusts, if a webhook needs them.
     pub fn open(webhooks: &[Webhook]) -> Result<Self, StartupError> {
         let is_secure = webhooks.iter().any(|webhook| webhook.url.is_secure);
-        let tls = is_secure.then(connector).transpose();
+        let tls = is_secure.then(build_tls_connector).transpose();
         let all = webhooks.iter().map(|webhook| {
-            let target = Target { webhook: webhook.clone(), idle: Mutex::default() };
+            let target = WebhookTarget { webhook: webhook.clone(), idle: Mutex::default() };
             (webhook.name.clone(), target)
         });
-        Ok(Self { all: all.collect(), tls: tls.map_err(|reason| StartupError::System { reason })? })
+        Ok(Self {
+            targets: all.collect(),
+            tls: tls.map_err(|reason| StartupError::System { reason })?,
+        })
     }
 
     /// Sends a JSON document. Returns the status of the response.
@@ -69,16 +72,17 @@ impl Webhooks {
         name: &str,
         document: String,
     ) -> Result<u16, String> {
-        let Some(target) = self.all.get(name) else {
+        let Some(target) = self.targets.get(name) else {
             return Err("it is not in the configuration of this node".to_owned());
         };
-        let answer = timeout::<R, _>(PATIENCE, target.post(runtime, self.tls.as_ref(), document));
-        let late = || Err(format!("it did not answer within {} s", PATIENCE.as_secs()));
+        let answer =
+            timeout::<R, _>(DELIVERY_TIMEOUT, target.post(runtime, self.tls.as_ref(), document));
+        let late = || Err(format!("it did not answer within {} s", DELIVERY_TIMEOUT.as_secs()));
         answer.await.unwrap_or_else(late)
     }
 }
 
-impl Target {
+impl WebhookTarget {
     async fn post<R: Runtime>(
         &self,
         runtime: &R,
@@ -91,9 +95,9 @@ impl Target {
             let is_reused = reused.is_some();
             let mut connection = match reused {
                 Some(connection) => connection,
-                None => connect(runtime, &self.webhook.url, tls).await?,
+                None => open_connection(runtime, &self.webhook.url, tls).await?,
             };
-            let request = self.request(document.clone())?;
+            let request = self.build_request(document.clone())?;
             let response = match connection.send_request(request).await {
                 Ok(response) => response,
                 // The server may have closed it while it was idle.
@@ -101,9 +105,9 @@ impl Target {
                 Err(error) => return Err(error.to_string()),
             };
             let status = response.status().as_u16();
-            if is_short(response.into_body()).await {
+            if drain_short_body(response.into_body()).await {
                 let mut idle = idle();
-                if idle.len() < IDLE_MAX {
+                if idle.len() < IDLE_CONNECTIONS_MAX {
                     idle.push(connection);
                 }
             }
@@ -111,7 +115,7 @@ impl Target {
         }
     }
 
-    fn request(&self, document: String) -> Result<Request<String>, String> {
+    fn build_request(&self, document: String) -> Result<Request<String>, String> {
         let Webhook { url, authorization, .. } = &self.webhook;
         let mut request = Request::post(&url.target)
             .header(header::HOST, &url.authority)
@@ -124,7 +128,7 @@ impl Target {
     }
 }
 
-async fn connect<R: Runtime>(
+async fn open_connection<R: Runtime>(
     runtime: &R,
     url: &Url,
     tls: Option<&TlsConnector>,
@@ -135,15 +139,15 @@ async fn connect<R: Runtime>(
     let failed = |error: &dyn std::fmt::Display| format!("cannot connect to {address}: {error}");
     let stream = R::connect(address.clone()).await.map_err(|error| failed(&error))?;
     let Some(tls) = tls.filter(|_| url.is_secure) else {
-        return begin(runtime, stream).await.map_err(|error| failed(&error));
+        return start_http(runtime, stream).await.map_err(|error| failed(&error));
     };
     let name = ServerName::try_from(host.clone()).map_err(|error| failed(&error))?;
     let secure = tls.connect(name, TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
-    begin(runtime, TokioIo::new(secure)).await.map_err(|error| failed(&error))
+    start_http(runtime, TokioIo::new(secure)).await.map_err(|error| failed(&error))
 }
 
 /// Begins HTTP on a new connection, which then lives as long as its requests.
-async fn begin<R: Runtime>(
+async fn start_http<R: Runtime>(
     runtime: &R,
     stream: impl Read + Write + Unpin + Send + 'static,
 ) -> hyper::Result<SendRequest<String>> {
@@ -157,7 +161,7 @@ async fn begin<R: Runtime>(
 }
 
 /// Reads a response to its end, unless it is long or broken off.
-async fn is_short(mut body: Incoming) -> bool {
+async fn drain_short_body(mut body: Incoming) -> bool {
     let mut read = 0;
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
         let Ok(frame) = frame else { return false };
@@ -169,7 +173,7 @@ async fn is_short(mut body: Incoming) -> bool {
     true
 }
 
-fn connector() -> Result<TlsConnector, String> {
+fn build_tls_connector() -> Result<TlsConnector, String> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(found.certs);
@@ -179,7 +183,7 @@ fn connector() -> Result<TlsConnector, String> {
             "no trusted certificates for webhooks with https: {reason}. Install ca-certificates, or set SSL_CERT_FILE to a PEM file"
         ));
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
     let builder =
         builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())

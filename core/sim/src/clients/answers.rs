@@ -4,58 +4,63 @@ use std::collections::BTreeMap;
 
 use mews_core::s3::digest;
 
-use super::{Clients, EXPIRING, Part, Pending, SOURCES, Upload};
+use super::{COPY_SOURCES, Clients, EXPIRING_PREFIX, OpenUpload, PendingRequest, PlannedPart};
 use crate::{
-    client::{BYTES, COPY, ClientRequest, Slice, bytes, cut, len, texts},
+    client::{
+        COPY_HEADER, ClientRequest, ContentSlice, ORIGIN_HEADER, concat_slices, cut_slices,
+        total_len, xml_texts,
+    },
     counter,
-    history::{Listed, Seen, Step, Tick},
-    host::Received,
+    history::{KeyStep, ListingEntry, SeenWrites, Tick},
+    host::HttpResponse,
 };
 
 impl Clients {
     /// Handles the answer to a request, or its broken connection. Returns the client.
-    pub fn answered(&mut self, request: u64, received: Option<Received>) -> Option<u64> {
+    pub fn handle_response(&mut self, request: u64, response: Option<HttpResponse>) -> Option<u64> {
         let pending = self.pending.remove(&request)?;
         let client = pending.client;
-        let Some(received) = received else {
-            if !pending.disturbed {
-                self.wrong.push(format!("{:?} was never answered", pending.ask));
+        let Some(response) = response else {
+            if !pending.may_break {
+                self.errors.push(format!("{:?} was never answered", pending.s3_op));
             }
             // Other clients or jobs have to clean up its open upload.
             self.uploads.remove(&client);
             return Some(client);
         };
-        let status = received.head.status;
+        let status = response.head.status;
         // A success may turn into an error after the head was sent.
         let failed = status / 100 == 2
-            && received.body.starts_with(b"<?xml")
-            && String::from_utf8_lossy(&received.body).contains("<Error>");
+            && response.body.starts_with(b"<?xml")
+            && String::from_utf8_lossy(&response.body).contains("<Error>");
         if status >= 500 || failed {
             // Other writers may keep a conditional write from learning its outcome.
             let contended = matches!(
-                pending.ask,
-                ClientRequest::PutNew(..) | ClientRequest::Increment(_) | ClientRequest::Hold(..)
-            ) || (self.habits.holds
-                && matches!(pending.ask, ClientRequest::DeleteVersion(..)));
-            let says = |words| String::from_utf8_lossy(&received.body).contains(words);
+                pending.s3_op,
+                ClientRequest::PutIfAbsent(..)
+                    | ClientRequest::Increment(_)
+                    | ClientRequest::SetLegalHold(..)
+            ) || (self.workload.legal_holds
+                && matches!(pending.s3_op, ClientRequest::DeleteVersion(..)));
+            let body_has = |words| String::from_utf8_lossy(&response.body).contains(words);
             let contended = contended
-                || (self.habits.null_versions && says("has just been changed"))
-                || (self.habits.twice_every > 0 && says("Too many concurrent writes"));
-            if (status == 503 || failed) && (pending.hindered || contended) {
+                || (self.workload.null_versions && body_has("has just been changed"))
+                || (self.workload.duplicate_every > 0 && body_has("Too many concurrent writes"));
+            if (status == 503 || failed) && (pending.may_get_503 || contended) {
                 self.unavailable += 1;
                 // The operation may still have taken effect.
                 self.uploads.remove(&client);
-            } else if !pending.disturbed {
-                let text = String::from_utf8_lossy(&received.body).into_owned();
-                let ask = &pending.ask;
-                self.wrong
-                    .push(format!("request {request}: {ask:?} was answered {status}: {text}"));
+            } else if !pending.may_break {
+                let text = String::from_utf8_lossy(&response.body).into_owned();
+                let s3_op = &pending.s3_op;
+                self.errors
+                    .push(format!("request {request}: {s3_op:?} was answered {status}: {text}"));
             }
             return Some(client);
         }
         let ends_upload =
-            matches!(pending.ask, ClientRequest::Complete(..) | ClientRequest::Abort(..));
-        let shares_upload = ends_upload && pending.has_twin;
+            matches!(pending.s3_op, ClientRequest::Complete(..) | ClientRequest::Abort(..));
+        let shares_upload = ends_upload && pending.has_duplicate;
         let is_second = !self.uploads.contains_key(&client);
         if shares_upload
             && (status == 200 && is_second
@@ -65,168 +70,194 @@ impl Clients {
             return Some(client);
         }
         if status / 100 == 2
-            && self.habits.events
+            && self.workload.events
             && !shares_upload
-            && self.is_reported(&pending.ask)
-            && let Some(id) = received.header("x-amz-request-id")
+            && self.emits_event(&pending.s3_op)
+            && let Some(id) = response.header("x-amz-request-id")
         {
-            self.acknowledged.insert(id, format!("{:?}", pending.ask));
+            self.acknowledged.insert(id, format!("{:?}", pending.s3_op));
         }
         let now = self.history.tick();
         let is_lasting = !self.history.degraded;
-        self.history.tags.answered(request, status / 100 == 2, is_lasting, now);
+        self.history.tags.record_response(request, status / 100 == 2, is_lasting, now);
         for write in &pending.writes {
             if status / 100 == 2 {
-                self.history.succeeded(write);
+                self.history.record_success(write);
             } else {
-                self.history.refused(write);
+                self.history.record_refusal(write);
             }
         }
-        if let Err(wrong) = self.judge(request, &pending, &received) {
-            self.wrong.push(format!("request {request}: {wrong}"));
+        if let Err(error) = self.check_response(request, &pending, &response) {
+            self.errors.push(format!("request {request}: {error}"));
         }
         Some(client)
     }
 
     /// Checks the answer to a request of no particular client against the model.
-    pub fn look(&mut self, ask: ClientRequest, began: Tick, received: &Received) {
-        let (disturbed, hindered, writes) = (false, false, Vec::new());
-        let least = self.counter.least();
-        let pending =
-            Pending { client: 0, ask, began, least, writes, has_twin: false, disturbed, hindered };
-        if let Err(wrong) = self.judge(0, &pending, received) {
-            self.wrong.push(format!("in the end: {wrong}"));
+    pub fn check_final_read(&mut self, s3_op: ClientRequest, began: Tick, response: &HttpResponse) {
+        let (may_break, may_get_503, writes) = (false, false, Vec::new());
+        let counter_min = self.counter.lower_bound();
+        let pending = PendingRequest {
+            client: 0,
+            s3_op,
+            began,
+            counter_min,
+            writes,
+            has_duplicate: false,
+            may_break,
+            may_get_503,
+        };
+        if let Err(error) = self.check_response(0, &pending, response) {
+            self.errors.push(format!("in the end: {error}"));
         }
     }
 
     /// Checks a single answer, and records what it shows of each key: see
-    /// [`History::wrong`](crate::history::History::wrong).
-    fn judge(
+    /// [`KeyHistory::find_violations`](crate::history::KeyHistory::find_violations).
+    fn check_response(
         &mut self,
         request: u64,
-        pending: &Pending,
-        received: &Received,
+        pending: &PendingRequest,
+        response: &HttpResponse,
     ) -> Result<(), String> {
-        let Pending { client, ask, began, least, .. } = pending;
-        let status = received.head.status;
+        let PendingRequest { client, s3_op, began, counter_min, .. } = pending;
+        let status = response.head.status;
         let unexpected = || {
-            let text = String::from_utf8_lossy(&received.body);
-            Err(format!("{ask:?} was answered {status}: {text}"))
+            let text = String::from_utf8_lossy(&response.body);
+            Err(format!("{s3_op:?} was answered {status}: {text}"))
         };
-        if let Some(id) = received.header("x-amz-version-id").filter(|id| id != "null")
-            && let Some(key) = self.brings(request, ask)
+        if let Some(id) = response.header("x-amz-version-id").filter(|id| id != "null")
+            && let Some(key) = self.find_written_key(request, s3_op)
         {
             let ended = self.history.tick();
-            self.versions.wrote(id, &key, request, *began, ended);
+            self.versions.record_write(id, &key, request, *began, ended);
         }
-        match (ask, status) {
-            (ClientRequest::Version(_, id), 200 | 404) => {
-                let is_whole = status == 404 || received.complete;
-                let brought = if status == 200 {
-                    Some(self.shown(pending, received).map_err(|why| format!("{ask:?} {why}"))?)
+        match (s3_op, status) {
+            (ClientRequest::GetVersion(_, id), 200 | 404) => {
+                let is_whole = status == 404 || response.complete;
+                let origin = if status == 200 {
+                    Some(
+                        self.identify_writes(pending, response)
+                            .map_err(|error| format!("{s3_op:?} {error}"))?,
+                    )
                 } else {
                     None
                 };
                 if is_whole && !self.history.degraded {
-                    self.versions.read(id, *began, brought.map(|seen| seen.bytes))?;
+                    self.versions.check_read(id, *began, origin.map(|seen| seen.origin))?;
                 }
             }
             (ClientRequest::DeleteVersion(_, id), 204) => {
                 if !self.history.degraded {
                     let ended = self.history.tick();
-                    self.versions.deleted(id, ended)?;
+                    self.versions.record_deletion(id, ended)?;
                 }
             }
-            (ClientRequest::DeleteVersion(..), 403) if self.habits.holds => {}
-            (ClientRequest::Hold(_, id, begins), 200) => {
+            (ClientRequest::DeleteVersion(..), 403) if self.workload.legal_holds => {}
+            (ClientRequest::SetLegalHold(_, id, begins), 200) => {
                 if !self.history.degraded {
-                    self.versions.held(id, *begins, *began)?;
+                    self.versions.record_legal_hold(id, *begins, *began)?;
                 }
             }
-            (ClientRequest::Hold(..), 404) => {}
-            (ClientRequest::Increment(_), 200 | 404 | 412) => self.counter.answered(status == 200),
+            (ClientRequest::SetLegalHold(..), 404) => {}
+            (ClientRequest::Increment(_), 200 | 404 | 412) => {
+                self.counter.record_increment(status == 200)
+            }
             (ClientRequest::ReadCounter, 200 | 404) => {
-                if !self.history.degraded && (status == 404 || received.complete) {
-                    let body = Some(&received.body[..]).filter(|_| status == 200);
-                    self.counter.shown(*client, *least, body)?;
+                if !self.history.degraded && (status == 404 || response.complete) {
+                    let body = Some(&response.body[..]).filter(|_| status == 200);
+                    self.counter.check_read(*client, *counter_min, body)?;
                 }
             }
-            (ClientRequest::Versions, 200) => {
-                let body = String::from_utf8_lossy(&received.body);
-                if texts(&body, "IsTruncated") != ["true"] && !self.history.degraded {
-                    self.versions.listed(&texts(&body, "VersionId"))?;
+            (ClientRequest::ListVersions, 200) => {
+                let body = String::from_utf8_lossy(&response.body);
+                if xml_texts(&body, "IsTruncated") != ["true"] && !self.history.degraded {
+                    self.versions.check_listing(&xml_texts(&body, "VersionId"))?;
                 }
             }
-            (ClientRequest::PutNew(key, _), 412) => self.history.saw(key, *began, Step::Exists),
+            (ClientRequest::PutIfAbsent(key, _), 412) => {
+                self.history.record_read(key, *began, KeyStep::Exists)
+            }
             (
                 ClientRequest::Put(..)
-                | ClientRequest::PutNew(..)
+                | ClientRequest::PutIfAbsent(..)
                 | ClientRequest::PutTagged(..)
-                | ClientRequest::Tag(..)
-                | ClientRequest::Report
-                | ClientRequest::Enable
+                | ClientRequest::PutTags(..)
+                | ClientRequest::EnableEvents
+                | ClientRequest::EnableVersioning
                 | ClientRequest::EnableLock
                 | ClientRequest::Configure(..)
-                | ClientRequest::PutChecked(_)
+                | ClientRequest::PutWithChecksum(_)
                 | ClientRequest::Copy(..)
-                | ClientRequest::DeleteAll(_),
+                | ClientRequest::DeleteObjects(_),
                 200,
             )
-            | (ClientRequest::Delete(_) | ClientRequest::Untag(_), 204) => {}
-            (ClientRequest::Tags(key), 200) => {
-                let body = String::from_utf8_lossy(&received.body);
-                let tag = texts(&body, "Value").first().and_then(|number| number.parse().ok());
-                self.history.saw_tags(key, *began, tag);
+            | (ClientRequest::Delete(_) | ClientRequest::DeleteTags(_), 204) => {}
+            (ClientRequest::GetTags(key), 200) => {
+                let body = String::from_utf8_lossy(&response.body);
+                let tag = xml_texts(&body, "Value").first().and_then(|number| number.parse().ok());
+                self.history.record_tag_read(key, *began, tag);
             }
             (
                 ClientRequest::Get(key)
                 | ClientRequest::Head(key)
-                | ClientRequest::Range(key, ..)
-                | ClientRequest::Tag(key, _)
-                | ClientRequest::Untag(key)
-                | ClientRequest::Tags(key)
+                | ClientRequest::GetRange(key, ..)
+                | ClientRequest::PutTags(key, _)
+                | ClientRequest::DeleteTags(key)
+                | ClientRequest::GetTags(key)
                 | ClientRequest::Copy(key, _),
                 404,
             ) => {
-                self.history.saw(key, *began, Step::Read(None));
+                self.history.record_read(key, *began, KeyStep::Read(None));
             }
             (ClientRequest::Get(key) | ClientRequest::Head(key), 200)
-            | (ClientRequest::Range(key, ..), 206) => {
-                let seen = self.shown(pending, received).map_err(|why| format!("{ask:?} {why}"))?;
-                if received.complete || matches!(ask, ClientRequest::Head(_)) {
-                    self.history.saw(key, *began, Step::Read(Some(seen)));
-                } else if !pending.disturbed && !pending.hindered {
-                    let len = received.body.len();
-                    return Err(format!("{ask:?} broke off after {len} bytes"));
+            | (ClientRequest::GetRange(key, ..), 206) => {
+                let seen = self
+                    .identify_writes(pending, response)
+                    .map_err(|error| format!("{s3_op:?} {error}"))?;
+                if response.complete || matches!(s3_op, ClientRequest::Head(_)) {
+                    self.history.record_read(key, *began, KeyStep::Read(Some(seen)));
+                } else if !pending.may_break && !pending.may_get_503 {
+                    let len = response.body.len();
+                    return Err(format!("{s3_op:?} broke off after {len} bytes"));
                 }
             }
-            (ClientRequest::Range(key, first, _), 416) => {
-                self.history.saw(key, *began, Step::List(Listed::AtMost(*first)));
+            (ClientRequest::GetRange(key, first, _), 416) => {
+                self.history.record_read(
+                    key,
+                    *began,
+                    KeyStep::List(ListingEntry::LenAtMost(*first)),
+                );
             }
-            (ClientRequest::List(..), 200) => self.listed(*began, "", &received.body)?,
-            (ClientRequest::Page(after, ..), 200) => self.listed(*began, after, &received.body)?,
-            (ClientRequest::Create(key), 200) => {
-                let body = String::from_utf8_lossy(&received.body);
-                let Some(id) = texts(&body, "UploadId").first().map(|id| (*id).to_owned()) else {
+            (ClientRequest::List(..), 200) => self.record_listing(*began, "", &response.body)?,
+            (ClientRequest::ListPage(after, ..), 200) => {
+                self.record_listing(*began, after, &response.body)?
+            }
+            (ClientRequest::CreateUpload(key), 200) => {
+                let body = String::from_utf8_lossy(&response.body);
+                let Some(id) = xml_texts(&body, "UploadId").first().map(|id| (*id).to_owned())
+                else {
                     return unexpected();
                 };
-                let upload = Upload { key: key.clone(), id, request, parts: self.parts() };
+                let upload = OpenUpload { key: key.clone(), id, request, parts: self.plan_parts() };
                 self.uploads.insert(*client, upload);
             }
-            (ClientRequest::Part(_, _, number, content), 200) => {
-                let etag = received.header("etag").ok_or("a part without an entity tag")?;
-                self.stored(*client, *number, etag, vec![Slice::whole(*content)]);
+            (ClientRequest::UploadPart(_, _, number, content), 200) => {
+                let etag = response.header("etag").ok_or("a part without an entity tag")?;
+                self.record_part(*client, *number, etag, vec![ContentSlice::whole(*content)]);
             }
             (ClientRequest::PartCopy(_, _, number, _, range), 200) => {
-                let body = String::from_utf8_lossy(&received.body);
-                let etag = texts(&body, "ETag").concat().replace("&quot;", "").replace('"', "");
-                let Some(slices) = self.find(*range, &etag) else {
-                    return Err(format!("{ask:?} gave {etag}, which is of no object's bytes"));
+                let body = String::from_utf8_lossy(&response.body);
+                let etag = xml_texts(&body, "ETag").concat().replace("&quot;", "").replace('"', "");
+                let Some(slices) = self.find_by_etag(*range, &etag) else {
+                    return Err(format!("{s3_op:?} gave {etag}, which is of no object's bytes"));
                 };
-                self.stored(*client, *number, etag, slices);
+                self.record_part(*client, *number, etag, slices);
             }
-            (ClientRequest::PartCopy(_, _, number, ..), 400..500) if has_no_source(received) => {
-                let part = Part::New(self.part());
+            (ClientRequest::PartCopy(_, _, number, ..), 400..500)
+                if is_source_missing(response) =>
+            {
+                let part = PlannedPart::New(self.random_part());
                 if let Some(upload) = self.uploads.get_mut(client) {
                     upload.parts[usize::from(*number) - 1] = part;
                 }
@@ -235,7 +266,7 @@ impl Clients {
                 drop(self.uploads.remove(client))
             }
             (
-                ClientRequest::Part(..)
+                ClientRequest::UploadPart(..)
                 | ClientRequest::PartCopy(..)
                 | ClientRequest::Complete(..)
                 | ClientRequest::Abort(..),
@@ -249,113 +280,118 @@ impl Clients {
     }
 
     /// Whether the success of this request always has an event.
-    fn is_reported(&self, ask: &ClientRequest) -> bool {
+    fn emits_event(&self, s3_op: &ClientRequest) -> bool {
         #[allow(
             clippy::wildcard_enum_match_arm,
             reason = "others write no object, or perhaps none"
         )]
-        match ask {
+        match s3_op {
             ClientRequest::Put(..)
-            | ClientRequest::PutNew(..)
+            | ClientRequest::PutIfAbsent(..)
             | ClientRequest::PutTagged(..)
             | ClientRequest::Copy(..)
             | ClientRequest::Complete(..) => true,
             // A delete marker. Without versioning, there may have been nothing to delete.
-            ClientRequest::Delete(_) => self.habits.versions && !self.habits.null_versions,
+            ClientRequest::Delete(_) => self.workload.versions && !self.workload.null_versions,
             _ => false,
         }
     }
 
     /// The key of an object whose bytes this request has uploaded.
-    fn brings(&self, request: u64, ask: &ClientRequest) -> Option<String> {
+    fn find_written_key(&self, request: u64, s3_op: &ClientRequest) -> Option<String> {
         #[allow(clippy::wildcard_enum_match_arm, reason = "others bring no bytes of their own")]
-        let key = match ask {
+        let key = match s3_op {
             ClientRequest::Put(key, _)
-            | ClientRequest::PutNew(key, _)
+            | ClientRequest::PutIfAbsent(key, _)
             | ClientRequest::PutTagged(key, _) => key,
             _ => return None,
         };
-        self.brought.contains_key(&request).then(|| key.clone())
+        self.sent_bytes.contains_key(&request).then(|| key.clone())
     }
 
     /// Records an uploaded part of a client.
-    fn stored(&mut self, client: u64, number: u16, etag: String, slices: Vec<Slice>) {
+    fn record_part(&mut self, client: u64, number: u16, etag: String, slices: Vec<ContentSlice>) {
         if let Some(upload) = self.uploads.get_mut(&client) {
-            upload.parts[usize::from(number) - 1] = Part::Done(etag, slices);
+            upload.parts[usize::from(number) - 1] = PlannedPart::Uploaded(etag, slices);
         }
     }
 
-    /// The bytes of an object, or of a range of it, with this MD5: usually one of [`SOURCES`] or the latest.
-    fn find(&self, range: Option<(usize, usize)>, etag: &str) -> Option<Vec<Slice>> {
-        let sources = self.brought.values().take(SOURCES.len());
-        sources.chain(self.brought.values().rev()).find_map(|slices| {
-            let (first, end) = range.map_or((0, len(slices)), |(first, last)| (first, last + 1));
-            let slices = (end <= len(slices)).then(|| cut(slices, first, end))?;
-            (hex::encode(digest::md5(&bytes(&slices))) == etag).then_some(slices)
+    /// The bytes of an object, or of a range of it, with this MD5: usually one of [`COPY_SOURCES`] or the latest.
+    fn find_by_etag(&self, range: Option<(usize, usize)>, etag: &str) -> Option<Vec<ContentSlice>> {
+        let sources = self.sent_bytes.values().take(COPY_SOURCES.len());
+        sources.chain(self.sent_bytes.values().rev()).find_map(|slices| {
+            let (first, end) =
+                range.map_or((0, total_len(slices)), |(first, last)| (first, last + 1));
+            let slices = (end <= total_len(slices)).then(|| cut_slices(slices, first, end))?;
+            (hex::encode(digest::md5(&concat_slices(&slices))) == etag).then_some(slices)
         })
     }
 
     /// The writes that an answer shows. Its headers name them, and its body must be theirs.
-    fn shown(&self, pending: &Pending, received: &Received) -> Result<Seen, String> {
-        let brought = received.header(BYTES).and_then(|number| number.parse::<u64>().ok());
-        let brought = brought.ok_or("does not say which request it is of")?;
-        let copy = received.header(COPY).and_then(|at| at.trim_start_matches('/').parse().ok());
-        let slices = self.brought.get(&brought);
-        let slices =
-            slices.ok_or_else(|| format!("gave what request {brought} has not brought"))?;
-        let slices = if let ClientRequest::Range(_, first, last) = pending.ask {
-            cut(slices, first, len(slices).min(last + 1))
+    fn identify_writes(
+        &self,
+        pending: &PendingRequest,
+        response: &HttpResponse,
+    ) -> Result<SeenWrites, String> {
+        let origin = response.header(ORIGIN_HEADER).and_then(|number| number.parse::<u64>().ok());
+        let origin = origin.ok_or("does not say which request it is of")?;
+        let copy =
+            response.header(COPY_HEADER).and_then(|at| at.trim_start_matches('/').parse().ok());
+        let slices = self.sent_bytes.get(&origin);
+        let slices = slices.ok_or_else(|| format!("gave what request {origin} has not brought"))?;
+        let slices = if let ClientRequest::GetRange(_, first, last) = pending.s3_op {
+            cut_slices(slices, first, total_len(slices).min(last + 1))
         } else {
             slices.clone()
         };
-        let is_right = received.head.len == len(&slices) as u64
-            && (matches!(pending.ask, ClientRequest::Head(_))
-                || bytes(&slices).starts_with(&received.body));
+        let is_right = response.head.len == total_len(&slices) as u64
+            && (matches!(pending.s3_op, ClientRequest::Head(_))
+                || concat_slices(&slices).starts_with(&response.body));
         if !is_right {
             return Err(format!(
-                "gave {} bytes that are not those of request {brought}",
-                received.body.len()
+                "gave {} bytes that are not those of request {origin}",
+                response.body.len()
             ));
         }
-        Ok(Seen { bytes: brought, written: copy.unwrap_or(brought) })
+        Ok(SeenWrites { origin: origin, writer: copy.unwrap_or(origin) })
     }
 
     /// Records what a listing shows of each key after `after`, up to its end.
-    fn listed(&mut self, began: Tick, after: &str, body: &[u8]) -> Result<(), String> {
+    fn record_listing(&mut self, began: Tick, after: &str, body: &[u8]) -> Result<(), String> {
         let body = String::from_utf8_lossy(body);
-        let sizes = texts(&body, "Size").into_iter().map(|size| size.parse::<usize>().ok());
+        let sizes = xml_texts(&body, "Size").into_iter().map(|size| size.parse::<usize>().ok());
         let listed: BTreeMap<&str, Option<usize>> =
-            texts(&body, "Key").into_iter().zip(sizes).collect();
-        let folders: Vec<&str> = texts(&body, "CommonPrefixes")
+            xml_texts(&body, "Key").into_iter().zip(sizes).collect();
+        let folders: Vec<&str> = xml_texts(&body, "CommonPrefixes")
             .into_iter()
-            .flat_map(|folder| texts(folder, "Prefix"))
+            .flat_map(|folder| xml_texts(folder, "Prefix"))
             .collect();
-        let is_whole = texts(&body, "IsTruncated") != ["true"];
+        let is_whole = xml_texts(&body, "IsTruncated") != ["true"];
         let last = listed.keys().chain(&folders).max().copied().unwrap_or_default();
         let keys = self.history.keys();
         let inside = |folder: &str| keys.iter().filter(|key| key.starts_with(folder)).count();
         for key in &keys {
             let folder = folders.iter().find(|folder| key.starts_with(**folder));
-            let said = match (listed.get(key.as_str()), folder) {
-                (Some(len), _) => len.map_or(Listed::Something, Listed::Long),
+            let entry = match (listed.get(key.as_str()), folder) {
+                (Some(len), _) => len.map_or(ListingEntry::Present, ListingEntry::ExactLen),
                 // Another key may be the reason for this common prefix.
                 (None, Some(folder)) if inside(folder) > 1 => continue,
-                (None, Some(_)) => Listed::Something,
-                (None, None) => Listed::Nothing,
+                (None, Some(_)) => ListingEntry::Present,
+                (None, None) => ListingEntry::Absent,
             };
             if key.as_str() > after && (is_whole || key.as_str() <= last) {
-                self.history.saw(key, began, Step::List(said));
+                self.history.record_read(key, began, KeyStep::List(entry));
             }
         }
         let mut listed =
-            listed.keys().filter(|key| **key != counter::KEY && !key.starts_with(EXPIRING));
+            listed.keys().filter(|key| **key != counter::KEY && !key.starts_with(EXPIRING_PREFIX));
         let unknown = listed.find(|key| !keys.contains(&(**key).to_owned()));
         unknown.map_or(Ok(()), |key| Err(format!("{key} is listed, and nobody wrote it")))
     }
 }
 
 /// Whether the source of a part was missing, or shorter than the requested range.
-fn has_no_source(received: &Received) -> bool {
-    let body = String::from_utf8_lossy(&received.body);
-    texts(&body, "Code").iter().any(|code| ["InvalidRange", "NoSuchKey"].contains(code))
+fn is_source_missing(response: &HttpResponse) -> bool {
+    let body = String::from_utf8_lossy(&response.body);
+    xml_texts(&body, "Code").iter().any(|code| ["InvalidRange", "NoSuchKey"].contains(code))
 }

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use mews_core::node::Saved;
+use mews_core::node::SavedState;
 
-use super::{Host, medium};
-use crate::{database::Medium, disk::SimDisk, fault::Fault, rng::Rng, world::World};
+use super::{Host, create_database_disk};
+use crate::{database::DatabaseDisk, disk::SimDisk, fault::PlantedFault, rng::Rng, world::World};
 
 /// The state of all disks of a host at one moment, as in a virtual machine snapshot.
-pub struct Image {
-    medium: Medium,
+pub struct HostSnapshot {
+    database_disk: DatabaseDisk,
     disk: SimDisk,
-    saved: Saved,
+    saved: SavedState,
     starts: u64,
 }
 
@@ -19,39 +19,39 @@ impl Host {
     /// Replaces all disks by empty ones.
     pub fn wipe(&mut self, world: &mut World) {
         assert!(self.process.is_none(), "it is running");
-        world.met.wipes += 1;
-        world.trace.note(world.now, format_args!("host {} loses all it had", self.number));
-        self.medium = medium(&self.options, self.starts + 1);
-        if self.options.fault != Some(Fault::Recovering) {
-            self.saved = Saved::default();
+        world.stats.wipes += 1;
+        world.trace.record(world.now, format_args!("host {} loses all it had", self.number));
+        self.database_disk = create_database_disk(&self.options, self.recorded_boots + 1);
+        if self.options.fault != Some(PlantedFault::HiddenRecovery) {
+            self.state_files = SavedState::default();
         }
-        (self.starts, self.copy) = (0, None);
+        (self.recorded_boots, self.backup) = (0, None);
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 
-    pub fn copy_database(&mut self) {
-        self.copy = Some(self.medium.copy());
+    pub fn back_up_database(&mut self) {
+        self.backup = Some(self.database_disk.copy());
     }
 
-    pub fn has_copy(&self) -> bool {
-        self.copy.is_some()
+    pub fn has_backup(&self) -> bool {
+        self.backup.is_some()
     }
 
     /// Restores the database from the backup, as `mewsd restore` does; the other data on the disks stays. The node can
     /// detect the restore only by the boot count, which is now ahead of the database's.
-    pub fn put_back(&mut self, world: &mut World) {
+    pub fn restore_backup(&mut self, world: &mut World) {
         assert!(self.process.is_none(), "it is running");
-        if let Some(copy) = self.copy.take() {
-            world.met.put_back += 1;
+        if let Some(copy) = self.backup.take() {
+            world.stats.restores += 1;
             let number = self.number;
             world
                 .trace
-                .note(world.now, format_args!("host {number}: an older database is put back"));
-            self.medium = copy;
-            if self.options.fault == Some(Fault::Starts) {
-                self.starts = 0;
+                .record(world.now, format_args!("host {number}: an older database is put back"));
+            self.database_disk = copy;
+            if self.options.fault == Some(PlantedFault::UnnoticedRestore) {
+                self.recorded_boots = 0;
             } else {
-                self.starts += 1;
+                self.recorded_boots += 1;
             }
         }
     }
@@ -60,63 +60,64 @@ impl Host {
     /// confirms it.
     pub fn lose_database(&mut self, world: &mut World) {
         assert!(self.process.is_none(), "it is running");
-        world.met.losses += 1;
-        world.trace.note(world.now, format_args!("host {} loses its database", self.number));
-        self.adopts = true;
-        self.medium = medium(&self.options, self.starts + 1);
+        world.stats.losses += 1;
+        world.trace.record(world.now, format_args!("host {} loses its database", self.number));
+        self.adopts_database = true;
+        self.database_disk = create_database_disk(&self.options, self.recorded_boots + 1);
     }
 
     /// Replaces the database by an empty one. Returns the right one.
-    pub fn move_database_away(&mut self, world: &mut World) -> Medium {
-        let right = self.medium.clone();
+    pub fn move_database_away(&mut self, world: &mut World) -> DatabaseDisk {
+        let right = self.database_disk.clone();
         self.lose_database(world);
-        self.adopts = false;
+        self.adopts_database = false;
         right
     }
 
     /// Restores the right database.
-    pub fn move_database_back(&mut self, right: Medium) {
+    pub fn move_database_back(&mut self, right: DatabaseDisk) {
         assert!(self.process.is_none(), "it is running");
-        self.medium = right;
+        self.database_disk = right;
     }
 
-    pub fn swap_data(&mut self, other: &mut Self) {
+    pub fn swap_data_disks(&mut self, other: &mut Self) {
         assert!(self.process.is_none() && other.process.is_none(), "they are running");
         std::mem::swap(&mut self.disk, &mut other.disk);
     }
 
     /// Flips a bit in every fourth small object.
-    pub fn rot_rows(&mut self, world: &mut World, seed: u64) {
-        world.met.rot += 1;
-        world.trace.note(world.now, format_args!("rows of host {} rot", self.number));
-        let unnoticed = self.options.fault == Some(Fault::Checksums);
-        self.medium.rot(&mut Rng::new(seed), unnoticed);
+    pub fn corrupt_rows(&mut self, world: &mut World, seed: u64) {
+        world.stats.corruptions += 1;
+        world.trace.record(world.now, format_args!("rows of host {} rot", self.number));
+        let unnoticed = self.options.fault == Some(PlantedFault::IgnoredChecksums);
+        self.database_disk.corrupt_payloads(&mut Rng::new(seed), unnoticed);
     }
 
     /// Replaces the disk with the block files by an empty one.
-    pub fn lose_data(&mut self, world: &mut World) {
+    pub fn lose_data_disk(&mut self, world: &mut World) {
         assert!(self.process.is_none(), "it is running");
-        world.met.losses += 1;
-        world.trace.note(world.now, format_args!("host {} loses its data disk", self.number));
+        world.stats.losses += 1;
+        world.trace.record(world.now, format_args!("host {} loses its data disk", self.number));
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 
-    pub fn image(&self) -> Image {
-        Image {
-            medium: self.medium.copy(),
+    pub fn snapshot_disks(&self) -> HostSnapshot {
+        HostSnapshot {
+            database_disk: self.database_disk.copy(),
             disk: self.disk.copy(),
-            saved: self.saved.clone(),
-            starts: self.starts,
+            saved: self.state_files.clone(),
+            starts: self.recorded_boots,
         }
     }
 
     /// Restores all disks from a snapshot.
-    pub fn roll_back(&mut self, world: &mut World, image: Image) {
+    pub fn roll_back(&mut self, world: &mut World, image: HostSnapshot) {
         assert!(self.process.is_none(), "it is running");
-        world.met.losses += 1;
-        world.trace.note(world.now, format_args!("host {} is rolled back", self.number));
-        let Image { medium, disk, saved, starts } = image;
-        (self.medium, self.saved, self.starts) = (medium, saved, starts);
+        world.stats.losses += 1;
+        world.trace.record(world.now, format_args!("host {} is rolled back", self.number));
+        let HostSnapshot { database_disk, disk, saved, starts } = image;
+        (self.database_disk, self.state_files, self.recorded_boots) =
+            (database_disk, saved, starts);
         self.disk = Arc::new(disk);
     }
 }

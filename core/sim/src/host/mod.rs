@@ -18,25 +18,25 @@ use std::{
 };
 
 use bytes::Bytes;
-pub use disks::Image;
+pub use disks::HostSnapshot;
 use mews_core::{
     block::{
         Payload,
         disk::Disk,
-        files::{DataDir, DataFsync, Files, FilesError, FilesOptions, Pin},
+        files::{BlockPin, BlockStore, BlockStoreError, BlockStoreOptions, DataDir, DataFsync},
     },
-    daemon::owner::Owner,
+    daemon::owner::DataDirOwner,
     effect::{Completion, Effect, EffectId},
     http::{RequestHead, ResponseHead},
     id::{DatabaseId, Hash, NodeId},
     level::Level,
-    node::{Contact, Node, Saved, Setup, StateFile, layouts, status::Status},
+    node::{Contact, Node, SavedState, Setup, StateFile, layouts, status::Status},
     rpc::{self, Origin},
     service::Service,
     store::{
         Batch, Snapshot, StoreError,
-        apply::Delays,
-        read::{holds_blocks, lost, synced},
+        apply::DeletionDelays,
+        read::{has_block_counts, has_lost_rows, read_synced_layout},
     },
     task::Task,
     time::{Instant, Now},
@@ -44,39 +44,39 @@ use mews_core::{
 };
 
 use crate::{
-    body::Body,
-    database::{Database, Engine, Medium},
+    body::IncomingBody,
+    database::{Database, DatabaseDisk, Engine},
     disk::SimDisk,
     disk_image::DiskImage,
-    fault::Fault,
+    fault::PlantedFault,
     fault_injection,
-    net::{Net, PORT, Token},
+    net::{CallToken, Net, PORT},
     rng::Rng,
-    scripts::Held,
+    scripts::EffectFilter,
     world::{self, World},
 };
 
 /// The id of a single node.
-pub const NODE: NodeId = NodeId([0xa1; 32]);
+pub const SINGLE_NODE_ID: NodeId = NodeId([0xa1; 32]);
 
 /// The setup of a simulated machine.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct HostOptions {
     /// The configuration of the node.
     pub config: Config,
     /// The kind of database.
     pub engine: Engine,
     /// Whether it is a single-node cluster.
-    pub alone: bool,
+    pub is_single_node: bool,
     /// The level of its release.
     pub level: Level,
     /// A fault to plant.
-    pub fault: Option<Fault>,
+    pub fault: Option<PlantedFault>,
     /// Whether to keep the trace's text.
     pub keep_trace: bool,
 }
 
-impl Default for Options {
+impl Default for HostOptions {
     fn default() -> Self {
         let config = Config {
             // Small blocks, so that objects have many. Short delays, so that they end during a run.
@@ -93,7 +93,7 @@ impl Default for Options {
         Self {
             config,
             engine: Engine::Redb,
-            alone: true,
+            is_single_node: true,
             level: Level::CURRENT,
             fault: None,
             keep_trace: false,
@@ -103,18 +103,18 @@ impl Default for Options {
 
 /// A request, as sent by a client.
 #[derive(Clone, Debug)]
-pub struct Sent {
+pub struct SentRequest {
     /// The signed head.
     pub head: RequestHead,
     /// The pieces of the body, as they arrive.
     pub pieces: Vec<Bytes>,
     /// The connection breaks after these pieces, before the end of the body.
-    pub broken: bool,
+    pub is_broken: bool,
 }
 
 /// A response, as received by its client.
 #[derive(Clone, Debug)]
-pub struct Received {
+pub struct HttpResponse {
     pub head: ResponseHead,
     /// The received bytes.
     pub body: Vec<u8>,
@@ -122,7 +122,7 @@ pub struct Received {
     pub complete: bool,
 }
 
-impl Received {
+impl HttpResponse {
     pub fn header(&self, name: &str) -> Option<String> {
         let found = self.head.headers.iter().find(|(field, _)| field == name);
         found.map(|(_, value)| String::from_utf8_lossy(value).into_owned())
@@ -131,9 +131,9 @@ impl Received {
 
 /// An event for a client.
 #[derive(Clone, Debug)]
-pub enum Happened {
+pub enum ClientEvent {
     /// The answer to a request; `None` if the connection broke without one.
-    Answered(u64, Option<Received>),
+    Response(u64, Option<HttpResponse>),
     /// A wake-up requested by [`Cluster::wake_in`](crate::cluster::Cluster::wake_in).
     Wake(u64),
 }
@@ -148,127 +148,127 @@ pub enum Crash {
 }
 
 /// A scheduled event in a process.
-pub enum Event {
+pub enum HostEvent {
     Perform(u64, EffectId),
     /// An effect is complete.
     Complete(u64, EffectId, Completion),
     /// The writer commits all queued batches.
-    Write,
+    CommitBatches,
     /// The writer unlinks the files of blocks that its commit has reaped.
     Unlink(Vec<Hash>),
     /// The block threads store all queued blocks.
-    Store,
-    /// With [`Fault::RowsBeforeFile`].
+    StoreBlocks,
+    /// With [`PlantedFault::RowsBeforeFile`].
     StoreLate(Payload, u64, EffectId, Completion),
     /// A task's timeout is due.
-    TaskDue(u64),
+    TaskTimeout(u64),
     /// The node's timeout is due.
-    NodeDue,
+    NodeTimeout,
     /// A client disconnects.
-    Leave(u64),
+    Disconnect(u64),
     /// A state file is on the disk.
-    Saved(EffectId, StateFile, Vec<u8>),
+    FileSaved(EffectId, StateFile, Vec<u8>),
 }
 
 /// The task that waits for a commit, and the pin that protects its block until then.
-struct Waiter {
+struct CommitWaiter {
     task: u64,
     effect: EffectId,
-    _pin: Option<Pin>,
-    /// With [`Fault::RowsBeforeFile`], the block to write afterwards.
-    late: Option<Payload>,
+    _pin: Option<BlockPin>,
+    /// With [`PlantedFault::RowsBeforeFile`], the block to write afterwards.
+    late_block: Option<Payload>,
 }
 
-enum Kind {
+enum TaskKind {
     Request(u64),
     Job(EffectId),
     /// A flow without a client.
-    Start,
-    Served(Token, rpc::Slot),
+    Standalone,
+    PeerRequest(CallToken, rpc::ReplySlot),
 }
 
-struct Running {
+struct RunningTask {
     task: Task,
-    kind: Kind,
-    body: Option<Body>,
-    received: Option<Received>,
-    gone: bool,
-    slow: bool,
-    due: Option<Instant>,
+    kind: TaskKind,
+    body: Option<IncomingBody>,
+    response: Option<HttpResponse>,
+    is_client_gone: bool,
+    is_client_slow: bool,
+    timeout_at: Option<Instant>,
     /// Whether the task is a read request, whose writes can only be repairs.
-    reads: bool,
+    is_read: bool,
 }
 
 /// The state that a crash destroys.
 struct Process {
     db: Database,
-    files: Arc<Files>,
+    files: Arc<BlockStore>,
     node: Node,
-    node_due: Option<Instant>,
-    tasks: BTreeMap<u64, Running>,
+    node_timeout_at: Option<Instant>,
+    tasks: BTreeMap<u64, RunningTask>,
     /// Effects that are not performed yet. They may outlive their task.
-    given: BTreeMap<(u64, EffectId), (Effect, Origin)>,
-    held: Vec<(u64, EffectId)>,
-    queue: VecDeque<(Batch, Waiter)>,
-    writing: bool,
-    blocks: Vec<(Payload, Pin, Batch, Waiter)>,
-    storing: bool,
-    old: Option<Box<dyn Snapshot>>,
+    pending_effects: BTreeMap<(u64, EffectId), (Effect, Origin)>,
+    held_effects: Vec<(u64, EffectId)>,
+    commit_queue: VecDeque<(Batch, CommitWaiter)>,
+    is_committing: bool,
+    block_queue: Vec<(Payload, BlockPin, Batch, CommitWaiter)>,
+    is_storing: bool,
+    stale_snapshot: Option<Box<dyn Snapshot>>,
 }
 
 /// A simulated machine.
 pub struct Host {
     pub number: usize,
     pub node: NodeId,
-    options: Options,
+    options: HostOptions,
     rng: Rng,
     /// The error of the wall clock, in milliseconds.
-    skew: i64,
+    clock_skew_ms: i64,
     /// The factor by which the delays of all effects grow.
-    slow: u32,
-    medium: Medium,
+    slowdown: u32,
+    database_disk: DatabaseDisk,
     disk: Arc<SimDisk>,
     /// The small files beside the database.
-    saved: Saved,
+    state_files: SavedState,
     process: Option<Process>,
     next_task: u64,
     boots: u64,
     /// The number of starts, as recorded beside the database.
-    starts: u64,
+    recorded_boots: u64,
     /// A backup of the database.
-    copy: Option<Medium>,
+    backup: Option<DatabaseDisk>,
     /// Selects the effects to hold back.
-    held: Option<Held>,
+    hold_filter: Option<EffectFilter>,
     /// The next start has the operator's permission to use another database.
-    adopts: bool,
+    adopts_database: bool,
 }
 
 impl Host {
     /// A machine with empty disks, switched off.
-    pub fn new(number: usize, node: NodeId, rng: Rng, options: Options) -> Self {
+    pub fn new(number: usize, node: NodeId, rng: Rng, options: HostOptions) -> Self {
         Self {
             number,
             node,
-            medium: medium(&options, 0),
+            database_disk: create_database_disk(&options, 0),
             disk: Arc::new(SimDisk::new(options.fault)),
-            saved: Saved::default(),
+            state_files: SavedState::default(),
             options,
             rng,
-            skew: 0,
-            slow: 1,
+            clock_skew_ms: 0,
+            slowdown: 1,
             process: None,
             next_task: 0,
             boots: 0,
-            starts: 0,
-            copy: None,
-            held: None,
-            adopts: false,
+            recorded_boots: 0,
+            backup: None,
+            hold_filter: None,
+            adopts_database: false,
         }
     }
 
     pub fn now(&self, world: &World) -> Now {
         let wall = world.true_time();
-        let wall = mews_core::time::Timestamp(wall.0.saturating_add_signed(self.skew));
+        let wall = mews_core::time::Timestamp(wall.0.saturating_add_signed(self.clock_skew_ms));
         Now { mono: world.now, wall }
     }
 
@@ -277,7 +277,7 @@ impl Host {
     }
 
     /// The running node's database and block files, for the checkers.
-    pub fn stores(&self) -> Option<(&Database, &Arc<Files>)> {
+    pub fn stores(&self) -> Option<(&Database, &Arc<BlockStore>)> {
         self.process.as_ref().map(|process| (&process.db, &process.files))
     }
 
@@ -286,7 +286,7 @@ impl Host {
         &self,
         look: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,
     ) -> Option<R> {
-        self.medium.peek(look)?.ok()
+        self.database_disk.peek(look)?.ok()
     }
 
     pub fn disk(&self) -> Arc<SimDisk> {
@@ -294,7 +294,7 @@ impl Host {
     }
 
     pub fn disk_image(&self) -> DiskImage {
-        self.medium.disk_image.clone()
+        self.database_disk.disk_image.clone()
     }
 
     pub fn view(&self) -> Option<Arc<View>> {
@@ -318,66 +318,68 @@ impl Host {
         assert!(self.process.is_none(), "it is running");
         self.disk.mem.set_clock(self.now(world).wall.0);
         let config = self.options.config.clone();
-        if self.options.fault == Some(Fault::Counters) && self.boots > 0 {
-            fault_injection::counters(&self.medium.disk_image)?;
+        if self.options.fault == Some(PlantedFault::WrongCounters) && self.boots > 0 {
+            fault_injection::corrupt_counter(&self.database_disk.disk_image)?;
         }
-        let no_delay = self.options.fault == Some(Fault::BlockDelay);
+        let no_delay = self.options.fault == Some(PlantedFault::NoBlockDelay);
         let block = if no_delay { Duration::ZERO } else { config.block_delay };
-        let forgets = self.options.fault == Some(Fault::EarlyForget);
+        let forgets = self.options.fault == Some(PlantedFault::EarlyTombstoneGc);
         let tombstone = if forgets { Duration::ZERO } else { config.tombstone_delay };
-        let careless = self.options.fault == Some(Fault::Orphans);
-        let adopts = std::mem::take(&mut self.adopts) || careless;
+        let unlinks_orphans = self.options.fault == Some(PlantedFault::BlindOrphanGc);
+        let adopts = std::mem::take(&mut self.adopts_database) || unlinks_orphans;
         if let Some(owner) = self.disk.owner().filter(|_| !adopts) {
-            let own = owner.check("data", self.node, self.medium.id);
+            let own = owner.check("data", self.node, self.database_disk.id);
             own.map_err(|error| error.to_string())?;
         }
-        let mut db = self.medium.open(Delays { block, tombstone })?;
-        if db.boot() <= self.starts {
-            let alone = layouts::is_alone(self.node, self.saved.layout.as_deref());
-            db.count_on(self.starts, !alone).map_err(|error| error.to_string())?;
+        let mut db = self.database_disk.open(DeletionDelays { block, tombstone })?;
+        if db.boot() <= self.recorded_boots {
+            let alone = layouts::is_only_member(self.node, self.state_files.layout.as_deref());
+            db.advance_boot_past(self.recorded_boots, !alone).map_err(|error| error.to_string())?;
         }
         let dirs = vec![DataDir { path: "data".to_owned(), capacity: 1, read_only: false }];
-        let used_before = db.look(holds_blocks).map_err(|error| error.to_string())?;
-        let options = FilesOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before };
+        let used_before = db.read(has_block_counts).map_err(|error| error.to_string())?;
+        let options = BlockStoreOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before };
         let files = self.open_files(dirs, &options).map_err(|error| error.to_string())?;
-        if careless {
-            db.look(|rows| self.disk.unlink_uncounted(rows)).map_err(|error| error.to_string())?;
+        if unlinks_orphans {
+            db.read(|rows| self.disk.unlink_uncounted(rows)).map_err(|error| error.to_string())?;
         }
         let boot = db.boot();
-        world.trace.note(world.now, format_args!("host {} boot {boot}", self.number));
+        world.trace.record(world.now, format_args!("host {} boot {boot}", self.number));
         self.boots += 1;
-        self.starts = boot;
-        let database = Some(self.medium.id);
-        self.disk.set_owner(Owner { node: self.node, start: boot, database });
-        let complete = db.look(synced).map_err(|error| error.to_string())?;
-        let feigns = self.options.fault == Some(Fault::Recovering);
-        self.saved.synced = if feigns { complete.max(self.saved.synced) } else { complete };
-        self.saved.lost = !feigns && db.look(lost).map_err(|error| error.to_string())?;
-        let setup = self.setup(boot, config);
+        self.recorded_boots = boot;
+        let database = Some(self.database_disk.id);
+        self.disk.set_owner(DataDirOwner { node: self.node, start_count: boot, database });
+        let complete = db.read(read_synced_layout).map_err(|error| error.to_string())?;
+        let hides_recovery = self.options.fault == Some(PlantedFault::HiddenRecovery);
+        self.state_files.synced_version =
+            if hides_recovery { complete.max(self.state_files.synced_version) } else { complete };
+        self.state_files.has_lost_rows =
+            !hides_recovery && db.read(has_lost_rows).map_err(|error| error.to_string())?;
+        let setup = self.build_setup(boot, config);
         let node = Node::new(setup, Arc::new(Service::default()), self.now(world))
             .map_err(|error| error.to_string())?;
         self.process = Some(Process {
             db,
             files: Arc::new(files),
             node,
-            node_due: None,
+            node_timeout_at: None,
             tasks: BTreeMap::new(),
-            given: BTreeMap::new(),
-            held: Vec::new(),
-            queue: VecDeque::new(),
-            writing: false,
-            blocks: Vec::new(),
-            storing: false,
-            old: None,
+            pending_effects: BTreeMap::new(),
+            held_effects: Vec::new(),
+            commit_queue: VecDeque::new(),
+            is_committing: false,
+            block_queue: Vec::new(),
+            is_storing: false,
+            stale_snapshot: None,
         });
         self.drain_node(world);
         Ok(())
     }
 
-    fn setup(&mut self, boot: u64, config: Config) -> Setup {
+    fn build_setup(&mut self, boot: u64, config: Config) -> Setup {
         let seed = self.rng.seed();
-        if self.options.alone {
-            return Setup::alone(self.node, boot, config, seed);
+        if self.options.is_single_node {
+            return Setup::single_node(self.node, boot, config, seed);
         }
         // Every node knows one other. Establishing the full mesh is up to the nodes.
         let known = if self.number == 0 { 1 } else { 0 };
@@ -389,33 +391,33 @@ impl Host {
             config,
             seed,
             hostname: format!("host-{}", self.number),
-            listen: Some(PORT),
-            public: Some(Net::address(self.number)),
+            listen_port: Some(PORT),
+            public_address: Some(Net::address(self.number)),
             disk: None,
             bootstrap,
-            saved: self.saved.clone(),
+            saved: self.state_files.clone(),
         }
     }
 
     /// Ends the process. Requests in flight end with a broken connection.
     pub fn crash(&mut self, world: &mut World, how: Crash) {
         let process = self.process.take();
-        world.trace.note(world.now, format_args!("host {} {how:?}", self.number));
-        world.forget(self.number);
+        world.trace.record(world.now, format_args!("host {} {how:?}", self.number));
+        world.drop_host_events(self.number);
         for running in process.iter().flat_map(|process| process.tasks.values()) {
-            if let Kind::Request(request) = running.kind {
-                world.happened.push_back(Happened::Answered(request, None));
+            if let TaskKind::Request(request) = running.kind {
+                world.client_events.push_back(ClientEvent::Response(request, None));
             }
         }
         match how {
             Crash::Kill => {
-                world.met.kills += 1;
-                self.medium.kill();
+                world.stats.kills += 1;
+                self.database_disk.kill();
                 self.disk.mem.kill();
             }
             Crash::Power => {
-                world.met.power += 1;
-                self.medium.crash(&mut self.rng.child());
+                world.stats.power_failures += 1;
+                self.database_disk.crash(&mut self.rng.child());
                 self.disk.mem.crash(&mut self.rng.seed());
             }
         }
@@ -425,13 +427,19 @@ impl Host {
 
     /// The data directories. A new disk gets its marker file from the operator, as the error of the refused start
     /// demands.
-    fn open_files(&self, dirs: Vec<DataDir>, options: &FilesOptions) -> Result<Files, FilesError> {
-        match Files::open(self.disk.clone(), dirs.clone(), options.clone()) {
-            Err(FilesError::NoMarker { marker, .. }) if self.disk.mem.files().is_empty() => {
+    fn open_files(
+        &self,
+        dirs: Vec<DataDir>,
+        options: &BlockStoreOptions,
+    ) -> Result<BlockStore, BlockStoreError> {
+        match BlockStore::open(self.disk.clone(), dirs.clone(), options.clone()) {
+            Err(BlockStoreError::NoMarker { marker, .. })
+                if self.disk.mem.list_files().is_empty() =>
+            {
                 let marked =
                     self.disk.create_dir("data").and_then(|()| self.disk.create(&marker, b""));
-                marked.map_err(|error| FilesError::Disk { path: marker, error })?;
-                Files::open(self.disk.clone(), dirs, options.clone())
+                marked.map_err(|error| BlockStoreError::Disk { path: marker, error })?;
+                BlockStore::open(self.disk.clone(), dirs, options.clone())
             }
             opened => opened,
         }
@@ -439,51 +447,51 @@ impl Host {
 
     /// Sets the lead of the wall clock over true time, in milliseconds.
     pub fn set_skew(&mut self, skew: i64) {
-        self.skew = skew;
+        self.clock_skew_ms = skew;
     }
 
     /// Slows everything down by this factor.
-    pub fn set_slow(&mut self, slow: u32) {
-        self.slow = slow;
+    pub fn set_slowdown(&mut self, slow: u32) {
+        self.slowdown = slow;
     }
 
     /// Sets which effects are held back from now on, if any.
-    pub(crate) fn hold(&mut self, held: Option<Held>) {
-        self.held = held;
+    pub(crate) fn hold_effects(&mut self, held: Option<EffectFilter>) {
+        self.hold_filter = held;
     }
 
-    pub(crate) fn holds(&self) -> usize {
-        self.process.as_ref().map_or(0, |process| process.held.len())
+    pub(crate) fn held_count(&self) -> usize {
+        self.process.as_ref().map_or(0, |process| process.held_effects.len())
     }
 
     /// Continues with the effects that were held back.
-    pub(crate) fn let_go(&mut self, world: &mut World) {
-        let held = self.process.as_mut().map(|process| std::mem::take(&mut process.held));
+    pub(crate) fn release_effects(&mut self, world: &mut World) {
+        let held = self.process.as_mut().map(|process| std::mem::take(&mut process.held_effects));
         for (task, id) in held.into_iter().flatten() {
-            self.soon(world, Event::Perform(task, id));
+            self.schedule_soon(world, HostEvent::Perform(task, id));
         }
     }
 
-    pub fn busy(&self) -> usize {
+    pub fn task_count(&self) -> usize {
         self.process.as_ref().map_or(0, |process| process.tasks.len())
     }
 
     /// The effects that the running tasks wait for.
-    pub fn waiting(&self) -> Vec<String> {
+    pub fn describe_tasks(&self) -> Vec<String> {
         let tasks = self.process.iter().flat_map(|process| process.tasks.values());
         tasks.map(|r| format!("{}: {:?}", r.task.name(), r.task.waiting_for())).collect()
     }
 
-    fn schedule(&self, world: &mut World, wait: Duration, event: Event) {
-        world.schedule(wait, world::Event::Host(self.number, event));
+    fn schedule(&self, world: &mut World, wait: Duration, event: HostEvent) {
+        world.schedule(wait, world::WorldEvent::Host(self.number, event));
     }
 
-    fn soon(&self, world: &mut World, event: Event) {
-        let wait = world.delay() * self.slow;
+    fn schedule_soon(&self, world: &mut World, event: HostEvent) {
+        let wait = world.random_delay() * self.slowdown;
         self.schedule(world, wait, event);
     }
 
-    fn running(&mut self, task: u64) -> Option<&mut Running> {
+    fn find_task(&mut self, task: u64) -> Option<&mut RunningTask> {
         self.process.as_mut()?.tasks.get_mut(&task)
     }
 
@@ -493,11 +501,12 @@ impl Host {
 }
 
 /// An empty database. No other database of this host has the same `start`.
-fn medium(options: &Options, start: u64) -> Medium {
-    let mut medium = Medium::new(options.engine, DatabaseId((u128::from(start) + 1).to_be_bytes()));
-    medium.syncs_later = options.fault == Some(Fault::JournalSync);
-    if options.fault == Some(Fault::DatabaseSync) {
-        medium.lie_about_syncs();
+fn create_database_disk(options: &HostOptions, start: u64) -> DatabaseDisk {
+    let mut medium =
+        DatabaseDisk::new(options.engine, DatabaseId((u128::from(start) + 1).to_be_bytes()));
+    medium.skips_journal_sync = options.fault == Some(PlantedFault::NoJournalSync);
+    if options.fault == Some(PlantedFault::NoDatabaseSync) {
+        medium.ignore_syncs();
     }
     medium
 }

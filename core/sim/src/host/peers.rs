@@ -6,19 +6,19 @@ use mews_core::{
     effect::{Completion, Effect, EffectId, PeerError},
     id::NodeId,
     node::{
-        LinkId, NodeEvent, Served, StateFile, Ticket,
+        LinkId, NodeEvent, PeerResponse, StateFile, Ticket,
         control::{Command, Report},
     },
     placement::history::History,
-    rpc::{self, Expect, Origin},
+    rpc::{self, ExpectedReply, Origin},
     wire::{Message, Rates},
 };
 
-use super::{Event, Host, Kind};
+use super::{Host, HostEvent, TaskKind};
 use crate::{
-    fault::Fault,
+    fault::PlantedFault,
     level_check,
-    net::{Call, Caller, Out, Token},
+    net::{CallToken, Caller, NetOutput, OutgoingCall},
     world::World,
 };
 
@@ -62,7 +62,7 @@ impl Host {
     ) {
         let now = self.now(world);
         if let Some(process) = &mut self.process {
-            process.node.link_up(now, link, peer, protocol, address);
+            process.node.handle_link_up(now, link, peer, protocol, address);
             self.drain_node(world);
         }
     }
@@ -76,16 +76,16 @@ impl Host {
         address: String,
     ) -> LinkId {
         let now = self.now(world);
-        let link = self.process().node.link_accepted(now, peer, protocol, address);
+        let link = self.process().node.accept_link(now, peer, protocol, address);
         self.drain_node(world);
         link
     }
 
     /// Reports the round-trip time of a connection.
-    pub fn measured(&mut self, world: &mut World, link: LinkId, rtt: Duration) {
+    pub fn record_rtt(&mut self, world: &mut World, link: LinkId, rtt: Duration) {
         let now = self.now(world);
         if let Some(process) = &mut self.process {
-            process.node.link_measured(now, link, rtt);
+            process.node.record_rtt(now, link, rtt);
             self.drain_node(world);
         }
     }
@@ -105,50 +105,60 @@ impl Host {
     /// Whether this host relays a connection with this ticket.
     pub fn admit_leg(&mut self, world: &World, ticket: Ticket) -> bool {
         let now = self.now(world);
-        self.process.as_mut().is_some_and(|process| process.node.admit_leg(now, ticket))
+        self.process.as_mut().is_some_and(|process| process.node.admit_relay_leg(now, ticket))
     }
 
     /// Reports a broken connection.
     pub fn link_down(&mut self, world: &mut World, link: LinkId, reason: &str) {
         let now = self.now(world);
         if let Some(process) = &mut self.process {
-            process.node.link_down(now, link, reason);
+            process.node.handle_link_down(now, link, reason);
             self.drain_node(world);
         }
     }
 
     /// Handles a peer's request.
-    pub fn serve(&mut self, world: &mut World, link: LinkId, token: Token, message: Message) {
+    pub fn serve_peer(
+        &mut self,
+        world: &mut World,
+        link: LinkId,
+        token: CallToken,
+        message: Message,
+    ) {
         self.check_level(world, |level| level_check::check_request(&message, level));
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
-        match process.node.serve(now, link, message) {
-            Served::Reply(reply) => world.out.push_back(Out::Reply(token, reply)),
-            Served::Run(task, slot) => self.run(world, task, Kind::Served(token, slot)),
+        match process.node.serve_peer(now, link, message) {
+            PeerResponse::Reply(reply) => {
+                world.net_output.push_back(NetOutput::Reply(token, reply))
+            }
+            PeerResponse::Run(task, slot) => {
+                self.run_task(world, task, TaskKind::PeerRequest(token, slot))
+            }
         }
         self.drain_node(world);
     }
 
     /// Handles the cancellation of a peer's request.
-    pub fn break_off(&mut self, world: &mut World, token: Token) {
+    pub fn cancel_peer_request(&mut self, world: &mut World, token: CallToken) {
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
-        let is_it = |kind: &Kind| matches!(kind, Kind::Served(of, _) if *of == token);
+        let is_it = |kind: &TaskKind| matches!(kind, TaskKind::PeerRequest(of, _) if *of == token);
         let served = process.tasks.iter().find(|(_, running)| is_it(&running.kind));
         let Some(number) = served.map(|(number, _)| *number) else { return };
         if let Some(running) = process.tasks.remove(&number) {
-            process.node.served(now, running.task.origin());
+            process.node.end_peer_request(now, running.task.origin());
             self.drain_node(world);
         }
     }
 
     /// Handles a peer's answer, or its absence.
-    pub fn answered(
+    pub fn handle_peer_reply(
         &mut self,
         world: &mut World,
         peer: NodeId,
         caller: Caller,
-        expect: Option<Expect>,
+        expect: Option<ExpectedReply>,
         result: Result<Message, PeerError>,
     ) {
         if let Ok(message) = &result {
@@ -162,16 +172,16 @@ impl Host {
                 self.drain_node(world);
             }
             (Caller::Task(task, id), Some(expect)) => {
-                let completion = rpc::completion(expect, result);
-                self.note(world, peer, &completion);
-                self.handle(world, Event::Complete(task, id, completion));
+                let completion = rpc::to_completion(expect, result);
+                self.report_peer_failure(world, peer, &completion);
+                self.handle_event(world, HostEvent::Complete(task, id, completion));
             }
             (Caller::Task(..), None) => unreachable!("an effect of a task expects something"),
         }
     }
 
     /// Sends a task's effect to another node.
-    pub(super) fn ask(
+    pub(super) fn call_peer(
         &mut self,
         world: &mut World,
         task: u64,
@@ -180,39 +190,47 @@ impl Host {
         origin: Origin,
     ) {
         let forged = Origin { layout: u64::MAX, ..origin };
-        let origin = if self.options.fault == Some(Fault::Outdated) { forged } else { origin };
-        let call = rpc::call(effect, origin).expect("it is for another node");
+        let origin =
+            if self.options.fault == Some(PlantedFault::ForgedLayout) { forged } else { origin };
+        let call = rpc::build_call(effect, origin).expect("it is for another node");
         let (host, caller) = (self.number, Caller::Task(task, id));
         match self.process().node.link_to(call.to) {
             Some(link) => {
-                let (expect, message) = (Some(call.expect), call.message);
-                let (priority, patience) = (call.priority, call.patience);
-                let call =
-                    Out::Call(Call { host, link, caller, expect, message, priority, patience });
-                world.out.push_back(call);
+                let (expect, message) = (Some(call.expected), call.message);
+                let (priority, timeout) = (call.priority, call.timeout);
+                let call = NetOutput::Call(OutgoingCall {
+                    host,
+                    link,
+                    caller,
+                    expect,
+                    message,
+                    priority,
+                    timeout,
+                });
+                world.net_output.push_back(call);
             }
             None => {
-                let failed = rpc::completion(call.expect, Err(PeerError::Unreachable));
-                self.note(world, call.to, &failed);
-                self.soon(world, Event::Complete(task, id, failed));
+                let failed = rpc::to_completion(call.expected, Err(PeerError::Unreachable));
+                self.report_peer_failure(world, call.to, &failed);
+                self.schedule_soon(world, HostEvent::Complete(task, id, failed));
             }
         }
     }
 
     /// Reports a peer's failure to the node.
-    fn note(&mut self, world: &mut World, peer: NodeId, completion: &Completion) {
+    fn report_peer_failure(&mut self, world: &mut World, peer: NodeId, completion: &Completion) {
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
-        if let Some(error) = failure(completion) {
-            process.node.note_failure(now, peer, error);
+        if let Some(error) = find_peer_error(completion) {
+            process.node.record_peer_failure(now, peer, error);
             if matches!(completion, Completion::Committed(_)) {
-                process.node.note_missed(peer, 0);
+                process.node.record_missed_write(peer, 0);
             }
             self.drain_node(world);
         }
     }
 
-    pub(super) fn save(
+    pub(super) fn save_state_file(
         &mut self,
         world: &mut World,
         id: EffectId,
@@ -220,8 +238,8 @@ impl Host {
         bytes: Vec<u8>,
     ) {
         match file {
-            StateFile::Layout => self.saved.layout = Some(bytes),
-            StateFile::Peers => self.saved.peers = Some(bytes),
+            StateFile::Layout => self.state_files.layout = Some(bytes),
+            StateFile::Peers => self.state_files.peers = Some(bytes),
         }
         let now = self.now(world);
         self.process().node.handle_event(now, id, NodeEvent::Saved(Ok(())));
@@ -229,7 +247,7 @@ impl Host {
     }
 }
 
-fn failure(completion: &Completion) -> Option<&PeerError> {
+fn find_peer_error(completion: &Completion) -> Option<&PeerError> {
     match completion {
         Completion::Read(Err(error))
         | Completion::Committed(Err(error))

@@ -9,59 +9,64 @@ use mews_core::{
     id::Hash,
     job::Job,
     rpc::Origin,
-    store::{Answer, Applied, Batch, Outcome, Read, StoreError, Table, group::Group, read::read},
+    store::{
+        Answer, Applied, Batch, Outcome, Read, StoreError, Table, group::CommitGroup,
+        read::answer_read,
+    },
     table::key,
 };
 
-use super::{Event, Host, Waiter};
-use crate::{database::Database, fault::Fault, fault_injection, proof, world::World};
+use super::{CommitWaiter, Host, HostEvent};
+use crate::{database::Database, fault::PlantedFault, fault_injection, proof, world::World};
 
 impl Host {
-    pub(super) fn perform(&mut self, world: &mut World, task: u64, id: EffectId) {
-        let given = self.process().given.remove(&(task, id));
+    pub(super) fn perform_effect(&mut self, world: &mut World, task: u64, id: EffectId) {
+        let given = self.process().pending_effects.remove(&(task, id));
         let Some((effect, origin)) = given else { return };
-        world.met.effects += 1;
+        world.stats.effects += 1;
         if let Effect::Commit { batch, .. } | Effect::StoreBlock { then: batch, .. } = &effect {
             self.check_level(world, |level| crate::level_check::check_batch(batch, level));
         }
-        let digest = fault_injection::weigh_effect(&effect);
-        world.trace.mark(world.now, &[0, self.number as u64, task, id.0, digest], || {
-            let what = fault_injection::describe(&effect);
+        let digest = fault_injection::hash_effect(&effect);
+        world.trace.record_lazily(world.now, &[0, self.number as u64, task, id.0, digest], || {
+            let what = fault_injection::describe_effect(&effect);
             format!("host {} task {task} effect {}: {what}", self.number, id.0)
         });
-        let name = self.running(task).map_or("", |running| running.task.name());
-        let hearsay =
-            self.options.fault.and_then(|fault| fault_injection::hearsay(fault, name, &effect));
-        if let Some(hearsay) = hearsay {
-            return self.soon(world, Event::Complete(task, id, hearsay));
+        let name = self.find_task(task).map_or("", |running| running.task.name());
+        let forged = self
+            .options
+            .fault
+            .and_then(|fault| fault_injection::forge_completion(fault, name, &effect));
+        if let Some(forged) = forged {
+            return self.schedule_soon(world, HostEvent::Complete(task, id, forged));
         }
         if effect.at().is_some_and(|at| at != self.node) {
-            return self.ask_another(world, task, id, effect, origin);
+            return self.perform_remotely(world, task, id, effect, origin);
         }
         let fault = self.options.fault;
         let completion = match effect {
             Effect::Read { at: _, read: plan } => {
                 Completion::Read(self.read(world, &plan).map_err(PeerError::Store))
             }
-            Effect::Commit { .. } if self.skips_repair(task) => applied(),
+            Effect::Commit { .. } if self.skips_repair(task) => applied_completion(),
             Effect::Commit { at: _, batch } => {
-                let waiter = Waiter { task, effect: id, _pin: None, late: None };
-                if fault == Some(Fault::EarlyAnswer) {
-                    self.soon(world, Event::Complete(task, id, applied()));
+                let waiter = CommitWaiter { task, effect: id, _pin: None, late_block: None };
+                if fault == Some(PlantedFault::EarlyCommitAck) {
+                    self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
                 }
-                return self.enqueue(world, batch, waiter);
+                return self.enqueue_batch(world, batch, waiter);
             }
             Effect::StoreBlock { at: _, block, then } => {
                 return self.store_block(world, task, id, block, then);
             }
             Effect::LoadBlock { hash, .. } => Completion::Loaded(self.process().files.load(hash)),
             Effect::Holds { at: _, blocks } => {
-                Completion::Held(self.process().files.holds(&blocks))
+                Completion::Held(self.process().files.has_files(&blocks))
             }
             Effect::Chore(chore) => {
                 let process = self.process();
                 let counted = |hash| is_counted(&process.db, hash);
-                Completion::Chore(process.files.chore(&chore, &counted))
+                Completion::Chore(process.files.run_chore(&chore, &counted))
             }
             // No scenario makes snapshots.
             Effect::Snapshot(_) => Completion::Snapshots(Ok(Vec::new())),
@@ -77,29 +82,30 @@ impl Host {
             }
             Effect::Ask { .. } => Completion::Asked(Err(PeerError::Malformed)),
             Effect::Notify { document, .. } => {
-                let answer = notified(world, &document);
-                let is_believed = fault == Some(Fault::Deliveries);
-                Completion::Notified(if is_believed { Ok(200) } else { answer })
+                let answer = simulate_webhook(world, &document);
+                let ignores_failure = fault == Some(PlantedFault::LostEvents);
+                Completion::Notified(if ignores_failure { Ok(200) } else { answer })
             }
             Effect::Pull { block, inline } => {
                 let level = self.options.config.compression;
-                let Some(body) = self.running(task).and_then(|r| r.body.as_mut()) else { return };
+                let Some(body) = self.find_task(task).and_then(|r| r.body.as_mut()) else { return };
                 Completion::Pulled(body.pull(block, inline, level))
             }
             Effect::Collect { max } => {
-                let Some(body) = self.running(task).and_then(|r| r.body.as_mut()) else { return };
+                let Some(body) = self.find_task(task).and_then(|r| r.body.as_mut()) else { return };
                 Completion::Collected(body.collect(max))
             }
             Effect::Reserve { .. } => Completion::Reserved(true),
             Effect::Send(bytes) => {
-                let Some(running) = self.running(task) else { return };
-                let received = running.received.as_mut().expect("a head comes before its body");
-                received.body.extend_from_slice(&bytes);
-                received.complete = received.body.len() as u64 == received.head.len;
-                let sent = Completion::Sent(if running.gone { Err(ClientGone) } else { Ok(()) });
-                if running.slow {
+                let Some(running) = self.find_task(task) else { return };
+                let response = running.response.as_mut().expect("a head comes before its body");
+                response.body.extend_from_slice(&bytes);
+                response.complete = response.body.len() as u64 == response.head.len;
+                let sent =
+                    Completion::Sent(if running.is_client_gone { Err(ClientGone) } else { Ok(()) });
+                if running.is_client_slow {
                     let wait = Duration::from_millis(100 + world.rng.below(1400));
-                    return self.schedule(world, wait, Event::Complete(task, id, sent));
+                    return self.schedule(world, wait, HostEvent::Complete(task, id, sent));
                 }
                 sent
             }
@@ -107,11 +113,11 @@ impl Host {
                 unreachable!("these are not scheduled")
             }
         };
-        self.soon(world, Event::Complete(task, id, completion));
+        self.schedule_soon(world, HostEvent::Complete(task, id, completion));
     }
 
     /// Performs an effect on another node, as changed by the fault.
-    fn ask_another(
+    fn perform_remotely(
         &mut self,
         world: &mut World,
         task: u64,
@@ -120,38 +126,42 @@ impl Host {
         origin: Origin,
     ) {
         if let Some(fault) = self.options.fault {
-            let name = self.running(task).map_or("", |running| running.task.name());
+            let name = self.find_task(task).map_or("", |running| running.task.name());
             let process = self.process();
-            let here = |plan: &Read| process.db.look(|snapshot| read(plan, snapshot));
-            if let Some(answer) = fault_injection::answer(fault, name, &effect, here) {
-                return self.soon(world, Event::Complete(task, id, answer));
+            let read_locally =
+                |plan: &Read| process.db.read(|snapshot| answer_read(plan, snapshot));
+            if let Some(answer) =
+                fault_injection::forge_peer_reply(fault, name, &effect, read_locally)
+            {
+                return self.schedule_soon(world, HostEvent::Complete(task, id, answer));
             }
             if matches!(effect, Effect::Commit { .. }) && self.skips_repair(task) {
-                return self.soon(world, Event::Complete(task, id, applied()));
+                return self
+                    .schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
             }
             let writes = matches!(effect, Effect::Commit { .. } | Effect::StoreBlock { .. });
-            if fault == Fault::QuorumOfOne && writes {
-                self.soon(world, Event::Complete(task, id, applied()));
+            if fault == PlantedFault::QuorumOfOne && writes {
+                self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
             }
         }
-        self.ask(world, task, id, effect, origin);
+        self.call_peer(world, task, id, effect, origin);
     }
 
-    /// Whether [`Fault::ReadRepair`] suppresses this task's commit.
+    /// Whether [`PlantedFault::NoReadRepair`] suppresses this task's commit.
     fn skips_repair(&mut self, task: u64) -> bool {
-        self.options.fault == Some(Fault::ReadRepair)
-            && self.running(task).is_some_and(|running| running.reads)
+        self.options.fault == Some(PlantedFault::NoReadRepair)
+            && self.find_task(task).is_some_and(|running| running.is_read)
     }
 
     fn read(&mut self, world: &mut World, plan: &Read) -> Result<Answer, StoreError> {
-        if self.options.fault == Some(Fault::StaleReads) && world.rng.below(4) == 0 {
+        if self.options.fault == Some(PlantedFault::StaleReads) && world.rng.below(4) == 0 {
             let process = self.process();
-            let fresh = process.db.keep()?;
-            if let Some(old) = process.old.replace(fresh) {
-                return read(plan, &*old);
+            let fresh = process.db.snapshot()?;
+            if let Some(old) = process.stale_snapshot.replace(fresh) {
+                return answer_read(plan, &*old);
             }
         }
-        self.process().db.look(|snapshot| read(plan, snapshot))
+        self.process().db.read(|snapshot| answer_read(plan, snapshot))
     }
 
     fn store_block(
@@ -164,53 +174,56 @@ impl Host {
     ) {
         let fault = self.options.fault;
         let pin = self.process().files.pin(block.hash());
-        let then = then.with_stored(block.hash());
-        let mut waiter = Waiter { task, effect: id, _pin: None, late: None };
-        if fault == Some(Fault::EarlyBlockAnswer) {
-            self.soon(world, Event::Complete(task, id, applied()));
+        let then = then.with_stored_block(block.hash());
+        let mut waiter = CommitWaiter { task, effect: id, _pin: None, late_block: None };
+        if fault == Some(PlantedFault::EarlyBlockAck) {
+            self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
         }
-        if fault == Some(Fault::RowsBeforeFile) {
-            waiter.late = Some(block);
-            return self.enqueue(world, then, waiter);
+        if fault == Some(PlantedFault::RowsBeforeFile) {
+            waiter.late_block = Some(block);
+            return self.enqueue_batch(world, then, waiter);
         }
-        if fault == Some(Fault::Fetch)
-            && self.running(task).is_some_and(|running| running.task.name() == Job::Fetch.name())
+        if fault == Some(PlantedFault::NoBlockFetch)
+            && self.find_task(task).is_some_and(|running| running.task.name() == Job::Fetch.name())
         {
-            return self.enqueue(world, then, waiter);
+            return self.enqueue_batch(world, then, waiter);
         }
         let process = self.process();
-        process.blocks.push((block, pin, then, waiter));
-        if !std::mem::replace(&mut process.storing, true) {
-            self.soon(world, Event::Store);
+        process.block_queue.push((block, pin, then, waiter));
+        if !std::mem::replace(&mut process.is_storing, true) {
+            self.schedule_soon(world, HostEvent::StoreBlocks);
         }
     }
 
     /// The block threads: store all waiting blocks in one group.
-    pub(super) fn store(&mut self, world: &mut World) {
+    pub(super) fn store_queued_blocks(&mut self, world: &mut World) {
         let fault = self.options.fault;
         let process = self.process();
-        process.storing = false;
-        let group = std::mem::take(&mut process.blocks);
+        process.is_storing = false;
+        let group = std::mem::take(&mut process.block_queue);
         let payloads: Vec<Payload> = group.iter().map(|(block, ..)| block.clone()).collect();
         let results = process.files.store(&payloads);
         let count = results.len();
-        world.trace.note(world.now, format_args!("{count} blocks stored"));
+        world.trace.record(world.now, format_args!("{count} blocks stored"));
         for ((_, pin, then, mut waiter), result) in group.into_iter().zip(results) {
             match result {
                 Ok(()) => {
-                    waiter._pin = (fault != Some(Fault::Pin)).then_some(pin);
-                    self.enqueue(world, then, waiter);
+                    waiter._pin = (fault != Some(PlantedFault::NoBlockPin)).then_some(pin);
+                    self.enqueue_batch(world, then, waiter);
                 }
                 Err(error) => {
-                    self.process().node.note_unstored();
+                    self.process().node.record_failed_store();
                     let failed = Completion::Committed(Err(error));
-                    self.soon(world, Event::Complete(waiter.task, waiter.effect, failed));
+                    self.schedule_soon(
+                        world,
+                        HostEvent::Complete(waiter.task, waiter.effect, failed),
+                    );
                 }
             }
         }
     }
 
-    /// With [`Fault::RowsBeforeFile`]: writes the file after its rows.
+    /// With [`PlantedFault::RowsBeforeFile`]: writes the file after its rows.
     pub(super) fn store_late(
         &mut self,
         world: &mut World,
@@ -220,42 +233,42 @@ impl Host {
         done: Completion,
     ) {
         for result in self.process().files.store(&[block]) {
-            world.trace.note(world.now, format_args!("stored late: {result:?}"));
+            world.trace.record(world.now, format_args!("stored late: {result:?}"));
         }
-        self.soon(world, Event::Complete(task, id, done));
+        self.schedule_soon(world, HostEvent::Complete(task, id, done));
     }
 
-    fn enqueue(&mut self, world: &mut World, mut batch: Batch, waiter: Waiter) {
+    fn enqueue_batch(&mut self, world: &mut World, mut batch: Batch, waiter: CommitWaiter) {
         if let Some(fault) = self.options.fault {
-            fault_injection::batch(fault, &mut batch);
+            fault_injection::corrupt_batch(fault, &mut batch);
         }
         let process = self.process();
-        process.queue.push_back((batch, waiter));
-        if !std::mem::replace(&mut process.writing, true) {
-            self.soon(world, Event::Write);
+        process.commit_queue.push_back((batch, waiter));
+        if !std::mem::replace(&mut process.is_committing, true) {
+            self.schedule_soon(world, HostEvent::CommitBatches);
         }
     }
 
     /// The writer: commits all waiting batches in one transaction.
-    pub(super) fn write(&mut self, world: &mut World) {
+    pub(super) fn commit_queued_batches(&mut self, world: &mut World) {
         let process = self.process();
-        let mut group = Group::default();
+        let mut group = CommitGroup::default();
         while !group.is_full(false)
-            && let Some((batch, waiter)) = process.queue.pop_front()
+            && let Some((batch, waiter)) = process.commit_queue.pop_front()
         {
             group.push(batch, waiter);
         }
         let committed = process.db.commit(group.batches());
-        world.met.commits += 1;
+        world.stats.commits += 1;
         let count = group.batches().len();
-        world.trace.note(world.now, format_args!("{count} batches committed"));
+        world.trace.record(world.now, format_args!("{count} batches committed"));
         if let Ok(outcomes) = &committed {
-            let dropped = proof::dropped(group.batches(), outcomes);
-            world.dropped.extend(dropped.into_iter().map(|listed| (self.number, listed)));
+            let dropped = proof::list_dropped(group.batches(), outcomes);
+            world.dropped_data.extend(dropped.into_iter().map(|listed| (self.number, listed)));
         }
         let mut reaped = Vec::new();
         let are_replicated: Vec<bool> = group.batches().iter().map(Batch::is_replicated).collect();
-        for (at, waiter) in group.finish().into_iter().enumerate() {
+        for (at, waiter) in group.take_waiters().into_iter().enumerate() {
             let outcome = match &committed {
                 Ok(outcomes) => outcomes[at].clone(),
                 Err(error) => Err(error.clone()),
@@ -263,54 +276,55 @@ impl Host {
             if let Ok(Outcome::Applied(applied)) = &outcome {
                 reaped.extend_from_slice(&applied.reaped);
             } else if are_replicated[at] {
-                self.process().node.note_unstored();
+                self.process().node.record_failed_store();
             }
             let done = Completion::Committed(outcome.map_err(PeerError::Store));
-            self.soon(
+            self.schedule_soon(
                 world,
-                match waiter.late {
-                    Some(block) => Event::StoreLate(block, waiter.task, waiter.effect, done),
-                    None => Event::Complete(waiter.task, waiter.effect, done),
+                match waiter.late_block {
+                    Some(block) => HostEvent::StoreLate(block, waiter.task, waiter.effect, done),
+                    None => HostEvent::Complete(waiter.task, waiter.effect, done),
                 },
             );
         }
         // The writer continues after it has unlinked the files.
-        self.soon(world, Event::Unlink(reaped));
+        self.schedule_soon(world, HostEvent::Unlink(reaped));
     }
 
-    pub(super) fn unlink(&mut self, world: &mut World, hashes: &[Hash]) {
-        let careless = self.options.fault == Some(Fault::Pin);
+    pub(super) fn unlink_reaped(&mut self, world: &mut World, hashes: &[Hash]) {
+        let skips_recheck = self.options.fault == Some(PlantedFault::NoBlockPin);
         if !hashes.is_empty() {
             let process = self.process();
-            let counted = |hash| if careless { Ok(false) } else { is_counted(&process.db, hash) };
+            let counted =
+                |hash| if skips_recheck { Ok(false) } else { is_counted(&process.db, hash) };
             let result = process.files.unlink_reaped(hashes, &counted);
-            world.trace.note(world.now, format_args!("unlinked of {}: {result:?}", hashes.len()));
+            world.trace.record(world.now, format_args!("unlinked of {}: {result:?}", hashes.len()));
         }
         let process = self.process();
-        process.writing = !process.queue.is_empty();
-        if process.writing {
-            self.soon(world, Event::Write);
+        process.is_committing = !process.commit_queue.is_empty();
+        if process.is_committing {
+            self.schedule_soon(world, HostEvent::CommitBatches);
         }
     }
 }
 
 /// A webhook, which sometimes fails, also after it has received the event.
-fn notified(world: &mut World, document: &str) -> Result<u16, String> {
+fn simulate_webhook(world: &mut World, document: &str) -> Result<u16, String> {
     let outcome = world.rng.below(8);
     if outcome == 0 {
         return Err("no connection".to_owned());
     }
     let id = document.split("\"x-amz-request-id\":\"").nth(1);
     let id = id.and_then(|rest| rest.split('"').next());
-    world.notified.extend(id.map(str::to_owned));
+    world.webhook_events.extend(id.map(str::to_owned));
     Ok(if outcome == 1 { 500 } else { 204 })
 }
 
-fn applied() -> Completion {
+fn applied_completion() -> Completion {
     Completion::Committed(Ok(Outcome::Applied(Applied::default())))
 }
 
 /// Whether a row counts this block now.
 fn is_counted(db: &Database, hash: Hash) -> Result<bool, StoreError> {
-    db.look(|rows| Ok(rows.get(Table::BlockCount, &key::block_count(hash))?.is_some()))
+    db.read(|rows| Ok(rows.get(Table::BlockCount, &key::block_count(hash))?.is_some()))
 }

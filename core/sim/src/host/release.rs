@@ -3,7 +3,7 @@
 use mews_core::level::Level;
 
 use super::Host;
-use crate::{fault::Fault, level_check::TooNew, world::World};
+use crate::{fault::PlantedFault, level_check::LevelTooNew, world::World};
 
 impl Host {
     pub fn level(&self) -> Level {
@@ -11,16 +11,16 @@ impl Host {
     }
 
     /// Installs the release of this level.
-    pub fn install(&mut self, world: &mut World, level: Level) {
+    pub fn install_release(&mut self, world: &mut World, level: Level) {
         assert!(self.process.is_none(), "it is running");
-        world.met.upgrades += 1;
-        world.trace.note(world.now, format_args!("host {} gets level {level}", self.number));
+        world.stats.upgrades += 1;
+        world.trace.record(world.now, format_args!("host {} gets level {level}", self.number));
         self.options.level = level;
     }
 
     /// The newest protocol version that the host offers.
     pub fn protocol(&self) -> u8 {
-        let lies = self.options.fault == Some(Fault::Levels);
+        let lies = self.options.fault == Some(PlantedFault::ForgedLevel);
         if lies { Level::CURRENT } else { self.level() }.protocol()
     }
 
@@ -38,13 +38,13 @@ impl Host {
     pub(super) fn check_level(
         &self,
         world: &mut World,
-        check: impl FnOnce(Level) -> Result<(), TooNew>,
+        check: impl FnOnce(Level) -> Result<(), LevelTooNew>,
     ) {
         let level = self.level();
         if level < Level::CURRENT
             && let Err(item) = check(level)
         {
-            world.wrong.push(format!("host {} has level {level}, but {item}", self.number));
+            world.errors.push(format!("host {} has level {level}, but {item}", self.number));
         }
     }
 }

@@ -5,158 +5,164 @@ use std::time::Duration;
 use mews_core::{
     api::Api,
     effect::{Effect, EffectId, PeerError, ResponseBody},
-    node::{NodeEffect, NodeEvent, gossip::Disks},
+    node::{NodeEffect, NodeEvent, gossip::DiskReport},
     rpc::{self, Origin},
     task::Task,
 };
 
-use super::{Event, Happened, Host, Kind, Received, Running, Sent};
+use super::{ClientEvent, Host, HostEvent, HttpResponse, RunningTask, SentRequest, TaskKind};
 use crate::{
-    body::Body,
+    body::IncomingBody,
     fault_injection,
-    net::{Call, Caller, Dial, Out},
+    net::{Caller, DialAttempt, NetOutput, OutgoingCall},
     world::World,
 };
 
 impl Host {
-    /// Sends a request to the running node. [`Happened::Answered`] with this number answers it.
-    pub fn send(&mut self, world: &mut World, request: u64, sent: Sent) {
+    /// Sends a request to the running node. [`ClientEvent::Response`] with this number answers it.
+    pub fn send(&mut self, world: &mut World, request: u64, sent: SentRequest) {
         let now = self.now(world);
         let Some(process) = &mut self.process else {
-            world.happened.push_back(Happened::Answered(request, None));
+            world.client_events.push_back(ClientEvent::Response(request, None));
             return;
         };
         let (method, target) = (&sent.head.method, String::from_utf8_lossy(&sent.head.target));
-        world.trace.note(
+        world.trace.record(
             now.mono,
             format_args!("host {} request {request}: {method} {target}", self.number),
         );
         let task = process.node.admit(Api::S3, now, sent.head.clone());
-        let body = Body::new(sent.pieces, sent.broken);
-        let reads = ["GET", "HEAD"].contains(&&*sent.head.method);
-        self.begin(world, task, Kind::Request(request), Some(body), reads);
+        let body = IncomingBody::new(sent.pieces, sent.is_broken);
+        let is_read = ["GET", "HEAD"].contains(&&*sent.head.method);
+        self.spawn_task(world, task, TaskKind::Request(request), Some(body), is_read);
     }
 
     /// Runs a task without a client.
-    pub fn start(&mut self, world: &mut World, task: Task) {
-        let origin = Origin::of(&self.process().node.view().ring);
-        let task = task.of(origin);
-        self.run(world, task, Kind::Start);
+    pub fn start_task(&mut self, world: &mut World, task: Task) {
+        let origin = Origin::from_ring(&self.process().node.view().ring);
+        let task = task.with_origin(origin);
+        self.run_task(world, task, TaskKind::Standalone);
     }
 
-    fn task_of(&self, request: u64) -> Option<u64> {
-        let of = |running: &Running| matches!(running.kind, Kind::Request(n) if n == request);
+    fn find_request_task(&self, request: u64) -> Option<u64> {
+        let of =
+            |running: &RunningTask| matches!(running.kind, TaskKind::Request(n) if n == request);
         let mut tasks = self.process.iter().flat_map(|process| &process.tasks);
         tasks.find(|(_, running)| of(running)).map(|(task, _)| *task)
     }
 
     /// The client of a request disconnects after this time, if there is no answer by then.
-    pub fn leave_in(&mut self, world: &mut World, request: u64, wait: Duration) {
-        if let Some(task) = self.task_of(request) {
-            self.schedule(world, wait, Event::Leave(task));
+    pub fn disconnect_in(&mut self, world: &mut World, request: u64, wait: Duration) {
+        if let Some(task) = self.find_request_task(request) {
+            self.schedule(world, wait, HostEvent::Disconnect(task));
         }
     }
 
     /// Makes the client of a request read its answer slowly.
     pub fn read_slowly(&mut self, request: u64) {
-        if let Some(running) = self.task_of(request).and_then(|task| self.running(task)) {
-            running.slow = true;
+        if let Some(running) = self.find_request_task(request).and_then(|task| self.find_task(task))
+        {
+            running.is_client_slow = true;
         }
     }
 
-    pub(super) fn run(&mut self, world: &mut World, task: Task, kind: Kind) {
-        self.begin(world, task, kind, None, false);
+    pub(super) fn run_task(&mut self, world: &mut World, task: Task, kind: TaskKind) {
+        self.spawn_task(world, task, kind, None, false);
     }
 
-    fn begin(
+    fn spawn_task(
         &mut self,
         world: &mut World,
         mut task: Task,
-        kind: Kind,
-        body: Option<Body>,
-        reads: bool,
+        kind: TaskKind,
+        body: Option<IncomingBody>,
+        is_read: bool,
     ) {
         let number = self.next_task;
         self.next_task += 1;
         task.start(self.now(world));
-        let running = Running {
+        let running = RunningTask {
             task,
             kind,
             body,
-            received: None,
-            gone: false,
-            slow: false,
-            due: None,
-            reads,
+            response: None,
+            is_client_gone: false,
+            is_client_slow: false,
+            timeout_at: None,
+            is_read,
         };
         self.process().tasks.insert(number, running);
-        self.drain(world, number);
+        self.drain_task(world, number);
     }
 
     /// Handles an event in this process.
-    pub fn handle(&mut self, world: &mut World, event: Event) {
+    pub fn handle_event(&mut self, world: &mut World, event: HostEvent) {
         let now = self.now(world);
         self.disk.mem.set_clock(now.wall.0);
         match event {
-            Event::Perform(task, id) => self.perform(world, task, id),
-            Event::Complete(task, id, mut completion) => {
+            HostEvent::Perform(task, id) => self.perform_effect(world, task, id),
+            HostEvent::Complete(task, id, mut completion) => {
                 if let Some(fault) = self.options.fault {
-                    let reads = self.running(task).is_some_and(|running| running.reads);
-                    fault_injection::committed(fault, reads, &mut completion);
+                    let is_read = self.find_task(task).is_some_and(|running| running.is_read);
+                    fault_injection::corrupt_outcome(fault, is_read, &mut completion);
                 }
-                let (what, digest) = (&completion, fault_injection::weigh(&completion));
-                world.trace.mark(now.mono, &[1, self.number as u64, task, id.0, digest], || {
-                    let what = fault_injection::outline(what);
-                    format!("host {} task {task} effect {}: {what}", self.number, id.0)
-                });
-                if let Some(running) = self.running(task) {
+                let (what, digest) = (&completion, fault_injection::hash_completion(&completion));
+                world.trace.record_lazily(
+                    now.mono,
+                    &[1, self.number as u64, task, id.0, digest],
+                    || {
+                        let what = fault_injection::describe_completion(what);
+                        format!("host {} task {task} effect {}: {what}", self.number, id.0)
+                    },
+                );
+                if let Some(running) = self.find_task(task) {
                     running.task.handle_event(now, id, completion);
-                    self.drain(world, task);
+                    self.drain_task(world, task);
                 }
             }
-            Event::Write => self.write(world),
-            Event::Unlink(hashes) => self.unlink(world, &hashes),
-            Event::Store => self.store(world),
-            Event::StoreLate(block, task, id, done) => {
+            HostEvent::CommitBatches => self.commit_queued_batches(world),
+            HostEvent::Unlink(hashes) => self.unlink_reaped(world, &hashes),
+            HostEvent::StoreBlocks => self.store_queued_blocks(world),
+            HostEvent::StoreLate(block, task, id, done) => {
                 self.store_late(world, block, task, id, done);
             }
-            Event::TaskDue(task) => {
+            HostEvent::TaskTimeout(task) => {
                 // Ignore this one if the task has requested an earlier time since.
-                if let Some(running) = self.running(task)
-                    && running.due.is_some_and(|due| due <= now.mono)
+                if let Some(running) = self.find_task(task)
+                    && running.timeout_at.is_some_and(|due| due <= now.mono)
                 {
-                    running.due = None;
+                    running.timeout_at = None;
                     running.task.handle_timeout(now);
-                    self.drain(world, task);
+                    self.drain_task(world, task);
                 }
             }
-            Event::NodeDue => {
+            HostEvent::NodeTimeout => {
                 let process = self.process();
-                if process.node_due.is_some_and(|due| due <= now.mono) {
-                    process.node_due = None;
+                if process.node_timeout_at.is_some_and(|due| due <= now.mono) {
+                    process.node_timeout_at = None;
                     // The daemons do this every few seconds. It also ends the report of failed requests.
-                    process.node.measured(now, Disks::default());
+                    process.node.record_disks(now, DiskReport::default());
                     process.node.handle_timeout(now);
                     self.drain_node(world);
                 }
             }
-            Event::Leave(task) => self.leave(world, task),
-            Event::Saved(id, file, bytes) => self.save(world, id, file, bytes),
+            HostEvent::Disconnect(task) => self.disconnect_client(world, task),
+            HostEvent::FileSaved(id, file, bytes) => self.save_state_file(world, id, file, bytes),
         }
     }
 
-    fn leave(&mut self, world: &mut World, task: u64) {
+    fn disconnect_client(&mut self, world: &mut World, task: u64) {
         let now = self.now(world);
         let number = self.number;
-        if let Some(running) = self.running(task) {
-            running.gone = true;
-            running.body.iter_mut().for_each(Body::break_off);
+        if let Some(running) = self.find_task(task) {
+            running.is_client_gone = true;
+            running.body.iter_mut().for_each(IncomingBody::abort);
             running.task.handle_disconnect(now);
-            world.met.gone += 1;
+            world.stats.disconnects += 1;
             world
                 .trace
-                .note(now.mono, format_args!("host {number}: the client of task {task} leaves"));
-            self.drain(world, task);
+                .record(now.mono, format_args!("host {number}: the client of task {task} leaves"));
+            self.drain_task(world, task);
         }
     }
 
@@ -166,46 +172,59 @@ impl Host {
                 NodeEffect::Run(job) => {
                     world
                         .trace
-                        .note(world.now, format_args!("host {} job {}", self.number, job.name()));
-                    self.run(world, job, Kind::Job(id));
+                        .record(world.now, format_args!("host {} job {}", self.number, job.name()));
+                    self.run_task(world, job, TaskKind::Job(id));
                 }
-                NodeEffect::Stop(run) => self.stop(world, run),
+                NodeEffect::Stop(run) => self.abort_job(world, run),
                 NodeEffect::Dial { link, address, expected, leg } => {
                     let host = self.number;
-                    world.out.push_back(Out::Dial(Dial { host, link, address, expected, leg }));
+                    world.net_output.push_back(NetOutput::Dial(DialAttempt {
+                        host,
+                        link,
+                        address,
+                        expected,
+                        leg,
+                    }));
                 }
                 NodeEffect::Close { link } => {
-                    world.out.push_back(Out::Close { host: self.number, link });
+                    world.net_output.push_back(NetOutput::Close { host: self.number, link });
                 }
-                NodeEffect::Call { link, priority, message, patience } => {
+                NodeEffect::Call { link, priority, message, timeout } => {
                     let (host, caller, expect) = (self.number, Caller::Node(id), None);
-                    let patience = patience.into();
-                    let call =
-                        Out::Call(Call { host, link, caller, expect, message, priority, patience });
-                    world.out.push_back(call);
+                    let timeout = timeout.into();
+                    let call = NetOutput::Call(OutgoingCall {
+                        host,
+                        link,
+                        caller,
+                        expect,
+                        message,
+                        priority,
+                        timeout,
+                    });
+                    world.net_output.push_back(call);
                 }
                 NodeEffect::Save { file, bytes } => {
                     // Saves complete in order: each is done before the next one can begin.
                     let wait = Duration::from_millis(3);
-                    self.schedule(world, wait, Event::Saved(id, file, bytes));
+                    self.schedule(world, wait, HostEvent::FileSaved(id, file, bytes));
                 }
             }
         }
         let process = self.process();
         let due = process.node.poll_timeout().map(|(at, _)| at);
         if let Some(at) = due
-            && process.node_due.is_none_or(|before| at < before)
+            && process.node_timeout_at.is_none_or(|before| at < before)
         {
-            process.node_due = due;
+            process.node_timeout_at = due;
             let wait = at.since(world.now);
-            self.schedule(world, wait, Event::NodeDue);
+            self.schedule(world, wait, HostEvent::NodeTimeout);
         }
     }
 
     /// Aborts a job. As in a crash, its effects in flight may be abandoned or not.
-    fn stop(&mut self, world: &mut World, run: EffectId) {
+    fn abort_job(&mut self, world: &mut World, run: EffectId) {
         let now = self.now(world);
-        let is_it = |kind: &Kind| matches!(kind, Kind::Job(id) if *id == run);
+        let is_it = |kind: &TaskKind| matches!(kind, TaskKind::Job(id) if *id == run);
         let process = self.process();
         let job = process.tasks.iter().find(|(_, running)| is_it(&running.kind));
         let Some(number) = job.map(|(number, _)| *number) else { return };
@@ -214,75 +233,75 @@ impl Host {
     }
 
     /// Performs all pending effects of a task, and ends the task if it is done.
-    fn drain(&mut self, world: &mut World, number: u64) {
-        while let Some((id, effect)) = self.running(number).and_then(|r| r.task.poll_effect()) {
-            self.take(world, number, id, effect);
+    fn drain_task(&mut self, world: &mut World, number: u64) {
+        while let Some((id, effect)) = self.find_task(number).and_then(|r| r.task.poll_effect()) {
+            self.dispatch_effect(world, number, id, effect);
         }
         let now = self.now(world);
-        let Some(running) = self.running(number) else { return };
+        let Some(running) = self.find_task(number) else { return };
         if !running.task.is_done() {
             let due = running.task.poll_timeout().map(|(at, _)| at);
             if let Some(at) = due
-                && running.due.is_none_or(|before| at < before)
+                && running.timeout_at.is_none_or(|before| at < before)
             {
-                running.due = due;
-                self.schedule(world, at.since(now.mono), Event::TaskDue(number));
+                running.timeout_at = due;
+                self.schedule(world, at.since(now.mono), HostEvent::TaskTimeout(number));
             }
             return;
         }
         let Some(running) = self.process().tasks.remove(&number) else { return };
         let origin = running.task.origin();
         match running.kind {
-            Kind::Request(request) => {
-                let received = running.received.filter(|_| !running.gone);
-                let status = received.as_ref().map_or(0, |received| received.head.status);
-                world.trace.note(now.mono, format_args!("request {request} answered: {status}"));
-                world.happened.push_back(Happened::Answered(request, received));
-                self.process().node.released(now, origin);
+            TaskKind::Request(request) => {
+                let response = running.response.filter(|_| !running.is_client_gone);
+                let status = response.as_ref().map_or(0, |response| response.head.status);
+                world.trace.record(now.mono, format_args!("request {request} answered: {status}"));
+                world.client_events.push_back(ClientEvent::Response(request, response));
+                self.process().node.end_request(now, origin);
                 self.drain_node(world);
             }
-            Kind::Job(id) => {
+            TaskKind::Job(id) => {
                 self.process().node.handle_event(now, id, NodeEvent::Done);
                 self.drain_node(world);
             }
-            Kind::Start => {}
-            Kind::Served(token, slot) => {
+            TaskKind::Standalone => {}
+            TaskKind::PeerRequest(token, slot) => {
                 let reply = slot.get().cloned();
-                let reply = reply.unwrap_or_else(|| rpc::failed(PeerError::Busy));
-                world.out.push_back(Out::Reply(token, reply));
-                self.process().node.served(now, origin);
+                let reply = reply.unwrap_or_else(|| rpc::encode_error(PeerError::Busy));
+                world.net_output.push_back(NetOutput::Reply(token, reply));
+                self.process().node.end_peer_request(now, origin);
                 self.drain_node(world);
             }
         }
     }
 
-    fn take(&mut self, world: &mut World, task: u64, id: EffectId, effect: Effect) {
+    fn dispatch_effect(&mut self, world: &mut World, task: u64, id: EffectId, effect: Effect) {
         match effect {
             Effect::Cancel(cancelled) => {
                 // At random, the effect is abandoned or completed.
                 if world.rng.below(2) == 0 {
-                    self.process().given.remove(&(task, cancelled));
+                    self.process().pending_effects.remove(&(task, cancelled));
                 }
                 let caller = Caller::Task(task, cancelled);
-                world.out.push_back(Out::Cancel { host: self.number, caller });
+                world.net_output.push_back(NetOutput::Cancel { host: self.number, caller });
             }
-            Effect::Open(intake) => {
-                let body = self.running(task).and_then(|running| running.body.as_mut());
-                body.expect("only requests have bodies").open(intake);
+            Effect::Open(decoder) => {
+                let body = self.find_task(task).and_then(|running| running.body.as_mut());
+                body.expect("only requests have bodies").open(decoder);
             }
             Effect::Respond { head, body } => {
-                let running = self.running(task).expect("it gave the effect");
-                assert!(running.received.is_none(), "a request is answered once");
+                let running = self.find_task(task).expect("it gave the effect");
+                assert!(running.response.is_none(), "a request is answered once");
                 let (body, complete) = match body {
                     ResponseBody::Empty => (Vec::new(), true),
                     ResponseBody::Full(bytes) => (bytes.to_vec(), true),
                     ResponseBody::Stream => (Vec::new(), head.len == 0),
                 };
-                running.received = Some(Received { head, body, complete });
+                running.response = Some(HttpResponse { head, body, complete });
             }
             Effect::Waited(waits) => {
                 let now = self.now(world);
-                self.process().node.waited(now, &waits);
+                self.process().node.record_waits(now, &waits);
             }
             effect @ (Effect::Read { .. }
             | Effect::Commit { .. }
@@ -299,14 +318,14 @@ impl Host {
             | Effect::Collect { .. }
             | Effect::Reserve { .. }
             | Effect::Send(_)) => {
-                let origin = self.running(task).map(|running| running.task.origin());
+                let origin = self.find_task(task).map(|running| running.task.origin());
                 let origin = origin.expect("it gave the effect");
-                let held = self.held.is_some_and(|held| held(&effect, self.node));
-                self.process().given.insert((task, id), (effect, origin));
+                let held = self.hold_filter.is_some_and(|held| held(&effect, self.node));
+                self.process().pending_effects.insert((task, id), (effect, origin));
                 if held {
-                    self.process().held.push((task, id));
+                    self.process().held_effects.push((task, id));
                 } else {
-                    self.soon(world, Event::Perform(task, id));
+                    self.schedule_soon(world, HostEvent::Perform(task, id));
                 }
             }
         }

@@ -4,63 +4,72 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mews_core::{
     id::NodeId,
-    node::{Leg, LinkId, Ticket},
+    node::{LinkId, RelayLeg, Ticket},
 };
 
-use super::{Conn, End, Event, Net, PORT, lines};
+use super::{ConnectionEnd, Net, NetEvent, PORT, SimConnection, lines};
 use crate::{
     host::Host,
     world::{self, World},
 };
 
 /// The timeout of a connection attempt without an answer.
-const DIAL: Duration = Duration::from_secs(10);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The beginning of addresses that work only within a zone.
-const LOCAL: &str = "local-";
+const LOCAL_PREFIX: &str = "local-";
 
-pub struct Dial {
+pub struct DialAttempt {
     pub host: usize,
     /// The host's id for the connection.
     pub link: LinkId,
     pub address: String,
     /// The node that must answer.
     pub expected: Option<NodeId>,
-    pub leg: Option<Leg>,
+    pub leg: Option<RelayLeg>,
 }
 
 impl Net {
     /// The host at its public address, or at the one in its own network.
     fn find_host(&self, address: &str) -> Option<usize> {
         let (name, port) = address.rsplit_once(':')?;
-        let host = name.strip_prefix("host-").or(name.strip_prefix(LOCAL))?.parse().ok()?;
+        let host = name.strip_prefix("host-").or(name.strip_prefix(LOCAL_PREFIX))?.parse().ok()?;
         (port.parse() == Ok(PORT) && host < self.zones.len()).then_some(host)
     }
 
-    fn can_dial(&self, dial: &Dial, to: usize) -> bool {
-        let has_route = if dial.address.starts_with(LOCAL) {
+    fn can_dial(&self, dial: &DialAttempt, to: usize) -> bool {
+        let has_route = if dial.address.starts_with(LOCAL_PREFIX) {
             self.zones[to] == self.zones[dial.host]
         } else {
-            !self.weather.has_nat || self.zones[to] == self.zones[0]
+            !self.conditions.has_nat || self.zones[to] == self.zones[0]
         };
         has_route && !self.is_blocked(dial.host, to)
     }
 
-    pub(super) fn begin_dial(&mut self, world: &mut World, dial: Dial) {
-        let Dial { host, link, ref address, .. } = dial;
+    pub(super) fn begin_dial(&mut self, world: &mut World, dial: DialAttempt) {
+        let DialAttempt { host, link, ref address, .. } = dial;
         self.dials.insert((host, link));
         let to = self.find_host(address).filter(|to| self.can_dial(&dial, *to));
-        let wait = to.map_or(DIAL, |to| self.latency(host, to, 0) * 4);
-        world.trace.aside(world.now, || format!("host {host} dials {address}"));
-        world.schedule(wait, world::Event::Net(Event::Arrive(dial, self.ended[host])));
+        let wait = to.map_or(DIAL_TIMEOUT, |to| self.latency(host, to, 0) * 4);
+        world.trace.record_unhashed(world.now, || format!("host {host} dials {address}"));
+        world.schedule(
+            wait,
+            world::WorldEvent::Net(NetEvent::DialArrives(dial, self.crash_counts[host])),
+        );
     }
 
     /// Whether the process that has dialled still waits.
-    fn is_wanted(&self, dial: &Dial, ended: u64) -> bool {
-        self.ended[dial.host] == ended && self.dials.contains(&(dial.host, dial.link))
+    fn is_dial_pending(&self, dial: &DialAttempt, crash_count: u64) -> bool {
+        self.crash_counts[dial.host] == crash_count && self.dials.contains(&(dial.host, dial.link))
     }
 
-    fn fail_dial(&mut self, world: &mut World, hosts: &mut [Host], dial: &Dial, reason: &str) {
+    fn fail_dial(
+        &mut self,
+        world: &mut World,
+        hosts: &mut [Host],
+        dial: &DialAttempt,
+        reason: &str,
+    ) {
         self.dials.remove(&(dial.host, dial.link));
         hosts[dial.host].link_down(world, dial.link, reason);
     }
@@ -69,10 +78,10 @@ impl Net {
         &mut self,
         world: &mut World,
         hosts: &mut [Host],
-        dial: Dial,
-        ended: u64,
+        dial: DialAttempt,
+        crash_count: u64,
     ) {
-        if !hosts[dial.host].is_up() || !self.is_wanted(&dial, ended) {
+        if !hosts[dial.host].is_up() || !self.is_dial_pending(&dial, crash_count) {
             return;
         }
         let Some(to) = self.find_host(&dial.address) else {
@@ -88,11 +97,11 @@ impl Net {
         } else if !is_welcome {
             self.fail_dial(world, hosts, &dial, "refused");
         } else if let Some(leg) = dial.leg {
-            self.join_leg(world, hosts, leg.ticket, (dial, ended, to));
+            self.join_leg(world, hosts, leg.ticket, (dial, crash_count, to));
         } else {
             let (from, protocol) =
                 (dial.host, hosts[dial.host].protocol().min(hosts[to].protocol()));
-            let source = format!("host-{from}:{}", 40_000 + self.next % 20_000);
+            let source = format!("host-{from}:{}", 40_000 + self.next_id % 20_000);
             let dialler = hosts[from].node;
             let theirs = hosts[to].link_accepted(world, dialler, protocol, source);
             self.add_connection(world, [(from, dial.link), (to, theirs)], None);
@@ -105,39 +114,46 @@ impl Net {
         world: &mut World,
         hosts: &mut [Host],
         ticket: Ticket,
-        leg: (Dial, u64, usize),
+        leg: (DialAttempt, u64, usize),
     ) {
-        let Some((first, ended, relay)) = self.legs.remove(&ticket) else {
-            self.legs.insert(ticket, leg);
-            return world.schedule(DIAL, world::Event::Net(Event::Unmet(ticket)));
+        let Some((first, crash_count, relay)) = self.waiting_legs.remove(&ticket) else {
+            self.waiting_legs.insert(ticket, leg);
+            return world
+                .schedule(DIAL_TIMEOUT, world::WorldEvent::Net(NetEvent::RelayTimeout(ticket)));
         };
         let (second, ..) = leg;
-        if !self.is_wanted(&first, ended) {
+        if !self.is_dial_pending(&first, crash_count) {
             return self.fail_dial(world, hosts, &second, "closed");
         }
         let (one, other) = (first.host, second.host);
-        world.met.relayed += 1;
+        world.stats.relayed += 1;
         self.add_connection(world, [(one, first.link), (other, second.link)], Some(relay));
         self.report_link_up(world, hosts, first, other);
         self.report_link_up(world, hosts, second, one);
     }
 
     pub(super) fn drop_leg(&mut self, world: &mut World, hosts: &mut [Host], ticket: Ticket) {
-        if let Some((dial, ended, _)) = self.legs.remove(&ticket)
-            && self.is_wanted(&dial, ended)
+        if let Some((dial, crash_count, _)) = self.waiting_legs.remove(&ticket)
+            && self.is_dial_pending(&dial, crash_count)
         {
             self.fail_dial(world, hosts, &dial, "timed out");
         }
     }
 
-    fn report_link_up(&mut self, world: &mut World, hosts: &mut [Host], dial: Dial, peer: usize) {
-        let Dial { host, link, address, .. } = dial;
+    fn report_link_up(
+        &mut self,
+        world: &mut World,
+        hosts: &mut [Host],
+        dial: DialAttempt,
+        peer: usize,
+    ) {
+        let DialAttempt { host, link, address, .. } = dial;
         self.dials.remove(&(host, link));
-        if self.weather.has_nat {
-            hosts[host].record_local_address(format!("{LOCAL}{host}:{PORT}"));
+        if self.conditions.has_nat {
+            hosts[host].record_local_address(format!("{LOCAL_PREFIX}{host}:{PORT}"));
         }
         let protocol = hosts[host].protocol().min(hosts[peer].protocol());
-        hosts[host].link_up(world, link, self.names[peer], protocol, address);
+        hosts[host].link_up(world, link, self.node_ids[peer], protocol, address);
     }
 
     fn add_connection(
@@ -146,17 +162,21 @@ impl Net {
         ends: [(usize, LinkId); 2],
         relay: Option<usize>,
     ) {
-        let number = self.next;
-        self.next += 1;
+        let number = self.next_id;
+        self.next_id += 1;
         self.ends.extend([(ends[0], (number, 0)), (ends[1], (number, 1))]);
         let [(from, _), (to, _)] = ends;
-        world.trace.mark(world.now, &[2, from as u64, to as u64], || {
+        world.trace.record_lazily(world.now, &[2, from as u64, to as u64], || {
             let through = relay.map(|relay| format!(" through {relay}")).unwrap_or_default();
             format!("host {from} is connected to {to}{through} by connection {number}")
         });
-        let ends = ends.map(|(host, link)| End { host, link, alive: true, rtt: None });
-        let wire = self.weather.uplink.map(|_| lines::open_wire(world, &mut self.rng, number));
-        let (calls, held) = (BTreeMap::new(), Vec::new());
-        self.conns.insert(number, Conn { ends, calls, held, relay, is_severed: false, wire });
+        let ends = ends.map(|(host, link)| ConnectionEnd { host, link, alive: true, rtt: None });
+        let wire =
+            self.conditions.uplink_rate.map(|_| lines::open_wire(world, &mut self.rng, number));
+        let (calls, held_events) = (BTreeMap::new(), Vec::new());
+        self.conns.insert(
+            number,
+            SimConnection { ends, calls, held_events, relay, is_relay_down: false, wire },
+        );
     }
 }

@@ -10,27 +10,27 @@ use mews_core::{
     view::{Consistency, Tuning},
 };
 
-use super::{Play, SECOND, ask, cut};
+use super::{SECOND, ScriptFn, partition_hosts, send_request};
 use crate::{
-    client::{ClientRequest, Content},
+    client::{ClientRequest, TestContent},
     copies,
     host::Crash,
     stress::Stress,
 };
 
 const MB: usize = 1_000_000;
-const STEP: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const HOUR: Duration = Duration::from_secs(3600);
 
-pub(crate) fn find_script(name: &str) -> Option<Play> {
+pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     Some(match name {
         "upload-once" => upload_once,
-        "crowd-the-uplink" => crowd_the_uplink,
+        "crowd-the-uplink" => saturate_uplink,
         "lose-the-chosen-holder" => lose_the_chosen_holder,
         "download-at-a-gateway" => download_at_a_gateway,
         "heal-a-node" => heal_a_node,
         "write-behind-nat" => write_behind_nat,
-        "share-a-home" => share_a_home,
+        "share-a-home" => connect_behind_same_nat,
         "cut-two-sites" => cut_two_sites,
         "stay-idle" => stay_idle,
         _ => return None,
@@ -42,8 +42,8 @@ fn check_at_most(what: &str, found: f64, most: f64) -> Result<(), String> {
 }
 
 /// The seconds that one uplink needs for this many bytes.
-fn time_bytes(stress: &Stress, bytes: usize) -> f64 {
-    bytes as f64 / stress.plan.weather.uplink.expect("the scenario has lines") as f64
+fn uplink_seconds(stress: &Stress, bytes: usize) -> f64 {
+    bytes as f64 / stress.plan.network.uplink_rate.expect("the scenario has lines") as f64
 }
 
 fn count_uploaded(stress: &Stress, zones: &[usize]) -> f64 {
@@ -56,7 +56,7 @@ fn read_status(stress: &Stress, host: usize) -> Result<Status, String> {
 
 /// A PUT of bytes that do not compress.
 fn build_put(number: u64, len: usize) -> ClientRequest {
-    ClientRequest::Put(format!("key/{number}"), Content { number: 2 * (1_000 + number), len })
+    ClientRequest::Put(format!("key/{number}"), TestContent { number: 2 * (1_000 + number), len })
 }
 
 /// The seconds until a condition holds.
@@ -66,20 +66,20 @@ fn time_until(
     holds: impl Fn(&Stress) -> Result<(), String>,
 ) -> Result<f64, String> {
     let began = stress.cluster.world.now;
-    stress.until(what, HOUR, STEP, holds)?;
+    stress.wait_until(what, HOUR, POLL_INTERVAL, holds)?;
     Ok(stress.cluster.world.now.since(began).as_secs_f64())
 }
 
 /// The seconds until at most `left` requests are open. None may get a 503.
 fn time_requests(stress: &mut Stress, left: usize) -> Result<f64, String> {
     let took = time_until(stress, "requests are open", |stress| {
-        check_at_most("their number", stress.routes.len() as f64, left as f64)
+        check_at_most("their number", stress.request_hosts.len() as f64, left as f64)
     })?;
     check_at_most("answers of 503", stress.clients.unavailable as f64, 0.0).map(|()| took)
 }
 
 fn time_request(stress: &mut Stress, host: usize, request: ClientRequest) -> Result<f64, String> {
-    ask(stress, host, request);
+    send_request(stress, host, request);
     time_requests(stress, 0)
 }
 
@@ -99,7 +99,7 @@ fn upload_once(stress: &mut Stress) -> Result<(), String> {
     time_health(stress)?;
     let before = count_uploaded(stress, &[0]);
     let took = time_request(stress, 0, build_put(0, SIZE))?;
-    check_at_most("seconds of the PUT", took, 1.25 * time_bytes(stress, SIZE))?;
+    check_at_most("seconds of the PUT", took, 1.25 * uplink_seconds(stress, SIZE))?;
     check_at_most("seconds until the third copy", time_health(stress)?, 10.0)?;
     check_at_most(
         "crossings of the uplink",
@@ -111,28 +111,29 @@ fn upload_once(stress: &mut Stress) -> Result<(), String> {
     let rate =
         lines.find(|line| line.peer == stress.cluster.hosts[0].node).and_then(|line| line.rate);
     // Two connections have shared the line.
-    let share = time_bytes(stress, rate.ok_or("no rate is shown")? as usize);
+    let share = uplink_seconds(stress, rate.ok_or("no rate is shown")? as usize);
     check_at_most("error of the measured rate", (share - 0.75).abs(), 0.4)
 }
 
-fn crowd_the_uplink(stress: &mut Stress) -> Result<(), String> {
+fn saturate_uplink(stress: &mut Stress) -> Result<(), String> {
     const PART: usize = 5 * MB;
     time_health(stress)?;
     let alone = time_request(stress, 0, build_put(20, 100_000))?;
     for number in 0..10 {
-        ask(stress, 0, build_put(number, PART));
+        send_request(stress, 0, build_put(number, PART));
     }
     let mut took = time_requests(stress, 9)?;
-    check_at_most("seconds of the first upload", took, 3.0 * time_bytes(stress, PART))?;
+    check_at_most("seconds of the first upload", took, 3.0 * uplink_seconds(stress, PART))?;
     for (number, len) in [(21, 1000), (22, 100_000)] {
-        let (small, began) = (ask(stress, 0, build_put(number, len)), stress.cluster.world.now);
-        super::answered(stress, small)?;
+        let (small, began) =
+            (send_request(stress, 0, build_put(number, len)), stress.cluster.world.now);
+        super::wait_for_response(stress, small)?;
         let beside = stress.cluster.world.now.since(began).as_secs_f64();
         check_at_most("seconds of a small PUT", beside, alone + 1.5)?;
         took += beside;
     }
     took += time_requests(stress, 0)?;
-    check_at_most("seconds of all uploads", took, 1.25 * time_bytes(stress, 10 * PART))?;
+    check_at_most("seconds of all uploads", took, 1.25 * uplink_seconds(stress, 10 * PART))?;
     time_health(stress)?;
     (0..3).try_for_each(|host| {
         match read_status(stress, host)?.jobs.iter().find(|job| job.errors > 0) {
@@ -146,9 +147,9 @@ fn crowd_the_uplink(stress: &mut Stress) -> Result<(), String> {
 fn lose_the_chosen_holder(stress: &mut Stress) -> Result<(), String> {
     for host in [1, 2] {
         time_health(stress)?;
-        cut(stress, &[host], &[0, 3 - host]);
+        partition_hosts(stress, &[host], &[0, 3 - host]);
         let took = time_request(stress, 0, build_put(host as u64, 4 * MB))?;
-        check_at_most("seconds of the PUT", took, 5.0 + time_bytes(stress, 4 * MB))?;
+        check_at_most("seconds of the PUT", took, 5.0 + uplink_seconds(stress, 4 * MB))?;
         stress.cluster.net.heal(&mut stress.cluster.world);
     }
     time_health(stress).map(drop)
@@ -165,17 +166,17 @@ fn download_at_a_gateway(stress: &mut Stress) -> Result<(), String> {
         (count_uploaded(stress, &[0, 1, 2]) - before) / SIZE as f64,
         1.05,
     )?;
-    check_at_most("seconds of the GET", took, 0.7 * time_bytes(stress, SIZE))
+    check_at_most("seconds of the GET", took, 0.7 * uplink_seconds(stress, SIZE))
 }
 
 fn heal_a_node(stress: &mut Stress) -> Result<(), String> {
     const SIZE: usize = 60 * MB;
     for (number, share) in [(0, 1), (1, 4)] {
         time_health(stress)?;
-        stress.stop(2, Crash::Kill);
+        stress.stop_host(2, Crash::Kill);
         time_request(stress, 0, build_put(number, SIZE))?;
         let background_rate =
-            stress.plan.weather.uplink.filter(|_| share > 1).map(|rate| rate / share);
+            stress.plan.network.uplink_rate.filter(|_| share > 1).map(|rate| rate / share);
         for host in [0, 1] {
             stress
                 .cluster
@@ -192,7 +193,8 @@ fn heal_a_node(stress: &mut Stress) -> Result<(), String> {
                 SIZE as f64 / 2.0,
             )
         })?;
-        let (took, allowed) = (time_health(stress)?, time_bytes(stress, SIZE / 2) * share as f64);
+        let (took, allowed) =
+            (time_health(stress)?, uplink_seconds(stress, SIZE / 2) * share as f64);
         check_at_most("seconds of the heal", took, 1.25 * allowed)?;
         check_at_most("seconds that the limit demands", 0.8 * allowed, took)?;
     }
@@ -206,7 +208,7 @@ fn write_behind_nat(stress: &mut Stress) -> Result<(), String> {
         check_at_most(
             "seconds until all copies",
             time_health(stress)?,
-            10.0 + 2.0 * time_bytes(stress, 3 * MB),
+            10.0 + 2.0 * uplink_seconds(stress, 3 * MB),
         )?;
         let status = read_status(stress, 0)?;
         let relays: Vec<_> = status
@@ -218,17 +220,17 @@ fn write_behind_nat(stress: &mut Stress) -> Result<(), String> {
         if relays != [stress.cluster.hosts[0].node; 2] {
             return Err(format!("the status names these relays: {relays:?}"));
         }
-        stress.stop(0, Crash::Kill);
-        stress.pass(stress.cluster.world.now.after(20 * SECOND))?;
+        stress.stop_host(0, Crash::Kill);
+        stress.run_until(stress.cluster.world.now.after(20 * SECOND))?;
         stress.boot(0)?;
         check_at_most(
             "seconds until the mesh",
-            time_until(stress, "no mesh", Stress::is_mesh)?,
+            time_until(stress, "no mesh", Stress::check_mesh)?,
             45.0,
         )?;
     }
     // A direct connection replaces the relayed one.
-    stress.cluster.net.weather.has_nat = false;
+    stress.cluster.net.conditions.has_nat = false;
     check_at_most("seconds until the direct connection", time_end_of_relays(stress)?, 60.0)
 }
 
@@ -245,9 +247,9 @@ fn time_end_of_relays(stress: &mut Stress) -> Result<f64, String> {
 }
 
 /// Hosts 1 and 3 are behind the same router, and only know its public address at first.
-fn share_a_home(stress: &mut Stress) -> Result<(), String> {
+fn connect_behind_same_nat(stress: &mut Stress) -> Result<(), String> {
     check_at_most("seconds until the direct connection", time_end_of_relays(stress)?, 45.0)?;
-    if stress.cluster.world.met.relayed == 0 {
+    if stress.cluster.world.stats.relayed == 0 {
         Err("they never had a relay".to_owned())
     } else {
         Ok(())
@@ -266,7 +268,7 @@ fn cut_two_sites(stress: &mut Stress) -> Result<(), String> {
             history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })?;
-    stress.until_in_force(2, HOUR, SECOND)?;
+    stress.wait_for_layout(2, HOUR, SECOND)?;
     for host in [0, 1] {
         time_health(stress)?;
         let before = count_uploaded(stress, &[0, 1]);
@@ -278,7 +280,7 @@ fn cut_two_sites(stress: &mut Stress) -> Result<(), String> {
             1.15,
         )?;
     }
-    cut(stress, &[0, 2], &[1, 3]);
+    partition_hosts(stress, &[0, 2], &[1, 3]);
     for request in [build_put(2, SIZE), ClientRequest::Get("key/1".to_owned())] {
         check_at_most("seconds in the primary zone", time_request(stress, 2, request)?, 5.0)?;
     }
@@ -288,9 +290,9 @@ fn cut_two_sites(stress: &mut Stress) -> Result<(), String> {
 
 fn stay_idle(stress: &mut Stress) -> Result<(), String> {
     time_health(stress)?;
-    stress.pass(stress.cluster.world.now.after(HOUR / 6))?;
+    stress.run_until(stress.cluster.world.now.after(HOUR / 6))?;
     let before = count_uploaded(stress, &[0]);
-    stress.pass(stress.cluster.world.now.after(HOUR))?;
+    stress.run_until(stress.cluster.world.now.after(HOUR))?;
     // Without the headers of TCP and IP, which are as much again.
     check_at_most(
         "MB sent in a month",

@@ -1,73 +1,81 @@
 //! Single requests of a run, and their answers.
 
-use super::{GRACE, NEMESIS, Stress};
+use super::{NEMESIS_WAKE, RECOVERY_TIME, Stress};
 use crate::{
     client::ClientRequest,
-    host::{Happened, Received},
+    host::{ClientEvent, HttpResponse},
 };
 
 impl Stress {
-    pub(crate) fn call(&mut self, host: usize, ask: &ClientRequest) -> Result<Received, String> {
-        let request = self.send(host, ask);
-        self.answer(host, request, ask)
+    pub(crate) fn call(
+        &mut self,
+        host: usize,
+        s3_op: &ClientRequest,
+    ) -> Result<HttpResponse, String> {
+        let request = self.send(host, s3_op);
+        self.wait_for_response(host, request, s3_op)
     }
 
     /// Sends a request that the model of the clients does not know, and demands this status.
     pub(crate) fn expect_status(
         &mut self,
         host: usize,
-        ask: &ClientRequest,
+        s3_op: &ClientRequest,
         status: u16,
-    ) -> Result<Received, String> {
-        let received = self.call(host, ask)?;
-        if received.head.status == status && received.complete {
-            return Ok(received);
+    ) -> Result<HttpResponse, String> {
+        let response = self.call(host, s3_op)?;
+        if response.head.status == status && response.complete {
+            return Ok(response);
         }
-        let text = String::from_utf8_lossy(&received.body[..received.body.len().min(300)]);
+        let text = String::from_utf8_lossy(&response.body[..response.body.len().min(300)]);
         Err(format!(
-            "{ask:?} to host {host} was answered {} and not {status}, or broke off: {text}",
-            received.head.status
+            "{s3_op:?} to host {host} was answered {} and not {status}, or broke off: {text}",
+            response.head.status
         ))
     }
 
-    pub(super) fn answer(
+    pub(super) fn wait_for_response(
         &mut self,
         host: usize,
         request: u64,
-        ask: &ClientRequest,
-    ) -> Result<Received, String> {
-        let end = self.cluster.world.now.after(GRACE);
+        s3_op: &ClientRequest,
+    ) -> Result<HttpResponse, String> {
+        let end = self.cluster.world.now.after(RECOVERY_TIME);
         while self.cluster.world.now < end {
             let happened = self.cluster.step().ok_or("nothing happens any more")?;
             for happened in happened {
                 match happened {
-                    Happened::Answered(answered, received) if answered == request => {
-                        self.routes.remove(&request);
-                        return received.ok_or_else(|| format!("{ask:?} was broken off"));
+                    ClientEvent::Response(answered, response) if answered == request => {
+                        self.request_hosts.remove(&request);
+                        return response.ok_or_else(|| format!("{s3_op:?} was broken off"));
                     }
-                    Happened::Answered(request, received) => self.answered(request, received),
-                    Happened::Wake(number) if number >= NEMESIS => self.trouble(number)?,
-                    Happened::Wake(client) => self.idle.push(client),
+                    ClientEvent::Response(request, response) => {
+                        self.handle_response(request, response)
+                    }
+                    ClientEvent::Wake(number) if number >= NEMESIS_WAKE => {
+                        self.handle_nemesis_wake(number)?
+                    }
+                    ClientEvent::Wake(client) => self.idle_clients.push(client),
                 }
             }
         }
-        Err(format!("{ask:?} to host {host} is not answered"))
+        Err(format!("{s3_op:?} to host {host} is not answered"))
     }
 
     /// Retries a request until it succeeds.
-    pub(crate) fn insist(&mut self, ask: &ClientRequest) -> Result<(), String> {
-        let end = self.cluster.world.now.after(GRACE);
+    pub(crate) fn retry_until_ok(&mut self, s3_op: &ClientRequest) -> Result<(), String> {
+        let end = self.cluster.world.now.after(RECOVERY_TIME);
         loop {
-            let request = self.send(0, ask);
-            self.clients.sent(request, 0, ask.clone(), true);
-            let received = self.answer(0, request, ask)?;
-            self.clients.answered(request, Some(received.clone()));
-            if received.head.status / 100 == 2 {
+            let request = self.send(0, s3_op);
+            self.clients.record_request(request, 0, s3_op.clone(), true);
+            let response = self.wait_for_response(0, request, s3_op)?;
+            self.clients.handle_response(request, Some(response.clone()));
+            if response.head.status / 100 == 2 {
                 return Ok(());
             }
             if self.cluster.world.now >= end {
-                let text = String::from_utf8_lossy(&received.body).into_owned();
-                return Err(format!("{ask:?} was answered {}: {text}", received.head.status));
+                let text = String::from_utf8_lossy(&response.body).into_owned();
+                return Err(format!("{s3_op:?} was answered {}: {text}", response.head.status));
             }
         }
     }

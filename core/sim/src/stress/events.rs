@@ -8,28 +8,28 @@ use super::Stress;
 use crate::host::Host;
 
 /// The time in which all events are delivered: a few turns of the replicas, and the pauses after failures.
-const DELIVERED: Duration = Duration::from_secs(3600);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3600);
 
 impl Stress {
     /// Waits until no event is queued, and compares those that were delivered with the acknowledged requests. Later ones
     /// are not checked, because disasters destroy disks.
-    pub(super) fn events(&mut self) -> Result<(), String> {
-        if !self.plan.reports() {
+    pub(super) fn check_events(&mut self) -> Result<(), String> {
+        if !self.plan.emits_events() {
             return Ok(());
         }
-        let look = |rows: &dyn Snapshot| rows.cursor(Table::Event, &[], None)?.advance();
+        let has_events = |rows: &dyn Snapshot| rows.cursor(Table::Event, &[], None)?.advance();
         let waiting =
-            |host: &&Host| host.stores().is_none_or(|(db, _)| db.look(look).unwrap_or(true));
+            |host: &&Host| host.stores().is_none_or(|(db, _)| db.read(has_events).unwrap_or(true));
         let every = Duration::from_secs(10);
-        self.until("events were not delivered", DELIVERED, every, |stress| {
+        self.wait_until("events were not delivered", DELIVERY_TIMEOUT, every, |stress| {
             let waiting = stress.cluster.hosts.iter().find(waiting);
             waiting.map_or(Ok(()), |host| Err(format!("some wait on host {}", host.number)))
         })?;
-        let notified = &self.cluster.world.notified;
+        let notified = &self.cluster.world.webhook_events;
         let acknowledged = std::mem::take(&mut self.clients.acknowledged);
         let missing = acknowledged.iter().find(|(id, _)| !notified.contains(*id));
-        if let Some((id, ask)) = missing {
-            self.clients.wrong.push(format!("{ask} ({id}) was acknowledged, and has no event"));
+        if let Some((id, s3_op)) = missing {
+            self.clients.errors.push(format!("{s3_op} ({id}) was acknowledged, and has no event"));
         }
         Ok(())
     }

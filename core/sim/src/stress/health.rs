@@ -5,44 +5,45 @@ use std::time::Duration;
 
 use mews_core::{admin, time::Instant};
 
-use super::{CONVERGED_MAX, Stress};
+use super::{CONVERGE_TIMEOUT, Stress};
 use crate::{
     client::ClientRequest,
     copies,
-    fault::Fault,
+    fault::PlantedFault,
     host::{Crash, Host},
 };
 
 /// A status can be this old: a hanging connection times out after 15 s, and the calls on it after another 10 s.
-const STATUS_AGE: Duration = Duration::from_secs(26);
+const STATUS_AGE_MAX: Duration = Duration::from_secs(26);
 
-const EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-const DELIVERY: Duration = Duration::from_millis(500);
+const WRITE_DELAY_MAX: Duration = Duration::from_millis(500);
 
 impl Stress {
     /// Lets time pass after the last fault.
     pub(super) fn watch_health_until(&mut self, end: Instant) -> Result<(), String> {
         self.is_health_checked = false;
-        self.pass(self.cluster.world.now.after(STATUS_AGE))?;
+        self.run_until(self.cluster.world.now.after(STATUS_AGE_MAX))?;
         while !self.is_health_checked && self.cluster.world.now < end {
             self.check_health_claim()?;
-            self.pass(self.cluster.world.now.after(EVERY))?;
+            self.run_until(self.cluster.world.now.after(POLL_INTERVAL))?;
         }
-        self.pass(end)
+        self.run_until(end)
     }
 
     /// Wipes the removed hosts that keep unconfirmed rows, as their operator would. That must lose no acknowledged
     /// object.
-    pub(super) fn empty_doubtful_hosts(&mut self) -> Result<(), String> {
+    pub(super) fn wipe_unconfirmed_hosts(&mut self) -> Result<(), String> {
         let status = self.cluster.hosts[self.members[0]]
             .status(&self.cluster.world)
             .ok_or("a host is down")?;
         for host in 0..self.cluster.hosts.len() {
             let id = self.cluster.hosts[host].node;
-            let has_doubts = status.nodes.iter().any(|node| node.id == id && node.unconfirmed > 0);
+            let has_doubts =
+                status.nodes.iter().any(|node| node.id == id && node.unconfirmed_rows > 0);
             if has_doubts && !self.members.contains(&host) {
-                self.stop(host, Crash::Kill);
+                self.stop_host(host, Crash::Kill);
                 self.cluster.hosts[host].wipe(&mut self.cluster.world);
                 self.boot(host)?;
             }
@@ -51,8 +52,8 @@ impl Stress {
     }
 
     /// Waits for a claim of health, unless a host needs its operator. Then reads every object at every host.
-    pub(super) fn await_health(&mut self) -> Result<(), String> {
-        let end = self.cluster.world.now.after(CONVERGED_MAX);
+    pub(super) fn wait_for_health(&mut self) -> Result<(), String> {
+        let end = self.cluster.world.now.after(CONVERGE_TIMEOUT);
         while !self.is_health_checked {
             let status = self.cluster.hosts[self.members[0]]
                 .status(&self.cluster.world)
@@ -60,12 +61,12 @@ impl Stress {
             if status
                 .nodes
                 .iter()
-                .any(|node| node.unconfirmed > 0 || !node.notices.problems.is_empty())
+                .any(|node| node.unconfirmed_rows > 0 || !node.notices.problems.is_empty())
             {
                 return Ok(());
             }
             // The only file of an unacknowledged write may be lost with a disk. Its data is dropped after a day.
-            if status.copying().failed > 0 {
+            if status.copy_progress().failed > 0 {
                 return Ok(());
             }
             if self.cluster.world.now >= end {
@@ -74,14 +75,14 @@ impl Stress {
                     status.nodes
                 ));
             }
-            self.pass(self.cluster.world.now.after(EVERY))?;
+            self.run_until(self.cluster.world.now.after(POLL_INTERVAL))?;
             self.check_health_claim()?;
         }
         for key in self.clients.history.keys() {
             for host in self.members.clone() {
-                let (ask, began) = (ClientRequest::Get(key.clone()), self.clients.history.tick());
-                let received = self.call(host, &ask)?;
-                self.clients.look(ask, began, &received);
+                let (s3_op, began) = (ClientRequest::Get(key.clone()), self.clients.history.tick());
+                let response = self.call(host, &s3_op)?;
+                self.clients.check_final_read(s3_op, began, &response);
             }
         }
         Ok(())
@@ -91,7 +92,7 @@ impl Stress {
         let (options, world) = (&self.plan.options, &self.cluster.world);
         let claims_health = |host: &&Host| {
             let status = host.status(world);
-            options.fault == Some(Fault::Health)
+            options.fault == Some(PlantedFault::AlwaysHealthy)
                 || status
                     .is_some_and(|status| admin::is_healthy(&status, options.config.consistency))
         };
@@ -99,7 +100,7 @@ impl Stress {
         let number = host.number;
         if let Err(lack) = copies::check_copies(&self.cluster, host) {
             // A job's write may be on its way to the last holder.
-            self.pass(self.cluster.world.now.after(DELIVERY))?;
+            self.run_until(self.cluster.world.now.after(WRITE_DELAY_MAX))?;
             let again = copies::check_copies(&self.cluster, &self.cluster.hosts[number]);
             if again.is_err_and(|again| again == lack) {
                 return Err(format!("host {number} says that the cluster is healthy, but {lack}"));

@@ -6,14 +6,14 @@ use mews_core::{job::watch, task::Task};
 
 use super::Stress;
 use crate::{
-    client::{ClientRequest, texts},
-    clients::EXPIRING,
+    client::{ClientRequest, xml_texts},
+    clients::EXPIRING_PREFIX,
 };
 
 /// A clock that is this many days ahead makes the 900-day rule due. No run lasts that long.
-const DAYS_BEYOND: i64 = 1000;
+const DAYS_BEYOND_RULES: i64 = 1000;
 
-const RULES: &str = "<LifecycleConfiguration>\
+const LIFECYCLE_RULES: &str = "<LifecycleConfiguration>\
     <Rule><ID>all</ID><Status>Enabled</Status><Filter/>\
         <Expiration><Days>900</Days></Expiration>\
         <NoncurrentVersionExpiration><NoncurrentDays>900</NoncurrentDays></NoncurrentVersionExpiration>\
@@ -26,14 +26,16 @@ const RULES: &str = "<LifecycleConfiguration>\
     </LifecycleConfiguration>";
 
 /// The time in which due objects are removed: the job begins ten minutes after a start.
-const EXPIRED: Duration = Duration::from_secs(3600);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(3600);
 
 impl Stress {
     /// Sets the rules, and writes the objects that will expire.
     pub(super) fn set_lifecycle(&mut self) -> Result<(), String> {
-        self.insist(&ClientRequest::Configure("lifecycle", RULES))?;
+        self.retry_until_ok(&ClientRequest::Configure("lifecycle", LIFECYCLE_RULES))?;
         for name in ["a", "a", "b", "c", "d"] {
-            self.insist(&ClientRequest::PutChecked(format!("{EXPIRING}{name}")))?;
+            self.retry_until_ok(&ClientRequest::PutWithChecksum(format!(
+                "{EXPIRING_PREFIX}{name}"
+            )))?;
         }
         Ok(())
     }
@@ -42,7 +44,7 @@ impl Stress {
     /// nobody to ask, and believes its clock after a day.
     pub(crate) fn days_beyond_rules(&self) -> i64 {
         let has_witness = self.members.len() - self.plan.gateways > 1;
-        if self.plan.habits.lifecycle && has_witness { DAYS_BEYOND } else { 0 }
+        if self.plan.workload.lifecycle && has_witness { DAYS_BEYOND_RULES } else { 0 }
     }
 
     /// Tells the only storage host that its clock is right, as its operator would after a long absence.
@@ -55,28 +57,28 @@ impl Stress {
             let confirm = |cx| async move {
                 watch::confirm_clock(cx, &view).await.expect("its database works")
             };
-            self.cluster.start(host, Task::new("confirm", self.rng.seed(), confirm));
+            self.cluster.start_task(host, Task::new("confirm", self.rng.seed(), confirm));
         }
         Ok(())
     }
 
     /// Waits until the objects that are days old are removed.
-    pub(crate) fn await_expiry(&mut self) -> Result<(), String> {
-        if !self.plan.habits.lifecycle {
+    pub(crate) fn wait_for_expiry(&mut self) -> Result<(), String> {
+        if !self.plan.workload.lifecycle {
             return Ok(());
         }
-        let end = self.cluster.world.now.after(EXPIRED);
+        let end = self.cluster.world.now.after(EXPIRY_TIMEOUT);
         loop {
-            let page = ClientRequest::Page(EXPIRING.to_owned(), 1, String::new());
+            let page = ClientRequest::ListPage(EXPIRING_PREFIX.to_owned(), 1, String::new());
             let page = self.expect_status(self.members[0], &page, 200)?.body;
-            let first = texts(&String::from_utf8_lossy(&page), "Key").concat();
-            if !first.starts_with(EXPIRING) {
+            let first = xml_texts(&String::from_utf8_lossy(&page), "Key").concat();
+            if !first.starts_with(EXPIRING_PREFIX) {
                 return Ok(());
             }
             if self.cluster.world.now >= end {
                 return Err(format!("{first} has not expired"));
             }
-            self.pass(self.cluster.world.now.after(Duration::from_secs(120)))?;
+            self.run_until(self.cluster.world.now.after(Duration::from_secs(120)))?;
         }
     }
 }

@@ -2,26 +2,26 @@
 
 use super::Stress;
 use crate::{
-    client::{ClientRequest, texts},
-    clients::EXPIRING,
+    client::{ClientRequest, xml_texts},
+    clients::EXPIRING_PREFIX,
 };
 
 impl Stress {
     pub(crate) fn read_listed_versions(&mut self) -> Result<(), String> {
-        if !self.plan.habits.versions {
+        if !self.plan.workload.versions {
             return Ok(());
         }
-        let listing = self.expect_status(self.members[0], &ClientRequest::Versions, 200)?;
+        let listing = self.expect_status(self.members[0], &ClientRequest::ListVersions, 200)?;
         let listing = String::from_utf8_lossy(&listing.body);
-        for version in texts(&listing, "Version") {
-            let [key, id, size, is_latest] =
-                ["Key", "VersionId", "Size", "IsLatest"].map(|tag| texts(version, tag).concat());
-            if key.starts_with(EXPIRING) {
+        for version in xml_texts(&listing, "Version") {
+            let [key, id, size, is_latest] = ["Key", "VersionId", "Size", "IsLatest"]
+                .map(|tag| xml_texts(version, tag).concat());
+            if key.starts_with(EXPIRING_PREFIX) {
                 // A rule may remove it meanwhile.
                 continue;
             }
             let current = (is_latest == "true").then(|| ClientRequest::Get(key.clone()));
-            for ask in current.into_iter().chain([ClientRequest::Version(key, id)]) {
+            for ask in current.into_iter().chain([ClientRequest::GetVersion(key, id)]) {
                 let host = self.rng.pick(&self.members);
                 let len = self.expect_status(host, &ask, 200)?.body.len();
                 if len.to_string() != size {

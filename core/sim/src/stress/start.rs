@@ -10,64 +10,75 @@ use mews_core::{
     store::Table,
 };
 
-use super::{GRACE, SYNC, Stress};
+use super::{RECOVERY_TIME, SYNC_TIME, Stress};
 use crate::{
     client::{BUCKET, ClientRequest},
-    clients::SOURCES,
+    clients::COPY_SOURCES,
     host::Host,
     rng::Rng,
-    sim::key,
+    sim::access_key,
 };
 
 impl Stress {
     /// Creates the cluster with random capacities, and prepares the bucket for the clients.
-    pub(crate) fn found(&mut self) -> Result<(), String> {
-        self.found_empty(random_capacity)?;
-        if self.plan.fill > 0 {
+    pub(crate) fn create_cluster(&mut self) -> Result<(), String> {
+        self.create_empty_cluster(random_capacity)?;
+        if self.plan.fill_blocks > 0 {
             return Ok(());
         }
-        if self.plan.habits.versions && !self.plan.habits.null_versions {
-            self.insist(&ClientRequest::Enable)?;
+        if self.plan.workload.versions && !self.plan.workload.null_versions {
+            self.retry_until_ok(&ClientRequest::EnableVersioning)?;
         }
-        if self.plan.habits.holds {
-            self.insist(&ClientRequest::EnableLock)?;
+        if self.plan.workload.legal_holds {
+            self.retry_until_ok(&ClientRequest::EnableLock)?;
         }
-        if self.plan.reports() {
-            self.insist(&ClientRequest::Report)?;
+        if self.plan.emits_events() {
+            self.retry_until_ok(&ClientRequest::EnableEvents)?;
         }
-        if self.plan.habits.lifecycle {
+        if self.plan.workload.lifecycle {
             self.set_lifecycle()?;
         }
-        for (key, content) in SOURCES {
-            self.insist(&ClientRequest::Put(key.to_owned(), content))?;
+        for (key, content) in COPY_SOURCES {
+            self.retry_until_ok(&ClientRequest::Put(key.to_owned(), content))?;
         }
         Ok(())
     }
 
     /// Starts the machines, waits until they are connected, and creates the first layout, the bucket and the key.
-    pub(crate) fn found_empty(&mut self, capacity: fn(&mut Rng) -> u64) -> Result<(), String> {
+    pub(crate) fn create_empty_cluster(
+        &mut self,
+        capacity: fn(&mut Rng) -> u64,
+    ) -> Result<(), String> {
         for host in 0..self.cluster.hosts.len() {
             self.cluster.boot(host)?;
         }
         let second = Duration::from_secs(1);
-        self.until("the mesh was not complete", 2 * GRACE, second, Self::is_mesh)?;
-        self.first_layout(capacity)?;
-        self.until("the first layout was not in force", 2 * GRACE, second, |stress| {
-            let lacks = stress.cluster.hosts.iter().find(|host| {
-                host.view().is_none_or(|view| {
-                    view.ring.version() != 1 || view.ring.oldest() != 1 || !view.vouches_for(1)
-                })
-            });
-            lacks.map_or(Ok(()), |host| Err(format!("host {} lacks it", host.number)))
-        })?;
-        let end = self.cluster.world.now.after(GRACE);
+        self.wait_until("the mesh was not complete", 2 * RECOVERY_TIME, second, Self::check_mesh)?;
+        self.apply_first_layout(capacity)?;
+        self.wait_until(
+            "the first layout was not in force",
+            2 * RECOVERY_TIME,
+            second,
+            |stress| {
+                let lacks = stress.cluster.hosts.iter().find(|host| {
+                    host.view().is_none_or(|view| {
+                        view.ring.version() != 1 || view.ring.oldest() != 1 || !view.vouches_for(1)
+                    })
+                });
+                lacks.map_or(Ok(()), |host| Err(format!("host {} lacks it", host.number)))
+            },
+        )?;
+        let end = self.cluster.world.now.after(RECOVERY_TIME);
         let mut has_failed = false;
         loop {
             let view = self.cluster.hosts[0].view().ok_or("host 0 is down")?;
-            let wanted =
-                QuickstartOptions { buckets: vec![BUCKET.into()], key: Some(key()), fresh: key() };
-            let (task, slot) = quickstart::task(view, self.rng.seed(), wanted);
-            self.cluster.start(0, task);
+            let wanted = QuickstartOptions {
+                buckets: vec![BUCKET.into()],
+                key: Some(access_key()),
+                random_key: access_key(),
+            };
+            let (task, slot) = quickstart::create_task(view, self.rng.seed(), wanted);
+            self.cluster.start_task(0, task);
             while slot.get().is_none() && self.cluster.world.now < end {
                 self.step()?;
             }
@@ -82,26 +93,26 @@ impl Stress {
             }
         }
         if has_failed {
-            self.replicate_key()?;
+            self.wait_for_access_key()?;
         }
         Ok(())
     }
 
     /// Waits until all hosts use this version of the layout, and no other.
-    pub(crate) fn until_in_force(
+    pub(crate) fn wait_for_layout(
         &mut self,
         version: u64,
         wait: Duration,
         every: Duration,
     ) -> Result<(), String> {
-        self.until("the layout is not in force", wait, every, |stress| {
+        self.wait_until("the layout is not in force", wait, every, |stress| {
             let versions = stress.cluster.hosts.iter().filter_map(|host| host.view());
             let behind = versions.filter(|view| view.ring.oldest() != version).count();
             if behind == 0 { Ok(()) } else { Err(format!("{behind} hosts do not go by it alone")) }
         })
     }
 
-    pub(crate) fn is_mesh(&self) -> Result<(), String> {
+    pub(crate) fn check_mesh(&self) -> Result<(), String> {
         let others = self.cluster.hosts.len() - 1;
         for host in &self.cluster.hosts {
             let view = host.view().ok_or_else(|| format!("host {} is down", host.number))?;
@@ -114,29 +125,29 @@ impl Stress {
     }
 
     /// A random role for a host.
-    pub(crate) fn role(&mut self, host: usize, gateway: bool) -> Role {
+    pub(crate) fn random_role(&mut self, host: usize, gateway: bool) -> Role {
         let capacity = random_capacity(&mut self.rng);
-        self.role_of(host, (!gateway).then_some(capacity))
+        self.build_role(host, (!gateway).then_some(capacity))
     }
 
     /// The role of a host with this capacity.
-    pub(crate) fn role_of(&self, host: usize, capacity: Option<u64>) -> Role {
+    pub(crate) fn build_role(&self, host: usize, capacity: Option<u64>) -> Role {
         Role { zone: format!("zone-{}", self.cluster.net.zone(host)), capacity, tags: Vec::new() }
     }
 
     /// Waits until all hosts have the access key. The rows of an attempt that failed may be on host 0 alone, where the next
     /// attempt finds them.
-    fn replicate_key(&mut self) -> Result<(), String> {
+    fn wait_for_access_key(&mut self) -> Result<(), String> {
         let lacks = |host: &&Host| {
-            host.peek(|rows| rows.get(Table::AccessKey, key().id.as_bytes())) == Some(None)
+            host.peek(|rows| rows.get(Table::AccessKey, access_key().id.as_bytes())) == Some(None)
         };
-        self.until("the key was not replicated", SYNC, Duration::from_secs(1), |stress| {
+        self.wait_until("the key was not replicated", SYNC_TIME, Duration::from_secs(1), |stress| {
             let lacking = stress.cluster.hosts.iter().find(lacks);
             lacking.map_or(Ok(()), |host| Err(format!("host {} lacks it", host.number)))
         })
     }
 
-    fn first_layout(&mut self, capacity: fn(&mut Rng) -> u64) -> Result<(), String> {
+    fn apply_first_layout(&mut self, capacity: fn(&mut Rng) -> u64) -> Result<(), String> {
         let replication = self.plan.replication;
         let gateways = self.plan.gateways;
         let parameters =
@@ -148,13 +159,13 @@ impl Stress {
             .into_iter()
             .map(|host| {
                 let capacity = Some(capacity(&mut self.rng)).filter(|_| host < storage);
-                (self.cluster.hosts[host].node, self.role_of(host, capacity))
+                (self.cluster.hosts[host].node, self.build_role(host, capacity))
             })
             .collect();
         let now = self.cluster.world.true_time();
         self.cluster.change_layout(0, |history| {
             for (node, role) in roles {
-                history.stage(node, Some(role), now).map_err(|error| error.to_string())?;
+                history.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;
             }
             history.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
             let applied =

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::level::Level;
 
-use super::{GRACE, Stress};
+use super::{RECOVERY_TIME, Stress};
 use crate::host::{Crash, Host};
 
 impl Stress {
@@ -16,12 +16,12 @@ impl Stress {
         let level = if goes_back { Level::OLDEST_PEER } else { Level::CURRENT };
         let others = hosts.iter().filter(|host| host.is_up() && host.level() != level);
         let others: Vec<usize> = others.map(|host| host.number).collect();
-        if others.is_empty() || self.down() >= self.plan.down_max {
+        if others.is_empty() || self.count_down_hosts() >= self.plan.down_hosts_max {
             return;
         }
         let (host, how) = (self.rng.pick(&others), self.rng.pick(&[Crash::Kill, Crash::Power]));
-        self.end(host, how);
-        self.cluster.hosts[host].install(&mut self.cluster.world, level);
+        self.crash_and_reboot(host, how);
+        self.cluster.hosts[host].install_release(&mut self.cluster.world, level);
     }
 
     /// Stops the hosts that still run the previous release, and upgrades them.
@@ -29,16 +29,16 @@ impl Stress {
         for host in 0..self.cluster.hosts.len() {
             if self.cluster.hosts[host].level() < Level::CURRENT {
                 if self.cluster.hosts[host].is_up() {
-                    self.stop(host, Crash::Kill);
+                    self.stop_host(host, Crash::Kill);
                 }
-                self.cluster.hosts[host].install(&mut self.cluster.world, Level::CURRENT);
+                self.cluster.hosts[host].install_release(&mut self.cluster.world, Level::CURRENT);
             }
         }
     }
 
     /// Waits until the level has risen on all hosts.
-    pub(super) fn await_level(&mut self) -> Result<(), String> {
-        self.until("the level did not rise", GRACE, Duration::from_secs(1), |stress| {
+    pub(super) fn wait_for_level(&mut self) -> Result<(), String> {
+        self.wait_until("the level did not rise", RECOVERY_TIME, Duration::from_secs(1), |stress| {
             let is_behind = |host: &&Host| host.cluster_level() != Some(Level::CURRENT);
             let behind = stress.cluster.hosts.iter().find(is_behind);
             behind.map_or(Ok(()), |host| Err(format!("host {} lacks it", host.number)))

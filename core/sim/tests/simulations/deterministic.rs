@@ -1,38 +1,38 @@
 //! The same seed gives the same run, down to the last byte of the database.
 
 use mews_sim::{
-    host::Options,
-    sim::Sim,
-    workload::{self, Scenario},
+    host::HostOptions,
+    sim::SingleNodeSim,
+    workload::{self, SingleNodeScenario},
 };
 
 #[test]
-fn two_runs_of_one_seed_have_one_trace() {
-    let scenario = Scenario { ops: 80, ..Scenario::default() };
+fn same_seed_gives_the_same_trace() {
+    let scenario = SingleNodeScenario { ops: 80, ..SingleNodeScenario::default() };
     for seed in [3, 4] {
         let (a, b) = (workload::run(seed, &scenario), workload::run(seed, &scenario));
-        assert_eq!(a.wrong, Vec::<String>::new());
-        assert!(a.ops == 80 && a.met.effects > 300, "{a:?}");
-        assert_eq!(a.hash, b.hash);
+        assert_eq!(a.errors, Vec::<String>::new());
+        assert!(a.ops == 80 && a.stats.effects > 300, "{a:?}");
+        assert_eq!(a.trace_hash, b.trace_hash);
     }
 }
 
 #[test]
-fn two_seeds_have_two_traces() {
-    let scenario = Scenario { ops: 20, ..Scenario::default() };
-    assert_ne!(workload::run(1, &scenario).hash, workload::run(2, &scenario).hash);
+fn different_seeds_give_different_traces() {
+    let scenario = SingleNodeScenario { ops: 20, ..SingleNodeScenario::default() };
+    assert_ne!(workload::run(1, &scenario).trace_hash, workload::run(2, &scenario).trace_hash);
 }
 
 #[test]
-fn two_runs_of_one_seed_leave_one_database() {
-    let leave = || {
-        let mut sim = Sim::new(7, Options::default()).expect("it starts");
-        sim.rest().expect("it comes to rest");
+fn same_seed_gives_an_identical_database() {
+    let run_once = || {
+        let mut sim = SingleNodeSim::new(7, HostOptions::default()).expect("it starts");
+        sim.run_until_idle().expect("it comes to rest");
         (
             sim.host().disk_image().fingerprint(),
             sim.cluster.world.trace.hash(),
-            sim.host().disk().mem.files(),
+            sim.host().disk().mem.list_files(),
         )
     };
-    assert_eq!(leave(), leave());
+    assert_eq!(run_once(), run_once());
 }

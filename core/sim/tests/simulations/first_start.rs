@@ -2,16 +2,16 @@
 
 use mews_sim::{
     cluster::Cluster,
-    host::{Crash, Options},
-    sim::Sim,
+    host::{Crash, HostOptions},
+    sim::SingleNodeSim,
 };
 
 /// Starts the host, with a power failure at this step of either disk. Returns whether the start was complete before.
-fn broken_start(cluster: &mut Cluster, step: u64) -> bool {
+fn crash_during_boot(cluster: &mut Cluster, step: u64) -> bool {
     let (disk_image, disk) = (cluster.hosts[0].disk_image(), cluster.hosts[0].disk());
     disk_image.stop_at(disk_image.steps() + step);
     let (database, files) = (disk_image.steps(), disk.mem.steps());
-    disk.mem.fail_at(files + step, true);
+    disk.mem.fail_at_step(files + step, true);
     let started = cluster.boot(0).is_ok();
     let whole = disk_image.steps() < database + step && disk.mem.steps() < files + step;
     cluster.crash(0, Crash::Power);
@@ -19,11 +19,11 @@ fn broken_start(cluster: &mut Cluster, step: u64) -> bool {
 }
 
 #[test]
-fn a_crash_in_the_first_start() {
+fn node_boots_after_a_crash_at_any_step_of_its_first_start() {
     for seed in 0..6 {
         for step in 0.. {
-            let mut cluster = Cluster::single(seed, &Options::default());
-            let whole = broken_start(&mut cluster, step);
+            let mut cluster = Cluster::single(seed, &HostOptions::default());
+            let whole = crash_during_boot(&mut cluster, step);
             cluster.boot(0).unwrap_or_else(|error| panic!("seed {seed}, step {step}: {error}"));
             assert!(step < 1000, "a start of {step} steps?");
             if whole {
@@ -35,15 +35,15 @@ fn a_crash_in_the_first_start() {
 }
 
 #[test]
-fn a_crash_in_a_later_start() {
+fn node_is_consistent_after_a_crash_during_a_restart() {
     for seed in 0..6 {
         for step in (0..60).step_by(2) {
-            let mut sim = Sim::new(seed, Options::default()).expect("it starts");
+            let mut sim = SingleNodeSim::new(seed, HostOptions::default()).expect("it starts");
             sim.cluster.crash(0, Crash::Power);
-            broken_start(&mut sim.cluster, step);
+            crash_during_boot(&mut sim.cluster, step);
             sim.boot().unwrap_or_else(|error| panic!("seed {seed}, step {step}: {error}"));
-            sim.rest().expect("it comes to rest");
-            assert_eq!(sim.check(), Vec::<String>::new());
+            sim.run_until_idle().expect("it comes to rest");
+            assert_eq!(sim.check_consistency(), Vec::<String>::new());
         }
     }
 }

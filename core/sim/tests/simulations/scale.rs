@@ -2,7 +2,7 @@
 
 #[test]
 #[ignore = "slow without `--profile sim`"]
-fn twelve_nodes_share_a_bucket_at_a_bounded_cost() {
+fn twelve_node_cluster_has_bounded_traffic_and_imbalance() {
     let costs = mews_sim::scale::run(12, 1500, || ()).expect("all answers are right");
     // A request and an answer for each of three copies, and for two of them.
     assert!(costs.put.messages <= 6.0 && costs.get.messages <= 4.1, "{costs:?}");

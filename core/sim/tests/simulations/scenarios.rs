@@ -4,7 +4,7 @@ use std::fs;
 
 use mews_sim::scenario;
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/scenarios");
+const SCENARIO_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/scenarios");
 
 /// Makes a test of each scenario. Its name is that of the file, with underscores.
 macro_rules! test_scenarios {
@@ -88,17 +88,17 @@ fn to_file_name(test: &str) -> String {
 
 fn run_scenario(test: &str) {
     let file = to_file_name(test);
-    let text = fs::read_to_string(format!("{FOLDER}/{file}")).expect("a readable file");
-    let kept = scenario::parse(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
-    for seed in kept.seeds {
-        let report = kept.setup.run(seed);
-        assert!(report.wrong.is_empty(), "{file}, seed {seed}: {}", report.wrong.join("\n"));
+    let text = fs::read_to_string(format!("{SCENARIO_DIR}/{file}")).expect("a readable file");
+    let parsed = scenario::parse(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
+    for seed in parsed.seeds {
+        let report = parsed.setup.run(seed);
+        assert!(report.errors.is_empty(), "{file}, seed {seed}: {}", report.errors.join("\n"));
     }
 }
 
 #[test]
 fn every_scenario_has_a_test() {
-    for entry in fs::read_dir(FOLDER).expect("the scenarios are in the repository") {
+    for entry in fs::read_dir(SCENARIO_DIR).expect("the scenarios are in the repository") {
         let file = entry.expect("a readable folder").file_name();
         let is_listed = LISTED.iter().any(|test| file == *to_file_name(test));
         assert!(is_listed, "{file:?} has no test; add it to `test_scenarios!`");

@@ -4,38 +4,38 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{Advice, bytes, id, list, note, number, text, warning};
+use super::{Advice, as_list, format_bytes, note, read_number, short_id, to_text, warning};
 
 /// Relayed pairs that a sentence names.
-const PAIRS_NAMED: usize = 3;
+const NAMED_PAIRS_MAX: usize = 3;
 
-pub(super) fn of_zones(status: &Value) -> Vec<Advice> {
+pub(super) fn describe_zones(status: &Value) -> Vec<Advice> {
     let mut all = Vec::from_iter(status["copies"].as_u64().map(|copies| match copies {
         1 => note("Each object has 1 copy, so a failed disk loses data."),
         _ => note(format!("Each object has {copies} copies.")),
     }));
-    let zones = list(&status["zones"]);
+    let zones = as_list(&status["zones"]);
     if zones.len() > 1 {
         let mut by_outcome: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for zone in zones {
-            by_outcome.entry(describe_loss(zone)).or_default().push(text(&zone["name"]));
+            by_outcome.entry(describe_loss(zone)).or_default().push(to_text(&zone["name"]));
         }
         all.extend(by_outcome.into_iter().map(|(outcome, names)| {
             note(format!("Without zone {}, {outcome}.", names.join(" or ")))
         }));
-        for zone in zones.iter().filter(|zone| number(zone, "bytesOnlyHere") > 0) {
-            let (name, lag) = (text(&zone["name"]), bytes(&zone["bytesOnlyHere"]));
+        for zone in zones.iter().filter(|zone| read_number(zone, "bytesOnlyHere") > 0) {
+            let (name, lag) = (to_text(&zone["name"]), format_bytes(&zone["bytesOnlyHere"]));
             all.push(warning(format!("Up to {lag} of recent writes exist only in zone {name}.")));
         }
     }
-    all.extend(of_relays(status));
+    all.extend(describe_relays(status));
     all
 }
 
 fn describe_loss(zone: &Value) -> String {
     let without = &zone["without"];
     let [all, readable, writable] = ["partitions", "partitionsReadable", "partitionsWritable"]
-        .map(|field| number(without, field));
+        .map(|field| read_number(without, field));
     let works = if writable == all && without["canChangeBuckets"] == true {
         "everything still works".to_owned()
     } else if writable == all {
@@ -54,14 +54,14 @@ fn describe_loss(zone: &Value) -> String {
     }
 }
 
-fn of_relays(status: &Value) -> Vec<Advice> {
+fn describe_relays(status: &Value) -> Vec<Advice> {
     let mut by_relay: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for pair in list(&status["relayed"]) {
-        let nodes = format!("{} and {}", id(&pair["nodes"][0]), id(&pair["nodes"][1]));
-        by_relay.entry(id(&pair["relay"])).or_default().push(nodes);
+    for pair in as_list(&status["relayed"]) {
+        let nodes = format!("{} and {}", short_id(&pair["nodes"][0]), short_id(&pair["nodes"][1]));
+        by_relay.entry(short_id(&pair["relay"])).or_default().push(nodes);
     }
     let describe = |(relay, mut pairs): (String, Vec<String>)| {
-        let more = pairs.split_off(pairs.len().min(PAIRS_NAMED)).len();
+        let more = pairs.split_off(pairs.len().min(NAMED_PAIRS_MAX)).len();
         pairs.extend((more > 0).then(|| format!("{more} more")));
         note(format!(
             "Nodes without a direct connection depend on {relay} as their relay: {}.",

@@ -2,20 +2,20 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::{Ask, Host, KEY_ID, cluster::Cluster};
+use crate::testing::{Host, KEY_ID, Req, cluster::Cluster};
 
 /// The id of the bucket with this global alias.
-pub(super) fn id_of(host: &mut Host, name: &str) -> String {
+pub(super) fn get_bucket_id(host: &mut Host, name: &str) -> String {
     let info = host.admin(&format!("GetBucketInfo?globalAlias={name}"), &Value::Null).ok();
     info["id"].as_str().expect("an id").to_owned()
 }
 
 #[test]
-fn a_bucket_has_this_shape() {
+fn bucket_info_has_the_expected_json() {
     let mut host = Host::new();
-    assert_eq!(host.ask(Ask::put("/bucket/a", "12345")).status, 200);
-    assert_eq!(host.ask(Ask::put("/bucket/b", "678")).status, 200);
-    let id = id_of(&mut host, "bucket");
+    assert_eq!(host.send(Req::put("/bucket/a", "12345")).status, 200);
+    assert_eq!(host.send(Req::put("/bucket/b", "678")).status, 200);
+    let id = get_bucket_id(&mut host, "bucket");
     let mut info = host.admin(&format!("GetBucketInfo?id={id}"), &Value::Null).ok();
     assert!(info["created"].as_str().is_some_and(|text| text.starts_with("2023-11-14T22:13:20.")));
     info["created"] = json!("then");
@@ -63,9 +63,9 @@ fn a_bucket_has_this_shape() {
 }
 
 #[test]
-fn a_bucket_is_found_by_its_name_or_the_beginning_of_its_id() {
+fn bucket_is_found_by_alias_or_id_prefix() {
     let mut host = Host::new();
-    let id = id_of(&mut host, "bucket");
+    let id = get_bucket_id(&mut host, "bucket");
     for query in [format!("id={id}"), format!("search={}", &id[..8]), "search=bucket".to_owned()] {
         let found = host.admin(&format!("GetBucketInfo?{query}"), &Value::Null).ok();
         assert_eq!(found["id"], id.as_str(), "{query}");
@@ -80,13 +80,13 @@ fn a_bucket_is_found_by_its_name_or_the_beginning_of_its_id() {
 }
 
 #[test]
-fn a_bucket_is_created_with_a_name_that_all_share() {
+fn bucket_is_created_with_a_global_alias() {
     let mut host = Host::new();
     let info = host.admin("CreateBucket", &json!({ "globalAlias": "photos" })).ok();
     assert_eq!((&info["globalAliases"], &info["keys"]), (&json!(["photos"]), &json!([])));
     let again = host.admin("CreateBucket", &json!({ "globalAlias": "photos" }));
     assert_eq!(again.error(), "409 BucketAlreadyExists");
-    assert_eq!(host.ask(Ask::put("/photos", "")).outcome(), "409 BucketAlreadyExists");
+    assert_eq!(host.send(Req::put("/photos", "")).outcome(), "409 BucketAlreadyExists");
     let bad = host.admin("CreateBucket", &json!({ "globalAlias": "Photos" }));
     assert_eq!(bad.error(), "400 InvalidBucketName");
     let unknown = host.admin("CreateBucket", &json!({ "alias": "photos" }));
@@ -94,7 +94,7 @@ fn a_bucket_is_created_with_a_name_that_all_share() {
 }
 
 #[test]
-fn a_bucket_is_created_with_a_name_of_one_key() {
+fn bucket_is_created_with_a_local_alias() {
     let mut host = Host::new();
     let local = |alias: &str| json!({ "localAlias": { "accessKeyId": KEY_ID, "alias": alias, "allow": { "read": true, "write": true } } });
     let info = host.admin("CreateBucket", &local("mine")).ok();
@@ -107,11 +107,11 @@ fn a_bucket_is_created_with_a_name_of_one_key() {
         "bucketLocalAliases": ["mine"],
     }]);
     assert_eq!(info["keys"], key);
-    assert_eq!(host.ask(Ask::put("/mine/k", "x")).outcome(), "200");
-    assert_eq!(host.ask(Ask::put("/mine", "")).outcome(), "409 BucketAlreadyExists");
+    assert_eq!(host.send(Req::put("/mine/k", "x")).outcome(), "200");
+    assert_eq!(host.send(Req::put("/mine", "")).outcome(), "409 BucketAlreadyExists");
     host.add_key("other", "other secret", true);
-    let other = Ask::get("/mine/k").key("other", "other secret");
-    assert_eq!(host.ask(other).outcome(), "404 NoSuchBucket");
+    let other = Req::get("/mine/k").key("other", "other secret");
+    assert_eq!(host.send(other).outcome(), "404 NoSuchBucket");
     assert_eq!(host.admin("CreateBucket", &local("mine")).error(), "409 BucketAlreadyExists");
     let nobody = json!({ "localAlias": { "accessKeyId": "nobody", "alias": "mine" } });
     assert_eq!(host.admin("CreateBucket", &nobody).error(), "404 NoSuchAccessKey");
@@ -120,9 +120,9 @@ fn a_bucket_is_created_with_a_name_of_one_key() {
 }
 
 #[test]
-fn a_bucket_keeps_its_quotas_and_its_website() {
+fn update_bucket_stores_quotas_and_website() {
     let mut host = Host::new();
-    let update = format!("UpdateBucket?id={}", id_of(&mut host, "bucket"));
+    let update = format!("UpdateBucket?id={}", get_bucket_id(&mut host, "bucket"));
     let info =
         host.admin(&update, &json!({ "quotas": { "maxSize": 1000, "maxObjects": null } })).ok();
     assert_eq!(info["quotas"], json!({ "maxSize": 1000, "maxObjects": null }));
@@ -144,9 +144,9 @@ fn a_bucket_keeps_its_quotas_and_its_website() {
 }
 
 #[test]
-fn a_bucket_keeps_what_of_it_is_public() {
+fn update_bucket_stores_public_read_prefixes() {
     let mut host = Host::new();
-    let update = format!("UpdateBucket?id={}", id_of(&mut host, "bucket"));
+    let update = format!("UpdateBucket?id={}", get_bucket_id(&mut host, "bucket"));
     for (wanted, kept) in [
         (json!({ "enabled": true }), json!({ "enabled": true, "prefixes": [] })),
         (
@@ -166,9 +166,9 @@ fn a_bucket_keeps_what_of_it_is_public() {
 }
 
 #[test]
-fn a_bucket_keeps_its_rules_for_pages_of_other_websites() {
+fn update_bucket_stores_cors_rules() {
     let mut host = Host::new();
-    let update = format!("UpdateBucket?id={}", id_of(&mut host, "bucket"));
+    let update = format!("UpdateBucket?id={}", get_bucket_id(&mut host, "bucket"));
     let rules = json!([{
         "ID": "app", "AllowedOrigin": ["https://app.example"], "AllowedMethod": ["GET", "PUT"],
         "AllowedHeader": ["*"], "ExposeHeader": ["ETag"], "MaxAgeSeconds": 60,
@@ -178,16 +178,16 @@ fn a_bucket_keeps_its_rules_for_pages_of_other_websites() {
     for body in [json!({ "quotas": {} }), json!({ "corsRules": null })] {
         assert_eq!(host.admin(&update, &body).ok()["corsRules"], rules, "what is not named stays");
     }
-    let shown = host.ask(Ask::get("/bucket?cors"));
+    let shown = host.send(Req::get("/bucket?cors"));
     assert_eq!(shown.elements("AllowedOrigin"), ["https://app.example"]);
     assert_eq!(host.admin(&update, &json!({ "corsRules": [] })).ok()["corsRules"], Value::Null);
-    assert_eq!(host.ask(Ask::get("/bucket?cors")).outcome(), "404 NoSuchCORSConfiguration");
+    assert_eq!(host.send(Req::get("/bucket?cors")).outcome(), "404 NoSuchCORSConfiguration");
 }
 
 #[test]
-fn what_would_not_be_honoured_is_refused() {
+fn invalid_bucket_updates_are_refused() {
     let mut host = Host::new();
-    let update = format!("UpdateBucket?id={}", id_of(&mut host, "bucket"));
+    let update = format!("UpdateBucket?id={}", get_bucket_id(&mut host, "bucket"));
     let site = |more: Value| {
         let mut site = json!({ "enabled": true, "indexDocument": "i" });
         site.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
@@ -224,12 +224,12 @@ fn what_would_not_be_honoured_is_refused() {
 }
 
 #[test]
-fn of_a_name_created_at_two_nodes_there_is_one_bucket() {
+fn same_bucket_name_cannot_be_created_on_two_nodes() {
     let mut cluster = Cluster::replicated(3);
     let body = json!({ "globalAlias": "photos" });
     let info = cluster.admin(0, "CreateBucket", &body).ok();
     assert_eq!(cluster.admin(1, "CreateBucket", &body).error(), "409 BucketAlreadyExists");
-    assert_eq!(cluster.ask(2, Ask::put("/photos", "")).outcome(), "409 BucketAlreadyExists");
+    assert_eq!(cluster.send(2, Req::put("/photos", "")).outcome(), "409 BucketAlreadyExists");
     for at in 0..3 {
         let found = cluster.admin(at, "GetBucketInfo?search=photos", &Value::Null).ok();
         assert_eq!(found["id"], info["id"], "at {at}");
@@ -237,9 +237,9 @@ fn of_a_name_created_at_two_nodes_there_is_one_bucket() {
 }
 
 #[test]
-fn versioning_is_set_and_stays_with_object_lock() {
+fn versioning_can_be_set_but_not_suspended_with_object_lock() {
     let mut host = Host::new();
-    let id = id_of(&mut host, "bucket");
+    let id = get_bucket_id(&mut host, "bucket");
     let set = |host: &mut Host, status: &str| {
         let update = json!({ "versioning": status });
         host.admin(&format!("UpdateBucket?id={id}"), &update)
@@ -248,7 +248,7 @@ fn versioning_is_set_and_stays_with_object_lock() {
     assert_eq!(set(&mut host, "on").error(), "400 InvalidRequest");
     assert_eq!(set(&mut host, "Enabled").ok()["versioning"], "Enabled");
     let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
-    assert_eq!(host.ask(Ask::put("/bucket?object-lock", lock).digested()).outcome(), "200");
+    assert_eq!(host.send(Req::put("/bucket?object-lock", lock).with_md5()).outcome(), "200");
     assert_eq!(set(&mut host, "Suspended").error(), "409 InvalidBucketState");
     assert_eq!(set(&mut host, "Enabled").ok()["objectLock"], true);
 }
@@ -256,7 +256,7 @@ fn versioning_is_set_and_stays_with_object_lock() {
 #[test]
 fn lifecycle_rules_are_shown_as_in_aws_cli() {
     let mut host = Host::new();
-    let id = id_of(&mut host, "bucket");
+    let id = get_bucket_id(&mut host, "bucket");
     let tag = |key: &str| format!("<Tag><Key>{key}</Key><Value>1</Value></Tag>");
     let rules = format!(
         "<Rule><ID>old</ID><Status>Enabled</Status><Filter><And><Prefix>log/</Prefix>{}</And></Filter>\
@@ -266,7 +266,7 @@ fn lifecycle_rules_are_shown_as_in_aws_cli() {
         tag("a"),
         tag("b"),
     );
-    assert_eq!(host.ask(Ask::lifecycle(&rules)).outcome(), "200");
+    assert_eq!(host.send(Req::put_lifecycle(&rules)).outcome(), "200");
     let info = host.admin(&format!("GetBucketInfo?id={id}"), &Value::Null).ok();
     let expected = json!([
         {

@@ -4,7 +4,7 @@ use std::{sync::OnceLock, time::Duration};
 
 use super::*;
 use crate::{
-    admin::error::Error,
+    admin::error::AdminError,
     effect::{Completion, Effect},
     task::Task,
 };
@@ -12,28 +12,32 @@ use crate::{
 const OTHER: NodeId = NodeId([9; 32]);
 
 /// The result of an attempt; `None` if nobody answers at the address.
-type Met = Option<Result<NodeId, &'static str>>;
+type DialResult = Option<Result<NodeId, &'static str>>;
 
 /// A node that serves ConnectClusterNodes.
-struct Asked {
+struct DialingNode {
     node: Node,
     now: Now,
     dials: Vec<String>,
 }
 
-impl Asked {
+impl DialingNode {
     fn new() -> Self {
-        let (node, status) = node();
+        let (node, status) = single_node();
         Self { node, now: status.now, dials: Vec::new() }
     }
 
     /// Returns the result for each address, and the duration of the call.
-    fn connect(&mut self, places: &[&str], meets: impl Fn(&str) -> Met) -> (Vec<String>, Duration) {
-        let slot = Arc::new(OnceLock::<Result<serde_json::Value, Error>>::new());
+    fn connect(
+        &mut self,
+        places: &[&str],
+        dial_result: impl Fn(&str) -> DialResult,
+    ) -> (Vec<String>, Duration) {
+        let slot = Arc::new(OnceLock::<Result<serde_json::Value, AdminError>>::new());
         let (result, places) = (Arc::clone(&slot), places.iter().map(|it| (*it).to_owned()));
         let places: Vec<String> = places.collect();
         let mut task = Task::new("connect", Seed::new([2; 32]), |cx| async move {
-            result.set(cluster::connect(cx, places).await).expect("it ends once");
+            result.set(cluster::connect_nodes(cx, places).await).expect("it ends once");
         });
         let begun = self.now.mono;
         task.start(self.now);
@@ -41,7 +45,7 @@ impl Asked {
             while let Some((id, effect)) = task.poll_effect() {
                 let Effect::Control(command) = effect else { panic!("{effect:?}") };
                 let report = self.node.control(self.now, *command);
-                self.dial(&meets);
+                self.dial(&dial_result);
                 task.handle_event(self.now, id, Completion::Control(report));
             }
             let Some((at, _)) = task.poll_timeout() else { break };
@@ -49,55 +53,59 @@ impl Asked {
             task.handle_timeout(self.now);
         }
         let json = slot.get().expect("it has ended").as_ref().expect("an answer").clone();
-        let text = |met: &serde_json::Value| match met["success"] == true {
-            true => met["node"].as_str().expect("an id").to_owned(),
-            false => met["error"].as_str().expect("a reason").to_owned(),
+        let text = |entry: &serde_json::Value| match entry["success"] == true {
+            true => entry["node"].as_str().expect("an id").to_owned(),
+            false => entry["error"].as_str().expect("a reason").to_owned(),
         };
-        let said = json.as_array().expect("a list").iter().map(text).collect();
-        (said, self.now.mono.since(begun))
+        let results = json.as_array().expect("a list").iter().map(text).collect();
+        (results, self.now.mono.since(begun))
     }
 
-    fn dial(&mut self, meets: impl Fn(&str) -> Met) {
+    fn dial(&mut self, dial_result: impl Fn(&str) -> DialResult) {
         self.node.handle_timeout(self.now);
         while let Some((_, effect)) = self.node.poll_effect() {
             let NodeEffect::Dial { link, address, .. } = effect else { continue };
             self.dials.push(address.clone());
-            match meets(&address) {
+            match dial_result(&address) {
                 None => {}
-                Some(Ok(peer)) => {
-                    self.node.link_up(self.now, link, peer, crate::wire::VERSIONS.1, address)
-                }
-                Some(Err(reason)) => self.node.link_down(self.now, link, reason),
+                Some(Ok(peer)) => self.node.handle_link_up(
+                    self.now,
+                    link,
+                    peer,
+                    crate::wire::PROTOCOL_VERSIONS.1,
+                    address,
+                ),
+                Some(Err(reason)) => self.node.handle_link_down(self.now, link, reason),
             }
         }
     }
 }
 
-fn refused(place: &str, reason: &str) -> String {
+fn connect_error(place: &str, reason: &str) -> String {
     format!("cannot connect to {place}: {reason}. This node keeps retrying")
 }
 
-const AT_ONCE: Duration = Duration::from_millis(100);
-const FIVE: Duration = Duration::from_secs(5);
+const IMMEDIATE_MAX: Duration = Duration::from_millis(100);
+const EXPECTED_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[test]
-fn what_is_refused_is_said_at_once_and_again_when_asked_again() {
-    let mut asked = Asked::new();
+fn connect_reports_failure_at_once_and_redials_on_each_call() {
+    let mut dialer = DialingNode::new();
     for reason in ["connection refused", "no route"] {
-        let (said, took) = asked.connect(&["host:1"], |_| Some(Err(reason)));
-        assert_eq!(said, [refused("host:1", reason)]);
-        assert!(took < AT_ONCE, "{took:?}");
+        let (results, elapsed) = dialer.connect(&["host:1"], |_| Some(Err(reason)));
+        assert_eq!(results, [connect_error("host:1", reason)]);
+        assert!(elapsed < IMMEDIATE_MAX, "{elapsed:?}");
     }
-    assert_eq!(asked.dials, ["host:1", "host:1"], "who asks again does not wait for the next try");
-    let (said, took) = asked.connect(&["host:1"], |_| Some(Ok(OTHER)));
-    assert!(said == [OTHER.to_string()] && took < AT_ONCE, "{said:?} {took:?}");
+    assert_eq!(dialer.dials, ["host:1", "host:1"], "who asks again does not wait for the next try");
+    let (results, elapsed) = dialer.connect(&["host:1"], |_| Some(Ok(OTHER)));
+    assert!(results == [OTHER.to_string()] && elapsed < IMMEDIATE_MAX, "{results:?} {elapsed:?}");
 }
 
 #[test]
-fn a_certain_node_is_looked_for_at_the_address_that_is_named() {
-    let mut asked = Asked::new();
+fn connect_with_a_node_id_dials_each_given_address() {
+    let mut dialer = DialingNode::new();
     let places = [1, 2].map(|port| format!("{OTHER}@host:{port}"));
-    let meets = |address: &str| match address {
+    let dial_result = |address: &str| match address {
         "host:1" => Some(Err("connection refused")),
         _ => Some(Err("the other node is not the expected one")),
     };
@@ -105,38 +113,38 @@ fn a_certain_node_is_looked_for_at_the_address_that_is_named() {
         for (place, reason) in
             places.iter().zip(["connection refused", "the other node is not the expected one"])
         {
-            let (said, took) = asked.connect(&[place], meets);
-            assert_eq!(said, [refused(place, reason)]);
-            assert!(took < AT_ONCE, "{took:?}");
+            let (results, elapsed) = dialer.connect(&[place], dial_result);
+            assert_eq!(results, [connect_error(place, reason)]);
+            assert!(elapsed < IMMEDIATE_MAX, "{elapsed:?}");
         }
     }
-    assert_eq!(asked.dials, ["host:1", "host:2", "host:1", "host:2"]);
+    assert_eq!(dialer.dials, ["host:1", "host:2", "host:1", "host:2"]);
 }
 
 #[test]
-fn a_place_that_does_not_answer_is_given_five_seconds() {
-    let mut asked = Asked::new();
-    let meets = |address: &str| (address == "host:1").then_some(Err("connection refused"));
-    let (said, took) = asked.connect(&["host:1", "hole:1", "nonsense"], meets);
-    let silent = refused("hole:1", "no response yet");
-    assert_eq!(said[..2], [refused("host:1", "connection refused"), silent]);
-    assert_eq!(said[2], "missing port; use HOST:PORT");
-    assert!((FIVE..FIVE + AT_ONCE).contains(&took), "{took:?}");
+fn connect_waits_five_seconds_for_a_silent_address() {
+    let mut dialer = DialingNode::new();
+    let dial_result = |address: &str| (address == "host:1").then_some(Err("connection refused"));
+    let (results, elapsed) = dialer.connect(&["host:1", "hole:1", "nonsense"], dial_result);
+    let silent = connect_error("hole:1", "no response yet");
+    assert_eq!(results[..2], [connect_error("host:1", "connection refused"), silent]);
+    assert_eq!(results[2], "missing port; use HOST:PORT");
+    assert!((EXPECTED_TIMEOUT..EXPECTED_TIMEOUT + IMMEDIATE_MAX).contains(&elapsed), "{elapsed:?}");
 }
 
 #[test]
-fn the_own_address_is_no_place_to_wait_at() {
-    let mut asked = Asked::new();
-    let own = refused("127.0.0.1:3901", "this is the address of this node itself");
-    let (said, took) = asked.connect(&["127.0.0.1:3901"], |_| None);
-    assert!(said == [own] && took < AT_ONCE, "{said:?} {took:?}");
-    assert_eq!(asked.dials, [""; 0]);
+fn connect_to_own_address_fails_at_once() {
+    let mut dialer = DialingNode::new();
+    let own = connect_error("127.0.0.1:3901", "this is the address of this node itself");
+    let (results, elapsed) = dialer.connect(&["127.0.0.1:3901"], |_| None);
+    assert!(results == [own] && elapsed < IMMEDIATE_MAX, "{results:?} {elapsed:?}");
+    assert_eq!(dialer.dials, [""; 0]);
     // A name may resolve to this node today, and to another one tomorrow.
-    let (said, took) = asked.connect(&["all:1"], |_| Some(Ok(ME)));
+    let (results, elapsed) = dialer.connect(&["all:1"], |_| Some(Ok(ME)));
     assert!(
-        took < AT_ONCE && said[0].contains("the address of this node itself"),
-        "{said:?} {took:?}"
+        elapsed < IMMEDIATE_MAX && results[0].contains("the address of this node itself"),
+        "{results:?} {elapsed:?}"
     );
-    let (said, took) = asked.connect(&["all:1"], |_| Some(Ok(OTHER)));
-    assert!(said == [OTHER.to_string()] && took < AT_ONCE, "{said:?} {took:?}");
+    let (results, elapsed) = dialer.connect(&["all:1"], |_| Some(Ok(OTHER)));
+    assert!(results == [OTHER.to_string()] && elapsed < IMMEDIATE_MAX, "{results:?} {elapsed:?}");
 }

@@ -5,19 +5,19 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::testing::{
-    Ask, Host, KEY_ID,
-    cluster::{Cluster, Fate},
+    Host, KEY_ID, Req,
+    cluster::{Cluster, Delivery},
 };
 
 /// Creates a key. Returns its id and its secret.
-pub(super) fn new_key(host: &mut Host, body: &Value) -> (String, String) {
+pub(super) fn create_key(host: &mut Host, body: &Value) -> (String, String) {
     let key = host.admin("CreateKey", body).ok();
     let text = |field: &str| key[field].as_str().expect("a text").to_owned();
     (text("accessKeyId"), text("secretAccessKey"))
 }
 
 #[test]
-fn a_new_key_is_told_with_its_secret_once() {
+fn key_secret_is_returned_only_on_creation_or_request() {
     let mut host = Host::new();
     let mut key = host.admin("CreateKey", &json!({ "name": "laptop" })).ok();
     let id = key["accessKeyId"].as_str().expect("an id").to_owned();
@@ -44,7 +44,7 @@ fn a_new_key_is_told_with_its_secret_once() {
 }
 
 #[test]
-fn a_key_is_made_without_a_body() {
+fn create_key_accepts_an_empty_body() {
     let mut host = Host::new();
     for body in [Value::Null, json!({})] {
         assert_eq!(host.admin("CreateKey", &body).ok()["name"], "");
@@ -52,14 +52,14 @@ fn a_key_is_made_without_a_body() {
 }
 
 #[test]
-fn a_key_is_found_by_its_name_or_the_beginning_of_its_id() {
+fn key_is_found_by_name_or_id_prefix() {
     let mut host = Host::new();
-    let (id, _) = new_key(&mut host, &json!({ "name": "Laptop" }));
+    let (id, _) = create_key(&mut host, &json!({ "name": "Laptop" }));
     for text in [&id[..], &id[..12], "laptop"] {
         let found = host.admin(&format!("GetKeyInfo?search={text}"), &Value::Null).ok();
         assert_eq!(found["accessKeyId"], id.as_str(), "{text}");
     }
-    new_key(&mut host, &json!({ "name": "laptop" }));
+    create_key(&mut host, &json!({ "name": "laptop" }));
     let several = host.admin("GetKeyInfo?search=laptop", &Value::Null);
     assert_eq!(several.error(), "400 InvalidRequest");
     let none = host.admin("GetKeyInfo?search=desktop", &Value::Null);
@@ -72,22 +72,22 @@ fn a_key_is_found_by_its_name_or_the_beginning_of_its_id() {
 }
 
 #[test]
-fn a_key_changes_its_name_and_what_it_may() {
+fn update_key_changes_name_and_permissions() {
     let mut host = Host::new();
-    let (id, secret) = new_key(&mut host, &Value::Null);
+    let (id, secret) = create_key(&mut host, &Value::Null);
     let update = format!("UpdateKey?id={id}");
-    let create = |name: &str| Ask::put(name, "").key(&id, &secret);
-    assert_eq!(host.ask(create("/mine")).outcome(), "403 AccessDenied");
+    let create = |name: &str| Req::put(name, "").key(&id, &secret);
+    assert_eq!(host.send(create("/mine")).outcome(), "403 AccessDenied");
     let body = json!({ "name": "new", "allow": { "createBucket": true } });
     let key = host.admin(&update, &body).ok();
     assert_eq!((&key["name"], &key["permissions"]["createBucket"]), (&json!("new"), &json!(true)));
     assert_eq!(key["secretAccessKey"], Value::Null);
-    assert_eq!(host.ask(create("/mine")).outcome(), "200");
+    assert_eq!(host.send(create("/mine")).outcome(), "200");
     let key = host.admin(&update, &json!({ "allow": { "createBucket": false } })).ok();
     assert_eq!(key["permissions"]["createBucket"], true, "what is not set is not meant");
     let key = host.admin(&update, &json!({ "deny": { "createBucket": true } })).ok();
     assert_eq!((&key["name"], &key["permissions"]["createBucket"]), (&json!("new"), &json!(false)));
-    assert_eq!(host.ask(create("/other")).outcome(), "403 AccessDenied");
+    assert_eq!(host.send(create("/other")).outcome(), "403 AccessDenied");
     for body in [
         json!({ "allow": { "createBucket": true }, "deny": { "createBucket": true } }),
         json!({ "expiration": "2030-01-01T00:00:00Z", "neverExpires": true }),
@@ -102,7 +102,7 @@ fn a_key_changes_its_name_and_what_it_may() {
 }
 
 #[test]
-fn an_expired_key_signs_nothing() {
+fn requests_with_an_expired_key_are_denied() {
     let mut host = Host::new();
     let update = format!("UpdateKey?id={KEY_ID}");
     let key = host.admin(&update, &json!({ "expiration": "2023-11-14T22:14:20Z" })).ok();
@@ -110,22 +110,22 @@ fn an_expired_key_signs_nothing() {
         (&key["expired"], &key["expiration"]),
         (&json!(false), &json!("2023-11-14T22:14:20.000Z"))
     );
-    assert_eq!(host.ask(Ask::get("/")).outcome(), "200");
-    host.pass(Duration::from_secs(60));
-    let reply = host.ask(Ask::get("/"));
+    assert_eq!(host.send(Req::get("/")).outcome(), "200");
+    host.elapse(Duration::from_secs(60));
+    let reply = host.send(Req::get("/"));
     assert_eq!(reply.outcome(), "403 AccessDenied");
     assert!(reply.text().contains("expired on 2023-11-14T22:14:20.000Z"), "{}", reply.text());
-    let wrong = host.ask(Ask::get("/").key(KEY_ID, "wrong"));
+    let wrong = host.send(Req::get("/").key(KEY_ID, "wrong"));
     assert_eq!(wrong.outcome(), "403 SignatureDoesNotMatch", "it tells strangers nothing");
     let listed = host.admin("ListKeys", &Value::Null).ok();
     assert_eq!(listed[0]["expired"], true);
     let key = host.admin(&update, &json!({ "neverExpires": true })).ok();
     assert_eq!((&key["expired"], &key["expiration"]), (&json!(false), &Value::Null));
-    assert_eq!(host.ask(Ask::get("/")).outcome(), "200");
+    assert_eq!(host.send(Req::get("/")).outcome(), "200");
 }
 
 #[test]
-fn keys_of_other_stores_are_taken() {
+fn import_key_accepts_aws_garage_and_minio_keys() {
     let mut host = Host::new();
     for (id, secret) in [
         ("AKIAIOSFODNN7EXAMPLE", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"),
@@ -139,7 +139,7 @@ fn keys_of_other_stores_are_taken() {
         let body = json!({ "accessKeyId": id, "secretAccessKey": secret, "name": "imported" });
         let key = host.admin("ImportKey", &body).ok();
         assert_eq!((&key["accessKeyId"], &key["name"]), (&json!(id), &json!("imported")));
-        assert_eq!(host.ask(Ask::get("/").key(id, secret)).outcome(), "200", "{id}");
+        assert_eq!(host.send(Req::get("/").key(id, secret)).outcome(), "200", "{id}");
         assert_eq!(host.admin("ImportKey", &body).error(), "409 KeyAlreadyExists");
     }
     for (id, secret) in
@@ -151,18 +151,18 @@ fn keys_of_other_stores_are_taken() {
 }
 
 #[test]
-fn the_id_of_a_deleted_key_stays_dead() {
+fn deleted_key_id_cannot_be_reused() {
     let mut host = Host::new();
     let body = json!({ "accessKeyId": "reborn", "secretAccessKey": "password" });
     host.admin("ImportKey", &body).ok();
-    let ask = || Ask::get("/").key("reborn", "password");
-    assert_eq!(host.ask(ask()).outcome(), "200");
+    let ask = || Req::get("/").key("reborn", "password");
+    assert_eq!(host.send(ask()).outcome(), "200");
     assert_eq!(host.admin("DeleteKey?id=reborn", &Value::Null).ok(), Value::Null);
-    assert_eq!(host.ask(ask()).outcome(), "403 InvalidAccessKeyId");
+    assert_eq!(host.send(ask()).outcome(), "403 InvalidAccessKeyId");
     let again = host.admin("ImportKey", &body);
     assert_eq!(again.error(), "409 KeyAlreadyExists");
     assert!(again.json["message"].as_str().is_some_and(|text| text.contains("deleted")));
-    assert_eq!(host.ask(ask()).outcome(), "403 InvalidAccessKeyId");
+    assert_eq!(host.send(ask()).outcome(), "403 InvalidAccessKeyId");
     for call in ["DeleteKey?id=reborn", "GetKeyInfo?id=reborn"] {
         assert_eq!(host.admin(call, &Value::Null).error(), "404 NoSuchAccessKey");
     }
@@ -172,32 +172,32 @@ fn the_id_of_a_deleted_key_stays_dead() {
 }
 
 #[test]
-fn a_key_made_at_one_node_works_at_another_and_deleted_at_one_works_nowhere() {
+fn key_creation_and_deletion_take_effect_on_all_nodes() {
     let mut cluster = Cluster::replicated(3);
     let key = cluster.admin(0, "CreateKey", &json!({ "allow": { "createBucket": true } })).ok();
     let id = key["accessKeyId"].as_str().expect("an id").to_owned();
     let secret = key["secretAccessKey"].as_str().expect("a secret").to_owned();
-    let ask = || Ask::get("/").key(&id, &secret);
+    let ask = || Req::get("/").key(&id, &secret);
     for at in 0..3 {
-        assert_eq!(cluster.ask(at, ask()).outcome(), "200");
+        assert_eq!(cluster.send(at, ask()).outcome(), "200");
         let info = cluster.admin(at, &format!("GetKeyInfo?id={id}"), &Value::Null).ok();
         assert_eq!(info["accessKeyId"], id.as_str());
     }
     // The slowest node learns of the deletion late, and the answer waits for it.
-    cluster.network(|call| match (call.to, call.what.starts_with("Commit")) {
-        (2, true) => Fate::Slow(Duration::from_millis(500)),
-        _ => Fate::Answered,
+    cluster.set_network(|call| match (call.to, call.effect.starts_with("Commit")) {
+        (2, true) => Delivery::Slow(Duration::from_millis(500)),
+        _ => Delivery::Answered,
     });
     cluster.admin(0, &format!("DeleteKey?id={id}"), &Value::Null).ok();
-    cluster.network(|_| panic!("nobody is asked about a key that is known to be deleted"));
-    let known = cluster.hosts[2].ask(ask());
+    cluster.set_network(|_| panic!("nobody is asked about a key that is known to be deleted"));
+    let known = cluster.hosts[2].send(ask());
     assert_eq!(known.outcome(), "403 InvalidAccessKeyId");
 }
 
 #[test]
-fn a_minority_changes_no_key() {
+fn key_calls_fail_without_a_quorum() {
     let mut cluster = Cluster::replicated(3);
-    cluster.down(&[1, 2]);
+    cluster.set_down(&[1, 2]);
     let created = cluster.admin(0, "CreateKey", &Value::Null);
     assert_eq!(created.error(), "503 ServiceUnavailable");
     let read = cluster.admin(0, "ListKeys", &Value::Null);

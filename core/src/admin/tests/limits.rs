@@ -2,16 +2,16 @@
 
 use serde_json::{Value, json};
 
-use super::buckets::id_of;
+use super::buckets::get_bucket_id;
 use crate::{
-    domain::limits::{ALIASES_MAX, BUCKETS_OF_KEY_MAX, GRANTED_PREFIXES_MAX, NAME_MAX},
+    domain::limits::{ALIASES_MAX, BUCKETS_PER_KEY_MAX, GRANTED_PREFIXES_MAX, NAME_MAX},
     id::BucketId,
     store::{Op, Snapshot, Table},
     table::{
         self,
         access::{AccessKeyRow, BucketRow, Permissions},
     },
-    testing::{Ask, Host, KEY_ID},
+    testing::{Host, KEY_ID, Req},
 };
 
 const REFUSED: &str = "400 InvalidRequest";
@@ -20,7 +20,7 @@ fn change_key(host: &mut Host, change: impl FnOnce(&mut AccessKeyRow)) {
     let value = host.store.get(Table::AccessKey, KEY_ID.as_bytes()).expect("a map").expect("a key");
     let mut key = table::decode(Table::AccessKey, &value).expect("a row");
     change(&mut key);
-    host.change(vec![Op::merge(KEY_ID, &key)]);
+    host.apply_ops(vec![Op::merge(KEY_ID, &key)]);
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn names_of_keys_and_tokens_are_limited() {
 #[test]
 fn aliases_of_a_bucket_are_limited() {
     let mut host = Host::new();
-    let id = id_of(&mut host, "bucket");
+    let id = get_bucket_id(&mut host, "bucket");
     for (field, key, first) in [("globalAlias", Value::Null, 1), ("localAlias", json!(KEY_ID), 0)] {
         let mut add = |n: usize| {
             host.admin(
@@ -50,9 +50,9 @@ fn aliases_of_a_bucket_are_limited() {
 }
 
 #[test]
-fn a_key_with_too_many_prefixes_gets_no_more_and_can_lose_them() {
+fn key_over_the_prefix_limit_can_only_lose_prefixes() {
     let mut host = Host::new();
-    let (id, now) = (id_of(&mut host, "bucket"), host.now.wall);
+    let (id, now) = (get_bucket_id(&mut host, "bucket"), host.now.wall);
     let granted = Permissions { read: true, ..Permissions::default() };
     let prefixes = (0..=GRANTED_PREFIXES_MAX).map(|n| (format!("{n}/"), granted)).collect();
     let bucket = BucketId::from_hex(&id).expect("an ID");
@@ -70,13 +70,13 @@ fn a_key_with_too_many_prefixes_gets_no_more_and_can_lose_them() {
 #[test]
 fn buckets_of_a_key_are_limited_and_deleted_ones_do_not_count() {
     let mut host = Host::new();
-    let ids: Vec<_> = (1..BUCKETS_OF_KEY_MAX as u128).map(|n| BucketId(n.to_be_bytes())).collect();
+    let ids: Vec<_> = (1..BUCKETS_PER_KEY_MAX as u128).map(|n| BucketId(n.to_be_bytes())).collect();
     let now = host.now.wall;
-    host.change(ids.iter().map(|id| Op::merge(id.0, &BucketRow::default())).collect());
+    host.apply_ops(ids.iter().map(|id| Op::merge(id.0, &BucketRow::default())).collect());
     change_key(&mut host, |key| {
         ids.iter().for_each(|id| key.buckets.entry(*id).or_default().set(Permissions::ALL, now));
     });
-    assert_eq!(host.ask(Ask::put("/another", "")).outcome(), "400 TooManyBuckets");
-    assert_eq!(host.ask(Ask::new("DELETE", "/bucket")).outcome(), "204");
-    assert_eq!(host.ask(Ask::put("/another", "")).outcome(), "200");
+    assert_eq!(host.send(Req::put("/another", "")).outcome(), "400 TooManyBuckets");
+    assert_eq!(host.send(Req::new("DELETE", "/bucket")).outcome(), "204");
+    assert_eq!(host.send(Req::put("/another", "")).outcome(), "200");
 }

@@ -2,31 +2,31 @@
 
 use serde_json::{Value, json};
 
-use super::keys::new_key;
+use super::keys::create_key;
 use crate::testing::{Host, KEY_ID};
 
-fn ids(list: &Value, field: &str) -> Vec<String> {
+fn collect_ids(list: &Value, field: &str) -> Vec<String> {
     let text = |each: &Value| each[field].as_str().expect("a text").to_owned();
     list.as_array().expect("a list").iter().map(text).collect()
 }
 
 #[test]
-fn keys_are_listed_in_order_and_in_parts() {
+fn key_listing_is_sorted_and_paginated() {
     let mut host = Host::new();
-    let mut all: Vec<String> = (0..5).map(|_| new_key(&mut host, &Value::Null).0).collect();
+    let mut all: Vec<String> = (0..5).map(|_| create_key(&mut host, &Value::Null).0).collect();
     all.push(KEY_ID.to_owned());
     all.sort();
     let list = host.admin("ListKeys", &Value::Null).ok();
-    assert_eq!(ids(&list, "id"), all);
+    assert_eq!(collect_ids(&list, "id"), all);
     let line = json!({
         "id": KEY_ID, "name": "key MKtest", "created": "2023-11-14T22:13:20.000Z", "expiration": null,
         "expired": false,
     });
     assert_eq!(list[5], line);
     let part = host.admin("ListKeys?offset=1&limit=2", &Value::Null).ok();
-    assert_eq!(ids(&part, "id"), all[1..3]);
+    assert_eq!(collect_ids(&part, "id"), all[1..3]);
     let infos = host.admin("ListKeysInfo?offset=5", &Value::Null).ok();
-    assert_eq!(ids(&infos, "accessKeyId"), [KEY_ID]);
+    assert_eq!(collect_ids(&infos, "accessKeyId"), [KEY_ID]);
     assert_eq!(infos[0]["buckets"][0]["globalAliases"], json!(["bucket"]));
     for query in ["limit=-1", "limit=x", "offset=", "limit=1000000", "page=1"] {
         let answer = host.admin(&format!("ListKeys?{query}"), &Value::Null);
@@ -35,7 +35,7 @@ fn keys_are_listed_in_order_and_in_parts() {
 }
 
 #[test]
-fn buckets_are_listed_with_all_their_names() {
+fn bucket_listing_includes_global_and_local_aliases() {
     let mut host = Host::new();
     let body = json!({
         "globalAlias": "photos",

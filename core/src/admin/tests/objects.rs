@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::testing::cluster::Cluster;
 
 /// A bucket, an admin token with this scope, and three nodes.
-fn cluster(scope: Value) -> (Cluster, String, String) {
+fn cluster_with_token(scope: Value) -> (Cluster, String, String) {
     let mut cluster = Cluster::replicated(3);
     let bucket = cluster.admin(0, "CreateBucket", &json!({ "globalAlias": "photos" })).ok();
     let token = cluster.admin(0, "CreateAdminToken", &json!({ "scope": scope })).ok();
@@ -14,17 +14,21 @@ fn cluster(scope: Value) -> (Cluster, String, String) {
 }
 
 #[test]
-fn a_token_does_with_objects_what_its_scope_permits() {
-    let (mut cluster, id, reader) = cluster(json!(["ReadObjects", "UpdateBucket"]));
+fn token_scope_limits_object_access() {
+    let (mut cluster, id, reader) = cluster_with_token(json!(["ReadObjects", "UpdateBucket"]));
     let put = format!("PUT {id}?key=a%2F..%2Fb");
-    assert_eq!(cluster.object(0, &put, "token", b"hello").status, 200, "the configured token");
-    let got = cluster.object(1, &format!("GET {id}?key=a%2F..%2Fb"), &reader, b"");
+    assert_eq!(
+        cluster.object_request(0, &put, "token", b"hello").status,
+        200,
+        "the configured token"
+    );
+    let got = cluster.object_request(1, &format!("GET {id}?key=a%2F..%2Fb"), &reader, b"");
     assert_eq!((got.status, got.text()), (200, "hello"));
-    let listed = cluster.object(2, &format!("GET {id}?list-type=2"), &reader, b"");
+    let listed = cluster.object_request(2, &format!("GET {id}?list-type=2"), &reader, b"");
     assert!(listed.status == 200 && listed.text().contains("<Key>a/../b</Key>"));
     // Neither writes, nor settings that only the S3 API has.
     for line in [put, format!("PUT {id}?policy"), format!("GET {id}?policy")] {
-        let refused = cluster.object(0, &line, &reader, b"{}");
+        let refused = cluster.object_request(0, &line, &reader, b"{}");
         assert!(refused.status == 403 && refused.text().contains("no access to"), "{line}");
     }
     for (line, token, status) in [
@@ -35,15 +39,18 @@ fn a_token_does_with_objects_what_its_scope_permits() {
         (format!("POST {id}"), "token", 405),
         ("GET photos?key=a".to_owned(), "token", 404),
     ] {
-        assert_eq!(cluster.object(0, &line, token, b"").status, status, "{line}");
+        assert_eq!(cluster.object_request(0, &line, token, b"").status, status, "{line}");
     }
 }
 
 #[test]
-fn a_ticket_reads_one_object_on_every_node_until_its_token_ends() {
-    let (mut cluster, id, token) = cluster(json!(["*"]));
+fn ticket_reads_one_object_until_expiry_or_token_deletion() {
+    let (mut cluster, id, token) = cluster_with_token(json!(["*"]));
     for key in ["a", "b"] {
-        assert_eq!(cluster.object(0, &format!("PUT {id}?key={key}"), &token, b"x").status, 200);
+        assert_eq!(
+            cluster.object_request(0, &format!("PUT {id}?key={key}"), &token, b"x").status,
+            200
+        );
     }
     let body = json!({ "bucketId": id, "key": "a" });
     let refused = cluster.admin(0, "CreateObjectTicket", &body);
@@ -53,7 +60,7 @@ fn a_ticket_reads_one_object_on_every_node_until_its_token_ends() {
         answer["ticket"].as_str().expect("a ticket").to_owned()
     };
     let status = |cluster: &mut Cluster, line: &str, ticket: &str| {
-        cluster.object(2, &format!("{line}&ticket={ticket}"), "", b"").status
+        cluster.object_request(2, &format!("{line}&ticket={ticket}"), "", b"").status
     };
     let first = ticket(&mut cluster);
     assert_eq!(status(&mut cluster, &format!("GET {id}?key=a"), &first), 200);
@@ -62,7 +69,7 @@ fn a_ticket_reads_one_object_on_every_node_until_its_token_ends() {
     {
         assert_eq!(status(&mut cluster, &line.replace("ID", &id), &first), 403, "{line}");
     }
-    cluster.pass(std::time::Duration::from_secs(601));
+    cluster.elapse(std::time::Duration::from_secs(601));
     assert_eq!(status(&mut cluster, &format!("GET {id}?key=a"), &first), 403, "expired");
     let second = ticket(&mut cluster);
     let own = token.split('.').next().expect("an ID");
@@ -71,16 +78,19 @@ fn a_ticket_reads_one_object_on_every_node_until_its_token_ends() {
 }
 
 #[test]
-fn a_writer_cannot_read_by_copying() {
-    let (mut cluster, id, writer) = cluster(json!(["WriteObjects", "CreateShareLink"]));
-    assert_eq!(cluster.object(0, &format!("PUT {id}?key=a"), &writer, b"secret").status, 200);
+fn write_only_token_cannot_copy_or_share_objects() {
+    let (mut cluster, id, writer) = cluster_with_token(json!(["WriteObjects", "CreateShareLink"]));
+    assert_eq!(
+        cluster.object_request(0, &format!("PUT {id}?key=a"), &writer, b"secret").status,
+        200
+    );
     let copy = format!("PUT {id}?key=b");
     let source = ("x-amz-copy-source", format!("/{id}/a"));
     assert_eq!(
-        cluster.object_with(0, &copy, &writer, b"", std::slice::from_ref(&source)).status,
+        cluster.object_request_with(0, &copy, &writer, b"", std::slice::from_ref(&source)).status,
         403
     );
-    assert_eq!(cluster.object_with(0, &copy, "token", b"", &[source]).status, 200);
+    assert_eq!(cluster.object_request_with(0, &copy, "token", b"", &[source]).status, 200);
     let body = json!({
         "bucketId": id, "key": "a", "accessKeyId": "GK1", "endpoint": "https://a", "expiresInSecs": 60,
     });
@@ -88,8 +98,8 @@ fn a_writer_cannot_read_by_copying() {
 }
 
 #[test]
-fn a_link_is_signed_by_a_key_that_may_read() {
-    let (mut cluster, id, _) = cluster(json!(["*"]));
+fn share_link_needs_a_key_with_read_permission() {
+    let (mut cluster, id, _) = cluster_with_token(json!(["*"]));
     let key = cluster.admin(0, "CreateKey", &json!({ "name": "reader" })).ok();
     let mut body = json!({
         "bucketId": id, "key": "a b", "accessKeyId": key["accessKeyId"],

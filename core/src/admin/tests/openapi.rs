@@ -7,23 +7,23 @@ use serde_json::Value;
 use crate::admin::{
     call::Call,
     openapi,
-    serve::{SPECIAL, call as found},
+    serve::{SPECIAL_PATHS, route_call as found},
 };
 
 #[test]
-fn it_is_as_in_testdata() {
+fn openapi_document_matches_golden_file() {
     let document = openapi::document().expect("the schemas are JSON");
     let text = serde_json::to_string_pretty(&document).expect("JSON");
     mews_golden::check("testdata/admin/openapi.json", &text);
 }
 
 #[test]
-fn every_call_is_in_it_as_it_is_made() {
+fn openapi_describes_method_and_parameters_of_every_call() {
     let document = openapi::document().expect("the schemas are JSON");
     let paths = document["paths"].as_object().expect("paths");
     let described: BTreeSet<&str> = paths.keys().map(String::as_str).collect();
     let calls = Call::ALL.iter().map(|call| format!("/v2/{}", call.name()));
-    let special = SPECIAL.map(str::to_owned);
+    let special = SPECIAL_PATHS.map(str::to_owned);
     let known: BTreeSet<String> = calls.chain(special).collect();
     assert_eq!(described, known.iter().map(String::as_str).collect());
     for call in Call::ALL {
@@ -40,30 +40,30 @@ fn every_call_is_in_it_as_it_is_made() {
 }
 
 #[test]
-fn what_is_no_call_is_looked_at_alone() {
-    for path in SPECIAL {
+fn special_paths_refuse_post() {
+    for path in SPECIAL_PATHS {
         assert_eq!(found("POST", path).map_err(|error| error.status), Err(405), "{path}");
     }
 }
 
 /// The names of all schemas that something refers to.
-fn referred(value: &Value, found: &mut BTreeSet<String>) {
+fn collect_schema_refs(value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
             let name = fields.get("$ref").and_then(Value::as_str);
             found.extend(name.and_then(|name| name.rsplit('/').next()).map(str::to_owned));
-            fields.values().for_each(|value| referred(value, found));
+            fields.values().for_each(|value| collect_schema_refs(value, found));
         }
-        Value::Array(values) => values.iter().for_each(|value| referred(value, found)),
+        Value::Array(values) => values.iter().for_each(|value| collect_schema_refs(value, found)),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
 
 #[test]
-fn every_schema_is_there_and_needed() {
+fn openapi_schemas_are_all_defined_and_referenced() {
     let document = openapi::document().expect("the schemas are JSON");
     let mut needed = BTreeSet::new();
-    referred(&document, &mut needed);
+    collect_schema_refs(&document, &mut needed);
     let schemas = document["components"]["schemas"].as_object().expect("schemas");
     assert_eq!(needed, schemas.keys().cloned().collect());
 }

@@ -4,50 +4,52 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::buckets::id_of;
+use super::buckets::get_bucket_id;
 use crate::testing::{
-    Answer, Ask, Host, KEY_ID,
-    cluster::{Cluster, Fate},
+    AdminResponse, Host, KEY_ID, Req,
+    cluster::{Cluster, Delivery},
 };
 
-fn change(bucket: &str, permissions: Value) -> Value {
+fn permission_request(bucket: &str, permissions: Value) -> Value {
     json!({ "bucketId": bucket, "accessKeyId": "other", "permissions": permissions })
 }
 
-fn granted(info: &Value) -> Value {
+fn find_permissions(info: &Value) -> Value {
     let keys = info["keys"].as_array().expect("a list");
     let other = keys.iter().find(|key| key["accessKeyId"] == "other");
     other.map_or(Value::Null, |key| key["permissions"].clone())
 }
 
 #[test]
-fn permissions_are_granted_and_taken_one_by_one() {
+fn permissions_are_granted_and_revoked_individually() {
     let mut host = Host::new();
     host.add_key("other", "other secret", false);
-    let id = id_of(&mut host, "bucket");
-    let put = || Ask::put("/bucket/k", "x").key("other", "other secret");
-    let get = || Ask::get("/bucket/k").key("other", "other secret");
-    assert_eq!(host.ask(put()).outcome(), "403 AccessDenied");
-    let info = host.admin("AllowBucketKey", &change(&id, json!({ "write": true }))).ok();
-    assert_eq!(granted(&info), json!({ "read": false, "write": true, "owner": false }));
-    assert_eq!(host.ask(put()).outcome(), "200");
-    assert_eq!(host.ask(get()).outcome(), "403 AccessDenied");
-    let more = change(&id, json!({ "read": true, "write": false }));
+    let id = get_bucket_id(&mut host, "bucket");
+    let put = || Req::put("/bucket/k", "x").key("other", "other secret");
+    let get = || Req::get("/bucket/k").key("other", "other secret");
+    assert_eq!(host.send(put()).outcome(), "403 AccessDenied");
+    let info =
+        host.admin("AllowBucketKey", &permission_request(&id, json!({ "write": true }))).ok();
+    assert_eq!(find_permissions(&info), json!({ "read": false, "write": true, "owner": false }));
+    assert_eq!(host.send(put()).outcome(), "200");
+    assert_eq!(host.send(get()).outcome(), "403 AccessDenied");
+    let more = permission_request(&id, json!({ "read": true, "write": false }));
     let info = host.admin("AllowBucketKey", &more).ok();
-    assert_eq!(granted(&info), json!({ "read": true, "write": true, "owner": false }));
-    assert_eq!(host.ask(get()).outcome(), "200");
-    let info = host.admin("DenyBucketKey", &change(&id, json!({ "write": true }))).ok();
-    assert_eq!(granted(&info), json!({ "read": true, "write": false, "owner": false }));
-    assert_eq!(host.ask(put()).outcome(), "403 AccessDenied");
-    let info = host.admin("DenyBucketKey", &change(&id, json!({ "read": true }))).ok();
-    assert_eq!(granted(&info), Value::Null, "a key that may do nothing is not listed");
+    assert_eq!(find_permissions(&info), json!({ "read": true, "write": true, "owner": false }));
+    assert_eq!(host.send(get()).outcome(), "200");
+    let info = host.admin("DenyBucketKey", &permission_request(&id, json!({ "write": true }))).ok();
+    assert_eq!(find_permissions(&info), json!({ "read": true, "write": false, "owner": false }));
+    assert_eq!(host.send(put()).outcome(), "403 AccessDenied");
+    let info = host.admin("DenyBucketKey", &permission_request(&id, json!({ "read": true }))).ok();
+    assert_eq!(find_permissions(&info), Value::Null, "a key that may do nothing is not listed");
 }
 
 #[test]
 fn a_key_shows_the_prefixes_that_it_is_limited_to() {
     let mut host = Host::new();
     host.add_key("other", "other secret", false);
-    let mut allow = change(&id_of(&mut host, "bucket"), json!({ "read": true }));
+    let mut allow =
+        permission_request(&get_bucket_id(&mut host, "bucket"), json!({ "read": true }));
     allow["prefix"] = json!("a/");
     host.admin("AllowBucketKey", &allow).ok();
     let key = host.admin("GetKeyInfo?id=other", &Value::Null).ok();
@@ -56,42 +58,48 @@ fn a_key_shows_the_prefixes_that_it_is_limited_to() {
 }
 
 #[test]
-fn there_must_be_a_bucket_and_a_key() {
+fn grant_refuses_unknown_buckets_keys_and_permissions() {
     let mut host = Host::new();
     host.add_key("other", "other secret", false);
-    let id = id_of(&mut host, "bucket");
-    let none = change(&"0".repeat(32), json!({ "read": true }));
+    let id = get_bucket_id(&mut host, "bucket");
+    let none = permission_request(&"0".repeat(32), json!({ "read": true }));
     assert_eq!(host.admin("AllowBucketKey", &none).error(), "404 NoSuchBucket");
     let nobody =
         json!({ "bucketId": id, "accessKeyId": "nobody", "permissions": { "read": true } });
     assert_eq!(host.admin("AllowBucketKey", &nobody).error(), "404 NoSuchAccessKey");
-    let unknown = change(&id, json!({ "admin": true }));
+    let unknown = permission_request(&id, json!({ "admin": true }));
     assert_eq!(host.admin("AllowBucketKey", &unknown).error(), "400 InvalidRequest");
 }
 
 #[test]
-fn what_is_taken_at_one_node_is_taken_at_all() {
+fn revoked_permission_is_denied_on_all_nodes() {
     let mut cluster = Cluster::replicated(3);
     cluster.hosts.iter_mut().for_each(|host| host.add_key("other", "other secret", false));
     let id = cluster.admin(0, "GetBucketInfo?search=bucket", &Value::Null).ok()["id"].clone();
     let id = id.as_str().expect("an id").to_owned();
-    cluster.admin(1, "AllowBucketKey", &change(&id, json!({ "read": true, "write": true }))).ok();
-    let put = || Ask::put("/bucket/k", "x").key("other", "other secret");
+    cluster
+        .admin(
+            1,
+            "AllowBucketKey",
+            &permission_request(&id, json!({ "read": true, "write": true })),
+        )
+        .ok();
+    let put = || Req::put("/bucket/k", "x").key("other", "other secret");
     for at in 0..3 {
-        assert_eq!(cluster.ask(at, put()).outcome(), "200", "at {at}");
+        assert_eq!(cluster.send(at, put()).outcome(), "200", "at {at}");
     }
-    cluster.network(|call| match (call.to, call.what.starts_with("Commit")) {
-        (2, true) => Fate::Slow(Duration::from_millis(500)),
-        _ => Fate::Answered,
+    cluster.set_network(|call| match (call.to, call.effect.starts_with("Commit")) {
+        (2, true) => Delivery::Slow(Duration::from_millis(500)),
+        _ => Delivery::Answered,
     });
-    cluster.admin(0, "DenyBucketKey", &change(&id, json!({ "write": true }))).ok();
+    cluster.admin(0, "DenyBucketKey", &permission_request(&id, json!({ "write": true }))).ok();
     for at in 0..3 {
-        assert_eq!(cluster.ask(at, put()).outcome(), "403 AccessDenied", "at {at}");
+        assert_eq!(cluster.send(at, put()).outcome(), "403 AccessDenied", "at {at}");
     }
 }
 
-fn change_read(host: &mut Host, call: &str, prefix: Option<&str>) -> Answer {
-    let mut body = change(&id_of(host, "bucket"), json!({ "read": true }));
+fn change_read(host: &mut Host, call: &str, prefix: Option<&str>) -> AdminResponse {
+    let mut body = permission_request(&get_bucket_id(host, "bucket"), json!({ "read": true }));
     body["prefix"] = json!(prefix);
     host.admin(call, &body)
 }
@@ -108,7 +116,7 @@ fn a_denial_removes_narrower_grants_and_fails_under_a_broader_one() {
         host.add_key("other", "other secret", false);
         change_read(&mut host, "AllowBucketKey", allowed).ok();
         let status = change_read(&mut host, "DenyBucketKey", denied).status;
-        let read = host.ask(Ask::get("/bucket/p/a").key("other", "other secret")).status;
+        let read = host.send(Req::get("/bucket/p/a").key("other", "other secret")).status;
         assert_eq!(
             (status, read),
             if is_removed { (200, 403) } else { (400, 404) },
@@ -118,17 +126,20 @@ fn a_denial_removes_narrower_grants_and_fails_under_a_broader_one() {
 }
 
 #[test]
-fn a_denial_under_a_broader_grant_removes_what_it_can_and_names_the_rest() {
+fn denial_under_a_broader_grant_reports_remaining_permissions() {
     let mut host = Host::new();
     host.add_key("other", "other secret", false);
     change_read(&mut host, "AllowBucketKey", None).ok();
-    let mut body = change(&id_of(&mut host, "bucket"), json!({ "read": true, "write": true }));
+    let mut body = permission_request(
+        &get_bucket_id(&mut host, "bucket"),
+        json!({ "read": true, "write": true }),
+    );
     body["prefix"] = json!("p/");
     host.admin("AllowBucketKey", &body).ok();
     let answer = host.admin("DenyBucketKey", &body);
     let message = answer.json["message"].as_str().unwrap();
     assert!(message.contains("still has read permission for the whole bucket"), "{message}");
-    assert_eq!(host.ask(Ask::put("/bucket/p/a", "a").key("other", "other secret")).status, 403);
+    assert_eq!(host.send(Req::put("/bucket/p/a", "a").key("other", "other secret")).status, 403);
 }
 
 #[test]

@@ -2,19 +2,19 @@
 
 use serde_json::{Value, json};
 
-use super::buckets::id_of;
+use super::buckets::get_bucket_id;
 use crate::testing::Host;
 
 /// A bucket whose website is configured.
-struct Site {
+struct WebsiteFixture {
     host: Host,
     call: String,
 }
 
-impl Site {
+impl WebsiteFixture {
     fn new() -> Self {
         let mut host = Host::new();
-        let call = format!("UpdateBucket?id={}", id_of(&mut host, "bucket"));
+        let call = format!("UpdateBucket?id={}", get_bucket_id(&mut host, "bucket"));
         Self { host, call }
     }
 
@@ -23,14 +23,14 @@ impl Site {
         info["websiteConfig"].take()
     }
 
-    fn refused(&mut self, access: &Value) -> String {
+    fn expect_refusal(&mut self, access: &Value) -> String {
         let answer = self.host.admin(&self.call, &json!({ "websiteAccess": access }));
         assert_eq!(answer.error(), "400 InvalidRequest", "{access}");
         answer.json["message"].as_str().expect("a message").to_owned()
     }
 }
 
-fn rule() -> Value {
+fn sample_rule() -> Value {
     json!({
         "Condition": { "HttpErrorCodeReturnedEquals": 404, "KeyPrefixEquals": "old/" },
         "Redirect": {
@@ -46,9 +46,8 @@ fn with_rules(rules: Value) -> Value {
 
 #[test]
 fn routing_rules_are_shown_as_they_were_set() {
-    let mut site = Site::new();
-    let shown =
-        json!([{ "Redirect": { "ReplaceKeyWith": "app.html", "HttpRedirectCode": 200 } }, rule()]);
+    let mut site = WebsiteFixture::new();
+    let shown = json!([{ "Redirect": { "ReplaceKeyWith": "app.html", "HttpRedirectCode": 200 } }, sample_rule()]);
     let config = site.set(&with_rules(shown.clone()));
     assert_eq!(config["routingRules"], shown);
     assert_eq!(config["redirectAllRequestsTo"], Value::Null);
@@ -56,44 +55,43 @@ fn routing_rules_are_shown_as_they_were_set() {
 
 #[test]
 fn a_rule_without_a_status_is_a_temporary_redirect() {
-    let mut site = Site::new();
+    let mut site = WebsiteFixture::new();
     let bare = json!([{ "Condition": null, "Redirect": { "HostName": "o", "Protocol": null } }]);
     let shown = json!([{ "Redirect": { "HostName": "o", "HttpRedirectCode": 302 } }]);
     assert_eq!(site.set(&with_rules(bare))["routingRules"], shown);
 }
 
 #[test]
-fn rules_that_are_not_named_stay() {
-    let mut site = Site::new();
-    site.set(&with_rules(json!([rule()])));
+fn omitted_routing_rules_stay_unchanged() {
+    let mut site = WebsiteFixture::new();
+    site.set(&with_rules(json!([sample_rule()])));
     let documents = json!({ "enabled": true, "indexDocument": "main.html", "errorDocument": "e" });
-    let expected =
-        json!({ "indexDocument": "main.html", "errorDocument": "e", "routingRules": [rule()] });
+    let expected = json!({ "indexDocument": "main.html", "errorDocument": "e", "routingRules": [sample_rule()] });
     assert_eq!(site.set(&documents), expected);
     let null = json!({ "enabled": true, "indexDocument": "main.html", "routingRules": null });
-    assert_eq!(site.set(&null)["routingRules"], json!([rule()]));
+    assert_eq!(site.set(&null)["routingRules"], json!([sample_rule()]));
     assert_eq!(site.set(&with_rules(json!([])))["routingRules"], json!([]));
 }
 
 #[test]
-fn an_index_document_that_is_not_named_is_that_of_the_configuration() {
-    let mut site = Site::new();
+fn omitted_index_document_uses_the_configured_default() {
+    let mut site = WebsiteFixture::new();
     site.set(&json!({ "enabled": true, "indexDocument": "main.html" }));
     assert_eq!(site.set(&json!({ "enabled": true }))["indexDocument"], "index.html");
 }
 
 #[test]
-fn what_is_no_website_any_more_has_no_rules_left() {
-    let mut site = Site::new();
-    site.set(&with_rules(json!([rule()])));
+fn disabling_a_website_removes_its_routing_rules() {
+    let mut site = WebsiteFixture::new();
+    site.set(&with_rules(json!([sample_rule()])));
     assert_eq!(site.set(&json!({ "enabled": false, "routingRules": [] })), Value::Null);
     let again = site.set(&json!({ "enabled": true, "indexDocument": "index.html" }));
     assert_eq!(again["routingRules"], json!([]));
 }
 
 #[test]
-fn a_website_redirects_everything() {
-    let mut site = Site::new();
+fn redirect_all_requests_is_stored_and_shown() {
+    let mut site = WebsiteFixture::new();
     let all = json!({ "HostName": "www.o.example", "Protocol": "https" });
     let config = site.set(&json!({ "enabled": true, "redirectAllRequestsTo": all }));
     let expected = json!({
@@ -104,21 +102,21 @@ fn a_website_redirects_everything() {
 }
 
 #[test]
-fn a_redirect_of_everything_and_rules_do_not_end_each_other_unasked() {
-    let mut site = Site::new();
+fn redirect_all_and_routing_rules_never_overwrite_each_other() {
+    let mut site = WebsiteFixture::new();
     let all = json!({ "enabled": true, "redirectAllRequestsTo": { "HostName": "o.example" } });
-    site.set(&with_rules(json!([rule()])));
-    assert!(site.refused(&all).contains("`enabled: false` first"));
+    site.set(&with_rules(json!([sample_rule()])));
+    assert!(site.expect_refusal(&all).contains("`enabled: false` first"));
     site.set(&json!({ "enabled": false }));
     site.set(&all);
-    let said = site.refused(&json!({ "enabled": true, "indexDocument": "index.html" }));
-    assert!(said.contains("redirect of all requests to o.example"), "{said}");
+    let message = site.expect_refusal(&json!({ "enabled": true, "indexDocument": "index.html" }));
+    assert!(message.contains("redirect of all requests to o.example"), "{message}");
 }
 
 #[test]
-fn what_no_website_can_be_is_refused() {
-    let mut site = Site::new();
-    for (access, why) in [
+fn invalid_website_settings_are_refused() {
+    let mut site = WebsiteFixture::new();
+    for (access, expected) in [
         (json!({ "enabled": true, "indexDocument": "a/b" }), "without a slash"),
         (with_rules(json!([{ "Redirect": {} }])), "at least one of"),
         (with_rules(json!([{ "Redirect": { "HostName": "o", "To": "x" } }])), "unknown field"),
@@ -126,8 +124,8 @@ fn what_no_website_can_be_is_refused() {
             with_rules(json!([{ "Condition": {}, "Redirect": { "HostName": "o" } }])),
             "for all requests, omit the Condition",
         ),
-        (with_rules(json!(vec![rule(); 1001])), "exceed the maximum of 1000"),
-        (json!({ "enabled": false, "routingRules": [rule()] }), "require `enabled: true`"),
+        (with_rules(json!(vec![sample_rule(); 1001])), "exceed the maximum of 1000"),
+        (json!({ "enabled": false, "routingRules": [sample_rule()] }), "require `enabled: true`"),
         (
             json!({ "enabled": false, "redirectAllRequestsTo": { "HostName": "o" } }),
             "require `enabled: true`",
@@ -138,8 +136,8 @@ fn what_no_website_can_be_is_refused() {
         ),
         (json!({ "enabled": true, "redirectAllRequestsTo": { "HostName": "" } }), "must be HOST"),
     ] {
-        let said = site.refused(&access);
-        assert!(said.contains(why), "{access}: {said}");
+        let message = site.expect_refusal(&access);
+        assert!(message.contains(expected), "{access}: {message}");
     }
     assert_eq!(
         site.host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["websiteAccess"],

@@ -8,36 +8,36 @@ pub(super) struct Section {
     /// Empty for the top level.
     pub name: &'static str,
     /// An introduction for the reference.
-    pub about: &'static str,
-    pub keys: &'static [Key],
+    pub introduction: &'static str,
+    pub keys: &'static [ConfigKey],
 }
 
-pub(super) struct Key {
+pub(super) struct ConfigKey {
     pub name: &'static str,
     /// Applies if the key is missing.
-    pub default: Fallback,
-    pub meaning: &'static str,
+    pub default: KeyDefault,
+    pub description: &'static str,
     /// A valid value; empty if the value is a table.
     pub example: &'static str,
     /// Another source of the value.
-    pub source: Elsewhere,
+    pub source: ExtraSource,
 }
 
 /// The default of a missing key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fallback {
+pub(super) enum KeyDefault {
     /// This value.
     Value(&'static str),
     /// No value can express it, so this text describes it.
-    Words(&'static str),
+    Described(&'static str),
     /// The key is required.
     Required,
 }
 
 /// An alternative source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Elsewhere {
-    No,
+pub(super) enum ExtraSource {
+    None,
     /// The value is a secret. It may also come from the file named by `KEY_file`, from `MEWS_KEY` in the environment,
     /// or from the file named by `MEWS_KEY_FILE`.
     Secret,
@@ -51,7 +51,7 @@ impl Section {
     /// All valid names in the table.
     pub fn names(&self) -> impl Iterator<Item = String> {
         self.keys.iter().flat_map(|key| {
-            let file = matches!(key.source, Elsewhere::Secret | Elsewhere::File)
+            let file = matches!(key.source, ExtraSource::Secret | ExtraSource::File)
                 .then(|| format!("{}_file", key.name));
             [key.name.to_owned()].into_iter().chain(file)
         })
@@ -64,33 +64,39 @@ impl Section {
 
 const fn key(
     name: &'static str,
-    default: Fallback,
+    default: KeyDefault,
     example: &'static str,
-    meaning: &'static str,
-) -> Key {
-    Key { name, default, meaning, example, source: Elsewhere::No }
+    description: &'static str,
+) -> ConfigKey {
+    ConfigKey { name, default, description, example, source: ExtraSource::None }
 }
 
-const fn secret(
+const fn secret_key(
     name: &'static str,
     default: &'static str,
     example: &'static str,
-    meaning: &'static str,
-) -> Key {
-    Key { name, default: Fallback::Words(default), meaning, example, source: Elsewhere::Secret }
+    description: &'static str,
+) -> ConfigKey {
+    ConfigKey {
+        name,
+        default: KeyDefault::Described(default),
+        description,
+        example,
+        source: ExtraSource::Secret,
+    }
 }
 
 /// A key whose value is a table.
-const fn table(name: &'static str) -> Key {
-    key(name, Fallback::Words("no such table"), "", "")
+const fn table_key(name: &'static str) -> ConfigKey {
+    key(name, KeyDefault::Described("no such table"), "", "")
 }
 
-use Fallback::{Required, Value, Words};
+use KeyDefault::{Described, Required, Value};
 
 /// The top level, including the names of the tables.
-pub(super) const TOP: Section = Section {
+pub(super) const TOP_LEVEL: Section = Section {
     name: "",
-    about: "These options come first in the file, before any `[table]`.",
+    introduction: "These options come first in the file, before any `[table]`.",
     keys: &[
         key(
             "metadata_dir",
@@ -124,13 +130,13 @@ pub(super) const TOP: Section = Section {
         ),
         key(
             "metadata_auto_snapshot_interval",
-            Words("no automatic snapshots, only `mews meta snapshot`"),
+            Described("no automatic snapshots, only `mews meta snapshot`"),
             "\"6h\"",
             "Interval of automatic snapshots of the metadata database, from 10s to 366d. The newest two are kept; to change that, use `mews worker set metadata-snapshots-kept N`.",
         ),
         key(
             "metadata_snapshots_dir",
-            Words("`snapshots` in `metadata_dir`"),
+            Described("`snapshots` in `metadata_dir`"),
             "\"/mnt/other-disk/mews-snapshots\"",
             "Directory of the snapshots. Each is as large as the database. Created if missing.",
         ),
@@ -172,17 +178,17 @@ pub(super) const TOP: Section = Section {
         ),
         key(
             "trusted_proxies",
-            Words("bucket policies cannot use `aws:SourceIp` and `aws:SecureTransport`"),
+            Described("bucket policies cannot use `aws:SourceIp` and `aws:SecureTransport`"),
             "[\"127.0.0.1\", \"10.0.0.0/8\"]",
             "Addresses and networks of the proxies in front of this node. Only their `X-Forwarded-For` and `X-Forwarded-Proto` count. `[]` means that there are none.",
         ),
-        secret(
+        secret_key(
             "rpc_secret",
             "the secret in `metadata_dir`, created at the first start",
             "\"00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff\"",
             "Shared secret of all nodes of the cluster: 64 hexadecimal digits. Create one with `openssl rand -hex 32`.",
         ),
-        secret(
+        secret_key(
             "encryption_key",
             "the key in `metadata_dir`, if `quickstart` created one; otherwise, such uploads are refused",
             "\"ffeeddccbbaa99887766554433221100ffeeddccbbaa99887766554433221100\"",
@@ -196,7 +202,7 @@ pub(super) const TOP: Section = Section {
         ),
         key(
             "rpc_public_addr",
-            Words("`rpc_bind_addr`"),
+            Described("`rpc_bind_addr`"),
             "\"node1.example.org:3901\"",
             "Public address of this node for other nodes: HOST:PORT.",
         ),
@@ -206,28 +212,28 @@ pub(super) const TOP: Section = Section {
             "[\"node2.example.org:3901\"]",
             "Nodes to connect to at start: HOST:PORT, or ID@HOST:PORT to verify the node ID. One reachable node is enough to discover the others.",
         ),
-        Key {
+        ConfigKey {
             name: "allow_world_readable_secrets",
             default: Value("false"),
             example: "false",
-            meaning: "Accept secrets in world-readable files.",
-            source: Elsewhere::Environment("MEWS_ALLOW_WORLD_READABLE_SECRETS"),
+            description: "Accept secrets in world-readable files.",
+            source: ExtraSource::Environment("MEWS_ALLOW_WORLD_READABLE_SECRETS"),
         },
-        table("s3_api"),
-        table("s3_web"),
-        table("admin"),
-        table("tls"),
-        table("webhook"),
+        table_key("s3_api"),
+        table_key("s3_web"),
+        table_key("admin"),
+        table_key("tls"),
+        table_key("webhook"),
     ],
 };
 
 pub(super) const S3_API: Section = Section {
     name: "s3_api",
-    about: "S3 API.",
+    introduction: "S3 API.",
     keys: &[
         key(
             "api_bind_addr",
-            Words("the S3 API is disabled"),
+            Described("the S3 API is disabled"),
             "\"[::]:3900\"",
             "Listen address: IP:PORT.",
         ),
@@ -247,13 +253,13 @@ pub(super) const S3_API: Section = Section {
         ),
         key(
             "root_domain",
-            Words("path-style requests only"),
+            Described("path-style requests only"),
             "\"s3.example.org\"",
             "Domain for virtual-hosted-style requests: BUCKET.s3.example.org. A leading dot is ignored.",
         ),
         key(
             "public_url",
-            Words("the host of the console and the port of the S3 API"),
+            Described("the host of the console and the port of the S3 API"),
             "\"https://s3.example.org\"",
             "URL of the S3 API for clients, without a path. The web console uses it in links and settings.",
         ),
@@ -262,18 +268,18 @@ pub(super) const S3_API: Section = Section {
 
 pub(super) const S3_WEB: Section = Section {
     name: "s3_web",
-    about: "Website hosting for buckets. Enable a website with `mews bucket website`.",
+    introduction: "Website hosting for buckets. Enable a website with `mews bucket website`.",
     keys: &[
         key(
             "bind_addr",
-            Words("no plain HTTP; then `tls_bind_addr` is required"),
+            Described("no plain HTTP; then `tls_bind_addr` is required"),
             "\"[::]:3902\"",
             "Listen address: IP:PORT.",
         ),
         TLS_ADDRESS,
         key(
             "root_domain",
-            Words("the host name of a website is the name of its bucket"),
+            Described("the host name of a website is the name of its bucket"),
             "\"web.example.org\"",
             "Domain of the websites: BUCKET.web.example.org. A leading dot is ignored. For any other host, such as `www.example.com`, the bucket of that name is served.",
         ),
@@ -294,22 +300,22 @@ pub(super) const S3_WEB: Section = Section {
 
 pub(super) const ADMIN: Section = Section {
     name: "admin",
-    about: "Admin API, which `mews` uses, and metrics.",
+    introduction: "Admin API, which `mews` uses, and metrics.",
     keys: &[
         key(
             "api_bind_addr",
-            Words("the Admin API is disabled"),
+            Described("the Admin API is disabled"),
             "\"127.0.0.1:3903\"",
             "Listen address: IP:PORT.",
         ),
         TLS_ADDRESS,
-        secret(
+        secret_key(
             "admin_token",
             "none",
             "\"6f8a1c0e5b7d93244ac15e08b2f7d960\"",
             "Admin token with full access, except for metrics: at least 16 visible ASCII characters.",
         ),
-        secret(
+        secret_key(
             "metrics_token",
             "none",
             "\"b2f7d9606f8a1c0e5b7d93244ac15e08\"",
@@ -327,7 +333,7 @@ pub(super) const ADMIN: Section = Section {
 
 pub(super) const DATA_DIR: Section = Section {
     name: "data_dir",
-    about: "Options of each data directory: `data_dir = [{ path = \"/mnt/disk1\", capacity = \"4T\" }, ...]`.",
+    introduction: "Options of each data directory: `data_dir = [{ path = \"/mnt/disk1\", capacity = \"4T\" }, ...]`.",
     keys: &[
         key(
             "path",
@@ -337,7 +343,7 @@ pub(super) const DATA_DIR: Section = Section {
         ),
         key(
             "capacity",
-            Words("required for each writable directory if there are several"),
+            Described("required for each writable directory if there are several"),
             "\"4T\"",
             "Capacity, which sets the share of data relative to the other directories: bytes, or a size such as `\"4T\"` or `\"500GiB\"`.",
         ),
@@ -352,17 +358,17 @@ pub(super) const DATA_DIR: Section = Section {
 
 pub(super) const TLS: Section = Section {
     name: "tls",
-    about: "Certificate for all `tls_bind_addr`: two files, `self_signed = true`, or `[tls.acme]`.",
+    introduction: "Certificate for all `tls_bind_addr`: two files, `self_signed = true`, or `[tls.acme]`.",
     keys: &[
         key(
             "certificate_file",
-            Words("none"),
+            Described("none"),
             "\"/etc/mews/tls/fullchain.pem\"",
             "PEM file with the certificate and its chain. It is read again within 10 seconds after it changes.",
         ),
         key(
             "key_file",
-            Words("none"),
+            Described("none"),
             "\"/etc/mews/tls/privkey.pem\"",
             "PEM file with the private key of the certificate.",
         ),
@@ -372,13 +378,13 @@ pub(super) const TLS: Section = Section {
             "true",
             "Use a certificate that the first start creates in `metadata_dir`. The log shows its fingerprint, for clients that can check it.",
         ),
-        table("acme"),
+        table_key("acme"),
     ],
 };
 
 pub(super) const ACME: Section = Section {
     name: "tls.acme",
-    about: "Get and renew certificates from Let's Encrypt, or from another authority with ACME. With this section, you accept its terms of service. All nodes share the certificates, so use the same options on all of them. Port 443 or port 80 of each domain must lead to `tls_bind_addr` or to a port without TLS of `[s3_api]` or `[s3_web]`.",
+    introduction: "Get and renew certificates from Let's Encrypt, or from another authority with ACME. With this section, you accept its terms of service. All nodes share the certificates, so use the same options on all of them. Port 443 or port 80 of each domain must lead to `tls_bind_addr` or to a port without TLS of `[s3_api]` or `[s3_web]`.",
     keys: &[
         key(
             "domains",
@@ -386,7 +392,7 @@ pub(super) const ACME: Section = Section {
             "[\"s3.example.org\"]",
             "Domains that always need a certificate. The first one is also used for clients that name no domain. Websites and public buckets get certificates for their domains with the first visit.",
         ),
-        key("email", Words("none"), "\"me@example.org\"", "Contact address for the authority."),
+        key("email", Described("none"), "\"me@example.org\"", "Contact address for the authority."),
         key(
             "directory",
             Value("\"https://acme-v02.api.letsencrypt.org/directory\""),
@@ -395,11 +401,11 @@ pub(super) const ACME: Section = Section {
         ),
         key(
             "external_account_id",
-            Words("none"),
+            Described("none"),
             "\"kid-1\"",
             "ID of your account at the authority, if it needs one (external account binding). It also needs `external_account_key`.",
         ),
-        secret(
+        secret_key(
             "external_account_key",
             "none",
             "\"zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W\"",
@@ -410,7 +416,7 @@ pub(super) const ACME: Section = Section {
 
 pub(super) const WEBHOOK: Section = Section {
     name: "webhook",
-    about: "Webhooks for event notifications. Buckets can send their events only to these. Use the same on all nodes.",
+    introduction: "Webhooks for event notifications. Buckets can send their events only to these. Use the same on all nodes.",
     keys: &[
         key(
             "name",
@@ -424,28 +430,29 @@ pub(super) const WEBHOOK: Section = Section {
             "\"https://hooks.example.org/mews\"",
             "Address for POST requests with an event each. The certificate of `https://` must be one that the system trusts. Redirects are not followed.",
         ),
-        Key {
+        ConfigKey {
             name: "token",
-            default: Fallback::Words("no `Authorization` header"),
+            default: KeyDefault::Described("no `Authorization` header"),
             example: "\"6f8a1c0e5b7d93244ac15e08b2f7d960\"",
-            meaning: "Token for the header `Authorization: Bearer TOKEN`. A value with a space is the whole header, such as `\"Basic YTpi\"`.",
-            source: Elsewhere::File,
+            description: "Token for the header `Authorization: Bearer TOKEN`. A value with a space is the whole header, such as `\"Basic YTpi\"`.",
+            source: ExtraSource::File,
         },
     ],
 };
 
 /// `tls_bind_addr`, which three sections have.
-const TLS_ADDRESS: Key = key(
+const TLS_ADDRESS: ConfigKey = key(
     "tls_bind_addr",
-    Words("no TLS"),
+    Described("no TLS"),
     "\"[::]:443\"",
     "Listen address for HTTPS: IP:PORT. It needs the section `[tls]`.",
 );
 
-pub(super) const SECTIONS: [&Section; 7] = [&TOP, &S3_API, &S3_WEB, &ADMIN, &TLS, &ACME, &WEBHOOK];
+pub(super) const SECTIONS: [&Section; 7] =
+    [&TOP_LEVEL, &S3_API, &S3_WEB, &ADMIN, &TLS, &ACME, &WEBHOOK];
 
 /// Keys of Garage's configuration files, with advice for each.
-const FOREIGN: [(&str, &str); 11] = [
+const GARAGE_KEYS: [(&str, &str); 11] = [
     ("replication_mode", "use replication_factor = N"),
     ("db_engine", "remove it; the database engine is fixed"),
     ("lmdb_map_size", "remove it; LMDB is not supported"),
@@ -463,9 +470,9 @@ const FOREIGN: [(&str, &str); 11] = [
 ];
 
 /// The error for a key that does not belong to `section`.
-pub(super) fn unknown(section: &Section, key: &str) -> String {
-    if let Some((_, instead)) = FOREIGN.iter().find(|(foreign, _)| *foreign == key) {
-        return format!("unsupported key {}: {instead}", full(section, key));
+pub(super) fn describe_unknown_key(section: &Section, key: &str) -> String {
+    if let Some((_, instead)) = GARAGE_KEYS.iter().find(|(foreign, _)| *foreign == key) {
+        return format!("unsupported key {}: {instead}", qualify_key(section, key));
     }
     let elsewhere = SECTIONS.iter().find(|other| other.has(key));
     let hint = match elsewhere {
@@ -475,15 +482,15 @@ pub(super) fn unknown(section: &Section, key: &str) -> String {
         Some(other) => format!("move {key} to the section [{}]", other.name),
         None => {
             let names: Vec<String> = section.names().collect();
-            let nearest = spelling::nearest(names.iter().map(String::as_str), key);
+            let nearest = spelling::find_nearest(names.iter().map(String::as_str), key);
             format!("did you mean {}?", nearest.expect("every section has keys"))
         }
     };
-    format!("unknown key {}; {hint}", full(section, key))
+    format!("unknown key {}; {hint}", qualify_key(section, key))
 }
 
 /// The key's name in messages.
-pub(super) fn full(section: &Section, key: &str) -> String {
+pub(super) fn qualify_key(section: &Section, key: &str) -> String {
     if section.name.is_empty() { key.to_owned() } else { format!("[{}] {key}", section.name) }
 }
 
@@ -492,16 +499,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stranger_is_told_what_was_meant() {
+    fn unknown_config_keys_get_a_suggestion() {
         let says = |section, key, part: &str| {
-            let text = unknown(section, key);
+            let text = describe_unknown_key(section, key);
             assert!(text.contains(part), "{text}");
         };
-        says(&TOP, "rpc_secert", "did you mean rpc_secret?");
-        says(&TOP, "metadata_directory", "did you mean metadata_dir?");
-        says(&TOP, "s3_region", "move s3_region to the section [s3_api]");
+        says(&TOP_LEVEL, "rpc_secert", "did you mean rpc_secret?");
+        says(&TOP_LEVEL, "metadata_directory", "did you mean metadata_dir?");
+        says(&TOP_LEVEL, "s3_region", "move s3_region to the section [s3_api]");
         says(&S3_API, "data_dir", "top of the file");
         says(&S3_API, "region", "[s3_api] region; did you mean s3_region?");
-        says(&TOP, "db_engine", "engine is fixed");
+        says(&TOP_LEVEL, "db_engine", "engine is fixed");
     }
 }

@@ -18,11 +18,11 @@ use std::fmt;
 use ipnet::IpNet;
 
 use self::{
-    keys::{ADMIN, DATA_DIR, S3_API, S3_WEB, TOP},
-    reader::{At, Reader, Table},
-    secrets::Secrets,
+    keys::{ADMIN, DATA_DIR, S3_API, S3_WEB, TOP_LEVEL},
+    reader::{ConfigReader, Located, Table},
+    secrets::SecretReader,
 };
-pub use self::{reader::Problem, reference::reference, secrets::SecretFile};
+pub use self::{reader::ConfigError, reference::format_reference, secrets::SecretFile};
 use crate::{
     block::{
         encoding::BLOCK_MAX,
@@ -36,63 +36,63 @@ use crate::{
     http::host,
     node::{Api, Contact},
     placement::layout::REPLICATION_MAX,
-    s3::access::policy::network,
+    s3::access::policy::parse_network,
     span,
-    view::{Config, Consistency, Web},
+    view::{Config, Consistency, WebConfig},
 };
 
 /// The default address for connections from other nodes.
-pub const RPC_ADDRESS: &str = "[::]:3901";
+pub const DEFAULT_RPC_ADDRESS: &str = "[::]:3901";
 
 /// The minimum block size. Smaller payloads are better stored in a row.
 const BLOCK_MIN: u64 = 64 << 10;
 
 /// The useful compression levels of zstd.
-const LEVELS: (i64, i64) = (-99, 22);
+const ZSTD_LEVELS: (i64, i64) = (-99, 22);
 
 /// The allowed intervals of snapshots. Each snapshot reads and writes the whole database.
-const SNAPSHOTS: (Duration, Duration) =
+const SNAPSHOT_INTERVAL_RANGE: (Duration, Duration) =
     (Duration::from_secs(10), Duration::from_secs(366 * 24 * 3600));
 
 /// The allowed times until idle uploads are aborted. The parts of a live upload may be an hour apart.
-const IDLE_UPLOADS: (Duration, Duration) =
+const UPLOAD_IDLE_RANGE: (Duration, Duration) =
     (Duration::from_secs(3600), Duration::from_secs(366 * 24 * 3600));
 
 /// The input of the configuration.
-pub struct Source<'a> {
+pub struct ConfigSource<'a> {
     /// For messages.
     pub path: &'a str,
     pub text: &'a str,
     /// Permission bits.
     pub mode: u32,
     /// Reads an environment variable.
-    pub env: &'a dyn Fn(&str) -> Option<String>,
+    pub read_env: &'a dyn Fn(&str) -> Option<String>,
     /// Reads a file with a secret. Errors are those of the operating system.
-    pub file: &'a dyn Fn(&str) -> Result<SecretFile, String>,
+    pub read_file: &'a dyn Fn(&str) -> Result<SecretFile, String>,
 }
 
 /// A valid configuration.
 #[derive(Clone, Debug)]
-pub struct Checked {
+pub struct ValidConfig {
     pub setup: Setup,
     /// Warnings about valid but risky settings.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
     /// Unexpanded variables such as `${TOKEN}`, and similar mistakes. A new store refuses to start with them. An
     /// existing one has run with them, and only warns.
-    pub mistakes: Option<Problems>,
+    pub mistakes: Option<ConfigErrors>,
 }
 
 /// All errors of a configuration; never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problems {
+pub struct ConfigErrors {
     pub path: String,
     /// Missing keys first, then errors by line.
-    pub list: Vec<Problem>,
+    pub list: Vec<ConfigError>,
 }
 
-impl fmt::Display for Problems {
+impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, Problem { line, text }) in self.list.iter().enumerate() {
+        for (i, ConfigError { line, text }) in self.list.iter().enumerate() {
             let end = if i == 0 { "" } else { "\n" };
             match line {
                 Some(line) => write!(f, "{end}{}:{line}: {text}", self.path)?,
@@ -103,65 +103,70 @@ impl fmt::Display for Problems {
     }
 }
 
-impl std::error::Error for Problems {}
+impl std::error::Error for ConfigErrors {}
 
 /// Parses a configuration. Fails with all errors in it.
-pub fn read(source: &Source<'_>) -> Result<Checked, Problems> {
-    let mut reader = Reader::new(source.text);
+pub fn parse_config(source: &ConfigSource<'_>) -> Result<ValidConfig, ConfigErrors> {
+    let mut reader = ConfigReader::new(source.text);
     let setup = match reader.parse() {
         Some(file) => {
-            let top = reader.table(&TOP, &file);
-            setup(&mut reader, source, top)
+            let top = reader.check_table(&TOP_LEVEL, &file);
+            read_setup(&mut reader, source, top)
         }
         None => None,
     };
-    let mut list = reader.problems;
+    let mut list = reader.errors;
     match setup {
         Some(setup) if list.is_empty() => {
             reader.mistakes.sort();
-            let mistakes = Problems { path: source.path.to_owned(), list: reader.mistakes };
+            let mistakes = ConfigErrors { path: source.path.to_owned(), list: reader.mistakes };
             let mistakes = Some(mistakes).filter(|mistakes| !mistakes.list.is_empty());
-            Ok(Checked { notes: notes(&setup), setup, mistakes })
+            Ok(ValidConfig { warnings: collect_warnings(&setup), setup, mistakes })
         }
         Some(_) | None => {
             list.sort();
             list.dedup();
-            Err(Problems { path: source.path.to_owned(), list })
+            Err(ConfigErrors { path: source.path.to_owned(), list })
         }
     }
 }
 
 /// Returns `None` only if a required value is missing, which is then among the errors.
-fn setup(reader: &mut Reader<'_>, source: &Source<'_>, top: Table<'_, '_>) -> Option<Setup> {
+fn read_setup(
+    reader: &mut ConfigReader<'_>,
+    source: &ConfigSource<'_>,
+    top: Table<'_, '_>,
+) -> Option<Setup> {
     let s3_api = reader.section(top, &S3_API);
     let admin = reader.section(top, &ADMIN);
     let s3_web = reader.section(top, &S3_WEB);
-    let allowed = (source.env)(secrets::ALLOW).is_some_and(|value| value == "true");
-    let allow = reader.bool(top, "allow_world_readable_secrets").unwrap_or(allowed);
-    let secrets = Secrets { source, allow };
+    let allowed =
+        (source.read_env)(secrets::ALLOW_READABLE_ENV).is_some_and(|value| value == "true");
+    let allow_readable = reader.bool(top, "allow_world_readable_secrets").unwrap_or(allowed);
+    let secrets = SecretReader { source, allow_readable };
     let rpc_secret = secrets.read(reader, Some(top), "rpc_secret").and_then(|text| {
-        let secret = identity::secret_from_text(&text);
+        let secret = identity::parse_secret(&text);
         if secret.is_none() {
-            reader.lacks(
+            reader.error(
                 "rpc_secret must be 64 hexadecimal digits; create one with `openssl rand -hex 32`",
             );
         }
         secret
     });
     let encryption_keys = secrets.read(reader, Some(top), "encryption_key").and_then(|text| {
-        let keys = identity::encryption_keys(&text);
+        let keys = identity::parse_encryption_keys(&text);
         if keys.is_none() {
-            reader.lacks(
+            reader.error(
                 "encryption_key must be 64 hexadecimal digits, or several such keys separated by spaces; create one with `openssl rand -hex 32`",
             );
         }
         keys
     });
     let encryption_keys = encryption_keys.unwrap_or_default();
-    let admin_token = token(reader, &secrets, admin, "admin_token");
-    let metrics_token = token(reader, &secrets, admin, "metrics_token");
+    let admin_token = read_token(reader, &secrets, admin, "admin_token");
+    let metrics_token = read_token(reader, &secrets, admin, "metrics_token");
     if metrics_token.is_some() && metrics_token == admin_token {
-        reader.lacks("admin_token and metrics_token are equal, which gives metrics readers full access; use different tokens");
+        reader.error("admin_token and metrics_token are equal, which gives metrics readers full access; use different tokens");
     }
     let is_required = admin.and_then(|table| reader.bool(table, "metrics_require_token"));
     // Metrics stay closed if their token is disabled.
@@ -171,52 +176,52 @@ fn setup(reader: &mut Reader<'_>, source: &Source<'_>, top: Table<'_, '_>) -> Op
     let metrics_token = disable_placeholder(reader, "metrics_token", metrics_token);
     let console = admin.and_then(|table| reader.bool(table, "console"));
     let rpc = reader.address(top, "rpc_bind_addr");
-    let rpc = rpc.map_or_else(|| RPC_ADDRESS.parse().ok(), |rpc| Some(rpc.value));
+    let rpc = rpc.map_or_else(|| DEFAULT_RPC_ADDRESS.parse().ok(), |rpc| Some(rpc.value));
     let s3 = s3_api.and_then(|table| reader.address(table, "api_bind_addr"));
-    let before = reader.problems.len();
+    let before = reader.errors.len();
     let web = s3_web.and_then(|table| reader.address(table, "bind_addr"));
     let sections = [(Api::S3, s3_api), (Api::Web, s3_web), (Api::Admin, admin)];
-    let (tls, authority) = tls::read(reader, top, &secrets, sections);
+    let (tls, acme) = tls::read_tls(reader, top, &secrets, sections);
     let listen_secure = tls.iter().flat_map(|tls| &tls.listen);
     let has_tls = listen_secure.clone().any(|(api, _)| *api == Api::Web);
-    if s3_web.is_some() && web.is_none() && !has_tls && reader.problems.len() == before {
-        reader.lacks("[s3_web] bind_addr is missing; set the listen address, IP:PORT");
+    if s3_web.is_some() && web.is_none() && !has_tls && reader.errors.len() == before {
+        reader.error("[s3_web] bind_addr is missing; set the listen address, IP:PORT");
     }
     let admin_address = admin.and_then(|table| reader.address(table, "api_bind_addr"));
     let words = [("batch", DataFsync::Batch), ("each", DataFsync::Each), ("off", DataFsync::Off)];
-    let data_fsync = reader.word(top, "data_fsync", &words).unwrap_or_default();
-    let before = reader.problems.len();
-    let meta = path(reader, top, "metadata_dir");
-    if meta.is_none() && reader.problems.len() == before {
-        reader.lacks("metadata_dir is missing; set the directory of the metadata database");
+    let data_fsync = reader.choice(top, "data_fsync", &words).unwrap_or_default();
+    let before = reader.errors.len();
+    let meta = read_path(reader, top, "metadata_dir");
+    if meta.is_none() && reader.errors.len() == before {
+        reader.error("metadata_dir is missing; set the directory of the metadata database");
     }
-    let data = data_dirs(reader, top);
-    let listen = |option, address: Option<At<SocketAddr>>| {
-        address.map(|At { value, .. }| Listen { option, address: value, dispensable: false })
+    let data = read_data_dirs(reader, top);
+    let listen = |option, address: Option<Located<SocketAddr>>| {
+        address.map(|Located { value, .. }| Listen { option, address: value, is_optional: false })
     };
     let s3 = listen("[s3_api] api_bind_addr", s3);
     let web = listen("[s3_web] bind_addr", web);
     let admin = listen("[admin] api_bind_addr", admin_address);
-    let rpc = Listen { option: "rpc_bind_addr", address: rpc?, dispensable: false };
+    let rpc = Listen { option: "rpc_bind_addr", address: rpc?, is_optional: false };
     let mut all = vec![s3, web, Some(rpc), admin];
     all.extend(listen_secure.map(|(_, listen)| Some(*listen)));
-    distinct(reader, &all);
-    let webhooks = webhooks::read(reader, top, &secrets);
+    check_distinct_addresses(reader, &all);
+    let webhooks = webhooks::read_webhooks(reader, top, &secrets);
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
     Some(Setup {
-        home: None,
-        meta: meta.unwrap_or_default(),
-        data,
+        quickstart_dir: None,
+        metadata_dir: meta.unwrap_or_default(),
+        data_dirs: data,
         adopt_data: false,
-        snapshots: path(reader, top, "metadata_snapshots_dir"),
+        snapshots_dir: read_path(reader, top, "metadata_snapshots_dir"),
         data_fsync,
         s3,
         web,
         rpc,
         admin,
         tls,
-        rpc_public: rpc_public(reader, top),
-        bootstrap: bootstrap(reader, top),
+        rpc_public: read_rpc_public_addr(reader, top),
+        bootstrap: read_bootstrap_peers(reader, top),
         rpc_secret,
         admin_token,
         metrics_token,
@@ -224,18 +229,18 @@ fn setup(reader: &mut Reader<'_>, source: &Source<'_>, top: Table<'_, '_>) -> Op
         webhooks,
         config: Config {
             encryption_keys,
-            authority,
+            acme,
             webhooks: names,
             console: console.unwrap_or(true),
-            ..config(reader, top, s3_api, s3_web)
+            ..read_node_config(reader, top, s3_api, s3_web)
         },
         quickstart: None,
     })
 }
 
 /// The configuration of requests and background work.
-fn config(
-    reader: &mut Reader<'_>,
+fn read_node_config(
+    reader: &mut ConfigReader<'_>,
     top: Table<'_, '_>,
     s3: Option<Table<'_, '_>>,
     web: Option<Table<'_, '_>>,
@@ -246,13 +251,14 @@ fn config(
         ("degraded", Consistency::Degraded),
         ("dangerous", Consistency::Dangerous),
     ];
-    let consistency = reader.word(top, "consistency_mode", &modes).unwrap_or(defaults.consistency);
+    let consistency =
+        reader.choice(top, "consistency_mode", &modes).unwrap_or(defaults.consistency);
     let copies = reader.number(top, "replication_factor", 1, i64::from(REPLICATION_MAX));
     let copies = copies.and_then(|copies| u16::try_from(copies).ok());
     let region = s3.and_then(|table| reader.string(table, "s3_region")).map(|found| found.value);
     let public = reader.bool(top, "allow_public_access").unwrap_or(defaults.allow_public_access);
     if !public && web.is_some() {
-        reader.lacks(
+        reader.error(
             "[s3_web] serves public websites, and allow_public_access is false; remove one of them",
         );
     }
@@ -263,17 +269,18 @@ fn config(
         region: region.unwrap_or(defaults.region),
         region_strict: strict.unwrap_or(defaults.region_strict),
         signature_v2: version2.unwrap_or(defaults.signature_v2),
-        root_domain: s3.and_then(|table| root_domain(reader, table, "[s3_api]", "s3.example.org")),
-        web: web.map(|table| websites(reader, table)).unwrap_or_default(),
-        public_url: s3.and_then(|table| public_url(reader, table)),
+        root_domain: s3
+            .and_then(|table| read_root_domain(reader, table, "[s3_api]", "s3.example.org")),
+        web: web.map(|table| read_web_config(reader, table)).unwrap_or_default(),
+        public_url: s3.and_then(|table| read_public_url(reader, table)),
         s3_ports: defaults.s3_ports,
         web_ports: defaults.web_ports,
         console: defaults.console,
-        block_size: block_size(reader, top).unwrap_or(defaults.block_size),
+        block_size: read_block_size(reader, top).unwrap_or(defaults.block_size),
         block_cache_size: reader
             .size(top, "block_cache_size")
             .map_or(defaults.block_cache_size, |size| size.value),
-        compression: compression(reader, top).unwrap_or(defaults.compression),
+        compression: read_compression(reader, top).unwrap_or(defaults.compression),
         consistency,
         replication_factor: copies.unwrap_or(defaults.replication_factor),
         metadata_fsync: reader.bool(top, "metadata_fsync").unwrap_or(defaults.metadata_fsync),
@@ -284,94 +291,101 @@ fn config(
         block_delay: defaults.block_delay,
         tombstone_delay: defaults.tombstone_delay,
         tuning: defaults.tuning,
-        snapshot_interval: reader.span(top, "metadata_auto_snapshot_interval", SNAPSHOTS),
+        snapshot_interval: reader.duration(
+            top,
+            "metadata_auto_snapshot_interval",
+            SNAPSHOT_INTERVAL_RANGE,
+        ),
         allow_public_access: public,
-        trusted_proxies: proxies(reader, top),
+        trusted_proxies: read_trusted_proxies(reader, top),
         encryption_keys: Vec::new(),
-        authority: None,
+        acme: None,
         webhooks: Vec::new(),
-        upload_idle_max: idle_uploads(reader, top).unwrap_or(defaults.upload_idle_max),
+        upload_idle_max: read_upload_idle_max(reader, top).unwrap_or(defaults.upload_idle_max),
     }
 }
 
 /// The time after which idle uploads are aborted; `None` keeps them.
-fn idle_uploads(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Option<Option<Duration>> {
-    let At { line, value } = reader.string(top, "abort_idle_uploads_after")?;
+fn read_upload_idle_max(
+    reader: &mut ConfigReader<'_>,
+    top: Table<'_, '_>,
+) -> Option<Option<Duration>> {
+    let Located { line, value } = reader.string(top, "abort_idle_uploads_after")?;
     if value == "never" {
         return Some(None);
     }
-    let (low, high) = IDLE_UPLOADS;
+    let (low, high) = UPLOAD_IDLE_RANGE;
     let time = span::parse(&value).filter(|time| (low..=high).contains(time));
     if time.is_none() {
-        let (low, high) = (span::show(low), span::show(high));
-        let must = format!("a duration from {low} to {high}, such as \"7d\", or \"never\"");
-        reader.wrong(line, format!("abort_idle_uploads_after must be {must}"));
+        let (low, high) = (span::format_duration(low), span::format_duration(high));
+        let expected = format!("a duration from {low} to {high}, such as \"7d\", or \"never\"");
+        reader.error_at(line, format!("abort_idle_uploads_after must be {expected}"));
     }
     time.map(Some)
 }
 
-fn block_size(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Option<u32> {
-    let At { line, value } = reader.size(top, "block_size")?;
+fn read_block_size(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Option<u32> {
+    let Located { line, value } = reader.size(top, "block_size")?;
     if !(BLOCK_MIN..=u64::from(BLOCK_MAX)).contains(&value) {
-        reader.wrong(line, format!("block_size must be from 64KiB to {}MiB", BLOCK_MAX >> 20));
+        reader.error_at(line, format!("block_size must be from 64KiB to {}MiB", BLOCK_MAX >> 20));
         return None;
     }
     u32::try_from(value).ok()
 }
 
 /// The zstd level; `None` disables compression.
-fn compression(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Option<Option<i32>> {
-    let (low, high) = LEVELS;
-    let must = format!("a zstd level from {low} to {high}, or \"none\"");
-    let At { line, value } = reader.number_or_text(top, "compression_level", &must)?;
+fn read_compression(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Option<Option<i32>> {
+    let (low, high) = ZSTD_LEVELS;
+    let expected = format!("a zstd level from {low} to {high}, or \"none\"");
+    let Located { line, value } = reader.number_or_text(top, "compression_level", &expected)?;
     match value {
         Err(text) if text == "none" => return Some(None),
         Ok(level) if (low..=high).contains(&level) => return i32::try_from(level).ok().map(Some),
-        Ok(_) | Err(_) => reader.wrong(line, format!("compression_level must be {must}")),
+        Ok(_) | Err(_) => reader.error_at(line, format!("compression_level must be {expected}")),
     }
     None
 }
 
-fn websites(reader: &mut Reader<'_>, table: Table<'_, '_>) -> Web {
-    let defaults = Web::default();
-    let index = reader.string(table, "index").and_then(|At { line, value }| {
-        if !website::is_index(&value) {
-            let must = "must be a file name without a slash, such as \"index.html\"";
-            reader.wrong(line, format!("[s3_web] index {must}, not \"{value}\""));
+fn read_web_config(reader: &mut ConfigReader<'_>, table: Table<'_, '_>) -> WebConfig {
+    let defaults = WebConfig::default();
+    let index = reader.string(table, "index").and_then(|Located { line, value }| {
+        if !website::is_valid_index(&value) {
+            let expected = "must be a file name without a slash, such as \"index.html\"";
+            reader.error_at(line, format!("[s3_web] index {expected}, not \"{value}\""));
             return None;
         }
         Some(value)
     });
-    Web {
-        root_domain: root_domain(reader, table, "[s3_web]", "web.example.org"),
+    WebConfig {
+        root_domain: read_root_domain(reader, table, "[s3_web]", "web.example.org"),
         index: index.unwrap_or(defaults.index),
         serve_stale: reader.bool(table, "serve_stale").unwrap_or(defaults.serve_stale),
     }
 }
 
-fn public_url(reader: &mut Reader<'_>, table: Table<'_, '_>) -> Option<String> {
-    let At { line, value } = reader.string(table, "public_url")?;
+fn read_public_url(reader: &mut ConfigReader<'_>, table: Table<'_, '_>) -> Option<String> {
+    let Located { line, value } = reader.string(table, "public_url")?;
     let url = value.trim_end_matches('/');
-    if host::authority(url).is_none() {
+    if host::parse_authority(url).is_none() {
         let example = "a URL without a path, such as \"https://s3.example.org\"";
-        reader.wrong(line, format!("[s3_api] public_url must be {example}, not \"{value}\""));
+        reader.error_at(line, format!("[s3_api] public_url must be {example}, not \"{value}\""));
         return None;
     }
     Some(url.to_owned())
 }
 
 /// Removes the leading dot that Garage's configuration files have.
-fn root_domain(
-    reader: &mut Reader<'_>,
+fn read_root_domain(
+    reader: &mut ConfigReader<'_>,
     table: Table<'_, '_>,
     section: &str,
     example: &str,
 ) -> Option<String> {
-    let At { line, value } = reader.string(table, "root_domain")?;
+    let Located { line, value } = reader.string(table, "root_domain")?;
     let domain = value.strip_prefix('.').unwrap_or(&value).to_ascii_lowercase();
     let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.');
     if domain.is_empty() || domain.ends_with('.') || !domain.bytes().all(letter) {
-        reader.wrong(
+        reader.error_at(
             line,
             format!(
                 "{section} root_domain must be a domain such as \"{example}\", not \"{value}\""
@@ -382,9 +396,9 @@ fn root_domain(
     Some(domain)
 }
 
-fn token(
-    reader: &mut Reader<'_>,
-    secrets: &Secrets<'_>,
+fn read_token(
+    reader: &mut ConfigReader<'_>,
+    secrets: &SecretReader<'_>,
     admin: Option<Table<'_, '_>>,
     key: &str,
 ) -> Option<String> {
@@ -392,14 +406,14 @@ fn token(
     // The token must fit into an `Authorization` header, and must be hard to guess.
     let is_valid = token.len() >= 16 && token.bytes().all(|b| b.is_ascii_graphic());
     if !is_valid && !placeholders::is_placeholder(&token) {
-        reader.lacks(format!("{key} must be at least 16 visible ASCII characters; create one with `openssl rand -hex 32`"));
+        reader.error(format!("{key} must be at least 16 visible ASCII characters; create one with `openssl rand -hex 32`"));
     }
     Some(token)
 }
 
 /// Anybody could guess a token such as `${TOKEN}`.
 fn disable_placeholder(
-    reader: &mut Reader<'_>,
+    reader: &mut ConfigReader<'_>,
     key: &str,
     token: Option<String>,
 ) -> Option<String> {
@@ -410,83 +424,85 @@ fn disable_placeholder(
         "{key} looks like a variable, which is not expanded, so this token is disabled; remove it and set the environment variable MEWS_{}, or write the token itself",
         key.to_ascii_uppercase()
     );
-    reader.mistakes.push(Problem { line: None, text });
+    reader.mistakes.push(ConfigError { line: None, text });
     None
 }
 
 /// A path without a trailing slash.
-fn path(reader: &mut Reader<'_>, table: Table<'_, '_>, key: &str) -> Option<String> {
-    reader.string(table, key).map(|found| trimmed(&found.value))
+fn read_path(reader: &mut ConfigReader<'_>, table: Table<'_, '_>, key: &str) -> Option<String> {
+    reader.string(table, key).map(|found| trim_slashes(&found.value))
 }
 
-fn trimmed(path: &str) -> String {
+fn trim_slashes(path: &str) -> String {
     match path.trim_end_matches('/') {
         "" if !path.is_empty() => "/".to_owned(),
         trimmed => trimmed.to_owned(),
     }
 }
 
-fn data_dirs(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Vec<DataDir> {
-    let before = reader.problems.len();
-    let Some(At { line, value }) = reader.text_or_tables(top, &DATA_DIR) else {
-        if reader.problems.len() == before {
-            reader.lacks("data_dir is missing; set the directory of the data blocks, or a list of directories");
+fn read_data_dirs(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Vec<DataDir> {
+    let before = reader.errors.len();
+    let Some(Located { line, value }) = reader.text_or_tables(top, &DATA_DIR) else {
+        if reader.errors.len() == before {
+            reader.error("data_dir is missing; set the directory of the data blocks, or a list of directories");
         }
         return Vec::new();
     };
     let tables = match value {
         Ok(path) if path.is_empty() => {
-            reader.wrong(line, "data_dir is empty");
+            reader.error_at(line, "data_dir is empty");
             return Vec::new();
         }
         Ok(path) => {
-            reader.check_literal("data_dir", &At { line, value: path.clone() });
-            return vec![DataDir { path: trimmed(&path), capacity: 1, read_only: false }];
+            reader.check_literal("data_dir", &Located { line, value: path.clone() });
+            return vec![DataDir { path: trim_slashes(&path), capacity: 1, read_only: false }];
         }
         Err(tables) => tables,
     };
     if tables.is_empty() {
-        reader.wrong(line, "data_dir is an empty list");
+        reader.error_at(line, "data_dir is an empty list");
     }
     let several = tables.len() > 1;
     let mut dirs: Vec<DataDir> = Vec::new();
-    for At { line, value: table } in tables {
-        let Some(dir) = data_dir(reader, table, line, several) else { continue };
+    for Located { line, value: table } in tables {
+        let Some(dir) = read_data_dir(reader, table, line, several) else { continue };
         if dirs.iter().any(|other| other.path == dir.path) {
-            reader.wrong(line, format!("data_dir lists {} twice", dir.path));
+            reader.error_at(line, format!("data_dir lists {} twice", dir.path));
         }
         dirs.push(dir);
     }
     dirs
 }
 
-fn data_dir(
-    reader: &mut Reader<'_>,
+fn read_data_dir(
+    reader: &mut ConfigReader<'_>,
     table: Table<'_, '_>,
     line: usize,
     several: bool,
 ) -> Option<DataDir> {
-    let before = reader.problems.len();
+    let before = reader.errors.len();
     let read_only = reader.bool(table, "read_only").unwrap_or(false);
     let capacity = reader.size(table, "capacity");
-    let path = path(reader, table, "path");
-    if reader.problems.len() > before {
+    let path = read_path(reader, table, "path");
+    if reader.errors.len() > before {
         return None;
     }
     let Some(path) = path else {
-        reader.wrong(line, "path is missing in data_dir");
+        reader.error_at(line, "path is missing in data_dir");
         return None;
     };
     match capacity {
-        Some(At { line, value: 0 }) => {
-            reader.wrong(line, format!("the capacity of {path} must be greater than 0"))
+        Some(Located { line, value: 0 }) => {
+            reader.error_at(line, format!("the capacity of {path} must be greater than 0"))
         }
         Some(_) if read_only => {
-            reader
-                .wrong(line, format!("{path} has both capacity and read_only = true; remove one"));
+            reader.error_at(
+                line,
+                format!("{path} has both capacity and read_only = true; remove one"),
+            );
         }
         None if several && !read_only => {
-            reader.wrong(line, format!("{path} needs a capacity or read_only = true, because data_dir lists several directories"));
+            reader.error_at(line, format!("{path} needs a capacity or read_only = true, because data_dir lists several directories"));
         }
         Some(_) | None => {}
     }
@@ -494,49 +510,49 @@ fn data_dir(
     Some(DataDir { path, capacity, read_only })
 }
 
-fn rpc_public(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Option<String> {
-    let At { line, value } = reader.string(top, "rpc_public_addr")?;
+fn read_rpc_public_addr(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Option<String> {
+    let Located { line, value } = reader.string(top, "rpc_public_addr")?;
     check_no_scheme(reader, "rpc_public_addr", line, &value);
     match value.parse::<Contact>() {
         Ok(Contact { id: None, address }) => Some(address),
         Ok(Contact { id: Some(_), .. }) | Err(_) => {
-            reader.wrong(line, format!("rpc_public_addr must be HOST:PORT, not \"{value}\""));
+            reader.error_at(line, format!("rpc_public_addr must be HOST:PORT, not \"{value}\""));
             None
         }
     }
 }
 
-fn bootstrap(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Vec<Contact> {
+fn read_bootstrap_peers(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Vec<Contact> {
     let mut contacts = Vec::new();
-    for At { line, value } in reader.strings(top, "bootstrap_peers") {
+    for Located { line, value } in reader.strings(top, "bootstrap_peers") {
         check_no_scheme(reader, "bootstrap_peers", line, &value);
         match value.parse() {
             Ok(contact) => contacts.push(contact),
-            Err(why) => reader.wrong(line, format!("bootstrap_peers: \"{value}\": {why}")),
+            Err(error) => reader.error_at(line, format!("bootstrap_peers: \"{value}\": {error}")),
         }
     }
     contacts
 }
 
-fn check_no_scheme(reader: &mut Reader<'_>, key: &str, line: usize, address: &str) {
+fn check_no_scheme(reader: &mut ConfigReader<'_>, key: &str, line: usize, address: &str) {
     if let Some((scheme, _)) = address.split_once("://") {
         let text = format!("{key}: \"{address}\": nodes do not talk HTTP; remove {scheme}://");
-        reader.mistakes.push(Problem { line: Some(line), text });
+        reader.mistakes.push(ConfigError { line: Some(line), text });
     }
 }
 
 /// The proxies in front of this node; `None` without the option.
-fn proxies(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Option<Vec<IpNet>> {
+fn read_trusted_proxies(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Option<Vec<IpNet>> {
     if !top.has("trusted_proxies") {
         return None;
     }
     let mut found = Vec::new();
-    for At { line, value } in reader.strings(top, "trusted_proxies") {
-        match network(&value) {
+    for Located { line, value } in reader.strings(top, "trusted_proxies") {
+        match parse_network(&value) {
             Some(network) => found.push(network),
             None => {
-                let must = "must be an address or a network, such as 10.0.0.0/8";
-                reader.wrong(line, format!("trusted_proxies: \"{value}\" {must}"));
+                let expected = "must be an address or a network, such as 10.0.0.0/8";
+                reader.error_at(line, format!("trusted_proxies: \"{value}\" {expected}"));
             }
         }
     }
@@ -544,20 +560,20 @@ fn proxies(reader: &mut Reader<'_>, top: Table<'_, '_>) -> Option<Vec<IpNet>> {
 }
 
 /// Checks that the addresses differ. Port 0 selects any free port, so it never conflicts.
-fn distinct(reader: &mut Reader<'_>, all: &[Option<Listen>]) {
+fn check_distinct_addresses(reader: &mut ConfigReader<'_>, all: &[Option<Listen>]) {
     let all: Vec<&Listen> = all.iter().flatten().collect();
     for (i, one) in all.iter().enumerate() {
         let same = |other: &&&Listen| other.address == one.address && one.address.port() != 0;
         if let Some(other) = all[..i].iter().find(same) {
-            reader.lacks(format!("{} and {} are both {}", other.option, one.option, one.address));
+            reader.error(format!("{} and {} are both {}", other.option, one.option, one.address));
         }
     }
 }
 
-pub const UNSYNCED: &str = "metadata_fsync = false: a power failure can lose the last second of acknowledged writes on this node";
+pub const NO_FSYNC_WARNING: &str = "metadata_fsync = false: a power failure can lose the last second of acknowledged writes on this node";
 
 /// Warnings about valid but risky settings.
-fn notes(setup: &Setup) -> Vec<String> {
+fn collect_warnings(setup: &Setup) -> Vec<String> {
     let mut notes = Vec::new();
     match setup.config.consistency {
         Consistency::Consistent => {}
@@ -567,7 +583,7 @@ fn notes(setup: &Setup) -> Vec<String> {
         ),
     }
     if !setup.config.metadata_fsync {
-        notes.push(UNSYNCED.to_owned());
+        notes.push(NO_FSYNC_WARNING.to_owned());
     }
     if setup.data_fsync == DataFsync::Off {
         notes.push(
@@ -575,13 +591,13 @@ fn notes(setup: &Setup) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if setup.data.iter().all(|dir| dir.read_only) {
+    if setup.data_dirs.iter().all(|dir| dir.read_only) {
         notes.push("all data directories are read-only: this node rejects new blocks".to_owned());
     }
-    if !setup.has(Api::S3) {
+    if !setup.has_api(Api::S3) {
         notes.push("no [s3_api] api_bind_addr: the S3 API is disabled".to_owned());
     }
-    if !setup.has(Api::Admin) {
+    if !setup.has_api(Api::Admin) {
         notes.push("no [admin] api_bind_addr: the Admin API is disabled, so `mews` cannot manage this node".to_owned());
     } else if setup.admin_token.is_none() {
         notes.push(
@@ -593,7 +609,7 @@ fn notes(setup: &Setup) -> Vec<String> {
     if setup.admin.is_some_and(|listen| !closed && !listen.address.ip().is_loopback()) {
         notes.push("no metrics_token: metrics are readable for everyone who can reach [admin] api_bind_addr".to_owned());
     }
-    if setup.config.authority.is_some() && setup.has(Api::Admin) && setup.admin.is_none() {
+    if setup.config.acme.is_some() && setup.has_api(Api::Admin) && setup.admin.is_none() {
         notes.push("no [admin] api_bind_addr: with [tls.acme], the Admin API is not reachable before the first certificate, which needs a layout. Set it to \"127.0.0.1:3903\"".to_owned());
     }
     if setup.rpc_secret.is_none() {

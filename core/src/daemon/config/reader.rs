@@ -8,14 +8,14 @@ use toml::{
 };
 
 use super::{
-    keys::{Section, full, unknown},
+    keys::{Section, describe_unknown_key, qualify_key},
     placeholders,
 };
 use crate::{size, span};
 
 /// An error in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Problem {
+pub struct ConfigError {
     /// Starts at 1. `None` if a key is missing, or if the error is outside the file.
     pub line: Option<usize>,
     /// The error, and its solution.
@@ -23,11 +23,11 @@ pub struct Problem {
 }
 
 /// The parsed file. Collects all errors instead of stopping at the first one.
-pub(super) struct Reader<'a> {
+pub(super) struct ConfigReader<'a> {
     text: &'a str,
-    pub problems: Vec<Problem>,
-    /// See [`Checked::mistakes`](super::Checked::mistakes).
-    pub mistakes: Vec<Problem>,
+    pub errors: Vec<ConfigError>,
+    /// See [`ValidConfig::mistakes`](super::ValidConfig::mistakes).
+    pub mistakes: Vec<ConfigError>,
 }
 
 #[derive(Clone, Copy)]
@@ -37,7 +37,7 @@ pub(super) struct Table<'t, 'i> {
 }
 
 /// A value and its line.
-pub(super) struct At<T> {
+pub(super) struct Located<T> {
     pub line: usize,
     pub value: T,
 }
@@ -48,54 +48,56 @@ impl Table<'_, '_> {
     }
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ConfigReader<'a> {
     pub fn new(text: &'a str) -> Self {
-        Self { text, problems: Vec::new(), mistakes: Vec::new() }
+        Self { text, errors: Vec::new(), mistakes: Vec::new() }
     }
 
     /// Parses the whole file; `None` if it is not TOML.
     pub fn parse(&mut self) -> Option<DeTable<'a>> {
         let (table, errors) = DeTable::parse_recoverable(self.text);
         for error in &errors {
-            let line = error.span().map(|span| self.line(span.start));
-            self.problems.push(Problem { line, text: format!("not TOML: {}", error.message()) });
+            let line = error.span().map(|span| self.line_at(span.start));
+            self.errors.push(ConfigError { line, text: format!("not TOML: {}", error.message()) });
         }
         errors.is_empty().then(|| table.into_inner())
     }
 
-    fn line(&self, at: usize) -> usize {
+    fn line_at(&self, at: usize) -> usize {
         let before = self.text.as_bytes().iter().take(at);
         1 + before.filter(|byte| **byte == b'\n').count()
     }
 
     /// Records an error in a line.
-    pub fn wrong(&mut self, line: usize, text: impl Into<String>) {
-        self.problems.push(Problem { line: Some(line), text: text.into() });
+    pub fn error_at(&mut self, line: usize, text: impl Into<String>) {
+        self.errors.push(ConfigError { line: Some(line), text: text.into() });
     }
 
     /// Records a missing key, or an error outside the file.
-    pub fn lacks(&mut self, text: impl Into<String>) {
-        self.problems.push(Problem { line: None, text: text.into() });
+    pub fn error(&mut self, text: impl Into<String>) {
+        self.errors.push(ConfigError { line: None, text: text.into() });
     }
 
     /// Records a value that looks as if it should be expanded.
-    pub fn check_literal(&mut self, name: &str, At { line, value }: &At<String>) {
-        if let Some(why) = placeholders::find_mistake(value) {
-            self.mistakes
-                .push(Problem { line: Some(*line), text: format!("{name}: \"{value}\": {why}") });
+    pub fn check_literal(&mut self, name: &str, Located { line, value }: &Located<String>) {
+        if let Some(reason) = placeholders::find_mistake(value) {
+            self.mistakes.push(ConfigError {
+                line: Some(*line),
+                text: format!("{name}: \"{value}\": {reason}"),
+            });
         }
     }
 
     /// Wraps a table, and reports unknown keys.
-    pub fn table<'t, 'i>(
+    pub fn check_table<'t, 'i>(
         &mut self,
         section: &'static Section,
         table: &'t DeTable<'i>,
     ) -> Table<'t, 'i> {
         for key in table.keys() {
             if !section.has(key.get_ref()) {
-                let line = self.line(key.span().start);
-                self.wrong(line, unknown(section, key.get_ref()));
+                let line = self.line_at(key.span().start);
+                self.error_at(line, describe_unknown_key(section, key.get_ref()));
             }
         }
         Table { section, table }
@@ -109,69 +111,71 @@ impl<'a> Reader<'a> {
     ) -> Option<Table<'t, 'i>> {
         let value = top.table.get(section.name.rsplit('.').next().unwrap_or_default())?;
         match value.get_ref().as_table() {
-            Some(table) => Some(self.table(section, table)),
+            Some(table) => Some(self.check_table(section, table)),
             None => {
-                let line = self.line(value.span().start);
-                self.wrong(line, format!("{0} must be a table: [{0}]", section.name));
+                let line = self.line_at(value.span().start);
+                self.error_at(line, format!("{0} must be a table: [{0}]", section.name));
                 None
             }
         }
     }
 
-    /// Converts the value of a key with `read`. If that fails, the error says that it `must` be something.
-    fn value<'t, 'i: 't, T>(
+    /// Converts the value of a key with `read`. If that fails, the error says that it `expected` be something.
+    fn read_value<'t, 'i: 't, T>(
         &mut self,
         table: Table<'t, 'i>,
         key: &str,
-        must: &str,
+        expected: &str,
         read: impl FnOnce(&'t DeValue<'i>) -> Option<T>,
-    ) -> Option<At<T>> {
+    ) -> Option<Located<T>> {
         // Ensures that the table of keys, and thus the reference, contains every key that is read.
         assert!(
             table.section.has(key),
             "{} is read, but not in the table of keys",
-            full(table.section, key)
+            qualify_key(table.section, key)
         );
         let value = table.table.get(key)?;
-        let line = self.line(value.span().start);
+        let line = self.line_at(value.span().start);
         let found = read(value.get_ref());
         if found.is_none() {
-            self.wrong(line, format!("{} must be {must}", full(table.section, key)));
+            self.error_at(line, format!("{} must be {expected}", qualify_key(table.section, key)));
         }
-        found.map(|value| At { line, value })
+        found.map(|value| Located { line, value })
     }
 
     /// Reads a non-empty text.
-    pub fn string(&mut self, table: Table<'_, '_>, key: &str) -> Option<At<String>> {
+    pub fn string(&mut self, table: Table<'_, '_>, key: &str) -> Option<Located<String>> {
         let found = self.secret(table, key)?;
-        self.check_literal(&full(table.section, key), &found);
+        self.check_literal(&qualify_key(table.section, key), &found);
         Some(found)
     }
 
     /// Reads a non-empty text that must not appear in any message.
-    pub fn secret(&mut self, table: Table<'_, '_>, key: &str) -> Option<At<String>> {
+    pub fn secret(&mut self, table: Table<'_, '_>, key: &str) -> Option<Located<String>> {
         let text = |value: &DeValue<'_>| value.as_str().map(str::to_owned);
-        let found = self.value(table, key, "a quoted string", text)?;
+        let found = self.read_value(table, key, "a quoted string", text)?;
         if found.value.is_empty() {
-            self.wrong(found.line, format!("{} is empty", full(table.section, key)));
+            self.error_at(found.line, format!("{} is empty", qualify_key(table.section, key)));
             return None;
         }
         Some(found)
     }
 
     pub fn bool(&mut self, table: Table<'_, '_>, key: &str) -> Option<bool> {
-        Some(self.value(table, key, "true or false", DeValue::as_bool)?.value)
+        Some(self.read_value(table, key, "true or false", DeValue::as_bool)?.value)
     }
 
     pub fn number_or_text(
         &mut self,
         table: Table<'_, '_>,
         key: &str,
-        must: &str,
-    ) -> Option<At<Result<i64, String>>> {
-        self.value(table, key, must, |value| match value {
+        expected: &str,
+    ) -> Option<Located<Result<i64, String>>> {
+        self.read_value(table, key, expected, |value| match value {
             DeValue::Integer(number) => {
-                i64::from_str_radix(&digits(number.as_str()), number.radix()).ok().map(Ok)
+                i64::from_str_radix(&strip_underscores(number.as_str()), number.radix())
+                    .ok()
+                    .map(Ok)
             }
             DeValue::String(text) => Some(Err(text.to_string())),
             DeValue::Float(_)
@@ -184,92 +188,98 @@ impl<'a> Reader<'a> {
 
     /// Reads an integer from `low` to `high`.
     pub fn number(&mut self, table: Table<'_, '_>, key: &str, low: i64, high: i64) -> Option<i64> {
-        let must = format!("a whole number from {low} to {high}");
-        let At { line, value } = self.number_or_text(table, key, &must)?;
+        let expected = format!("a whole number from {low} to {high}");
+        let Located { line, value } = self.number_or_text(table, key, &expected)?;
         match value {
             Ok(number) if (low..=high).contains(&number) => Some(number),
             Ok(_) | Err(_) => {
-                self.wrong(line, format!("{} must be {must}", full(table.section, key)));
+                self.error_at(
+                    line,
+                    format!("{} must be {expected}", qualify_key(table.section, key)),
+                );
                 None
             }
         }
     }
 
     /// Reads a number of bytes, which may have a unit.
-    pub fn size(&mut self, table: Table<'_, '_>, key: &str) -> Option<At<u64>> {
-        let must = "a size, such as 1048576 or \"1MiB\"";
-        let At { line, value } = self.number_or_text(table, key, must)?;
+    pub fn size(&mut self, table: Table<'_, '_>, key: &str) -> Option<Located<u64>> {
+        let expected = "a size, such as 1048576 or \"1MiB\"";
+        let Located { line, value } = self.number_or_text(table, key, expected)?;
         let size = match value {
             Ok(number) => u64::try_from(number).map_err(|_| "must not be negative".to_owned()),
             Err(text) => size::parse(&text),
         };
         match size {
-            Ok(value) => Some(At { line, value }),
+            Ok(value) => Some(Located { line, value }),
             Err(reason) => {
-                self.wrong(line, format!("{}: {reason}", full(table.section, key)));
+                self.error_at(line, format!("{}: {reason}", qualify_key(table.section, key)));
                 None
             }
         }
     }
 
     /// Reads a duration from `low` to `high`, with a unit.
-    pub fn span(
+    pub fn duration(
         &mut self,
         table: Table<'_, '_>,
         key: &str,
         (low, high): (Duration, Duration),
     ) -> Option<Duration> {
-        let (least, most) = (span::show(low), span::show(high));
-        let must = format!("a duration from {least} to {most}, such as \"6h\" or \"1d 12h\"");
+        let (least, most) = (span::format_duration(low), span::format_duration(high));
+        let expected = format!("a duration from {least} to {most}, such as \"6h\" or \"1d 12h\"");
         let read = |value: &DeValue<'_>| {
             span::parse(value.as_str()?).filter(|span| (low..=high).contains(span))
         };
-        Some(self.value(table, key, &must, read)?.value)
+        Some(self.read_value(table, key, &expected, read)?.value)
     }
 
     /// Reads one of several words, and returns its value.
-    pub fn word<T: Copy>(
+    pub fn choice<T: Copy>(
         &mut self,
         table: Table<'_, '_>,
         key: &str,
         words: &[(&str, T)],
     ) -> Option<T> {
         let quoted = words.iter().map(|(word, _)| format!("\"{word}\"")).collect::<Vec<_>>();
-        let must = format!("one of {}", quoted.join(", "));
-        let found = self.value(table, key, &must, |value| {
+        let expected = format!("one of {}", quoted.join(", "));
+        let found = self.read_value(table, key, &expected, |value| {
             let text = value.as_str()?;
             words.iter().find(|(word, _)| *word == text).map(|(_, meaning)| *meaning)
         });
         found.map(|found| found.value)
     }
 
-    pub fn address(&mut self, table: Table<'_, '_>, key: &str) -> Option<At<SocketAddr>> {
-        let At { line, value } = self.string(table, key)?;
+    pub fn address(&mut self, table: Table<'_, '_>, key: &str) -> Option<Located<SocketAddr>> {
+        let Located { line, value } = self.string(table, key)?;
         match value.parse() {
-            Ok(value) => Some(At { line, value }),
+            Ok(value) => Some(Located { line, value }),
             Err(_) => {
-                let key = full(table.section, key);
-                let must = "must be IP:PORT, such as \"0.0.0.0:3900\" or \"[::]:3900\"";
-                self.wrong(line, format!("{key} {must}, not \"{value}\""));
+                let key = qualify_key(table.section, key);
+                let expected = "must be IP:PORT, such as \"0.0.0.0:3900\" or \"[::]:3900\"";
+                self.error_at(line, format!("{key} {expected}, not \"{value}\""));
                 None
             }
         }
     }
 
-    pub fn strings(&mut self, table: Table<'_, '_>, key: &str) -> Vec<At<String>> {
-        let must = "a list of strings: [\"...\", \"...\"]";
-        let Some(array) = self.value(table, key, must, DeValue::as_array) else {
+    pub fn strings(&mut self, table: Table<'_, '_>, key: &str) -> Vec<Located<String>> {
+        let expected = "a list of strings: [\"...\", \"...\"]";
+        let Some(array) = self.read_value(table, key, expected, DeValue::as_array) else {
             return Vec::new();
         };
         let mut found = Vec::new();
         for item in array.value.iter() {
-            let line = self.line(item.span().start);
+            let line = self.line_at(item.span().start);
             match item.get_ref().as_str() {
-                Some(text) => found.push(At { line, value: text.to_owned() }),
-                None => self.wrong(line, format!("{} must be {must}", full(table.section, key))),
+                Some(text) => found.push(Located { line, value: text.to_owned() }),
+                None => self.error_at(
+                    line,
+                    format!("{} must be {expected}", qualify_key(table.section, key)),
+                ),
             }
         }
-        found.iter().for_each(|each| self.check_literal(&full(table.section, key), each));
+        found.iter().for_each(|each| self.check_literal(&qualify_key(table.section, key), each));
         found
     }
 
@@ -278,26 +288,26 @@ impl<'a> Reader<'a> {
         &mut self,
         top: Table<'t, 'i>,
         section: &'static Section,
-    ) -> Vec<At<Table<'t, 'i>>> {
-        let must = format!("a list of tables: [[{}]]", section.name);
-        let Some(array) = self.value(top, section.name, &must, DeValue::as_array) else {
+    ) -> Vec<Located<Table<'t, 'i>>> {
+        let expected = format!("a list of tables: [[{}]]", section.name);
+        let Some(array) = self.read_value(top, section.name, &expected, DeValue::as_array) else {
             return Vec::new();
         };
-        self.items(array.value, section, &must)
+        self.check_tables(array.value, section, &expected)
     }
 
-    fn items<'t, 'i>(
+    fn check_tables<'t, 'i>(
         &mut self,
         array: &'t DeArray<'i>,
         section: &'static Section,
-        must: &str,
-    ) -> Vec<At<Table<'t, 'i>>> {
+        expected: &str,
+    ) -> Vec<Located<Table<'t, 'i>>> {
         let tables = array.iter().filter_map(|item: &Spanned<DeValue<'i>>| {
-            let line = self.line(item.span().start);
+            let line = self.line_at(item.span().start);
             match item.get_ref().as_table() {
-                Some(table) => Some(At { line, value: self.table(section, table) }),
+                Some(table) => Some(Located { line, value: self.check_table(section, table) }),
                 None => {
-                    self.wrong(line, format!("{} must be {must}", section.name));
+                    self.error_at(line, format!("{} must be {expected}", section.name));
                     None
                 }
             }
@@ -310,27 +320,28 @@ impl<'a> Reader<'a> {
         &mut self,
         table: Table<'t, 'i>,
         section: &'static Section,
-    ) -> Option<At<Result<String, Vec<At<Table<'t, 'i>>>>>> {
-        let must = "a quoted path, or a list: [{ path = \"...\", capacity = \"1T\" }, ...]";
-        let At { line, value } = self.value(table, section.name, must, |value| match value {
-            DeValue::String(text) => Some(Ok(text.to_string())),
-            DeValue::Array(array) => Some(Err(array)),
-            DeValue::Integer(_)
-            | DeValue::Float(_)
-            | DeValue::Boolean(_)
-            | DeValue::Datetime(_)
-            | DeValue::Table(_) => None,
-        })?;
+    ) -> Option<Located<Result<String, Vec<Located<Table<'t, 'i>>>>>> {
+        let expected = "a quoted path, or a list: [{ path = \"...\", capacity = \"1T\" }, ...]";
+        let Located { line, value } =
+            self.read_value(table, section.name, expected, |value| match value {
+                DeValue::String(text) => Some(Ok(text.to_string())),
+                DeValue::Array(array) => Some(Err(array)),
+                DeValue::Integer(_)
+                | DeValue::Float(_)
+                | DeValue::Boolean(_)
+                | DeValue::Datetime(_)
+                | DeValue::Table(_) => None,
+            })?;
         let array = match value {
-            Ok(text) => return Some(At { line, value: Ok(text) }),
+            Ok(text) => return Some(Located { line, value: Ok(text) }),
             Err(array) => array,
         };
-        let tables = self.items(array, section, must);
-        Some(At { line, value: Err(tables) })
+        let tables = self.check_tables(array, section, expected);
+        Some(Located { line, value: Err(tables) })
     }
 }
 
 /// Removes the underscores that TOML allows in numbers.
-fn digits(text: &str) -> String {
+fn strip_underscores(text: &str) -> String {
     text.chars().filter(|c| *c != '_').collect()
 }

@@ -3,7 +3,8 @@
 use std::fmt::Write;
 
 use super::keys::{
-    ACME, ADMIN, DATA_DIR, Elsewhere, Fallback, Key, S3_API, S3_WEB, TLS, TOP, WEBHOOK,
+    ACME, ADMIN, ConfigKey, DATA_DIR, ExtraSource, KeyDefault, S3_API, S3_WEB, TLS, TOP_LEVEL,
+    WEBHOOK,
 };
 
 const INTRODUCTION: &str = "\
@@ -25,54 +26,54 @@ const ENVIRONMENT: [(&str, &str, &str); 1] =
     [("MEWS_LOG", "`info`", "Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`.")];
 
 /// Returns every option with its forms, default, meaning and an example, as Markdown.
-pub fn reference() -> String {
+pub fn format_reference() -> String {
     let mut text = INTRODUCTION.to_owned();
-    for section in [&TOP, &DATA_DIR, &S3_API, &S3_WEB, &ADMIN, &TLS, &ACME, &WEBHOOK] {
+    for section in [&TOP_LEVEL, &DATA_DIR, &S3_API, &S3_WEB, &ADMIN, &TLS, &ACME, &WEBHOOK] {
         let title = match section.name {
             "" => "Top-level options".to_owned(),
             name if name == DATA_DIR.name => format!("`{name}`"),
             name if name == WEBHOOK.name => format!("`[[{name}]]`"),
             name => format!("`[{name}]`"),
         };
-        paragraph(&mut text, &format!("## {title}"));
-        paragraph(&mut text, section.about);
-        let options = section.keys.iter().filter(|key| !key.meaning.is_empty());
-        options.for_each(|key| option(&mut text, key));
+        write_paragraph(&mut text, &format!("## {title}"));
+        write_paragraph(&mut text, section.introduction);
+        let options = section.keys.iter().filter(|key| !key.description.is_empty());
+        options.for_each(|key| write_option(&mut text, key));
     }
-    paragraph(&mut text, "## Environment variables");
-    for (name, default, meaning) in ENVIRONMENT {
-        paragraph(&mut text, &format!("### `{name}`"));
-        paragraph(&mut text, meaning);
-        paragraph(&mut text, &format!("Default: {default}."));
+    write_paragraph(&mut text, "## Environment variables");
+    for (name, default, description) in ENVIRONMENT {
+        write_paragraph(&mut text, &format!("### `{name}`"));
+        write_paragraph(&mut text, description);
+        write_paragraph(&mut text, &format!("Default: {default}."));
     }
     text
 }
 
-fn option(text: &mut String, key: &Key) {
-    let Key { name, default, meaning, example, source } = key;
+fn write_option(text: &mut String, key: &ConfigKey) {
+    let ConfigKey { name, default, description, example, source } = key;
     let upper = name.to_ascii_uppercase();
     let title = match source {
-        Elsewhere::Secret | Elsewhere::File => format!("### `{name}`, `{name}_file`"),
-        Elsewhere::No | Elsewhere::Environment(_) => format!("### `{name}`"),
+        ExtraSource::Secret | ExtraSource::File => format!("### `{name}`, `{name}_file`"),
+        ExtraSource::None | ExtraSource::Environment(_) => format!("### `{name}`"),
     };
-    paragraph(text, &title);
-    paragraph(text, meaning);
+    write_paragraph(text, &title);
+    write_paragraph(text, description);
     let default = match default {
-        Fallback::Value(value) => format!("Default: `{value}`."),
-        Fallback::Words(words) => format!("Default: {words}."),
-        Fallback::Required => "Required.".to_owned(),
+        KeyDefault::Value(value) => format!("Default: `{value}`."),
+        KeyDefault::Described(words) => format!("Default: {words}."),
+        KeyDefault::Required => "Required.".to_owned(),
     };
     let environment = match source {
-        Elsewhere::No | Elsewhere::File => String::new(),
-        Elsewhere::Secret => format!(" Environment: `MEWS_{upper}`, `MEWS_{upper}_FILE`."),
-        Elsewhere::Environment(variable) => format!(" Environment: `{variable}`."),
+        ExtraSource::None | ExtraSource::File => String::new(),
+        ExtraSource::Secret => format!(" Environment: `MEWS_{upper}`, `MEWS_{upper}_FILE`."),
+        ExtraSource::Environment(variable) => format!(" Environment: `{variable}`."),
     };
-    paragraph(text, &format!("{default}{environment}"));
-    paragraph(text, &format!("```toml\n{name} = {example}\n```"));
+    write_paragraph(text, &format!("{default}{environment}"));
+    write_paragraph(text, &format!("```toml\n{name} = {example}\n```"));
 }
 
 /// Appends a paragraph without wrapping it: Markdown viewers do that.
-fn paragraph(text: &mut String, paragraph: &str) {
+fn write_paragraph(text: &mut String, paragraph: &str) {
     // Writing to a `String` cannot fail.
     let _infallible = write!(text, "\n{paragraph}\n");
 }
@@ -80,12 +81,12 @@ fn paragraph(text: &mut String, paragraph: &str) {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{keys::Section, tests::Machine},
+        super::{keys::Section, tests::FakeMachine},
         *,
     };
 
     /// A minimal valid configuration with `assignment` in `section`.
-    fn file(section: &Section, assignment: &str) -> String {
+    fn build_config_file(section: &Section, assignment: &str) -> String {
         let starts = |name: &str| section.name.is_empty() && assignment.starts_with(name);
         let meta = if starts("metadata_dir") { "" } else { "metadata_dir = \"meta\"\n" };
         let dirs = section.name == DATA_DIR.name;
@@ -122,47 +123,49 @@ mod tests {
         }
     }
 
-    fn options() -> impl Iterator<Item = (&'static Section, &'static Key)> {
-        let sections: [&'static Section; 6] = [&TOP, &DATA_DIR, &S3_API, &ADMIN, &ACME, &WEBHOOK];
+    fn list_options() -> impl Iterator<Item = (&'static Section, &'static ConfigKey)> {
+        let sections: [&'static Section; 6] =
+            [&TOP_LEVEL, &DATA_DIR, &S3_API, &ADMIN, &ACME, &WEBHOOK];
         let all = sections.into_iter().flat_map(|s| s.keys.iter().map(move |key| (s, key)));
-        all.filter(|(_, key)| !key.meaning.is_empty())
+        all.filter(|(_, key)| !key.description.is_empty())
     }
 
     #[test]
-    fn the_reference_in_the_repository_is_what_is_printed() {
-        mews_golden::check("core/CONFIGURATION.md", &reference());
+    fn configuration_reference_is_up_to_date() {
+        mews_golden::check("core/CONFIGURATION.md", &format_reference());
     }
 
     #[test]
-    fn every_example_is_read_and_changes_something_or_is_the_default() {
-        let machine = Machine::with_files();
-        for (section, key) in options() {
+    fn documented_examples_parse_and_take_effect() {
+        let machine = FakeMachine::with_files();
+        for (section, key) in list_options() {
             let read = |text: &str| match machine.read(text, 0o600) {
                 Ok(checked) => format!("{:?}", checked.setup),
                 Err(problems) => panic!("{}: {problems}\n{text}", key.name),
             };
-            let with = read(&file(section, &format!("{} = {}", key.name, key.example)));
+            let with =
+                read(&build_config_file(section, &format!("{} = {}", key.name, key.example)));
             let is_default = match key.default {
-                Fallback::Value(value) => value == key.example,
-                Fallback::Words(_) => false,
-                Fallback::Required => continue,
+                KeyDefault::Value(value) => value == key.example,
+                KeyDefault::Described(_) => false,
+                KeyDefault::Required => continue,
             };
-            let without = read(&file(section, ""));
+            let without = read(&build_config_file(section, ""));
             assert_eq!(with == without, is_default, "{}", key.name);
         }
     }
 
     #[test]
-    fn every_default_is_what_is_taken_for_a_missing_key() {
-        let machine = Machine::with_files();
-        for (section, key) in options() {
-            let Fallback::Value(value) = key.default else { continue };
+    fn documented_defaults_match_the_parser() {
+        let machine = FakeMachine::with_files();
+        for (section, key) in list_options() {
+            let KeyDefault::Value(value) = key.default else { continue };
             let read = |text: &str| match machine.read(text, 0o600) {
-                Ok(checked) => (format!("{:?}", checked.setup), checked.notes),
+                Ok(checked) => (format!("{:?}", checked.setup), checked.warnings),
                 Err(problems) => panic!("{}: {problems}\n{text}", key.name),
             };
-            let said = read(&file(section, &format!("{} = {value}", key.name)));
-            assert_eq!(said, read(&file(section, "")), "{}", key.name);
+            let said = read(&build_config_file(section, &format!("{} = {value}", key.name)));
+            assert_eq!(said, read(&build_config_file(section, "")), "{}", key.name);
         }
     }
 }

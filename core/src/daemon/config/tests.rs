@@ -5,7 +5,7 @@ use crate::{daemon::setup::Certificate, id::NodeId};
 
 /// A fake machine with files and environment variables.
 #[derive(Default)]
-pub(super) struct Machine {
+pub(super) struct FakeMachine {
     env: BTreeMap<&'static str, &'static str>,
     files: BTreeMap<&'static str, (&'static str, u32)>,
 }
@@ -13,7 +13,7 @@ pub(super) struct Machine {
 const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 const TOKEN: &str = "a token that nobody guesses";
 
-impl Machine {
+impl FakeMachine {
     pub fn with_files() -> Self {
         let files = BTreeMap::from([
             (
@@ -34,7 +34,7 @@ impl Machine {
         Self { env: BTreeMap::new(), files }
     }
 
-    pub fn read(&self, text: &str, mode: u32) -> Result<Checked, Problems> {
+    pub fn read(&self, text: &str, mode: u32) -> Result<ValidConfig, ConfigErrors> {
         let env = |name: &str| self.env.get(name).map(|value| (*value).to_owned());
         let file = |path: &str| match self.files.get(path) {
             Some((text, mode)) => {
@@ -42,30 +42,36 @@ impl Machine {
             }
             None => Err("No such file or directory (os error 2)".to_owned()),
         };
-        read(&Source { path: "mews.toml", text, mode: 0o100_000 | mode, env: &env, file: &file })
+        parse_config(&ConfigSource {
+            path: "mews.toml",
+            text,
+            mode: 0o100_000 | mode,
+            read_env: &env,
+            read_file: &file,
+        })
     }
 }
 
-fn setup(text: &str) -> Setup {
-    match Machine::with_files().read(text, 0o600) {
+fn parse_setup(text: &str) -> Setup {
+    match FakeMachine::with_files().read(text, 0o600) {
         Ok(checked) => checked.setup,
         Err(problems) => panic!("{problems}"),
     }
 }
 
-fn problems(text: &str) -> String {
-    match Machine::with_files().read(text, 0o600) {
+fn expect_errors(text: &str) -> String {
+    match FakeMachine::with_files().read(text, 0o600) {
         Ok(checked) => panic!("read as {checked:?}"),
         Err(problems) => problems.to_string(),
     }
 }
 
-const LEAST: &str = "metadata_dir = \"meta\"\ndata_dir = \"data\"\n";
+const MINIMAL: &str = "metadata_dir = \"meta\"\ndata_dir = \"data\"\n";
 
 /// Returns the output for a configuration file.
-fn seen(text: &str, mode: u32) -> String {
-    match Machine::with_files().read(text, mode) {
-        Ok(checked) => checked.notes.iter().map(|note| format!("note: {note}\n")).collect(),
+fn format_outcome(text: &str, mode: u32) -> String {
+    match FakeMachine::with_files().read(text, mode) {
+        Ok(checked) => checked.warnings.iter().map(|note| format!("note: {note}\n")).collect(),
         Err(problems) => format!("{problems}\n"),
     }
 }
@@ -76,17 +82,17 @@ macro_rules! golden {
         fn $name() {
             let text = include_str!(concat!("../../../../testdata/daemon/config/", $file, ".toml"));
             let golden = concat!("testdata/daemon/config/", $file, ".txt");
-            mews_golden::check(golden, &seen(text, 0o644));
+            mews_golden::check(golden, &format_outcome(text, 0o644));
         }
     )* };
 }
 
 golden! {
-    everything_that_is_wrong_is_said_at_once => "wrong",
-    mistakes_in_directories_name_them => "directories",
-    a_file_that_is_no_toml_is_told_where => "syntax",
-    an_empty_file_is_told_what_it_needs => "empty",
-    what_is_allowed_and_unwise_is_said_aloud => "aloud",
+    all_config_errors_are_reported_together => "wrong",
+    data_dir_errors_name_the_directory => "directories",
+    toml_syntax_error_reports_its_line => "syntax",
+    empty_config_reports_required_keys => "empty",
+    risky_settings_cause_warnings => "aloud",
 }
 
 #[test]
@@ -94,10 +100,10 @@ fn the_documented_sample_is_valid() {
     let sample = include_str!("../../../../testdata/daemon/mews.toml");
     let page = include_str!("../../../docs/operations.md");
     assert!(page.contains(sample), "core/docs/operations.md shows another");
-    let setup = setup(sample);
-    assert_eq!((setup.meta.as_str(), setup.home), ("/var/lib/mews/meta", None));
+    let setup = parse_setup(sample);
+    assert_eq!((setup.metadata_dir.as_str(), setup.quickstart_dir), ("/var/lib/mews/meta", None));
     let data = DataDir { path: "/var/lib/mews/data".to_owned(), capacity: 1, read_only: false };
-    assert_eq!(setup.data, [data]);
+    assert_eq!(setup.data_dirs, [data]);
     assert_eq!(setup.rpc_secret.map(hex::encode).as_deref(), Some(SECRET));
     assert_eq!(setup.admin_token.as_deref(), Some("0123456789abcdef-admin"));
     assert_eq!(setup.rpc_public.as_deref(), Some("garage1.example.org:3901"));
@@ -121,18 +127,18 @@ fn the_documented_sample_is_valid() {
 }
 
 #[test]
-fn the_least_there_may_be_has_the_safe_defaults() {
-    let setup = setup(LEAST);
+fn minimal_config_has_safe_defaults() {
+    let setup = parse_setup(MINIMAL);
     assert_eq!(setup.config, Config::default());
     assert_eq!(setup.data_fsync, DataFsync::Batch);
     assert_eq!((setup.s3, setup.web, setup.admin, setup.rpc_secret), (None, None, None, None));
-    assert_eq!(setup.rpc.address.to_string(), RPC_ADDRESS);
+    assert_eq!(setup.rpc.address.to_string(), DEFAULT_RPC_ADDRESS);
     assert_eq!(setup.quickstart, None);
 }
 
 #[test]
-fn every_value_comes_through() {
-    let setup = setup(
+fn all_config_values_reach_the_setup() {
+    let setup = parse_setup(
         r#"
         metadata_dir = "/m//"
         data_dir = [
@@ -165,19 +171,19 @@ fn every_value_comes_through() {
         index = "start.html"
         "#,
     );
-    assert_eq!(setup.meta, "/m");
-    let dirs = setup.data.iter().map(|dir| (dir.path.as_str(), dir.capacity, dir.read_only));
+    assert_eq!(setup.metadata_dir, "/m");
+    let dirs = setup.data_dirs.iter().map(|dir| (dir.path.as_str(), dir.capacity, dir.read_only));
     assert_eq!(
         dirs.collect::<Vec<_>>(),
         [("/a", 1_500_000_000_000, false), ("/b", 1000, false), ("/c", 1, true)]
     );
     assert_eq!(setup.data_fsync, DataFsync::Each);
-    assert_eq!(setup.snapshots.as_deref(), Some("/mnt/copies"));
+    assert_eq!(setup.snapshots_dir.as_deref(), Some("/mnt/copies"));
     let expected = Config {
         region: "garage".to_owned(),
         region_strict: true,
         root_domain: Some("s3.garage.localhost".to_owned()),
-        web: Web {
+        web: WebConfig {
             root_domain: Some("web.garage.localhost".to_owned()),
             index: "start.html".to_owned(),
             serve_stale: false,
@@ -198,17 +204,17 @@ fn every_value_comes_through() {
 
 #[test]
 fn idle_uploads_are_kept_for_an_hour_at_least() {
-    let set = |value| format!("{LEAST}abort_idle_uploads_after = \"{value}\"\n");
+    let set = |value| format!("{MINIMAL}abort_idle_uploads_after = \"{value}\"\n");
     let day = Duration::from_secs(24 * 3600);
-    assert_eq!(setup(&set("1d")).config.upload_idle_max, Some(day));
-    let text = problems(&set("5min"));
+    assert_eq!(parse_setup(&set("1d")).config.upload_idle_max, Some(day));
+    let text = expect_errors(&set("5min"));
     assert!(text.contains("from 1h to 366d, such as \"7d\", or \"never\""), "{text}");
 }
 
 #[test]
-fn an_interval_is_a_time_that_makes_sense() {
+fn snapshot_interval_must_be_a_duration_in_range() {
     for value in ["\"5s\"", "\"2 years\"", "3600", "\"\"", "\"400d\""] {
-        let text = problems(&format!("{LEAST}metadata_auto_snapshot_interval = {value}\n"));
+        let text = expect_errors(&format!("{MINIMAL}metadata_auto_snapshot_interval = {value}\n"));
         let must =
             "metadata_auto_snapshot_interval must be a duration from 10s to 366d, such as \"6h\"";
         assert!(text.starts_with("mews.toml:3: ") && text.contains(must), "{value}: {text}");
@@ -216,10 +222,10 @@ fn an_interval_is_a_time_that_makes_sense() {
 }
 
 #[test]
-fn secrets_come_from_the_environment_before_the_file() {
-    let text = format!("{LEAST}rpc_secret = \"{SECRET}\"");
-    let mut machine = Machine::with_files();
-    let secret = |machine: &Machine| {
+fn environment_secrets_override_the_config_file() {
+    let text = format!("{MINIMAL}rpc_secret = \"{SECRET}\"");
+    let mut machine = FakeMachine::with_files();
+    let secret = |machine: &FakeMachine| {
         let checked = machine.read(&text, 0o600).map_err(|problems| problems.to_string())?;
         Ok::<_, String>(checked.setup.rpc_secret.expect("one of them"))
     };
@@ -247,24 +253,24 @@ fn secrets_come_from_the_environment_before_the_file() {
 
 #[test]
 fn the_admin_token_needs_no_admin_table_when_the_environment_has_it() {
-    let mut machine = Machine::default();
+    let mut machine = FakeMachine::default();
     machine.env.insert("MEWS_ADMIN_TOKEN", "0123456789abcdef0123456789abcdef");
-    let checked = machine.read(LEAST, 0o644).expect("no secret is in the file");
+    let checked = machine.read(MINIMAL, 0o644).expect("no secret is in the file");
     assert_eq!(checked.setup.admin_token.as_deref(), Some("0123456789abcdef0123456789abcdef"));
     machine.env.insert("MEWS_ADMIN_TOKEN", TOKEN);
-    let problems = machine.read(LEAST, 0o644).expect_err("blanks do not survive a header");
+    let problems = machine.read(MINIMAL, 0o644).expect_err("blanks do not survive a header");
     assert!(problems.to_string().contains("at least 16 visible ASCII"), "{problems}");
 }
 
 #[test]
-fn metrics_have_a_token_of_their_own() {
-    let mut machine = Machine::with_files();
-    let text = format!("{LEAST}[admin]\nmetrics_token_file = \"/etc/mews/admin_token\"");
-    let read = |machine: &Machine, text: &str| machine.read(text, 0o600);
+fn metrics_token_is_separate_from_the_admin_token() {
+    let mut machine = FakeMachine::with_files();
+    let text = format!("{MINIMAL}[admin]\nmetrics_token_file = \"/etc/mews/admin_token\"");
+    let read = |machine: &FakeMachine, text: &str| machine.read(text, 0o600);
     let setup = read(&machine, &text).expect("it may stand alone").setup;
     assert_eq!(setup.metrics_token.as_deref(), Some("0123456789abcdef-admin"));
     assert_eq!((setup.admin_token, setup.metrics_require_token), (None, false));
-    let needed = format!("{LEAST}[admin]\nmetrics_require_token = true");
+    let needed = format!("{MINIMAL}[admin]\nmetrics_require_token = true");
     assert!(
         read(&machine, &needed).expect("no token is needed for it").setup.metrics_require_token
     );
@@ -277,10 +283,10 @@ fn metrics_have_a_token_of_their_own() {
 }
 
 #[test]
-fn metrics_that_strangers_can_read_are_said_aloud() {
+fn publicly_readable_metrics_cause_a_warning() {
     let notes = |rest: &str| {
-        let text = format!("{LEAST}[admin]\napi_bind_addr = {rest}\n");
-        Machine::with_files().read(&text, 0o600).expect("it is allowed").notes.join("\n")
+        let text = format!("{MINIMAL}[admin]\napi_bind_addr = {rest}\n");
+        FakeMachine::with_files().read(&text, 0o600).expect("it is allowed").warnings.join("\n")
     };
     assert!(notes("\"[::]:3903\"").contains("readable for everyone"));
     for quiet in ["\"127.0.0.1:3903\"", "\"[::]:3903\"\nmetrics_require_token = true"] {
@@ -289,10 +295,10 @@ fn metrics_that_strangers_can_read_are_said_aloud() {
 }
 
 #[test]
-fn secrets_that_everybody_can_read_are_refused_unless_that_is_wanted() {
-    let inline = format!("{LEAST}rpc_secret = \"{SECRET}\"\n");
-    let by_file = format!("{LEAST}[admin]\nadmin_token_file = \"/secrets/open\"\n");
-    let mut machine = Machine::with_files();
+fn world_readable_secrets_are_refused_unless_allowed() {
+    let inline = format!("{MINIMAL}rpc_secret = \"{SECRET}\"\n");
+    let by_file = format!("{MINIMAL}[admin]\nadmin_token_file = \"/secrets/open\"\n");
+    let mut machine = FakeMachine::with_files();
     assert!(machine.read(&inline, 0o640).is_ok(), "the group may be the daemon's");
     for mode in [0o644, 0o604, 0o602, 0o601] {
         let text = machine.read(&inline, mode).expect_err("refused").to_string();
@@ -317,9 +323,9 @@ fn secrets_that_everybody_can_read_are_refused_unless_that_is_wanted() {
 #[test]
 fn two_listeners_may_not_share_an_address() {
     let text = format!(
-        "{LEAST}rpc_bind_addr = \"127.0.0.1:3900\"\n[s3_api]\napi_bind_addr = \"127.0.0.1:3900\"\n"
+        "{MINIMAL}rpc_bind_addr = \"127.0.0.1:3900\"\n[s3_api]\napi_bind_addr = \"127.0.0.1:3900\"\n"
     );
-    let text = problems(&text);
+    let text = expect_errors(&text);
     assert_eq!(text, "mews.toml: [s3_api] api_bind_addr and rpc_bind_addr are both 127.0.0.1:3900");
 }
 
@@ -327,25 +333,29 @@ fn two_listeners_may_not_share_an_address() {
 fn tls_needs_a_certificate_and_an_address() {
     let files = "certificate_file = \"/tls/chain.pem\"\nkey_file = \"/tls/key.pem\"\n";
     let address = "[s3_api]\ntls_bind_addr = \"[::]:443\"\n";
-    let with = |tls: &str| format!("{LEAST}{address}[tls]\n{tls}");
-    let certificate = |text: &str| setup(text).tls.expect("TLS is on").certificate;
+    let with = |tls: &str| format!("{MINIMAL}{address}[tls]\n{tls}");
+    let certificate = |text: &str| parse_setup(text).tls.expect("TLS is on").certificate;
     let (chain, key) = ("/tls/chain.pem".to_owned(), "/tls/key.pem".to_owned());
     assert_eq!(certificate(&with(files)), Certificate::Files { certificate: chain, key });
     assert_eq!(certificate(&with("self_signed = true\n")), Certificate::SelfSigned);
-    assert!(setup(&with(files)).has(Api::S3), "it needs no plain HTTP");
+    assert!(parse_setup(&with(files)).has_api(Api::S3), "it needs no plain HTTP");
 
     let choice = "[tls] needs one of: certificate_file and key_file, self_signed = true, or the section [tls.acme]";
     let both = format!("{files}self_signed = true\n");
     for tls in ["", "self_signed = false\n", "key_file = \"/tls/key.pem\"\n", &both] {
-        assert_eq!(problems(&with(tls)), format!("mews.toml: {choice}"), "{tls}");
+        assert_eq!(expect_errors(&with(tls)), format!("mews.toml: {choice}"), "{tls}");
     }
-    assert_eq!(problems(&format!("{LEAST}{address}")), format!("mews.toml: {choice}"));
+    assert_eq!(expect_errors(&format!("{MINIMAL}{address}")), format!("mews.toml: {choice}"));
     let open = with(files).replace("/tls/key.pem", "/secrets/open");
-    assert!(problems(&open).contains("/secrets/open is world-readable"), "{}", problems(&open));
-    let unused = problems(&format!("{LEAST}[tls]\nself_signed = true\n"));
+    assert!(
+        expect_errors(&open).contains("/secrets/open is world-readable"),
+        "{}",
+        expect_errors(&open)
+    );
+    let unused = expect_errors(&format!("{MINIMAL}[tls]\nself_signed = true\n"));
     assert!(unused.contains("[tls] is not used; set tls_bind_addr in [s3_api]"), "{unused}");
     let same = format!("{}[admin]\ntls_bind_addr = \"[::]:443\"\n", with(files));
-    assert!(problems(&same).contains("tls_bind_addr and [admin] tls_bind_addr are both"));
+    assert!(expect_errors(&same).contains("tls_bind_addr and [admin] tls_bind_addr are both"));
 }
 
 mod hostile {
@@ -357,10 +367,10 @@ mod hostile {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn no_text_makes_it_panic_and_no_secret_shows(text in "[a-z_=\"\\[\\]{}.,#\n 0-9é]{0,200}") {
+        fn arbitrary_config_never_panics_or_leaks_secrets(text in "[a-z_=\"\\[\\]{}.,#\n 0-9é]{0,200}") {
             let secret = format!("rpc_secret = \"{SECRET}\"\n{text}");
             for text in [&text, &secret] {
-                if let Err(problems) = Machine::with_files().read(text, 0o644) {
+                if let Err(problems) = FakeMachine::with_files().read(text, 0o644) {
                     prop_assert!(!problems.list.is_empty());
                     prop_assert!(!problems.to_string().contains(SECRET));
                 }
@@ -370,12 +380,12 @@ mod hostile {
 }
 
 #[test]
-fn certificates_by_acme_are_for_public_domains() {
+fn acme_settings_are_validated_and_need_public_domains() {
     let with =
-        |acme: &str| format!("{LEAST}[s3_api]\ntls_bind_addr = \"[::]:443\"\n[tls.acme]\n{acme}");
-    let read = setup(&with("domains = [\"S3.Example.org\", \"s3.example.org\"]\n"));
+        |acme: &str| format!("{MINIMAL}[s3_api]\ntls_bind_addr = \"[::]:443\"\n[tls.acme]\n{acme}");
+    let read = parse_setup(&with("domains = [\"S3.Example.org\", \"s3.example.org\"]\n"));
     assert_eq!(read.tls.expect("TLS is on").certificate, Certificate::Acme);
-    let authority = read.config.authority.expect("an authority");
+    let authority = read.config.acme.expect("an authority");
     assert_eq!(authority.domains, ["s3.example.org"]);
     assert!(authority.directory.contains("letsencrypt.org"), "{}", authority.directory);
     for (acme, expected) in [
@@ -390,18 +400,18 @@ fn certificates_by_acme_are_for_public_domains() {
         ("directory = \"http://ca.example.org\"", "[tls.acme] directory must be the URL"),
         ("domain = \"s3.example.org\"", "unknown key [tls.acme] domain; did you mean domains?"),
     ] {
-        let said = problems(&with(&format!("{acme}\n")));
-        assert!(said.contains(expected), "{acme}: {said}");
+        let message = expect_errors(&with(&format!("{acme}\n")));
+        assert!(message.contains(expected), "{acme}: {message}");
     }
     let both = with("").replace("[tls.acme]", "[tls]\nself_signed = true\n[tls.acme]");
-    assert!(problems(&both).contains("[tls] needs one of"));
+    assert!(expect_errors(&both).contains("[tls] needs one of"));
 }
 
 #[test]
-fn webhooks_have_names_and_addresses() {
-    let read = |webhook: &str| format!("{LEAST}[[webhook]]\n{webhook}\n");
+fn webhooks_need_a_unique_name_and_a_valid_url() {
+    let read = |webhook: &str| format!("{MINIMAL}[[webhook]]\n{webhook}\n");
     let one = "name = \"a\"\nurl = \"https://h/\"\ntoken_file = \"/etc/mews/admin_token\"";
-    let found = setup(&read(one)).webhooks;
+    let found = parse_setup(&read(one)).webhooks;
     assert_eq!(found[0].authorization.as_deref(), Some("Bearer 0123456789abcdef-admin"));
     for (wrong, part) in [
         ("name = \"a\"", "needs a name and a url"),
@@ -410,7 +420,7 @@ fn webhooks_have_names_and_addresses() {
         (&format!("{one}\n[[webhook]]\n{one}"), "two [[webhook]] have the name a"),
         ("name = \"a\"\nurl = \"https://h/\"\nuri = \"x\"", "did you mean url?"),
     ] {
-        let said = problems(&read(wrong));
-        assert!(said.contains(part), "{said}");
+        let message = expect_errors(&read(wrong));
+        assert!(message.contains(part), "{message}");
     }
 }

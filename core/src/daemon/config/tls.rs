@@ -4,9 +4,9 @@ use core::net::IpAddr;
 
 use super::{
     keys::{ACME, TLS},
-    path,
-    reader::{At, Reader, Table},
-    secrets::Secrets,
+    read_path,
+    reader::{ConfigReader, Located, Table},
+    secrets::SecretReader,
 };
 use crate::{
     acme::{Authority, ExternalAccount},
@@ -15,26 +15,26 @@ use crate::{
 };
 
 /// The default authority: Let's Encrypt.
-const DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
+const DEFAULT_ACME_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// TLS, for the APIs whose sections have an address for it. Also the authority, for ACME.
-pub(super) fn read(
-    reader: &mut Reader<'_>,
+pub(super) fn read_tls(
+    reader: &mut ConfigReader<'_>,
     top: Table<'_, '_>,
-    secrets: &Secrets<'_>,
+    secrets: &SecretReader<'_>,
     sections: [(Api, Option<Table<'_, '_>>); 3],
 ) -> (Option<Tls>, Option<Authority>) {
-    let before = reader.problems.len();
-    let listen = listen(reader, sections);
+    let before = reader.errors.len();
+    let listen = read_listeners(reader, sections);
     let table = reader.section(top, &TLS);
     let acme = table.and_then(|table| reader.section(table, &ACME));
-    let authority = acme.map(|table| authority(reader, secrets, table));
-    let certificate = table.and_then(|table| path(reader, table, "certificate_file"));
+    let authority = acme.map(|table| read_authority(reader, secrets, table));
+    let certificate = table.and_then(|table| read_path(reader, table, "certificate_file"));
     let key = table.and_then(|table| reader.string(table, "key_file"));
-    if let Some(At { line, value }) = &key
-        && let Err(why) = secrets.file(value)
+    if let Some(Located { line, value }) = &key
+        && let Err(error) = secrets.read_file(value)
     {
-        reader.wrong(*line, format!("[tls] key_file: {why}"));
+        reader.error_at(*line, format!("[tls] key_file: {error}"));
     }
     let files = (certificate, key.map(|key| key.value));
     let self_signed = table.and_then(|table| reader.bool(table, "self_signed")).unwrap_or(false);
@@ -44,22 +44,22 @@ pub(super) fn read(
         ((None, None), false, Some(_)) => Certificate::Acme,
         ((None, None), false, None) if table.is_none() && listen.is_empty() => return (None, None),
         _ => {
-            if reader.problems.len() == before {
-                reader.lacks(
+            if reader.errors.len() == before {
+                reader.error(
                     "[tls] needs one of: certificate_file and key_file, self_signed = true, or the section [tls.acme]",
                 );
             }
             return (None, None);
         }
     };
-    if listen.is_empty() && reader.problems.len() == before {
-        reader.lacks("[tls] is not used; set tls_bind_addr in [s3_api], [s3_web] or [admin]");
+    if listen.is_empty() && reader.errors.len() == before {
+        reader.error("[tls] is not used; set tls_bind_addr in [s3_api], [s3_web] or [admin]");
     }
     (Some(Tls { certificate, listen }), authority)
 }
 
-fn listen(
-    reader: &mut Reader<'_>,
+fn read_listeners(
+    reader: &mut ConfigReader<'_>,
     sections: [(Api, Option<Table<'_, '_>>); 3],
 ) -> Vec<(Api, Listen)> {
     let mut listen = Vec::new();
@@ -70,33 +70,42 @@ fn listen(
             Api::Admin => "[admin] tls_bind_addr",
         };
         let address = table.and_then(|table| reader.address(table, "tls_bind_addr"));
-        listen.extend(address.map(|At { value: address, .. }| {
-            (api, Listen { option, address, dispensable: false })
+        listen.extend(address.map(|Located { value: address, .. }| {
+            (api, Listen { option, address, is_optional: false })
         }));
     }
     listen
 }
 
-fn authority(reader: &mut Reader<'_>, secrets: &Secrets<'_>, table: Table<'_, '_>) -> Authority {
-    let directory = reader.string(table, "directory").map(|At { line, value }| {
+fn read_authority(
+    reader: &mut ConfigReader<'_>,
+    secrets: &SecretReader<'_>,
+    table: Table<'_, '_>,
+) -> Authority {
+    let directory = reader.string(table, "directory").map(|Located { line, value }| {
         if !value.starts_with("https://") {
-            let must = "must be the URL of an ACME directory, such as";
-            reader.wrong(line, format!("[tls.acme] directory {must} \"{DIRECTORY}\""));
+            let expected = "must be the URL of an ACME directory, such as";
+            reader.error_at(
+                line,
+                format!("[tls.acme] directory {expected} \"{DEFAULT_ACME_DIRECTORY}\""),
+            );
         }
         value
     });
-    let email = reader.string(table, "email").map(|At { line, value }| {
+    let email = reader.string(table, "email").map(|Located { line, value }| {
         if !value.contains('@') || value.contains(char::is_whitespace) {
-            let must = "must be an address such as \"me@example.org\"";
-            reader.wrong(line, format!("[tls.acme] email {must}, not \"{value}\""));
+            let expected = "must be an address such as \"me@example.org\"";
+            reader.error_at(line, format!("[tls.acme] email {expected}, not \"{value}\""));
         }
         value
     });
     let mut domains = Vec::new();
-    for At { line, value } in reader.strings(table, "domains") {
+    for Located { line, value } in reader.strings(table, "domains") {
         let domain = value.to_ascii_lowercase();
-        match refusal(&domain) {
-            Some(why) => reader.wrong(line, format!("[tls.acme] domains: \"{value}\" {why}")),
+        match find_domain_error(&domain) {
+            Some(error) => {
+                reader.error_at(line, format!("[tls.acme] domains: \"{value}\" {error}"))
+            }
             None if domains.contains(&domain) => {}
             None => domains.push(domain),
         }
@@ -104,17 +113,17 @@ fn authority(reader: &mut Reader<'_>, secrets: &Secrets<'_>, table: Table<'_, '_
     let id = reader.string(table, "external_account_id").map(|found| found.value);
     let key = secrets.read(reader, Some(table), "external_account_key");
     if id.is_some() != key.is_some() {
-        reader.lacks(
+        reader.error(
             "[tls.acme] needs both external_account_id and external_account_key, or neither",
         );
     }
-    let external = id.zip(key).map(|(id, key)| ExternalAccount { id, key });
-    let directory = directory.unwrap_or_else(|| DIRECTORY.to_owned());
-    Authority { directory, email, external, domains }
+    let external_account = id.zip(key).map(|(id, key)| ExternalAccount { id, key });
+    let directory = directory.unwrap_or_else(|| DEFAULT_ACME_DIRECTORY.to_owned());
+    Authority { directory, email, external_account, domains }
 }
 
 /// Why an authority would not sign a certificate for this domain, if it is clear beforehand.
-fn refusal(domain: &str) -> Option<&'static str> {
+fn find_domain_error(domain: &str) -> Option<&'static str> {
     let letter = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     let is_label = |label: &str| !label.is_empty() && label.len() < 64 && label.bytes().all(letter);
     if domain.starts_with("*.") {

@@ -3,7 +3,7 @@
 
 use super::{
     create::{is_deleted, read_alias},
-    get, some,
+    get, get_existing,
 };
 use crate::{
     domain::{Error, key, limits::ALIASES_MAX},
@@ -22,23 +22,29 @@ use crate::{
 };
 
 /// The alias row and the bucket row that set or remove an alias at this stamp.
-fn rows(id: BucketId, row: &BucketRow, name: &str, at: Stamp, has: bool) -> (AliasRow, BucketRow) {
-    let alias = AliasRow { bucket: Lww { at, value: has.then_some(id) } };
+fn build_rows(
+    id: BucketId,
+    row: &BucketRow,
+    name: &str,
+    at: Stamp,
+    is_set: bool,
+) -> (AliasRow, BucketRow) {
+    let alias = AliasRow { bucket: Lww { at, value: is_set.then_some(id) } };
     let mut row = row.clone();
-    row.aliases.insert(name.to_owned(), Lww { at, value: has });
+    row.aliases.insert(name.to_owned(), Lww { at, value: is_set });
     (alias, row)
 }
 
-fn ops(id: BucketId, name: &str, (alias, row): &(AliasRow, BucketRow)) -> Vec<Op> {
+fn merge_ops(id: BucketId, name: &str, (alias, row): &(AliasRow, BucketRow)) -> Vec<Op> {
     vec![Op::merge(name, alias), Op::merge(id.0, row)]
 }
 
-fn change(id: BucketId, (alias, row): (AliasRow, BucketRow)) -> quorum::NameChange {
+fn to_name_change(id: BucketId, (alias, row): (AliasRow, BucketRow)) -> quorum::NameChange {
     quorum::NameChange { alias, rows: vec![FullCopyRow::new(id.0, &row)] }
 }
 
 /// The later of an alias's stamps in its own row and in the bucket's row. A change must come after both.
-fn seen(row: &BucketRow, name: &str, current: Stamp) -> Stamp {
+fn latest_stamp(row: &BucketRow, name: &str, current: Stamp) -> Stamp {
     row.aliases.get(name).map_or(current, |used| used.at.max(current))
 }
 
@@ -53,62 +59,69 @@ fn check_alias_limit<'a>(names: impl Iterator<Item = &'a str>, new: &str) -> Res
 }
 
 /// The caller has validated the name.
-pub async fn add(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
+pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
     let (row, now) = (&get(cx, view, id).await?, cx.now().wall);
     let taken = || Err(Error::NameTaken(name.to_owned()));
-    check_alias_limit(row.names(), name)?;
+    check_alias_limit(row.global_aliases(), name)?;
     let gone = || Err(Error::NoSuchBucket(id.to_string()));
-    if quorum::is_sole_copy(view) {
+    if quorum::has_single_full_copy(view) {
         let alias = read_alias(cx, view, name).await?.unwrap_or_default();
         match alias.value {
             Some(other) if other == id => return Ok(()),
             Some(_) => return taken(),
             None => {}
         }
-        let rows = rows(id, row, name, Stamp::past(now, seen(row, name, alias.at)), true);
-        let batch = Batch::new(now, ops(id, name, &rows))
-            .guarded(Guard::Live { table: Table::Bucket, key: id.0.to_vec() })
-            .guarded(Guard::Absent { table: Table::Alias, key: name.as_bytes().to_vec() });
+        let rows = build_rows(
+            id,
+            row,
+            name,
+            Stamp::later_than(now, latest_stamp(row, name, alias.at)),
+            true,
+        );
+        let batch = Batch::new(now, merge_ops(id, name, &rows))
+            .with_guard(Guard::Live { table: Table::Bucket, key: id.0.to_vec() })
+            .with_guard(Guard::Absent { table: Table::Alias, key: name.as_bytes().to_vec() });
         return match quorum::write_full_copy(cx, view, batch).await? {
             Outcome::Applied(_) => Ok(()),
             Outcome::Refused { guard: 0 } => gone(),
             Outcome::Refused { .. } => taken(),
         };
     }
-    let settle = || {
-        quorum::change(cx, view, name, |current| {
-            let at = Stamp::past(now, seen(row, name, current.bucket.at));
+    let propose = || {
+        quorum::change_alias(cx, view, name, |current| {
+            let at = Stamp::later_than(now, latest_stamp(row, name, current.bucket.at));
             let free = current.bucket.value.is_none();
-            free.then(|| change(id, rows(id, row, name, at, true)))
+            free.then(|| to_name_change(id, build_rows(id, row, name, at, true)))
         })
     };
-    let mut settled = settle().await?;
-    if let Some(other) = settled.bucket.value.filter(|other| *other != id)
+    let mut decided = propose().await?;
+    if let Some(other) = decided.bucket.value.filter(|other| *other != id)
         && is_deleted(cx, view, other).await?
     {
         // The other bucket got this alias during its deletion.
-        quorum::release(cx, view, name, other).await?;
-        settled = settle().await?;
+        quorum::release_alias(cx, view, name, other).await?;
+        decided = propose().await?;
     }
-    if settled.bucket.value != Some(id) {
+    if decided.bucket.value != Some(id) {
         return taken();
     }
     // A concurrent deletion does not know the new alias, and would not release it.
     if is_deleted(cx, view, id).await? {
-        quorum::release(cx, view, name, id).await?;
+        quorum::release_alias(cx, view, name, id).await?;
         return gone();
     }
     Ok(())
 }
 
 /// The bucket with this local alias, unless it is deleted.
-pub async fn local(
+pub async fn resolve_local(
     cx: Cx,
     view: &View,
     key: &AccessKeyRow,
     name: &str,
 ) -> Result<Option<BucketId>, PeerError> {
-    let buckets = some(cx, view, key.local(name).into_iter().collect()).await?;
+    let buckets =
+        get_existing(cx, view, key.resolve_local_alias(name).into_iter().collect()).await?;
     Ok(buckets.into_keys().next())
 }
 
@@ -123,20 +136,20 @@ pub async fn add_local(
     get(cx, view, id).await?;
     let (key, now) = (key::get(cx, view, key_id).await?, cx.now().wall);
     let taken = || Err(Error::NameTaken(name.to_owned()));
-    if local(cx, view, &key, name).await?.is_some_and(|other| other != id) {
+    if resolve_local(cx, view, &key, name).await?.is_some_and(|other| other != id) {
         return taken();
     }
-    check_alias_limit(key.local_names(id), name)?;
+    check_alias_limit(key.local_aliases(id), name)?;
     key::check_bucket_limit(cx, view, &key, Some(id)).await?;
-    let before = key.local(name);
-    let change = |key: &mut AccessKeyRow| match key.local(name) {
+    let before = key.resolve_local_alias(name);
+    let change = |key: &mut AccessKeyRow| match key.resolve_local_alias(name) {
         Some(other) if other != id && Some(other) != before => taken(),
         Some(_) | None => {
             key.aliases.entry(name.to_owned()).or_default().set(Some(id), now);
             Ok(())
         }
     };
-    key::edit(cx, view, key_id, change).await.map(drop)
+    key::edit_row(cx, view, key_id, change).await.map(drop)
 }
 
 pub async fn remove_local(
@@ -146,9 +159,9 @@ pub async fn remove_local(
     key_id: &str,
     name: &str,
 ) -> Result<(), Error> {
-    except_last(cx, view, id).await?;
-    if key::get(cx, view, key_id).await?.local(name) != Some(id) {
-        return Err(Error::OtherName(name.to_owned()));
+    check_not_last_alias(cx, view, id).await?;
+    if key::get(cx, view, key_id).await?.resolve_local_alias(name) != Some(id) {
+        return Err(Error::NoSuchAlias(name.to_owned()));
     }
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
@@ -156,45 +169,52 @@ pub async fn remove_local(
         alias.into_iter().for_each(|alias| alias.set(None, now));
         Ok(())
     };
-    key::edit(cx, view, key_id, change).await.map(drop)
+    key::edit_row(cx, view, key_id, change).await.map(drop)
 }
 
 /// Returns the bucket's row. Fails unless the bucket has several aliases, global or local.
-async fn except_last(cx: Cx, view: &View, id: BucketId) -> Result<BucketRow, Error> {
-    let (row, keys) = (get(cx, view, id).await?, key::all(cx, view).await?);
-    let local: usize = keys.values().map(|key| key.local_names(id).count()).sum();
-    if row.names().count() + local > 1 { Ok(row) } else { Err(Error::LastName) }
+async fn check_not_last_alias(cx: Cx, view: &View, id: BucketId) -> Result<BucketRow, Error> {
+    let (row, keys) = (get(cx, view, id).await?, key::list_all(cx, view).await?);
+    let local: usize = keys.values().map(|key| key.local_aliases(id).count()).sum();
+    if row.global_aliases().count() + local > 1 { Ok(row) } else { Err(Error::LastAlias) }
 }
 
 /// On return, no reachable node resolves the alias any more.
-pub async fn remove(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
-    let row = &except_last(cx, view, id).await?;
-    let other = || Err(Error::OtherName(name.to_owned()));
+pub async fn remove_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
+    let row = &check_not_last_alias(cx, view, id).await?;
+    let other = || Err(Error::NoSuchAlias(name.to_owned()));
     let (now, key) = (cx.now().wall, name.as_bytes().to_vec());
-    let value = quorum::confirm(cx, view, vec![(Table::Alias, key.clone())]).await?.pop().flatten();
+    let value =
+        quorum::get_confirmed(cx, view, vec![(Table::Alias, key.clone())]).await?.pop().flatten();
     let Some(value) = value else { return other() };
     let alias: AliasRow = table::decode(Table::Alias, &value)?;
     if alias.bucket.value != Some(id) {
         return other();
     }
-    if quorum::is_sole_copy(view) {
-        let rows = rows(id, row, name, Stamp::past(now, seen(row, name, alias.bucket.at)), false);
-        let batch = Batch::new(now, ops(id, name, &rows));
+    if quorum::has_single_full_copy(view) {
+        let rows = build_rows(
+            id,
+            row,
+            name,
+            Stamp::later_than(now, latest_stamp(row, name, alias.bucket.at)),
+            false,
+        );
+        let batch = Batch::new(now, merge_ops(id, name, &rows));
         let unchanged = Guard::Unchanged { table: Table::Alias, key, value };
-        return match quorum::write_full_copy(cx, view, batch.guarded(unchanged)).await? {
+        return match quorum::write_full_copy(cx, view, batch.with_guard(unchanged)).await? {
             Outcome::Applied(_) => Ok(()),
             Outcome::Refused { .. } => other(),
         };
     }
-    let settled = quorum::change(cx, view, name, |current| {
-        let at = Stamp::past(now, seen(row, name, current.bucket.at));
+    let decided = quorum::change_alias(cx, view, name, |current| {
+        let at = Stamp::later_than(now, latest_stamp(row, name, current.bucket.at));
         let is_ours = current.bucket.value == Some(id);
-        is_ours.then(|| change(id, rows(id, row, name, at, false)))
+        is_ours.then(|| to_name_change(id, build_rows(id, row, name, at, false)))
     })
     .await?;
-    if settled.bucket.value.is_none() {
-        let row = rows(id, row, name, settled.bucket.at, false).1;
-        let batch = Batch::new(now, ops(id, name, &(settled, row)));
+    if decided.bucket.value.is_none() {
+        let row = build_rows(id, row, name, decided.bucket.at, false).1;
+        let batch = Batch::new(now, merge_ops(id, name, &(decided, row)));
         quorum::write_full_copy_everywhere(cx, view, batch).await?;
     }
     Ok(())

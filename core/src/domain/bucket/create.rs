@@ -20,10 +20,10 @@ use crate::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Created {
+pub enum CreateOutcome {
     New(BucketId),
     /// The name is in use, by this bucket. `None` if it was released meanwhile.
-    Taken(Option<BucketId>),
+    NameTaken(Option<BucketId>),
 }
 
 /// The specification of a new bucket. The caller has validated its names.
@@ -31,7 +31,7 @@ pub enum Created {
 pub struct NewBucket<'a> {
     /// The global alias.
     pub name: Option<&'a str>,
-    pub owner: Option<Owner<'a>>,
+    pub owner: Option<NewOwner<'a>>,
     pub settings: NewSettings<'a>,
 }
 
@@ -49,7 +49,7 @@ pub struct NewSettings<'a> {
 
 /// The access key that gets permissions for a new bucket.
 #[derive(Clone, Copy, Debug)]
-pub struct Owner<'a> {
+pub struct NewOwner<'a> {
     pub id: &'a str,
     pub key: &'a AccessKeyRow,
     pub permissions: Permissions,
@@ -58,12 +58,18 @@ pub struct Owner<'a> {
 }
 
 /// Creates a bucket: in one commit on a single node, otherwise by a majority's consensus on its name.
-pub async fn create(cx: Cx, view: &View, wanted: NewBucket<'_>) -> Result<Created, PeerError> {
-    match (once(cx, view, wanted).await?, wanted.name) {
-        (Created::Taken(Some(other)), Some(name)) if is_deleted(cx, view, other).await? => {
+pub async fn create_bucket(
+    cx: Cx,
+    view: &View,
+    spec: NewBucket<'_>,
+) -> Result<CreateOutcome, PeerError> {
+    match (try_create(cx, view, spec).await?, spec.name) {
+        (CreateOutcome::NameTaken(Some(other)), Some(name))
+            if is_deleted(cx, view, other).await? =>
+        {
             // The other bucket got this alias during its deletion.
-            quorum::release(cx, view, name, other).await?;
-            once(cx, view, wanted).await
+            quorum::release_alias(cx, view, name, other).await?;
+            try_create(cx, view, spec).await
         }
         (created, _) => Ok(created),
     }
@@ -71,76 +77,78 @@ pub async fn create(cx: Cx, view: &View, wanted: NewBucket<'_>) -> Result<Create
 
 /// False for a bucket without a row.
 pub(super) async fn is_deleted(cx: Cx, view: &View, id: BucketId) -> Result<bool, PeerError> {
-    let row: Option<BucketRow> = quorum::confirmed(cx, view, &id.0).await?;
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
     Ok(row.is_some_and(|row| row.deleted))
 }
 
-async fn once(cx: Cx, view: &View, wanted: NewBucket<'_>) -> Result<Created, PeerError> {
-    let alias = match wanted.name {
-        Some(name) if quorum::is_sole_copy(view) => read_alias(cx, view, name).await?,
+async fn try_create(cx: Cx, view: &View, spec: NewBucket<'_>) -> Result<CreateOutcome, PeerError> {
+    let alias = match spec.name {
+        Some(name) if quorum::has_single_full_copy(view) => read_alias(cx, view, name).await?,
         Some(_) | None => None,
     };
     if let Some(Lww { value: Some(bucket), .. }) = alias {
-        return Ok(Created::Taken(Some(bucket)));
+        return Ok(CreateOutcome::NameTaken(Some(bucket)));
     }
-    let new = New {
+    let creation = BucketCreation {
         id: BucketId(cx.random()),
         created: cx.now().wall,
-        shards: shards(view.config.index_shards, view.ring.storage_nodes()),
-        wanted,
+        shards: initial_shard_count(view.config.index_shards, view.ring.storage_nodes()),
+        spec,
     };
     let merges = |rows: Vec<(Table, Vec<u8>, Vec<u8>)>| {
         let merge = |(table, key, value)| Op::Merge { table, key, value, inline: None };
         rows.into_iter().map(merge)
     };
-    let Some(name) = wanted.name else {
+    let Some(name) = spec.name else {
         // Without a global alias, no creation can conflict, so no consensus is needed.
-        let ops = merges(new.others(Stamp(0))).collect();
-        quorum::write_full_copy(cx, view, Batch::new(new.created, ops)).await?;
-        return Ok(Created::New(new.id));
+        let ops = merges(creation.bucket_and_key_rows(Stamp(0))).collect();
+        quorum::write_full_copy(cx, view, Batch::new(creation.created, ops)).await?;
+        return Ok(CreateOutcome::New(creation.id));
     };
-    if !quorum::is_sole_copy(view) {
+    if !quorum::has_single_full_copy(view) {
         // Even if the name is taken: this finishes an interrupted creation of its bucket.
-        return new.agree(cx, view, name).await;
+        return creation.create_by_consensus(cx, view, name).await;
     }
     // Must be later than an earlier removal of the alias.
-    let at = Stamp::past(new.created, alias.map_or(Stamp(0), |alias| alias.at));
-    let alias = Op::merge(name, &new.alias(at));
-    let ops = [alias].into_iter().chain(merges(new.others(at))).collect();
+    let at = Stamp::later_than(creation.created, alias.map_or(Stamp(0), |alias| alias.at));
+    let alias = Op::merge(name, &creation.alias_row(at));
+    let ops = [alias].into_iter().chain(merges(creation.bucket_and_key_rows(at))).collect();
     let absent = Guard::Absent { table: Table::Alias, key: name.as_bytes().to_vec() };
-    match quorum::write_full_copy(cx, view, Batch::new(new.created, ops).guarded(absent)).await? {
-        Outcome::Applied(_) => Ok(Created::New(new.id)),
+    match quorum::write_full_copy(cx, view, Batch::new(creation.created, ops).with_guard(absent))
+        .await?
+    {
+        Outcome::Applied(_) => Ok(CreateOutcome::New(creation.id)),
         Outcome::Refused { .. } => {
             let alias = read_alias(cx, view, name).await?;
-            Ok(Created::Taken(alias.and_then(|alias| alias.value)))
+            Ok(CreateOutcome::NameTaken(alias.and_then(|alias| alias.value)))
         }
     }
 }
 
 /// The number of index shards of a new bucket: by default, two to four for each node, from 16 to 256. Each shard costs
 /// every listing a seek, and a layout has only 256 partitions to spread them over.
-fn shards(least: u16, nodes: usize) -> u16 {
+fn initial_shard_count(min_shards: u16, nodes: usize) -> u16 {
     let times = nodes.div_ceil(8).next_power_of_two().min(16);
-    least.saturating_mul(times as u16)
+    min_shards.saturating_mul(times as u16)
 }
 
-struct New<'a> {
+struct BucketCreation<'a> {
     id: BucketId,
     created: Timestamp,
     shards: u16,
-    wanted: NewBucket<'a>,
+    spec: NewBucket<'a>,
 }
 
-impl New<'_> {
-    fn alias(&self, at: Stamp) -> AliasRow {
+impl BucketCreation<'_> {
+    fn alias_row(&self, at: Stamp) -> AliasRow {
         AliasRow { bucket: Lww { at, value: Some(self.id) } }
     }
 
     /// The rows of the bucket and of its owner's access key. `at` is the stamp of the alias.
-    fn others(&self, at: Stamp) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
-        let names = self.wanted.name.map(|name| (name.to_owned(), Lww { at, value: true }));
-        let at = Stamp::past(self.created, Stamp(0));
-        let NewSettings { lock, acl, ownership, location, public } = self.wanted.settings;
+    fn bucket_and_key_rows(&self, at: Stamp) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
+        let names = self.spec.name.map(|name| (name.to_owned(), Lww { at, value: true }));
+        let at = Stamp::later_than(self.created, Stamp(0));
+        let NewSettings { lock, acl, ownership, location, public } = self.spec.settings;
         let (versioning, lock) = if lock {
             (Lww { at, value: Versioning::Enabled }, Lww { at, value: Some(ObjectLock::default()) })
         } else {
@@ -155,22 +163,22 @@ impl New<'_> {
             shards: self.shards,
             aliases: names.into_iter().collect(),
             owner: self
-                .wanted
+                .spec
                 .owner
-                .map(|Owner { id, key, .. }| (id.to_owned(), key.name.value.clone())),
+                .map(|NewOwner { id, key, .. }| (id.to_owned(), key.name.value.clone())),
             location: location.map(str::to_owned),
             public_read: Lww::initial(at, public.then(PublicRead::default)),
             ..BucketRow::default()
         };
         let mut rows = vec![(Table::Bucket, self.id.0.to_vec(), table::encode(&bucket))];
-        if let Some(owner) = &self.wanted.owner {
+        if let Some(owner) = &self.spec.owner {
             let mut key = owner.key.clone();
-            let granted = Lww { at: Stamp::past(self.created, at), value: owner.permissions };
+            let granted = Lww { at: Stamp::later_than(self.created, at), value: owner.permissions };
             key.buckets = BTreeMap::from([(self.id, granted)]);
             key.aliases = BTreeMap::new();
             if let Some(name) = owner.alias {
                 let before = owner.key.aliases.get(name).map_or(Stamp(0), |alias| alias.at);
-                let at = Stamp::past(self.created, before);
+                let at = Stamp::later_than(self.created, before);
                 key.aliases.insert(name.to_owned(), Lww { at, value: Some(self.id) });
             }
             rows.push((Table::AccessKey, owner.id.as_bytes().to_vec(), table::encode(&key)));
@@ -179,20 +187,25 @@ impl New<'_> {
     }
 
     /// Creates the bucket if a majority of the nodes agrees that the name is free.
-    async fn agree(&self, cx: Cx, view: &View, name: &str) -> Result<Created, PeerError> {
-        let settled = quorum::change(cx, view, name, |current| {
+    async fn create_by_consensus(
+        &self,
+        cx: Cx,
+        view: &View,
+        name: &str,
+    ) -> Result<CreateOutcome, PeerError> {
+        let decided = quorum::change_alias(cx, view, name, |current| {
             if current.bucket.value.is_some() {
                 return None;
             }
-            let at = Stamp::past(self.created, current.bucket.at);
+            let at = Stamp::later_than(self.created, current.bucket.at);
             let row = |(table, key, value)| FullCopyRow { table: Table::into(table), key, value };
-            let rows = self.others(at).into_iter().map(row).collect();
-            Some(quorum::NameChange { alias: self.alias(at), rows })
+            let rows = self.bucket_and_key_rows(at).into_iter().map(row).collect();
+            Some(quorum::NameChange { alias: self.alias_row(at), rows })
         })
         .await?;
-        Ok(match settled.bucket.value {
-            Some(id) if id == self.id => Created::New(id),
-            other => Created::Taken(other),
+        Ok(match decided.bucket.value {
+            Some(id) if id == self.id => CreateOutcome::New(id),
+            other => CreateOutcome::NameTaken(other),
         })
     }
 }
@@ -215,7 +228,7 @@ pub(crate) async fn read_alias(
 mod tests {
     #[test]
     fn larger_clusters_give_buckets_more_shards() {
-        let shards = [0, 1, 8, 9, 30, 100, 500].map(|nodes| super::shards(16, nodes));
+        let shards = [0, 1, 8, 9, 30, 100, 500].map(|nodes| super::initial_shard_count(16, nodes));
         assert_eq!(shards, [16, 16, 16, 32, 64, 256, 256]);
     }
 }

@@ -4,14 +4,14 @@ use std::ops::Range;
 
 use super::seal;
 use crate::{
-    domain::index::{self, Listed},
+    domain::index::{self, ListKind},
     effect::PeerError,
     id::{BucketId, NodeId},
     quorum,
-    store::{Batch, From, Guard, List, Op, Outcome, Table},
+    store::{Batch, Guard, ListQuery, ListStart, Op, Outcome, Table},
     table::{
         self,
-        access::{AliasRow, BucketRow, Lww, hidden_name},
+        access::{AliasRow, BucketRow, Lww, internal_alias},
         ballot::FullCopyRow,
         reshard::KeyBound,
     },
@@ -21,89 +21,91 @@ use crate::{
 };
 
 /// Limits how often a deletion restarts after a concurrent write.
-const ROUNDS: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deletion {
+pub enum DeleteOutcome {
     Done,
-    Gone,
+    NotFound,
     NotEmpty,
     /// Concurrent changes prevented the deletion.
     Contended,
 }
 
 /// Deletes a bucket, if it has no objects.
-pub async fn delete(cx: Cx, view: &View, id: BucketId) -> Result<Deletion, PeerError> {
+pub async fn delete_bucket(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOutcome, PeerError> {
     let view = &view.for_deletion();
-    if !quorum::is_sole_copy(view) {
-        return Box::pin(among_several(cx, view, id)).await;
+    if !quorum::has_single_full_copy(view) {
+        return Box::pin(delete_replicated(cx, view, id)).await;
     }
-    for _ in 0..ROUNDS {
+    for _ in 0..ATTEMPTS_MAX {
         let now = cx.now().wall;
         let (table, key) = (Table::Bucket, id.0.to_vec());
         let Some(value) = quorum::get_local(cx, view, vec![(table, key.clone())]).await?.remove(0)
         else {
-            return Ok(Deletion::Gone);
+            return Ok(DeleteOutcome::NotFound);
         };
         let row: BucketRow = table::decode(table, &value).map_err(PeerError::Store)?;
         if row.deleted {
-            return Ok(Deletion::Gone);
+            return Ok(DeleteOutcome::NotFound);
         }
-        let batch = Batch::new(now, ops(id, &row, now))
-            .guarded(Guard::Unchanged { table, key, value })
-            .guarded(Guard::Empty { bucket: id });
+        let batch = Batch::new(now, deletion_ops(id, &row, now))
+            .with_guard(Guard::Unchanged { table, key, value })
+            .with_guard(Guard::Empty { bucket: id });
         match quorum::write_full_copy(cx, view, batch).await? {
-            Outcome::Applied(_) => return Ok(Deletion::Done),
+            Outcome::Applied(_) => return Ok(DeleteOutcome::Done),
             Outcome::Refused { guard: 0 } => {}
-            Outcome::Refused { .. } => return Ok(Deletion::NotEmpty),
+            Outcome::Refused { .. } => return Ok(DeleteOutcome::NotEmpty),
         }
     }
-    Ok(Deletion::Contended)
+    Ok(DeleteOutcome::Contended)
 }
 
 /// No node counts all objects and versions of a bucket, so listings check that it is empty: one before sealing, so that
 /// a bucket with objects is never sealed, and one after. Consensus on one alias then deletes the bucket. Its other
 /// aliases are released last, so it keeps them all if a writer cancels the deletion.
-async fn among_several(cx: Cx, view: &View, id: BucketId) -> Result<Deletion, PeerError> {
-    for _ in 0..ROUNDS {
-        let read = cx.now().mono;
-        let row: Option<BucketRow> = quorum::confirmed(cx, view, &id.0).await?;
-        let Some(row) = row.filter(|row| !row.deleted) else { return Ok(Deletion::Gone) };
+async fn delete_replicated(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOutcome, PeerError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let read_at = cx.now().mono;
+        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+        let Some(row) = row.filter(|row| !row.deleted) else { return Ok(DeleteOutcome::NotFound) };
         if has_objects(cx, view, id, &row, None).await? {
-            return Ok(Deletion::NotEmpty);
+            return Ok(DeleteOutcome::NotEmpty);
         }
-        let Some((name, set)) = deciding_name(cx, view, id, &row).await? else { continue };
-        let nodes = seal::seal(cx, view, id, &row, &name, set).await?;
+        let Some((name, alias_stamp)) = choose_ballot_alias(cx, view, id, &row).await? else {
+            continue;
+        };
+        let nodes = seal::seal_bucket(cx, view, id, &row, &name, alias_stamp).await?;
         if has_objects(cx, view, id, &row, Some(&nodes)).await? {
             // If this fails, the next writer lifts the seal.
-            drop(seal::lift(cx, view, id, &[]).await);
-            return Ok(Deletion::NotEmpty);
+            drop(seal::lift_seal(cx, view, id, &[]).await);
+            return Ok(DeleteOutcome::NotEmpty);
         }
-        if row.reshard.is_none() && index::may_have_begun(view, read, cx.now().mono) {
+        if row.reshard.is_none() && index::may_reshard_have_begun(view, read_at, cx.now().mono) {
             // Objects may be in shards that have no seal.
-            let now: Option<BucketRow> = quorum::confirmed(cx, view, &id.0).await?;
+            let now: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
             if now.is_some_and(|row| row.reshard.is_some()) {
                 continue;
             }
         }
-        if agree(cx, view, id, &name, &row, set).await? {
+        if delete_by_consensus(cx, view, id, &name, &row, alias_stamp).await? {
             let others = row.aliases.iter().filter(|(other, used)| **other != name && used.value);
             for (other, _) in others {
-                if let Err(error) = quorum::release(cx, view, other, id).await {
+                if let Err(error) = quorum::release_alias(cx, view, other, id).await {
                     // The next user of the alias finds the bucket deleted, and releases it.
                     log::info!("cannot remove the alias {other} of a deleted bucket: {error}");
                 }
             }
-            return Ok(Deletion::Done);
+            return Ok(DeleteOutcome::Done);
         }
         // A writer has lifted the seal, and has probably created an object by now.
     }
-    Ok(Deletion::Contended)
+    Ok(DeleteOutcome::Contended)
 }
 
 /// The alias whose ballot decides the deletion, with its stamp. A bucket without a global alias gets a hidden one.
 /// `None` if another request is changing that alias.
-async fn deciding_name(
+async fn choose_ballot_alias(
     cx: Cx,
     view: &View,
     id: BucketId,
@@ -112,26 +114,26 @@ async fn deciding_name(
     let used = row.aliases.iter().filter(|(_, used)| used.value);
     let names: Vec<String> = used.map(|(name, _)| name.clone()).collect();
     let keys = names.iter().map(|name| (Table::Alias, name.as_bytes().to_vec())).collect();
-    for (name, value) in names.into_iter().zip(quorum::confirm(cx, view, keys).await?) {
+    for (name, value) in names.into_iter().zip(quorum::get_confirmed(cx, view, keys).await?) {
         let Some(value) = value else { continue };
         let alias: AliasRow = table::decode(Table::Alias, &value).map_err(PeerError::Store)?;
         if alias.bucket.value == Some(id) {
             return Ok(Some((name, alias.bucket.at)));
         }
     }
-    let (name, now) = (hidden_name(id), cx.now().wall);
-    let settled = quorum::change(cx, view, &name, |current| {
+    let (name, now) = (internal_alias(id), cx.now().wall);
+    let decided = quorum::change_alias(cx, view, &name, |current| {
         if current.bucket.value == Some(id) {
             return None;
         }
-        let at = Stamp::past(now, current.bucket.at);
+        let at = Stamp::later_than(now, current.bucket.at);
         let mut row = row.clone();
         row.aliases.insert(name.clone(), Lww { at, value: true });
         let rows = vec![FullCopyRow::new(id.0, &row)];
         Some(quorum::NameChange { alias: AliasRow { bucket: Lww { at, value: Some(id) } }, rows })
     })
     .await?;
-    Ok((settled.bucket.value == Some(id)).then_some((name, settled.bucket.at)))
+    Ok((decided.bucket.value == Some(id)).then_some((name, decided.bucket.at)))
 }
 
 /// Whether the bucket has objects or versions, according to read quorums or to the nodes `among`. Rows that moved keys
@@ -143,23 +145,23 @@ async fn has_objects(
     row: &BucketRow,
     among: Option<&[NodeId]>,
 ) -> Result<bool, PeerError> {
-    let list = |shards: Range<u16>, kinds: &[Listed], from| {
+    let list = |shards: Range<u16>, kinds: &[ListKind], from| {
         let shards = shards.flat_map(|shard| kinds.iter().map(move |kind| kind.shard(shard)));
-        List { shards: shards.collect(), from, ..Listed::Objects.page(id, 1) }
+        ListQuery { shards: shards.collect(), from, ..ListKind::Objects.first_page(id, 1) }
     };
-    let (both, old) = ([Listed::Objects, Listed::Versions], 0..row.shards);
+    let (both, old) = ([ListKind::Objects, ListKind::Versions], 0..row.shards);
     let mut lists = match row.reshard.as_ref().map(|reshard| &reshard.copied) {
-        None | Some(KeyBound::Nothing) => vec![list(old, &both, From::Start)],
+        None | Some(KeyBound::Nothing) => vec![list(old, &both, ListStart::Start)],
         Some(KeyBound::Through(last)) => {
-            both.map(|kind| list(old.clone(), &[kind], From::After(last.clone()))).to_vec()
+            both.map(|kind| list(old.clone(), &[kind], ListStart::After(last.clone()))).to_vec()
         }
         Some(KeyBound::All) => Vec::new(),
     };
-    lists.extend(row.reshard.as_ref().map(|new| list(new.new_shards(), &both, From::Start)));
+    lists.extend(row.reshard.as_ref().map(|new| list(new.new_shards(), &both, ListStart::Start)));
     for list in lists {
         let listing = match among {
             Some(nodes) => quorum::list_among(cx, view, list, nodes).await?,
-            None => quorum::list(cx, view, list).await?,
+            None => quorum::list_bucket(cx, view, list).await?,
         };
         if !listing.entries.is_empty() {
             return Ok(true);
@@ -169,39 +171,40 @@ async fn has_objects(
 }
 
 /// Deletes the bucket with its alias, unless the alias has a newer stamp. Returns whether the bucket is deleted.
-async fn agree(
+async fn delete_by_consensus(
     cx: Cx,
     view: &View,
     id: BucketId,
     name: &str,
     row: &BucketRow,
-    set: Stamp,
+    alias_stamp: Stamp,
 ) -> Result<bool, PeerError> {
     let now = cx.now().wall;
-    let settled = quorum::change(cx, view, name, |current| {
-        if current.bucket != (Lww { at: set, value: Some(id) }) {
+    let decided = quorum::change_alias(cx, view, name, |current| {
+        if current.bucket != (Lww { at: alias_stamp, value: Some(id) }) {
             return None;
         }
-        let rows = vec![FullCopyRow::new(id.0, &deleted(row, now))];
-        let alias = AliasRow { bucket: Lww { at: Stamp::past(now, set), value: None } };
+        let rows = vec![FullCopyRow::new(id.0, &to_tombstone(row, now))];
+        let alias =
+            AliasRow { bucket: Lww { at: Stamp::later_than(now, alias_stamp), value: None } };
         Some(quorum::NameChange { alias, rows })
     })
     .await?;
-    Ok(settled.bucket.value != Some(id))
+    Ok(decided.bucket.value != Some(id))
 }
 
 /// The row of the deleted bucket, which supersedes `row`.
-fn deleted(row: &BucketRow, now: Timestamp) -> BucketRow {
+fn to_tombstone(row: &BucketRow, now: Timestamp) -> BucketRow {
     let mut row = BucketRow { deleted: true, ..row.clone() };
     row.aliases.values_mut().for_each(|used| used.set(false, now));
     row
 }
 
-fn ops(id: BucketId, row: &BucketRow, now: Timestamp) -> Vec<Op> {
+fn deletion_ops(id: BucketId, row: &BucketRow, now: Timestamp) -> Vec<Op> {
     let names = row.aliases.iter().filter(|(_, used)| used.value).map(|(name, used)| {
-        let at = Stamp::past(now, used.at);
+        let at = Stamp::later_than(now, used.at);
         let alias = AliasRow { bucket: Lww { at, value: None } };
         Op::merge(name.as_str(), &alias)
     });
-    names.chain([Op::merge(id.0, &deleted(row, now))]).collect()
+    names.chain([Op::merge(id.0, &to_tombstone(row, now))]).collect()
 }

@@ -19,16 +19,16 @@ impl std::fmt::Display for InvalidName {
 /// # Errors
 /// The rule that it breaks.
 pub fn check(name: &str) -> Result<(), InvalidName> {
-    match reason(name) {
+    match find_broken_rule(name) {
         None => Ok(()),
         Some(rule) => Err(InvalidName { name: name.to_owned(), rule }),
     }
 }
 
-const PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
-const SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
+const RESERVED_PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
+const RESERVED_SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
-fn reason(name: &str) -> Option<&'static str> {
+fn find_broken_rule(name: &str) -> Option<&'static str> {
     let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     if !(3..=63).contains(&name.len()) {
         return Some("bucket names must have 3 to 63 characters");
@@ -45,8 +45,8 @@ fn reason(name: &str) -> Option<&'static str> {
     if name.parse::<core::net::Ipv4Addr>().is_ok() {
         return Some("bucket names must not be IP addresses");
     }
-    if PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        || SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+    if RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || RESERVED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
     {
         return Some("this prefix or suffix is reserved");
     }
@@ -58,14 +58,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn good_names_are_taken() {
+    fn valid_bucket_names_are_accepted() {
         for name in ["abc", "a.b.c", "my-bucket", "123", "1.2.3", &"a".repeat(63)] {
             assert!(check(name).is_ok(), "{name}");
         }
     }
 
     #[test]
-    fn bad_names_are_refused() {
+    fn invalid_bucket_names_are_refused() {
         let long = "a".repeat(64);
         let names = [
             "",

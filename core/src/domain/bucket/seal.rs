@@ -5,7 +5,7 @@
 //! that would store them. The deleter then lists the bucket on a write quorum of sealed replicas of each shard. Every
 //! acknowledged write needs one of these replicas. So an object either precedes the seal and is listed, or is refused.
 //!
-//! A seal holds the stamp of the bucket's alias, and lasts until that alias is renewed. Ballots ([`quorum::change`])
+//! A seal holds the stamp of the bucket's alias, and lasts until that alias is renewed. Ballots ([`quorum::change_alias`])
 //! decide both the deletion and the renewal, each only if the alias is unchanged. So a writer that meets a seal neither
 //! waits nor trusts a clock: it lifts the seal, which cancels the deletion, or learns that the bucket is deleted.
 //! A crashed deleter only costs the next writer this extra step.
@@ -16,7 +16,7 @@ use crate::{
     quorum,
     store::{Batch, Op},
     table::{
-        access::{AliasRow, BucketRow, Lww, is_hidden},
+        access::{AliasRow, BucketRow, Lww, is_internal_alias},
         ballot::FullCopyRow,
     },
     task::Cx,
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Seals a bucket under the alias with this stamp. Returns the nodes that have stored the seal.
-pub(super) async fn seal(
+pub(super) async fn seal_bucket(
     cx: Cx,
     view: &View,
     id: BucketId,
@@ -37,10 +37,10 @@ pub(super) async fn seal(
     row.seals.insert(name.to_owned(), at);
     let op = Op::merge(id.0, &row);
     let batch = Batch::new(cx.now().wall, vec![op]);
-    quorum::write_full_copy_at(cx, view, &positions(id, &row), batch).await
+    quorum::write_full_copy_at(cx, view, &shard_positions(id, &row), batch).await
 }
 
-pub(crate) fn positions(id: BucketId, row: &BucketRow) -> Vec<Position> {
+pub(crate) fn shard_positions(id: BucketId, row: &BucketRow) -> Vec<Position> {
     row.all_shards().into_iter().map(|shard| Position::of_shard(id, shard)).collect()
 }
 
@@ -64,13 +64,13 @@ impl From<PeerError> for LiftError {
 ///
 /// # Errors
 /// The bucket is deleted; or too few nodes answer.
-pub(crate) async fn lift(
+pub(crate) async fn lift_seal(
     cx: Cx,
     view: &View,
     id: BucketId,
     positions: &[Position],
 ) -> Result<(), LiftError> {
-    let row: Option<BucketRow> = quorum::confirmed(cx, view, &id.0).await?;
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
     let row = row.ok_or(PeerError::Busy)?;
     let used: Vec<_> = row.aliases.iter().filter(|(_, used)| used.value && !row.deleted).collect();
     if used.is_empty() && !row.deleted {
@@ -79,14 +79,14 @@ pub(crate) async fn lift(
     }
     let mut renewed = BucketRow { aliases: Default::default(), ..row.clone() };
     for (name, used) in used {
-        let settled = set_again(cx, view, id, &row, name, used).await?;
-        if settled.bucket.value == Some(id) {
-            let at = settled.bucket.at;
+        let decided = renew_alias(cx, view, id, &row, name, used).await?;
+        if decided.bucket.value == Some(id) {
+            let at = decided.bucket.at;
             renewed.aliases.insert(name.clone(), Lww { at, value: true });
         }
     }
     if renewed.aliases.is_empty() {
-        let mut names = row.aliases.keys().filter(|name| !is_hidden(name));
+        let mut names = row.aliases.keys().filter(|name| !is_internal_alias(name));
         return Err(LiftError::Deleted { name: names.next().cloned().unwrap_or_default() });
     }
     // A majority of all nodes has the renewal, but the replicas that refused the write may not.
@@ -97,7 +97,7 @@ pub(crate) async fn lift(
 }
 
 /// Gives an alias a later stamp if it still points to this bucket.
-async fn set_again(
+async fn renew_alias(
     cx: Cx,
     view: &View,
     id: BucketId,
@@ -107,11 +107,11 @@ async fn set_again(
 ) -> Result<AliasRow, PeerError> {
     let now = cx.now().wall;
     let seen = row.seals.get(name).copied().unwrap_or(Stamp(0)).max(used.at);
-    quorum::change(cx, view, name, |current| {
+    quorum::change_alias(cx, view, name, |current| {
         if current.bucket.value != Some(id) {
             return None;
         }
-        let at = Stamp::past(now, seen.max(current.bucket.at));
+        let at = Stamp::later_than(now, seen.max(current.bucket.at));
         let mut row = row.clone();
         row.aliases.insert(name.to_owned(), Lww { at, value: true });
         let rows = vec![FullCopyRow::new(id.0, &row)];

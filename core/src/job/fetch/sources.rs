@@ -13,19 +13,19 @@ use crate::{
     view::{LOCAL_RTT, View},
 };
 
-pub(super) enum Unavailable {
-    CutOff,
+pub(super) enum FetchError {
+    NoPeerReachable,
     /// A node has too much to send already.
     Busy,
     /// Contains the error of each node.
-    Nowhere(String),
+    AllFailed(String),
 }
 
 fn describe_failure(node: NodeId, error: &PeerError) -> String {
     format!("{node:?}: {error}")
 }
 
-/// The holders of a block that were unreachable, according to the text of [`Unavailable::Nowhere`].
+/// The holders of a block that were unreachable, according to the text of [`FetchError::AllFailed`].
 pub(super) fn list_unreached(view: &View, block: Hash, reason: &str) -> Vec<NodeId> {
     let mut holders = view.ring.holders(Position::of_block(block));
     holders.retain(|node| reason.contains(&describe_failure(*node, &PeerError::Unreachable)));
@@ -33,9 +33,9 @@ pub(super) fn list_unreached(view: &View, block: Hash, reason: &str) -> Vec<Node
 }
 
 /// The loads that are under way, by peer.
-pub(super) struct Sources(BTreeMap<NodeId, AtomicUsize>);
+pub(super) struct BlockSources(BTreeMap<NodeId, AtomicUsize>);
 
-impl Sources {
+impl BlockSources {
     pub(super) fn new(view: &View) -> Self {
         Self(view.peers.keys().map(|node| (*node, AtomicUsize::new(0))).collect())
     }
@@ -48,7 +48,7 @@ impl Sources {
         view: &View,
         block: Hash,
         writer: Option<NodeId>,
-    ) -> Result<Payload, Unavailable> {
+    ) -> Result<Payload, FetchError> {
         let mut errors = Vec::new();
         for node in self.rank_nodes(view, Position::of_block(block), writer) {
             match self.load_from(cx, view, node, block, writer.is_some()).await {
@@ -57,17 +57,17 @@ impl Sources {
             }
         }
         if errors.is_empty() {
-            return Err(Unavailable::Nowhere("no other node stores it".to_owned()));
+            return Err(FetchError::AllFailed("no other node stores it".to_owned()));
         }
         if errors.iter().all(|(_, error)| *error == PeerError::Unreachable) {
-            return Err(Unavailable::CutOff);
+            return Err(FetchError::NoPeerReachable);
         }
         if errors.iter().any(|(_, error)| *error == PeerError::Busy) {
-            return Err(Unavailable::Busy);
+            return Err(FetchError::Busy);
         }
         let reasons: Vec<_> =
             errors.iter().map(|(node, error)| describe_failure(*node, error)).collect();
-        Err(Unavailable::Nowhere(reasons.join(", ")))
+        Err(FetchError::AllFailed(reasons.join(", ")))
     }
 
     /// Holders in the same network come first, because that costs no uplink, and the writer last. Of the others, those
@@ -79,7 +79,7 @@ impl Sources {
         let holders = view.ring.replicas(position).nodes.len();
         nodes[..holders].sort_by_key(|node| {
             let is_local = view.peers.get(node).is_some_and(|peer| {
-                peer.slow.incoming.is_none() && peer.rtt.is_some_and(|rtt| rtt < LOCAL_RTT)
+                peer.slow_rates.incoming.is_none() && peer.rtt.is_some_and(|rtt| rtt < LOCAL_RTT)
             });
             (!is_local, Some(*node) == writer, self.0.get(node).map(|loads| loads.load(Relaxed)))
         });

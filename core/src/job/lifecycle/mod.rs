@@ -2,7 +2,7 @@
 //!
 //! A pass begins after midnight UTC. It reads every index shard of the buckets with rules once, on one of the shard's
 //! holders: the first that is up, in an order that changes each day. So a row that one holder lacks is found on another
-//! day. If two holders read a shard, no harm is done: see [`remove`].
+//! day. If two holders read a shard, no harm is done: see [`remove_if_due`].
 
 mod remove;
 mod walk;
@@ -11,52 +11,55 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use self::walk::Walk;
-use super::{NO_AGREED_TIME, PAGE, Page, Verdict, commit_local, pace::Slice, scan_local};
+use self::walk::VersionWalk;
+use super::{
+    JobOutcome, NO_AGREED_TIME, PAGE_ROWS, RowPage, commit_local, pace::TimeSlice, scan_local,
+};
 use crate::{
     domain::{
         data::Target,
-        lifecycle::{DAY, Item, Kind, due, next_key},
-        notification::Occasion,
+        lifecycle::{DAY_MILLIS, ItemKind, LifecycleItem, find_due_rule, next_key},
+        notification::EventContext,
     },
     effect::PeerError,
     flow::Window,
     id::{BucketId, NodeId, Position, RequestId},
-    node::pace::Work,
+    node::pace::WorkKind,
     quorum,
     store::{Op, StoreError, Table, is_damaged},
     table::{
-        self, access::BucketRow, event::Cause, key, lifecycle::LifecycleRule, object::ObjectRow,
+        self, access::BucketRow, event::EventSource, key, lifecycle::LifecycleRule,
+        object::ObjectRow,
     },
     task::Cx,
     time::Timestamp,
     view::View,
 };
 
-/// The key of the [`Progress`] row in [`Table::Meta`].
-pub(super) const KEY: &[u8] = b"lifecycle";
+/// The key of the [`LifecycleProgress`] row in [`Table::Meta`].
+pub(super) const PROGRESS_KEY: &[u8] = b"lifecycle";
 
 /// Small, because some bucket rows have long settings.
-const BUCKETS: usize = 16;
+const BUCKETS_PER_READ: usize = 16;
 
 /// Each removal takes several round trips.
-const WINDOW: usize = 8;
+const CONCURRENT_REMOVALS: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Progress {
+struct LifecycleProgress {
     /// The day on which the last pass has begun, since the epoch.
     #[serde(rename = "d")]
     day: u64,
     /// Where the pass continues; `None` once it is complete.
     #[serde(rename = "n")]
-    next: Option<Place>,
+    next: Option<LifecycleCursor>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Place {
+struct LifecycleCursor {
     #[serde(rename = "b")]
     bucket: BucketId,
-    /// With [`Position::VERSIONS`] for the versions of the shard, which follow its objects.
+    /// With [`Position::VERSIONS_FLAG`] for the versions of the shard, which follow its objects.
     #[serde(rename = "s")]
     shard: u16,
     /// The first row key to read, without the shard's prefix.
@@ -64,30 +67,31 @@ struct Place {
     from: Vec<u8>,
 }
 
-impl Place {
+impl LifecycleCursor {
     fn next_bucket(&self) -> Option<Self> {
         let bucket = u128::from_be_bytes(self.bucket.0).checked_add(1)?;
         Some(Self { bucket: BucketId(bucket.to_be_bytes()), ..Self::default() })
     }
 
     fn next_shard(&self) -> Self {
-        let objects = self.shard & !Position::VERSIONS;
-        let shard = if objects == self.shard { objects | Position::VERSIONS } else { objects + 1 };
+        let objects = self.shard & !Position::VERSIONS_FLAG;
+        let shard =
+            if objects == self.shard { objects | Position::VERSIONS_FLAG } else { objects + 1 };
         Self { shard, from: Vec::new(), ..*self }
     }
 }
 
 /// Continues the pass of this day, if it is not complete.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let Some(now) = view.agreed_time(cx.now()) else {
-        return Ok(Verdict::Stalled(NO_AGREED_TIME));
+        return Ok(JobOutcome::Stalled(NO_AGREED_TIME));
     };
-    let before = load(cx, view).await?;
-    let today = now.0 / DAY;
-    let (progress, walk) = (before.clone(), Walk::default());
-    let mut pass = Pass { cx, view, now, progress, walk, removed: 0, skipped: 0 };
+    let before = load_progress(cx, view).await?;
+    let today = now.0 / DAY_MILLIS;
+    let (progress, walk) = (before.clone(), VersionWalk::default());
+    let mut pass = LifecyclePass { cx, view, now, progress, walk, removed: 0, skipped: 0 };
     if before.next.is_none() && before.day != today {
-        pass.progress = Progress { day: today, next: Some(Place::default()) };
+        pass.progress = LifecycleProgress { day: today, next: Some(LifecycleCursor::default()) };
     }
     let mut verdict = pass.run().await;
     if pass.removed > 0 {
@@ -98,18 +102,21 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         log::warn!(
             "lifecycle: skipped {skipped} index shards until tomorrow: too few nodes answer"
         );
-        verdict = verdict.map(|verdict| verdict.and(Verdict::Failed));
+        verdict = verdict.map(|verdict| verdict.and(JobOutcome::Failed));
     }
     if pass.progress != before {
-        let (key, value) = (KEY.to_vec(), table::encode(&pass.progress));
+        let (key, value) = (PROGRESS_KEY.to_vec(), table::encode(&pass.progress));
         let op = Op::Merge { table: Table::Meta, key, value, inline: None };
         commit_local(cx, view, vec![op]).await?;
     }
     verdict
 }
 
-async fn load(cx: Cx, view: &View) -> Result<Progress, PeerError> {
-    let row = quorum::get_local(cx, view, vec![(Table::Meta, KEY.to_vec())]).await?.pop().flatten();
+async fn load_progress(cx: Cx, view: &View) -> Result<LifecycleProgress, PeerError> {
+    let row = quorum::get_local(cx, view, vec![(Table::Meta, PROGRESS_KEY.to_vec())])
+        .await?
+        .pop()
+        .flatten();
     // A damaged row costs one more pass.
     let row = row.filter(|row| !is_damaged(Table::Meta, row));
     let progress = row.map(|row| table::decode(Table::Meta, &row)).transpose();
@@ -122,42 +129,45 @@ pub(super) async fn confirm_rules(
     view: &View,
     bucket: BucketId,
 ) -> Result<Vec<LifecycleRule>, PeerError> {
-    let row = quorum::confirmed::<BucketRow>(cx, view, &bucket.0).await?;
+    let row = quorum::get_confirmed_row::<BucketRow>(cx, view, &bucket.0).await?;
     Ok(row.map(|row| row.lifecycle.value).unwrap_or_default())
 }
 
-struct Pass<'a> {
+struct LifecyclePass<'a> {
     cx: Cx,
     view: &'a View,
     /// The [agreed time](View::agreed_time) at the start of the run. It decides what is due.
     now: Timestamp,
-    progress: Progress,
+    progress: LifecycleProgress,
     /// The versions read last.
-    walk: Walk,
+    walk: VersionWalk,
     removed: u64,
     /// The number of shards that were not read to their end.
     skipped: u64,
 }
 
-impl Pass<'_> {
-    async fn run(&mut self) -> Result<Verdict, PeerError> {
-        let slice = Slice::begin(self.cx, self.view);
+impl LifecyclePass<'_> {
+    async fn run(&mut self) -> Result<JobOutcome, PeerError> {
+        let slice = TimeSlice::begin(self.cx, self.view);
         let start = self.progress.next.clone();
         while let Some(place) = self.progress.next.clone() {
             if place.from.is_empty() {
-                self.walk = Walk::default();
+                self.walk = VersionWalk::default();
             }
             if slice.is_over(self.cx) {
                 // The next run reads the last object's versions again from the newest on. If this run began there, it
                 // finishes the object: no later run would get further.
-                let resumed = Some(Place { from: self.walk.resume(place.from.clone()), ..place });
+                let resumed = Some(LifecycleCursor {
+                    from: self.walk.resume_key(place.from.clone()),
+                    ..place
+                });
                 if resumed != start {
                     self.progress.next = resumed;
-                    return Ok(Verdict::Paused);
+                    return Ok(JobOutcome::Paused);
                 }
             }
             let began = self.cx.now().mono;
-            if let Err(error) = self.step(place.clone()).await {
+            if let Err(error) = self.process_page(place.clone()).await {
                 let is_ours =
                     matches!(error, PeerError::Store(StoreError::Engine(_) | StoreError::Closed));
                 if is_ours || self.progress.next == Some(place) {
@@ -166,64 +176,72 @@ impl Pass<'_> {
                 self.skipped += 1;
                 log::debug!("lifecycle: skipping an index shard: {error}");
             }
-            slice.rest(self.cx, Work::Upkeep, began).await;
+            slice.rest(self.cx, WorkKind::Maintenance, began).await;
         }
-        Ok(Verdict::Done)
+        Ok(JobOutcome::Done)
     }
 
     /// Also sets the place of the next page. Reads the bucket again for each page, so that a changed rule applies
     /// from then on.
-    async fn step(&mut self, place: Place) -> Result<(), PeerError> {
+    async fn process_page(&mut self, place: LifecycleCursor) -> Result<(), PeerError> {
         let from = place.bucket.0.to_vec();
-        let buckets = scan_local(self.cx, self.view, Table::Bucket, from, None, BUCKETS).await?;
-        let Some(bucket) = Bucket::first(&buckets) else {
+        let buckets =
+            scan_local(self.cx, self.view, Table::Bucket, from, None, BUCKETS_PER_READ).await?;
+        let Some(bucket) = LifecycleBucket::find_first(&buckets) else {
             let last = buckets.rows.last().and_then(|(key, _)| BucketId::from_slice(key));
             let last = last.filter(|_| buckets.next.is_some());
-            self.progress.next = last.and_then(|bucket| Place { bucket, ..place }.next_bucket());
+            self.progress.next =
+                last.and_then(|bucket| LifecycleCursor { bucket, ..place }.next_bucket());
             return Ok(());
         };
-        let Bucket { id, row, .. } = &bucket;
+        let LifecycleBucket { id, row, .. } = &bucket;
         let id = *id;
-        let place =
-            if id == place.bucket { place } else { Place { bucket: id, ..Place::default() } };
-        let number = place.shard & !Position::VERSIONS;
+        let place = if id == place.bucket {
+            place
+        } else {
+            LifecycleCursor { bucket: id, ..LifecycleCursor::default() }
+        };
+        let number = place.shard & !Position::VERSIONS_FLAG;
         let Some(shard) = row.all_shards().into_iter().find(|shard| *shard >= number) else {
             self.progress.next = place.next_bucket();
             return Ok(());
         };
-        let place =
-            if shard == number { place } else { Place { shard, from: Vec::new(), ..place } };
+        let place = if shard == number {
+            place
+        } else {
+            LifecycleCursor { shard, from: Vec::new(), ..place }
+        };
         if place.from.is_empty() {
-            self.walk = Walk::default();
+            self.walk = VersionWalk::default();
         }
         // If too few replicas answer, the rest of the shard waits for the next pass.
         self.progress.next = Some(place.next_shard());
         let next = next_key(&row.lifecycle.value, &place.from);
-        let is_ours = self.is_ours(Position::of_shard(id, place.shard));
+        let is_ours = self.is_responsible(Position::of_shard(id, place.shard));
         let page = match next.filter(|_| is_ours) {
             Some(from) => {
                 let prefix = key::shard_prefix(id, place.shard);
                 let (from, until) = ([&prefix[..], &from].concat(), key::after_prefix(&prefix));
-                scan_local(self.cx, self.view, Table::Object, from, until, PAGE).await?
+                scan_local(self.cx, self.view, Table::Object, from, until, PAGE_ROWS).await?
             }
-            None => Page { rows: Vec::new(), next: None },
+            None => RowPage { rows: Vec::new(), next: None },
         };
-        let mut bucket = bucket.reported(self.cx, self.view);
+        let mut bucket = bucket.with_event_cause(self.cx, self.view);
         let is_last = page.next.is_none();
-        let found = self.due(&bucket, page.rows, is_last)?;
-        if !found.is_empty() {
+        let candidates = self.collect_due(&bucket, page.rows, is_last)?;
+        if !candidates.is_empty() {
             bucket.row.lifecycle.value = confirm_rules(self.cx, self.view, id).await?;
-            self.remove(&bucket, &found).await?;
+            self.remove_all(&bucket, &candidates).await?;
         }
         if let Some(next) = page.next {
             let from = next[key::SHARD_PREFIX_LEN..].to_vec();
-            self.progress.next = Some(Place { from, ..place });
+            self.progress.next = Some(LifecycleCursor { from, ..place });
         }
         Ok(())
     }
 
     /// Whether this node reads the shard at this position.
-    fn is_ours(&self, position: Position) -> bool {
+    fn is_responsible(&self, position: Position) -> bool {
         let mut holders = self.view.ring.replicas(position).nodes.to_vec();
         holders.sort_unstable();
         let first = self.progress.day % (holders.len().max(1) as u64);
@@ -235,13 +253,13 @@ impl Pass<'_> {
     }
 
     /// The versions among these rows that are due, according to this node's rules.
-    fn due(
+    fn collect_due(
         &mut self,
-        bucket: &Bucket,
+        bucket: &LifecycleBucket,
         rows: Vec<(Vec<u8>, Vec<u8>)>,
         is_last: bool,
-    ) -> Result<Vec<Found>, PeerError> {
-        let mut found = Vec::new();
+    ) -> Result<Vec<Candidate>, PeerError> {
+        let mut candidates = Vec::new();
         for (row_key, value) in rows {
             // The repair of tables replaces damaged rows.
             if is_damaged(Table::Object, &value) {
@@ -249,28 +267,32 @@ impl Pass<'_> {
             }
             let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
             if key::is_version(&row_key) {
-                self.walk.add(row_key, row, &mut found);
+                self.walk.add(row_key, row, &mut candidates);
             } else if row.content.meta().is_some() {
-                let since = row.written();
-                found.push(Found { row_key, row, kind: Kind::Current, since });
+                let since = row.last_modified();
+                candidates.push(Candidate { row_key, row, kind: ItemKind::Current, since });
             }
         }
         if is_last {
-            self.walk.finish(&mut found);
+            self.walk.finish(&mut candidates);
         }
-        let is_home = |(shard, key): (u16, Vec<u8>)| bucket.row.is_home(shard, &key);
-        found.retain(|found| {
-            bucket.is_due(found, self.now)
-                && key::located(Table::Object, &found.row_key).is_some_and(is_home)
+        let is_home = |(shard, key): (u16, Vec<u8>)| bucket.row.is_active_shard(shard, &key);
+        candidates.retain(|candidates| {
+            bucket.is_due(candidates, self.now)
+                && key::parse_shard_and_key(Table::Object, &candidates.row_key).is_some_and(is_home)
         });
-        Ok(found)
+        Ok(candidates)
     }
 
-    async fn remove(&mut self, bucket: &Bucket, found: &[Found]) -> Result<(), PeerError> {
-        for some in found.chunks(WINDOW) {
-            let mut window = Window::new(WINDOW);
-            some.iter().for_each(|found| {
-                window.push(remove::remove(self.cx, self.view, bucket, found, self.now));
+    async fn remove_all(
+        &mut self,
+        bucket: &LifecycleBucket,
+        found: &[Candidate],
+    ) -> Result<(), PeerError> {
+        for chunk in found.chunks(CONCURRENT_REMOVALS) {
+            let mut window = Window::new(CONCURRENT_REMOVALS);
+            chunk.iter().for_each(|found| {
+                window.push(remove::remove_if_due(self.cx, self.view, bucket, found, self.now));
             });
             while let Some(ended) = window.next().await {
                 match ended {
@@ -288,16 +310,16 @@ impl Pass<'_> {
 }
 
 /// A bucket with lifecycle rules.
-struct Bucket {
+struct LifecycleBucket {
     id: BucketId,
     row: BucketRow,
     /// The cause for the events of removals, if the bucket has notification rules.
-    occasion: Option<Arc<Occasion>>,
+    occasion: Option<Arc<EventContext>>,
 }
 
-impl Bucket {
+impl LifecycleBucket {
     /// The first bucket of a page that has an enabled rule.
-    fn first(page: &Page) -> Option<Self> {
+    fn find_first(page: &RowPage) -> Option<Self> {
         page.rows.iter().find_map(|(key, value)| {
             // The repair of tables replaces damaged rows.
             let row: BucketRow = table::decode(Table::Bucket, value).ok()?;
@@ -306,49 +328,57 @@ impl Bucket {
         })
     }
 
-    fn reported(self, cx: Cx, view: &View) -> Self {
+    fn with_event_cause(self, cx: Cx, view: &View) -> Self {
         let rules = &self.row.notifications.value;
         let occasion = (!rules.is_empty()).then(|| {
-            let name = self.row.names().next().map_or_else(|| self.id.to_string(), str::to_owned);
+            let name =
+                self.row.global_aliases().next().map_or_else(|| self.id.to_string(), str::to_owned);
             // Only the event gets a request ID. If the task had one, it would count as a client's request.
             let request = RequestId(cx.random()).to_text();
-            let cause = Cause { request, node: view.node, sender: None, address: None };
-            let (created, removed) = ("", "s3:LifecycleExpiration");
-            Arc::new(Occasion { rules: rules.clone(), bucket: name, created, removed, cause })
+            let cause = EventSource { request, node: view.node, sender: None, address: None };
+            let (created_event, removed_prefix) = ("", "s3:LifecycleExpiration");
+            Arc::new(EventContext {
+                rules: rules.clone(),
+                bucket: name,
+                created_event,
+                removed_prefix,
+                cause,
+            })
         });
         Self { occasion, ..self }
     }
 
     fn target(&self, key: &[u8]) -> Target {
-        Target::by_rules(self.id, &self.row, key).on(self.occasion.as_ref())
+        Target::with_bucket_rules(self.id, &self.row, key).with_events(self.occasion.as_ref())
     }
 
-    fn is_due(&self, found: &Found, now: Timestamp) -> bool {
-        let Found { row_key, row, kind, since } = found;
+    fn is_due(&self, found: &Candidate, now: Timestamp) -> bool {
+        let Candidate { row_key, row, kind, since } = found;
         // A current version only gets a delete marker, which its lock allows.
-        if *kind != Kind::Current && row.lock.is_some_and(|lock| lock.forbids_deletion(now, false))
+        if *kind != ItemKind::Current
+            && row.lock.is_some_and(|lock| lock.forbids_deletion(now, false))
         {
             return false;
         }
-        let current = key::current(row_key).filter(|_| key::is_version(row_key));
+        let current = key::current_of_version(row_key).filter(|_| key::is_version(row_key));
         let meta = row.content.meta();
-        let item = Item {
+        let item = LifecycleItem {
             kind: *kind,
-            key: key::object_key(current.as_ref().unwrap_or(row_key)),
+            key: key::parse_object_key(current.as_ref().unwrap_or(row_key)),
             size: meta.map(|meta| meta.size),
             tags: meta.map(|_| &row.marks.tags.value),
             since: *since,
         };
-        due(&self.row.lifecycle.value, &item).is_some_and(|due| due.at <= now)
+        find_due_rule(&self.row.lifecycle.value, &item).is_some_and(|due| due.at <= now)
     }
 }
 
 /// A version that a rule may remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Found {
+struct Candidate {
     row_key: Vec<u8>,
     row: ObjectRow,
-    kind: Kind,
-    /// See [`Item::since`].
+    kind: ItemKind,
+    /// See [`LifecycleItem::since`].
     since: Timestamp,
 }

@@ -5,57 +5,65 @@ use super::{Repair, RepairRow, launch, rows};
 use crate::{
     effect::PeerError,
     id::{BucketId, Position},
-    job::{commit_local, damaged, scan_local},
+    job::{commit_local, malformed_key, scan_local},
     quorum,
     store::{
         Op, Read, Table,
-        recount::{Recount, Recounted},
+        recount::{Recount, RecountResult},
     },
     table::{self, access::BucketRow},
     task::Cx,
     view::View,
 };
 
-const BLOCKS: usize = 64;
+const BLOCKS_PER_RECOUNT: usize = 64;
 
 /// Large, because most positions are empty.
-const POSITIONS: u16 = 256;
+const POSITIONS_PER_STEP: u16 = 256;
 
 /// Recounts the next bucket. After the last bucket, recounts the next blocks.
-pub(super) async fn counters(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
+pub(super) async fn repair_counters(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
     if row.pass == 0 {
         let from = row.after.clone();
         let page = scan_local(cx, view, Table::Bucket, from, None, 1).await?;
         if let Some((row_key, value)) = page.rows.first() {
             let bucket = BucketId::from_slice(row_key);
-            let bucket = bucket.ok_or_else(|| damaged(Table::Bucket, row_key))?;
+            let bucket = bucket.ok_or_else(|| malformed_key(Table::Bucket, row_key))?;
             let stored = table::decode::<BucketRow>(Table::Bucket, value);
             let shards = stored.map_err(PeerError::Store)?.all_shards();
             let shards = shards.last().map_or(0, |last| last + 1);
-            correct(cx, view, row, Recount::Bucket { bucket, shards }).await?;
+            recount_and_correct(cx, view, row, Recount::Bucket { bucket, shards }).await?;
         }
-        if !row.go_on(page.next) {
+        if !row.advance_to(page.next) {
             row.pass = 1;
         }
         return Ok(true);
     }
-    let question = Recount::Blocks { from: row.after.clone(), limit: BLOCKS };
-    let next = correct(cx, view, row, question).await?.next;
-    Ok(row.go_on(next))
+    let question = Recount::Blocks { from: row.after.clone(), limit: BLOCKS_PER_RECOUNT };
+    let next = recount_and_correct(cx, view, row, question).await?.next;
+    Ok(row.advance_to(next))
 }
 
 /// Verifies the next rows. After the last, recomputes the fingerprints of the next positions, for the comparisons of
 /// the next sync.
-pub(super) async fn tables(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
-    if rows::verify(cx, view, row).await? {
+pub(super) async fn repair_tables(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
+    if rows::verify_page(cx, view, row).await? {
         return Ok(true);
     }
     let first = row.after.first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes));
-    let last = first.saturating_add(POSITIONS - 1);
+    let last = first.saturating_add(POSITIONS_PER_STEP - 1);
     for at in first..=last {
-        correct(cx, view, row, Recount::Position(Position(at))).await?;
+        recount_and_correct(cx, view, row, Recount::Position(Position(at))).await?;
     }
-    let more = row.go_on(last.checked_add(1).map(|next| next.to_be_bytes().to_vec()));
+    let more = row.advance_to(last.checked_add(1).map(|next| next.to_be_bytes().to_vec()));
     if !more && row.repaired > 0 {
         // The replacement of a damaged row may count for more or less than the original did.
         launch(cx, view, Repair::Counters).await?;
@@ -63,12 +71,12 @@ pub(super) async fn tables(cx: Cx, view: &View, row: &mut RepairRow) -> Result<b
     Ok(more)
 }
 
-async fn correct(
+async fn recount_and_correct(
     cx: Cx,
     view: &View,
     row: &mut RepairRow,
     question: Recount,
-) -> Result<Recounted, PeerError> {
+) -> Result<RecountResult, PeerError> {
     let answer = quorum::read_local(cx, view, Read::Recount(question)).await?;
     let recounted = answer.into_recounted();
     row.checked += recounted.counts;

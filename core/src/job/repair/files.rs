@@ -1,11 +1,11 @@
 //! Repairs of block files: missing ones, and those in the wrong directory.
 
-use super::{super::PAGE, Repair, RepairRow, launch};
+use super::{super::PAGE_ROWS, Repair, RepairRow, launch};
 use crate::{
-    block::chore::{Chore, ChoreReport},
+    block::chore::{BlockChore, ChoreReport},
     effect::PeerError,
     id::Hash,
-    job::{commit_local, damaged, is_needed, scan_local},
+    job::{commit_local, is_referenced, malformed_key, scan_local},
     quorum,
     store::{Op, Table},
     table::{self, block::BlockCountRow, key, queue::QueueItem},
@@ -13,50 +13,55 @@ use crate::{
     view::View,
 };
 
-/// Blocks per [`sample`]. If one of 12 data directories is lost, a sample misses it once in 16 times.
-const SAMPLE: usize = 32;
+/// Blocks per [`check_sample`]. If one of 12 data directories is lost, a sample misses it once in 16 times.
+const SAMPLE_SIZE: usize = 32;
 
 /// Files that are moved between two rests. Each is read and written as a whole.
-const MOVES: usize = 16;
+const MOVES_PER_STEP: usize = 16;
 
 /// Failed moves that a rebalance logs as errors.
 const ERRORS_LOGGED: u64 = 10;
 
 /// Checks that the next referenced blocks have files, and queues missing blocks to be fetched.
-pub(super) async fn look_for(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
+pub(super) async fn queue_missing(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
     let from = row.after.clone();
-    let page = scan_local(cx, view, Table::BlockCount, from, None, PAGE).await?;
-    let blocks = referred_to(page.rows)?;
+    let page = scan_local(cx, view, Table::BlockCount, from, None, PAGE_ROWS).await?;
+    let blocks = list_referenced(page.rows)?;
     row.checked += blocks.len() as u64;
     let due = cx.now().wall;
-    let missing = without_file(cx, view, blocks).await?.into_iter();
+    let missing = list_missing(cx, view, blocks).await?.into_iter();
     let ops = missing.map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block } });
     let ops: Vec<Op> = ops.collect();
     row.repaired += ops.len() as u64;
     if !ops.is_empty() {
         commit_local(cx, view, ops).await?;
     }
-    Ok(row.go_on(page.next))
+    Ok(row.advance_to(page.next))
 }
 
 /// Checks that a few random blocks have files. If one is missing and not queued to be fetched, launches
 /// [`Repair::Blocks`]. A reference without a file is never normal and rarely alone: a data directory is new, emptied,
 /// or on a dead disk.
-pub(in crate::job) async fn sample(cx: Cx, view: &View) -> Result<(), PeerError> {
+pub(in crate::job) async fn check_sample(cx: Cx, view: &View) -> Result<(), PeerError> {
     let from = cx.random::<32>().to_vec();
-    let mut rows = scan_local(cx, view, Table::BlockCount, from.clone(), None, SAMPLE).await?.rows;
-    if rows.len() < SAMPLE {
+    let mut rows =
+        scan_local(cx, view, Table::BlockCount, from.clone(), None, SAMPLE_SIZE).await?.rows;
+    if rows.len() < SAMPLE_SIZE {
         // Continue from the first hash, so that a small store is checked completely.
-        let left = SAMPLE - rows.len();
+        let left = SAMPLE_SIZE - rows.len();
         let first = scan_local(cx, view, Table::BlockCount, Vec::new(), Some(from), left).await?;
         rows.extend(first.rows);
     }
-    for block in without_file(cx, view, referred_to(rows)?).await? {
+    for block in list_missing(cx, view, list_referenced(rows)?).await? {
         let tables = [Table::Fetch, Table::BlockError];
         let keys = tables.map(|table| (table, key::block_count(block))).to_vec();
         let queued = quorum::get_local(cx, view, keys).await?.iter().any(Option::is_some);
         // The block may have been dropped and deleted since the rows were read.
-        if !queued && is_needed(cx, view, block).await? {
+        if !queued && is_referenced(cx, view, block).await? {
             if launch(cx, view, Repair::Blocks).await? {
                 log::error!(
                     "block {block} is in use but has no file. Check for a new data directory or a failed disk. Checking all blocks now and fetching missing ones from other nodes"
@@ -69,24 +74,24 @@ pub(in crate::job) async fn sample(cx: Cx, view: &View) -> Result<(), PeerError>
 }
 
 /// The blocks with references among these rows of [`Table::BlockCount`].
-fn referred_to(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<Vec<Hash>, PeerError> {
+fn list_referenced(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<Vec<Hash>, PeerError> {
     let mut blocks = Vec::new();
     for (row_key, value) in rows {
         let count = table::decode::<BlockCountRow>(Table::BlockCount, &value);
         if count.map_err(PeerError::Store)?.refs > 0 {
             let block = Hash::from_slice(&row_key);
-            blocks.push(block.ok_or_else(|| damaged(Table::BlockCount, &row_key))?);
+            blocks.push(block.ok_or_else(|| malformed_key(Table::BlockCount, &row_key))?);
         }
     }
     Ok(blocks)
 }
 
 /// The blocks without a file on this node. If a disk fails, returns all blocks: a fetch reads the local file first.
-async fn without_file(cx: Cx, view: &View, blocks: Vec<Hash>) -> Result<Vec<Hash>, PeerError> {
+async fn list_missing(cx: Cx, view: &View, blocks: Vec<Hash>) -> Result<Vec<Hash>, PeerError> {
     if blocks.is_empty() {
         return Ok(blocks);
     }
-    let held = match cx.holds(view.node, blocks.clone()).await {
+    let held = match cx.has_blocks(view.node, blocks.clone()).await {
         Ok(held) => held,
         Err(PeerError::Disk(reason)) => {
             log::error!("{reason}");
@@ -98,9 +103,9 @@ async fn without_file(cx: Cx, view: &View, blocks: Vec<Hash>) -> Result<Vec<Hash
 }
 
 /// Moves the next files to the directories where they belong.
-pub(super) async fn rebalance(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerError> {
+pub(super) async fn rebalance_page(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerError> {
     let after = Hash::from_slice(&row.after);
-    let files = match cx.chore(Chore::List { after, limit: MOVES }).await? {
+    let files = match cx.run_chore(BlockChore::List { after, limit: MOVES_PER_STEP }).await? {
         ChoreReport::Files(files) => files,
         other @ (ChoreReport::Checked(_) | ChoreReport::Orphan(_) | ChoreReport::Moved(_)) => {
             panic!("the block store answered List with {other:?}")
@@ -108,7 +113,7 @@ pub(super) async fn rebalance(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerE
     };
     for file in &files {
         row.checked += 1;
-        match cx.chore(Chore::Rebalance(*file)).await {
+        match cx.run_chore(BlockChore::Rebalance(*file)).await {
             Ok(ChoreReport::Moved(moved)) => row.repaired += u64::from(moved),
             Ok(
                 other @ (ChoreReport::Checked(_) | ChoreReport::Orphan(_) | ChoreReport::Files(_)),
@@ -123,5 +128,5 @@ pub(super) async fn rebalance(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerE
             }
         }
     }
-    Ok(row.go_on(files.last().map(|last| last.0.to_vec())))
+    Ok(row.advance_to(files.last().map(|last| last.0.to_vec())))
 }

@@ -13,19 +13,20 @@ mod rows;
 
 use std::time::Duration;
 
-pub(super) use files::sample;
-pub(super) use rows::{known_damage, name, report_lost};
+pub(super) use files::check_sample;
+pub(super) use rows::{describe_row, read_damage_count, report_lost};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    NO_AGREED_TIME, Verdict, commit_local, keys, pace::Slice, read_meta, remove, set_meta,
+    JobOutcome, NO_AGREED_TIME, commit_local, keys, pace::TimeSlice, read_meta, remove_op,
+    set_meta_op,
 };
 use crate::{
     effect::PeerError,
     id::Position,
-    node::pace::Work,
+    node::pace::WorkKind,
     quorum,
-    store::{Batch, DAMAGED_KEY, Guard, Op, Outcome, Read, Table},
+    store::{Batch, DAMAGED_COUNT_KEY, Guard, Op, Outcome, Read, Table},
     table::{self, key::after_prefix},
     task::Cx,
     time::Timestamp,
@@ -88,7 +89,7 @@ impl Repair {
     }
 
     /// Whether it drops data without references.
-    fn drops(self) -> bool {
+    fn drops_data(self) -> bool {
         match self {
             Self::Versions | Self::Uploads | Self::BlockRefs => true,
             Self::Tables
@@ -104,20 +105,20 @@ impl Repair {
         [PREFIX, self.name().as_bytes()].concat()
     }
 
-    /// The key in [`Table::Meta`] of the [`Leftovers`] of its last run.
-    pub(super) fn leftovers_key(self) -> Vec<u8> {
+    /// The key in [`Table::Meta`] of the [`Unrepaired`] of its last run.
+    pub(super) fn unrepaired_key(self) -> Vec<u8> {
         [b"unrepaired/", self.name().as_bytes()].concat()
     }
 
     fn ended_key(self) -> Vec<u8> {
-        [ENDED, self.name().as_bytes()].concat()
+        [ENDED_PREFIX, self.name().as_bytes()].concat()
     }
 }
 
 /// Periodic repairs, with the interval between the end of one and the start of the next. A row that is never read may
 /// rot unnoticed. A lost disk may take the only row that refers to some data: that of a write that was not
 /// acknowledged.
-const BY_ITSELF: [(Repair, Duration); 6] = [
+const PERIODIC_REPAIRS: [(Repair, Duration); 6] = [
     (Repair::Objects, MONTH),
     (Repair::Tables, MONTH),
     (Repair::Versions, MONTH),
@@ -130,10 +131,10 @@ const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Younger data is skipped, because its writer may still be active. Final commits are refused a day after the data was
 /// begun. The second day is for clocks that differ.
-const AGE: Duration = Duration::from_secs(2 * 24 * 3600);
+const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 
 /// The key prefix in [`Table::Meta`] of the times at which repairs last ended.
-const ENDED: &[u8] = b"repaired/";
+const ENDED_PREFIX: &[u8] = b"repaired/";
 
 pub(super) const DAMAGED_ROWS: &str = "it drops no data while rows are damaged";
 
@@ -142,7 +143,7 @@ const NAMES_MAX: usize = 100;
 
 /// The items that the last run of a repair could not repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leftovers {
+pub struct Unrepaired {
     /// Zero if that is unknown, because the run was cancelled.
     pub count: u64,
     /// The names of the first items, if they are objects.
@@ -169,7 +170,7 @@ pub struct RepairRow {
     pub repaired: u64,
     #[serde(rename = "f", default)]
     pub failed: u64,
-    /// See [`Leftovers::names`].
+    /// See [`Unrepaired::names`].
     #[serde(rename = "n", default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
 }
@@ -188,7 +189,7 @@ impl RepairRow {
     }
 
     /// Counts an object that stays unrepaired.
-    pub(super) fn leave_object(&mut self, name: String) {
+    pub(super) fn record_unrepaired(&mut self, name: String) {
         self.failed += 1;
         if self.names.len() < NAMES_MAX {
             self.names.push(name);
@@ -196,7 +197,7 @@ impl RepairRow {
     }
 
     /// Stores the start of the next page. Returns false if there is none.
-    pub(super) fn go_on(&mut self, next: Option<Vec<u8>>) -> bool {
+    pub(super) fn advance_to(&mut self, next: Option<Vec<u8>>) -> bool {
         let more = next.is_some();
         self.after = next.unwrap_or_default();
         more
@@ -219,20 +220,20 @@ impl RepairRow {
 
 /// Launches a repair on this node. Returns false if it is already running.
 pub async fn launch(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
-    if load(cx, view, repair).await?.is_some() {
+    if load_progress(cx, view, repair).await?.is_some() {
         return Ok(false);
     }
-    save(cx, view, repair, &RepairRow::new(cx.now().wall)).await?;
+    save_progress(cx, view, repair, &RepairRow::new(cx.now().wall)).await?;
     Ok(true)
 }
 
 /// Cancels a repair. Returns false if it is not running. What it has repaired stays repaired.
 pub async fn cancel(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
-    let running = load(cx, view, repair).await?.is_some();
+    let running = load_progress(cx, view, repair).await?.is_some();
     if running {
-        let mut ops = vec![remove(Table::Meta, repair.key())];
-        if read_leftovers(cx, view, repair).await?.is_none() {
-            ops.push(set_meta(repair.leftovers_key(), &(0, Vec::<String>::new())));
+        let mut ops = vec![remove_op(Table::Meta, repair.key())];
+        if read_unrepaired(cx, view, repair).await?.is_none() {
+            ops.push(set_meta_op(repair.unrepaired_key(), &(0, Vec::<String>::new())));
         }
         commit_local(cx, view, ops).await?;
     }
@@ -240,7 +241,7 @@ pub async fn cancel(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerErr
 }
 
 /// The repairs that are running on this node.
-pub async fn list(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
+pub async fn list_running(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
     let (from, until) = (PREFIX.to_vec(), after_prefix(PREFIX));
     let read = Read::Scan { table: Table::Meta, from, until, limit: Repair::ALL.len() };
     let mut repairs = Vec::new();
@@ -253,7 +254,7 @@ pub async fn list(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerE
                 let name = String::from_utf8_lossy(&key).into_owned();
                 let row: Result<RepairRow, _> = row;
                 log::warn!("cancelling the unknown or damaged repair {name}: {row:?}");
-                commit_local(cx, view, vec![remove(Table::Meta, key)]).await?;
+                commit_local(cx, view, vec![remove_op(Table::Meta, key)]).await?;
             }
         }
     }
@@ -261,27 +262,27 @@ pub async fn list(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerE
 }
 
 /// The repairs whose last run on this node left something unrepaired.
-pub async fn list_failures(cx: Cx, view: &View) -> Result<Vec<(Repair, Leftovers)>, PeerError> {
+pub async fn list_failures(cx: Cx, view: &View) -> Result<Vec<(Repair, Unrepaired)>, PeerError> {
     let mut failures = Vec::new();
     for repair in Repair::ALL {
-        failures.extend(read_leftovers(cx, view, repair).await?.map(|left| (repair, left)));
+        failures.extend(read_unrepaired(cx, view, repair).await?.map(|left| (repair, left)));
     }
     Ok(failures)
 }
 
-pub(super) async fn read_leftovers(
+pub(super) async fn read_unrepaired(
     cx: Cx,
     view: &View,
     repair: Repair,
-) -> Result<Option<Leftovers>, PeerError> {
+) -> Result<Option<Unrepaired>, PeerError> {
     // A damaged row proves no success, and must not hide the other jobs.
     if repair == Repair::Tables
-        && let Some(count) = read_meta::<u64>(cx, view, DAMAGED_KEY).await?
+        && let Some(count) = read_meta::<u64>(cx, view, DAMAGED_COUNT_KEY).await?
     {
-        return Ok(Some(Leftovers { count: count.unwrap_or(0), names: Vec::new() }));
+        return Ok(Some(Unrepaired { count: count.unwrap_or(0), names: Vec::new() }));
     }
-    let row = read_meta(cx, view, &repair.leftovers_key()).await?.map(Option::unwrap_or_default);
-    Ok(row.map(|(count, names)| Leftovers { count, names }))
+    let row = read_meta(cx, view, &repair.unrepaired_key()).await?.map(Option::unwrap_or_default);
+    Ok(row.map(|(count, names)| Unrepaired { count, names }))
 }
 
 /// Whether a repair that begins with the first start has ended once.
@@ -289,48 +290,48 @@ pub(super) async fn has_ended(cx: Cx, view: &View, repair: Repair) -> Result<boo
     Ok(read_meta::<Timestamp>(cx, view, &repair.ended_key()).await?.is_some())
 }
 
-fn record_leftovers(repair: Repair, row: &RepairRow) -> Vec<Op> {
-    let mut ops = vec![remove(Table::Meta, repair.leftovers_key())];
+fn unrepaired_ops(repair: Repair, row: &RepairRow) -> Vec<Op> {
+    let mut ops = vec![remove_op(Table::Meta, repair.unrepaired_key())];
     match (repair == Repair::Tables, row.failed) {
-        (true, 0) => ops.push(remove(Table::Meta, DAMAGED_KEY.to_vec())),
-        (true, count) => ops.push(set_meta(DAMAGED_KEY, &count)),
+        (true, 0) => ops.push(remove_op(Table::Meta, DAMAGED_COUNT_KEY.to_vec())),
+        (true, count) => ops.push(set_meta_op(DAMAGED_COUNT_KEY, &count)),
         (false, 0) => {}
-        (false, count) => ops.push(set_meta(repair.leftovers_key(), &(count, &row.names))),
+        (false, count) => ops.push(set_meta_op(repair.unrepaired_key(), &(count, &row.names))),
     }
     ops
 }
 
 /// Continues the launched repairs for one time slice.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
-    let slice = Slice::begin(cx, view);
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let slice = TimeSlice::begin(cx, view);
     launch_due(cx, view).await?;
-    let damage = rows::known_damage(cx, view).await?;
+    let damage = rows::read_damage_count(cx, view).await?;
     if damage == Some(0) {
         launch(cx, view, Repair::Tables).await?;
     }
-    let mut verdict = Verdict::Done;
-    let mut repairs = list(cx, view).await?;
+    let mut verdict = JobOutcome::Done;
+    let mut repairs = list_running(cx, view).await?;
     // The repair of tables reads every row, which may take days. The others run first: they stop at a damaged row
     // themselves.
     repairs.sort_by_key(|(repair, _)| *repair == Repair::Tables);
     for (repair, row) in repairs {
         // A row with a damaged key exists, but no lookup finds it. Its data would look orphaned.
-        if damage.is_some() && repair.drops() {
-            verdict = verdict.and(Verdict::Stalled(DAMAGED_ROWS));
+        if damage.is_some() && repair.drops_data() {
+            verdict = verdict.and(JobOutcome::Stalled(DAMAGED_ROWS));
             continue;
         }
         // Without an agreed time, no data would count as old, and the repair would end without checking any.
-        if repair.drops() && view.agreed_time(cx.now()).is_none() {
-            verdict = verdict.and(Verdict::Stalled(NO_AGREED_TIME));
+        if repair.drops_data() && view.agreed_time(cx.now()).is_none() {
+            verdict = verdict.and(JobOutcome::Stalled(NO_AGREED_TIME));
             continue;
         }
-        match work(cx, view, slice, repair, row).await {
+        match continue_repair(cx, view, slice, repair, row).await {
             Ok(true) => {}
-            Ok(false) => return Ok(Verdict::Paused),
+            Ok(false) => return Ok(JobOutcome::Paused),
             // A repair that fails does not block the others, and continues from the same position.
             Err(error) => {
                 log::error!("repair {}: {error}", repair.name());
-                verdict = Verdict::Failed;
+                verdict = JobOutcome::Failed;
             }
         }
     }
@@ -338,10 +339,10 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
 }
 
 /// Continues a repair. Returns false if the time slice ends first.
-async fn work(
+async fn continue_repair(
     cx: Cx,
     view: &View,
-    slice: Slice,
+    slice: TimeSlice,
     repair: Repair,
     mut row: RepairRow,
 ) -> Result<bool, PeerError> {
@@ -349,18 +350,18 @@ async fn work(
         let began = cx.now().mono;
         let before = row.clone();
         let more = match repair {
-            Repair::Tables => counts::tables(cx, view, &mut row).await?,
-            Repair::Counters => counts::counters(cx, view, &mut row).await?,
-            Repair::Blocks => files::look_for(cx, view, &mut row).await?,
-            Repair::Rebalance => files::rebalance(cx, &mut row).await?,
-            Repair::BlockRefs => refs::page(cx, view, &mut row).await?,
-            Repair::Versions => lists::versions(cx, view, &mut row).await?,
-            Repair::Uploads => lists::uploads(cx, view, &mut row).await?,
+            Repair::Tables => counts::repair_tables(cx, view, &mut row).await?,
+            Repair::Counters => counts::repair_counters(cx, view, &mut row).await?,
+            Repair::Blocks => files::queue_missing(cx, view, &mut row).await?,
+            Repair::Rebalance => files::rebalance_page(cx, &mut row).await?,
+            Repair::BlockRefs => refs::repair_page(cx, view, &mut row).await?,
+            Repair::Versions => lists::drop_orphaned_data(cx, view, &mut row).await?,
+            Repair::Uploads => lists::drop_orphaned_uploads(cx, view, &mut row).await?,
             Repair::Objects => objects::check_page(cx, view, &mut row).await?,
             Repair::Encryption => keys::rewrite_next(cx, view, &mut row).await?,
         };
         let ops = if more {
-            vec![set_meta(repair.key(), &row)]
+            vec![set_meta_op(repair.key(), &row)]
         } else {
             log::info!(
                 "repair {}: {} checked, {} repaired",
@@ -368,35 +369,36 @@ async fn work(
                 row.checked,
                 row.repaired
             );
-            let ended = set_meta(repair.ended_key(), &cx.now().wall);
-            [remove(Table::Meta, repair.key()), ended]
+            let ended = set_meta_op(repair.ended_key(), &cx.now().wall);
+            [remove_op(Table::Meta, repair.key()), ended]
                 .into_iter()
-                .chain(record_leftovers(repair, &row))
+                .chain(unrepaired_ops(repair, &row))
                 .collect()
         };
         // If the row has changed, the repair was cancelled.
         let value = table::encode(&before);
         let unchanged = Guard::Unchanged { table: Table::Meta, key: repair.key(), value };
-        let batch = Batch::new(cx.now().wall, ops).guarded(unchanged);
-        let kept = matches!(cx.commit(view.node, batch).await?, Outcome::Applied(_));
-        if !more || !kept {
+        let batch = Batch::new(cx.now().wall, ops).with_guard(unchanged);
+        let is_saved = matches!(cx.commit(view.node, batch).await?, Outcome::Applied(_));
+        if !more || !is_saved {
             return Ok(true);
         }
         if slice.is_over(cx) {
             return Ok(false);
         }
         // After the loss of a disk, this repair finds the missing copies.
-        let work = if repair == Repair::Blocks { Work::Missing } else { Work::Upkeep };
+        let work =
+            if repair == Repair::Blocks { WorkKind::Recovery } else { WorkKind::Maintenance };
         slice.rest(cx, work, began).await;
     }
 }
 
 /// Launches the periodic repairs that are due.
 async fn launch_due(cx: Cx, view: &View) -> Result<(), PeerError> {
-    let keys = BY_ITSELF.map(|(repair, _)| (Table::Meta, repair.ended_key())).to_vec();
+    let keys = PERIODIC_REPAIRS.map(|(repair, _)| (Table::Meta, repair.ended_key())).to_vec();
     let ended = quorum::get_local(cx, view, keys).await?;
     let now = cx.now().wall;
-    for ((repair, every), value) in BY_ITSELF.into_iter().zip(ended) {
+    for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
         match value.map(|value| table::decode::<Timestamp>(Table::Meta, &value)) {
             Some(Ok(ended)) if ended <= now => {
                 if now >= ended.after(every) {
@@ -407,7 +409,7 @@ async fn launch_due(cx: Cx, view: &View) -> Result<(), PeerError> {
             None if repair == Repair::Objects => drop(launch(cx, view, repair).await?),
             // The node is new, and its first interval begins now. Or a clock was wrong.
             Some(Ok(_) | Err(_)) | None => {
-                commit_local(cx, view, vec![set_meta(repair.ended_key(), &now)]).await?;
+                commit_local(cx, view, vec![set_meta_op(repair.ended_key(), &now)]).await?;
             }
         }
     }
@@ -415,15 +417,24 @@ async fn launch_due(cx: Cx, view: &View) -> Result<(), PeerError> {
 }
 
 /// Whether this node is responsible among the holders of a position. The others need not repeat its checks.
-pub(super) fn is_first(view: &View, position: Position) -> bool {
+pub(super) fn is_first_holder(view: &View, position: Position) -> bool {
     view.ring.holders(position).into_iter().min() == Some(view.node)
 }
 
-async fn load(cx: Cx, view: &View, repair: Repair) -> Result<Option<RepairRow>, PeerError> {
-    let rows = list(cx, view).await?.into_iter();
+async fn load_progress(
+    cx: Cx,
+    view: &View,
+    repair: Repair,
+) -> Result<Option<RepairRow>, PeerError> {
+    let rows = list_running(cx, view).await?.into_iter();
     Ok(rows.into_iter().find(|(each, _)| *each == repair).map(|(_, row)| row))
 }
 
-async fn save(cx: Cx, view: &View, repair: Repair, row: &RepairRow) -> Result<(), PeerError> {
-    commit_local(cx, view, vec![set_meta(repair.key(), row)]).await
+async fn save_progress(
+    cx: Cx,
+    view: &View,
+    repair: Repair,
+    row: &RepairRow,
+) -> Result<(), PeerError> {
+    commit_local(cx, view, vec![set_meta_op(repair.key(), row)]).await
 }

@@ -4,14 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{RepairRow, is_first, known_damage};
+use super::{RepairRow, is_first_holder, read_damage_count};
 use crate::{
     effect::PeerError,
     id::{Position, VersionId},
-    job::{PAGE, commit_local, held, keys, position, remove, scan_local, scan_meta, set_meta},
+    job::{
+        PAGE_ROWS, commit_local, held, keys, parse_position, remove_op, scan_local, scan_meta,
+        set_meta_op,
+    },
     quorum,
     s3::{
-        egress::{Pieces, Source},
+        egress::{BlockSlices, DataSource},
         manifest::Manifest,
     },
     store::{
@@ -35,11 +38,16 @@ pub(super) async fn check_page(
     row: &mut RepairRow,
 ) -> Result<bool, PeerError> {
     if row.pass == 0 && row.after.is_empty() {
-        let known = scan_meta(cx, view, key_use::PREFIX, PAGE).await?.rows.into_iter();
-        commit_any(cx, view, known.map(|(row_key, _)| set_meta(row_key, &false)).collect()).await?;
+        let known = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows.into_iter();
+        commit_unless_empty(
+            cx,
+            view,
+            known.map(|(row_key, _)| set_meta_op(row_key, &false)).collect(),
+        )
+        .await?;
     }
     let table = if row.pass == 0 { Table::Object } else { Table::Upload };
-    let page = scan_local(cx, view, table, row.after.clone(), None, PAGE).await?;
+    let page = scan_local(cx, view, table, row.after.clone(), None, PAGE_ROWS).await?;
     row.checked += page.rows.len() as u64;
     // The repair of tables replaces damaged rows.
     let used: BTreeSet<KeyId> = if table == Table::Object {
@@ -49,20 +57,20 @@ pub(super) async fn check_page(
         check_objects(cx, view, &objects, row).await?;
         objects
             .iter()
-            .filter_map(|(_, object)| key_use::find_needed(object.content.meta()?.sse))
+            .filter_map(|(_, object)| key_use::find_cluster_key(object.content.meta()?.sse))
             .collect()
     } else {
         let uploads =
             page.rows.iter().filter_map(|(_, value)| table::decode::<UploadRow>(table, value).ok());
-        uploads.filter_map(|upload| key_use::find_needed(upload.sse())).collect()
+        uploads.filter_map(|upload| key_use::find_cluster_key(upload.sse())).collect()
     };
-    commit_any(
+    commit_unless_empty(
         cx,
         view,
-        used.into_iter().map(|id| set_meta(key_use::row_key(id), &true)).collect(),
+        used.into_iter().map(|id| set_meta_op(key_use::row_key(id), &true)).collect(),
     )
     .await?;
-    if row.go_on(page.next) {
+    if row.advance_to(page.next) {
         return Ok(true);
     }
     row.pass += 1;
@@ -72,20 +80,20 @@ pub(super) async fn check_page(
     Ok(table == Table::Object)
 }
 
-async fn commit_any(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError> {
+async fn commit_unless_empty(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError> {
     if ops.is_empty() { Ok(()) } else { commit_local(cx, view, ops).await }
 }
 
 /// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
 async fn forget_unused_keys(cx: Cx, view: &View) -> Result<(), PeerError> {
     // These rows may need any key.
-    if known_damage(cx, view).await?.is_some() || held::count_rows(cx, view).await? > 0 {
+    if read_damage_count(cx, view).await?.is_some() || held::count_rows(cx, view).await? > 0 {
         return Ok(());
     }
-    for (key, _) in scan_meta(cx, view, key_use::PREFIX, PAGE).await?.rows {
-        let batch = Batch::new(cx.now().wall, vec![remove(Table::Meta, key.clone())]);
+    for (key, _) in scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {
+        let batch = Batch::new(cx.now().wall, vec![remove_op(Table::Meta, key.clone())]);
         let is_unused = Guard::Unchanged { table: Table::Meta, key, value: table::encode(&false) };
-        cx.commit(view.node, batch.guarded(is_unused)).await?;
+        cx.commit(view.node, batch.with_guard(is_unused)).await?;
     }
     Ok(())
 }
@@ -99,11 +107,12 @@ async fn check_objects(
     // The newest version of each object on this page.
     let mut newest: BTreeMap<Vec<u8>, &ObjectRow> = BTreeMap::new();
     for (row_key, row) in objects {
-        let position = position(Table::Object, row_key)?;
-        if !is_first(view, position) || row.content == Content::Deleted {
+        let position = parse_position(Table::Object, row_key)?;
+        if !is_first_holder(view, position) || row.content == Content::Deleted {
             continue;
         }
-        if let Some(current) = key::current(row_key).filter(|_| key::is_version(row_key)) {
+        if let Some(current) = key::current_of_version(row_key).filter(|_| key::is_version(row_key))
+        {
             let known = newest.entry(current).or_insert(row);
             *known = if row.version > known.version { row } else { known };
         } else if row.slot.is_some() {
@@ -115,7 +124,7 @@ async fn check_objects(
             && let Some(name) = keys::name_version(cx, view, Table::Object, row_key).await?
         {
             log::error!("{name} cannot be read: the list of its blocks or parts is lost");
-            progress.leave_object(name.to_string());
+            progress.record_unrepaired(name.to_string());
         }
     }
     newest.retain(|_, row| row.content.meta().is_some());
@@ -136,7 +145,7 @@ async fn queue_promotions(cx: Cx, view: &View, row_keys: Vec<Vec<u8>>) -> Result
         }
     }
     let count = ops.len() as u64;
-    commit_any(cx, view, ops).await.map(|()| count)
+    commit_unless_empty(cx, view, ops).await.map(|()| count)
 }
 
 /// Whether this node has the object's own manifest and a block list for all its data. This spares the questions to a quorum.
@@ -181,10 +190,10 @@ async fn is_readable(
     };
     let (size, source) = match &row.content {
         Content::Deleted | Content::Marker | Content::Inline(_) => return Ok(true),
-        Content::Blocks(meta, data) => (meta.size, Source::Blocks(*data, None)),
-        Content::Parts(meta, parts) => (meta.size, Source::Parts(Manifest::new(meta, parts))),
+        Content::Blocks(meta, data) => (meta.size, DataSource::Blocks(*data, None)),
+        Content::Parts(meta, parts) => (meta.size, DataSource::Parts(Manifest::new(meta, parts))),
     };
-    let mut pieces = Pieces::new(position, &source, size, 0..size, &[]);
+    let mut pieces = BlockSlices::new(position, &source, size, 0..size, &[]);
     loop {
         match pieces.next(cx, view).await {
             Ok(Some(_)) => {}

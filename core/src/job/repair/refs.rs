@@ -8,15 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{super::PAGE, AGE, RepairRow, is_first};
+use super::{super::PAGE_ROWS, ORPHAN_AGE_MIN, RepairRow, is_first_holder};
 use crate::{
-    domain::data::unrefer,
+    domain::data::drop_reference_op,
     effect::PeerError,
     flow::Window,
     id::{Hash, NodeId, Position, VersionId},
     job::{
-        commit, damaged, intents, proof, scan_local,
-        void::{self, Kind, Listed},
+        commit_quorum, intents, malformed_key, proof, scan_local,
+        void::{self, DataKind, DataRef},
     },
     quorum,
     store::{Op, Read, Table, is_damaged},
@@ -30,45 +30,53 @@ use crate::{
     view::View,
 };
 
-const WINDOW: usize = 16;
+const CONCURRENT_READS: usize = 16;
 
 /// Checks the next page: references in the first pass, lists in the second.
-pub(super) async fn page(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
+pub(super) async fn repair_page(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
     if row.pass == 0 {
-        if !references(cx, view, row).await? {
+        if !drop_orphaned_references(cx, view, row).await? {
             row.pass = 1;
         }
         return Ok(true);
     }
-    lists(cx, view, row).await
+    restore_missing_references(cx, view, row).await
 }
 
 /// Drops the next references whose data is gone.
-async fn references(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
+async fn drop_orphaned_references(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
     let from = row.after.clone();
-    let page = scan_local(cx, view, Table::BlockRef, from, None, PAGE).await?;
+    let page = scan_local(cx, view, Table::BlockRef, from, None, PAGE_ROWS).await?;
     let mut by_data: BTreeMap<(Position, VersionId), Vec<Hash>> = BTreeMap::new();
     // The repair of tables replaces damaged rows.
     for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1)) {
-        let (block, data) = parse(row_key)?;
+        let (block, data) = parse_reference_key(row_key)?;
         let reference = table::decode(Table::BlockRef, value).map_err(PeerError::Store)?;
-        let old = view.has_reached(data.stamp().wall().after(AGE), cx.now());
+        let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
         if let BlockRefRow::Live { owner: Some(owner) } = reference
             && old
-            && is_first(view, Position::of_block(block))
+            && is_first_holder(view, Position::of_block(block))
         {
             row.checked += 1;
             by_data.entry((owner, data)).or_default().push(block);
         }
     }
-    let mut window = Window::new(WINDOW);
+    let mut window = Window::new(CONCURRENT_READS);
     let mut gone = BTreeSet::new();
     for (owner, data) in by_data.keys().copied() {
         if window.is_full() {
             gone.extend(window.next().await.expect("a full window is not empty")?);
         }
         window.push(async move {
-            let listed = Listed { position: owner, id: data };
+            let listed = DataRef { position: owner, id: data };
             is_dropped(cx, view, listed).await.map(|dropped| dropped.then_some(data))
         });
     }
@@ -83,32 +91,36 @@ async fn references(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, Pe
             }
         }
     }
-    Ok(row.go_on(page.next))
+    Ok(row.advance_to(page.next))
 }
 
-fn parse(row_key: &[u8]) -> Result<(Hash, VersionId), PeerError> {
+fn parse_reference_key(row_key: &[u8]) -> Result<(Hash, VersionId), PeerError> {
     let parts = row_key
         .split_at_checked(32)
         .and_then(|(block, data)| Some((Hash::from_slice(block)?, VersionId::from_slice(data)?)));
-    parts.ok_or_else(|| damaged(Table::BlockRef, row_key))
+    parts.ok_or_else(|| malformed_key(Table::BlockRef, row_key))
 }
 
 /// Whether only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
-async fn is_dropped(cx: Cx, view: &View, listed: Listed) -> Result<bool, PeerError> {
-    let Listed { position, id } = listed;
-    match remains(cx, view, &view.ring.keepers(position), position, id).await? {
-        Remains::Nothing => Ok(true),
-        Remains::Unfinished(intent) => match intents::left_by(view, cx.now(), id, intent) {
-            Some(named_by) => void::abandon(cx, view, listed, Kind::Data(named_by.as_ref())).await,
-            None => Ok(false),
-        },
-        Remains::List => Ok(false),
+async fn is_dropped(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerError> {
+    let DataRef { position, id } = listed;
+    match read_remains(cx, view, &view.ring.possible_holders(position), position, id).await? {
+        DataRemains::Nothing => Ok(true),
+        DataRemains::Unfinished(intent) => {
+            match intents::find_stale_referrer(view, cx.now(), id, intent) {
+                Some(named_by) => {
+                    void::drop_if_unused(cx, view, listed, DataKind::Data(named_by.as_ref())).await
+                }
+                None => Ok(false),
+            }
+        }
+        DataRemains::List => Ok(false),
     }
 }
 
 /// The rows of a piece of data, apart from references.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::job) enum Remains {
+pub(in crate::job) enum DataRemains {
     /// No rows, or rows that are void because the data is dropped.
     Nothing,
     /// An intent that is neither done nor dropped.
@@ -117,30 +129,30 @@ pub(in crate::job) enum Remains {
 }
 
 /// The rows of the data on these holders.
-pub(in crate::job) async fn remains(
+pub(in crate::job) async fn read_remains(
     cx: Cx,
     view: &View,
     holders: &[NodeId],
     owner: Position,
     data: VersionId,
-) -> Result<Remains, PeerError> {
+) -> Result<DataRemains, PeerError> {
     let mut from = key::block_list(owner, data, 0);
     from.truncate(from.len() - size_of::<u64>());
     let until = key::after_prefix(&from);
     let list = Read::Scan { table: Table::BlockList, from, until, limit: 1 };
     for holder in holders.iter().copied() {
-        match proof::fate_at(cx, view, holder, owner, data).await? {
+        match proof::read_intent_at(cx, view, holder, owner, data).await? {
             Some(intent @ (IntentRow::Writing { .. } | IntentRow::Abandoned)) => {
-                return Ok(Remains::Unfinished(intent));
+                return Ok(DataRemains::Unfinished(intent));
             }
-            Some(IntentRow::Dropped) => return Ok(Remains::Nothing),
+            Some(IntentRow::Dropped) => return Ok(DataRemains::Nothing),
             Some(IntentRow::Done) | None => {}
         }
-        if !proof::ask(cx, view, holder, list.clone()).await?.into_rows().is_empty() {
-            return Ok(Remains::List);
+        if !proof::read_holder(cx, view, holder, list.clone()).await?.into_rows().is_empty() {
+            return Ok(DataRemains::List);
         }
     }
-    Ok(Remains::Nothing)
+    Ok(DataRemains::Nothing)
 }
 
 async fn drop_reference(
@@ -149,26 +161,31 @@ async fn drop_reference(
     block: Hash,
     data: VersionId,
 ) -> Result<(), PeerError> {
-    commit(cx, view, Position::of_block(block), vec![unrefer(view, block, data)]).await
+    commit_quorum(cx, view, Position::of_block(block), vec![drop_reference_op(view, block, data)])
+        .await
 }
 
 /// Checks the next page of block lists.
-async fn lists(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
+async fn restore_missing_references(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
     let from = row.after.clone();
-    let page = scan_local(cx, view, Table::BlockList, from, None, PAGE).await?;
-    let mut window = Window::new(WINDOW);
+    let page = scan_local(cx, view, Table::BlockList, from, None, PAGE_ROWS).await?;
+    let mut window = Window::new(CONCURRENT_READS);
     for (row_key, value) in page.rows {
         if is_damaged(Table::BlockList, &value) {
             continue;
         }
         let listed = table::decode::<BlockListRow>(Table::BlockList, &value);
         let block = listed.map_err(PeerError::Store)?.block;
-        let malformed = || damaged(Table::BlockList, &row_key);
+        let malformed = || malformed_key(Table::BlockList, &row_key);
         let position = row_key.first_chunk().map(|bytes| Position(u16::from_be_bytes(*bytes)));
         let position = position.ok_or_else(malformed)?;
         let data = row_key.get(2..18).and_then(VersionId::from_slice).ok_or_else(malformed)?;
-        let old = view.has_reached(data.stamp().wall().after(AGE), cx.now());
-        if !old || !is_first(view, position) {
+        let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
+        if !old || !is_first_holder(view, position) {
             continue;
         }
         row.checked += 1;
@@ -176,16 +193,16 @@ async fn lists(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerErr
             let repaired = window.next().await.expect("a full window is not empty")?;
             row.repaired += u64::from(repaired);
         }
-        window.push(refer(cx, view, position, row_key, data, block));
+        window.push(restore_reference(cx, view, position, row_key, data, block));
     }
     while let Some(repaired) = window.next().await {
         row.repaired += u64::from(repaired?);
     }
-    Ok(row.go_on(page.next))
+    Ok(row.advance_to(page.next))
 }
 
 /// Restores the reference of a listed block. Returns false if it was not missing.
-async fn refer(
+async fn restore_reference(
     cx: Cx,
     view: &View,
     owner: Position,
@@ -203,11 +220,15 @@ async fn refer(
     let rows = quorum::read(cx, view, owner, Read::Get(keys)).await?.into_values();
     let [Some(_), intent] = &rows[..] else { return Ok(false) };
     let intent = intent.as_ref().map(|value| table::decode::<IntentRow>(Table::Intent, value));
-    if intent.transpose().map_err(PeerError::Store)?.is_some_and(|intent| intent.is_given_up()) {
+    if intent
+        .transpose()
+        .map_err(PeerError::Store)?
+        .is_some_and(|intent| intent.is_abandoned_or_dropped())
+    {
         return Ok(false);
     }
     log::warn!("restored the missing reference of data {data} to block {block}");
     let row = BlockRefRow::Live { owner: Some(owner) };
-    commit(cx, view, at, vec![Op::merge(ref_key, &row)]).await?;
+    commit_quorum(cx, view, at, vec![Op::merge(ref_key, &row)]).await?;
     Ok(true)
 }

@@ -1,13 +1,13 @@
 //! Finds rows that are damaged on disk, and replaces them with those of other replicas.
 
-use super::{super::PAGE, Repair, RepairRow};
+use super::{super::PAGE_ROWS, Repair, RepairRow};
 use crate::{
     effect::PeerError,
-    job::{commit_local, position, scan_local, set_meta},
+    job::{commit_local, parse_position, scan_local, set_meta_op},
     quorum,
     store::{
-        Answer, DAMAGED_KEY, Read, Table,
-        digest::{FULL_COPY, SHARDED},
+        Answer, DAMAGED_COUNT_KEY, Read, Table,
+        digest::{FULL_COPY_TABLES, SHARDED_TABLES},
         is_damaged,
     },
     table::{
@@ -19,22 +19,26 @@ use crate::{
 };
 
 /// Counts that only this node has. The repair of counters recomputes them.
-const COUNTS: [Table; 2] = [Table::BlockCount, Table::Counter];
+const COUNTER_TABLES: [Table; 2] = [Table::BlockCount, Table::Counter];
 
 /// Verifies the next rows of the table of the current pass. Returns false after the last table.
-pub(super) async fn verify(cx: Cx, view: &View, row: &mut RepairRow) -> Result<bool, PeerError> {
-    let mut tables = FULL_COPY.into_iter().chain(SHARDED).chain(COUNTS);
+pub(super) async fn verify_page(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
+    let mut tables = FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES).chain(COUNTER_TABLES);
     let Some(table) = tables.nth(usize::from(row.pass)) else { return Ok(false) };
-    let page = scan_local(cx, view, table, row.after.clone(), None, PAGE).await?;
+    let page = scan_local(cx, view, table, row.after.clone(), None, PAGE_ROWS).await?;
     row.checked += page.rows.len() as u64;
     let failed = row.failed;
     for (row_key, _) in page.rows.iter().filter(|(_, value)| is_damaged(table, value)) {
         repair_row(cx, view, table, row_key, row).await;
     }
     if table == Table::Object {
-        for (row_key, object) in without_payload(cx, view, &page.rows).await? {
+        for (row_key, object) in find_lost_payloads(cx, view, &page.rows).await? {
             // At any time, the object may be replaced, and kept as a version with the same payload.
-            let kept = object.kept(row_key, true).map(|(key, _)| key);
+            let kept = object.to_version_row(row_key, true).map(|(key, _)| key);
             for key in [row_key].into_iter().chain(&kept) {
                 let read = Read::Object { key: key.clone(), payload: true };
                 if let Err(PeerError::Store(_)) = quorum::read_local(cx, view, read).await
@@ -47,9 +51,9 @@ pub(super) async fn verify(cx: Cx, view: &View, row: &mut RepairRow) -> Result<b
     }
     if row.failed > failed {
         // Reported at once, because the steps after the last table take long.
-        commit_local(cx, view, vec![set_meta(DAMAGED_KEY.to_vec(), &row.failed)]).await?;
+        commit_local(cx, view, vec![set_meta_op(DAMAGED_COUNT_KEY.to_vec(), &row.failed)]).await?;
     }
-    if !row.go_on(page.next) {
+    if !row.advance_to(page.next) {
         row.pass += 1;
     }
     Ok(true)
@@ -63,13 +67,13 @@ async fn repair_row(
     row_key: &[u8],
     progress: &mut RepairRow,
 ) -> bool {
-    if !COUNTS.contains(&table)
-        && let Err(error) = read_elsewhere(cx, view, table, row_key).await
+    if !COUNTER_TABLES.contains(&table)
+        && let Err(error) = restore_from_replicas(cx, view, table, row_key).await
     {
         progress.failed += 1;
         log::error!(
             "cannot repair damaged row {}: {error}; upload the object again, or restore a snapshot",
-            name(table, row_key)
+            describe_row(table, row_key)
         );
         return false;
     }
@@ -78,7 +82,7 @@ async fn repair_row(
 }
 
 /// The row's key in readable form.
-pub(in crate::job) fn name(table: Table, row_key: &[u8]) -> String {
+pub(in crate::job) fn describe_row(table: Table, row_key: &[u8]) -> String {
     match row_key.get(key::SHARD_PREFIX_LEN..) {
         Some(object) if table == Table::Object => {
             format!("of object {:?}", String::from_utf8_lossy(object))
@@ -88,8 +92,11 @@ pub(in crate::job) fn name(table: Table, row_key: &[u8]) -> String {
 }
 
 /// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since.
-pub(in crate::job) async fn known_damage(cx: Cx, view: &View) -> Result<Option<u64>, PeerError> {
-    let keys = vec![(Table::Meta, DAMAGED_KEY.to_vec())];
+pub(in crate::job) async fn read_damage_count(
+    cx: Cx,
+    view: &View,
+) -> Result<Option<u64>, PeerError> {
+    let keys = vec![(Table::Meta, DAMAGED_COUNT_KEY.to_vec())];
     let value = quorum::get_local(cx, view, keys).await?.pop().flatten();
     value.map(|value| table::decode(Table::Meta, &value)).transpose().map_err(PeerError::Store)
 }
@@ -98,12 +105,15 @@ pub(in crate::job) async fn known_damage(cx: Cx, view: &View) -> Result<Option<u
 /// counts that include them. Its next run clears the report.
 pub(in crate::job) async fn report_lost(cx: Cx, view: &View, rows: u64) -> Result<(), PeerError> {
     let repair = RepairRow { failed: rows, ..RepairRow::new(cx.now().wall) };
-    let ops = vec![set_meta(DAMAGED_KEY.to_vec(), &rows), set_meta(Repair::Tables.key(), &repair)];
+    let ops = vec![
+        set_meta_op(DAMAGED_COUNT_KEY.to_vec(), &rows),
+        set_meta_op(Repair::Tables.key(), &repair),
+    ];
     commit_local(cx, view, ops).await
 }
 
 /// The inline objects whose payload is damaged or gone. A page has at most 2 MiB of payloads.
-async fn without_payload<'r>(
+async fn find_lost_payloads<'r>(
     cx: Cx,
     view: &View,
     rows: &'r [(Vec<u8>, Vec<u8>)],
@@ -114,8 +124,10 @@ async fn without_payload<'r>(
             && let Content::Inline(meta) = &row.content
             && meta.size > 0
         {
-            payloads
-                .push((Table::Inline, key::inline(position(Table::Object, row_key)?, row.version)));
+            payloads.push((
+                Table::Inline,
+                key::inline(parse_position(Table::Object, row_key)?, row.version),
+            ));
             objects.push((row_key, row));
         }
     }
@@ -126,7 +138,7 @@ async fn without_payload<'r>(
 }
 
 /// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row on this node.
-async fn read_elsewhere(
+async fn restore_from_replicas(
     cx: Cx,
     view: &View,
     table: Table,
@@ -138,12 +150,12 @@ async fn read_elsewhere(
     } else {
         Read::Get(vec![(table, key)])
     };
-    let answer = if FULL_COPY.contains(&table) {
-        Answer::Values(quorum::confirm(cx, view, vec![(table, row_key.to_vec())]).await?)
+    let answer = if FULL_COPY_TABLES.contains(&table) {
+        Answer::Values(quorum::get_confirmed(cx, view, vec![(table, row_key.to_vec())]).await?)
     } else {
-        quorum::read(cx, view, position(table, row_key)?, read.clone()).await?
+        quorum::read(cx, view, parse_position(table, row_key)?, read.clone()).await?
     };
     // If the others answered before this node's disk, the read has not noticed the damage.
-    quorum::restore_own(cx, view, &read, &answer).await;
+    quorum::restore_local_rows(cx, view, &read, &answer).await;
     Ok(())
 }

@@ -8,20 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::{
-    Keys, Move, STALLED, each, is_complete, s3_key,
-    source::{KeyedRow, Source},
+    BucketMove, KeySlice, STALL_TIMEOUT, is_cluster_stable, run_concurrently, s3_key,
+    source::{KeyedRow, ShardReader},
 };
 use crate::{
     domain::{
         bucket::seal::{self, LiftError},
-        data::{Target, intent_row},
-        index::{self, Listed},
+        data::{Target, intent_op},
+        index::{self, ListKind},
         upload::Upload,
-        version::merges,
+        version::object_row_ops,
     },
     effect::PeerError,
     id::{Position, VersionId},
-    job::{PAGE, commit, damaged, proof::ask, scan},
+    job::{PAGE_ROWS, commit_quorum, malformed_key, proof::read_holder, scan_quorum},
     quorum,
     s3::block_writer,
     store::{Answer, Batch, Guard, Op, Outcome, Read, Rows, StoreError, Table, is_damaged},
@@ -29,7 +29,7 @@ use crate::{
         self,
         block::{BlockListRow, BlockRefRow},
         key,
-        object::{Content, Parts},
+        object::{Content, ManifestRef},
         queue::QueueItem,
         upload::{IntentRow, ManifestRow, PartRow, RowRef, UploadRow},
     },
@@ -37,13 +37,13 @@ use crate::{
 };
 
 /// Rows of a shard that are copied at a time. One with 10,000 parts needs 3 MiB.
-const ROWS: usize = 8;
+const CONCURRENT_ROWS: usize = 8;
 
 /// Parts of an object, and references of a block list, that are written at a time.
-const WINDOW: usize = 16;
+const CONCURRENT_WRITES: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pass {
+pub(super) enum CopyPhase {
     /// Copies the block lists, and checks that everything else can be read.
     Prepare,
     /// Writes the rows, once the keys are frozen.
@@ -52,173 +52,187 @@ pub(super) enum Pass {
 
 /// A block list in a new shard.
 #[derive(Clone, Copy)]
-struct List {
+struct CopiedList {
     position: Position,
     data: VersionId,
     /// Whether a batch that names it may have been sent.
-    is_named: bool,
+    is_referenced: bool,
 }
 
 /// The copies of block lists, by the IDs of their originals.
-type Lists = BTreeMap<VersionId, List>;
+type CopiedLists = BTreeMap<VersionId, CopiedList>;
 
 /// The copy of one old shard, during one slice.
-pub(super) struct Copier {
+pub(super) struct ShardCopier {
     shard: u16,
-    lists: Lists,
+    lists: CopiedLists,
 }
 
 /// The batch that writes the copy of a row.
-struct Copy {
+struct RowCopy {
     target: Target,
     /// The ID of the version or the upload, for messages.
     id: VersionId,
     ops: Vec<Op>,
     /// The IDs of its data and its upload.
-    names: Vec<VersionId>,
-    lists: Lists,
+    data_ids: Vec<VersionId>,
+    lists: CopiedLists,
 }
 
-impl Copier {
+impl ShardCopier {
     pub fn new(shard: u16) -> Self {
-        Self { shard, lists: Lists::new() }
+        Self { shard, lists: CopiedLists::new() }
     }
 
-    pub async fn copy(
+    pub async fn copy_slice(
         &mut self,
-        mover: &Move<'_>,
-        keys: Keys<'_>,
-        pass: Pass,
+        mover: &BucketMove<'_>,
+        keys: KeySlice<'_>,
+        phase: CopyPhase,
     ) -> Result<(), PeerError> {
         // Uploads first: an upload that is complete by then has its object.
-        self.uploads(mover, keys, pass).await?;
-        self.objects(mover, keys, pass).await
+        self.copy_uploads(mover, keys, phase).await?;
+        self.copy_objects(mover, keys, phase).await
     }
 
-    pub async fn discard(self, mover: &Move<'_>) {
-        for List { position, data, is_named } in self.lists.into_values() {
-            if !is_named {
-                let dropped = vec![intent_row(position, data, IntentRow::Dropped)];
-                if let Err(error) = commit(mover.cx, mover.view, position, dropped).await {
+    pub async fn drop_unused_lists(self, mover: &BucketMove<'_>) {
+        for CopiedList { position, data, is_referenced } in self.lists.into_values() {
+            if !is_referenced {
+                let dropped = vec![intent_op(position, data, IntentRow::Dropped)];
+                if let Err(error) = commit_quorum(mover.cx, mover.view, position, dropped).await {
                     return log::info!("unused copies are left to the intents job: {error}");
                 }
             }
         }
     }
 
-    async fn uploads(
+    async fn copy_uploads(
         &mut self,
-        mover: &Move<'_>,
-        keys: Keys<'_>,
-        pass: Pass,
+        mover: &BucketMove<'_>,
+        keys: KeySlice<'_>,
+        phase: CopyPhase,
     ) -> Result<(), PeerError> {
         let position = Position::of_shard(mover.id, self.shard);
-        let (from, until) = mover.rows(self.shard, Listed::Uploads, keys);
+        let (from, until) = mover.row_range(self.shard, ListKind::Uploads, keys);
         let mut from = Some(from);
         while let Some(first) = from {
             let range = (first, Some(until.clone()));
-            let page = scan(mover.cx, mover.view, position, Table::Upload, range, ROWS).await?;
+            let page =
+                scan_quorum(mover.cx, mover.view, position, Table::Upload, range, CONCURRENT_ROWS)
+                    .await?;
             from = page.next;
-            let copies = page.rows.iter().map(|(row_key, _)| self.upload(mover, row_key)).collect();
-            let copies = each(ROWS, copies).await?.into_iter().flatten().collect();
-            self.write(mover, copies, pass).await?;
+            let copies =
+                page.rows.iter().map(|(row_key, _)| self.prepare_upload(mover, row_key)).collect();
+            let copies =
+                run_concurrently(CONCURRENT_ROWS, copies).await?.into_iter().flatten().collect();
+            self.write_copies(mover, copies, phase).await?;
         }
         Ok(())
     }
 
     /// `None` if the upload is closed.
-    async fn upload(&self, mover: &Move<'_>, row_key: &[u8]) -> Result<Option<Copy>, PeerError> {
-        let Move { cx, view, .. } = *mover;
-        let malformed = || damaged(Table::Upload, row_key);
-        let (object, id) = key::object_beside(row_key).ok_or_else(malformed)?;
-        let old = Upload { target: Target::of_row(object).ok_or_else(malformed)?, id };
+    async fn prepare_upload(
+        &self,
+        mover: &BucketMove<'_>,
+        row_key: &[u8],
+    ) -> Result<Option<RowCopy>, PeerError> {
+        let BucketMove { cx, view, .. } = *mover;
+        let malformed = || malformed_key(Table::Upload, row_key);
+        let (object, id) = key::object_of_upload(row_key).ok_or_else(malformed)?;
+        let old = Upload { target: Target::from_row_key(object).ok_or_else(malformed)?, id };
         // Unlike the scan, this read brings a completion to a write quorum, with its object.
-        let row = old.row(cx, view).await?;
+        let row = old.read_row(cx, view).await?;
         if !row.is_open() {
             return Ok(None);
         }
-        let mut copy = Copy::new(mover, old.target.key(), id);
+        let mut copy = RowCopy::new(mover, old.target.key(), id);
         let new = Upload { target: copy.target.clone(), id };
         let mut parts = Vec::new();
-        old.each_part(cx, view, |number, part| parts.push((number, part.clone()))).await?;
-        let named = parts.iter_mut().map(|(number, part)| (new.part(*number), part)).collect();
-        self.parts(mover, &mut copy, named).await?;
-        copy.ops.push(new.merge(&row));
-        copy.ops.extend(parts.iter().map(|(number, part)| Op::merge(new.part(*number).key, part)));
-        copy.names.push(id);
+        old.for_each_part(cx, view, |number, part| parts.push((number, part.clone()))).await?;
+        let named = parts.iter_mut().map(|(number, part)| (new.part_ref(*number), part)).collect();
+        self.copy_part_lists(mover, &mut copy, named).await?;
+        copy.ops.push(new.merge_op(&row));
+        copy.ops
+            .extend(parts.iter().map(|(number, part)| Op::merge(new.part_ref(*number).key, part)));
+        copy.data_ids.push(id);
         Ok(Some(copy))
     }
 
     /// Versions come before the object rows, whose hooks and jobs rely on them.
-    async fn objects(
+    async fn copy_objects(
         &mut self,
-        mover: &Move<'_>,
-        keys: Keys<'_>,
-        pass: Pass,
+        mover: &BucketMove<'_>,
+        keys: KeySlice<'_>,
+        phase: CopyPhase,
     ) -> Result<(), PeerError> {
         let position = Position::of_shard(mover.id, self.shard);
         let replicas = mover.view.ring.replicas(position);
         let need = if is_stuck(mover) { replicas.nodes.len() } else { replicas.read_quorum() };
-        let range = mover.rows(self.shard, Listed::Objects, keys);
-        let source = Source::open(mover, position, range, need.max(1), pass == Pass::Write).await?;
-        let (mut from, until) = mover.rows(self.shard, Listed::Versions, keys);
+        let range = mover.row_range(self.shard, ListKind::Objects, keys);
+        let source =
+            ShardReader::open(mover, position, range, need.max(1), phase == CopyPhase::Write)
+                .await?;
+        let (mut from, until) = mover.row_range(self.shard, ListKind::Versions, keys);
         // The keys with a deleted version, which their object row may still have.
         let mut unsettled = BTreeSet::new();
         while from < until {
-            let page = source.versions((from, until.clone()), mover.config.page).await?;
+            let page = source.read_versions((from, until.clone()), mover.config.page_rows).await?;
             from = page.range.1.clone();
-            let [versions, mut objects] = source.merged(&page).map_err(PeerError::Store)?;
+            let [versions, mut objects] = source.merge_rows(&page).map_err(PeerError::Store)?;
             objects.retain(|_| from == until);
             let deleted = versions.iter().filter(|(_, row)| row.content == Content::Deleted);
-            unsettled.extend(deleted.filter_map(|(row_key, _)| key::current(row_key)));
+            unsettled.extend(deleted.filter_map(|(row_key, _)| key::current_of_version(row_key)));
             let inline = versions.iter().chain(&objects).map(|(_, row)| row);
             let inline = inline.filter(|row| matches!(row.content, Content::Inline(_)));
-            let payloads = source.payloads(&page, &inline.map(|row| row.version).collect()).await?;
-            for rows in versions.chunks(ROWS).chain(objects.chunks(ROWS)) {
-                let copy = |row| self.object(mover, &source, row, &payloads, &unsettled);
-                let copies = each(ROWS, rows.iter().map(copy).collect()).await?;
-                self.write(mover, copies, pass).await?;
+            let payloads =
+                source.read_payloads(&page, &inline.map(|row| row.version).collect()).await?;
+            for rows in versions.chunks(CONCURRENT_ROWS).chain(objects.chunks(CONCURRENT_ROWS)) {
+                let copy = |row| self.prepare_object(mover, &source, row, &payloads, &unsettled);
+                let copies =
+                    run_concurrently(CONCURRENT_ROWS, rows.iter().map(copy).collect()).await?;
+                self.write_copies(mover, copies, phase).await?;
             }
         }
         Ok(())
     }
 
-    async fn object(
+    async fn prepare_object(
         &self,
-        mover: &Move<'_>,
-        source: &Source<'_>,
+        mover: &BucketMove<'_>,
+        source: &ShardReader<'_>,
         (row_key, row): &KeyedRow,
         payloads: &BTreeMap<VersionId, Bytes>,
         unsettled: &BTreeSet<Vec<u8>>,
-    ) -> Result<Copy, PeerError> {
-        let mut copy = Copy::new(mover, &s3_key(Table::Object, row_key)?, row.version);
+    ) -> Result<RowCopy, PeerError> {
+        let mut copy = RowCopy::new(mover, &s3_key(Table::Object, row_key)?, row.version);
         let (mut row, mut inline) = (row.clone(), None);
         match &mut row.content {
             Content::Deleted | Content::Marker => {}
             Content::Inline(_) => {
                 if !payloads.contains_key(&row.version) {
-                    copy.incomplete(mover, Table::Inline)?;
+                    copy.report_incomplete(mover, Table::Inline)?;
                 }
                 inline = Some(payloads.get(&row.version).cloned().unwrap_or_default());
             }
             Content::Blocks(meta, data) => {
-                let named_by = copy.target.row_ref();
-                let list = self.list(mover, &copy, (data.data, meta.size), named_by).await?;
-                data.data = copy.name(data.data, list);
+                let referrer = copy.target.row_ref();
+                let list =
+                    self.copy_block_list(mover, &copy, (data.data, meta.size), referrer).await?;
+                data.data = copy.add_list(data.data, list);
             }
             Content::Parts(meta, parts) => {
-                self.manifest(mover, source, &mut copy, parts, &meta.etag).await?;
+                self.add_manifest(mover, source, &mut copy, parts, &meta.etag).await?;
             }
         }
         let new_key = copy.target.row_key.clone();
         if key::is_version(row_key) {
             let id = &row_key[row_key.len() - size_of::<VersionId>()..];
-            let key = [&key::versions(&new_key), id].concat();
+            let key = [&key::versions_prefix(&new_key), id].concat();
             let value = table::encode(&row);
             copy.ops.push(Op::Merge { table: Table::Object, key, value, inline });
             return Ok(copy);
         }
-        copy.ops.extend(merges(&new_key, &row, inline));
+        copy.ops.extend(object_row_ops(&new_key, &row, inline));
         if unsettled.contains(row_key) {
             let job = QueueItem::Promote { key: new_key };
             copy.ops.push(Op::Enqueue { due: mover.cx.now().wall, job });
@@ -228,83 +242,83 @@ impl Copier {
 
     /// Adds the manifest of an object. If its upload still has a row, clients may repeat the completion, so the copy has
     /// one too.
-    async fn manifest(
+    async fn add_manifest(
         &self,
-        mover: &Move<'_>,
-        source: &Source<'_>,
-        copy: &mut Copy,
-        parts: &Parts,
+        mover: &BucketMove<'_>,
+        source: &ShardReader<'_>,
+        copy: &mut RowCopy,
+        parts: &ManifestRef,
         etag: &str,
     ) -> Result<(), PeerError> {
-        let old = Target::at(mover.id, self.shard, copy.target.key());
+        let old = Target::in_shard(mover.id, self.shard, copy.target.key());
         let new = Upload { target: copy.target.clone(), id: parts.upload };
         let numbers = || (0..).take(parts.pages.len());
         let page = |page| (Table::Manifest, parts.page_key(old.position, page));
-        let upload = (Table::Upload, key::upload_beside(&old.row_key, parts.upload));
-        let mut values = source.get(numbers().map(page).chain([upload]).collect()).await?;
+        let upload = (Table::Upload, key::upload_of_object(&old.row_key, parts.upload));
+        let mut values = source.read_merged(numbers().map(page).chain([upload]).collect()).await?;
         if values.pop().flatten().is_some() {
-            copy.ops.push(new.merge(&UploadRow::Closed { etag: Some(etag.to_owned()) }));
+            copy.ops.push(new.merge_op(&UploadRow::Closed { etag: Some(etag.to_owned()) }));
         }
         let mut pages: Vec<(u16, ManifestRow)> = Vec::new();
         for (number, value) in numbers().zip(values) {
             match value.map(|value| table::decode(Table::Manifest, &value)) {
                 Some(page) => pages.push((number, page.map_err(PeerError::Store)?)),
-                None => copy.incomplete(mover, Table::Manifest)?,
+                None => copy.report_incomplete(mover, Table::Manifest)?,
             }
         }
         let all = pages.iter_mut().flat_map(|(_, page)| &mut page.parts);
-        let named = all.map(|part| (new.part(part.number), &mut part.part)).collect();
-        self.parts(mover, copy, named).await?;
+        let named = all.map(|part| (new.part_ref(part.number), &mut part.part)).collect();
+        self.copy_part_lists(mover, copy, named).await?;
         let position = new.target.position;
         for (number, page) in &pages {
             copy.ops.push(Op::merge(parts.page_key(position, *number), page));
         }
-        copy.ops.push(intent_row(position, parts.upload, IntentRow::Done));
-        copy.names.push(parts.upload);
+        copy.ops.push(intent_op(position, parts.upload, IntentRow::Done));
+        copy.data_ids.push(parts.upload);
         Ok(())
     }
 
     /// Gives parts the copies of their block lists.
-    async fn parts(
+    async fn copy_part_lists(
         &self,
-        mover: &Move<'_>,
-        copy: &mut Copy,
+        mover: &BucketMove<'_>,
+        copy: &mut RowCopy,
         parts: Vec<(RowRef, &mut PartRow)>,
     ) -> Result<(), PeerError> {
         let mut lists = Vec::new();
-        for (named_by, part) in &parts {
-            lists.push(self.list(mover, copy, (part.data, part.size), named_by.clone()));
+        for (referrer, part) in &parts {
+            lists.push(self.copy_block_list(mover, copy, (part.data, part.size), referrer.clone()));
         }
-        let lists = each(WINDOW, lists).await?;
+        let lists = run_concurrently(CONCURRENT_WRITES, lists).await?;
         for ((_, part), list) in parts.into_iter().zip(lists) {
             // Otherwise, the time of the new ID would count.
-            part.finished = Some(part.finished());
-            part.data = copy.name(part.data, list);
+            part.finished = Some(part.finished_at());
+            part.data = copy.add_list(part.data, list);
         }
         Ok(())
     }
 
     /// Copies the block list with this ID and size, unless that is done. The files need no check: as long as the old row
     /// is current, its references keep them.
-    async fn list(
+    async fn copy_block_list(
         &self,
-        mover: &Move<'_>,
-        copy: &Copy,
+        mover: &BucketMove<'_>,
+        copy: &RowCopy,
         (old, size): (VersionId, u64),
-        named_by: RowRef,
-    ) -> Result<List, PeerError> {
+        referrer: RowRef,
+    ) -> Result<CopiedList, PeerError> {
         if let Some(list) = self.lists.get(&old) {
             return Ok(*list);
         }
-        let Move { cx, view, .. } = *mover;
+        let BucketMove { cx, view, .. } = *mover;
         let position = copy.target.position;
-        let (at, data) = (Position::of_shard(mover.id, self.shard), cx.version_past(Stamp(0)));
-        let intent = intent_row(position, data, block_writer::writing(view, named_by));
+        let (at, data) = (Position::of_shard(mover.id, self.shard), cx.new_version_after(Stamp(0)));
+        let intent = intent_op(position, data, block_writer::new_intent(view, referrer));
         let until = key::after_prefix(&key::intent(at, old));
         let mut offset = 0;
         while offset < size {
             let range = (key::block_list(at, old, offset), until.clone());
-            let page = list_page(mover, at, range).await?;
+            let page = read_list_page(mover, at, range).await?;
             let (mut lines, mut references) = (vec![intent.clone()], Vec::new());
             for (row_key, value) in page {
                 if key::block_list_offset(&row_key) != Some(offset) {
@@ -316,89 +330,90 @@ impl Copier {
                 offset += u64::from(line.len);
                 let live = BlockRefRow::Live { owner: Some(position) };
                 let reference = vec![Op::merge(key::block_ref(line.block, data), &live)];
-                references.push(commit(cx, view, Position::of_block(line.block), reference));
+                references.push(commit_quorum(cx, view, Position::of_block(line.block), reference));
             }
             if references.is_empty() {
-                copy.incomplete(mover, Table::BlockList)?;
+                copy.report_incomplete(mover, Table::BlockList)?;
                 break;
             }
             // The list comes first, because the collection of intents finds references through it.
-            commit(cx, view, position, lines).await?;
-            each(WINDOW, references).await?;
+            commit_quorum(cx, view, position, lines).await?;
+            run_concurrently(CONCURRENT_WRITES, references).await?;
         }
-        Ok(List { position, data, is_named: false })
+        Ok(CopiedList { position, data, is_referenced: false })
     }
 
     /// Remembers the block lists of these copies, and writes them if their keys are frozen.
-    async fn write(
+    async fn write_copies(
         &mut self,
-        mover: &Move<'_>,
-        mut copies: Vec<Copy>,
-        pass: Pass,
+        mover: &BucketMove<'_>,
+        mut copies: Vec<RowCopy>,
+        phase: CopyPhase,
     ) -> Result<(), PeerError> {
-        let is_named = pass == Pass::Write;
+        let is_referenced = phase == CopyPhase::Write;
         for (old, list) in copies.iter().flat_map(|copy| &copy.lists) {
-            self.lists.insert(*old, List { is_named, ..*list });
+            self.lists.insert(*old, CopiedList { is_referenced, ..*list });
         }
-        if pass == Pass::Prepare || copies.is_empty() {
+        if phase == CopyPhase::Prepare || copies.is_empty() {
             return Ok(());
         }
-        let Move { cx, view, id, .. } = *mover;
+        let BucketMove { cx, view, id, .. } = *mover;
         // A batch must not arrive after a client has deleted its key, and that tombstone is collected.
         let deadline = cx.now().wall.after(view.config.tombstone_delay / 2);
         // If another node has finished the slice, this one may have read the tombstones of its cleanup.
-        let row = index::known_at(cx, view, (id, &mover.current()), self.shard).await?;
+        let row =
+            index::read_row_at_shard(cx, view, (id, &mover.current_row()), self.shard).await?;
         let copied = row.reshard.map(|reshard| reshard.copied).unwrap_or_default();
         copies.retain(|copy| !copied.covers(copy.target.key()));
         let before = Guard::Before { deadline };
         let writes = copies.into_iter().map(|copy| copy.write(mover, before.clone())).collect();
-        each(ROWS, writes).await.map(drop)
+        run_concurrently(CONCURRENT_ROWS, writes).await.map(drop)
     }
 }
 
 /// A page of a block list from a read quorum, or from all replicas before a copy may be incomplete.
-async fn list_page(
-    mover: &Move<'_>,
+async fn read_list_page(
+    mover: &BucketMove<'_>,
     position: Position,
     (from, until): (Vec<u8>, Option<Vec<u8>>),
 ) -> Result<Rows, PeerError> {
     let (cx, view, table) = (mover.cx, mover.view, Table::BlockList);
     if !is_stuck(mover) {
-        return Ok(scan(cx, view, position, table, (from, until), PAGE).await?.rows);
+        return Ok(scan_quorum(cx, view, position, table, (from, until), PAGE_ROWS).await?.rows);
     }
-    let (read, mut all) = (Read::Scan { table, from, until, limit: PAGE }, BTreeMap::new());
+    let (read, mut all) = (Read::Scan { table, from, until, limit: PAGE_ROWS }, BTreeMap::new());
     for node in view.ring.replicas(position).nodes {
-        let Answer::Rows(rows) = ask(cx, view, *node, read.clone()).await? else {
+        let Answer::Rows(rows) = read_holder(cx, view, *node, read.clone()).await? else {
             return Err(PeerError::Malformed);
         };
         all.extend(rows.into_iter().filter(|(_, value)| !is_damaged(table, value)));
     }
-    Ok(all.into_iter().take(PAGE).collect())
+    Ok(all.into_iter().take(PAGE_ROWS).collect())
 }
 
 /// Whether a slice has been frozen for long, and all its replicas can be asked.
-fn is_stuck(Move { cx, view, reshard, .. }: &Move<'_>) -> bool {
-    let is_old = reshard.frozen_at.after(STALLED) < cx.now().wall;
-    reshard.frozen > reshard.moved && is_old && is_complete(view)
+fn is_stuck(BucketMove { cx, view, reshard, .. }: &BucketMove<'_>) -> bool {
+    let is_old = reshard.frozen_at.after(STALL_TIMEOUT) < cx.now().wall;
+    reshard.frozen > reshard.moved && is_old && is_cluster_stable(view)
 }
 
-impl Copy {
-    fn new(mover: &Move<'_>, key: &[u8], id: VersionId) -> Self {
-        let target = Target::at(mover.id, mover.reshard.shard_of(key), key);
-        Self { target, id, ops: Vec::new(), names: Vec::new(), lists: Lists::new() }
+impl RowCopy {
+    fn new(mover: &BucketMove<'_>, key: &[u8], id: VersionId) -> Self {
+        let target = Target::in_shard(mover.id, mover.reshard.shard_of(key), key);
+        Self { target, id, ops: Vec::new(), data_ids: Vec::new(), lists: CopiedLists::new() }
     }
 
     /// Makes the batch refer to the copy of a block list. Returns the copy's data ID.
-    fn name(&mut self, old: VersionId, list: List) -> VersionId {
-        self.ops.push(intent_row(list.position, list.data, IntentRow::Done));
-        self.names.push(list.data);
+    fn add_list(&mut self, old: VersionId, list: CopiedList) -> VersionId {
+        self.ops.push(intent_op(list.position, list.data, IntentRow::Done));
+        self.data_ids.push(list.data);
         self.lists.insert(old, list);
         list.data
     }
 
     /// Fails because a row of this table is missing, unless that has kept a slice frozen for long. Then the copy is as
     /// unreadable as the original, and clients can delete it.
-    fn incomplete(&self, mover: &Move<'_>, table: Table) -> Result<(), PeerError> {
+    fn report_incomplete(&self, mover: &BucketMove<'_>, table: Table) -> Result<(), PeerError> {
         let (bucket, key) = (self.target.bucket, String::from_utf8_lossy(self.target.key()));
         let what =
             format!("{key:?} (version or upload {}) in bucket {bucket} is incomplete", self.id);
@@ -414,8 +429,8 @@ impl Copy {
         Err(PeerError::Store(StoreError::Damaged { table, reason }))
     }
 
-    async fn write(self, mover: &Move<'_>, before: Guard) -> Result<(), PeerError> {
-        let Move { cx, view, id: bucket, .. } = *mover;
+    async fn write(self, mover: &BucketMove<'_>, before: Guard) -> Result<(), PeerError> {
+        let BucketMove { cx, view, id: bucket, .. } = *mover;
         let position = self.target.position;
         let mut guards = vec![
             Guard::Unsealed { bucket },
@@ -423,15 +438,15 @@ impl Copy {
             Guard::NotDeleted { table: Table::Bucket, key: bucket.0.to_vec() },
             before,
         ];
-        guards.extend(self.names.iter().map(|data| Guard::Wanted { position, data: *data }));
+        guards.extend(self.data_ids.iter().map(|data| Guard::Wanted { position, data: *data }));
         if let Some(oldest) = self.lists.values().map(|list| list.data).min() {
-            guards.extend(block_writer::in_time(view, position, oldest));
+            guards.extend(block_writer::not_dropped_guards(view, position, oldest));
         }
         let batch = Batch { guards, ..Batch::new(cx.now().wall, self.ops) };
         match quorum::write(cx, view, position, batch).await? {
             Outcome::Applied(_) => Ok(()),
             Outcome::Refused { guard: 0 } => {
-                match seal::lift(cx, view, bucket, &[position]).await {
+                match seal::lift_seal(cx, view, bucket, &[position]).await {
                     Ok(()) | Err(LiftError::Deleted { .. }) => Err(PeerError::Busy),
                     Err(LiftError::Peer(error)) => Err(error),
                 }

@@ -13,25 +13,25 @@ mod source;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use self::copy::{Copier, Pass};
-use super::{PAGE, Verdict, pace::Slice, scan, scan_local};
+use self::copy::{CopyPhase, ShardCopier};
+use super::{JobOutcome, PAGE_ROWS, pace::TimeSlice, scan_local, scan_quorum};
 use crate::{
     domain::{
         bucket::seal,
-        data::intent_row,
-        index::{self, Listed},
+        data::intent_op,
+        index::{self, ListKind},
     },
     effect::PeerError,
     flow::Window,
     id::{BucketId, NodeId, Position, VersionId},
-    node::pace::Work,
+    node::pace::WorkKind,
     quorum,
     store::{Batch, Guard, Op, Table},
     table::{
         self, CounterRow,
         access::{BucketRow, Quotas},
         key,
-        reshard::{KeyBound, Reshard, UNFINISHED},
+        reshard::{KeyBound, Reshard, UNFINISHED_PREFIX},
         upload::IntentRow,
     },
     task::{Cx, Reason},
@@ -40,50 +40,52 @@ use crate::{
 };
 
 /// Old shards that are read or copied at a time.
-const SHARDS: usize = 16;
+const CONCURRENT_SHARDS: usize = 16;
 
 /// Nodes that take over a frozen slice, one after the other, if the first node does not finish it.
 const DEPUTIES: usize = 2;
 
 /// Old rows stay for this many times as long as replaced data, because downloads in progress still read their lists.
-const KEPT: u32 = 6;
+const OLD_ROW_DELAY_FACTOR: u32 = 6;
 
 /// If the preparation of a slice takes longer, it is repeated once, for the objects that clients have added meanwhile.
-const PREPARED: Duration = Duration::from_secs(10);
+const PREPARE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// A move is stalled once it has frozen no slice for this long. By then, anti-entropy has repaired what it can.
-const STALLED: Duration = Duration::from_secs(3600);
+const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Continues the unfinished moves, or begins one.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
-    let Some(config) = &view.config.resharding else { return Ok(Verdict::Done) };
-    let until = key::after_prefix(UNFINISHED);
-    let unfinished = scan_local(cx, view, Table::Meta, UNFINISHED.to_vec(), until, PAGE).await?;
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let Some(config) = &view.config.resharding else { return Ok(JobOutcome::Done) };
+    let until = key::after_prefix(UNFINISHED_PREFIX);
+    let unfinished =
+        scan_local(cx, view, Table::Meta, UNFINISHED_PREFIX.to_vec(), until, PAGE_ROWS).await?;
     // In weaker modes, a read quorum may lack acknowledged writes.
-    let may_freeze = view.config.consistency == Consistency::Consistent && is_complete(view);
-    let (slice, mut failure, mut is_moving) = (Slice::begin(cx, view), None, false);
+    let may_freeze = view.config.consistency == Consistency::Consistent && is_cluster_stable(view);
+    let (slice, mut failure, mut is_moving) = (TimeSlice::begin(cx, view), None, false);
     for (row_key, _) in unfinished.rows {
-        let id = BucketId::from_slice(&row_key[UNFINISHED.len()..]);
+        let id = BucketId::from_slice(&row_key[UNFINISHED_PREFIX.len()..]);
         let Some(id) = id else { continue };
-        let Some(row) = index::own_row(cx, view, id).await? else { continue };
+        let Some(row) = index::read_local_row(cx, view, id).await? else { continue };
         // Buckets move one after the other, unless one makes no progress.
-        let active = row.moving().map(|reshard| reshard.frozen_at.max(reshard.since.wall()));
-        is_moving |= active.is_some_and(|at| cx.now().wall < at.after(STALLED));
+        let active =
+            row.active_reshard().map(|reshard| reshard.frozen_at.max(reshard.since.wall()));
+        is_moving |= active.is_some_and(|at| cx.now().wall < at.after(STALL_TIMEOUT));
         let Some(reshard) = row.reshard.clone() else { continue };
-        let mut mover = Move { cx, view, config, id, row, reshard: *reshard };
+        let mut mover = BucketMove { cx, view, config, id, row, reshard: *reshard };
         // One bucket that cannot move does not hold up the others.
         failure = mover.run(slice, may_freeze).await.err().or(failure);
     }
     if may_freeze && !is_moving {
-        begin(cx, view, config).await?;
+        begin_move(cx, view, config).await?;
     }
-    failure.map_or(Ok(if slice.is_over(cx) { Verdict::Paused } else { Verdict::Done }), Err)
+    failure.map_or(Ok(if slice.is_over(cx) { JobOutcome::Paused } else { JobOutcome::Done }), Err)
 }
 
 /// Whether all nodes are up, and no layout change is in progress. Otherwise, frozen keys might stay so for long.
-fn is_complete(view: &View) -> bool {
+fn is_cluster_stable(view: &View) -> bool {
     view.ring.oldest() == view.ring.version()
-        && view.ring.everyone().iter().all(|node| is_up(view, *node))
+        && view.ring.members().iter().all(|node| is_up(view, *node))
 }
 
 fn is_up(view: &View, node: NodeId) -> bool {
@@ -91,7 +93,7 @@ fn is_up(view: &View, node: NodeId) -> bool {
 }
 
 /// Begins the move of a bucket that has many objects on this node, if the cluster has outgrown its shards.
-async fn begin(cx: Cx, view: &View, config: &Resharding) -> Result<(), PeerError> {
+async fn begin_move(cx: Cx, view: &View, config: &Resharding) -> Result<(), PeerError> {
     let may_move = |row: &BucketRow| {
         // With a quota, each upload asks all holders of the bucket, and old rows would count towards it.
         let is_free =
@@ -100,23 +102,25 @@ async fn begin(cx: Cx, view: &View, config: &Resharding) -> Result<(), PeerError
     };
     let mut from = index::is_outgrown(view, view.config.index_shards).then(Vec::new);
     while let Some(first) = from {
-        let page = scan_local(cx, view, Table::Counter, first, None, PAGE).await?;
+        let page = scan_local(cx, view, Table::Counter, first, None, PAGE_ROWS).await?;
         from = page.next;
         for (id, value) in page.rows {
             // The repair of counters replaces damaged rows.
             let counts = table::decode::<CounterRow>(Table::Counter, &value).unwrap_or_default();
-            let is_large = counts.objects.max(counts.versions) >= config.objects;
+            let is_large = counts.objects.max(counts.versions) >= config.objects_min;
             let Some(id) = BucketId::from_slice(&id).filter(|_| is_large) else { continue };
-            if index::own_row(cx, view, id).await?.filter(may_move).is_none() {
+            if index::read_local_row(cx, view, id).await?.filter(may_move).is_none() {
                 continue;
             }
-            probe(cx, view, id).await?;
+            probe_nodes(cx, view, id).await?;
             // The time of the move would hide a change of the rules that this node has missed.
-            let row: Option<BucketRow> = quorum::confirmed(cx, view, &id.0).await?;
+            let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
             let Some(mut row) = row.filter(may_move) else { continue };
-            let Some(first) = first_shard(id, row.shards, config.shards) else { continue };
-            let (since, shards) = (Stamp::past(cx.now().wall, row.rules_changed()), config.shards);
-            row.reshard = Some(Box::new(Reshard { since, first, shards, ..Reshard::default() }));
+            let Some(first) = find_first_shard(id, row.shards, config.shards) else { continue };
+            let (since, shards) =
+                (Stamp::later_than(cx.now().wall, row.rules_changed_at()), config.shards);
+            row.reshard =
+                Some(Box::new(Reshard { since, first_shard: first, shards, ..Reshard::default() }));
             let batch = Batch::new(cx.now().wall, vec![Op::merge(id.0, &row)]);
             quorum::write_full_copy(cx, view, batch).await?;
             log::info!("resharding bucket {id} from {} to {shards} index shards", row.shards);
@@ -128,27 +132,28 @@ async fn begin(cx: Cx, view: &View, config: &Resharding) -> Result<(), PeerError
 
 /// The first number from which `new` shards have other positions than the `old` ones. Payloads and manifests keep their
 /// IDs, so at the same position they would be deleted with the old rows.
-fn first_shard(bucket: BucketId, old: u16, new: u16) -> Option<u16> {
+fn find_first_shard(bucket: BucketId, old: u16, new: u16) -> Option<u16> {
     let position = |shard| Position::of_shard(bucket, shard);
     let taken: BTreeSet<Position> = (0..old).map(position).collect();
-    let mut firsts = (Position::EVEN..Position::VERSIONS).step_by(usize::from(Position::EVEN));
+    let mut firsts = (Position::FIRST_EVEN_SHARD..Position::VERSIONS_FLAG)
+        .step_by(usize::from(Position::FIRST_EVEN_SHARD));
     firsts.find(|first| (*first..first + new).all(|shard| !taken.contains(&position(shard))))
 }
 
 /// Checks that every node answers, has room for rows, and runs a release that knows of moves. Changes nothing, because
 /// the batch is always too late.
-async fn probe(cx: Cx, view: &View, bucket: BucketId) -> Result<(), PeerError> {
+async fn probe_nodes(cx: Cx, view: &View, bucket: BucketId) -> Result<(), PeerError> {
     let stores = IntentRow::writing(view.boot, view.node, None);
     let batch =
-        Batch::new(cx.now().wall, vec![intent_row(Position(0), VersionId::default(), stores)])
-            .guarded(Guard::Before { deadline: Timestamp(0) })
-            .guarded(Guard::Uncopied { bucket, key: Vec::new() });
-    on_all(cx, view, batch).await
+        Batch::new(cx.now().wall, vec![intent_op(Position(0), VersionId::default(), stores)])
+            .with_guard(Guard::Before { deadline: Timestamp(0) })
+            .with_guard(Guard::Uncopied { bucket, key: Vec::new() });
+    commit_on_all(cx, view, batch).await
 }
 
 /// Commits a batch on every node with a role.
-async fn on_all(cx: Cx, view: &View, batch: Batch) -> Result<(), PeerError> {
-    let nodes = view.ring.everyone().iter();
+async fn commit_on_all(cx: Cx, view: &View, batch: Batch) -> Result<(), PeerError> {
+    let nodes = view.ring.members().iter();
     let calls: Vec<_> = nodes.map(|node| (node, cx.commit(*node, batch.clone()))).collect();
     for (node, call) in calls {
         call.await.inspect_err(|error| log::warn!("resharding waits for node {node}: {error}"))?;
@@ -157,7 +162,7 @@ async fn on_all(cx: Cx, view: &View, batch: Batch) -> Result<(), PeerError> {
 }
 
 /// The results of futures in their order, of which `max` run at a time. Ends with the first error.
-async fn each<T, F>(max: usize, futures: Vec<F>) -> Result<Vec<T>, PeerError>
+async fn run_concurrently<T, F>(max: usize, futures: Vec<F>) -> Result<Vec<T>, PeerError>
 where
     F: Future<Output = Result<T, PeerError>>,
 {
@@ -175,13 +180,13 @@ where
 }
 
 /// The keys after the first bound, up to the second.
-type Keys<'a> = (&'a KeyBound, &'a KeyBound);
+type KeySlice<'a> = (&'a KeyBound, &'a KeyBound);
 
 /// The first row key, and the first one after the range.
 type RowRange = (Vec<u8>, Vec<u8>);
 
 /// The move of one bucket.
-struct Move<'a> {
+struct BucketMove<'a> {
     cx: Cx,
     view: &'a View,
     config: &'a Resharding,
@@ -190,26 +195,27 @@ struct Move<'a> {
     reshard: Reshard,
 }
 
-impl Move<'_> {
-    async fn run(&mut self, slice: Slice, may_freeze: bool) -> Result<(), PeerError> {
+impl BucketMove<'_> {
+    async fn run(&mut self, slice: TimeSlice, may_freeze: bool) -> Result<(), PeerError> {
         let Some(rank) = self.rank() else { return Ok(()) };
-        let patience = self.config.interval * 2 * u32::try_from(rank).expect("a few deputies");
-        let is_overdue = self.reshard.frozen_at.after(patience) <= self.cx.now().wall;
+        let takeover_delay =
+            self.config.interval * 2 * u32::try_from(rank).expect("a few deputies");
+        let is_overdue = self.reshard.frozen_at.after(takeover_delay) <= self.cx.now().wall;
         if self.reshard.frozen > self.reshard.moved && (rank == 0 || is_overdue) {
-            self.confirm().await?;
-            self.transfer(self.reshard.frozen.clone(), self.copiers()).await?;
+            self.refresh_from_majority().await?;
+            self.transfer_slice(self.reshard.frozen.clone(), self.create_copiers()).await?;
         }
         while rank == 0 && !slice.is_over(self.cx) {
             let began = self.cx.now().mono;
-            let has_cleaned = self.clean().await?;
+            let has_cleaned = self.delete_old_rows().await?;
             let has_keys = may_freeze && self.reshard.moved != KeyBound::All;
             if has_keys {
-                self.advance().await?;
+                self.move_next_slice().await?;
             } else if !has_cleaned {
                 break;
             }
             // Until the move ends, requests take a round trip more.
-            slice.rest(self.cx, Work::Owed, began).await;
+            slice.rest(self.cx, WorkKind::Backlog, began).await;
         }
         Ok(())
     }
@@ -226,120 +232,128 @@ impl Move<'_> {
     }
 
     /// Merges a majority's row of the bucket. Later steps write it to all shards, including its seals and rules.
-    async fn confirm(&mut self) -> Result<(), PeerError> {
-        let row: Option<BucketRow> = quorum::confirmed(self.cx, self.view, &self.id.0).await?;
+    async fn refresh_from_majority(&mut self) -> Result<(), PeerError> {
+        let row: Option<BucketRow> =
+            quorum::get_confirmed_row(self.cx, self.view, &self.id.0).await?;
         if let Some(row) = row {
-            self.row = table::merge::Row::merge(self.current(), row);
+            self.row = table::merge::Row::merge(self.current_row(), row);
             self.reshard = *self.row.reshard.clone().expect("it was merged with a move");
         }
         Ok(())
     }
 
-    fn current(&self) -> BucketRow {
+    fn current_row(&self) -> BucketRow {
         BucketRow { reshard: Some(Box::new(self.reshard.clone())), ..self.row.clone() }
     }
 
-    fn batch(&self) -> Batch {
-        Batch::new(self.cx.now().wall, vec![Op::merge(self.id.0, &self.current())])
+    fn progress_batch(&self) -> Batch {
+        Batch::new(self.cx.now().wall, vec![Op::merge(self.id.0, &self.current_row())])
     }
 
     /// Brings the progress to a majority, and to a write quorum of each shard.
-    async fn publish(&self) -> Result<(), PeerError> {
-        let positions = seal::positions(self.id, &self.current());
-        quorum::write_full_copy_at(self.cx, self.view, &positions, self.batch()).await.map(drop)
+    async fn publish_progress(&self) -> Result<(), PeerError> {
+        let positions = seal::shard_positions(self.id, &self.current_row());
+        quorum::write_full_copy_at(self.cx, self.view, &positions, self.progress_batch())
+            .await
+            .map(drop)
     }
 
-    fn copiers(&self) -> Vec<Copier> {
-        (0..self.row.shards).map(Copier::new).collect()
+    fn create_copiers(&self) -> Vec<ShardCopier> {
+        (0..self.row.shards).map(ShardCopier::new).collect()
     }
 
     /// Moves the next slice. Its block lists are copied before it is frozen, because that may take long. This also finds
     /// damaged objects while clients can still delete them.
-    async fn advance(&mut self) -> Result<(), PeerError> {
+    async fn move_next_slice(&mut self) -> Result<(), PeerError> {
         let Self { cx, view, id, .. } = *self;
-        self.confirm().await?;
+        self.refresh_from_majority().await?;
         if self.reshard.frozen == KeyBound::Nothing {
-            on_all(cx, view, self.batch()).await?;
-            cx.sleep(self.config.notice(), Reason("letting requests notice a move")).await;
-            self.confirm().await?;
+            commit_on_all(cx, view, self.progress_batch()).await?;
+            cx.sleep(self.config.start_delay(), Reason("letting requests notice a move")).await;
+            self.refresh_from_majority().await?;
         }
-        let mut copiers = self.copiers();
+        let mut copiers = self.create_copiers();
         let mut end = self.reshard.frozen.clone();
         if self.row.deleted {
             end = KeyBound::All;
         } else if end == self.reshard.moved && end != KeyBound::All {
             let began = cx.now().mono;
             end = self.slice_end((&self.reshard.moved, &KeyBound::All)).await?;
-            let mut prepared = self.copy(&mut copiers, &end, Pass::Prepare).await;
-            if prepared.is_ok() && cx.now().mono.since(began) > PREPARED {
+            let mut prepared = self.copy_shards(&mut copiers, &end, CopyPhase::Prepare).await;
+            if prepared.is_ok() && cx.now().mono.since(began) > PREPARE_AGAIN_AFTER {
                 end = self.slice_end((&self.reshard.moved, &end)).await?;
-                prepared = self.copy(&mut copiers, &end, Pass::Prepare).await;
+                prepared = self.copy_shards(&mut copiers, &end, CopyPhase::Prepare).await;
             }
             if prepared.is_ok() {
-                prepared = probe(cx, view, id).await;
+                prepared = probe_nodes(cx, view, id).await;
             }
             if prepared.is_err() {
-                self.discard(copiers).await;
+                self.drop_unused_lists(copiers).await;
                 return prepared;
             }
         }
-        self.transfer(end, copiers).await
+        self.transfer_slice(end, copiers).await
     }
 
     /// Freezes the keys up to `end`, copies them, and sends requests to the copies. It repeats an earlier freeze, which
     /// may have reached too few nodes.
-    async fn transfer(&mut self, end: KeyBound, mut copiers: Vec<Copier>) -> Result<(), PeerError> {
+    async fn transfer_slice(
+        &mut self,
+        end: KeyBound,
+        mut copiers: Vec<ShardCopier>,
+    ) -> Result<(), PeerError> {
         if end <= self.reshard.moved {
             return Ok(());
         }
         if end > self.reshard.frozen {
             (self.reshard.frozen, self.reshard.frozen_at) = (end.clone(), self.cx.now().wall);
         }
-        self.publish().await?;
+        self.publish_progress().await?;
         // A deleted bucket has no keys left in its old shards.
         while self.reshard.copied < end && !self.row.deleted {
             let part = self.slice_end((&self.reshard.copied, &end)).await?;
-            self.copy(&mut copiers, &part, Pass::Write).await?;
+            self.copy_shards(&mut copiers, &part, CopyPhase::Write).await?;
             self.reshard.copied = part;
         }
         self.reshard.copied = end.clone();
-        self.publish().await?;
+        self.publish_progress().await?;
         self.reshard.moved = end;
-        self.publish().await?;
+        self.publish_progress().await?;
         if self.reshard.moved == KeyBound::All {
             log::info!("bucket {} has {} index shards now", self.id, self.reshard.shards);
         }
-        self.discard(copiers).await;
+        self.drop_unused_lists(copiers).await;
         Ok(())
     }
 
     /// Copies the keys after those that are copied already, up to `end`.
-    async fn copy(
+    async fn copy_shards(
         &self,
-        copiers: &mut [Copier],
+        copiers: &mut [ShardCopier],
         end: &KeyBound,
-        pass: Pass,
+        phase: CopyPhase,
     ) -> Result<(), PeerError> {
         let keys = (&self.reshard.copied, end);
-        let shards = copiers.iter_mut().map(|copier| copier.copy(self, keys, pass)).collect();
-        each(SHARDS, shards).await.map(drop)
+        let shards =
+            copiers.iter_mut().map(|copier| copier.copy_slice(self, keys, phase)).collect();
+        run_concurrently(CONCURRENT_SHARDS, shards).await.map(drop)
     }
 
     /// Drops the copied block lists that no row has named.
-    async fn discard(&self, copiers: Vec<Copier>) {
+    async fn drop_unused_lists(&self, copiers: Vec<ShardCopier>) {
         for copier in copiers {
-            copier.discard(self).await;
+            copier.drop_unused_lists(self).await;
         }
     }
 
     /// The end of the first slice of these keys, in which each old shard has at most a page of each kind of rows. The rows
     /// of one key are never divided.
-    async fn slice_end(&self, keys: Keys<'_>) -> Result<KeyBound, PeerError> {
+    async fn slice_end(&self, keys: KeySlice<'_>) -> Result<KeyBound, PeerError> {
         let mut ends = Vec::new();
         for shard in 0..self.row.shards {
-            ends.extend(Listed::ALL.map(|listed| self.page_end(shard, listed, keys)));
+            ends.extend(ListKind::ALL.map(|listed| self.page_end(shard, listed, keys)));
         }
-        let ends = each(SHARDS * Listed::ALL.len(), ends).await?;
+        let ends = run_concurrently(CONCURRENT_SHARDS * ListKind::ALL.len(), ends).await?;
         Ok(ends.into_iter().flatten().min().unwrap_or_else(|| keys.1.clone()))
     }
 
@@ -347,23 +361,24 @@ impl Move<'_> {
     async fn page_end(
         &self,
         shard: u16,
-        listed: Listed,
-        keys: Keys<'_>,
+        listed: ListKind,
+        keys: KeySlice<'_>,
     ) -> Result<Option<KeyBound>, PeerError> {
-        let (table, (from, until)) = (listed.table(), self.rows(shard, listed, keys));
+        let (table, (from, until)) = (listed.table(), self.row_range(shard, listed, keys));
         let (position, range) = (Position::of_shard(self.id, shard), (from, Some(until)));
-        let page = scan(self.cx, self.view, position, table, range, self.config.page).await?;
+        let page =
+            scan_quorum(self.cx, self.view, position, table, range, self.config.page_rows).await?;
         let Some((row_key, _)) = page.next.and(page.rows.last()) else { return Ok(None) };
         Ok(Some(KeyBound::Through(s3_key(table, row_key)?)))
     }
 
     /// The rows of these keys in an old shard.
-    fn rows(&self, shard: u16, listed: Listed, (after, through): Keys<'_>) -> RowRange {
+    fn row_range(&self, shard: u16, listed: ListKind, (after, through): KeySlice<'_>) -> RowRange {
         let prefix = key::shard_prefix(self.id, listed.shard(shard));
         let past = |prefix: &[u8]| key::after_prefix(prefix).expect("no shard has only 0xff");
         let edge = |bound: &KeyBound| match bound {
             KeyBound::Nothing => prefix.clone(),
-            KeyBound::Through(last) if listed == Listed::Objects => {
+            KeyBound::Through(last) if listed == ListKind::Objects => {
                 [&prefix[..], last, &[0]].concat()
             }
             KeyBound::Through(last) => past(&[&prefix[..], &key::escape(last)].concat()),
@@ -373,28 +388,30 @@ impl Move<'_> {
     }
 
     /// Deletes a slice of the old rows that have expired. Returns whether there was one.
-    async fn clean(&mut self) -> Result<bool, PeerError> {
+    async fn delete_old_rows(&mut self) -> Result<bool, PeerError> {
         let now = self.cx.now().wall;
         let Reshard { moved, expiring: (expiring, since), cleaned, .. } = self.reshard.clone();
         if expiring == cleaned && moved > cleaned {
             self.reshard.expiring = (moved, now);
-            return self.publish().await.map(|()| false);
+            return self.publish_progress().await.map(|()| false);
         }
         // An absent replica may have rows that the others lack.
-        let is_due = since.after(self.view.config.block_delay * KEPT) <= now;
-        if expiring <= cleaned || !is_due || !is_complete(self.view) {
+        let is_due = since.after(self.view.config.block_delay * OLD_ROW_DELAY_FACTOR) <= now;
+        if expiring <= cleaned || !is_due || !is_cluster_stable(self.view) {
             return Ok(false);
         }
         let end = self.slice_end((&cleaned, &expiring)).await?;
-        let shards = (0..self.row.shards).map(|shard| clean::shard(self, shard, (&cleaned, &end)));
-        each(SHARDS, shards.collect()).await?;
+        let shards =
+            (0..self.row.shards).map(|shard| clean::clean_shard(self, shard, (&cleaned, &end)));
+        run_concurrently(CONCURRENT_SHARDS, shards.collect()).await?;
         self.reshard.cleaned = end;
-        self.publish().await.map(|()| true)
+        self.publish_progress().await.map(|()| true)
     }
 }
 
 /// The S3 key in the key of a row of an object, a version or an upload.
 fn s3_key(table: Table, row_key: &[u8]) -> Result<Vec<u8>, PeerError> {
-    let located = key::located(table, row_key).ok_or_else(|| super::damaged(table, row_key))?;
+    let located = key::parse_shard_and_key(table, row_key)
+        .ok_or_else(|| super::malformed_key(table, row_key))?;
     Ok(located.1)
 }

@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Move, RowRange, each};
+use super::{BucketMove, RowRange, run_concurrently};
 use crate::{
     domain::bucket::seal::{self, LiftError},
     effect::PeerError,
     id::{NodeId, Position, VersionId},
-    job::{PAGE, Page, proof::ask},
+    job::{PAGE_ROWS, RowPage, proof::read_holder},
     quorum,
     store::{
         Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Table,
-        apply::{Delays, apply},
-        digest::{self, Findings, Question, RowKey},
+        apply::{DeletionDelays, apply_batch},
+        digest::{self, CompareQuery, CompareResult, RowKey},
         is_damaged,
         map::MapStore,
     },
@@ -31,10 +31,10 @@ use crate::{
 };
 
 /// Each payload has at most 8 KiB.
-const PAYLOADS: usize = 64;
+const PAYLOADS_PER_READ: usize = 64;
 
 /// Replicas of a shard, at least a read quorum, and their object rows in a range.
-pub(super) struct Source<'a> {
+pub(super) struct ShardReader<'a> {
     cx: Cx,
     view: &'a View,
     range: RowRange,
@@ -43,20 +43,20 @@ pub(super) struct Source<'a> {
     replicas: Vec<(NodeId, Rows)>,
 }
 
-/// Version rows of each replica of a [`Source`].
-pub(super) struct Versions {
+/// Version rows of each replica of a [`ShardReader`].
+pub(super) struct ReplicaVersions {
     rows: Vec<Rows>,
     /// The row keys of which all replicas have reported their rows.
     pub range: RowRange,
 }
 
-impl<'a> Source<'a> {
+impl<'a> ShardReader<'a> {
     /// Reads the object rows from the first `need` replicas that have them undamaged.
     ///
     /// Once the keys are frozen, current versions that some of these lack are written back first. Otherwise, a run that
     /// fails could leave an unacknowledged version in the new shard, and the next one an older object row beside it.
     pub async fn open(
-        mover: &Move<'a>,
+        mover: &BucketMove<'a>,
         position: Position,
         range: RowRange,
         need: usize,
@@ -88,8 +88,9 @@ impl<'a> Source<'a> {
             }
         }
         let disputed = by_key.into_iter().filter_map(|(row_key, rows)| {
-            let (node, value, latest) = rows.iter().max_by_key(|(.., row)| row.place())?;
-            let agreeing = rows.iter().filter(|(.., row)| row.place() == latest.place()).count();
+            let (node, value, latest) = rows.iter().max_by_key(|(.., row)| row.write_order())?;
+            let agreeing =
+                rows.iter().filter(|(.., row)| row.write_order() == latest.write_order()).count();
             (latest.slot.is_some() && agreeing < self.replicas.len())
                 .then(|| (*node, row_key.clone(), (*value).clone()))
         });
@@ -97,21 +98,23 @@ impl<'a> Source<'a> {
     }
 
     async fn read_replicas(
-        mover: &Move<'a>,
+        mover: &BucketMove<'a>,
         position: Position,
         range: RowRange,
         need: usize,
         is_frozen: bool,
     ) -> Result<Self, PeerError> {
-        let Move { cx, view, .. } = *mover;
+        let BucketMove { cx, view, .. } = *mover;
         let mut source = Self { cx, view, range, is_frozen, replicas: Vec::new() };
         let (mut nodes, mut failure) = (view.ring.replicas(position).nodes, PeerError::Unreachable);
         while source.replicas.len() < need {
             let missing = need - source.replicas.len();
             let next = nodes.split_off(..missing).ok_or_else(|| failure.clone())?;
             let reading = &source;
-            let read = |node| async move { Ok((node, reading.objects(node).await)) };
-            for (node, rows) in each(need, next.iter().copied().map(read).collect()).await? {
+            let read = |node| async move { Ok((node, reading.read_objects(node).await)) };
+            for (node, rows) in
+                run_concurrently(need, next.iter().copied().map(read).collect()).await?
+            {
                 match rows {
                     Ok(rows) => source.replicas.push((node, rows)),
                     Err(error) => failure = error,
@@ -121,67 +124,76 @@ impl<'a> Source<'a> {
         Ok(source)
     }
 
-    async fn objects(&self, node: NodeId) -> Result<Rows, PeerError> {
+    async fn read_objects(&self, node: NodeId) -> Result<Rows, PeerError> {
         let (mut all, mut from) = (Vec::new(), Some(self.range.0.clone()));
         while let Some(first) = from {
-            let page = self.scan(node, (first, self.range.1.clone()), PAGE).await?;
+            let page = self.scan(node, (first, self.range.1.clone()), PAGE_ROWS).await?;
             all.extend(page.rows);
             from = page.next;
         }
         Ok(all)
     }
 
-    async fn scan(&self, node: NodeId, range: RowRange, limit: usize) -> Result<Page, PeerError> {
+    async fn scan(
+        &self,
+        node: NodeId,
+        range: RowRange,
+        limit: usize,
+    ) -> Result<RowPage, PeerError> {
         let read = Read::Scan { table: Table::Object, from: range.0, until: Some(range.1), limit };
-        let Answer::Rows(rows) = ask(self.cx, self.view, node, read).await? else {
+        let Answer::Rows(rows) = read_holder(self.cx, self.view, node, read).await? else {
             return Err(PeerError::Malformed);
         };
         match rows.iter().find(|(_, value)| is_damaged(Table::Object, value)) {
-            Some((row_key, _)) => Err(super::super::damaged(Table::Object, row_key)),
-            None => Ok(Page::new(rows, limit)),
+            Some((row_key, _)) => Err(super::super::malformed_key(Table::Object, row_key)),
+            None => Ok(RowPage::new(rows, limit)),
         }
     }
 
     /// Reads a page of version rows. [`PeerError::Busy`] if the keys are frozen, and these rows may be newer than the object
     /// rows.
-    pub async fn versions(&self, range: RowRange, limit: usize) -> Result<Versions, PeerError> {
+    pub async fn read_versions(
+        &self,
+        range: RowRange,
+        limit: usize,
+    ) -> Result<ReplicaVersions, PeerError> {
         let asked = &range;
         let read = |at: usize| async move {
             let (node, objects) = &self.replicas[at];
             let page = self.scan(*node, asked.clone(), limit).await?;
             let is_checked = self.is_frozen && !page.rows.is_empty();
-            if !is_checked || self.objects(*node).await? == *objects {
+            if !is_checked || self.read_objects(*node).await? == *objects {
                 Ok(page)
             } else {
                 Err(PeerError::Busy)
             }
         };
         let count = self.replicas.len();
-        let pages = each(count.max(1), (0..count).map(read).collect()).await?;
+        let pages = run_concurrently(count.max(1), (0..count).map(read).collect()).await?;
         let until = pages.iter().filter_map(|page| page.next.clone()).min();
         let range = (range.0, until.unwrap_or(range.1));
-        Ok(Versions { rows: pages.into_iter().map(|page| page.rows).collect(), range })
+        Ok(ReplicaVersions { rows: pages.into_iter().map(|page| page.rows).collect(), range })
     }
 
     /// The version rows and the object rows that a replica would have after merging those of all.
-    pub fn merged(&self, versions: &Versions) -> Result<[Vec<KeyedRow>; 2], StoreError> {
+    pub fn merge_rows(&self, versions: &ReplicaVersions) -> Result<[Vec<KeyedRow>; 2], StoreError> {
         let mut store = MapStore::default();
-        let delays = Delays { block: Default::default(), tombstone: Default::default() };
+        let delays = DeletionDelays { block: Default::default(), tombstone: Default::default() };
         let objects = self.replicas.iter().map(|(_, rows)| rows);
         for (key, value) in objects.chain(&versions.rows).flatten().cloned() {
             let row: ObjectRow = table::decode(Table::Object, &value)?;
             let inline = matches!(row.content, Content::Inline(_)).then(Bytes::new);
             let op = Op::Merge { table: Table::Object, key, value, inline };
-            apply(&Batch::new(Timestamp(0), vec![op]), &mut store, &delays)?;
+            apply_batch(&Batch::new(Timestamp(0), vec![op]), &mut store, &delays)?;
         }
-        Ok([decoded(&store, &versions.range)?, decoded(&store, &self.range)?])
+        Ok([decode_range(&store, &versions.range)?, decode_range(&store, &self.range)?])
     }
 
     /// The payloads of these versions, as far as a replica has them. Until the keys are frozen, a version that was replaced
     /// meanwhile gets an empty one.
-    pub async fn payloads(
+    pub async fn read_payloads(
         &self,
-        versions: &Versions,
+        versions: &ReplicaVersions,
         wanted: &BTreeSet<VersionId>,
     ) -> Result<BTreeMap<VersionId, Bytes>, PeerError> {
         let version = |value: &[u8]| {
@@ -193,17 +205,18 @@ impl<'a> Source<'a> {
             let rows = rows.filter_map(|(key, value)| Some((version(value)?, key)));
             let rows = rows.filter(|(id, _)| wanted.contains(id) && !payloads.contains_key(id));
             let asked: Vec<_> = rows.collect::<BTreeMap<_, _>>().into_iter().collect();
-            for asked in asked.chunks(PAYLOADS) {
+            for asked in asked.chunks(PAYLOADS_PER_READ) {
                 let keys = asked.iter().map(|(_, key)| RowKey::from(key.as_slice())).collect();
-                let question = Question::Rows { table: Table::Object, keys, bytes: 2 << 20 };
-                let answer = ask(self.cx, self.view, *node, Read::Compare(question)).await?;
-                let Answer::Compared(Findings::Rows(rows)) = answer else {
+                let question = CompareQuery::Rows { table: Table::Object, keys, bytes: 2 << 20 };
+                let answer =
+                    read_holder(self.cx, self.view, *node, Read::Compare(question)).await?;
+                let Answer::Compared(CompareResult::Rows(rows)) = answer else {
                     return Err(PeerError::Malformed);
                 };
                 for ((id, _), row) in asked.iter().zip(rows) {
                     let Some((value, inline)) = row else { continue };
                     let payload = if version(&value) == Some(*id) {
-                        digest::payload(inline)
+                        digest::to_inline_bytes(inline)
                     } else if self.is_frozen {
                         return Err(PeerError::Busy);
                     } else {
@@ -217,13 +230,13 @@ impl<'a> Source<'a> {
     }
 
     /// The rows at these keys, merged.
-    pub async fn get(
+    pub async fn read_merged(
         &self,
         keys: Vec<(Table, Vec<u8>)>,
     ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
         let (mut merged, read) = (Answer::Values(vec![None; keys.len()]), Read::Get(keys));
         for (node, _) in &self.replicas {
-            let answer = ask(self.cx, self.view, *node, read.clone()).await?;
+            let answer = read_holder(self.cx, self.view, *node, read.clone()).await?;
             if !matches!(answer, Answer::Values(_)) {
                 return Err(PeerError::Malformed);
             }
@@ -238,23 +251,23 @@ type DisputedRow = (NodeId, Vec<u8>, Vec<u8>);
 
 /// Brings the object row of one replica to a write quorum, with all that belongs to it.
 async fn write_back(
-    mover: &Move<'_>,
+    mover: &BucketMove<'_>,
     position: Position,
     node: NodeId,
     row_key: Vec<u8>,
 ) -> Result<(), PeerError> {
-    let Move { cx, view, .. } = *mover;
+    let BucketMove { cx, view, .. } = *mover;
     let read = Read::Object { key: row_key.clone(), payload: true };
-    let Answer::Object(found) = ask(cx, view, node, read).await? else {
+    let Answer::Object(found) = read_holder(cx, view, node, read).await? else {
         return Err(PeerError::Malformed);
     };
     let Some(found) = found else { return Ok(()) };
-    let ops = quorum::whole(cx, view, position, &row_key, &found).await?;
-    let batch = Batch::new(cx.now().wall, ops).guarded(Guard::Unsealed { bucket: mover.id });
+    let ops = quorum::build_object_ops(cx, view, position, &row_key, &found).await?;
+    let batch = Batch::new(cx.now().wall, ops).with_guard(Guard::Unsealed { bucket: mover.id });
     if let Outcome::Applied(_) = quorum::write(cx, view, position, batch).await? {
         return Ok(());
     }
-    match seal::lift(cx, view, mover.id, &[position]).await {
+    match seal::lift_seal(cx, view, mover.id, &[position]).await {
         Ok(()) | Err(LiftError::Deleted { .. }) => Err(PeerError::Busy),
         Err(LiftError::Peer(error)) => Err(error),
     }
@@ -263,7 +276,7 @@ async fn write_back(
 /// A row of an object or a version, and its key.
 pub(super) type KeyedRow = (Vec<u8>, ObjectRow);
 
-fn decoded(store: &MapStore, (from, until): &RowRange) -> Result<Vec<KeyedRow>, StoreError> {
+fn decode_range(store: &MapStore, (from, until): &RowRange) -> Result<Vec<KeyedRow>, StoreError> {
     let (mut rows, mut cursor) = (Vec::new(), store.cursor(Table::Object, from, Some(until))?);
     while cursor.advance()? {
         rows.push((cursor.key().to_vec(), table::decode(Table::Object, cursor.value())?));

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use super::{Fault, Run};
+use super::{SyncError, SyncRun};
 use crate::{
     effect::PeerError,
     flow::Window,
     id::{NodeId, Position},
-    job::rest,
-    node::pace::Work,
+    job::yield_to_requests,
+    node::pace::WorkKind,
     quorum,
     store::{
-        Batch, COLLECTED_KEY, Guard, Op, Outcome, StoreError, Table,
+        Batch, COLLECTED_COUNT_KEY, Guard, Op, Outcome, StoreError, Table,
         digest::{
-            FULL_COPY, Findings, Fingerprint, FullRow, KeyRange, Question, RowHash, RowKey, payload,
+            CompareQuery, CompareResult, FULL_COPY_TABLES, Fingerprint, FullRow, KeyRange, RowHash,
+            RowKey, to_inline_bytes,
         },
     },
     table::{
@@ -26,31 +27,31 @@ use crate::{
 const FAN_OUT: u32 = 16;
 
 /// Ranges per question: some 10 KiB each way.
-const RANGES: usize = 512;
+const RANGES_PER_READ: usize = 512;
 
 /// A range with at most this many rows is not split further: their keys and hashes take a few KiB.
-const LEAF: u64 = 64;
+const LEAF_ROWS: u64 = 64;
 
-/// Positions with at most [`LEAF`] rows on the peer that are compared concurrently. Most positions are so small, and
+/// Positions with at most [`LEAF_ROWS`] rows on the peer that are compared concurrently. Most positions are so small, and
 /// each takes several round trips. Together, they cost the peer no more reads than the first question about a large
 /// position. With payloads of 8 KiB, they take 8 MiB.
-const SIDE_BY_SIDE: usize = 16;
+const CONCURRENT_POSITIONS: usize = 16;
 
-const PIECES: usize = 64;
+const PIECES_PER_SPLIT: usize = 64;
 
 /// Rows that a peer hashes for the first question about a position. With cold caches on a busy hard disk, each page of
-/// some 16 rows takes a seek. That makes 64 seeks, far below [`PATIENCE`](crate::rpc::PATIENCE).
+/// some 16 rows takes a seek. That makes 64 seeks, far below [`PATIENCE`](crate::rpc::RPC_TIMEOUT).
 pub(super) const FIRST_WINDOW: u64 = 1024;
 
 /// Maximum rows per question. A peer with twice as many still reads them all.
-const WINDOW_MAX: u64 = Question::HASHED_MAX / 2;
+const WINDOW_MAX: u64 = CompareQuery::HASHED_ROWS_MAX / 2;
 
 /// After a faster answer, the next question to a peer is larger. After an answer that takes four times as long, it is
 /// smaller.
-const QUICK: Duration = Duration::from_secs(1);
+const FAST_RESPONSE: Duration = Duration::from_secs(1);
 
 /// Hashes per question: some 256 KiB with keys of 1 KiB, usually a tenth of that.
-const HASHES: usize = 256;
+const HASHES_PER_READ: usize = 256;
 
 /// The approximate size of a page of rows that is fetched and committed. Its commit occupies the writer for some ten
 /// milliseconds.
@@ -59,9 +60,9 @@ const PAGE_BYTES: usize = 1 << 20;
 pub(super) type PositionRange = (Table, Position, Position);
 
 /// A range of rows, and its fingerprint on this node.
-type Piece = (KeyRange, Fingerprint);
+type HashedRange = (KeyRange, Fingerprint);
 
-struct Pulled {
+struct PulledPage {
     rows: u64,
     /// Whether the peer has damaged rows among them.
     is_damaged: bool,
@@ -77,57 +78,57 @@ fn join_ranges(ranges: &[PositionRange]) -> Vec<PositionRange> {
     runs.map(|run| (run[0].0, run[0].1, run[run.len() - 1].2)).collect()
 }
 
-impl Run<'_> {
+impl SyncRun<'_> {
     /// Fetches the rows that `peer` has and this node lacks in these ranges of positions.
-    pub(super) async fn compare(
+    pub(super) async fn pull_ranges(
         &mut self,
         peer: NodeId,
         ranges: &[PositionRange],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), SyncError> {
         let lacks = |theirs: &Fingerprint, ours: &Fingerprint| theirs.rows > 0 && theirs != ours;
         let (joined, mut ranges) = (join_ranges(ranges), ranges.to_vec());
         if joined.len() < ranges.len() {
             // Most replicas are equal, and then one fingerprint for each table will do.
-            let unequal = self.differing(peer, &joined, lacks).await?;
+            let unequal = self.find_differing(peer, &joined, lacks).await?;
             ranges.retain(|(table, first, _)| {
                 unequal
                     .iter()
                     .any(|((of, from, to), _)| of == table && (from..=to).contains(&first))
             });
         }
-        let mut level = self.differing(peer, &ranges, lacks).await?;
+        let mut level = self.find_differing(peer, &ranges, lacks).await?;
         while !level.is_empty() {
             let (mut narrower, mut small) = (Vec::new(), Vec::new());
             for (range, theirs) in level {
-                match cut(range) {
+                match split_positions(range) {
                     Some(parts) => narrower.extend(parts),
-                    None if theirs <= LEAF => small.push(range),
-                    None => self.rows_at(peer, range).await?,
+                    None if theirs <= LEAF_ROWS => small.push(range),
+                    None => self.pull_position(peer, range).await?,
                 }
             }
-            for some in small.chunks(SIDE_BY_SIDE) {
-                self.small_positions(peer, some).await?;
+            for chunk in small.chunks(CONCURRENT_POSITIONS) {
+                self.pull_small_positions(peer, chunk).await?;
             }
-            level = self.differing(peer, &narrower, lacks).await?;
+            level = self.find_differing(peer, &narrower, lacks).await?;
         }
         Ok(())
     }
 
     /// Fetches missing rows at positions where the peer has few.
-    async fn small_positions(
+    async fn pull_small_positions(
         &mut self,
         peer: NodeId,
         positions: &[PositionRange],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), SyncError> {
         let began = self.cx.now().mono;
         let mut larger = Vec::new();
-        let mut window = Window::new(SIDE_BY_SIDE);
+        let mut window = Window::new(CONCURRENT_POSITIONS);
         for (table, position, _) in positions {
-            window.push(self.page_in(peer, *table, key_range(*table, *position)));
+            window.push(self.pull_page(peer, *table, key_range(*table, *position)));
         }
         let (mut pulled, mut damaged) = (0, false);
         for (table, position, _) in positions {
-            let Pulled { rows, is_damaged, next } =
+            let PulledPage { rows, is_damaged, next } =
                 window.next().await.expect("one for each position")?;
             pulled += rows;
             damaged |= is_damaged;
@@ -136,28 +137,29 @@ impl Run<'_> {
         }
         drop(window);
         self.pulled += pulled;
-        self.damaged.extend(damaged.then_some(peer));
-        rest(self.cx, Work::Missing, began, 1).await;
+        self.damaged_peers.extend(damaged.then_some(peer));
+        yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
         for (table, range) in larger {
-            self.rows_in(peer, table, range).await?;
+            self.pull_range(peer, table, range).await?;
         }
         Ok(())
     }
 
     /// The ranges in which the peer's rows differ from this node's, each with the peer's number of rows.
-    pub(super) async fn differing(
+    pub(super) async fn find_differing(
         &self,
         peer: NodeId,
         ranges: &[PositionRange],
         differ: impl Fn(&Fingerprint, &Fingerprint) -> bool,
-    ) -> Result<Vec<(PositionRange, u64)>, Fault> {
+    ) -> Result<Vec<(PositionRange, u64)>, SyncError> {
         let mut differing = Vec::new();
-        for some in ranges.chunks(RANGES) {
-            let theirs = self.ask(peer, Question::Positions(some.to_vec())).await?;
-            let theirs = fingerprints(theirs, some.len()).map_err(Fault::Peer)?;
-            let ours = self.ask(self.view.node, Question::Positions(some.to_vec())).await?;
-            let ours = fingerprints(ours, some.len()).map_err(Fault::Own)?;
-            let pairs = some.iter().zip(theirs.into_iter().zip(ours));
+        for chunk in ranges.chunks(RANGES_PER_READ) {
+            let theirs = self.send_question(peer, CompareQuery::Positions(chunk.to_vec())).await?;
+            let theirs = expect_fingerprints(theirs, chunk.len()).map_err(SyncError::Peer)?;
+            let ours =
+                self.send_question(self.view.node, CompareQuery::Positions(chunk.to_vec())).await?;
+            let ours = expect_fingerprints(ours, chunk.len()).map_err(SyncError::Local)?;
+            let pairs = chunk.iter().zip(theirs.into_iter().zip(ours));
             let differ = pairs.filter(|(_, (theirs, ours))| differ(theirs, ours));
             differing.extend(differ.map(|(range, (theirs, _))| (*range, theirs.rows)));
         }
@@ -165,24 +167,24 @@ impl Run<'_> {
     }
 
     /// Compares the rows of a table at one position, in windows that a peer hashes in about a second.
-    async fn rows_at(
+    async fn pull_position(
         &mut self,
         peer: NodeId,
         (table, position, _): PositionRange,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), SyncError> {
         let (mut from, until) = key_range(table, position);
         loop {
             let began = self.cx.now().mono;
-            let window = self.pieces(table, (from, until.clone()), self.window, 1).await?;
+            let window = self.split_rows(table, (from, until.clone()), self.window_rows, 1).await?;
             let end = window.last().and_then(|((_, end), _)| end.clone());
-            let mut open = self.differing_rows(peer, table, window).await?;
+            let mut open = self.compare_pieces(peer, table, window).await?;
             // Depth first, which bounds `open`: a range has at most PIECES parts, and 64³ rows are more than a window.
             while let Some((range, rows)) = open.pop() {
-                let rows = LEAF.max(rows.div_ceil(PIECES as u64));
-                let pieces = self.pieces(table, range, rows, PIECES).await?;
-                open.extend(self.differing_rows(peer, table, pieces).await?);
+                let rows = LEAF_ROWS.max(rows.div_ceil(PIECES_PER_SPLIT as u64));
+                let pieces = self.split_rows(table, range, rows, PIECES_PER_SPLIT).await?;
+                open.extend(self.compare_pieces(peer, table, pieces).await?);
             }
-            rest(self.cx, Work::Missing, began, 1).await;
+            yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
             match end {
                 Some(end) if until.as_ref() != Some(&end) => from = end,
                 Some(_) | None => return Ok(()),
@@ -191,17 +193,17 @@ impl Run<'_> {
     }
 
     /// Splits the beginning of a range of this node's rows into pieces, with their fingerprints.
-    async fn pieces(
+    async fn split_rows(
         &self,
         table: Table,
         range: KeyRange,
         rows: u64,
         pieces: usize,
-    ) -> Result<Vec<Piece>, Fault> {
+    ) -> Result<Vec<HashedRange>, SyncError> {
         let mut from = range.0.clone();
-        let question = Question::Cut { table, range, rows, pieces };
-        let cut = self.ask(self.view.node, question).await?.cut();
-        let cut = cut.ok_or_else(|| Fault::Own(unasked()))?;
+        let question = CompareQuery::Cut { table, range, rows, pieces };
+        let cut = self.send_question(self.view.node, question).await?.into_pieces();
+        let cut = cut.ok_or_else(|| SyncError::Local(unexpected_response()))?;
         let piece = |(until, ours): (Option<RowKey>, Fingerprint)| {
             let next = until.clone().unwrap_or_default();
             ((std::mem::replace(&mut from, next), until), ours)
@@ -211,31 +213,31 @@ impl Run<'_> {
 
     /// Compares pieces with those of a peer. Fetches missing rows in small pieces. Returns the larger pieces that
     /// differ, with this node's number of rows.
-    async fn differing_rows(
+    async fn compare_pieces(
         &mut self,
         peer: NodeId,
         table: Table,
-        mut pieces: Vec<Piece>,
-    ) -> Result<Vec<(KeyRange, u64)>, Fault> {
+        mut pieces: Vec<HashedRange>,
+    ) -> Result<Vec<(KeyRange, u64)>, SyncError> {
         let mut differing = Vec::new();
         while !pieces.is_empty() {
             let theirs = match &pieces[..] {
-                [(_, ours)] if ours.rows <= LEAF => Vec::new(),
-                _ => self.recount(peer, table, &pieces).await?,
+                [(_, ours)] if ours.rows <= LEAF_ROWS => Vec::new(),
+                _ => self.read_fingerprints(peer, table, &pieces).await?,
             };
             if theirs.is_empty() {
                 // This node has few rows, or the peer more than twice as many: all of its hashes are needed.
                 let (range, _) = pieces.remove(0);
-                self.rows_in(peer, table, range).await?;
+                self.pull_range(peer, table, range).await?;
                 continue;
             }
-            let compared: Vec<Piece> = pieces.drain(..theirs.len()).collect();
+            let compared: Vec<HashedRange> = pieces.drain(..theirs.len()).collect();
             for ((range, ours), theirs) in compared.into_iter().zip(theirs) {
                 if theirs.rows == 0 || theirs == ours {
                     continue;
                 }
-                if ours.rows <= LEAF {
-                    self.rows_in(peer, table, range).await?;
+                if ours.rows <= LEAF_ROWS {
+                    self.pull_range(peer, table, range).await?;
                 } else {
                     differing.push((range, ours.rows));
                 }
@@ -246,45 +248,46 @@ impl Run<'_> {
 
     /// A peer's fingerprints of these pieces. If the peer has more than twice as many rows as this node, only those of
     /// the first pieces.
-    async fn recount(
+    async fn read_fingerprints(
         &mut self,
         peer: NodeId,
         table: Table,
-        pieces: &[Piece],
-    ) -> Result<Vec<Fingerprint>, Fault> {
+        pieces: &[HashedRange],
+    ) -> Result<Vec<Fingerprint>, SyncError> {
         let ranges = pieces.iter().map(|(range, _)| range.clone()).collect();
         let rows: u64 = pieces.iter().map(|(_, ours)| ours.rows).sum();
-        let rows = Some(rows.saturating_mul(2).min(Question::HASHED_MAX));
+        let rows = Some(rows.saturating_mul(2).min(CompareQuery::HASHED_ROWS_MAX));
         let asked = self.cx.now().mono;
-        let findings = self.ask(peer, Question::Ranges { table, ranges, rows }).await?;
+        let findings =
+            self.send_question(peer, CompareQuery::Ranges { table, ranges, rows }).await?;
         // Only a whole window is timed. For its parts, the peer still has the rows in memory.
         if let [_] = pieces {
             let took = self.cx.now().mono.since(asked);
-            if took <= QUICK {
-                self.window = (self.window * 2).min(WINDOW_MAX);
-            } else if took > QUICK * 4 {
-                self.window = (self.window / 2).max(LEAF);
+            if took <= FAST_RESPONSE {
+                self.window_rows = (self.window_rows * 2).min(WINDOW_MAX);
+            } else if took > FAST_RESPONSE * 4 {
+                self.window_rows = (self.window_rows / 2).max(LEAF_ROWS);
             }
         }
-        let each = findings.fingerprints().filter(|each| each.len() <= pieces.len());
-        each.ok_or_else(|| Fault::Peer(unasked()))
+        let each = findings.into_fingerprints().filter(|each| each.len() <= pieces.len());
+        each.ok_or_else(|| SyncError::Peer(unexpected_response()))
     }
 
     /// Fetches the rows of a range that this node lacks or has differently.
-    async fn rows_in(
+    async fn pull_range(
         &mut self,
         peer: NodeId,
         table: Table,
         (mut from, until): KeyRange,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), SyncError> {
         loop {
             let began = self.cx.now().mono;
-            let Pulled { rows, is_damaged, next } =
-                self.page_in(peer, table, (from, until.clone())).await?;
+            let PulledPage { rows, is_damaged, next } =
+                self.pull_page(peer, table, (from, until.clone())).await?;
             self.pulled += rows;
-            self.damaged.extend(is_damaged.then_some(peer));
+            self.damaged_peers.extend(is_damaged.then_some(peer));
             if rows > 0 {
-                rest(self.cx, Work::Missing, began, 1).await;
+                yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
             }
             let Some(next) = next else { return Ok(()) };
             from = next;
@@ -292,75 +295,84 @@ impl Run<'_> {
     }
 
     /// Fetches the missing or different rows of the first page of a range.
-    async fn page_in(&self, peer: NodeId, table: Table, range: KeyRange) -> Result<Pulled, Fault> {
-        let question = Question::Hashes { table, range, limit: HASHES };
-        let hashes = self.ask(peer, question).await?.hashes();
-        let hashes = hashes.ok_or_else(|| Fault::Peer(unasked()))?;
-        let next = hashes.last().filter(|_| hashes.len() >= HASHES);
+    async fn pull_page(
+        &self,
+        peer: NodeId,
+        table: Table,
+        range: KeyRange,
+    ) -> Result<PulledPage, SyncError> {
+        let question = CompareQuery::Hashes { table, range, limit: HASHES_PER_READ };
+        let hashes = self.send_question(peer, question).await?.into_hashes();
+        let hashes = hashes.ok_or_else(|| SyncError::Peer(unexpected_response()))?;
+        let next = hashes.last().filter(|_| hashes.len() >= HASHES_PER_READ);
         // The smallest key greater than the last.
         let next = next.map(|(key, _)| RowKey::from([key, &[0][..]].concat()));
-        let lacking = self.lacking(table, hashes.clone()).await?;
-        let (rows, withheld) = self.fetch(peer, table, lacking).await?;
+        let lacking = self.find_missing(table, hashes.clone()).await?;
+        let (rows, withheld) = self.fetch_rows(peer, table, lacking).await?;
         let is_damaged = !withheld.is_empty() && {
             let rows = hashes.into_iter().filter(|(key, _)| withheld.contains(key)).collect();
-            let still = self.ask(peer, Question::Same { table, rows }).await?.flags();
+            let still =
+                self.send_question(peer, CompareQuery::Same { table, rows }).await?.into_flags();
             // A withheld row that the peer still has is damaged. Otherwise, it was deleted meanwhile.
-            still.ok_or_else(|| Fault::Peer(unasked()))?.contains(&true)
+            still.ok_or_else(|| SyncError::Peer(unexpected_response()))?.contains(&true)
         };
-        Ok(Pulled { rows, is_damaged, next })
+        Ok(PulledPage { rows, is_damaged, next })
     }
 
     /// The keys of rows that this node lacks or has differently, except those damaged here. A damaged row may have been
     /// newer than a single peer's, so a read quorum replaces it.
-    async fn lacking(
+    async fn find_missing(
         &self,
         table: Table,
         rows: Vec<(RowKey, RowHash)>,
-    ) -> Result<Vec<RowKey>, Fault> {
-        let differing = self.others_than(table, rows).await?;
+    ) -> Result<Vec<RowKey>, SyncError> {
+        let differing = self.find_mismatches(table, rows).await?;
         if differing.is_empty() {
             return Ok(differing);
         }
         // A damaged row reads as empty.
         let empty = |key: RowKey| (key.clone(), RowHash::of(&key, &[]));
-        self.others_than(table, differing.into_iter().map(empty).collect()).await
+        self.find_mismatches(table, differing.into_iter().map(empty).collect()).await
     }
 
     /// The keys at which this node has no row or a different one.
-    async fn others_than(
+    async fn find_mismatches(
         &self,
         table: Table,
         rows: Vec<(RowKey, RowHash)>,
-    ) -> Result<Vec<RowKey>, Fault> {
+    ) -> Result<Vec<RowKey>, SyncError> {
         let keys: Vec<RowKey> = rows.iter().map(|(key, _)| key.clone()).collect();
-        let same = self.ask(self.view.node, Question::Same { table, rows }).await?.flags();
-        let same = same.ok_or_else(|| Fault::Own(unasked()))?;
+        let same = self
+            .send_question(self.view.node, CompareQuery::Same { table, rows })
+            .await?
+            .into_flags();
+        let same = same.ok_or_else(|| SyncError::Local(unexpected_response()))?;
         let pairs = keys.into_iter().zip(same);
         Ok(pairs.filter(|(_, same)| !same).map(|(key, _)| key).collect())
     }
 
     /// Fetches these rows. Returns their number, and the keys for which the peer has no sound row.
-    pub(super) async fn fetch(
+    pub(super) async fn fetch_rows(
         &self,
         peer: NodeId,
         table: Table,
         mut keys: Vec<RowKey>,
-    ) -> Result<(u64, Vec<RowKey>), Fault> {
+    ) -> Result<(u64, Vec<RowKey>), SyncError> {
         let (mut pulled, mut withheld) = (0, Vec::new());
         while !keys.is_empty() {
-            let guard = self.nothing_collected().await.map_err(Fault::Own)?;
-            let question = Question::Rows { table, keys: keys.clone(), bytes: PAGE_BYTES };
-            let rows = self.ask(peer, question).await?.rows();
+            let guard = self.collection_guard().await.map_err(SyncError::Local)?;
+            let question = CompareQuery::Rows { table, keys: keys.clone(), bytes: PAGE_BYTES };
+            let rows = self.send_question(peer, question).await?.into_rows();
             let rows = rows.filter(|rows| !rows.is_empty() && rows.len() <= keys.len());
-            let rows = rows.ok_or_else(|| Fault::Peer(unasked()))?;
+            let rows = rows.ok_or_else(|| SyncError::Peer(unexpected_response()))?;
             let pairs = keys.iter().cloned().zip(rows.iter().cloned());
             let ops: Vec<Op> =
-                pairs.filter_map(|(key, row)| Some(merge(table, key, row?))).collect();
+                pairs.filter_map(|(key, row)| Some(merge_op(table, key, row?))).collect();
             let count = ops.len() as u64;
             if table == Table::Object {
                 Box::pin(self.fetch_manifests(peer, &ops)).await?;
             }
-            if self.commit(peer, ops, guard).await.map_err(Fault::Own)? {
+            if self.merge_rows(peer, ops, guard).await.map_err(SyncError::Local)? {
                 pulled += count;
                 self.view.metrics.table(table).received.add(count);
                 let answered = keys.drain(..rows.len()).zip(&rows);
@@ -372,7 +384,7 @@ impl Run<'_> {
 
     /// Fetches the missing manifests of these objects. One that was completed after the manifests were compared would be
     /// unreadable here, and reads would spread its row alone.
-    async fn fetch_manifests(&self, peer: NodeId, objects: &[Op]) -> Result<(), Fault> {
+    async fn fetch_manifests(&self, peer: NodeId, objects: &[Op]) -> Result<(), SyncError> {
         let list_pages = |op: &Op| {
             let Op::Merge { key, value, .. } = op else { return None };
             let Content::Parts(_, parts) =
@@ -384,11 +396,12 @@ impl Run<'_> {
             Some(parts.page_keys(position).map(|key| (Table::Manifest, key)).collect::<Vec<_>>())
         };
         let pages: Vec<_> = objects.iter().filter_map(list_pages).flatten().collect();
-        for some in pages.chunks(HASHES) {
-            let own =
-                quorum::get_local(self.cx, self.view, some.to_vec()).await.map_err(Fault::Own)?;
-            let absent = some.iter().zip(own).filter(|(_, value)| value.is_none());
-            self.fetch(
+        for chunk in pages.chunks(HASHES_PER_READ) {
+            let own = quorum::get_local(self.cx, self.view, chunk.to_vec())
+                .await
+                .map_err(SyncError::Local)?;
+            let absent = chunk.iter().zip(own).filter(|(_, value)| value.is_none());
+            self.fetch_rows(
                 peer,
                 Table::Manifest,
                 absent.map(|((_, key), _)| key.clone().into()).collect(),
@@ -401,8 +414,8 @@ impl Run<'_> {
     /// The guard for rows that are requested from now on: this node has collected no tombstones since. A peer may send
     /// an old row until it learns of the tombstone. Then every holder has the tombstone, and once this node has
     /// collected it, nothing rejects the old row.
-    async fn nothing_collected(&self) -> Result<Guard, PeerError> {
-        let (table, key) = (Table::Meta, COLLECTED_KEY.to_vec());
+    async fn collection_guard(&self) -> Result<Guard, PeerError> {
+        let (table, key) = (Table::Meta, COLLECTED_COUNT_KEY.to_vec());
         let values = quorum::get_local(self.cx, self.view, vec![(table, key.clone())]).await?;
         Ok(match values.into_iter().flatten().next() {
             Some(value) => Guard::Unchanged { table, key, value },
@@ -412,16 +425,21 @@ impl Run<'_> {
 
     /// Merges rows into this node's tables. A row that does not decode does not block the others. Returns false if the
     /// rows have to be requested again.
-    async fn commit(&self, peer: NodeId, ops: Vec<Op>, guard: Guard) -> Result<bool, PeerError> {
+    async fn merge_rows(
+        &self,
+        peer: NodeId,
+        ops: Vec<Op>,
+        guard: Guard,
+    ) -> Result<bool, PeerError> {
         if ops.is_empty() {
             return Ok(true);
         }
-        match self.merge(ops.clone(), guard.clone()).await {
+        match self.commit_guarded(ops.clone(), guard.clone()).await {
             Err(PeerError::Store(StoreError::Damaged { .. })) => {}
             done => return done,
         }
         for op in ops {
-            match self.merge(vec![op], guard.clone()).await {
+            match self.commit_guarded(vec![op], guard.clone()).await {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {
@@ -433,14 +451,14 @@ impl Run<'_> {
         Ok(true)
     }
 
-    async fn merge(&self, ops: Vec<Op>, guard: Guard) -> Result<bool, PeerError> {
-        let batch = Batch::new(self.cx.now().wall, ops).guarded(guard);
+    async fn commit_guarded(&self, ops: Vec<Op>, guard: Guard) -> Result<bool, PeerError> {
+        let batch = Batch::new(self.cx.now().wall, ops).with_guard(guard);
         Ok(matches!(self.cx.commit(self.view.node, batch).await?, Outcome::Applied(_)))
     }
 }
 
 /// Splits a range of positions. `None` for a single position.
-pub(super) fn cut(
+pub(super) fn split_positions(
     (table, first, last): PositionRange,
 ) -> Option<impl Iterator<Item = PositionRange>> {
     if first == last {
@@ -460,24 +478,32 @@ pub(super) fn cut(
 
 /// The rows of a table at a position. Full copies are at position 0 as a whole.
 pub(super) fn key_range(table: Table, position: Position) -> KeyRange {
-    if FULL_COPY.contains(&table) {
+    if FULL_COPY_TABLES.contains(&table) {
         return (RowKey::new(), None);
     }
     let until = position.0.checked_add(1).map(|next| RowKey::from(next.to_be_bytes()));
     (RowKey::from(position.0.to_be_bytes()), until)
 }
 
-fn merge(table: Table, key: RowKey, (value, inline): FullRow) -> Op {
-    Op::Merge { table, key: key.into_vec(), value: value.into_vec(), inline: payload(inline) }
+fn merge_op(table: Table, key: RowKey, (value, inline): FullRow) -> Op {
+    Op::Merge {
+        table,
+        key: key.into_vec(),
+        value: value.into_vec(),
+        inline: to_inline_bytes(inline),
+    }
 }
 
-fn fingerprints(findings: Findings, count: usize) -> Result<Vec<Fingerprint>, PeerError> {
-    let each = findings.fingerprints().filter(|each| each.len() == count);
-    each.ok_or_else(unasked)
+fn expect_fingerprints(
+    findings: CompareResult,
+    count: usize,
+) -> Result<Vec<Fingerprint>, PeerError> {
+    let each = findings.into_fingerprints().filter(|each| each.len() == count);
+    each.ok_or_else(unexpected_response)
 }
 
 /// An answer that does not fit the question. From this node, it would be a bug. A peer may run another release.
-fn unasked() -> PeerError {
+fn unexpected_response() -> PeerError {
     log::error!("sync: unexpected answer");
     PeerError::Malformed
 }

@@ -26,24 +26,24 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Fault, Run, WITNESS_KEY, Witness,
-    compare::{PositionRange, cut, key_range},
-    compared, is_witnessed,
+    SyncError, SyncRun, WITNESS_KEY, Witness,
+    compare::{PositionRange, key_range, split_positions},
+    is_witnessed, read_compared_time,
 };
 use crate::{
     effect::PeerError,
     flow::Window,
     id::{NodeId, Position, VersionId},
     job::{
-        PAGE, hand_over, held, offload, remove,
-        repair::refs::{self, Remains},
-        rest, scan_local,
+        PAGE_ROWS, hand_over, held, offload, remove_op,
+        repair::refs::{self, DataRemains},
+        scan_local, yield_to_requests,
     },
-    node::pace::Work,
-    rpc::PATIENCE,
+    node::pace::WorkKind,
+    rpc::RPC_TIMEOUT,
     store::{
         Batch, Guard, Op, Outcome, Read, Table,
-        digest::{Question, RowHash, RowKey, SHARDED},
+        digest::{CompareQuery, RowHash, RowKey, SHARDED_TABLES},
     },
     table::{
         self,
@@ -60,35 +60,35 @@ use crate::{
 
 /// Rows that objects and uploads refer to at their own position are removed with them. References to blocks are at
 /// other positions. Where this node is no holder, each row is compared by itself.
-const TABLES: [Table; 5] =
+const HOLDER_TABLES: [Table; 5] =
     [Table::Object, Table::Upload, Table::BlockRef, Table::Part, Table::Manifest];
 
 /// References whose data is checked concurrently.
-const WINDOW: usize = 16;
+const CONCURRENT_CHECKS: usize = 16;
 
 /// Bytes of rows per check, some 50,000 rows. Each check waits as long as writes may be in flight.
-const SUSPECTS: usize = 16 << 20;
+const SUSPECT_BYTES_MAX: usize = 16 << 20;
 
 /// Suspect rows, sorted by the responses of the other holders.
 #[derive(Default)]
-struct Judged<'s> {
+struct SuspectVerdicts<'s> {
     /// Deleted, or never acknowledged.
-    deleted: Vec<&'s Suspect>,
+    deleted: Vec<&'s SuspectRow>,
     /// The keys of deleted rows at which other holders have earlier ones.
     earlier: BTreeMap<NodeId, Vec<RowKey>>,
     /// Deleted, or the only copies.
-    doubtful: Vec<&'s Suspect>,
+    doubtful: Vec<&'s SuspectRow>,
 }
 
 /// A row that another holder lacks.
-struct Suspect {
-    at: PositionRange,
+struct SuspectRow {
+    range: PositionRange,
     key: Vec<u8>,
     value: Vec<u8>,
     written: Timestamp,
 }
 
-impl Suspect {
+impl SuspectRow {
     fn size(&self) -> usize {
         size_of::<Self>() + self.key.len() + self.value.len()
     }
@@ -97,29 +97,29 @@ impl Suspect {
     fn is_unknown_to(&self, theirs: Option<&Vec<u8>>) -> bool {
         let Some(theirs) = theirs else { return true };
         // In the other tables, all rows at a key are of one write.
-        matches!(self.at.0, Table::Object | Table::Part | Table::Manifest)
-            && merge::encoded(self.at.0, theirs.clone(), self.value.clone())
+        matches!(self.range.0, Table::Object | Table::Part | Table::Manifest)
+            && merge::merge_encoded(self.range.0, theirs.clone(), self.value.clone())
                 .is_ok_and(|merged| merged != *theirs)
     }
 
     /// Removes the row. If this node is its holder, also queues the cleanup of what it refers to.
-    fn removal(&self, view: &View, now: Timestamp) -> Vec<Op> {
-        let (table, key) = (self.at.0, self.key.clone());
-        if !view.ring.holds(view.node, self.at.1) {
+    fn removal_ops(&self, view: &View, now: Timestamp) -> Vec<Op> {
+        let (table, key) = (self.range.0, self.key.clone());
+        if !view.ring.holds(view.node, self.range.1) {
             return vec![Op::Forget { table, key }];
         }
-        match key::upload_parts(&key).filter(|_| table == Table::Upload) {
+        match key::parse_key_and_id(&key).filter(|_| table == Table::Upload) {
             // The upload was aborted or completed: its object may exist.
             Some((_, upload)) => {
-                let job = QueueItem::TidyUpload { position: self.at.1, upload };
+                let job = QueueItem::TidyUpload { position: self.range.1, upload };
                 vec![Op::Forget { table, key }, Op::Enqueue { due: now, job }]
             }
-            None => vec![remove(table, key)],
+            None => vec![remove_op(table, key)],
         }
     }
 }
 
-impl Run<'_> {
+impl SyncRun<'_> {
     /// Removes rows that were deleted without this node, once it has fetched those of the others. Returns false if a
     /// peer has stopped answering, and this has to be retried: once this node counts as complete, the others fetch all
     /// its rows.
@@ -132,18 +132,18 @@ impl Run<'_> {
         for (first, last) in partitions {
             let ring = &self.view.ring;
             let holds = ring.holds(self.view.node, first);
-            let tables = if holds { &TABLES[..] } else { &SHARDED[..] };
+            let tables = if holds { &HOLDER_TABLES[..] } else { &SHARDED_TABLES[..] };
             let readers = ring.replicas(first).nodes;
             // All members have been asked about the tables of which each has a full copy.
-            if let Some(peer) = readers.iter().find(|node| self.whole.contains_key(node)) {
+            if let Some(peer) = readers.iter().find(|node| self.complete_peers.contains_key(node)) {
                 let ranges = by_peer.entry(*peer).or_default();
                 ranges.extend(tables.iter().map(|table| (*table, first, last)));
             }
         }
         for (peer, ranges) in by_peer {
-            match self.suspect(peer, ranges).await {
-                Err(Fault::Own(error)) => return Err(error),
-                Err(Fault::Peer(error)) => {
+            match self.check_against_peer(peer, ranges).await {
+                Err(SyncError::Local(error)) => return Err(error),
+                Err(SyncError::Peer(error)) => {
                     log::info!("sync: cannot get the deletions of {peer}: {error}");
                     all = false;
                 }
@@ -154,15 +154,19 @@ impl Run<'_> {
     }
 
     /// Finds old rows that `peer` lacks in these ranges, and checks them.
-    async fn suspect(&self, peer: NodeId, ranges: Vec<PositionRange>) -> Result<(), Fault> {
+    async fn check_against_peer(
+        &self,
+        peer: NodeId,
+        ranges: Vec<PositionRange>,
+    ) -> Result<(), SyncError> {
         let (mut level, mut positions) = (ranges, Vec::new());
         while !level.is_empty() {
             let differs =
-                self.differing(peer, &level, |theirs, ours| ours.rows > 0 && theirs != ours);
+                self.find_differing(peer, &level, |theirs, ours| ours.rows > 0 && theirs != ours);
             let differs = differs.await?;
             level = Vec::new();
             for (range, _) in differs {
-                match cut(range) {
+                match split_positions(range) {
                     Some(parts) => level.extend(parts),
                     None => positions.push(range),
                 }
@@ -175,70 +179,80 @@ impl Run<'_> {
             let (mut from, until) = (from.into_vec(), until.map(RowKey::into_vec));
             loop {
                 let began = self.cx.now().mono;
-                let page = scan_local(self.cx, self.view, table, from, until.clone(), PAGE).await;
-                let page = page.map_err(Fault::Own)?;
-                suspects.extend(self.lacking_at(peer, at, page.rows).await?);
-                if suspects.iter().map(Suspect::size).sum::<usize>() >= SUSPECTS {
-                    self.check(std::mem::take(&mut suspects)).await?;
+                let page =
+                    scan_local(self.cx, self.view, table, from, until.clone(), PAGE_ROWS).await;
+                let page = page.map_err(SyncError::Local)?;
+                suspects.extend(self.find_suspects(peer, at, page.rows).await?);
+                if suspects.iter().map(SuspectRow::size).sum::<usize>() >= SUSPECT_BYTES_MAX {
+                    self.resolve_suspects(std::mem::take(&mut suspects)).await?;
                 }
                 let Some(next) = page.next else { break };
                 from = next;
-                rest(self.cx, Work::Owed, began, 1).await;
+                yield_to_requests(self.cx, WorkKind::Backlog, began, 1).await;
             }
         }
-        self.check(suspects).await
+        self.resolve_suspects(suspects).await
     }
 
     /// The rows that `peer` lacks or has differently, and that are so old that their tombstones may have been
     /// collected.
-    async fn lacking_at(
+    async fn find_suspects(
         &self,
         peer: NodeId,
-        at: PositionRange,
+        range: PositionRange,
         rows: Vec<(Vec<u8>, Vec<u8>)>,
-    ) -> Result<Vec<Suspect>, Fault> {
+    ) -> Result<Vec<SuspectRow>, SyncError> {
         let delay = self.view.config.tombstone_delay;
         let now = self.now();
         let suspect = |(key, value): (Vec<u8>, Vec<u8>)| {
-            let written = written(at.0, &key, &value)?;
+            let written = find_live_write_time(range.0, &key, &value)?;
             // An eighth less, because clocks differ.
             let is_old = written.after(delay - delay / 8) <= now;
-            is_old.then_some(Suspect { at, key, value, written })
+            is_old.then_some(SuspectRow { range, key, value, written })
         };
-        let old: Vec<Suspect> = rows.into_iter().filter_map(suspect).collect();
+        let old: Vec<SuspectRow> = rows.into_iter().filter_map(suspect).collect();
         if old.is_empty() {
             return Ok(old);
         }
         let hash =
-            |row: &Suspect| (RowKey::from(row.key.clone()), RowHash::of(&row.key, &row.value));
-        let question = Question::Same { table: at.0, rows: old.iter().map(hash).collect() };
-        let same = self.ask(peer, question).await?.flags().unwrap_or_default();
-        let lacks = |at: usize| same.get(at) == Some(&false);
-        Ok(old.into_iter().enumerate().filter(|(at, _)| lacks(*at)).map(|(_, row)| row).collect())
+            |row: &SuspectRow| (RowKey::from(row.key.clone()), RowHash::of(&row.key, &row.value));
+        let question = CompareQuery::Same { table: range.0, rows: old.iter().map(hash).collect() };
+        let same = self.send_question(peer, question).await?.into_flags().unwrap_or_default();
+        let lacks = |range: usize| same.get(range) == Some(&false);
+        Ok(old
+            .into_iter()
+            .enumerate()
+            .filter(|(range, _)| lacks(*range))
+            .map(|(_, row)| row)
+            .collect())
     }
 
     /// Removes the rows that were deleted.
-    async fn check(&self, suspects: Vec<Suspect>) -> Result<(), Fault> {
+    async fn resolve_suspects(&self, suspects: Vec<SuspectRow>) -> Result<(), SyncError> {
         if suspects.is_empty() {
             return Ok(());
         }
         // A write in flight may have reached this node first.
-        self.cx.sleep(PATIENCE * 2, Reason("writes under way")).await;
+        self.cx.sleep(RPC_TIMEOUT * 2, Reason("writes under way")).await;
         let (mut removed, mut held) = (0, 0);
-        for some in suspects.chunk_by(|a, b| a.at == b.at).flat_map(|rows| rows.chunks(PAGE)) {
-            let Some((table, ..)) = some.first().map(|row| row.at) else { continue };
-            let Judged { mut deleted, earlier, doubtful } = self.judge_rows(some).await?;
+        for chunk in
+            suspects.chunk_by(|a, b| a.range == b.range).flat_map(|rows| rows.chunks(PAGE_ROWS))
+        {
+            let Some((table, ..)) = chunk.first().map(|row| row.range) else { continue };
+            let SuspectVerdicts { mut deleted, earlier, doubtful } = self.judge_rows(chunk).await?;
             if table == Table::BlockRef {
-                deleted = self.unlisted(deleted).await;
+                deleted = self.filter_unlisted(deleted).await;
             }
             removed += deleted.len();
-            self.remove(&deleted).await.map_err(Fault::Own)?;
+            self.remove_rows(&deleted).await.map_err(SyncError::Local)?;
             let doubtful: Vec<_> =
                 doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
-            held::hold_back(self.cx, self.view, table, &doubtful).await.map_err(Fault::Own)?;
+            held::hold_back(self.cx, self.view, table, &doubtful)
+                .await
+                .map_err(SyncError::Local)?;
             held += doubtful.len();
             for (node, keys) in earlier {
-                self.fetch(node, table, keys).await?;
+                self.fetch_rows(node, table, keys).await?;
             }
         }
         if removed > 0 {
@@ -253,23 +267,30 @@ impl Run<'_> {
     }
 
     /// Asks the other holders about rows of one position.
-    async fn judge_rows<'s>(&self, rows: &'s [Suspect]) -> Result<Judged<'s>, Fault> {
-        let mut judged = Judged::default();
-        let Some((table, position, _)) = rows.first().map(|row| row.at) else { return Ok(judged) };
+    async fn judge_rows<'s>(
+        &self,
+        rows: &'s [SuspectRow],
+    ) -> Result<SuspectVerdicts<'s>, SyncError> {
+        let mut judged = SuspectVerdicts::default();
+        let Some((table, position, _)) = rows.first().map(|row| row.range) else {
+            return Ok(judged);
+        };
         let ring = &self.view.ring;
         let keys = rows.iter().map(|row| (table, row.key.clone()));
         let read =
             Read::Get([(Table::Meta, WITNESS_KEY.to_vec())].into_iter().chain(keys).collect());
         let holders = ring.holders(position).into_iter().filter(|node| *node != self.view.node);
         let calls: Vec<_> = holders.map(|node| (node, self.cx.read(node, read.clone()))).collect();
-        let compared = compared(self.cx, self.view).await.map_err(Fault::Own)?;
+        let compared = read_compared_time(self.cx, self.view).await.map_err(SyncError::Local)?;
         let (mut answers, mut witnesses) = (Vec::new(), Vec::new());
         for (node, call) in calls {
             let answer = match call.await {
                 Ok(answer) => answer,
                 // A retry would find the same damaged row. It is no evidence for either case.
                 Err(PeerError::Store(_)) => continue,
-                Err(error) if self.whole.contains_key(&node) => return Err(Fault::Peer(error)),
+                Err(error) if self.complete_peers.contains_key(&node) => {
+                    return Err(SyncError::Peer(error));
+                }
                 Err(_) => continue,
             };
             let mut values = answer.into_values().into_iter();
@@ -279,8 +300,9 @@ impl Run<'_> {
         let holds = ring.holds(self.view.node, position);
         // In this mode, or after the others have continued without its side, this node may have acknowledged rows without them.
         let is_dangerous = self.view.config.consistency == Consistency::Dangerous;
-        let settled = offload::settled(self.cx, self.view).await.map_err(Fault::Own)?;
-        let has_proof = !is_dangerous && ring.forced() <= settled;
+        let settled =
+            offload::read_clean_version(self.cx, self.view).await.map_err(SyncError::Local)?;
+        let has_proof = !is_dangerous && ring.forced_version() <= settled;
         let replicas = ring.replicas(position);
         let reports = answers.iter().filter(|(node, _)| replicas.nodes.contains(node)).count();
         let may_hold_back = matches!(table, Table::Object | Table::Upload)
@@ -315,8 +337,8 @@ impl Run<'_> {
     }
 
     /// The references whose data no holder lists.
-    async fn unlisted<'s>(&self, rows: Vec<&'s Suspect>) -> Vec<&'s Suspect> {
-        let (mut window, mut unlisted) = (Window::new(WINDOW), Vec::new());
+    async fn filter_unlisted<'s>(&self, rows: Vec<&'s SuspectRow>) -> Vec<&'s SuspectRow> {
+        let (mut window, mut unlisted) = (Window::new(CONCURRENT_CHECKS), Vec::new());
         for row in rows {
             if window.is_full() {
                 unlisted.extend(window.next().await.flatten());
@@ -338,7 +360,7 @@ impl Run<'_> {
         unlisted
     }
 
-    async fn is_unlisted(&self, row: &Suspect) -> Result<bool, PeerError> {
+    async fn is_unlisted(&self, row: &SuspectRow) -> Result<bool, PeerError> {
         let (cx, view) = (self.cx, self.view);
         let reference = table::decode(Table::BlockRef, &row.value).map_err(PeerError::Store)?;
         let data = row.key.get(32..48).and_then(VersionId::from_slice);
@@ -353,18 +375,19 @@ impl Run<'_> {
             // This node lists the data, and the reference is removed with it.
             return Ok(false);
         }
-        let mut holders = view.ring.keepers(owner);
+        let mut holders = view.ring.possible_holders(owner);
         holders.retain(|node| *node != view.node);
-        Ok(refs::remains(cx, view, &holders, owner, data).await? == Remains::Nothing)
+        Ok(refs::read_remains(cx, view, &holders, owner, data).await? == DataRemains::Nothing)
     }
 
     /// Removes rows, unless they were written again.
-    async fn remove(&self, rows: &[&Suspect]) -> Result<(), PeerError> {
+    async fn remove_rows(&self, rows: &[&SuspectRow]) -> Result<(), PeerError> {
         let now = self.cx.now().wall;
-        let batch = |rows: &[&Suspect]| {
-            let ops: Vec<Op> = rows.iter().flat_map(|row| row.removal(self.view, now)).collect();
+        let batch = |rows: &[&SuspectRow]| {
+            let ops: Vec<Op> =
+                rows.iter().flat_map(|row| row.removal_ops(self.view, now)).collect();
             let unchanged = rows.iter().map(|row| Guard::Unchanged {
-                table: row.at.0,
+                table: row.range.0,
                 key: row.key.clone(),
                 value: row.value.clone(),
             });
@@ -385,18 +408,18 @@ impl Run<'_> {
 }
 
 /// When a row was written. `None` for tombstones, and for rows that do not decode.
-fn written(table: Table, row_key: &[u8], value: &[u8]) -> Option<Timestamp> {
+fn find_live_write_time(table: Table, row_key: &[u8], value: &[u8]) -> Option<Timestamp> {
     let id = if table == Table::Object {
         let row: ObjectRow = table::decode(table, value).ok()?;
-        return (row.content != Content::Deleted).then(|| row.written());
+        return (row.content != Content::Deleted).then(|| row.last_modified());
     } else if table == Table::Upload {
         let row: UploadRow = table::decode(table, value).ok()?;
-        key::upload_parts(row_key).filter(|_| row.is_open()).map(|parts| parts.1)
+        key::parse_key_and_id(row_key).filter(|_| row.is_open()).map(|parts| parts.1)
     } else if table == Table::BlockRef {
         let row: BlockRefRow = table::decode(table, value).ok()?;
         row_key.get(32..48).and_then(VersionId::from_slice).filter(|_| row.is_live())
     } else {
-        return hand_over::written(table, row_key, value);
+        return hand_over::find_write_time(table, row_key, value);
     };
     id.map(|id| id.stamp().wall())
 }

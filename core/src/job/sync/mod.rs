@@ -10,7 +10,7 @@
 //! the quorum that overlaps with that of writes.
 //!
 //! A recovering node may have rows that were deleted long ago. Only other recovering nodes pull from it, until it has
-//! [removed](deleted) those.
+//! [removed](to_tombstone) those.
 
 mod compare;
 mod deleted;
@@ -19,15 +19,15 @@ mod witness;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::compare::FIRST_WINDOW;
-pub(super) use self::witness::{WITNESS_KEY, Witness, compared, is_witnessed};
-use super::{Verdict, rest};
+pub(super) use self::witness::{WITNESS_KEY, Witness, is_witnessed, read_compared_time};
+use super::{JobOutcome, yield_to_requests};
 use crate::{
     effect::PeerError,
     id::{NodeId, Position},
-    node::pace::Work,
+    node::pace::WorkKind,
     store::{
         Read, Table,
-        digest::{FULL_COPY, Findings, Question, SHARDED},
+        digest::{CompareQuery, CompareResult, FULL_COPY_TABLES, SHARDED_TABLES},
     },
     task::Cx,
     time::Timestamp,
@@ -36,66 +36,70 @@ use crate::{
 
 /// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5 KiB and an answer of
 /// 12 KiB.
-const PARTITIONS: usize = 64;
+const PARTITIONS_PER_READ: usize = 64;
 
 /// Compares this node's rows with those of all other replicas, and fetches those that it lacks.
 ///
 /// A run has no time limit, but the node stops it for a new layout. With a limit of some minutes, each run would begin
 /// again with the first partitions. It would never reach the last ones of a store where large buckets change all the
 /// time.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if view.ring.version() == 0 {
-        return Ok(Verdict::Done);
+        return Ok(JobOutcome::Done);
     }
     if view.recovering && view.lacks_clocks() {
         // Rows that are old by the other clocks might look new by this node's.
         log::info!("sync: waiting for the clocks of other nodes");
-        return Ok(Verdict::Failed);
+        return Ok(JobOutcome::Failed);
     }
-    let mut run = Run {
+    let mut run = SyncRun {
         cx,
         view,
         began: cx.now().wall,
-        whole: BTreeMap::new(),
-        partial: BTreeSet::new(),
-        damaged: BTreeSet::new(),
-        lost: BTreeSet::new(),
-        unfinished: false,
+        complete_peers: BTreeMap::new(),
+        incomplete_peers: BTreeSet::new(),
+        damaged_peers: BTreeSet::new(),
+        failed_peers: BTreeSet::new(),
+        skipped_reachable: false,
         pulled: 0,
-        window: FIRST_WINDOW,
+        window_rows: FIRST_WINDOW,
     };
-    let copies = run.full_copies().await?;
-    let mut heard = Heard::Quorum;
+    let copies = run.sync_full_copies().await?;
+    let mut coverage = Coverage::Quorum;
     let held = |partition: &(Position, Position)| view.ring.holds(view.node, partition.0);
     // At most 4096 partitions of four bytes each.
     let partitions: Vec<_> = view.ring.partitions().filter(held).collect();
-    for some in partitions.chunks(PARTITIONS) {
-        heard = heard.min(run.partitions(some).await?);
+    for chunk in partitions.chunks(PARTITIONS_PER_READ) {
+        coverage = coverage.min(run.sync_partitions(chunk).await?);
     }
-    run.tell();
-    if copies.min(heard) == Heard::TooFew {
-        return Ok(Verdict::Failed);
+    run.log_pulled();
+    if copies.min(coverage) == Coverage::TooFew {
+        return Ok(JobOutcome::Failed);
     }
     // Also where this node holds nothing any more: a later layout may give it back what it has not offloaded yet.
     if view.recovering && !run.remove_deleted(view.ring.partitions()).await? {
-        return Ok(Verdict::Failed);
+        return Ok(JobOutcome::Failed);
     }
-    if view.ring.everyone().contains(&view.node) || view.recovering {
-        run.mark(heard).await?;
+    if view.ring.members().contains(&view.node) || view.recovering {
+        run.record_synced(coverage).await?;
     }
     let version = view.ring.version();
-    Ok(if run.unfinished { Verdict::Vouched { version } } else { Verdict::Synced { version } })
+    Ok(if run.skipped_reachable {
+        JobOutcome::SyncedByQuorum { version }
+    } else {
+        JobOutcome::Synced { version }
+    })
 }
 
 /// The side that failed. A peer is skipped for the rest of the run. A failure of this node ends the run.
-enum Fault {
+enum SyncError {
     Peer(PeerError),
-    Own(PeerError),
+    Local(PeerError),
 }
 
 /// How many holders have reported their rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Heard {
+enum Coverage {
     /// Too few for this node to vouch for its rows.
     TooFew,
     /// All that exist. Some lack rows themselves, so acknowledged rows may be lost.
@@ -105,126 +109,140 @@ enum Heard {
 }
 
 #[derive(Default)]
-struct Answered {
+struct Responders {
     all: BTreeSet<NodeId>,
     /// Those that have all rows that they should have. The others are recovering lost rows.
-    whole: BTreeSet<NodeId>,
+    complete: BTreeSet<NodeId>,
 }
 
-struct Run<'a> {
+struct SyncRun<'a> {
     cx: Cx,
     view: &'a View,
     began: Timestamp,
     /// Peers that have all rows that they should have, and since when they have lost nothing.
-    whole: BTreeMap<NodeId, Option<Witness>>,
+    complete_peers: BTreeMap<NodeId, Option<Witness>>,
     /// Peers that have lacked rows at some time of this run.
-    partial: BTreeSet<NodeId>,
+    incomplete_peers: BTreeSet<NodeId>,
     /// Peers with damaged rows that this node lacks. Other replicas may have sound ones.
-    damaged: BTreeSet<NodeId>,
+    damaged_peers: BTreeSet<NodeId>,
     /// Peers that have failed to answer in this run.
-    lost: BTreeSet<NodeId>,
+    failed_peers: BTreeSet<NodeId>,
     /// Whether a failed peer is reachable. For an unreachable one, a sync begins as soon as it is back.
-    unfinished: bool,
+    skipped_reachable: bool,
     pulled: u64,
     /// Rows per question about a large position.
-    window: u64,
+    window_rows: u64,
 }
 
-impl Run<'_> {
+impl SyncRun<'_> {
     /// Compares the tables of which every node has a full copy.
-    async fn full_copies(&mut self) -> Result<Heard, PeerError> {
+    async fn sync_full_copies(&mut self) -> Result<Coverage, PeerError> {
         let ring = &self.view.ring;
         let ranges: Vec<_> =
-            FULL_COPY.iter().map(|table| (*table, Position(0), Position(0))).collect();
-        let mut answered = Answered::default();
-        for peer in ring.everyone() {
+            FULL_COPY_TABLES.iter().map(|table| (*table, Position(0), Position(0))).collect();
+        let mut responders = Responders::default();
+        for peer in ring.members() {
             if *peer != self.view.node {
-                self.pull(*peer, &ranges, &mut answered).await?;
+                self.pull_from_peer(*peer, &ranges, &mut responders).await?;
             }
         }
-        Ok(heard(self.view, &ring.full_copy_write_sets(), &answered))
+        Ok(assess_coverage(self.view, &ring.full_copy_write_sets(), &responders))
     }
 
     /// Compares partitions with all their other holders. The partition with the fewest answers determines the result.
-    async fn partitions(&mut self, some: &[(Position, Position)]) -> Result<Heard, PeerError> {
+    async fn sync_partitions(
+        &mut self,
+        chunk: &[(Position, Position)],
+    ) -> Result<Coverage, PeerError> {
         let began = self.cx.now().mono;
         let ring = &self.view.ring;
         let mut peers: BTreeSet<NodeId> =
-            some.iter().flat_map(|(first, _)| ring.holders(*first)).collect();
+            chunk.iter().flat_map(|(first, _)| ring.holders(*first)).collect();
         peers.remove(&self.view.node);
-        let mut answered = Answered::default();
+        let mut responders = Responders::default();
         for peer in peers {
-            let shared = some.iter().filter(|(first, _)| ring.holds(peer, *first));
-            let ranges: Vec<_> = SHARDED
+            let shared = chunk.iter().filter(|(first, _)| ring.holds(peer, *first));
+            let ranges: Vec<_> = SHARDED_TABLES
                 .iter()
                 .flat_map(|table| shared.clone().map(|(first, last)| (*table, *first, *last)))
                 .collect();
-            self.pull(peer, &ranges, &mut answered).await?;
+            self.pull_from_peer(peer, &ranges, &mut responders).await?;
         }
-        let complete = self.view.complete >= ring.version();
-        rest(self.cx, if complete { Work::Owed } else { Work::Missing }, began, 1).await;
-        let each =
-            some.iter().map(|(first, _)| heard(self.view, &ring.write_sets(*first), &answered));
-        Ok(each.min().unwrap_or(Heard::Quorum))
+        let complete = self.view.complete_version >= ring.version();
+        yield_to_requests(
+            self.cx,
+            if complete { WorkKind::Backlog } else { WorkKind::Recovery },
+            began,
+            1,
+        )
+        .await;
+        let each = chunk
+            .iter()
+            .map(|(first, _)| assess_coverage(self.view, &ring.write_sets(*first), &responders));
+        Ok(each.min().unwrap_or(Coverage::Quorum))
     }
 
     /// Fetches differing rows in these ranges of positions from `peer`, and records whether it has answered.
-    async fn pull(
+    async fn pull_from_peer(
         &mut self,
         peer: NodeId,
         ranges: &[(Table, Position, Position)],
-        answered: &mut Answered,
+        responders: &mut Responders,
     ) -> Result<(), PeerError> {
-        if self.lost.contains(&peer) {
+        if self.failed_peers.contains(&peer) {
             return Ok(());
         }
         // Ask this before fetching rows: a peer that is complete later may have lacked some of the requested rows.
-        let pulled = match self.is_whole(peer).await {
+        let pulled = match self.is_peer_complete(peer).await {
             Ok(false) if !self.view.recovering => return Ok(()),
-            Ok(whole) => Box::pin(self.compare(peer, ranges)).await.map(|()| whole),
-            Err(error) => Err(Fault::Peer(error)),
+            Ok(whole) => Box::pin(self.pull_ranges(peer, ranges)).await.map(|()| whole),
+            Err(error) => Err(SyncError::Peer(error)),
         };
         match pulled {
             Ok(whole) => {
-                answered.all.insert(peer);
-                let whole = whole && !self.damaged.contains(&peer);
-                answered.whole.extend(whole.then_some(peer));
+                responders.all.insert(peer);
+                let whole = whole && !self.damaged_peers.contains(&peer);
+                responders.complete.extend(whole.then_some(peer));
                 Ok(())
             }
-            Err(Fault::Own(error)) => Err(error),
-            Err(Fault::Peer(error)) => {
+            Err(SyncError::Local(error)) => Err(error),
+            Err(SyncError::Peer(error)) => {
                 log::info!("sync: skipped unreachable node {peer}: {error}");
-                self.unfinished |= error != PeerError::Unreachable;
-                self.lost.insert(peer);
+                self.skipped_reachable |= error != PeerError::Unreachable;
+                self.failed_peers.insert(peer);
                 Ok(())
             }
         }
     }
 
     /// Whether a peer has all rows that it should have. Only then does it answer reads.
-    async fn is_whole(&mut self, peer: NodeId) -> Result<bool, PeerError> {
+    async fn is_peer_complete(&mut self, peer: NodeId) -> Result<bool, PeerError> {
         let read = Read::Get(vec![(Table::Meta, WITNESS_KEY.to_vec())]);
         match self.cx.read(peer, read).await {
             Ok(answer) => {
                 let value = answer.into_values().into_iter().next().flatten();
-                self.whole.insert(peer, Witness::decode(value.as_ref()));
+                self.complete_peers.insert(peer, Witness::decode(value.as_ref()));
                 Ok(true)
             }
             Err(PeerError::Syncing) => {
-                self.partial.insert(peer);
+                self.incomplete_peers.insert(peer);
                 Ok(false)
             }
             Err(error) => Err(error),
         }
     }
 
-    async fn ask(&self, at: NodeId, question: Question) -> Result<Findings, Fault> {
+    async fn send_question(
+        &self,
+        at: NodeId,
+        question: CompareQuery,
+    ) -> Result<CompareResult, SyncError> {
         let answer = self.cx.read(at, Read::Compare(question)).await;
-        let fault = if at == self.view.node { Fault::Own } else { Fault::Peer };
+        let fault = if at == self.view.node { SyncError::Local } else { SyncError::Peer };
         answer.map(crate::store::Answer::into_compared).map_err(fault)
     }
 
-    fn tell(&self) {
+    fn log_pulled(&self) {
         if self.pulled > 0 {
             log::info!("sync: fetched {} rows from other replicas", self.pulled);
         }
@@ -238,18 +256,18 @@ impl Run<'_> {
 /// own share since that layout came into force. Rows that it lacks were written to a quorum of the others. A node whose
 /// database has lost rows does not count, be it this one or another. But once every other member has answered, there is
 /// nothing more to wait for.
-fn heard(view: &View, sets: &[Replicas<'_>], answered: &Answered) -> Heard {
+fn assess_coverage(view: &View, sets: &[Replicas<'_>], responders: &Responders) -> Coverage {
     let each = sets.iter().enumerate().map(|(age, set)| {
         let here = set.nodes.contains(&view.node) && !view.recovering;
         let others = || set.nodes.iter().filter(|node| **node != view.node);
-        let whole = others().filter(|node| answered.whole.contains(node)).count();
+        let whole = others().filter(|node| responders.complete.contains(node)).count();
         if whole + usize::from(here) >= set.sync_quorum() || (here && age + 1 == sets.len()) {
-            Heard::Quorum
-        } else if others().all(|node| answered.all.contains(node)) {
-            Heard::All
+            Coverage::Quorum
+        } else if others().all(|node| responders.all.contains(node)) {
+            Coverage::All
         } else {
-            Heard::TooFew
+            Coverage::TooFew
         }
     });
-    each.min().unwrap_or(Heard::Quorum)
+    each.min().unwrap_or(Coverage::Quorum)
 }

@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Heard, Run};
+use super::{Coverage, SyncRun};
 use crate::{
     effect::PeerError,
     id::{NodeId, Position},
     job::{commit_local, offload, watch},
     quorum,
-    store::{Op, SYNCED_KEY, Table, claim},
+    store::{Op, SYNCED_LAYOUT_KEY, Table, claim},
     table,
     task::Cx,
     time::Timestamp,
@@ -24,7 +24,7 @@ pub(in crate::job) const WITNESS_KEY: &[u8] = b"witness";
 pub(in crate::job) struct Witness {
     #[serde(rename = "s")]
     since: Timestamp,
-    /// The [forced](crate::view::Ring::forced) version that this takes into account.
+    /// The [forced](crate::view::Ring::forced_version) version that this takes into account.
     #[serde(rename = "f")]
     forced: u64,
     /// The greatest `since` of the other members when they had last fetched all rows of this node. They had these rows
@@ -33,10 +33,10 @@ pub(in crate::job) struct Witness {
     compared: Timestamp,
     /// Since when others fetch all its rows: its last recovery or layout change.
     #[serde(rename = "w", default)]
-    whole: Timestamp,
+    complete_since: Timestamp,
     /// The beginning of the last run that has fetched the rows of all storage nodes.
     #[serde(rename = "a", default)]
-    all: Timestamp,
+    last_full_sync: Timestamp,
 }
 
 impl Witness {
@@ -46,8 +46,8 @@ impl Witness {
 
     /// Whether the database has lost no row that was written at this time. An eighth of the tombstone delay is for
     /// clocks that differ.
-    fn is_of(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
-        self.forced >= view.ring.forced()
+    fn covers(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
+        self.forced >= view.ring.forced_version()
             && (self.since <= compared
                 || self.since.after(view.config.tombstone_delay / 8) <= written)
     }
@@ -65,37 +65,44 @@ pub(in crate::job) fn is_witnessed(
     let replicas = view.ring.replicas(position);
     let witnesses = witnesses.iter().filter(|(node, witness)| {
         replicas.nodes.contains(node)
-            && witness.is_some_and(|each| each.is_of(view, written, compared))
+            && witness.is_some_and(|each| each.covers(view, written, compared))
     });
     witnesses.count() >= replicas.sync_quorum()
 }
 
 /// See [`Witness::compared`].
-pub(in crate::job) async fn compared(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
+pub(in crate::job) async fn read_compared_time(
+    cx: Cx,
+    view: &View,
+) -> Result<Timestamp, PeerError> {
     let stored = quorum::get_local(cx, view, vec![(Table::Meta, WITNESS_KEY.to_vec())]).await?;
     let witness = Witness::decode(stored.first().and_then(Option::as_ref));
-    Ok(witness.map_or(ALWAYS, |witness| witness.compared))
+    Ok(witness.map_or(NEVER_LOST, |witness| witness.compared))
 }
 
-const NO_COPY: &str = "this node has lost rows, and too few other nodes had complete copies. Acknowledged writes may be missing";
+const LOSS_CAUSE: &str = "this node has lost rows, and too few other nodes had complete copies. Acknowledged writes may be missing";
 
 /// The database has never lost anything.
-const ALWAYS: Timestamp = Timestamp(0);
+const NEVER_LOST: Timestamp = Timestamp(0);
 
-impl Run<'_> {
+impl SyncRun<'_> {
     /// Records in the database that it has all rows that this node should have under this layout version, and since
     /// when.
-    pub(super) async fn mark(&self, heard: Heard) -> Result<(), PeerError> {
-        let keys = [SYNCED_KEY, WITNESS_KEY].map(|key| (Table::Meta, key.to_vec()));
+    pub(super) async fn record_synced(&self, coverage: Coverage) -> Result<(), PeerError> {
+        let keys = [SYNCED_LAYOUT_KEY, WITNESS_KEY].map(|key| (Table::Meta, key.to_vec()));
         let stored = quorum::get_local(self.cx, self.view, keys.to_vec()).await?;
         let witness = Witness::decode(stored.get(1).and_then(Option::as_ref));
         let before = witness.unwrap_or_default();
         let witness = Witness {
-            since: self.since(heard, witness),
-            forced: self.view.ring.forced(),
-            compared: self.compared(before).await?,
-            whole: if self.is_complete() { before.whole } else { self.now() },
-            all: if self.has_heard_all() { self.began } else { before.all },
+            since: self.lossless_since(coverage, witness),
+            forced: self.view.ring.forced_version(),
+            compared: self.update_compared(before).await?,
+            complete_since: if self.is_complete() { before.complete_since } else { self.now() },
+            last_full_sync: if self.has_pulled_from_all() {
+                self.began
+            } else {
+                before.last_full_sync
+            },
         };
         let rows = [self.view.ring.version().to_be_bytes().to_vec(), table::encode(&witness)];
         let rows = keys.into_iter().zip(rows).zip(stored);
@@ -104,79 +111,83 @@ impl Run<'_> {
             changed.map(|(((table, key), value), _)| Op::Merge { table, key, value, inline: None });
         // The promises that were lost with the rows do not come back. After a mere restart, the node is complete. A new
         // member has lost nothing, but cannot be told apart.
-        let lost = self.view.recovering && self.view.complete == 0;
+        let lost = self.view.recovering && self.view.complete_version == 0;
         // Without other members, all writers have ended with the last process.
-        let has_writers = self.view.ring.everyone().len() > 1;
-        let suspension = (lost && has_writers).then(|| claim::suspension(self.cx.now().wall));
-        let loss = (lost && heard < Heard::Quorum).then(|| watch::record_loss(self.now(), NO_COPY));
+        let has_writers = self.view.ring.members().len() > 1;
+        let suspension = (lost && has_writers).then(|| claim::suspend_claims(self.cx.now().wall));
+        let loss = (lost && coverage < Coverage::Quorum)
+            .then(|| watch::record_loss(self.now(), LOSS_CAUSE));
         let ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
         if ops.is_empty() { Ok(()) } else { commit_local(self.cx, self.view, ops).await }
     }
 
-    /// See [`View::by_most_clocks`].
+    /// See [`View::median_time`].
     pub(super) fn now(&self) -> Timestamp {
-        self.view.by_most_clocks(self.cx.now())
+        self.view.median_time(self.cx.now())
     }
 
     /// Whether this node had all rows of the newest layout before this run.
     fn is_complete(&self) -> bool {
-        !self.view.recovering && self.view.complete >= self.view.ring.version()
+        !self.view.recovering && self.view.complete_version >= self.view.ring.version()
     }
 
     /// Whether this run has fetched the rows of all other storage nodes, and none of these has lacked any.
-    fn has_heard_all(&self) -> bool {
+    fn has_pulled_from_all(&self) -> bool {
         let sets = self.view.ring.full_copy_write_sets();
         let mut others =
             sets.iter().flat_map(|set| set.nodes).filter(|node| **node != self.view.node);
         others.all(|node| {
-            self.whole.contains_key(node)
-                && !self.partial.contains(node)
-                && !self.lost.contains(node)
+            self.complete_peers.contains_key(node)
+                && !self.incomplete_peers.contains(node)
+                && !self.failed_peers.contains(node)
         })
     }
 
     /// See [`Witness::compared`].
-    async fn compared(&self, own: Witness) -> Result<Timestamp, PeerError> {
+    async fn update_compared(&self, own: Witness) -> Result<Timestamp, PeerError> {
         let (view, now) = (self.view, self.now());
         if !self.is_complete()
-            || !self.has_heard_all()
-            || offload::settled(self.cx, view).await? < view.ring.version()
+            || !self.has_pulled_from_all()
+            || offload::read_clean_version(self.cx, view).await? < view.ring.version()
         {
             return Ok(own.compared);
         }
         // A time in the future is from a wrong clock, and would cover future losses.
-        let others = self.whole.values().flatten().filter(|other| other.since <= now);
+        let others = self.complete_peers.values().flatten().filter(|other| other.since <= now);
         // For clocks that differ.
         let slack = view.config.tombstone_delay / 8;
         let have_fetched = others.clone().all(|other| {
-            let whole = own.whole.after(slack).max(other.since);
-            (whole..=now.after(slack)).contains(&other.all)
+            let whole = own.complete_since.after(slack).max(other.since);
+            (whole..=now.after(slack)).contains(&other.last_full_sync)
         });
         let losses = others.filter(|_| have_fetched).map(|other| other.since);
         Ok(losses.chain([own.compared]).max().unwrap_or(own.compared))
     }
 
     /// Since when this node has lost nothing, as of the end of a run.
-    fn since(&self, heard: Heard, stored: Option<Witness>) -> Timestamp {
+    fn lossless_since(&self, coverage: Coverage, stored: Option<Witness>) -> Timestamp {
         let (view, ring, now) = (self.view, &self.view.ring, self.now());
-        let is_new = !view.recovering && view.complete == 0;
+        let is_new = !view.recovering && view.complete_version == 0;
         if is_new && ring.version() == 1 {
             // Nothing was written before the first layout.
-            return ALWAYS;
+            return NEVER_LOST;
         }
-        if heard < Heard::Quorum {
+        if coverage < Coverage::Quorum {
             return now;
         }
         // The rows that this node has fetched are as complete as those of the others. During a layout change, it may
         // have been complete for a layout that lost a conflict, and fetch those of other partitions now.
         let changes = ring.oldest() < ring.version();
-        let fetched = view.recovering || view.complete < ring.version() || changes;
+        let fetched = view.recovering || view.complete_version < ring.version() || changes;
         let storage = ring.full_copy().nodes;
-        let others = self.whole.iter().filter(|(node, _)| fetched && storage.contains(node));
+        let others =
+            self.complete_peers.iter().filter(|(node, _)| fetched && storage.contains(node));
         let own = (!view.recovering && !is_new).then_some(stored);
         let known = others.map(|(_, witness)| *witness).chain(own).map(|witness| {
             // A database of an earlier release has no record, so it counts from now.
-            witness.filter(|each| each.forced >= ring.forced()).map_or(now, |each| each.since)
+            witness
+                .filter(|each| each.forced >= ring.forced_version())
+                .map_or(now, |each| each.since)
         });
         known.max().unwrap_or(now)
     }

@@ -3,95 +3,99 @@
 use super::*;
 use crate::{
     acme::{AcmeError, AcmeErrorKind, Authority, Certificate, Method},
-    domain::certificate::{CERTIFICATES, read, row_key},
+    domain::certificate::{CERTIFICATE_PREFIX, decode_value, row_key},
     http::RequestHead,
     service::Service,
     table::access::{Lww, Website},
-    testing::Ask,
+    testing::Req,
 };
 
 const DOMAIN: &str = "s3.example.org";
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-fn authority() -> Option<Authority> {
+fn test_authority() -> Option<Authority> {
     Some(Authority {
         directory: "https://ca.example.org".to_owned(),
         email: None,
-        external: None,
+        external_account: None,
         domains: vec![DOMAIN.to_owned()],
     })
 }
 
-fn host() -> Host {
+fn acme_host() -> Host {
     let mut host = Host::new();
-    host.view_mut().config.authority = authority();
+    host.view_mut().config.acme = test_authority();
     host
 }
 
 /// The certificate of a domain in a node's database.
-fn chain(host: &Host, name: &str) -> Option<String> {
-    let row = host.store.get(Table::Setting, &row_key(CERTIFICATES, name)).expect("a map");
-    read::<Certificate>(row.as_deref()).expect("a certificate").map(|found| found.chain)
+fn stored_chain(host: &Host, name: &str) -> Option<String> {
+    let row = host.store.get(Table::Setting, &row_key(CERTIFICATE_PREFIX, name)).expect("a map");
+    decode_value::<Certificate>(row.as_deref()).expect("a certificate").map(|found| found.chain)
 }
 
-fn orders(host: &Host) -> usize {
+fn count_orders(host: &Host) -> usize {
     host.authority.orders.len()
 }
 
 #[test]
 fn a_certificate_is_renewed_after_two_thirds_of_its_life() {
-    let mut host = host();
-    assert_eq!(host.run(Job::Certificates), Verdict::Done);
-    let first = chain(&host, DOMAIN).expect("a certificate");
-    assert_eq!((orders(&host), host.order(DOMAIN).challenge), (1, None));
-    host.pass(59 * DAY);
+    let mut host = acme_host();
+    assert_eq!(host.run(Job::Certificates), JobOutcome::Done);
+    let first = stored_chain(&host, DOMAIN).expect("a certificate");
+    assert_eq!((count_orders(&host), host.order_state(DOMAIN).challenge), (1, None));
+    host.elapse(59 * DAY);
     host.run(Job::Certificates);
-    assert_eq!((orders(&host), chain(&host, DOMAIN)), (1, Some(first.clone())));
-    host.pass(2 * DAY);
+    assert_eq!((count_orders(&host), stored_chain(&host, DOMAIN)), (1, Some(first.clone())));
+    host.elapse(2 * DAY);
     host.run(Job::Certificates);
-    assert_eq!((orders(&host), host.authority.accounts), (2, 1));
-    assert_ne!(chain(&host, DOMAIN), Some(first));
+    assert_eq!((count_orders(&host), host.authority.accounts), (2, 1));
+    assert_ne!(stored_chain(&host, DOMAIN), Some(first));
 }
 
 #[test]
-fn failures_are_repeated_ever_later_and_told() {
-    let mut host = host();
+fn failed_orders_back_off_and_are_reported() {
+    let mut host = acme_host();
     let error = AcmeError::new(AcmeErrorKind::Refused, "no such host");
-    host.authority.refusal = Some(error.clone());
+    host.authority.order_error = Some(error.clone());
     for _ in 0..120 {
         host.run(Job::Certificates);
-        host.pass(MINUTE);
+        host.elapse(MINUTE);
     }
     let methods: Vec<Method> = host.authority.orders.iter().map(|(_, method)| *method).collect();
     let (first, second) = (Method::TlsAlpn, Method::Http);
     assert_eq!(methods, [first, second, first, second, first, second]);
-    let told = host.authority.told.as_ref().expect("the missing certificate");
+    let told = host.authority.reported.as_ref().expect("the missing certificate");
     assert!(told.needs_attention(host.now.wall));
     assert_eq!(
-        told.sentence(host.now.wall),
+        told.describe(host.now.wall),
         "The TLS certificate s3.example.org is missing. Last error: no such host"
     );
-    host.authority.refusal = Some(AcmeError { retry_after: Some(7 * DAY), ..error });
-    host.pass(DAY);
+    host.authority.order_error = Some(AcmeError { retry_after: Some(7 * DAY), ..error });
+    host.elapse(DAY);
     host.run(Job::Certificates);
-    host.authority.refusal = None;
-    host.pass(6 * DAY);
+    host.authority.order_error = None;
+    host.elapse(6 * DAY);
     host.run(Job::Certificates);
-    assert_eq!((orders(&host), chain(&host, DOMAIN)), (7, None), "the authority wants a week");
-    host.pass(2 * DAY);
+    assert_eq!(
+        (count_orders(&host), stored_chain(&host, DOMAIN)),
+        (7, None),
+        "the authority wants a week"
+    );
+    host.elapse(2 * DAY);
     host.run(Job::Certificates);
-    assert_eq!(host.order(DOMAIN).failures, 0);
-    assert!(chain(&host, DOMAIN).is_some());
-    assert!(!host.authority.told.as_ref().expect("it").needs_attention(host.now.wall));
+    assert_eq!(host.order_state(DOMAIN).failures, 0);
+    assert!(stored_chain(&host, DOMAIN).is_some());
+    assert!(!host.authority.reported.as_ref().expect("it").needs_attention(host.now.wall));
 }
 
 #[test]
-fn other_domains_get_one_if_a_client_asks_and_a_bucket_has_them() {
-    let mut host = host();
-    host.view_mut().config.authority.as_mut().expect("it is set").domains.clear();
+fn website_domains_get_certificates_on_demand_within_hourly_limit() {
+    let mut host = acme_host();
+    host.view_mut().config.acme.as_mut().expect("it is set").domains.clear();
     let site = |host: &mut Host, name: &str| {
-        assert_eq!(host.ask(Ask::put(&format!("/{name}"), "")).status, 200);
+        assert_eq!(host.send(Req::put(&format!("/{name}"), "")).status, 200);
         let row = host.store.get(Table::Alias, name.as_bytes()).expect("a map").expect("a row");
         let alias: table::access::AliasRow = table::decode(Table::Alias, &row).expect("an alias");
         let id = alias.bucket.value.expect("a bucket");
@@ -105,32 +109,33 @@ fn other_domains_get_one_if_a_client_asks_and_a_bucket_has_them() {
     };
     site(&mut host, "www.example.com");
     host.run(Job::Certificates);
-    assert_eq!(orders(&host), 0, "nobody has asked");
-    host.authority.wanted = vec!["www.example.com".to_owned(), "www.example.net".to_owned()];
+    assert_eq!(count_orders(&host), 0, "nobody has asked");
+    host.authority.wanted_domains =
+        vec!["www.example.com".to_owned(), "www.example.net".to_owned()];
     host.run(Job::Certificates);
-    assert_eq!((orders(&host), host.authority.wanted.len()), (1, 0));
-    assert!(chain(&host, "www.example.com").is_some());
+    assert_eq!((count_orders(&host), host.authority.wanted_domains.len()), (1, 0));
+    assert!(stored_chain(&host, "www.example.com").is_some());
     let names: Vec<String> = (0..30).map(|n| format!("{n}.example.com")).collect();
     names.iter().for_each(|name| site(&mut host, name));
     for expected in [20, 31] {
-        host.authority.wanted = names.clone();
+        host.authority.wanted_domains = names.clone();
         host.run(Job::Certificates);
-        assert_eq!(orders(&host), expected);
-        host.pass(61 * MINUTE);
+        assert_eq!(count_orders(&host), expected);
+        host.elapse(61 * MINUTE);
     }
     host.run(Job::Certificates);
-    assert_eq!(orders(&host), 31, "all have theirs");
+    assert_eq!(count_orders(&host), 31, "all have theirs");
 }
 
 /// Three nodes that get certificates.
-fn cluster() -> Cluster {
+fn acme_cluster() -> Cluster {
     let mut cluster = Cluster::replicated(3);
-    cluster.hosts.iter_mut().for_each(|host| host.view_mut().config.authority = authority());
+    cluster.hosts.iter_mut().for_each(|host| host.view_mut().config.acme = test_authority());
     cluster
 }
 
 /// Runs the job on these nodes at the same time.
-fn together(cluster: &mut Cluster, nodes: &[usize]) {
+fn run_concurrently(cluster: &mut Cluster, nodes: &[usize]) {
     let mut sessions: Vec<_> =
         nodes.iter().map(|at| cluster.begin_job(*at, Job::Certificates)).collect();
     loop {
@@ -142,45 +147,45 @@ fn together(cluster: &mut Cluster, nodes: &[usize]) {
 }
 
 #[test]
-fn one_node_orders_for_all_and_another_takes_over() {
-    let mut cluster = cluster();
-    let ordered = |cluster: &Cluster| cluster.hosts.iter().map(orders).sum::<usize>();
-    together(&mut cluster, &[0, 1, 2]);
+fn one_node_orders_certificate_and_another_takes_over_on_failure() {
+    let mut cluster = acme_cluster();
+    let ordered = |cluster: &Cluster| cluster.hosts.iter().map(count_orders).sum::<usize>();
+    run_concurrently(&mut cluster, &[0, 1, 2]);
     assert_eq!(ordered(&cluster), 1);
-    let chains: BTreeSet<_> = cluster.hosts.iter().map(|host| chain(host, DOMAIN)).collect();
+    let chains: BTreeSet<_> = cluster.hosts.iter().map(|host| stored_chain(host, DOMAIN)).collect();
     assert!(chains.len() == 1 && !chains.contains(&None), "{chains:?}");
 
     // The node that begins the renewal dies. Another one takes over after the delay of a failure.
-    cluster.pass(61 * DAY);
+    cluster.elapse(61 * DAY);
     let mut session = cluster.begin_job(0, Job::Certificates);
     while ordered(&cluster) < 2 {
         assert!(session.step(&mut cluster), "no renewal");
     }
     drop(session);
     let before = ordered(&cluster);
-    together(&mut cluster, &[1]);
+    run_concurrently(&mut cluster, &[1]);
     assert_eq!(ordered(&cluster), before, "the other node is up");
-    cluster.down(&[0]);
-    cluster.pass(MINUTE);
+    cluster.set_down(&[0]);
+    cluster.elapse(MINUTE);
     for at in [1, 2] {
-        cluster.hosts[at].view_mut().peers.get_mut(&node(0)).expect("a peer").up = false;
+        cluster.hosts[at].view_mut().peers.get_mut(&node_id(0)).expect("a peer").up = false;
     }
-    together(&mut cluster, &[1, 2]);
+    run_concurrently(&mut cluster, &[1, 2]);
     assert_eq!(ordered(&cluster), before + 1);
-    assert_eq!(chain(&cluster.hosts[1], DOMAIN), chain(&cluster.hosts[2], DOMAIN));
-    assert!(!chains.contains(&chain(&cluster.hosts[1], DOMAIN)), "it is new");
+    assert_eq!(stored_chain(&cluster.hosts[1], DOMAIN), stored_chain(&cluster.hosts[2], DOMAIN));
+    assert!(!chains.contains(&stored_chain(&cluster.hosts[1], DOMAIN)), "it is new");
 }
 
 #[test]
-fn every_node_answers_a_pending_challenge_and_nothing_else_at_its_path() {
-    let mut cluster = cluster();
+fn every_node_serves_only_pending_acme_challenges() {
+    let mut cluster = acme_cluster();
     // The first attempt uses the other method.
-    cluster.hosts[0].authority.refusal = Some(AcmeError::new(AcmeErrorKind::Refused, "no"));
+    cluster.hosts[0].authority.order_error = Some(AcmeError::new(AcmeErrorKind::Refused, "no"));
     cluster.run(0, Job::Certificates);
-    cluster.hosts[0].authority.refusal = None;
-    cluster.pass(2 * MINUTE);
+    cluster.hosts[0].authority.order_error = None;
+    cluster.elapse(2 * MINUTE);
     let mut session = cluster.begin_job(0, Job::Certificates);
-    while cluster.hosts[2].order(DOMAIN).challenge.is_none() {
+    while cluster.hosts[2].order_state(DOMAIN).challenge.is_none() {
         assert!(session.step(&mut cluster), "no challenge");
     }
     let mut ask = |path: &str, host: &str| {
@@ -196,8 +201,9 @@ fn every_node_answers_a_pending_challenge_and_nothing_else_at_its_path() {
         let service = Service::default();
         let service: &dyn crate::node::Service = &service;
         let api = crate::api::Api::S3;
-        let task = service.request(api, view, crate::seed::Seed::new([3; 32]), head, None);
-        let mut running = cluster.hosts[2].start(task.serving());
+        let task =
+            service.create_request_task(api, view, crate::seed::Seed::new([3; 32]), head, None);
+        let mut running = cluster.hosts[2].start_task(task.with_request_id());
         while running.step(&mut cluster.hosts[2]) {}
         (running.reply.status, running.reply.text().to_owned())
     };

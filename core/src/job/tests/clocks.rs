@@ -1,34 +1,34 @@
 //! Jobs that delete by age go by the clocks of a majority.
 
 use super::*;
-use crate::{node::gossip::Problem, testing::Ask};
+use crate::{node::gossip::Problem, testing::Req};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-const STALLED: Verdict = Verdict::Stalled(NO_AGREED_TIME);
+const STALLED: JobOutcome = JobOutcome::Stalled(NO_AGREED_TIME);
 
 /// A cluster with an object that expires after 30 days, and an open upload.
 fn cluster_with_young_data(nodes: usize) -> Cluster {
     let mut cluster = Cluster::replicated(nodes);
     let rule =
         "<Rule><Prefix/><Status>Enabled</Status><Expiration><Days>30</Days></Expiration></Rule>";
-    let upload = Ask::new("POST", "/bucket/open?uploads");
-    for ask in [Ask::lifecycle(rule), Ask::put("/bucket/k", "x"), upload] {
-        assert_eq!(cluster.ask(0, ask).outcome(), "200");
+    let upload = Req::new("POST", "/bucket/open?uploads");
+    for ask in [Req::put_lifecycle(rule), Req::put("/bucket/k", "x"), upload] {
+        assert_eq!(cluster.send(0, ask).outcome(), "200");
     }
     cluster
 }
 
 /// Runs the jobs on all nodes, and counts the objects and uploads that are left.
 fn count_survivors(cluster: &mut Cluster) -> [usize; 2] {
-    for at in cluster.up() {
+    for at in cluster.list_up_nodes() {
         for job in [Job::Lifecycle, Job::Uploads] {
             let verdict = cluster.run(at, job);
             let may_doubt = cluster.skew[at] > 0 || cluster.hosts.len() == 1;
-            assert!(verdict == Verdict::Done || may_doubt && verdict == STALLED, "{verdict:?}");
+            assert!(verdict == JobOutcome::Done || may_doubt && verdict == STALLED, "{verdict:?}");
         }
     }
     ["/bucket", "/bucket?uploads"].map(|list| {
-        let reply = cluster.ask(0, Ask::get(list));
+        let reply = cluster.send(0, Req::get(list));
         assert_eq!(reply.outcome(), "200");
         reply.elements("Key").len()
     })
@@ -42,7 +42,7 @@ fn one_fast_clock_expires_no_object_and_aborts_no_upload() {
             let mut cluster = cluster_with_young_data(3);
             cluster.skew[2] = (DAY * days).as_millis() as u64;
             if has_told_others {
-                cluster.compare_clocks();
+                cluster.gossip_clocks();
             }
             assert_eq!(count_survivors(&mut cluster), [1, 1], "{days} days ahead");
         }
@@ -54,23 +54,23 @@ fn one_wrong_clock_delays_expiration_by_a_day_at_most() {
     for days in 40..43 {
         let mut cluster = cluster_with_young_data(3);
         cluster.skew[2] = (DAY * 400).as_millis() as u64;
-        cluster.compare_clocks();
-        cluster.pass(DAY * days);
+        cluster.gossip_clocks();
+        cluster.elapse(DAY * days);
         count_survivors(&mut cluster);
-        cluster.pass(DAY);
+        cluster.elapse(DAY);
         assert_eq!(count_survivors(&mut cluster), [0, 0], "after {days} days");
     }
 }
 
 #[test]
-fn an_absent_node_does_not_agree_on_the_time() {
+fn down_node_does_not_count_towards_agreed_time() {
     let mut cluster = cluster_with_young_data(5);
     let ahead = DAY * 40;
     cluster.skew[..3].fill(ahead.as_millis() as u64);
-    cluster.compare_clocks();
+    cluster.gossip_clocks();
     for (absent, expected) in [(4, Some(cluster.now.wall.after(ahead))), (0, None)] {
-        cluster.hosts[1].view_mut().peers.get_mut(&node(absent)).unwrap().up = false;
-        let agreed = cluster.flow(1, |cx, view| async move { view.agreed_time(cx.now()) });
+        cluster.hosts[1].view_mut().peers.get_mut(&node_id(absent)).unwrap().up = false;
+        let agreed = cluster.run_flow(1, |cx, view| async move { view.agreed_time(cx.now()) });
         assert_eq!(agreed, expected, "without node {absent}");
     }
 }
@@ -79,18 +79,18 @@ fn an_absent_node_does_not_agree_on_the_time() {
 fn node_after_a_jump() -> Cluster {
     let mut cluster = cluster_with_young_data(1);
     assert_eq!(read_clock_problem(&mut cluster), None);
-    cluster.pass(DAY * 41);
+    cluster.elapse(DAY * 41);
     cluster.restart();
     cluster
 }
 
 fn read_clock_problem(cluster: &mut Cluster) -> Option<String> {
-    assert_eq!(cluster.run(0, Job::Watch), Verdict::Done);
-    cluster.hosts[0].watched.as_mut()?.notices.problems.remove(&Problem::Clock)
+    assert_eq!(cluster.run(0, Job::Watch), JobOutcome::Done);
+    cluster.hosts[0].watch_report.as_mut()?.notices.problems.remove(&Problem::Clock)
 }
 
 #[test]
-fn a_single_node_deletes_nothing_after_a_jump_until_its_clock_is_confirmed() {
+fn single_node_expires_nothing_after_clock_jump_until_confirmed() {
     let mut cluster = node_after_a_jump();
     let problem = read_clock_problem(&mut cluster).expect("a problem");
     assert!(
@@ -99,18 +99,18 @@ fn a_single_node_deletes_nothing_after_a_jump_until_its_clock_is_confirmed() {
     );
     assert_eq!(cluster.run(0, Job::Lifecycle), STALLED);
     assert_eq!(count_survivors(&mut cluster), [1, 1]);
-    cluster.flow(0, |cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
+    cluster.run_flow(0, |cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
     assert_eq!(read_clock_problem(&mut cluster), None);
     assert_eq!(count_survivors(&mut cluster), [0, 0]);
 }
 
 #[test]
-fn a_single_node_trusts_its_clock_after_a_day_of_uptime_over_several_starts() {
+fn single_node_trusts_clock_after_a_day_of_total_uptime() {
     let mut cluster = node_after_a_jump();
     for _ in 0..2 {
         assert!(read_clock_problem(&mut cluster).is_some());
         assert_eq!(count_survivors(&mut cluster), [1, 1]);
-        cluster.pass(DAY / 2);
+        cluster.elapse(DAY / 2);
         read_clock_problem(&mut cluster);
         cluster.restart();
     }
@@ -126,19 +126,20 @@ fn a_single_node_needs_no_confirmation_once_its_clock_is_corrected() {
     assert!(read_clock_problem(&mut cluster).is_some());
     cluster.skew[0] = 0;
     assert_eq!(read_clock_problem(&mut cluster), None);
-    assert_eq!(cluster.run(0, Job::Lifecycle), Verdict::Done);
+    assert_eq!(cluster.run(0, Job::Lifecycle), JobOutcome::Done);
     assert_eq!(count_survivors(&mut cluster), [1, 1]);
 }
 
 #[test]
-fn a_confirmation_during_a_check_of_the_clock_stays() {
+fn clock_confirmation_survives_concurrent_clock_check() {
     let mut cluster = node_after_a_jump();
     let host = &mut cluster.hosts[0];
-    let mut check = host.start(task(Job::Watch, Arc::clone(&host.view), Seed::new([1; 32])).0);
+    let mut check =
+        host.start_task(create_task(Job::Watch, Arc::clone(&host.view), Seed::new([1; 32])).0);
     while check.in_flight("Commit") == 0 {
         assert!(check.step(host), "it stores the time");
     }
-    host.flow(|cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
+    host.run_flow(|cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
     while check.step(host) {}
     assert_eq!(read_clock_problem(&mut cluster), None);
 }

@@ -5,13 +5,13 @@ use super::*;
 use crate::{
     id::BucketId,
     job::{
-        offload::restore,
+        offload::force_hand_over,
         repair::{Repair, launch},
     },
     placement::layout::Layout,
     table::{
         access::{AliasRow, Lww},
-        object::{Content, Data, Meta, ObjectRow},
+        object::{BlockListRef, Content, Meta, ObjectRow},
     },
 };
 
@@ -20,85 +20,89 @@ const BUCKET: BucketId = BucketId([5; 16]);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The version that a write makes now.
-fn now(cluster: &Cluster, number: u8) -> VersionId {
+fn version_now(cluster: &Cluster, number: u8) -> VersionId {
     VersionId::new(Stamp::from_wall(cluster.hosts[0].now.wall), [number; 8])
 }
 
-fn object(key: &[u8], version: VersionId, content: Content) -> Op {
+fn object_op(key: &[u8], version: VersionId, content: Content) -> Op {
     let inline = matches!(content, Content::Inline(_)).then(|| b"x".to_vec().into());
     let (key, value) =
         (key::object(BUCKET, 0, key), table::encode(&ObjectRow::new(version, content)));
     Op::Merge { table: Table::Object, key, value, inline }
 }
 
-fn inline() -> Content {
+fn inline_content() -> Content {
     Content::Inline(Meta { size: 1, ..Meta::default() })
 }
 
 /// Five nodes. The first three hold everything at first, the last three by the new layout.
-fn layouts() -> (Layout, Layout) {
-    (layout(1, 5, |_| vec![0, 1, 2]), layout(2, 5, |_| vec![2, 3, 4]))
+fn old_and_new_layouts() -> (Layout, Layout) {
+    (build_layout(1, 5, |_| vec![0, 1, 2]), build_layout(2, 5, |_| vec![2, 3, 4]))
 }
 
 impl Cluster {
-    fn before() -> Self {
-        let mut cluster = Self::bare(5, &layouts().0);
-        cluster.hosts.iter_mut().for_each(|host| host.view_mut().complete = 0);
-        cluster.sync();
-        cluster.adopt(&[layouts().0]);
+    fn with_old_layout() -> Self {
+        let mut cluster = Self::without_rows(5, &old_and_new_layouts().0);
+        cluster.hosts.iter_mut().for_each(|host| host.view_mut().complete_version = 0);
+        cluster.sync_all();
+        cluster.activate_layouts(&[old_and_new_layouts().0]);
         cluster
     }
 
     /// A write quorum of the old layout: 200 OK.
-    fn acknowledge(&mut self, ops: &[Op]) {
+    fn write_to_old_quorum(&mut self, ops: &[Op]) {
         for index in [0, 1] {
-            self.hosts[index].change(ops.to_vec());
+            self.hosts[index].apply_ops(ops.to_vec());
         }
     }
 
     /// The two are back, and learn that they were skipped.
-    fn skipped(&mut self) {
-        self.set_layouts(&[&layouts().1], 2);
+    fn apply_forced_layout(&mut self) {
+        self.set_layouts(&[&old_and_new_layouts().1], 2);
         for host in &mut self.hosts {
             let view = host.view_mut();
             view.ring = view.ring.clone().with_forced(2);
         }
     }
 
-    fn work(&mut self, hours: u64) {
+    fn run_jobs_for_hours(&mut self, hours: u64) {
         for _ in 0..hours {
             for index in 0..5 {
                 for job in [Job::Sync, Job::Queue, Job::Fetch, Job::Offload] {
-                    while self.run(index, job) == Verdict::Paused {}
+                    while self.run(index, job) == JobOutcome::Paused {}
                 }
             }
-            self.pass(Duration::from_secs(3600));
+            self.elapse(Duration::from_secs(3600));
         }
     }
 
-    fn rows(&self, table: Table) -> [usize; 5] {
+    fn row_counts(&self, table: Table) -> [usize; 5] {
         [0, 1, 2, 3, 4].map(|index| self.hosts[index].count(table))
     }
 }
 
 #[test]
 fn acknowledged_writes_of_a_cut_off_side_are_handed_over_with_their_blocks() {
-    let mut cluster = Cluster::before();
-    let (data, block) = (now(&cluster, 1), block(7));
+    let mut cluster = Cluster::with_old_layout();
+    let (data, block) = (version_now(&cluster, 1), test_block(7));
     let position = Position::of_shard(BUCKET, 0);
-    let content = Content::Blocks(Meta { size: 8, ..Meta::default() }, Data { data, block_max: 8 });
+    let content =
+        Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
     for index in [0, 1] {
         assert_eq!(cluster.hosts[index].files.store(std::slice::from_ref(&block)), [Ok(())]);
     }
-    cluster.acknowledge(&[ref_row(data, &block), list_row(position, data, 0, &block)]);
-    cluster.acknowledge(&[object(b"large", data, content), object(b"small", data, inline())]);
-    cluster.skipped();
-    cluster.work(48);
-    assert_eq!(cluster.rows(Table::Object), [0, 0, 2, 2, 2]);
+    cluster.write_to_old_quorum(&[ref_row(data, &block), block_list_op(position, data, 0, &block)]);
+    cluster.write_to_old_quorum(&[
+        object_op(b"large", data, content),
+        object_op(b"small", data, inline_content()),
+    ]);
+    cluster.apply_forced_layout();
+    cluster.run_jobs_for_hours(48);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 0, 2, 2, 2]);
     for table in [Table::Inline, Table::BlockList, Table::BlockRef, Table::BlockCount] {
-        assert_eq!(cluster.rows(table), [0, 0, 1, 1, 1], "{table:?}");
+        assert_eq!(cluster.row_counts(table), [0, 0, 1, 1, 1], "{table:?}");
     }
-    let sound = [0, 1, 2, 3, 4].map(|index| cluster.hosts[index].is_sound(block.hash()));
+    let sound = [0, 1, 2, 3, 4].map(|index| cluster.hosts[index].is_block_intact(block.hash()));
     assert_eq!(sound, [false, false, true, true, true]);
 }
 
@@ -106,40 +110,42 @@ fn acknowledged_writes_of_a_cut_off_side_are_handed_over_with_their_blocks() {
 /// its data, and have dropped it.
 #[test]
 fn an_object_whose_data_was_dropped_is_not_handed_over() {
-    let mut cluster = Cluster::before();
-    let (data, position) = (now(&cluster, 1), Position::of_shard(BUCKET, 0));
-    let content = Content::Blocks(Meta { size: 8, ..Meta::default() }, Data { data, block_max: 8 });
-    cluster.hosts[0].change(vec![object(b"key", data, content)]);
+    let mut cluster = Cluster::with_old_layout();
+    let (data, position) = (version_now(&cluster, 1), Position::of_shard(BUCKET, 0));
+    let content =
+        Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
+    cluster.hosts[0].apply_ops(vec![object_op(b"key", data, content)]);
     for index in [2, 3, 4] {
-        cluster.hosts[index].change(vec![intent_row(position, data, IntentRow::Dropped)]);
+        cluster.hosts[index].apply_ops(vec![intent_op(position, data, IntentRow::Dropped)]);
     }
-    cluster.set_layouts(&[&layouts().1], 2);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Done);
-    assert_eq!(cluster.rows(Table::Object), [0; 5]);
+    cluster.set_layouts(&[&old_and_new_layouts().1], 2);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::Object), [0; 5]);
 }
 
 /// The same after more than a day: the holders have also forgotten that they dropped the data.
 #[test]
 fn an_old_object_without_its_data_does_not_replace_an_earlier_one() {
-    let mut cluster = Cluster::before();
-    let earlier = object(b"key", now(&cluster, 1), inline());
-    cluster.pass(Duration::from_secs(1));
-    let data = now(&cluster, 2);
-    let content = Content::Blocks(Meta { size: 8, ..Meta::default() }, Data { data, block_max: 8 });
-    cluster.hosts[0].change(vec![earlier.clone(), object(b"key", data, content)]);
+    let mut cluster = Cluster::with_old_layout();
+    let earlier = object_op(b"key", version_now(&cluster, 1), inline_content());
+    cluster.elapse(Duration::from_secs(1));
+    let data = version_now(&cluster, 2);
+    let content =
+        Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
+    cluster.hosts[0].apply_ops(vec![earlier.clone(), object_op(b"key", data, content)]);
     for index in [2, 3, 4] {
-        cluster.hosts[index].change(vec![earlier.clone()]);
+        cluster.hosts[index].apply_ops(vec![earlier.clone()]);
     }
-    cluster.pass(2 * DAY);
+    cluster.elapse(2 * DAY);
     let before =
         cluster.hosts[2].store.rows(Table::Object).map(|(key, row)| (key.to_vec(), row.to_vec()));
     let before: Vec<_> = before.collect();
-    cluster.set_layouts(&[&layouts().1], 2);
-    cluster.down(&[4]);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Failed, "one may know its data");
-    cluster.down(&[]);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Done);
-    assert_eq!(cluster.rows(Table::Object), [0, 0, 1, 1, 1]);
+    cluster.set_layouts(&[&old_and_new_layouts().1], 2);
+    cluster.set_down(&[4]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed, "one may know its data");
+    cluster.set_down(&[]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 0, 1, 1, 1]);
     let after =
         cluster.hosts[2].store.rows(Table::Object).map(|(key, row)| (key.to_vec(), row.to_vec()));
     assert_eq!(after.collect::<Vec<_>>(), before);
@@ -149,266 +155,271 @@ fn an_old_object_without_its_data_does_not_replace_an_earlier_one() {
 #[test]
 fn an_unacknowledged_completion_does_not_replace_an_acknowledged_one() {
     for age in [Duration::from_secs(60), 2 * DAY] {
-        let mut cluster = Cluster::before();
+        let mut cluster = Cluster::with_old_layout();
         let completed = |cluster: &mut Cluster, number| {
-            cluster.pass(Duration::from_secs(1));
+            cluster.elapse(Duration::from_secs(1));
             let upload = VersionId::new(Stamp::from_wall(crate::testing::START), [1; 8]);
-            completion(key::object(BUCKET, 0, b"key"), upload, now(cluster, number))
+            completion_ops(key::object(BUCKET, 0, b"key"), upload, version_now(cluster, number))
         };
         let earlier = completed(&mut cluster, 2);
         for index in [0, 2, 3, 4] {
-            cluster.hosts[index].change(earlier.clone());
+            cluster.hosts[index].apply_ops(earlier.clone());
         }
         let later = completed(&mut cluster, 3);
-        cluster.hosts[0].change(later);
-        cluster.pass(age);
-        let acknowledged = cluster.rows_of(2);
-        cluster.set_layouts(&[&layouts().1], 2);
-        assert_eq!(cluster.run(0, Job::Offload), Verdict::Done, "{age:?}");
-        assert_eq!(cluster.rows_of(2), acknowledged, "{age:?}");
-        assert_eq!(cluster.rows(Table::Object), [0, 0, 1, 1, 1], "{age:?}");
+        cluster.hosts[0].apply_ops(later);
+        cluster.elapse(age);
+        let acknowledged = cluster.replicated_rows(2);
+        cluster.set_layouts(&[&old_and_new_layouts().1], 2);
+        assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done, "{age:?}");
+        assert_eq!(cluster.replicated_rows(2), acknowledged, "{age:?}");
+        assert_eq!(cluster.row_counts(Table::Object), [0, 0, 1, 1, 1], "{age:?}");
     }
 }
 
 /// The holders have lost their databases meanwhile. That they lack a row does not show that it was deleted.
 #[test]
-fn the_only_copy_stays_where_it_is() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    cluster.set_layouts(&[&layouts().1], 2);
-    cluster.recover(&[2, 3, 4]);
+fn only_copy_is_kept_after_holders_lose_their_databases() {
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    cluster.set_layouts(&[&old_and_new_layouts().1], 2);
+    cluster.set_recovering(&[2, 3, 4]);
     for index in [2, 3, 4] {
         cluster.hosts[index].store = MapStore::default();
-        assert!(matches!(cluster.run(index, Job::Sync), Verdict::Synced { .. }));
+        assert!(matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. }));
     }
-    cluster.recover(&[]);
-    cluster.pass(7 * DAY);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Kept { rows: 1 });
-    assert_eq!(cluster.rows(Table::Object), [1, 1, 0, 0, 0]);
+    cluster.set_recovering(&[]);
+    cluster.elapse(7 * DAY);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::KeptRows { rows: 1 });
+    assert_eq!(cluster.row_counts(Table::Object), [1, 1, 0, 0, 0]);
 }
 
 /// All nodes have compared their rows since the loss. Later, the holders have changed, and the object was deleted.
 #[test]
-fn a_loss_before_the_last_comparison_does_not_matter() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    cluster.recover(&[2, 3, 4]);
+fn loss_before_last_full_sync_does_not_block_offload() {
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    cluster.set_recovering(&[2, 3, 4]);
     for index in [2, 3, 4] {
         cluster.hosts[index].store = MapStore::default();
-        assert!(matches!(cluster.run(index, Job::Sync), Verdict::Synced { .. }));
+        assert!(matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. }));
     }
-    cluster.recover(&[]);
+    cluster.set_recovering(&[]);
     for _ in 0..3 {
         for index in 0..5 {
-            assert_eq!(cluster.run(index, Job::Offload), Verdict::Done);
-            assert!(matches!(cluster.run(index, Job::Sync), Verdict::Synced { .. }));
+            assert_eq!(cluster.run(index, Job::Offload), JobOutcome::Done);
+            assert!(matches!(cluster.run(index, Job::Sync), JobOutcome::Synced { .. }));
         }
-        cluster.pass(DAY);
+        cluster.elapse(DAY);
     }
-    cluster.pass(7 * DAY);
+    cluster.elapse(7 * DAY);
     for index in [2, 3, 4] {
         let (table, key) = (Table::Object, key::object(BUCKET, 0, b"key"));
-        cluster.hosts[index].change(vec![Op::Forget { table, key }]);
+        cluster.hosts[index].apply_ops(vec![Op::Forget { table, key }]);
     }
-    cluster.set_layouts(&[&layouts().1], 2);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Done);
-    assert_eq!(cluster.rows(Table::Object), [0, 1, 0, 0, 0]);
+    cluster.set_layouts(&[&old_and_new_layouts().1], 2);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 1, 0, 0, 0]);
 }
 
 #[test]
-fn a_row_that_may_have_been_deleted_meanwhile_stays_where_it_is() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    cluster.pass(DAY);
-    cluster.skipped();
-    cluster.work(3);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Kept { rows: 1 });
-    assert_eq!(cluster.rows(Table::Object), [1, 1, 0, 0, 0]);
+fn possibly_deleted_row_is_kept_until_operator_forces_hand_over() {
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    cluster.elapse(DAY);
+    cluster.apply_forced_layout();
+    cluster.run_jobs_for_hours(3);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::KeptRows { rows: 1 });
+    assert_eq!(cluster.row_counts(Table::Object), [1, 1, 0, 0, 0]);
     // The operator decides.
-    let restored = cluster.flow(0, |cx, view| async move { restore(cx, &view).await });
+    let restored = cluster.run_flow(0, |cx, view| async move { force_hand_over(cx, &view).await });
     assert_eq!(restored, Ok(true));
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Done);
-    assert_eq!(cluster.rows(Table::Object), [0, 1, 1, 1, 1]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 1, 1, 1, 1]);
 }
 
 #[test]
-fn a_later_deletion_stands() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    cluster.pass(Duration::from_secs(60));
-    let deleted = object(b"key", now(&cluster, 2), Content::Deleted);
+fn hand_over_does_not_revive_deleted_object() {
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    cluster.elapse(Duration::from_secs(60));
+    let deleted = object_op(b"key", version_now(&cluster, 2), Content::Deleted);
     for index in [2, 3] {
-        cluster.hosts[index].change(vec![deleted.clone()]);
+        cluster.hosts[index].apply_ops(vec![deleted.clone()]);
     }
-    cluster.skipped();
-    cluster.work(48);
-    assert_eq!(cluster.rows(Table::Object), [0; 5]);
+    cluster.apply_forced_layout();
+    cluster.run_jobs_for_hours(48);
+    assert_eq!(cluster.row_counts(Table::Object), [0; 5]);
 }
 
 /// A node that was switched off after an ordinary change, and for a week: its objects were deleted meanwhile.
 #[test]
-fn without_skipped_nodes_a_row_that_nobody_has_was_deleted() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    cluster.pass(7 * DAY);
-    cluster.set_layouts(&[&layouts().1], 2);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Done);
-    assert_eq!(cluster.rows(Table::Object), [0, 1, 0, 0, 0]);
+fn old_row_unknown_to_holders_is_dropped_if_no_node_was_skipped() {
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    cluster.elapse(7 * DAY);
+    cluster.set_layouts(&[&old_and_new_layouts().1], 2);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 1, 0, 0, 0]);
 }
 
 /// The same, but the node has no clock of its own, and starts with the time at which it was switched off.
 #[test]
-fn a_slow_clock_does_not_make_old_rows_young() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    cluster.set_layouts(&[&layouts().1], 2);
+fn slow_clock_does_not_hand_over_old_rows() {
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    cluster.set_layouts(&[&old_and_new_layouts().1], 2);
     cluster.skew[1..].fill((7 * DAY).as_millis() as u64);
-    cluster.compare_clocks();
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Done);
-    assert_eq!(cluster.rows(Table::Object), [0, 1, 0, 0, 0]);
+    cluster.gossip_clocks();
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 1, 0, 0, 0]);
 }
 
 /// The same, but the run begins while the node has no connections, and so knows no other clock.
 #[test]
-fn rows_wait_for_the_clocks_of_their_holders() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    cluster.set_layouts(&[&layouts().1], 2);
+fn hand_over_waits_until_holder_clocks_are_known() {
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    cluster.set_layouts(&[&old_and_new_layouts().1], 2);
     for peer in cluster.hosts[0].view_mut().peers.values_mut() {
         (peer.up, peer.clock) = (false, None);
     }
     cluster.skew[1..].fill((7 * DAY).as_millis() as u64);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Failed);
-    assert_eq!(cluster.rows(Table::Object), [1, 1, 0, 0, 0]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed);
+    assert_eq!(cluster.row_counts(Table::Object), [1, 1, 0, 0, 0]);
 }
 
 /// While the old layout is in force, the node has nothing to hand over. That says nothing about the time after it.
 #[test]
 fn a_hand_over_counts_only_after_the_old_layout_has_retired() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
     let handed_over = |cluster: &mut Cluster| {
-        cluster.end(0, Job::Offload).offloaded.map(|offloaded| offloaded.handed_over)
+        cluster.run_to_end(0, Job::Offload).offloaded.map(|offloaded| offloaded.handed_over)
     };
-    cluster.set_layouts(&[&layouts().0, &layouts().1], 1);
+    cluster.set_layouts(&[&old_and_new_layouts().0, &old_and_new_layouts().1], 1);
     assert_eq!(handed_over(&mut cluster), Some(1));
-    cluster.skipped();
+    cluster.apply_forced_layout();
     assert_eq!(handed_over(&mut cluster), Some(2));
-    assert_eq!(cluster.rows(Table::Object), [0, 1, 1, 1, 1]);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 1, 1, 1, 1]);
 }
 
 #[test]
-fn rows_stay_while_too_few_holders_answer() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    cluster.skipped();
-    cluster.down(&[3, 4]);
-    let Ended { verdict, offloaded, .. } = cluster.end(0, Job::Offload);
-    assert_eq!((verdict, offloaded), (Verdict::Failed, Some(Offloaded::default())));
-    assert_eq!(cluster.rows(Table::Object), [1, 1, 1, 0, 0]);
-    cluster.down(&[]);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Done);
-    assert_eq!(cluster.rows(Table::Object), [0, 1, 1, 1, 1]);
+fn offload_keeps_rows_while_too_few_holders_respond() {
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    cluster.apply_forced_layout();
+    cluster.set_down(&[3, 4]);
+    let JobResult { outcome, offloaded, .. } = cluster.run_to_end(0, Job::Offload);
+    assert_eq!((outcome, offloaded), (JobOutcome::Failed, Some(OffloadProgress::default())));
+    assert_eq!(cluster.row_counts(Table::Object), [1, 1, 1, 0, 0]);
+    cluster.set_down(&[]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 1, 1, 1, 1]);
 }
 
 /// Damages all object rows of a node.
-fn rot(world: &mut Host) {
-    let keys: Vec<Vec<u8>> = world.store.rows(Table::Object).map(|(key, _)| key.to_vec()).collect();
+fn damage_object_rows(host: &mut Host) {
+    let keys: Vec<Vec<u8>> = host.store.rows(Table::Object).map(|(key, _)| key.to_vec()).collect();
     for key in keys {
-        crate::store::Writer::put(&mut world.store, Table::Object, &key, b"").unwrap();
+        crate::store::Writer::put(&mut host.store, Table::Object, &key, b"").unwrap();
     }
 }
 
 /// With two copies, one is a read quorum. But its damaged row may have a sound copy on the node that is away.
 #[test]
-fn new_holders_do_not_take_a_damaged_row_for_an_absent_one() {
-    let (old, new) = (layout(1, 4, |_| vec![0, 1]), layout(2, 4, |_| vec![2, 3]));
-    let mut cluster = Cluster::bare(4, &old);
-    cluster.hosts.iter_mut().for_each(|host| host.view_mut().complete = 0);
-    cluster.sync();
-    cluster.adopt(std::slice::from_ref(&old));
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    rot(&mut cluster.hosts[0]);
-    cluster.down(&[1]);
-    cluster.adopt(&[old, new]);
-    assert_eq!(cluster.run(2, Job::Sync), Verdict::Failed);
-    cluster.down(&[]);
-    assert_eq!(cluster.run(2, Job::Sync), Verdict::Synced { version: 2 });
+fn sync_does_not_treat_damaged_row_as_absent() {
+    let (old, new) = (build_layout(1, 4, |_| vec![0, 1]), build_layout(2, 4, |_| vec![2, 3]));
+    let mut cluster = Cluster::without_rows(4, &old);
+    cluster.hosts.iter_mut().for_each(|host| host.view_mut().complete_version = 0);
+    cluster.sync_all();
+    cluster.activate_layouts(std::slice::from_ref(&old));
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    damage_object_rows(&mut cluster.hosts[0]);
+    cluster.set_down(&[1]);
+    cluster.activate_layouts(&[old, new]);
+    assert_eq!(cluster.run(2, Job::Sync), JobOutcome::Failed);
+    cluster.set_down(&[]);
+    assert_eq!(cluster.run(2, Job::Sync), JobOutcome::Synced { version: 2 });
     assert_eq!(cluster.hosts[2].count(Table::Object), 1);
 }
 
 #[test]
-fn a_damaged_row_of_a_holder_is_no_copy() {
-    let mut cluster = Cluster::before();
-    let row = object(b"key", now(&cluster, 1), inline());
+fn damaged_row_of_holder_does_not_count_as_replica() {
+    let mut cluster = Cluster::with_old_layout();
+    let row = object_op(b"key", version_now(&cluster, 1), inline_content());
     // A second one, so that the fingerprints differ and rows are compared.
-    cluster.acknowledge(&[row.clone(), object(b"other", now(&cluster, 2), inline())]);
+    cluster.write_to_old_quorum(&[
+        row.clone(),
+        object_op(b"other", version_now(&cluster, 2), inline_content()),
+    ]);
     for index in [2, 3, 4] {
-        cluster.hosts[index].change(vec![row.clone()]);
-        rot(&mut cluster.hosts[index]);
+        cluster.hosts[index].apply_ops(vec![row.clone()]);
+        damage_object_rows(&mut cluster.hosts[index]);
     }
-    cluster.skipped();
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Failed);
-    assert_eq!(cluster.rows(Table::Object), [2, 2, 1, 1, 1]);
+    cluster.apply_forced_layout();
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed);
+    assert_eq!(cluster.row_counts(Table::Object), [2, 2, 1, 1, 1]);
 }
 
 /// Nobody can read it any more. So it does not keep the node, and the status says that it is lost.
 #[test]
 fn a_damaged_row_that_no_other_node_has_is_reported_and_removed() {
-    let mut cluster = Cluster::before();
-    let (data, block) = (now(&cluster, 1), block(7));
+    let mut cluster = Cluster::with_old_layout();
+    let (data, block) = (version_now(&cluster, 1), test_block(7));
     let position = Position::of_shard(BUCKET, 0);
-    let content = Content::Blocks(Meta { size: 8, ..Meta::default() }, Data { data, block_max: 8 });
+    let content =
+        Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
     assert_eq!(cluster.hosts[0].files.store(std::slice::from_ref(&block)), [Ok(())]);
-    let rows = [ref_row(data, &block), list_row(position, data, 0, &block)];
-    cluster.hosts[0].change([&rows[..], &[object(b"key", data, content)]].concat());
-    rot(&mut cluster.hosts[0]);
-    cluster.skipped();
-    cluster.down(&[4]);
-    assert_eq!(cluster.run(0, Job::Offload), Verdict::Failed, "one may have it");
-    cluster.down(&[]);
-    cluster.work(2);
+    let rows = [ref_row(data, &block), block_list_op(position, data, 0, &block)];
+    cluster.hosts[0].apply_ops([&rows[..], &[object_op(b"key", data, content)]].concat());
+    damage_object_rows(&mut cluster.hosts[0]);
+    cluster.apply_forced_layout();
+    cluster.set_down(&[4]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed, "one may have it");
+    cluster.set_down(&[]);
+    cluster.run_jobs_for_hours(2);
     let lost = |cluster: &mut Cluster| {
-        while cluster.run(0, Job::Repair) == Verdict::Paused {}
-        let resync = cluster.flow(0, |cx, view| async move { blocks::resync(cx, &view).await });
+        while cluster.run(0, Job::Repair) == JobOutcome::Paused {}
+        let resync = cluster
+            .run_flow(0, |cx, view| async move { blocks::read_resync_progress(cx, &view).await });
         resync.unwrap().damaged_rows
     };
     assert_eq!(lost(&mut cluster), 1);
-    for table in SHARDED.into_iter().chain([Table::Fingerprint]) {
+    for table in SHARDED_TABLES.into_iter().chain([Table::Fingerprint]) {
         assert_eq!(cluster.hosts[0].count(table), 0, "{table:?}");
     }
     // The operator has uploaded the object again.
     let launched =
-        cluster.flow(0, |cx, view| async move { launch(cx, &view, Repair::Tables).await });
+        cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Tables).await });
     assert_eq!(launched, Ok(true));
     assert_eq!(lost(&mut cluster), 0);
 }
 
 #[test]
 fn a_damaged_row_is_handed_over_by_another_node_that_has_it() {
-    let mut cluster = Cluster::before();
-    cluster.acknowledge(&[object(b"key", now(&cluster, 1), inline())]);
-    rot(&mut cluster.hosts[0]);
-    cluster.skipped();
+    let mut cluster = Cluster::with_old_layout();
+    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    damage_object_rows(&mut cluster.hosts[0]);
+    cluster.apply_forced_layout();
     for index in [0, 1] {
-        assert_eq!(cluster.run(index, Job::Offload), Verdict::Done);
+        assert_eq!(cluster.run(index, Job::Offload), JobOutcome::Done);
     }
-    assert_eq!(cluster.rows(Table::Object), [0, 0, 1, 1, 1]);
+    assert_eq!(cluster.row_counts(Table::Object), [0, 0, 1, 1, 1]);
 }
 
 #[test]
 fn a_node_without_a_role_hands_its_buckets_over() {
-    let (old, new) = (layout(1, 5, |_| vec![2, 3, 4]), layout(2, 3, |_| vec![0, 1, 2]));
-    let mut cluster = Cluster::bare(5, &old);
-    let at = now(&cluster, 1).stamp();
+    let (old, new) = (build_layout(1, 5, |_| vec![2, 3, 4]), build_layout(2, 3, |_| vec![0, 1, 2]));
+    let mut cluster = Cluster::without_rows(5, &old);
+    let at = version_now(&cluster, 1).stamp();
     let row = AliasRow { bucket: Lww { at, value: Some(BUCKET) } };
     let (key, value) = (b"photos".to_vec(), table::encode(&row));
     let bucket = Op::Merge { table: Table::Alias, key, value, inline: None };
     for index in [3, 4] {
-        cluster.hosts[index].change(vec![bucket.clone()]);
+        cluster.hosts[index].apply_ops(vec![bucket.clone()]);
     }
-    cluster.pass(30 * DAY);
+    cluster.elapse(30 * DAY);
     cluster.set_layouts(&[&new], 2);
-    assert_eq!(cluster.run(4, Job::Offload), Verdict::Done);
-    assert_eq!(cluster.rows(Table::Alias), [1; 5]);
+    assert_eq!(cluster.run(4, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.row_counts(Table::Alias), [1; 5]);
 }

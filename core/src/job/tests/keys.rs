@@ -1,17 +1,17 @@
 //! Nodes know which encryption keys their objects need, and rewrite the objects that need an old one.
 
-use super::{repair::repair, *};
+use super::{repair::run_repair, *};
 use crate::{
     job::{
         keys::list_old,
         repair::{Repair, launch},
     },
-    testing::{Ask, Reply},
+    testing::{Reply, Req},
     view::EncryptionKey,
 };
 
-const OLD: u8 = 9;
-const NEW: u8 = 8;
+const OLD_KEY: u8 = 9;
+const NEW_KEY: u8 = 8;
 const OBJECTS: [(&str, usize); 4] =
     [("blocks", 40_000), ("empty", 0), ("inline", 20), ("parts", 30_000)];
 
@@ -24,8 +24,8 @@ fn set_keys(cluster: &mut Cluster, keys: &[u8]) {
     }
 }
 
-fn send_expecting_success(cluster: &mut Cluster, ask: Ask) -> Reply {
-    let reply = cluster.ask(0, ask);
+fn send_expecting_success(cluster: &mut Cluster, ask: Req) -> Reply {
+    let reply = cluster.send(0, ask);
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     reply
 }
@@ -33,10 +33,10 @@ fn send_expecting_success(cluster: &mut Cluster, ask: Ask) -> Reply {
 fn set_versioning(cluster: &mut Cluster, status: &str) {
     let document =
         format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
-    send_expecting_success(cluster, Ask::put("/bucket?versioning", document));
+    send_expecting_success(cluster, Req::put("/bucket?versioning", document));
 }
 
-fn add_encryption_and_metadata(ask: Ask) -> Ask {
+fn add_encryption_and_metadata(ask: Req) -> Req {
     ask.header("x-amz-server-side-encryption", "AES256")
         .header("x-amz-meta-a", "b")
         .header("x-amz-tagging", "c=d")
@@ -48,37 +48,37 @@ fn make_body(len: usize) -> Vec<u8> {
 
 /// Stores [`OBJECTS`] with the old key, and then adds the new one.
 fn store_objects(cluster: &mut Cluster) {
-    set_keys(cluster, &[OLD]);
+    set_keys(cluster, &[OLD_KEY]);
     for (key, len) in &OBJECTS[..3] {
         send_expecting_success(
             cluster,
-            add_encryption_and_metadata(Ask::put(&format!("/bucket/{key}"), make_body(*len))),
+            add_encryption_and_metadata(Req::put(&format!("/bucket/{key}"), make_body(*len))),
         );
     }
     let begun = send_expecting_success(
         cluster,
-        add_encryption_and_metadata(Ask::new("POST", "/bucket/parts?uploads")),
+        add_encryption_and_metadata(Req::new("POST", "/bucket/parts?uploads")),
     );
     let upload = format!("/bucket/parts?uploadId={}", begun.element("UploadId").unwrap());
     let mut parts = String::new();
     for (number, part) in (1..).zip(make_body(30_000).chunks(20_000)) {
         let stored = send_expecting_success(
             cluster,
-            Ask::put(&format!("{upload}&partNumber={number}"), part.to_vec()),
+            Req::put(&format!("{upload}&partNumber={number}"), part.to_vec()),
         );
         let etag = stored.header("etag").unwrap();
         parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
     }
     let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-    send_expecting_success(cluster, Ask::new("POST", &upload).body(document));
-    cluster.pass(Duration::from_secs(3600));
-    set_keys(cluster, &[NEW, OLD]);
+    send_expecting_success(cluster, Req::new("POST", &upload).body(document));
+    cluster.elapse(Duration::from_secs(3600));
+    set_keys(cluster, &[NEW_KEY, OLD_KEY]);
 }
 
 /// Reads all objects, and returns their headers that must not change.
 fn read_objects(cluster: &mut Cluster) -> Vec<[String; 4]> {
     let read = |(key, len): (&str, usize)| {
-        let reply = send_expecting_success(cluster, Ask::get(&format!("/bucket/{key}")));
+        let reply = send_expecting_success(cluster, Req::get(&format!("/bucket/{key}")));
         assert!(reply.body == make_body(len), "{key}");
         ["etag", "last-modified", "x-amz-meta-a", "x-amz-tagging-count"]
             .map(|name| reply.header(name).expect(name).to_owned())
@@ -89,10 +89,9 @@ fn read_objects(cluster: &mut Cluster) -> Vec<[String; 4]> {
 fn list_objects_with_old_key(cluster: &mut Cluster) -> Vec<String> {
     let list = |at| {
         cluster
-            .flow(
-                at,
-                |cx, view| async move { list_old(cx, &view, (Table::Object, Vec::new())).await },
-            )
+            .run_flow(at, |cx, view| async move {
+                list_old(cx, &view, (Table::Object, Vec::new())).await
+            })
             .unwrap()
             .0
     };
@@ -103,113 +102,120 @@ fn list_objects_with_old_key(cluster: &mut Cluster) -> Vec<String> {
 
 /// Those of the old and the new key that a node reports as in use.
 fn list_used_keys(cluster: &mut Cluster) -> Vec<u8> {
-    assert_eq!(cluster.run(0, Job::Watch), Verdict::Done);
-    let used = &cluster.hosts[0].watched.as_ref().unwrap().notices.keys_in_use;
+    assert_eq!(cluster.run(0, Job::Watch), JobOutcome::Done);
+    let used = &cluster.hosts[0].watch_report.as_ref().unwrap().notices.keys_in_use;
     let is_used =
         |byte: &u8| used.contains(&u64::from_be_bytes(EncryptionKey::new([*byte; 32]).id()));
-    [OLD, NEW].into_iter().filter(is_used).collect()
+    [OLD_KEY, NEW_KEY].into_iter().filter(is_used).collect()
 }
 
 fn repair_everywhere(cluster: &mut Cluster, which: Repair) {
-    (0..3).for_each(|at| repair(cluster, at, which));
+    (0..3).for_each(|at| run_repair(cluster, at, which));
 }
 
 #[test]
-fn rewritten_objects_are_the_same_and_need_no_old_key() {
+fn reencrypted_objects_are_unchanged_and_need_no_old_key() {
     let mut cluster = Cluster::replicated(3);
     repair_everywhere(&mut cluster, Repair::Objects);
     store_objects(&mut cluster);
     let before = read_objects(&mut cluster);
     assert_eq!(list_objects_with_old_key(&mut cluster), OBJECTS.map(|(key, _)| key));
-    assert_eq!(list_used_keys(&mut cluster), [OLD]);
+    assert_eq!(list_used_keys(&mut cluster), [OLD_KEY]);
     repair_everywhere(&mut cluster, Repair::Encryption);
     assert_eq!(list_objects_with_old_key(&mut cluster), [""; 0]);
-    assert_eq!(list_used_keys(&mut cluster), [OLD, NEW], "nothing has proven it unused");
+    assert_eq!(list_used_keys(&mut cluster), [OLD_KEY, NEW_KEY], "nothing has proven it unused");
     repair_everywhere(&mut cluster, Repair::Objects);
-    assert_eq!(list_used_keys(&mut cluster), [NEW]);
-    set_keys(&mut cluster, &[NEW]);
-    cluster.settle();
+    assert_eq!(list_used_keys(&mut cluster), [NEW_KEY]);
+    set_keys(&mut cluster, &[NEW_KEY]);
+    cluster.run_jobs_for_days();
     assert_eq!(read_objects(&mut cluster), before);
-    cluster.has(Table::Manifest, 0);
+    cluster.assert_rows(Table::Manifest, 0);
 }
 
 #[test]
-fn older_versions_keep_their_key_in_use_and_new_ones_get_their_lock() {
+fn reencryption_keeps_old_versions_and_copies_their_lock() {
     let mut cluster = Cluster::replicated(3);
     let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
     set_versioning(&mut cluster, "Enabled");
-    send_expecting_success(&mut cluster, Ask::put("/bucket?object-lock", lock).digested());
+    send_expecting_success(&mut cluster, Req::put("/bucket?object-lock", lock).with_md5());
     store_objects(&mut cluster);
-    let hold = Ask::put("/bucket/blocks?legal-hold", "<LegalHold><Status>ON</Status></LegalHold>");
-    send_expecting_success(&mut cluster, hold.digested());
+    let hold = Req::put("/bucket/blocks?legal-hold", "<LegalHold><Status>ON</Status></LegalHold>");
+    send_expecting_success(&mut cluster, hold.with_md5());
     repair_everywhere(&mut cluster, Repair::Encryption);
     repair_everywhere(&mut cluster, Repair::Objects);
     assert_eq!(list_objects_with_old_key(&mut cluster), OBJECTS.map(|(key, _)| key));
-    assert_eq!(list_used_keys(&mut cluster), [OLD, NEW]);
-    set_keys(&mut cluster, &[NEW]);
+    assert_eq!(list_used_keys(&mut cluster), [OLD_KEY, NEW_KEY]);
+    set_keys(&mut cluster, &[NEW_KEY]);
     read_objects(&mut cluster);
     assert_eq!(
-        send_expecting_success(&mut cluster, Ask::get("/bucket/blocks?legal-hold"))
+        send_expecting_success(&mut cluster, Req::get("/bucket/blocks?legal-hold"))
             .element("Status"),
         Some("ON")
     );
 }
 
 #[test]
-fn a_rewrite_replaces_no_null_version_while_versioning_is_suspended() {
+fn reencryption_keeps_null_version_while_versioning_is_suspended() {
     let mut cluster = Cluster::replicated(3);
-    send_expecting_success(&mut cluster, Ask::put("/bucket/inline", "null"));
+    send_expecting_success(&mut cluster, Req::put("/bucket/inline", "null"));
     set_versioning(&mut cluster, "Enabled");
     store_objects(&mut cluster);
     set_versioning(&mut cluster, "Suspended");
     let before = read_objects(&mut cluster);
     repair_everywhere(&mut cluster, Repair::Encryption);
-    set_keys(&mut cluster, &[NEW]);
+    set_keys(&mut cluster, &[NEW_KEY]);
     assert_ne!(read_objects(&mut cluster), before, "new versions have a new date");
     assert_eq!(
-        send_expecting_success(&mut cluster, Ask::get("/bucket/inline?versionId=null")).text(),
+        send_expecting_success(&mut cluster, Req::get("/bucket/inline?versionId=null")).text(),
         "null"
     );
 }
 
 #[test]
-fn a_version_that_is_deleted_during_its_rewrite_stays_deleted() {
+fn version_deleted_during_reencryption_stays_deleted() {
     let mut cluster = Cluster::replicated(1);
     set_versioning(&mut cluster, "Enabled");
-    set_keys(&mut cluster, &[OLD]);
+    set_keys(&mut cluster, &[OLD_KEY]);
     let stored = send_expecting_success(
         &mut cluster,
-        add_encryption_and_metadata(Ask::put("/bucket/k", make_body(40_000))),
+        add_encryption_and_metadata(Req::put("/bucket/k", make_body(40_000))),
     );
-    set_keys(&mut cluster, &[NEW, OLD]);
+    set_keys(&mut cluster, &[NEW_KEY, OLD_KEY]);
     let launched =
-        cluster.flow(0, |cx, view| async move { launch(cx, &view, Repair::Encryption).await });
+        cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Encryption).await });
     assert_eq!(launched, Ok(true));
     let files = cluster.hosts[0].blocks().len();
     let host = &mut cluster.hosts[0];
-    let mut job = host.start(task(Job::Repair, Arc::clone(&host.view), Seed::new([1; 32])).0);
+    let mut job =
+        host.start_task(create_task(Job::Repair, Arc::clone(&host.view), Seed::new([1; 32])).0);
     while host.blocks().len() == files {
         assert!(job.step(host), "it stores a block");
     }
     let version = stored.header("x-amz-version-id").unwrap();
-    assert_eq!(host.ask(Ask::new("DELETE", &format!("/bucket/k?versionId={version}"))).status, 204);
+    assert_eq!(
+        host.send(Req::new("DELETE", &format!("/bucket/k?versionId={version}"))).status,
+        204
+    );
     while job.step(host) {}
-    assert_eq!(host.ask(Ask::get("/bucket?versions")).elements("Key"), [""; 0]);
+    assert_eq!(host.send(Req::get("/bucket?versions")).elements("Key"), [""; 0]);
 }
 
 #[test]
-fn an_object_whose_key_is_missing_is_named_and_stays() {
+fn reencryption_reports_and_keeps_objects_with_missing_key() {
     let mut cluster = Cluster::replicated(3);
     store_objects(&mut cluster);
-    set_keys(&mut cluster, &[NEW]);
+    set_keys(&mut cluster, &[NEW_KEY]);
     repair_everywhere(&mut cluster, Repair::Encryption);
     let list = |at| {
         cluster
-            .flow(at, |cx, view| async move { crate::job::repair::list_failures(cx, &view).await })
+            .run_flow(
+                at,
+                |cx, view| async move { crate::job::repair::list_failures(cx, &view).await },
+            )
             .unwrap()
     };
     let names: Vec<String> = (0..3).flat_map(list).flat_map(|(_, left)| left.names).collect();
     assert!(names.len() == 4 && names.contains(&"\"bucket/parts\"".to_owned()), "{names:?}");
-    set_keys(&mut cluster, &[OLD]);
+    set_keys(&mut cluster, &[OLD_KEY]);
     read_objects(&mut cluster);
 }

@@ -34,77 +34,79 @@ use std::{
 use super::*;
 use crate::{
     block::{Payload, encoding::encode_block},
-    domain::data::intent_row,
+    domain::data::intent_op,
     id::{Hash, NodeId, VersionId},
     placement::layout::Layout,
-    s3::block_writer::list_row,
-    store::{Snapshot, apply::Delays, digest::SHARDED, map::MapStore, read::read},
+    s3::block_writer::block_list_op,
+    store::{
+        Snapshot, apply::DeletionDelays, digest::SHARDED_TABLES, map::MapStore, read::answer_read,
+    },
     table::{
         self,
         block::{BlockCountRow, BlockRefRow},
         key,
-        object::{Content, Meta, ObjectRow, Parts},
+        object::{Content, ManifestRef, Meta, ObjectRow},
         queue::QueueItem,
         upload::{IntentRow, ManifestPart, ManifestRow, PartRow},
     },
     testing::{
-        Host, Running,
-        cluster::{Cluster, Fate, Traffic, layout, node},
+        Host, RunningTask,
+        cluster::{Cluster, Delivery, Traffic, build_layout, node_id},
     },
     time::{Stamp, Timestamp},
     view::{Config, Ring},
 };
 
-const DELAYS: Delays =
-    Delays { block: Duration::from_secs(600), tombstone: Duration::from_secs(24 * 3600) };
+const DELAYS: DeletionDelays =
+    DeletionDelays { block: Duration::from_secs(600), tombstone: Duration::from_secs(24 * 3600) };
 
 /// More than an hour longer than the tombstone delay.
-const LONG: Duration = Duration::from_secs(26 * 3600);
+const PAST_ALL_DELAYS: Duration = Duration::from_secs(26 * 3600);
 
 /// Keys and values.
-type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+type RawRows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// A single node without peers.
-fn world(seed: u8) -> Host {
-    Host::bare(node(0), Seed::new([seed; 32]))
+fn bare_host(seed: u8) -> Host {
+    Host::without_rows(node_id(0), Seed::new([seed; 32]))
 }
 
 /// A cluster in which each node holds all partitions.
-fn replicated(count: usize) -> Cluster {
-    Cluster::bare(count, &layout(1, count, |_| (0..count).collect()))
+fn fully_replicated(count: usize) -> Cluster {
+    Cluster::without_rows(count, &build_layout(1, count, |_| (0..count).collect()))
 }
 
 /// A layout in which these nodes hold everything, and no others have a role.
-fn held_by(version: u64, nodes: &[usize]) -> Layout {
+fn layout_held_by(version: u64, nodes: &[usize]) -> Layout {
     let count = nodes.iter().max().expect("a node") + 1;
-    let mut layout = layout(version, count, |_| nodes.to_vec());
+    let mut layout = build_layout(version, count, |_| nodes.to_vec());
     layout.roles.retain(|node, _| layout.storage.contains(node));
     layout
 }
 
 /// Six nodes, of which some have synced the first of these layouts. Now all of them are in force.
-fn replicas(layouts: &[Layout]) -> Cluster {
-    let mut cluster = Cluster::bare(6, &layouts[0]);
-    cluster.hosts.iter_mut().for_each(|host| host.view_mut().complete = 0);
-    cluster.sync();
+fn cluster_with_layouts(layouts: &[Layout]) -> Cluster {
+    let mut cluster = Cluster::without_rows(6, &layouts[0]);
+    cluster.hosts.iter_mut().for_each(|host| host.view_mut().complete_version = 0);
+    cluster.sync_all();
     cluster.traffic = Traffic::default();
-    cluster.adopt(layouts);
+    cluster.activate_layouts(layouts);
     cluster
 }
 
 /// Six nodes, of which the first three hold all partitions.
-fn three() -> Cluster {
-    replicas(&[held_by(1, &[0, 1, 2])])
+fn three_replicas() -> Cluster {
+    cluster_with_layouts(&[layout_held_by(1, &[0, 1, 2])])
 }
 
 impl Cluster {
     /// Puts these layouts in force. Reads go to the oldest.
-    fn adopt(&mut self, layouts: &[Layout]) {
+    fn activate_layouts(&mut self, layouts: &[Layout]) {
         self.set_layouts(&layouts.iter().collect::<Vec<_>>(), layouts[0].version);
     }
 
     /// These nodes, and no others, have lost rows.
-    fn recover(&mut self, nodes: &[usize]) {
+    fn set_recovering(&mut self, nodes: &[usize]) {
         for (at, host) in self.hosts.iter_mut().enumerate() {
             host.view_mut().recovering = nodes.contains(&at);
         }
@@ -116,54 +118,55 @@ impl Cluster {
     }
 
     /// The nodes that have a role and are up.
-    fn up(&self) -> Vec<usize> {
-        let everyone = self.hosts[0].view.ring.everyone();
-        let up = |at: &usize| everyone.contains(&node(*at)) && !self.down.contains(at);
+    fn list_up_nodes(&self) -> Vec<usize> {
+        let everyone = self.hosts[0].view.ring.members();
+        let up = |at: &usize| everyone.contains(&node_id(*at)) && !self.down.contains(at);
         (0..self.hosts.len()).filter(up).collect()
     }
 
     /// Every node that is up syncs once.
-    fn sync(&mut self) {
-        for at in self.up() {
+    fn sync_all(&mut self) {
+        for at in self.list_up_nodes() {
             let verdict = self.run(at, Job::Sync);
-            assert!(matches!(verdict, Verdict::Synced { .. }), "{at}: {verdict:?}");
+            assert!(matches!(verdict, JobOutcome::Synced { .. }), "{at}: {verdict:?}");
         }
     }
 
     /// Runs the cleanup jobs and the sync on all nodes that are up, while some days pass.
-    fn settle(&mut self) {
+    fn run_jobs_for_days(&mut self) {
         for _ in 0..8 {
             for job in [Job::Intents, Job::Queue, Job::Sync] {
-                for at in self.up() {
+                for at in self.list_up_nodes() {
                     let verdict = self.run(at, job);
-                    assert!(verdict != Verdict::Failed, "{job:?} on {at}");
+                    assert!(verdict != JobOutcome::Failed, "{job:?} on {at}");
                 }
             }
-            self.pass(Duration::from_secs(13 * 3600));
+            self.elapse(Duration::from_secs(13 * 3600));
         }
     }
 
     /// Applies the changes on the first three nodes.
-    fn everywhere(&mut self, ops: Vec<Op>) {
-        self.hosts[..3].iter_mut().for_each(|host| host.change(ops.clone()));
+    fn apply_on_replicas(&mut self, ops: Vec<Op>) {
+        self.hosts[..3].iter_mut().for_each(|host| host.apply_ops(ops.clone()));
     }
 
     /// Asserts that each of the first three nodes has so many rows.
-    fn has(&self, table: Table, rows: usize) {
+    fn assert_rows(&self, table: Table, rows: usize) {
         for at in 0..3 {
             assert_eq!(self.hosts[at].count(table), rows, "{table:?} of {at}");
         }
     }
 
-    fn is_empty(&self) {
-        for table in SHARDED.into_iter().chain([Table::Fingerprint, Table::Queue]) {
-            self.has(table, 0);
+    fn assert_empty(&self) {
+        for table in SHARDED_TABLES.into_iter().chain([Table::Fingerprint, Table::Queue]) {
+            self.assert_rows(table, 0);
         }
     }
 
     /// The rows that must be equal on all replicas: the synced tables, and those that hooks derive from them.
-    fn rows_of(&self, at: usize) -> BTreeMap<Table, Rows> {
-        let tables = SHARDED.into_iter().chain([Table::Inline, Table::Counter, Table::Fingerprint]);
+    fn replicated_rows(&self, at: usize) -> BTreeMap<Table, RawRows> {
+        let tables =
+            SHARDED_TABLES.into_iter().chain([Table::Inline, Table::Counter, Table::Fingerprint]);
         let store = &self.hosts[at].store;
         let rows = |table| store.rows(table).map(|(key, value)| (key.into(), value.into()));
         tables.map(|table| (table, rows(table).collect())).collect()
@@ -172,12 +175,12 @@ impl Cluster {
 
 impl Host {
     /// Runs the cleanup jobs several times, because one run queues work for the next.
-    fn settle(&mut self) {
+    fn run_jobs_for_days(&mut self) {
         for _ in 0..4 {
             for job in [Job::Intents, Job::Queue, Job::Uploads, Job::Queue, Job::Orphans] {
-                assert_eq!(self.run(job), Verdict::Done);
+                assert_eq!(self.run(job), JobOutcome::Done);
             }
-            self.pass(LONG);
+            self.elapse(PAST_ALL_DELAYS);
         }
     }
 
@@ -186,13 +189,16 @@ impl Host {
         let mut offset = 0;
         for block in blocks {
             assert_eq!(self.files.store(std::slice::from_ref(block)), [Ok(())]);
-            self.change(vec![list_row(position, data, offset, block), ref_row(data, block)]);
+            self.apply_ops(vec![
+                block_list_op(position, data, offset, block),
+                ref_row(data, block),
+            ]);
             offset += u64::from(block.len());
         }
     }
 
     /// Asserts that the counts match the references, and that each referenced block has a sound file.
-    fn check(&self) {
+    fn assert_blocks_sound(&self) {
         let mut refs = std::collections::BTreeMap::new();
         for (row_key, value) in self.store.rows(Table::BlockRef) {
             let row: BlockRefRow = table::decode(Table::BlockRef, value).unwrap();
@@ -203,7 +209,7 @@ impl Host {
             let value = self.store.get(Table::BlockCount, &key::block_count(hash)).unwrap();
             let count: BlockCountRow = table::decode(Table::BlockCount, &value.unwrap()).unwrap();
             assert_eq!(count.refs, refs, "{hash:?}");
-            assert!(self.is_sound(hash), "{hash:?} is referred to");
+            assert!(self.is_block_intact(hash), "{hash:?} is referred to");
         }
     }
 }
@@ -212,23 +218,23 @@ fn ref_row(data: VersionId, block: &Payload) -> Op {
     Op::Merge {
         table: Table::BlockRef,
         key: key::block_ref(block.hash(), data),
-        value: table::encode(&BlockRefRow::Live { owner: Some(HERE) }),
+        value: table::encode(&BlockRefRow::Live { owner: Some(POSITION) }),
         inline: None,
     }
 }
 
-fn block(number: u64) -> Payload {
+fn test_block(number: u64) -> Payload {
     encode_block(number.to_le_bytes().to_vec().into(), None)
 }
 
-fn id(number: u64) -> VersionId {
+fn test_id(number: u64) -> VersionId {
     VersionId::new(Stamp::from_wall(Timestamp(number)), number.to_be_bytes())
 }
 
-const HERE: Position = Position(0x1234);
+const POSITION: Position = Position(0x1234);
 
 /// A part of one byte.
-fn part_of(data: VersionId) -> PartRow {
+fn one_byte_part(data: VersionId) -> PartRow {
     PartRow {
         data,
         size: 1,
@@ -241,18 +247,23 @@ fn part_of(data: VersionId) -> PartRow {
 }
 
 /// The rows of a completion, which makes the version `made` of one part.
-fn completion(object: Vec<u8>, upload: VersionId, made: VersionId) -> Vec<Op> {
-    let position = position(Table::Object, &object).unwrap();
-    let part = part_of(made);
+fn completion_ops(object: Vec<u8>, upload: VersionId, made: VersionId) -> Vec<Op> {
+    let position = parse_position(Table::Object, &object).unwrap();
+    let part = one_byte_part(made);
     let parts = vec![ManifestPart { number: 1, offset: 0, part }];
     let page = ManifestRow { parts, completion: Some(made) };
-    let parts =
-        Parts { upload, count: 1, pages: vec![0], completion: Some(made), has_own_pages: false };
+    let parts = ManifestRef {
+        upload,
+        count: 1,
+        pages: vec![0],
+        completion: Some(made),
+        has_own_pages: false,
+    };
     let content = Content::Parts(Meta { size: 1, ..Meta::default() }, parts);
     let row = ObjectRow::new(made, content);
     vec![Op::merge(key::manifest(position, upload, 0), &page), Op::merge(object, &row)]
 }
 
 fn drop_data_op(due: Timestamp, data: VersionId) -> Op {
-    Op::Enqueue { due, job: QueueItem::DropData { position: HERE, data, unless: None } }
+    Op::Enqueue { due, job: QueueItem::DropData { position: POSITION, data, unless: None } }
 }

@@ -1,15 +1,16 @@
 //! Damage that an earlier release has stored is repaired after the upgrade, or listed by name.
 
 use super::{
-    repair::{repair, run_out},
+    repair::{finish_repairs, run_repair},
     *,
 };
-use crate::{job::repair::Repair, node::gossip::Problem, testing::Ask};
+use crate::{job::repair::Repair, node::gossip::Problem, testing::Req};
 
-const ENABLE: &str = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+const ENABLE_VERSIONING: &str =
+    "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 
-fn send_expecting_success(cluster: &mut Cluster, ask: Ask) -> Option<String> {
-    let reply = cluster.ask(0, ask);
+fn send_expecting_success(cluster: &mut Cluster, ask: Req) -> Option<String> {
+    let reply = cluster.send(0, ask);
     assert_eq!(reply.status / 100, 2, "{}", reply.text());
     reply.header("x-amz-version-id").map(str::to_owned)
 }
@@ -19,40 +20,40 @@ fn lose_rows(cluster: &mut Cluster, table: Table, is_lost: impl Fn(&[u8], &[u8])
     for host in &mut cluster.hosts {
         let lost = host.store.rows(table).filter(|(key, value)| is_lost(key, value));
         let lost = lost.map(|(key, _)| Op::Forget { table, key: key.to_vec() }).collect();
-        host.change(lost);
+        host.apply_ops(lost);
     }
 }
 
 fn list_unreadable(cluster: &mut Cluster) -> Vec<String> {
     let find = |at| {
-        assert_eq!(cluster.run(at, Job::Watch), Verdict::Done);
-        cluster.hosts[at].watched.as_mut()?.notices.problems.remove(&Problem::Unreadable)
+        assert_eq!(cluster.run(at, Job::Watch), JobOutcome::Done);
+        cluster.hosts[at].watch_report.as_mut()?.notices.problems.remove(&Problem::Unreadable)
     };
     (0..3).filter_map(find).collect()
 }
 
 /// Returns the ID of the version.
 fn store_unreadable_version(cluster: &mut Cluster) -> String {
-    send_expecting_success(cluster, Ask::put("/bucket?versioning", ENABLE));
+    send_expecting_success(cluster, Req::put("/bucket?versioning", ENABLE_VERSIONING));
     let id =
-        send_expecting_success(cluster, Ask::put("/bucket/lost", vec![7; 9000])).expect("an ID");
+        send_expecting_success(cluster, Req::put("/bucket/lost", vec![7; 9000])).expect("an ID");
     lose_rows(cluster, Table::BlockList, |_, _| true);
-    send_expecting_success(cluster, Ask::put("/bucket/lost", vec![8; 9000]));
-    (0..3).for_each(|at| run_out(cluster, at));
+    send_expecting_success(cluster, Req::put("/bucket/lost", vec![8; 9000]));
+    (0..3).for_each(|at| finish_repairs(cluster, at));
     id
 }
 
 #[test]
-fn an_unreadable_version_is_named_until_it_is_deleted() {
+fn unreadable_version_is_reported_until_deleted() {
     let mut cluster = Cluster::replicated(3);
     let id = store_unreadable_version(&mut cluster);
     let [problem] = &list_unreadable(&mut cluster)[..] else { panic!("one node names it") };
     assert!(problem.contains(&format!("1, such as \"bucket/lost\" (version {id})")), "{problem}");
     send_expecting_success(
         &mut cluster,
-        Ask::new("DELETE", &format!("/bucket/lost?versionId={id}")),
+        Req::new("DELETE", &format!("/bucket/lost?versionId={id}")),
     );
-    (0..3).for_each(|at| repair(&mut cluster, at, Repair::Objects));
+    (0..3).for_each(|at| run_repair(&mut cluster, at, Repair::Objects));
     assert_eq!(list_unreadable(&mut cluster), [""; 0]);
 }
 
@@ -61,28 +62,30 @@ fn the_operator_can_accept_the_loss_of_a_version() {
     let mut cluster = Cluster::replicated(3);
     store_unreadable_version(&mut cluster);
     let confirm =
-        |at| cluster.flow(at, |cx, view| async move { watch::confirm_loss(cx, &view).await });
+        |at| cluster.run_flow(at, |cx, view| async move { watch::confirm_loss(cx, &view).await });
     assert_eq!((0..3).map(confirm).filter(|was_known| *was_known == Ok(true)).count(), 1);
     assert_eq!(list_unreadable(&mut cluster), [""; 0]);
 }
 
 #[test]
-fn an_unfinished_undelete_is_finished() {
+fn object_repair_completes_interrupted_undelete() {
     let mut cluster = Cluster::replicated(3);
-    send_expecting_success(&mut cluster, Ask::put("/bucket?versioning", ENABLE));
+    send_expecting_success(&mut cluster, Req::put("/bucket?versioning", ENABLE_VERSIONING));
     for key in ["/bucket/undeleted", "/bucket/deleted"] {
-        send_expecting_success(&mut cluster, Ask::put(key, "data"));
-        send_expecting_success(&mut cluster, Ask::new("DELETE", key));
+        send_expecting_success(&mut cluster, Req::put(key, "data"));
+        send_expecting_success(&mut cluster, Req::new("DELETE", key));
     }
-    cluster.settle();
+    cluster.run_jobs_for_days();
     lose_rows(&mut cluster, Table::Object, |row_key, value| {
         let is_marker =
             table::decode::<ObjectRow>(Table::Object, value).unwrap().content == Content::Marker;
-        is_marker && key::current(row_key).is_some_and(|current| current.ends_with(b"undeleted"))
+        is_marker
+            && key::current_of_version(row_key)
+                .is_some_and(|current| current.ends_with(b"undeleted"))
     });
-    assert_eq!(cluster.ask(0, Ask::get("/bucket/undeleted")).status, 404);
-    (0..3).for_each(|at| run_out(&mut cluster, at));
-    cluster.settle();
-    assert_eq!(cluster.ask(0, Ask::get("/bucket/undeleted")).text(), "data");
-    assert_eq!(cluster.ask(0, Ask::get("/bucket/deleted")).status, 404);
+    assert_eq!(cluster.send(0, Req::get("/bucket/undeleted")).status, 404);
+    (0..3).for_each(|at| finish_repairs(&mut cluster, at));
+    cluster.run_jobs_for_days();
+    assert_eq!(cluster.send(0, Req::get("/bucket/undeleted")).text(), "data");
+    assert_eq!(cluster.send(0, Req::get("/bucket/deleted")).status, 404);
 }

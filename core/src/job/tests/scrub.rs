@@ -1,119 +1,129 @@
 //! The scrub: its schedule, its saved progress, and the damage that it finds.
 
 use super::*;
-use crate::job::scrub::{self, KEY, PASS, ScrubRow};
+use crate::job::scrub::{self, DEFAULT_INTERVAL, PROGRESS_KEY, ScrubRow};
 
-fn state(world: &Host) -> ScrubRow {
-    let value = world.store.get(Table::Meta, KEY).unwrap().unwrap();
+fn read_scrub_row(host: &Host) -> ScrubRow {
+    let value = host.store.get(Table::Meta, PROGRESS_KEY).unwrap().unwrap();
     table::decode(Table::Meta, &value).unwrap()
 }
 
 #[test]
-fn a_pass_is_spread_over_its_time_and_looks_at_everything_once() {
-    let mut world = world(1);
-    let blocks: Vec<Payload> = (0..1000).map(block).collect();
-    world.put_data(HERE, id(1), &blocks);
+fn scrub_checks_each_block_once_spread_over_its_interval() {
+    let mut host = bare_host(1);
+    let blocks: Vec<Payload> = (0..1000).map(test_block).collect();
+    host.put_data(POSITION, test_id(1), &blocks);
     for day in 0..30 {
-        assert_eq!(world.run(Job::Scrub), Verdict::Done);
+        assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
         let expected = 1000 * day / 30;
-        let checked = state(&world).checked;
+        let checked = read_scrub_row(&host).checked;
         assert!(checked.abs_diff(expected) < 50, "day {day}: {checked}, about {expected}");
-        world.pass(PASS / 30);
+        host.elapse(DEFAULT_INTERVAL / 30);
         if day == 13 {
-            world.crash();
+            host.crash();
         }
     }
-    world.run(Job::Scrub);
-    assert_eq!((state(&world).checked, state(&world).ended), (1000, true));
-    let first = state(&world);
-    world.pass(PASS);
-    world.run(Job::Scrub);
-    assert!(state(&world).started > first.started && !state(&world).ended, "a second pass");
+    host.run(Job::Scrub);
+    assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).ended), (1000, true));
+    let first = read_scrub_row(&host);
+    host.elapse(DEFAULT_INTERVAL);
+    host.run(Job::Scrub);
+    assert!(
+        read_scrub_row(&host).started > first.started && !read_scrub_row(&host).ended,
+        "a second pass"
+    );
 }
 
 #[test]
-fn a_scrub_that_was_away_catches_up() {
-    let mut world = world(2);
-    world.put_data(HERE, id(1), &(0..100).map(block).collect::<Vec<_>>());
-    world.run(Job::Scrub);
-    world.pass(PASS * 2);
-    world.run(Job::Scrub);
-    assert_eq!((state(&world).checked, state(&world).ended), (100, true));
+fn scrub_catches_up_after_downtime() {
+    let mut host = bare_host(2);
+    host.put_data(POSITION, test_id(1), &(0..100).map(test_block).collect::<Vec<_>>());
+    host.run(Job::Scrub);
+    host.elapse(DEFAULT_INTERVAL * 2);
+    host.run(Job::Scrub);
+    assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).ended), (100, true));
 }
 
 #[test]
-fn damage_and_loss_are_counted_and_the_damaged_file_set_aside() {
-    let mut world = world(3);
-    world.put_data(HERE, id(1), &(0..5).map(block).collect::<Vec<_>>());
-    let file_of = |world: &Host, n: u64| {
-        let name = block(n).hash().to_string();
-        world.disk.files().into_iter().find(|file| file.contains(&name)).unwrap()
+fn scrub_counts_bad_blocks_and_quarantines_damaged_files() {
+    let mut host = bare_host(3);
+    host.put_data(POSITION, test_id(1), &(0..5).map(test_block).collect::<Vec<_>>());
+    let file_of = |host: &Host, n: u64| {
+        let name = test_block(n).hash().to_string();
+        host.disk.list_files().into_iter().find(|file| file.contains(&name)).unwrap()
     };
-    world.disk.damage(&file_of(&world, 1), |bytes| bytes[0] ^= 1);
-    crate::block::disk::Disk::unlink(&*world.disk, &file_of(&world, 2)).unwrap();
+    host.disk.damage_file(&file_of(&host, 1), |bytes| bytes[0] ^= 1);
+    crate::block::disk::Disk::unlink(&*host.disk, &file_of(&host, 2)).unwrap();
     // A missing block without references does not count as bad.
-    world.put_data(HERE, id(2), &[block(6)]);
-    world.change(vec![drop_data_op(world.now.wall, id(2))]);
-    world.run(Job::Queue);
-    crate::block::disk::Disk::unlink(&*world.disk, &file_of(&world, 6)).unwrap();
-    world.run(Job::Scrub);
-    world.pass(PASS);
-    assert_eq!(world.run(Job::Scrub), Verdict::Done);
-    assert_eq!((state(&world).checked, state(&world).bad), (6, 2));
-    assert!(file_of(&world, 1).ends_with(".corrupted"));
+    host.put_data(POSITION, test_id(2), &[test_block(6)]);
+    host.apply_ops(vec![drop_data_op(host.now.wall, test_id(2))]);
+    host.run(Job::Queue);
+    crate::block::disk::Disk::unlink(&*host.disk, &file_of(&host, 6)).unwrap();
+    host.run(Job::Scrub);
+    host.elapse(DEFAULT_INTERVAL);
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).bad_blocks), (6, 2));
+    assert!(file_of(&host, 1).ends_with(".corrupted"));
 }
 
 #[test]
-fn a_position_that_cannot_be_read_or_lies_in_the_future_means_starting_over() {
-    let mut world = world(4);
-    world.put_data(HERE, id(1), &[block(1)]);
-    crate::store::Writer::put(&mut world.store, Table::Meta, KEY, b"\x07").unwrap();
-    world.run(Job::Scrub);
-    assert_eq!(state(&world).started, world.now.wall);
-    let future = ScrubRow { started: world.now.wall.after(PASS), ..state(&world) };
+fn scrub_restarts_if_progress_is_unreadable_or_in_the_future() {
+    let mut host = bare_host(4);
+    host.put_data(POSITION, test_id(1), &[test_block(1)]);
+    crate::store::Writer::put(&mut host.store, Table::Meta, PROGRESS_KEY, b"\x07").unwrap();
+    host.run(Job::Scrub);
+    assert_eq!(read_scrub_row(&host).started, host.now.wall);
+    let future =
+        ScrubRow { started: host.now.wall.after(DEFAULT_INTERVAL), ..read_scrub_row(&host) };
     let value = table::encode(&future);
-    crate::store::Writer::put(&mut world.store, Table::Meta, KEY, &value).unwrap();
-    world.run(Job::Scrub);
-    assert_eq!(state(&world).started, world.now.wall);
+    crate::store::Writer::put(&mut host.store, Table::Meta, PROGRESS_KEY, &value).unwrap();
+    host.run(Job::Scrub);
+    assert_eq!(read_scrub_row(&host).started, host.now.wall);
 }
 
-fn tell(world: &mut Host, command: scrub::Command) -> scrub::Status {
-    world.flow(|cx, view| async move { scrub::command(cx, &view, command).await.unwrap() });
-    world.flow(|cx, view| async move { scrub::status(cx, &view).await.unwrap() })
+fn send_command(host: &mut Host, command: scrub::ScrubRequest) -> scrub::ScrubStatus {
+    host.run_flow(
+        |cx, view| async move { scrub::store_command(cx, &view, command).await.unwrap() },
+    );
+    host.run_flow(|cx, view| async move { scrub::read_status(cx, &view).await.unwrap() })
 }
 
 #[test]
-fn a_pass_can_be_started_paused_resumed_and_called_off() {
-    use scrub::Command::{Cancel, Pause, Resume, Start};
-    let mut world = world(5);
-    world.put_data(HERE, id(1), &(0..100).map(block).collect::<Vec<_>>());
-    world.run(Job::Scrub);
-    world.pass(Duration::from_secs(10));
-    tell(&mut world, Start);
-    assert!(tell(&mut world, Pause(scrub::PAUSE)).paused_until.is_some());
-    assert_eq!(world.run(Job::Scrub), Verdict::Done);
-    assert_eq!(state(&world).checked, 0, "it pauses");
-    tell(&mut world, Resume);
-    assert_eq!(world.run(Job::Scrub), Verdict::Done);
-    assert_eq!((state(&world).checked, state(&world).ended), (100, true), "all at once");
+fn scrub_can_be_started_paused_resumed_and_cancelled() {
+    use scrub::ScrubRequest::{Cancel, Pause, Resume, Start};
+    let mut host = bare_host(5);
+    host.put_data(POSITION, test_id(1), &(0..100).map(test_block).collect::<Vec<_>>());
+    host.run(Job::Scrub);
+    host.elapse(Duration::from_secs(10));
+    send_command(&mut host, Start);
+    assert!(send_command(&mut host, Pause(scrub::DEFAULT_PAUSE)).paused_until.is_some());
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!(read_scrub_row(&host).checked, 0, "it pauses");
+    send_command(&mut host, Resume);
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!(
+        (read_scrub_row(&host).checked, read_scrub_row(&host).ended),
+        (100, true),
+        "all at once"
+    );
     // The next pass goes at its own pace again.
-    world.pass(PASS);
-    world.run(Job::Scrub);
-    world.pass(PASS / 2);
-    world.run(Job::Scrub);
-    assert!((20..80).contains(&state(&world).checked), "{:?}", state(&world));
-    assert!(!state(&world).ended);
-    tell(&mut world, Cancel);
-    world.run(Job::Scrub);
-    assert!(state(&world).ended && state(&world).checked < 100);
-    world.pass(PASS);
-    world.run(Job::Scrub);
-    assert!(!state(&world).ended, "the next one begins in its time");
+    host.elapse(DEFAULT_INTERVAL);
+    host.run(Job::Scrub);
+    host.elapse(DEFAULT_INTERVAL / 2);
+    host.run(Job::Scrub);
+    assert!((20..80).contains(&read_scrub_row(&host).checked), "{:?}", read_scrub_row(&host));
+    assert!(!read_scrub_row(&host).ended);
+    send_command(&mut host, Cancel);
+    host.run(Job::Scrub);
+    assert!(read_scrub_row(&host).ended && read_scrub_row(&host).checked < 100);
+    host.elapse(DEFAULT_INTERVAL);
+    host.run(Job::Scrub);
+    assert!(!read_scrub_row(&host).ended, "the next one begins in its time");
     let day = Duration::from_secs(25 * 3600);
-    tell(&mut world, Pause(scrub::PAUSE));
-    world.pass(day);
-    let before = state(&world).checked;
-    world.pass(PASS / 4);
-    world.run(Job::Scrub);
-    assert!(state(&world).checked > before, "a pause ends by itself");
+    send_command(&mut host, Pause(scrub::DEFAULT_PAUSE));
+    host.elapse(day);
+    let before = read_scrub_row(&host).checked;
+    host.elapse(DEFAULT_INTERVAL / 4);
+    host.run(Job::Scrub);
+    assert!(read_scrub_row(&host).checked > before, "a pause ends by itself");
 }

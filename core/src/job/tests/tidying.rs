@@ -3,18 +3,18 @@
 use super::*;
 use crate::{
     id::BucketId,
-    store::{DAMAGED_KEY, Writer as _},
+    store::{DAMAGED_COUNT_KEY, Writer as _},
     table::{
         access::BucketRow,
         upload::{ManifestPart, ManifestRow, PartRow, UploadRow},
     },
 };
 
-const UPLOAD: u64 = 77;
+const UPLOAD_ID: u64 = 77;
 
 fn part_row(data: u64) -> PartRow {
     PartRow {
-        data: id(data),
+        data: test_id(data),
         size: 8,
         block_max: 8,
         etag: "e".to_owned(),
@@ -24,63 +24,63 @@ fn part_row(data: u64) -> PartRow {
     }
 }
 
-fn merge<T: serde::Serialize>(table: Table, key: Vec<u8>, row: &T) -> Op {
+fn merge_op<T: serde::Serialize>(table: Table, key: Vec<u8>, row: &T) -> Op {
     Op::Merge { table, key, value: table::encode(row), inline: None }
 }
 
 /// An upload of parts 1 to `parts`, each a block of its own, data ids like part numbers.
-fn upload_parts(world: &mut Host, parts: u64) {
+fn upload_parts(host: &mut Host, parts: u64) {
     for n in 1..=parts {
-        world.put_data(HERE, id(n), &[block(n)]);
+        host.put_data(POSITION, test_id(n), &[test_block(n)]);
         let number = u16::try_from(n).unwrap();
-        let key = key::part(HERE, id(UPLOAD), number);
-        world.change(vec![merge(Table::Part, key, &part_row(n))]);
+        let key = key::part(POSITION, test_id(UPLOAD_ID), number);
+        host.apply_ops(vec![merge_op(Table::Part, key, &part_row(n))]);
     }
 }
 
 /// A manifest that names these parts, in pages.
-fn complete(world: &mut Host, parts: &[u64]) {
-    for (page, numbers) in parts.chunks(ManifestRow::PAGE).enumerate() {
+fn write_manifest(host: &mut Host, parts: &[u64]) {
+    for (page, numbers) in parts.chunks(ManifestRow::PARTS_PER_PAGE).enumerate() {
         let part = |n: &u64| ManifestPart {
             number: u16::try_from(*n).unwrap(),
             offset: 8 * n,
             part: part_row(*n),
         };
         let row = ManifestRow { parts: numbers.iter().map(part).collect(), completion: None };
-        let key = key::manifest(HERE, id(UPLOAD), u16::try_from(page).unwrap());
-        world.change(vec![merge(Table::Manifest, key, &row)]);
+        let key = key::manifest(POSITION, test_id(UPLOAD_ID), u16::try_from(page).unwrap());
+        host.apply_ops(vec![merge_op(Table::Manifest, key, &row)]);
     }
 }
 
-fn enqueue(world: &mut Host, tidy: bool) {
-    let (position, upload) = (HERE, id(UPLOAD));
+fn enqueue_cleanup(host: &mut Host, tidy: bool) {
+    let (position, upload) = (POSITION, test_id(UPLOAD_ID));
     let job = if tidy {
         QueueItem::TidyUpload { position, upload }
     } else {
         QueueItem::DropUpload { position, upload, unless: None, aborted: None }
     };
-    let due = world.now.wall;
-    world.change(vec![Op::Enqueue { due, job }]);
+    let due = host.now.wall;
+    host.apply_ops(vec![Op::Enqueue { due, job }]);
 }
 
-fn assert_empty(world: &Host) {
+fn assert_empty(host: &Host) {
     use Table::{BlockCount, BlockList, BlockRef, Intent, Manifest, Part, Queue, Upload};
     for table in [Upload, Part, Manifest, Intent, BlockList, BlockRef, BlockCount, Queue] {
-        assert_eq!(world.count(table), 0, "{table:?}");
+        assert_eq!(host.count(table), 0, "{table:?}");
     }
-    assert_eq!(world.blocks().len(), 0);
+    assert_eq!(host.blocks().len(), 0);
 }
 
 #[test]
-fn an_aborted_upload_leaves_nothing_wherever_the_job_is_broken_off() {
+fn interrupted_cleanup_of_aborted_upload_leaves_no_garbage() {
     for after in 0.. {
-        let mut world = world(1);
-        upload_parts(&mut world, 5);
-        enqueue(&mut world, false);
-        let broken = world.break_off(Job::Queue, after);
-        world.crash();
-        world.settle();
-        assert_empty(&world);
+        let mut host = bare_host(1);
+        upload_parts(&mut host, 5);
+        enqueue_cleanup(&mut host, false);
+        let broken = host.interrupt_job(Job::Queue, after);
+        host.crash();
+        host.run_jobs_for_days();
+        assert_empty(&host);
         if !broken {
             break;
         }
@@ -88,23 +88,23 @@ fn an_aborted_upload_leaves_nothing_wherever_the_job_is_broken_off() {
 }
 
 #[test]
-fn a_completed_upload_keeps_what_its_manifest_names_wherever_the_job_is_broken_off() {
+fn interrupted_cleanup_of_completed_upload_keeps_used_parts() {
     for after in 0.. {
-        let mut world = world(2);
-        upload_parts(&mut world, 6);
-        complete(&mut world, &[2, 3, 5]);
-        enqueue(&mut world, true);
-        let broken = world.break_off(Job::Queue, after);
-        world.crash();
-        world.check();
-        world.settle();
-        world.check();
-        assert_eq!(world.count(Table::Part), 0);
-        assert_eq!(world.blocks(), [2, 3, 5].map(|n| block(n).hash()).into());
+        let mut host = bare_host(2);
+        upload_parts(&mut host, 6);
+        write_manifest(&mut host, &[2, 3, 5]);
+        enqueue_cleanup(&mut host, true);
+        let broken = host.interrupt_job(Job::Queue, after);
+        host.crash();
+        host.assert_blocks_sound();
+        host.run_jobs_for_days();
+        host.assert_blocks_sound();
+        assert_eq!(host.count(Table::Part), 0);
+        assert_eq!(host.blocks(), [2, 3, 5].map(|n| test_block(n).hash()).into());
         // Later the object is deleted.
-        enqueue(&mut world, false);
-        world.settle();
-        assert_empty(&world);
+        enqueue_cleanup(&mut host, false);
+        host.run_jobs_for_days();
+        assert_empty(&host);
         if !broken {
             break;
         }
@@ -112,203 +112,222 @@ fn a_completed_upload_keeps_what_its_manifest_names_wherever_the_job_is_broken_o
 }
 
 #[test]
-fn tidying_and_deleting_may_come_in_any_order_and_twice() {
+fn upload_cleanups_are_idempotent_in_any_order() {
     for order in [[true, false, true], [false, true, false], [false, true, true]] {
-        let mut world = world(3);
-        upload_parts(&mut world, 600);
-        complete(&mut world, &(1..=590).collect::<Vec<_>>());
+        let mut host = bare_host(3);
+        upload_parts(&mut host, 600);
+        write_manifest(&mut host, &(1..=590).collect::<Vec<_>>());
         for tidy in order {
-            enqueue(&mut world, tidy);
-            world.break_off(Job::Queue, 4);
+            enqueue_cleanup(&mut host, tidy);
+            host.interrupt_job(Job::Queue, 4);
         }
-        world.settle();
-        assert_empty(&world);
+        host.run_jobs_for_days();
+        assert_empty(&host);
     }
 }
 
 #[test]
-fn what_an_earlier_process_was_writing_is_dropped_and_what_this_one_writes_is_not() {
-    let mut world = world(4);
+fn only_intents_of_earlier_processes_are_dropped() {
+    let mut host = bare_host(4);
     for (data, boot) in [(1, 1), (2, 2)] {
-        world.put_data(HERE, id(data), &[block(data)]);
-        world.change(vec![intent_row(
-            HERE,
-            id(data),
+        host.put_data(POSITION, test_id(data), &[test_block(data)]);
+        host.apply_ops(vec![intent_op(
+            POSITION,
+            test_id(data),
             IntentRow::writing(boot, NodeId([1; 32]), None),
         )]);
     }
-    world.change(vec![intent_row(HERE, id(3), IntentRow::Done)]);
-    world.view_mut().boot = 2;
-    world.settle();
-    world.check();
-    assert_eq!(world.blocks(), [block(2).hash()].into());
-    assert_eq!(world.count(Table::Intent), 1, "closed ones are collected");
-    world.view_mut().boot = 3;
-    world.settle();
-    assert_empty(&world);
+    host.apply_ops(vec![intent_op(POSITION, test_id(3), IntentRow::Done)]);
+    host.view_mut().boot = 2;
+    host.run_jobs_for_days();
+    host.assert_blocks_sound();
+    assert_eq!(host.blocks(), [test_block(2).hash()].into());
+    assert_eq!(host.count(Table::Intent), 1, "closed ones are collected");
+    host.view_mut().boot = 3;
+    host.run_jobs_for_days();
+    assert_empty(&host);
 }
 
 #[test]
-fn an_intent_that_is_closed_in_the_meantime_keeps_its_data() {
-    let mut world = world(5);
-    world.put_data(HERE, id(1), &[block(1)]);
-    world.change(vec![intent_row(HERE, id(1), IntentRow::writing(0, NodeId([1; 32]), None))]);
-    let seed = world.seed.child();
-    let (task, slot) = task(Job::Intents, world.view.clone(), seed);
-    let mut running = world.start(task);
-    running.advance(&mut world, 0);
+fn intent_completed_during_cleanup_keeps_its_data() {
+    let mut host = bare_host(5);
+    host.put_data(POSITION, test_id(1), &[test_block(1)]);
+    host.apply_ops(vec![intent_op(
+        POSITION,
+        test_id(1),
+        IntentRow::writing(0, NodeId([1; 32]), None),
+    )]);
+    let seed = host.seed.child();
+    let (task, slot) = create_task(Job::Intents, host.view.clone(), seed);
+    let mut running = host.start_task(task);
+    running.advance(&mut host, 0);
     // The page has been read; the writer's last batch overtakes the job's.
-    world.change(vec![intent_row(HERE, id(1), IntentRow::Done)]);
+    host.apply_ops(vec![intent_op(POSITION, test_id(1), IntentRow::Done)]);
     while !running.is_done() {
-        running.advance(&mut world, 0);
+        running.advance(&mut host, 0);
     }
-    assert_eq!(slot.get().map(|ended| ended.verdict), Some(Verdict::Done));
-    world.settle();
-    world.check();
-    assert_eq!(world.blocks(), [block(1).hash()].into());
+    assert_eq!(slot.get().map(|ended| ended.outcome), Some(JobOutcome::Done));
+    host.run_jobs_for_days();
+    host.assert_blocks_sound();
+    assert_eq!(host.blocks(), [test_block(1).hash()].into());
 }
 
 #[test]
-fn open_uploads_of_a_deleted_bucket_are_aborted_and_others_are_not() {
-    let mut world = world(6);
-    world.view_mut().config.upload_idle_max = None;
+fn only_uploads_of_deleted_buckets_are_aborted() {
+    let mut host = bare_host(6);
+    host.view_mut().config.upload_idle_max = None;
     let buckets = [(BucketId([1; 16]), false), (BucketId([2; 16]), true)];
     for (bucket, deleted) in buckets {
-        let row = BucketRow { created: world.now.wall, shards: 1, deleted, ..BucketRow::default() };
-        world.change(vec![merge(Table::Bucket, bucket.0.to_vec(), &row)]);
+        let row = BucketRow { created: host.now.wall, shards: 1, deleted, ..BucketRow::default() };
+        host.apply_ops(vec![merge_op(Table::Bucket, bucket.0.to_vec(), &row)]);
         for n in 0..70_u64 {
             let name = format!("key-{n}");
             let shard = key::shard_of(name.as_bytes(), 1);
             let open = UploadRow::Open(Default::default());
-            let upload = key::upload(bucket, shard, name.as_bytes(), id(n));
-            world.change(vec![merge(Table::Upload, upload, &open)]);
+            let upload = key::upload(bucket, shard, name.as_bytes(), test_id(n));
+            host.apply_ops(vec![merge_op(Table::Upload, upload, &open)]);
             let position = Position::of_shard(bucket, shard);
-            let data = id(1000 + n + 1000 * u64::from(deleted));
-            world.put_data(position, data, &[block(n)]);
-            let part = key::part(position, id(n), 1);
+            let data = test_id(1000 + n + 1000 * u64::from(deleted));
+            host.put_data(position, data, &[test_block(n)]);
+            let part = key::part(position, test_id(n), 1);
             let row = PartRow { data, ..part_row(0) };
-            world.change(vec![merge(Table::Part, part, &row)]);
+            host.apply_ops(vec![merge_op(Table::Part, part, &row)]);
         }
     }
-    assert_eq!(world.run(Job::Uploads), Verdict::Done);
-    world.settle();
-    world.check();
-    assert_eq!((world.count(Table::Upload), world.count(Table::Part)), (70, 70));
-    assert_eq!(world.count(Table::BlockRef), 70);
+    assert_eq!(host.run(Job::Uploads), JobOutcome::Done);
+    host.run_jobs_for_days();
+    host.assert_blocks_sound();
+    assert_eq!((host.count(Table::Upload), host.count(Table::Part)), (70, 70));
+    assert_eq!(host.count(Table::BlockRef), 70);
 }
 
 #[test]
-fn orphans_are_set_aside_page_by_page_and_nothing_else() {
-    let mut world = world(7);
-    let blocks: Vec<Payload> = (0..1000).map(block).collect();
+fn only_orphaned_blocks_are_quarantined() {
+    let mut host = bare_host(7);
+    let blocks: Vec<Payload> = (0..1000).map(test_block).collect();
     let (kept, orphans) = blocks.split_at(600);
-    world.put_data(HERE, id(1), kept);
-    assert!(world.files.store(orphans).iter().all(Result::is_ok));
-    assert_eq!(world.run(Job::Orphans), Verdict::Done);
-    assert_eq!(world.blocks().len(), 1000, "too young");
-    world.pass(Duration::from_secs(3601));
-    let young = block(5000);
-    assert_eq!(world.files.store(std::slice::from_ref(&young)), [Ok(())]);
-    assert_eq!(world.run(Job::Orphans), Verdict::Done);
-    world.check();
-    assert_eq!(world.blocks().len(), 601);
-    assert_eq!(world.disk.files().len(), 1002, "they are kept for a week, and the marker is there");
-    world.pass(Duration::from_secs(7 * 24 * 3600));
-    assert_eq!(world.run(Job::Orphans), Verdict::Done);
-    assert_eq!(world.disk.files().len(), 602, "the young one is set aside now");
+    host.put_data(POSITION, test_id(1), kept);
+    assert!(host.files.store(orphans).iter().all(Result::is_ok));
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    assert_eq!(host.blocks().len(), 1000, "too young");
+    host.elapse(Duration::from_secs(3601));
+    let young = test_block(5000);
+    assert_eq!(host.files.store(std::slice::from_ref(&young)), [Ok(())]);
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    host.assert_blocks_sound();
+    assert_eq!(host.blocks().len(), 601);
+    assert_eq!(
+        host.disk.list_files().len(),
+        1002,
+        "they are kept for a week, and the marker is there"
+    );
+    host.elapse(Duration::from_secs(7 * 24 * 3600));
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    assert_eq!(host.disk.list_files().len(), 602, "the young one is set aside now");
 }
 
 /// With an empty database, or that of another store, every block looks orphaned.
 #[test]
-fn a_wrong_database_costs_no_block() {
-    for (blocks, verdict) in [(100, Verdict::Done), (1100, Verdict::Failed)] {
-        let mut world = world(9);
-        world.put_data(HERE, id(1), &(0..blocks).map(block).collect::<Vec<_>>());
-        let right = std::mem::take(&mut world.store);
+fn wrong_database_does_not_delete_blocks() {
+    for (blocks, verdict) in [(100, JobOutcome::Done), (1100, JobOutcome::Failed)] {
+        let mut host = bare_host(9);
+        host.put_data(POSITION, test_id(1), &(0..blocks).map(test_block).collect::<Vec<_>>());
+        let right = std::mem::take(&mut host.store);
         for _ in 0..10 {
-            world.pass(Duration::from_secs(24 * 3600));
-            assert_eq!(world.run(Job::Orphans), verdict);
+            host.elapse(Duration::from_secs(24 * 3600));
+            assert_eq!(host.run(Job::Orphans), verdict);
         }
-        world.store = right;
-        world.check();
+        host.store = right;
+        host.assert_blocks_sound();
     }
 }
 
 /// An operator puts an older snapshot back, and the next day the latest database again.
 #[test]
-fn a_restore_that_is_taken_back_costs_no_block() {
-    let mut world = world(10);
-    world.put_data(HERE, id(1), &(0..200).map(block).collect::<Vec<_>>());
-    let older = world.store.clone();
-    world.put_data(HERE, id(2), &(200..300).map(block).collect::<Vec<_>>());
-    let latest = std::mem::replace(&mut world.store, older);
-    world.pass(Duration::from_secs(24 * 3600));
-    assert_eq!(world.run(Job::Orphans), Verdict::Done);
-    assert_eq!(world.blocks().len(), 200);
-    world.pass(Duration::from_secs(6 * 24 * 3600));
-    assert_eq!(world.run(Job::Orphans), Verdict::Done);
-    world.store = latest;
-    world.check();
-    assert_eq!(world.blocks().len(), 300);
+fn undone_snapshot_restore_loses_no_blocks() {
+    let mut host = bare_host(10);
+    host.put_data(POSITION, test_id(1), &(0..200).map(test_block).collect::<Vec<_>>());
+    let older = host.store.clone();
+    host.put_data(POSITION, test_id(2), &(200..300).map(test_block).collect::<Vec<_>>());
+    let latest = std::mem::replace(&mut host.store, older);
+    host.elapse(Duration::from_secs(24 * 3600));
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    assert_eq!(host.blocks().len(), 200);
+    host.elapse(Duration::from_secs(6 * 24 * 3600));
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    host.store = latest;
+    host.assert_blocks_sound();
+    assert_eq!(host.blocks().len(), 300);
 }
 
 /// Runs the orphan job with a temporarily changed view. Returns the number of blocks left.
-fn look_for_orphans(world: &mut Host, change: impl FnOnce(&mut View)) -> usize {
-    let right = world.view.clone();
-    change(world.view_mut());
-    assert_eq!(world.run(Job::Orphans), Verdict::Done);
-    world.view = right;
-    world.blocks().len()
+fn run_orphans_with_view(host: &mut Host, change: impl FnOnce(&mut View)) -> usize {
+    let right = host.view.clone();
+    change(host.view_mut());
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    host.view = right;
+    host.blocks().len()
 }
 
 /// A node that has left the layout is not complete by any later one. It has no rows that might still come.
 #[test]
-fn a_node_without_a_role_sets_its_orphans_aside() {
-    let mut world = world(12);
-    assert!(world.files.store(&(0..5).map(block).collect::<Vec<_>>()).iter().all(Result::is_ok));
-    world.pass(Duration::from_secs(24 * 3600));
+fn node_without_role_quarantines_its_orphans() {
+    let mut host = bare_host(12);
+    assert!(
+        host.files.store(&(0..5).map(test_block).collect::<Vec<_>>()).iter().all(Result::is_ok)
+    );
+    host.elapse(Duration::from_secs(24 * 3600));
     let without = |view: &mut View| {
         let other = View::single(NodeId([9; 32]), 1, Config::default());
-        (view.ring, view.complete) = (other.ring, 0);
+        (view.ring, view.complete_version) = (other.ring, 0);
     };
-    assert_eq!(look_for_orphans(&mut world, without), 0);
+    assert_eq!(run_orphans_with_view(&mut host, without), 0);
 }
 
 #[test]
-fn no_orphan_is_looked_for_while_rows_may_be_missing() {
-    let mut world = world(11);
-    assert!(world.files.store(&(0..5).map(block).collect::<Vec<_>>()).iter().all(Result::is_ok));
-    world.pass(Duration::from_secs(24 * 3600));
-    let lacks: [fn(&mut View); 3] =
-        [|view| view.recovering = true, |view| view.complete = 0, |view| view.ring = Ring::empty()];
+fn orphan_scan_is_skipped_while_rows_may_be_missing() {
+    let mut host = bare_host(11);
+    assert!(
+        host.files.store(&(0..5).map(test_block).collect::<Vec<_>>()).iter().all(Result::is_ok)
+    );
+    host.elapse(Duration::from_secs(24 * 3600));
+    let lacks: [fn(&mut View); 3] = [
+        |view| view.recovering = true,
+        |view| view.complete_version = 0,
+        |view| view.ring = Ring::empty(),
+    ];
     for lack in lacks {
-        assert_eq!(look_for_orphans(&mut world, lack), 5);
+        assert_eq!(run_orphans_with_view(&mut host, lack), 5);
     }
     // A damaged row may be the one that counts them.
-    world.store.put(Table::Meta, DAMAGED_KEY, &table::encode(&1_u64)).unwrap();
-    assert_eq!(world.run(Job::Orphans), Verdict::Done);
-    assert_eq!(world.blocks().len(), 5);
-    world.store.delete(Table::Meta, DAMAGED_KEY).unwrap();
-    assert_eq!(world.run(Job::Orphans), Verdict::Done);
-    assert_eq!(world.blocks().len(), 0);
+    host.store.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&1_u64)).unwrap();
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    assert_eq!(host.blocks().len(), 5);
+    host.store.delete(Table::Meta, DAMAGED_COUNT_KEY).unwrap();
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    assert_eq!(host.blocks().len(), 0);
 }
 
 #[test]
-fn a_damaged_row_does_not_keep_the_others() {
-    let mut world = world(8);
+fn damaged_row_does_not_block_intent_cleanup() {
+    let mut host = bare_host(8);
     for n in [1, 3] {
-        world.put_data(HERE, id(n), &[block(n)]);
-        world.change(vec![intent_row(HERE, id(n), IntentRow::writing(0, NodeId([1; 32]), None))]);
+        host.put_data(POSITION, test_id(n), &[test_block(n)]);
+        host.apply_ops(vec![intent_op(
+            POSITION,
+            test_id(n),
+            IntentRow::writing(0, NodeId([1; 32]), None),
+        )]);
     }
-    let damaged = key::intent(HERE, id(2));
-    crate::store::Writer::put(&mut world.store, Table::Intent, &damaged, b"?").unwrap();
+    let damaged = key::intent(POSITION, test_id(2));
+    crate::store::Writer::put(&mut host.store, Table::Intent, &damaged, b"?").unwrap();
     let bucket = [0; 16];
-    crate::store::Writer::put(&mut world.store, Table::Bucket, &bucket, b"?").unwrap();
-    let upload = key::upload(BucketId(bucket), 0, b"key", id(3));
+    crate::store::Writer::put(&mut host.store, Table::Bucket, &bucket, b"?").unwrap();
+    let upload = key::upload(BucketId(bucket), 0, b"key", test_id(3));
     let open = UploadRow::Open(Default::default());
-    world.change(vec![merge(Table::Upload, upload, &open)]);
-    assert_eq!(world.run(Job::Intents), Verdict::Failed);
-    assert_eq!(world.run(Job::Uploads), Verdict::Failed);
-    world.run(Job::Queue);
-    assert_eq!(world.count(Table::BlockRef), 0);
+    host.apply_ops(vec![merge_op(Table::Upload, upload, &open)]);
+    assert_eq!(host.run(Job::Intents), JobOutcome::Failed);
+    assert_eq!(host.run(Job::Uploads), JobOutcome::Failed);
+    host.run(Job::Queue);
+    assert_eq!(host.count(Table::BlockRef), 0);
 }

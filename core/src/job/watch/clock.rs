@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     effect::PeerError,
-    job::{commit_local, read_meta, set_meta},
+    job::{commit_local, read_meta, set_meta_op},
     s3::date,
     store::{Batch, Guard, Table},
     table,
     task::Cx,
     time::{Instant, Now, Timestamp},
-    view::{JUMP_MAX, PeerClock, View},
+    view::{CLOCK_JUMP_MAX, PeerClock, View},
 };
 
 /// The key of the [`ClockRow`] in the table `Meta`.
-const KEY: &[u8] = b"clock";
+const CLOCK_KEY: &[u8] = b"clock";
 
 /// The uptime after which a clock counts as right without a confirmation. It adds up over restarts.
 const DOUBT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The interval between writes of the row. Each wakes the disk.
-const STORE_EVERY: Duration = Duration::from_secs(3600);
+const SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The interval while the clock is in doubt. It is shorter, because a restart loses the uptime since the last write.
-const COUNT_EVERY: Duration = Duration::from_secs(600);
+const DOUBT_SAVE_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ClockRow {
@@ -40,12 +40,12 @@ struct ClockRow {
     mono: u64,
     /// For how many seconds of uptime the clock has been in doubt.
     #[serde(rename = "d")]
-    doubted: Option<u64>,
+    doubted_seconds: Option<u64>,
 }
 
 impl ClockRow {
-    fn trust(view: &View, now: Now) -> Self {
-        Self { time: now.wall, boot: view.boot, mono: now.mono.0, doubted: None }
+    fn trusted_now(view: &View, now: Now) -> Self {
+        Self { time: now.wall, boot: view.boot, mono: now.mono.0, doubted_seconds: None }
     }
 
     /// The row as of now, and whether it is time to store it.
@@ -53,14 +53,15 @@ impl ClockRow {
         let is_ours = self.boot == view.boot;
         let uptime = if is_ours { now.mono.since(Instant(self.mono)) } else { Duration::ZERO };
         let time = self.time.after(uptime);
-        let has_jumped = now.wall > time.after(JUMP_MAX) || time > now.wall.after(JUMP_MAX);
-        let doubted = self.doubted.map_or(0, |seconds| seconds + uptime.as_secs());
-        let is_new = !is_ours || has_jumped != self.doubted.is_some();
+        let has_jumped =
+            now.wall > time.after(CLOCK_JUMP_MAX) || time > now.wall.after(CLOCK_JUMP_MAX);
+        let doubted = self.doubted_seconds.map_or(0, |seconds| seconds + uptime.as_secs());
+        let is_new = !is_ours || has_jumped != self.doubted_seconds.is_some();
         if has_jumped && doubted < DOUBT_MAX.as_secs() {
-            let row = Self { time, doubted: Some(doubted), ..Self::trust(view, now) };
-            (row, is_new || uptime >= COUNT_EVERY)
+            let row = Self { time, doubted_seconds: Some(doubted), ..Self::trusted_now(view, now) };
+            (row, is_new || uptime >= DOUBT_SAVE_INTERVAL)
         } else {
-            (Self::trust(view, now), is_new || has_jumped || uptime >= STORE_EVERY)
+            (Self::trusted_now(view, now), is_new || has_jumped || uptime >= SAVE_INTERVAL)
         }
     }
 }
@@ -70,16 +71,16 @@ pub(super) async fn check_clock(
     cx: Cx,
     view: &View,
 ) -> Result<(PeerClock, Option<String>), PeerError> {
-    let stored = read_meta::<ClockRow>(cx, view, KEY).await?.flatten();
+    let stored = read_meta::<ClockRow>(cx, view, CLOCK_KEY).await?.flatten();
     let now = cx.now();
     let (row, is_due) = match stored {
         Some(stored) => stored.advance(view, now),
-        None => (ClockRow::trust(view, now), true),
+        None => (ClockRow::trusted_now(view, now), true),
     };
     if is_due {
-        let mut batch = Batch::new(now.wall, vec![set_meta(KEY, &row)]);
+        let mut batch = Batch::new(now.wall, vec![set_meta_op(CLOCK_KEY, &row)]);
         // A confirmation since the read must stay. The next run reports it.
-        let (table, key) = (Table::Meta, KEY.to_vec());
+        let (table, key) = (Table::Meta, CLOCK_KEY.to_vec());
         batch.guards.extend(stored.map(|row| Guard::Unchanged {
             table,
             key,
@@ -87,12 +88,12 @@ pub(super) async fn check_clock(
         }));
         cx.commit(view.node, batch).await?;
     }
-    let jump = row.doubted.filter(|_| now.wall > row.time).map(|doubted| {
+    let jump = row.doubted_seconds.filter(|_| now.wall > row.time).map(|doubted| {
         let hours = (DOUBT_MAX.as_secs() - doubted).div_ceil(3600);
         format!(
             "The clock says {}, but the last known time is {}. Nothing is deleted because of its age for another {hours} h of uptime.",
-            date::iso8601(now.wall),
-            date::iso8601(row.time)
+            date::to_iso8601(now.wall),
+            date::to_iso8601(row.time)
         )
     });
     Ok((PeerClock::new(row.time, now.mono), jump))
@@ -100,5 +101,6 @@ pub(super) async fn check_clock(
 
 /// Records that the operator has confirmed the present time.
 pub async fn confirm_clock(cx: Cx, view: &View) -> Result<(), PeerError> {
-    commit_local(cx, view, vec![set_meta(KEY, &ClockRow::trust(view, cx.now()))]).await
+    commit_local(cx, view, vec![set_meta_op(CLOCK_KEY, &ClockRow::trusted_now(view, cx.now()))])
+        .await
 }

@@ -4,17 +4,19 @@
 mod clock;
 
 pub use self::clock::confirm_clock;
-use super::{PAGE, Verdict, commit_local, held, read_meta, remove, repair, scan_meta, set_meta};
+use super::{
+    JobOutcome, PAGE_ROWS, commit_local, held, read_meta, remove_op, repair, scan_meta, set_meta_op,
+};
 use crate::{
     effect::PeerError,
     node::{
-        Watched,
+        WatchReport,
         control::Command,
         gossip::{Notices, Problem},
     },
     quorum,
     s3::date,
-    store::{CLAIMS_KEY, Op, Table, claim, key_use},
+    store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use},
     task::Cx,
     time::Timestamp,
     view::View,
@@ -28,26 +30,26 @@ const NAMES_SHOWN: usize = 3;
 
 /// The value of the row at [`LOSS_KEY`]. `cause` is a sentence of the log.
 pub fn describe_loss(at: Timestamp, cause: &str) -> String {
-    format!("Data loss at {}: {cause}.", date::iso8601(at))
+    format!("Data loss at {}: {cause}.", date::to_iso8601(at))
 }
 
 pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
-    set_meta(LOSS_KEY, &describe_loss(at, cause))
+    set_meta_op(LOSS_KEY, &describe_loss(at, cause))
 }
 
 /// Forgets the known loss and the unreadable versions. Returns false if there are none.
 pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
     let is_known = read_meta::<String>(cx, view, LOSS_KEY).await?.is_some()
         || find_unreadable(cx, view).await?.is_some();
-    let keys = [LOSS_KEY.to_vec(), repair::Repair::Objects.leftovers_key()];
+    let keys = [LOSS_KEY.to_vec(), repair::Repair::Objects.unrepaired_key()];
     if is_known {
-        commit_local(cx, view, keys.map(|key| remove(Table::Meta, key)).to_vec()).await?;
+        commit_local(cx, view, keys.map(|key| remove_op(Table::Meta, key)).to_vec()).await?;
     }
     Ok(is_known)
 }
 
 /// Reads the rows, and reports the problems to the node.
-pub async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let node = format!("--node {:.16}", view.node.to_string());
     let mut notices = Notices::default();
     if let Some(loss) = read_meta::<String>(cx, view, LOSS_KEY).await? {
@@ -56,7 +58,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
             format!("Upload what is missing again, then run `mews node confirm loss {node}`.");
         notices.problems.insert(Problem::Loss, format!("{loss} {advice}"));
     }
-    if let Some(repair::Leftovers { count, names }) = find_unreadable(cx, view).await? {
+    if let Some(repair::Unrepaired { count, names }) = find_unreadable(cx, view).await? {
         let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
         let text = format!(
             "Objects or versions that cannot be read: {count}, such as {shown}; see `mews worker info repair {node}`. Upload them again or delete them, then run `mews repair objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
@@ -64,10 +66,11 @@ pub async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
         notices.problems.insert(Problem::Unreadable, text);
     }
     let (trusted_clock, jump) = clock::check_clock(cx, view).await?;
-    let suspension = quorum::get_local(cx, view, vec![(Table::Meta, CLAIMS_KEY.to_vec())])
-        .await?
-        .pop()
-        .flatten();
+    let suspension =
+        quorum::get_local(cx, view, vec![(Table::Meta, CLAIM_SUSPENSION_KEY.to_vec())])
+            .await?
+            .pop()
+            .flatten();
     if let Some(shorter) = claim::shorten_suspension(suspension, cx.now().wall) {
         commit_local(cx, view, vec![shorter]).await?;
     }
@@ -77,17 +80,17 @@ pub async fn run(cx: Cx, view: &View) -> Result<Verdict, PeerError> {
     }
     // Read the end of the repair first: it is written after all the key records that it covers.
     notices.are_keys_counted = repair::has_ended(cx, view, repair::Repair::Objects).await?;
-    let keys = scan_meta(cx, view, key_use::PREFIX, PAGE).await?.rows;
+    let keys = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows;
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
     notices.keys_in_use = keys.map(u64::from_be_bytes).collect();
     let held_rows = held::count_rows(cx, view).await?;
     let reported =
-        cx.control(Command::Watched(Watched { notices, held_rows, trusted_clock })).await;
+        cx.control(Command::Watched(WatchReport { notices, held_rows, trusted_clock })).await;
     reported.expect("the node refuses no report");
-    Ok(Verdict::Done)
+    Ok(JobOutcome::Done)
 }
 
-async fn find_unreadable(cx: Cx, view: &View) -> Result<Option<repair::Leftovers>, PeerError> {
-    let leftovers = repair::read_leftovers(cx, view, repair::Repair::Objects).await?;
+async fn find_unreadable(cx: Cx, view: &View) -> Result<Option<repair::Unrepaired>, PeerError> {
+    let leftovers = repair::read_unrepaired(cx, view, repair::Repair::Objects).await?;
     Ok(leftovers.filter(|leftovers| leftovers.count > 0))
 }

@@ -9,11 +9,11 @@ use crate::{
     effect::PeerError,
     id::BucketId,
     quorum,
-    s3::{call::Bucket, error::S3Error, recent::Recent, request::Request},
+    s3::{call::ResolvedBucket, error::S3Error, recent::RecentCache, request::Request},
     store::Table,
     table::{
         self,
-        access::{AccessKeyRow, AliasRow, BucketRow, is_hidden},
+        access::{AccessKeyRow, AliasRow, BucketRow, is_internal_alias},
     },
     task::Cx,
     view::View,
@@ -23,13 +23,13 @@ use crate::{
 const KEY_ID_MAX: usize = 128;
 
 /// Decoded rows by their encoding. Most requests use the same few keys and buckets.
-type Decoded<R> = RefCell<Recent<Vec<u8>, Arc<R>>>;
+type RowCache<R> = RefCell<RecentCache<Vec<u8>, Arc<R>>>;
 
 /// For each table and thread. A longer row is decoded for each request.
-const REMEMBERED_MAX: usize = 512 << 10;
+const CACHE_BYTES_MAX: usize = 512 << 10;
 
-fn decode<R: DeserializeOwned>(
-    recent: &'static LocalKey<Decoded<R>>,
+fn decode_cached<R: DeserializeOwned>(
+    recent: &'static LocalKey<RowCache<R>>,
     table: Table,
     value: &[u8],
 ) -> Result<Arc<R>, PeerError> {
@@ -37,41 +37,41 @@ fn decode<R: DeserializeOwned>(
         return Ok(row);
     }
     let row = Arc::new(table::decode(table, value).map_err(PeerError::Store)?);
-    if value.len() <= REMEMBERED_MAX {
+    if value.len() <= CACHE_BYTES_MAX {
         recent.with_borrow_mut(|rows| {
             rows.add(value.to_vec(), Arc::clone(&row));
-            rows.limit_bytes(REMEMBERED_MAX);
+            rows.limit_bytes(CACHE_BYTES_MAX);
         });
     }
     Ok(row)
 }
 
 /// Decodes the row of an access key; `None` if the key is deleted.
-pub(in crate::s3) fn live_key(
+pub(in crate::s3) fn decode_live_key(
     value: Option<&[u8]>,
 ) -> Result<Option<Arc<AccessKeyRow>>, PeerError> {
     thread_local! {
-        static KEYS: Decoded<AccessKeyRow> = const { RefCell::new(Recent::new()) };
+        static KEYS: RowCache<AccessKeyRow> = const { RefCell::new(RecentCache::new()) };
     }
-    let row = value.map(|value| decode(&KEYS, Table::AccessKey, value));
+    let row = value.map(|value| decode_cached(&KEYS, Table::AccessKey, value));
     Ok(row.transpose()?.filter(|row| !row.deleted))
 }
 
 /// Decodes the row of an alias, and returns its bucket.
-fn aliased(value: Option<&[u8]>) -> Result<Option<BucketId>, PeerError> {
+fn decode_alias(value: Option<&[u8]>) -> Result<Option<BucketId>, PeerError> {
     let row = value.map(|value| table::decode::<AliasRow>(Table::Alias, value));
     Ok(row.transpose().map_err(PeerError::Store)?.and_then(|row| row.bucket.value))
 }
 
 /// The source of a request's rows in the full-copy tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::s3) enum Rows {
+pub(in crate::s3) enum RowSource {
     /// This node's copy, which may lag behind.
-    Own,
-    Confirmed,
+    Local,
+    Quorum,
 }
 
-impl Rows {
+impl RowSource {
     async fn get(
         self,
         cx: Cx,
@@ -89,8 +89,8 @@ impl Rows {
         keys: Vec<(Table, Vec<u8>)>,
     ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
         match self {
-            Self::Own => quorum::get_local(cx, view, keys).await,
-            Self::Confirmed => quorum::confirm(cx, view, keys).await,
+            Self::Local => quorum::get_local(cx, view, keys).await,
+            Self::Quorum => quorum::get_confirmed(cx, view, keys).await,
         }
     }
 }
@@ -100,17 +100,17 @@ pub(in crate::s3) async fn check_owner(
     cx: Cx,
     view: &View,
     request: &Request,
-    bucket: Option<&Bucket>,
-    whose: Rows,
+    bucket: Option<&ResolvedBucket>,
+    source: RowSource,
 ) -> Result<(), S3Error> {
     let (Some(expected), Some(bucket)) = (request.header("x-amz-expected-bucket-owner"), bucket)
     else {
         return Ok(());
     };
-    if is_owned_by(cx, view, bucket.id, expected, whose).await? {
+    if is_owned_by(cx, view, bucket.id, expected, source).await? {
         return Ok(());
     }
-    Err(super::denied("the bucket has another owner than x-amz-expected-bucket-owner says."))
+    Err(super::access_denied("the bucket has another owner than x-amz-expected-bucket-owner says."))
 }
 
 /// Whether a bucket has this owner: an access key, or for unsigned requests the bucket itself. Responses show both.
@@ -119,7 +119,7 @@ pub(in crate::s3) async fn is_owned_by(
     view: &View,
     bucket: BucketId,
     owner: &[u8],
-    whose: Rows,
+    source: RowSource,
 ) -> Result<bool, S3Error> {
     if owner == bucket.to_string().as_bytes() {
         return Ok(true);
@@ -127,136 +127,148 @@ pub(in crate::s3) async fn is_owned_by(
     if owner.is_empty() || owner.len() > KEY_ID_MAX {
         return Ok(false);
     }
-    let row = whose.get(cx, view, Table::AccessKey, owner.to_vec()).await?;
-    Ok(live_key(row.as_deref())?.is_some_and(|key| key.permissions(bucket).owner))
+    let row = source.get(cx, view, Table::AccessKey, owner.to_vec()).await?;
+    Ok(decode_live_key(row.as_deref())?.is_some_and(|key| key.permissions(bucket).owner))
 }
 
 /// Reads a bucket, with the permissions of `key`; `None` if it is deleted.
-async fn bucket(
+async fn read_bucket(
     cx: Cx,
     view: &View,
     key: Option<&AccessKeyRow>,
     name: &str,
     id: BucketId,
-    whose: Rows,
-) -> Result<Option<Bucket>, PeerError> {
+    source: RowSource,
+) -> Result<Option<ResolvedBucket>, PeerError> {
     thread_local! {
-        static BUCKETS: Decoded<BucketRow> = const { RefCell::new(Recent::new()) };
+        static BUCKETS: RowCache<BucketRow> = const { RefCell::new(RecentCache::new()) };
     }
-    let read = cx.now().mono;
-    let Some(value) = whose.get(cx, view, Table::Bucket, id.0.to_vec()).await? else {
+    let read_at = cx.now().mono;
+    let Some(value) = source.get(cx, view, Table::Bucket, id.0.to_vec()).await? else {
         return Ok(None);
     };
-    let row = decode(&BUCKETS, Table::Bucket, &value)?;
+    let row = decode_cached(&BUCKETS, Table::Bucket, &value)?;
     if row.deleted {
         return Ok(None);
     }
     let permissions = key.map(|key| key.permissions(id)).unwrap_or_default();
-    let prefixes = key.map(|key| key.prefixes(id)).unwrap_or_default();
-    Ok(Some(Bucket { name: name.to_owned(), id, row, read, permissions, prefixes, occasion: None }))
+    let prefixes = key.map(|key| key.prefix_permissions(id)).unwrap_or_default();
+    Ok(Some(ResolvedBucket {
+        name: name.to_owned(),
+        id,
+        row,
+        read_at,
+        permissions,
+        prefixes,
+        event_context: None,
+    }))
 }
 
 /// Resolves a bucket name for a key: first its local alias, then the global alias. `alias` is the row of the latter.
-pub(in crate::s3) async fn resolve(
+pub(in crate::s3) async fn resolve_alias(
     cx: Cx,
     view: &View,
     key: &AccessKeyRow,
     name: &str,
     alias: Option<&[u8]>,
-    whose: Rows,
-) -> Result<Option<Bucket>, PeerError> {
-    if let Some(id) = key.local(name) {
-        let found = bucket(cx, view, Some(key), name, id, whose).await?;
+    source: RowSource,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    if let Some(id) = key.resolve_local_alias(name) {
+        let found = read_bucket(cx, view, Some(key), name, id, source).await?;
         if found.is_some() {
             return Ok(found);
         }
     }
-    shared(cx, view, Some(key), name, alias, whose).await
+    resolve_global_alias(cx, view, Some(key), name, alias, source).await
 }
 
 /// Resolves a global alias. `alias` is its row.
-pub(in crate::s3) async fn shared(
+pub(in crate::s3) async fn resolve_global_alias(
     cx: Cx,
     view: &View,
     key: Option<&AccessKeyRow>,
     name: &str,
     alias: Option<&[u8]>,
-    whose: Rows,
-) -> Result<Option<Bucket>, PeerError> {
-    match aliased(alias)? {
-        Some(id) if !is_hidden(name) => bucket(cx, view, key, name, id, whose).await,
+    source: RowSource,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    match decode_alias(alias)? {
+        Some(id) if !is_internal_alias(name) => read_bucket(cx, view, key, name, id, source).await,
         Some(_) | None => Ok(None),
     }
 }
 
 /// Resolves the bucket name of a copy source.
-pub async fn bucket_named(
+pub async fn find_source_bucket(
     cx: Cx,
     view: &View,
     key: &AccessKeyRow,
     name: &str,
-) -> Result<Option<Bucket>, PeerError> {
-    sought(cx, view, key, name, |bucket| bucket.permissions.read).await
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    find_or_confirm(cx, view, key, name, |bucket| bucket.permissions.read).await
 }
 
-/// Finds a website by the global alias of its bucket. Asks other nodes unless this node's copy passes `will_do`.
-pub async fn website_named(
+/// Finds a website by the global alias of its bucket. Asks other nodes unless this node's copy passes `is_usable`.
+pub async fn find_website(
     cx: Cx,
     view: &View,
     name: &str,
-    will_do: impl Fn(&Bucket) -> bool,
-) -> Result<Option<Bucket>, PeerError> {
-    let is_website = |bucket: &Bucket| others::has_open_website(&bucket.row);
-    let will_do = |bucket: &Bucket| is_website(bucket) && will_do(bucket);
-    let found = sought(cx, view, &nobody(), name, will_do).await?;
+    is_usable: impl Fn(&ResolvedBucket) -> bool,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    let is_website = |bucket: &ResolvedBucket| others::has_open_website(&bucket.row);
+    let is_usable = |bucket: &ResolvedBucket| is_website(bucket) && is_usable(bucket);
+    let found = find_or_confirm(cx, view, &anonymous_key(), name, is_usable).await?;
     Ok(found.filter(is_website))
 }
 
 /// Finds a bucket with public objects or a website by its global alias.
-pub async fn public_named(cx: Cx, view: &View, name: &str) -> Result<Option<Bucket>, PeerError> {
-    let is_public = |bucket: &Bucket| {
+pub async fn find_public_bucket(
+    cx: Cx,
+    view: &View,
+    name: &str,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    let is_public = |bucket: &ResolvedBucket| {
         PublicAccess::of(&bucket.row, &view.config).is_public()
             || others::has_open_website(&bucket.row)
     };
-    Ok(sought(cx, view, &nobody(), name, is_public).await?.filter(is_public))
+    Ok(find_or_confirm(cx, view, &anonymous_key(), name, is_public).await?.filter(is_public))
 }
 
 /// Finds a bucket by its global alias in this node's copy.
-pub(in crate::s3) async fn known(
+pub(in crate::s3) async fn find_bucket_locally(
     cx: Cx,
     view: &View,
     name: &str,
-) -> Result<Option<Bucket>, PeerError> {
-    named(cx, view, &nobody(), name, Rows::Own).await
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    find_by_name(cx, view, &anonymous_key(), name, RowSource::Local).await
 }
 
 /// Stands for unsigned requests: a key without local aliases.
-fn nobody() -> AccessKeyRow {
+fn anonymous_key() -> AccessKeyRow {
     AccessKeyRow::default()
 }
 
-/// Resolves a name with this node's copy, which may lag behind. Asks other nodes unless the result passes `will_do`.
-async fn sought(
+/// Resolves a name with this node's copy, which may lag behind. Asks other nodes unless the result passes `is_usable`.
+async fn find_or_confirm(
     cx: Cx,
     view: &View,
     key: &AccessKeyRow,
     name: &str,
-    will_do: impl Fn(&Bucket) -> bool,
-) -> Result<Option<Bucket>, PeerError> {
-    let found = named(cx, view, key, name, Rows::Own).await?;
-    if found.as_ref().is_some_and(will_do) || quorum::is_sole_copy(view) {
+    is_usable: impl Fn(&ResolvedBucket) -> bool,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    let found = find_by_name(cx, view, key, name, RowSource::Local).await?;
+    if found.as_ref().is_some_and(is_usable) || quorum::has_single_full_copy(view) {
         return Ok(found);
     }
-    named(cx, view, key, name, Rows::Confirmed).await
+    find_by_name(cx, view, key, name, RowSource::Quorum).await
 }
 
-async fn named(
+async fn find_by_name(
     cx: Cx,
     view: &View,
     key: &AccessKeyRow,
     name: &str,
-    whose: Rows,
-) -> Result<Option<Bucket>, PeerError> {
-    let value = whose.get(cx, view, Table::Alias, name.as_bytes().to_vec()).await?;
-    resolve(cx, view, key, name, value.as_deref(), whose).await
+    source: RowSource,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    let value = source.get(cx, view, Table::Alias, name.as_bytes().to_vec()).await?;
+    resolve_alias(cx, view, key, name, value.as_deref(), source).await
 }

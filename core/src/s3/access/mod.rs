@@ -7,32 +7,35 @@ mod others;
 pub(crate) mod policy;
 pub(crate) mod public;
 
-pub(super) use find::{Rows, check_owner, is_owned_by, known, live_key, resolve, shared};
-pub use find::{bucket_named, public_named, website_named};
-pub(super) use others::{effective, has_acls, is_restricted};
+pub(super) use find::{
+    RowSource, check_owner, decode_live_key, find_bucket_locally, is_owned_by, resolve_alias,
+    resolve_global_alias,
+};
+pub use find::{find_public_bucket, find_source_bucket, find_website};
+pub(super) use others::{effective_acl, has_acls, is_restricted};
 
 use super::{
-    auth::unsigned,
-    call::{Bucket, Version},
+    auth::unsigned_error,
+    call::{ResolvedBucket, Version},
     cors, date,
     error::{Code, S3Error},
-    object::row::Stored,
-    request::{Operation, Request, makes_object},
+    object::row::StoredObject,
+    request::{Operation, Request, creates_object},
 };
 use crate::{
     table::{
         access::{AccessKeyRow, Permissions},
-        object::{Marks, Tags},
+        object::{MutableAttrs, Tags},
         public::Acl,
     },
     time::Timestamp,
     view::View,
 };
-use policy::{Budget, Context, Decision, KnownTags, Policy, action};
+use policy::{BucketPolicy, Budget, Decision, KnownTags, PolicyContext, action};
 
 /// The permission that an operation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
+pub enum Requirement {
     /// None: a valid signature is enough.
     Signature,
     CreateBucket,
@@ -44,9 +47,9 @@ pub enum Needs {
     Owner,
 }
 
-impl Needs {
+impl Requirement {
     /// Whether these permissions for an existing bucket are enough.
-    pub fn met_by(self, permissions: Permissions) -> bool {
+    pub fn is_met_by(self, permissions: Permissions) -> bool {
         let Permissions { read, write, owner } = permissions;
         match self {
             Self::Signature => true,
@@ -62,7 +65,7 @@ impl Needs {
 
 /// What a request may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Allowed {
+pub enum AccessGrant {
     Everything,
     /// Depends on the object: on its ACL, or on its tags and the bucket policy.
     ByObject,
@@ -73,13 +76,13 @@ pub enum Allowed {
 /// A request's access to a bucket, or to an object in it. The order of decisions: a denial by the bucket's policy, the
 /// permission of the access key, what the policy allows, then ACLs and the public prefixes of the bucket.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Access<'a> {
+pub(super) struct AccessCheck<'a> {
     pub(super) view: &'a View,
     pub(super) now: Timestamp,
     pub(super) request: &'a Request,
     /// The ID of the access key; `None` for unsigned requests.
     pub(super) sender: Option<&'a str>,
-    pub(super) bucket: &'a Bucket,
+    pub(super) bucket: &'a ResolvedBucket,
     /// The key of the object, if any.
     pub(super) key: Option<&'a [u8]>,
     /// The operation. For the source of a copy, it is not that of the request.
@@ -87,27 +90,29 @@ pub(super) struct Access<'a> {
     /// The version ID in the request.
     pub(super) version: Option<Version>,
     /// The steps that each decision of the policy may take.
-    pub(super) steps: usize,
+    pub(super) max_steps: usize,
 }
 
-impl Access<'_> {
+impl AccessCheck<'_> {
     /// Decides before anything is read. Fails with AccessDenied.
-    pub(super) fn decide(&self) -> Result<Allowed, S3Error> {
-        let is_divided = self.bucket.row.policy.value.is_some() || !self.bucket.prefixes.is_empty();
-        if is_divided && self.op == Operation::DeleteObjects {
+    pub(super) fn authorize(&self) -> Result<AccessGrant, S3Error> {
+        let is_per_key = self.bucket.row.policy.value.is_some() || !self.bucket.prefixes.is_empty();
+        if is_per_key && self.op == Operation::DeleteObjects {
             // Each key is decided on its own.
-            return Ok(Allowed::ByObject);
+            return Ok(AccessGrant::ByObject);
         }
-        match self.by_policy(KnownTags::Unread, KnownTags::Unread) {
-            refusal @ (Decision::Deny | Decision::TooCostly) => Err(describe_refusal(refusal)),
-            Decision::Open => Ok(Allowed::ByObject),
-            Decision::Allow | Decision::Silent if self.has_permission() => Ok(Allowed::Everything),
+        match self.evaluate_policy(KnownTags::Unread, KnownTags::Unread) {
+            refusal @ (Decision::Deny | Decision::OverBudget) => Err(describe_refusal(refusal)),
+            Decision::NeedsTags => Ok(AccessGrant::ByObject),
+            Decision::Allow | Decision::NoMatch if self.has_permission() => {
+                Ok(AccessGrant::Everything)
+            }
             // Without permission to list, the sender must not learn whether an object exists.
             Decision::Allow if others::is_object_read(self.op) && !self.may_list() => {
-                Ok(Allowed::ByObject)
+                Ok(AccessGrant::ByObject)
             }
-            Decision::Allow => Ok(Allowed::Everything),
-            Decision::Silent => others::allows(self).ok_or_else(|| self.refused()),
+            Decision::Allow => Ok(AccessGrant::Everything),
+            Decision::NoMatch => others::find_public_grant(self).ok_or_else(|| self.denied_error()),
         }
     }
 
@@ -115,36 +120,40 @@ impl Access<'_> {
     /// the request.
     pub(super) fn check_object(
         &self,
-        found: Result<Stored, S3Error>,
+        found: Result<StoredObject, S3Error>,
         document: Option<&Tags>,
-        allowed: Allowed,
-    ) -> Result<Stored, S3Error> {
-        if allowed == Allowed::Everything {
+        allowed: AccessGrant,
+    ) -> Result<StoredObject, S3Error> {
+        if allowed == AccessGrant::Everything {
             return found;
         }
         let stored = match found {
-            Err(error) if allowed == Allowed::Website => return Err(error),
+            Err(error) if allowed == AccessGrant::Website => return Err(error),
             Ok(stored) => stored,
             Err(error)
-                if others::is_missing(error.code) && !self.may_list() && !self.has_permission() =>
+                if others::is_not_found(error.code)
+                    && !self.may_list()
+                    && !self.has_permission() =>
             {
-                return Err(self.refused());
+                return Err(self.denied_error());
             }
             Err(error) => return Err(error),
         };
         let tags = KnownTags::Read(Some(&stored.row.marks.tags.value));
-        match self.by_policy(tags, KnownTags::Read(document)) {
-            refusal @ (Decision::Deny | Decision::TooCostly) => Err(describe_refusal(refusal)),
+        match self.evaluate_policy(tags, KnownTags::Read(document)) {
+            refusal @ (Decision::Deny | Decision::OverBudget) => Err(describe_refusal(refusal)),
             Decision::Allow => Ok(stored),
-            Decision::Silent | Decision::Open if allowed == Allowed::Website => Ok(stored),
-            Decision::Silent | Decision::Open
+            Decision::NoMatch | Decision::NeedsTags if allowed == AccessGrant::Website => {
+                Ok(stored)
+            }
+            Decision::NoMatch | Decision::NeedsTags
                 if self.has_permission()
-                    || others::allows(self) == Some(Allowed::Everything)
-                    || others::allows_object(self, stored.row.marks.acl.value) =>
+                    || others::find_public_grant(self) == Some(AccessGrant::Everything)
+                    || others::object_acl_allows(self, stored.row.marks.acl.value) =>
             {
                 Ok(stored)
             }
-            Decision::Silent | Decision::Open => Err(self.refused()),
+            Decision::NoMatch | Decision::NeedsTags => Err(self.denied_error()),
         }
     }
 
@@ -153,25 +162,35 @@ impl Access<'_> {
         &self,
         key: &str,
         version: Option<Version>,
-        compares: bool,
+        has_condition: bool,
     ) -> Result<(), S3Error> {
-        let deletion =
-            Access { op: Operation::DeleteObject, key: Some(key.as_bytes()), version, ..*self };
-        deletion.decide()?;
-        if compares && !deletion.may_read(None) && !deletion.may_list() {
-            return Err(denied("a condition reveals the object, so it needs permission to read."));
+        let deletion = AccessCheck {
+            op: Operation::DeleteObject,
+            key: Some(key.as_bytes()),
+            version,
+            ..*self
+        };
+        deletion.authorize()?;
+        if has_condition && !deletion.may_read(None) && !deletion.may_list() {
+            return Err(access_denied(
+                "a condition reveals the object, so it needs permission to read.",
+            ));
         }
         Ok(())
     }
 
     /// Fails if a change of the ACL or the tags of an object may let others read it, and the sender may not read it
     /// itself. A policy can allow the change by its own action, and an owner could set such a policy.
-    pub(super) fn check_sharing(&self, before: &Marks, after: &Marks) -> Result<(), S3Error> {
+    pub(super) fn check_may_share(
+        &self,
+        before: &MutableAttrs,
+        after: &MutableAttrs,
+    ) -> Result<(), S3Error> {
         let (acl, tags) = (after.acl.value, &before.tags.value);
         let tags_decide = || {
-            let policy = self.bucket.row.policy.value.as_deref().map(policy::read_stored);
+            let policy = self.bucket.row.policy.value.as_deref().map(policy::parse_cached);
             policy.is_some_and(|policy| {
-                policy.as_ref().as_ref().is_ok_and(Policy::depends_on_object_tags)
+                policy.as_ref().as_ref().is_ok_and(BucketPolicy::depends_on_object_tags)
             })
         };
         let may_share = (self.op == Operation::PutObjectAcl && acl != Acl::Private)
@@ -180,55 +199,58 @@ impl Access<'_> {
         if !may_share
             || self.bucket.permissions.owner
             || self.may_read(Some(tags))
-            || self.by_policy(KnownTags::Read(Some(tags)), new_tags) == Decision::Allow
+            || self.evaluate_policy(KnownTags::Read(Some(tags)), new_tags) == Decision::Allow
         {
             return Ok(());
         }
-        Err(denied(
+        Err(access_denied(
             "this change can make the object readable, so it needs permission to read it. A key that only writes can set ACL and tags with its upload.",
         ))
     }
 
     /// Whether the sender may read the object with these tags, whatever its ACL is.
     fn may_read(&self, tags: Option<&Tags>) -> bool {
-        let read = Access { op: Operation::GetObject, ..*self };
-        match read.by_policy(KnownTags::Read(tags), KnownTags::Read(None)) {
+        let read = AccessCheck { op: Operation::GetObject, ..*self };
+        match read.evaluate_policy(KnownTags::Read(tags), KnownTags::Read(None)) {
             Decision::Allow => true,
-            Decision::Deny | Decision::TooCostly => false,
-            Decision::Silent | Decision::Open => {
-                read.has_permission() || others::allows(&read) == Some(Allowed::Everything)
+            Decision::Deny | Decision::OverBudget => false,
+            Decision::NoMatch | Decision::NeedsTags => {
+                read.has_permission()
+                    || others::find_public_grant(&read) == Some(AccessGrant::Everything)
             }
         }
     }
 
     /// Decides whether a copy may have these tags of its source.
     pub(super) fn check_copied_tags(&self, tags: &Tags) -> Result<(), S3Error> {
-        let tagging = Access { op: Operation::PutObjectTagging, ..*self };
-        match tagging.by_policy(KnownTags::Read(None), KnownTags::Read(Some(tags))) {
-            refusal @ (Decision::Deny | Decision::TooCostly) => Err(describe_refusal(refusal)),
+        let tagging = AccessCheck { op: Operation::PutObjectTagging, ..*self };
+        match tagging.evaluate_policy(KnownTags::Read(None), KnownTags::Read(Some(tags))) {
+            refusal @ (Decision::Deny | Decision::OverBudget) => Err(describe_refusal(refusal)),
             Decision::Allow => Ok(()),
-            Decision::Silent | Decision::Open
-                if self.has_permission() || others::allows(self) == Some(Allowed::Everything) =>
+            Decision::NoMatch | Decision::NeedsTags
+                if self.has_permission()
+                    || others::find_public_grant(self) == Some(AccessGrant::Everything) =>
             {
                 Ok(())
             }
-            Decision::Silent | Decision::Open => Err(tagging.refused()),
+            Decision::NoMatch | Decision::NeedsTags => Err(tagging.denied_error()),
         }
     }
 
     /// Whether the request names a version that may be noncurrent. Without versioning, the null version is current.
     fn names_version(&self) -> bool {
-        self.version
-            .is_some_and(|version| version != Version::Null || self.bucket.row.slot().is_some())
+        self.version.is_some_and(|version| {
+            version != Version::Null || self.bucket.row.new_version_slot().is_some()
+        })
     }
 
     fn has_permission(&self) -> bool {
         let (needs, permissions) = (self.op.needs(), self.collect_permissions());
-        let has_any_prefix =
-            matches!(needs, Needs::Any | Needs::CreateBucket) && !self.bucket.prefixes.is_empty();
+        let has_any_prefix = matches!(needs, Requirement::Any | Requirement::CreateBucket)
+            && !self.bucket.prefixes.is_empty();
         self.sender.is_some()
-            && (needs.met_by(permissions) || has_any_prefix)
-            && (permissions.read || !self.compares_object())
+            && (needs.is_met_by(permissions) || has_any_prefix)
+            && (permissions.read || !self.has_revealing_condition())
     }
 
     /// The permissions for the bucket, and those for each prefix that covers the object or the listing.
@@ -243,64 +265,65 @@ impl Access<'_> {
 
     /// Whether the response to a write or a deletion reveals the entity tag, size or date of the object. Then it needs
     /// read permission, too.
-    fn compares_object(&self) -> bool {
+    fn has_revealing_condition(&self) -> bool {
         let head = &self.request.head;
-        let names_tag = |name| head.all(name).any(|value| value != b"*");
+        let names_etag = |name| head.get_all(name).any(|value| value != b"*");
         if self.op != self.request.op {
             false
         } else if self.op == Operation::DeleteObject {
-            names_tag("if-match")
+            names_etag("if-match")
                 || head.get("x-amz-if-match-size").is_some()
                 || head.get("x-amz-if-match-last-modified-time").is_some()
         } else {
-            (makes_object(self.op) || self.op == Operation::CompleteMultipartUpload)
-                && (head.get("if-match").is_some() || names_tag("if-none-match"))
+            (creates_object(self.op) || self.op == Operation::CompleteMultipartUpload)
+                && (head.get("if-match").is_some() || names_etag("if-none-match"))
         }
     }
 
     fn may_list(&self) -> bool {
         let (op, key, version) = (Operation::ListObjects, None, None);
-        Access { op, key, version, ..*self }.decide() == Ok(Allowed::Everything)
+        AccessCheck { op, key, version, ..*self }.authorize() == Ok(AccessGrant::Everything)
     }
 
     /// Whether the policy of the bucket allows this action, which has no operation of its own, to the sender.
-    pub(super) fn grants(&self, action: &'static str) -> bool {
+    pub(super) fn policy_grants(&self, action: &'static str) -> bool {
         let tags = KnownTags::Read(None);
-        self.sender.is_some() && self.judge(&[action], tags, tags) == Decision::Allow
+        self.sender.is_some() && self.evaluate_actions(&[action], tags, tags) == Decision::Allow
     }
 
     /// Whether a reader of an object may also read the property of this action, such as its tags.
-    pub(super) fn may_see(&self, action: &'static str) -> bool {
-        self.has_permission() || self.grants(action)
+    pub(super) fn may_read_property(&self, action: &'static str) -> bool {
+        self.has_permission() || self.policy_grants(action)
     }
 
     /// The combined decision for all actions of the request.
-    fn by_policy(&self, existing: KnownTags<'_>, document: KnownTags<'_>) -> Decision {
-        let decision = self.judge(&self.actions(), existing, document);
+    fn evaluate_policy(&self, existing: KnownTags<'_>, document: KnownTags<'_>) -> Decision {
+        let decision = self.evaluate_actions(&self.list_actions(), existing, document);
         // Without versioning, the null version is the object itself. So a denial for objects counts, too.
         if self.version.is_some() && !self.names_version() {
-            let object = Access { version: None, ..*self };
-            let of_object = object.judge(&object.actions(), existing, document);
-            if matches!(of_object, Decision::Deny | Decision::TooCostly) {
-                return of_object;
+            let object = AccessCheck { version: None, ..*self };
+            let object_decision =
+                object.evaluate_actions(&object.list_actions(), existing, document);
+            if matches!(object_decision, Decision::Deny | Decision::OverBudget) {
+                return object_decision;
             }
         }
         decision
     }
 
     /// The combined decision of the bucket policy for these actions.
-    fn judge(
+    fn evaluate_actions(
         &self,
         actions: &[&'static str],
-        existing: KnownTags<'_>,
-        document: KnownTags<'_>,
+        existing_tags: KnownTags<'_>,
+        body_tags: KnownTags<'_>,
     ) -> Decision {
-        let Some(text) = &self.bucket.row.policy.value else { return Decision::Silent };
+        let Some(text) = &self.bucket.row.policy.value else { return Decision::NoMatch };
         let is_owner = self.sender.is_some() && self.bucket.permissions.owner;
-        if is_owner && is_of_policy(self.op) {
-            return Decision::Silent;
+        if is_owner && is_policy_operation(self.op) {
+            return Decision::NoMatch;
         }
-        let parsed = policy::read_stored(text);
+        let parsed = policy::parse_cached(text);
         let policy = match &*parsed {
             Ok(policy) => policy,
             Err(error) => {
@@ -309,50 +332,52 @@ impl Access<'_> {
                 return Decision::Deny;
             }
         };
-        let existing = if others::reads_object(self.op) { existing } else { KnownTags::Read(None) };
-        let context = Context {
+        let existing_tags =
+            if others::reads_object_row(self.op) { existing_tags } else { KnownTags::Read(None) };
+        let context = PolicyContext {
             request: self.request,
             op: self.op,
             version: self.version,
             config: &self.view.config,
             now: self.now,
             sender: self.sender,
-            existing,
-            document,
-            budget: &Budget::new(self.steps),
+            existing_tags,
+            body_tags,
+            budget: &Budget::new(self.max_steps),
         };
         let key = self.key.map(String::from_utf8_lossy);
         let decisions =
-            actions.iter().map(|action| policy.decide(action, key.as_deref(), &context));
-        let decision = decisions.reduce(Decision::and).unwrap_or(Decision::Silent);
-        let has_none = self.sender.is_none() || self.bucket.permissions == Permissions::default();
+            actions.iter().map(|action| policy.evaluate(action, key.as_deref(), &context));
+        let decision = decisions.reduce(Decision::and).unwrap_or(Decision::NoMatch);
+        let lacks_permissions =
+            self.sender.is_none() || self.bucket.permissions == Permissions::default();
         if decision == Decision::Allow
-            && has_none
+            && lacks_permissions
             && is_restricted(&self.bucket.row)
             && policy.is_public()
         {
-            return Decision::Silent;
+            return Decision::NoMatch;
         }
         decision
     }
 
     /// The actions of the request, without `s3:`.
-    fn actions(&self) -> Vec<&'static str> {
+    fn list_actions(&self) -> Vec<&'static str> {
         let names_version = self.version.is_some();
-        let mut actions = vec![action::of(self.op, names_version)];
-        if self.op == Operation::GetObjectAttributes || self.compares_object() {
-            actions.push(action::of(Operation::GetObject, names_version));
+        let mut actions = vec![action::for_operation(self.op, names_version)];
+        if self.op == Operation::GetObjectAttributes || self.has_revealing_condition() {
+            actions.push(action::for_operation(Operation::GetObject, names_version));
         }
         let has = |name: &str| self.request.header(name).is_some_and(|value| !value.is_empty());
-        if makes_object(self.op) && self.op == self.request.op {
-            let of_headers = [
+        if creates_object(self.op) && self.op == self.request.op {
+            let header_actions = [
                 ("x-amz-acl", "PutObjectAcl"),
                 ("x-amz-tagging", "PutObjectTagging"),
                 ("x-amz-object-lock-mode", "PutObjectRetention"),
                 ("x-amz-object-lock-legal-hold", "PutObjectLegalHold"),
             ];
-            let asked = of_headers.into_iter().filter(|(name, _)| has(name));
-            actions.extend(asked.map(|(_, action)| action));
+            let requested = header_actions.into_iter().filter(|(name, _)| has(name));
+            actions.extend(requested.map(|(_, action)| action));
         }
         let bypass = self.request.header("x-amz-bypass-governance-retention");
         if bypass.is_some_and(|value| value.eq_ignore_ascii_case(b"true")) {
@@ -361,11 +386,11 @@ impl Access<'_> {
         actions
     }
 
-    fn refused(&self) -> S3Error {
+    fn denied_error(&self) -> S3Error {
         if self.sender.is_none() {
-            return unsigned();
+            return unsigned_error();
         }
-        denied(&format!(
+        access_denied(&format!(
             "This access key has not been given permission for {} on this bucket.",
             self.op.name()
         ))
@@ -373,23 +398,23 @@ impl Access<'_> {
 }
 
 fn describe_refusal(decision: Decision) -> S3Error {
-    if decision == Decision::TooCostly {
-        return denied(
+    if decision == Decision::OverBudget {
+        return access_denied(
             "the policy of the bucket takes too many steps for this request. Send shorter headers or fewer keys, or simplify its wildcards.",
         );
     }
-    denied("the policy of the bucket denies this request.")
+    access_denied("the policy of the bucket denies this request.")
 }
 
 /// Whether the owner of the bucket may run this operation whatever the policy says.
-fn is_of_policy(op: Operation) -> bool {
+fn is_policy_operation(op: Operation) -> bool {
     matches!(
         op,
         Operation::GetBucketPolicy | Operation::PutBucketPolicy | Operation::DeleteBucketPolicy
     )
 }
 
-pub fn is_for_everybody(op: Operation) -> bool {
+pub fn may_be_anonymous(op: Operation) -> bool {
     let needs_key = matches!(
         op,
         Operation::ListBuckets
@@ -398,33 +423,33 @@ pub fn is_for_everybody(op: Operation) -> bool {
             | Operation::UploadPartCopy
     );
     // A public policy must not let anonymous clients take over the bucket.
-    !needs_key && !is_of_policy(op)
+    !needs_key && !is_policy_operation(op)
 }
 
 /// Checks whether a request may run its operation on the bucket. `key` is that of its signature, if any.
-pub(super) fn check(
+pub(super) fn authorize_request(
     view: &View,
     now: Timestamp,
     request: &Request,
     key: Option<(&str, &AccessKeyRow)>,
-    bucket: Option<&Bucket>,
-) -> Result<Allowed, S3Error> {
+    bucket: Option<&ResolvedBucket>,
+) -> Result<AccessGrant, S3Error> {
     match (request.op.needs(), key) {
         (_, None) => check_unsigned(view, request, bucket)?,
-        (Needs::Signature, _) => return Ok(Allowed::Everything),
-        (Needs::CreateBucket, Some((_, key))) if key.create_bucket.value => {
-            return Ok(Allowed::Everything);
+        (Requirement::Signature, _) => return Ok(AccessGrant::Everything),
+        (Requirement::CreateBucket, Some((_, key))) if key.create_bucket.value => {
+            return Ok(AccessGrant::Everything);
         }
-        (Needs::CreateBucket, _) if bucket.is_none() => {
-            return Err(denied("This access key may not create buckets."));
+        (Requirement::CreateBucket, _) if bucket.is_none() => {
+            return Err(access_denied("This access key may not create buckets."));
         }
         (_, Some(_)) => {}
     }
     if request.op == Operation::Options {
-        return Ok(Allowed::Everything);
+        return Ok(AccessGrant::Everything);
     }
     let missing = || no_such_bucket(request.bucket.as_deref().unwrap_or_default());
-    let access = Access {
+    let access = AccessCheck {
         view,
         now,
         request,
@@ -433,17 +458,21 @@ pub(super) fn check(
         key: request.key.as_deref(),
         op: request.op,
         version: request.version(),
-        steps: policy::STEPS_MAX,
+        max_steps: policy::STEPS_MAX,
     };
-    let allowed = access.decide()?;
+    let allowed = access.authorize()?;
     if key.is_none() {
-        check_overrides(request)?;
+        check_response_overrides(request)?;
     }
     Ok(allowed)
 }
 
 /// The checks of an unsigned request that do not depend on the bucket's settings.
-fn check_unsigned(view: &View, request: &Request, bucket: Option<&Bucket>) -> Result<(), S3Error> {
+fn check_unsigned(
+    view: &View,
+    request: &Request,
+    bucket: Option<&ResolvedBucket>,
+) -> Result<(), S3Error> {
     if request.op == Operation::Options {
         return cors::request::check_preflight(request, bucket);
     }
@@ -452,11 +481,11 @@ fn check_unsigned(view: &View, request: &Request, bucket: Option<&Bucket>) -> Re
     {
         return Err(no_such_bucket(name));
     }
-    if !is_for_everybody(request.op) {
-        return Err(unsigned());
+    if !may_be_anonymous(request.op) {
+        return Err(unsigned_error());
     }
     if !view.config.allow_public_access {
-        return Err(denied(
+        return Err(access_denied(
             "the request has no signature, and this store does not allow public access.",
         ));
     }
@@ -465,7 +494,7 @@ fn check_unsigned(view: &View, request: &Request, bucket: Option<&Bucket>) -> Re
 
 /// Refuses `response-*` parameters in an unsigned request. Otherwise, the author of a link could choose the response
 /// headers of a store that others trust.
-fn check_overrides(request: &Request) -> Result<(), S3Error> {
+fn check_response_overrides(request: &Request) -> Result<(), S3Error> {
     match request.query.iter().find(|(name, _)| name.starts_with("response-")) {
         Some((name, _)) => Err(S3Error::new(
             Code::InvalidRequest,
@@ -477,8 +506,8 @@ fn check_overrides(request: &Request) -> Result<(), S3Error> {
     }
 }
 
-pub fn denied(why: &str) -> S3Error {
-    S3Error::new(Code::AccessDenied, format!("Access Denied: {why}"))
+pub fn access_denied(reason: &str) -> S3Error {
+    S3Error::new(Code::AccessDenied, format!("Access Denied: {reason}"))
 }
 
 pub fn no_such_bucket(name: &str) -> S3Error {
@@ -488,9 +517,9 @@ pub fn no_such_bucket(name: &str) -> S3Error {
 
 pub(super) fn check_expiration(key: &AccessKeyRow, now: Timestamp) -> Result<(), S3Error> {
     match key.expiration.value {
-        Some(at) if key.is_expired(now) => Err(denied(&format!(
+        Some(at) if key.is_expired(now) => Err(access_denied(&format!(
             "this access key expired on {}. Ask the operator to extend it or to create a new one.",
-            date::iso8601(at)
+            date::to_iso8601(at)
         ))),
         Some(_) | None => Ok(()),
     }

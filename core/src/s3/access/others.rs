@@ -1,10 +1,10 @@
 //! Access without a key permission: by the ACLs of a bucket and its objects, and by its public prefixes.
 
-use super::{Access, Allowed};
+use super::{AccessCheck, AccessGrant};
 use crate::{
     s3::{
         error::Code,
-        request::{Operation, makes_object},
+        request::{Operation, creates_object},
     },
     table::{
         access::BucketRow,
@@ -18,12 +18,12 @@ pub(in crate::s3) fn has_acls(row: &BucketRow) -> bool {
 }
 
 /// `acl` is that of the bucket, or of an object in it.
-pub(in crate::s3) fn effective(row: &BucketRow, acl: Acl) -> Acl {
+pub(in crate::s3) fn effective_acl(row: &BucketRow, acl: Acl) -> Acl {
     let is_ignored = row.public_access_block.value.is_some_and(|block| block.ignore_acls);
     if is_ignored || !has_acls(row) { Acl::Private } else { acl }
 }
 
-fn lets_read(acl: Acl, is_signed: bool) -> bool {
+fn acl_allows_read(acl: Acl, is_signed: bool) -> bool {
     match acl {
         Acl::Private => false,
         Acl::PublicRead | Acl::PublicReadWrite => true,
@@ -46,7 +46,7 @@ pub(super) fn is_object_read(op: Operation) -> bool {
 }
 
 /// Whether the operation reads its object's row first, so that a policy can use the object's tags.
-pub(super) fn reads_object(op: Operation) -> bool {
+pub(super) fn reads_object_row(op: Operation) -> bool {
     is_object_read(op)
         || matches!(
             op,
@@ -83,8 +83,8 @@ fn is_bucket_read(op: Operation) -> bool {
 }
 
 /// Whether the ACL of a bucket can allow this write.
-fn is_write(op: Operation) -> bool {
-    makes_object(op)
+fn is_bucket_write(op: Operation) -> bool {
+    creates_object(op)
         || matches!(
             op,
             Operation::DeleteObject
@@ -98,33 +98,33 @@ fn is_write(op: Operation) -> bool {
 }
 
 /// The access that public settings give to a sender without permission for the operation.
-pub(super) fn allows(access: &Access<'_>) -> Option<Allowed> {
+pub(super) fn find_public_grant(access: &AccessCheck<'_>) -> Option<AccessGrant> {
     let (op, row, is_signed) = (access.op, &access.bucket.row, access.sender.is_some());
     // Bucket settings cover current versions only. An older one may have been deleted or replaced on purpose.
     let is_current = !access.names_version();
     if is_object_read(op) {
         let public = row.public_read.value.as_ref().filter(|_| is_current && !is_restricted(row));
         if public.zip(access.key).is_some_and(|(public, key)| public.covers(key)) {
-            return Some(Allowed::Everything);
+            return Some(AccessGrant::Everything);
         }
-        return has_acls(row).then_some(Allowed::ByObject);
+        return has_acls(row).then_some(AccessGrant::ByObject);
     }
-    let acl = effective(row, row.acl.value);
-    let locks = |(name, _): &(String, _)| name.starts_with("x-amz-object-lock-");
-    let allowed = (is_bucket_read(op) && lets_read(acl, is_signed))
-        || (is_write(op)
+    let acl = effective_acl(row, row.acl.value);
+    let is_lock_header = |(name, _): &(String, _)| name.starts_with("x-amz-object-lock-");
+    let allowed = (is_bucket_read(op) && acl_allows_read(acl, is_signed))
+        || (is_bucket_write(op)
             && is_current
             && acl == Acl::PublicReadWrite
             // A stranger must not force the owner to keep an object.
-            && !access.request.head.headers.iter().any(locks));
-    allowed.then_some(Allowed::Everything)
+            && !access.request.head.headers.iter().any(is_lock_header));
+    allowed.then_some(AccessGrant::Everything)
 }
 
-pub(super) fn allows_object(access: &Access<'_>, acl: Acl) -> bool {
-    let acl = effective(&access.bucket.row, acl);
-    is_object_read(access.op) && lets_read(acl, access.sender.is_some())
+pub(super) fn object_acl_allows(access: &AccessCheck<'_>, acl: Acl) -> bool {
+    let acl = effective_acl(&access.bucket.row, acl);
+    is_object_read(access.op) && acl_allows_read(acl, access.sender.is_some())
 }
 
-pub(super) fn is_missing(code: Code) -> bool {
+pub(super) fn is_not_found(code: Code) -> bool {
     matches!(code, Code::NoSuchKey | Code::NoSuchVersion | Code::MethodNotAllowed)
 }

@@ -1,7 +1,7 @@
 //! Whether a bucket is public, and by which settings. The Admin API, `mews` and the console all use this module.
 
 use super::{
-    others::{effective, has_open_website, is_restricted},
+    others::{effective_acl, has_open_website, is_restricted},
     policy,
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 
 /// A setting that makes a bucket public.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Opening {
+pub(crate) enum PublicSetting {
     Prefixes(PublicRead),
     Policy,
     Acl(Acl),
@@ -25,12 +25,12 @@ pub(crate) enum Opening {
 /// The access that a bucket's settings give to clients without a permission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PublicAccess {
-    pub(crate) openings: Vec<Opening>,
+    pub(crate) settings: Vec<PublicSetting>,
     /// Whether single objects are public if their own ACL says so.
     pub(crate) has_object_acls: bool,
 }
 
-impl Opening {
+impl PublicSetting {
     /// The name of the setting.
     pub(crate) fn name(&self) -> &'static str {
         match self {
@@ -66,24 +66,26 @@ impl Opening {
 impl PublicAccess {
     pub(crate) fn of(row: &BucketRow, config: &Config) -> Self {
         let is_open = config.allow_public_access && !is_restricted(row);
-        let prefixes = row.public_read.value.clone().filter(|_| is_open).map(Opening::Prefixes);
-        let policy = (is_open && policy::is_public(row) == Some(true)).then_some(Opening::Policy);
-        let acl = match effective(row, row.acl.value) {
+        let prefixes =
+            row.public_read.value.clone().filter(|_| is_open).map(PublicSetting::Prefixes);
+        let policy =
+            (is_open && policy::is_public(row) == Some(true)).then_some(PublicSetting::Policy);
+        let acl = match effective_acl(row, row.acl.value) {
             Acl::Private => None,
             Acl::PublicRead | Acl::PublicReadWrite if !config.allow_public_access => None,
             acl @ (Acl::PublicRead | Acl::PublicReadWrite | Acl::AuthenticatedRead) => {
-                Some(Opening::Acl(acl))
+                Some(PublicSetting::Acl(acl))
             }
         };
         let website = config.allow_public_access && has_open_website(row) && serves_objects(row);
-        let openings = [prefixes, policy, acl, website.then_some(Opening::Website)];
+        let openings = [prefixes, policy, acl, website.then_some(PublicSetting::Website)];
         let has_object_acls =
-            config.allow_public_access && effective(row, Acl::PublicRead) == Acl::PublicRead;
-        Self { openings: openings.into_iter().flatten().collect(), has_object_acls }
+            config.allow_public_access && effective_acl(row, Acl::PublicRead) == Acl::PublicRead;
+        Self { settings: openings.into_iter().flatten().collect(), has_object_acls }
     }
 
     pub(crate) fn is_public(&self) -> bool {
-        !self.openings.is_empty()
+        !self.settings.is_empty()
     }
 }
 
@@ -94,7 +96,7 @@ fn serves_objects(row: &BucketRow) -> bool {
 
 /// Removes every public setting of the bucket, and ignores the ACLs of its objects. The other statements of its policy
 /// stay. Fails if the policy cannot be read.
-pub(crate) fn close_bucket(row: &mut BucketRow, now: Timestamp) -> Result<(), String> {
+pub(crate) fn make_private(row: &mut BucketRow, now: Timestamp) -> Result<(), String> {
     if let (Some(text), Some(true)) = (&row.policy.value, policy::is_public(row)) {
         row.policy.set(policy::remove_public_statements(text)?, now);
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use percent_encoding::percent_decode;
 use ring::hmac;
 
-use crate::s3::{digest::sha256_hex, recent::Recent, request::Query};
+use crate::s3::{digest::sha256_hex, recent::RecentCache, request::QueryParams};
 
 /// The only supported algorithm of Signature V4.
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -42,55 +42,55 @@ impl std::fmt::Display for CredentialScope {
     }
 }
 
-pub(crate) struct Parts<'a> {
+pub(crate) struct CanonicalRequest<'a> {
     pub method: &'a str,
     /// Raw, as in the request line.
     pub path: &'a [u8],
     /// Decoded, in any order.
-    pub query: &'a Query,
+    pub query: &'a QueryParams,
     /// Whether the parameters contain the signature, which does not cover itself.
-    pub presigned: bool,
+    pub is_presigned: bool,
     pub headers: &'a [(String, Bytes)],
     /// Names in lower case, in signing order.
-    pub signed: &'a [&'a str],
+    pub signed_headers: &'a [&'a str],
     /// The value of `x-amz-content-sha256`, or its substitute.
-    pub payload: &'a str,
+    pub payload_hash: &'a str,
 }
 
-impl Parts<'_> {
-    pub(crate) fn canonical(self) -> String {
+impl CanonicalRequest<'_> {
+    pub(crate) fn format(self) -> String {
         let mut text = String::with_capacity(512);
         text.push_str(self.method);
         text.push('\n');
         let is_encoded = self.path.contains(&b'%');
         let path = if is_encoded { percent_decode(self.path).into() } else { Cow::from(self.path) };
-        encode(&mut text, &path, true);
+        uri_encode(&mut text, &path, true);
         text.push('\n');
         let pairs = self.query.iter();
-        query(
+        push_query(
             &mut text,
             pairs.filter(|(name, _)| {
-                !(self.presigned && name.eq_ignore_ascii_case("x-amz-signature"))
+                !(self.is_presigned && name.eq_ignore_ascii_case("x-amz-signature"))
             }),
         );
         text.push('\n');
-        for name in self.signed {
+        for name in self.signed_headers {
             text.push_str(name);
             text.push(':');
             let mut values = self.headers.iter().filter(|(each, _)| each == name);
             if let Some((_, first)) = values.next() {
-                value(&mut text, first);
+                push_header_value(&mut text, first);
             }
             for (_, next) in values {
                 text.push(',');
-                value(&mut text, next);
+                push_header_value(&mut text, next);
             }
             text.push('\n');
         }
         text.push('\n');
-        text.push_str(&self.signed.join(";"));
+        text.push_str(&self.signed_headers.join(";"));
         text.push('\n');
-        text.push_str(self.payload);
+        text.push_str(self.payload_hash);
         text
     }
 }
@@ -105,21 +105,21 @@ pub(crate) fn string_to_sign(date: &str, scope: &CredentialScope, canonical: &st
 
 /// Each thread caches recent keys, because deriving one takes longer than everything else about a signature.
 pub(crate) fn signing_key(secret: &str, scope: &CredentialScope) -> hmac::Key {
-    type Keys = Recent<(String, CredentialScope), hmac::Key>;
+    type KeyCache = RecentCache<(String, CredentialScope), hmac::Key>;
     thread_local! {
-        static KEYS: RefCell<Keys> = const { RefCell::new(Recent::new()) };
+        static KEYS: RefCell<KeyCache> = const { RefCell::new(RecentCache::new()) };
     }
     KEYS.with_borrow_mut(|keys| {
         if let Some(key) = keys.get(|known| known.0 == secret && known.1 == *scope) {
             return key;
         }
-        let key = derive(secret, scope);
+        let key = derive_signing_key(secret, scope);
         keys.add((secret.to_owned(), scope.clone()), key.clone());
         key
     })
 }
 
-fn derive(secret: &str, scope: &CredentialScope) -> hmac::Key {
+fn derive_signing_key(secret: &str, scope: &CredentialScope) -> hmac::Key {
     let steps = [scope.day.as_str(), &scope.region, &scope.service, TERMINATOR];
     let first = hmac::Key::new(hmac::HMAC_SHA256, format!("AWS4{secret}").as_bytes());
     steps.into_iter().fold(first, |key, step| {
@@ -128,7 +128,7 @@ fn derive(secret: &str, scope: &CredentialScope) -> hmac::Key {
 }
 
 /// Percent-encodes all but the unreserved characters of RFC 3986 and, if `keep_slash`, slashes.
-pub(crate) fn encode(out: &mut String, bytes: &[u8], keep_slash: bool) {
+pub(crate) fn uri_encode(out: &mut String, bytes: &[u8], keep_slash: bool) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     for byte in bytes {
         match byte {
@@ -146,12 +146,12 @@ pub(crate) fn encode(out: &mut String, bytes: &[u8], keep_slash: bool) {
 }
 
 /// Appends the parameters, sorted by encoded name and value.
-fn query<'a>(out: &mut String, pairs: impl Iterator<Item = (&'a str, &'a str)>) {
+fn push_query<'a>(out: &mut String, pairs: impl Iterator<Item = (&'a str, &'a str)>) {
     let mut pairs: Vec<_> = pairs
         .map(|(name, value)| {
             let (mut encoded, mut encoded_value) = (String::new(), String::new());
-            encode(&mut encoded, name.as_bytes(), false);
-            encode(&mut encoded_value, value.as_bytes(), false);
+            uri_encode(&mut encoded, name.as_bytes(), false);
+            uri_encode(&mut encoded_value, value.as_bytes(), false);
             (encoded, encoded_value)
         })
         .collect();
@@ -168,7 +168,7 @@ fn query<'a>(out: &mut String, pairs: impl Iterator<Item = (&'a str, &'a str)>) 
 
 /// Appends a header value without surrounding blanks and with inner blanks collapsed. Bytes that are not UTF-8 cannot
 /// have been signed as text: they become U+FFFD, and the signature does not match.
-fn value(out: &mut String, raw: &[u8]) {
+fn push_header_value(out: &mut String, raw: &[u8]) {
     // Without branches, many bytes are compared at a time.
     let has_blank = raw.iter().fold(false, |found, byte| found | (*byte <= b' '));
     if let (false, Ok(word)) = (has_blank, str::from_utf8(raw)) {

@@ -5,16 +5,16 @@
 use crate::{
     s3::{
         auth::{
-            Claim, PayloadMode, Proof, Signed, canonical::ALGORITHM, credential, version_2,
-            version_4a,
+            PayloadMode, SignatureClaim, SignatureProof, SignedContent, canonical::ALGORITHM,
+            parse_credential, sigv2_error, sigv4a_error,
         },
         error::{Code, S3Error},
-        post::Upload,
+        post::FormUpload,
     },
     view::Config,
 };
 
-pub(super) fn claim(form: &Upload, config: &Config) -> Result<Claim, S3Error> {
+pub(super) fn parse_claim(form: &FormUpload, config: &Config) -> Result<SignatureClaim, S3Error> {
     let missing = |name: &str| {
         let message = format!("Bucket POST must contain a field named '{name}'.");
         S3Error::invalid_argument(name, "", message)
@@ -23,16 +23,20 @@ pub(super) fn claim(form: &Upload, config: &Config) -> Result<Claim, S3Error> {
     let (mode, policy) = (PayloadMode::Unsigned, get("policy")?.to_owned());
     match form.field("x-amz-algorithm") {
         Some(ALGORITHM) => {}
-        Some("AWS4-ECDSA-P256-SHA256") => return Err(version_4a()),
+        Some("AWS4-ECDSA-P256-SHA256") => return Err(sigv4a_error()),
         Some(other) => {
             let message = "X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\"";
             return Err(S3Error::invalid_argument("x-amz-algorithm", other, message));
         }
-        None if !config.signature_v2 => return Err(version_2()),
+        None if !config.signature_v2 => return Err(sigv2_error()),
         None => {
             let key_id = get("awsaccesskeyid")?.to_owned();
             let signature = get("signature")?.to_owned();
-            return Ok(Claim { key_id, mode, proof: Proof::V2 { text: policy, signature } });
+            return Ok(SignatureClaim {
+                key_id,
+                mode,
+                proof: SignatureProof::V2 { text: policy, signature },
+            });
         }
     }
     let malformed = |what: String| {
@@ -41,12 +45,12 @@ pub(super) fn claim(form: &Upload, config: &Config) -> Result<Claim, S3Error> {
             format!("The x-amz-credential field is malformed; {what}."),
         )
     };
-    let credential = credential(get("x-amz-credential")?, config, &malformed)?;
-    let proof = Proof::V4 {
+    let credential = parse_credential(get("x-amz-credential")?, config, &malformed)?;
+    let proof = SignatureProof::V4 {
         date: get("x-amz-date")?.to_owned(),
         scope: credential.scope,
-        signed: Signed::Policy(policy),
+        signed: SignedContent::Policy(policy),
         signature: get("x-amz-signature")?.to_owned(),
     };
-    Ok(Claim { key_id: credential.key_id, mode, proof })
+    Ok(SignatureClaim { key_id: credential.key_id, mode, proof })
 }

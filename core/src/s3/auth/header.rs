@@ -3,8 +3,9 @@
 use crate::{
     s3::{
         auth::{
-            Claim, Proof, SKEW_MAX, Signed, canonical::ALGORITHM, canonical_request, credential,
-            payload_mode, signed_names, skewed, version_2, version_4a,
+            SKEW_MAX, SignatureClaim, SignatureProof, SignedContent, canonical::ALGORITHM,
+            canonical_request, clock_skew_error, parse_credential, parse_payload_mode,
+            parse_signed_headers, sigv2_error, sigv4a_error,
         },
         date,
         error::{Code, S3Error},
@@ -14,12 +15,12 @@ use crate::{
     view::Config,
 };
 
-pub(super) fn claim(
+pub(super) fn parse_claim(
     request: &Request,
     authorization: &[u8],
     now: Timestamp,
     config: &Config,
-) -> Result<Claim, S3Error> {
+) -> Result<SignatureClaim, S3Error> {
     let malformed = |what: String| {
         S3Error::new(
             Code::AuthorizationHeaderMalformed,
@@ -30,8 +31,8 @@ pub(super) fn claim(
     let (scheme, fields) = text.split_once(' ').unwrap_or((text, ""));
     match scheme {
         ALGORITHM => {}
-        "AWS" => return Err(version_2()),
-        "AWS4-ECDSA-P256-SHA256" => return Err(version_4a()),
+        "AWS" => return Err(sigv2_error()),
+        "AWS4-ECDSA-P256-SHA256" => return Err(sigv4a_error()),
         _ => {
             // The value is not echoed: for another scheme, it may be a password.
             return Err(S3Error::invalid_argument(
@@ -41,10 +42,10 @@ pub(super) fn claim(
             ));
         }
     }
-    let fields = Fields::parse(fields, &malformed)?;
+    let fields = AuthHeaderFields::parse(fields, &malformed)?;
     let date = request_date(request)?;
-    let credential = credential(fields.credential, config, &malformed)?;
-    let stamp = date::amz(date);
+    let credential = parse_credential(fields.credential, config, &malformed)?;
+    let stamp = date::to_amz(date);
     if credential.scope.day != stamp[..8] {
         return Err(malformed(format!(
             "Invalid credential date \"{}\". This date is not the same as X-Amz-Date: \"{}\"",
@@ -53,9 +54,9 @@ pub(super) fn claim(
         )));
     }
     if date < now.before(SKEW_MAX) || date > now.after(SKEW_MAX) {
-        return Err(skewed(date, now));
+        return Err(clock_skew_error(date, now));
     }
-    let signed = signed_names(fields.signed_headers, request, &malformed)?;
+    let signed = parse_signed_headers(fields.signed_headers, request, &malformed)?;
     let Some(payload) = request.header("x-amz-content-sha256") else {
         return Err(S3Error::new(
             Code::MissingSecurityHeader,
@@ -63,15 +64,15 @@ pub(super) fn claim(
         )
         .detail("MissingHeaderName", "x-amz-content-sha256"));
     };
-    let mode = payload_mode(payload)?;
+    let mode = parse_payload_mode(payload)?;
     let canonical = canonical_request(request, &signed, &String::from_utf8_lossy(payload));
-    let proof = Proof::V4 {
+    let proof = SignatureProof::V4 {
         date: stamp,
         scope: credential.scope,
-        signed: Signed::Request(canonical),
+        signed: SignedContent::Request(canonical),
         signature: fields.signature.to_owned(),
     };
-    Ok(Claim { key_id: credential.key_id, mode, proof })
+    Ok(SignatureClaim { key_id: credential.key_id, mode, proof })
 }
 
 /// The date of the request: `x-amz-date`, or else `Date`.
@@ -90,13 +91,13 @@ fn request_date(request: &Request) -> Result<Timestamp, S3Error> {
     })
 }
 
-struct Fields<'a> {
+struct AuthHeaderFields<'a> {
     credential: &'a str,
     signed_headers: &'a str,
     signature: &'a str,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> AuthHeaderFields<'a> {
     /// Parses `Credential=…, SignedHeaders=…, Signature=…`, in any order.
     fn parse(text: &'a str, malformed: &dyn Fn(String) -> S3Error) -> Result<Self, S3Error> {
         let [mut credential, mut signed_headers, mut signature] = [None; 3];

@@ -1,7 +1,7 @@
 //! Authentication with Signature Version 4, in the `Authorization` header or in a presigned URL.
 //!
-//! It takes two steps, because the secret must be looked up in between: [`claim`] parses the signature's fields and
-//! checks all that needs no secret; [`Claim::verify`] checks the signature.
+//! It takes two steps, because the secret must be looked up in between: [`parse_claim`] parses the signature's fields and
+//! checks all that needs no secret; [`SignatureClaim::verify`] checks the signature.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-authenticating-requests.html>
 
@@ -30,8 +30,8 @@ use crate::{
     view::Config,
 };
 
-use canonical::{CredentialScope, Parts};
-pub(crate) use chain::Chain;
+use canonical::{CanonicalRequest, CredentialScope};
+pub(crate) use chain::SignatureChain;
 
 /// The maximum clock skew of a client.
 pub const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
@@ -80,19 +80,19 @@ impl PayloadMode {
 
 /// The unverified signature of a request.
 #[derive(Clone, Debug)]
-pub struct Claim {
+pub struct SignatureClaim {
     key_id: String,
     mode: PayloadMode,
-    proof: Proof,
+    proof: SignatureProof,
 }
 
 #[derive(Clone, Debug)]
-enum Proof {
+enum SignatureProof {
     V4 {
         /// In the format of `x-amz-date`.
         date: String,
         scope: CredentialScope,
-        signed: Signed,
+        signed: SignedContent,
         signature: String,
     },
     /// HMAC-SHA1 of a text, in Base64.
@@ -101,7 +101,7 @@ enum Proof {
 
 /// What a Signature V4 covers.
 #[derive(Clone, Debug)]
-enum Signed {
+enum SignedContent {
     /// The canonical form of the request.
     Request(String),
     /// The policy of a form.
@@ -115,14 +115,18 @@ struct Credential {
 }
 
 /// Parses the signature of a request, and checks its date, its scope and what it covers.
-pub fn claim(request: &Request, now: Timestamp, config: &Config) -> Result<Claim, S3Error> {
+pub fn parse_claim(
+    request: &Request,
+    now: Timestamp,
+    config: &Config,
+) -> Result<SignatureClaim, S3Error> {
     if let Some(form) = &request.form {
-        return form::claim(form, config);
+        return form::parse_claim(form, config);
     }
     let mut headers = request.sent_headers().iter().filter(|(name, _)| name == "authorization");
     let authorization = headers.next().map(|(_, value)| &value[..]);
     let presigned = request.query.is_presigned();
-    let version2 = request.query.is_version_2();
+    let version2 = request.query.is_sigv2();
     if headers.next().is_some() || (authorization.is_some() && (presigned || version2)) {
         return Err(S3Error::invalid_argument(
             "Authorization",
@@ -132,7 +136,11 @@ pub fn claim(request: &Request, now: Timestamp, config: &Config) -> Result<Claim
         ));
     }
     if version2 {
-        return if config.signature_v2 { version2::claim(request, now) } else { Err(version_2()) };
+        return if config.signature_v2 {
+            version2::parse_claim(request, now)
+        } else {
+            Err(sigv2_error())
+        };
     }
     if request.header("x-amz-security-token").is_some_and(|token| !token.is_empty()) {
         return Err(S3Error::new(
@@ -142,9 +150,9 @@ pub fn claim(request: &Request, now: Timestamp, config: &Config) -> Result<Claim
         ));
     }
     match authorization {
-        Some(value) => header::claim(request, value, now, config),
-        None if presigned => presigned::claim(request, now, config),
-        None => Err(unsigned()),
+        Some(value) => header::parse_claim(request, value, now, config),
+        None if presigned => presigned::parse_claim(request, now, config),
+        None => Err(unsigned_error()),
     }
 }
 
@@ -153,81 +161,84 @@ pub fn is_unsigned(request: &Request) -> bool {
     if let Some(form) = &request.form {
         return form.field("policy").is_none();
     }
-    let speaks_of_it = |(name, _): (&str, &str)| {
-        request::is_auth(&name.to_ascii_lowercase())
+    let is_auth_field = |(name, _): (&str, &str)| {
+        request::is_auth_parameter(&name.to_ascii_lowercase())
             || matches!(name, "AWSAccessKeyId" | "Signature" | "X-Amz-Security-Token")
     };
     request.header("authorization").is_none()
         && request.header("x-amz-security-token").is_none()
-        && !request.query.iter().any(speaks_of_it)
+        && !request.query.iter().any(is_auth_field)
 }
 
 /// The error for an unsigned request to a resource that is not public.
-pub fn unsigned() -> S3Error {
+pub fn unsigned_error() -> S3Error {
     S3Error::new(
         Code::AccessDenied,
         "Access Denied: the request has no signature, and the resource is not public.",
     )
 }
 
-impl Claim {
+impl SignatureClaim {
     /// The claimed access key.
     pub fn key_id(&self) -> &str {
         &self.key_id
     }
 
     /// Verifies the signature with the key's secret, in constant time. `request` must be the one of the claim.
-    pub fn verify(self, secret: &str, request: &Request) -> Result<Verified, S3Error> {
+    pub fn verify(self, secret: &str, request: &Request) -> Result<VerifiedRequest, S3Error> {
         let chain = match &self.proof {
-            Proof::V4 { date, scope, signed, signature } => {
+            SignatureProof::V4 { date, scope, signed, signature } => {
                 let key = canonical::signing_key(secret, scope);
                 let text = match signed {
-                    Signed::Request(canonical) => canonical::string_to_sign(date, scope, canonical),
-                    Signed::Policy(policy) => policy.clone(),
+                    SignedContent::Request(canonical) => {
+                        canonical::string_to_sign(date, scope, canonical)
+                    }
+                    SignedContent::Policy(policy) => policy.clone(),
                 };
                 let mut bytes = [0; 32];
-                let readable = hex::decode_to_slice(signature, &mut bytes).is_ok();
-                if !readable || hmac::verify(&key, text.as_bytes(), &bytes).is_err() {
-                    return Err(self.mismatch(&text, signature, request));
+                let is_hex = hex::decode_to_slice(signature, &mut bytes).is_ok();
+                if !is_hex || hmac::verify(&key, text.as_bytes(), &bytes).is_err() {
+                    return Err(self.mismatch_error(&text, signature, request));
                 }
-                Some(Chain::new(key, date, scope, &bytes))
+                Some(SignatureChain::new(key, date, scope, &bytes))
             }
-            Proof::V2 { text, signature } => {
+            SignatureProof::V2 { text, signature } => {
                 let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
                 let bytes = STANDARD.decode(signature).unwrap_or_default();
                 if hmac::verify(&key, text.as_bytes(), &bytes).is_err() {
-                    return Err(self.mismatch(text, signature, request));
+                    return Err(self.mismatch_error(text, signature, request));
                 }
                 None
             }
         };
-        Ok(Verified { key_id: self.key_id, mode: self.mode, chain })
+        Ok(VerifiedRequest { key_id: self.key_id, mode: self.mode, chain })
     }
 
-    fn mismatch(&self, text: &str, signature: &str, request: &Request) -> S3Error {
+    fn mismatch_error(&self, text: &str, signature: &str, request: &Request) -> S3Error {
         log::debug!("{} {}: signature does not match", request.head.method, request.resource());
         let error = S3Error::new(
             Code::SignatureDoesNotMatch,
             format!(
                 "The request signature we calculated does not match the signature you provided. Check your key and signing \
                  method.{}",
-                changed_host(request)
+                proxy_host_hint(request)
             ),
         )
         .detail("AWSAccessKeyId", &self.key_id)
-        .detail("StringToSign", without_keys(text))
+        .detail("StringToSign", redact_customer_keys(text))
         .detail("SignatureProvided", signature);
         match &self.proof {
-            Proof::V4 { signed: Signed::Request(canonical), .. } => {
-                error.detail("CanonicalRequest", without_keys(canonical))
+            SignatureProof::V4 { signed: SignedContent::Request(canonical), .. } => {
+                error.detail("CanonicalRequest", redact_customer_keys(canonical))
             }
-            Proof::V4 { signed: Signed::Policy(_), .. } | Proof::V2 { .. } => error,
+            SignatureProof::V4 { signed: SignedContent::Policy(_), .. }
+            | SignatureProof::V2 { .. } => error,
         }
     }
 }
 
 /// Removes SSE-C keys from the signed text, because clients write errors to their logs.
-fn without_keys(signed: &str) -> String {
+fn redact_customer_keys(signed: &str) -> String {
     let shown = signed.split('\n').map(|line| match line.split_once("-customer-key:") {
         Some((name, _)) => format!("{name}-customer-key:..."),
         None => line.to_owned(),
@@ -236,7 +247,7 @@ fn without_keys(signed: &str) -> String {
 }
 
 /// The usual cause of a wrong signature behind a proxy.
-fn changed_host(request: &Request) -> String {
+fn proxy_host_hint(request: &Request) -> String {
     let text = |name| request.header(name).map(String::from_utf8_lossy);
     match (text("host"), text("x-forwarded-host")) {
         (Some(host), Some(before)) if host != before => format!(
@@ -249,16 +260,16 @@ fn changed_host(request: &Request) -> String {
 
 /// A request with a valid signature.
 #[derive(Clone, Debug)]
-pub struct Verified {
+pub struct VerifiedRequest {
     key_id: String,
     mode: PayloadMode,
     /// Only with Signature V4.
-    chain: Option<Chain>,
+    chain: Option<SignatureChain>,
 }
 
-impl Verified {
+impl VerifiedRequest {
     /// A request that was authorised without a signature. Nothing covers its body.
-    pub(in crate::s3) fn elsewhere(key_id: &str) -> Self {
+    pub(in crate::s3) fn preauthorized(key_id: &str) -> Self {
         Self { key_id: key_id.to_owned(), mode: PayloadMode::Unsigned, chain: None }
     }
 
@@ -268,7 +279,7 @@ impl Verified {
 
     /// The region for which it is signed.
     pub fn region(&self) -> Option<&str> {
-        self.chain.as_ref().map(Chain::region)
+        self.chain.as_ref().map(SignatureChain::region)
     }
 
     pub fn mode(&self) -> PayloadMode {
@@ -276,19 +287,20 @@ impl Verified {
     }
 
     /// Creates the decoder of the request's body. Fails if headers contradict each other.
-    pub fn intake(&self, request: &Request) -> Result<S3BodyDecoder, S3Error> {
-        body::open(request, self.mode, self.chain.as_ref())
+    pub fn open_decoder(&self, request: &Request) -> Result<S3BodyDecoder, S3Error> {
+        body::open_decoder(request, self.mode, self.chain.as_ref())
     }
 }
 
 /// Creates the decoder of the body of an unsigned request.
-pub(super) fn unsigned_intake(request: &Request) -> Result<S3BodyDecoder, S3Error> {
-    let mode = request.header("x-amz-content-sha256").map(payload_mode).transpose()?;
-    body::open(request, mode.unwrap_or(PayloadMode::Unsigned), None).map(S3BodyDecoder::unsigned)
+pub(super) fn open_unsigned_decoder(request: &Request) -> Result<S3BodyDecoder, S3Error> {
+    let mode = request.header("x-amz-content-sha256").map(parse_payload_mode).transpose()?;
+    body::open_decoder(request, mode.unwrap_or(PayloadMode::Unsigned), None)
+        .map(S3BodyDecoder::unauthenticated)
 }
 
 /// Parses `KEY/20130524/us-east-1/s3/aws4_request` from the right, because a key ID may contain slashes.
-fn credential(
+fn parse_credential(
     text: &str,
     config: &Config,
     malformed: &dyn Fn(String) -> S3Error,
@@ -330,7 +342,7 @@ fn credential(
 
 /// Parses the list of signed headers, in the given order. It must contain `host` and all `x-amz-*` fields sent, except
 /// `x-amz-content-sha256`, which the canonical request always contains.
-fn signed_names<'a>(
+fn parse_signed_headers<'a>(
     list: &'a str,
     request: &Request,
     malformed: &dyn Fn(String) -> S3Error,
@@ -361,20 +373,20 @@ fn signed_names<'a>(
 }
 
 /// Rebuilds the client's canonical request.
-fn canonical_request(request: &Request, signed: &[&str], payload: &str) -> String {
-    Parts {
+fn canonical_request(request: &Request, signed_headers: &[&str], payload_hash: &str) -> String {
+    CanonicalRequest {
         method: &request.head.method,
         path: request.head.path_and_query().0,
         query: &request.query,
-        presigned: request.query.is_presigned(),
+        is_presigned: request.query.is_presigned(),
         headers: request.sent_headers(),
-        signed,
-        payload,
+        signed_headers,
+        payload_hash,
     }
-    .canonical()
+    .format()
 }
 
-fn payload_mode(value: &[u8]) -> Result<PayloadMode, S3Error> {
+fn parse_payload_mode(value: &[u8]) -> Result<PayloadMode, S3Error> {
     PayloadMode::parse(value).ok_or_else(|| {
         S3Error::invalid_argument(
             "x-amz-content-sha256",
@@ -385,24 +397,24 @@ fn payload_mode(value: &[u8]) -> Result<PayloadMode, S3Error> {
     })
 }
 
-fn skewed(date: Timestamp, now: Timestamp) -> S3Error {
+fn clock_skew_error(date: Timestamp, now: Timestamp) -> S3Error {
     S3Error::new(
         Code::RequestTimeTooSkewed,
         "The difference between the request time and the current time is too large.",
     )
-    .detail("RequestTime", date::iso8601(date))
-    .detail("ServerTime", date::iso8601(now))
+    .detail("RequestTime", date::to_iso8601(date))
+    .detail("ServerTime", date::to_iso8601(now))
     .detail("MaxAllowedSkewMilliseconds", SKEW_MAX.as_millis().to_string())
 }
 
-fn version_2() -> S3Error {
+fn sigv2_error() -> S3Error {
     S3Error::new(
         Code::InvalidRequest,
         "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256 (Signature Version 4).",
     )
 }
 
-fn version_4a() -> S3Error {
+fn sigv4a_error() -> S3Error {
     S3Error::new(
         Code::NotImplemented,
         "Signature Version 4A (AWS4-ECDSA-P256-SHA256) is not implemented by this store. Please use AWS4-HMAC-SHA256 \

@@ -7,8 +7,9 @@ use std::time::Duration;
 use crate::{
     s3::{
         auth::{
-            Claim, EXPIRES_MAX, PayloadMode, Proof, SKEW_MAX, Signed, canonical::ALGORITHM,
-            canonical_request, credential, payload_mode, signed_names, version_4a,
+            EXPIRES_MAX, PayloadMode, SKEW_MAX, SignatureClaim, SignatureProof, SignedContent,
+            canonical::ALGORITHM, canonical_request, parse_credential, parse_payload_mode,
+            parse_signed_headers, sigv4a_error,
         },
         date,
         error::{Code, S3Error},
@@ -18,14 +19,19 @@ use crate::{
     view::Config,
 };
 
-pub(super) fn claim(request: &Request, now: Timestamp, config: &Config) -> Result<Claim, S3Error> {
-    let fields = Fields::read(request)?;
+pub(super) fn parse_claim(
+    request: &Request,
+    now: Timestamp,
+    config: &Config,
+) -> Result<SignatureClaim, S3Error> {
+    let fields = PresignedFields::read(request)?;
     let date = date::parse_amz(fields.date.as_bytes()).ok_or_else(|| {
-        wrong("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
+        parameter_error("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
     })?;
-    let malformed =
-        |what: String| wrong(&format!("Error parsing the X-Amz-Credential parameter; {what}."));
-    let credential = credential(fields.credential, config, &malformed)?;
+    let malformed = |what: String| {
+        parameter_error(&format!("Error parsing the X-Amz-Credential parameter; {what}."))
+    };
+    let credential = parse_credential(fields.credential, config, &malformed)?;
     if credential.scope.day != fields.date[..8] {
         return Err(malformed(format!(
             "Invalid credential date \"{}\". This date is not the same as X-Amz-Date: \"{}\"",
@@ -33,22 +39,23 @@ pub(super) fn claim(request: &Request, now: Timestamp, config: &Config) -> Resul
             &fields.date[..8]
         )));
     }
-    check_window(date, expires(fields.expires)?, fields.expires, now)?;
-    let malformed =
-        |what: String| wrong(&format!("Error parsing the X-Amz-SignedHeaders parameter; {what}."));
-    let signed = signed_names(fields.signed_headers, request, &malformed)?;
-    let (mode, payload) = payload(request, &signed)?;
+    check_validity_period(date, parse_expires(fields.expires)?, fields.expires, now)?;
+    let malformed = |what: String| {
+        parameter_error(&format!("Error parsing the X-Amz-SignedHeaders parameter; {what}."))
+    };
+    let signed = parse_signed_headers(fields.signed_headers, request, &malformed)?;
+    let (mode, payload) = read_payload_mode(request, &signed)?;
     let canonical = canonical_request(request, &signed, &payload);
-    let proof = Proof::V4 {
+    let proof = SignatureProof::V4 {
         date: fields.date.to_owned(),
         scope: credential.scope,
-        signed: Signed::Request(canonical),
+        signed: SignedContent::Request(canonical),
         signature: fields.signature.to_owned(),
     };
-    Ok(Claim { key_id: credential.key_id, mode, proof })
+    Ok(SignatureClaim { key_id: credential.key_id, mode, proof })
 }
 
-struct Fields<'a> {
+struct PresignedFields<'a> {
     credential: &'a str,
     date: &'a str,
     expires: &'a str,
@@ -56,11 +63,11 @@ struct Fields<'a> {
     signature: &'a str,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> PresignedFields<'a> {
     fn read(request: &'a Request) -> Result<Self, S3Error> {
         let get = |name: &str| {
             request.query.get_any_case(name).ok_or_else(|| {
-                wrong(
+                parameter_error(
                     "Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, \
                      X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters.",
                 )
@@ -68,8 +75,8 @@ impl<'a> Fields<'a> {
         };
         match get("X-Amz-Algorithm")? {
             ALGORITHM => {}
-            "AWS4-ECDSA-P256-SHA256" => return Err(version_4a()),
-            _ => return Err(wrong("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\"")),
+            "AWS4-ECDSA-P256-SHA256" => return Err(sigv4a_error()),
+            _ => return Err(parameter_error("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\"")),
         }
         Ok(Self {
             credential: get("X-Amz-Credential")?,
@@ -81,17 +88,18 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn wrong(message: &str) -> S3Error {
+fn parameter_error(message: &str) -> S3Error {
     S3Error::new(Code::AuthorizationQueryParametersError, message)
 }
 
-fn expires(text: &str) -> Result<Duration, S3Error> {
-    let seconds: i64 = text.parse().map_err(|_| wrong("X-Amz-Expires should be a number"))?;
+fn parse_expires(text: &str) -> Result<Duration, S3Error> {
+    let seconds: i64 =
+        text.parse().map_err(|_| parameter_error("X-Amz-Expires should be a number"))?;
     let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
-    let seconds = seconds.ok_or_else(|| wrong("X-Amz-Expires must be positive"))?;
+    let seconds = seconds.ok_or_else(|| parameter_error("X-Amz-Expires must be positive"))?;
     let expires = Duration::from_secs(seconds);
     if expires > EXPIRES_MAX {
-        return Err(wrong(
+        return Err(parameter_error(
             "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less than 604800 \
              seconds",
         ));
@@ -99,7 +107,7 @@ fn expires(text: &str) -> Result<Duration, S3Error> {
     Ok(expires)
 }
 
-fn check_window(
+fn check_validity_period(
     date: Timestamp,
     expires: Duration,
     sent: &str,
@@ -107,30 +115,30 @@ fn check_window(
 ) -> Result<(), S3Error> {
     if date > now.after(SKEW_MAX) {
         return Err(S3Error::new(Code::AccessDenied, "Request is not valid yet")
-            .detail("RequestTime", date::iso8601(date))
-            .detail("ServerTime", date::iso8601(now)));
+            .detail("RequestTime", date::to_iso8601(date))
+            .detail("ServerTime", date::to_iso8601(now)));
     }
     let end = date.after(expires);
     if end < now {
         return Err(S3Error::new(Code::AccessDenied, "Request has expired")
             .detail("X-Amz-Expires", sent)
-            .detail("Expires", date::iso8601(end))
-            .detail("ServerTime", date::iso8601(now)));
+            .detail("Expires", date::to_iso8601(end))
+            .detail("ServerTime", date::to_iso8601(now)));
     }
     Ok(())
 }
 
 /// Returns the payload mode and its value in the canonical request. An unsigned header cannot contribute to the
 /// canonical request, but still tells how the body is framed.
-fn payload(request: &Request, signed: &[&str]) -> Result<(PayloadMode, String), S3Error> {
+fn read_payload_mode(request: &Request, signed: &[&str]) -> Result<(PayloadMode, String), S3Error> {
     const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
     if let Some(value) = request.query.get_any_case("X-Amz-Content-Sha256") {
-        return Ok((payload_mode(value.as_bytes())?, value.to_owned()));
+        return Ok((parse_payload_mode(value.as_bytes())?, value.to_owned()));
     }
     let Some(value) = request.header("x-amz-content-sha256") else {
         return Ok((PayloadMode::Unsigned, UNSIGNED.to_owned()));
     };
-    let mode = payload_mode(value)?;
+    let mode = parse_payload_mode(value)?;
     let is_signed = signed.contains(&"x-amz-content-sha256");
     let payload = if is_signed { String::from_utf8_lossy(value) } else { UNSIGNED.into() };
     Ok((mode, payload.into_owned()))

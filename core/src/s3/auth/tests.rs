@@ -4,15 +4,15 @@ use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use ring::hmac;
 
-use super::{canonical::Parts, *};
+use super::{canonical::CanonicalRequest, *};
 use crate::{
     checksum::Algorithm,
     http::RequestHead,
     s3::{
         body::{BodyDecoder, BodyError},
         error::Code,
-        request::{Query, take_apart},
-        sign::{Payload, Signer},
+        request::{QueryParams, parse_unchecked},
+        sign::{PayloadSigning, RequestSigner},
     },
 };
 
@@ -25,7 +25,7 @@ macro_rules! vector {
     };
 }
 
-const SUITE: &[(&str, &str)] = &[
+const SIGV4_SUITE: &[(&str, &str)] = &[
     vector!("suite/get-header-key-duplicate.txt"),
     vector!("suite/get-header-value-order.txt"),
     vector!("suite/get-header-value-trim.txt"),
@@ -39,7 +39,7 @@ const SUITE: &[(&str, &str)] = &[
     vector!("suite/post-x-www-form-urlencoded.txt"),
 ];
 
-const S3: &[(&str, &str)] = &[
+const S3_EXAMPLES: &[(&str, &str)] = &[
     vector!("s3/get-bucket-lifecycle.txt"),
     vector!("s3/get-object-range.txt"),
     vector!("s3/list-objects.txt"),
@@ -50,7 +50,7 @@ const S3: &[(&str, &str)] = &[
 ];
 
 /// Parses a request in the format of the test vectors, whose targets may contain blanks.
-fn read(text: &str) -> RequestHead {
+fn parse_vector(text: &str) -> RequestHead {
     let (head, body) = text.split_once("\n\n").unwrap();
     let mut lines = head.lines();
     let line = lines.next().unwrap().strip_suffix(" HTTP/1.1").unwrap();
@@ -69,46 +69,50 @@ fn read(text: &str) -> RequestHead {
     }
 }
 
-fn config() -> Config {
+fn test_config() -> Config {
     Config { root_domain: Some("s3.amazonaws.com".to_owned()), ..Config::default() }
 }
 
 /// About noon of the day on which the examples of the S3 documentation were signed.
-const THAT_DAY: Timestamp = Timestamp(1_369_353_600_000);
+const EXAMPLE_DATE: Timestamp = Timestamp(1_369_353_600_000);
 
-fn request(head: RequestHead) -> Request {
-    take_apart(head, &config()).unwrap()
+fn parse_head(head: RequestHead) -> Request {
+    parse_unchecked(head, &test_config()).unwrap()
 }
 
-fn check(head: RequestHead, secret: &str, now: Timestamp) -> Result<Verified, S3Error> {
-    let request = request(head);
-    claim(&request, now, &config())?.verify(secret, &request)
+fn verify_head(
+    head: RequestHead,
+    secret: &str,
+    now: Timestamp,
+) -> Result<VerifiedRequest, S3Error> {
+    let request = parse_head(head);
+    parse_claim(&request, now, &test_config())?.verify(secret, &request)
 }
 
-fn code(result: Result<Verified, S3Error>) -> Code {
+fn error_code(result: Result<VerifiedRequest, S3Error>) -> Code {
     result.expect_err("it must be refused").code
 }
 
 #[test]
-fn the_published_suite_gives_the_published_signatures() {
-    for (name, text) in SUITE {
-        let head = read(text);
+fn signatures_match_the_aws_sigv4_test_suite() {
+    for (name, text) in SIGV4_SUITE {
+        let head = parse_vector(text);
         let authorization = String::from_utf8(head.get("authorization").unwrap().to_vec()).unwrap();
         let after =
             |start: &str| authorization.split_once(start).unwrap().1.split(',').next().unwrap();
         let signed: Vec<&str> = after("SignedHeaders=").split(';').collect();
         let payload = crate::s3::digest::sha256_hex(text.split_once("\n\n").unwrap().1.as_bytes());
         let (path, query) = head.path_and_query();
-        let canonical = Parts {
+        let canonical = CanonicalRequest {
             method: &head.method,
             path,
-            query: &Query::parse(query.unwrap_or_default()).unwrap(),
-            presigned: false,
+            query: &QueryParams::parse(query.unwrap_or_default()).unwrap(),
+            is_presigned: false,
             headers: &head.headers,
-            signed: &signed,
-            payload: &payload,
+            signed_headers: &signed,
+            payload_hash: &payload,
         }
-        .canonical();
+        .format();
         let scope = CredentialScope {
             day: "20150830".to_owned(),
             region: "us-east-1".to_owned(),
@@ -123,14 +127,14 @@ fn the_published_suite_gives_the_published_signatures() {
 
 #[test]
 fn the_examples_of_the_s3_documentation_verify() {
-    for (name, text) in S3 {
-        let verified = check(read(text), S3_SECRET, THAT_DAY);
+    for (name, text) in S3_EXAMPLES {
+        let verified = verify_head(parse_vector(text), S3_SECRET, EXAMPLE_DATE);
         assert_eq!(
             verified.map_err(|error| format!("{name}: {error:?}")).unwrap().key_id(),
             "AKIAIOSFODNN7EXAMPLE"
         );
         assert_eq!(
-            code(check(read(text), SUITE_SECRET, THAT_DAY)),
+            error_code(verify_head(parse_vector(text), SUITE_SECRET, EXAMPLE_DATE)),
             Code::SignatureDoesNotMatch,
             "{name}"
         );
@@ -138,41 +142,41 @@ fn the_examples_of_the_s3_documentation_verify() {
 }
 
 #[test]
-fn whatever_the_signature_covers_cannot_be_changed() {
-    for (name, text) in S3 {
-        let mut head = read(text);
+fn tampering_with_a_signed_request_is_refused() {
+    for (name, text) in S3_EXAMPLES {
+        let mut head = parse_vector(text);
         head.method = if head.method == "GET" { "PUT" } else { "GET" }.to_owned();
         assert_eq!(
-            code(check(head, S3_SECRET, THAT_DAY)),
+            error_code(verify_head(head, S3_SECRET, EXAMPLE_DATE)),
             Code::SignatureDoesNotMatch,
             "{name}: method"
         );
-        let mut head = read(text);
+        let mut head = parse_vector(text);
         head.target.splice(1..1, *b"x");
         assert_eq!(
-            code(check(head, S3_SECRET, THAT_DAY)),
+            error_code(verify_head(head, S3_SECRET, EXAMPLE_DATE)),
             Code::SignatureDoesNotMatch,
             "{name}: path"
         );
-        let mut head = read(text);
+        let mut head = parse_vector(text);
         head.target.extend_from_slice(if head.target.contains(&b'?') { b"&a=b" } else { b"?a=b" });
         assert_eq!(
-            code(check(head, S3_SECRET, THAT_DAY)),
+            error_code(verify_head(head, S3_SECRET, EXAMPLE_DATE)),
             Code::SignatureDoesNotMatch,
             "{name}: query"
         );
-        let mut head = read(text);
+        let mut head = parse_vector(text);
         head.headers.iter_mut().find(|(name, _)| name == "host").unwrap().1 =
             Bytes::from("elsewhere");
         assert_eq!(
-            code(check(head, S3_SECRET, THAT_DAY)),
+            error_code(verify_head(head, S3_SECRET, EXAMPLE_DATE)),
             Code::SignatureDoesNotMatch,
             "{name}: host"
         );
-        let mut head = read(text);
+        let mut head = parse_vector(text);
         head.headers.push(("x-amz-meta-added".to_owned(), Bytes::from("1")));
         assert_eq!(
-            code(check(head, S3_SECRET, THAT_DAY)),
+            error_code(verify_head(head, S3_SECRET, EXAMPLE_DATE)),
             Code::AccessDenied,
             "{name}: an unsigned header"
         );
@@ -180,7 +184,7 @@ fn whatever_the_signature_covers_cannot_be_changed() {
 }
 
 /// Decodes the 66,560 letters of the documentation's example, framed with the published signatures.
-fn chunked_example(head: &str, signatures: &str, announced: u64) -> Result<(), BodyError> {
+fn decode_chunked_example(head: &str, signatures: &str, announced: u64) -> Result<(), BodyError> {
     let mut signatures = signatures.lines();
     let mut raw = Vec::new();
     for size in [65536, 1024, 0] {
@@ -197,17 +201,19 @@ fn chunked_example(head: &str, signatures: &str, announced: u64) -> Result<(), B
     }
     raw.extend_from_slice(b"\r\n");
     assert_eq!(raw.len() as u64, announced, "the example's own content-length");
-    let mut head = read(head);
+    let mut head = parse_vector(head);
     head.body_len = Some(raw.len() as u64);
-    let request = request(head);
-    let verified =
-        claim(&request, THAT_DAY, &config()).unwrap().verify(S3_SECRET, &request).unwrap();
-    let mut intake = verified.intake(&request).unwrap();
+    let request = parse_head(head);
+    let verified = parse_claim(&request, EXAMPLE_DATE, &test_config())
+        .unwrap()
+        .verify(S3_SECRET, &request)
+        .unwrap();
+    let mut decoder = verified.open_decoder(&request).unwrap();
     let mut out = BytesMut::new();
     for piece in raw.chunks(1000) {
-        intake.push(piece, &mut out)?;
+        decoder.push(piece, &mut out)?;
     }
-    assert_eq!(intake.finish(&[])?.len, 66560);
+    assert_eq!(decoder.finish(&[])?.len, 66560);
     assert_eq!(out.len(), 66560);
     Ok(())
 }
@@ -216,9 +222,9 @@ fn chunked_example(head: &str, signatures: &str, announced: u64) -> Result<(), B
 fn the_chunked_example_of_the_documentation_verifies() {
     let head = include_str!("../../../../testdata/sigv4/s3/put-object-chunked.txt");
     let signatures = include_str!("../../../../testdata/sigv4/s3/put-object-chunked.signatures");
-    chunked_example(head, signatures, 66824).unwrap();
+    decode_chunked_example(head, signatures, 66824).unwrap();
     let wrong = signatures.replacen('8', "9", 1);
-    assert_eq!(chunked_example(head, &wrong, 66824), Err(BodyError::BadSignature));
+    assert_eq!(decode_chunked_example(head, &wrong, 66824), Err(BodyError::BadSignature));
 }
 
 #[test]
@@ -226,15 +232,15 @@ fn the_trailer_example_of_the_documentation_verifies() {
     let head = include_str!("../../../../testdata/sigv4/s3/put-object-trailer.txt");
     let signatures = include_str!("../../../../testdata/sigv4/s3/put-object-trailer.signatures");
     let announced = 66946;
-    chunked_example(head, signatures, announced).unwrap();
+    decode_chunked_example(head, signatures, announced).unwrap();
     let at = signatures.trim_end().len() - 1;
     let wrong = format!("{}0\n", &signatures[..at]);
-    assert_eq!(chunked_example(head, &wrong, announced), Err(BodyError::BadSignature));
+    assert_eq!(decode_chunked_example(head, &wrong, announced), Err(BodyError::BadSignature));
 }
 
 const NOW: Timestamp = Timestamp(1_790_000_000_000);
 
-fn bare(method: &str, target: &str) -> RequestHead {
+fn unsigned_head(method: &str, target: &str) -> RequestHead {
     RequestHead {
         method: method.to_owned(),
         target: target.as_bytes().to_vec(),
@@ -245,23 +251,23 @@ fn bare(method: &str, target: &str) -> RequestHead {
     }
 }
 
-fn signer() -> Signer {
-    Signer::new("GK/with/slashes", "secret", "garage")
+fn test_signer() -> RequestSigner {
+    RequestSigner::new("GK/with/slashes", "secret", "garage")
 }
 
-fn signed(method: &str, target: &str) -> RequestHead {
-    let mut head = bare(method, target);
-    signer().sign(&mut head, Payload::Unsigned, NOW).unwrap();
+fn signed_head(method: &str, target: &str) -> RequestHead {
+    let mut head = unsigned_head(method, target);
+    test_signer().sign(&mut head, PayloadSigning::Unsigned, NOW).unwrap();
     head
 }
 
-fn set(head: &mut RequestHead, name: &str, value: &str) {
+fn set_header(head: &mut RequestHead, name: &str, value: &str) {
     head.headers.retain(|(each, _)| each != name);
     head.headers.push((name.to_owned(), Bytes::from(value.to_owned())));
 }
 
 #[test]
-fn what_the_signer_signs_verifies() {
+fn requests_from_our_signer_verify() {
     for target in [
         "/",
         "/b",
@@ -271,43 +277,54 @@ fn what_the_signer_signs_verifies() {
         "/b/a%20b+c%2Bd",
         "/b/%E1%88%B4?list-type=2&prefix=a+b%2F&delimiter",
     ] {
-        let verified = check(signed("GET", target), "secret", NOW).unwrap();
+        let verified = verify_head(signed_head("GET", target), "secret", NOW).unwrap();
         assert_eq!(verified.key_id(), "GK/with/slashes");
         assert_eq!(verified.mode(), PayloadMode::Unsigned);
-        assert_eq!(code(check(signed("GET", target), "wrong", NOW)), Code::SignatureDoesNotMatch);
+        assert_eq!(
+            error_code(verify_head(signed_head("GET", target), "wrong", NOW)),
+            Code::SignatureDoesNotMatch
+        );
     }
     for payload in [
-        Payload::Signed(b"abc"),
-        Payload::Chunked(None),
-        Payload::Chunked(Some(Algorithm::Crc32)),
-        Payload::UnsignedChunked(Algorithm::Crc64Nvme),
+        PayloadSigning::Signed(b"abc"),
+        PayloadSigning::Chunked(None),
+        PayloadSigning::Chunked(Some(Algorithm::Crc32)),
+        PayloadSigning::UnsignedChunked(Algorithm::Crc64Nvme),
     ] {
-        let mut head = bare("PUT", "/b/k");
-        signer().sign(&mut head, payload, NOW).unwrap();
-        check(head, "secret", NOW).unwrap();
+        let mut head = unsigned_head("PUT", "/b/k");
+        test_signer().sign(&mut head, payload, NOW).unwrap();
+        verify_head(head, "secret", NOW).unwrap();
     }
 }
 
 #[test]
-fn what_the_signer_presigns_verifies_until_it_expires() {
+fn presigned_urls_verify_until_they_expire() {
     let hour = Duration::from_secs(3600);
-    let target = signer()
+    let target = test_signer()
         .presign("GET", "127.0.0.1:3900", "/b/a%20b?response-content-type=text%2Fplain", hour, NOW)
         .unwrap();
-    check(bare("GET", &target), "secret", NOW).unwrap();
-    check(bare("GET", &target), "secret", NOW.after(hour)).unwrap();
-    let late = check(bare("GET", &target), "secret", NOW.after(hour).after(Duration::from_secs(1)));
+    verify_head(unsigned_head("GET", &target), "secret", NOW).unwrap();
+    verify_head(unsigned_head("GET", &target), "secret", NOW.after(hour)).unwrap();
+    let late = verify_head(
+        unsigned_head("GET", &target),
+        "secret",
+        NOW.after(hour).after(Duration::from_secs(1)),
+    );
     let error = late.unwrap_err();
     assert_eq!((error.code, error.message.as_str()), (Code::AccessDenied, "Request has expired"));
-    assert_eq!(code(check(bare("PUT", &target), "secret", NOW)), Code::SignatureDoesNotMatch);
     assert_eq!(
-        code(check(bare("GET", &target), "secret", NOW.before(SKEW_MAX * 2))),
+        error_code(verify_head(unsigned_head("PUT", &target), "secret", NOW)),
+        Code::SignatureDoesNotMatch
+    );
+    assert_eq!(
+        error_code(verify_head(unsigned_head("GET", &target), "secret", NOW.before(SKEW_MAX * 2))),
         Code::AccessDenied
     );
-    let week =
-        signer().presign("GET", "h", "/b/k", EXPIRES_MAX + Duration::from_secs(1), NOW).unwrap();
+    let week = test_signer()
+        .presign("GET", "h", "/b/k", EXPIRES_MAX + Duration::from_secs(1), NOW)
+        .unwrap();
     assert_eq!(
-        code(check(bare("GET", &week), "secret", NOW)),
+        error_code(verify_head(unsigned_head("GET", &week), "secret", NOW)),
         Code::AuthorizationQueryParametersError
     );
     for part in [
@@ -319,7 +336,7 @@ fn what_the_signer_presigns_verifies_until_it_expires() {
     ] {
         let without = target.replacen(part, "y", 1);
         assert_eq!(
-            code(check(bare("GET", &without), "secret", NOW)),
+            error_code(verify_head(unsigned_head("GET", &without), "secret", NOW)),
             Code::AuthorizationQueryParametersError,
             "{part}"
         );
@@ -327,39 +344,42 @@ fn what_the_signer_presigns_verifies_until_it_expires() {
 }
 
 #[test]
-fn clocks_may_differ_by_a_quarter_of_an_hour() {
-    check(signed("GET", "/"), "secret", NOW.after(SKEW_MAX)).unwrap();
-    check(signed("GET", "/"), "secret", NOW.before(SKEW_MAX)).unwrap();
+fn clock_skew_is_limited_to_15_minutes() {
+    verify_head(signed_head("GET", "/"), "secret", NOW.after(SKEW_MAX)).unwrap();
+    verify_head(signed_head("GET", "/"), "secret", NOW.before(SKEW_MAX)).unwrap();
     let over = SKEW_MAX + Duration::from_secs(1);
     assert_eq!(
-        code(check(signed("GET", "/"), "secret", NOW.after(over))),
+        error_code(verify_head(signed_head("GET", "/"), "secret", NOW.after(over))),
         Code::RequestTimeTooSkewed
     );
     assert_eq!(
-        code(check(signed("GET", "/"), "secret", NOW.before(over))),
+        error_code(verify_head(signed_head("GET", "/"), "secret", NOW.before(over))),
         Code::RequestTimeTooSkewed
     );
 }
 
 #[test]
-fn a_strict_store_names_its_region() {
-    let request = request(signed("GET", "/"));
-    let strict = Config { region_strict: true, ..config() };
-    let error = claim(&request, NOW, &strict).unwrap_err();
+fn strict_region_error_names_the_expected_region() {
+    let request = parse_head(signed_head("GET", "/"));
+    let strict = Config { region_strict: true, ..test_config() };
+    let error = parse_claim(&request, NOW, &strict).unwrap_err();
     assert_eq!(error.code, Code::AuthorizationHeaderMalformed);
     assert!(error.details.contains(&("Region", "mews".to_owned())));
     let there = Config { region: "garage".to_owned(), ..strict };
-    claim(&request, NOW, &there).unwrap();
+    parse_claim(&request, NOW, &there).unwrap();
 }
 
 #[test]
-fn requests_that_are_not_signed_rightly_are_told_why() {
+fn malformed_authentication_gets_specific_error_codes() {
     let authorization = |value: &str| {
-        let mut head = signed("GET", "/b");
-        set(&mut head, "authorization", value);
-        code(check(head, "secret", NOW))
+        let mut head = signed_head("GET", "/b");
+        set_header(&mut head, "authorization", value);
+        error_code(verify_head(head, "secret", NOW))
     };
-    assert_eq!(code(check(bare("GET", "/b"), "secret", NOW)), Code::AccessDenied);
+    assert_eq!(
+        error_code(verify_head(unsigned_head("GET", "/b"), "secret", NOW)),
+        Code::AccessDenied
+    );
     assert_eq!(authorization("AWS key:signature"), Code::InvalidRequest);
     assert_eq!(authorization("AWS4-ECDSA-P256-SHA256 Credential=a"), Code::NotImplemented);
     assert_eq!(authorization("Bearer x"), Code::InvalidArgument);
@@ -380,93 +400,100 @@ fn requests_that_are_not_signed_rightly_are_told_why() {
     let unsigned_host = "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws4_request, SignedHeaders=x-amz-date, Signature=0";
     assert_eq!(authorization(unsigned_host), Code::AccessDenied);
 
-    let mut head = signed("GET", "/b");
+    let mut head = signed_head("GET", "/b");
     head.headers.retain(|(name, _)| name != "x-amz-content-sha256");
-    assert_eq!(code(check(head, "secret", NOW)), Code::MissingSecurityHeader);
-    let mut head = signed("GET", "/b");
-    set(&mut head, "x-amz-content-sha256", "STREAMING-UNSIGNED-PAYLOAD");
-    assert_eq!(code(check(head, "secret", NOW)), Code::InvalidArgument);
-    let mut head = signed("GET", "/b");
-    set(&mut head, "x-amz-date", "yesterday");
-    assert_eq!(code(check(head, "secret", NOW)), Code::AccessDenied);
-    let mut head = bare("GET", "/b");
-    set(&mut head, "x-amz-security-token", "token");
-    signer().sign(&mut head, Payload::Unsigned, NOW).unwrap();
-    assert_eq!(code(check(head, "secret", NOW)), Code::InvalidToken);
-    let both = signer().presign("GET", "127.0.0.1:3900", "/b", SKEW_MAX, NOW).unwrap();
-    assert_eq!(code(check(signed("GET", &both), "secret", NOW)), Code::InvalidArgument);
+    assert_eq!(error_code(verify_head(head, "secret", NOW)), Code::MissingSecurityHeader);
+    let mut head = signed_head("GET", "/b");
+    set_header(&mut head, "x-amz-content-sha256", "STREAMING-UNSIGNED-PAYLOAD");
+    assert_eq!(error_code(verify_head(head, "secret", NOW)), Code::InvalidArgument);
+    let mut head = signed_head("GET", "/b");
+    set_header(&mut head, "x-amz-date", "yesterday");
+    assert_eq!(error_code(verify_head(head, "secret", NOW)), Code::AccessDenied);
+    let mut head = unsigned_head("GET", "/b");
+    set_header(&mut head, "x-amz-security-token", "token");
+    test_signer().sign(&mut head, PayloadSigning::Unsigned, NOW).unwrap();
+    assert_eq!(error_code(verify_head(head, "secret", NOW)), Code::InvalidToken);
+    let both = test_signer().presign("GET", "127.0.0.1:3900", "/b", SKEW_MAX, NOW).unwrap();
+    assert_eq!(
+        error_code(verify_head(signed_head("GET", &both), "secret", NOW)),
+        Code::InvalidArgument
+    );
 }
 
 #[test]
-fn a_date_header_stands_in_for_x_amz_date() {
-    let mut head = bare("GET", "/b/k");
-    set(&mut head, "x-amz-content-sha256", "UNSIGNED-PAYLOAD");
-    set(&mut head, "date", &date::http(NOW));
-    let stamp = date::amz(NOW);
+fn date_header_is_used_without_x_amz_date() {
+    let mut head = unsigned_head("GET", "/b/k");
+    set_header(&mut head, "x-amz-content-sha256", "UNSIGNED-PAYLOAD");
+    set_header(&mut head, "date", &date::to_http(NOW));
+    let stamp = date::to_amz(NOW);
     let scope = CredentialScope {
         day: stamp[..8].to_owned(),
         region: "r".to_owned(),
         service: "s3".to_owned(),
     };
-    let parts = Parts {
+    let parts = CanonicalRequest {
         method: "GET",
         path: b"/b/k",
-        query: &Query::default(),
-        presigned: false,
+        query: &QueryParams::default(),
+        is_presigned: false,
         headers: &head.headers,
-        signed: &["date", "host"],
-        payload: "UNSIGNED-PAYLOAD",
+        signed_headers: &["date", "host"],
+        payload_hash: "UNSIGNED-PAYLOAD",
     };
-    let text = canonical::string_to_sign(&stamp, &scope, &parts.canonical());
+    let text = canonical::string_to_sign(&stamp, &scope, &parts.format());
     let signature =
         hex::encode(hmac::sign(&canonical::signing_key("secret", &scope), text.as_bytes()));
     let authorization = format!(
         "AWS4-HMAC-SHA256 Credential=k/{scope},SignedHeaders=date;host,Signature={signature}"
     );
-    set(&mut head, "authorization", &authorization);
-    check(head, "secret", NOW).unwrap();
+    set_header(&mut head, "authorization", &authorization);
+    verify_head(head, "secret", NOW).unwrap();
 }
 
 #[test]
-fn a_mismatch_shows_what_was_signed_and_no_secret() {
-    let error = check(signed("GET", "/b/k"), "another secret", NOW).unwrap_err();
+fn signature_mismatch_shows_the_signed_string_but_no_secret() {
+    let error = verify_head(signed_head("GET", "/b/k"), "another secret", NOW).unwrap_err();
     let names: Vec<&str> = error.details.iter().map(|(name, _)| *name).collect();
     assert_eq!(names, ["AWSAccessKeyId", "StringToSign", "SignatureProvided", "CanonicalRequest"]);
     assert!(!format!("{error:?}").contains("another secret"));
-    assert!(!format!("{:?}", signer()).contains("secret\""));
+    assert!(!format!("{:?}", test_signer()).contains("secret\""));
 }
 
 #[test]
-fn a_presigned_url_may_carry_header_fields() {
+fn presigned_x_amz_parameters_count_as_headers() {
     let target =
         "/b/k?x-amz-meta-a=1&x-amz-checksum-crc32=AAAAAA%3D%3D&x-amz-sdk-checksum-algorithm=CRC32";
-    let target = signer().presign("PUT", "127.0.0.1:3900", target, SKEW_MAX, NOW).unwrap();
-    let request = request(bare("PUT", &target));
+    let target = test_signer().presign("PUT", "127.0.0.1:3900", target, SKEW_MAX, NOW).unwrap();
+    let request = parse_head(unsigned_head("PUT", &target));
     assert_eq!(request.header("x-amz-meta-a"), Some(&b"1"[..]));
     assert_eq!(request.header("x-amz-checksum-crc32"), None);
-    let verified = claim(&request, NOW, &config()).unwrap().verify("secret", &request).unwrap();
-    assert_eq!(verified.intake(&request).unwrap().algorithm(), None);
-    let plain =
-        super::super::request::take_apart(bare("PUT", "/b/k?x-amz-meta-a=1"), &config()).unwrap();
+    let verified =
+        parse_claim(&request, NOW, &test_config()).unwrap().verify("secret", &request).unwrap();
+    assert_eq!(verified.open_decoder(&request).unwrap().algorithm(), None);
+    let plain = super::super::request::parse_unchecked(
+        unsigned_head("PUT", "/b/k?x-amz-meta-a=1"),
+        &test_config(),
+    )
+    .unwrap();
     assert_eq!(plain.header("x-amz-meta-a"), None);
 }
 
 proptest! {
     #[test]
-    fn any_authorization_is_read_or_refused(
+    fn random_authorization_headers_are_refused(
         text in "(AWS4-HMAC-SHA256 )?(Credential=[a-z/0-9]{0,9}(/20260921/r/s3/aws4_request)?|SignedHeaders=[a-zA-Z;:]{0,9}|Signature=\\PC{0,9}|[, =]|\\PC){0,6}",
         date in "(20260921T[0-9]{6}Z|\\PC{0,16})",
         hash in "(UNSIGNED-PAYLOAD|STREAMING-AWS4-HMAC-SHA256-PAYLOAD|[0-9a-f]{64}|\\PC{0,9})",
     ) {
-        let mut head = bare("GET", "/b/k");
-        set(&mut head, "authorization", &text);
-        set(&mut head, "x-amz-date", &date);
-        set(&mut head, "x-amz-content-sha256", &hash);
-        prop_assert!(check(head, "secret", NOW).is_err());
+        let mut head = unsigned_head("GET", "/b/k");
+        set_header(&mut head, "authorization", &text);
+        set_header(&mut head, "x-amz-date", &date);
+        set_header(&mut head, "x-amz-content-sha256", &hash);
+        prop_assert!(verify_head(head, "secret", NOW).is_err());
     }
 
     #[test]
-    fn any_presigned_parameters_are_read_or_refused(
+    fn random_presigned_parameters_are_refused(
         credential in "([a-z]{0,3}%2F20260921%2Fr%2Fs3%2Faws4_request|[a-z%0-9]{0,12})",
         date in "(20260921T[0-9]{6}Z|[0-9TZ]{0,16})",
         expires in "-?[0-9]{0,21}",
@@ -477,8 +504,8 @@ proptest! {
             "/b/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}&X-Amz-Date={date}&X-Amz-Expires={expires}\
              &X-Amz-SignedHeaders={signed}&X-Amz-Signature={signature}"
         );
-        if let Ok(request) = take_apart(bare("GET", &target), &config())
-            && let Ok(claim) = claim(&request, NOW, &config())
+        if let Ok(request) = parse_unchecked(unsigned_head("GET", &target), &test_config())
+            && let Ok(claim) = parse_claim(&request, NOW, &test_config())
         {
             prop_assert!(claim.verify("secret", &request).is_err());
         }

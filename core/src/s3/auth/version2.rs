@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 
 use crate::{
     s3::{
-        auth::{Claim, PayloadMode, Proof, payload_mode},
+        auth::{PayloadMode, SignatureClaim, SignatureProof, parse_payload_mode},
         date,
         error::{Code, S3Error},
-        request::{Request, selects},
+        request::{Request, is_subresource},
     },
     time::Timestamp,
 };
 
 /// The query parameters that are part of the signed resource, beside those that select an operation.
-const SIGNED: &[&str] = &[
+const SIGNED_PARAMETERS: &[&str] = &[
     "partNumber",
     "response-cache-control",
     "response-content-disposition",
@@ -28,25 +28,25 @@ const SIGNED: &[&str] = &[
     "versionId",
 ];
 
-pub(super) fn claim(request: &Request, now: Timestamp) -> Result<Claim, S3Error> {
+pub(super) fn parse_claim(request: &Request, now: Timestamp) -> Result<SignatureClaim, S3Error> {
     let get = |name: &str| request.query.get(name).filter(|value| !value.is_empty());
     let (Some(key_id), Some(expires), Some(signature)) =
         (get("AWSAccessKeyId"), get("Expires"), get("Signature"))
     else {
-        return Err(denied(
+        return Err(denied_error(
             "Query-string authentication requires the Signature, Expires and AWSAccessKeyId parameters",
         ));
     };
     let until = expires.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1000));
     let until = until.map(Timestamp).ok_or_else(|| {
-        denied("Invalid date (should be seconds since epoch)").detail("Expires", expires)
+        denied_error("Invalid date (should be seconds since epoch)").detail("Expires", expires)
     })?;
     if until < now {
-        return Err(denied("Request has expired")
-            .detail("Expires", date::iso8601(until))
-            .detail("ServerTime", date::iso8601(now)));
+        return Err(denied_error("Request has expired")
+            .detail("Expires", date::to_iso8601(until))
+            .detail("ServerTime", date::to_iso8601(now)));
     }
-    let mode = request.header("x-amz-content-sha256").map(payload_mode).transpose()?;
+    let mode = request.header("x-amz-content-sha256").map(parse_payload_mode).transpose()?;
     let mode = match mode {
         // The signature has no date and no scope, which signed chunks need.
         Some(PayloadMode::Chunked { signed: true, .. }) => {
@@ -57,11 +57,15 @@ pub(super) fn claim(request: &Request, now: Timestamp) -> Result<Claim, S3Error>
     };
     check_separators(request)?;
     let (text, signature) = (string_to_sign(request, expires), signature.to_owned());
-    Ok(Claim { key_id: key_id.to_owned(), mode, proof: Proof::V2 { text, signature } })
+    Ok(SignatureClaim {
+        key_id: key_id.to_owned(),
+        mode,
+        proof: SignatureProof::V2 { text, signature },
+    })
 }
 
 fn is_signed_parameter(name: &str) -> bool {
-    SIGNED.contains(&name) || selects(name)
+    SIGNED_PARAMETERS.contains(&name) || is_subresource(name)
 }
 
 /// The string to sign does not escape its separators. So the holder of a URL could hide a signed field in the name or
@@ -78,14 +82,14 @@ fn check_separators(request: &Request) -> Result<(), S3Error> {
     };
     match request.query.iter().find(hides_field) {
         None => Ok(()),
-        Some((name, _)) => Err(denied(&format!(
+        Some((name, _)) => Err(denied_error(&format!(
             "The parameter {} contains a separator of Signature Version 2. Remove it, or use Signature Version 4.",
             name.escape_debug()
         ))),
     }
 }
 
-fn denied(message: &str) -> S3Error {
+fn denied_error(message: &str) -> S3Error {
     S3Error::new(Code::AccessDenied, message)
 }
 
@@ -116,7 +120,7 @@ fn string_to_sign(request: &Request, expires: &str) -> String {
     for (name, values) in fields {
         text.push_str(&format!("{name}:{}\n", values.join(",")));
     }
-    if request.is_virtual {
+    if request.is_virtual_hosted {
         text.push_str(&format!("/{}", request.bucket.as_deref().unwrap_or_default()));
     }
     text.push_str(&request.resource());

@@ -17,8 +17,8 @@ use ring::digest::{self, Context, SHA256};
 use crate::{
     checksum::Algorithm,
     s3::{
-        auth::Chain,
-        body::{BodyError, Sink},
+        auth::SignatureChain,
+        body::{BodyError, HashingSink},
     },
 };
 
@@ -30,16 +30,16 @@ const LINE_MAX: usize = 1024;
 const TRAILER_LINES_MAX: u32 = 16;
 
 #[derive(Debug)]
-pub(super) struct Chunked {
-    state: State,
+pub(super) struct ChunkedDecoder {
+    state: ChunkState,
     /// The current line. Kept to avoid an allocation per chunk.
     line: Vec<u8>,
-    signed: Option<Signed>,
+    verifier: Option<ChunkVerifier>,
     trailer: Trailer,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum ChunkState {
     /// In the head of a chunk.
     Head,
     /// In the data of a chunk, with this many bytes left.
@@ -49,11 +49,11 @@ enum State {
     /// In the trailer, after this many lines.
     Trailer(u32),
     /// After the last chunk of a body without trailer, with this many bytes of the final line end read.
-    Closing(usize),
+    FinalCrlf(usize),
 }
 
-struct Signed {
-    chain: Chain,
+struct ChunkVerifier {
+    chain: SignatureChain,
     /// The digest of the current chunk.
     sha256: Context,
     signature: [u8; 32],
@@ -62,59 +62,63 @@ struct Signed {
 #[derive(Debug)]
 struct Trailer {
     /// Whether the body has a trailer.
-    follows: bool,
+    is_expected: bool,
     /// The checksum named in `x-amz-trailer`.
     announced: Option<Algorithm>,
     /// The text of the checksum, once received.
     value: Option<Vec<u8>>,
     /// Whether the signature of the trailer was valid.
-    verified: bool,
+    is_verified: bool,
 }
 
-impl Chunked {
+impl ChunkedDecoder {
     /// `chain` is set if chunks are signed.
-    pub(super) fn new(chain: Option<Chain>, trailer: bool, announced: Option<Algorithm>) -> Self {
+    pub(super) fn new(
+        chain: Option<SignatureChain>,
+        trailer: bool,
+        announced: Option<Algorithm>,
+    ) -> Self {
         Self {
-            state: State::Head,
+            state: ChunkState::Head,
             line: Vec::with_capacity(128),
-            signed: chain.map(|chain| Signed {
+            verifier: chain.map(|chain| ChunkVerifier {
                 chain,
                 sha256: Context::new(&SHA256),
                 signature: [0; 32],
             }),
-            trailer: Trailer { follows: trailer, announced, value: None, verified: false },
+            trailer: Trailer { is_expected: trailer, announced, value: None, is_verified: false },
         }
     }
 
     pub(super) fn push(
         &mut self,
         mut raw: &[u8],
-        sink: &mut Sink,
+        sink: &mut HashingSink,
         out: &mut BytesMut,
     ) -> Result<(), BodyError> {
         while !raw.is_empty() {
             match self.state {
-                State::Data(left) => {
-                    let here = usize::try_from(left).unwrap_or(usize::MAX).min(raw.len());
-                    let (data, rest) = raw.split_at(here);
+                ChunkState::Data(left) => {
+                    let len = usize::try_from(left).unwrap_or(usize::MAX).min(raw.len());
+                    let (data, rest) = raw.split_at(len);
                     raw = rest;
-                    sink.take(data, out)?;
-                    if let Some(signed) = &mut self.signed {
-                        signed.sha256.update(data);
+                    sink.write(data, out)?;
+                    if let Some(verifier) = &mut self.verifier {
+                        verifier.sha256.update(data);
                     }
-                    self.state = match left - here as u64 {
-                        0 => State::DataEnd { cr: false },
-                        left => State::Data(left),
+                    self.state = match left - len as u64 {
+                        0 => ChunkState::DataEnd { cr: false },
+                        left => ChunkState::Data(left),
                     };
                 }
-                State::DataEnd { cr } => {
+                ChunkState::DataEnd { cr } => {
                     let byte = raw[0];
                     raw = &raw[1..];
                     self.state = match (cr, byte) {
-                        (false, b'\r') => State::DataEnd { cr: true },
+                        (false, b'\r') => ChunkState::DataEnd { cr: true },
                         (true, b'\n') => {
-                            self.end_chunk()?;
-                            State::Head
+                            self.verify_chunk()?;
+                            ChunkState::Head
                         }
                         _ => {
                             return Err(BodyError::Malformed(
@@ -123,31 +127,31 @@ impl Chunked {
                         }
                     };
                 }
-                State::Closing(at) => {
+                ChunkState::FinalCrlf(at) => {
                     if b"\r\n".get(at) != Some(&raw[0]) {
                         return Err(BodyError::Malformed("bytes after the last chunk"));
                     }
                     raw = &raw[1..];
-                    self.state = State::Closing(at + 1);
+                    self.state = ChunkState::FinalCrlf(at + 1);
                 }
-                State::Head => {
+                ChunkState::Head => {
                     if self.read_line(&mut raw)? {
                         let line = std::mem::take(&mut self.line);
-                        let result = self.head(&line, sink);
-                        self.keep(line);
+                        let result = self.parse_chunk_head(&line, sink);
+                        self.reuse_line_buffer(line);
                         result?;
                     }
                 }
-                State::Trailer(lines) => {
+                ChunkState::Trailer(lines) => {
                     if self.read_line(&mut raw)? {
                         if lines == TRAILER_LINES_MAX {
                             return Err(BodyError::Malformed("the trailer has too many lines"));
                         }
                         let line = std::mem::take(&mut self.line);
-                        let result = self.trailer_line(&line);
-                        self.keep(line);
+                        let result = self.parse_trailer_line(&line);
+                        self.reuse_line_buffer(line);
                         result?;
-                        self.state = State::Trailer(lines + 1);
+                        self.state = ChunkState::Trailer(lines + 1);
                     }
                 }
             }
@@ -159,21 +163,21 @@ impl Chunked {
     pub(super) fn finish(&mut self) -> Result<(), BodyError> {
         match self.state {
             // Some clients omit the last line end. The empty last chunk is signed and marks the end anyway.
-            State::Closing(0 | 2) => Ok(()),
-            State::Trailer(_) if self.line.is_empty() => {
+            ChunkState::FinalCrlf(0 | 2) => Ok(()),
+            ChunkState::Trailer(_) if self.line.is_empty() => {
                 if self.trailer.announced.is_some() && self.trailer.value.is_none() {
                     return Err(BodyError::Trailer("the announced trailer is missing"));
                 }
-                if self.signed.is_some() && !self.trailer.verified {
+                if self.verifier.is_some() && !self.trailer.is_verified {
                     return Err(BodyError::Malformed("the trailer is not signed"));
                 }
                 Ok(())
             }
-            State::Head
-            | State::Data(_)
-            | State::DataEnd { .. }
-            | State::Trailer(_)
-            | State::Closing(_) => Err(BodyError::Incomplete),
+            ChunkState::Head
+            | ChunkState::Data(_)
+            | ChunkState::DataEnd { .. }
+            | ChunkState::Trailer(_)
+            | ChunkState::FinalCrlf(_) => Err(BodyError::Incomplete),
         }
     }
 
@@ -194,41 +198,45 @@ impl Chunked {
         Ok(end.is_some())
     }
 
-    fn keep(&mut self, mut line: Vec<u8>) {
+    fn reuse_line_buffer(&mut self, mut line: Vec<u8>) {
         line.clear();
         self.line = line;
     }
 
     /// Parses the head of a chunk: its size and, if chunks are signed, its signature.
-    fn head(&mut self, line: &[u8], sink: &Sink) -> Result<(), BodyError> {
+    fn parse_chunk_head(&mut self, line: &[u8], sink: &HashingSink) -> Result<(), BodyError> {
         let line = line
             .strip_suffix(b"\r")
             .ok_or(BodyError::Malformed("a chunk's head does not end with CR LF"))?;
         let mut fields = line.split(|byte| *byte == b';');
-        let size = size(fields.next().unwrap_or_default())?;
-        if let Some(signed) = &mut self.signed {
+        let size = parse_chunk_size(fields.next().unwrap_or_default())?;
+        if let Some(verifier) = &mut self.verifier {
             let signature = fields.find_map(|field| field.strip_prefix(b"chunk-signature="));
             let signature = signature.ok_or(BodyError::Malformed("a chunk is not signed"))?;
-            hex::decode_to_slice(signature, &mut signed.signature)
+            hex::decode_to_slice(signature, &mut verifier.signature)
                 .map_err(|_| BodyError::Malformed("a chunk's signature is not hexadecimal"))?;
         }
-        if sink.declared.is_some_and(|declared| size > declared.saturating_sub(sink.len)) {
+        if sink.declared_len.is_some_and(|declared| size > declared.saturating_sub(sink.len)) {
             return Err(BodyError::LengthMismatch);
         }
         if size > 0 {
-            self.state = State::Data(size);
+            self.state = ChunkState::Data(size);
             return Ok(());
         }
-        self.end_chunk()?;
-        self.state = if self.trailer.follows { State::Trailer(0) } else { State::Closing(0) };
+        self.verify_chunk()?;
+        self.state = if self.trailer.is_expected {
+            ChunkState::Trailer(0)
+        } else {
+            ChunkState::FinalCrlf(0)
+        };
         Ok(())
     }
 
     /// Verifies the signature of a completely received chunk.
-    fn end_chunk(&mut self) -> Result<(), BodyError> {
-        let Some(signed) = &mut self.signed else { return Ok(()) };
-        let sha256 = std::mem::replace(&mut signed.sha256, Context::new(&SHA256)).finish();
-        if signed.chain.accept_chunk(&sha256, &signed.signature) {
+    fn verify_chunk(&mut self) -> Result<(), BodyError> {
+        let Some(verifier) = &mut self.verifier else { return Ok(()) };
+        let sha256 = std::mem::replace(&mut verifier.sha256, Context::new(&SHA256)).finish();
+        if verifier.chain.verify_chunk(&sha256, &verifier.signature) {
             Ok(())
         } else {
             Err(BodyError::BadSignature)
@@ -237,12 +245,12 @@ impl Chunked {
 
     /// Parses a line of the trailer. Clients use different line ends and extra blank lines. Both are harmless, because
     /// the trailer extends to the end of the body and every other line is checked.
-    fn trailer_line(&mut self, line: &[u8]) -> Result<(), BodyError> {
+    fn parse_trailer_line(&mut self, line: &[u8]) -> Result<(), BodyError> {
         let line = line.trim_ascii();
         if line.is_empty() {
             return Ok(());
         }
-        if self.trailer.verified {
+        if self.trailer.is_verified {
             return Err(BodyError::Malformed("bytes after the trailer's signature"));
         }
         let colon = line.iter().position(|byte| *byte == b':');
@@ -250,9 +258,9 @@ impl Chunked {
         let name = line[..colon].trim_ascii().to_ascii_lowercase();
         let value = line[colon + 1..].trim_ascii();
         if name == b"x-amz-trailer-signature" {
-            return self.trailer_signature(value);
+            return self.verify_trailer(value);
         }
-        let announced = self.trailer.announced.map(|algorithm| algorithm.header().as_bytes());
+        let announced = self.trailer.announced.map(|algorithm| algorithm.header_name().as_bytes());
         if announced != Some(&name[..]) {
             return Err(BodyError::Trailer("a trailer was not announced in x-amz-trailer"));
         }
@@ -262,8 +270,8 @@ impl Chunked {
         }
     }
 
-    fn trailer_signature(&mut self, value: &[u8]) -> Result<(), BodyError> {
-        let Some(signed) = &mut self.signed else {
+    fn verify_trailer(&mut self, value: &[u8]) -> Result<(), BodyError> {
+        let Some(verifier) = &mut self.verifier else {
             return Err(BodyError::Malformed("a trailer is signed, but the body is not"));
         };
         let mut signature = [0; 32];
@@ -271,31 +279,31 @@ impl Chunked {
             .map_err(|_| BodyError::Malformed("the trailer's signature is not hexadecimal"))?;
         let mut canonical = Vec::new();
         if let (Some(algorithm), Some(value)) = (self.trailer.announced, &self.trailer.value) {
-            canonical = [algorithm.header().as_bytes(), b":", value, b"\n"].concat();
+            canonical = [algorithm.header_name().as_bytes(), b":", value, b"\n"].concat();
         }
         let sha256 = digest::digest(&SHA256, &canonical);
-        if !signed.chain.accept_trailer(&sha256, &signature) {
+        if !verifier.chain.verify_trailer(&sha256, &signature) {
             return Err(BodyError::BadSignature);
         }
-        self.trailer.verified = true;
+        self.trailer.is_verified = true;
         Ok(())
     }
 }
 
-impl std::fmt::Debug for Signed {
+impl std::fmt::Debug for ChunkVerifier {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Signed").field("chain", &self.chain).finish_non_exhaustive()
     }
 }
 
 /// Parses the size of a chunk: 1 to 16 hexadecimal digits.
-fn size(digits: &[u8]) -> Result<u64, BodyError> {
-    const WRONG: BodyError = BodyError::Malformed("a chunk's size is not a hexadecimal number");
+fn parse_chunk_size(digits: &[u8]) -> Result<u64, BodyError> {
+    const NOT_HEX: BodyError = BodyError::Malformed("a chunk's size is not a hexadecimal number");
     if digits.is_empty() || digits.len() > 16 {
-        return Err(WRONG);
+        return Err(NOT_HEX);
     }
     digits.iter().try_fold(0u64, |size, byte| {
-        let digit = char::from(*byte).to_digit(16).ok_or(WRONG)?;
+        let digit = char::from(*byte).to_digit(16).ok_or(NOT_HEX)?;
         Ok(size << 4 | u64::from(digit))
     })
 }

@@ -2,7 +2,7 @@
 //! bytes through it and stores the output.
 //!
 //! Bytes are passed on before the signature or checksum that covers them arrives, so that none must be held back. This
-//! is safe because no part of a body takes effect before [`BodyDecoder::finish`] returns its [`Summary`].
+//! is safe because no part of a body takes effect before [`BodyDecoder::finish`] returns its [`BodySummary`].
 
 mod chunked;
 mod file;
@@ -10,7 +10,7 @@ mod open;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use open::open;
+pub(crate) use open::open_decoder;
 
 use bytes::{Bytes, BytesMut};
 use fast_md5::Md5;
@@ -21,43 +21,43 @@ use crate::{
     s3::{
         digest::Hasher,
         error::{Code, S3Error},
-        object::put::SIZE_MAX,
-        sse::{Cipher, Seal},
+        object::put::PUT_SIZE_MAX,
+        sse::{Cipher, Encryptor},
     },
 };
 
-use chunked::Chunked;
-use file::FileDecoder;
+use chunked::ChunkedDecoder;
+use file::FormFileDecoder;
 
-pub use crate::http::decode::{BodyDecoder, BodyError, Summary};
+pub use crate::http::decode::{BodyDecoder, BodyError, BodySummary};
 
 /// Decodes and checks the body of one request.
 #[derive(Debug)]
 pub struct S3BodyDecoder {
-    framing: Framing,
-    sink: Sink,
-    expected: Expected,
+    framing: BodyFraming,
+    sink: HashingSink,
+    expected: ExpectedDigests,
     /// Set once the body was refused or has ended. Further calls return this error.
-    closed: Option<BodyError>,
+    final_error: Option<BodyError>,
     is_authenticated: bool,
     /// Encrypts the decoded bytes.
-    seal: Option<(Seal, Cipher)>,
+    seal: Option<(Encryptor, Cipher)>,
     /// Whether it passes on only the beginning of the body.
-    is_beginning: bool,
+    is_prefix_only: bool,
     /// Bytes that another decoder has passed on.
     unread: Bytes,
 }
 
 #[derive(Debug)]
-enum Framing {
+enum BodyFraming {
     Plain,
-    Chunked(Box<Chunked>),
-    Form(FileDecoder),
+    Chunked(Box<ChunkedDecoder>),
+    Form(FormFileDecoder),
 }
 
 /// The expected digests of the body.
 #[derive(Debug, Default)]
-struct Expected {
+struct ExpectedDigests {
     md5: Option<[u8; 16]>,
     sha256: Option<[u8; 32]>,
     checksum: ExpectedChecksum,
@@ -75,42 +75,42 @@ enum ExpectedChecksum {
 }
 
 /// Counts and hashes decoded bytes.
-struct Sink {
+struct HashingSink {
     md5: Md5,
     sha256: Option<Context>,
     hasher: Option<Hasher>,
     len: u64,
-    declared: Option<u64>,
+    declared_len: Option<u64>,
 }
 
 impl S3BodyDecoder {
     /// For the authenticated request of a body without signature and checksum. `len` is its length, if known.
     pub fn plain(len: Option<u64>) -> Self {
         Self {
-            framing: Framing::Plain,
-            sink: Sink::new(len),
-            expected: Expected::default(),
-            closed: None,
+            framing: BodyFraming::Plain,
+            sink: HashingSink::new(len),
+            expected: ExpectedDigests::default(),
+            final_error: None,
             is_authenticated: true,
             seal: None,
-            is_beginning: false,
+            is_prefix_only: false,
             unread: Bytes::new(),
         }
     }
 
     /// For the beginning of a body. Another decoder gets the rest.
-    pub fn beginning() -> Self {
-        Self { is_beginning: true, is_authenticated: false, ..Self::plain(None) }
+    pub fn for_prefix() -> Self {
+        Self { is_prefix_only: true, is_authenticated: false, ..Self::plain(None) }
     }
 
     /// For the body of an unsigned request.
-    pub(super) fn unsigned(self) -> Self {
+    pub(super) fn unauthenticated(self) -> Self {
         Self { is_authenticated: false, ..self }
     }
 
     /// Computes an additional checksum if the client sends none. Call it before the first [`push`](Self::push). Fails
     /// if the client sends a checksum of another algorithm.
-    pub fn wants(&mut self, algorithm: Algorithm) -> Result<(), S3Error> {
+    pub fn require_checksum(&mut self, algorithm: Algorithm) -> Result<(), S3Error> {
         match &self.sink.hasher {
             Some(hasher) if hasher.algorithm() == algorithm => Ok(()),
             Some(hasher) if self.expected.checksum != ExpectedChecksum::Nothing => {
@@ -131,7 +131,7 @@ impl S3BodyDecoder {
     }
 
     /// Encrypts the decoded bytes. The digests stay those of the plain bytes, but for the entity tag.
-    pub(super) fn encrypt(&mut self, seal: &Seal) {
+    pub(super) fn encrypt(&mut self, seal: &Encryptor) {
         self.seal = Some((seal.clone(), seal.cipher()));
     }
 
@@ -140,27 +140,32 @@ impl S3BodyDecoder {
         self.sink.hasher.as_ref().map(Hasher::algorithm)
     }
 
-    fn check(&mut self, sink: Sink, trailers: &[(String, Vec<u8>)]) -> Result<Summary, BodyError> {
+    fn verify_body(
+        &mut self,
+        sink: HashingSink,
+        trailers: &[(String, Vec<u8>)],
+    ) -> Result<BodySummary, BodyError> {
         let algorithm = sink.hasher.as_ref().map(Hasher::algorithm);
         let mut trailer = None;
         match &mut self.framing {
-            Framing::Plain => {
-                if sink.declared.is_some_and(|declared| declared != sink.len) {
+            BodyFraming::Plain => {
+                if sink.declared_len.is_some_and(|declared| declared != sink.len) {
                     return Err(BodyError::Incomplete);
                 }
                 if let Some(algorithm) = algorithm {
-                    let mut fields = trailers.iter().filter(|(name, _)| name == algorithm.header());
+                    let mut fields =
+                        trailers.iter().filter(|(name, _)| name == algorithm.header_name());
                     trailer = fields.next().map(|(_, value)| value.clone());
                 }
             }
-            Framing::Chunked(chunked) => {
+            BodyFraming::Chunked(chunked) => {
                 chunked.finish()?;
-                if sink.declared.is_some_and(|declared| declared != sink.len) {
+                if sink.declared_len.is_some_and(|declared| declared != sink.len) {
                     return Err(BodyError::LengthMismatch);
                 }
                 trailer = chunked.take_checksum();
             }
-            Framing::Form(file) => file.finish()?,
+            BodyFraming::Form(file) => file.finish()?,
         }
         let md5 = sink.md5.finalize();
         if self.expected.md5.is_some_and(|expected| expected != md5) {
@@ -174,7 +179,7 @@ impl S3BodyDecoder {
         let checksum = sink.hasher.map(Hasher::finish);
         self.check_checksum(checksum.as_ref(), trailer)?;
         let md5 = self.seal.as_ref().map_or(md5, |(seal, _)| seal.entity_tag(md5));
-        Ok(Summary { len: sink.len, md5, checksum })
+        Ok(BodySummary { len: sink.len, md5, checksum })
     }
 
     fn check_checksum(
@@ -204,8 +209,8 @@ impl BodyDecoder for S3BodyDecoder {
         self.is_authenticated
     }
 
-    fn is_beginning(&self) -> bool {
-        self.is_beginning
+    fn is_prefix_only(&self) -> bool {
+        self.is_prefix_only
     }
 
     fn take_unread(&mut self) -> Bytes {
@@ -213,55 +218,55 @@ impl BodyDecoder for S3BodyDecoder {
     }
 
     fn remaining(&self) -> Option<u64> {
-        self.sink.declared.map(|declared| declared.saturating_sub(self.sink.len))
+        self.sink.declared_len.map(|declared| declared.saturating_sub(self.sink.len))
     }
 
     fn push(&mut self, raw: &[u8], out: &mut BytesMut) -> Result<(), BodyError> {
-        if let Some(error) = &self.closed {
+        if let Some(error) = &self.final_error {
             return Err(error.clone());
         }
         let begin = out.len();
         let result = match &mut self.framing {
-            Framing::Plain => self.sink.take(raw, out),
-            Framing::Chunked(chunked) => chunked.push(raw, &mut self.sink, out),
-            Framing::Form(file) => file.push(raw, &mut self.sink, out),
+            BodyFraming::Plain => self.sink.write(raw, out),
+            BodyFraming::Chunked(chunked) => chunked.push(raw, &mut self.sink, out),
+            BodyFraming::Form(file) => file.push(raw, &mut self.sink, out),
         };
         if let Some((_, cipher)) = &mut self.seal {
             cipher.apply(&mut out[begin..]);
         }
         if let Err(error) = &result {
-            self.closed = Some(error.clone());
+            self.final_error = Some(error.clone());
         }
         result
     }
 
-    fn finish(&mut self, trailers: &[(String, Vec<u8>)]) -> Result<Summary, BodyError> {
+    fn finish(&mut self, trailers: &[(String, Vec<u8>)]) -> Result<BodySummary, BodyError> {
         let ended = BodyError::Malformed("used after its end");
-        if let Some(error) = self.closed.replace(ended) {
-            self.closed = Some(error.clone());
+        if let Some(error) = self.final_error.replace(ended) {
+            self.final_error = Some(error.clone());
             return Err(error);
         }
-        let sink = std::mem::replace(&mut self.sink, Sink::new(None));
-        let result = self.check(sink, trailers);
+        let sink = std::mem::replace(&mut self.sink, HashingSink::new(None));
+        let result = self.verify_body(sink, trailers);
         if let Err(error) = &result {
-            self.closed = Some(error.clone());
+            self.final_error = Some(error.clone());
         }
         result
     }
 }
 
-impl Sink {
-    fn new(declared: Option<u64>) -> Self {
-        Self { md5: Md5::new(), sha256: None, hasher: None, len: 0, declared }
+impl HashingSink {
+    fn new(declared_len: Option<u64>) -> Self {
+        Self { md5: Md5::new(), sha256: None, hasher: None, len: 0, declared_len }
     }
 
     /// Counts, hashes and passes on decoded bytes.
-    fn take(&mut self, bytes: &[u8], out: &mut BytesMut) -> Result<(), BodyError> {
+    fn write(&mut self, bytes: &[u8], out: &mut BytesMut) -> Result<(), BodyError> {
         let len = self.len.checked_add(bytes.len() as u64).ok_or(BodyError::TooLarge)?;
-        if len > SIZE_MAX {
+        if len > PUT_SIZE_MAX {
             return Err(BodyError::OverLimit);
         }
-        if self.declared.is_some_and(|declared| len > declared) {
+        if self.declared_len.is_some_and(|declared| len > declared) {
             return Err(BodyError::LengthMismatch);
         }
         self.len = len;
@@ -276,16 +281,16 @@ impl Sink {
         Ok(())
     }
 
-    fn want_sha256(&mut self) {
+    fn enable_sha256(&mut self) {
         self.sha256 = Some(Context::new(&SHA256));
     }
 }
 
-impl std::fmt::Debug for Sink {
+impl std::fmt::Debug for HashingSink {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Sink")
             .field("len", &self.len)
-            .field("declared", &self.declared)
+            .field("declared", &self.declared_len)
             .field("hasher", &self.hasher)
             .finish_non_exhaustive()
     }

@@ -5,10 +5,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use crate::{
     checksum::Algorithm,
     s3::{
-        auth::{Chain, PayloadMode, unsigned},
+        auth::{PayloadMode, SignatureChain, unsigned_error},
         body::{
-            Expected, ExpectedChecksum, Framing, S3BodyDecoder, Sink, chunked::Chunked,
-            file::FileDecoder,
+            BodyFraming, ExpectedChecksum, ExpectedDigests, HashingSink, S3BodyDecoder,
+            chunked::ChunkedDecoder, file::FormFileDecoder,
         },
         digest::Hasher,
         error::{Code, S3Error},
@@ -17,77 +17,79 @@ use crate::{
 };
 
 /// Creates the decoder. `chain` is the valid signature of the request, if any.
-pub(crate) fn open(
+pub(crate) fn open_decoder(
     request: &Request,
     mode: PayloadMode,
-    chain: Option<&Chain>,
+    chain: Option<&SignatureChain>,
 ) -> Result<S3BodyDecoder, S3Error> {
-    let trailer = announced(request)?;
-    let framed = matches!(mode, PayloadMode::Chunked { trailer: true, .. })
+    let trailer = parse_trailer_header(request)?;
+    let allows_trailer = matches!(mode, PayloadMode::Chunked { trailer: true, .. })
         || (!matches!(mode, PayloadMode::Chunked { .. }) && request.head.body_len.is_none());
-    if trailer.is_some() && !framed {
+    if trailer.is_some() && !allows_trailer {
         return Err(S3Error::invalid_argument(
             "x-amz-trailer",
-            trailer.map_or("", Algorithm::header),
+            trailer.map_or("", Algorithm::header_name),
             "x-amz-trailer announces a trailer, but the body's framing has no place for one. Use \
              x-amz-content-sha256: STREAMING-UNSIGNED-PAYLOAD-TRAILER or STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER.",
         ));
     }
-    let mut sink = Sink::new(request.head.body_len);
-    let mut expected = Expected { md5: content_md5(request)?, ..Expected::default() };
+    let mut sink = HashingSink::new(request.head.body_len);
+    let mut expected =
+        ExpectedDigests { md5: parse_content_md5(request)?, ..ExpectedDigests::default() };
     let framing = match mode {
-        _ if request.form.is_some() => Framing::Plain,
-        PayloadMode::Unsigned => Framing::Plain,
+        _ if request.form.is_some() => BodyFraming::Plain,
+        PayloadMode::Unsigned => BodyFraming::Plain,
         PayloadMode::Signed(sha256) => {
             expected.sha256 = Some(sha256);
-            sink.want_sha256();
-            Framing::Plain
+            sink.enable_sha256();
+            BodyFraming::Plain
         }
-        PayloadMode::Chunked { signed, trailer: follows } => {
-            sink.declared = Some(decoded_len(request)?);
+        PayloadMode::Chunked { signed, trailer: has_trailer } => {
+            sink.declared_len = Some(parse_decoded_len(request)?);
             let chain = match chain {
                 _ if !signed => None,
                 Some(chain) => Some(chain.clone()),
-                None => return Err(unsigned()),
+                None => return Err(unsigned_error()),
             };
-            Framing::Chunked(Box::new(Chunked::new(chain, follows, trailer)))
+            BodyFraming::Chunked(Box::new(ChunkedDecoder::new(chain, has_trailer, trailer)))
         }
     };
-    if let Some((algorithm, value)) = checksum(request, trailer)? {
+    if let Some((algorithm, value)) = parse_checksum(request, trailer)? {
         sink.hasher = Some(Hasher::new(algorithm));
         expected.checksum = value;
     }
     let mut decoder = S3BodyDecoder { framing, sink, expected, ..S3BodyDecoder::plain(None) };
     if let Some(form) = &request.form {
-        decoder.framing = Framing::Form(FileDecoder::new(&form.boundary, form.len_max()));
+        decoder.framing = BodyFraming::Form(FormFileDecoder::new(&form.boundary, form.len_max()));
         decoder.unread = form.unread.clone();
     }
     Ok(decoder)
 }
 
 /// Whether `x-amz-checksum-*` headers describe the body. Those of a completion describe the object.
-fn speaks_of_body(op: Operation) -> bool {
+fn has_body_checksum(op: Operation) -> bool {
     op != Operation::CompleteMultipartUpload
 }
 
 /// The checksum to verify or to compute.
-fn checksum(
+fn parse_checksum(
     request: &Request,
     trailer: Option<Algorithm>,
 ) -> Result<Option<(Algorithm, ExpectedChecksum)>, S3Error> {
-    if !speaks_of_body(request.op) {
+    if !has_body_checksum(request.op) {
         return Ok(None);
     }
     let mut found = trailer.map(|algorithm| (algorithm, ExpectedChecksum::Trailer));
     for algorithm in Algorithm::ALL {
         // Some clients send an empty header if they have no checksum.
-        let Some(text) = request.header(algorithm.header()).filter(|text| !text.is_empty()) else {
+        let Some(text) = request.header(algorithm.header_name()).filter(|text| !text.is_empty())
+        else {
             continue;
         };
         let Some(value) = algorithm.decode(text) else {
             return Err(S3Error::new(
                 Code::BadDigest,
-                format!("Value for {} header is invalid.", algorithm.header()),
+                format!("Value for {} header is invalid.", algorithm.header_name()),
             ));
         };
         if found.replace((algorithm, ExpectedChecksum::Value(value))).is_some() {
@@ -97,7 +99,7 @@ fn checksum(
             ));
         }
     }
-    let Some(named) = named(request)? else { return Ok(found) };
+    let Some(named) = parse_sdk_algorithm(request)? else { return Ok(found) };
     match found {
         Some((algorithm, value)) if algorithm == named => Ok(Some((algorithm, value))),
         Some(_) => Err(S3Error::new(
@@ -112,7 +114,7 @@ fn checksum(
     }
 }
 
-fn named(request: &Request) -> Result<Option<Algorithm>, S3Error> {
+fn parse_sdk_algorithm(request: &Request) -> Result<Option<Algorithm>, S3Error> {
     let Some(name) = request.header("x-amz-sdk-checksum-algorithm").filter(|name| !name.is_empty())
     else {
         return Ok(None);
@@ -127,8 +129,8 @@ fn named(request: &Request) -> Result<Option<Algorithm>, S3Error> {
 }
 
 /// The checksum named in `x-amz-trailer`.
-fn announced(request: &Request) -> Result<Option<Algorithm>, S3Error> {
-    let names = request.head.all("x-amz-trailer").flat_map(|value| value.split(|b| *b == b','));
+fn parse_trailer_header(request: &Request) -> Result<Option<Algorithm>, S3Error> {
+    let names = request.head.get_all("x-amz-trailer").flat_map(|value| value.split(|b| *b == b','));
     let mut found = None;
     for name in names.map(<[u8]>::trim_ascii).filter(|name| !name.is_empty()) {
         let text = String::from_utf8_lossy(name).to_ascii_lowercase();
@@ -149,7 +151,7 @@ fn announced(request: &Request) -> Result<Option<Algorithm>, S3Error> {
     Ok(found)
 }
 
-fn content_md5(request: &Request) -> Result<Option<[u8; 16]>, S3Error> {
+fn parse_content_md5(request: &Request) -> Result<Option<[u8; 16]>, S3Error> {
     let Some(text) = request.header("content-md5") else { return Ok(None) };
     let md5 = STANDARD.decode(text).ok().and_then(|md5| md5.try_into().ok());
     md5.map(Some).ok_or_else(|| {
@@ -160,7 +162,7 @@ fn content_md5(request: &Request) -> Result<Option<[u8; 16]>, S3Error> {
     })
 }
 
-fn decoded_len(request: &Request) -> Result<u64, S3Error> {
+fn parse_decoded_len(request: &Request) -> Result<u64, S3Error> {
     let Some(text) = request.header("x-amz-decoded-content-length") else {
         return Err(S3Error::new(
             Code::MissingContentLength,

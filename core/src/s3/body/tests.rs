@@ -7,8 +7,8 @@ use crate::{
     s3::{
         auth, digest,
         error::Code,
-        request::{Request, take_apart},
-        sign::{Payload, Signer},
+        request::{Request, parse_unchecked},
+        sign::{PayloadSigning, RequestSigner},
     },
     time::Timestamp,
     view::Config,
@@ -17,9 +17,9 @@ use crate::{
 const NOW: Timestamp = Timestamp(1_790_000_000_000);
 
 /// Returns the decoder and the encoded body of a signed PUT.
-fn put(
+fn sign_put(
     headers: &[(&str, String)],
-    payload: Payload<'_>,
+    payload: PayloadSigning<'_>,
     body: &[u8],
     chunk: usize,
 ) -> (Result<S3BodyDecoder, S3Error>, Vec<u8>) {
@@ -34,97 +34,101 @@ fn put(
     for (name, value) in headers {
         head.headers.push(((*name).to_owned(), Bytes::from(value.clone())));
     }
-    if matches!(payload, Payload::Chunked(_) | Payload::UnsignedChunked(_)) {
+    if matches!(payload, PayloadSigning::Chunked(_) | PayloadSigning::UnsignedChunked(_)) {
         let len = Bytes::from(body.len().to_string());
         head.headers.push(("x-amz-decoded-content-length".to_owned(), len));
     }
-    let framer = Signer::new("k", "s", "r").sign(&mut head, payload, NOW).unwrap();
-    let raw = framer.frame(body, chunk);
+    let framer = RequestSigner::new("k", "s", "r").sign(&mut head, payload, NOW).unwrap();
+    let raw = framer.encode(body, chunk);
     head.body_len = Some(raw.len() as u64);
-    (intake(head), raw)
+    (decoder_for(head), raw)
 }
 
-fn intake(head: RequestHead) -> Result<S3BodyDecoder, S3Error> {
-    let request: Request = take_apart(head, &Config::default()).unwrap();
-    let claim = auth::claim(&request, NOW, &Config::default()).unwrap();
-    claim.verify("s", &request).unwrap().intake(&request)
+fn decoder_for(head: RequestHead) -> Result<S3BodyDecoder, S3Error> {
+    let request: Request = parse_unchecked(head, &Config::default()).unwrap();
+    let claim = auth::parse_claim(&request, NOW, &Config::default()).unwrap();
+    claim.verify("s", &request).unwrap().open_decoder(&request)
 }
 
 /// Pushes `raw` in pieces that end at `cuts`.
-fn run(
-    mut intake: S3BodyDecoder,
+fn decode_body(
+    mut decoder: S3BodyDecoder,
     raw: &[u8],
     cuts: &[usize],
-) -> Result<(Summary, Vec<u8>), BodyError> {
+) -> Result<(BodySummary, Vec<u8>), BodyError> {
     let mut out = BytesMut::new();
     let mut from = 0;
     for cut in cuts.iter().copied().chain([raw.len()]).filter(|cut| *cut <= raw.len()) {
         if cut >= from {
-            intake.push(&raw[from..cut], &mut out)?;
+            decoder.push(&raw[from..cut], &mut out)?;
             from = cut;
         }
     }
-    let summary = intake.finish(&[])?;
+    let summary = decoder.finish(&[])?;
     Ok((summary, out.to_vec()))
 }
 
-fn modes(body: &[u8]) -> [Payload<'_>; 6] {
+fn payload_modes(body: &[u8]) -> [PayloadSigning<'_>; 6] {
     [
-        Payload::Unsigned,
-        Payload::Signed(body),
-        Payload::Chunked(None),
-        Payload::Chunked(Some(Algorithm::Crc32c)),
-        Payload::Chunked(Some(Algorithm::Sha256)),
-        Payload::UnsignedChunked(Algorithm::Crc64Nvme),
+        PayloadSigning::Unsigned,
+        PayloadSigning::Signed(body),
+        PayloadSigning::Chunked(None),
+        PayloadSigning::Chunked(Some(Algorithm::Crc32c)),
+        PayloadSigning::Chunked(Some(Algorithm::Sha256)),
+        PayloadSigning::UnsignedChunked(Algorithm::Crc64Nvme),
     ]
 }
 
 #[test]
-fn every_mode_gives_the_plain_bytes() {
+fn every_payload_mode_decodes_to_the_original_body() {
     for body in [&b""[..], b"a", b"Hello, world", &[7; 1000]] {
-        for payload in modes(body) {
-            let (intake, raw) = put(&[], payload, body, 64);
-            let (summary, plain) = run(intake.unwrap(), &raw, &[]).unwrap();
+        for payload in payload_modes(body) {
+            let (decoder, raw) = sign_put(&[], payload, body, 64);
+            let (summary, plain) = decode_body(decoder.unwrap(), &raw, &[]).unwrap();
             assert_eq!(plain, body, "{payload:?}");
             assert_eq!((summary.len, summary.md5), (body.len() as u64, digest::md5(body)));
-            if let Payload::Chunked(Some(algorithm)) | Payload::UnsignedChunked(algorithm) = payload
+            if let PayloadSigning::Chunked(Some(algorithm))
+            | PayloadSigning::UnsignedChunked(algorithm) = payload
             {
-                assert_eq!(summary.checksum, Some(digest::checksum(algorithm, body)));
+                assert_eq!(summary.checksum, Some(digest::compute_checksum(algorithm, body)));
             }
         }
     }
 }
 
 #[test]
-fn what_the_headers_say_of_the_body_must_hold() {
+fn body_must_match_its_digest_headers() {
     let base64 = |bytes: &[u8]| {
         use base64::Engine;
         base64::engine::general_purpose::STANDARD.encode(bytes)
     };
     let check = |name: &'static str, value: String| {
-        let (intake, raw) = put(&[(name, value)], Payload::Unsigned, b"body", 1);
-        run(intake.unwrap(), &raw, &[]).map(|(summary, _)| summary)
+        let (decoder, raw) = sign_put(&[(name, value)], PayloadSigning::Unsigned, b"body", 1);
+        decode_body(decoder.unwrap(), &raw, &[]).map(|(summary, _)| summary)
     };
     check("content-md5", base64(&digest::md5(b"body"))).unwrap();
     assert_eq!(check("content-md5", base64(&digest::md5(b"bodY"))), Err(BodyError::BadDigest));
     for algorithm in Algorithm::ALL {
-        let right = digest::checksum(algorithm, b"body");
-        let wrong = digest::checksum(algorithm, b"bodY");
-        let summary = check(algorithm.header(), right.text(None)).unwrap();
+        let right = digest::compute_checksum(algorithm, b"body");
+        let wrong = digest::compute_checksum(algorithm, b"bodY");
+        let summary = check(algorithm.header_name(), right.to_base64(None)).unwrap();
         assert_eq!(summary.checksum, Some(right));
-        assert_eq!(check(algorithm.header(), wrong.text(None)), Err(BodyError::BadChecksum));
+        assert_eq!(
+            check(algorithm.header_name(), wrong.to_base64(None)),
+            Err(BodyError::BadChecksum)
+        );
     }
-    let (intake, _) = put(&[], Payload::Signed(b"body"), b"body", 1);
-    assert_eq!(run(intake.unwrap(), b"bodY", &[]), Err(BodyError::Sha256Mismatch));
+    let (decoder, _) = sign_put(&[], PayloadSigning::Signed(b"body"), b"body", 1);
+    assert_eq!(decode_body(decoder.unwrap(), b"bodY", &[]), Err(BodyError::Sha256Mismatch));
 }
 
 #[test]
 fn headers_that_contradict_each_other_are_refused() {
     let code = |headers: &[(&str, String)]| {
-        put(headers, Payload::Unsigned, b"body", 1).0.unwrap_err().code
+        sign_put(headers, PayloadSigning::Unsigned, b"body", 1).0.unwrap_err().code
     };
     let text = |text: &str| text.to_owned();
-    let crc32 = digest::checksum(Algorithm::Crc32, b"body").text(None);
+    let crc32 = digest::compute_checksum(Algorithm::Crc32, b"body").to_base64(None);
     assert_eq!(code(&[("content-md5", text("x"))]), Code::InvalidDigest);
     assert_eq!(code(&[("content-md5", text(""))]), Code::InvalidDigest);
     assert_eq!(code(&[("x-amz-checksum-crc32", text("AAAA"))]), Code::BadDigest);
@@ -143,7 +147,9 @@ fn headers_that_contradict_each_other_are_refused() {
     assert_eq!(code(&[("x-amz-sdk-checksum-algorithm", text("MD4"))]), Code::InvalidRequest);
     assert_eq!(code(&[("x-amz-trailer", text("x-amz-checksum-crc32"))]), Code::InvalidArgument);
     assert_eq!(code(&[("x-amz-trailer", text("expires"))]), Code::InvalidArgument);
-    put(&[("x-amz-checksum-crc32", text(""))], Payload::Unsigned, b"body", 1).0.unwrap();
+    sign_put(&[("x-amz-checksum-crc32", text(""))], PayloadSigning::Unsigned, b"body", 1)
+        .0
+        .unwrap();
 
     let mut head = RequestHead {
         method: "PUT".to_owned(),
@@ -153,27 +159,28 @@ fn headers_that_contradict_each_other_are_refused() {
         peer: String::new(),
         is_secure: false,
     };
-    Signer::new("k", "s", "r").sign(&mut head, Payload::Chunked(None), NOW).unwrap();
-    assert_eq!(intake(head).unwrap_err().code, Code::MissingContentLength);
+    RequestSigner::new("k", "s", "r").sign(&mut head, PayloadSigning::Chunked(None), NOW).unwrap();
+    assert_eq!(decoder_for(head).unwrap_err().code, Code::MissingContentLength);
 }
 
 #[test]
-fn a_checksum_can_be_asked_for() {
-    let mut intake = S3BodyDecoder::plain(Some(4));
-    intake.wants(Algorithm::Crc64Nvme).unwrap();
-    assert_eq!((intake.remaining(), intake.algorithm()), (Some(4), Some(Algorithm::Crc64Nvme)));
-    let (summary, _) = run(intake, b"body", &[]).unwrap();
-    assert_eq!(summary.checksum, Some(digest::checksum(Algorithm::Crc64Nvme, b"body")));
+fn decoder_computes_a_required_checksum() {
+    let mut decoder = S3BodyDecoder::plain(Some(4));
+    decoder.require_checksum(Algorithm::Crc64Nvme).unwrap();
+    assert_eq!((decoder.remaining(), decoder.algorithm()), (Some(4), Some(Algorithm::Crc64Nvme)));
+    let (summary, _) = decode_body(decoder, b"body", &[]).unwrap();
+    assert_eq!(summary.checksum, Some(digest::compute_checksum(Algorithm::Crc64Nvme, b"body")));
 
-    let sent = digest::checksum(Algorithm::Crc32, b"body").text(None);
-    let (intake, _) = put(&[("x-amz-checksum-crc32", sent)], Payload::Unsigned, b"body", 1);
-    let mut intake = intake.unwrap();
-    intake.wants(Algorithm::Crc32).unwrap();
-    assert_eq!(intake.wants(Algorithm::Sha1).unwrap_err().code, Code::InvalidRequest);
+    let sent = digest::compute_checksum(Algorithm::Crc32, b"body").to_base64(None);
+    let (decoder, _) =
+        sign_put(&[("x-amz-checksum-crc32", sent)], PayloadSigning::Unsigned, b"body", 1);
+    let mut decoder = decoder.unwrap();
+    decoder.require_checksum(Algorithm::Crc32).unwrap();
+    assert_eq!(decoder.require_checksum(Algorithm::Sha1).unwrap_err().code, Code::InvalidRequest);
 }
 
 #[test]
-fn a_completions_checksum_is_not_of_its_document() {
+fn complete_upload_checksum_is_not_checked_against_the_xml_body() {
     let mut head = RequestHead {
         method: "POST".to_owned(),
         target: b"/b/k?uploadId=u".to_vec(),
@@ -185,8 +192,10 @@ fn a_completions_checksum_is_not_of_its_document() {
         peer: String::new(),
         is_secure: false,
     };
-    Signer::new("k", "s", "r").sign(&mut head, Payload::Signed(b"body"), NOW).unwrap();
-    run(intake(head).unwrap(), b"body", &[]).unwrap();
+    RequestSigner::new("k", "s", "r")
+        .sign(&mut head, PayloadSigning::Signed(b"body"), NOW)
+        .unwrap();
+    decode_body(decoder_for(head).unwrap(), b"body", &[]).unwrap();
 }
 
 #[test]
@@ -209,8 +218,8 @@ fn a_body_must_have_its_declared_length() {
 }
 
 #[test]
-fn http_trailers_count_where_they_were_announced() {
-    let checksum = digest::checksum(Algorithm::Crc32, b"body").text(None);
+fn announced_http_trailer_checksum_is_verified() {
+    let checksum = digest::compute_checksum(Algorithm::Crc32, b"body").to_base64(None);
     let start = || {
         let mut head = RequestHead {
             method: "PUT".to_owned(),
@@ -223,8 +232,8 @@ fn http_trailers_count_where_they_were_announced() {
             peer: String::new(),
             is_secure: false,
         };
-        Signer::new("k", "s", "r").sign(&mut head, Payload::Unsigned, NOW).unwrap();
-        let mut intake = intake(head).unwrap();
+        RequestSigner::new("k", "s", "r").sign(&mut head, PayloadSigning::Unsigned, NOW).unwrap();
+        let mut intake = decoder_for(head).unwrap();
         intake.push(b"body", &mut BytesMut::new()).unwrap();
         intake
     };
@@ -237,7 +246,7 @@ fn http_trailers_count_where_they_were_announced() {
 }
 
 /// Decodes an unsigned chunked body.
-fn unsigned(raw: &str, len: u64) -> Result<(Summary, Vec<u8>), BodyError> {
+fn decode_unsigned(raw: &str, len: u64) -> Result<(BodySummary, Vec<u8>), BodyError> {
     let mut head = RequestHead {
         method: "PUT".to_owned(),
         target: b"/b/k".to_vec(),
@@ -249,13 +258,13 @@ fn unsigned(raw: &str, len: u64) -> Result<(Summary, Vec<u8>), BodyError> {
         peer: String::new(),
         is_secure: false,
     };
-    let payload = Payload::UnsignedChunked(Algorithm::Crc32);
-    Signer::new("k", "s", "r").sign(&mut head, payload, NOW).unwrap();
-    run(intake(head).unwrap(), raw.as_bytes(), &[])
+    let payload = PayloadSigning::UnsignedChunked(Algorithm::Crc32);
+    RequestSigner::new("k", "s", "r").sign(&mut head, payload, NOW).unwrap();
+    decode_body(decoder_for(head).unwrap(), raw.as_bytes(), &[])
 }
 
 #[test]
-fn framing_that_is_broken_is_refused_and_what_clients_vary_is_not() {
+fn broken_chunk_framing_is_refused_but_client_quirks_pass() {
     // CRC-32 of "abc".
     let sum = "x-amz-checksum-crc32:NSRBwg==";
     for raw in [
@@ -264,7 +273,7 @@ fn framing_that_is_broken_is_refused_and_what_clients_vary_is_not() {
         format!("003\r\nabc\r\n0\r\n{sum}\n\r\n\r\n"),
         "1\r\na\r\n2;unknown=x\r\nbc\r\n0\r\nX-Amz-Checksum-CRC32: NSRBwg== \r\n\r\n".to_owned(),
     ] {
-        assert_eq!(unsigned(&raw, 3).unwrap().1, b"abc", "{raw:?}");
+        assert_eq!(decode_unsigned(&raw, 3).unwrap().1, b"abc", "{raw:?}");
     }
     for (raw, len, error) in [
         (format!("3\r\nabc\r\n0\r\n{sum}\r\n\r\n"), 4, BodyError::LengthMismatch),
@@ -275,7 +284,7 @@ fn framing_that_is_broken_is_refused_and_what_clients_vary_is_not() {
         ("3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRBwg==".to_owned(), 3, BodyError::Incomplete),
         (String::new(), 3, BodyError::Incomplete),
     ] {
-        assert_eq!(unsigned(&raw, len).unwrap_err(), error, "{raw:?}");
+        assert_eq!(decode_unsigned(&raw, len).unwrap_err(), error, "{raw:?}");
     }
     for raw in [
         format!("3\nabc\r\n0\r\n{sum}\r\n\r\n"),
@@ -290,36 +299,36 @@ fn framing_that_is_broken_is_refused_and_what_clients_vary_is_not() {
         format!("3{}\r\nabc\r\n0\r\n{sum}\r\n\r\n", " ".repeat(2000)),
     ] {
         assert!(
-            matches!(unsigned(&raw, 3), Err(BodyError::Malformed(_))),
+            matches!(decode_unsigned(&raw, 3), Err(BodyError::Malformed(_))),
             "{raw:?}: {:?}",
-            unsigned(&raw, 3)
+            decode_unsigned(&raw, 3)
         );
     }
     for raw in ["3\r\nabc\r\n0\r\n\r\n", "3\r\nabc\r\n0\r\nx-amz-checksum-crc32c:NSRBwg==\r\n\r\n"]
     {
-        assert!(matches!(unsigned(raw, 3), Err(BodyError::Trailer(_))), "{raw:?}");
+        assert!(matches!(decode_unsigned(raw, 3), Err(BodyError::Trailer(_))), "{raw:?}");
     }
     let short = "3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRB\r\n\r\n";
-    assert_eq!(unsigned(short, 3), Err(BodyError::BadChecksum));
+    assert_eq!(decode_unsigned(short, 3), Err(BodyError::BadChecksum));
 }
 
 #[test]
-fn a_signed_body_cannot_lose_its_trailers_signature_or_go_on_after_it() {
-    let (intake, raw) = put(&[], Payload::Chunked(Some(Algorithm::Crc32)), b"abc", 64);
+fn missing_trailer_signature_or_trailing_bytes_are_refused() {
+    let (decoder, raw) = sign_put(&[], PayloadSigning::Chunked(Some(Algorithm::Crc32)), b"abc", 64);
     let text = String::from_utf8(raw).unwrap();
     let at = text.find("x-amz-trailer-signature").unwrap();
-    let cut = run(intake.unwrap(), &text.as_bytes()[..at], &[]);
+    let cut = decode_body(decoder.unwrap(), &text.as_bytes()[..at], &[]);
     assert!(matches!(cut, Err(BodyError::Malformed(_))), "{cut:?}");
-    let (intake, _) = put(&[], Payload::Chunked(Some(Algorithm::Crc32)), b"abc", 64);
+    let (decoder, _) = sign_put(&[], PayloadSigning::Chunked(Some(Algorithm::Crc32)), b"abc", 64);
     let more = format!("{text}x-amz-checksum-crc32:AAAAAA==\r\n");
-    assert!(run(intake.unwrap(), more.as_bytes(), &[]).is_err());
-    let (intake, raw) = put(&[], Payload::Chunked(None), b"abc", 64);
-    assert!(run(intake.unwrap(), &[&raw[..], b"x"].concat(), &[]).is_err());
+    assert!(decode_body(decoder.unwrap(), more.as_bytes(), &[]).is_err());
+    let (decoder, raw) = sign_put(&[], PayloadSigning::Chunked(None), b"abc", 64);
+    assert!(decode_body(decoder.unwrap(), &[&raw[..], b"x"].concat(), &[]).is_err());
 }
 
 proptest! {
     #[test]
-    fn any_split_gives_the_same_result(
+    fn decoding_is_independent_of_input_splits(
         body in proptest::collection::vec(any::<u8>(), 0..300),
         chunk in 1usize..120,
         cuts in proptest::collection::vec(0usize..3000, 0..12),
@@ -327,54 +336,54 @@ proptest! {
     ) {
         let mut cuts = cuts;
         cuts.sort_unstable();
-        let payload = modes(&body)[mode];
-        let (intake, raw) = put(&[], payload, &body, chunk);
-        let (summary, plain) = run(intake.unwrap(), &raw, &cuts).unwrap();
+        let payload = payload_modes(&body)[mode];
+        let (decoder, raw) = sign_put(&[], payload, &body, chunk);
+        let (summary, plain) = decode_body(decoder.unwrap(), &raw, &cuts).unwrap();
         prop_assert_eq!(&plain, &body);
         prop_assert_eq!(summary.md5, digest::md5(&body));
     }
 
     #[test]
-    fn changed_bytes_never_pass_for_others(
+    fn corrupted_body_never_decodes_to_different_bytes(
         body in proptest::collection::vec(any::<u8>(), 0..200),
         chunk in 1usize..120,
         at in any::<prop::sample::Index>(),
         flip in 1u8..,
         mode in 1usize..6,
     ) {
-        let payload = modes(&body)[mode];
-        let (intake, mut raw) = put(&[], payload, &body, chunk);
+        let payload = payload_modes(&body)[mode];
+        let (decoder, mut raw) = sign_put(&[], payload, &body, chunk);
         if !raw.is_empty() {
             let at = at.index(raw.len());
             raw[at] ^= flip;
             // Harmless changes (such as the case of a digit) must result in exactly the same bytes.
-            if let Ok((_, plain)) = run(intake.unwrap(), &raw, &[]) {
+            if let Ok((_, plain)) = decode_body(decoder.unwrap(), &raw, &[]) {
                 prop_assert_eq!(plain, body);
             }
         }
     }
 
     #[test]
-    fn cut_or_lengthened_bodies_never_pass(
+    fn truncated_or_extended_bodies_are_refused(
         body in proptest::collection::vec(any::<u8>(), 1..200),
         chunk in 1usize..120,
         at in any::<prop::sample::Index>(),
         mode in 0usize..6,
     ) {
-        let payload = modes(&body)[mode];
-        let (intake, raw) = put(&[], payload, &body, chunk);
+        let payload = payload_modes(&body)[mode];
+        let (decoder, raw) = sign_put(&[], payload, &body, chunk);
         let at = at.index(raw.len());
-        if let Ok((_, plain)) = run(intake.unwrap(), &raw[..at], &[]) {
+        if let Ok((_, plain)) = decode_body(decoder.unwrap(), &raw[..at], &[]) {
             prop_assert_eq!(plain, &body[..], "only a closing line end may be missing");
             prop_assert!(raw.len() - at <= 2);
         }
-        let (intake, _) = put(&[], payload, &body, chunk);
-        prop_assert!(run(intake.unwrap(), &[&raw[..], b"0\r\n"].concat(), &[]).is_err());
+        let (decoder, _) = sign_put(&[], payload, &body, chunk);
+        prop_assert!(decode_body(decoder.unwrap(), &[&raw[..], b"0\r\n"].concat(), &[]).is_err());
     }
 
     #[test]
-    fn any_bytes_are_decoded_or_refused(raw in proptest::collection::vec(any::<u8>(), 0..200), mode in 0usize..6) {
-        let (intake, _) = put(&[], modes(b"body")[mode], b"body", 2);
-        let _ = run(intake.unwrap(), &raw, &[1, 2, 3, 50]);
+    fn decoding_random_bytes_never_panics(raw in proptest::collection::vec(any::<u8>(), 0..200), mode in 0usize..6) {
+        let (decoder, _) = sign_put(&[], payload_modes(b"body")[mode], b"body", 2);
+        let _ = decode_body(decoder.unwrap(), &raw, &[1, 2, 3, 50]);
     }
 }

@@ -9,7 +9,7 @@ use super::setting::Setting;
 use crate::{
     s3::{
         call::Response,
-        cors::config::{self, Invalid, Rule},
+        cors::config::{self, CorsRuleError, CorsRuleSpec},
         error::{Code, S3Error},
         xml,
     },
@@ -20,56 +20,58 @@ const ROOT: &str = "CORSConfiguration";
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Configuration {
+struct CorsXml {
     #[serde(rename = "CORSRule", default)]
-    rules: Vec<Rule>,
+    rules: Vec<CorsRuleSpec>,
 }
 
 /// The CORS rules of a bucket.
-pub(crate) struct Cors;
+pub(crate) struct BucketCors;
 
-impl Setting for Cors {
+impl Setting for BucketCors {
     type Value = Vec<CorsRule>;
     type Row = BucketRow;
-    const UNSET: Option<(Code, &str)> =
+    const UNSET_ERROR: Option<(Code, &str)> =
         Some((Code::NoSuchCORSConfiguration, "The CORS configuration does not exist"));
 
-    fn register(row: &mut BucketRow) -> &mut Lww<Vec<CorsRule>> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<Vec<CorsRule>> {
         &mut row.cors
     }
 
     fn parse(document: &[u8]) -> Result<Vec<CorsRule>, S3Error> {
-        read(document)
+        parse_rules(document)
     }
 
-    fn print(rules: &Vec<CorsRule>) -> Result<Bytes, S3Error> {
-        xml::to_xml(ROOT, &Configuration { rules: rules.iter().map(Rule::from).collect() })
+    fn to_xml(rules: &Vec<CorsRule>) -> Result<Bytes, S3Error> {
+        xml::to_xml(ROOT, &CorsXml { rules: rules.iter().map(CorsRuleSpec::from).collect() })
     }
 }
 
-fn read(document: &[u8]) -> Result<Vec<CorsRule>, S3Error> {
-    let Configuration { rules } = xml::parse_known(document, ROOT)?;
+fn parse_rules(document: &[u8]) -> Result<Vec<CorsRule>, S3Error> {
+    let CorsXml { rules } = xml::parse_strict(document, ROOT)?;
     if rules.is_empty() {
-        return Err(xml::malformed("it needs at least one CORSRule"));
+        return Err(xml::malformed_error("it needs at least one CORSRule"));
     }
-    config::parse(rules).map_err(|invalid| match invalid {
-        Invalid::NoMethod | Invalid::NoOrigin => xml::malformed(&invalid.to_string()),
-        Invalid::ExposedWildcard(_)
-        | Invalid::Header(..)
-        | Invalid::LongId(_)
-        | Invalid::MaxAge(_)
-        | Invalid::Method(_)
-        | Invalid::MuchText(_)
-        | Invalid::Origin(_)
-        | Invalid::TooManyRules(_)
-        | Invalid::Unwritable(_)
-        | Invalid::Wildcards(..) => {
+    config::parse_rules(rules).map_err(|invalid| match invalid {
+        CorsRuleError::NoMethod | CorsRuleError::NoOrigin => {
+            xml::malformed_error(&invalid.to_string())
+        }
+        CorsRuleError::ExposedWildcard(_)
+        | CorsRuleError::Header(..)
+        | CorsRuleError::IdTooLong(_)
+        | CorsRuleError::MaxAge(_)
+        | CorsRuleError::Method(_)
+        | CorsRuleError::TooMuchText(_)
+        | CorsRuleError::Origin(_)
+        | CorsRuleError::TooManyRules(_)
+        | CorsRuleError::NotXmlText(_)
+        | CorsRuleError::TooManyWildcards(..) => {
             S3Error::new(Code::InvalidRequest, format!("Invalid CORS rules: {invalid}."))
         }
     })
 }
 
 /// The response to an allowed preflight. Its header fields are added later.
-pub(crate) fn options() -> Response {
+pub(crate) fn preflight_response() -> Response {
     Response::empty(200)
 }

@@ -6,16 +6,16 @@ use serde::Deserialize;
 
 use crate::{
     domain::bucket::{
-        create::{Created, NewBucket, NewSettings, Owner, create},
+        create::{CreateOutcome, NewBucket, NewOwner, NewSettings},
         name,
     },
-    domain::{self, key, limits::BUCKETS_OF_KEY_MAX},
+    domain::{self, key, limits::BUCKETS_PER_KEY_MAX},
     id::BucketId,
     quorum,
     s3::{
         acl,
         bucket::ownership,
-        call::{Call, Response},
+        call::{Response, S3Call},
         error::{Code, S3Error},
         xml,
     },
@@ -24,7 +24,7 @@ use crate::{
 };
 
 #[derive(Debug, Default, Deserialize)]
-struct Configuration {
+struct CreateBucketXml {
     #[serde(rename = "LocationConstraint")]
     location: Option<String>,
     #[serde(rename = "Location")]
@@ -36,75 +36,79 @@ struct Configuration {
 }
 
 /// The request's key becomes the owner. If it is the owner already, nothing changes.
-pub(crate) async fn create_bucket(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let bucket_name = call.request.bucket.as_deref().unwrap_or_default();
     name::check(bucket_name)?;
-    call.open(cx)?;
-    let document = cx.collect(call.request.op.document_max()).await?;
-    let location = location(call, &document)?;
-    if let Some(mine) =
-        call.bucket.as_ref().filter(|b| call.signer().key.local(bucket_name) == Some(b.id))
+    call.open_body(cx)?;
+    let document = cx.collect_body(call.request.op.document_max()).await?;
+    let location = parse_location(call, &document)?;
+    if let Some(aliased) = call
+        .bucket
+        .as_ref()
+        .filter(|b| call.signer().key.resolve_local_alias(bucket_name) == Some(b.id))
     {
-        return taken(&call.signer().key, bucket_name, Some(mine.id));
+        return handle_name_taken(&call.signer().key, bucket_name, Some(aliased.id));
     }
     let signer = call.signer();
     if call.bucket.is_none() {
-        key::check_bucket_limit(cx, &call.view, &signer.key, None).await.map_err(describe_limit)?;
+        key::check_bucket_limit(cx, &call.view, &signer.key, None)
+            .await
+            .map_err(bucket_limit_error)?;
     }
     let owner =
-        Owner { id: &signer.id, key: &signer.key, permissions: Permissions::ALL, alias: None };
+        NewOwner { id: &signer.id, key: &signer.key, permissions: Permissions::ALL, alias: None };
     let lock = call.request.header("x-amz-bucket-object-lock-enabled");
     let lock = lock.is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     let ownership = call.request.header_text("x-amz-object-ownership")?;
     let (acl, ownership) =
         (acl::of_new_bucket(&call.request)?, ownership.and_then(ownership::from_name));
-    ownership::check(ownership, acl)?;
+    ownership::check_acl(ownership, acl)?;
     let settings =
         NewSettings { lock, acl, ownership, location: location.as_deref(), public: false };
     let wanted = NewBucket { name: Some(bucket_name), owner: Some(owner), settings };
-    match create(cx, &call.view, wanted).await? {
-        Created::New(_) => Ok(created(bucket_name)),
-        Created::Taken(owner) => {
+    match domain::bucket::create::create_bucket(cx, &call.view, wanted).await? {
+        CreateOutcome::New(_) => Ok(created_response(bucket_name)),
+        CreateOutcome::NameTaken(owner) => {
             // This node's copy of the key may still lack the permission for the bucket.
-            let key = quorum::confirmed(cx, &call.view, signer.id.as_bytes()).await?;
-            taken(key.as_ref().unwrap_or(&signer.key), bucket_name, owner)
+            let key = quorum::get_confirmed_row(cx, &call.view, signer.id.as_bytes()).await?;
+            handle_name_taken(key.as_ref().unwrap_or(&signer.key), bucket_name, owner)
         }
     }
 }
 
-fn describe_limit(error: domain::Error) -> S3Error {
+fn bucket_limit_error(error: domain::Error) -> S3Error {
     if let domain::Error::Peer(error) = error {
         return error.into();
     }
     let message = format!(
-        "An access key can have at most {BUCKETS_OF_KEY_MAX} buckets. Delete some, or use another key."
+        "An access key can have at most {BUCKETS_PER_KEY_MAX} buckets. Delete some, or use another key."
     );
     S3Error::new(Code::TooManyBuckets, message)
 }
 
-fn created(name: &str) -> Response {
+fn created_response(name: &str) -> Response {
     Response::empty(200).header("location", format!("/{name}"))
 }
 
 /// The `LocationConstraint` of the request, which GetBucketLocation returns. Clients sign for this region afterwards.
-fn location(call: &Call, document: &[u8]) -> Result<Option<String>, S3Error> {
+fn parse_location(call: &S3Call, document: &[u8]) -> Result<Option<String>, S3Error> {
     if document.is_empty() {
         return Ok(None);
     }
-    let asked: Configuration = xml::parse(document, "CreateBucketConfiguration")?;
-    if asked.zone.is_some() || asked.bucket.is_some() {
+    let parsed: CreateBucketXml = xml::parse(document, "CreateBucketConfiguration")?;
+    if parsed.zone.is_some() || parsed.bucket.is_some() {
         return Err(S3Error::not_implemented(
             "A bucket with a Location or a type (directory bucket)",
         ));
     }
-    if asked.tags.is_some() {
+    if parsed.tags.is_some() {
         return Err(S3Error::not_implemented("A bucket with Tags"));
     }
     let config = &call.view.config;
-    let Some(region) = asked.location.filter(|region| !region.is_empty()) else { return Ok(None) };
+    let Some(region) = parsed.location.filter(|region| !region.is_empty()) else { return Ok(None) };
     // Clients are configured for all kinds of regions, and then also sign for them.
     let is_signed = call.signer().verified.region() == Some(&region);
-    if region == config.region || (!config.region_strict && (is_signed || is_of_aws(&region))) {
+    if region == config.region || (!config.region_strict && (is_signed || is_aws_region(&region))) {
         return Ok(Some(region));
     }
     let message = format!(
@@ -116,7 +120,7 @@ fn location(call: &Call, document: &[u8]) -> Result<Option<String>, S3Error> {
 }
 
 /// Whether AWS has such a region, or might: `eu-west-1`, `us-gov-east-1`.
-fn is_of_aws(region: &str) -> bool {
+fn is_aws_region(region: &str) -> bool {
     const DIRECTIONS: [&str; 5] = ["north", "south", "east", "west", "central"];
     let Some((area, rest)) = region.split_once('-') else { return region == "EU" };
     let Some((place, number)) = rest.rsplit_once('-') else { return false };
@@ -127,10 +131,14 @@ fn is_of_aws(region: &str) -> bool {
         && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-fn taken(key: &AccessKeyRow, name: &str, owner: Option<BucketId>) -> Result<Response, S3Error> {
+fn handle_name_taken(
+    key: &AccessKeyRow,
+    name: &str,
+    owner: Option<BucketId>,
+) -> Result<Response, S3Error> {
     let permissions = owner.and_then(|id| key.buckets.get(&id));
     if permissions.is_some_and(|permissions| permissions.value.owner) {
-        return Ok(created(name));
+        return Ok(created_response(name));
     }
     Err(S3Error::new(
         Code::BucketAlreadyExists,

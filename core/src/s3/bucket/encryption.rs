@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::setting::{self, Setting};
 use crate::{
     s3::{
-        call::{Call, Response},
+        call::{Response, S3Call},
         error::{Code, S3Error},
         sse, xml,
     },
@@ -20,21 +20,21 @@ const ROOT: &str = "ServerSideEncryptionConfiguration";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Configuration {
-    rule: Rule,
+struct EncryptionXml {
+    rule: EncryptionRuleXml,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Rule {
-    apply_server_side_encryption_by_default: Option<Default>,
+struct EncryptionRuleXml {
+    apply_server_side_encryption_by_default: Option<SseDefaultXml>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bucket_key_enabled: Option<bool>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Default {
+struct SseDefaultXml {
     #[serde(rename = "SSEAlgorithm")]
     algorithm: String,
     #[serde(rename = "KMSMasterKeyID", skip_serializing_if = "Option::is_none")]
@@ -48,20 +48,20 @@ impl Setting for BucketEncryption {
     type Value = bool;
     type Row = BucketRow;
     const NEEDS_DIGEST: bool = false;
-    const UNSET: Option<(Code, &str)> = Some((
+    const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::ServerSideEncryptionConfigurationNotFoundError,
         "The server side encryption configuration was not found",
     ));
 
-    fn register(row: &mut BucketRow) -> &mut Lww<bool> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<bool> {
         &mut row.encryption
     }
 
     fn parse(document: &[u8]) -> Result<bool, S3Error> {
-        let Configuration { rule } = xml::parse_known(document, ROOT)?;
+        let EncryptionXml { rule } = xml::parse_strict(document, ROOT)?;
         let wanted = rule
             .apply_server_side_encryption_by_default
-            .ok_or_else(|| xml::malformed("ApplyServerSideEncryptionByDefault is missing"))?;
+            .ok_or_else(|| xml::malformed_error("ApplyServerSideEncryptionByDefault is missing"))?;
         match &*wanted.algorithm {
             "AES256" if wanted.kms_key.is_none() => Ok(true),
             "AES256" => Err(S3Error::new(
@@ -71,24 +71,24 @@ impl Setting for BucketEncryption {
             kms if kms.starts_with("aws:kms") => {
                 Err(S3Error::not_implemented(&format!("Encryption with {kms}")))
             }
-            other => Err(xml::malformed(&format!("no SSEAlgorithm {other}"))),
+            other => Err(xml::malformed_error(&format!("no SSEAlgorithm {other}"))),
         }
     }
 
-    fn print(_: &bool) -> Result<Bytes, S3Error> {
-        let default = Default { algorithm: "AES256".to_owned(), kms_key: None };
-        let rule = Rule {
+    fn to_xml(_: &bool) -> Result<Bytes, S3Error> {
+        let default = SseDefaultXml { algorithm: "AES256".to_owned(), kms_key: None };
+        let rule = EncryptionRuleXml {
             apply_server_side_encryption_by_default: Some(default),
             bucket_key_enabled: None,
         };
-        xml::to_xml(ROOT, &Configuration { rule })
+        xml::to_xml(ROOT, &EncryptionXml { rule })
     }
 }
 
 /// Refuses default encryption if the cluster has no key: every upload would fail.
-pub(crate) async fn put_bucket_encryption(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     if call.view.config.encryption_keys.is_empty() {
-        return Err(sse::no_key());
+        return Err(sse::no_key_error());
     }
     setting::put::<BucketEncryption>(cx, call).await
 }

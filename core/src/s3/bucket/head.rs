@@ -2,9 +2,9 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_HeadBucket.html>
 
-use crate::s3::call::{Call, Response};
+use crate::s3::call::{Response, S3Call};
 
-pub(crate) fn head_bucket(call: &Call) -> Response {
+pub(crate) fn head_bucket(call: &S3Call) -> Response {
     Response::empty(200)
         .header("x-amz-bucket-region", &call.view.config.region)
         .header("x-amz-access-point-alias", "false")

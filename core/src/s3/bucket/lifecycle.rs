@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::setting::Setting;
 use crate::{
-    domain::lifecycle::DAY,
+    domain::lifecycle::DAY_MILLIS,
     id::Hash,
     s3::{
         date,
@@ -33,24 +33,24 @@ const ID_MAX: usize = 255;
 const TEXT_MAX: usize = 128 << 10;
 
 /// The maximum of `NewerNoncurrentVersions`.
-const KEPT_MAX: u32 = 100;
+const KEPT_VERSIONS_MAX: u32 = 100;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Configuration {
+struct LifecycleXml {
     #[serde(default)]
-    rule: Vec<RuleXml>,
+    rule: Vec<LifecycleRuleXml>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct RuleXml {
+struct LifecycleRuleXml {
     #[serde(rename = "ID", skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     prefix: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    filter: Option<FilterXml>,
+    filter: Option<RuleFilterXml>,
     status: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     expiration: Option<ExpirationXml>,
@@ -65,7 +65,7 @@ struct RuleXml {
 }
 
 #[derive(Serialize, Deserialize)]
-struct FilterXml {
+struct RuleFilterXml {
     #[serde(rename = "$value", default)]
     predicates: Vec<PredicateXml>,
 }
@@ -76,7 +76,7 @@ enum PredicateXml {
     Tag(TagXml),
     ObjectSizeGreaterThan(u64),
     ObjectSizeLessThan(u64),
-    And(FilterXml),
+    And(RuleFilterXml),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -112,25 +112,25 @@ struct AbortXml {
 }
 
 /// The lifecycle rules of a bucket.
-pub(crate) struct Lifecycle;
+pub(crate) struct BucketLifecycle;
 
-impl Setting for Lifecycle {
+impl Setting for BucketLifecycle {
     type Value = Vec<LifecycleRule>;
     type Row = BucketRow;
-    const UNSET: Option<(Code, &str)> =
+    const UNSET_ERROR: Option<(Code, &str)> =
         Some((Code::NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist"));
     // Terraform waits until the configuration has this default. Without transitions, it has no effect.
-    const HEADER: Option<(&str, &str)> =
+    const RESPONSE_HEADER: Option<(&str, &str)> =
         Some(("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K"));
 
-    fn register(row: &mut BucketRow) -> &mut Lww<Vec<LifecycleRule>> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<Vec<LifecycleRule>> {
         &mut row.lifecycle
     }
 
     fn parse(document: &[u8]) -> Result<Vec<LifecycleRule>, S3Error> {
-        let Configuration { rule } = xml::parse_known(document, ROOT)?;
+        let LifecycleXml { rule } = xml::parse_strict(document, ROOT)?;
         if rule.is_empty() || rule.len() > RULES_MAX {
-            return Err(xml::malformed(&format!("it needs 1 to {RULES_MAX} rules")));
+            return Err(xml::malformed_error(&format!("it needs 1 to {RULES_MAX} rules")));
         }
         let mut rules: Vec<LifecycleRule> = Vec::with_capacity(rule.len());
         for (rule, number) in rule.into_iter().zip(0_u64..) {
@@ -146,24 +146,27 @@ impl Setting for Lifecycle {
             }
             rules.push(rule.parse(id)?);
         }
-        let size: usize = rules.iter().flat_map(texts).map(str::len).sum();
+        let size: usize = rules.iter().flat_map(rule_texts).map(str::len).sum();
         if size > TEXT_MAX {
-            return Err(invalid(format!(
+            return Err(invalid_request(format!(
                 "The rules have {size} bytes of text, but the maximum is {TEXT_MAX}."
             )));
         }
-        if !rules.iter().flat_map(texts).all(xml::is_representable) {
-            return Err(xml::malformed("a text has a character that XML does not allow"));
+        if !rules.iter().flat_map(rule_texts).all(xml::is_xml_text) {
+            return Err(xml::malformed_error("a text has a character that XML does not allow"));
         }
         Ok(rules)
     }
 
-    fn print(rules: &Vec<LifecycleRule>) -> Result<Bytes, S3Error> {
-        xml::to_xml(ROOT, &Configuration { rule: rules.iter().map(RuleXml::from).collect() })
+    fn to_xml(rules: &Vec<LifecycleRule>) -> Result<Bytes, S3Error> {
+        xml::to_xml(
+            ROOT,
+            &LifecycleXml { rule: rules.iter().map(LifecycleRuleXml::from).collect() },
+        )
     }
 }
 
-fn texts(rule: &LifecycleRule) -> impl Iterator<Item = &str> {
+fn rule_texts(rule: &LifecycleRule) -> impl Iterator<Item = &str> {
     let of_filter = rule.predicates().flat_map(|predicate| match predicate {
         Predicate::Prefix(prefix) => [&prefix[..], ""],
         Predicate::Tag(key, value) => [&key[..], &value[..]],
@@ -172,12 +175,12 @@ fn texts(rule: &LifecycleRule) -> impl Iterator<Item = &str> {
     [&rule.id].into_iter().chain(&rule.prefix).map(String::as_str).chain(of_filter)
 }
 
-fn invalid(message: impl Into<String>) -> S3Error {
+fn invalid_request(message: impl Into<String>) -> S3Error {
     S3Error::new(Code::InvalidRequest, message)
 }
 
 /// A number of days or versions, from 1 to `max`.
-fn count(name: &str, value: i64, max: u32) -> Result<u32, S3Error> {
+fn parse_count(name: &str, value: i64, max: u32) -> Result<u32, S3Error> {
     let count = u32::try_from(value).ok().filter(|count| (1..=max).contains(count));
     count.ok_or_else(|| {
         let message = format!("'{name}' must be a positive integer of at most {max}");
@@ -185,11 +188,11 @@ fn count(name: &str, value: i64, max: u32) -> Result<u32, S3Error> {
     })
 }
 
-fn days(name: &str, value: i64) -> Result<u32, S3Error> {
-    count(name, value, i32::MAX.unsigned_abs())
+fn parse_days(name: &str, value: i64) -> Result<u32, S3Error> {
+    parse_count(name, value, i32::MAX.unsigned_abs())
 }
 
-impl RuleXml {
+impl LifecycleRuleXml {
     fn parse(self, id: String) -> Result<LifecycleRule, S3Error> {
         if !self.transition.is_empty() {
             return Err(S3Error::not_implemented("Transition of a lifecycle rule"));
@@ -205,10 +208,10 @@ impl RuleXml {
         let enabled = match &self.status[..] {
             "Enabled" => true,
             "Disabled" => false,
-            _ => return Err(xml::malformed("Status must be Enabled or Disabled")),
+            _ => return Err(xml::malformed_error("Status must be Enabled or Disabled")),
         };
         if self.prefix.is_some() == self.filter.is_some() {
-            return Err(xml::malformed("a rule needs either Filter or Prefix"));
+            return Err(xml::malformed_error("a rule needs either Filter or Prefix"));
         }
         let has_filter = self.filter.is_some();
         let filter = self.filter.map(|filter| filter.parse(false)).transpose()?.unwrap_or_default();
@@ -217,10 +220,10 @@ impl RuleXml {
             self.noncurrent_version_expiration.map(NoncurrentXml::parse).transpose()?;
         let abort = self.abort_incomplete_multipart_upload;
         let abort_days = abort
-            .map(|abort| days("DaysAfterInitiation", abort.days_after_initiation))
+            .map(|abort| parse_days("DaysAfterInitiation", abort.days_after_initiation))
             .transpose()?;
-        if noncurrent.is_some_and(|noncurrent| noncurrent.kept.is_some()) && !has_filter {
-            return Err(invalid("NewerNoncurrentVersions requires a Filter."));
+        if noncurrent.is_some_and(|noncurrent| noncurrent.versions_kept.is_some()) && !has_filter {
+            return Err(invalid_request("NewerNoncurrentVersions requires a Filter."));
         }
         let rule = LifecycleRule {
             id,
@@ -231,52 +234,56 @@ impl RuleXml {
             noncurrent,
             abort_days,
         };
-        rule_with_action(rule)
+        validate_rule(rule)
     }
 }
 
-fn rule_with_action(rule: LifecycleRule) -> Result<LifecycleRule, S3Error> {
+fn validate_rule(rule: LifecycleRule) -> Result<LifecycleRule, S3Error> {
     let LifecycleRule { expiration, noncurrent, abort_days, .. } = &rule;
     if expiration.is_none() && noncurrent.is_none() && abort_days.is_none() {
-        return Err(invalid("At least one action needs to be specified in a rule."));
+        return Err(invalid_request("At least one action needs to be specified in a rule."));
     }
     let is_size = |one: &Predicate| matches!(one, Predicate::Larger(_) | Predicate::Smaller(_));
     if abort_days.is_some() && rule.predicates().any(is_size) {
         let message = "AbortIncompleteMultipartUpload cannot be specified with an object size.";
-        return Err(invalid(message));
+        return Err(invalid_request(message));
     }
     let mut tags = BTreeSet::new();
     for predicate in rule.predicates() {
         if let Predicate::Tag(key, _) = predicate
             && !tags.insert(key)
         {
-            return Err(invalid("Duplicate Tag Keys are not allowed."));
+            return Err(invalid_request("Duplicate Tag Keys are not allowed."));
         }
     }
     if rule.predicates().any(|predicate| matches!(predicate, Predicate::Tag(..))) {
         if abort_days.is_some() {
-            return Err(invalid("AbortIncompleteMultipartUpload cannot be specified with Tags."));
+            return Err(invalid_request(
+                "AbortIncompleteMultipartUpload cannot be specified with Tags.",
+            ));
         }
         if matches!(expiration, Some(Expiration::Marker(_))) {
-            return Err(invalid("ExpiredObjectDeleteMarker cannot be specified with Tags."));
+            return Err(invalid_request(
+                "ExpiredObjectDeleteMarker cannot be specified with Tags.",
+            ));
         }
     }
     Ok(rule)
 }
 
-impl From<&LifecycleRule> for RuleXml {
+impl From<&LifecycleRule> for LifecycleRuleXml {
     fn from(rule: &LifecycleRule) -> Self {
         let LifecycleRule { id, enabled, prefix, filter, expiration, noncurrent, abort_days } =
             rule;
         Self {
             id: Some(id.clone()),
             prefix: prefix.clone(),
-            filter: prefix.is_none().then(|| FilterXml::from(&filter[..])),
+            filter: prefix.is_none().then(|| RuleFilterXml::from(&filter[..])),
             status: if *enabled { "Enabled" } else { "Disabled" }.to_owned(),
             expiration: expiration.map(ExpirationXml::from),
             noncurrent_version_expiration: noncurrent.map(|noncurrent| NoncurrentXml {
                 noncurrent_days: noncurrent.days.into(),
-                newer_noncurrent_versions: noncurrent.kept.map(Into::into),
+                newer_noncurrent_versions: noncurrent.versions_kept.map(Into::into),
             }),
             abort_incomplete_multipart_upload: abort_days
                 .map(|days| AbortXml { days_after_initiation: days.into() }),
@@ -286,16 +293,16 @@ impl From<&LifecycleRule> for RuleXml {
     }
 }
 
-impl FilterXml {
-    fn parse(self, inside: bool) -> Result<Vec<Predicate>, S3Error> {
+impl RuleFilterXml {
+    fn parse(self, is_nested: bool) -> Result<Vec<Predicate>, S3Error> {
         let parse = |predicate| {
             Ok(match predicate {
                 PredicateXml::Prefix(prefix) => Predicate::Prefix(prefix),
                 PredicateXml::Tag(TagXml { key, value }) => Predicate::Tag(key, value),
                 PredicateXml::ObjectSizeGreaterThan(size) => Predicate::Larger(size),
                 PredicateXml::ObjectSizeLessThan(size) => Predicate::Smaller(size),
-                PredicateXml::And(_) if inside => {
-                    return Err(xml::malformed("And must not contain another And"));
+                PredicateXml::And(_) if is_nested => {
+                    return Err(xml::malformed_error("And must not contain another And"));
                 }
                 PredicateXml::And(all) => Predicate::And(all.parse(true)?),
             })
@@ -304,7 +311,7 @@ impl FilterXml {
     }
 }
 
-impl From<&[Predicate]> for FilterXml {
+impl From<&[Predicate]> for RuleFilterXml {
     fn from(predicates: &[Predicate]) -> Self {
         let predicates = predicates.iter().map(|predicate| match predicate {
             Predicate::Prefix(prefix) => PredicateXml::Prefix(prefix.clone()),
@@ -322,18 +329,19 @@ impl From<&[Predicate]> for FilterXml {
 impl ExpirationXml {
     fn parse(self) -> Result<Expiration, S3Error> {
         match (self.days, self.date, self.expired_object_delete_marker) {
-            (Some(value), None, None) => days("Days", value).map(Expiration::Days),
+            (Some(value), None, None) => parse_days("Days", value).map(Expiration::Days),
             (None, Some(text), None) => {
                 let date = date::parse_iso8601(text.as_bytes());
-                let date = date.ok_or_else(|| xml::malformed("Date is not an ISO 8601 date"))?;
-                if date.0 % DAY != 0 {
+                let date =
+                    date.ok_or_else(|| xml::malformed_error("Date is not an ISO 8601 date"))?;
+                if date.0 % DAY_MILLIS != 0 {
                     let message = "'Date' must be at midnight GMT";
                     return Err(S3Error::invalid_argument("Date", text, message));
                 }
                 Ok(Expiration::Date(date))
             }
             (None, None, Some(marker)) => Ok(Expiration::Marker(marker)),
-            _ => Err(xml::malformed(
+            _ => Err(xml::malformed_error(
                 "Expiration needs one of Days, Date and ExpiredObjectDeleteMarker",
             )),
         }
@@ -345,7 +353,7 @@ impl From<Expiration> for ExpirationXml {
         let none = Self::default();
         match expiration {
             Expiration::Days(days) => Self { days: Some(days.into()), ..none },
-            Expiration::Date(at) => Self { date: Some(date::iso8601(at)), ..none },
+            Expiration::Date(at) => Self { date: Some(date::to_iso8601(at)), ..none },
             Expiration::Marker(marker) => {
                 Self { expired_object_delete_marker: Some(marker), ..none }
             }
@@ -357,8 +365,10 @@ impl NoncurrentXml {
     fn parse(self) -> Result<Noncurrent, S3Error> {
         let kept = self.newer_noncurrent_versions;
         Ok(Noncurrent {
-            days: days("NoncurrentDays", self.noncurrent_days)?,
-            kept: kept.map(|kept| count("NewerNoncurrentVersions", kept, KEPT_MAX)).transpose()?,
+            days: parse_days("NoncurrentDays", self.noncurrent_days)?,
+            versions_kept: kept
+                .map(|kept| parse_count("NewerNoncurrentVersions", kept, KEPT_VERSIONS_MAX))
+                .transpose()?,
         })
     }
 }
@@ -367,51 +377,51 @@ impl NoncurrentXml {
 mod tests {
     use super::*;
 
-    fn document(rules: &str) -> String {
+    fn lifecycle_xml(rules: &str) -> String {
         format!("<{ROOT} xmlns=\"{}\">{rules}</{ROOT}>", xml::NAMESPACE)
     }
 
     /// A rule that is valid with an action.
-    fn rule(inside: &str) -> String {
+    fn rule_xml(inside: &str) -> String {
         format!("<Rule><ID>a</ID><Filter/><Status>Enabled</Status>{inside}</Rule>")
     }
 
-    const EXPIRES: &str = "<Expiration><Days>1</Days></Expiration>";
+    const EXPIRATION_XML: &str = "<Expiration><Days>1</Days></Expiration>";
 
-    fn outcome(rules: &str) -> Result<Vec<LifecycleRule>, Code> {
-        Lifecycle::parse(document(rules).as_bytes()).map_err(|error| error.code)
+    fn parse_rules(rules: &str) -> Result<Vec<LifecycleRule>, Code> {
+        BucketLifecycle::parse(lifecycle_xml(rules).as_bytes()).map_err(|error| error.code)
     }
 
     /// Terraform compares the rules with those that it has sent.
     #[test]
-    fn a_document_is_returned_as_it_was_sent() {
+    fn lifecycle_xml_round_trips() {
         for rules in [
             "<Rule><ID>old</ID><Prefix>logs/</Prefix><Status>Enabled</Status><Expiration><Date>2030-01-01T00:00:00.000Z</Date></Expiration></Rule>",
             "<Rule><ID>a</ID><Prefix/><Status>Disabled</Status><Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration></Rule><Rule><ID>b</ID><Filter><Prefix/></Filter><Status>Enabled</Status><AbortIncompleteMultipartUpload><DaysAfterInitiation>7</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>",
             "<Rule><ID>a</ID><Filter><And><Prefix>a &amp; b</Prefix><Tag><Key>k</Key><Value/></Tag><Tag><Key>l</Key><Value>v</Value></Tag><ObjectSizeGreaterThan>0</ObjectSizeGreaterThan></And></Filter><Status>Enabled</Status><Expiration><Days>365</Days></Expiration><NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays><NewerNoncurrentVersions>5</NewerNoncurrentVersions></NoncurrentVersionExpiration></Rule>",
             "<Rule><ID>a</ID><Filter><ObjectSizeLessThan>500</ObjectSizeLessThan><Prefix>x</Prefix></Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>",
         ] {
-            let sent = document(rules);
-            let parsed = Lifecycle::parse(sent.as_bytes()).expect("a valid document");
-            let printed = Lifecycle::print(&parsed).expect("plain text");
+            let sent = lifecycle_xml(rules);
+            let parsed = BucketLifecycle::parse(sent.as_bytes()).expect("a valid document");
+            let printed = BucketLifecycle::to_xml(&parsed).expect("plain text");
             assert_eq!(String::from_utf8_lossy(&printed), format!("{}{sent}", xml::DECLARATION));
             let spaced = sent.replace("><", ">\n  <").replace(">\n  </Prefix>", "></Prefix>");
-            assert_eq!(Lifecycle::parse(spaced.as_bytes()), Ok(parsed), "{spaced}");
+            assert_eq!(BucketLifecycle::parse(spaced.as_bytes()), Ok(parsed), "{spaced}");
         }
     }
 
     #[test]
     fn rules_without_an_id_get_one() {
-        let bare = rule(EXPIRES).replace("<ID>a</ID>", "");
-        let rules = outcome(&format!("{bare}{bare}")).expect("valid");
+        let bare = rule_xml(EXPIRATION_XML).replace("<ID>a</ID>", "");
+        let rules = parse_rules(&format!("{bare}{bare}")).expect("valid");
         assert!(!rules[0].id.is_empty() && rules[0].id != rules[1].id);
     }
 
     #[test]
     fn invalid_rules_have_the_errors_of_aws() {
-        let expires = |inside: &str| rule(&format!("<Expiration>{inside}</Expiration>"));
-        let valid = rule(EXPIRES);
-        assert!(outcome(&valid).is_ok());
+        let expires = |inside: &str| rule_xml(&format!("<Expiration>{inside}</Expiration>"));
+        let valid = rule_xml(EXPIRATION_XML);
+        assert!(parse_rules(&valid).is_ok());
         let tag = "<Filter><Tag><Key>k</Key><Value>v</Value></Tag></Filter>";
         let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
         let marker = "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>";
@@ -424,7 +434,7 @@ mod tests {
             (valid.replace("<Filter/>", "<Filter><Size>1</Size></Filter>"), Code::MalformedXML),
             (format!("{valid}{valid}"), Code::InvalidArgument),
             (valid.replace("<ID>a", &format!("<ID>{}", "a".repeat(256))), Code::InvalidArgument),
-            (rule(""), Code::InvalidRequest),
+            (rule_xml(""), Code::InvalidRequest),
             (expires("<Days>0</Days>"), Code::InvalidArgument),
             (expires("<Days>-1</Days>"), Code::InvalidArgument),
             (expires("<Date>2030-01-01T10:00:00Z</Date>"), Code::InvalidArgument),
@@ -432,17 +442,19 @@ mod tests {
             (expires(&format!("<Days>1</Days>{marker}")), Code::MalformedXML),
             (expires("<Days>1</Days><Date>2030-01-01T00:00:00Z</Date>"), Code::MalformedXML),
             (expires(""), Code::MalformedXML),
-            (rule(abort).replace("<Filter/>", tag), Code::InvalidRequest),
+            (rule_xml(abort).replace("<Filter/>", tag), Code::InvalidRequest),
             (expires(marker).replace("<Filter/>", tag), Code::InvalidRequest),
-            (rule(newest).replace("<Filter/>", "<Prefix/>"), Code::InvalidRequest),
-            (rule(&newest.replace("Days>1", "Days>0")), Code::InvalidArgument),
-            (rule(&newest.replace("Versions>1", "Versions>101")), Code::InvalidArgument),
+            (rule_xml(newest).replace("<Filter/>", "<Prefix/>"), Code::InvalidRequest),
+            (rule_xml(&newest.replace("Days>1", "Days>0")), Code::InvalidArgument),
+            (rule_xml(&newest.replace("Versions>1", "Versions>101")), Code::InvalidArgument),
             (
-                rule("<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>"),
+                rule_xml(
+                    "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>",
+                ),
                 Code::NotImplemented,
             ),
         ] {
-            assert_eq!(outcome(&rules), Err(code), "{rules}");
+            assert_eq!(parse_rules(&rules), Err(code), "{rules}");
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     domain::bucket,
     quorum,
     s3::{
-        call::{Call, Response},
+        call::{Response, S3Call},
         date,
         error::S3Error,
         list::token,
@@ -26,9 +26,9 @@ const MAX_BUCKETS: usize = 10_000;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct BucketsXml {
-    owner: Owner,
-    buckets: Buckets,
+struct ListBucketsXml {
+    owner: OwnerXml,
+    buckets: BucketListXml,
     #[serde(skip_serializing_if = "Option::is_none")]
     continuation_token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,15 +38,15 @@ struct BucketsXml {
 /// The owner in listings: the access key that has created the bucket, because there are no accounts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Owner {
+pub(crate) struct OwnerXml {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     #[serde(default)]
     pub(crate) display_name: String,
 }
 
-impl Owner {
-    pub(crate) fn of(call: &Call) -> Self {
+impl OwnerXml {
+    pub(crate) fn of(call: &S3Call) -> Self {
         let Some(signer) = &call.signer else {
             // Anonymous listings of a public bucket must not reveal access key IDs.
             return Self { id: call.bucket().id.to_string(), display_name: String::new() };
@@ -60,14 +60,14 @@ impl Owner {
 }
 
 #[derive(Serialize)]
-struct Buckets {
+struct BucketListXml {
     #[serde(rename = "Bucket")]
-    buckets: Vec<BucketElement>,
+    buckets: Vec<BucketEntryXml>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct BucketElement {
+struct BucketEntryXml {
     name: String,
     creation_date: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,18 +75,18 @@ struct BucketElement {
 }
 
 /// Lists the buckets for which the request's key has a permission, sorted by name.
-pub(crate) async fn list_buckets(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn list_buckets(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let query = &call.request.query;
     let region = &call.view.config.region;
-    let limit = max_buckets(call)?;
+    let limit = parse_max_buckets(call)?;
     let prefix = query.get("prefix").unwrap_or_default();
     let after = match query.get("continuation-token") {
-        Some(text) => Some(token::read("buckets", text)?),
+        Some(text) => Some(token::decode_token("buckets", text)?),
         None => None,
     };
     let mut buckets = match query.get("bucket-region") {
         Some(asked) if asked != region => Vec::new(),
-        Some(_) | None => accessible(cx, call).await?,
+        Some(_) | None => list_accessible(cx, call).await?,
     };
     buckets.sort();
     buckets.retain(|(name, _)| {
@@ -94,50 +94,51 @@ pub(crate) async fn list_buckets(cx: Cx, call: &Call) -> Result<Response, S3Erro
     });
     let next = if buckets.len() > limit {
         buckets.truncate(limit);
-        buckets.last().map(|(name, _)| token::write("buckets", name.as_bytes()))
+        buckets.last().map(|(name, _)| token::encode_token("buckets", name.as_bytes()))
     } else {
         None
     };
     // AWS sends the region only to clients that know the parameters.
     let parameters = ["prefix", "continuation-token", "max-buckets", "bucket-region"];
     let region = parameters.iter().any(|name| query.has(name)).then_some(region);
-    let element = |(name, created)| BucketElement {
+    let element = |(name, created)| BucketEntryXml {
         name,
-        creation_date: date::iso8601(created),
+        creation_date: date::to_iso8601(created),
         bucket_region: region.cloned(),
     };
-    let document = BucketsXml {
-        owner: Owner::of(call),
-        buckets: Buckets { buckets: buckets.into_iter().map(element).collect() },
+    let document = ListBucketsXml {
+        owner: OwnerXml::of(call),
+        buckets: BucketListXml { buckets: buckets.into_iter().map(element).collect() },
         continuation_token: next,
         prefix: query.get("prefix").map(str::to_owned),
     };
     Ok(Response::xml(200, xml::to_xml("ListAllMyBucketsResult", &document)?))
 }
 
-fn max_buckets(call: &Call) -> Result<usize, S3Error> {
+fn parse_max_buckets(call: &S3Call) -> Result<usize, S3Error> {
     let Some(text) = call.request.query.get("max-buckets") else { return Ok(MAX_BUCKETS) };
     let number = text.parse().ok().filter(|number| (1..=MAX_BUCKETS).contains(number));
     let message = "Argument max-buckets must be an integer between 1 and 10000";
     number.ok_or_else(|| S3Error::invalid_argument("max-buckets", text, message))
 }
 
-async fn accessible(cx: Cx, call: &Call) -> Result<Vec<(String, Timestamp)>, S3Error> {
+async fn list_accessible(cx: Cx, call: &S3Call) -> Result<Vec<(String, Timestamp)>, S3Error> {
     // This node's copies of the key and of the buckets may be stale.
-    let key = quorum::confirmed(cx, &call.view, call.signer().id.as_bytes()).await?;
+    let key = quorum::get_confirmed_row(cx, &call.view, call.signer().id.as_bytes()).await?;
     let key: &AccessKeyRow = key.as_ref().unwrap_or(&call.signer().key);
     let granted = key.buckets.iter().filter(|(_, granted)| granted.value != Permissions::default());
-    let in_part = key.prefixes.iter().filter(|(_, granted)| !granted.value.is_empty());
-    let ids: BTreeSet<_> = granted.map(|(id, _)| *id).chain(in_part.map(|(id, _)| *id)).collect();
-    let live = bucket::some(cx, &call.view, ids.into_iter().collect()).await?;
+    let by_prefix = key.prefixes.iter().filter(|(_, granted)| !granted.value.is_empty());
+    let ids: BTreeSet<_> = granted.map(|(id, _)| *id).chain(by_prefix.map(|(id, _)| *id)).collect();
+    let live = bucket::get_existing(cx, &call.view, ids.into_iter().collect()).await?;
     let mut buckets = Vec::new();
     for (id, row) in &live {
         // A local alias of the key hides the same name of another bucket.
         let hidden = |name: &str| {
-            key.local(name).is_some_and(|other| other != *id && live.contains_key(&other))
+            key.resolve_local_alias(name)
+                .is_some_and(|other| other != *id && live.contains_key(&other))
         };
-        let mut names: Vec<&str> = row.names().filter(|name| !hidden(name)).collect();
-        names.extend(key.local_names(*id));
+        let mut names: Vec<&str> = row.global_aliases().filter(|name| !hidden(name)).collect();
+        names.extend(key.local_aliases(*id));
         names.sort_unstable();
         names.dedup();
         buckets.extend(names.into_iter().map(|name| (name.to_owned(), row.created)));

@@ -21,25 +21,25 @@ use crate::{
 const ROOT: &str = "ObjectLockConfiguration";
 
 /// In years, as on AWS.
-const PERIOD_MAX: u32 = 100;
+const RETENTION_YEARS_MAX: u32 = 100;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Configuration {
+struct ObjectLockXml {
     object_lock_enabled: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    rule: Option<Rule>,
+    rule: Option<LockRuleXml>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Rule {
-    default_retention: Retention,
+struct LockRuleXml {
+    default_retention: DefaultRetentionXml,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Retention {
+struct DefaultRetentionXml {
     mode: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     days: Option<i64>,
@@ -53,13 +53,13 @@ pub(crate) struct BucketLock;
 impl Setting for BucketLock {
     type Value = Option<ObjectLock>;
     type Row = BucketRow;
-    const RULES_WRITES: bool = true;
-    const UNSET: Option<(Code, &str)> = Some((
+    const GUARDS_WRITES: bool = true;
+    const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::ObjectLockConfigurationNotFoundError,
         "Object Lock configuration does not exist for this bucket",
     ));
 
-    fn register(row: &mut BucketRow) -> &mut Lww<Option<ObjectLock>> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<Option<ObjectLock>> {
         &mut row.lock
     }
 
@@ -73,38 +73,48 @@ impl Setting for BucketLock {
     }
 
     fn parse(document: &[u8]) -> Result<Option<ObjectLock>, S3Error> {
-        let Configuration { object_lock_enabled, rule } = xml::parse_known(document, ROOT)?;
+        let ObjectLockXml { object_lock_enabled, rule } = xml::parse_strict(document, ROOT)?;
         if object_lock_enabled != "Enabled" {
-            return Err(xml::malformed("ObjectLockEnabled must be Enabled"));
+            return Err(xml::malformed_error("ObjectLockEnabled must be Enabled"));
         }
-        let Some(Rule { default_retention: Retention { mode, days, years } }) = rule else {
+        let Some(LockRuleXml { default_retention: DefaultRetentionXml { mode, days, years } }) =
+            rule
+        else {
             return Ok(Some(ObjectLock::default()));
         };
         let period = match (days, years) {
-            (Some(days), None) => Period::Days(period(days, PERIOD_MAX * 365)?),
-            (None, Some(years)) => Period::Years(period(years, PERIOD_MAX)?),
+            (Some(days), None) => Period::Days(parse_period(days, RETENTION_YEARS_MAX * 365)?),
+            (None, Some(years)) => Period::Years(parse_period(years, RETENTION_YEARS_MAX)?),
             (Some(_), Some(_)) | (None, None) => {
-                return Err(xml::malformed("DefaultRetention must have either Days or Years"));
+                return Err(xml::malformed_error(
+                    "DefaultRetention must have either Days or Years",
+                ));
             }
         };
         let default = Some(DefaultRetention { mode: parse_mode(&mode)?, period });
         Ok(Some(ObjectLock { default }))
     }
 
-    fn print(value: &Option<ObjectLock>) -> Result<Bytes, S3Error> {
+    fn to_xml(value: &Option<ObjectLock>) -> Result<Bytes, S3Error> {
         let default = value.and_then(|lock| lock.default);
         let rule = default.map(|DefaultRetention { mode, period }| {
             let (days, years) = match period {
                 Period::Days(days) => (Some(i64::from(days)), None),
                 Period::Years(years) => (None, Some(i64::from(years))),
             };
-            Rule { default_retention: Retention { mode: mode_name(mode).to_owned(), days, years } }
+            LockRuleXml {
+                default_retention: DefaultRetentionXml {
+                    mode: mode_name(mode).to_owned(),
+                    days,
+                    years,
+                },
+            }
         });
-        xml::to_xml(ROOT, &Configuration { object_lock_enabled: "Enabled".to_owned(), rule })
+        xml::to_xml(ROOT, &ObjectLockXml { object_lock_enabled: "Enabled".to_owned(), rule })
     }
 }
 
-fn period(count: i64, max: u32) -> Result<u32, S3Error> {
+fn parse_period(count: i64, max: u32) -> Result<u32, S3Error> {
     match u32::try_from(count) {
         Ok(count) if (1..=max).contains(&count) => Ok(count),
         Ok(_) | Err(_) => {

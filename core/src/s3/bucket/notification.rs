@@ -5,12 +5,12 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-use super::setting::{Setting, set};
+use super::setting::{Setting, store_setting};
 use crate::{
-    domain::notification::{EVENTS, TEST, covers, queued, webhook},
+    domain::notification::{EVENT_NAMES, TEST_EVENT, enqueue_op, pattern_matches, webhook_name},
     id::Hash,
     s3::{
-        call::{Call, Response},
+        call::{Response, S3Call},
         error::{Code, S3Error},
         event,
         request::KEY_MAX,
@@ -33,25 +33,25 @@ const RULES_MAX: usize = 100;
 /// In characters.
 const ID_MAX: usize = 255;
 
-const FAMILIES: [&str; 3] =
+const WILDCARD_EVENTS: [&str; 3] =
     ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"];
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Configuration {
+struct NotificationXml {
     #[serde(default)]
-    topic_configuration: Vec<RuleXml>,
+    topic_configuration: Vec<EventRuleXml>,
     #[serde(default)]
-    queue_configuration: Vec<RuleXml>,
+    queue_configuration: Vec<EventRuleXml>,
     #[serde(default)]
-    cloud_function_configuration: Vec<RuleXml>,
+    cloud_function_configuration: Vec<EventRuleXml>,
     #[serde(default, skip_serializing)]
     event_bridge_configuration: Vec<IgnoredAny>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct RuleXml {
+struct EventRuleXml {
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,19 +63,19 @@ struct RuleXml {
     #[serde(default)]
     event: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    filter: Option<FilterXml>,
+    filter: Option<EventFilterXml>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct FilterXml {
+struct EventFilterXml {
     #[serde(rename = "S3Key")]
-    key: Option<KeyXml>,
+    key: Option<KeyFilterXml>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct KeyXml {
+struct KeyFilterXml {
     #[serde(rename = "FilterRule", default)]
     rules: Vec<FilterRuleXml>,
 }
@@ -95,15 +95,15 @@ impl Setting for Notifications {
     type Value = Vec<NotificationRule>;
     type Row = BucketRow;
     // A node with the earlier rules would acknowledge writes without their events.
-    const RULES_WRITES: bool = true;
-    const UNSET: Option<(Code, &str)> = None;
+    const GUARDS_WRITES: bool = true;
+    const UNSET_ERROR: Option<(Code, &str)> = None;
 
-    fn register(row: &mut BucketRow) -> &mut Lww<Vec<NotificationRule>> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<Vec<NotificationRule>> {
         &mut row.notifications
     }
 
     fn parse(document: &[u8]) -> Result<Vec<NotificationRule>, S3Error> {
-        let configuration: Configuration = xml::parse_known(document, ROOT)?;
+        let configuration: NotificationXml = xml::parse_strict(document, ROOT)?;
         if !configuration.event_bridge_configuration.is_empty() {
             return Err(S3Error::not_implemented("EventBridgeConfiguration"));
         }
@@ -128,7 +128,7 @@ impl Setting for Notifications {
                 let message = "Same ID used for multiple configurations. IDs must be unique";
                 return Err(S3Error::invalid_argument("Id", rule.id, message));
             }
-            if let Some(before) = rules.iter().find(|before| overlap(before, &rule)) {
+            if let Some(before) = rules.iter().find(|before| rules_overlap(before, &rule)) {
                 let message = "Configuration is ambiguously defined. Cannot have overlapping suffixes in two rules if the prefixes are overlapping for the same event type.";
                 let both = format!("{}, {}", before.id, rule.id);
                 return Err(S3Error::invalid_argument("Id", both, message));
@@ -136,16 +136,22 @@ impl Setting for Notifications {
             rules.push(rule);
         }
         if rules.len() > RULES_MAX {
-            return Err(xml::malformed(&format!("it has more than {RULES_MAX} configurations")));
+            return Err(xml::malformed_error(&format!(
+                "it has more than {RULES_MAX} configurations"
+            )));
         }
         Ok(rules)
     }
 
-    fn print(rules: &Vec<NotificationRule>) -> Result<Bytes, S3Error> {
+    fn to_xml(rules: &Vec<NotificationRule>) -> Result<Bytes, S3Error> {
         let of = |kind| {
-            rules.iter().filter(|rule| rule.kind == kind).map(RuleXml::from).collect::<Vec<_>>()
+            rules
+                .iter()
+                .filter(|rule| rule.kind == kind)
+                .map(EventRuleXml::from)
+                .collect::<Vec<_>>()
         };
-        let configuration = Configuration {
+        let configuration = NotificationXml {
             topic_configuration: of(Destination::Topic),
             queue_configuration: of(Destination::Queue),
             cloud_function_configuration: of(Destination::Function),
@@ -156,21 +162,24 @@ impl Setting for Notifications {
 }
 
 /// Whether an event may match both rules.
-fn overlap(a: &NotificationRule, b: &NotificationRule) -> bool {
+fn rules_overlap(a: &NotificationRule, b: &NotificationRule) -> bool {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let (prefixes, suffixes) =
         ([text(&a.prefix), text(&b.prefix)], [text(&a.suffix), text(&b.suffix)]);
     let [one, other] = &prefixes;
-    let begin = one.starts_with(other) || other.starts_with(one);
+    let prefixes_overlap = one.starts_with(other) || other.starts_with(one);
     let [one, other] = &suffixes;
-    let end = one.ends_with(other) || other.ends_with(one);
-    let covered = |rule: &NotificationRule, name| rule.events.iter().any(|each| covers(each, name));
-    begin && end && EVENTS.iter().any(|name| covered(a, name) && covered(b, name))
+    let suffixes_overlap = one.ends_with(other) || other.ends_with(one);
+    let covered =
+        |rule: &NotificationRule, name| rule.events.iter().any(|each| pattern_matches(each, name));
+    prefixes_overlap
+        && suffixes_overlap
+        && EVENT_NAMES.iter().any(|name| covered(a, name) && covered(b, name))
 }
 
-impl RuleXml {
+impl EventRuleXml {
     fn parse(self, kind: Destination, id: String) -> Result<NotificationRule, S3Error> {
-        if id.chars().count() > ID_MAX || !xml::is_representable(&id) {
+        if id.chars().count() > ID_MAX || !xml::is_xml_text(&id) {
             let message = format!("An ID has at most {ID_MAX} printable characters.");
             return Err(S3Error::invalid_argument("Id", id, message));
         }
@@ -178,18 +187,22 @@ impl RuleXml {
             (Destination::Topic, Some(arn), None, None)
             | (Destination::Queue, None, Some(arn), None)
             | (Destination::Function, None, None, Some(arn)) => arn,
-            _ => return Err(xml::malformed("a configuration needs the ARN of its destination")),
+            _ => {
+                return Err(xml::malformed_error(
+                    "a configuration needs the ARN of its destination",
+                ));
+            }
         };
         if self.event.is_empty() {
-            return Err(xml::malformed("a configuration needs at least one Event"));
+            return Err(xml::malformed_error("a configuration needs at least one Event"));
         }
         let is_known = |event: &&String| {
-            EVENTS.contains(&event.as_str()) || FAMILIES.contains(&event.as_str())
+            EVENT_NAMES.contains(&event.as_str()) || WILDCARD_EVENTS.contains(&event.as_str())
         };
         if let Some(event) = self.event.iter().find(|event| !is_known(event)) {
             let message = format!(
                 "A specified event is not supported for notifications. Supported are {}, and the events that these include.",
-                FAMILIES.join(", ")
+                WILDCARD_EVENTS.join(", ")
             );
             return Err(S3Error::invalid_argument("Event", event, message));
         }
@@ -204,7 +217,7 @@ impl RuleXml {
                     return Err(S3Error::invalid_argument("FilterRule.Name", name, message));
                 }
             };
-            if value.len() > KEY_MAX || !xml::is_representable(&value) {
+            if value.len() > KEY_MAX || !xml::is_xml_text(&value) {
                 let message = format!(
                     "Size of filter rule value cannot exceed {KEY_MAX} bytes in UTF-8 representation"
                 );
@@ -219,7 +232,7 @@ impl RuleXml {
     }
 }
 
-impl From<&NotificationRule> for RuleXml {
+impl From<&NotificationRule> for EventRuleXml {
     fn from(rule: &NotificationRule) -> Self {
         let NotificationRule { id, kind, arn, events, prefix, suffix } = rule;
         let arn_of = |wanted| (*kind == wanted).then(|| arn.clone());
@@ -234,7 +247,8 @@ impl From<&NotificationRule> for RuleXml {
             queue: arn_of(Destination::Queue),
             cloud_function: arn_of(Destination::Function),
             event: events.clone(),
-            filter: (!rules.is_empty()).then_some(FilterXml { key: Some(KeyXml { rules }) }),
+            filter: (!rules.is_empty())
+                .then_some(EventFilterXml { key: Some(KeyFilterXml { rules }) }),
         }
     }
 }
@@ -242,43 +256,46 @@ impl From<&NotificationRule> for RuleXml {
 /// Only the operator can add webhooks. Each new one gets a test event.
 pub(crate) async fn put_bucket_notification_configuration(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
 ) -> Result<Response, S3Error> {
-    let document = call.document(cx).await?;
+    let document = call.read_document(cx).await?;
     let rules = Notifications::parse(&document)?;
-    let is_known = |arn: &str| webhook(arn).is_some_and(|name| call.view.config.has_webhook(name));
+    let is_known =
+        |arn: &str| webhook_name(arn).is_some_and(|name| call.view.config.has_webhook(name));
     if let Some(rule) = rules.iter().find(|rule| !is_known(&rule.arn)) {
         let message = "Unable to validate the following destination configurations: the ARN names no webhook of this server. It must look like arn:mews:webhook:::NAME, and the operator must add [[webhook]] with this name to the configuration.";
         return Err(S3Error::invalid_argument("Arn", &rule.arn, message));
     }
     let before = &call.bucket().row.notifications.value;
-    let mut tested: Vec<&str> = before.iter().filter_map(|rule| webhook(&rule.arn)).collect();
+    let mut tested: Vec<&str> = before.iter().filter_map(|rule| webhook_name(&rule.arn)).collect();
     let skips = call.request.header("x-amz-skip-destination-validation");
     let skips = skips.is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     for rule in rules.iter().filter(|_| !skips) {
-        let Some(name) = webhook(&rule.arn).filter(|name| !tested.contains(name)) else { continue };
+        let Some(name) = webhook_name(&rule.arn).filter(|name| !tested.contains(name)) else {
+            continue;
+        };
         tested.push(name);
-        test(cx, call, name).await?;
+        queue_test_event(cx, call, name).await?;
     }
-    set::<Notifications>(cx, call, rules).await?;
+    store_setting::<Notifications>(cx, call, rules).await?;
     Ok(Response::empty(200))
 }
 
 /// Queues a test event, beside the events of the bucket's first index shard.
-async fn test(cx: Cx, call: &Call, webhook: &str) -> Result<(), S3Error> {
-    let (target, version) = (call.bucket().target(b""), cx.version_past(Stamp(0)));
+async fn queue_test_event(cx: Cx, call: &S3Call, webhook: &str) -> Result<(), S3Error> {
+    let (target, version) = (call.bucket().target(b""), cx.new_version_after(Stamp(0)));
     let sender = call.signer.as_ref().map(|signer| &*signer.id);
     let event = EventRow {
-        name: TEST.to_owned(),
+        name: TEST_EVENT.to_owned(),
         row_key: target.row_key.clone(),
         sequencer: version,
         version: None,
         object: None,
         rule: String::new(),
         bucket: call.bucket().name.clone(),
-        cause: event::cause(cx, &call.view, &call.request, sender),
-        arrived: None,
+        cause: event::build_cause(cx, &call.view, &call.request, sender),
+        arrived_at: None,
     };
-    let event = queued((key::event(webhook, version, &target.row_key), event));
-    event::queue(cx, &call.view, &target, cx.now().wall, Some(event)).await
+    let event = enqueue_op((key::event(webhook, version, &target.row_key), event));
+    event::enqueue_event(cx, &call.view, &target, cx.now().wall, Some(event)).await
 }

@@ -27,13 +27,13 @@ const NAMES: &[(&str, Ownership)] = &[
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Controls {
-    rule: Rule,
+struct OwnershipXml {
+    rule: OwnershipRuleXml,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Rule {
+struct OwnershipRuleXml {
     object_ownership: String,
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn from_name(name: &str) -> Option<Ownership> {
 }
 
 /// Checks whether a bucket with this ACL may have this ownership.
-pub(crate) fn check(ownership: Option<Ownership>, acl: Acl) -> Result<(), S3Error> {
+pub(crate) fn check_acl(ownership: Option<Ownership>, acl: Acl) -> Result<(), S3Error> {
     if ownership != Some(Ownership::BucketOwnerEnforced) || acl == Acl::Private {
         return Ok(());
     }
@@ -60,28 +60,29 @@ impl Setting for BucketOwnership {
     type Value = Option<Ownership>;
     type Row = BucketRow;
     const NEEDS_DIGEST: bool = false;
-    const UNSET: Option<(Code, &str)> = Some((
+    const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::OwnershipControlsNotFoundError,
         "The bucket ownership controls were not found",
     ));
 
-    fn register(row: &mut BucketRow) -> &mut Lww<Option<Ownership>> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<Option<Ownership>> {
         &mut row.ownership
     }
 
     fn parse(document: &[u8]) -> Result<Option<Ownership>, S3Error> {
-        let Controls { rule } = xml::parse_known(document, ROOT)?;
-        let unknown = || xml::malformed(&format!("no ObjectOwnership {}", rule.object_ownership));
+        let OwnershipXml { rule } = xml::parse_strict(document, ROOT)?;
+        let unknown =
+            || xml::malformed_error(&format!("no ObjectOwnership {}", rule.object_ownership));
         from_name(&rule.object_ownership).map(Some).ok_or_else(unknown)
     }
 
     fn check(row: &BucketRow, value: &Option<Ownership>) -> Result<(), S3Error> {
-        check(*value, row.acl.value)
+        check_acl(*value, row.acl.value)
     }
 
-    fn print(value: &Option<Ownership>) -> Result<Bytes, S3Error> {
+    fn to_xml(value: &Option<Ownership>) -> Result<Bytes, S3Error> {
         let name = NAMES.iter().find(|(_, each)| Some(*each) == *value).map(|(name, _)| *name);
         let object_ownership = name.unwrap_or_default().to_owned();
-        xml::to_xml(ROOT, &Controls { rule: Rule { object_ownership } })
+        xml::to_xml(ROOT, &OwnershipXml { rule: OwnershipRuleXml { object_ownership } })
     }
 }

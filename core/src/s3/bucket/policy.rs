@@ -8,10 +8,10 @@ use super::setting;
 use crate::{
     s3::{
         access::{
-            Rows, denied,
-            policy::{Policy, SIZE_MAX, denials, is_public},
+            RowSource, access_denied,
+            policy::{BucketPolicy, SIZE_MAX, denials, is_public},
         },
-        call::{Call, Response},
+        call::{Response, S3Call},
         error::{Code, S3Error},
         xml,
     },
@@ -21,50 +21,56 @@ use crate::{
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Status {
+struct PolicyStatusXml {
     is_public: bool,
 }
 
 /// Returns the document as it was sent.
-pub(crate) async fn get_bucket_policy(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let row = setting::bucket_row(cx, call).await?;
-    let policy = row.policy.value.ok_or_else(|| none(call))?;
+pub(crate) async fn get_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let row = setting::read_bucket_row(cx, call).await?;
+    let policy = row.policy.value.ok_or_else(|| no_such_policy(call))?;
     Ok(Response::full(200, policy).header("content-type", "application/json"))
 }
 
-pub(crate) async fn get_bucket_policy_status(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let row = setting::bucket_row(cx, call).await?;
+pub(crate) async fn get_bucket_policy_status(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let row = setting::read_bucket_row(cx, call).await?;
     let is_public = match (is_public(&row), row.acl.value) {
-        (None, Acl::Private) => return Err(none(call)),
+        (None, Acl::Private) => return Err(no_such_policy(call)),
         (policy, acl) => policy == Some(true) || acl != Acl::Private,
     };
-    Ok(Response::xml(200, xml::to_xml("PolicyStatus", &Status { is_public })?))
+    Ok(Response::xml(200, xml::to_xml("PolicyStatus", &PolicyStatusXml { is_public })?))
 }
 
-pub(crate) async fn put_bucket_policy(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let document = call.document(cx).await?;
+pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let document = call.read_document(cx).await?;
     if document.len() > SIZE_MAX {
-        return Err(malformed(format!("it is longer than {SIZE_MAX} bytes")));
+        return Err(malformed_policy(format!("it is longer than {SIZE_MAX} bytes")));
     }
-    let text = std::str::from_utf8(&document).map_err(|error| malformed(error.to_string()))?;
+    let text =
+        std::str::from_utf8(&document).map_err(|error| malformed_policy(error.to_string()))?;
     let bucket = call.bucket();
-    let is_own = |name: &str| name == bucket.name || bucket.row.names().any(|each| each == name);
-    let policy = Policy::parse(text, is_own).map_err(malformed)?;
-    if policy.needs_proxies() && call.view.config.trusted_proxies.is_none() {
-        return Err(malformed(
+    let is_own =
+        |name: &str| name == bucket.name || bucket.row.global_aliases().any(|each| each == name);
+    let policy = BucketPolicy::parse(text, is_own).map_err(malformed_policy)?;
+    if policy.needs_trusted_proxies() && call.view.config.trusted_proxies.is_none() {
+        return Err(malformed_policy(
             "aws:SourceIp and aws:SecureTransport need the option trusted_proxies in the configuration of the nodes: the \
              addresses of the proxies in front of them, or an empty list"
                 .to_owned(),
         ));
     }
-    if let Some(fault) = denials::find_void(cx, &call.view, &policy, Rows::Confirmed).await? {
-        return Err(malformed(fault));
+    if let Some(fault) =
+        denials::find_ineffective_deny(cx, &call.view, &policy, RowSource::Quorum).await?
+    {
+        return Err(malformed_policy(fault));
     }
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
         let blocks = row.public_access_block.value.is_some_and(|block| block.block_policy);
         if blocks && policy.is_public() {
-            return Err(denied("the public access block of the bucket refuses public policies."));
+            return Err(access_denied(
+                "the public access block of the bucket refuses public policies.",
+            ));
         }
         row.policy.set(Some(text.to_owned()), now);
         Ok(())
@@ -73,7 +79,7 @@ pub(crate) async fn put_bucket_policy(cx: Cx, call: &Call) -> Result<Response, S
     Ok(Response::empty(204))
 }
 
-pub(crate) async fn delete_bucket_policy(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn delete_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
         row.policy.set(None, now);
@@ -83,11 +89,11 @@ pub(crate) async fn delete_bucket_policy(cx: Cx, call: &Call) -> Result<Response
     Ok(Response::empty(204))
 }
 
-fn none(call: &Call) -> S3Error {
+fn no_such_policy(call: &S3Call) -> S3Error {
     S3Error::new(Code::NoSuchBucketPolicy, "The bucket policy does not exist")
         .detail("BucketName", &call.bucket().name)
 }
 
-fn malformed(what: String) -> S3Error {
+fn malformed_policy(what: String) -> S3Error {
     S3Error::new(Code::MalformedPolicy, format!("The policy is invalid: {what}."))
 }

@@ -22,7 +22,7 @@ const ROOT: &str = "PublicAccessBlockConfiguration";
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 #[allow(clippy::struct_excessive_bools, reason = "AWS defines these four switches")]
-struct Configuration {
+struct AccessBlockXml {
     block_public_acls: bool,
     ignore_public_acls: bool,
     block_public_policy: bool,
@@ -36,28 +36,28 @@ impl Setting for BucketPublicAccess {
     type Value = Option<PublicAccessBlock>;
     type Row = BucketRow;
     const NEEDS_DIGEST: bool = false;
-    const UNSET: Option<(Code, &str)> = Some((
+    const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::NoSuchPublicAccessBlockConfiguration,
         "The public access block configuration was not found",
     ));
 
-    fn register(row: &mut BucketRow) -> &mut Lww<Option<PublicAccessBlock>> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<Option<PublicAccessBlock>> {
         &mut row.public_access_block
     }
 
     fn parse(document: &[u8]) -> Result<Option<PublicAccessBlock>, S3Error> {
-        let asked: Configuration = xml::parse_known(document, ROOT)?;
+        let parsed: AccessBlockXml = xml::parse_strict(document, ROOT)?;
         Ok(Some(PublicAccessBlock {
-            block_acls: asked.block_public_acls,
-            ignore_acls: asked.ignore_public_acls,
-            block_policy: asked.block_public_policy,
-            restrict: asked.restrict_public_buckets,
+            block_acls: parsed.block_public_acls,
+            ignore_acls: parsed.ignore_public_acls,
+            block_policy: parsed.block_public_policy,
+            restrict: parsed.restrict_public_buckets,
         }))
     }
 
-    fn print(value: &Option<PublicAccessBlock>) -> Result<Bytes, S3Error> {
+    fn to_xml(value: &Option<PublicAccessBlock>) -> Result<Bytes, S3Error> {
         let block = value.unwrap_or_default();
-        let configuration = Configuration {
+        let configuration = AccessBlockXml {
             block_public_acls: block.block_acls,
             ignore_public_acls: block.ignore_acls,
             block_public_policy: block.block_policy,

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use crate::{
-    domain::bucket::bind_writes,
+    domain::bucket::enforce_rules,
     quorum,
     s3::{
         access::no_such_bucket,
-        call::{Bucket, Call, Response},
+        call::{ResolvedBucket, Response, S3Call},
         error::{Code, S3Error},
     },
     table::{
@@ -31,14 +31,14 @@ pub(crate) trait Setting {
     const NEEDS_DIGEST: bool = true;
     const PUT_STATUS: u16 = 200;
     /// A header field of the responses of GET and PUT.
-    const HEADER: Option<(&str, &str)> = None;
+    const RESPONSE_HEADER: Option<(&str, &str)> = None;
     /// Whether writes of objects depend on it ([`Guard::Rules`](crate::store::Guard::Rules)).
-    const RULES_WRITES: bool = false;
+    const GUARDS_WRITES: bool = false;
     /// The error for a bucket without this setting. `None` prints the default value.
-    const UNSET: Option<(Code, &str)>;
+    const UNSET_ERROR: Option<(Code, &str)>;
 
     /// The register of the setting in its row.
-    fn register(row: &mut Self::Row) -> &mut Lww<Self::Value>;
+    fn field_mut(row: &mut Self::Row) -> &mut Lww<Self::Value>;
 
     /// Parses and validates a document.
     fn parse(document: &[u8]) -> Result<Self::Value, S3Error>;
@@ -49,112 +49,116 @@ pub(crate) trait Setting {
     }
 
     /// Prints a value that is set as a document.
-    fn print(value: &Self::Value) -> Result<Bytes, S3Error>;
+    fn to_xml(value: &Self::Value) -> Result<Bytes, S3Error>;
 }
 
 /// A row that contains bucket settings.
 pub(crate) trait SettingsRow: Row {
-    fn key(bucket: &Bucket, setting: &str) -> Vec<u8>;
+    fn key(bucket: &ResolvedBucket, setting: &str) -> Vec<u8>;
 
     /// Returns the row to read or change, given the stored one.
-    fn live(bucket: &Bucket, row: Option<Self>) -> Result<Self, S3Error>;
+    fn require_live(bucket: &ResolvedBucket, row: Option<Self>) -> Result<Self, S3Error>;
 
     /// The date for a change of a setting.
-    fn date_change(&self, now: Timestamp) -> Timestamp {
+    fn change_time(&self, now: Timestamp) -> Timestamp {
         now
     }
 }
 
 impl SettingsRow for BucketRow {
-    fn key(bucket: &Bucket, _: &str) -> Vec<u8> {
+    fn key(bucket: &ResolvedBucket, _: &str) -> Vec<u8> {
         bucket.id.0.to_vec()
     }
 
-    fn live(bucket: &Bucket, row: Option<Self>) -> Result<Self, S3Error> {
+    fn require_live(bucket: &ResolvedBucket, row: Option<Self>) -> Result<Self, S3Error> {
         row.filter(|row| !row.deleted).ok_or_else(|| no_such_bucket(&bucket.name))
     }
 
-    fn date_change(&self, now: Timestamp) -> Timestamp {
-        self.date_rule_change(now)
+    fn change_time(&self, now: Timestamp) -> Timestamp {
+        self.next_rule_change_time(now)
     }
 }
 
 impl SettingsRow for SettingRow {
-    fn key(bucket: &Bucket, setting: &str) -> Vec<u8> {
+    fn key(bucket: &ResolvedBucket, setting: &str) -> Vec<u8> {
         key::setting(bucket.id, setting)
     }
 
-    fn live(_: &Bucket, row: Option<Self>) -> Result<Self, S3Error> {
+    fn require_live(_: &ResolvedBucket, row: Option<Self>) -> Result<Self, S3Error> {
         Ok(row.unwrap_or_default())
     }
 }
 
 /// Reads a setting from a majority of the nodes. The client may want to change it, and this node's copy may lag behind.
-pub(crate) async fn get<S: Setting>(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn get<S: Setting>(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let bucket = call.bucket();
-    let row = quorum::confirmed(cx, &call.view, &S::Row::key(bucket, S::NAME)).await?;
-    let mut row = S::Row::live(bucket, row)?;
-    let value = &S::register(&mut row).value;
-    if let (Some((code, message)), true) = (S::UNSET, *value == S::Value::default()) {
+    let row = quorum::get_confirmed_row(cx, &call.view, &S::Row::key(bucket, S::NAME)).await?;
+    let mut row = S::Row::require_live(bucket, row)?;
+    let value = &S::field_mut(&mut row).value;
+    if let (Some((code, message)), true) = (S::UNSET_ERROR, *value == S::Value::default()) {
         return Err(S3Error::new(code, message).detail("BucketName", &bucket.name));
     }
-    Ok(described::<S>(Response::xml(200, S::print(value)?)))
+    Ok(add_setting_header::<S>(Response::xml(200, S::to_xml(value)?)))
 }
 
-pub(crate) async fn put<S: Setting>(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn put<S: Setting>(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     if S::NEEDS_DIGEST {
         call.require_digest()?;
     }
-    let document = call.document(cx).await?;
-    set::<S>(cx, call, S::parse(&document)?).await?;
-    Ok(described::<S>(Response::empty(S::PUT_STATUS)))
+    let document = call.read_document(cx).await?;
+    store_setting::<S>(cx, call, S::parse(&document)?).await?;
+    Ok(add_setting_header::<S>(Response::empty(S::PUT_STATUS)))
 }
 
-fn described<S: Setting>(response: Response) -> Response {
-    match S::HEADER {
+fn add_setting_header<S: Setting>(response: Response) -> Response {
+    match S::RESPONSE_HEADER {
         Some((name, value)) => response.header(name, value),
         None => response,
     }
 }
 
-pub(crate) async fn delete<S: Setting>(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    set::<S>(cx, call, S::Value::default()).await?;
+pub(crate) async fn delete<S: Setting>(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    store_setting::<S>(cx, call, S::Value::default()).await?;
     Ok(Response::empty(204))
 }
 
 /// The bucket's row on a majority of the nodes.
-pub(crate) async fn bucket_row(cx: Cx, call: &Call) -> Result<BucketRow, S3Error> {
+pub(crate) async fn read_bucket_row(cx: Cx, call: &S3Call) -> Result<BucketRow, S3Error> {
     let bucket = call.bucket();
-    BucketRow::live(bucket, quorum::confirmed(cx, &call.view, &bucket.id.0).await?)
+    BucketRow::require_live(bucket, quorum::get_confirmed_row(cx, &call.view, &bucket.id.0).await?)
 }
 
 /// Changes the bucket's row. Once this returns, every reachable node has the change.
 pub(crate) async fn edit_bucket(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     change: impl Fn(&mut BucketRow) -> Result<(), S3Error>,
 ) -> Result<(), S3Error> {
     let bucket = call.bucket();
-    let live = |row| BucketRow::live(bucket, row);
-    let edited = quorum::edit(cx, &call.view, &bucket.id.0, live, change).await?;
+    let live = |row| BucketRow::require_live(bucket, row);
+    let edited = quorum::edit_row(cx, &call.view, &bucket.id.0, live, change).await?;
     edited.map(drop).ok_or_else(S3Error::aborted)
 }
 
 /// Once this returns, every reachable node has the new value.
-pub(super) async fn set<S: Setting>(cx: Cx, call: &Call, value: S::Value) -> Result<(), S3Error> {
+pub(super) async fn store_setting<S: Setting>(
+    cx: Cx,
+    call: &S3Call,
+    value: S::Value,
+) -> Result<(), S3Error> {
     let (bucket, now) = (call.bucket(), cx.now().wall);
-    let live = |row| S::Row::live(bucket, row);
+    let live = |row| S::Row::require_live(bucket, row);
     let change = |row: &mut S::Row| {
         S::check(row, &value)?;
-        let date = if S::RULES_WRITES { row.date_change(now) } else { now };
-        S::register(row).set(value.clone(), date);
+        let date = if S::GUARDS_WRITES { row.change_time(now) } else { now };
+        S::field_mut(row).set(value.clone(), date);
         Ok(())
     };
     let key = S::Row::key(bucket, S::NAME);
     let row =
-        quorum::edit(cx, &call.view, &key, live, change).await?.ok_or_else(S3Error::aborted)?;
-    if S::RULES_WRITES {
-        bind_writes(cx, &call.view, (bucket.id, &bucket.row), key, &row).await?;
+        quorum::edit_row(cx, &call.view, &key, live, change).await?.ok_or_else(S3Error::aborted)?;
+    if S::GUARDS_WRITES {
+        enforce_rules(cx, &call.view, (bucket.id, &bucket.row), key, &row).await?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::setting::Setting;
 use crate::{
-    domain::bucket::keeps_lock,
+    domain::bucket::lock_allows_versioning,
     s3::{
         error::{Code, S3Error},
         xml,
@@ -19,7 +19,7 @@ const ROOT: &str = "VersioningConfiguration";
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Configuration {
+struct VersioningXml {
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,20 +32,20 @@ impl Setting for BucketVersioning {
     type Value = Versioning;
     type Row = BucketRow;
     const NEEDS_DIGEST: bool = false;
-    const RULES_WRITES: bool = true;
-    const UNSET: Option<(Code, &str)> = None;
+    const GUARDS_WRITES: bool = true;
+    const UNSET_ERROR: Option<(Code, &str)> = None;
 
-    fn register(row: &mut BucketRow) -> &mut Lww<Versioning> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<Versioning> {
         &mut row.versioning
     }
 
     fn parse(document: &[u8]) -> Result<Versioning, S3Error> {
-        let asked: Configuration = xml::parse_known(document, ROOT)?;
-        match asked.mfa_delete.as_deref() {
+        let parsed: VersioningXml = xml::parse_strict(document, ROOT)?;
+        match parsed.mfa_delete.as_deref() {
             None | Some("Disabled") => {}
             Some(_) => return Err(S3Error::not_implemented("MfaDelete")),
         }
-        asked.status.as_deref().and_then(Versioning::from_name).ok_or_else(|| {
+        parsed.status.as_deref().and_then(Versioning::from_name).ok_or_else(|| {
             S3Error::new(
                 Code::IllegalVersioningConfigurationException,
                 "The versioning configuration specified in the request is invalid: Status must be Enabled or Suspended.",
@@ -54,7 +54,7 @@ impl Setting for BucketVersioning {
     }
 
     fn check(row: &BucketRow, value: &Versioning) -> Result<(), S3Error> {
-        if keeps_lock(row, *value) {
+        if lock_allows_versioning(row, *value) {
             return Ok(());
         }
         let message = "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.";
@@ -62,8 +62,8 @@ impl Setting for BucketVersioning {
     }
 
     /// A document without a status means that versioning was never enabled.
-    fn print(value: &Versioning) -> Result<Bytes, S3Error> {
+    fn to_xml(value: &Versioning) -> Result<Bytes, S3Error> {
         let status = value.name().map(str::to_owned);
-        xml::to_xml(ROOT, &Configuration { status, mfa_delete: None })
+        xml::to_xml(ROOT, &VersioningXml { status, mfa_delete: None })
     }
 }

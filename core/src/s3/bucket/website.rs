@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::setting::Setting;
 use crate::{
-    domain::website::{self, Invalid, Rule, Target},
+    domain::website::{self, RedirectTarget, WebsiteError, WebsiteRule},
     s3::{
         error::{Code, S3Error},
         xml,
@@ -26,16 +26,16 @@ const ROOT: &str = "WebsiteConfiguration";
 struct WebsiteXml {
     index_document: Option<IndexDocument>,
     error_document: Option<ErrorDocument>,
-    redirect_all_requests_to: Option<Target>,
+    redirect_all_requests_to: Option<RedirectTarget>,
     routing_rules: Option<RoutingRules>,
 }
 
 /// The document that clients receive.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shown {
+struct WebsiteResponseXml {
     #[serde(skip_serializing_if = "Option::is_none")]
-    redirect_all_requests_to: Option<Target>,
+    redirect_all_requests_to: Option<RedirectTarget>,
     #[serde(skip_serializing_if = "Option::is_none")]
     index_document: Option<IndexDocument>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,7 +60,7 @@ struct ErrorDocument {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct RoutingRules {
     #[serde(default)]
-    routing_rule: Vec<Rule>,
+    routing_rule: Vec<WebsiteRule>,
 }
 
 /// The website configuration of a bucket.
@@ -70,52 +70,52 @@ impl Setting for BucketWebsite {
     type Value = Option<Website>;
     type Row = BucketRow;
     const NEEDS_DIGEST: bool = false;
-    const UNSET: Option<(Code, &str)> = Some((
+    const UNSET_ERROR: Option<(Code, &str)> = Some((
         Code::NoSuchWebsiteConfiguration,
         "The specified bucket does not have a website configuration",
     ));
 
-    fn register(row: &mut BucketRow) -> &mut Lww<Option<Website>> {
+    fn field_mut(row: &mut BucketRow) -> &mut Lww<Option<Website>> {
         &mut row.website
     }
 
     fn parse(document: &[u8]) -> Result<Option<Website>, S3Error> {
-        xml::parse_known::<WebsiteXml>(document, ROOT)?.parse().map(Some)
+        xml::parse_strict::<WebsiteXml>(document, ROOT)?.parse().map(Some)
     }
 
-    fn print(site: &Option<Website>) -> Result<Bytes, S3Error> {
-        xml::to_xml(ROOT, &site.as_ref().map(Shown::from))
+    fn to_xml(site: &Option<Website>) -> Result<Bytes, S3Error> {
+        xml::to_xml(ROOT, &site.as_ref().map(WebsiteResponseXml::from))
     }
 }
 
 impl WebsiteXml {
     fn parse(self) -> Result<Website, S3Error> {
         let rules = self.routing_rules.map(|rules| rules.routing_rule).unwrap_or_default();
-        let rules = rules.into_iter().map(Rule::parse).collect::<Result<_, _>>();
-        let redirect_all = self.redirect_all_requests_to.map(Target::parse).transpose();
+        let rules = rules.into_iter().map(WebsiteRule::parse).collect::<Result<_, _>>();
+        let redirect_all = self.redirect_all_requests_to.map(RedirectTarget::parse).transpose();
         if self.index_document.is_none() && !matches!(redirect_all, Ok(Some(_))) {
             // An invalid redirect has its own error.
-            redirect_all.map_err(refused)?;
+            redirect_all.map_err(to_s3_error)?;
             let message = "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty";
             return Err(S3Error::invalid_argument("IndexDocument", "null", message));
         }
         let site = Website {
             index: self.index_document.map(|index| index.suffix).unwrap_or_default(),
             error: self.error_document.map(|error| error.key),
-            redirect_all: redirect_all.map_err(refused)?,
-            rules: rules.map_err(refused)?,
+            redirect_all: redirect_all.map_err(to_s3_error)?,
+            rules: rules.map_err(to_s3_error)?,
         };
-        website::check(&site).map_err(refused)?;
+        website::check_config(&site).map_err(to_s3_error)?;
         Ok(site)
     }
 }
 
-impl From<&Website> for Shown {
+impl From<&Website> for WebsiteResponseXml {
     fn from(site: &Website) -> Self {
         let has_documents = site.redirect_all.is_none();
-        let rules: Vec<_> = site.rules.iter().map(Rule::from).collect();
+        let rules: Vec<_> = site.rules.iter().map(WebsiteRule::from).collect();
         Self {
-            redirect_all_requests_to: site.redirect_all.as_ref().map(Target::from),
+            redirect_all_requests_to: site.redirect_all.as_ref().map(RedirectTarget::from),
             index_document: has_documents.then(|| IndexDocument { suffix: site.index.clone() }),
             error_document: site.error.clone().map(|key| ErrorDocument { key }),
             routing_rules: (!rules.is_empty()).then_some(RoutingRules { routing_rule: rules }),
@@ -123,28 +123,28 @@ impl From<&Website> for Shown {
     }
 }
 
-fn refused(invalid: Invalid) -> S3Error {
+fn to_s3_error(invalid: WebsiteError) -> S3Error {
     let text = invalid.to_string();
     let mut letters = text.chars();
     let first = letters.next().into_iter().flat_map(char::to_uppercase);
     let message = first.chain(letters).chain(['.']).collect::<String>();
     match invalid {
-        Invalid::AllAndMore => {
+        WebsiteError::RedirectAllNotAlone => {
             S3Error::invalid_argument("RedirectAllRequestsTo", "not null", message)
         }
-        Invalid::Index(index) => S3Error::invalid_argument("IndexDocument", index, message),
-        Invalid::EmptyErrorDocument => xml::malformed(&text),
-        Invalid::EmptyCondition
-        | Invalid::EmptyRedirect
-        | Invalid::ErrorCode(_)
-        | Invalid::Host(_)
-        | Invalid::LongText(_)
-        | Invalid::MuchText(_)
-        | Invalid::Protocol(_)
-        | Invalid::RedirectCode(_)
-        | Invalid::RewriteElsewhere(_)
-        | Invalid::TooManyRules(_)
-        | Invalid::TwoReplacements
-        | Invalid::Unwritable(_) => S3Error::new(Code::InvalidRequest, message),
+        WebsiteError::Index(index) => S3Error::invalid_argument("IndexDocument", index, message),
+        WebsiteError::EmptyErrorDocument => xml::malformed_error(&text),
+        WebsiteError::EmptyCondition
+        | WebsiteError::EmptyRedirect
+        | WebsiteError::ErrorCode(_)
+        | WebsiteError::Host(_)
+        | WebsiteError::TextTooLong(_)
+        | WebsiteError::ConfigTooLarge(_)
+        | WebsiteError::Protocol(_)
+        | WebsiteError::RedirectCode(_)
+        | WebsiteError::RewriteToOtherHost(_)
+        | WebsiteError::TooManyRules(_)
+        | WebsiteError::TwoReplacements
+        | WebsiteError::IllegalXmlCharacter(_) => S3Error::new(Code::InvalidRequest, message),
     }
 }

@@ -13,7 +13,7 @@ use fast_md5::Md5;
 use crate::{
     block::{Payload, encoding::encode_block},
     checksum::{Algorithm, Checksum},
-    domain::data::intent_row,
+    domain::data::intent_op,
     effect::PeerError,
     flow::Window,
     id::{Hash, Position, VersionId},
@@ -21,9 +21,9 @@ use crate::{
     s3::{
         block_writer,
         digest::Hasher,
-        egress::{self, Piece, Pieces},
+        egress::{self, BlockSlice, BlockSlices},
         error::S3Error,
-        sse::{Opener, Salt, Seal},
+        sse::{Decryptor, Encryptor, Salt},
     },
     store::{Batch, Guard, Op, Outcome},
     table::{
@@ -37,14 +37,14 @@ use crate::{
 };
 
 /// Blocks per commit: 256 MiB of an object in about 30 KiB of rows.
-const PAGE: usize = 256;
+const BLOCKS_PER_COMMIT: usize = 256;
 
 /// Blocks in memory where the copy must read them: one being hashed, one being loaded.
-const WINDOW: usize = 2;
+const BLOCKS_IN_MEMORY: usize = 2;
 
 /// Copied data that no row names yet. Its intent is open.
 #[derive(Debug)]
-pub(crate) struct Copied {
+pub(crate) struct CopiedData {
     /// The data ID of the new block list.
     pub data: VersionId,
     /// In bytes.
@@ -52,7 +52,7 @@ pub(crate) struct Copied {
     /// The length in bytes of the longest block; 0 without blocks.
     pub block_max: u32,
     /// The requested digests.
-    pub digests: Sums,
+    pub digests: DigestValues,
     /// The open intent.
     pub intent: IntentRow,
 }
@@ -66,21 +66,21 @@ pub(crate) struct DigestOptions {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sums {
+pub(crate) struct DigestValues {
     pub md5: Option<[u8; 16]>,
     /// The additional checksum.
     pub checksum: Option<Checksum>,
 }
 
 /// Incremental digests.
-pub(crate) struct Digests {
+pub(crate) struct DigestHashers {
     md5: Option<Md5>,
     checksum: Option<Hasher>,
 }
 
-impl Digests {
-    pub fn new(wanted: DigestOptions) -> Self {
-        Self { md5: wanted.md5.then(Md5::new), checksum: wanted.checksum.map(Hasher::new) }
+impl DigestHashers {
+    pub fn new(options: DigestOptions) -> Self {
+        Self { md5: options.md5.then(Md5::new), checksum: options.checksum.map(Hasher::new) }
     }
 
     pub fn update(&mut self, bytes: &[u8]) {
@@ -92,32 +92,38 @@ impl Digests {
         }
     }
 
-    pub fn finish(self) -> Sums {
-        Sums { md5: self.md5.map(Md5::finalize), checksum: self.checksum.map(Hasher::finish) }
+    pub fn finish(self) -> DigestValues {
+        DigestValues {
+            md5: self.md5.map(Md5::finalize),
+            checksum: self.checksum.map(Hasher::finish),
+        }
     }
 }
 
 /// How a copy changes the encryption of the data.
 #[derive(Clone, Debug)]
-pub(crate) struct Recode {
+pub(crate) struct Reencryption {
     /// Set if the source is encrypted.
-    pub opener: Option<Opener>,
+    pub decryptor: Option<Decryptor>,
     /// Set if the copy is encrypted.
-    pub seal: Option<Seal>,
+    pub encryptor: Option<Encryptor>,
 }
 
-impl Recode {
+impl Reencryption {
     /// Decrypts and encrypts the payload of an inline object with this salt.
     pub(super) fn convert_payload(&self, bytes: Bytes, salt: Option<Salt>) -> Bytes {
-        let opened =
-            self.opener.as_ref().zip(salt).map(|(opener, salt)| opener.open(&salt, 0, &bytes));
-        self.seal(0, opened.unwrap_or(bytes))
+        let opened = self
+            .decryptor
+            .as_ref()
+            .zip(salt)
+            .map(|(decryptor, salt)| decryptor.decrypt(&salt, 0, &bytes));
+        self.encrypt_at(0, opened.unwrap_or(bytes))
     }
 
     /// Encrypts bytes of the copy that begin at this offset.
-    fn seal(&self, offset: u64, bytes: Bytes) -> Bytes {
-        let Some(seal) = &self.seal else { return bytes };
-        let mut cipher = seal.cipher();
+    fn encrypt_at(&self, offset: u64, bytes: Bytes) -> Bytes {
+        let Some(encryptor) = &self.encryptor else { return bytes };
+        let mut cipher = encryptor.cipher();
         cipher.seek(offset);
         let mut bytes = BytesMut::from(&bytes[..]);
         cipher.apply(&mut bytes);
@@ -126,33 +132,33 @@ impl Recode {
 }
 
 #[derive(Clone, Copy)]
-struct Into<'a> {
+struct CopyDestination<'a> {
     cx: Cx,
     view: &'a View,
     position: Position,
     data: VersionId,
 }
 
-/// Copies `pieces` to data listed at `position`, protected by an intent. The row `named_by` will name the data. On
+/// Copies `slices` to data listed at `position`, protected by an intent. The row `find_referrer` will name the data. On
 /// failure, queues the copied data to be dropped.
-pub(crate) async fn copy(
+pub(crate) async fn copy_data(
     cx: Cx,
     view: &View,
     (position, named_by): (Position, RowRef),
-    pieces: Pieces,
-    wanted: DigestOptions,
+    slices: BlockSlices,
+    options: DigestOptions,
     seen: Stamp,
-    recode: Option<&Recode>,
-) -> Result<Copied, S3Error> {
-    let data = cx.version_past(seen);
-    let intent = block_writer::writing(view, named_by);
-    let row = intent_row(position, data, intent.clone());
+    recode: Option<&Reencryption>,
+) -> Result<CopiedData, S3Error> {
+    let data = cx.new_version_after(seen);
+    let intent = block_writer::new_intent(view, named_by);
+    let row = intent_op(position, data, intent.clone());
     let batch = Batch::new(cx.now().wall, vec![row]);
     quorum::write(cx, view, position, batch).await?;
-    let into = Into { cx, view, position, data };
-    match Box::pin(all(into, pieces, wanted, recode)).await {
-        Ok(Blocks { len, block_max, digests }) => {
-            Ok(Copied { data, len, block_max, digests, intent })
+    let dest = CopyDestination { cx, view, position, data };
+    match Box::pin(copy_slices(dest, slices, options, recode)).await {
+        Ok(CopySummary { len, block_max, digests }) => {
+            Ok(CopiedData { data, len, block_max, digests, intent })
         }
         Err(error) => {
             block_writer::drop_data(cx, view, position, data, &intent).await;
@@ -162,85 +168,89 @@ pub(crate) async fn copy(
 }
 
 /// Closes the intent. Belongs in the batch that names the data.
-pub(crate) fn close(position: Position, data: VersionId) -> Op {
-    intent_row(position, data, IntentRow::Done)
+pub(crate) fn close_intent_op(position: Position, data: VersionId) -> Op {
+    intent_op(position, data, IntentRow::Done)
 }
 
 /// The result of listing blocks.
-struct Blocks {
+struct CopySummary {
     len: u64,
     block_max: u32,
-    digests: Sums,
+    digests: DigestValues,
 }
 
-async fn all(
-    into: Into<'_>,
-    mut pieces: Pieces,
-    wanted: DigestOptions,
-    recode: Option<&Recode>,
-) -> Result<Blocks, PeerError> {
-    let Into { cx, view, .. } = into;
-    let read_all = wanted.md5 || wanted.checksum.is_some() || recode.is_some();
-    let opener = recode.and_then(|recode| recode.opener.as_ref());
-    let mut digests = Digests::new(wanted);
-    let mut page = Page::default();
+async fn copy_slices(
+    dest: CopyDestination<'_>,
+    mut slices: BlockSlices,
+    options: DigestOptions,
+    recode: Option<&Reencryption>,
+) -> Result<CopySummary, PeerError> {
+    let CopyDestination { cx, view, .. } = dest;
+    let read_all = options.md5 || options.checksum.is_some() || recode.is_some();
+    let decryptor = recode.and_then(|recode| recode.decryptor.as_ref());
+    let mut digests = DigestHashers::new(options);
+    let mut page = PendingEntries::default();
     let (mut offset, mut block_max) = (0, 0);
-    let mut window = Window::new(WINDOW);
+    let mut window = Window::new(BLOCKS_IN_MEMORY);
     let mut ended = false;
     loop {
         // A commit may load a block again, and copies that held others meanwhile could deadlock over memory. So it
         // starts only when no other block is held.
-        while !ended && !window.is_full() && page.blocks.len() + window.len() < PAGE {
-            match window.during(pieces.next(cx, view)).await? {
-                Some(piece) => window.push(read(cx, view, piece, read_all, opener)),
+        while !ended && !window.is_full() && page.blocks.len() + window.len() < BLOCKS_PER_COMMIT {
+            match window.run_during(slices.next(cx, view)).await? {
+                Some(slice) => window.push(load_if_needed(cx, view, slice, read_all, decryptor)),
                 None => ended = true,
             }
         }
         let Some(next) = window.next().await else { break };
-        let (piece, bytes) = next?;
+        let (slice, bytes) = next?;
         if let Some(bytes) = &bytes {
             digests.update(bytes);
         }
-        match bytes.filter(|_| piece.take < piece.len || recode.is_some()) {
+        match bytes.filter(|_| slice.take < slice.block_len || recode.is_some()) {
             Some(bytes) => {
                 let bytes = match recode {
-                    Some(recode) => recode.seal(offset, bytes),
+                    Some(recode) => recode.encrypt_at(offset, bytes),
                     None => bytes,
                 };
-                window.during(cut(into, offset, bytes)).await?;
+                window.run_during(store_new_block(dest, offset, bytes)).await?;
             }
-            None => page.push(offset, piece),
+            None => page.push(offset, slice),
         }
-        offset += u64::from(piece.take);
-        block_max = block_max.max(piece.take);
-        if page.blocks.len() == PAGE {
-            page.commit(into).await?;
+        offset += u64::from(slice.take);
+        block_max = block_max.max(slice.take);
+        if page.blocks.len() == BLOCKS_PER_COMMIT {
+            page.commit(dest).await?;
         }
     }
-    page.commit(into).await?;
-    Ok(Blocks { len: offset, block_max, digests: digests.finish() })
+    page.commit(dest).await?;
+    Ok(CopySummary { len: offset, block_max, digests: digests.finish() })
 }
 
 /// Reads a piece. Loads its bytes only if needed: for a digest, or because the block is cut.
-async fn read(
+async fn load_if_needed(
     cx: Cx,
     view: &View,
-    piece: Piece,
+    slice: BlockSlice,
     always: bool,
-    opener: Option<&Opener>,
-) -> Result<(Piece, Option<Bytes>), PeerError> {
-    let bytes = if always || piece.take < piece.len {
-        Some(egress::load(cx, view, piece, opener).await?)
+    decryptor: Option<&Decryptor>,
+) -> Result<(BlockSlice, Option<Bytes>), PeerError> {
+    let bytes = if always || slice.take < slice.block_len {
+        Some(egress::load_slice(cx, view, slice, decryptor).await?)
     } else {
         None
     };
-    Ok((piece, bytes))
+    Ok((slice, bytes))
 }
 
-async fn cut(into: Into<'_>, offset: u64, bytes: Bytes) -> Result<(), PeerError> {
-    let block = encode_block(bytes, into.view.config.compression);
-    let line = BlockEntry { offset, block: block.hash(), len: block.len() };
-    store(into, block, line).await
+async fn store_new_block(
+    dest: CopyDestination<'_>,
+    offset: u64,
+    bytes: Bytes,
+) -> Result<(), PeerError> {
+    let block = encode_block(bytes, dest.view.config.compression);
+    let entry = BlockEntry { offset, block: block.hash(), len: block.len() };
+    store_block(dest, block, entry).await
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -251,91 +261,100 @@ struct BlockEntry {
 }
 
 impl BlockEntry {
-    fn list(self, into: Into<'_>) -> Op {
+    fn list_op(self, dest: CopyDestination<'_>) -> Op {
         let row = BlockListRow { block: self.block, len: self.len };
-        Op::merge(key::block_list(into.position, into.data, self.offset), &row)
+        Op::merge(key::block_list(dest.position, dest.data, self.offset), &row)
     }
 
-    fn reference(self, into: Into<'_>) -> Op {
-        let row = BlockRefRow::Live { owner: Some(into.position) };
-        Op::merge(key::block_ref(self.block, into.data), &row)
+    fn reference_op(self, dest: CopyDestination<'_>) -> Op {
+        let row = BlockRefRow::Live { owner: Some(dest.position) };
+        Op::merge(key::block_ref(self.block, dest.data), &row)
     }
 
-    fn travels_with(self, into: Into<'_>) -> bool {
-        quorum::same_replicas(into.view, into.position, Position::of_block(self.block))
+    fn has_same_replicas(self, dest: CopyDestination<'_>) -> bool {
+        quorum::have_same_replicas(dest.view, dest.position, Position::of_block(self.block))
     }
 }
 
 /// Block list entries that are committed together.
 #[derive(Default)]
-struct Page {
+struct PendingEntries {
     blocks: Vec<BlockEntry>,
 }
 
-impl Page {
-    fn push(&mut self, offset: u64, piece: Piece) {
-        debug_assert!(self.blocks.len() < PAGE, "a full page is committed first");
-        self.blocks.push(BlockEntry { offset, block: piece.block, len: piece.len });
+impl PendingEntries {
+    fn push(&mut self, offset: u64, slice: BlockSlice) {
+        debug_assert!(self.blocks.len() < BLOCKS_PER_COMMIT, "a full page is committed first");
+        self.blocks.push(BlockEntry { offset, block: slice.block, len: slice.block_len });
     }
 
-    async fn commit(&mut self, into: Into<'_>) -> Result<(), PeerError> {
-        let lines = std::mem::take(&mut self.blocks);
-        if lines.is_empty() {
+    async fn commit(&mut self, dest: CopyDestination<'_>) -> Result<(), PeerError> {
+        let entries = std::mem::take(&mut self.blocks);
+        if entries.is_empty() {
             return Ok(());
         }
-        if lines.iter().all(|line| line.travels_with(into)) {
-            let blocks: BTreeSet<Hash> = lines.iter().map(|line| line.block).collect();
+        if entries.iter().all(|entry| entry.has_same_replicas(dest)) {
+            let blocks: BTreeSet<Hash> = entries.iter().map(|entry| entry.block).collect();
             let blocks: Vec<Hash> = blocks.into_iter().collect();
             let guards = blocks.iter().map(|block| Guard::Held { block: *block }).collect();
-            let ops = lines.iter().flat_map(|line| [line.list(into), line.reference(into)]);
-            let batch = Batch { guards, ..Batch::new(into.cx.now().wall, ops.collect()) };
-            let Into { cx, view, position, .. } = into;
+            let ops =
+                entries.iter().flat_map(|entry| [entry.list_op(dest), entry.reference_op(dest)]);
+            let batch = Batch { guards, ..Batch::new(dest.cx.now().wall, ops.collect()) };
+            let CopyDestination { cx, view, position, .. } = dest;
             let written = quorum::write_references(cx, view, position, batch, &blocks).await?;
-            if let (Outcome::Applied(_), short) = written {
-                for block in short {
-                    let line = lines.iter().find(|line| line.block == block);
-                    store_again(into, *line.expect("made from the same lines")).await?;
+            if let (Outcome::Applied(_), underreplicated) = written {
+                for block in underreplicated {
+                    let entry = entries.iter().find(|entry| entry.block == block);
+                    store_again(dest, *entry.expect("made from the same lines")).await?;
                 }
                 return Ok(());
             }
         }
-        for line in lines {
-            refer(into, line).await?;
+        for entry in entries {
+            add_reference(dest, entry).await?;
         }
         Ok(())
     }
 }
 
 /// Adds a reference to a block. If fewer than a write quorum have its file, stores it again.
-async fn refer(into: Into<'_>, line: BlockEntry) -> Result<(), PeerError> {
-    let batch = listed(into, line).await?.guarded(Guard::Held { block: line.block });
-    let at = Position::of_block(line.block);
-    match quorum::write_references(into.cx, into.view, at, batch, &[line.block]).await? {
-        (Outcome::Applied(_), short) if short.is_empty() => Ok(()),
-        (Outcome::Applied(_) | Outcome::Refused { .. }, _) => store_again(into, line).await,
+async fn add_reference(dest: CopyDestination<'_>, entry: BlockEntry) -> Result<(), PeerError> {
+    let batch =
+        prepare_reference_batch(dest, entry).await?.with_guard(Guard::Held { block: entry.block });
+    let at = Position::of_block(entry.block);
+    match quorum::write_references(dest.cx, dest.view, at, batch, &[entry.block]).await? {
+        (Outcome::Applied(_), underreplicated) if underreplicated.is_empty() => Ok(()),
+        (Outcome::Applied(_) | Outcome::Refused { .. }, _) => store_again(dest, entry).await,
     }
 }
 
-async fn store_again(into: Into<'_>, line: BlockEntry) -> Result<(), PeerError> {
-    let block = quorum::load_block(into.cx, into.view, line.block, line.len).await?;
-    store(into, block, line).await
+async fn store_again(dest: CopyDestination<'_>, entry: BlockEntry) -> Result<(), PeerError> {
+    let block = quorum::load_block(dest.cx, dest.view, entry.block, entry.len).await?;
+    store_block(dest, block, entry).await
 }
 
-async fn store(into: Into<'_>, block: Payload, line: BlockEntry) -> Result<(), PeerError> {
-    let batch = listed(into, line).await?;
+async fn store_block(
+    dest: CopyDestination<'_>,
+    block: Payload,
+    entry: BlockEntry,
+) -> Result<(), PeerError> {
+    let batch = prepare_reference_batch(dest, entry).await?;
     // The batch has no guards, so it cannot be refused.
-    quorum::store_block(into.cx, into.view, block, batch).await?;
+    quorum::store_block(dest.cx, dest.view, block, batch).await?;
     Ok(())
 }
 
 /// The batch with the reference to a block. The block's entry in the list is in it, or is written before, because the
 /// collection of intents finds the reference through it.
-async fn listed(into: Into<'_>, line: BlockEntry) -> Result<Batch, PeerError> {
-    let Into { cx, view, position, .. } = into;
+async fn prepare_reference_batch(
+    dest: CopyDestination<'_>,
+    entry: BlockEntry,
+) -> Result<Batch, PeerError> {
+    let CopyDestination { cx, view, position, .. } = dest;
     let now = cx.now().wall;
-    if line.travels_with(into) {
-        return Ok(Batch::new(now, vec![line.list(into), line.reference(into)]));
+    if entry.has_same_replicas(dest) {
+        return Ok(Batch::new(now, vec![entry.list_op(dest), entry.reference_op(dest)]));
     }
-    quorum::write(cx, view, position, Batch::new(now, vec![line.list(into)])).await?;
-    Ok(Batch::new(now, vec![line.reference(into)]))
+    quorum::write(cx, view, position, Batch::new(now, vec![entry.list_op(dest)])).await?;
+    Ok(Batch::new(now, vec![entry.reference_op(dest)]))
 }

@@ -6,15 +6,19 @@ use crate::{
     http::RequestHead,
     s3::{
         error::S3Error,
-        object::conditions::{COPY_SOURCE, Current, Verdict, evaluate, failed},
+        object::conditions::{
+            COPY_SOURCE_HEADERS, ConditionResult, Validators, evaluate, failed_error,
+        },
     },
 };
 
 /// Checks the four conditions against the source. For a copy, "not modified" is a failure, too.
-pub fn check(head: &RequestHead, source: Current<'_>) -> Result<(), S3Error> {
-    match evaluate(head, COPY_SOURCE, source) {
-        Verdict::Holds => Ok(()),
-        Verdict::NotModified(header) | Verdict::Failed(header) => Err(failed(header)),
+pub fn check(head: &RequestHead, source: Validators<'_>) -> Result<(), S3Error> {
+    match evaluate(head, COPY_SOURCE_HEADERS, source) {
+        ConditionResult::Holds => Ok(()),
+        ConditionResult::NotModified(header) | ConditionResult::Failed(header) => {
+            Err(failed_error(header))
+        }
     }
 }
 
@@ -33,7 +37,7 @@ mod tests {
     const SAME: &str = "Wed, 21 Oct 2015 07:28:00 GMT";
     const AFTER: &str = "Wed, 21 Oct 2015 07:28:01 GMT";
 
-    fn holds(conditions: &[(&str, &str)]) -> bool {
+    fn conditions_hold(conditions: &[(&str, &str)]) -> bool {
         let head = RequestHead {
             method: "PUT".to_owned(),
             target: b"/b/k".to_vec(),
@@ -47,7 +51,8 @@ mod tests {
             peer: String::new(),
             is_secure: false,
         };
-        match check(&head, Current { etag: ETAG, modified: MODIFIED, now: Timestamp(u64::MAX) }) {
+        match check(&head, Validators { etag: ETAG, modified: MODIFIED, now: Timestamp(u64::MAX) })
+        {
             Ok(()) => true,
             Err(error) => {
                 assert_eq!(error.code, Code::PreconditionFailed);
@@ -57,8 +62,8 @@ mod tests {
     }
 
     #[test]
-    fn each_condition_alone() {
-        assert!(holds(&[]));
+    fn each_copy_source_condition_is_evaluated() {
+        assert!(conditions_hold(&[]));
         for (name, value, expected) in [
             ("match", QUOTED, true),
             ("match", ETAG, true),
@@ -76,21 +81,21 @@ mod tests {
             ("unmodified-since", AFTER, true),
             ("modified-since", "yesterday", true),
         ] {
-            assert_eq!(holds(&[(name, value)]), expected, "{name}: {value}");
+            assert_eq!(conditions_hold(&[(name, value)]), expected, "{name}: {value}");
         }
     }
 
     #[test]
-    fn the_tag_decides_over_the_date() {
-        assert!(holds(&[("match", QUOTED), ("unmodified-since", BEFORE)]));
-        assert!(!holds(&[("match", "\"other\""), ("unmodified-since", AFTER)]));
-        assert!(!holds(&[("none-match", QUOTED), ("modified-since", BEFORE)]));
-        assert!(holds(&[("none-match", "\"other\""), ("modified-since", AFTER)]));
+    fn copy_source_etag_conditions_override_date_conditions() {
+        assert!(conditions_hold(&[("match", QUOTED), ("unmodified-since", BEFORE)]));
+        assert!(!conditions_hold(&[("match", "\"other\""), ("unmodified-since", AFTER)]));
+        assert!(!conditions_hold(&[("none-match", QUOTED), ("modified-since", BEFORE)]));
+        assert!(conditions_hold(&[("none-match", "\"other\""), ("modified-since", AFTER)]));
     }
 
     #[test]
-    fn all_that_are_given_must_hold() {
-        assert!(!holds(&[("match", QUOTED), ("none-match", QUOTED)]));
-        assert!(!holds(&[("match", QUOTED), ("modified-since", AFTER)]));
+    fn all_copy_source_conditions_must_hold() {
+        assert!(!conditions_hold(&[("match", QUOTED), ("none-match", QUOTED)]));
+        assert!(!conditions_hold(&[("match", QUOTED), ("modified-since", AFTER)]));
     }
 }

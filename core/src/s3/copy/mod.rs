@@ -23,14 +23,14 @@ struct CopyXml {
     checksum: ChecksumXml,
 }
 
-/// The result document of a copy. `name` is its root element.
-fn answer(
-    name: &str,
+/// The result document of a copy. `root` is its root element.
+fn copy_response(
+    root: &str,
     etag: &str,
     checksum: ChecksumXml,
     modified: Timestamp,
 ) -> Result<Response, S3Error> {
-    let (modified, etag) = (date::iso8601(modified), format!("\"{etag}\""));
+    let (modified, etag) = (date::to_iso8601(modified), format!("\"{etag}\""));
     let document = CopyXml { modified, etag, checksum };
-    Ok(Response::xml(200, xml::to_xml(name, &document)?))
+    Ok(Response::xml(200, xml::to_xml(root, &document)?))
 }

@@ -8,17 +8,16 @@ use bytes::Bytes;
 use serde_bytes::ByteBuf;
 
 use super::{
-    answer,
-    blocks::{self, DigestOptions, Digests, Recode, Sums},
-    conditions, source,
+    blocks::{self, DigestHashers, DigestOptions, DigestValues, Reencryption},
+    conditions, copy_response, source,
 };
 use crate::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
     quorum,
     s3::{
         access, acl, block_writer,
-        call::{Call, Response, Target},
-        egress::{Pieces, Source},
+        call::{Response, S3Call, Target},
+        egress::{BlockSlices, DataSource},
         error::{Code, S3Error},
         event,
         manifest::Manifest,
@@ -27,20 +26,20 @@ use crate::{
             parts::{self, PART_LEN_MAX},
         },
         object::{
-            conditional::{self, Condition, Ended},
-            conditions::Current,
+            conditional::{self, WriteCondition, WriteReport},
+            conditions::Validators,
             expiration, get, lock, meta,
-            row::{self, Base, Stored, Write, Written},
+            row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteOutcome},
             version,
         },
         quota,
         request::Request,
-        sse::{self, Opener, Salt},
+        sse::{self, Decryptor, Salt},
         tagging,
     },
     store::{Guard, Op, Table},
     table::{
-        object::{Content, Data, MarkValues, Meta, ObjectRow, Tags},
+        object::{BlockListRef, Content, MarkValues, Meta, ObjectRow, Tags},
         public::Acl,
     },
     task::Cx,
@@ -48,30 +47,30 @@ use crate::{
 };
 
 /// Limits how often a copy restarts after a concurrent overwrite of its source.
-const TRIES: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
-pub(crate) async fn copy_object(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let asked = lock::of_headers(cx, &call.request)?;
-    let target = lock::locked(cx, call, call.target(), asked).await?;
-    let asked = CopyOptions::of(call)?;
-    let from = source::locate(cx, call).await?;
-    let mut before = None;
-    for _ in 0..TRIES {
-        let read = cx.now().wall;
-        let stored = source::current(cx, call, &from).await?;
-        if asked.tags.is_none() {
+pub(crate) async fn copy_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let options = lock::parse_headers(cx, &call.request)?;
+    let target = lock::target_with_lock(cx, call, call.target(), options).await?;
+    let options = CopyOptions::from_request(call)?;
+    let from = source::resolve_and_authorize(cx, call).await?;
+    let mut failed_version = None;
+    for _ in 0..ATTEMPTS_MAX {
+        let read_at = cx.now().wall;
+        let stored = source::read_object(cx, call, &from).await?;
+        if options.tags.is_none() {
             source::check_tags(cx, call, &from, &stored)?;
         }
         let version = stored.row.version;
         // With versioning, the copy is another version, with references of its own.
-        let is_relabelled = target.row_key == from.target.row_key && target.slot.is_none();
-        let base = is_relabelled.then(|| Base { row: stored.row.clone(), read });
-        match Box::pin(attempt(cx, call, &target, &from.target, stored, base.as_ref(), &asked))
+        let is_self_copy = target.row_key == from.target.row_key && target.slot.is_none();
+        let base = is_self_copy.then(|| SelfCopyBase { row: stored.row.clone(), read_at });
+        match Box::pin(try_copy(cx, call, &target, &from.target, stored, base.as_ref(), &options))
             .await
         {
-            Err(error) if error.code == Code::InternalError && before != Some(version) => {
+            Err(error) if error.code == Code::InternalError && failed_version != Some(version) => {
                 // If the row has not changed since the last attempt, the error is real.
-                before = Some(version);
+                failed_version = Some(version);
             }
             other => return other,
         }
@@ -85,7 +84,7 @@ pub(crate) async fn copy_object(cx: Cx, call: &Call) -> Result<Response, S3Error
 /// The options in the request's headers.
 struct CopyOptions {
     /// The new header fields; `None` copies those of the source.
-    replace: Option<Vec<(String, ByteBuf)>>,
+    new_headers: Option<Vec<(String, ByteBuf)>>,
     /// The new tags; `None` copies those of the source.
     tags: Option<Tags>,
     acl: Acl,
@@ -94,16 +93,21 @@ struct CopyOptions {
     class: Option<Vec<u8>>,
     algorithm: Option<Algorithm>,
     /// Whether the headers change something. Only then may an object be copied onto itself.
-    changes: bool,
+    has_changes: bool,
 }
 
 impl CopyOptions {
-    fn of(call: &Call) -> Result<Self, S3Error> {
+    fn from_request(call: &S3Call) -> Result<Self, S3Error> {
         let request = &call.request;
-        let replace = replaces(request, "x-amz-metadata-directive", "Unknown metadata directive.")?;
-        let replace = replace.then(|| meta::stored_headers(request)).transpose()?;
-        let tags = replaces(request, "x-amz-tagging-directive", "Unknown tagging directive.")?;
-        let tags = tags.then(|| tagging::of_header(request)).transpose()?;
+        let new_headers = is_replace_directive(
+            request,
+            "x-amz-metadata-directive",
+            "Unknown metadata directive.",
+        )?;
+        let new_headers = new_headers.then(|| meta::stored_headers(request)).transpose()?;
+        let tags =
+            is_replace_directive(request, "x-amz-tagging-directive", "Unknown tagging directive.")?;
+        let tags = tags.then(|| tagging::parse_header(request)).transpose()?;
         let algorithm = match request.header("x-amz-checksum-algorithm") {
             None => None,
             Some(name) => Some(Algorithm::from_name(name).ok_or_else(|| {
@@ -116,44 +120,50 @@ impl CopyOptions {
                 )
             })?),
         };
-        let redirect = meta::redirect(request)?.map(<[u8]>::to_vec);
+        let redirect = meta::parse_redirect(request)?.map(<[u8]>::to_vec);
         let has = |name| request.header(name).is_some();
-        let class =
-            request.header(meta::CLASS).filter(|class| *class != meta::CLASSES[0].as_bytes());
+        let class = request
+            .header(meta::CLASS_HEADER)
+            .filter(|class| *class != meta::STORAGE_CLASSES[0].as_bytes());
         let class = class.map(<[u8]>::to_vec);
-        let is_changed = has(meta::CLASS)
+        let is_changed = has(meta::CLASS_HEADER)
             || has("x-amz-server-side-encryption")
             || has("x-amz-server-side-encryption-customer-algorithm");
-        let changes = replace.is_some() || redirect.is_some() || algorithm.is_some() || is_changed;
+        let has_changes =
+            new_headers.is_some() || redirect.is_some() || algorithm.is_some() || is_changed;
         let acl = acl::of_new_object(call)?;
-        Ok(Self { replace, tags, acl, redirect, class, algorithm, changes })
+        Ok(Self { new_headers, tags, acl, redirect, class, algorithm, has_changes })
     }
 
     fn headers(&self, source: &Meta) -> Vec<(String, ByteBuf)> {
-        if let Some(headers) = &self.replace {
+        if let Some(headers) = &self.new_headers {
             return headers.clone();
         }
-        let is_kept = |name: &str| name != meta::REDIRECT && name != meta::CLASS;
+        let is_kept = |name: &str| name != meta::REDIRECT_HEADER && name != meta::CLASS_HEADER;
         let kept = source.headers.iter().filter(|(name, _)| is_kept(name));
         let mut headers: Vec<_> = kept.cloned().collect();
         if let Some(class) = &self.class {
-            headers.push((meta::CLASS.to_owned(), ByteBuf::from(class.clone())));
+            headers.push((meta::CLASS_HEADER.to_owned(), ByteBuf::from(class.clone())));
         }
         if let Some(redirect) = &self.redirect {
-            headers.push((meta::REDIRECT.to_owned(), ByteBuf::from(redirect.clone())));
+            headers.push((meta::REDIRECT_HEADER.to_owned(), ByteBuf::from(redirect.clone())));
         }
         headers
     }
 
     /// The algorithm of a checksum that must be computed, because the source has no full-object checksum of it.
-    fn to_compute(&self, source: &Meta) -> Option<Algorithm> {
-        let has = whole(source).map(|checksum| checksum.algorithm);
+    fn algorithm_to_compute(&self, source: &Meta) -> Option<Algorithm> {
+        let has = full_object_checksum(source).map(|checksum| checksum.algorithm);
         self.algorithm.filter(|wanted| has != Some(*wanted))
     }
 }
 
 /// Whether a directive replaces the source's values instead of copying them.
-fn replaces(request: &Request, directive: &str, unknown: &str) -> Result<bool, S3Error> {
+fn is_replace_directive(
+    request: &Request,
+    directive: &str,
+    unknown: &str,
+) -> Result<bool, S3Error> {
     match request.header(directive) {
         None | Some(b"COPY") => Ok(false),
         Some(b"REPLACE") => Ok(true),
@@ -164,53 +174,52 @@ fn replaces(request: &Request, directive: &str, unknown: &str) -> Result<bool, S
 }
 
 /// The source's checksum, unless it is a composite one.
-fn whole(source: &Meta) -> Option<&Checksum> {
+fn full_object_checksum(source: &Meta) -> Option<&Checksum> {
     source.checksum.as_ref().filter(|checksum| checksum.scope == Scope::FullObject)
 }
 
 /// The checksum of the copy, or else the algorithm by which it must be computed.
-async fn checksum(
+async fn derive_checksum(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     from: &Target,
     content: &Content,
-    (source, opener): (&Meta, Option<&Opener>),
+    (source, decryptor): (&Meta, Option<&Decryptor>),
 ) -> Result<(Option<Checksum>, Option<Algorithm>), S3Error> {
     let (Some(checksum), Content::Parts(_, parts)) = (&source.checksum, content) else {
-        return Ok((whole(source).cloned(), None));
+        return Ok((full_object_checksum(source).cloned(), None));
     };
     let (algorithm, scope) = (checksum.algorithm, Scope::FullObject);
     if checksum.scope == scope {
         return Ok((Some(checksum.clone()), None));
     }
-    if !algorithm.allows(scope) {
+    if !algorithm.allows_scope(scope) {
         return Ok((None, Some(algorithm)));
     }
     let mut all = Manifest::new(source, parts).read_all(cx, &call.view, from.position).await?;
-    all.iter_mut()
-        .for_each(|each| each.part.checksum = sse::open_part_checksum(opener, &each.part));
-    let combined = parts::checksum(&all, ChecksumKind { algorithm, scope });
+    all.iter_mut().for_each(|each| each.part.checksum = sse::part_checksum(decryptor, &each.part));
+    let combined = parts::combine_checksums(&all, ChecksumKind { algorithm, scope });
     let compute = combined.is_none().then_some(algorithm);
     Ok((combined, compute))
 }
 
 /// One attempt. `base` is set if the object is copied onto itself.
-async fn attempt(
+async fn try_copy(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
     from: &Target,
-    stored: Stored,
-    base: Option<&Base>,
-    asked: &CopyOptions,
+    stored: StoredObject,
+    base: Option<&SelfCopyBase>,
+    options: &CopyOptions,
 ) -> Result<Response, S3Error> {
     let meta = stored.row.content.meta().expect("not a tombstone").clone();
-    let modified = stored.row.written();
-    let opener = sse::to_copy(call, &meta)?;
-    let meta = Meta { checksum: sse::open_checksum(opener.as_ref(), &meta), ..meta };
+    let modified = stored.row.last_modified();
+    let decryptor = sse::source_decryptor(call, &meta)?;
+    let meta = Meta { checksum: sse::object_checksum(decryptor.as_ref(), &meta), ..meta };
     conditions::check(
         &call.request.head,
-        Current { etag: &meta.etag, modified, now: cx.now().wall },
+        Validators { etag: &meta.etag, modified, now: cx.now().wall },
     )?;
     if meta.size > PART_LEN_MAX {
         return Err(S3Error::new(
@@ -220,10 +229,10 @@ async fn attempt(
             ),
         ));
     }
-    let seal = sse::of_new(cx, call)?;
-    let new_key = seal.as_ref().map(|seal| seal.stored.key);
-    let changes = asked.changes || new_key != meta.sse.map(|sse| sse.key);
-    if target.row_key == from.row_key && from.version.is_none() && !changes {
+    let encryptor = sse::new_encryptor(cx, call)?;
+    let new_key = encryptor.as_ref().map(|encryptor| encryptor.stored.key);
+    let has_changes = options.has_changes || new_key != meta.sse.map(|sse| sse.key);
+    if target.row_key == from.row_key && from.version.is_none() && !has_changes {
         return Err(S3Error::new(
             Code::InvalidRequest,
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's \
@@ -231,26 +240,34 @@ async fn attempt(
         ));
     }
     quota::check(cx, call, target, meta.size).await?;
-    let guards = vec![call.bucket().alive(&call.view, target.position)];
-    let condition = Condition::of(call);
+    let guards = vec![call.bucket().exists_guard(&call.view, target.position)];
+    let condition = WriteCondition::from_headers(call);
     if let Some(condition) = &condition {
-        condition.foresee(cx, &call.view, target).await?;
+        condition.precheck(cx, &call.view, target).await?;
     }
-    let recode = Recode { opener: opener.clone(), seal };
-    let recode = Some(recode).filter(|recode| recode.opener.is_some() || recode.seal.is_some());
-    let sse = recode.as_ref().and_then(|recode| recode.seal.as_ref()).map(|seal| seal.stored);
+    let recode = Reencryption { decryptor: decryptor.clone(), encryptor };
+    let recode =
+        Some(recode).filter(|recode| recode.decryptor.is_some() || recode.encryptor.is_some());
+    let sse = recode
+        .as_ref()
+        .and_then(|recode| recode.encryptor.as_ref())
+        .map(|encryptor| encryptor.stored);
     let salt = meta.sse.map(|sse| sse.salt);
     let (checksum, compute) = match base {
-        Some(_) => (whole(&meta).cloned(), None),
-        None => checksum(cx, call, from, &stored.row.content, (&meta, opener.as_ref())).await?,
+        Some(_) => (full_object_checksum(&meta).cloned(), None),
+        None => {
+            derive_checksum(cx, call, from, &stored.row.content, (&meta, decryptor.as_ref()))
+                .await?
+        }
     };
-    let new = Meta { headers: asked.headers(&meta), checksum, sse, ..meta };
-    let compute = asked.to_compute(&new).or(compute.filter(|_| asked.algorithm.is_none()));
-    let tags = asked.tags.as_ref().unwrap_or(&stored.row.marks.tags.value).clone();
-    let marks = MarkValues { tags, acl: asked.acl };
+    let new = Meta { headers: options.headers(&meta), checksum, sse, ..meta };
+    let compute =
+        options.algorithm_to_compute(&new).or(compute.filter(|_| options.algorithm.is_none()));
+    let tags = options.tags.as_ref().unwrap_or(&stored.row.marks.tags.value).clone();
+    let marks = MarkValues { tags, acl: options.acl };
     let recode = recode.as_ref();
     let condition = condition.as_ref();
-    let copy = Copy { cx, call, target, base, condition, marks, guards, recode };
+    let copy = ObjectCopy { cx, call, target, base, condition, marks, guards, recode };
     let (written, new) = match (&stored.row.content, base) {
         // Among several replicas, one may drop the source's data before the copy reaches another. There, the copy needs
         // references of its own.
@@ -258,81 +275,88 @@ async fn attempt(
             if compute.is_none()
                 && recode.is_none()
                 && condition.is_none()
-                && quorum::is_sole(&call.view, target.position) =>
+                && quorum::has_single_replica(&call.view, target.position) =>
         {
-            copy.relabel(content, new, base, stored.value).await?
+            copy.replace_metadata(content, new, base, stored.encoded).await?
         }
         (Content::Blocks(_, data), _) => {
-            let source = Source::Blocks(*data, salt);
+            let source = DataSource::Blocks(*data, salt);
             let whole = 0..new.size;
-            let pieces = Pieces::new(from.position, &source, new.size, whole, &stored.blocks);
-            copy.refer(pieces, new, compute).await?
+            let slices = BlockSlices::new(from.position, &source, new.size, whole, &stored.blocks);
+            copy.copy_blocks(slices, new, compute).await?
         }
         (Content::Parts(_, parts), _) if new.size > 0 => {
-            let source = Source::Parts(Manifest::new(&new, parts));
-            let pieces = Pieces::new(from.position, &source, new.size, 0..new.size, &[]);
-            copy.refer(pieces, new, compute).await?
+            let source = DataSource::Parts(Manifest::new(&new, parts));
+            let slices = BlockSlices::new(from.position, &source, new.size, 0..new.size, &[]);
+            copy.copy_blocks(slices, new, compute).await?
         }
         (Content::Inline(_) | Content::Parts(..), _) => {
-            copy.inline(stored.payload()?, salt, new, compute).await?
+            copy.copy_inline(stored.payload()?, salt, new, compute).await?
         }
         (Content::Deleted | Content::Marker, _) => unreachable!("a tombstone is answered by 404"),
     };
     match written {
-        Written::Done(version, modified) => {
+        WriteOutcome::Done(version, modified) => {
             let checksum = ChecksumXml::of_object(new.checksum.as_ref(), None);
-            let response = answer("CopyObjectResult", &new.etag, checksum, modified)?;
-            let response = version::tell(response, target, version);
-            let response = sse::tell(response, call, new.sse.as_ref());
-            let tags = asked.tags.as_ref().unwrap_or(&stored.row.marks.tags.value);
-            let response = expiration::tell(response, call, new.size, tags, modified);
-            Ok(source::tell(response, from, &stored.row))
+            let response = copy_response("CopyObjectResult", &new.etag, checksum, modified)?;
+            let response = version::add_new_id(response, target, version);
+            let response = sse::add_headers(response, call, new.sse.as_ref());
+            let tags = options.tags.as_ref().unwrap_or(&stored.row.marks.tags.value);
+            let response = expiration::add_header(response, call, new.size, tags, modified);
+            Ok(source::add_version_header(response, from, &stored.row))
         }
-        Written::Refused(_) => Err(access::no_such_bucket(&call.bucket().name)),
+        WriteOutcome::Refused(_) => Err(access::no_such_bucket(&call.bucket().name)),
     }
 }
 
 #[derive(Clone)]
-struct Copy<'a> {
+struct ObjectCopy<'a> {
     cx: Cx,
-    call: &'a Call,
+    call: &'a S3Call,
     target: &'a Target,
     /// The source, if it is also the target.
-    base: Option<&'a Base>,
-    condition: Option<&'a Condition>,
+    base: Option<&'a SelfCopyBase>,
+    condition: Option<&'a WriteCondition>,
     marks: MarkValues,
     guards: Vec<Guard>,
     /// Only if source or copy are encrypted. Then the copy has data of its own.
-    recode: Option<&'a Recode>,
+    recode: Option<&'a Reencryption>,
 }
 
-impl Copy<'_> {
-    async fn write(self, content: Content, inline: Option<Bytes>, ops: Vec<Op>) -> Ended {
+impl ObjectCopy<'_> {
+    async fn write(self, content: Content, inline: Option<Bytes>, ops: Vec<Op>) -> WriteReport {
         let Self { cx, call, target, base, condition, marks, guards, .. } = self;
-        let write =
-            Write { content, marks, inline, guards, ops, manifest: Vec::new(), request: None };
+        let write = ObjectWrite {
+            content,
+            marks,
+            inline,
+            guards,
+            ops,
+            manifest: Vec::new(),
+            invocation_id: None,
+        };
         let result = match (condition, base) {
             (Some(condition), _) => {
                 return Box::pin(conditional::write(cx, call, target, condition, write)).await;
             }
             (None, Some(base)) => {
-                Box::pin(row::write_copy(cx, &call.view, target, write, base)).await
+                Box::pin(row::write_self_copy(cx, &call.view, target, write, base)).await
             }
             (None, None) => Box::pin(row::write(cx, &call.view, target, write, None)).await,
         };
-        let unused = !matches!(result, Ok(Written::Done(..)))
-            && quorum::is_sole(&call.view, target.position);
-        Ended { result, unused }
+        let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)))
+            && quorum::has_single_replica(&call.view, target.position);
+        WriteReport { result, is_data_unused }
     }
 
     /// Writes new metadata for the same data: one row. The data stays, because the new row names it, too.
-    async fn relabel(
+    async fn replace_metadata(
         self,
         content: &Content,
         new: Meta,
-        base: &Base,
+        base: &SelfCopyBase,
         mut value: Vec<u8>,
-    ) -> Result<(Written, Meta), S3Error> {
+    ) -> Result<(WriteOutcome, Meta), S3Error> {
         let (content, new) = match content {
             Content::Blocks(_, data) => (Content::Blocks(new.clone(), *data), new),
             // The parts stay, so their composite checksum stays, too.
@@ -344,94 +368,100 @@ impl Copy<'_> {
                 unreachable!("these have no data of their own")
             }
         };
-        for _ in 0..TRIES {
+        for _ in 0..ATTEMPTS_MAX {
             let mut copy = self.clone();
             // If the source was replaced, its data may be dropped.
             let unchanged = copy.guards.len();
             let key = self.target.row_key.clone();
             copy.guards.push(Guard::Unchanged { table: Table::Object, key, value });
             let written = copy.write(content.clone(), None, Vec::new()).await.result?;
-            if written != Written::Refused(unchanged) {
+            if written != WriteOutcome::Refused(unchanged) {
                 return Ok((written, new));
             }
             let stored = row::read(self.cx, &self.call.view, self.target, false).await?;
             match stored {
                 // Only the tags have changed since the last read.
-                Some(stored) if stored.row.is_same_version(&base.row) => value = stored.value,
+                Some(stored) if stored.row.is_same_version(&base.row) => value = stored.encoded,
                 // A lifecycle rule has removed the source, which it would not have done to the copy.
-                Some(Stored { row, .. })
+                Some(StoredObject { row, .. })
                     if row.content == Content::Deleted
-                        && row.place().is_beside(base.row.place()) =>
+                        && row.write_order().is_same_write(base.row.write_order()) =>
                 {
                     return Err(get::no_such_key(self.target));
                 }
                 // The source was replaced. The copy counts as written and overwritten just before that.
                 Some(_) | None => {
-                    let version = self.cx.version_past(base.row.version.stamp());
+                    let version = self.cx.new_version_after(base.row.version.stamp());
                     let row = ObjectRow::new(version, content);
-                    event::report(self.cx, &self.call.view, self.target, &row).await?;
+                    event::report_change(self.cx, &self.call.view, self.target, &row).await?;
                     return Ok((version.into(), new));
                 }
             }
         }
-        Err(row::too_fast())
+        Err(row::contention_error())
     }
 
     /// Adds references to the source's blocks, in one new block list.
-    async fn refer(
+    async fn copy_blocks(
         self,
-        pieces: Pieces,
+        slices: BlockSlices,
         new: Meta,
         compute: Option<Algorithm>,
-    ) -> Result<(Written, Meta), S3Error> {
+    ) -> Result<(WriteOutcome, Meta), S3Error> {
         let (cx, view, position) = (self.cx, &self.call.view, self.target.position);
-        let wanted = DigestOptions { md5: self.recode.is_some(), checksum: compute };
-        let into = (position, self.target.row_ref());
-        let copied = blocks::copy(cx, view, into, pieces, wanted, Stamp(0), self.recode).await?;
-        let new = self.described(new, copied.digests.clone());
-        let listed = Data { data: copied.data, block_max: copied.block_max };
-        let content = Content::Blocks(self.seal_checksum(&new), listed);
-        let ops = vec![blocks::close(position, copied.data)];
-        let Ended { result, unused } = self.write(content, None, ops).await;
-        if unused {
+        let digest_options = DigestOptions { md5: self.recode.is_some(), checksum: compute };
+        let destination = (position, self.target.row_ref());
+        let copied =
+            blocks::copy_data(cx, view, destination, slices, digest_options, Stamp(0), self.recode)
+                .await?;
+        let new = self.with_digests(new, copied.digests.clone());
+        let data_ref = BlockListRef { data: copied.data, block_max: copied.block_max };
+        let content = Content::Blocks(self.encrypt_checksum(&new), data_ref);
+        let ops = vec![blocks::close_intent_op(position, copied.data)];
+        let WriteReport { result, is_data_unused } = self.write(content, None, ops).await;
+        if is_data_unused {
             block_writer::drop_data(cx, view, position, copied.data, &copied.intent).await;
         }
         Ok((result?, new))
     }
 
     /// The properties of the copy, with the digests that were computed.
-    fn described(&self, new: Meta, digests: Sums) -> Meta {
-        let seal = self.recode.and_then(|recode| recode.seal.as_ref());
-        let md5 = digests.md5.map(|md5| seal.map_or(md5, |seal| seal.entity_tag(md5)));
+    fn with_digests(&self, new: Meta, digests: DigestValues) -> Meta {
+        let encryptor = self.recode.and_then(|recode| recode.encryptor.as_ref());
+        let md5 =
+            digests.md5.map(|md5| encryptor.map_or(md5, |encryptor| encryptor.entity_tag(md5)));
         let etag = md5.map_or(new.etag, hex::encode);
         Meta { checksum: digests.checksum.or(new.checksum), etag, ..new }
     }
 
     /// The metadata to store: with SSE-C, its checksum is encrypted.
-    fn seal_checksum(&self, new: &Meta) -> Meta {
-        let seal = self.recode.and_then(|recode| recode.seal.as_ref());
-        let checksum = sse::seal_checksum(&self.call.view, seal, &new.etag, new.checksum.clone());
+    fn encrypt_checksum(&self, new: &Meta) -> Meta {
+        let encryptor = self.recode.and_then(|recode| recode.encryptor.as_ref());
+        let checksum =
+            sse::encrypt_checksum(&self.call.view, encryptor, &new.etag, new.checksum.clone());
         Meta { checksum, ..new.clone() }
     }
 
-    async fn inline(
+    async fn copy_inline(
         self,
         mut bytes: Bytes,
         salt: Option<Salt>,
         new: Meta,
         compute: Option<Algorithm>,
-    ) -> Result<(Written, Meta), S3Error> {
-        if let (Some(Recode { opener: Some(opener), .. }), Some(salt)) = (self.recode, salt) {
-            bytes = opener.open(&salt, 0, &bytes);
+    ) -> Result<(WriteOutcome, Meta), S3Error> {
+        if let (Some(Reencryption { decryptor: Some(decryptor), .. }), Some(salt)) =
+            (self.recode, salt)
+        {
+            bytes = decryptor.decrypt(&salt, 0, &bytes);
         }
-        let wanted = DigestOptions { md5: self.recode.is_some(), checksum: compute };
-        let mut digests = Digests::new(wanted);
+        let digest_options = DigestOptions { md5: self.recode.is_some(), checksum: compute };
+        let mut digests = DigestHashers::new(digest_options);
         digests.update(&bytes);
-        let new = self.described(new, digests.finish());
-        if let Some(Recode { seal: Some(seal), .. }) = self.recode {
-            bytes = seal.seal(&bytes);
+        let new = self.with_digests(new, digests.finish());
+        if let Some(Reencryption { encryptor: Some(encryptor), .. }) = self.recode {
+            bytes = encryptor.encrypt(&bytes);
         }
-        let content = Content::Inline(self.seal_checksum(&new));
+        let content = Content::Inline(self.encrypt_checksum(&new));
         let ended = self.write(content, Some(bytes), Vec::new()).await;
         Ok((ended.result?, new))
     }

@@ -6,27 +6,27 @@
 use bytes::Bytes;
 
 use super::{
-    answer,
-    blocks::{self, DigestOptions, Digests, Recode, Sums},
-    conditions, source,
+    blocks::{self, DigestHashers, DigestOptions, DigestValues, Reencryption},
+    conditions, copy_response, source,
 };
 use crate::{
     block::encoding::encode_block,
     domain::upload::Upload,
-    effect::{Chunk, Pulled},
+    effect::{Chunk, PulledChunk},
     s3::{
-        block_writer::{self, Ingested},
-        body::Summary,
-        call::{Call, Response, Target},
-        egress::{Pieces, Source},
+        block_writer::{self, StoredBody},
+        body::BodySummary,
+        call::{Response, S3Call, Target},
+        egress::{BlockSlices, DataSource},
         error::{Code, S3Error},
         manifest::Manifest,
         multipart::{
-            ChecksumXml, named,
+            ChecksumXml,
             parts::PART_LEN_MAX,
-            upload_part::{self, Opened},
+            requested_upload,
+            upload_part::{self, PartContext},
         },
-        object::{conditions::Current, row::Stored},
+        object::{conditions::Validators, row::StoredObject},
         quota, sse,
     },
     table::object::Content,
@@ -35,22 +35,22 @@ use crate::{
 };
 
 /// Limits how often a copy restarts after a concurrent overwrite of its source.
-const TRIES: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
 /// Copies a range of the source into a part.
-pub(crate) async fn upload_part_copy(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let upload = named(call)?;
-    let number = upload_part::number_of(call)?;
-    let opened = upload_part::open(&upload, cx, call, number).await?;
-    let from = source::locate(cx, call).await?;
-    let mut before = None;
-    for _ in 0..TRIES {
-        let stored = source::current(cx, call, &from).await?;
+pub(crate) async fn upload_part_copy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let upload = requested_upload(call)?;
+    let number = upload_part::parse_part_number(call)?;
+    let context = upload_part::prepare_part(&upload, cx, call, number).await?;
+    let from = source::resolve_and_authorize(cx, call).await?;
+    let mut failed_version = None;
+    for _ in 0..ATTEMPTS_MAX {
+        let stored = source::read_object(cx, call, &from).await?;
         let version = stored.row.version;
-        match attempt(cx, call, &upload, number, &from.target, &stored, opened).await {
-            Err(error) if error.code == Code::InternalError && before != Some(version) => {
+        match try_copy(cx, call, &upload, number, &from.target, &stored, context).await {
+            Err(error) if error.code == Code::InternalError && failed_version != Some(version) => {
                 // If the row has not changed since the last attempt, the error is real.
-                before = Some(version);
+                failed_version = Some(version);
             }
             other => return other,
         }
@@ -61,24 +61,24 @@ pub(crate) async fn upload_part_copy(cx: Cx, call: &Call) -> Result<Response, S3
     ))
 }
 
-async fn attempt(
+async fn try_copy(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     upload: &Upload,
     number: u16,
     from: &Target,
-    stored: &Stored,
-    opened: Opened,
+    stored: &StoredObject,
+    context: PartContext,
 ) -> Result<Response, S3Error> {
     let meta = stored.row.content.meta().expect("not a tombstone");
-    let modified = stored.row.written();
-    let opener = sse::to_copy(call, meta)?;
+    let modified = stored.row.last_modified();
+    let decryptor = sse::source_decryptor(call, meta)?;
     conditions::check(
         &call.request.head,
-        Current { etag: &meta.etag, modified, now: cx.now().wall },
+        Validators { etag: &meta.etag, modified, now: cx.now().wall },
     )?;
     let range = match call.request.header("x-amz-copy-source-range") {
-        Some(header) => source::range(header, meta.size)?,
+        Some(header) => source::parse_range(header, meta.size)?,
         None => 0..meta.size,
     };
     if range.end - range.start > PART_LEN_MAX {
@@ -90,68 +90,89 @@ async fn attempt(
         ));
     }
     // The object is going to be at least as long.
-    quota::check_part(cx, call, &upload.target, opened.before, range.end - range.start).await?;
-    let recode = Recode { opener, seal: sse::of_part(cx, call, opened.sse.as_ref())? };
-    let (salt, sse) = (meta.sse.map(|sse| sse.salt), recode.seal.as_ref().map(|seal| seal.stored));
-    let recode = Some(recode).filter(|recode| recode.opener.is_some() || recode.seal.is_some());
-    let wanted = DigestOptions { md5: true, checksum: opened.kind.map(|kind| kind.algorithm) };
+    quota::check_part(cx, call, &upload.target, context.replaced_size, range.end - range.start)
+        .await?;
+    let recode =
+        Reencryption { decryptor, encryptor: sse::part_encryptor(cx, call, context.sse.as_ref())? };
+    let (salt, sse) =
+        (meta.sse.map(|sse| sse.salt), recode.encryptor.as_ref().map(|encryptor| encryptor.stored));
+    let recode =
+        Some(recode).filter(|recode| recode.decryptor.is_some() || recode.encryptor.is_some());
+    let digest_options =
+        DigestOptions { md5: true, checksum: context.checksum_kind.map(|kind| kind.algorithm) };
     let position = upload.target.position;
     let source = match &stored.row.content {
-        Content::Blocks(_, data) => Some(Source::Blocks(*data, salt)),
-        Content::Parts(meta, parts) => Some(Source::Parts(Manifest::new(meta, parts))),
+        Content::Blocks(_, data) => Some(DataSource::Blocks(*data, salt)),
+        Content::Parts(meta, parts) => Some(DataSource::Parts(Manifest::new(meta, parts))),
         Content::Inline(_) | Content::Deleted | Content::Marker => None,
     };
-    let ingested = match source {
+    let body = match source {
         Some(source) if !range.is_empty() => {
             let known = &stored.blocks;
-            let pieces = Pieces::new(from.position, &source, meta.size, range, known);
-            let into = (position, upload.part(number));
-            let copied =
-                blocks::copy(cx, &call.view, into, pieces, wanted, opened.seen, recode.as_ref())
-                    .await?;
-            Ingested {
+            let slices = BlockSlices::new(from.position, &source, meta.size, range, known);
+            let dest = (position, upload.part_ref(number));
+            let copied = blocks::copy_data(
+                cx,
+                &call.view,
+                dest,
+                slices,
+                digest_options,
+                context.replaced_stamp,
+                recode.as_ref(),
+            )
+            .await?;
+            StoredBody {
                 data: copied.data,
-                summary: summary(copied.len, copied.digests, recode.as_ref()),
+                summary: build_summary(copied.len, copied.digests, recode.as_ref()),
                 block_max: copied.block_max,
                 intent: Some(copied.intent),
-                pending: None,
+                pending_block: None,
             }
         }
         Some(_) | None => {
             let bytes = stored.payload()?;
             let within = |n: u64| usize::try_from(n).expect("an inline payload is small");
             let bytes = bytes.slice(within(range.start)..within(range.end));
-            let opener = recode.as_ref().and_then(|recode| recode.opener.as_ref());
-            let bytes = match (opener, salt) {
-                (Some(opener), Some(salt)) => opener.open(&salt, range.start, &bytes),
+            let decryptor = recode.as_ref().and_then(|recode| recode.decryptor.as_ref());
+            let bytes = match (decryptor, salt) {
+                (Some(decryptor), Some(salt)) => decryptor.decrypt(&salt, range.start, &bytes),
                 _ => bytes,
             };
-            small(cx, call, (upload, number), bytes, wanted, opened.seen, recode.as_ref()).await?
+            copy_inline(
+                cx,
+                call,
+                (upload, number),
+                bytes,
+                digest_options,
+                context.replaced_stamp,
+                recode.as_ref(),
+            )
+            .await?
         }
     };
-    let seal = recode.as_ref().and_then(|recode| recode.seal.as_ref());
-    let row = upload_part::commit(cx, call, upload, number, &ingested, seal).await?;
-    let checksum = ChecksumXml::of_part(ingested.summary.checksum.as_ref());
-    let response = answer("CopyPartResult", &row.etag, checksum, row.data.stamp().wall())?;
-    let response = source::tell(response, from, &stored.row);
-    Ok(sse::tell(response, call, sse.as_ref()))
+    let encryptor = recode.as_ref().and_then(|recode| recode.encryptor.as_ref());
+    let row = upload_part::commit_part(cx, call, upload, number, &body, encryptor).await?;
+    let checksum = ChecksumXml::of_part(body.summary.checksum.as_ref());
+    let response = copy_response("CopyPartResult", &row.etag, checksum, row.data.stamp().wall())?;
+    let response = source::add_version_header(response, from, &stored.row);
+    Ok(sse::add_headers(response, call, sse.as_ref()))
 }
 
 /// Copies from an inline source: its bytes become a block, as for an upload.
-async fn small(
+async fn copy_inline(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     (upload, number): (&Upload, u16),
     bytes: Bytes,
-    wanted: DigestOptions,
+    digest_options: DigestOptions,
     seen: Stamp,
-    recode: Option<&Recode>,
-) -> Result<Ingested, S3Error> {
-    let mut digests = Digests::new(wanted);
+    recode: Option<&Reencryption>,
+) -> Result<StoredBody, S3Error> {
+    let mut digests = DigestHashers::new(digest_options);
     digests.update(&bytes);
-    let summary = summary(bytes.len() as u64, digests.finish(), recode);
-    let bytes = match recode.and_then(|recode| recode.seal.as_ref()) {
-        Some(seal) => seal.seal(&bytes),
+    let summary = build_summary(bytes.len() as u64, digests.finish(), recode);
+    let bytes = match recode.and_then(|recode| recode.encryptor.as_ref()) {
+        Some(encryptor) => encryptor.encrypt(&bytes),
         None => bytes,
     };
     let chunk = if bytes.is_empty() {
@@ -159,14 +180,14 @@ async fn small(
     } else {
         Chunk::Block(encode_block(bytes, call.view.config.compression))
     };
-    let pulled = Pulled { chunk, end: Some(summary) };
-    let (position, row) = (upload.target.position, upload.part(number));
-    block_writer::blocks(cx, &call.view, position, row, pulled, seen).await
+    let pulled = PulledChunk { chunk, end: Some(summary) };
+    let (position, row) = (upload.target.position, upload.part_ref(number));
+    block_writer::store_body(cx, &call.view, position, row, pulled, seen).await
 }
 
-fn summary(len: u64, digests: Sums, recode: Option<&Recode>) -> Summary {
+fn build_summary(len: u64, digests: DigestValues, recode: Option<&Reencryption>) -> BodySummary {
     let md5 = digests.md5.expect("the MD5 was asked for");
-    let seal = recode.and_then(|recode| recode.seal.as_ref());
-    let md5 = seal.map_or(md5, |seal| seal.entity_tag(md5));
-    Summary { len, md5, checksum: digests.checksum }
+    let encryptor = recode.and_then(|recode| recode.encryptor.as_ref());
+    let md5 = encryptor.map_or(md5, |encryptor| encryptor.entity_tag(md5));
+    BodySummary { len, md5, checksum: digests.checksum }
 }

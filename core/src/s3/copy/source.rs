@@ -9,11 +9,11 @@ use percent_encoding::percent_decode;
 
 use crate::{
     s3::{
-        access::{self, Access, Allowed, Rows},
-        call::{Bucket, Call, Response, Target, Version},
+        access::{self, AccessCheck, AccessGrant, RowSource},
+        call::{ResolvedBucket, Response, S3Call, Target, Version},
         error::{Code, S3Error},
         moving,
-        object::{get, row::Stored},
+        object::{get, row::StoredObject},
         request::{KEY_MAX, Operation},
     },
     table::object::ObjectRow,
@@ -21,7 +21,7 @@ use crate::{
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Source {
+pub struct CopySource {
     pub bucket: String,
     /// Decoded.
     pub key: Vec<u8>,
@@ -30,7 +30,7 @@ pub struct Source {
 
 /// Parses `[/]bucket/key[?versionId=ID]` with the percent-encoding of forms. Like on AWS, `+` is a space. Clients
 /// rely on that: some write `+` for a space, others always escape `+`. A `?` without `versionId` belongs to the key.
-pub fn parse(header: &[u8]) -> Result<Source, S3Error> {
+pub fn parse(header: &[u8]) -> Result<CopySource, S3Error> {
     let malformed = || {
         S3Error::invalid_argument(
             "x-amz-copy-source",
@@ -54,7 +54,7 @@ pub fn parse(header: &[u8]) -> Result<Source, S3Error> {
         return Err(S3Error::new(Code::KeyTooLongError, "Your key is too long"));
     }
     let bucket = String::from_utf8(bucket.to_vec()).map_err(|_| malformed())?;
-    Ok(Source { bucket, key: key.to_vec(), version })
+    Ok(CopySource { bucket, key: key.to_vec(), version })
 }
 
 fn split_version(header: &[u8]) -> Result<(&[u8], Option<Version>), S3Error> {
@@ -70,15 +70,15 @@ fn split_version(header: &[u8]) -> Result<(&[u8], Option<Version>), S3Error> {
 }
 
 /// The source that a request names, and may read if its ACL allows that.
-pub(crate) struct Located {
-    bucket: Bucket,
+pub(crate) struct ResolvedSource {
+    bucket: ResolvedBucket,
     pub(super) target: Target,
 }
 
-impl Located {
+impl ResolvedSource {
     /// A copy reads its source like GetObject.
-    fn access<'a>(&'a self, cx: Cx, call: &'a Call) -> Access<'a> {
-        Access {
+    fn access<'a>(&'a self, cx: Cx, call: &'a S3Call) -> AccessCheck<'a> {
+        AccessCheck {
             bucket: &self.bucket,
             key: Some(self.target.key()),
             op: Operation::GetObject,
@@ -88,53 +88,64 @@ impl Located {
     }
 }
 
-pub(crate) async fn locate(cx: Cx, call: &Call) -> Result<Located, S3Error> {
+pub(crate) async fn resolve_and_authorize(
+    cx: Cx,
+    call: &S3Call,
+) -> Result<ResolvedSource, S3Error> {
     let source = parse(call.request.header("x-amz-copy-source").unwrap_or_default())?;
     let mut bucket = if source.bucket == call.bucket().name {
         call.bucket().clone()
     } else {
         let found =
-            access::bucket_named(cx, &call.view, &call.signer().key, &source.bucket).await?;
+            access::find_source_bucket(cx, &call.view, &call.signer().key, &source.bucket).await?;
         found.ok_or_else(|| access::no_such_bucket(&source.bucket))?
     };
     if let Some(expected) = call.request.header("x-amz-source-expected-bucket-owner")
-        && !access::is_owned_by(cx, &call.view, bucket.id, expected, Rows::Confirmed).await?
+        && !access::is_owned_by(cx, &call.view, bucket.id, expected, RowSource::Quorum).await?
     {
         let what = "the source has another owner than x-amz-source-expected-bucket-owner says.";
-        return Err(access::denied(what));
+        return Err(access::access_denied(what));
     }
     if bucket.is_in_transit(&source.key) {
-        bucket.row = Box::pin(moving::arrival(cx, &call.view, &bucket, &source.key)).await?.into();
+        bucket.row =
+            Box::pin(moving::wait_until_moved(cx, &call.view, &bucket, &source.key)).await?.into();
     }
     let target = Target { version: source.version, ..bucket.target(&source.key) };
-    let located = Located { bucket, target };
-    located.access(cx, call).decide()?;
+    let located = ResolvedSource { bucket, target };
+    located.access(cx, call).authorize()?;
     Ok(located)
 }
 
 /// Checks that a copy may take over the tags of its source.
 pub(super) fn check_tags(
     cx: Cx,
-    call: &Call,
-    from: &Located,
-    stored: &Stored,
+    call: &S3Call,
+    from: &ResolvedSource,
+    stored: &StoredObject,
 ) -> Result<(), S3Error> {
     let tags = &stored.row.marks.tags.value;
     if tags.is_empty() {
         return Ok(());
     }
-    let reads = Access { op: Operation::GetObjectTagging, ..from.access(cx, call) };
-    reads.check_object(Ok(stored.clone()), None, Allowed::ByObject)?;
+    let reads = AccessCheck { op: Operation::GetObjectTagging, ..from.access(cx, call) };
+    reads.check_object(Ok(stored.clone()), None, AccessGrant::ByObject)?;
     call.access(cx).check_copied_tags(tags)
 }
 
 /// Reads the source, with its payload or the beginning of its block list.
-pub(crate) async fn current(cx: Cx, call: &Call, from: &Located) -> Result<Stored, S3Error> {
-    let found = get::found(cx, call, &from.target, true).await;
-    if Box::pin(moving::frozen(cx, &call.view, &from.bucket, from.target.key())).await?.is_some() {
-        return Err(moving::in_transit());
+pub(crate) async fn read_object(
+    cx: Cx,
+    call: &S3Call,
+    from: &ResolvedSource,
+) -> Result<StoredObject, S3Error> {
+    let found = get::read_requested(cx, call, &from.target, true).await;
+    if Box::pin(moving::find_row_if_frozen(cx, &call.view, &from.bucket, from.target.key()))
+        .await?
+        .is_some()
+    {
+        return Err(moving::in_transit_error());
     }
-    from.access(cx, call).check_object(found, None, Allowed::ByObject).map_err(|error| {
+    from.access(cx, call).check_object(found, None, AccessGrant::ByObject).map_err(|error| {
         if error.code == Code::MethodNotAllowed {
             let message = "The source of a copy request may not be a delete marker.";
             return S3Error::new(Code::InvalidRequest, message);
@@ -144,7 +155,7 @@ pub(crate) async fn current(cx: Cx, call: &Call, from: &Located) -> Result<Store
 }
 
 /// Adds the version of the source.
-pub(super) fn tell(response: Response, from: &Target, row: &ObjectRow) -> Response {
+pub(super) fn add_version_header(response: Response, from: &Target, row: &ObjectRow) -> Response {
     match from.slot {
         Some(_) => response.header("x-amz-copy-source-version-id", Version::of(row).to_string()),
         None => response,
@@ -152,7 +163,7 @@ pub(super) fn tell(response: Response, from: &Target, row: &ObjectRow) -> Respon
 }
 
 /// Parses `bytes=first-last` for a source of `size` bytes. Both ends are required and must be within the source.
-pub fn range(header: &[u8], size: u64) -> Result<Range<u64>, S3Error> {
+pub fn parse_range(header: &[u8], size: u64) -> Result<Range<u64>, S3Error> {
     let text = String::from_utf8_lossy(header);
     let number = |digits: &str| {
         digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse::<u64>().ok())?
@@ -180,12 +191,12 @@ pub fn range(header: &[u8], size: u64) -> Result<Range<u64>, S3Error> {
 mod tests {
     use super::*;
 
-    fn source(bucket: &str, key: &str) -> Source {
-        Source { bucket: bucket.to_owned(), key: key.as_bytes().to_vec(), version: None }
+    fn copy_source(bucket: &str, key: &str) -> CopySource {
+        CopySource { bucket: bucket.to_owned(), key: key.as_bytes().to_vec(), version: None }
     }
 
     #[test]
-    fn a_source_is_read_as_clients_write_it() {
+    fn copy_source_header_is_url_decoded() {
         for (header, key) in [
             ("bucket/key", "key"),
             ("/bucket/key", "key"),
@@ -201,12 +212,12 @@ mod tests {
             ("bucket/a?b", "a?b"),
             ("bucket/a%3FversionId=x", "a?versionId=x"),
         ] {
-            assert_eq!(parse(header.as_bytes()), Ok(source("bucket", key)), "{header}");
+            assert_eq!(parse(header.as_bytes()), Ok(copy_source("bucket", key)), "{header}");
         }
     }
 
     #[test]
-    fn a_source_needs_bucket_and_key() {
+    fn copy_source_needs_valid_bucket_key_and_version() {
         for header in ["", "/", "bucket", "/bucket", "bucket/", "//key", "b/%ff"] {
             let error = parse(header.as_bytes()).expect_err(header);
             assert_eq!(error.code, Code::InvalidArgument, "{header}");
@@ -215,14 +226,14 @@ mod tests {
         assert_eq!(parse(long.as_bytes()).expect_err("too long").code, Code::KeyTooLongError);
         let version = parse(b"bucket/key?versionId=3HL4kqtJvjVBH40Nrjfkd").expect_err("no id");
         assert_eq!(version.code, Code::InvalidArgument);
-        let null = Source { version: Some(Version::Null), ..source("bucket", "key") };
+        let null = CopySource { version: Some(Version::Null), ..copy_source("bucket", "key") };
         assert_eq!(parse(b"bucket/key?versionId=null"), Ok(null));
     }
 
     #[test]
-    fn a_range_has_two_ends_within_the_source() {
-        assert_eq!(range(b"bytes=0-0", 1), Ok(0..1));
-        assert_eq!(range(b"bytes=5-9", 10), Ok(5..10));
+    fn copy_range_needs_both_ends_within_the_source() {
+        assert_eq!(parse_range(b"bytes=0-0", 1), Ok(0..1));
+        assert_eq!(parse_range(b"bytes=5-9", 10), Ok(5..10));
         for header in [
             "",
             "bytes",
@@ -235,10 +246,10 @@ mod tests {
             "bytes=+0-4",
             "bytes=0-99999999999999999999",
         ] {
-            let error = range(header.as_bytes(), 10).expect_err(header);
+            let error = parse_range(header.as_bytes(), 10).expect_err(header);
             assert_eq!(error.code, Code::InvalidArgument, "{header}");
         }
-        assert_eq!(range(b"bytes=5-10", 10).expect_err("beyond").code, Code::InvalidRange);
-        assert_eq!(range(b"bytes=0-0", 0).expect_err("empty").code, Code::InvalidRange);
+        assert_eq!(parse_range(b"bytes=5-10", 10).expect_err("beyond").code, Code::InvalidRange);
+        assert_eq!(parse_range(b"bytes=0-0", 0).expect_err("empty").code, Code::InvalidRange);
     }
 }

@@ -6,17 +6,17 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{method_name, method_named};
+use super::{method_name, parse_method};
 use crate::{s3::xml, table::access::CorsRule};
 
 pub const RULES_MAX: usize = 100;
 
-/// The maximum size of all texts of a bucket's rules, each with `PER_TEXT` extra bytes. Every request for the bucket
+/// The maximum size of all texts of a bucket's rules, each with `TEXT_OVERHEAD` extra bytes. Every request for the bucket
 /// reads its row. An S3 document may have as many bytes, so it always stays below this limit.
 pub const TEXT_MAX: usize = 64 << 10;
 
 /// The size that each text counts in addition to its bytes. In an XML document, the tags around it are longer.
-const PER_TEXT: usize = 8;
+const TEXT_OVERHEAD: usize = 8;
 
 /// In characters.
 const ID_MAX: usize = 255;
@@ -24,7 +24,7 @@ const ID_MAX: usize = 255;
 /// A rule in JSON and XML.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Rule {
+pub struct CorsRuleSpec {
     #[serde(rename = "ID", default, skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     #[serde(rename = "AllowedOrigin", default)]
@@ -39,7 +39,7 @@ pub struct Rule {
     max_age: Option<i64>,
 }
 
-impl From<&CorsRule> for Rule {
+impl From<&CorsRule> for CorsRuleSpec {
     fn from(rule: &CorsRule) -> Self {
         let methods = rule.methods.iter().map(|method| method_name(*method).to_owned());
         Self {
@@ -47,44 +47,44 @@ impl From<&CorsRule> for Rule {
             origins: rule.origins.clone(),
             methods: methods.collect(),
             headers: rule.headers.clone(),
-            expose: rule.expose.clone(),
+            expose: rule.expose_headers.clone(),
             max_age: rule.max_age.map(Into::into),
         }
     }
 }
 
 /// Validates the rules. An empty list removes them.
-pub fn parse(rules: Vec<Rule>) -> Result<Vec<CorsRule>, Invalid> {
+pub fn parse_rules(rules: Vec<CorsRuleSpec>) -> Result<Vec<CorsRule>, CorsRuleError> {
     if rules.len() > RULES_MAX {
-        return Err(Invalid::TooManyRules(rules.len()));
+        return Err(CorsRuleError::TooManyRules(rules.len()));
     }
-    let rules = rules.into_iter().map(Rule::parse).collect::<Result<Vec<_>, _>>()?;
-    let texts = rules.iter().flat_map(texts);
-    let size = texts.map(|text| text.len() + PER_TEXT).sum();
-    if size > TEXT_MAX { Err(Invalid::MuchText(size)) } else { Ok(rules) }
+    let rules = rules.into_iter().map(CorsRuleSpec::parse).collect::<Result<Vec<_>, _>>()?;
+    let texts = rules.iter().flat_map(rule_texts);
+    let size = texts.map(|text| text.len() + TEXT_OVERHEAD).sum();
+    if size > TEXT_MAX { Err(CorsRuleError::TooMuchText(size)) } else { Ok(rules) }
 }
 
-fn texts(rule: &CorsRule) -> impl Iterator<Item = &String> {
-    let CorsRule { id, origins, headers, expose, .. } = rule;
-    id.iter().chain(origins).chain(headers).chain(expose)
+fn rule_texts(rule: &CorsRule) -> impl Iterator<Item = &String> {
+    let CorsRule { id, origins, headers, expose_headers, .. } = rule;
+    id.iter().chain(origins).chain(headers).chain(expose_headers)
 }
 
-impl Rule {
-    fn parse(self) -> Result<CorsRule, Invalid> {
-        let Self { id, origins, methods, headers, expose, max_age } = self;
+impl CorsRuleSpec {
+    fn parse(self) -> Result<CorsRule, CorsRuleError> {
+        let Self { id, origins, methods, headers, expose: expose_headers, max_age } = self;
         if let Some(id) = &id {
             check_id(id)?;
         }
         if origins.is_empty() {
-            return Err(Invalid::NoOrigin);
+            return Err(CorsRuleError::NoOrigin);
         }
         if methods.is_empty() {
-            return Err(Invalid::NoMethod);
+            return Err(CorsRuleError::NoMethod);
         }
         origins.iter().try_for_each(|origin| check_origin(origin))?;
         headers.iter().try_for_each(|name| check_header(name))?;
-        expose.iter().try_for_each(|name| check_exposed(name))?;
-        let method = |name: String| method_named(&name).ok_or(Invalid::Method(name));
+        expose_headers.iter().try_for_each(|name| check_exposed(name))?;
+        let method = |name: String| parse_method(&name).ok_or(CorsRuleError::Method(name));
         let mut methods = methods.into_iter().map(method).collect::<Result<Vec<_>, _>>()?;
         let mut seen = Vec::new();
         methods.retain(|method| {
@@ -93,44 +93,49 @@ impl Rule {
             is_new
         });
         let seconds = |age: i64| i32::try_from(age).ok().and_then(|age| u32::try_from(age).ok());
-        let max_age = max_age.map(|age| seconds(age).ok_or(Invalid::MaxAge(age))).transpose()?;
-        Ok(CorsRule { id, origins, methods, headers, expose, max_age })
+        let max_age =
+            max_age.map(|age| seconds(age).ok_or(CorsRuleError::MaxAge(age))).transpose()?;
+        Ok(CorsRule { id, origins, methods, headers, expose_headers, max_age })
     }
 }
 
-fn check_id(id: &str) -> Result<(), Invalid> {
+fn check_id(id: &str) -> Result<(), CorsRuleError> {
     let len = id.chars().count();
     if len > ID_MAX {
-        return Err(Invalid::LongId(len));
+        return Err(CorsRuleError::IdTooLong(len));
     }
-    if xml::is_representable(id) { Ok(()) } else { Err(Invalid::Unwritable(id.to_owned())) }
+    if xml::is_xml_text(id) { Ok(()) } else { Err(CorsRuleError::NotXmlText(id.to_owned())) }
 }
 
-fn check_origin(origin: &str) -> Result<(), Invalid> {
+fn check_origin(origin: &str) -> Result<(), CorsRuleError> {
     if origin.is_empty() || !origin.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(Invalid::Origin(origin.to_owned()));
+        return Err(CorsRuleError::Origin(origin.to_owned()));
     }
-    one_wildcard("AllowedOrigin", origin)
+    check_wildcards("AllowedOrigin", origin)
 }
 
-fn check_header(name: &str) -> Result<(), Invalid> {
+fn check_header(name: &str) -> Result<(), CorsRuleError> {
     if !is_token(name) {
-        return Err(Invalid::Header("AllowedHeader", name.to_owned()));
+        return Err(CorsRuleError::Header("AllowedHeader", name.to_owned()));
     }
-    one_wildcard("AllowedHeader", name)
+    check_wildcards("AllowedHeader", name)
 }
 
 /// Browsers do not treat `*` as a wildcard here if the page sends credentials, which is always allowed.
-fn check_exposed(name: &str) -> Result<(), Invalid> {
+fn check_exposed(name: &str) -> Result<(), CorsRuleError> {
     if name.contains('*') {
-        return Err(Invalid::ExposedWildcard(name.to_owned()));
+        return Err(CorsRuleError::ExposedWildcard(name.to_owned()));
     }
-    if is_token(name) { Ok(()) } else { Err(Invalid::Header("ExposeHeader", name.to_owned())) }
+    if is_token(name) {
+        Ok(())
+    } else {
+        Err(CorsRuleError::Header("ExposeHeader", name.to_owned()))
+    }
 }
 
-fn one_wildcard(element: &'static str, text: &str) -> Result<(), Invalid> {
+fn check_wildcards(element: &'static str, text: &str) -> Result<(), CorsRuleError> {
     if text.matches('*').count() > 1 {
-        return Err(Invalid::Wildcards(element, text.to_owned()));
+        return Err(CorsRuleError::TooManyWildcards(element, text.to_owned()));
     }
     Ok(())
 }
@@ -142,31 +147,31 @@ fn is_token(text: &str) -> bool {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Invalid {
+pub enum CorsRuleError {
     /// An exposed header field whose name contains a wildcard.
     ExposedWildcard(String),
     /// An invalid header field name in this element.
     Header(&'static str, String),
     /// An ID with this many characters.
-    LongId(usize),
+    IdTooLong(usize),
     MaxAge(i64),
     Method(String),
     /// Texts with this total size.
-    MuchText(usize),
+    TooMuchText(usize),
     NoMethod,
     NoOrigin,
     Origin(String),
     /// This many rules.
     TooManyRules(usize),
     /// A text with a character that XML cannot represent.
-    Unwritable(String),
+    NotXmlText(String),
     /// More than one wildcard in this element.
-    Wildcards(&'static str, String),
+    TooManyWildcards(&'static str, String),
 }
 
-impl std::error::Error for Invalid {}
+impl std::error::Error for CorsRuleError {}
 
-impl fmt::Display for Invalid {
+impl fmt::Display for CorsRuleError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ExposedWildcard(name) => write!(
@@ -176,7 +181,7 @@ impl fmt::Display for Invalid {
             Self::Header(element, name) => {
                 write!(f, "{element} {name:?} is not a valid header name")
             }
-            Self::LongId(len) => {
+            Self::IdTooLong(len) => {
                 write!(f, "the ID of a rule has {len} characters; at most {ID_MAX}")
             }
             Self::MaxAge(age) => write!(f, "MaxAgeSeconds {age} is not 0 to {}", i32::MAX),
@@ -184,7 +189,7 @@ impl fmt::Display for Invalid {
                 f,
                 "AllowedMethod {name:?} is not supported; use GET, PUT, POST, DELETE or HEAD"
             ),
-            Self::MuchText(size) => write!(
+            Self::TooMuchText(size) => write!(
                 f,
                 "the rules have {size} bytes of text, but the maximum is {TEXT_MAX}; use wildcards instead of long lists"
             ),
@@ -197,10 +202,10 @@ impl fmt::Display for Invalid {
             Self::TooManyRules(count) => {
                 write!(f, "{count} rules exceed the maximum of {RULES_MAX}")
             }
-            Self::Unwritable(text) => {
+            Self::NotXmlText(text) => {
                 write!(f, "{text:?} has a character that XML does not allow")
             }
-            Self::Wildcards(element, text) => {
+            Self::TooManyWildcards(element, text) => {
                 write!(
                     f,
                     "{element} {text:?} has more than one *; use one rule, or entry, for each"

@@ -15,7 +15,7 @@ pub use request::CorsRequest;
 use super::call::Response;
 use crate::table::access::{CorsMethod, CorsRule};
 
-pub type Fields = Vec<(&'static str, String)>;
+pub type CorsHeaders = Vec<(&'static str, String)>;
 
 /// Responses of buckets with rules depend on these request fields. Caches must not reuse them for other values.
 const VARY: (&str, &str) =
@@ -23,7 +23,7 @@ const VARY: (&str, &str) =
 
 /// A match between a request and a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allowed<'a> {
+pub struct RuleMatch<'a> {
     /// The first matching rule.
     pub rule: &'a CorsRule,
     /// Whether the rule allows every origin.
@@ -31,63 +31,64 @@ pub struct Allowed<'a> {
 }
 
 /// Returns the first rule that allows the origin, the method and all header fields.
-pub fn allowed<'a>(rules: &'a [CorsRule], asked: &CorsRequest) -> Option<Allowed<'a>> {
-    if !asked.is_bearable() {
+pub fn find_rule<'a>(rules: &'a [CorsRule], request: &CorsRequest) -> Option<RuleMatch<'a>> {
+    if !request.is_within_limits() {
         return None;
     }
     rules.iter().find_map(|rule| {
         let mut origins = rule.origins.iter();
-        let origin = origins.find(|pattern| fits(pattern, &asked.origin))?;
-        let method = rule.methods.iter().any(|method| method_name(*method) == asked.method);
-        let header = |name: &String| rule.headers.iter().any(|pattern| fits_name(pattern, name));
-        let fits = method && asked.headers.iter().all(header);
-        fits.then_some(Allowed { rule, any_origin: origin == "*" })
+        let origin = origins.find(|pattern| matches_pattern(pattern, &request.origin))?;
+        let method = rule.methods.iter().any(|method| method_name(*method) == request.method);
+        let header =
+            |name: &String| rule.headers.iter().any(|pattern| matches_header_name(pattern, name));
+        let fits = method && request.headers.iter().all(header);
+        fits.then_some(RuleMatch { rule, any_origin: origin == "*" })
     })
 }
 
 /// The response fields for a request that a rule allows.
-pub fn granted(rules: &[CorsRule], asked: &CorsRequest) -> Option<Fields> {
-    let Allowed { rule, any_origin } = allowed(rules, asked)?;
+pub fn allow_headers(rules: &[CorsRule], request: &CorsRequest) -> Option<CorsHeaders> {
+    let RuleMatch { rule, any_origin } = find_rule(rules, request)?;
     let methods: Vec<_> = rule.methods.iter().map(|method| method_name(*method)).collect();
-    let mut fields = vec![("access-control-allow-methods", methods.join(", "))];
+    let mut headers = vec![("access-control-allow-methods", methods.join(", "))];
     if any_origin {
-        fields.push(("access-control-allow-origin", "*".to_owned()));
+        headers.push(("access-control-allow-origin", "*".to_owned()));
     } else {
-        fields.push(("access-control-allow-origin", asked.origin.clone()));
-        fields.push(("access-control-allow-credentials", "true".to_owned()));
+        headers.push(("access-control-allow-origin", request.origin.clone()));
+        headers.push(("access-control-allow-credentials", "true".to_owned()));
     }
-    if !rule.expose.is_empty() {
-        fields.push(("access-control-expose-headers", rule.expose.join(", ")));
+    if !rule.expose_headers.is_empty() {
+        headers.push(("access-control-expose-headers", rule.expose_headers.join(", ")));
     }
-    if asked.is_preflight && !asked.headers.is_empty() {
-        fields.push(("access-control-allow-headers", asked.headers.join(", ")));
+    if request.is_preflight && !request.headers.is_empty() {
+        headers.push(("access-control-allow-headers", request.headers.join(", ")));
     }
     if let Some(seconds) = rule.max_age {
-        fields.push(("access-control-max-age", seconds.to_string()));
+        headers.push(("access-control-max-age", seconds.to_string()));
     }
-    fields.push(varying());
-    Some(fields)
+    headers.push(vary_header());
+    Some(headers)
 }
 
 /// The response fields for any request. If the bucket has rules, caches must know that the response depends on the
 /// origin.
-pub fn fields(rules: &[CorsRule], asked: Option<&CorsRequest>) -> Fields {
+pub fn response_headers(rules: &[CorsRule], request: Option<&CorsRequest>) -> CorsHeaders {
     if rules.is_empty() {
-        return Fields::new();
+        return CorsHeaders::new();
     }
-    asked.and_then(|asked| granted(rules, asked)).unwrap_or_else(|| vec![varying()])
+    request.and_then(|request| allow_headers(rules, request)).unwrap_or_else(|| vec![vary_header()])
 }
 
-fn varying() -> (&'static str, String) {
+fn vary_header() -> (&'static str, String) {
     (VARY.0, VARY.1.to_owned())
 }
 
-pub fn tell(response: Response, fields: &Fields) -> Response {
-    fields.iter().fold(response, |response, (name, value)| response.header(name, value))
+pub fn add_headers(response: Response, headers: &CorsHeaders) -> Response {
+    headers.iter().fold(response, |response, (name, value)| response.header(name, value))
 }
 
 /// Matches a text against a pattern with at most one `*`.
-fn fits(pattern: &str, text: &str) -> bool {
+fn matches_pattern(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
         Some((start, end)) => {
@@ -97,9 +98,9 @@ fn fits(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Like [`fits`], but ignores case, for header field names. Does not copy, because a request may compare many names
+/// Like [`matches_pattern`], but ignores case, for header field names. Does not copy, because a request may compare many names
 /// with many patterns.
-fn fits_name(pattern: &str, name: &str) -> bool {
+fn matches_header_name(pattern: &str, name: &str) -> bool {
     let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
     match pattern.iter().position(|byte| *byte == b'*') {
         None => pattern.eq_ignore_ascii_case(name),
@@ -123,7 +124,7 @@ pub fn method_name(method: CorsMethod) -> &'static str {
 }
 
 /// `None` if rules cannot allow this method.
-pub fn method_named(name: &str) -> Option<CorsMethod> {
+pub fn parse_method(name: &str) -> Option<CorsMethod> {
     use CorsMethod::{Delete, Get, Head, Post, Put};
     [Get, Put, Post, Delete, Head].into_iter().find(|method| method_name(*method) == name)
 }

@@ -3,8 +3,8 @@
 use crate::{
     http::RequestHead,
     s3::{
-        call::Bucket,
-        cors::{allowed, method_named},
+        call::ResolvedBucket,
+        cors::{find_rule, parse_method},
         error::{Code, S3Error},
         request::Request,
     },
@@ -27,11 +27,12 @@ const HEADERS_MAX: usize = 64;
 
 impl CorsRequest {
     /// Returns `None` without an `Origin`.
-    pub fn of(head: &RequestHead) -> Option<Self> {
-        let origin = text(head, "origin")?.to_owned();
-        let method = text(head, "access-control-request-method").unwrap_or(&head.method).to_owned();
+    pub fn parse(head: &RequestHead) -> Option<Self> {
+        let origin = header_text(head, "origin")?.to_owned();
+        let method =
+            header_text(head, "access-control-request-method").unwrap_or(&head.method).to_owned();
         let is_preflight = head.method == "OPTIONS";
-        let lists = head.all("access-control-request-headers").filter(|_| is_preflight);
+        let lists = head.get_all("access-control-request-headers").filter(|_| is_preflight);
         let names = lists.flat_map(|list| list.split(|byte| *byte == b','));
         let names = names.map(<[u8]>::trim_ascii).filter(|name| !name.is_empty());
         let mut headers: Vec<_> =
@@ -43,62 +44,62 @@ impl CorsRequest {
     /// Whether this is a CORS preflight. Other OPTIONS requests ask for the server's capabilities.
     pub fn is_preflight(head: &RequestHead) -> bool {
         head.method == "OPTIONS"
-            && text(head, "origin").is_some()
-            && text(head, "access-control-request-method").is_some()
+            && header_text(head, "origin").is_some()
+            && header_text(head, "access-control-request-method").is_some()
     }
 
     /// Whether the request is within the limits.
-    pub(super) fn is_bearable(&self) -> bool {
+    pub(super) fn is_within_limits(&self) -> bool {
         self.headers.len() <= HEADERS_MAX
     }
 }
 
-fn text<'a>(head: &'a RequestHead, name: &str) -> Option<&'a str> {
+fn header_text<'a>(head: &'a RequestHead, name: &str) -> Option<&'a str> {
     let value = std::str::from_utf8(head.get(name)?).ok()?;
     Some(value).filter(|value| !value.is_empty())
 }
 
 /// Parses a preflight. Fails if it is incomplete, or if no rule could allow it.
-pub(crate) fn preflight(head: &RequestHead) -> Result<CorsRequest, S3Error> {
-    let asked = CorsRequest::of(head).ok_or_else(|| {
+pub(crate) fn parse_preflight(head: &RequestHead) -> Result<CorsRequest, S3Error> {
+    let cors = CorsRequest::parse(head).ok_or_else(|| {
         S3Error::new(Code::BadRequest, "Insufficient information. Origin request header needed.")
     })?;
-    let method = text(head, "access-control-request-method");
-    if method.and_then(method_named).is_none() {
+    let method = header_text(head, "access-control-request-method");
+    if method.and_then(parse_method).is_none() {
         let method = method.unwrap_or("null");
         return Err(S3Error::new(
             Code::BadRequest,
             format!("Invalid Access-Control-Request-Method: {method}"),
         ));
     }
-    if !asked.is_bearable() {
+    if !cors.is_within_limits() {
         return Err(S3Error::new(
             Code::BadRequest,
             format!("Access-Control-Request-Headers has more than {HEADERS_MAX} fields."),
         ));
     }
-    Ok(asked)
+    Ok(cors)
 }
 
 /// Checks a preflight against the rules of its bucket. The error does not reveal whether the bucket exists.
-pub fn check_preflight(request: &Request, bucket: Option<&Bucket>) -> Result<(), S3Error> {
-    let asked = preflight(&request.head)?;
+pub fn check_preflight(request: &Request, bucket: Option<&ResolvedBucket>) -> Result<(), S3Error> {
+    let cors = parse_preflight(&request.head)?;
     let resource = match (&request.bucket, &request.key) {
         (_, Some(_)) => "OBJECT",
         (Some(_), None) => "BUCKET",
         (None, None) => "SERVICE",
     };
     let rules = bucket.map(|bucket| &bucket.row.cors.value[..]).unwrap_or_default();
-    match allowed(rules, &asked) {
+    match find_rule(rules, &cors) {
         Some(_) => Ok(()),
-        None => Err(forbidden(&asked, resource)),
+        None => Err(forbidden_error(&cors, resource)),
     }
 }
 
 /// The 403 for a request that no rule allows.
-pub fn forbidden(asked: &CorsRequest, resource: &str) -> S3Error {
+pub fn forbidden_error(cors: &CorsRequest, resource: &str) -> S3Error {
     let message = "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket allows this combination of origin, method (Access-Control-Request-Method) and header fields (Access-Control-Request-Headers).";
     S3Error::new(Code::AccessForbidden, message)
-        .detail("Method", asked.method.clone())
+        .detail("Method", cors.method.clone())
         .detail("ResourceType", resource)
 }

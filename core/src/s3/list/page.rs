@@ -8,13 +8,14 @@ use serde::Serialize;
 
 use crate::{
     checksum::ChecksumKind,
-    domain::index::{self, Listed},
+    domain::index::{self, ListKind},
     effect::PeerError,
     s3::{
-        bucket::list::Owner, call::Call, date, error::S3Error, object::meta, request::KEY_MAX, xml,
+        bucket::list::OwnerXml, call::S3Call, date, error::S3Error, object::meta, request::KEY_MAX,
+        xml,
     },
-    store::{Entry, From, List, Listing, Table},
-    table::summary::Summary,
+    store::{ListEntry, ListQuery, ListStart, Listing, Table},
+    table::summary::ObjectSummary,
     task::Cx,
 };
 
@@ -23,7 +24,7 @@ pub const MAX_KEYS: usize = 1000;
 
 /// Characters that `encoding-type=url` does not encode. A space becomes `%20`, which form and URL decoders both
 /// understand.
-pub(crate) const URL: &AsciiSet =
+pub(crate) const URL_ENCODE_SET: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 /// The parameters shared by all listings.
@@ -33,12 +34,12 @@ pub struct ListRequest<'a> {
     pub delimiter: &'a str,
     pub max_keys: usize,
     /// Whether keys in the response are percent-encoded.
-    pub url: bool,
+    pub is_url_encoded: bool,
 }
 
 impl<'a> ListRequest<'a> {
     /// `max` is the name of the page size parameter.
-    pub fn read(call: &'a Call, max: &'static str) -> Result<Self, S3Error> {
+    pub fn parse(call: &'a S3Call, max: &'static str) -> Result<Self, S3Error> {
         let query = &call.request.query;
         let max_keys = match query.get(max).filter(|text| !text.is_empty()) {
             None => MAX_KEYS,
@@ -50,7 +51,7 @@ impl<'a> ListRequest<'a> {
                 number.min(MAX_KEYS)
             }
         };
-        let url = match query.get("encoding-type") {
+        let is_url_encoded = match query.get("encoding-type") {
             None => false,
             Some(kind) if kind.eq_ignore_ascii_case("url") => true,
             Some(kind) => {
@@ -60,63 +61,72 @@ impl<'a> ListRequest<'a> {
         };
         let prefix = query.get("prefix").unwrap_or_default();
         let delimiter = query.get("delimiter").unwrap_or_default();
-        Ok(Self { prefix, delimiter, max_keys, url })
+        Ok(Self { prefix, delimiter, max_keys, is_url_encoded })
     }
 
     /// Encodes a key, prefix or marker for the response.
-    pub fn text(&self, text: &str) -> String {
-        if self.url { utf8_percent_encode(text, URL).to_string() } else { text.to_owned() }
+    pub fn encode_text(&self, text: &str) -> String {
+        if self.is_url_encoded {
+            utf8_percent_encode(text, URL_ENCODE_SET).to_string()
+        } else {
+            text.to_owned()
+        }
     }
 
-    /// Like [`ListRequest::text`]. Stored keys are always UTF-8.
-    pub fn key(&self, key: &[u8]) -> String {
-        self.text(&String::from_utf8_lossy(key))
+    /// Like [`ListRequest::encode_text`]. Stored keys are always UTF-8.
+    pub fn encode_key(&self, key: &[u8]) -> String {
+        self.encode_text(&String::from_utf8_lossy(key))
     }
 
     pub fn encoding(&self) -> Option<&'static str> {
-        self.url.then_some("url")
+        self.is_url_encoded.then_some("url")
     }
 
     pub fn delimiter_element(&self) -> Option<String> {
-        (!self.delimiter.is_empty()).then(|| self.text(self.delimiter))
+        (!self.delimiter.is_empty()).then(|| self.encode_text(self.delimiter))
     }
 }
 
 /// Reads one page of a listing of `table`.
-pub async fn fetch(
+pub async fn read_page(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     table: Table,
-    asked: &ListRequest<'_>,
-    from: From,
+    params: &ListRequest<'_>,
+    from: ListStart,
 ) -> Result<Listing, S3Error> {
     // AWS reports an empty page as not truncated. No key can match a prefix longer than the longest key.
-    if asked.max_keys == 0 || asked.prefix.len() > KEY_MAX {
+    if params.max_keys == 0 || params.prefix.len() > KEY_MAX {
         return Ok(Listing::default());
     }
-    let listed = if table == Table::Upload { Listed::Uploads } else { Listed::Objects };
-    let page = plan(call, table, asked, from);
-    Ok(index::list(cx, &call.view, &call.bucket().row, listed, page).await?)
+    let listed = if table == Table::Upload { ListKind::Uploads } else { ListKind::Objects };
+    let page = build_query(call, table, params, from);
+    Ok(index::list_page(cx, &call.view, &call.bucket().row, listed, page).await?)
 }
 
 /// The store query for one page, without its shards.
-pub fn plan(call: &Call, table: Table, asked: &ListRequest<'_>, from: From) -> List {
+pub fn build_query(
+    call: &S3Call,
+    table: Table,
+    params: &ListRequest<'_>,
+    from: ListStart,
+) -> ListQuery {
     let bucket = call.bucket();
-    List {
+    ListQuery {
         table,
         bucket: bucket.id,
         shards: Vec::new(),
-        prefix: asked.prefix.as_bytes().to_vec(),
-        delimiter: asked.delimiter.as_bytes().to_vec(),
+        prefix: params.prefix.as_bytes().to_vec(),
+        delimiter: params.delimiter.as_bytes().to_vec(),
         from,
-        limit: asked.max_keys,
+        limit: params.max_keys,
         merged: false,
     }
 }
 
 /// The last key or common prefix of a page. The next page begins after it.
-pub fn last(listing: &Listing) -> Option<&[u8]> {
-    listing.entries.last().map(Entry::key)
+pub fn last_key(listing: &Listing) -> Option<&[u8]> {
+    listing.entries.last().map(ListEntry::key)
 }
 
 #[derive(Serialize)]
@@ -126,32 +136,32 @@ pub struct CommonPrefix {
 }
 
 impl CommonPrefix {
-    pub fn new(asked: &ListRequest<'_>, prefix: &[u8]) -> Self {
-        Self { prefix: asked.key(prefix) }
+    pub fn new(params: &ListRequest<'_>, prefix: &[u8]) -> Self {
+        Self { prefix: params.encode_key(prefix) }
     }
 }
 
 /// The `Contents` and `CommonPrefixes` of a page. Written as text, because a page has thousands of elements.
-pub(crate) fn elements(
-    asked: &ListRequest<'_>,
+pub(crate) fn format_entries(
+    params: &ListRequest<'_>,
     listing: Listing,
-    owner: Option<&Owner>,
+    owner: Option<&OwnerXml>,
 ) -> Result<String, S3Error> {
     /// The length of an entry with a key of usual length.
     const ENTRY: usize = 320;
-    let owner = owner.map(|owner| xml::element("Owner", owner)).transpose()?.unwrap_or_default();
+    let owner = owner.map(|owner| xml::to_element("Owner", owner)).transpose()?.unwrap_or_default();
     let mut contents = String::with_capacity(listing.entries.len() * ENTRY);
     let mut prefixes = String::new();
     for entry in listing.entries {
         match entry {
-            Entry::CommonPrefix { prefix, .. } => {
-                let prefix = CommonPrefix::new(asked, &prefix);
-                prefixes.push_str(&xml::element("CommonPrefixes", &prefix)?);
+            ListEntry::CommonPrefix { prefix, .. } => {
+                let prefix = CommonPrefix::new(params, &prefix);
+                prefixes.push_str(&xml::to_element("CommonPrefixes", &prefix)?);
             }
-            Entry::Row { key, value, .. } => {
+            ListEntry::Row { key, value, .. } => {
                 // The store omits tombstones.
-                if let Some(object) = Summary::decode(&value).map_err(PeerError::Store)? {
-                    push(&mut contents, asked, &key, &object, &owner);
+                if let Some(object) = ObjectSummary::decode(&value).map_err(PeerError::Store)? {
+                    push_contents(&mut contents, params, &key, &object, &owner);
                 }
             }
         }
@@ -161,12 +171,18 @@ pub(crate) fn elements(
 }
 
 /// Appends the `Contents` of an object. `owner` is an element or nothing.
-fn push(text: &mut String, asked: &ListRequest<'_>, key: &[u8], object: &Summary<'_>, owner: &str) {
+fn push_contents(
+    text: &mut String,
+    params: &ListRequest<'_>,
+    key: &[u8],
+    object: &ObjectSummary<'_>,
+    owner: &str,
+) {
     text.push_str("<Contents><Key>");
     // Stored keys are always UTF-8, and the strict check is the faster one.
     let key = str::from_utf8(key).map_or_else(|_| String::from_utf8_lossy(key), Cow::Borrowed);
-    if asked.url {
-        text.extend(utf8_percent_encode(&key, URL));
+    if params.is_url_encoded {
+        text.extend(utf8_percent_encode(&key, URL_ENCODE_SET));
     } else if key
         .bytes()
         .fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | b'\r'))
@@ -177,7 +193,7 @@ fn push(text: &mut String, asked: &ListRequest<'_>, key: &[u8], object: &Summary
         text.push_str(&key);
     }
     text.push_str("</Key><LastModified>");
-    date::push_iso8601(text, object.written);
+    date::push_iso8601(text, object.last_modified);
     text.push_str("</LastModified><ETag>\"");
     text.push_str(object.etag);
     text.push_str("\"</ETag>");
@@ -190,6 +206,6 @@ fn push(text: &mut String, asked: &ListRequest<'_>, key: &[u8], object: &Summary
     text.push_str("</Size>");
     text.push_str(owner);
     text.push_str("<StorageClass>");
-    text.push_str(meta::class_named(object.header(meta::CLASS)));
+    text.push_str(meta::parse_storage_class(object.header(meta::CLASS_HEADER)));
     text.push_str("</StorageClass></Contents>");
 }

@@ -7,12 +7,12 @@ use serde::Serialize;
 use super::page::{self, ListRequest};
 use crate::{
     s3::{
-        bucket::list::Owner,
-        call::{Call, Response},
+        bucket::list::OwnerXml,
+        call::{Response, S3Call},
         error::S3Error,
         xml,
     },
-    store::{From, Table},
+    store::{ListStart, Table},
     task::Cx,
 };
 
@@ -32,31 +32,31 @@ struct ObjectsXml<'a> {
     encoding_type: Option<&'static str>,
 }
 
-pub(crate) async fn list_objects(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let asked = ListRequest::read(call, "max-keys")?;
+pub(crate) async fn list_objects(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let params = ListRequest::parse(call, "max-keys")?;
     let marker = call.request.query.get("marker").unwrap_or_default();
     let from = match marker {
-        "" => From::Start,
-        marker => From::After(marker.as_bytes().to_vec()),
+        "" => ListStart::Start,
+        marker => ListStart::After(marker.as_bytes().to_vec()),
     };
-    let listing = page::fetch(cx, call, Table::Object, &asked, from).await?;
+    let listing = page::read_page(cx, call, Table::Object, &params, from).await?;
     let is_truncated = listing.truncated;
     // Without a delimiter, AWS omits `NextMarker`: clients use the last key.
-    let next_marker = page::last(&listing)
-        .filter(|_| is_truncated && !asked.delimiter.is_empty())
-        .map(|last| asked.key(last));
-    let owner = Owner::of(call);
-    let elements = page::elements(&asked, listing, Some(&owner))?;
+    let next_marker = page::last_key(&listing)
+        .filter(|_| is_truncated && !params.delimiter.is_empty())
+        .map(|last| params.encode_key(last));
+    let owner = OwnerXml::of(call);
+    let elements = page::format_entries(&params, listing, Some(&owner))?;
     let document = ObjectsXml {
         name: &call.bucket().name,
         // AWS encodes it, but the SDKs do not decode it.
-        prefix: asked.prefix.to_owned(),
-        marker: asked.text(marker),
+        prefix: params.prefix.to_owned(),
+        marker: params.encode_text(marker),
         next_marker,
-        max_keys: asked.max_keys,
-        delimiter: asked.delimiter_element(),
+        max_keys: params.max_keys,
+        delimiter: params.delimiter_element(),
         is_truncated,
-        encoding_type: asked.encoding(),
+        encoding_type: params.encoding(),
     };
     Ok(Response::xml(200, xml::to_xml_with("ListBucketResult", &document, &elements)?))
 }

@@ -10,12 +10,12 @@ use super::{
 };
 use crate::{
     s3::{
-        bucket::list::Owner,
-        call::{Call, Response},
+        bucket::list::OwnerXml,
+        call::{Response, S3Call},
         error::S3Error,
         xml,
     },
-    store::{From, Table},
+    store::{ListStart, Table},
     task::Cx,
 };
 
@@ -39,34 +39,34 @@ struct ObjectsV2Xml<'a> {
     encoding_type: Option<&'static str>,
 }
 
-pub(crate) async fn list_objects_v2(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let asked = ListRequest::read(call, "max-keys")?;
+pub(crate) async fn list_objects_v2(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let params = ListRequest::parse(call, "max-keys")?;
     let query = &call.request.query;
     let bucket_name = &call.bucket().name;
     let continuation_token = query.get("continuation-token");
     let start_after = query.get("start-after").filter(|key| !key.is_empty());
     let from = match (continuation_token, start_after) {
-        (Some(text), _) => From::After(token::read(bucket_name, text)?),
-        (None, Some(key)) => From::After(key.as_bytes().to_vec()),
-        (None, None) => From::Start,
+        (Some(text), _) => ListStart::After(token::decode_token(bucket_name, text)?),
+        (None, Some(key)) => ListStart::After(key.as_bytes().to_vec()),
+        (None, None) => ListStart::Start,
     };
-    let listing = page::fetch(cx, call, Table::Object, &asked, from).await?;
+    let listing = page::read_page(cx, call, Table::Object, &params, from).await?;
     let (key_count, is_truncated) = (listing.entries.len(), listing.truncated);
-    let next = page::last(&listing).filter(|_| is_truncated);
-    let next_continuation_token = next.map(|last| token::write(bucket_name, last));
-    let owner = query.get("fetch-owner").filter(|text| *text == "true").map(|_| Owner::of(call));
-    let elements = page::elements(&asked, listing, owner.as_ref())?;
+    let next = page::last_key(&listing).filter(|_| is_truncated);
+    let next_continuation_token = next.map(|last| token::encode_token(bucket_name, last));
+    let owner = query.get("fetch-owner").filter(|text| *text == "true").map(|_| OwnerXml::of(call));
+    let elements = page::format_entries(&params, listing, owner.as_ref())?;
     let document = ObjectsV2Xml {
         name: bucket_name,
-        prefix: asked.text(asked.prefix),
-        start_after: start_after.map(|key| asked.text(key)),
+        prefix: params.encode_text(params.prefix),
+        start_after: start_after.map(|key| params.encode_text(key)),
         continuation_token,
         next_continuation_token,
         key_count,
-        max_keys: asked.max_keys,
-        delimiter: asked.delimiter_element(),
+        max_keys: params.max_keys,
+        delimiter: params.delimiter_element(),
         is_truncated,
-        encoding_type: asked.encoding(),
+        encoding_type: params.encoding(),
     };
     Ok(Response::xml(200, xml::to_xml_with("ListBucketResult", &document, &elements)?))
 }

@@ -10,10 +10,10 @@ use crate::{
     quorum,
     s3::{
         access,
-        bucket::list::Owner,
-        call::{Call, Response},
+        bucket::list::OwnerXml,
+        call::{Response, S3Call},
         error::{Code, S3Error},
-        object::{expiration, lock, meta::Options},
+        object::{expiration, lock, meta::ObjectOptions},
         quota, sse, xml,
     },
     store::{Batch, Outcome},
@@ -36,18 +36,19 @@ struct CreatedXml<'a> {
 }
 
 /// Creates an upload, which is one row.
-pub(crate) async fn create_multipart_upload(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
-    let checksum = checksum(&call.request.head)?;
-    let Options { headers, marks: MarkValues { tags, acl }, .. } = Options::of(call)?;
-    let sse = sse::of_new(cx, call)?.map(|seal| seal.stored);
-    let lock = lock::of_headers(cx, &call.request)?;
-    lock::locked(cx, call, target.clone(), lock).await?;
-    let initiator = Owner::of(call).id;
+    let checksum = parse_checksum_kind(&call.request.head)?;
+    let ObjectOptions { headers, marks: MarkValues { tags, acl }, .. } =
+        ObjectOptions::from_request(call)?;
+    let sse = sse::new_encryptor(cx, call)?.map(|encryptor| encryptor.stored);
+    let lock = lock::parse_headers(cx, &call.request)?;
+    lock::target_with_lock(cx, call, target.clone(), lock).await?;
+    let initiator = OwnerXml::of(call).id;
     let options = UploadOptions { headers, tags, acl, lock, checksum, initiator, sse };
     let row = UploadRow::Open(options);
     quota::check(cx, call, &target, 0).await?;
-    let upload = Upload { target, id: cx.version_past(Stamp(0)) };
+    let upload = Upload { target, id: cx.new_version_after(Stamp(0)) };
     let document = xml::to_xml(
         "InitiateMultipartUploadResult",
         &CreatedXml {
@@ -56,14 +57,14 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &Call) -> Result<Respo
             upload: upload.id.to_string(),
         },
     )?;
-    let alive = call.bucket().alive(&call.view, upload.target.position);
-    let batch = Batch::new(cx.now().wall, vec![upload.merge(&row)]).guarded(alive);
+    let alive = call.bucket().exists_guard(&call.view, upload.target.position);
+    let batch = Batch::new(cx.now().wall, vec![upload.merge_op(&row)]).with_guard(alive);
     match quorum::write(cx, &call.view, upload.target.position, batch).await? {
         Outcome::Applied(_) => {}
         Outcome::Refused { .. } => return Err(access::no_such_bucket(&call.bucket().name)),
     }
-    let response = sse::tell(Response::xml(200, document), call, sse.as_ref());
-    let mut response = expiration::tell_abort(response, call, &upload);
+    let response = sse::add_headers(Response::xml(200, document), call, sse.as_ref());
+    let mut response = expiration::add_abort_headers(response, call, &upload);
     if let Some(kind) = checksum {
         response = response
             .header("x-amz-checksum-algorithm", kind.algorithm.name())
@@ -73,7 +74,7 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &Call) -> Result<Respo
 }
 
 /// Parses `x-amz-checksum-algorithm` and `x-amz-checksum-type`.
-fn checksum(head: &RequestHead) -> Result<Option<ChecksumKind>, S3Error> {
+fn parse_checksum_kind(head: &RequestHead) -> Result<Option<ChecksumKind>, S3Error> {
     let invalid = |message: String| S3Error::new(Code::InvalidRequest, message);
     let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
     let scope = head.get("x-amz-checksum-type").map(|value| {
@@ -94,7 +95,7 @@ fn checksum(head: &RequestHead) -> Result<Option<ChecksumKind>, S3Error> {
         invalid(format!("Checksum algorithm provided is unsupported: {}", text(value)))
     })?;
     let scope = scope.unwrap_or_else(|| algorithm.default_scope());
-    if !algorithm.allows(scope) {
+    if !algorithm.allows_scope(scope) {
         return Err(invalid(format!(
             "The {} checksum type cannot be used with the {} checksum algorithm.",
             scope.name(),
@@ -110,7 +111,7 @@ mod tests {
 
     use super::*;
 
-    fn asked(headers: &[(&str, &str)]) -> Result<Option<ChecksumKind>, Code> {
+    fn parse_headers(headers: &[(&str, &str)]) -> Result<Option<ChecksumKind>, Code> {
         let head = RequestHead {
             method: "POST".to_owned(),
             target: b"/b/k?uploads".to_vec(),
@@ -124,24 +125,24 @@ mod tests {
             peer: String::new(),
             is_secure: false,
         };
-        checksum(&head).map_err(|error| error.code)
+        parse_checksum_kind(&head).map_err(|error| error.code)
     }
 
     #[test]
-    fn an_algorithm_brings_its_scope() {
-        assert_eq!(asked(&[]), Ok(None));
+    fn checksum_type_defaults_by_algorithm() {
+        assert_eq!(parse_headers(&[]), Ok(None));
         for algorithm in Algorithm::ALL {
             let scope = match algorithm {
                 Algorithm::Crc64Nvme => Scope::FullObject,
                 _ => Scope::Composite,
             };
             let kind = Ok(Some(ChecksumKind { algorithm, scope }));
-            assert_eq!(asked(&[("algorithm", algorithm.name())]), kind);
+            assert_eq!(parse_headers(&[("algorithm", algorithm.name())]), kind);
         }
     }
 
     #[test]
-    fn a_scope_must_fit_its_algorithm() {
+    fn checksum_type_must_be_supported_by_algorithm() {
         for (algorithm, scope, fits) in [
             ("CRC32", "FULL_OBJECT", true),
             ("CRC32C", "COMPOSITE", true),
@@ -155,9 +156,9 @@ mod tests {
             ("SHA3", "COMPOSITE", false),
             ("CRC32", "HALF", false),
         ] {
-            let asked = asked(&[("algorithm", algorithm), ("type", scope)]);
+            let asked = parse_headers(&[("algorithm", algorithm), ("type", scope)]);
             assert_eq!(asked.is_ok(), fits, "{algorithm} {scope}");
         }
-        assert_eq!(asked(&[("type", "COMPOSITE")]), Err(Code::InvalidRequest));
+        assert_eq!(parse_headers(&[("type", "COMPOSITE")]), Err(Code::InvalidRequest));
     }
 }

@@ -2,14 +2,17 @@
 
 use serde::Serialize;
 
-use super::{ChecksumXml, PersonXml, count, key_text, named, no_such_upload, parts::PARTS_MAX};
+use super::{
+    AccountXml, ChecksumXml, key_text, no_such_upload, parse_count, parts::PARTS_MAX,
+    requested_upload,
+};
 use crate::{
     checksum::Checksum,
     s3::{
-        call::{Call, Response},
+        call::{Response, S3Call},
         date,
         error::S3Error,
-        object::{expiration, meta::class},
+        object::{expiration, meta::storage_class_of},
         sse, xml,
     },
     table::{
@@ -41,9 +44,9 @@ struct PartsXml<'a> {
     #[serde(rename = "Part")]
     parts: Vec<PartXml>,
     #[serde(rename = "Initiator")]
-    initiator: PersonXml,
+    initiator: AccountXml,
     #[serde(rename = "Owner")]
-    owner: PersonXml,
+    owner: AccountXml,
     #[serde(rename = "StorageClass")]
     class: &'static str,
     #[serde(rename = "ChecksumAlgorithm", skip_serializing_if = "Option::is_none")]
@@ -70,7 +73,7 @@ impl PartXml {
     fn new(number: u16, row: &PartRow, checksum: Option<Checksum>) -> Self {
         Self {
             number,
-            modified: date::iso8601(row.finished().wall()),
+            modified: date::to_iso8601(row.finished_at().wall()),
             etag: format!("\"{}\"", row.etag),
             size: row.size,
             checksum: ChecksumXml::of_part(checksum.as_ref()),
@@ -78,26 +81,26 @@ impl PartXml {
     }
 }
 
-pub(crate) async fn list_parts(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let upload = named(call)?;
-    let max = count(call, "max-parts")?
+pub(crate) async fn list_parts(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let upload = requested_upload(call)?;
+    let max = parse_count(call, "max-parts")?
         .map_or(PAGE_MAX, |max| u16::try_from(max).unwrap_or(PAGE_MAX).min(PAGE_MAX));
-    let marker = count(call, "part-number-marker")?.unwrap_or(0);
+    let marker = parse_count(call, "part-number-marker")?.unwrap_or(0);
     let UploadRow::Open(UploadOptions { headers, checksum, initiator, sse, .. }) =
-        upload.row(cx, &call.view).await?
+        upload.read_row(cx, &call.view).await?
     else {
         return Err(no_such_upload());
     };
-    let opener = sse::find_sent_key(call, sse.as_ref())?;
+    let decryptor = sse::find_sent_key(call, sse.as_ref())?;
     // Parts of earlier releases have checksums that are not encrypted.
     let lacks_key =
-        opener.is_none() && sse.is_some_and(|sse| matches!(sse.key, SseKey::Customer(_)));
-    let open = |row| sse::open_part_checksum(opener.as_ref(), row).filter(|_| !lacks_key);
+        decryptor.is_none() && sse.is_some_and(|sse| matches!(sse.key, SseKey::Customer(_)));
+    let decrypt = |row| sse::part_checksum(decryptor.as_ref(), row).filter(|_| !lacks_key);
     let first = u16::try_from(marker).ok().and_then(|marker| marker.checked_add(1));
     let first = first.filter(|first| *first <= PARTS_MAX && max > 0);
     let mut rows = match first {
         // One more than asked for tells whether there are more.
-        Some(first) => upload.parts(cx, &call.view, first, usize::from(max) + 1).await?,
+        Some(first) => upload.read_parts(cx, &call.view, first, usize::from(max) + 1).await?,
         None => Vec::new(),
     };
     let truncated = rows.len() > usize::from(max);
@@ -110,13 +113,16 @@ pub(crate) async fn list_parts(cx: Cx, call: &Call) -> Result<Response, S3Error>
         next_marker: rows.last().map_or(0, |(number, ..)| *number),
         max,
         truncated,
-        parts: rows.iter().map(|(number, row, _)| PartXml::new(*number, row, open(row))).collect(),
-        initiator: PersonXml::initiator(call, &initiator),
-        owner: PersonXml::owner(call),
-        class: class(&headers),
+        parts: rows
+            .iter()
+            .map(|(number, row, _)| PartXml::new(*number, row, decrypt(row)))
+            .collect(),
+        initiator: AccountXml::initiator(call, &initiator),
+        owner: AccountXml::owner(call),
+        class: storage_class_of(&headers),
         algorithm: checksum.map(|kind| kind.algorithm.name()),
         scope: checksum.map(|kind| kind.scope.name()),
     };
     let response = Response::xml(200, xml::to_xml("ListPartsResult", &document)?);
-    Ok(expiration::tell_abort(response, call, &upload))
+    Ok(expiration::add_abort_headers(response, call, &upload))
 }

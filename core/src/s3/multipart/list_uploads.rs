@@ -2,18 +2,18 @@
 
 use serde::Serialize;
 
-use super::PersonXml;
+use super::AccountXml;
 use crate::{
     id::VersionId,
     s3::{
-        call::{Call, Response},
+        call::{Response, S3Call},
         date,
         error::S3Error,
         list::page::{self, CommonPrefix, ListRequest},
-        object::meta::class,
+        object::meta::storage_class_of,
         xml,
     },
-    store::{Entry, From, Table},
+    store::{ListEntry, ListStart, Table},
     table::{
         self,
         upload::{UploadOptions, UploadRow},
@@ -57,9 +57,9 @@ struct UploadXml {
     #[serde(rename = "UploadId")]
     upload: String,
     #[serde(rename = "Initiator")]
-    initiator: PersonXml,
+    initiator: AccountXml,
     #[serde(rename = "Owner")]
-    owner: PersonXml,
+    owner: AccountXml,
     #[serde(rename = "StorageClass")]
     class: &'static str,
     #[serde(rename = "Initiated")]
@@ -71,37 +71,37 @@ struct UploadXml {
 }
 
 /// One page of a bucket's open uploads, by key and then by age.
-pub(crate) async fn list_multipart_uploads(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn list_multipart_uploads(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let query = &call.request.query;
-    let asked = ListRequest::read(call, "max-uploads")?;
+    let params = ListRequest::parse(call, "max-uploads")?;
     let key_marker = query.get("key-marker").unwrap_or_default();
     let upload_marker = query.get("upload-id-marker").unwrap_or_default();
-    let from = from(key_marker, upload_marker)?;
-    let listing = page::fetch(cx, call, Table::Upload, &asked, from).await?;
+    let from = parse_markers(key_marker, upload_marker)?;
+    let listing = page::read_page(cx, call, Table::Upload, &params, from).await?;
     let next = listing.entries.last().map(next_marker);
     let (next_key, next_upload) = next.unwrap_or_default();
     let mut document = UploadsXml {
         bucket: &call.bucket().name,
-        key_marker: asked.text(key_marker),
+        key_marker: params.encode_text(key_marker),
         upload_marker,
-        next_key: asked.key(next_key),
+        next_key: params.encode_key(next_key),
         next_upload,
-        prefix: asked.text(asked.prefix),
-        delimiter: asked.delimiter_element(),
-        encoding: asked.encoding(),
-        max: asked.max_keys,
+        prefix: params.encode_text(params.prefix),
+        delimiter: params.delimiter_element(),
+        encoding: params.encoding(),
+        max: params.max_keys,
         truncated: listing.truncated,
         uploads: Vec::new(),
         prefixes: Vec::new(),
     };
     for entry in &listing.entries {
         match entry {
-            Entry::CommonPrefix { prefix, .. } => {
-                document.prefixes.push(CommonPrefix::new(&asked, prefix));
+            ListEntry::CommonPrefix { prefix, .. } => {
+                document.prefixes.push(CommonPrefix::new(&params, prefix));
             }
-            Entry::Row { key, upload, value } => {
+            ListEntry::Row { key, upload, value } => {
                 let upload = upload.expect("a listing of uploads names them");
-                document.uploads.extend(upload_xml(call, asked.key(key), upload, value)?);
+                document.uploads.extend(upload_xml(call, params.encode_key(key), upload, value)?);
             }
         }
     }
@@ -109,31 +109,31 @@ pub(crate) async fn list_multipart_uploads(cx: Cx, call: &Call) -> Result<Respon
 }
 
 /// Where the page begins. As on AWS, `upload-id-marker` is ignored without `key-marker`.
-fn from(key: &str, upload: &str) -> Result<From, S3Error> {
+fn parse_markers(key: &str, upload: &str) -> Result<ListStart, S3Error> {
     if key.is_empty() {
-        return Ok(From::Start);
+        return Ok(ListStart::Start);
     }
     if upload.is_empty() {
-        return Ok(From::After(key.as_bytes().to_vec()));
+        return Ok(ListStart::After(key.as_bytes().to_vec()));
     }
     let id = VersionId::from_hex(upload).ok_or_else(|| {
         S3Error::invalid_argument("upload-id-marker", upload, "Invalid uploadId marker")
     })?;
-    Ok(From::AfterUpload(key.as_bytes().to_vec(), id))
+    Ok(ListStart::AfterUpload(key.as_bytes().to_vec(), id))
 }
 
 /// The key marker and upload ID marker of the page after this entry.
-fn next_marker(entry: &Entry) -> (&[u8], String) {
+fn next_marker(entry: &ListEntry) -> (&[u8], String) {
     match entry {
-        Entry::CommonPrefix { prefix, .. } => (prefix, String::new()),
-        Entry::Row { key, upload, .. } => {
+        ListEntry::CommonPrefix { prefix, .. } => (prefix, String::new()),
+        ListEntry::Row { key, upload, .. } => {
             (key, upload.map(|id| id.to_string()).unwrap_or_default())
         }
     }
 }
 
 fn upload_xml(
-    call: &Call,
+    call: &S3Call,
     key: String,
     id: VersionId,
     value: &[u8],
@@ -143,10 +143,10 @@ fn upload_xml(
             Ok(Some(UploadXml {
                 key,
                 upload: id.to_string(),
-                initiator: PersonXml::initiator(call, &initiator),
-                owner: PersonXml::owner(call),
-                class: class(&headers),
-                initiated: date::iso8601(id.stamp().wall()),
+                initiator: AccountXml::initiator(call, &initiator),
+                owner: AccountXml::owner(call),
+                class: storage_class_of(&headers),
+                initiated: date::to_iso8601(id.stamp().wall()),
                 algorithm: checksum.map(|kind| kind.algorithm.name()),
                 scope: checksum.map(|kind| kind.scope.name()),
             }))

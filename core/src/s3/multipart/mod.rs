@@ -17,14 +17,14 @@ use crate::{
     domain::upload::Upload,
     id::VersionId,
     s3::{
-        bucket::list::Owner,
-        call::Call,
+        bucket::list::OwnerXml,
+        call::S3Call,
         error::{Code, S3Error},
     },
 };
 
 /// The upload of the request's key and `uploadId`, whether or not it exists.
-pub(crate) fn named(call: &Call) -> Result<Upload, S3Error> {
+pub(crate) fn requested_upload(call: &S3Call) -> Result<Upload, S3Error> {
     let id = call.request.query.get("uploadId").and_then(VersionId::from_hex);
     Ok(Upload { target: call.target(), id: id.ok_or_else(no_such_upload)? })
 }
@@ -38,7 +38,7 @@ pub(crate) fn no_such_upload() -> S3Error {
 }
 
 /// Parses an optional numeric parameter such as `max-parts`.
-pub(crate) fn count(call: &Call, name: &'static str) -> Result<Option<u32>, S3Error> {
+pub(crate) fn parse_count(call: &S3Call, name: &'static str) -> Result<Option<u32>, S3Error> {
     let Some(text) = call.request.query.get(name).filter(|text| !text.is_empty()) else {
         return Ok(None);
     };
@@ -54,29 +54,29 @@ pub(crate) fn count(call: &Call, name: &'static str) -> Result<Option<u32>, S3Er
 }
 
 /// The key of the request as text.
-pub(crate) fn key_text(call: &Call) -> &str {
+pub(crate) fn key_text(call: &S3Call) -> &str {
     let key = call.request.key.as_deref().unwrap_or_default();
     std::str::from_utf8(key).expect("requests with other keys are refused when they are parsed")
 }
 
 /// An access key, in the XML element that AWS uses for accounts.
 #[derive(Serialize)]
-pub(crate) struct PersonXml {
+pub(crate) struct AccountXml {
     #[serde(rename = "ID")]
     id: String,
     #[serde(rename = "DisplayName")]
     name: String,
 }
 
-impl PersonXml {
+impl AccountXml {
     /// The owner of the future object: that of the bucket.
-    pub fn owner(call: &Call) -> Self {
-        let Owner { id, display_name: name } = Owner::of(call);
+    pub fn owner(call: &S3Call) -> Self {
+        let OwnerXml { id, display_name: name } = OwnerXml::of(call);
         Self { id, name }
     }
 
     /// The access key that created an upload. Only holders of a key learn its ID.
-    pub fn initiator(call: &Call, key_id: &str) -> Self {
+    pub fn initiator(call: &S3Call, key_id: &str) -> Self {
         match &call.signer {
             Some(signer) if signer.id == key_id => {
                 Self { id: key_id.to_owned(), name: signer.key.name.value.clone() }
@@ -97,7 +97,7 @@ pub(crate) struct ChecksumXml {
 impl ChecksumXml {
     /// The checksum of an object, with its type. `parts` is the number of parts of a multipart object.
     pub fn of_object(checksum: Option<&Checksum>, parts: Option<u16>) -> Self {
-        let value = checksum.map(|checksum| (checksum.algorithm, checksum.text(parts)));
+        let value = checksum.map(|checksum| (checksum.algorithm, checksum.to_base64(parts)));
         Self { value, scope: checksum.map(|checksum| checksum.scope) }
     }
 
@@ -108,7 +108,8 @@ impl ChecksumXml {
 
 impl Serialize for ChecksumXml {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let value = self.value.iter().map(|(algorithm, text)| (algorithm.element(), text.as_str()));
+        let value =
+            self.value.iter().map(|(algorithm, text)| (algorithm.element_name(), text.as_str()));
         let scope = self.scope.iter().map(|scope| ("ChecksumType", scope.name()));
         serializer.collect_map(value.chain(scope))
     }

@@ -1,17 +1,17 @@
 //! UploadPart: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_UploadPart.html>
 
-use super::{named, no_such_upload, parts};
+use super::{no_such_upload, parts, requested_upload};
 use crate::{
     checksum::ChecksumKind,
     domain::upload::Upload,
     flow, quorum,
     s3::{
-        block_writer::{self, Ingested},
-        call::{Call, Response},
+        block_writer::{self, StoredBody},
+        call::{Response, S3Call},
         error::S3Error,
         object::{put, row},
         quota,
-        sse::{self, Seal},
+        sse::{self, Encryptor},
     },
     store::{Guard, Op, Outcome},
     table::{
@@ -23,121 +23,135 @@ use crate::{
 };
 
 /// Stores the body in blocks, and makes them the part of this number. Replaces an earlier one.
-pub(crate) async fn upload_part(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let upload = named(call)?;
-    let number = number_of(call)?;
+pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let upload = requested_upload(call)?;
+    let number = parse_part_number(call)?;
     // A part may be as long as an object uploaded with one PUT.
     let len = put::check_length(call)?;
-    let Opened { kind, seen, before, sse } = open(&upload, cx, call, number).await?;
-    quota::check_part(cx, call, &upload.target, before, len).await?;
-    let seal = sse::of_part(cx, call, sse.as_ref())?;
+    let PartContext { checksum_kind, replaced_stamp, replaced_size, sse } =
+        prepare_part(&upload, cx, call, number).await?;
+    quota::check_part(cx, call, &upload.target, replaced_size, len).await?;
+    let encryptor = sse::part_encryptor(cx, call, sse.as_ref())?;
     // The completion needs this checksum, even if the client does not send it.
-    call.open_data(cx, seal.as_ref(), kind.map(|kind| kind.algorithm))?;
-    let sse = seal.as_ref().map(|seal| seal.stored);
+    call.open_object_body(
+        cx,
+        encryptor.as_ref(),
+        checksum_kind.map(|checksum_kind| checksum_kind.algorithm),
+    )?;
+    let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
     let view = &call.view;
-    let first = cx.pull(view.config.block_size, view.config.inline_max).await?;
-    let (position, part) = (upload.target.position, upload.part(number));
-    let ingested = block_writer::blocks(cx, view, position, part, first, seen).await?;
+    let first = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
+    let (position, part) = (upload.target.position, upload.part_ref(number));
+    let body = block_writer::store_body(cx, view, position, part, first, replaced_stamp).await?;
     if let Err(error) =
-        quota::check_part(cx, call, &upload.target, before, ingested.summary.len).await
+        quota::check_part(cx, call, &upload.target, replaced_size, body.summary.len).await
     {
-        block_writer::discard(cx, view, position, &ingested).await;
+        block_writer::discard_body(cx, view, position, &body).await;
         return Err(error);
     }
-    let row = commit(cx, call, &upload, number, &ingested, seal.as_ref()).await?;
+    let row = commit_part(cx, call, &upload, number, &body, encryptor.as_ref()).await?;
     let response = Response::empty(200).header("etag", format!("\"{}\"", row.etag));
-    let response = sse::tell(response, call, sse.as_ref());
-    Ok(match &ingested.summary.checksum {
-        Some(checksum) => response.header(checksum.algorithm.header(), checksum.text(None)),
+    let response = sse::add_headers(response, call, sse.as_ref());
+    Ok(match &body.summary.checksum {
+        Some(checksum) => {
+            response.header(checksum.algorithm.header_name(), checksum.to_base64(None))
+        }
         None => response,
     })
 }
 
-pub(crate) fn number_of(call: &Call) -> Result<u16, S3Error> {
-    parts::number(call.request.query.get("partNumber").unwrap_or_default())
+pub(crate) fn parse_part_number(call: &S3Call) -> Result<u16, S3Error> {
+    parts::parse_number(call.request.query.get("partNumber").unwrap_or_default())
 }
 
 /// The settings of an open upload, and the part that a new one replaces.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Opened {
+pub(crate) struct PartContext {
     /// The checksum type that its parts need.
-    pub kind: Option<ChecksumKind>,
+    pub checksum_kind: Option<ChecksumKind>,
     /// The stamp of the existing part with this number. The new part needs a later one, whatever the clock says, or it
     /// would lose to the part that it replaces.
-    pub seen: Stamp,
+    pub replaced_stamp: Stamp,
     /// The length of the existing part.
-    pub before: u64,
+    pub replaced_size: u64,
     /// The encryption of the upload.
     pub sse: Option<Sse>,
 }
 
 /// Checks that the upload is open before the body is read, and reads the existing part.
-pub(crate) async fn open(
+pub(crate) async fn prepare_part(
     upload: &Upload,
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     number: u16,
-) -> Result<Opened, S3Error> {
-    let (row, before) = if quorum::is_sole(&call.view, upload.target.position) {
-        (upload.row(cx, &call.view).await?, None)
+) -> Result<PartContext, S3Error> {
+    let (row, replaced_size) = if quorum::has_single_replica(&call.view, upload.target.position) {
+        (upload.read_row(cx, &call.view).await?, None)
     } else {
-        let before = upload.parts(cx, &call.view, number, 1);
-        let (row, before) = Box::pin(flow::join(upload.row(cx, &call.view), before)).await;
-        (row?, Some(before?))
+        let replaced_size = upload.read_parts(cx, &call.view, number, 1);
+        let (row, replaced_size) =
+            Box::pin(flow::join(upload.read_row(cx, &call.view), replaced_size)).await;
+        (row?, Some(replaced_size?))
     };
-    let (kind, sse) = match row {
+    let (checksum_kind, sse) = match row {
         UploadRow::Open(options) => (options.checksum, options.sse),
         UploadRow::Closed { .. } => return Err(no_such_upload()),
     };
-    let before = match before {
-        Some(before) => before,
-        None => upload.parts(cx, &call.view, number, 1).await?,
+    let replaced_size = match replaced_size {
+        Some(replaced_size) => replaced_size,
+        None => upload.read_parts(cx, &call.view, number, 1).await?,
     };
-    let before = before.first().filter(|(found, ..)| *found == number);
-    let (seen, before) = before.map_or((Stamp(0), 0), |(_, row, _)| (row.finished(), row.size));
-    Ok(Opened { kind, seen, before, sse })
+    let replaced_size = replaced_size.first().filter(|(found, ..)| *found == number);
+    let (replaced_stamp, replaced_size) =
+        replaced_size.map_or((Stamp(0), 0), |(_, row, _)| (row.finished_at(), row.size));
+    Ok(PartContext { checksum_kind, replaced_stamp, replaced_size, sse })
 }
 
 /// Makes the stored data the part of this number if the upload is still open. Otherwise, drops the data.
-pub(crate) async fn commit(
+pub(crate) async fn commit_part(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     upload: &Upload,
     number: u16,
-    ingested: &Ingested,
-    seal: Option<&Seal>,
+    body: &StoredBody,
+    encryptor: Option<&Encryptor>,
 ) -> Result<PartRow, S3Error> {
-    let etag = hex::encode(ingested.summary.md5);
+    let etag = hex::encode(body.summary.md5);
     let row = PartRow {
-        data: ingested.data,
-        size: ingested.summary.len,
-        block_max: ingested.block_max,
-        checksum: sse::seal_checksum(&call.view, seal, &etag, ingested.summary.checksum.clone()),
+        data: body.data,
+        size: body.summary.len,
+        block_max: body.block_max,
+        checksum: sse::encrypt_checksum(
+            &call.view,
+            encryptor,
+            &etag,
+            body.summary.checksum.clone(),
+        ),
         etag,
-        salt: seal.map(|seal| seal.stored.salt),
+        salt: encryptor.map(|encryptor| encryptor.stored.salt),
         // The data is later than the part that it replaces.
-        finished: Some(Stamp::past(cx.now().wall, ingested.data.stamp())),
+        finished: Some(Stamp::later_than(cx.now().wall, body.data.stamp())),
     };
     let (view, position) = (&call.view, upload.target.position);
-    let op = Op::merge(upload.part(number).key, &row);
-    let mut guards = vec![upload.alive(view)];
-    let sole = quorum::is_sole(view, position);
-    if !sole {
-        guards.extend(block_writer::in_time(view, position, ingested.data));
-    } else if ingested.intent.is_some() {
-        guards.push(Guard::Wanted { position, data: ingested.data });
+    let op = Op::merge(upload.part_ref(number).key, &row);
+    let mut guards = vec![upload.open_guard(view)];
+    let is_sole = quorum::has_single_replica(view, position);
+    if !is_sole {
+        guards.extend(block_writer::not_dropped_guards(view, position, body.data));
+    } else if body.intent.is_some() {
+        guards.push(Guard::Wanted { position, data: body.data });
     }
-    match block_writer::finish(cx, view, position, ingested, guards, vec![op]).await {
+    match block_writer::commit_body(cx, view, position, body, guards, vec![op]).await {
         Ok(Outcome::Applied(_)) => Ok(row),
         Ok(Outcome::Refused { guard }) => {
-            if sole {
-                block_writer::discard(cx, view, position, ingested).await;
+            if is_sole {
+                block_writer::discard_body(cx, view, position, body).await;
             }
-            Err(if guard == 0 { no_such_upload() } else { row::given_up() })
+            Err(if guard == 0 { no_such_upload() } else { row::data_dropped_error() })
         }
         Err(error) => {
-            if sole {
-                block_writer::discard(cx, view, position, ingested).await;
+            if is_sole {
+                block_writer::discard_body(cx, view, position, body).await;
             }
             Err(error)
         }

@@ -6,18 +6,18 @@ use serde::Serialize;
 
 use crate::{
     s3::{
-        call::{Call, Response, Target},
+        call::{Response, S3Call, Target},
         date,
         error::S3Error,
         manifest::Manifest,
         multipart::ChecksumXml,
         object::{
-            conditions::{self, Current, Verdict},
+            conditions::{self, ConditionResult, Validators},
             get,
-            meta::class,
+            meta::storage_class_of,
             version,
         },
-        sse::{self, Opener},
+        sse::{self, Decryptor},
         xml,
     },
     table::{
@@ -28,7 +28,8 @@ use crate::{
 };
 
 /// Attributes that a request can select.
-const NAMES: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
+const ATTRIBUTE_NAMES: [&str; 5] =
+    ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
 
 /// The largest page of parts, and the default.
 const MAX_PARTS: u16 = 1000;
@@ -69,20 +70,20 @@ struct PartElement {
     checksum: ChecksumXml,
 }
 
-pub(crate) async fn get_object_attributes(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let names = asked(call)?;
+pub(crate) async fn get_object_attributes(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let names = parse_attribute_names(call)?;
     let wants = |name: &str| names.iter().any(|each| each == name);
     let target = call.target();
-    let stored = get::current(cx, call, &target, false).await?;
+    let stored = get::read_authorized(cx, call, &target, false).await?;
     let content = &stored.row.content;
     let meta = content.meta().expect("not a tombstone");
-    let opener = sse::to_read(call, meta)?;
-    let modified = stored.row.written();
-    let current = Current { etag: &meta.etag, modified, now: cx.now().wall };
-    match conditions::evaluate(&call.request.head, conditions::OBJECT, current) {
-        Verdict::Holds => {}
-        Verdict::NotModified(_) => return Ok(Response::empty(304)),
-        Verdict::Failed(header) => return Err(conditions::failed(header)),
+    let decryptor = sse::object_decryptor(call, meta)?;
+    let modified = stored.row.last_modified();
+    let current = Validators { etag: &meta.etag, modified, now: cx.now().wall };
+    match conditions::evaluate(&call.request.head, conditions::OBJECT_HEADERS, current) {
+        ConditionResult::Holds => {}
+        ConditionResult::NotModified(_) => return Ok(Response::empty(304)),
+        ConditionResult::Failed(header) => return Err(conditions::failed_error(header)),
     }
     let parts = match content {
         Content::Parts(_, parts) => Some(parts),
@@ -90,32 +91,33 @@ pub(crate) async fn get_object_attributes(cx: Cx, call: &Call) -> Result<Respons
     };
     let object_parts = match parts {
         Some(parts) if wants("ObjectParts") => Some(
-            page_of_parts(cx, call, &target, &Manifest::new(meta, parts), opener.as_ref()).await?,
+            read_parts_page(cx, call, &target, &Manifest::new(meta, parts), decryptor.as_ref())
+                .await?,
         ),
         Some(_) | None => None,
     };
-    let checksum = sse::open_checksum(opener.as_ref(), meta).filter(|_| wants("Checksum"));
+    let checksum = sse::object_checksum(decryptor.as_ref(), meta).filter(|_| wants("Checksum"));
     let document = AttributesXml {
         etag: wants("ETag").then(|| meta.etag.clone()),
         checksum: checksum.map(|checksum| {
             ChecksumXml::of_object(Some(&checksum), parts.map(|parts| parts.count))
         }),
         object_parts,
-        storage_class: wants("StorageClass").then(|| class(&meta.headers)),
+        storage_class: wants("StorageClass").then(|| storage_class_of(&meta.headers)),
         object_size: wants("ObjectSize").then_some(meta.size),
     };
     let document = xml::to_xml("GetObjectAttributesResponse", &document)?;
-    let response = Response::xml(200, document).header("last-modified", date::http(modified));
-    let response = version::tell_read(response, &target, &stored.row);
-    Ok(sse::tell(response, call, meta.sse.as_ref()))
+    let response = Response::xml(200, document).header("last-modified", date::to_http(modified));
+    let response = version::add_read_id(response, &target, &stored.row);
+    Ok(sse::add_headers(response, call, meta.sse.as_ref()))
 }
 
-fn asked(call: &Call) -> Result<Vec<String>, S3Error> {
-    let values = call.request.head.all("x-amz-object-attributes");
+fn parse_attribute_names(call: &S3Call) -> Result<Vec<String>, S3Error> {
+    let values = call.request.head.get_all("x-amz-object-attributes");
     let names = values.flat_map(|value| value.split(|byte| *byte == b','));
     let names: Vec<_> =
         names.map(|name| String::from_utf8_lossy(name.trim_ascii()).into_owned()).collect();
-    let wrong = names.iter().find(|name| !NAMES.contains(&name.as_str()));
+    let wrong = names.iter().find(|name| !ATTRIBUTE_NAMES.contains(&name.as_str()));
     if names.is_empty() || wrong.is_some() {
         let shown = wrong.cloned().unwrap_or_default();
         let message = "Invalid attribute name specified.";
@@ -125,16 +127,16 @@ fn asked(call: &Call) -> Result<Vec<String>, S3Error> {
 }
 
 /// Lists single parts even if they have no checksums, where AWS leaves them out.
-async fn page_of_parts(
+async fn read_parts_page(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
     manifest: &Manifest,
-    opener: Option<&Opener>,
+    decryptor: Option<&Decryptor>,
 ) -> Result<PartsElement, S3Error> {
     let parts = &manifest.parts;
-    let max_parts = number(call, "x-amz-max-parts", MAX_PARTS)?.min(MAX_PARTS);
-    let marker = number(call, "x-amz-part-number-marker", 0)?;
+    let max_parts = parse_number_header(call, "x-amz-max-parts", MAX_PARTS)?.min(MAX_PARTS);
+    let marker = parse_number_header(call, "x-amz-part-number-marker", 0)?;
     let mut element = PartsElement {
         parts_count: parts.count,
         part_number_marker: marker,
@@ -147,13 +149,15 @@ async fn page_of_parts(
     let end = marker.saturating_add(max_parts).min(parts.count);
     let mut number = marker;
     while number < end {
-        let (page, at) =
-            (usize::from(number) / ManifestRow::PAGE, usize::from(number) % ManifestRow::PAGE);
+        let (page, at) = (
+            usize::from(number) / ManifestRow::PARTS_PER_PAGE,
+            usize::from(number) % ManifestRow::PARTS_PER_PAGE,
+        );
         let page = u16::try_from(page).expect("20 pages hold all parts");
         let rows = manifest.read_page(cx, &call.view, target.position, page).await?;
         for part in rows.iter().skip(at).take(usize::from(end - number)) {
             number += 1;
-            element.parts.push(part_element(number, part, opener));
+            element.parts.push(part_element(number, part, decryptor));
         }
         if rows.len() <= at {
             break;
@@ -164,15 +168,19 @@ async fn page_of_parts(
     Ok(element)
 }
 
-fn part_element(part_number: u16, part: &ManifestPart, opener: Option<&Opener>) -> PartElement {
+fn part_element(
+    part_number: u16,
+    part: &ManifestPart,
+    decryptor: Option<&Decryptor>,
+) -> PartElement {
     PartElement {
         part_number,
         size: part.part.size,
-        checksum: ChecksumXml::of_part(sse::open_part_checksum(opener, &part.part).as_ref()),
+        checksum: ChecksumXml::of_part(sse::part_checksum(decryptor, &part.part).as_ref()),
     }
 }
 
-fn number(call: &Call, header: &'static str, default: u16) -> Result<u16, S3Error> {
+fn parse_number_header(call: &S3Call, header: &'static str, default: u16) -> Result<u16, S3Error> {
     let Some(text) = call.request.header_text(header)? else { return Ok(default) };
     let message = format!("Provided {header} not an integer or within integer range");
     match text.parse::<u32>() {

@@ -15,22 +15,22 @@
 use crate::{
     flow,
     id::{Hash, VersionId},
-    quorum::{self, Grant, Proposal, Proposed},
-    rpc::PATIENCE,
+    quorum::{self, ClaimQuorum, Proposal, ProposalOutcome},
+    rpc::RPC_TIMEOUT,
     s3::{
-        block_writer::{self, Blocks, Ingested},
-        call::{Call, Target},
+        block_writer::{self, BlockWriter, StoredBody},
+        call::{S3Call, Target},
         date,
         error::{Code, S3Error},
         event,
         object::{
             conditions, get,
-            register::{CLAIM_MAX, Claimed, ROUNDS, Register},
-            row::{self, Write, Written},
+            register::{CLAIM_TIMEOUT, ClaimResult, ROUNDS_MAX, RowRegister},
+            row::{self, ObjectWrite, WriteOutcome},
         },
     },
     store::{Guard, Read, Table},
-    table::object::{Content, Marks, ObjectRow},
+    table::object::{Content, MutableAttrs, ObjectRow},
     task::Cx,
     time::{Stamp, Timestamp},
     view::View,
@@ -38,30 +38,35 @@ use crate::{
 
 /// The conditions of a write or a deletion.
 #[derive(Debug, Default)]
-pub(crate) struct Condition {
+pub(crate) struct WriteCondition {
     if_match: Option<Vec<u8>>,
     if_none_match: Option<Vec<u8>>,
     size: Option<u64>,
     modified: Option<Timestamp>,
     /// Identifies the client's request, retries included.
-    request: Option<u64>,
+    invocation_id: Option<u64>,
 }
 
-impl Condition {
+impl WriteCondition {
     /// `None` if the write has no condition.
-    pub(crate) fn of(call: &Call) -> Option<Self> {
+    pub(crate) fn from_headers(call: &S3Call) -> Option<Self> {
         let tags = |name| {
-            let values: Vec<_> = call.request.head.all(name).collect();
+            let values: Vec<_> = call.request.head.get_all(name).collect();
             (!values.is_empty()).then(|| values.join(&b','))
         };
         let (if_match, if_none_match) = (tags("if-match"), tags("if-none-match"));
         if_match.as_ref().or(if_none_match.as_ref())?;
-        Some(Self { if_match, if_none_match, request: request(call), ..Self::default() })
+        Some(Self {
+            if_match,
+            if_none_match,
+            invocation_id: hash_invocation_id(call),
+            ..Self::default()
+        })
     }
 
     /// The condition of a deletion, from the headers of DELETE or an entry of DeleteObjects.
-    pub(crate) fn of_deletion(
-        call: &Call,
+    pub(crate) fn for_deletion(
+        call: &S3Call,
         etag: Option<&str>,
         size: Option<&str>,
         modified: Option<&str>,
@@ -86,7 +91,7 @@ impl Condition {
             if_none_match: None,
             size: size.transpose()?,
             modified: modified.transpose()?,
-            request: request(call),
+            invocation_id: hash_invocation_id(call),
         }))
     }
 
@@ -101,11 +106,11 @@ impl Condition {
                 None => Ok(()),
             };
         };
-        let (etag, written) = (&meta.etag, row.written());
+        let (etag, written) = (&meta.etag, row.last_modified());
         let (if_match, if_none) = (self.if_match.as_deref(), self.if_none_match.as_deref());
         let failed = [
-            ("if-none-match", if_none.is_some_and(|tags| conditions::if_none_match(tags, etag))),
-            ("if-match", if_match.is_some_and(|tags| !conditions::if_match(tags, etag))),
+            ("if-none-match", if_none.is_some_and(|tags| conditions::matches_weakly(tags, etag))),
+            ("if-match", if_match.is_some_and(|tags| !conditions::matches_strongly(tags, etag))),
             ("x-amz-if-match-size", self.size.is_some_and(|size| size != meta.size)),
             (
                 "x-amz-if-match-last-modified-time",
@@ -113,13 +118,13 @@ impl Condition {
             ),
         ];
         match failed.into_iter().find(|(_, failed)| *failed) {
-            Some((name, _)) => Err(conditions::failed(name)),
+            Some((name, _)) => Err(conditions::failed_error(name)),
             None => Ok(()),
         }
     }
 
     /// Fails early if the condition does not hold now, before the client sends a long body.
-    pub(crate) async fn foresee(
+    pub(crate) async fn precheck(
         &self,
         cx: Cx,
         view: &View,
@@ -127,7 +132,9 @@ impl Condition {
     ) -> Result<(), S3Error> {
         let current = row::read(cx, view, target, false).await?.map(|stored| stored.row);
         // The row may be from an earlier try of this request.
-        let is_ours = |row: &ObjectRow| self.request.is_some() && row.request() == self.request;
+        let is_ours = |row: &ObjectRow| {
+            self.invocation_id.is_some() && row.request_id() == self.invocation_id
+        };
         if current.as_ref().is_some_and(is_ours) {
             return Ok(());
         }
@@ -135,16 +142,16 @@ impl Condition {
     }
 
     /// Whether an earlier try of the same request has written this row.
-    fn has_written(&self, row: &ObjectRow, content: &Content) -> bool {
+    fn is_from_earlier_try(&self, row: &ObjectRow, content: &Content) -> bool {
         let etag = |content: &Content| content.meta().map(|meta| meta.etag.clone());
-        self.request.is_some()
-            && row.request() == self.request
+        self.invocation_id.is_some()
+            && row.request_id() == self.invocation_id
             && etag(&row.content) == etag(content)
     }
 }
 
 /// SDKs send the same ID with each retry.
-fn request(call: &Call) -> Option<u64> {
+fn hash_invocation_id(call: &S3Call) -> Option<u64> {
     let id = call.request.head.get("amz-sdk-invocation-id")?;
     let sender = call.signer.as_ref().map_or("", |signer| &signer.id);
     let Hash(hash) = Hash::of(&[sender.as_bytes(), b"\0", id].concat());
@@ -152,8 +159,8 @@ fn request(call: &Call) -> Option<u64> {
 }
 
 /// Whether several replicas have to agree on conditional writes of this object, or had to until a moment ago.
-pub(crate) async fn is_agreed(cx: Cx, view: &View, target: &Target) -> Result<bool, S3Error> {
-    if !quorum::is_sole(view, target.position) {
+pub(crate) async fn needs_consensus(cx: Cx, view: &View, target: &Target) -> Result<bool, S3Error> {
+    if !quorum::has_single_replica(view, target.position) {
         return Ok(true);
     }
     let read = Read::Get(vec![(Table::Claim, target.row_key.clone())]);
@@ -162,217 +169,226 @@ pub(crate) async fn is_agreed(cx: Cx, view: &View, target: &Target) -> Result<bo
 }
 
 /// The result of a write, and whether its data needs cleanup.
-pub(crate) struct Ended {
-    pub result: Result<Written, S3Error>,
+pub(crate) struct WriteReport {
+    pub result: Result<WriteOutcome, S3Error>,
     /// Whether no row names the data of the write, and none will. Then the caller drops it.
-    pub unused: bool,
+    pub is_data_unused: bool,
 }
 
 /// Writes or deletes an object if the condition holds.
 pub(crate) async fn write(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
-    condition: &Condition,
-    write: Write,
-) -> Ended {
-    match is_agreed(cx, &call.view, target).await {
-        Ok(true) => agree(cx, call, target, condition, write, None).await,
-        Ok(false) => decide(cx, call, target, condition, write, None).await,
-        Err(error) => Ended { result: Err(error), unused: true },
+    condition: &WriteCondition,
+    write: ObjectWrite,
+) -> WriteReport {
+    match needs_consensus(cx, &call.view, target).await {
+        Ok(true) => write_by_consensus(cx, call, target, condition, write, None).await,
+        Ok(false) => write_locally(cx, call, target, condition, write, None).await,
+        Err(error) => WriteReport { result: Err(error), is_data_unused: true },
     }
 }
 
-/// Writes where several replicas have to agree. The write's guards apply until it is proposed. `blocks` of the new object
+/// Writes where several replicas have to agree. The write's guards apply until it is proposed. `writer` of the new object
 /// may still be on their way to the disks.
-pub(crate) async fn agree(
+pub(crate) async fn write_by_consensus(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
-    condition: &Condition,
-    write: Write,
-    blocks: Option<&mut Blocks<'_>>,
-) -> Ended {
+    condition: &WriteCondition,
+    write: ObjectWrite,
+    writer: Option<&mut BlockWriter<'_>>,
+) -> WriteReport {
     let view = call.view.for_deletion();
-    let register = Register { cx, view: &view, target, bucket: &call.bucket().name };
-    let id = cx.version_past(Stamp(0));
-    let (seen, tried, waits) = (Stamp(0), None, false);
-    let mut attempt = Attempt { register, condition, write, seen, tried, waits, id };
-    let mut result = attempt.run(blocks).await;
+    let register = RowRegister { cx, view: &view, target, bucket: &call.bucket().name };
+    let id = cx.new_version_after(Stamp(0));
+    let (latest_ballot, last_proposal, is_blocked) = (Stamp(0), None, false);
+    let mut attempt =
+        ConsensusWrite { register, condition, write, latest_ballot, last_proposal, is_blocked, id };
+    let mut result = attempt.run(writer).await;
     // Another writer may have completed the proposal, and it cannot queue this request's event.
-    if let (Ok(Written::Done(version, at)), Some(_)) = (&result, &target.occasion) {
-        let event = target.event(&ObjectRow::new(*version, attempt.write.content.clone()));
-        if let Err(error) = Box::pin(event::queue(cx, &view, target, *at, event)).await {
+    if let (Ok(WriteOutcome::Done(version, at)), Some(_)) = (&result, &target.event_context) {
+        let event = target.event_op(&ObjectRow::new(*version, attempt.write.content.clone()));
+        if let Err(error) = Box::pin(event::enqueue_event(cx, &view, target, *at, event)).await {
             result = Err(error);
         }
     }
-    Ended { result, unused: attempt.tried.is_none() }
+    WriteReport { result, is_data_unused: attempt.last_proposal.is_none() }
 }
 
 /// Writes where one replica decides. Its transaction checks that the row on which the condition held is still current.
-pub(crate) async fn decide(
+pub(crate) async fn write_locally(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
-    condition: &Condition,
-    mut write: Write,
-    ingested: Option<&Ingested>,
-) -> Ended {
-    let own = write.guards.len();
-    write.request = condition.request;
-    for _ in 0..ROUNDS {
+    condition: &WriteCondition,
+    mut write: ObjectWrite,
+    body: Option<&StoredBody>,
+) -> WriteReport {
+    let own_guards = write.guards.len();
+    write.invocation_id = condition.invocation_id;
+    for _ in 0..ROUNDS_MAX {
         let stored = match row::read(cx, &call.view, target, false).await {
             Ok(stored) => stored,
-            Err(error) => return Ended { result: Err(error), unused: true },
+            Err(error) => return WriteReport { result: Err(error), is_data_unused: true },
         };
         let current = stored.as_ref().map(|stored| &stored.row);
         if let Err(failed) = condition.check(target, current) {
-            let before = current.filter(|row| condition.has_written(row, &write.content));
-            let result = before.map(Written::of).ok_or(failed);
-            return Ended { result, unused: true };
+            let before = current.filter(|row| condition.is_from_earlier_try(row, &write.content));
+            let result = before.map(WriteOutcome::of).ok_or(failed);
+            return WriteReport { result, is_data_unused: true };
         }
         let (table, key) = (Table::Object, target.row_key.clone());
-        write.guards.truncate(own);
+        write.guards.truncate(own_guards);
         write.guards.push(match stored {
-            Some(stored) => Guard::Unchanged { table, key, value: stored.value },
+            Some(stored) => Guard::Unchanged { table, key, value: stored.encoded },
             None => Guard::Absent { table, key },
         });
         // After a change of the layout, other nodes may still agree on a write among more replicas.
         write.guards.push(Guard::Absent { table: Table::Claim, key: target.row_key.clone() });
-        let result = row::write(cx, &call.view, target, write.clone(), ingested).await;
-        if !matches!(result, Ok(Written::Refused(guard)) if guard == own) {
-            let unused = !matches!(result, Ok(Written::Done(..)));
-            return Ended { result, unused };
+        let result = row::write(cx, &call.view, target, write.clone(), body).await;
+        if !matches!(result, Ok(WriteOutcome::Refused(guard)) if guard == own_guards) {
+            let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)));
+            return WriteReport { result, is_data_unused };
         }
     }
-    Ended { result: Err(row::too_fast()), unused: true }
+    WriteReport { result: Err(row::contention_error()), is_data_unused: true }
 }
 
-struct Attempt<'a> {
-    register: Register<'a>,
-    condition: &'a Condition,
-    write: Write,
+struct ConsensusWrite<'a> {
+    register: RowRegister<'a>,
+    condition: &'a WriteCondition,
+    write: ObjectWrite,
     /// The latest ballot that another writer has used.
-    seen: Stamp,
+    latest_ballot: Stamp,
     /// `None` also if the last proposal can never take effect.
-    tried: Option<ObjectRow>,
+    last_proposal: Option<ObjectRow>,
     /// Whether another writer's proposal was in the way.
-    waits: bool,
+    is_blocked: bool,
     /// The id of our next proposal, which it keeps when it is repeated.
     id: VersionId,
 }
 
-impl Attempt<'_> {
-    async fn run(&mut self, mut blocks: Option<&mut Blocks<'_>>) -> Result<Written, S3Error> {
+impl ConsensusWrite<'_> {
+    async fn run(
+        &mut self,
+        mut writer: Option<&mut BlockWriter<'_>>,
+    ) -> Result<WriteOutcome, S3Error> {
         let cx = self.register.cx;
         let mut began = cx.now().mono;
-        for round in 0..ROUNDS {
-            self.register.pause(round).await;
-            if cx.now().mono.since(began) > CLAIM_MAX {
+        for round in 0..ROUNDS_MAX {
+            self.register.back_off(round).await;
+            if cx.now().mono.since(began) > CLAIM_TIMEOUT {
                 break;
             }
-            let ballot = cx.version_past(self.seen);
-            let claim = self.register.claim(ballot, Grant::Majority, &mut self.seen);
-            let claimed = if let Some(blocks) = blocks.take() {
+            let ballot = cx.new_version_after(self.latest_ballot);
+            let claim = self.register.claim(ballot, ClaimQuorum::Majority, &mut self.latest_ballot);
+            let claimed = if let Some(writer) = writer.take() {
                 let claiming = cx.now().mono;
-                let (stored, claimed) = flow::join(blocks.settle(), claim).await;
+                let (stored, claimed) = flow::join(writer.flush(), claim).await;
                 stored?;
                 began = cx.now().mono;
                 // After a slow disk, the promises may be forgotten.
-                claimed?.filter(|_| began.since(claiming) < PATIENCE)
+                claimed?.filter(|_| began.since(claiming) < RPC_TIMEOUT)
             } else {
                 claim.await?
             };
             if let Some(claimed) = claimed
-                && let Some(written) = self.round(ballot, claimed).await?
+                && let Some(written) = self.run_round(ballot, claimed).await?
             {
                 return Ok(written);
             }
         }
-        Err(match self.tried {
-            Some(_) => unknown(),
-            None if self.waits => unfinished(),
-            None => row::too_fast(),
+        Err(match self.last_proposal {
+            Some(_) => unknown_outcome_error(),
+            None if self.is_blocked => unfinished_write_error(),
+            None => row::contention_error(),
         })
     }
 
     /// Proposes the row under a ballot that was granted. `None` if it takes another round.
-    async fn round(
+    async fn run_round(
         &mut self,
         ballot: VersionId,
-        claimed: Claimed,
-    ) -> Result<Option<Written>, S3Error> {
-        let Register { cx, target, .. } = self.register;
-        let Claimed { current, proposal, abandoned } = claimed;
+        claimed: ClaimResult,
+    ) -> Result<Option<WriteOutcome>, S3Error> {
+        let RowRegister { cx, target, .. } = self.register;
+        let ClaimResult { current, proposal, abandoned } = claimed;
         if let Some(proposal) = proposal {
             // While its writer may be at work, only that one may propose the row again: once the row is written, a change
             // of its tags would be lost.
-            let written = Written::of(&proposal.row);
-            let ours = self.tried.as_ref().is_some_and(|row| row.version == proposal.row.version);
-            self.waits = !(ours || abandoned);
-            let completed = !self.waits && self.register.complete(ballot, proposal).await?;
+            let written = WriteOutcome::of(&proposal.row);
+            let ours =
+                self.last_proposal.as_ref().is_some_and(|row| row.version == proposal.row.version);
+            self.is_blocked = !(ours || abandoned);
+            let completed =
+                !self.is_blocked && self.register.complete_proposal(ballot, proposal).await?;
             return Ok((ours && completed).then_some(written));
         }
-        if let Some(before) = &self.tried {
-            match fate(before, current.as_ref()) {
-                Fate::Open => {}
-                Fate::Written => return Ok(Some(Written::of(before))),
-                Fate::Lost => self.tried = None,
-                Fate::Unknown => return Err(unknown()),
+        if let Some(before) = &self.last_proposal {
+            match proposal_state(before, current.as_ref()) {
+                ProposalState::Pending => {}
+                ProposalState::Written => return Ok(Some(WriteOutcome::of(before))),
+                ProposalState::Lost => self.last_proposal = None,
+                ProposalState::Unknown => return Err(unknown_outcome_error()),
             }
         }
         if let Err(failed) = self.condition.check(target, current.as_ref()) {
             let content = &self.write.content;
-            let before = current.filter(|row| self.condition.has_written(row, content));
-            return before.map(|row| Some(Written::of(&row))).ok_or(failed);
+            let before = current.filter(|row| self.condition.is_from_earlier_try(row, content));
+            return before.map(|row| Some(WriteOutcome::of(&row))).ok_or(failed);
         }
-        if self.tried.is_none() {
-            self.id = cx.version_past(current.as_ref().map_or(Stamp(0), ObjectRow::stamp));
+        if self.last_proposal.is_none() {
+            self.id = cx.new_version_after(current.as_ref().map_or(Stamp(0), ObjectRow::stamp));
         }
-        let proposal = self.proposal(current.as_ref(), ballot);
-        let written = Written::of(&proposal.row);
+        let proposal = self.build_proposal(current.as_ref(), ballot);
+        let written = WriteOutcome::of(&proposal.row);
         let guards = self.guards();
         let proposed = self.register.propose(ballot, &proposal, guards.clone()).await;
-        let is_first = self.tried.is_none();
+        let is_first = self.last_proposal.is_none();
         match proposed {
-            Proposed::Refused(promised) if is_first => {
-                self.seen = self.seen.max(promised.stamp());
+            ProposalOutcome::Refused(promised) if is_first => {
+                self.latest_ballot = self.latest_ballot.max(promised.stamp());
                 return Ok(None);
             }
-            Proposed::Unwanted { guard } if is_first => {
+            ProposalOutcome::GuardFailed { guard } if is_first => {
                 let is_own = guard < self.write.guards.len();
                 return if is_own {
-                    Ok(Some(Written::Refused(guard)))
+                    Ok(Some(WriteOutcome::Refused(guard)))
                 } else {
-                    Err(row::refused(cx, self.register.view, target, &guards[guard]).await)
+                    Err(row::guard_error(cx, self.register.view, target, &guards[guard]).await)
                 };
             }
-            Proposed::Accepted
-            | Proposed::Refused(_)
-            | Proposed::Unwanted { .. }
-            | Proposed::Uncertain => self.tried = Some(proposal.row.clone()),
+            ProposalOutcome::Accepted
+            | ProposalOutcome::Refused(_)
+            | ProposalOutcome::GuardFailed { .. }
+            | ProposalOutcome::Uncertain => self.last_proposal = Some(proposal.row.clone()),
         }
-        if proposed != Proposed::Accepted {
+        if proposed != ProposalOutcome::Accepted {
             return Ok(None);
         }
-        self.register.publish(proposal).await?;
+        self.register.write_proposal(proposal).await?;
         Ok(Some(written))
     }
 
-    fn proposal(&self, base: Option<&ObjectRow>, ballot: VersionId) -> Proposal {
-        let Write { mut content, marks, inline: payload, manifest: pages, .. } = self.write.clone();
+    fn build_proposal(&self, base: Option<&ObjectRow>, ballot: VersionId) -> Proposal {
+        let ObjectWrite { mut content, marks, inline: payload, manifest: pages, .. } =
+            self.write.clone();
         let mut manifest = Vec::new();
         if let Content::Parts(_, parts) = &mut content {
             manifest = parts.mark_completion(self.register.target.position, self.id, &pages);
         }
-        let oldest = self.register.oldest(ballot);
+        let oldest = self.register.oldest_place_time(ballot);
         let row = ObjectRow::conditional(self.id, content, base, ballot, oldest);
-        let mut row = row.by_request(self.condition.request);
-        row.marks = Marks::new(self.id.stamp(), marks);
+        let mut row = row.with_request_id(self.condition.invocation_id);
+        row.marks = MutableAttrs::new(self.id.stamp(), marks);
         (row.slot, row.lock) = (self.register.target.slot, self.register.target.lock);
-        let row = match &self.tried {
-            Some(before) => ObjectRow { version: before.version, late: before.late, ..row },
-            None if row.slot.is_some() => row.ordered(base),
+        let row = match &self.last_proposal {
+            Some(before) => {
+                ObjectRow { version: before.version, written_at: before.written_at, ..row }
+            }
+            None if row.slot.is_some() => row.with_id_after(base),
             None => row,
         };
         Proposal { row, payload, manifest }
@@ -380,13 +396,13 @@ impl Attempt<'_> {
 
     /// The write's own guards, then those of its data: it was not dropped, and no record of a drop is forgotten yet.
     fn guards(&self) -> Vec<Guard> {
-        let Register { cx, view, target, .. } = self.register;
+        let RowRegister { cx, view, target, .. } = self.register;
         let mut guards = self.write.guards.clone();
-        guards.extend(target.same_rules());
+        guards.extend(target.rules_guard());
         match &self.write.content {
             Content::Deleted | Content::Marker | Content::Inline(_) => {}
             Content::Blocks(_, data) => {
-                guards.extend(block_writer::in_time(view, target.position, data.data));
+                guards.extend(block_writer::not_dropped_guards(view, target.position, data.data));
             }
             Content::Parts(..) => {
                 let deadline = cx.now().wall.after(view.config.tombstone_delay / 2);
@@ -397,36 +413,38 @@ impl Attempt<'_> {
     }
 }
 
-enum Fate {
+enum ProposalState {
     /// Its base is still current.
-    Open,
+    Pending,
     Written,
     /// Another row has followed its base, so it can never take effect.
     Lost,
     Unknown,
 }
 
-fn fate(tried: &ObjectRow, current: Option<&ObjectRow>) -> Fate {
+fn proposal_state(tried: &ObjectRow, current: Option<&ObjectRow>) -> ProposalState {
     let version = current.map(|row| row.version);
     if version == Some(tried.version) {
-        Fate::Written
-    } else if version == tried.onto() {
-        Fate::Open
-    } else if current.is_some_and(|row| row.is_conditional() && row.onto() == tried.onto()) {
-        Fate::Lost
+        ProposalState::Written
+    } else if version == tried.base_version() {
+        ProposalState::Pending
+    } else if current
+        .is_some_and(|row| row.is_conditional() && row.base_version() == tried.base_version())
+    {
+        ProposalState::Lost
     } else {
-        Fate::Unknown
+        ProposalState::Unknown
     }
 }
 
-fn unfinished() -> S3Error {
+fn unfinished_write_error() -> S3Error {
     S3Error::new(
         Code::SlowDown,
         "An earlier conditional write to this key has not ended. If its node has failed, it is completed when that is back, or after a minute. Please try again.",
     )
 }
 
-fn unknown() -> S3Error {
+fn unknown_outcome_error() -> S3Error {
     S3Error::new(
         Code::ServiceUnavailable,
         "It is not known whether this conditional write has succeeded. Please read the object, or try again.",

@@ -11,7 +11,7 @@ use crate::{
 
 /// The version that conditions are compared with.
 #[derive(Clone, Copy, Debug)]
-pub struct Current<'a> {
+pub struct Validators<'a> {
     /// Without quotes.
     pub etag: &'a str,
     /// The time of the write.
@@ -20,7 +20,7 @@ pub struct Current<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ConditionResult {
     Holds,
     /// The client's copy is current: 304 for GET and HEAD, 412 for other methods. Contains the name of the deciding
     /// header.
@@ -31,7 +31,7 @@ pub enum Verdict {
 
 /// The names of four related headers.
 #[derive(Clone, Copy, Debug)]
-pub struct Names {
+pub struct ConditionHeaders {
     matches: &'static str,
     unmodified: &'static str,
     none_match: &'static str,
@@ -39,7 +39,7 @@ pub struct Names {
 }
 
 /// Conditions on the requested object.
-pub const OBJECT: Names = Names {
+pub const OBJECT_HEADERS: ConditionHeaders = ConditionHeaders {
     matches: "if-match",
     unmodified: "if-unmodified-since",
     none_match: "if-none-match",
@@ -47,7 +47,7 @@ pub const OBJECT: Names = Names {
 };
 
 /// Conditions on the source of a copy.
-pub const COPY_SOURCE: Names = Names {
+pub const COPY_SOURCE_HEADERS: ConditionHeaders = ConditionHeaders {
     matches: "x-amz-copy-source-if-match",
     unmodified: "x-amz-copy-source-if-unmodified-since",
     none_match: "x-amz-copy-source-if-none-match",
@@ -56,57 +56,61 @@ pub const COPY_SOURCE: Names = Names {
 
 /// Compares the conditions of a request with an existing object. Invalid dates are ignored (RFC 9110, 13.1.3), and for
 /// `If-Modified-Since` those in the future, too, as on AWS.
-pub fn evaluate(head: &RequestHead, names: Names, current: Current<'_>) -> Verdict {
+pub fn evaluate(
+    head: &RequestHead,
+    names: ConditionHeaders,
+    current: Validators<'_>,
+) -> ConditionResult {
     if head.get(names.matches).is_some() {
-        if !matches(head, names.matches, current.etag, Comparison::Strong) {
-            return Verdict::Failed(names.matches);
+        if !header_has_etag(head, names.matches, current.etag, Comparison::Strong) {
+            return ConditionResult::Failed(names.matches);
         }
-    } else if let Some(date) = date_in(head, names.unmodified)
+    } else if let Some(date) = find_date(head, names.unmodified)
         && current.modified.seconds() > date.seconds()
     {
-        return Verdict::Failed(names.unmodified);
+        return ConditionResult::Failed(names.unmodified);
     }
     if head.get(names.none_match).is_some() {
-        if matches(head, names.none_match, current.etag, Comparison::Weak) {
-            return Verdict::NotModified(names.none_match);
+        if header_has_etag(head, names.none_match, current.etag, Comparison::Weak) {
+            return ConditionResult::NotModified(names.none_match);
         }
-    } else if let Some(date) = date_in(head, names.modified)
+    } else if let Some(date) = find_date(head, names.modified)
         && (current.modified.seconds()..=current.now.seconds()).contains(&date.seconds())
     {
-        return Verdict::NotModified(names.modified);
+        return ConditionResult::NotModified(names.modified);
     }
-    Verdict::Holds
+    ConditionResult::Holds
 }
 
 /// Whether the `Range` header applies: `If-Range`, if present, must match the current version (RFC 9110, 13.1.5).
-pub fn range_counts(head: &RequestHead, current: Current<'_>) -> bool {
+pub fn range_applies(head: &RequestHead, current: Validators<'_>) -> bool {
     if head.get("if-range").is_none() {
         return true;
     }
-    match date_in(head, "if-range") {
+    match find_date(head, "if-range") {
         Some(date) => date.seconds() == current.modified.seconds(),
-        None => matches(head, "if-range", current.etag, Comparison::Strong),
+        None => header_has_etag(head, "if-range", current.etag, Comparison::Strong),
     }
 }
 
 /// Whether the value of `If-Match` has this entity tag.
-pub fn if_match(value: &[u8], etag: &str) -> bool {
-    has_tag(value, etag, Comparison::Strong)
+pub fn matches_strongly(value: &[u8], etag: &str) -> bool {
+    has_etag(value, etag, Comparison::Strong)
 }
 
 /// Whether the value of `If-None-Match` has this entity tag.
-pub fn if_none_match(value: &[u8], etag: &str) -> bool {
-    has_tag(value, etag, Comparison::Weak)
+pub fn matches_weakly(value: &[u8], etag: &str) -> bool {
+    has_etag(value, etag, Comparison::Weak)
 }
 
 /// The 412 for a header whose condition does not hold. `header` is in lower case.
-pub fn failed(header: &str) -> S3Error {
+pub fn failed_error(header: &str) -> S3Error {
     let message = "At least one of the pre-conditions you specified did not hold";
-    S3Error::new(Code::PreconditionFailed, message).detail("Condition", spelled(header))
+    S3Error::new(Code::PreconditionFailed, message).detail("Condition", capitalize_header(header))
 }
 
 /// Uses AWS's capitalisation: `If-Match`, but `x-amz-copy-source-If-Match`.
-fn spelled(header: &str) -> String {
+fn capitalize_header(header: &str) -> String {
     let mut spelled = String::with_capacity(header.len());
     let at = header.find("if-").unwrap_or_default();
     spelled.push_str(&header[..at]);
@@ -129,11 +133,11 @@ enum Comparison {
     Weak,
 }
 
-fn matches(head: &RequestHead, name: &str, etag: &str, comparison: Comparison) -> bool {
-    head.all(name).any(|value| has_tag(value, etag, comparison))
+fn header_has_etag(head: &RequestHead, name: &str, etag: &str, comparison: Comparison) -> bool {
+    head.get_all(name).any(|value| has_etag(value, etag, comparison))
 }
 
-fn has_tag(value: &[u8], etag: &str, comparison: Comparison) -> bool {
+fn has_etag(value: &[u8], etag: &str, comparison: Comparison) -> bool {
     value.split(|byte| *byte == b',').any(|tag| {
         let tag = tag.trim_ascii();
         let (tag, weak) = match tag.strip_prefix(b"W/") {
@@ -147,7 +151,7 @@ fn has_tag(value: &[u8], etag: &str, comparison: Comparison) -> bool {
     })
 }
 
-fn date_in(head: &RequestHead, name: &str) -> Option<Timestamp> {
+fn find_date(head: &RequestHead, name: &str) -> Option<Timestamp> {
     date::parse_http(head.get(name)?)
 }
 
@@ -155,12 +159,15 @@ fn date_in(head: &RequestHead, name: &str) -> Option<Timestamp> {
 mod tests {
     use super::*;
 
-    const CURRENT: Current<'static> =
-        Current { etag: "abc", modified: Timestamp(1_700_000_000_500), now: Timestamp(u64::MAX) };
-    const THEN: &str = "Tue, 14 Nov 2023 22:13:20 GMT";
+    const CURRENT: Validators<'static> = Validators {
+        etag: "abc",
+        modified: Timestamp(1_700_000_000_500),
+        now: Timestamp(u64::MAX),
+    };
+    const SAME_SECOND: &str = "Tue, 14 Nov 2023 22:13:20 GMT";
     const BEFORE: &str = "Tue, 14 Nov 2023 22:13:19 GMT";
 
-    fn head(headers: &[(&str, &str)]) -> RequestHead {
+    fn request_head(headers: &[(&str, &str)]) -> RequestHead {
         RequestHead {
             method: "GET".to_owned(),
             target: b"/b/k".to_vec(),
@@ -174,58 +181,67 @@ mod tests {
         }
     }
 
-    fn verdict(headers: &[(&str, &str)]) -> Verdict {
-        evaluate(&head(headers), OBJECT, CURRENT)
+    fn evaluate_headers(headers: &[(&str, &str)]) -> ConditionResult {
+        evaluate(&request_head(headers), OBJECT_HEADERS, CURRENT)
     }
 
     #[test]
-    fn a_tag_matches_with_and_without_quotes() {
+    fn etag_matches_with_and_without_quotes() {
         for tag in ["\"abc\"", "abc", "abc\"", "*", "\"x\", \"abc\""] {
-            assert_eq!(verdict(&[("if-match", tag)]), Verdict::Holds, "{tag}");
-            let none = verdict(&[("if-none-match", tag)]);
-            assert_eq!(none, Verdict::NotModified("if-none-match"), "{tag}");
+            assert_eq!(evaluate_headers(&[("if-match", tag)]), ConditionResult::Holds, "{tag}");
+            let none = evaluate_headers(&[("if-none-match", tag)]);
+            assert_eq!(none, ConditionResult::NotModified("if-none-match"), "{tag}");
         }
-        assert_eq!(verdict(&[("if-match", "\"x\"")]), Verdict::Failed("if-match"));
-        assert_eq!(verdict(&[("if-none-match", "\"x\"")]), Verdict::Holds);
+        assert_eq!(evaluate_headers(&[("if-match", "\"x\"")]), ConditionResult::Failed("if-match"));
+        assert_eq!(evaluate_headers(&[("if-none-match", "\"x\"")]), ConditionResult::Holds);
     }
 
     #[test]
-    fn a_weak_tag_matches_only_weakly() {
-        assert_eq!(verdict(&[("if-match", "W/\"abc\"")]), Verdict::Failed("if-match"));
-        let none = verdict(&[("if-none-match", "W/\"abc\"")]);
-        assert_eq!(none, Verdict::NotModified("if-none-match"));
+    fn weak_etag_matches_if_none_match_but_not_if_match() {
+        assert_eq!(
+            evaluate_headers(&[("if-match", "W/\"abc\"")]),
+            ConditionResult::Failed("if-match")
+        );
+        let none = evaluate_headers(&[("if-none-match", "W/\"abc\"")]);
+        assert_eq!(none, ConditionResult::NotModified("if-none-match"));
     }
 
     #[test]
-    fn dates_count_in_whole_seconds() {
-        assert_eq!(verdict(&[("if-unmodified-since", THEN)]), Verdict::Holds);
-        let failed = verdict(&[("if-unmodified-since", BEFORE)]);
-        assert_eq!(failed, Verdict::Failed("if-unmodified-since"));
-        let unmodified = verdict(&[("if-modified-since", THEN)]);
-        assert_eq!(unmodified, Verdict::NotModified("if-modified-since"));
-        assert_eq!(verdict(&[("if-modified-since", BEFORE)]), Verdict::Holds);
-        assert_eq!(verdict(&[("if-modified-since", "yesterday")]), Verdict::Holds);
+    fn date_conditions_compare_whole_seconds() {
+        assert_eq!(
+            evaluate_headers(&[("if-unmodified-since", SAME_SECOND)]),
+            ConditionResult::Holds
+        );
+        let failed = evaluate_headers(&[("if-unmodified-since", BEFORE)]);
+        assert_eq!(failed, ConditionResult::Failed("if-unmodified-since"));
+        let unmodified = evaluate_headers(&[("if-modified-since", SAME_SECOND)]);
+        assert_eq!(unmodified, ConditionResult::NotModified("if-modified-since"));
+        assert_eq!(evaluate_headers(&[("if-modified-since", BEFORE)]), ConditionResult::Holds);
+        assert_eq!(evaluate_headers(&[("if-modified-since", "yesterday")]), ConditionResult::Holds);
     }
 
     #[test]
-    fn tags_come_before_dates() {
+    fn etag_conditions_override_date_conditions() {
         let both = [("if-match", "\"abc\""), ("if-unmodified-since", BEFORE)];
-        assert_eq!(verdict(&both), Verdict::Holds);
-        let both = [("if-none-match", "\"x\""), ("if-modified-since", THEN)];
-        assert_eq!(verdict(&both), Verdict::Holds);
+        assert_eq!(evaluate_headers(&both), ConditionResult::Holds);
+        let both = [("if-none-match", "\"x\""), ("if-modified-since", SAME_SECOND)];
+        assert_eq!(evaluate_headers(&both), ConditionResult::Holds);
     }
 
     #[test]
-    fn a_failed_condition_is_spelled_as_aws_does() {
-        assert_eq!(spelled("if-unmodified-since"), "If-Unmodified-Since");
-        assert_eq!(spelled(COPY_SOURCE.none_match), "x-amz-copy-source-If-None-Match");
+    fn failed_condition_header_is_capitalized_as_on_aws() {
+        assert_eq!(capitalize_header("if-unmodified-since"), "If-Unmodified-Since");
+        assert_eq!(
+            capitalize_header(COPY_SOURCE_HEADERS.none_match),
+            "x-amz-copy-source-If-None-Match"
+        );
     }
 
     #[test]
     fn if_range_must_name_the_current_version() {
-        let counts = |value: &str| range_counts(&head(&[("if-range", value)]), CURRENT);
-        assert!(range_counts(&head(&[]), CURRENT));
-        assert!(counts("\"abc\"") && counts(THEN));
+        let counts = |value: &str| range_applies(&request_head(&[("if-range", value)]), CURRENT);
+        assert!(range_applies(&request_head(&[]), CURRENT));
+        assert!(counts("\"abc\"") && counts(SAME_SECOND));
         assert!(!counts("\"x\"") && !counts("W/\"abc\"") && !counts(BEFORE));
     }
 }

@@ -3,83 +3,83 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteObject.html>
 
 use crate::{
-    domain::version::settle,
+    domain::version::promote_newest_version,
     id::VersionId,
     quorum,
     s3::{
-        call::{Call, Response, Target, Version},
+        call::{Response, S3Call, Target, Version},
         error::S3Error,
         event,
         object::{
-            conditional::{self, Condition},
-            row::{self, Stored, Write, Written},
-            version::{self, Removed},
+            conditional::{self, WriteCondition},
+            row::{self, ObjectWrite, StoredObject, WriteOutcome},
+            version::{self, RemovedVersion},
         },
     },
-    table::object::{Content, MarkValues, Slot},
+    table::object::{Content, MarkValues, VersionSlot},
     task::Cx,
 };
 
 /// Idempotent: deleting an absent object also returns 204, and writes nothing if one replica decides.
-pub(crate) async fn delete_object(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn delete_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let head = &call.request.head;
     if head.get("if-none-match").is_some() {
         return Err(S3Error::not_implemented("If-None-Match of a DELETE"));
     }
-    let condition = Condition::of_deletion(
+    let condition = WriteCondition::for_deletion(
         call,
         call.request.header_text("if-match")?,
         call.request.header_text("x-amz-if-match-size")?,
         call.request.header_text("x-amz-if-match-last-modified-time")?,
     )?;
-    if let Some(version) = version::to_remove(&target, target.version) {
-        let removed = version::remove(cx, call, &target, version, condition.as_ref());
+    if let Some(version) = version::version_to_delete(&target, target.version) {
+        let removed = version::delete_by_id(cx, call, &target, version, condition.as_ref());
         let removed = Box::pin(removed).await?;
-        settle(cx, &call.view, target.position, &target.row_key).await?;
+        promote_newest_version(cx, &call.view, target.position, &target.row_key).await?;
         let response = Response::empty(204).header("x-amz-version-id", version.to_string());
         return Ok(match removed {
-            Removed::Marker => response.header("x-amz-delete-marker", "true"),
-            Removed::Object | Removed::Nothing => response,
+            RemovedVersion::Marker => response.header("x-amz-delete-marker", "true"),
+            RemovedVersion::Object | RemovedVersion::Nothing => response,
         });
     }
     // With several replicas, a read first would cost a second round trip, and a tombstone costs little. But the deletion of
     // an absent object is not to be reported.
-    let is_sole = quorum::is_sole(&call.view, target.position);
-    let reads = is_sole || target.occasion.is_some();
-    if condition.is_none() && target.slot.is_none() && reads {
+    let is_sole = quorum::has_single_replica(&call.view, target.position);
+    let reads_first = is_sole || target.event_context.is_some();
+    if condition.is_none() && target.slot.is_none() && reads_first {
         let stored = row::read(cx, &call.view, &target, false).await?;
-        let Some(Stored { row, .. }) = stored else { return Ok(Response::empty(204)) };
+        let Some(StoredObject { row, .. }) = stored else { return Ok(Response::empty(204)) };
         if row.content.meta().is_none() {
             if !is_sole {
                 // An earlier try may have reached too few replicas.
-                event::report(cx, &call.view, &target, &row).await?;
+                event::report_change(cx, &call.view, &target, &row).await?;
             }
             return Ok(Response::empty(204));
         }
     }
-    let version = delete(cx, call, &target, condition.as_ref()).await?;
-    Ok(match marker(&target, version) {
-        Some(marker) => version::tell_marker(Response::empty(204), marker),
+    let version = delete_current(cx, call, &target, condition.as_ref()).await?;
+    Ok(match marker_version(&target, version) {
+        Some(marker) => version::add_marker_headers(Response::empty(204), marker),
         None => Response::empty(204),
     })
 }
 
 /// Deletes the current version. Returns the version of the tombstone.
-pub(super) async fn delete(
+pub(super) async fn delete_current(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
-    condition: Option<&Condition>,
+    condition: Option<&WriteCondition>,
 ) -> Result<VersionId, S3Error> {
-    let write = Write {
+    let write = ObjectWrite {
         content: Content::Deleted,
         marks: MarkValues::default(),
         inline: None,
         guards: Vec::new(),
         ops: Vec::new(),
         manifest: Vec::new(),
-        request: None,
+        invocation_id: None,
     };
     let written = match condition {
         Some(condition) => {
@@ -88,15 +88,15 @@ pub(super) async fn delete(
         None => row::write(cx, &call.view, target, write, None).await,
     };
     match written? {
-        Written::Done(version, _) => Ok(version),
-        Written::Refused(guard) => unreachable!("guard {guard} of a write without guards"),
+        WriteOutcome::Done(version, _) => Ok(version),
+        WriteOutcome::Refused(guard) => unreachable!("guard {guard} of a write without guards"),
     }
 }
 
 /// The delete marker that a deletion has made, in a bucket with versioning.
-pub(super) fn marker(target: &Target, version: VersionId) -> Option<Version> {
+pub(super) fn marker_version(target: &Target, version: VersionId) -> Option<Version> {
     target.slot.map(|slot| match slot {
-        Slot::Null => Version::Null,
-        Slot::Id => Version::Id(version),
+        VersionSlot::Null => Version::Null,
+        VersionSlot::Id => Version::Id(version),
     })
 }

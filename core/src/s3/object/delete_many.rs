@@ -7,21 +7,21 @@ use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    domain::version::settle,
+    domain::version::promote_newest_version,
     effect::PeerError,
     flow::Window,
     id::{Position, VersionId},
-    quorum::{self, Last},
+    quorum::{self, LatestWrite},
     s3::{
-        access::{Access, Allowed, policy::STEPS_MAX},
-        call::{Call, Response, Target, Version},
+        access::{AccessCheck, AccessGrant, policy::STEPS_MAX},
+        call::{Response, S3Call, Target, Version},
         error::{Code, S3Error},
         event, moving,
         object::{
-            conditional::Condition,
+            conditional::WriteCondition,
             delete,
-            row::{self, Attempt},
-            version::{self, Removed},
+            row::{self, WriteAttempt},
+            version::{self, RemovedVersion},
         },
         request::KEY_MAX,
         xml,
@@ -29,7 +29,7 @@ use crate::{
     store::{Batch, Op, Read, Table},
     table::{
         self,
-        object::{Content, ObjectRow, Slot},
+        object::{Content, ObjectRow, VersionSlot},
     },
     task::{Cx, Reason},
     time::Stamp,
@@ -39,24 +39,24 @@ use crate::{
 const KEYS_MAX: usize = 1000;
 
 /// Replica sets whose keys are deleted concurrently: all, because a layout has no more partitions.
-const SETS: usize = 256;
+const CONCURRENT_REPLICA_SETS: usize = 256;
 
 /// Objects that are handled concurrently, where each needs steps of its own.
-const WINDOW: usize = 16;
+const CONCURRENT_OBJECTS: usize = 16;
 
 /// Limits how often the tombstones of a batch are retried. Each retry means that a concurrent writer succeeded.
-const ROUNDS: usize = 64;
+const RETRIES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-struct Delete {
-    objects: Vec<Object>,
+struct DeleteRequest {
+    objects: Vec<DeleteEntry>,
     quiet: bool,
 }
 
-impl Delete {
-    fn take(&mut self, element: &xml::Element<'_>) -> Result<(), S3Error> {
+impl DeleteRequest {
+    fn add_element(&mut self, element: &xml::Element<'_>) -> Result<(), S3Error> {
         match element.name() {
-            "Object" if self.objects.len() == KEYS_MAX => return Err(wrong_number()),
+            "Object" if self.objects.len() == KEYS_MAX => return Err(entry_count_error()),
             "Object" => self.objects.push(element.parse()?),
             "Quiet" => self.quiet = element.parse()?,
             _ => {}
@@ -67,7 +67,7 @@ impl Delete {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Object {
+struct DeleteEntry {
     key: String,
     version_id: Option<String>,
     #[serde(rename = "ETag")]
@@ -79,14 +79,14 @@ struct Object {
 #[derive(Debug, Default, Serialize)]
 struct DeleteResult {
     #[serde(rename = "Deleted")]
-    deleted: Vec<Deleted>,
+    deleted: Vec<DeletedXml>,
     #[serde(rename = "Error")]
-    errors: Vec<Failed>,
+    errors: Vec<DeleteErrorXml>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Deleted {
+struct DeletedXml {
     key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     version_id: Option<String>,
@@ -98,7 +98,7 @@ struct Deleted {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Failed {
+struct DeleteErrorXml {
     key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     version_id: Option<String>,
@@ -107,27 +107,27 @@ struct Failed {
 }
 
 /// Deletes up to 1000 objects, with one commit for each replica set. Each key has its own result.
-pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     call.require_digest()?;
-    call.open(cx)?;
-    let document = cx.collect(call.request.op.document_max()).await?;
-    let mut request = Delete::default();
-    xml::each(cx, &document, "Delete", |element| request.take(element)).await?;
+    call.open_body(cx)?;
+    let document = cx.collect_body(call.request.op.document_max()).await?;
+    let mut request = DeleteRequest::default();
+    xml::for_each_element(cx, &document, "Delete", |element| request.add_element(element)).await?;
     drop(document);
-    check(&request)?;
-    let refusals = refusals(cx, call, &request.objects).await;
+    check_not_empty(&request)?;
+    let refusals = check_entries(cx, call, &request.objects).await;
     let mut groups: Vec<(Position, BTreeMap<Vec<u8>, Target>)> = Vec::new();
     let is_moving = moving::is_moving(cx, &call.view, call.bucket()).await?;
-    let alone = delete_alone(cx, call, &request.objects, &refusals, is_moving).await?;
+    let individual = delete_individually(cx, call, &request.objects, &refusals, is_moving).await?;
     let accepted = request.objects.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     for (object, _) in accepted {
         let target = call.bucket().target(object.key.as_bytes());
-        if is_moving || is_alone(&target, object) {
+        if is_moving || needs_own_request(&target, object) {
             continue;
         }
-        let group = groups
-            .iter_mut()
-            .find(|(position, _)| quorum::same_replicas(&call.view, *position, target.position));
+        let group = groups.iter_mut().find(|(position, _)| {
+            quorum::have_same_replicas(&call.view, *position, target.position)
+        });
         match group {
             Some((_, targets)) => {
                 targets.insert(target.row_key.clone(), target);
@@ -140,7 +140,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
     }
     let mut failed: BTreeMap<&Vec<u8>, S3Error> = BTreeMap::new();
     let mut markers: BTreeMap<&Vec<u8>, VersionId> = BTreeMap::new();
-    let mut window = Window::new(SETS);
+    let mut window = Window::new(CONCURRENT_REPLICA_SETS);
     let mut waiting = groups.iter();
     let mut done = groups.iter();
     loop {
@@ -152,12 +152,12 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
         let Some(deleted) = window.next().await else { break };
         let (_, targets) = done.next().expect("results come in the order of the groups");
         let (keys, error) = match deleted {
-            Ok((doubtful, added)) => {
+            Ok((uncertain, added)) => {
                 markers.extend(added);
-                if doubtful.is_empty() {
+                if uncertain.is_empty() {
                     continue;
                 }
-                (doubtful, row::too_fast())
+                (uncertain, row::contention_error())
             }
             Err(error) => (targets.keys().collect(), error),
         };
@@ -166,55 +166,55 @@ pub(crate) async fn delete_objects(cx: Cx, call: &Call) -> Result<Response, S3Er
         failed.extend(keys.into_iter().map(|row_key| (row_key, error.clone())));
     }
     // If no key was deleted, the whole request fails, because clients know how to retry that.
-    if alone.is_empty()
+    if individual.is_empty()
         && failed.len() == groups.iter().map(|(_, targets)| targets.len()).sum::<usize>()
         && let Some((_, error)) = failed.pop_last()
     {
         return Err(error);
     }
     if !is_moving && moving::is_moving(cx, &call.view, call.bucket()).await? {
-        return Err(moving::in_transit());
+        return Err(moving::in_transit_error());
     }
-    let result = outcome(call, request, refusals, (&alone, &markers, &failed));
+    let result = build_result(call, request, refusals, (&individual, &markers, &failed));
     Ok(Response::xml(200, xml::to_xml("DeleteResult", &result)?))
 }
 
 /// The results of individually deleted entries. For batched entries: the new delete markers and errors, by row key.
-type Results<'a> = (
-    &'a BTreeMap<usize, Result<Marker, S3Error>>,
+type EntryResults<'a> = (
+    &'a BTreeMap<usize, Result<MarkerId, S3Error>>,
     &'a BTreeMap<&'a Vec<u8>, VersionId>,
     &'a BTreeMap<&'a Vec<u8>, S3Error>,
 );
 
-fn outcome(
-    call: &Call,
-    request: Delete,
+fn build_result(
+    call: &S3Call,
+    request: DeleteRequest,
     refusals: Vec<Option<S3Error>>,
-    (alone, markers, failed): Results<'_>,
+    (individual, markers, failed): EntryResults<'_>,
 ) -> DeleteResult {
     let mut result = DeleteResult::default();
     let entries = request.objects.into_iter().zip(refusals).enumerate();
     for (at, (object, refusal)) in entries {
         let target = call.bucket().target(object.key.as_bytes());
-        let (marker, error) = match alone.get(&at) {
+        let (marker, error) = match individual.get(&at) {
             Some(Ok(marker)) => (marker.clone(), None),
             Some(Err(error)) => (None, Some(error.clone())),
             None => {
                 let marker = markers.get(&target.row_key).map(|version| match target.slot {
-                    Some(Slot::Id) => Some(version.to_string()),
-                    Some(Slot::Null) | None => Some(Version::Null.to_string()),
+                    Some(VersionSlot::Id) => Some(version.to_string()),
+                    Some(VersionSlot::Null) | None => Some(Version::Null.to_string()),
                 });
                 (marker, failed.get(&target.row_key).cloned())
             }
         };
         let error = refusal.or(error);
-        let Object { key, version_id, .. } = object;
+        let DeleteEntry { key, version_id, .. } = object;
         match error {
             Some(S3Error { code, message, .. }) => {
-                result.errors.push(Failed { key, version_id, code: code.name(), message });
+                result.errors.push(DeleteErrorXml { key, version_id, code: code.name(), message });
             }
             None if request.quiet => {}
-            None => result.deleted.push(Deleted {
+            None => result.deleted.push(DeletedXml {
                 key,
                 version_id,
                 delete_marker: marker.as_ref().map(|_| true),
@@ -226,40 +226,40 @@ fn outcome(
 }
 
 /// Checks the whole request before anything is deleted.
-fn check(request: &Delete) -> Result<(), S3Error> {
+fn check_not_empty(request: &DeleteRequest) -> Result<(), S3Error> {
     if request.objects.is_empty() {
-        return Err(wrong_number());
+        return Err(entry_count_error());
     }
     Ok(())
 }
 
-fn wrong_number() -> S3Error {
-    xml::malformed("it must name 1 to 1000 objects")
+fn entry_count_error() -> S3Error {
+    xml::malformed_error("it must name 1 to 1000 objects")
 }
 
 /// All keys together may take as many steps of policy evaluation as this many single requests.
-const STEPS_IN_ALL: usize = 32;
+const POLICY_BUDGET_FACTOR: usize = 32;
 
 /// The task yields its thread after this many steps of policy evaluation.
-const STEPS_AT_A_TIME: usize = 2 * STEPS_MAX;
+const STEPS_PER_YIELD: usize = 2 * STEPS_MAX;
 
-async fn refusals(cx: Cx, call: &Call, objects: &[Object]) -> Vec<Option<S3Error>> {
-    let steps = STEPS_MAX.min(STEPS_MAX * STEPS_IN_ALL / objects.len());
-    let access = Access { steps, ..call.access(cx) };
-    let is_divided = call.allowed == Allowed::ByObject;
+async fn check_entries(cx: Cx, call: &S3Call, objects: &[DeleteEntry]) -> Vec<Option<S3Error>> {
+    let max_steps = STEPS_MAX.min(STEPS_MAX * POLICY_BUDGET_FACTOR / objects.len());
+    let access = AccessCheck { max_steps, ..call.access(cx) };
+    let is_per_object = call.allowed == AccessGrant::ByObject;
     let mut refusals = Vec::with_capacity(objects.len());
-    for some in objects.chunks(STEPS_AT_A_TIME / steps) {
-        if is_divided && !refusals.is_empty() {
+    for chunk in objects.chunks(STEPS_PER_YIELD / max_steps) {
+        if is_per_object && !refusals.is_empty() {
             // A task can only yield its thread by sleeping.
             cx.sleep(Duration::from_nanos(1), Reason("checking many keys")).await;
         }
-        refusals.extend(some.iter().map(|object| {
+        refusals.extend(chunk.iter().map(|object| {
             let version = object.version_id.as_deref().and_then(Version::parse);
             let compares = object.etag.as_deref().is_some_and(|etag| etag != "*")
                 || object.size.is_some()
                 || object.last_modified_time.is_some();
-            refusal(object).or_else(|| {
-                let needs_check = is_divided || version.is_some() || compares;
+            find_entry_error(object).or_else(|| {
+                let needs_check = is_per_object || version.is_some() || compares;
                 needs_check.then(|| access.check_deletion(&object.key, version, compares).err())?
             })
         }));
@@ -267,7 +267,7 @@ async fn refusals(cx: Cx, call: &Call, objects: &[Object]) -> Vec<Option<S3Error
     refusals
 }
 
-fn refusal(object: &Object) -> Option<S3Error> {
+fn find_entry_error(object: &DeleteEntry) -> Option<S3Error> {
     if object.key.is_empty() {
         return Some(S3Error::new(Code::InvalidArgument, "A key must have at least one byte."));
     }
@@ -281,34 +281,34 @@ fn refusal(object: &Object) -> Option<S3Error> {
 }
 
 /// The version that an entry names.
-fn names_version(target: &Target, object: &Object) -> Option<Version> {
-    version::to_remove(target, object.version_id.as_deref().and_then(Version::parse))
+fn requested_version(target: &Target, object: &DeleteEntry) -> Option<Version> {
+    version::version_to_delete(target, object.version_id.as_deref().and_then(Version::parse))
 }
 
 /// Whether an entry names a version or has a condition.
-fn is_alone(target: &Target, object: &Object) -> bool {
-    let Object { etag, size, last_modified_time, .. } = object;
-    names_version(target, object).is_some()
+fn needs_own_request(target: &Target, object: &DeleteEntry) -> bool {
+    let DeleteEntry { etag, size, last_modified_time, .. } = object;
+    requested_version(target, object).is_some()
         || etag.as_ref().or(size.as_ref()).or(last_modified_time.as_ref()).is_some()
 }
 
 /// A delete marker that was removed or made, with its ID if the response has it.
-type Marker = Option<Option<String>>;
+type MarkerId = Option<Option<String>>;
 
 /// Deletes the objects of entries that name a version or have a condition, or of all if the bucket `is_moving`. Returns the
 /// results by the position of the entry.
-async fn delete_alone(
+async fn delete_individually(
     cx: Cx,
-    call: &Call,
-    objects: &[Object],
+    call: &S3Call,
+    objects: &[DeleteEntry],
     refusals: &[Option<S3Error>],
     is_moving: bool,
-) -> Result<BTreeMap<usize, Result<Marker, S3Error>>, S3Error> {
-    let mut window = Window::new(WINDOW);
+) -> Result<BTreeMap<usize, Result<MarkerId, S3Error>>, S3Error> {
+    let mut window = Window::new(CONCURRENT_OBJECTS);
     let mut results = BTreeMap::new();
     for (at, object) in objects.iter().enumerate().filter(|(at, _)| refusals[*at].is_none()) {
         let target = call.bucket().target(object.key.as_bytes());
-        if !is_moving && !is_alone(&target, object) {
+        if !is_moving && !needs_own_request(&target, object) {
             continue;
         }
         if window.is_full() {
@@ -316,7 +316,7 @@ async fn delete_alone(
         }
         window.push(Box::pin(async move {
             if is_moving {
-                return Ok((at, Box::pin(delete_moving(cx, call, object)).await?));
+                return Ok((at, Box::pin(delete_while_resharding(cx, call, object)).await?));
             }
             Ok::<_, S3Error>((at, delete_one(cx, call, &target, object).await))
         }));
@@ -325,50 +325,55 @@ async fn delete_alone(
         results.extend([result?]);
     }
     if !is_moving {
-        settle_all(cx, call, objects, &mut results).await;
+        promote_newest_versions(cx, call, objects, &mut results).await;
     }
     Ok(results)
 }
 
 /// Deletes an object of a bucket that moves to more shards, like a request of its own. The outer error fails the whole
 /// request, because clients repeat that, but not single entries.
-async fn delete_moving(
+async fn delete_while_resharding(
     cx: Cx,
-    call: &Call,
-    object: &Object,
-) -> Result<Result<Marker, S3Error>, S3Error> {
+    call: &S3Call,
+    object: &DeleteEntry,
+) -> Result<Result<MarkerId, S3Error>, S3Error> {
     let (mut call, key) = (Cow::Borrowed(call), object.key.as_bytes());
-    moving::wait(cx, &mut call, key).await?;
+    moving::wait_for_key(cx, &mut call, key).await?;
     let target = call.bucket().target(key);
     let deleted = delete_one(cx, &call, &target, object).await;
-    if names_version(&target, object).is_some() {
-        settle(cx, &call.view, target.position, &target.row_key).await?;
+    if requested_version(&target, object).is_some() {
+        promote_newest_version(cx, &call.view, target.position, &target.row_key).await?;
     }
-    if moving::counts(cx, &mut call, key).await? { Ok(deleted) } else { Err(moving::in_transit()) }
+    if moving::passes_freeze_check(cx, &mut call, key).await? {
+        Ok(deleted)
+    } else {
+        Err(moving::in_transit_error())
+    }
 }
 
 /// Runs once for each object with deleted versions, because one promotion skips all of them.
-async fn settle_all(
+async fn promote_newest_versions(
     cx: Cx,
-    call: &Call,
-    objects: &[Object],
-    results: &mut BTreeMap<usize, Result<Marker, S3Error>>,
+    call: &S3Call,
+    objects: &[DeleteEntry],
+    results: &mut BTreeMap<usize, Result<MarkerId, S3Error>>,
 ) {
     let mut changed: BTreeMap<Vec<u8>, (Target, Vec<usize>)> = BTreeMap::new();
     for at in results.keys() {
         let target = call.bucket().target(objects[*at].key.as_bytes());
-        if names_version(&target, &objects[*at]).is_some() {
+        if requested_version(&target, &objects[*at]).is_some() {
             changed.entry(target.row_key.clone()).or_insert((target, vec![])).1.push(*at);
         }
     }
-    let mut window = Window::new(WINDOW);
+    let mut window = Window::new(CONCURRENT_OBJECTS);
     let mut failed = Vec::new();
     for (target, entries) in changed.values() {
         if window.is_full() {
             failed.extend(window.next().await.flatten());
         }
         window.push(Box::pin(async move {
-            let settled = settle(cx, &call.view, target.position, &target.row_key).await;
+            let settled =
+                promote_newest_version(cx, &call.view, target.position, &target.row_key).await;
             settled.err().map(|error| (entries, S3Error::from(error)))
         }));
     }
@@ -382,23 +387,23 @@ async fn settle_all(
 
 async fn delete_one(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
-    object: &Object,
-) -> Result<Marker, S3Error> {
-    let Object { etag, size, last_modified_time: modified, version_id, .. } = object;
+    object: &DeleteEntry,
+) -> Result<MarkerId, S3Error> {
+    let DeleteEntry { etag, size, last_modified_time: modified, version_id, .. } = object;
     let condition =
-        Condition::of_deletion(call, etag.as_deref(), size.as_deref(), modified.as_deref())?;
-    if let Some(version) = names_version(target, object) {
-        let removed = version::remove(cx, call, target, version, condition.as_ref()).await?;
-        return Ok((removed == Removed::Marker).then(|| version_id.clone()));
+        WriteCondition::for_deletion(call, etag.as_deref(), size.as_deref(), modified.as_deref())?;
+    if let Some(version) = requested_version(target, object) {
+        let removed = version::delete_by_id(cx, call, target, version, condition.as_ref()).await?;
+        return Ok((removed == RemovedVersion::Marker).then(|| version_id.clone()));
     }
-    let version = delete::delete(cx, call, target, condition.as_ref()).await?;
-    Ok(delete::marker(target, version).map(|marker| Some(marker.to_string())))
+    let version = delete::delete_current(cx, call, target, condition.as_ref()).await?;
+    Ok(delete::marker_version(target, version).map(|marker| Some(marker.to_string())))
 }
 
 /// Keys of object rows, and the versions of the delete markers there.
-type Markers<'a> = Vec<(&'a Vec<u8>, VersionId)>;
+type NewMarkers<'a> = Vec<(&'a Vec<u8>, VersionId)>;
 
 /// Deletes the existing objects among `targets`, and retries those that concurrent writers replaced. Returns the keys
 /// whose deletion is uncertain, and in a bucket with versioning the ids of the delete markers.
@@ -407,53 +412,53 @@ async fn delete_group<'a>(
     view: &View,
     position: Position,
     targets: &'a BTreeMap<Vec<u8>, Target>,
-) -> Result<(Vec<&'a Vec<u8>>, Markers<'a>), S3Error> {
+) -> Result<(Vec<&'a Vec<u8>>, NewMarkers<'a>), S3Error> {
     let is_versioned = targets.values().any(|target| target.slot.is_some());
-    let is_reported = targets.values().any(|target| target.occasion.is_some());
-    let mut live = if (quorum::is_sole(view, position) || is_reported) && !is_versioned {
-        live(cx, view, position, targets).await?
+    let is_reported = targets.values().any(|target| target.event_context.is_some());
+    let mut live = if (quorum::has_single_replica(view, position) || is_reported) && !is_versioned {
+        find_existing(cx, view, position, targets).await?
     } else {
         // A read first would cost a second round trip, and a tombstone costs little.
         targets.iter().collect()
     };
     let (mut seen, mut tried) = (Stamp(0), None);
-    let (mut doubtful, mut markers) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
+    let (mut uncertain, mut markers) = (Vec::new(), Vec::new());
+    for _ in 0..RETRIES_MAX {
         if live.is_empty() {
             break;
         }
-        let attempt = Attempt::next(cx, tried, seen);
+        let attempt = WriteAttempt::next(cx, tried, seen);
         tried = Some(attempt);
         let ops = live.iter().flat_map(|(_, target)| {
             attempt.ops(target, &attempt.row(target, Content::Deleted), None)
         });
         let ops: Vec<Op> = ops.collect();
-        let guards = live.first().and_then(|(_, target)| target.same_rules());
+        let guards = live.first().and_then(|(_, target)| target.rules_guard());
         let batch =
             Batch { guards: guards.into_iter().collect(), ..Batch::new(cx.now().wall, ops) };
-        let mut again = Vec::new();
+        let mut superseded = Vec::new();
         for (each, last) in
-            live.into_iter().zip(quorum::write_each(cx, view, position, batch).await?)
+            live.into_iter().zip(quorum::write_each_as_latest(cx, view, position, batch).await?)
         {
             match last {
-                Last::Done if is_versioned => markers.push((each.0, attempt.version)),
-                Last::Done => {}
-                Last::Superseded(stamp) => {
+                LatestWrite::Done if is_versioned => markers.push((each.0, attempt.version)),
+                LatestWrite::Done => {}
+                LatestWrite::Superseded(stamp) => {
                     seen = seen.max(stamp);
-                    again.push(each);
+                    superseded.push(each);
                 }
-                Last::Doubtful => doubtful.push(each),
-                Last::Refused { .. } => {
-                    return Err(row::outdated(cx, view, each.1).await);
+                LatestWrite::Undecided => uncertain.push(each),
+                LatestWrite::Refused { .. } => {
+                    return Err(row::outdated_rules_error(cx, view, each.1).await);
                 }
             }
         }
-        live = again;
+        live = superseded;
     }
-    doubtful.extend(live);
+    uncertain.extend(live);
     // These reads bring the rows to a quorum, so that a retry can tell whether the keys are deleted.
-    let mut window = Window::new(WINDOW);
-    for (_, target) in &doubtful {
+    let mut window = Window::new(CONCURRENT_OBJECTS);
+    for (_, target) in &uncertain {
         if window.is_full() {
             window.next().await.transpose()?;
         }
@@ -462,10 +467,10 @@ async fn delete_group<'a>(
     while let Some(read) = window.next().await {
         read?;
     }
-    Ok((doubtful.into_iter().map(|(row_key, _)| row_key).collect(), markers))
+    Ok((uncertain.into_iter().map(|(row_key, _)| row_key).collect(), markers))
 }
 
-async fn live<'a>(
+async fn find_existing<'a>(
     cx: Cx,
     view: &View,
     position: Position,
@@ -479,11 +484,11 @@ async fn live<'a>(
         let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
         if row.content.meta().is_some() {
             live.push(target);
-        } else if !quorum::is_sole(view, position) {
+        } else if !quorum::has_single_replica(view, position) {
             // An earlier try may have reached too few replicas.
             deleted.push((target.1, row));
         }
     }
-    event::report_all(cx, view, position, deleted).await?;
+    event::report_changes(cx, view, position, deleted).await?;
     Ok(live)
 }

@@ -5,11 +5,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
     domain::{
-        lifecycle::{Due, Item, Kind, due},
+        lifecycle::{DueRule, ItemKind, LifecycleItem, find_due_rule},
         upload::Upload,
     },
     s3::{
-        call::{Call, Response},
+        call::{Response, S3Call},
         date,
         error::S3Error,
         tagging,
@@ -20,15 +20,18 @@ use crate::{
 };
 
 /// Adds when the current version of the request's object expires.
-pub(crate) fn tell(
+pub(crate) fn add_header(
     response: Response,
-    call: &Call,
+    call: &S3Call,
     size: u64,
     tags: &Tags,
     modified: Timestamp,
 ) -> Response {
-    let kind = Kind::Current;
-    match rule(call, Item { kind, key: b"", size: Some(size), tags: Some(tags), since: modified }) {
+    let kind = ItemKind::Current;
+    match find_first_rule(
+        call,
+        LifecycleItem { kind, key: b"", size: Some(size), tags: Some(tags), since: modified },
+    ) {
         Some((date, id)) => {
             response.header("x-amz-expiration", format!("expiry-date=\"{date}\", rule-id=\"{id}\""))
         }
@@ -37,23 +40,26 @@ pub(crate) fn tell(
 }
 
 /// The same for a new object of this size, with the tags of the request.
-pub(crate) fn tell_new(
+pub(crate) fn add_header_for_new(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     response: Response,
     size: u64,
 ) -> Result<Response, S3Error> {
     if call.bucket().row.lifecycle.value.is_empty() {
         return Ok(response);
     }
-    let tags = tagging::of_header(&call.request)?;
-    Ok(tell(response, call, size, &tags, cx.now().wall))
+    let tags = tagging::parse_header(&call.request)?;
+    Ok(add_header(response, call, size, &tags, cx.now().wall))
 }
 
 /// Adds when the request's upload is aborted if it is not completed.
-pub(crate) fn tell_abort(response: Response, call: &Call, upload: &Upload) -> Response {
+pub(crate) fn add_abort_headers(response: Response, call: &S3Call, upload: &Upload) -> Response {
     let since = upload.id.stamp().wall();
-    match rule(call, Item { kind: Kind::Upload, key: b"", size: None, tags: None, since }) {
+    match find_first_rule(
+        call,
+        LifecycleItem { kind: ItemKind::Upload, key: b"", size: None, tags: None, since },
+    ) {
         Some((date, id)) => {
             response.header("x-amz-abort-date", date).header("x-amz-abort-rule-id", id)
         }
@@ -62,8 +68,9 @@ pub(crate) fn tell_abort(response: Response, call: &Call, upload: &Upload) -> Re
 }
 
 /// The date and the URL-encoded ID of the rule that applies first to the request's key.
-fn rule(call: &Call, item: Item<'_>) -> Option<(String, String)> {
+fn find_first_rule(call: &S3Call, item: LifecycleItem<'_>) -> Option<(String, String)> {
     let key = call.request.key.as_deref()?;
-    let Due { at, rule } = due(&call.bucket().row.lifecycle.value, &Item { key, ..item })?;
-    Some((date::http(at), utf8_percent_encode(&rule.id, NON_ALPHANUMERIC).to_string()))
+    let DueRule { at, rule } =
+        find_due_rule(&call.bucket().row.lifecycle.value, &LifecycleItem { key, ..item })?;
+    Some((date::to_http(at), utf8_percent_encode(&rule.id, NON_ALPHANUMERIC).to_string()))
 }

@@ -5,14 +5,14 @@ use crate::{
     quorum,
     s3::{
         access,
-        call::Call,
+        call::S3Call,
         error::{Code, S3Error},
     },
-    store::{Batch, Found, Guard, Outcome},
+    store::{Batch, Guard, ObjectReply, Outcome},
     table::{
         self,
         lock::Lock,
-        object::{Marks, ObjectRow, Slot, Tags},
+        object::{MutableAttrs, ObjectRow, Tags, VersionSlot},
     },
     task::Cx,
     time::Timestamp,
@@ -23,15 +23,15 @@ use crate::{
 ///
 /// The batch has a deadline, because a tombstone that replaced the version may be collected a day later. The row would
 /// then restore the deleted object.
-pub(crate) async fn change(
+pub(crate) async fn update_marks(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     tags: Option<&Tags>,
-    change: impl FnOnce(&mut Marks, Timestamp),
+    change: impl FnOnce(&mut MutableAttrs, Timestamp),
 ) -> Result<ObjectRow, S3Error> {
     let (view, target) = (&call.view, call.target());
     let deadline = cx.now().wall.after(view.config.tombstone_delay / 2);
-    let mut stored = get::current_for(cx, call, &target, true, tags).await?;
+    let mut stored = get::read_authorized_with_tags(cx, call, &target, true, tags).await?;
     let mut row_key = target.row_key.clone();
     if let Some(version) = target.version {
         // The object row has the marks of this version only while it is the current one.
@@ -42,20 +42,22 @@ pub(crate) async fn change(
     }
     let mut marks = stored.row.marks.clone();
     change(&mut marks, cx.now().wall);
-    call.access(cx).check_sharing(&stored.row.marks, &marks)?;
+    call.access(cx).check_may_share(&stored.row.marks, &marks)?;
     // The row that keeps the version may be locked. It only takes marks from a row with a lock.
-    let is_locked = call.bucket().row.lock.value.is_some() && stored.row.slot == Some(Slot::Id);
+    let is_locked =
+        call.bucket().row.lock.value.is_some() && stored.row.slot == Some(VersionSlot::Id);
     let lock = stored.row.lock.or(is_locked.then(Lock::default));
     let row = ObjectRow { marks, lock, ..stored.row };
-    let found = Found { row: table::encode(&row), inline: stored.inline, blocks: Vec::new() };
-    let ops = quorum::whole(cx, view, target.position, &row_key, &found).await?;
-    let guards = vec![call.bucket().alive(view, target.position), Guard::Before { deadline }];
+    let found = ObjectReply { row: table::encode(&row), inline: stored.inline, blocks: Vec::new() };
+    let ops = quorum::build_object_ops(cx, view, target.position, &row_key, &found).await?;
+    let guards =
+        vec![call.bucket().exists_guard(view, target.position), Guard::Before { deadline }];
     let refused = |guard| Outcome::Refused { guard };
     let send = |guards| {
         let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
         quorum::write(cx, view, target.position, batch)
     };
-    match row::unsealed(cx, view, &target, &row.content, guards, refused, send).await? {
+    match row::send_lifting_seal(cx, view, &target, &row.content, guards, refused, send).await? {
         Outcome::Applied(_) => Ok(row),
         Outcome::Refused { guard: 0 } => Err(access::no_such_bucket(&call.bucket().name)),
         Outcome::Refused { .. } => Err(S3Error::new(

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::{
     s3::{
-        call::{Call, Target},
+        call::{S3Call, Target},
         error::{Code, S3Error},
         manifest::Manifest,
     },
@@ -16,28 +16,28 @@ use crate::{
     view::View,
 };
 
-const NUMBER_MAX: u16 = 10_000;
+const PART_NUMBER_MAX: u16 = 10_000;
 
 /// The part that `partNumber` selects.
 #[derive(Clone, Debug)]
-pub enum AskedPart {
-    Of(ManifestPart),
+pub enum RequestedPart {
+    InManifest(ManifestPart),
     /// Part 1 of an object without parts is the whole object.
     Whole,
 }
 
-impl AskedPart {
+impl RequestedPart {
     /// Its offsets in an object of `size` bytes.
     pub fn range(&self, size: u64) -> Range<u64> {
         match self {
-            Self::Of(part) => part.offset..part.offset + part.part.size,
+            Self::InManifest(part) => part.offset..part.offset + part.part.size,
             Self::Whole => 0..size,
         }
     }
 }
 
 /// The `partNumber` parameter.
-pub fn number(call: &Call) -> Result<Option<u16>, S3Error> {
+pub fn parse_number(call: &S3Call) -> Result<Option<u16>, S3Error> {
     let Some(text) = call.request.query.get("partNumber") else { return Ok(None) };
     if call.request.header("range").is_some() {
         return Err(S3Error::new(
@@ -45,7 +45,7 @@ pub fn number(call: &Call) -> Result<Option<u16>, S3Error> {
             "Cannot specify both Range header and partNumber query parameter",
         ));
     }
-    let number = text.parse().ok().filter(|number| (1..=NUMBER_MAX).contains(number));
+    let number = text.parse().ok().filter(|number| (1..=PART_NUMBER_MAX).contains(number));
     match number {
         Some(number) => Ok(Some(number)),
         None => Err(S3Error::invalid_argument(
@@ -62,15 +62,15 @@ pub async fn find(
     target: &Target,
     content: &Content,
     number: u16,
-) -> Result<AskedPart, S3Error> {
+) -> Result<RequestedPart, S3Error> {
     let found = match content {
         Content::Deleted | Content::Marker | Content::Inline(_) | Content::Blocks(..) => {
-            (number == 1).then_some(AskedPart::Whole)
+            (number == 1).then_some(RequestedPart::Whole)
         }
         Content::Parts(meta, parts) => {
-            in_manifest(cx, view, target, &Manifest::new(meta, parts), number)
+            find_in_manifest(cx, view, target, &Manifest::new(meta, parts), number)
                 .await?
-                .map(AskedPart::Of)
+                .map(RequestedPart::InManifest)
         }
     };
     found.ok_or_else(|| {
@@ -79,7 +79,7 @@ pub async fn find(
     })
 }
 
-async fn in_manifest(
+async fn find_in_manifest(
     cx: Cx,
     view: &View,
     target: &Target,
@@ -91,7 +91,7 @@ async fn in_manifest(
     if number > manifest.parts.count {
         return Ok(None);
     }
-    let page = u16::try_from(at / ManifestRow::PAGE).expect("20 pages hold all parts");
+    let page = u16::try_from(at / ManifestRow::PARTS_PER_PAGE).expect("20 pages hold all parts");
     let rows = manifest.read_page(cx, view, target.position, page).await?;
-    Ok(rows.into_iter().nth(at % ManifestRow::PAGE))
+    Ok(rows.into_iter().nth(at % ManifestRow::PARTS_PER_PAGE))
 }

@@ -5,65 +5,66 @@
 use bytes::Bytes;
 
 use crate::{
-    effect::{Chunk, Pulled},
+    effect::{Chunk, PulledChunk},
     flow, quorum,
     s3::{
         access,
-        block_writer::{self, Received},
-        body::Summary,
-        call::{Call, Response, Target},
-        digest::hexadecimal,
+        block_writer::{self, ReceivedBody},
+        body::BodySummary,
+        call::{Response, S3Call, Target},
+        digest::to_hex,
         error::{Code, S3Error},
         object::{
-            conditional::{self, Condition, Ended},
+            conditional::{self, WriteCondition, WriteReport},
             expiration, lock,
-            meta::{self, Options},
-            row::{self, Write, Written},
+            meta::{self, ObjectOptions},
+            row::{self, ObjectWrite, WriteOutcome},
             version,
         },
         quota,
-        sse::{self, Seal},
+        sse::{self, Encryptor},
     },
     store::Guard,
-    table::object::{Content, Data, Meta},
+    table::object::{BlockListRef, Content, Meta},
     task::Cx,
     time::Stamp,
     view::View,
 };
 
 /// The maximum size of one PUT: 5 GiB. <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
-pub const SIZE_MAX: u64 = 5 << 30;
+pub const PUT_SIZE_MAX: u64 = 5 << 30;
 
 /// Acknowledges an object once it is durable and current.
-pub(crate) async fn put_object(cx: Cx, call: &Call) -> Result<Response, S3Error> {
-    let asked = lock::of_headers(cx, &call.request)?;
-    let target = lock::locked(cx, call, call.target(), asked).await?;
+pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let requested_lock = lock::parse_headers(cx, &call.request)?;
+    let target = lock::target_with_lock(cx, call, call.target(), requested_lock).await?;
     if target.lock.is_some() && call.request.form.is_none() {
         call.require_digest()?;
     }
     let len = check_length(call)?;
-    let options = Options::of(call)?;
+    let options = ObjectOptions::from_request(call)?;
     let view = &call.view;
-    let condition = Condition::of(call);
-    let agreed = condition.is_some() && conditional::is_agreed(cx, view, &target).await?;
+    let condition = WriteCondition::from_headers(call);
+    let needs_consensus =
+        condition.is_some() && conditional::needs_consensus(cx, view, &target).await?;
     if let Some(condition) = &condition
-        && (!agreed || len > u64::from(view.config.block_size))
+        && (!needs_consensus || len > u64::from(view.config.block_size))
     {
-        condition.foresee(cx, view, &target).await?;
+        condition.precheck(cx, view, &target).await?;
     }
     quota::check(cx, call, &target, len).await?;
-    let seal = sse::of_new(cx, call)?;
-    call.open_data(cx, seal.as_ref(), None)?;
-    let sse = seal.as_ref().map(|seal| seal.stored);
-    let options = Options { seal, ..options };
-    let pulled = cx.pull(view.config.block_size, view.config.inline_max).await?;
+    let encryptor = sse::new_encryptor(cx, call)?;
+    call.open_object_body(cx, encryptor.as_ref(), None)?;
+    let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
+    let options = ObjectOptions { encryptor, ..options };
+    let pulled = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
     if let Some(summary) = &pulled.end {
-        check_form(call, summary.len)?;
+        check_form_size(call, summary.len)?;
         if summary.len > len {
             quota::check(cx, call, &target, summary.len).await?;
         }
     }
-    let guards = vec![call.bucket().alive(view, target.position)];
+    let guards = vec![call.bucket().exists_guard(view, target.position)];
     let bytes = match &pulled.chunk {
         Chunk::Inline(bytes) => Some(bytes.clone()),
         Chunk::None => Some(Bytes::new()),
@@ -71,7 +72,7 @@ pub(crate) async fn put_object(cx: Cx, call: &Call) -> Result<Response, S3Error>
     };
     let (written, summary) = match (bytes, pulled.end) {
         (Some(bytes), Some(summary)) => {
-            let write = inline(view, bytes, options, &summary, guards);
+            let write = build_inline_write(view, bytes, options, &summary, guards);
             let written = match &condition {
                 Some(condition) => {
                     Box::pin(conditional::write(cx, call, &target, condition, write)).await.result
@@ -81,11 +82,13 @@ pub(crate) async fn put_object(cx: Cx, call: &Call) -> Result<Response, S3Error>
             (written?, summary)
         }
         (_, end) => {
-            let first = Pulled { chunk: pulled.chunk, end };
+            let first = PulledChunk { chunk: pulled.chunk, end };
             // Boxed to keep the state of large uploads out of the tasks for small objects.
             match &condition {
-                Some(condition) if agreed => {
-                    let put = put_blocks_if(cx, call, &target, condition, options, guards, first);
+                Some(condition) if needs_consensus => {
+                    let put = put_blocks_by_consensus(
+                        cx, call, &target, condition, options, guards, first,
+                    );
                     Box::pin(put).await?
                 }
                 condition => {
@@ -97,168 +100,186 @@ pub(crate) async fn put_object(cx: Cx, call: &Call) -> Result<Response, S3Error>
         }
     };
     match written {
-        Written::Done(version, _) => {
-            let response = version::tell(stored(&summary), &target, version);
-            let response = expiration::tell_new(cx, call, response, summary.len)?;
-            Ok(sse::tell(response, call, sse.as_ref()))
+        WriteOutcome::Done(version, _) => {
+            let response = version::add_new_id(build_response(&summary), &target, version);
+            let response = expiration::add_header_for_new(cx, call, response, summary.len)?;
+            Ok(sse::add_headers(response, call, sse.as_ref()))
         }
-        Written::Refused(_) => Err(access::no_such_bucket(&call.bucket().name)),
+        WriteOutcome::Refused(_) => Err(access::no_such_bucket(&call.bucket().name)),
     }
 }
 
 /// Checks the length of an object whose blocks are stored.
-async fn check_received(cx: Cx, call: &Call, target: &Target, len: u64) -> Result<(), S3Error> {
-    check_form(call, len)?;
+async fn check_received_size(
+    cx: Cx,
+    call: &S3Call,
+    target: &Target,
+    len: u64,
+) -> Result<(), S3Error> {
+    check_form_size(call, len)?;
     quota::check(cx, call, target, len).await
 }
 
-fn check_form(call: &Call, len: u64) -> Result<(), S3Error> {
+fn check_form_size(call: &S3Call, len: u64) -> Result<(), S3Error> {
     call.request.form.as_ref().map_or(Ok(()), |form| form.check_len(len))
 }
 
 /// Stores an object in blocks. `first` is the beginning of the body. With a condition, only where one replica decides.
 async fn put_blocks(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
-    condition: Option<&Condition>,
-    options: Options,
+    condition: Option<&WriteCondition>,
+    options: ObjectOptions,
     guards: Vec<Guard>,
-    first: Pulled,
-) -> Result<(Written, Summary), S3Error> {
+    first: PulledChunk,
+) -> Result<(WriteOutcome, BodySummary), S3Error> {
     let view = &call.view;
-    let (data, seen) = flow::join(
-        block_writer::blocks(cx, view, target.position, target.row_ref(), first, Stamp(0)),
-        row::stamp_beside(cx, view, target),
+    let (body, seen) = flow::join(
+        block_writer::store_body(cx, view, target.position, target.row_ref(), first, Stamp(0)),
+        row::read_stamp_if_replicated(cx, view, target),
     )
     .await;
-    let data = data?;
-    let room = check_received(cx, call, target, data.summary.len).await;
-    let seen = match room.and(seen) {
+    let body = body?;
+    let size_check = check_received_size(cx, call, target, body.summary.len).await;
+    let seen = match size_check.and(seen) {
         Ok(seen) => seen,
         Err(error) => {
-            block_writer::discard(cx, view, target.position, &data).await;
+            block_writer::discard_body(cx, view, target.position, &body).await;
             return Err(error);
         }
     };
-    let summary = data.summary.clone();
-    let listed = Data { data: data.data, block_max: data.block_max };
-    let content = Content::Blocks(meta_of(view, options.headers, options.seal, &summary), listed);
+    let summary = body.summary.clone();
+    let data_ref = BlockListRef { data: body.data, block_max: body.block_max };
+    let content =
+        Content::Blocks(build_meta(view, options.headers, options.encryptor, &summary), data_ref);
     let (marks, ops, manifest) = (options.marks, Vec::new(), Vec::new());
-    let write = Write { content, marks, inline: None, guards, ops, manifest, request: None };
-    let Ended { result, unused } = match condition {
+    let write =
+        ObjectWrite { content, marks, inline: None, guards, ops, manifest, invocation_id: None };
+    let WriteReport { result, is_data_unused } = match condition {
         Some(condition) => {
-            conditional::decide(cx, call, target, condition, write, Some(&data)).await
+            conditional::write_locally(cx, call, target, condition, write, Some(&body)).await
         }
         None => {
-            let result = row::write_after(cx, view, target, write, Some(&data), seen).await;
-            let failed = !matches!(result, Ok(Written::Done(..)));
-            Ended { result, unused: failed && quorum::is_sole(view, target.position) }
+            let result = row::write_after(cx, view, target, write, Some(&body), seen).await;
+            let failed = !matches!(result, Ok(WriteOutcome::Done(..)));
+            WriteReport {
+                result,
+                is_data_unused: failed && quorum::has_single_replica(view, target.position),
+            }
         }
     };
-    if unused {
-        block_writer::discard(cx, view, target.position, &data).await;
+    if is_data_unused {
+        block_writer::discard_body(cx, view, target.position, &body).await;
     }
     Ok((result?, summary))
 }
 
 /// Stores an object in blocks if the condition holds, where several replicas decide. The last blocks are stored while the
 /// key is claimed.
-async fn put_blocks_if(
+async fn put_blocks_by_consensus(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
-    condition: &Condition,
-    options: Options,
+    condition: &WriteCondition,
+    options: ObjectOptions,
     guards: Vec<Guard>,
-    first: Pulled,
-) -> Result<(Written, Summary), S3Error> {
+    first: PulledChunk,
+) -> Result<(WriteOutcome, BodySummary), S3Error> {
     let named_by = target.row_ref();
-    let Received { summary, mut blocks } =
-        block_writer::receive(cx, &call.view, target.position, named_by, first).await?;
-    if let Err(error) = check_received(cx, call, target, summary.len).await {
-        blocks.discard().await;
+    let ReceivedBody { summary, mut writer } =
+        block_writer::receive_body(cx, &call.view, target.position, named_by, first).await?;
+    if let Err(error) = check_received_size(cx, call, target, summary.len).await {
+        writer.discard().await;
         return Err(error);
     }
     let content = Content::Blocks(
-        meta_of(&call.view, options.headers, options.seal, &summary),
-        blocks.listed(),
+        build_meta(&call.view, options.headers, options.encryptor, &summary),
+        writer.data_ref(),
     );
     let (marks, ops, manifest) = (options.marks, Vec::new(), Vec::new());
-    let write = Write { content, marks, inline: None, guards, ops, manifest, request: None };
-    let Ended { result, unused } =
-        conditional::agree(cx, call, target, condition, write, Some(&mut blocks)).await;
-    if unused {
-        blocks.discard().await;
+    let write =
+        ObjectWrite { content, marks, inline: None, guards, ops, manifest, invocation_id: None };
+    let WriteReport { result, is_data_unused } =
+        conditional::write_by_consensus(cx, call, target, condition, write, Some(&mut writer))
+            .await;
+    if is_data_unused {
+        writer.discard().await;
     }
     Ok((result?, summary))
 }
 
 /// Returns the declared length, which is required. HTTP gives a request without framing an empty body. It is refused,
 /// because a client or proxy that loses the body also loses its length, and the PUT would empty the object.
-pub(crate) fn check_length(call: &Call) -> Result<u64, S3Error> {
+pub(crate) fn check_length(call: &S3Call) -> Result<u64, S3Error> {
     if call.request.form.is_some() {
         // Fields of any length may follow the file, so the form's length does not give the file's.
         return Ok(0);
     }
     let head = &call.request.head;
     // Only an aws-chunked body is checked against the decoded length.
-    let is_held =
+    let is_aws_chunked =
         head.get("x-amz-content-sha256").is_some_and(|value| value.starts_with(b"STREAMING-"));
     let decoded = head.get("x-amz-decoded-content-length");
     let decoded = decoded.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
     let framed = head.body_len.filter(|len| *len > 0 || head.get("content-length").is_some());
-    let declared = if is_held { decoded.or(framed) } else { framed.or(decoded) };
+    let declared = if is_aws_chunked { decoded.or(framed) } else { framed.or(decoded) };
     // The length of a body in chunks is known at its end.
     match declared.or_else(|| head.body_len.is_none().then_some(0)) {
         None => Err(S3Error::new(
             Code::MissingContentLength,
             "You must provide the Content-Length HTTP header.",
         )),
-        Some(len) if len > SIZE_MAX => Err(S3Error::new(
+        Some(len) if len > PUT_SIZE_MAX => Err(S3Error::new(
             Code::EntityTooLarge,
             "Your proposed upload exceeds the maximum allowed size",
         )
         .detail("ProposedSize", len.to_string())
-        .detail("MaxSizeAllowed", SIZE_MAX.to_string())),
+        .detail("MaxSizeAllowed", PUT_SIZE_MAX.to_string())),
         Some(len) => Ok(len),
     }
 }
 
-fn meta_of(
+fn build_meta(
     view: &View,
     headers: Vec<(String, serde_bytes::ByteBuf)>,
-    seal: Option<Seal>,
-    summary: &Summary,
+    encryptor: Option<Encryptor>,
+    summary: &BodySummary,
 ) -> Meta {
-    let etag = hexadecimal(&summary.md5);
-    let checksum = sse::seal_checksum(view, seal.as_ref(), &etag, summary.checksum.clone());
-    Meta { size: summary.len, etag, headers, checksum, sse: seal.map(|seal| seal.stored) }
+    let etag = to_hex(&summary.md5);
+    let checksum = sse::encrypt_checksum(view, encryptor.as_ref(), &etag, summary.checksum.clone());
+    Meta {
+        size: summary.len,
+        etag,
+        headers,
+        checksum,
+        sse: encryptor.map(|encryptor| encryptor.stored),
+    }
 }
 
-fn inline(
+fn build_inline_write(
     view: &View,
     bytes: Bytes,
-    options: Options,
-    summary: &Summary,
+    options: ObjectOptions,
+    summary: &BodySummary,
     guards: Vec<Guard>,
-) -> Write {
-    Write {
-        content: Content::Inline(meta_of(view, options.headers, options.seal, summary)),
+) -> ObjectWrite {
+    ObjectWrite {
+        content: Content::Inline(build_meta(view, options.headers, options.encryptor, summary)),
         marks: options.marks,
         inline: Some(bytes),
         guards,
         ops: Vec::new(),
         manifest: Vec::new(),
-        request: None,
+        invocation_id: None,
     }
 }
 
-fn stored(summary: &Summary) -> Response {
+fn build_response(summary: &BodySummary) -> Response {
     let mut response = Response::empty(200);
-    response.head = meta::etag(response.head, &hexadecimal(&summary.md5));
+    response.head = meta::add_etag(response.head, &to_hex(&summary.md5));
     if let Some(checksum) = &summary.checksum {
-        response.head = meta::checksum(response.head, checksum, None);
+        response.head = meta::add_checksum(response.head, checksum, None);
     }
     response
 }

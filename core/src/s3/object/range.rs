@@ -13,9 +13,9 @@ pub enum RangeRequest {
 }
 
 /// Parses a `Range` header for an object of `size` bytes.
-pub fn asked(value: Option<&[u8]>, size: u64) -> RangeRequest {
+pub fn resolve_header(value: Option<&[u8]>, size: u64) -> RangeRequest {
     let Some(value) = value else { return RangeRequest::Whole };
-    let Some((first, last)) = parse(value) else { return RangeRequest::Whole };
+    let Some((first, last)) = parse_bounds(value) else { return RangeRequest::Whole };
     match (first, last) {
         (Some(first), Some(last)) if first > last => RangeRequest::Whole,
         (Some(first), _) if first >= size => RangeRequest::Unsatisfiable,
@@ -31,7 +31,7 @@ pub fn asked(value: Option<&[u8]>, size: u64) -> RangeRequest {
 }
 
 /// Returns the first and last position. A suffix range has only the second value, its length.
-fn parse(value: &[u8]) -> Option<(Option<u64>, Option<u64>)> {
+fn parse_bounds(value: &[u8]) -> Option<(Option<u64>, Option<u64>)> {
     let text = std::str::from_utf8(value).ok()?;
     let (unit, set) = text.split_once('=')?;
     if !unit.trim().eq_ignore_ascii_case("bytes") {
@@ -41,11 +41,11 @@ fn parse(value: &[u8]) -> Option<(Option<u64>, Option<u64>)> {
     let mut specs = set.split(',').map(str::trim).filter(|spec| !spec.is_empty());
     let (spec, None) = (specs.next()?, specs.next()) else { return None };
     let (first, last) = spec.split_once('-')?;
-    Some((position(first)?, position(last)?))
+    Some((parse_position(first)?, parse_position(last)?))
 }
 
 /// Parses digits, or an empty string. Numbers that overflow become the maximum: no object is that long.
-fn position(digits: &str) -> Option<Option<u64>> {
+fn parse_position(digits: &str) -> Option<Option<u64>> {
     if digits.is_empty() {
         return Some(None);
     }
@@ -61,46 +61,46 @@ pub fn content_range(range: &Range<u64>, size: u64) -> String {
 mod tests {
     use super::*;
 
-    fn ask(value: &str, size: u64) -> RangeRequest {
-        asked(Some(value.as_bytes()), size)
+    fn resolve_text(value: &str, size: u64) -> RangeRequest {
+        resolve_header(Some(value.as_bytes()), size)
     }
 
     #[test]
-    fn a_range_is_cut_to_the_object() {
-        assert_eq!(ask("bytes=0-0", 10), RangeRequest::Part(0..1));
-        assert_eq!(ask("bytes=3-5", 10), RangeRequest::Part(3..6));
-        assert_eq!(ask("bytes=3-", 10), RangeRequest::Part(3..10));
-        assert_eq!(ask("bytes=9-99", 10), RangeRequest::Part(9..10));
-        assert_eq!(ask("bytes=0-99999999999999999999999", 10), RangeRequest::Part(0..10));
+    fn range_is_clamped_to_object_size() {
+        assert_eq!(resolve_text("bytes=0-0", 10), RangeRequest::Part(0..1));
+        assert_eq!(resolve_text("bytes=3-5", 10), RangeRequest::Part(3..6));
+        assert_eq!(resolve_text("bytes=3-", 10), RangeRequest::Part(3..10));
+        assert_eq!(resolve_text("bytes=9-99", 10), RangeRequest::Part(9..10));
+        assert_eq!(resolve_text("bytes=0-99999999999999999999999", 10), RangeRequest::Part(0..10));
         assert_eq!(content_range(&(3..6), 10), "bytes 3-5/10");
     }
 
     #[test]
-    fn a_suffix_counts_from_the_end() {
-        assert_eq!(ask("bytes=-3", 10), RangeRequest::Part(7..10));
-        assert_eq!(ask("bytes=-30", 10), RangeRequest::Part(0..10));
-        assert_eq!(ask("bytes=-0", 10), RangeRequest::Unsatisfiable);
+    fn suffix_range_counts_from_the_end() {
+        assert_eq!(resolve_text("bytes=-3", 10), RangeRequest::Part(7..10));
+        assert_eq!(resolve_text("bytes=-30", 10), RangeRequest::Part(0..10));
+        assert_eq!(resolve_text("bytes=-0", 10), RangeRequest::Unsatisfiable);
     }
 
     #[test]
     fn a_range_past_the_end_is_unsatisfiable() {
-        assert_eq!(ask("bytes=10-", 10), RangeRequest::Unsatisfiable);
-        assert_eq!(ask("bytes=0-", 0), RangeRequest::Unsatisfiable);
-        assert_eq!(ask("bytes=-1", 0), RangeRequest::Unsatisfiable);
+        assert_eq!(resolve_text("bytes=10-", 10), RangeRequest::Unsatisfiable);
+        assert_eq!(resolve_text("bytes=0-", 0), RangeRequest::Unsatisfiable);
+        assert_eq!(resolve_text("bytes=-1", 0), RangeRequest::Unsatisfiable);
     }
 
     #[test]
-    fn what_cannot_be_read_is_ignored() {
+    fn malformed_range_header_is_ignored() {
         for value in ["", "bytes", "bytes=", "bytes=-", "bytes=a-b", "bytes=+1-2", "bytes=5-3"] {
-            assert_eq!(ask(value, 10), RangeRequest::Whole, "{value}");
+            assert_eq!(resolve_text(value, 10), RangeRequest::Whole, "{value}");
         }
-        assert_eq!(ask("lines=1-2", 10), RangeRequest::Whole);
-        assert_eq!(asked(Some(b"bytes=\xff-"), 10), RangeRequest::Whole);
+        assert_eq!(resolve_text("lines=1-2", 10), RangeRequest::Whole);
+        assert_eq!(resolve_header(Some(b"bytes=\xff-"), 10), RangeRequest::Whole);
     }
 
     #[test]
-    fn several_ranges_get_the_whole() {
-        assert_eq!(ask("bytes=0-1,4-5", 10), RangeRequest::Whole);
-        assert_eq!(ask("bytes=0-1, ", 10), RangeRequest::Part(0..2));
+    fn multiple_ranges_select_the_whole_object() {
+        assert_eq!(resolve_text("bytes=0-1,4-5", 10), RangeRequest::Whole);
+        assert_eq!(resolve_text("bytes=0-1, ", 10), RangeRequest::Part(0..2));
     }
 }

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use crate::{
-    domain::{data::intent_row, version::merges},
+    domain::{data::intent_op, version::object_row_ops},
     id::VersionId,
-    quorum::{self, Claims, Grant, Proposal, Proposed},
+    quorum::{self, ClaimOutcome, ClaimQuorum, Proposal, ProposalOutcome},
     s3::{access, call::Target, error::S3Error, object::row},
     store::{Batch, Guard, Op, Outcome, Read, Table},
     table::{
@@ -22,17 +22,17 @@ use crate::{
 };
 
 /// Limits the retries. Each means that another writer has claimed the key meanwhile.
-pub(super) const ROUNDS: u32 = 24;
+pub(super) const ROUNDS_MAX: u32 = 24;
 
 /// A write claims nothing later than this. Its client has probably given up, and must not take a lock afterwards.
-/// Replicas that have lost their promises rely on it, too ([`LONGEST_WRITE`](crate::store::claim::LONGEST_WRITE)).
-pub(super) const CLAIM_MAX: Duration = Duration::from_secs(20);
+/// Replicas that have lost their promises rely on it, too ([`WRITE_DURATION_MAX`](crate::store::claim::WRITE_DURATION_MAX)).
+pub(super) const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The unit of the random pauses between rounds: about a round trip.
-const PAUSE: Duration = Duration::from_millis(10);
+const BACKOFF_UNIT: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy)]
-pub(super) struct Register<'a> {
+pub(super) struct RowRegister<'a> {
     pub(super) cx: Cx,
     /// Its quorums overlap ([`View::for_deletion`]).
     pub(super) view: &'a View,
@@ -41,7 +41,7 @@ pub(super) struct Register<'a> {
     pub(super) bucket: &'a str,
 }
 
-pub(super) struct Claimed {
+pub(super) struct ClaimResult {
     /// The current row, which stands.
     pub(super) current: Option<ObjectRow>,
     /// A later row that some replicas have accepted.
@@ -50,18 +50,18 @@ pub(super) struct Claimed {
     pub(super) abandoned: bool,
 }
 
-impl Register<'_> {
+impl RowRegister<'_> {
     /// Lets another writer finish before the next round.
-    pub(super) async fn pause(&self, round: u32) {
+    pub(super) async fn back_off(&self, round: u32) {
         if round > 0 {
             let [byte] = self.cx.random();
-            let pause = PAUSE * (1 + u32::from(byte) % (1 << round.min(6)));
+            let pause = BACKOFF_UNIT * (1 + u32::from(byte) % (1 << round.min(6)));
             self.cx.sleep(pause, Reason("letting another conditional write finish")).await;
         }
     }
 
     /// See [`ObjectRow::conditional`].
-    pub(super) fn oldest(&self, ballot: VersionId) -> Timestamp {
+    pub(super) fn oldest_place_time(&self, ballot: VersionId) -> Timestamp {
         ballot.stamp().wall().before(self.view.config.tombstone_delay / 2)
     }
 
@@ -69,35 +69,44 @@ impl Register<'_> {
     pub(super) async fn claim(
         &self,
         ballot: VersionId,
-        grant: Grant,
+        grant: ClaimQuorum,
         seen: &mut Stamp,
-    ) -> Result<Option<Claimed>, S3Error> {
-        let guards = self.target.same_rules().into_iter().collect();
-        self.claim_if(ballot, grant, seen, guards).await
+    ) -> Result<Option<ClaimResult>, S3Error> {
+        let guards = self.target.rules_guard().into_iter().collect();
+        self.claim_guarded(ballot, grant, seen, guards).await
     }
 
     /// Claims the key if these guards hold.
-    pub(super) async fn claim_if(
+    pub(super) async fn claim_guarded(
         &self,
         ballot: VersionId,
-        grant: Grant,
+        grant: ClaimQuorum,
         seen: &mut Stamp,
         guards: Vec<Guard>,
-    ) -> Result<Option<Claimed>, S3Error> {
+    ) -> Result<Option<ClaimResult>, S3Error> {
         let Self { cx, view, target, .. } = *self;
         let (position, key) = (target.position, &target.row_key);
-        let granted =
-            match quorum::claim(cx, view, position, key, ballot, grant, guards.clone()).await? {
-                Claims::Granted(granted) => *granted,
-                Claims::Refused(promised) => {
-                    *seen = promised.stamp().max(*seen);
-                    return Ok(None);
-                }
-                Claims::Unwanted { guard } => {
-                    return Err(row::refused(cx, view, target, &guards[guard]).await);
-                }
-            };
-        let quorum::Granted { row, stands, rows, proposal, abandoned } = granted;
+        let granted = match quorum::claim_key(
+            cx,
+            view,
+            position,
+            key,
+            ballot,
+            grant,
+            guards.clone(),
+        )
+        .await?
+        {
+            ClaimOutcome::Granted(granted) => *granted,
+            ClaimOutcome::Refused(promised) => {
+                *seen = promised.stamp().max(*seen);
+                return Ok(None);
+            }
+            ClaimOutcome::GuardFailed { guard } => {
+                return Err(row::guard_error(cx, view, target, &guards[guard]).await);
+            }
+        };
+        let quorum::GrantedClaim { row, row_stands, rows, proposal, abandoned } = granted;
         let known = [row.as_ref(), proposal.as_ref().map(|proposal| &proposal.row)];
         let latest = known.into_iter().flatten().filter_map(ObjectRow::ballot).max();
         if latest >= Some(ballot) {
@@ -105,18 +114,18 @@ impl Register<'_> {
             *seen = latest.map_or(*seen, VersionId::stamp);
             return Ok(None);
         }
-        let guards = row::writable(target.bucket);
+        let guards = row::write_back_guards(target.bucket);
         if proposal.is_some()
-            || stands
-            || quorum::write_back(cx, view, position, key, rows, &guards).await?
+            || row_stands
+            || quorum::write_back_latest(cx, view, position, key, rows, &guards).await?
         {
-            return Ok(Some(Claimed { current: row, proposal, abandoned }));
+            return Ok(Some(ClaimResult { current: row, proposal, abandoned }));
         }
         // The row is replaced, the bucket is sealed, or the row is so old that a tombstone may have replaced it.
         let current = row::read(cx, view, target, false).await?.map(|stored| stored.row);
-        let place = |row: &Option<ObjectRow>| row.as_ref().map(ObjectRow::place);
+        let place = |row: &Option<ObjectRow>| row.as_ref().map(ObjectRow::write_order);
         let is_same = place(&current) == place(&row);
-        Ok(is_same.then_some(Claimed { current, proposal: None, abandoned: false }))
+        Ok(is_same.then_some(ClaimResult { current, proposal: None, abandoned: false }))
     }
 
     pub(super) async fn propose(
@@ -124,48 +133,54 @@ impl Register<'_> {
         ballot: VersionId,
         proposal: &Proposal,
         guards: Vec<Guard>,
-    ) -> Proposed {
+    ) -> ProposalOutcome {
         let Self { cx, view, target, .. } = *self;
-        quorum::propose(cx, view, target.position, &target.row_key, ballot, proposal, guards).await
+        quorum::propose_row(cx, view, target.position, &target.row_key, ballot, proposal, guards)
+            .await
     }
 
     /// Writes a proposal that some replicas have accepted. Returns whether a majority has accepted it by now.
-    pub(super) async fn complete(
+    pub(super) async fn complete_proposal(
         &self,
         ballot: VersionId,
         mut proposal: Proposal,
     ) -> Result<bool, S3Error> {
-        proposal.row = proposal.row.with_ballot(ballot, self.oldest(ballot));
+        proposal.row = proposal.row.with_ballot(ballot, self.oldest_place_time(ballot));
         // Its data needs no guard: jobs drop it only if no replica has the proposal (`settle`).
-        let accepted = self.propose(ballot, &proposal, Vec::new()).await == Proposed::Accepted;
+        let accepted =
+            self.propose(ballot, &proposal, Vec::new()).await == ProposalOutcome::Accepted;
         if accepted {
-            self.publish(proposal).await?;
+            self.write_proposal(proposal).await?;
         }
         Ok(accepted)
     }
 
     /// Writes an accepted proposal. Whether a later row has replaced it by then does not matter.
-    pub(super) async fn publish(&self, proposal: Proposal) -> Result<(), S3Error> {
+    pub(super) async fn write_proposal(&self, proposal: Proposal) -> Result<(), S3Error> {
         let target = self.target;
         let Proposal { row, payload, manifest } = proposal;
-        let mut ops: Vec<Op> = manifest.into_iter().map(row::merge_page).collect();
+        let mut ops: Vec<Op> = manifest.into_iter().map(row::manifest_page_op).collect();
         match &row.content {
             Content::Deleted | Content::Marker | Content::Inline(_) => {}
             Content::Blocks(_, data) => {
-                ops.push(intent_row(target.position, data.data, IntentRow::Done));
+                ops.push(intent_op(target.position, data.data, IntentRow::Done));
             }
             Content::Parts(meta, parts) => {
                 let closed = UploadRow::Closed { etag: Some(meta.etag.clone()) };
-                ops.push(Op::merge(key::upload_beside(&target.row_key, parts.upload), &closed));
-                ops.push(intent_row(target.position, parts.upload, IntentRow::Done));
+                ops.push(Op::merge(key::upload_of_object(&target.row_key, parts.upload), &closed));
+                ops.push(intent_op(target.position, parts.upload, IntentRow::Done));
             }
         }
-        ops.extend(merges(&target.row_key, &row, payload));
-        self.write(&row.content, ops).await
+        ops.extend(object_row_ops(&target.row_key, &row, payload));
+        self.write_accepted(&row.content, ops).await
     }
 
     /// Writes an accepted row with this content.
-    pub(super) async fn write(&self, content: &Content, ops: Vec<Op>) -> Result<(), S3Error> {
+    pub(super) async fn write_accepted(
+        &self,
+        content: &Content,
+        ops: Vec<Op>,
+    ) -> Result<(), S3Error> {
         let Self { cx, view, target, .. } = *self;
         let send = |guards| {
             let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
@@ -174,8 +189,8 @@ impl Register<'_> {
         let refused = |guard| Outcome::Refused { guard };
         let alive = Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() };
         // The bucket's rules were checked when the replicas accepted the row.
-        let target = &Target { rules: None, ..target.clone() };
-        match row::unsealed(cx, view, target, content, vec![alive], refused, send).await? {
+        let target = &Target { rules_stamp: None, ..target.clone() };
+        match row::send_lifting_seal(cx, view, target, content, vec![alive], refused, send).await? {
             Outcome::Applied(_) => Ok(()),
             Outcome::Refused { .. } => Err(access::no_such_bucket(self.bucket)),
         }
@@ -187,14 +202,14 @@ impl Register<'_> {
 ///
 /// # Errors
 /// A necessary replica does not answer, the writer of a proposal may still be at work, or the bucket is deleted.
-pub(crate) async fn settle(
+pub(crate) async fn complete_proposals(
     cx: Cx,
     view: &View,
     target: &Target,
-    grant: Grant,
+    grant: ClaimQuorum,
 ) -> Result<(), S3Error> {
     let view = view.for_deletion();
-    if quorum::is_sole(&view, target.position) {
+    if quorum::has_single_replica(&view, target.position) {
         let read = Read::Get(vec![(Table::Claim, target.row_key.clone())]);
         let claims = quorum::read(cx, &view, target.position, read).await?.into_values();
         if claims == [None] {
@@ -202,17 +217,17 @@ pub(crate) async fn settle(
         }
     }
     let bucket = target.bucket.to_string();
-    let register = Register { cx, view: &view, target, bucket: &bucket };
+    let register = RowRegister { cx, view: &view, target, bucket: &bucket };
     let mut seen = Stamp(0);
-    for round in 0..ROUNDS {
-        register.pause(round).await;
-        let ballot = cx.version_past(seen);
+    for round in 0..ROUNDS_MAX {
+        register.back_off(round).await;
+        let ballot = cx.new_version_after(seen);
         let Some(claimed) = register.claim(ballot, grant, &mut seen).await? else { continue };
         match claimed.proposal {
             None => return Ok(()),
             Some(_) if !claimed.abandoned => break,
-            Some(proposal) => drop(register.complete(ballot, proposal).await?),
+            Some(proposal) => drop(register.complete_proposal(ballot, proposal).await?),
         }
     }
-    Err(row::too_fast())
+    Err(row::contention_error())
 }

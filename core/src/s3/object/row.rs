@@ -3,22 +3,22 @@
 use bytes::Bytes;
 
 use crate::{
-    domain::{bucket::seal, version::merges},
+    domain::{bucket::seal, version::object_row_ops},
     effect::PeerError,
     id::{BucketId, VersionId},
-    quorum::{self, Last},
+    quorum::{self, LatestWrite},
     s3::{
-        block_writer::{self, Ingested},
+        block_writer::{self, StoredBody},
         call::{Target, Version},
         error::{Code, S3Error},
         object::lock::change::locked_error,
     },
-    store::{Answer, Batch, Found, Guard, Op, Outcome, Read, StoreError, Table},
+    store::{Answer, Batch, Guard, ObjectReply, Op, Outcome, Read, StoreError, Table},
     table::{
         self,
         access::BucketRow,
         lock::Lock,
-        object::{Content, MarkValues, Marks, ObjectRow, Slot},
+        object::{Content, MarkValues, MutableAttrs, ObjectRow, VersionSlot},
         upload::ManifestRow,
     },
     task::Cx,
@@ -28,21 +28,21 @@ use crate::{
 
 /// Limits the retries of a writer that finds later versions. Each retry means that a concurrent writer succeeded, so
 /// this limit is reached only if a key is written faster than one node can commit.
-const ROUNDS: usize = 64;
+const RETRIES_MAX: usize = 64;
 
 /// An object row as read from the store.
 #[derive(Clone, Debug)]
-pub struct Stored {
+pub struct StoredObject {
     pub row: ObjectRow,
     /// The encoded row, for [`Guard::Unchanged`].
-    pub value: Vec<u8>,
+    pub encoded: Vec<u8>,
     /// The inline payload, if requested.
     pub inline: Option<Bytes>,
     /// The beginning of the block list, if requested.
     pub blocks: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Stored {
+impl StoredObject {
     /// The whole inline payload; empty for objects of size 0.
     pub(crate) fn payload(&self) -> Result<Bytes, PeerError> {
         let bytes = self.inline.clone().unwrap_or_default();
@@ -50,7 +50,7 @@ impl Stored {
         if bytes.len() as u64 == size {
             Ok(bytes)
         } else {
-            Err(torn(Table::Inline, "the payload is missing or cut"))
+            Err(damaged_error(Table::Inline, "the payload is missing or cut"))
         }
     }
 }
@@ -61,8 +61,8 @@ pub async fn read(
     view: &View,
     target: &Target,
     payload: bool,
-) -> Result<Option<Stored>, S3Error> {
-    current(cx, view, target, payload, false).await
+) -> Result<Option<StoredObject>, S3Error> {
+    read_with_repair(cx, view, target, payload, false).await
 }
 
 /// Like [`read`], but without the payload, and for callers that acknowledge the version: it is on a write quorum.
@@ -70,47 +70,50 @@ pub async fn read_from_write_quorum(
     cx: Cx,
     view: &View,
     target: &Target,
-) -> Result<Option<Stored>, S3Error> {
-    current(cx, view, target, false, true).await
+) -> Result<Option<StoredObject>, S3Error> {
+    read_with_repair(cx, view, target, false, true).await
 }
 
 /// Read repair may give replicas an object whose writer reached too few of them. While the bucket is being deleted,
 /// these replicas may already have reported that it is empty. So a reader lifts the bucket's seal first, like a writer.
-async fn current(
+async fn read_with_repair(
     cx: Cx,
     view: &View,
     target: &Target,
     payload: bool,
-    is_settled: bool,
-) -> Result<Option<Stored>, S3Error> {
-    let (bucket, guards) = (target.bucket, writable(target.bucket));
-    for _ in 0..ROUNDS {
+    needs_write_quorum: bool,
+) -> Result<Option<StoredObject>, S3Error> {
+    let (bucket, guards) = (target.bucket, write_back_guards(target.bucket));
+    for _ in 0..RETRIES_MAX {
         let read = Read::Object { key: target.row_key.clone(), payload };
         let answer =
-            quorum::read_guarded(cx, view, target.position, read, is_settled, &guards).await?;
+            quorum::read_guarded(cx, view, target.position, read, needs_write_quorum, &guards)
+                .await?;
         if let Some(answer) = answer {
-            return Ok(stored(answer)?);
+            return Ok(decode_object(answer)?);
         }
-        Box::pin(seal::lift(cx, view, bucket, &[target.position])).await?;
+        Box::pin(seal::lift_seal(cx, view, bucket, &[target.position])).await?;
     }
     Err(S3Error::aborted())
 }
 
 /// The guards of a read repair.
-pub(super) fn writable(bucket: BucketId) -> [Guard; 2] {
+pub(super) fn write_back_guards(bucket: BucketId) -> [Guard; 2] {
     let (table, key) = (Table::Bucket, bucket.0.to_vec());
     [Guard::NotDeleted { table, key }, Guard::Unsealed { bucket }]
 }
 
-fn stored(answer: Answer) -> Result<Option<Stored>, StoreError> {
-    let Some(Found { row: value, inline, blocks }) = answer.into_object() else { return Ok(None) };
-    let row = table::decode(Table::Object, &value)?;
-    Ok(Some(Stored { row, value, inline, blocks }))
+fn decode_object(answer: Answer) -> Result<Option<StoredObject>, StoreError> {
+    let Some(ObjectReply { row: encoded, inline, blocks }) = answer.into_object() else {
+        return Ok(None);
+    };
+    let row = table::decode(Table::Object, &encoded)?;
+    Ok(Some(StoredObject { row, encoded, inline, blocks }))
 }
 
 /// A new version of an object.
 #[derive(Clone, Debug)]
-pub struct Write {
+pub struct ObjectWrite {
     pub content: Content,
     pub marks: MarkValues,
     /// For [`Content::Inline`].
@@ -121,25 +124,25 @@ pub struct Write {
     /// The manifest pages, for [`Content::Parts`] of an upload that is being completed.
     pub manifest: Vec<ManifestRow>,
     /// Identifies the client's request, if it has a condition.
-    pub request: Option<u64>,
+    pub invocation_id: Option<u64>,
 }
 
-/// The outcome of a [`Write`].
+/// The outcome of a [`ObjectWrite`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Written {
+pub enum WriteOutcome {
     /// The write is durable under this version, and was the latest one. Clients see this time.
     Done(VersionId, Timestamp),
-    /// The guard at this index of [`Write::guards`] did not hold. Nothing changed.
+    /// The guard at this index of [`ObjectWrite::guards`] did not hold. Nothing changed.
     Refused(usize),
 }
 
-impl Written {
+impl WriteOutcome {
     pub(super) fn of(row: &ObjectRow) -> Self {
-        Self::Done(row.version, row.written())
+        Self::Done(row.version, row.last_modified())
     }
 }
 
-impl From<VersionId> for Written {
+impl From<VersionId> for WriteOutcome {
     /// The version of an ordinary write.
     fn from(version: VersionId) -> Self {
         Self::Done(version, version.stamp().wall())
@@ -147,116 +150,122 @@ impl From<VersionId> for Written {
 }
 
 /// The stamp of the current version, tombstones included; 0 if there is none.
-pub async fn stamp(cx: Cx, view: &View, target: &Target) -> Result<Stamp, S3Error> {
+pub async fn read_stamp(cx: Cx, view: &View, target: &Target) -> Result<Stamp, S3Error> {
     let current = read(cx, view, target, false).await?;
     Ok(current.map_or(Stamp(0), |stored| stored.row.stamp()))
 }
 
 /// For [`write_after`]: runs while the data arrives. `None` with a single replica, which needs no stamp.
-pub async fn stamp_beside(cx: Cx, view: &View, target: &Target) -> Result<Option<Stamp>, S3Error> {
-    if quorum::is_sole(view, target.position) {
+pub async fn read_stamp_if_replicated(
+    cx: Cx,
+    view: &View,
+    target: &Target,
+) -> Result<Option<Stamp>, S3Error> {
+    if quorum::has_single_replica(view, target.position) {
         return Ok(None);
     }
-    stamp(cx, view, target).await.map(Some)
+    read_stamp(cx, view, target).await.map(Some)
 }
 
 /// Makes `write` the current version. It commits under a new version ID, and retries while it finds a later version. So
 /// an acknowledged write comes after all writes that were acknowledged before it.
 ///
-/// `ingested` is the data that the content names, if this request received it. After an error or refusal, the caller
+/// `body` is the data that the content names, if this request received it. After an error or refusal, the caller
 /// discards it where one replica decides. Among several replicas, nobody does: a row may still name it, and the
 /// collection of intents finds it.
 pub async fn write(
     cx: Cx,
     view: &View,
     target: &Target,
-    write: Write,
-    ingested: Option<&Ingested>,
-) -> Result<Written, S3Error> {
-    write_after(cx, view, target, write, ingested, None).await
+    write: ObjectWrite,
+    body: Option<&StoredBody>,
+) -> Result<WriteOutcome, S3Error> {
+    write_after(cx, view, target, write, body, None).await
 }
 
 /// Like [`write()`], for callers that know the stamp of the current version. They must have read it during the request
-/// ([`stamp_beside`]).
+/// ([`read_stamp_if_replicated`]).
 pub async fn write_after(
     cx: Cx,
     view: &View,
     target: &Target,
-    write: Write,
-    ingested: Option<&Ingested>,
+    write: ObjectWrite,
+    body: Option<&StoredBody>,
     seen: Option<Stamp>,
-) -> Result<Written, S3Error> {
-    if quorum::is_sole(view, target.position) {
-        return sole(cx, view, target, write, ingested).await;
+) -> Result<WriteOutcome, S3Error> {
+    if quorum::has_single_replica(view, target.position) {
+        return write_single_replica(cx, view, target, write, body).await;
     }
     if owns_data(&write.content) {
-        Box::pin(once(cx, view, target, write, ingested, seen)).await
+        Box::pin(write_replicated_with_data(cx, view, target, write, body, seen)).await
     } else {
-        Box::pin(again(cx, view, target, write)).await
+        Box::pin(write_replicated_until_latest(cx, view, target, write)).await
     }
 }
 
 /// The version that is copied onto itself.
 #[derive(Clone, Debug)]
-pub struct Base {
+pub struct SelfCopyBase {
     pub row: ObjectRow,
     /// A time before the row was read.
-    pub read: Timestamp,
+    pub read_at: Timestamp,
 }
 
-/// Writes a copy of an object onto itself. Its place is directly after `base` ([`ObjectRow::copy_of`]): a concurrent
+/// Writes a copy of an object onto itself. Its place is directly after `base` ([`ObjectRow::self_copy`]): a concurrent
 /// write of the object replaces the copy at once. That is a success too, so one commit is enough in every mode.
 ///
 /// The batch has a deadline, because a tombstone that replaced the base may be collected a day later. The copy would
 /// then restore the deleted object.
-pub async fn write_copy(
+pub async fn write_self_copy(
     cx: Cx,
     view: &View,
     target: &Target,
-    write: Write,
-    base: &Base,
-) -> Result<Written, S3Error> {
-    let version = cx.version_past(base.row.version.stamp());
-    let mut row = ObjectRow::copy_of(&base.row, version, write.content.clone());
+    write: ObjectWrite,
+    base: &SelfCopyBase,
+) -> Result<WriteOutcome, S3Error> {
+    let version = cx.new_version_after(base.row.version.stamp());
+    let mut row = ObjectRow::self_copy(&base.row, version, write.content.clone());
     row.marks.set(write.marks.clone(), cx.now().wall);
-    commit_copy(cx, view, target, &row, write, base.read).await
+    commit_self_copy(cx, view, target, &row, write, base.read_at).await
 }
 
-/// Commits the row of a copy onto itself, with the payload, guards and changes of `write`. Its source was read after `read`.
-pub(in crate::s3) async fn commit_copy(
+/// Commits the row of a copy onto itself, with the payload, guards and changes of `write`. Its source was read after `read_at`.
+pub(in crate::s3) async fn commit_self_copy(
     cx: Cx,
     view: &View,
     target: &Target,
     row: &ObjectRow,
-    write: Write,
-    read: Timestamp,
-) -> Result<Written, S3Error> {
+    write: ObjectWrite,
+    read_at: Timestamp,
+) -> Result<WriteOutcome, S3Error> {
     let mut guards = write.guards.clone();
     if let Content::Blocks(_, data) = &row.content {
         guards.push(Guard::Wanted { position: target.position, data: data.data });
     }
-    guards.push(Guard::Before { deadline: read.after(view.config.tombstone_delay / 2) });
+    guards.push(Guard::Before { deadline: read_at.after(view.config.tombstone_delay / 2) });
     let mut ops = write.ops;
-    ops.extend(merges(&target.row_key, row, write.inline).chain(target.event(row)));
+    ops.extend(object_row_ops(&target.row_key, row, write.inline).chain(target.event_op(row)));
     let send = |guards| {
         let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
         quorum::write(cx, view, target.position, batch)
     };
     let refused = |guard| Outcome::Refused { guard };
-    match unsealed(cx, view, target, &row.content, guards, refused, send).await? {
+    match send_lifting_seal(cx, view, target, &row.content, guards, refused, send).await? {
         Outcome::Applied(_) => Ok(row.version.into()),
-        Outcome::Refused { guard } if guard < write.guards.len() => refusal(&write.guards, guard),
-        Outcome::Refused { .. } => Err(given_up()),
+        Outcome::Refused { guard } if guard < write.guards.len() => {
+            refusal_outcome(&write.guards, guard)
+        }
+        Outcome::Refused { .. } => Err(data_dropped_error()),
     }
 }
 
 /// The outcome of a write that one of its own guards has refused.
-fn refusal(guards: &[Guard], guard: usize) -> Result<Written, S3Error> {
+fn refusal_outcome(guards: &[Guard], guard: usize) -> Result<WriteOutcome, S3Error> {
     if matches!(guards[guard], Guard::Absent { table: Table::Claim, .. }) {
         // More replicas are about to decide, and agree on a conditional write of this key.
-        return Err(too_fast());
+        return Err(contention_error());
     }
-    Ok(Written::Refused(guard))
+    Ok(WriteOutcome::Refused(guard))
 }
 
 /// Whether the content's bytes are in other rows (blocks, parts).
@@ -269,59 +278,61 @@ fn owns_data(content: &Content) -> bool {
 
 /// Writes where one replica decides. A losing row would take its blocks or parts with it. So a guard refuses such a
 /// row, and the next attempt names the same data.
-async fn sole(
+async fn write_single_replica(
     cx: Cx,
     view: &View,
     target: &Target,
-    write: Write,
-    ingested: Option<&Ingested>,
-) -> Result<Written, S3Error> {
+    write: ObjectWrite,
+    body: Option<&StoredBody>,
+) -> Result<WriteOutcome, S3Error> {
     let (mut seen, mut tried) = (Stamp(0), None);
-    for _ in 0..ROUNDS {
-        let attempt = Attempt::next(cx, tried, seen);
+    for _ in 0..RETRIES_MAX {
+        let attempt = WriteAttempt::next(cx, tried, seen);
         let mut guards = write.guards.clone();
         if owns_data(&write.content) {
             guards.push(Guard::Newest { key: target.row_key.clone(), version: attempt.version });
         }
-        if let Some(data) = ingested.filter(|data| data.intent.is_some()) {
+        if let Some(data) = body.filter(|data| data.intent.is_some()) {
             guards.push(Guard::Wanted { position: target.position, data: data.data });
         }
-        match commit(cx, view, target, attempt, guards, &write, ingested).await? {
+        match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {
             Outcome::Applied(applied) => match applied.superseded_by {
                 None => return Ok(attempt.version.into()),
                 Some(stamp) => (seen, tried) = (stamp, Some(attempt)),
             },
             Outcome::Refused { guard } if guard < write.guards.len() => {
-                return refusal(&write.guards, guard);
+                return refusal_outcome(&write.guards, guard);
             }
-            Outcome::Refused { guard } if guard > write.guards.len() => return Err(given_up()),
-            Outcome::Refused { .. } => seen = seen.max(stamp(cx, view, target).await?),
+            Outcome::Refused { guard } if guard > write.guards.len() => {
+                return Err(data_dropped_error());
+            }
+            Outcome::Refused { .. } => seen = seen.max(read_stamp(cx, view, target).await?),
         }
     }
-    Err(too_fast())
+    Err(contention_error())
 }
 
 /// Among several replicas, a row that owns data is committed only once. One replica may apply it while another finds it
 /// superseded, and data is garbage once any replica has superseded its row. The version is later than the latest one on
 /// a quorum, so it comes after every version acknowledged before the request. A version that still supersedes it is
 /// concurrent, and may count as the later one.
-async fn once(
+async fn write_replicated_with_data(
     cx: Cx,
     view: &View,
     target: &Target,
-    write: Write,
-    ingested: Option<&Ingested>,
+    write: ObjectWrite,
+    body: Option<&StoredBody>,
     seen: Option<Stamp>,
-) -> Result<Written, S3Error> {
+) -> Result<WriteOutcome, S3Error> {
     let seen = match seen {
         Some(seen) => seen,
-        None => stamp(cx, view, target).await?,
+        None => read_stamp(cx, view, target).await?,
     };
-    let attempt = Attempt::next(cx, None, seen);
+    let attempt = WriteAttempt::next(cx, None, seen);
     let mut guards = write.guards.clone();
     match &write.content {
         Content::Blocks(_, data) => {
-            guards.extend(block_writer::in_time(view, target.position, data.data));
+            guards.extend(block_writer::not_dropped_guards(view, target.position, data.data));
         }
         // An upload has no maximum age: only an abort ends it, and it was open a moment ago. But the batch must not be
         // applied after the record of an abort is collected.
@@ -333,52 +344,59 @@ async fn once(
         }
         Content::Deleted | Content::Marker | Content::Inline(_) => {}
     }
-    match commit(cx, view, target, attempt, guards, &write, ingested).await? {
+    match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {
         Outcome::Applied(_) => Ok(attempt.version.into()),
-        Outcome::Refused { guard } if guard < write.guards.len() => Ok(Written::Refused(guard)),
-        Outcome::Refused { .. } => Err(given_up()),
+        Outcome::Refused { guard } if guard < write.guards.len() => {
+            Ok(WriteOutcome::Refused(guard))
+        }
+        Outcome::Refused { .. } => Err(data_dropped_error()),
     }
 }
 
 /// Among several replicas, writes a row without data in other rows until it is the latest, but stops once a reader may
 /// have seen it. If too few replicas answer to decide that, the client has to retry, and finds the same row on a
 /// quorum.
-async fn again(cx: Cx, view: &View, target: &Target, write: Write) -> Result<Written, S3Error> {
+async fn write_replicated_until_latest(
+    cx: Cx,
+    view: &View,
+    target: &Target,
+    write: ObjectWrite,
+) -> Result<WriteOutcome, S3Error> {
     let (mut seen, mut tried) = (Stamp(0), None);
-    for _ in 0..ROUNDS {
-        let attempt = Attempt::next(cx, tried, seen);
+    for _ in 0..RETRIES_MAX {
+        let attempt = WriteAttempt::next(cx, tried, seen);
         tried = Some(attempt);
         let send = |guards| {
-            let batch = batch(cx, target, attempt, guards, &write);
-            quorum::write_last(cx, view, target.position, batch)
+            let batch = build_batch(cx, target, attempt, guards, &write);
+            quorum::write_as_latest(cx, view, target.position, batch)
         };
-        let refused = |guard| Last::Refused { guard };
+        let refused = |guard| LatestWrite::Refused { guard };
         let guards = write.guards.clone();
-        match unsealed(cx, view, target, &write.content, guards, refused, send).await? {
-            Last::Done => return Ok(attempt.version.into()),
-            Last::Superseded(stamp) => seen = stamp,
-            Last::Refused { guard } => return Ok(Written::Refused(guard)),
-            Last::Doubtful => {
+        match send_lifting_seal(cx, view, target, &write.content, guards, refused, send).await? {
+            LatestWrite::Done => return Ok(attempt.version.into()),
+            LatestWrite::Superseded(stamp) => seen = stamp,
+            LatestWrite::Refused { guard } => return Ok(WriteOutcome::Refused(guard)),
+            LatestWrite::Undecided => {
                 read(cx, view, target, false).await?;
                 break;
             }
         }
     }
-    Err(too_fast())
+    Err(contention_error())
 }
 
 /// One try to write a row.
 #[derive(Clone, Copy)]
-pub(super) struct Attempt {
+pub(super) struct WriteAttempt {
     pub(super) version: VersionId,
     /// The last try, which was superseded.
-    before: Option<VersionId>,
+    superseded: Option<VersionId>,
 }
 
-impl Attempt {
+impl WriteAttempt {
     /// Returns an attempt past the stamp of the version that superseded the last one.
     pub(super) fn next(cx: Cx, tried: Option<Self>, seen: Stamp) -> Self {
-        Self { version: cx.version_past(seen), before: tried.map(|tried| tried.version) }
+        Self { version: cx.new_version_after(seen), superseded: tried.map(|tried| tried.version) }
     }
 
     pub(super) fn row(self, target: &Target, content: Content) -> ObjectRow {
@@ -394,64 +412,76 @@ impl Attempt {
         row: &ObjectRow,
         inline: Option<Bytes>,
     ) -> impl Iterator<Item = Op> + use<> {
-        let before = self.before.filter(|_| target.slot == Some(Slot::Id));
+        let before = self.superseded.filter(|_| target.slot == Some(VersionSlot::Id));
         let before = before.map(|id| {
             let tombstone = ObjectRow::new(self.version, Content::Deleted);
             let locked = |_| Lock { ballot: Some(self.version), ..Lock::default() };
-            let (base, lock) = (target.lock.map(|_| id), target.lock.map(locked));
-            Op::merge(target.version_key(Version::Id(id)), &ObjectRow { base, lock, ..tombstone })
+            let (copy_source, lock) = (target.lock.map(|_| id), target.lock.map(locked));
+            Op::merge(
+                target.version_key(Version::Id(id)),
+                &ObjectRow { copy_source, lock, ..tombstone },
+            )
         });
-        let no_event = self.before.and_then(|id| target.no_event(id, &row.content));
-        merges(&target.row_key, row, inline).chain(before).chain(no_event).chain(target.event(row))
+        let no_event = self.superseded.and_then(|id| target.cancel_event_op(id, &row.content));
+        object_row_ops(&target.row_key, row, inline)
+            .chain(before)
+            .chain(no_event)
+            .chain(target.event_op(row))
     }
 }
 
-fn batch(cx: Cx, target: &Target, attempt: Attempt, guards: Vec<Guard>, write: &Write) -> Batch {
+fn build_batch(
+    cx: Cx,
+    target: &Target,
+    attempt: WriteAttempt,
+    guards: Vec<Guard>,
+    write: &ObjectWrite,
+) -> Batch {
     let row = attempt.row(target, write.content.clone());
-    let (version, mut row) = (attempt.version, row.checked_for(write.request));
-    row.marks = Marks::new(version.stamp(), write.marks.clone());
+    let (version, mut row) = (attempt.version, row.with_local_request_id(write.invocation_id));
+    row.marks = MutableAttrs::new(version.stamp(), write.marks.clone());
     let mut ops = Vec::new();
     if let (Content::Parts(_, parts), false) = (&mut row.content, write.manifest.is_empty()) {
         let pages = parts.mark_completion(target.position, version, &write.manifest);
-        ops.extend(pages.into_iter().map(merge_page));
+        ops.extend(pages.into_iter().map(manifest_page_op));
     }
     ops.extend(write.ops.iter().cloned());
     ops.extend(attempt.ops(target, &row, write.inline.clone()));
     Batch { guards, ..Batch::new(cx.now().wall, ops) }
 }
 
-pub(super) fn merge_page((key, value): (Vec<u8>, Vec<u8>)) -> Op {
+pub(super) fn manifest_page_op((key, value): (Vec<u8>, Vec<u8>)) -> Op {
     Op::Merge { table: Table::Manifest, key, value, inline: None }
 }
 
-async fn commit(
+async fn commit_attempt(
     cx: Cx,
     view: &View,
     target: &Target,
-    attempt: Attempt,
+    attempt: WriteAttempt,
     guards: Vec<Guard>,
-    write: &Write,
-    ingested: Option<&Ingested>,
+    write: &ObjectWrite,
+    body: Option<&StoredBody>,
 ) -> Result<Outcome, S3Error> {
     let send = |guards| {
-        let batch = batch(cx, target, attempt, guards, write);
+        let batch = build_batch(cx, target, attempt, guards, write);
         async move {
-            match ingested {
+            match body {
                 Some(data) => {
                     let Batch { guards, ops, .. } = batch;
-                    block_writer::finish(cx, view, target.position, data, guards, ops).await
+                    block_writer::commit_body(cx, view, target.position, data, guards, ops).await
                 }
                 None => Ok(quorum::write(cx, view, target.position, batch).await?),
             }
         }
     };
     let refused = |guard| Outcome::Refused { guard };
-    unsealed(cx, view, target, &write.content, guards, refused, send).await
+    send_lifting_seal(cx, view, target, &write.content, guards, refused, send).await
 }
 
 /// Sends a row with these guards, and one against outdated bucket rules. If the bucket's seal refuses it, lifts the
 /// seal and retries.
-pub(in crate::s3) async fn unsealed<T: PartialEq, E, F>(
+pub(in crate::s3) async fn send_lifting_seal<T: PartialEq, E, F>(
     cx: Cx,
     view: &View,
     target: &Target,
@@ -464,50 +494,50 @@ where
     F: Future<Output = Result<T, E>>,
     S3Error: From<E>,
 {
-    let unsealed = guards.len();
+    let seal_index = guards.len();
     // A delete marker is a version, too.
     if *content != Content::Deleted || target.slot.is_some() {
         guards.push(Guard::Unsealed { bucket: target.bucket });
     }
-    let same_rules = guards.len();
-    guards.extend(target.same_rules());
-    for _ in 0..ROUNDS {
+    let rules_index = guards.len();
+    guards.extend(target.rules_guard());
+    for _ in 0..RETRIES_MAX {
         let outcome = send(guards.clone()).await?;
-        if outcome == refused(same_rules) {
-            return Err(Box::pin(outdated(cx, view, target)).await);
+        if outcome == refused(rules_index) {
+            return Err(Box::pin(outdated_rules_error(cx, view, target)).await);
         }
-        if outcome != refused(unsealed) {
+        if outcome != refused(seal_index) {
             return Ok(outcome);
         }
         // Sending the row again is idempotent.
-        Box::pin(seal::lift(cx, view, target.bucket, &[target.position])).await?;
+        Box::pin(seal::lift_seal(cx, view, target.bucket, &[target.position])).await?;
     }
     Err(S3Error::aborted())
 }
 
 /// The error for a write that this guard has refused.
-pub(super) async fn refused(cx: Cx, view: &View, target: &Target, guard: &Guard) -> S3Error {
+pub(super) async fn guard_error(cx: Cx, view: &View, target: &Target, guard: &Guard) -> S3Error {
     if let Guard::Rules { .. } = guard {
-        outdated(cx, view, target).await
+        outdated_rules_error(cx, view, target).await
     } else if let Guard::After { .. } = guard {
         locked_error()
     } else {
-        given_up()
+        data_dropped_error()
     }
 }
 
 /// Also fetches the bucket's new rules, so that a retry succeeds.
-pub(super) async fn outdated(cx: Cx, view: &View, target: &Target) -> S3Error {
-    match learn_rules(cx, view, target).await {
-        Ok(()) => changed(),
+pub(super) async fn outdated_rules_error(cx: Cx, view: &View, target: &Target) -> S3Error {
+    match refresh_rules(cx, view, target).await {
+        Ok(()) => config_changed_error(),
         Err(error) => error.into(),
     }
 }
 
-async fn learn_rules(cx: Cx, view: &View, target: &Target) -> Result<(), PeerError> {
+async fn refresh_rules(cx: Cx, view: &View, target: &Target) -> Result<(), PeerError> {
     let key = target.bucket.0.to_vec();
-    let row: Option<BucketRow> = quorum::confirmed(cx, view, &key).await?;
-    if row.is_some_and(|row| Some(row.rules_changed()) > target.rules) {
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &key).await?;
+    if row.is_some_and(|row| Some(row.rules_changed_at()) > target.rules_stamp) {
         return Ok(());
     }
     // The change of the rules has failed halfway, and only this shard's replicas have the new ones.
@@ -519,7 +549,7 @@ async fn learn_rules(cx: Cx, view: &View, target: &Target) -> Result<(), PeerErr
     quorum::write_full_copy(cx, view, batch).await.map(drop)
 }
 
-pub(super) fn changed() -> S3Error {
+pub(super) fn config_changed_error() -> S3Error {
     S3Error::new(
         Code::ServiceUnavailable,
         "The configuration of this bucket has just been changed. Please try again.",
@@ -527,13 +557,13 @@ pub(super) fn changed() -> S3Error {
 }
 
 /// The error for a write that lost to concurrent writers too often.
-pub(crate) fn too_fast() -> S3Error {
+pub(crate) fn contention_error() -> S3Error {
     S3Error::new(Code::SlowDown, "Too many concurrent writes to this key. Please try again.")
 }
 
 /// The error for data that was dropped before a row named it. Its writer took more than a day, or the cluster assumed
 /// that the writer was gone.
-pub(crate) fn given_up() -> S3Error {
+pub(crate) fn data_dropped_error() -> S3Error {
     S3Error::new(
         Code::ServiceUnavailable,
         "This upload took too long, and its data was dropped. Please upload it again.",
@@ -541,6 +571,6 @@ pub(crate) fn given_up() -> S3Error {
 }
 
 /// The error for a row whose data is missing.
-pub(crate) fn torn(table: Table, reason: &str) -> PeerError {
+pub(crate) fn damaged_error(table: Table, reason: &str) -> PeerError {
     PeerError::Store(StoreError::Damaged { table, reason: reason.to_owned() })
 }

@@ -6,22 +6,22 @@ use crate::{
     quorum,
     s3::{
         access,
-        call::{Call, Response, Target, Version},
+        call::{Response, S3Call, Target, Version},
         date,
         error::{Code, S3Error},
         event,
         object::{
-            conditional::Condition,
+            conditional::WriteCondition,
             get::no_such_key,
             lock::{
                 self,
-                change::{self, Change},
+                change::{self, LockChange},
             },
-            row::{self, Stored},
+            row::{self, StoredObject},
         },
     },
     store::{Batch, Outcome},
-    table::object::{Content, ObjectRow, Slot},
+    table::object::{Content, ObjectRow, VersionSlot},
     task::Cx,
     view::View,
 };
@@ -33,46 +33,50 @@ pub(crate) async fn read(
     target: &Target,
     version: Version,
     payload: bool,
-) -> Result<Option<Stored>, S3Error> {
+) -> Result<Option<StoredObject>, S3Error> {
     if version == Version::Null {
         // Written before versioning was enabled, and not replaced since.
         let current = row::read(cx, view, target, payload).await?;
-        let null = |stored: &Stored| {
+        let null = |stored: &StoredObject| {
             Version::of(&stored.row) == Version::Null && stored.row.content.meta().is_some()
         };
         if let Some(stored) = current.filter(null) {
             return Ok(Some(stored));
         }
     }
-    let found = row::read(cx, view, &kept(target, version), payload).await?;
+    let found = row::read(cx, view, &version_target(target, version), payload).await?;
     Ok(found.filter(|stored| stored.row.content != Content::Deleted))
 }
 
 /// The location of the version row.
-fn kept(target: &Target, version: Version) -> Target {
+fn version_target(target: &Target, version: Version) -> Target {
     Target { row_key: target.version_key(version), ..target.clone() }
 }
 
 /// The error for an object that has no current version, or not the requested one.
-pub(crate) async fn missing(
+pub(crate) async fn not_found_error(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
-    stored: Option<Stored>,
+    stored: Option<StoredObject>,
 ) -> Result<S3Error, S3Error> {
     let Some(version) = target.version else {
         let no_such_key = no_such_key(target);
-        if target.slot.is_none() || stored.as_ref().is_some_and(|stored| stored.row.leaves_none()) {
+        if target.slot.is_none()
+            || stored.as_ref().is_some_and(|stored| stored.row.is_final_tombstone())
+        {
             return Ok(no_such_key);
         }
         // The object row does not keep a delete marker for long.
         let marker = match stored.map(|stored| stored.row).filter(|row| row.slot.is_some()) {
             Some(row) => Some(row),
-            None => version::newest(cx, &call.view, target.position, &target.row_key).await?,
+            None => {
+                version::newest_version(cx, &call.view, target.position, &target.row_key).await?
+            }
         };
         let marker = marker.filter(|row| row.content.meta().is_none());
         return Ok(match marker {
-            Some(row) => described(no_such_key, &row),
+            Some(row) => with_marker_headers(no_such_key, &row),
             None => no_such_key,
         });
     };
@@ -83,8 +87,8 @@ pub(crate) async fn missing(
                 .detail("Method", &call.request.head.method)
                 .detail("ResourceType", "DeleteMarker")
                 .header("allow", "DELETE")
-                .header("last-modified", date::http(stored.row.written()));
-            described(error, &stored.row)
+                .header("last-modified", date::to_http(stored.row.last_modified()));
+            with_marker_headers(error, &stored.row)
         }
         None => S3Error::new(Code::NoSuchVersion, "The specified version does not exist.")
             .detail("Key", String::from_utf8_lossy(target.key()))
@@ -92,22 +96,22 @@ pub(crate) async fn missing(
     })
 }
 
-fn described(error: S3Error, marker: &ObjectRow) -> S3Error {
+fn with_marker_headers(error: S3Error, marker: &ObjectRow) -> S3Error {
     error
         .header("x-amz-delete-marker", "true")
         .header("x-amz-version-id", Version::of(marker).to_string())
 }
 
 /// Adds the id of a new version. Null versions are not announced.
-pub(crate) fn tell(response: Response, target: &Target, version: VersionId) -> Response {
+pub(crate) fn add_new_id(response: Response, target: &Target, version: VersionId) -> Response {
     match target.slot {
-        Some(Slot::Id) => response.header("x-amz-version-id", version.to_string()),
-        Some(Slot::Null) | None => response,
+        Some(VersionSlot::Id) => response.header("x-amz-version-id", version.to_string()),
+        Some(VersionSlot::Null) | None => response,
     }
 }
 
 /// Adds the id of a version that was read or changed.
-pub(crate) fn tell_read(response: Response, target: &Target, row: &ObjectRow) -> Response {
+pub(crate) fn add_read_id(response: Response, target: &Target, row: &ObjectRow) -> Response {
     match target.slot {
         Some(_) => response.header("x-amz-version-id", Version::of(row).to_string()),
         None => response,
@@ -115,30 +119,30 @@ pub(crate) fn tell_read(response: Response, target: &Target, row: &ObjectRow) ->
 }
 
 /// Describes a delete marker in the response to a deletion.
-pub(crate) fn tell_marker(response: Response, version: Version) -> Response {
+pub(crate) fn add_marker_headers(response: Response, version: Version) -> Response {
     response.header("x-amz-delete-marker", "true").header("x-amz-version-id", version.to_string())
 }
 
 /// The version that a deletion names. In a bucket without versioning, the null version is the object itself.
-pub(crate) fn to_remove(target: &Target, named: Option<Version>) -> Option<Version> {
+pub(crate) fn version_to_delete(target: &Target, named: Option<Version>) -> Option<Version> {
     named.filter(|version| target.slot.is_some() || *version != Version::Null)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Removed {
+pub(crate) enum RemovedVersion {
     Nothing,
     Object,
     Marker,
 }
 
-/// Deletes a version for good if the condition holds. [`version::settle`] must follow, also after an earlier deletion.
-pub(crate) async fn remove(
+/// Deletes a version for good if the condition holds. [`version::promote_newest_version`] must follow, also after an earlier deletion.
+pub(crate) async fn delete_by_id(
     cx: Cx,
-    call: &Call,
+    call: &S3Call,
     target: &Target,
     version: Version,
-    condition: Option<&Condition>,
-) -> Result<Removed, S3Error> {
+    condition: Option<&WriteCondition>,
+) -> Result<RemovedVersion, S3Error> {
     let (view, position) = (&call.view.for_deletion(), target.position);
     let has_lock = call.bucket().row.lock.value.is_some();
     let stored = read(cx, view, target, version, has_lock).await?;
@@ -147,40 +151,45 @@ pub(crate) async fn remove(
     condition.map_or(Ok(()), |condition| condition.check(target, found.as_ref()))?;
     if found.is_none() {
         // Only one replica may have the tombstone of an earlier deletion, which was not acknowledged.
-        let stored = row::read_from_write_quorum(cx, view, &kept(target, version)).await?;
-        if let (Some(Stored { row, .. }), Version::Id(id)) = (stored, version) {
-            let event = target.event_of_removal(version, id, row.version);
-            event::queue(cx, view, target, row.version.stamp().wall(), event).await?;
+        let stored =
+            row::read_from_write_quorum(cx, view, &version_target(target, version)).await?;
+        if let (Some(StoredObject { row, .. }), Version::Id(id)) = (stored, version) {
+            let event = target.removal_event_op(version, id, row.version);
+            event::enqueue_event(cx, view, target, row.version.stamp().wall(), event).await?;
         }
     }
     let removal = |row: &ObjectRow| {
-        target.event_of_removal(version, row.version, cx.version_past(row.stamp()))
+        target.removal_event_op(version, row.version, cx.new_version_after(row.stamp()))
     };
     let removal = found.as_ref().and_then(removal);
     if has_lock {
         if found.is_some() {
             let stored = stored.filter(|_| version != Version::Null);
-            let (change, bypass) = (Change::Delete, lock::bypass(cx, call, target));
-            Box::pin(change::change(cx, view, target, version, stored, change, bypass)).await?;
-            event::queue(cx, view, target, cx.now().wall, removal).await?;
+            let (change, bypass) =
+                (LockChange::Delete, lock::bypasses_governance(cx, call, target));
+            Box::pin(change::apply_change(cx, view, target, version, stored, change, bypass))
+                .await?;
+            event::enqueue_event(cx, view, target, cx.now().wall, removal).await?;
         }
     } else if let Some(row) = &found {
-        let deletion = version::deletion(cx, view, target, version, row);
+        let deletion = version::deletion_op(cx, view, target, version, row);
         let ops = [deletion].into_iter().chain(removal).collect();
         let batch = Batch::new(cx.now().wall, ops);
-        let mut batch = batch.guarded(call.bucket().alive(view, position));
-        batch.guards.extend(target.same_rules());
+        let mut batch = batch.with_guard(call.bucket().exists_guard(view, position));
+        batch.guards.extend(target.rules_guard());
         match quorum::write(cx, view, position, batch).await? {
             Outcome::Applied(_) => {}
             Outcome::Refused { guard: 0 } => {
                 return Err(access::no_such_bucket(&call.bucket().name));
             }
-            Outcome::Refused { .. } => return Err(row::outdated(cx, view, target).await),
+            Outcome::Refused { .. } => {
+                return Err(row::outdated_rules_error(cx, view, target).await);
+            }
         }
     }
     Ok(match found.map(|row| row.content.meta().is_some()) {
-        None => Removed::Nothing,
-        Some(true) => Removed::Object,
-        Some(false) => Removed::Marker,
+        None => RemovedVersion::Nothing,
+        Some(true) => RemovedVersion::Object,
+        Some(false) => RemovedVersion::Marker,
     })
 }

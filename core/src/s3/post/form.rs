@@ -8,45 +8,45 @@ use crate::s3::error::{Code, S3Error};
 pub(super) const FIELDS_MAX: usize = 20 << 10;
 
 /// How much of a body to read to find its file: the fields, and the header of the file's part.
-pub(super) const BEGINNING: usize = FIELDS_MAX + (4 << 10);
+pub(super) const PREFIX_LEN: usize = FIELDS_MAX + (4 << 10);
 
 /// A form up to its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Form {
+pub(super) struct ParsedForm {
     /// Names in lower case, in the order sent. The values of a repeated field are joined with commas.
     pub(super) fields: Vec<(String, String)>,
     /// The client's file name, without its directories.
     pub(super) file_name: String,
     /// Where the file begins in the bytes that were parsed.
-    pub(super) file_at: usize,
+    pub(super) file_offset: usize,
 }
 
 /// The boundary in the `Content-Type` of a form.
-pub(super) fn boundary(content_type: &[u8]) -> Result<Vec<u8>, S3Error> {
-    let wrong = || {
+pub(super) fn parse_boundary(content_type: &[u8]) -> Result<Vec<u8>, S3Error> {
+    let not_multipart = || {
         S3Error::new(
             Code::RequestIsNotMultiPartContent,
             "Bucket POST must be of the enclosure-type multipart/form-data.",
         )
     };
-    let text = std::str::from_utf8(content_type).map_err(|_| wrong())?;
-    let (kind, parameters) = text.split_once(';').ok_or_else(wrong)?;
+    let text = std::str::from_utf8(content_type).map_err(|_| not_multipart())?;
+    let (kind, parameters) = text.split_once(';').ok_or_else(not_multipart)?;
     if !kind.trim().eq_ignore_ascii_case("multipart/form-data") {
-        return Err(wrong());
+        return Err(not_multipart());
     }
-    let boundary = parameter(parameters, "boundary").filter(|boundary| !boundary.is_empty());
-    boundary.map(String::into_bytes).ok_or_else(wrong)
+    let boundary = find_parameter(parameters, "boundary").filter(|boundary| !boundary.is_empty());
+    boundary.map(String::into_bytes).ok_or_else(not_multipart)
 }
 
 /// The value of a parameter such as `name="value"`.
-fn parameter(parameters: &str, wanted: &str) -> Option<String> {
+fn find_parameter(parameters: &str, wanted: &str) -> Option<String> {
     let mut rest = parameters;
     loop {
         rest = rest.trim_start_matches([';', ' ', '\t']);
         let (name, after) = rest.split_once('=')?;
         let (value, after) = match after.strip_prefix('"') {
             Some(quoted) => {
-                let end = end_of_quotes(quoted)?;
+                let end = find_closing_quote(quoted)?;
                 (quoted[..end].replace("\\\"", "\""), &quoted[end + 1..])
             }
             None => {
@@ -62,37 +62,41 @@ fn parameter(parameters: &str, wanted: &str) -> Option<String> {
 }
 
 /// The position of the closing quote. Only a quote can be escaped: browsers send paths with single backslashes.
-fn end_of_quotes(text: &str) -> Option<usize> {
+fn find_closing_quote(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     (0..bytes.len()).find(|at| bytes[*at] == b'"' && (*at == 0 || bytes[at - 1] != b'\\'))
 }
 
 /// Parses the fields. `is_whole` says whether `body` is all of it.
-pub(super) fn parse(body: &[u8], boundary: &[u8], is_whole: bool) -> Result<Form, S3Error> {
+pub(super) fn parse(body: &[u8], boundary: &[u8], is_whole: bool) -> Result<ParsedForm, S3Error> {
     let delimiter = [b"--", boundary].concat();
-    let unfinished = || if is_whole { malformed() } else { too_long() };
+    let unfinished = || if is_whole { malformed_form() } else { fields_too_long() };
     // The preamble before the first delimiter is ignored.
-    let mut at = find(body, &delimiter, 0).ok_or_else(unfinished)? + delimiter.len();
+    let mut at = find_bytes(body, &delimiter, 0).ok_or_else(unfinished)? + delimiter.len();
     let mut fields: Vec<(String, String)> = Vec::new();
     loop {
         if body[at..].starts_with(b"--") {
-            return Err(no_file());
+            return Err(missing_file());
         }
-        let line_end = find(body, b"\r\n", at).ok_or_else(unfinished)?;
-        let header_end = find(body, b"\r\n\r\n", line_end).ok_or_else(unfinished)?;
-        let header = std::str::from_utf8(&body[line_end..header_end]).map_err(|_| malformed())?;
-        let (begin, disposition) = (header_end + 4, disposition(header).ok_or_else(malformed)?);
-        let name = parameter(disposition, "name").ok_or_else(malformed)?.to_ascii_lowercase();
+        let line_end = find_bytes(body, b"\r\n", at).ok_or_else(unfinished)?;
+        let header_end = find_bytes(body, b"\r\n\r\n", line_end).ok_or_else(unfinished)?;
+        let header =
+            std::str::from_utf8(&body[line_end..header_end]).map_err(|_| malformed_form())?;
+        let (begin, disposition) =
+            (header_end + 4, find_disposition(header).ok_or_else(malformed_form)?);
+        let name =
+            find_parameter(disposition, "name").ok_or_else(malformed_form)?.to_ascii_lowercase();
         if name == "file" {
-            if begin > BEGINNING || at > FIELDS_MAX {
-                return Err(too_long());
+            if begin > PREFIX_LEN || at > FIELDS_MAX {
+                return Err(fields_too_long());
             }
-            let path = parameter(disposition, "filename").unwrap_or_default();
+            let path = find_parameter(disposition, "filename").unwrap_or_default();
             let file_name = path.rsplit(['/', '\\']).next().unwrap_or_default().to_owned();
-            return Ok(Form { fields, file_name, file_at: begin });
+            return Ok(ParsedForm { fields, file_name, file_offset: begin });
         }
-        let end = find(body, &[b"\r\n", &delimiter[..]].concat(), begin).ok_or_else(unfinished)?;
-        let value = std::str::from_utf8(&body[begin..end]).map_err(|_| malformed())?;
+        let end =
+            find_bytes(body, &[b"\r\n", &delimiter[..]].concat(), begin).ok_or_else(unfinished)?;
+        let value = std::str::from_utf8(&body[begin..end]).map_err(|_| malformed_form())?;
         match fields.iter_mut().find(|(each, _)| *each == name) {
             Some((_, values)) => *values = format!("{values},{value}"),
             None => fields.push((name, value.to_owned())),
@@ -102,7 +106,7 @@ pub(super) fn parse(body: &[u8], boundary: &[u8], is_whole: bool) -> Result<Form
 }
 
 /// The parameters of the field `Content-Disposition` in a part's header.
-fn disposition(header: &str) -> Option<&str> {
+fn find_disposition(header: &str) -> Option<&str> {
     let mut lines = header.split("\r\n").filter_map(|line| line.split_once(':'));
     let (_, value) =
         lines.find(|(name, _)| name.trim().eq_ignore_ascii_case("content-disposition"))?;
@@ -110,19 +114,19 @@ fn disposition(header: &str) -> Option<&str> {
     kind.trim().eq_ignore_ascii_case("form-data").then_some(parameters)
 }
 
-fn find(bytes: &[u8], wanted: &[u8], from: usize) -> Option<usize> {
+fn find_bytes(bytes: &[u8], wanted: &[u8], from: usize) -> Option<usize> {
     let found = bytes.get(from..)?.windows(wanted.len()).position(|window| window == wanted)?;
     Some(from + found)
 }
 
-fn malformed() -> S3Error {
+fn malformed_form() -> S3Error {
     S3Error::new(
         Code::MalformedPOSTRequest,
         "The body of your POST request is not well-formed multipart/form-data.",
     )
 }
 
-pub(super) fn too_long() -> S3Error {
+pub(super) fn fields_too_long() -> S3Error {
     S3Error::new(
         Code::MaxPostPreDataLengthExceededError,
         "Your POST request fields preceding the upload file were too large.",
@@ -130,7 +134,7 @@ pub(super) fn too_long() -> S3Error {
     .detail("MaxPostPreDataLengthBytes", FIELDS_MAX.to_string())
 }
 
-fn no_file() -> S3Error {
+fn missing_file() -> S3Error {
     S3Error::new(
         Code::IncorrectNumberOfFilesInPostRequest,
         "POST requires exactly one file upload per request.",
@@ -141,19 +145,19 @@ fn no_file() -> S3Error {
 mod tests {
     use super::*;
 
-    fn body(parts: &[(&str, &str)]) -> String {
+    fn form_body(parts: &[(&str, &str)]) -> String {
         let part = |(disposition, value): &(&str, &str)| {
             format!("--X\r\nContent-Disposition: form-data; {disposition}\r\n\r\n{value}\r\n")
         };
         parts.iter().map(part).collect::<String>() + "--X--\r\n"
     }
 
-    fn fields(parts: &[(&str, &str)]) -> Result<Form, Code> {
-        parse(body(parts).as_bytes(), b"X", true).map_err(|error| error.code)
+    fn parse_parts(parts: &[(&str, &str)]) -> Result<ParsedForm, Code> {
+        parse(form_body(parts).as_bytes(), b"X", true).map_err(|error| error.code)
     }
 
     #[test]
-    fn fields_come_before_the_file() {
+    fn form_fields_are_parsed_up_to_the_file() {
         let parts = [
             ("name=\"Key\"", "a/${filename}"),
             ("name=acl; filename=\"\"", "private"),
@@ -162,42 +166,42 @@ mod tests {
             ("name=\"file\"; filename=\"C:\\photos\\cat.jpg\"", "bytes"),
             ("name=\"after\"", "ignored"),
         ];
-        let form = fields(&parts).expect("a form");
+        let form = parse_parts(&parts).expect("a form");
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let expected = [pair("key", "a/${filename}"), pair("acl", "private"), pair("x", "1,2")];
         assert_eq!(form.fields, expected);
         assert_eq!(form.file_name, "cat.jpg");
-        assert!(body(&parts)[form.file_at..].starts_with("bytes\r\n--X"));
+        assert!(form_body(&parts)[form.file_offset..].starts_with("bytes\r\n--X"));
     }
 
     #[test]
-    fn a_form_without_a_file_or_with_too_much_before_it_is_refused() {
+    fn form_without_file_or_with_oversized_fields_is_refused() {
         assert_eq!(
-            fields(&[("name=\"key\"", "k")]),
+            parse_parts(&[("name=\"key\"", "k")]),
             Err(Code::IncorrectNumberOfFilesInPostRequest)
         );
-        assert_eq!(fields(&[("nome=\"key\"", "k")]), Err(Code::MalformedPOSTRequest));
+        assert_eq!(parse_parts(&[("nome=\"key\"", "k")]), Err(Code::MalformedPOSTRequest));
         let long = "v".repeat(FIELDS_MAX);
         let parts = [("name=\"key\"", &long[..]), ("name=\"file\"", "")];
-        assert_eq!(fields(&parts), Err(Code::MaxPostPreDataLengthExceededError));
-        let beginning = &body(&parts).into_bytes()[..FIELDS_MAX];
+        assert_eq!(parse_parts(&parts), Err(Code::MaxPostPreDataLengthExceededError));
+        let beginning = &form_body(&parts).into_bytes()[..FIELDS_MAX];
         let error = parse(beginning, b"X", false).expect_err("no file yet");
         assert_eq!(error.code, Code::MaxPostPreDataLengthExceededError);
         assert_eq!(parse(b"", b"X", true).expect_err("empty").code, Code::MalformedPOSTRequest);
     }
 
     #[test]
-    fn the_content_type_names_the_boundary() {
+    fn boundary_is_parsed_from_content_type() {
         for (value, expected) in [
             ("multipart/form-data; boundary=abc", "abc"),
             ("Multipart/Form-Data; charset=utf-8; boundary=\"a b\"", "a b"),
         ] {
-            assert_eq!(boundary(value.as_bytes()), Ok(expected.into()));
+            assert_eq!(parse_boundary(value.as_bytes()), Ok(expected.into()));
         }
         for value in
             ["multipart/form-data", "text/plain; boundary=a", "multipart/form-data; boundary="]
         {
-            let error = boundary(value.as_bytes()).expect_err(value);
+            let error = parse_boundary(value.as_bytes()).expect_err(value);
             assert_eq!(error.code, Code::RequestIsNotMultiPartContent);
         }
     }

@@ -1,6 +1,6 @@
 //! The parsers of forms, for fuzzing.
 
-use super::{Upload, form, policy};
+use super::{FormUpload, form, policy};
 use crate::{
     s3::{auth, body::S3BodyDecoder, error::S3Error, request::Request},
     time::Timestamp,
@@ -11,11 +11,16 @@ use crate::{
 /// # Errors
 /// [`S3Error`] if the form is malformed.
 pub fn open_form(mut request: Request, body: &[u8]) -> Result<(S3BodyDecoder, usize), S3Error> {
-    let boundary = form::boundary(request.header("content-type").unwrap_or_default())?;
-    let form::Form { fields, file_at, .. } = form::parse(body, &boundary, true)?;
+    let boundary = form::parse_boundary(request.header("content-type").unwrap_or_default())?;
+    let form::ParsedForm { fields, file_offset, .. } = form::parse(body, &boundary, true)?;
     request.head.body_len = None;
-    request.describe(Upload { fields, allowed: Ok(None), boundary, unread: [][..].into() });
-    Ok((auth::unsigned_intake(&request)?, file_at))
+    request.set_form(FormUpload {
+        fields,
+        policy_result: Ok(None),
+        boundary,
+        unread: [][..].into(),
+    });
+    Ok((auth::open_unsigned_decoder(&request)?, file_offset))
 }
 
 /// Whether the policy of a form, in Base64, allows these fields.

@@ -15,7 +15,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{
     body::S3BodyDecoder,
-    call::{Call, Response},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     object::put,
     request::{KEY_MAX, Request},
@@ -24,7 +24,7 @@ use super::{
 use crate::task::Cx;
 
 /// The HTTP header fields that are kept, because they describe the client. The form's fields replace all others.
-const OF_CLIENT: &[&str] = &[
+const CLIENT_HEADERS: &[&str] = &[
     "host",
     "origin",
     "referer",
@@ -35,7 +35,7 @@ const OF_CLIENT: &[&str] = &[
 ];
 
 /// Fields that become header fields, beside `x-amz-*`.
-const OF_OBJECT: &[&str] = &[
+const OBJECT_FIELDS: &[&str] = &[
     "cache-control",
     "content-disposition",
     "content-encoding",
@@ -46,42 +46,42 @@ const OF_OBJECT: &[&str] = &[
 ];
 
 /// Replaced by the file name in any field.
-const FILE_NAME: &str = "${filename}";
+const FILE_NAME_VARIABLE: &str = "${filename}";
 
-const OF_SIGNATURE: &[&str] =
+const SIGNATURE_FIELDS: &[&str] =
     &["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
 
 /// The fields of a form, the result of its policy, and the state for reading its file.
 #[derive(Clone, Debug)]
-pub struct Upload {
+pub struct FormUpload {
     /// Names in lower case.
     fields: Vec<(String, String)>,
     /// The allowed lengths of the file, or the reason why the policy refuses the form. Counts once the signature is
     /// verified.
-    allowed: Result<Option<RangeInclusive<u64>>, S3Error>,
+    policy_result: Result<Option<RangeInclusive<u64>>, S3Error>,
     pub(super) boundary: Vec<u8>,
     /// The beginning of the file, and of what follows it.
     pub(super) unread: Bytes,
 }
 
-impl Upload {
+impl FormUpload {
     /// The value of a field. `name` is in lower case.
     pub(super) fn field(&self, name: &str) -> Option<&str> {
         self.fields.iter().find(|(each, _)| each == name).map(|(_, value)| value.as_str())
     }
 
     /// Fails if the policy does not allow the form.
-    pub(super) fn check(&self) -> Result<(), S3Error> {
-        self.allowed.clone().map(drop)
+    pub(super) fn check_policy(&self) -> Result<(), S3Error> {
+        self.policy_result.clone().map(drop)
     }
 
     pub(super) fn len_max(&self) -> u64 {
-        let lengths = self.allowed.as_ref().ok().and_then(Option::as_ref);
-        lengths.map_or(put::SIZE_MAX, |lengths| put::SIZE_MAX.min(*lengths.end()))
+        let lengths = self.policy_result.as_ref().ok().and_then(Option::as_ref);
+        lengths.map_or(put::PUT_SIZE_MAX, |lengths| put::PUT_SIZE_MAX.min(*lengths.end()))
     }
 
     pub(super) fn check_len(&self, len: u64) -> Result<(), S3Error> {
-        match self.allowed.clone()? {
+        match self.policy_result.clone()? {
             Some(lengths) if len < *lengths.start() => Err(S3Error::new(
                 Code::EntityTooSmall,
                 "Your proposed upload is smaller than the minimum allowed size",
@@ -94,22 +94,23 @@ impl Upload {
 }
 
 /// Reads the fields of a form, and returns the request that they describe.
-pub(super) async fn read(cx: Cx, mut request: Request) -> Result<Request, S3Error> {
-    let boundary = form::boundary(request.header("content-type").unwrap_or_default())?;
-    cx.open(S3BodyDecoder::beginning());
-    let max = u32::try_from(form::BEGINNING).expect("some KiB");
-    let body = cx.collect(max).await?;
-    let form::Form { mut fields, file_name, file_at } =
-        form::parse(&body, &boundary, body.len() <= form::BEGINNING)?;
-    let names: usize = fields.iter().map(|(_, value)| value.matches(FILE_NAME).count()).sum();
+pub(super) async fn read_form(cx: Cx, mut request: Request) -> Result<Request, S3Error> {
+    let boundary = form::parse_boundary(request.header("content-type").unwrap_or_default())?;
+    cx.open_body(S3BodyDecoder::for_prefix());
+    let max = u32::try_from(form::PREFIX_LEN).expect("some KiB");
+    let body = cx.collect_body(max).await?;
+    let form::ParsedForm { mut fields, file_name, file_offset } =
+        form::parse(&body, &boundary, body.len() <= form::PREFIX_LEN)?;
+    let names: usize =
+        fields.iter().map(|(_, value)| value.matches(FILE_NAME_VARIABLE).count()).sum();
     if names.saturating_mul(file_name.len()) > form::FIELDS_MAX {
-        return Err(form::too_long());
+        return Err(form::fields_too_long());
     }
     for (_, value) in &mut fields {
-        *value = value.replace(FILE_NAME, &file_name);
+        *value = value.replace(FILE_NAME_VARIABLE, &file_name);
     }
     let head = &mut request.head;
-    head.headers.retain(|(name, _)| OF_CLIENT.contains(&name.as_str()));
+    head.headers.retain(|(name, _)| CLIENT_HEADERS.contains(&name.as_str()));
     head.body_len = None;
     for (name, value) in &fields {
         let name = match name.as_str() {
@@ -117,8 +118,8 @@ pub(super) async fn read(cx: Cx, mut request: Request) -> Result<Request, S3Erro
             "tagging" => "x-amz-tagging",
             name => name,
         };
-        let is_of_object = OF_OBJECT.contains(&name) || name.starts_with("x-amz-");
-        if !is_of_object || OF_SIGNATURE.contains(&name) {
+        let is_object_field = OBJECT_FIELDS.contains(&name) || name.starts_with("x-amz-");
+        if !is_object_field || SIGNATURE_FIELDS.contains(&name) {
             continue;
         }
         let value =
@@ -137,16 +138,16 @@ pub(super) async fn read(cx: Cx, mut request: Request) -> Result<Request, S3Erro
     // The bucket in the URL overrides a field `bucket`.
     fields.retain(|(name, _)| name != "bucket");
     fields.push(("bucket".to_owned(), request.bucket.clone().unwrap_or_default()));
-    let allowed = match fields.iter().find(|(name, _)| name == "policy") {
+    let policy_result = match fields.iter().find(|(name, _)| name == "policy") {
         Some((_, policy)) => policy::check(policy, &fields, cx.now().wall),
         None => Ok(None),
     };
-    let unread = body.slice(file_at..);
-    request.describe(Upload { fields, allowed, boundary, unread });
+    let unread = body.slice(file_offset..);
+    request.set_form(FormUpload { fields, policy_result, boundary, unread });
     Ok(request)
 }
 
-pub(super) async fn post_object(cx: Cx, call: &Call) -> Result<Response, S3Error> {
+pub(super) async fn post_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let stored = put::put_object(cx, call).await?;
     let upload = call.request.form.as_ref().expect("serve has read the form");
     let bucket = &call.bucket().name;
@@ -156,30 +157,36 @@ pub(super) async fn post_object(cx: Cx, call: &Call) -> Result<Response, S3Error
     let host = call.request.header("host").map(String::from_utf8_lossy).unwrap_or_default();
     let path = call.request.resource();
     let scheme = if call.request.head.is_secure { "https" } else { "http" };
-    let location =
-        format!("{scheme}://{host}{}/{}", path.trim_end_matches('/'), encoded(&key, KEY));
+    let location = format!(
+        "{scheme}://{host}{}/{}",
+        path.trim_end_matches('/'),
+        url_encode(&key, KEY_ESCAPES)
+    );
     let redirect = upload.field("success_action_redirect").or_else(|| upload.field("redirect"));
-    let mut response = match (redirect.and_then(target), upload.field("success_action_status")) {
-        (Some(url), _) => {
-            let (bucket, key) =
-                (encoded(bucket, NON_ALPHANUMERIC), encoded(&key, NON_ALPHANUMERIC));
-            let (mark, etag) =
-                (if url.contains('?') { '&' } else { '?' }, encoded(&etag, NON_ALPHANUMERIC));
-            let url = format!("{url}{mark}bucket={bucket}&key={key}&etag={etag}");
-            return Ok(Response::empty(303).header("location", url));
-        }
-        (None, Some("200")) => Response::empty(200),
-        (None, Some("201")) => {
-            let mut document = format!("{}<PostResponse>", xml::DECLARATION);
-            for (name, value) in
-                [("Location", &*location), ("Bucket", bucket), ("Key", &key), ("ETag", &etag)]
-            {
-                xml::element_lossy(&mut document, name, value);
+    let mut response =
+        match (redirect.and_then(parse_redirect), upload.field("success_action_status")) {
+            (Some(url), _) => {
+                let (bucket, key) =
+                    (url_encode(bucket, NON_ALPHANUMERIC), url_encode(&key, NON_ALPHANUMERIC));
+                let (separator, etag) = (
+                    if url.contains('?') { '&' } else { '?' },
+                    url_encode(&etag, NON_ALPHANUMERIC),
+                );
+                let url = format!("{url}{separator}bucket={bucket}&key={key}&etag={etag}");
+                return Ok(Response::empty(303).header("location", url));
             }
-            Response::xml(201, document + "</PostResponse>")
-        }
-        (None, Some(_) | None) => Response::empty(204),
-    };
+            (None, Some("200")) => Response::empty(200),
+            (None, Some("201")) => {
+                let mut document = format!("{}<PostResponse>", xml::DECLARATION);
+                for (name, value) in
+                    [("Location", &*location), ("Bucket", bucket), ("Key", &key), ("ETag", &etag)]
+                {
+                    xml::push_element_lossy(&mut document, name, value);
+                }
+                Response::xml(201, document + "</PostResponse>")
+            }
+            (None, Some(_) | None) => Response::empty(204),
+        };
     // The entity tag, and the version if there is one.
     for (name, value) in &stored.head.headers {
         if name != "content-length" {
@@ -190,15 +197,15 @@ pub(super) async fn post_object(cx: Cx, call: &Call) -> Result<Response, S3Error
 }
 
 /// The characters of a key that are percent-encoded in a path.
-const KEY: &AsciiSet =
+const KEY_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-fn encoded(text: &str, set: &'static AsciiSet) -> String {
+fn url_encode(text: &str, set: &'static AsciiSet) -> String {
     utf8_percent_encode(text, set).to_string()
 }
 
 /// The target of a redirect. Anything but a web address is ignored.
-fn target(url: &str) -> Option<&str> {
+fn parse_redirect(url: &str) -> Option<&str> {
     let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"))?;
     let is_plain = url.bytes().all(|byte| byte.is_ascii_graphic());
     (is_plain && !rest.is_empty() && !rest.starts_with('/')).then_some(url)

@@ -16,16 +16,17 @@ use crate::{
 };
 
 /// Fields that need no condition.
-const EXEMPT: &[&str] = &["awsaccesskeyid", "signature", "x-amz-signature", "policy", "file"];
+const EXEMPT_FIELDS: &[&str] =
+    &["awsaccesskeyid", "signature", "x-amz-signature", "policy", "file"];
 
 #[derive(Debug, PartialEq, Eq)]
-struct Policy {
+struct PostPolicy {
     expiration: Timestamp,
-    conditions: Vec<Condition>,
+    conditions: Vec<PostCondition>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Condition {
+enum PostCondition {
     /// The name in lower case.
     Equals(String, String),
     StartsWith(String, String),
@@ -38,9 +39,9 @@ pub(super) fn check(
     fields: &[(String, String)],
     now: Timestamp,
 ) -> Result<Option<RangeInclusive<u64>>, S3Error> {
-    let policy = parse(policy)?;
+    let policy = parse_policy(policy)?;
     if policy.expiration < now {
-        return Err(refused("Policy expired."));
+        return Err(policy_violation("Policy expired."));
     }
     let value = |name: &str| {
         let found = fields.iter().find(|(each, _)| each == name);
@@ -50,8 +51,8 @@ pub(super) fn check(
     // Errors name no value, because it may be a secret and errors are logged.
     for condition in &policy.conditions {
         let (holds, shown) = match condition {
-            Condition::Equals(name, wanted) => (value(name) == wanted, format!("eq ${name}")),
-            Condition::StartsWith(name, prefix) => {
+            PostCondition::Equals(name, wanted) => (value(name) == wanted, format!("eq ${name}")),
+            PostCondition::StartsWith(name, prefix) => {
                 let holds = match name.as_str() {
                     // Browsers use the last type of a list. They skip what has no slash, as in `codecs=vp8,opus`.
                     "content-type" => {
@@ -63,107 +64,115 @@ pub(super) fn check(
                 };
                 (holds, format!("starts-with ${name}"))
             }
-            Condition::Length(range) => {
+            PostCondition::Length(range) => {
                 let (low, high) = lengths.map_or((0, u64::MAX), RangeInclusive::into_inner);
                 lengths = Some(low.max(*range.start())..=high.min(*range.end()));
                 continue;
             }
         };
         if !holds {
-            return Err(refused(&format!("Policy Condition failed: {shown}")));
+            return Err(policy_violation(&format!("Policy Condition failed: {shown}")));
         }
     }
     for (name, _) in fields {
-        let is_exempt = EXEMPT.contains(&name.as_str())
+        let is_exempt = EXEMPT_FIELDS.contains(&name.as_str())
             || name.starts_with("x-ignore-")
             || name.starts_with("x-amz-checksum-");
         let is_named = policy.conditions.iter().any(|condition| match condition {
-            Condition::Equals(each, _) | Condition::StartsWith(each, _) => each == name,
-            Condition::Length(_) => false,
+            PostCondition::Equals(each, _) | PostCondition::StartsWith(each, _) => each == name,
+            PostCondition::Length(_) => false,
         });
         if !is_exempt && !is_named {
-            return Err(refused(&format!("Extra input fields: {name}")));
+            return Err(policy_violation(&format!("Extra input fields: {name}")));
         }
     }
     Ok(lengths)
 }
 
-fn refused(why: &str) -> S3Error {
-    S3Error::new(Code::AccessDenied, format!("Invalid according to Policy: {why}"))
+fn policy_violation(reason: &str) -> S3Error {
+    S3Error::new(Code::AccessDenied, format!("Invalid according to Policy: {reason}"))
 }
 
-fn invalid(why: &str) -> S3Error {
+fn invalid_policy(reason: &str) -> S3Error {
     S3Error::new(
         Code::InvalidPolicyDocument,
         format!(
-            "The content of the form does not meet the conditions specified in the policy document: {why}."
+            "The content of the form does not meet the conditions specified in the policy document: {reason}."
         ),
     )
 }
 
-fn parse(policy: &str) -> Result<Policy, S3Error> {
-    let bytes = STANDARD.decode(policy.trim()).map_err(|_| invalid("it is not Base64"))?;
-    let text = String::from_utf8(bytes).map_err(|_| invalid("it is not UTF-8"))?;
-    let document: Value =
-        serde_json::from_str(&unescape(&text)).map_err(|error| invalid(&error.to_string()))?;
+fn parse_policy(policy: &str) -> Result<PostPolicy, S3Error> {
+    let bytes = STANDARD.decode(policy.trim()).map_err(|_| invalid_policy("it is not Base64"))?;
+    let text = String::from_utf8(bytes).map_err(|_| invalid_policy("it is not UTF-8"))?;
+    let document: Value = serde_json::from_str(&unescape_json(&text))
+        .map_err(|error| invalid_policy(&error.to_string()))?;
     let expiration =
-        document["expiration"].as_str().ok_or_else(|| invalid("expiration is missing"))?;
+        document["expiration"].as_str().ok_or_else(|| invalid_policy("expiration is missing"))?;
     // The parser would also accept other separators and offsets.
     let is_utc = expiration.get(10..11) == Some("T") && expiration.ends_with('Z');
     let expiration = date::parse_iso8601(expiration.as_bytes()).filter(|_| is_utc);
-    let conditions =
-        document["conditions"].as_array().ok_or_else(|| invalid("conditions are missing"))?;
+    let conditions = document["conditions"]
+        .as_array()
+        .ok_or_else(|| invalid_policy("conditions are missing"))?;
     let mut parsed = Vec::new();
     for condition in conditions {
         match condition {
             Value::Object(members) if !members.is_empty() => {
                 for (name, value) in members {
-                    let value = value.as_str().ok_or_else(|| invalid("a value is not a text"))?;
-                    parsed.push(Condition::Equals(name.to_ascii_lowercase(), value.to_owned()));
+                    let value =
+                        value.as_str().ok_or_else(|| invalid_policy("a value is not a text"))?;
+                    parsed.push(PostCondition::Equals(name.to_ascii_lowercase(), value.to_owned()));
                 }
             }
-            Value::Array(parts) => parsed.push(operation(parts)?),
+            Value::Array(parts) => parsed.push(parse_condition(parts)?),
             Value::Null
             | Value::Bool(_)
             | Value::Number(_)
             | Value::String(_)
             | Value::Object(_) => {
-                return Err(invalid("a condition is empty, or neither an object nor a list"));
+                return Err(invalid_policy(
+                    "a condition is empty, or neither an object nor a list",
+                ));
             }
         }
     }
-    let expiration =
-        expiration.ok_or_else(|| invalid("expiration is not a date like 2030-01-01T12:00:00Z"))?;
-    Ok(Policy { expiration, conditions: parsed })
+    let expiration = expiration
+        .ok_or_else(|| invalid_policy("expiration is not a date like 2030-01-01T12:00:00Z"))?;
+    Ok(PostPolicy { expiration, conditions: parsed })
 }
 
 /// Parses a condition such as `["starts-with", "$key", "user/"]`.
-fn operation(parts: &[Value]) -> Result<Condition, S3Error> {
+fn parse_condition(parts: &[Value]) -> Result<PostCondition, S3Error> {
     let [operator, first, second] = parts else {
-        return Err(invalid("a condition does not have three parts"));
+        return Err(invalid_policy("a condition does not have three parts"));
     };
     let operator = operator.as_str().unwrap_or_default().to_ascii_lowercase();
     if operator == "content-length-range" {
         let number = |value: &Value| {
             let text = value.as_str().and_then(|text| text.parse().ok());
-            value.as_u64().or(text).ok_or_else(|| invalid("content-length-range needs two numbers"))
+            value
+                .as_u64()
+                .or(text)
+                .ok_or_else(|| invalid_policy("content-length-range needs two numbers"))
         };
-        return Ok(Condition::Length(number(first)?..=number(second)?));
+        return Ok(PostCondition::Length(number(first)?..=number(second)?));
     }
     let field = first.as_str().map(|name| name.trim_start_matches('\\'));
     let field = field.and_then(|name| name.strip_prefix('$'));
-    let field =
-        field.ok_or_else(|| invalid("a field in a condition has no $"))?.to_ascii_lowercase();
-    let value = second.as_str().ok_or_else(|| invalid("a value is not a text"))?.to_owned();
+    let field = field
+        .ok_or_else(|| invalid_policy("a field in a condition has no $"))?
+        .to_ascii_lowercase();
+    let value = second.as_str().ok_or_else(|| invalid_policy("a value is not a text"))?.to_owned();
     match operator.as_str() {
-        "eq" => Ok(Condition::Equals(field, value)),
-        "starts-with" => Ok(Condition::StartsWith(field, value)),
-        other => Err(invalid(&format!("the operator {other} is unknown"))),
+        "eq" => Ok(PostCondition::Equals(field, value)),
+        "starts-with" => Ok(PostCondition::StartsWith(field, value)),
+        other => Err(invalid_policy(&format!("the operator {other} is unknown"))),
     }
 }
 
 /// Replaces the escapes `\$` and `\v`, which AWS knows and JSON does not.
-fn unescape(text: &str) -> String {
+fn unescape_json(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(next) = chars.next() {
@@ -183,12 +192,12 @@ fn unescape(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn fields(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+    fn form_fields(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
         let pairs = [&[("bucket", "b"), ("key", "user/k")], pairs].concat();
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
-    fn outcome(
+    fn check_conditions(
         conditions: &str,
         pairs: &[(&str, &str)],
     ) -> Result<Option<RangeInclusive<u64>>, Code> {
@@ -196,27 +205,27 @@ mod tests {
         let document = format!(
             r#"{{"expiration": "2030-01-01T12:00:00.000Z", "conditions": [{known}{conditions}]}}"#
         );
-        let checked = check(&STANDARD.encode(document), &fields(pairs), Timestamp(0));
+        let checked = check(&STANDARD.encode(document), &form_fields(pairs), Timestamp(0));
         checked.map_err(|error| error.code)
     }
 
     #[test]
-    fn every_field_needs_a_condition_that_holds() {
-        assert_eq!(outcome("", &[]), Ok(None));
-        assert_eq!(outcome("", &[("acl", "private")]), Err(Code::AccessDenied));
+    fn every_form_field_needs_a_satisfied_policy_condition() {
+        assert_eq!(check_conditions("", &[]), Ok(None));
+        assert_eq!(check_conditions("", &[("acl", "private")]), Err(Code::AccessDenied));
         let acl = r#", {"ACL": "private"}"#;
-        assert_eq!(outcome(acl, &[("acl", "private")]), Ok(None));
-        assert_eq!(outcome(acl, &[("acl", "public-read")]), Err(Code::AccessDenied));
-        assert_eq!(outcome(acl, &[]), Err(Code::AccessDenied));
-        assert_eq!(outcome(r#", ["starts-with", "\$x-amz-meta-a", ""]"#, &[]), Ok(None));
+        assert_eq!(check_conditions(acl, &[("acl", "private")]), Ok(None));
+        assert_eq!(check_conditions(acl, &[("acl", "public-read")]), Err(Code::AccessDenied));
+        assert_eq!(check_conditions(acl, &[]), Err(Code::AccessDenied));
+        assert_eq!(check_conditions(r#", ["starts-with", "\$x-amz-meta-a", ""]"#, &[]), Ok(None));
         let exempt = [("x-ignore-a", ""), ("policy", ""), ("x-amz-checksum-crc32", "")];
-        assert_eq!(outcome("", &exempt), Ok(None));
+        assert_eq!(check_conditions("", &exempt), Ok(None));
         let lengths = r#", ["content-length-range", 5, 10], ["content-length-range", 0, 7]"#;
-        assert_eq!(outcome(lengths, &[]), Ok(Some(5..=7)));
+        assert_eq!(check_conditions(lengths, &[]), Ok(Some(5..=7)));
     }
 
     #[test]
-    fn a_policy_that_is_not_understood_is_refused() {
+    fn malformed_or_expired_post_policy_is_refused() {
         for conditions in [
             ", {}",
             r#", {"acl": 1}"#,
@@ -226,7 +235,11 @@ mod tests {
             r#", ["content-length-range", -1, 5]"#,
             r#", ["content-length-range", 5]"#,
         ] {
-            assert_eq!(outcome(conditions, &[]), Err(Code::InvalidPolicyDocument), "{conditions}");
+            assert_eq!(
+                check_conditions(conditions, &[]),
+                Err(Code::InvalidPolicyDocument),
+                "{conditions}"
+            );
         }
         for document in [
             "",

@@ -11,11 +11,11 @@ mod tests;
 #[cfg(test)]
 pub(super) use operation::list_routes;
 pub use operation::{Operation, operations};
-pub use query::Query;
-pub(super) use query::is_auth;
-pub(super) use refuse::makes_object;
-pub(crate) use refuse::{check, check_repeated};
-pub(super) use route::selects;
+pub use query::QueryParams;
+pub(super) use query::is_auth_parameter;
+pub(super) use refuse::creates_object;
+pub(crate) use refuse::{check_duplicates, check_supported};
+pub(super) use route::is_subresource;
 
 use std::borrow::Cow;
 
@@ -44,80 +44,105 @@ pub struct Request {
     pub bucket: Option<String>,
     /// Decoded but not normalised: valid UTF-8, 1 to 1024 bytes. `None` for requests to the service or a bucket.
     pub key: Option<Vec<u8>>,
-    pub query: Query,
+    pub query: QueryParams,
     pub op: Operation,
     /// Whether the bucket is named by the host, and not by the path.
-    pub(super) is_virtual: bool,
+    pub(super) is_virtual_hosted: bool,
     /// Only for PostObject, once the form is read.
-    pub(super) form: Option<Box<post::Upload>>,
+    pub(super) form: Option<Box<post::FormUpload>>,
     /// Whether the upload to which the request belongs is encrypted with a key of the cluster. Only read if the policy of
     /// the bucket depends on that.
-    pub(super) has_sealed_upload: bool,
+    pub(super) is_upload_encrypted: bool,
     /// The number of fields in the head that were sent as headers.
-    sent: usize,
+    sent_header_count: usize,
 }
 
 /// Fails if the target is malformed, the key is too long, no operation has this method and these parameters, or a
 /// header or parameter is not supported.
 pub fn parse(head: RequestHead, config: &Config) -> Result<Request, S3Error> {
-    let request = take_apart(head, config)?;
-    check_repeated(&request)?;
-    check(&request)?;
+    let request = parse_unchecked(head, config)?;
+    check_duplicates(&request)?;
+    check_supported(&request)?;
     Ok(request)
 }
 
 /// Like [`parse`], but without the [check] for unsupported headers and parameters.
-pub(crate) fn take_apart(mut head: RequestHead, config: &Config) -> Result<Request, S3Error> {
+pub(crate) fn parse_unchecked(mut head: RequestHead, config: &Config) -> Result<Request, S3Error> {
     let (path, query) = head.path_and_query();
-    let query = Query::parse(query.unwrap_or_default())?;
-    let path = path_bytes(path)?;
-    let host = virtual_host(&head, config);
-    let is_virtual = host.is_some();
+    let query = QueryParams::parse(query.unwrap_or_default())?;
+    let path = decode_path(path)?;
+    let host = find_virtual_bucket(&head, config);
+    let is_virtual_hosted = host.is_some();
     let (bucket, key) = match host {
-        Some(bucket) => (Some(bucket), key(&path[1..])?),
-        None => split(&path[1..])?,
+        Some(bucket) => (Some(bucket), parse_key(&path[1..])?),
+        None => split_path(&path[1..])?,
     };
-    let sent = head.headers.len();
-    hoist(&mut head, &query);
-    let op = route::route(&head, &query, bucket.is_some(), key.is_some())?;
-    let (form, has_sealed_upload) = (None, false);
-    Ok(Request { head, bucket, key, query, op, is_virtual, form, has_sealed_upload, sent })
+    let sent_header_count = head.headers.len();
+    copy_query_to_headers(&mut head, &query);
+    let op = route::find_operation(&head, &query, bucket.is_some(), key.is_some())?;
+    let (form, is_upload_encrypted) = (None, false);
+    Ok(Request {
+        head,
+        bucket,
+        key,
+        query,
+        op,
+        is_virtual_hosted,
+        form,
+        is_upload_encrypted,
+        sent_header_count,
+    })
 }
 
 impl Request {
     /// A read of an object by a client without the S3 API, such as a browser. Ignores the query.
-    pub(crate) fn read(head: RequestHead, bucket: &str, key: Vec<u8>, op: Operation) -> Self {
-        let (sent, query) = (head.headers.len(), Query::default());
+    pub(crate) fn for_object_read(
+        head: RequestHead,
+        bucket: &str,
+        key: Vec<u8>,
+        op: Operation,
+    ) -> Self {
+        let (sent_header_count, query) = (head.headers.len(), QueryParams::default());
         let (bucket, key) = (Some(bucket.to_owned()), Some(key));
-        let (form, has_sealed_upload) = (None, false);
-        Self { head, bucket, key, query, op, is_virtual: true, form, has_sealed_upload, sent }
+        let (form, is_upload_encrypted) = (None, false);
+        Self {
+            head,
+            bucket,
+            key,
+            query,
+            op,
+            is_virtual_hosted: true,
+            form,
+            is_upload_encrypted,
+            sent_header_count,
+        }
     }
 
     /// Adds the form, whose fields are in the head already.
-    pub(super) fn describe(&mut self, form: post::Upload) {
+    pub(super) fn set_form(&mut self, form: post::FormUpload) {
         self.form = Some(Box::new(form));
-        self.sent = self.head.headers.len();
+        self.sent_header_count = self.head.headers.len();
     }
 
     /// Removes the range and the conditions of the request.
-    pub(crate) fn unconditional(&mut self) {
+    pub(crate) fn remove_conditions(&mut self) {
         self.head.headers.retain(|(name, _)| name != "range" && !name.starts_with("if-"));
-        self.sent = self.head.headers.len();
+        self.sent_header_count = self.head.headers.len();
     }
 
     /// Sets a field of a request whose signature is verified.
     pub(super) fn replace_header(&mut self, name: &str, value: &'static str) {
         self.head.headers.retain(|(each, _)| each != name);
         self.head.headers.push((name.to_owned(), Bytes::from_static(value.as_bytes())));
-        self.sent = self.head.headers.len();
+        self.sent_header_count = self.head.headers.len();
     }
 
     /// The header fields as sent, without those from the parameters of a presigned URL.
     pub fn sent_headers(&self) -> &[(String, Bytes)] {
-        &self.head.headers[..self.sent]
+        &self.head.headers[..self.sent_header_count]
     }
 
-    /// The version that the parameters name. [`check`] has refused anything else.
+    /// The version that the parameters name. [`check_supported`] has refused anything else.
     pub(super) fn version(&self) -> Option<Version> {
         self.query.get("versionId").and_then(Version::parse)
     }
@@ -141,7 +166,7 @@ impl Request {
     /// transfer.
     pub fn content_encoding(&self) -> Option<Vec<u8>> {
         let codings =
-            self.head.all("content-encoding").flat_map(|value| value.split(|b| *b == b','));
+            self.head.get_all("content-encoding").flat_map(|value| value.split(|b| *b == b','));
         let codings = codings.map(<[u8]>::trim_ascii);
         let kept: Vec<_> = codings
             .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"aws-chunked"))
@@ -156,7 +181,7 @@ impl Request {
 }
 
 /// Decodes the percent-encoding of a path once. Never normalises it: `.`, `..` and empty segments are parts of keys.
-pub(crate) fn path_bytes(raw: &[u8]) -> Result<Vec<u8>, S3Error> {
+pub(crate) fn decode_path(raw: &[u8]) -> Result<Vec<u8>, S3Error> {
     let invalid = || S3Error::new(Code::InvalidURI, "Couldn't parse the specified URI.");
     if !raw.starts_with(b"/") {
         return Err(invalid());
@@ -170,7 +195,7 @@ pub(crate) fn path_bytes(raw: &[u8]) -> Result<Vec<u8>, S3Error> {
 }
 
 /// Splits a path-style path: `BUCKET`, `BUCKET/` or `BUCKET/KEY`. It is empty for requests to the service.
-fn split(path: &[u8]) -> Result<(Option<String>, Option<Vec<u8>>), S3Error> {
+fn split_path(path: &[u8]) -> Result<(Option<String>, Option<Vec<u8>>), S3Error> {
     let slash = path.iter().position(|byte| *byte == b'/');
     let (bucket, rest) = match slash {
         Some(at) => (&path[..at], &path[at + 1..]),
@@ -186,10 +211,10 @@ fn split(path: &[u8]) -> Result<(Option<String>, Option<Vec<u8>>), S3Error> {
         }
         return Ok((None, None));
     }
-    Ok((Some(String::from_utf8_lossy(bucket).into_owned()), key(rest)?))
+    Ok((Some(String::from_utf8_lossy(bucket).into_owned()), parse_key(rest)?))
 }
 
-fn key(path: &[u8]) -> Result<Option<Vec<u8>>, S3Error> {
+fn parse_key(path: &[u8]) -> Result<Option<Vec<u8>>, S3Error> {
     if path.len() > KEY_MAX {
         return Err(S3Error::new(Code::KeyTooLongError, "Your key is too long.")
             .detail("Size", path.len().to_string())
@@ -199,14 +224,14 @@ fn key(path: &[u8]) -> Result<Option<Vec<u8>>, S3Error> {
 }
 
 /// The bucket in the Host header: one or more labels before the configured root domain.
-fn virtual_host(head: &RequestHead, config: &Config) -> Option<String> {
+fn find_virtual_bucket(head: &RequestHead, config: &Config) -> Option<String> {
     bucket_of_host(std::str::from_utf8(head.get("host")?).ok()?, config)
 }
 
 /// The bucket in a host name: one or more labels before the configured root domain.
 pub fn bucket_of_host(host: &str, config: &Config) -> Option<String> {
     let root = config.root_domain.as_deref()?;
-    host::in_front_of(&host::name(host), root).map(str::to_owned)
+    host::strip_domain(&host::normalize_name(host), root).map(str::to_owned)
 }
 
 /// Appends the `x-amz-*` parameters of a presigned URL to the header fields. Signers move them there, because a browser
@@ -214,8 +239,8 @@ pub fn bucket_of_host(host: &str, config: &Config) -> Option<String> {
 ///
 /// With Signature V4, checksums are excepted: signers add that of an empty body to URLs whose body they do not know, and
 /// AWS ignores it. Signature V2 does not tell a header from a parameter, so all that it signs must count in both places.
-fn hoist(head: &mut RequestHead, query: &Query) {
-    let is_version_2 = query.is_version_2();
+fn copy_query_to_headers(head: &mut RequestHead, query: &QueryParams) {
+    let is_version_2 = query.is_sigv2();
     if !query.is_presigned() && !is_version_2 {
         return;
     }
@@ -225,7 +250,9 @@ fn hoist(head: &mut RequestHead, query: &Query) {
         let is_field = match name.as_str() {
             "x-amz-sdk-checksum-algorithm" => false,
             "content-md5" | "content-type" => is_version_2,
-            name if is_auth(name) || Algorithm::from_header(name).is_some() => is_version_2,
+            name if is_auth_parameter(name) || Algorithm::from_header(name).is_some() => {
+                is_version_2
+            }
             name => name.starts_with("x-amz-"),
         };
         if is_field && !head.headers[..sent].iter().any(|(each, _)| *each == name) {

@@ -3,7 +3,7 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations_Amazon_Simple_Storage_Service.html>
 
-use crate::s3::{access::Needs, xml};
+use crate::s3::{access::Requirement, xml};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
@@ -53,7 +53,7 @@ macro_rules! operations {
             ReadUnset {
                 /// The name on AWS.
                 name: &'static str,
-                needs: Needs,
+                needs: Requirement,
             },
             /// An operation of AWS that this store does not support.
             Unsupported {
@@ -67,7 +67,7 @@ macro_rules! operations {
             $(operations!(@ $on $method $parameter Operation::$name),)*
             $(operations!(
                 @ $unset_on $unset_method $unset_parameter
-                Operation::ReadUnset { name: stringify!($unset), needs: Needs::$unset_needs }
+                Operation::ReadUnset { name: stringify!($unset), needs: Requirement::$unset_needs }
             ),)*
             $(operations!(
                 @ $lacks_on $lacks_method $lacks_parameter
@@ -86,10 +86,10 @@ macro_rules! operations {
             }
 
             /// The required permission for the request's bucket.
-            pub fn needs(self) -> Needs {
+            pub fn needs(self) -> Requirement {
                 match self {
-                    $(Self::$name => Needs::$needs,)*
-                    Self::Options | Self::Unsupported { .. } => Needs::Signature,
+                    $(Self::$name => Requirement::$needs,)*
+                    Self::Options | Self::Unsupported { .. } => Requirement::Signature,
                     Self::ReadUnset { needs, .. } => needs,
                 }
             }
@@ -133,7 +133,7 @@ operations! {
         GetBucketVersioning     Bucket  GET    "versioning" Any;
         PutBucketVersioning     Bucket  PUT    "versioning" Owner;
         GetBucketWebsite        Bucket  GET    "website"    Owner;
-        PutBucketWebsite        Bucket  PUT    "website"    Owner        WEBSITE_MAX;
+        PutBucketWebsite        Bucket  PUT    "website"    Owner        WEBSITE_XML_MAX;
         DeleteBucketWebsite     Bucket  DELETE "website"    Owner;
         GetBucketCors           Bucket  GET    "cors"       Owner;
         PutBucketCors           Bucket  PUT    "cors"       Owner;
@@ -142,7 +142,7 @@ operations! {
         PutBucketTagging        Bucket  PUT    "tagging"    Owner;
         DeleteBucketTagging     Bucket  DELETE "tagging"    Owner;
         GetBucketLifecycleConfiguration Bucket GET "lifecycle" Owner;
-        PutBucketLifecycleConfiguration Bucket PUT "lifecycle" Owner LIFECYCLE_MAX;
+        PutBucketLifecycleConfiguration Bucket PUT "lifecycle" Owner LIFECYCLE_XML_MAX;
         DeleteBucketLifecycle   Bucket  DELETE "lifecycle"  Owner;
         GetBucketNotificationConfiguration Bucket GET "notification" Owner;
         PutBucketNotificationConfiguration Bucket PUT "notification" Owner;
@@ -167,7 +167,7 @@ operations! {
         ListObjectsV2           Bucket  GET    -            Read;
         ListObjectVersions      Bucket  GET    "versions"   Read;
         ListMultipartUploads    Bucket  GET    "uploads"    ReadOrWrite;
-        DeleteObjects           Bucket  POST   "delete"     Write        DELETE_MAX;
+        DeleteObjects           Bucket  POST   "delete"     Write        DELETE_XML_MAX;
         PostObject              Bucket  POST   -            Write;
         PutObject               Object  PUT    -            Write;
         CopyObject              Object  PUT    -            Write;
@@ -187,7 +187,7 @@ operations! {
         CreateMultipartUpload   Object  POST   "uploads"    Write;
         UploadPart              Object  PUT    "uploadId"   Write;
         UploadPartCopy          Object  PUT    "uploadId"   Write;
-        CompleteMultipartUpload Object  POST   "uploadId"   Write        COMPLETE_MAX;
+        CompleteMultipartUpload Object  POST   "uploadId"   Write        COMPLETE_XML_MAX;
         AbortMultipartUpload    Object  DELETE "uploadId"   Write;
         ListParts               Object  GET    "uploadId"   ReadOrWrite;
     }

@@ -10,18 +10,18 @@ const PARAMETERS_MAX: usize = 256;
 
 /// Decoded parameters, in the order sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Query {
+pub struct QueryParams {
     pairs: Vec<(String, String)>,
 }
 
-impl Query {
+impl QueryParams {
     /// Parses a raw query. Like in forms and on AWS, `+` is a space.
     pub fn parse(raw: &[u8]) -> Result<Self, S3Error> {
         let mut pairs = Vec::new();
         for pair in raw.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
             let mut halves = pair.splitn(2, |byte| *byte == b'=');
-            let name = decode(halves.next().unwrap_or_default())?;
-            let value = decode(halves.next().unwrap_or_default())?;
+            let name = decode_component(halves.next().unwrap_or_default())?;
+            let value = decode_component(halves.next().unwrap_or_default())?;
             if pairs.len() == PARAMETERS_MAX {
                 return Err(S3Error::new(
                     Code::InvalidURI,
@@ -48,13 +48,13 @@ impl Query {
         self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Like [`Query::get`], but ignores case, as needed for presigned URLs.
+    /// Like [`QueryParams::get`], but ignores case, as needed for presigned URLs.
     pub(crate) fn get_any_case(&self, name: &str) -> Option<&str> {
         self.iter().find(|(each, _)| each.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     }
 
     /// Whether the query contains a Signature V2.
-    pub(crate) fn is_version_2(&self) -> bool {
+    pub(crate) fn is_sigv2(&self) -> bool {
         self.has("AWSAccessKeyId") && self.has("Signature")
     }
 
@@ -66,7 +66,7 @@ impl Query {
 }
 
 /// Whether a parameter belongs to the signature itself. `name` is in lower case.
-pub(in crate::s3) fn is_auth(name: &str) -> bool {
+pub(in crate::s3) fn is_auth_parameter(name: &str) -> bool {
     matches!(
         name,
         "x-amz-algorithm"
@@ -79,7 +79,7 @@ pub(in crate::s3) fn is_auth(name: &str) -> bool {
     )
 }
 
-fn decode(raw: &[u8]) -> Result<String, S3Error> {
+fn decode_component(raw: &[u8]) -> Result<String, S3Error> {
     let decoded = if raw.contains(&b'+') {
         let blanks: Vec<u8> = raw.iter().map(|b| if *b == b'+' { b' ' } else { *b }).collect();
         percent_decode(&blanks).collect()

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Fields that are refused with any value.
-const FIELDS: &[&str] = &[
+const REFUSED_HEADERS: &[&str] = &[
     "x-amz-bucket-namespace",
     "x-amz-bypass-governance-retention",
     "x-amz-if-match-initiated-time",
@@ -25,7 +25,7 @@ const FIELDS: &[&str] = &[
 ];
 
 /// Prefixes of fields that are refused with any value.
-const FAMILIES: &[&str] = &[
+const REFUSED_PREFIXES: &[&str] = &[
     "x-amz-copy-source-server-side-encryption-",
     "x-amz-grant-",
     "x-amz-object-lock-",
@@ -36,27 +36,29 @@ const FAMILIES: &[&str] = &[
 const CHECKSUM_OPTIONS: &[&str] = &["algorithm", "mode", "type"];
 
 /// On AWS, objects of these storage classes must be restored before they are read, or are in other systems.
-const OTHER_CLASSES: &[&str] =
+const UNSUPPORTED_CLASSES: &[&str] =
     &["DEEP_ARCHIVE", "EXPRESS_ONEZONE", "FSX_ONTAP", "FSX_OPENZFS", "GLACIER", "OUTPOSTS", "SNOW"];
 
 /// Fields that may be repeated, because their values are lists. User metadata fields are lists, too.
-const LISTS: &[&str] =
+const LIST_HEADERS: &[&str] =
     &["x-amz-object-attributes", "x-amz-optional-object-attributes", "x-amz-trailer"];
 
 /// Refuses repeated fields: a proxy may have used the other value.
-pub(crate) fn check_repeated(request: &Request) -> Result<(), S3Error> {
+pub(crate) fn check_duplicates(request: &Request) -> Result<(), S3Error> {
     // A preflight has the parameters of the following request, but does not use them.
     if request.op == Operation::Options {
         return Ok(());
     }
     let headers = &request.head.headers;
     let single = |name: &str| {
-        name.starts_with("x-amz-") && !name.starts_with("x-amz-meta-") && !LISTS.contains(&name)
+        name.starts_with("x-amz-")
+            && !name.starts_with("x-amz-meta-")
+            && !LIST_HEADERS.contains(&name)
     };
-    let doubled = headers.iter().enumerate().find(|(at, (name, _))| {
+    let duplicate = headers.iter().enumerate().find(|(at, (name, _))| {
         single(name) && headers[..*at].iter().any(|(before, _)| before == name)
     });
-    match doubled {
+    match duplicate {
         None => Ok(()),
         Some((_, (name, _))) => Err(S3Error::new(
             Code::InvalidRequest,
@@ -66,28 +68,28 @@ pub(crate) fn check_repeated(request: &Request) -> Result<(), S3Error> {
 }
 
 /// Fails on the first unsupported header or parameter. As on AWS, this runs after authorization.
-pub(crate) fn check(request: &Request) -> Result<(), S3Error> {
+pub(crate) fn check_supported(request: &Request) -> Result<(), S3Error> {
     if request.op == Operation::Options {
         return Ok(());
     }
     for (name, value) in &request.head.headers {
-        check_field(request.op, name, value)?;
+        check_header(request.op, name, value)?;
     }
-    sse::check_fields(request)?;
+    sse::check_headers(request)?;
     let message = match request.query.get("versionId") {
         None | Some("null") => return Ok(()),
         Some("") => "Version id cannot be the empty string.",
         Some(id) if Version::parse(id).is_none() => "Invalid version id specified",
-        Some(_) if makes_object(request.op) => "This operation does not accept a version-id.",
+        Some(_) if creates_object(request.op) => "This operation does not accept a version-id.",
         Some(_) => return Ok(()),
     };
     let version = request.query.get("versionId").unwrap_or_default();
     Err(S3Error::invalid_argument("versionId", version, message))
 }
 
-fn check_field(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> {
+fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> {
     // An empty value requests nothing.
-    if value.is_empty() || !may_matter(name) {
+    if value.is_empty() || !may_be_refused(name) {
         return Ok(());
     }
     let text = String::from_utf8_lossy(value);
@@ -104,7 +106,7 @@ fn check_field(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> {
     let refused_name =
         || Err(S3Error::not_implemented(&format!("The header {name}")).detail("Header", name));
     match name {
-        "x-amz-acl" => acl::canned(&text).map(drop),
+        "x-amz-acl" => acl::parse_canned(&text).map(drop),
         "x-amz-server-side-encryption"
             if matches!(
                 op,
@@ -118,7 +120,7 @@ fn check_field(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> {
                 "x-amz-server-side-encryption header is not supported for this operation.";
             Err(S3Error::invalid_argument(name, &*text, message))
         }
-        _ if sse::accepts(op, name) => Ok(()),
+        _ if sse::accepts_header(op, name) => Ok(()),
         "x-amz-bucket-object-lock-enabled" if text.eq_ignore_ascii_case("false") => Ok(()),
         "x-amz-bucket-object-lock-enabled"
             if op == Operation::CreateBucket && text.eq_ignore_ascii_case("true") =>
@@ -136,8 +138,8 @@ fn check_field(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> {
             Ok(())
         }
         "x-amz-transition-default-minimum-object-size" => refused(),
-        "x-amz-storage-class" if meta::CLASSES.contains(&&*text) => Ok(()),
-        "x-amz-storage-class" if OTHER_CLASSES.contains(&&*text) => refused(),
+        "x-amz-storage-class" if meta::STORAGE_CLASSES.contains(&&*text) => Ok(()),
+        "x-amz-storage-class" if UNSUPPORTED_CLASSES.contains(&&*text) => refused(),
         "x-amz-storage-class" => Err(S3Error::new(
             Code::InvalidStorageClass,
             "The storage class you specified is not valid.",
@@ -148,12 +150,12 @@ fn check_field(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> {
         "x-amz-object-lock-mode"
         | "x-amz-object-lock-retain-until-date"
         | "x-amz-object-lock-legal-hold"
-            if makes_object(op) =>
+            if creates_object(op) =>
         {
             Ok(())
         }
-        "x-amz-bypass-governance-retention" if is_bool(&text) && may_bypass(op) => Ok(()),
-        "x-amz-tagging" if makes_object(op) => Ok(()),
+        "x-amz-bypass-governance-retention" if is_bool(&text) && may_bypass_retention(op) => Ok(()),
+        "x-amz-tagging" if creates_object(op) => Ok(()),
         "x-amz-tagging" => refused_name(),
         "x-amz-if-match-size" | "x-amz-if-match-last-modified-time"
             if op == Operation::DeleteObject =>
@@ -161,14 +163,14 @@ fn check_field(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> {
             Ok(())
         }
         _ if is_unknown_checksum(name) => refused_name(),
-        _ if FIELDS.contains(&name) => refused_name(),
-        _ if FAMILIES.iter().any(|family| name.starts_with(family)) => refused_name(),
+        _ if REFUSED_HEADERS.contains(&name) => refused_name(),
+        _ if REFUSED_PREFIXES.iter().any(|family| name.starts_with(family)) => refused_name(),
         _ => Ok(()),
     }
 }
 
 /// Whether the request sets the metadata of a new object.
-pub(in crate::s3) fn makes_object(op: Operation) -> bool {
+pub(in crate::s3) fn creates_object(op: Operation) -> bool {
     matches!(
         op,
         Operation::PutObject
@@ -179,7 +181,7 @@ pub(in crate::s3) fn makes_object(op: Operation) -> bool {
 }
 
 /// Whether the request may ignore the retention of a version.
-fn may_bypass(op: Operation) -> bool {
+fn may_bypass_retention(op: Operation) -> bool {
     matches!(op, Operation::DeleteObject | Operation::DeleteObjects | Operation::PutObjectRetention)
 }
 
@@ -195,6 +197,6 @@ fn is_unknown_checksum(name: &str) -> bool {
 }
 
 /// Quickly skips the many fields that are never refused.
-fn may_matter(name: &str) -> bool {
+fn may_be_refused(name: &str) -> bool {
     name.starts_with("x-amz-") || name == "content-range"
 }

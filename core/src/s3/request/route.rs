@@ -5,20 +5,20 @@ use crate::{
     http::RequestHead,
     s3::{
         error::{Code, S3Error},
-        request::Query,
+        request::QueryParams,
     },
 };
 
-pub(super) fn route(
+pub(super) fn find_operation(
     head: &RequestHead,
-    query: &Query,
-    bucket: bool,
-    key: bool,
+    query: &QueryParams,
+    has_bucket: bool,
+    has_key: bool,
 ) -> Result<Operation, S3Error> {
     if head.method == "OPTIONS" {
         return Ok(Operation::Options);
     }
-    let (resource, kind) = match (bucket, key) {
+    let (resource, kind) = match (has_bucket, has_key) {
         (_, true) => (Resource::Object, "OBJECT"),
         (true, false) => (Resource::Bucket, "BUCKET"),
         (false, false) => (Resource::Service, "SERVICE"),
@@ -29,7 +29,7 @@ pub(super) fn route(
     if query.iter().next().is_none()
         && let Some(found) = routes().find(is_plain)
     {
-        return refine(found.operation, head, query);
+        return refine_operation(found.operation, head, query);
     }
     let is_named = |route: &Route| route.parameter.is_some_and(|parameter| query.has(parameter));
     let mut named: Vec<&str> =
@@ -41,9 +41,11 @@ pub(super) fn route(
         return Err(S3Error::invalid_argument("ResourceType", *second, message));
     }
     // Otherwise, `DELETE /bucket/key?lifecycle` would delete the object.
-    let of_bucket = ROUTES.iter().filter(|route| route.resource == Resource::Bucket);
-    let other = of_bucket.filter(|route| is_named(route)).find_map(|route| route.parameter);
-    if let (true, true, Some(other)) = (key && named.is_empty(), changes(&head.method), other) {
+    let bucket_routes = ROUTES.iter().filter(|route| route.resource == Resource::Bucket);
+    let other = bucket_routes.filter(|route| is_named(route)).find_map(|route| route.parameter);
+    if let (true, true, Some(other)) =
+        (has_key && named.is_empty(), is_write_method(&head.method), other)
+    {
         let message = format!("The parameter {other} belongs to buckets, not to objects.");
         return Err(S3Error::invalid_argument(other, "", message));
     }
@@ -59,30 +61,34 @@ pub(super) fn route(
         .detail("Method", head.method.clone())
         .detail("ResourceType", kind)
     })?;
-    refine(found.operation, head, query)
+    refine_operation(found.operation, head, query)
 }
 
-fn changes(method: &str) -> bool {
+fn is_write_method(method: &str) -> bool {
     matches!(method, "PUT" | "POST" | "DELETE")
 }
 
 /// Distinguishes operations with the same method and parameter.
 #[allow(clippy::wildcard_enum_match_arm, reason = "most are alone")]
-fn refine(operation: Operation, head: &RequestHead, query: &Query) -> Result<Operation, S3Error> {
+fn refine_operation(
+    operation: Operation,
+    head: &RequestHead,
+    query: &QueryParams,
+) -> Result<Operation, S3Error> {
     let is_copy = head.get("x-amz-copy-source").is_some();
     Ok(match (operation, query.has("partNumber")) {
         // Storing the part as an object with this key would lose it.
-        (Operation::PutObject, true) => return Err(missing("uploadId")),
-        (Operation::UploadPart, false) => return Err(missing("partNumber")),
+        (Operation::PutObject, true) => return Err(missing_parameter("uploadId")),
+        (Operation::UploadPart, false) => return Err(missing_parameter("partNumber")),
         (Operation::PutObject, false) if is_copy => Operation::CopyObject,
         (Operation::UploadPart, true) if is_copy => Operation::UploadPartCopy,
-        (Operation::ListObjects, _) => list(query)?,
+        (Operation::ListObjects, _) => select_list_version(query)?,
         (operation, _) => operation,
     })
 }
 
 /// The version of the listing. A parameter of the other version would list the first page again and again.
-fn list(query: &Query) -> Result<Operation, S3Error> {
+fn select_list_version(query: &QueryParams) -> Result<Operation, S3Error> {
     let (operation, others, message): (_, &[&str], _) = match query.get("list-type") {
         Some("2") => (Operation::ListObjectsV2, &["marker"], "unsupported"),
         _ => (Operation::ListObjects, &["continuation-token", "start-after"], "only supported"),
@@ -96,12 +102,12 @@ fn list(query: &Query) -> Result<Operation, S3Error> {
     }
 }
 
-fn missing(parameter: &str) -> S3Error {
+fn missing_parameter(parameter: &str) -> S3Error {
     let message = format!("This operation needs the parameter {parameter} as well.");
     S3Error::invalid_argument(parameter, "", message)
 }
 
 /// Whether a query parameter selects an operation.
-pub(in crate::s3) fn selects(parameter: &str) -> bool {
+pub(in crate::s3) fn is_subresource(parameter: &str) -> bool {
     ROUTES.iter().any(|route| route.parameter == Some(parameter))
 }

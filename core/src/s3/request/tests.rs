@@ -1,13 +1,13 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::s3::access::Needs;
+use crate::s3::access::Requirement;
 
-fn config() -> Config {
+fn test_config() -> Config {
     Config { root_domain: Some("s3.example.org".to_owned()), ..Config::default() }
 }
 
-fn head(method: &str, target: &[u8], headers: &[(&str, &str)]) -> RequestHead {
+fn build_head(method: &str, target: &[u8], headers: &[(&str, &str)]) -> RequestHead {
     let fields = headers.iter();
     RequestHead {
         method: method.to_owned(),
@@ -21,24 +21,29 @@ fn head(method: &str, target: &[u8], headers: &[(&str, &str)]) -> RequestHead {
     }
 }
 
-fn ask(method: &str, target: &str) -> Result<Request, S3Error> {
-    parse(head(method, target.as_bytes(), &[("host", "127.0.0.1")]), &config())
+fn parse_target(method: &str, target: &str) -> Result<Request, S3Error> {
+    parse(build_head(method, target.as_bytes(), &[("host", "127.0.0.1")]), &test_config())
 }
 
-fn with(method: &str, target: &str, name: &str, value: &str) -> Result<Request, S3Error> {
-    parse(head(method, target.as_bytes(), &[(name, value)]), &config())
+fn parse_with_header(
+    method: &str,
+    target: &str,
+    name: &str,
+    value: &str,
+) -> Result<Request, S3Error> {
+    parse(build_head(method, target.as_bytes(), &[(name, value)]), &test_config())
 }
 
-fn op(method: &str, target: &str) -> Operation {
-    ask(method, target).unwrap_or_else(|error| panic!("{method} {target}: {error}")).op
+fn route_op(method: &str, target: &str) -> Operation {
+    parse_target(method, target).unwrap_or_else(|error| panic!("{method} {target}: {error}")).op
 }
 
-fn code(result: Result<Request, S3Error>) -> Code {
+fn error_code(result: Result<Request, S3Error>) -> Code {
     result.expect_err("it must be refused").code
 }
 
 #[test]
-fn every_supported_operation_is_found() {
+fn requests_route_to_their_operations() {
     use Operation as Op;
     for (method, target, expected) in [
         ("GET", "/", Op::ListBuckets),
@@ -69,7 +74,11 @@ fn every_supported_operation_is_found() {
         ("POST", "/b/k?uploadId=u", Op::CompleteMultipartUpload),
         ("DELETE", "/b/k?uploadId=u", Op::AbortMultipartUpload),
         ("GET", "/b/k?uploadId=u", Op::ListParts),
-        ("GET", "/b?logging", Op::ReadUnset { name: "GetBucketLogging", needs: Needs::Owner }),
+        (
+            "GET",
+            "/b?logging",
+            Op::ReadUnset { name: "GetBucketLogging", needs: Requirement::Owner },
+        ),
         ("GET", "/b?list-type=2&cors", Op::GetBucketCors),
         ("PUT", "/b?cors", Op::PutBucketCors),
         ("DELETE", "/b?cors", Op::DeleteBucketCors),
@@ -85,15 +94,16 @@ fn every_supported_operation_is_found() {
         ("OPTIONS", "/b/k?uploadId=u&acl", Op::Options),
         ("OPTIONS", "/", Op::Options),
     ] {
-        assert_eq!(op(method, target), expected, "{method} {target}");
+        assert_eq!(route_op(method, target), expected, "{method} {target}");
     }
-    let copy = |target| with("PUT", target, "x-amz-copy-source", "/b/other").unwrap().op;
+    let copy =
+        |target| parse_with_header("PUT", target, "x-amz-copy-source", "/b/other").unwrap().op;
     assert_eq!(copy("/b/k"), Op::CopyObject);
     assert_eq!(copy("/b/k?partNumber=1&uploadId=u"), Op::UploadPartCopy);
 }
 
 #[test]
-fn what_aws_has_and_this_store_has_not_is_named() {
+fn unsupported_operations_route_to_their_aws_names() {
     for (method, target, name) in [
         ("PUT", "/b?logging", "PutBucketLogging"),
         ("DELETE", "/b?replication", "DeleteBucketReplication"),
@@ -102,12 +112,12 @@ fn what_aws_has_and_this_store_has_not_is_named() {
         ("POST", "/b/k?select&select-type=2", "SelectObjectContent"),
         ("POST", "/b/k?restore", "RestoreObject"),
     ] {
-        assert_eq!(op(method, target), Operation::Unsupported { name }, "{method} {target}");
+        assert_eq!(route_op(method, target), Operation::Unsupported { name }, "{method} {target}");
     }
 }
 
 #[test]
-fn combinations_that_mean_nothing_are_refused() {
+fn invalid_method_and_parameter_combinations_are_refused() {
     for (method, target) in [
         ("PUT", "/"),
         ("HEAD", "/"),
@@ -126,7 +136,11 @@ fn combinations_that_mean_nothing_are_refused() {
         ("DELETE", "/b/k?uploads"),
         ("PUT", "/b/k?attributes"),
     ] {
-        assert_eq!(code(ask(method, target)), Code::MethodNotAllowed, "{method} {target}");
+        assert_eq!(
+            error_code(parse_target(method, target)),
+            Code::MethodNotAllowed,
+            "{method} {target}"
+        );
     }
     for (method, target) in [
         ("PUT", "/b/k?partNumber=1"),
@@ -138,12 +152,16 @@ fn combinations_that_mean_nothing_are_refused() {
         ("GET", "/b?continuation-token=a"),
         ("GET", "/b?list-type=2&marker=a"),
     ] {
-        assert_eq!(code(ask(method, target)), Code::InvalidArgument, "{method} {target}");
+        assert_eq!(
+            error_code(parse_target(method, target)),
+            Code::InvalidArgument,
+            "{method} {target}"
+        );
     }
 }
 
 #[test]
-fn keys_are_taken_byte_for_byte() {
+fn keys_are_decoded_once_and_not_normalised() {
     for (target, key) in [
         ("/b/a//b", "a//b"),
         ("/b//x", "/x"),
@@ -159,22 +177,26 @@ fn keys_are_taken_byte_for_byte() {
         ("/b/\u{1234}", "\u{1234}"),
         ("/b/a;b=c&d#e", "a;b=c&d#e"),
     ] {
-        let request = ask("GET", target).unwrap();
+        let request = parse_target("GET", target).unwrap();
         assert_eq!(request.bucket.as_deref(), Some("b"), "{target}");
         assert_eq!(request.key.as_deref(), Some(key.as_bytes()), "{target}");
     }
-    assert_eq!(code(ask("GET", "/b/%FF")), Code::InvalidURI);
-    assert_eq!(code(ask("GET", "b/k")), Code::InvalidURI);
-    assert_eq!(code(ask("GET", "*")), Code::InvalidURI);
-    assert_eq!(code(ask("GET", "//k")), Code::InvalidBucketName);
-    ask("PUT", &format!("/b/{}", "k".repeat(KEY_MAX))).unwrap();
-    assert_eq!(code(ask("PUT", &format!("/b/{}", "k".repeat(KEY_MAX + 1)))), Code::KeyTooLongError);
+    assert_eq!(error_code(parse_target("GET", "/b/%FF")), Code::InvalidURI);
+    assert_eq!(error_code(parse_target("GET", "b/k")), Code::InvalidURI);
+    assert_eq!(error_code(parse_target("GET", "*")), Code::InvalidURI);
+    assert_eq!(error_code(parse_target("GET", "//k")), Code::InvalidBucketName);
+    parse_target("PUT", &format!("/b/{}", "k".repeat(KEY_MAX))).unwrap();
+    assert_eq!(
+        error_code(parse_target("PUT", &format!("/b/{}", "k".repeat(KEY_MAX + 1)))),
+        Code::KeyTooLongError
+    );
 }
 
 #[test]
-fn a_bucket_may_stand_in_the_host() {
+fn virtual_hosted_bucket_is_parsed_from_the_host() {
     let ask = |host: &str, target: &str| {
-        let request = parse(head("GET", target.as_bytes(), &[("host", host)]), &config()).unwrap();
+        let request =
+            parse(build_head("GET", target.as_bytes(), &[("host", host)]), &test_config()).unwrap();
         let key = request.key.map(|key| String::from_utf8(key).unwrap());
         (request.bucket.unwrap_or_default(), key.unwrap_or_default())
     };
@@ -190,28 +212,37 @@ fn a_bucket_may_stand_in_the_host() {
 
 #[test]
 fn parameters_are_decoded_in_order() {
-    let request = ask("GET", "/b?prefix=a+b%2Bc&marker&prefix=second&&x=%C3%A9").unwrap();
+    let request = parse_target("GET", "/b?prefix=a+b%2Bc&marker&prefix=second&&x=%C3%A9").unwrap();
     assert_eq!(request.query.get("prefix"), Some("a b+c"));
     assert_eq!(request.query.get("marker"), Some(""));
     assert!(request.query.has("x") && !request.query.has("X"));
     let pairs: Vec<_> = request.query.iter().collect();
     assert_eq!(pairs, [("prefix", "a b+c"), ("marker", ""), ("prefix", "second"), ("x", "é")]);
-    assert_eq!(code(ask("GET", "/b?prefix=%FF")), Code::InvalidURI);
-    assert_eq!(code(ask("GET", &format!("/b?{}", "a&".repeat(300)))), Code::InvalidURI);
+    assert_eq!(error_code(parse_target("GET", "/b?prefix=%FF")), Code::InvalidURI);
+    assert_eq!(
+        error_code(parse_target("GET", &format!("/b?{}", "a&".repeat(300)))),
+        Code::InvalidURI
+    );
 }
 
 #[test]
-fn a_version_is_named_by_its_id() {
-    ask("DELETE", "/b/k?versionId=null").unwrap();
+fn version_id_parameter_is_validated() {
+    parse_target("DELETE", "/b/k?versionId=null").unwrap();
     let id = "0123456789abcdef0123456789abcdef";
-    ask("GET", &format!("/b/k?versionId={id}")).unwrap();
-    assert_eq!(code(ask("PUT", &format!("/b/k?versionId={id}"))), Code::InvalidArgument);
-    assert_eq!(code(ask("DELETE", "/b/k?versionId=3sL4kqtJlcpXroDTDmJ")), Code::InvalidArgument);
-    assert_eq!(code(ask("GET", "/b/k?versionId=")), Code::InvalidArgument);
+    parse_target("GET", &format!("/b/k?versionId={id}")).unwrap();
+    assert_eq!(
+        error_code(parse_target("PUT", &format!("/b/k?versionId={id}"))),
+        Code::InvalidArgument
+    );
+    assert_eq!(
+        error_code(parse_target("DELETE", "/b/k?versionId=3sL4kqtJlcpXroDTDmJ")),
+        Code::InvalidArgument
+    );
+    assert_eq!(error_code(parse_target("GET", "/b/k?versionId=")), Code::InvalidArgument);
 }
 
 #[test]
-fn headers_with_a_meaning_that_is_not_honoured_are_named() {
+fn unsupported_headers_are_refused_by_name() {
     for (name, value) in [
         ("x-amz-object-lock-event-hold", "ON"),
         ("x-amz-bypass-governance-retention", "true"),
@@ -220,12 +251,15 @@ fn headers_with_a_meaning_that_is_not_honoured_are_named() {
         ("x-amz-write-offset-bytes", "5"),
         ("content-range", "bytes 0-4/10"),
     ] {
-        let error = with("PUT", "/b/k", name, value).unwrap_err();
+        let error = parse_with_header("PUT", "/b/k", name, value).unwrap_err();
         assert_eq!((error.code, error.code.status()), (Code::NotImplemented, 501), "{name}");
         assert!(error.message.contains(name), "{}", error.message);
         assert!(!format!("{error:?}").contains("c2VjcmV0"), "keys are not echoed");
     }
-    assert_eq!(code(with("PUT", "/b/k", "x-amz-storage-class", "FAST")), Code::InvalidStorageClass);
+    assert_eq!(
+        error_code(parse_with_header("PUT", "/b/k", "x-amz-storage-class", "FAST")),
+        Code::InvalidStorageClass
+    );
     for (name, value) in [
         ("x-amz-acl", "private"),
         ("x-amz-acl", "bucket-owner-full-control"),
@@ -236,14 +270,14 @@ fn headers_with_a_meaning_that_is_not_honoured_are_named() {
         ("x-amz-object-lock-legal-hold", "OFF"),
         ("x-amz-object-ownership", "BucketOwnerEnforced"),
     ] {
-        with("PUT", "/b/k", name, value).unwrap();
+        parse_with_header("PUT", "/b/k", name, value).unwrap();
     }
 }
 
 #[test]
-fn the_transfers_own_coding_is_not_the_objects() {
+fn aws_chunked_is_removed_from_content_encoding() {
     let coding = |value| {
-        with("PUT", "/b/k", "content-encoding", value)
+        parse_with_header("PUT", "/b/k", "content-encoding", value)
             .unwrap()
             .content_encoding()
             .map(|coding| String::from_utf8(coding).unwrap())
@@ -252,29 +286,29 @@ fn the_transfers_own_coding_is_not_the_objects() {
     assert_eq!(coding("gzip"), Some("gzip".to_owned()));
     assert_eq!(coding("aws-chunked, gzip"), Some("gzip".to_owned()));
     assert_eq!(coding("gzip,AWS-Chunked,br"), Some("gzip, br".to_owned()));
-    assert_eq!(ask("PUT", "/b/k").unwrap().content_encoding(), None);
+    assert_eq!(parse_target("PUT", "/b/k").unwrap().content_encoding(), None);
 }
 
 proptest! {
     #[test]
-    fn any_key_survives_its_encoding(key in "\\PC{1,40}", host in any::<bool>()) {
+    fn percent_encoded_keys_round_trip(key in "\\PC{1,40}", host in any::<bool>()) {
         let encoded: String = key.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let (host, target) = match host {
             true => ("b.s3.example.org", format!("/{encoded}")),
             false => ("other", format!("/b/{encoded}")),
         };
-        let request = parse(head("PUT", target.as_bytes(), &[("host", host)]), &config()).unwrap();
+        let request = parse(build_head("PUT", target.as_bytes(), &[("host", host)]), &test_config()).unwrap();
         prop_assert_eq!(request.bucket.as_deref(), Some("b"));
         prop_assert_eq!(request.key.as_deref(), Some(key.as_bytes()));
     }
 
     #[test]
-    fn any_target_is_taken_apart_or_refused(
+    fn parsing_random_targets_never_panics(
         method in "GET|PUT|POST|HEAD|DELETE|OPTIONS|\\PC{0,5}",
         target in proptest::collection::vec(any::<u8>(), 0..60),
         host in "\\PC{0,20}",
     ) {
-        let _ = parse(head(&method, &target, &[("host", &host)]), &config());
-        let _ = parse(head(&method, &[&b"/"[..], &target].concat(), &[("host", &host)]), &config());
+        let _ = parse(build_head(&method, &target, &[("host", &host)]), &test_config());
+        let _ = parse(build_head(&method, &[&b"/"[..], &target].concat(), &[("host", &host)]), &test_config());
     }
 }

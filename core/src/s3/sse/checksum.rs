@@ -1,6 +1,6 @@
 //! Checksums of objects with a client's key. They are stored encrypted, because a checksum confirms a guess of the content.
 
-use super::{Opener, Salt, Seal};
+use super::{Decryptor, Encryptor, Salt};
 use crate::{
     checksum::Checksum,
     level::Item,
@@ -12,46 +12,49 @@ use crate::{
 };
 
 /// The checksum to store with data that has this encryption and entity tag.
-pub(in crate::s3) fn seal_checksum(
+pub(in crate::s3) fn encrypt_checksum(
     view: &View,
-    seal: Option<&Seal>,
+    encryptor: Option<&Encryptor>,
     etag: &str,
     checksum: Option<Checksum>,
 ) -> Option<Checksum> {
     let mut checksum = checksum?;
     // A node of 0.2.0 would send the encrypted value to clients.
-    let is_understood = || view.check_level(Item::Field { of: "Checksum", name: "e" }).is_ok();
-    if let Some(seal) = seal
-        && matches!(seal.stored.key, SseKey::Customer(_))
-        && is_understood()
+    let is_supported = || view.check_level(Item::Field { of: "Checksum", name: "e" }).is_ok();
+    if let Some(encryptor) = encryptor
+        && matches!(encryptor.stored.key, SseKey::Customer(_))
+        && is_supported()
     {
-        seal.secret.checksum_cipher(&seal.stored.salt, etag).apply(&mut checksum.value);
+        encryptor.secret.checksum_cipher(&encryptor.stored.salt, etag).apply(&mut checksum.value);
         checksum.is_encrypted = true;
     }
     Some(checksum)
 }
 
 /// The checksum of an object; `None` also if it is encrypted and there is no key.
-pub(in crate::s3) fn open_checksum(opener: Option<&Opener>, meta: &Meta) -> Option<Checksum> {
-    decrypt_checksum(opener, meta.sse.map(|sse| sse.salt), &meta.etag, meta.checksum.clone()?)
+pub(in crate::s3) fn object_checksum(
+    decryptor: Option<&Decryptor>,
+    meta: &Meta,
+) -> Option<Checksum> {
+    decrypt_checksum(decryptor, meta.sse.map(|sse| sse.salt), &meta.etag, meta.checksum.clone()?)
 }
 
 /// The checksum of a part; `None` also if it is encrypted and there is no key.
-pub(in crate::s3) fn open_part_checksum(
-    opener: Option<&Opener>,
+pub(in crate::s3) fn part_checksum(
+    decryptor: Option<&Decryptor>,
     part: &PartRow,
 ) -> Option<Checksum> {
-    decrypt_checksum(opener, part.salt, &part.etag, part.checksum.clone()?)
+    decrypt_checksum(decryptor, part.salt, &part.etag, part.checksum.clone()?)
 }
 
 fn decrypt_checksum(
-    opener: Option<&Opener>,
+    decryptor: Option<&Decryptor>,
     salt: Option<Salt>,
     etag: &str,
     mut checksum: Checksum,
 ) -> Option<Checksum> {
     if checksum.is_encrypted {
-        opener?.0.checksum_cipher(&salt?, etag).apply(&mut checksum.value);
+        decryptor?.0.checksum_cipher(&salt?, etag).apply(&mut checksum.value);
         checksum.is_encrypted = false;
     }
     Some(checksum)

@@ -27,13 +27,13 @@ impl Secret {
     }
 
     /// A value by which a request's key is compared with the key of an object. It does not reveal the key.
-    pub(in crate::s3) fn check(&self, salt: &Salt) -> [u8; 16] {
-        first(&self.derive(b"check", salt))
+    pub(in crate::s3) fn key_fingerprint(&self, salt: &Salt) -> [u8; 16] {
+        first_half(&self.derive(b"check", salt))
     }
 
     /// The entity tag of data with this MD5, which would reveal the content. A retry of the same upload has the same one.
     pub(in crate::s3) fn entity_tag(&self, md5: &[u8; 16]) -> [u8; 16] {
-        first(&self.derive(b"etag", md5))
+        first_half(&self.derive(b"etag", md5))
     }
 
     pub(in crate::s3) fn cipher(&self, salt: &Salt) -> Cipher {
@@ -53,7 +53,7 @@ impl Secret {
     }
 }
 
-fn first(bytes: &[u8; 32]) -> [u8; 16] {
+fn first_half(bytes: &[u8; 32]) -> [u8; 16] {
     bytes[..16].try_into().expect("16 of 32 bytes")
 }
 
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_part_is_decrypted_on_its_own() {
+    fn any_byte_range_decrypts_independently() {
         let secret = Secret::new([7; 32]);
         let plain: Vec<u8> = (0..100).collect();
         let mut sealed = plain.clone();
@@ -106,7 +106,7 @@ mod tests {
 
     /// The NIST example F.5.5 (SP 800-38A) has this key, and the counter that follows 2^128 - 256.
     #[test]
-    fn the_cipher_is_the_standard_one() {
+    fn aes_ctr_matches_nist_test_vector() {
         let key = hex::decode("603deb1015ca71be2b73aef0857d77811f352c073b6108d72d9810a30914dff4");
         let key: [u8; 32] = key.expect("hexadecimal").try_into().expect("32 bytes");
         let iv = hex::decode("f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff").expect("hexadecimal");

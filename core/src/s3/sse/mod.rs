@@ -9,14 +9,14 @@ mod cipher;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{Bytes, BytesMut};
 
-pub(super) use checksum::{open_checksum, open_part_checksum, seal_checksum};
+pub(super) use checksum::{encrypt_checksum, object_checksum, part_checksum};
 pub(super) use cipher::{Cipher, Salt, Secret};
 
 use super::{
-    access::policy::{self, Policy},
-    call::{Bucket, Call, Response},
+    access::policy::{self, BucketPolicy},
+    call::{ResolvedBucket, Response, S3Call},
     digest,
-    egress::Piece,
+    egress::BlockSlice,
     error::{Code, S3Error},
     request::{Operation, Request},
 };
@@ -31,34 +31,34 @@ use crate::{
     view::{Config, EncryptionKey, View},
 };
 
-const HEADER: &str = "x-amz-server-side-encryption";
+const SSE_HEADER: &str = "x-amz-server-side-encryption";
 
-const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+const KMS_KEY_HEADER: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
 /// The prefix of the fields with the client's key.
-const CUSTOMER: &str = "x-amz-server-side-encryption-customer-";
+const CUSTOMER_PREFIX: &str = "x-amz-server-side-encryption-customer-";
 
 /// The prefix of the fields with the client's key for the source of a copy.
-const OF_SOURCE: &str = "x-amz-copy-source-server-side-encryption-customer-";
+const COPY_SOURCE_PREFIX: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
 const AES256: &str = "AES256";
 
 /// Encrypts new data.
 #[derive(Clone, Debug)]
-pub(crate) struct Seal {
+pub(crate) struct Encryptor {
     /// The salt and key reference that are stored with the data.
     pub(super) stored: Sse,
     secret: Secret,
 }
 
-impl Seal {
+impl Encryptor {
     fn new(cx: Cx, secret: Secret, key: impl Fn(&Salt) -> SseKey) -> Self {
         let salt: Salt = cx.random();
         Self { stored: Sse { key: key(&salt), salt }, secret }
     }
 
     /// Each part of an upload has its own salt.
-    pub(super) fn again(&self, cx: Cx) -> Self {
+    pub(super) fn with_new_salt(&self, cx: Cx) -> Self {
         Self { stored: Sse { salt: cx.random(), ..self.stored }, secret: self.secret.clone() }
     }
 
@@ -66,7 +66,7 @@ impl Seal {
         self.secret.cipher(&self.stored.salt)
     }
 
-    pub(super) fn seal(&self, bytes: &Bytes) -> Bytes {
+    pub(super) fn encrypt(&self, bytes: &Bytes) -> Bytes {
         let mut bytes = BytesMut::from(&bytes[..]);
         self.cipher().apply(&mut bytes);
         bytes.freeze()
@@ -83,16 +83,16 @@ impl Seal {
 
 /// Decrypts the data of an object.
 #[derive(Clone, Debug)]
-pub(crate) struct Opener(Secret);
+pub(crate) struct Decryptor(Secret);
 
-impl Opener {
+impl Decryptor {
     /// The encryption of the object that an upload with this key becomes.
-    pub(super) fn to_seal(&self, upload: Sse) -> Seal {
-        Seal { stored: upload, secret: self.0.clone() }
+    pub(super) fn to_encryptor(&self, upload: Sse) -> Encryptor {
+        Encryptor { stored: upload, secret: self.0.clone() }
     }
 
     /// Decrypts bytes that begin at this offset in their data.
-    pub(super) fn open(&self, salt: &Salt, offset: u64, bytes: &Bytes) -> Bytes {
+    pub(super) fn decrypt(&self, salt: &Salt, offset: u64, bytes: &Bytes) -> Bytes {
         let mut bytes = BytesMut::from(&bytes[..]);
         let mut cipher = self.0.cipher(salt);
         cipher.seek(offset);
@@ -101,9 +101,13 @@ impl Opener {
     }
 
     /// Decrypts a piece of a block. `None` stands for data that is not encrypted.
-    pub(super) fn piece(opener: Option<&Self>, piece: &Piece, bytes: Bytes) -> Bytes {
-        match (opener, piece.salt) {
-            (Some(opener), Some((salt, offset))) => opener.open(&salt, offset, &bytes),
+    pub(super) fn decrypt_slice(
+        decryptor: Option<&Self>,
+        slice: &BlockSlice,
+        bytes: Bytes,
+    ) -> Bytes {
+        match (decryptor, slice.salt) {
+            (Some(decryptor), Some((salt, offset))) => decryptor.decrypt(&salt, offset, &bytes),
             _ => bytes,
         }
     }
@@ -111,62 +115,63 @@ impl Opener {
 
 /// Whether the upload of a part is encrypted with a key of the cluster. A policy that requires encryption also applies to
 /// the parts, which do not have the header. Without such a policy, nothing is read.
-pub(super) async fn has_sealed_upload(
+pub(super) async fn has_encrypted_upload(
     cx: Cx,
     view: &View,
     request: &Request,
-    bucket: Option<&Bucket>,
+    bucket: Option<&ResolvedBucket>,
 ) -> Result<bool, S3Error> {
-    let is_step = matches!(
+    let is_upload_step = matches!(
         request.op,
         Operation::UploadPart | Operation::UploadPartCopy | Operation::CompleteMultipartUpload
     );
     let bucket = bucket.filter(|bucket| {
         let policy =
-            bucket.row.policy.value.as_deref().filter(|_| is_step).map(policy::read_stored);
-        policy
-            .is_some_and(|policy| policy.as_ref().as_ref().is_ok_and(Policy::depends_on_encryption))
+            bucket.row.policy.value.as_deref().filter(|_| is_upload_step).map(policy::parse_cached);
+        policy.is_some_and(|policy| {
+            policy.as_ref().as_ref().is_ok_and(BucketPolicy::depends_on_encryption)
+        })
     });
     let id = request.query.get("uploadId").and_then(VersionId::from_hex);
     let (Some(bucket), Some(key), Some(id)) = (bucket, &request.key, id) else { return Ok(false) };
     let upload = Upload { target: bucket.target(key), id };
-    let row = upload.row(cx, view).await?;
+    let row = upload.read_row(cx, view).await?;
     let sse = if let UploadRow::Open(options) = row { options.sse } else { None };
     Ok(sse.is_some_and(|sse| matches!(sse.key, SseKey::Cluster(_))))
 }
 
 /// Checks the fields about encryption, before anything is read.
-pub(super) fn check_fields(request: &Request) -> Result<(), S3Error> {
+pub(super) fn check_headers(request: &Request) -> Result<(), S3Error> {
     let has = |prefix: &str| request.head.headers.iter().any(|(name, _)| name.starts_with(prefix));
-    if has(OF_SOURCE) {
-        customer_key(request, OF_SOURCE)?;
+    if has(COPY_SOURCE_PREFIX) {
+        parse_customer_key(request, COPY_SOURCE_PREFIX)?;
     }
-    if has(HEADER) { asked(request).map(drop) } else { Ok(()) }
+    if has(SSE_HEADER) { parse_headers(request).map(drop) } else { Ok(()) }
 }
 
 /// The encryption that the headers of a request ask for.
-enum Asked {
+enum RequestedSse {
     Customer(Secret),
     Cluster,
 }
 
-fn asked(request: &Request) -> Result<Option<Asked>, S3Error> {
-    let customer = customer_key(request, CUSTOMER)?;
-    let asked = request.header_text(HEADER)?;
+fn parse_headers(request: &Request) -> Result<Option<RequestedSse>, S3Error> {
+    let customer = parse_customer_key(request, CUSTOMER_PREFIX)?;
+    let method = request.header_text(SSE_HEADER)?;
     let invalid =
-        |message: &str| S3Error::invalid_argument(HEADER, asked.unwrap_or_default(), message);
-    let has_kms_key = request.header(KMS_KEY).is_some();
-    if has_kms_key && !asked.is_some_and(|asked| asked.starts_with("aws:kms")) {
+        |message: &str| S3Error::invalid_argument(SSE_HEADER, method.unwrap_or_default(), message);
+    let has_kms_key = request.header(KMS_KEY_HEADER).is_some();
+    if has_kms_key && !method.is_some_and(|method| method.starts_with("aws:kms")) {
         return Err(invalid(
             "Server Side Encryption with AWS KMS managed key requires HTTP header x-amz-server-side-encryption : aws:kms",
         ));
     }
-    match (asked, customer) {
+    match (method, customer) {
         (Some(_), Some(_)) => Err(invalid(
             "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
         )),
-        (None, Some(secret)) => Ok(Some(Asked::Customer(secret))),
-        (Some(AES256), None) => Ok(Some(Asked::Cluster)),
+        (None, Some(secret)) => Ok(Some(RequestedSse::Customer(secret))),
+        (Some(AES256), None) => Ok(Some(RequestedSse::Cluster)),
         (Some(kms), None) if kms.starts_with("aws:kms") => {
             Err(S3Error::not_implemented(&format!("Encryption with {kms}")))
         }
@@ -176,25 +181,27 @@ fn asked(request: &Request) -> Result<Option<Asked>, S3Error> {
 }
 
 /// The encryption of the object or the upload that a request creates.
-pub(super) fn of_new(cx: Cx, call: &Call) -> Result<Option<Seal>, S3Error> {
-    match asked(&call.request)? {
-        Some(Asked::Customer(secret)) => {
+pub(super) fn new_encryptor(cx: Cx, call: &S3Call) -> Result<Option<Encryptor>, S3Error> {
+    match parse_headers(&call.request)? {
+        Some(RequestedSse::Customer(secret)) => {
             let key = secret.clone();
-            Ok(Some(Seal::new(cx, secret, |salt| SseKey::Customer(key.check(salt)))))
+            Ok(Some(Encryptor::new(cx, secret, |salt| SseKey::Customer(key.key_fingerprint(salt)))))
         }
-        Some(Asked::Cluster) => of_cluster(cx, &call.view.config).map(Some),
-        None if call.bucket().row.encryption.value => of_cluster(cx, &call.view.config).map(Some),
+        Some(RequestedSse::Cluster) => cluster_encryptor(cx, &call.view.config).map(Some),
+        None if call.bucket().row.encryption.value => {
+            cluster_encryptor(cx, &call.view.config).map(Some)
+        }
         None => Ok(None),
     }
 }
 
-pub(super) fn of_cluster(cx: Cx, config: &Config) -> Result<Seal, S3Error> {
-    let key = config.encryption_keys.first().ok_or_else(no_key)?;
-    Ok(Seal::new(cx, secret_of(key), |_| SseKey::Cluster(key.id())))
+pub(super) fn cluster_encryptor(cx: Cx, config: &Config) -> Result<Encryptor, S3Error> {
+    let key = config.encryption_keys.first().ok_or_else(no_key_error)?;
+    Ok(Encryptor::new(cx, secret_of(key), |_| SseKey::Cluster(key.id())))
 }
 
 /// The error for SSE-S3 without a cluster key, also when a bucket's default encryption is set.
-pub(super) fn no_key() -> S3Error {
+pub(super) fn no_key_error() -> S3Error {
     S3Error::not_implemented(
         "Encryption without the option encryption_key in the configuration of this node",
     )
@@ -205,51 +212,64 @@ fn secret_of(key: &EncryptionKey) -> Secret {
 }
 
 /// The encryption of a part. The request must have the key with which the upload was created.
-pub(super) fn of_part(cx: Cx, call: &Call, upload: Option<&Sse>) -> Result<Option<Seal>, S3Error> {
+pub(super) fn part_encryptor(
+    cx: Cx,
+    call: &S3Call,
+    upload: Option<&Sse>,
+) -> Result<Option<Encryptor>, S3Error> {
     let Some(upload) = upload else {
-        return match customer_key(&call.request, CUSTOMER)? {
+        return match parse_customer_key(&call.request, CUSTOMER_PREFIX)? {
             None => Ok(None),
             Some(_) => {
                 Err(invalid_request("The multipart upload was created without this encryption."))
             }
         };
     };
-    Ok(Some(opener(call, upload, CUSTOMER)?.to_seal(*upload).again(cx)))
+    Ok(Some(
+        create_decryptor(call, upload, CUSTOMER_PREFIX)?.to_encryptor(*upload).with_new_salt(cx),
+    ))
 }
 
 /// `None` if the object is not encrypted. Fails if the request lacks the key, or has a wrong one.
-pub(super) fn to_read(call: &Call, meta: &Meta) -> Result<Option<Opener>, S3Error> {
-    to_open(call, meta.sse.as_ref(), CUSTOMER)
+pub(super) fn object_decryptor(call: &S3Call, meta: &Meta) -> Result<Option<Decryptor>, S3Error> {
+    decryptor_if_encrypted(call, meta.sse.as_ref(), CUSTOMER_PREFIX)
 }
 
 /// The client's key in a request that completes or lists an upload, if any. Only the checksums need it.
-pub(super) fn find_sent_key(call: &Call, upload: Option<&Sse>) -> Result<Option<Opener>, S3Error> {
-    match customer_key(&call.request, CUSTOMER)? {
-        Some(_) => to_open(call, upload, CUSTOMER),
+pub(super) fn find_sent_key(
+    call: &S3Call,
+    upload: Option<&Sse>,
+) -> Result<Option<Decryptor>, S3Error> {
+    match parse_customer_key(&call.request, CUSTOMER_PREFIX)? {
+        Some(_) => decryptor_if_encrypted(call, upload, CUSTOMER_PREFIX),
         None => Ok(None),
     }
 }
 
-/// Like [`to_read`], for the source of a copy.
-pub(super) fn to_copy(call: &Call, meta: &Meta) -> Result<Option<Opener>, S3Error> {
-    to_open(call, meta.sse.as_ref(), OF_SOURCE)
+/// Like [`object_decryptor`], for the source of a copy.
+pub(super) fn source_decryptor(call: &S3Call, meta: &Meta) -> Result<Option<Decryptor>, S3Error> {
+    decryptor_if_encrypted(call, meta.sse.as_ref(), COPY_SOURCE_PREFIX)
 }
 
-fn to_open(call: &Call, sse: Option<&Sse>, prefix: &str) -> Result<Option<Opener>, S3Error> {
+fn decryptor_if_encrypted(
+    call: &S3Call,
+    sse: Option<&Sse>,
+    prefix: &str,
+) -> Result<Option<Decryptor>, S3Error> {
     match sse {
-        Some(sse) => opener(call, sse, prefix).map(Some),
-        None if customer_key(&call.request, prefix)?.is_some() => {
+        Some(sse) => create_decryptor(call, sse, prefix).map(Some),
+        None if parse_customer_key(&call.request, prefix)?.is_some() => {
             Err(invalid_request("The encryption parameters are not applicable to this object."))
         }
         None => Ok(None),
     }
 }
 
-fn opener(call: &Call, sse: &Sse, prefix: &str) -> Result<Opener, S3Error> {
-    let sent = customer_key(&call.request, prefix)?;
+fn create_decryptor(call: &S3Call, sse: &Sse, prefix: &str) -> Result<Decryptor, S3Error> {
+    let sent = parse_customer_key(&call.request, prefix)?;
     match (sse.key, sent) {
-        (SseKey::Customer(check), Some(secret)) if secret.check(&sse.salt) == check => {
-            Ok(Opener(secret))
+        (SseKey::Customer(check), Some(secret)) if secret.key_fingerprint(&sse.salt) == check => {
+            Ok(Decryptor(secret))
         }
         (SseKey::Customer(_), Some(_)) => {
             Err(invalid_request("The provided encryption key is not the one of this object."))
@@ -261,12 +281,12 @@ fn opener(call: &Call, sse: &Sse, prefix: &str) -> Result<Opener, S3Error> {
         (SseKey::Cluster(_), Some(_)) => {
             Err(invalid_request("The encryption parameters are not applicable to this object."))
         }
-        (SseKey::Cluster(id), None) => find_opener(&call.view.config, id),
+        (SseKey::Cluster(id), None) => cluster_decryptor(&call.view.config, id),
     }
 }
 
 /// Fails if this node's configuration lacks the key with this ID.
-pub(super) fn find_opener(config: &Config, id: [u8; 8]) -> Result<Opener, S3Error> {
+pub(super) fn cluster_decryptor(config: &Config, id: [u8; 8]) -> Result<Decryptor, S3Error> {
     let key = config.encryption_keys.iter().find(|key| key.id() == id).ok_or_else(|| {
         S3Error::new(
             Code::InternalError,
@@ -276,7 +296,7 @@ pub(super) fn find_opener(config: &Config, id: [u8; 8]) -> Result<Opener, S3Erro
             ),
         )
     })?;
-    Ok(Opener(secret_of(key)))
+    Ok(Decryptor(secret_of(key)))
 }
 
 fn invalid_request(message: &str) -> S3Error {
@@ -284,7 +304,7 @@ fn invalid_request(message: &str) -> S3Error {
 }
 
 /// The client's key in the fields with this prefix, if any. No error shows it.
-fn customer_key(request: &Request, prefix: &str) -> Result<Option<Secret>, S3Error> {
+fn parse_customer_key(request: &Request, prefix: &str) -> Result<Option<Secret>, S3Error> {
     if !request.head.headers.iter().any(|(name, _)| name.starts_with(prefix)) {
         return Ok(None);
     }
@@ -296,7 +316,7 @@ fn customer_key(request: &Request, prefix: &str) -> Result<Option<Secret>, S3Err
     }
     let invalid = |name: &str, message: &str| {
         let error = S3Error::invalid_argument(&format!("{prefix}{name}"), "", message);
-        let code = if prefix == OF_SOURCE { Code::InvalidRequest } else { error.code };
+        let code = if prefix == COPY_SOURCE_PREFIX { Code::InvalidRequest } else { error.code };
         S3Error { code, ..error }
     };
     let algorithm = algorithm.ok_or_else(|| {
@@ -323,13 +343,13 @@ fn customer_key(request: &Request, prefix: &str) -> Result<Option<Secret>, S3Err
 }
 
 /// Describes the encryption of an object or a part in the response.
-pub(super) fn tell(response: Response, call: &Call, sse: Option<&Sse>) -> Response {
+pub(super) fn add_headers(response: Response, call: &S3Call, sse: Option<&Sse>) -> Response {
     match sse.map(|sse| sse.key) {
         None => response,
-        Some(SseKey::Cluster(_)) => response.header(HEADER, AES256),
+        Some(SseKey::Cluster(_)) => response.header(SSE_HEADER, AES256),
         Some(SseKey::Customer(_)) => {
-            let response = response.header(&format!("{CUSTOMER}algorithm"), AES256);
-            let field = format!("{CUSTOMER}key-md5");
+            let response = response.header(&format!("{CUSTOMER_PREFIX}algorithm"), AES256);
+            let field = format!("{CUSTOMER_PREFIX}key-md5");
             match call.request.header(&field) {
                 Some(md5) => response.header(&field, md5),
                 None => response,
@@ -339,8 +359,8 @@ pub(super) fn tell(response: Response, call: &Call, sse: Option<&Sse>) -> Respon
 }
 
 /// Whether a field about encryption has a meaning for the operation. The others are refused by name.
-pub(super) fn accepts(op: Operation, name: &str) -> bool {
-    let is_of_source = name.starts_with(OF_SOURCE);
+pub(super) fn accepts_header(op: Operation, name: &str) -> bool {
+    let is_of_source = name.starts_with(COPY_SOURCE_PREFIX);
     let is_copy = matches!(op, Operation::CopyObject | Operation::UploadPartCopy);
     let is_upload = matches!(
         op,
@@ -363,7 +383,7 @@ pub(super) fn accepts(op: Operation, name: &str) -> bool {
     let is_key = |prefix| {
         name.strip_prefix(prefix).is_some_and(|end| ["algorithm", "key", "key-md5"].contains(&end))
     };
-    (is_of_source && is_copy && is_key(OF_SOURCE))
-        || (has_key && is_key(CUSTOMER))
-        || (is_upload && (name == HEADER || name == KMS_KEY))
+    (is_of_source && is_copy && is_key(COPY_SOURCE_PREFIX))
+        || (has_key && is_key(CUSTOMER_PREFIX))
+        || (is_upload && (name == SSE_HEADER || name == KMS_KEY_HEADER))
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{
     s3::{digest, request::list_routes},
     seed::Seed,
-    testing::{Ask, Host, Reply},
+    testing::{Host, Reply, Req},
 };
 
 const KEYS: [&str; 2] = ["mine/k", "other/k"];
@@ -27,8 +27,8 @@ const TAG_POLICY: &str = r#"{"Statement": [{"Effect": "Allow", "Principal": "*",
 #[derive(Clone, Copy, Debug, Default)]
 struct Principal {
     is_anonymous: bool,
-    reads: Option<&'static str>,
-    writes: Option<&'static str>,
+    read_prefix: Option<&'static str>,
+    write_prefix: Option<&'static str>,
     /// The bucket has these public objects, without their older versions.
     public_prefix: Option<&'static str>,
     /// The ACL of the bucket shows names, sizes and entity tags.
@@ -36,7 +36,7 @@ struct Principal {
     has_tag_policy: bool,
 }
 
-struct Store {
+struct Fixture {
     host: Host,
     principal: Principal,
     /// For each of [`KEYS`], its older version and its current one.
@@ -48,7 +48,7 @@ fn is_covered(prefix: Option<&str>, key: &str) -> bool {
     prefix.is_some_and(|prefix| key.starts_with(prefix))
 }
 
-impl Store {
+impl Fixture {
     /// `secret` is in everything that the principal may not know.
     fn new(principal: Principal, secret: &str) -> Self {
         let mut host = Host::new();
@@ -63,7 +63,7 @@ impl Store {
             )
             .ok();
         }
-        for (name, prefix) in [("read", principal.reads), ("write", principal.writes)] {
+        for (name, prefix) in [("read", principal.read_prefix), ("write", principal.write_prefix)] {
             let Some(prefix) = prefix else { continue };
             let prefix = Some(prefix).filter(|prefix| !prefix.is_empty());
             let grant = json!({
@@ -72,36 +72,37 @@ impl Store {
             host.admin("AllowBucketKey", &grant).ok();
         }
         if let Some(acl) = principal.bucket_acl {
-            assert_eq!(host.ask(Ask::put("/bucket?acl", "").header("x-amz-acl", acl)).status, 200);
+            assert_eq!(host.send(Req::put("/bucket?acl", "").header("x-amz-acl", acl)).status, 200);
         }
         if principal.has_tag_policy {
-            assert_eq!(host.ask(Ask::put("/bucket?policy", TAG_POLICY)).status, 204);
+            assert_eq!(host.send(Req::put("/bucket?policy", TAG_POLICY)).status, 204);
         }
         let mut store = Self { host, principal, versions: Vec::new(), uploads: Vec::new() };
         for key in KEYS {
             let versions =
                 [false, true].map(|is_current| store.put_version(key, is_current, secret));
             store.versions.push(versions);
-            let created = store.host.ask(Ask::new("POST", &format!("/bucket/{key}?uploads")));
+            let created = store.host.send(Req::new("POST", &format!("/bucket/{key}?uploads")));
             store.uploads.push(created.element("UploadId").expect("an upload").to_owned());
         }
         store
     }
 
     fn put_version(&mut self, key: &str, is_current: bool, secret: &str) -> String {
-        let Principal { reads, public_prefix, bucket_acl, .. } = self.principal;
-        let is_given = is_covered(reads, key) || (is_current && is_covered(public_prefix, key));
+        let Principal { read_prefix, public_prefix, bucket_acl, .. } = self.principal;
+        let is_given =
+            is_covered(read_prefix, key) || (is_current && is_covered(public_prefix, key));
         let text = if is_given { "known" } else { secret };
         let body = if bucket_acl.is_some() { "listed" } else { text };
-        let put = Ask::put(&format!("/bucket/{key}"), body.to_owned())
+        let put = Req::put(&format!("/bucket/{key}"), body.to_owned())
             .header("x-amz-meta-note", text)
             .header("x-amz-tagging", format!("note={text}"));
-        self.host.ask(put).header("x-amz-version-id").expect("a version").to_owned()
+        self.host.send(put).header("x-amz-version-id").expect("a version").to_owned()
     }
 
-    fn ask_as_principal(&mut self, ask: Ask) -> Reply {
+    fn send_as_principal(&mut self, req: Req) -> Reply {
         let is_anonymous = self.principal.is_anonymous;
-        self.host.ask(if is_anonymous { ask.anonymous() } else { ask.key("principal", "secret") })
+        self.host.send(if is_anonymous { req.anonymous() } else { req.key("principal", "secret") })
     }
 
     /// The settings of the bucket, and the objects that the principal may not change.
@@ -110,9 +111,9 @@ impl Store {
         let settings =
             ["versioning", "publicAccess", "websiteConfig", "policy", "acl", "keys", "objectLock"];
         let mut state: Vec<String> = settings.iter().map(|name| info[name].to_string()).collect();
-        let Principal { writes, bucket_acl, .. } = self.principal;
+        let Principal { write_prefix, bucket_acl, .. } = self.principal;
         for (key, versions) in
-            KEYS.iter().zip(&self.versions).filter(|(key, _)| !is_covered(writes, key))
+            KEYS.iter().zip(&self.versions).filter(|(key, _)| !is_covered(write_prefix, key))
         {
             let mut targets: Vec<String> =
                 versions.iter().map(|id| format!("/bucket/{key}?versionId={id}")).collect();
@@ -128,7 +129,7 @@ impl Store {
                 );
             }
             state.extend(
-                targets.iter().map(|target| self.host.ask(Ask::get(target)).text().to_owned()),
+                targets.iter().map(|target| self.host.send(Req::get(target)).text().to_owned()),
             );
         }
         state
@@ -137,7 +138,7 @@ impl Store {
 
 /// Each operation on each object, with each parameter and header that refers to other data. `guess` is the secret of
 /// one store.
-fn list_requests(store: &Store, guess: &str) -> Vec<Ask> {
+fn list_requests(store: &Fixture, guess: &str) -> Vec<Req> {
     let etag = format!("\"{}\"", hex::encode(digest::md5(guess.as_bytes())));
     let mut requests = Vec::new();
     for (method, is_object, parameter) in list_routes() {
@@ -160,7 +161,7 @@ fn list_requests(store: &Store, guess: &str) -> Vec<Ask> {
                     ("PUT", Some("policy")) => TAG_POLICY.to_owned(),
                     _ => String::new(),
                 };
-                Ask::new(method, &format!("{path}?{selector}&{query}")).body(body).digested()
+                Req::new(method, &format!("{path}?{selector}&{query}")).body(body).with_md5()
             };
             requests.extend([build("", ""), build("", "").header("x-amz-acl", "public-read")]);
             if is_object {
@@ -199,42 +200,45 @@ fn list_requests(store: &Store, guess: &str) -> Vec<Ask> {
 
 fn assert_stays_within_grant(principal: Principal) {
     const SECRETS: [&str; 2] = ["a-secret", "another-secret"];
-    let mut requests = list_requests(&Store::new(principal, SECRETS[0]), SECRETS[0]);
+    let mut requests = list_requests(&Fixture::new(principal, SECRETS[0]), SECRETS[0]);
     let mut seed = Seed::new([3; 32]);
     for at in 1..requests.len() {
         requests.swap(at, seed.below(at as u64 + 1) as usize);
     }
     let mut successes = 0;
     for sequence in requests.chunks(SEQUENCE_LEN) {
-        let mut stores = SECRETS.map(|secret| Store::new(principal, secret));
-        let before = stores.each_mut().map(Store::read_protected);
+        let mut stores = SECRETS.map(|secret| Fixture::new(principal, secret));
+        let before = stores.each_mut().map(Fixture::read_protected);
         for request in sequence {
-            let mut compare = |ask: &Ask| {
-                let [a, b] = stores.each_mut().map(|store| store.ask_as_principal(ask.clone()));
+            let mut compare = |req: &Req| {
+                let [a, b] = stores.each_mut().map(|store| store.send_as_principal(req.clone()));
                 let seen =
                     |reply: &Reply| (reply.status, reply.headers.clone(), reply.text().to_owned());
                 assert_eq!(
                     seen(&a),
                     seen(&b),
-                    "{principal:?} learns from {ask:?}, after {request:?}"
+                    "{principal:?} learns from {req:?}, after {request:?}"
                 );
                 a.status
             };
             if compare(request) < 300 {
                 successes += 1;
                 for key in KEYS {
-                    compare(&Ask::get(&format!("/bucket/{key}")));
+                    compare(&Req::get(&format!("/bucket/{key}")));
                 }
             }
         }
         assert_eq!(
-            stores.each_mut().map(Store::read_protected),
+            stores.each_mut().map(Fixture::read_protected),
             before,
             "{principal:?}: {sequence:?}"
         );
     }
-    let has_grant =
-        principal.reads.or(principal.writes).or(principal.public_prefix).or(principal.bucket_acl);
+    let has_grant = principal
+        .read_prefix
+        .or(principal.write_prefix)
+        .or(principal.public_prefix)
+        .or(principal.bucket_acl);
     assert!(successes > 0 || has_grant.is_none(), "the requests are not valid");
 }
 
@@ -246,17 +250,17 @@ fn principals_without_a_grant_learn_and_change_nothing() {
 }
 
 #[test]
-fn a_key_that_reads_changes_nothing() {
+fn read_only_key_cannot_change_anything() {
     for prefix in ["", "mine/"] {
-        assert_stays_within_grant(Principal { reads: Some(prefix), ..Principal::default() });
+        assert_stays_within_grant(Principal { read_prefix: Some(prefix), ..Principal::default() });
     }
 }
 
 #[test]
-fn a_key_that_writes_learns_nothing_of_objects() {
+fn write_only_key_cannot_learn_object_contents() {
     for (prefix, has_tag_policy) in [("", false), ("", true), ("mine/", false)] {
         assert_stays_within_grant(Principal {
-            writes: Some(prefix),
+            write_prefix: Some(prefix),
             has_tag_policy,
             ..Principal::default()
         });
@@ -264,10 +268,10 @@ fn a_key_that_writes_learns_nothing_of_objects() {
 }
 
 #[test]
-fn a_key_that_reads_a_prefix_learns_nothing_of_others_by_writing() {
-    for writes in ["", "mine/"] {
-        let (reads, writes) = (Some("mine/"), Some(writes));
-        assert_stays_within_grant(Principal { reads, writes, ..Principal::default() });
+fn writes_leak_nothing_outside_the_readable_prefix() {
+    for write_prefix in ["", "mine/"] {
+        let (read_prefix, write_prefix) = (Some("mine/"), Some(write_prefix));
+        assert_stays_within_grant(Principal { read_prefix, write_prefix, ..Principal::default() });
     }
 }
 

@@ -1,9 +1,9 @@
 //! GetObject, HeadObject and GetObjectAttributes.
 
-use super::{bytes, effects, get, put};
+use super::{get_ok, put_ok, take_trace, test_data};
 use crate::{
     block::encoding::encode_block,
-    domain::version::merges,
+    domain::version::object_row_ops,
     effect::PeerError,
     id::{Hash, VersionId},
     store::{Op, Table},
@@ -11,15 +11,15 @@ use crate::{
         self,
         block::BlockListRow,
         key,
-        object::{Content, Meta, ObjectRow, Parts},
+        object::{Content, ManifestRef, Meta, ObjectRow},
         upload::{ManifestPart, ManifestRow, PartRow},
     },
-    testing::{Ask, Host},
+    testing::{Host, Req},
     time::Stamp,
 };
 
-fn range(host: &mut Host, target: &str, range: &str) -> (u16, String, Vec<u8>) {
-    let reply = host.ask(Ask::get(target).header("range", range));
+fn get_range(host: &mut Host, target: &str, range: &str) -> (u16, String, Vec<u8>) {
+    let reply = host.send(Req::get(target).header("range", range));
     if reply.status < 300 {
         assert_eq!(reply.body.len() as u64, reply.len, "{range}");
     }
@@ -28,110 +28,110 @@ fn range(host: &mut Host, target: &str, range: &str) -> (u16, String, Vec<u8>) {
 }
 
 #[test]
-fn a_small_object_is_one_read() {
+fn get_of_a_small_object_takes_one_read() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "hello");
-    effects(&mut host);
-    assert_eq!(get(&mut host, "/bucket/k"), b"hello");
-    assert_eq!(effects(&mut host), "Read object and payload\nRespond 200 full");
+    put_ok(&mut host, "/bucket/k", "hello");
+    take_trace(&mut host);
+    assert_eq!(get_ok(&mut host, "/bucket/k"), b"hello");
+    assert_eq!(take_trace(&mut host), "Read object and payload\nRespond 200 full");
 }
 
 #[test]
-fn blocks_are_fetched_ahead_of_the_client() {
+fn get_prefetches_blocks() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(3500));
-    effects(&mut host);
-    assert_eq!(get(&mut host, "/bucket/k"), bytes(3500));
+    put_ok(&mut host, "/bucket/k", test_data(3500));
+    take_trace(&mut host);
+    assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(3500));
     let expected = "Read object and payload\nReserve\nLoadBlock\nRespond 200 stream\n\
         Reserve\nLoadBlock\nReserve\nSend 1000 B\nLoadBlock\nReserve\nSend 1000 B\nLoadBlock\n\
         Send 1000 B\nSend 500 B";
-    assert_eq!(effects(&mut host), expected);
+    assert_eq!(take_trace(&mut host), expected);
 }
 
 #[test]
 fn without_spare_memory_no_block_is_fetched_ahead() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(2500));
+    put_ok(&mut host, "/bucket/k", test_data(2500));
     host.faults.no_spare_memory = true;
-    effects(&mut host);
-    assert_eq!(get(&mut host, "/bucket/k"), bytes(2500));
+    take_trace(&mut host);
+    assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(2500));
     let expected = "Read object and payload\nReserve\nLoadBlock\nRespond 200 stream\n\
         Reserve\nSend 1000 B\nReserve\nLoadBlock\nReserve\nSend 1000 B\nReserve\nLoadBlock\nSend 500 B";
-    assert_eq!(effects(&mut host), expected);
+    assert_eq!(take_trace(&mut host), expected);
 }
 
 #[test]
-fn never_more_than_two_blocks_are_ahead() {
+fn get_prefetches_at_most_two_blocks() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(9500));
-    let mut running = host.begin(Ask::get("/bucket/k"));
+    put_ok(&mut host, "/bucket/k", test_data(9500));
+    let mut running = host.begin(Req::get("/bucket/k"));
     let mut most = 0;
     while running.step_first(&mut host, "Reserve") || running.step(&mut host) {
         most = most.max(running.in_flight("LoadBlock"));
         assert!(running.in_flight("Send") <= 1);
     }
     assert_eq!(most, 2);
-    assert_eq!(running.reply.body, bytes(9500));
+    assert_eq!(running.reply.body, test_data(9500));
 }
 
 #[test]
-fn any_range_of_any_object_is_its_bytes() {
+fn range_requests_return_the_right_bytes() {
     for len in [1, 7, 100, 101, 999, 1000, 1001, 3500] {
         let mut host = Host::new();
-        let all = bytes(len);
-        put(&mut host, "/bucket/k", all.clone());
+        let all = test_data(len);
+        put_ok(&mut host, "/bucket/k", all.clone());
         for first in [0, 1, 6, 99, 100, 999, 1000, 1001, 2000, 3499] {
             for last in [first, first + 1, first + 998, first + 999, first + 1000, first + 9999] {
-                let asked = range(&mut host, "/bucket/k", &format!("bytes={first}-{last}"));
+                let result = get_range(&mut host, "/bucket/k", &format!("bytes={first}-{last}"));
                 if first >= len {
-                    assert_eq!((asked.0, asked.1), (416, format!("bytes */{len}")));
+                    assert_eq!((result.0, result.1), (416, format!("bytes */{len}")));
                     continue;
                 }
                 let end = len.min(last + 1);
                 let header = format!("bytes {first}-{}/{len}", end - 1);
-                assert_eq!(asked, (206, header, all[first..end].to_vec()), "of {len}");
+                assert_eq!(result, (206, header, all[first..end].to_vec()), "of {len}");
             }
         }
-        let suffix = range(&mut host, "/bucket/k", "bytes=-5");
+        let suffix = get_range(&mut host, "/bucket/k", "bytes=-5");
         assert_eq!(suffix.2, all[len.saturating_sub(5)..]);
     }
 }
 
 #[test]
-fn a_range_far_inside_reads_only_its_blocks() {
+fn range_request_loads_only_its_blocks() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(300_500));
-    effects(&mut host);
-    let asked = range(&mut host, "/bucket/k", "bytes=280000-281999");
-    assert_eq!(asked.2, bytes(300_500)[280_000..282_000]);
-    let effects = effects(&mut host);
+    put_ok(&mut host, "/bucket/k", test_data(300_500));
+    take_trace(&mut host);
+    let result = get_range(&mut host, "/bucket/k", "bytes=280000-281999");
+    assert_eq!(result.2, test_data(300_500)[280_000..282_000]);
+    let effects = take_trace(&mut host);
     assert_eq!(effects.matches("scan block_list").count(), 1, "{effects}");
     assert_eq!(effects.matches("LoadBlock").count(), 2, "{effects}");
 }
 
 #[test]
-fn a_long_object_is_listed_page_by_page() {
+fn long_block_list_is_read_in_pages() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(400_500));
-    effects(&mut host);
-    assert_eq!(get(&mut host, "/bucket/k"), bytes(400_500));
+    put_ok(&mut host, "/bucket/k", test_data(400_500));
+    take_trace(&mut host);
+    assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(400_500));
     // The row comes with 64 blocks, and each further page has 256.
-    assert_eq!(effects(&mut host).matches("scan block_list").count(), 2);
+    assert_eq!(take_trace(&mut host).matches("scan block_list").count(), 2);
 }
 
 #[test]
 fn several_ranges_get_the_whole_object() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "0123456789");
-    let asked = range(&mut host, "/bucket/k", "bytes=0-1,4-5");
-    assert_eq!(asked, (200, String::new(), b"0123456789".to_vec()));
+    put_ok(&mut host, "/bucket/k", "0123456789");
+    let result = get_range(&mut host, "/bucket/k", "bytes=0-1,4-5");
+    assert_eq!(result, (200, String::new(), b"0123456789".to_vec()));
 }
 
 #[test]
-fn an_unsatisfiable_range_says_how_long_the_object_is() {
+fn unsatisfiable_range_error_reports_the_object_size() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "0123456789");
-    let reply = host.ask(Ask::get("/bucket/k").header("range", "bytes=10-"));
+    put_ok(&mut host, "/bucket/k", "0123456789");
+    let reply = host.send(Req::get("/bucket/k").header("range", "bytes=10-"));
     assert_eq!(reply.outcome(), "416 InvalidRange");
     assert_eq!(reply.header("content-range"), Some("bytes */10"));
     assert_eq!(reply.element("ActualObjectSize"), Some("10"));
@@ -139,15 +139,15 @@ fn an_unsatisfiable_range_says_how_long_the_object_is() {
 }
 
 #[test]
-fn head_says_what_get_would_without_the_bytes() {
+fn head_returns_the_headers_of_get_without_a_body() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(3500));
+    put_ok(&mut host, "/bucket/k", test_data(3500));
     for headers in [&[][..], &[("range", "bytes=5-")], &[("range", "bytes=9999-")]] {
-        let ask = |method| {
-            let ask = Ask::new(method, "/bucket/k");
-            headers.iter().fold(ask, |ask, (name, value)| ask.header(name, value))
+        let req = |method| {
+            let req = Req::new(method, "/bucket/k");
+            headers.iter().fold(req, |req, (name, value)| req.header(name, value))
         };
-        let (get, head) = (host.ask(ask("GET")), host.ask(ask("HEAD")));
+        let (get, head) = (host.send(req("GET")), host.send(req("HEAD")));
         assert_eq!(get.status, head.status);
         let names = ["etag", "last-modified", "content-range", "accept-ranges", "content-type"];
         for name in names.iter().filter(|_| get.status < 300) {
@@ -161,17 +161,17 @@ fn head_says_what_get_would_without_the_bytes() {
 }
 
 #[test]
-fn an_error_to_head_has_no_body() {
+fn head_error_response_has_no_body() {
     let mut host = Host::new();
-    let reply = host.ask(Ask::new("HEAD", "/bucket/none"));
-    assert_eq!((reply.status, reply.body.len(), reply.responses), (404, 0, 1));
+    let reply = host.send(Req::new("HEAD", "/bucket/none"));
+    assert_eq!((reply.status, reply.body.len(), reply.response_count), (404, 0, 1));
     assert!(reply.header("x-amz-request-id").is_some());
 }
 
 #[test]
-fn a_missing_object_is_an_error_document() {
+fn missing_object_returns_no_such_key_xml() {
     let mut host = Host::new();
-    let reply = host.ask(Ask::get("/bucket/a%3Cb"));
+    let reply = host.send(Req::get("/bucket/a%3Cb"));
     let id = reply.header("x-amz-request-id").expect("an id");
     let host_id = reply.header("x-amz-id-2").expect("an id");
     let text = reply.text().replace(id, "REQUEST").replace(host_id, "HOST");
@@ -180,7 +180,7 @@ fn a_missing_object_is_an_error_document() {
 }
 
 #[test]
-fn stored_headers_come_back() {
+fn get_returns_stored_headers() {
     let mut host = Host::new();
     let headers = [
         ("cache-control", "max-age=5"),
@@ -192,18 +192,18 @@ fn stored_headers_come_back() {
         ("x-amz-meta-a", "one"),
         ("x-amz-website-redirect-location", "/other"),
     ];
-    let ask = headers
+    let req = headers
         .iter()
-        .fold(Ask::put("/bucket/k", "x"), |ask, (name, value)| ask.header(name, value));
-    assert_eq!(host.ask(ask.header("x-amz-meta-b", "é")).status, 200);
-    let reply = host.ask(Ask::get("/bucket/k"));
+        .fold(Req::put("/bucket/k", "x"), |req, (name, value)| req.header(name, value));
+    assert_eq!(host.send(req.header("x-amz-meta-b", "é")).status, 200);
+    let reply = host.send(Req::get("/bucket/k"));
     for (name, value) in headers {
         assert_eq!(reply.header(name), Some(value), "{name}");
     }
     assert_eq!(reply.header("x-amz-meta-b"), Some("=?UTF-8?B?w6k=?="));
     assert_eq!(reply.header("last-modified"), Some("Tue, 14 Nov 2023 22:13:20 GMT"));
     let target = "/bucket/k?response-content-type=image%2Fpng&response-cache-control=no-store";
-    let reply = host.ask(Ask::get(target));
+    let reply = host.send(Req::get(target));
     assert_eq!(reply.header("content-type"), Some("image/png"));
     assert_eq!(reply.header("cache-control"), Some("no-store"));
 }
@@ -211,7 +211,7 @@ fn stored_headers_come_back() {
 #[test]
 fn conditions_decide_between_200_304_and_412() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "hello");
+    put_ok(&mut host, "/bucket/k", "hello");
     let tag = "\"5d41402abc4b2a76b9719d911017c592\"";
     let then = "Tue, 14 Nov 2023 22:13:20 GMT";
     let cases = [
@@ -226,7 +226,7 @@ fn conditions_decide_between_200_304_and_412() {
     ];
     for method in ["GET", "HEAD"] {
         for (name, value, status) in cases {
-            let reply = host.ask(Ask::new(method, "/bucket/k").header(name, value));
+            let reply = host.send(Req::new(method, "/bucket/k").header(name, value));
             assert_eq!(reply.status, status, "{method} {name}: {value}");
             if status == 304 {
                 assert_eq!(reply.header("etag"), Some(tag));
@@ -237,57 +237,59 @@ fn conditions_decide_between_200_304_and_412() {
 }
 
 #[test]
-fn if_range_of_another_version_gets_the_whole() {
+fn if_range_mismatch_returns_the_whole_object() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "hello");
-    let ask = |tag| Ask::get("/bucket/k").header("range", "bytes=0-1").header("if-range", tag);
-    assert_eq!(host.ask(ask("\"5d41402abc4b2a76b9719d911017c592\"")).body, b"he");
-    assert_eq!(host.ask(ask("\"other\"")).body, b"hello");
+    put_ok(&mut host, "/bucket/k", "hello");
+    let req = |tag| Req::get("/bucket/k").header("range", "bytes=0-1").header("if-range", tag);
+    assert_eq!(host.send(req("\"5d41402abc4b2a76b9719d911017c592\"")).body, b"he");
+    assert_eq!(host.send(req("\"other\"")).body, b"hello");
 }
 
 #[test]
-fn the_checksum_is_told_when_asked_for_and_whole() {
+fn checksum_is_returned_only_on_request_and_without_a_range() {
     let mut host = Host::new();
-    let ask = Ask::put("/bucket/k", "123456789").header("x-amz-checksum-crc32", "y/Q5Jg==");
-    assert_eq!(host.ask(ask).status, 200);
-    let ask = || Ask::get("/bucket/k").header("x-amz-checksum-mode", "ENABLED");
-    let reply = host.ask(ask());
+    let req = Req::put("/bucket/k", "123456789").header("x-amz-checksum-crc32", "y/Q5Jg==");
+    assert_eq!(host.send(req).status, 200);
+    let req = || Req::get("/bucket/k").header("x-amz-checksum-mode", "ENABLED");
+    let reply = host.send(req());
     assert_eq!(reply.header("x-amz-checksum-crc32"), Some("y/Q5Jg=="));
     assert_eq!(reply.header("x-amz-checksum-type"), Some("FULL_OBJECT"));
-    assert_eq!(host.ask(Ask::get("/bucket/k")).header("x-amz-checksum-crc32"), None);
-    let reply = host.ask(ask().header("range", "bytes=0-1"));
+    assert_eq!(host.send(Req::get("/bucket/k")).header("x-amz-checksum-crc32"), None);
+    let reply = host.send(req().header("range", "bytes=0-1"));
     assert_eq!(reply.header("x-amz-checksum-crc32"), None);
 }
 
 #[test]
-fn a_block_that_is_lost_before_the_first_byte_is_an_error_response() {
+fn missing_first_block_returns_500() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(2500));
+    put_ok(&mut host, "/bucket/k", test_data(2500));
     host.lose_blocks();
-    assert_eq!(host.ask(Ask::get("/bucket/k")).outcome(), "500 InternalError");
+    assert_eq!(host.send(Req::get("/bucket/k")).outcome(), "500 InternalError");
 }
 
 #[test]
 fn a_block_that_is_lost_midway_ends_the_response_early() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(3500));
+    put_ok(&mut host, "/bucket/k", test_data(3500));
     host.faults.load = Some((2, PeerError::Corrupt));
-    let reply = host.ask(Ask::get("/bucket/k"));
-    assert_eq!((reply.status, reply.len, reply.responses), (200, 3500, 1));
-    assert_eq!(reply.body, bytes(3500)[..2000]);
+    let reply = host.send(Req::get("/bucket/k"));
+    assert_eq!((reply.status, reply.len, reply.response_count), (200, 3500, 1));
+    assert_eq!(reply.body, test_data(3500)[..2000]);
 }
 
 #[test]
-fn a_read_that_lost_its_blocks_to_an_overwrite_takes_the_new_version() {
+fn get_retries_with_the_new_version_after_an_overwrite() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", bytes(70_500));
+    put_ok(&mut host, "/bucket/k", test_data(70_500));
     // Beyond the blocks that are read together with the row.
-    let mut running = host.begin(Ask::get("/bucket/k").header("range", "bytes=69000-69999"));
+    let mut running = host.begin(Req::get("/bucket/k").header("range", "bytes=69000-69999"));
     running.run_until(&mut host, "Read scan block_list");
     let rows: Vec<_> = host.store.rows(Table::BlockList).map(|(key, _)| key.to_vec()).collect();
-    put(&mut host, "/bucket/k", vec![7; 70_000]);
+    put_ok(&mut host, "/bucket/k", vec![7; 70_000]);
     // Like the job that drops the old version's data.
-    host.change(rows.into_iter().map(|key| Op::Remove { table: Table::BlockList, key }).collect());
+    host.apply_ops(
+        rows.into_iter().map(|key| Op::Remove { table: Table::BlockList, key }).collect(),
+    );
     while running.step(&mut host) {}
     assert_eq!((running.reply.status, running.reply.body), (206, vec![7; 1000]));
 }
@@ -295,9 +297,9 @@ fn a_read_that_lost_its_blocks_to_an_overwrite_takes_the_new_version() {
 /// Stores an object with parts of these numbers and sizes, like a completed upload.
 fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
     let upload = VersionId([9; 16]);
-    let target = host.call(Ask::put(&format!("/bucket/{key}"), "")).target();
+    let target = host.build_call(Req::put(&format!("/bucket/{key}"), "")).target();
     let merge = |table, key, value| Op::Merge { table, key, value, inline: None };
-    let all = bytes(parts.iter().map(|(_, size)| size).sum());
+    let all = test_data(parts.iter().map(|(_, size)| size).sum());
     let (mut rest, mut offset) = (&all[..], 0);
     let (mut ops, mut listed) = (Vec::new(), Vec::new());
     for (number, size) in parts {
@@ -323,7 +325,7 @@ fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
         (rest, offset) = (after, offset + size);
     }
     let mut pages = Vec::new();
-    for (page, parts) in (0..).zip(listed.chunks(ManifestRow::PAGE)) {
+    for (page, parts) in (0..).zip(listed.chunks(ManifestRow::PARTS_PER_PAGE)) {
         pages.push(parts[0].offset);
         let row = ManifestRow { parts: parts.to_vec(), completion: None };
         let row_key = key::manifest(target.position, upload, page);
@@ -333,22 +335,22 @@ fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
     let meta = Meta { size: all.len() as u64, etag: format!("e-{count}"), ..Meta::default() };
     let content = Content::Parts(
         meta,
-        Parts { upload, count, pages, completion: None, has_own_pages: false },
+        ManifestRef { upload, count, pages, completion: None, has_own_pages: false },
     );
     let version = VersionId::new(Stamp::from_wall(host.now.wall), [0; 8]);
-    ops.extend(merges(&target.row_key, &ObjectRow::new(version, content), None));
-    host.change(ops);
+    ops.extend(object_row_ops(&target.row_key, &ObjectRow::new(version, content), None));
+    host.apply_ops(ops);
     all
 }
 
 #[test]
-fn ranges_go_across_parts() {
+fn ranges_can_span_multipart_parts() {
     let mut host = Host::new();
     let all = put_parts(&mut host, "k", &[(1, 1500), (2, 2000), (3, 700)]);
-    assert_eq!(get(&mut host, "/bucket/k"), all);
+    assert_eq!(get_ok(&mut host, "/bucket/k"), all);
     for (first, last) in [(0, 0), (1499, 1500), (1400, 3600), (3500, 4199), (2600, 2600)] {
-        let asked = range(&mut host, "/bucket/k", &format!("bytes={first}-{last}"));
-        assert_eq!(asked.2, all[first..=last], "{first}-{last}");
+        let result = get_range(&mut host, "/bucket/k", &format!("bytes={first}-{last}"));
+        assert_eq!(result.2, all[first..=last], "{first}-{last}");
     }
 }
 
@@ -356,19 +358,19 @@ fn ranges_go_across_parts() {
 fn a_part_is_read_by_its_number() {
     let mut host = Host::new();
     let all = put_parts(&mut host, "k", &[(2, 1500), (3, 2000), (7, 700)]);
-    let ask = |method, number| Ask::new(method, &format!("/bucket/k?partNumber={number}"));
-    let reply = host.ask(ask("GET", 2));
+    let req = |method, number| Req::new(method, &format!("/bucket/k?partNumber={number}"));
+    let reply = host.send(req("GET", 2));
     assert_eq!((reply.status, &reply.body[..]), (206, &all[1500..3500]));
     assert_eq!(reply.header("content-range"), Some("bytes 1500-3499/4200"));
     assert_eq!(reply.header("x-amz-mp-parts-count"), Some("3"));
     assert_eq!(reply.header("etag"), Some("\"e-3\""));
-    let head = host.ask(ask("HEAD", 3));
+    let head = host.send(req("HEAD", 3));
     assert_eq!((head.status, head.len), (206, 700));
-    assert_eq!(host.ask(ask("GET", 4)).outcome(), "400 InvalidPart");
-    assert_eq!(host.ask(ask("GET", 0)).outcome(), "400 InvalidArgument");
-    assert_eq!(host.ask(ask("GET", 10_001)).outcome(), "400 InvalidArgument");
-    let both = ask("GET", 2).header("range", "bytes=0-1");
-    assert_eq!(host.ask(both).outcome(), "400 InvalidRequest");
+    assert_eq!(host.send(req("GET", 4)).outcome(), "400 InvalidPart");
+    assert_eq!(host.send(req("GET", 0)).outcome(), "400 InvalidArgument");
+    assert_eq!(host.send(req("GET", 10_001)).outcome(), "400 InvalidArgument");
+    let both = req("GET", 2).header("range", "bytes=0-1");
+    assert_eq!(host.send(both).outcome(), "400 InvalidRequest");
 }
 
 #[test]
@@ -378,52 +380,52 @@ fn a_manifest_of_several_pages_is_searched_by_number_and_offset() {
     let all = put_parts(&mut host, "k", &parts);
     for index in [0, 499, 500, 700, 1202] {
         let number = index + 1;
-        let reply = host.ask(Ask::get(&format!("/bucket/k?partNumber={number}")));
+        let reply = host.send(Req::get(&format!("/bucket/k?partNumber={number}")));
         assert_eq!(reply.body, all[index * 101..(index + 1) * 101], "part {number}");
         let (first, last) = (index * 101 + 100, (index * 101 + 130).min(all.len() - 1));
-        let asked = range(&mut host, "/bucket/k", &format!("bytes={first}-{last}"));
-        assert_eq!(asked.2, all[first..=last]);
+        let result = get_range(&mut host, "/bucket/k", &format!("bytes={first}-{last}"));
+        assert_eq!(result.2, all[first..=last]);
     }
-    assert_eq!(get(&mut host, "/bucket/k"), all);
+    assert_eq!(get_ok(&mut host, "/bucket/k"), all);
 }
 
 #[test]
-fn the_first_part_of_a_simple_object_is_all_of_it() {
+fn part_1_of_a_non_multipart_object_is_the_whole_object() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "hello");
-    let reply = host.ask(Ask::get("/bucket/k?partNumber=1"));
+    put_ok(&mut host, "/bucket/k", "hello");
+    let reply = host.send(Req::get("/bucket/k?partNumber=1"));
     assert_eq!((reply.status, &reply.body[..]), (206, &b"hello"[..]));
     assert_eq!(reply.header("content-range"), Some("bytes 0-4/5"));
     assert_eq!(reply.header("x-amz-mp-parts-count"), None);
-    let second = host.ask(Ask::get("/bucket/k?partNumber=2"));
+    let second = host.send(Req::get("/bucket/k?partNumber=2"));
     assert_eq!(second.outcome(), "400 InvalidPart");
 }
 
 #[test]
-fn attributes_are_those_asked_for() {
+fn get_object_attributes_returns_only_requested_attributes() {
     let mut host = Host::new();
-    let ask = Ask::put("/bucket/k", "123456789").header("x-amz-checksum-crc32", "y/Q5Jg==");
-    assert_eq!(host.ask(ask).status, 200);
-    let ask =
-        |names: &str| Ask::get("/bucket/k?attributes").header("x-amz-object-attributes", names);
-    let reply = host.ask(ask("ETag, Checksum,StorageClass,ObjectSize,ObjectParts"));
+    let req = Req::put("/bucket/k", "123456789").header("x-amz-checksum-crc32", "y/Q5Jg==");
+    assert_eq!(host.send(req).status, 200);
+    let req =
+        |names: &str| Req::get("/bucket/k?attributes").header("x-amz-object-attributes", names);
+    let reply = host.send(req("ETag, Checksum,StorageClass,ObjectSize,ObjectParts"));
     mews_golden::check("testdata/s3/attributes.xml", reply.text());
     assert_eq!(reply.header("last-modified"), Some("Tue, 14 Nov 2023 22:13:20 GMT"));
-    let reply = host.ask(ask("ObjectSize"));
+    let reply = host.send(req("ObjectSize"));
     assert_eq!((reply.element("ObjectSize"), reply.element("ETag")), (Some("9"), None));
-    assert_eq!(host.ask(ask("Size")).outcome(), "400 InvalidArgument");
-    assert_eq!(host.ask(Ask::get("/bucket/k?attributes")).outcome(), "400 InvalidArgument");
+    assert_eq!(host.send(req("Size")).outcome(), "400 InvalidArgument");
+    assert_eq!(host.send(Req::get("/bucket/k?attributes")).outcome(), "400 InvalidArgument");
 }
 
 #[test]
-fn attributes_of_parts_come_in_pages() {
+fn get_object_attributes_paginates_parts() {
     let mut host = Host::new();
     let parts: Vec<(u16, usize)> = (1..=1005).map(|n| (n + 3, 101)).collect();
     put_parts(&mut host, "k", &parts);
-    let ask = || Ask::get("/bucket/k?attributes").header("x-amz-object-attributes", "ObjectParts");
+    let req = || Req::get("/bucket/k?attributes").header("x-amz-object-attributes", "ObjectParts");
     let mut page = |marker: &str, max: &str| {
-        let ask = ask().header("x-amz-part-number-marker", marker).header("x-amz-max-parts", max);
-        let reply = host.ask(ask);
+        let req = req().header("x-amz-part-number-marker", marker).header("x-amz-max-parts", max);
+        let reply = host.send(req);
         assert_eq!(reply.element("PartsCount"), Some("1005"));
         let numbers = reply.elements("PartNumber");
         let ends =

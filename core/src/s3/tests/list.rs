@@ -1,23 +1,23 @@
 //! ListObjects and ListObjectsV2.
 
-use super::put;
-use crate::testing::{Ask, Host};
+use super::put_ok;
+use crate::testing::{Host, Req};
 
 fn host_with(keys: &[&str]) -> Host {
     let mut host = Host::new();
     for key in keys {
-        put(&mut host, &format!("/bucket/{key}"), "x");
+        put_ok(&mut host, &format!("/bucket/{key}"), "x");
     }
     host
 }
 
 /// Reads a V2 listing page by page. Returns the keys of each page, then its common prefixes.
-fn walk(host: &mut Host, query: &str, max: usize) -> Vec<String> {
+fn list_pages(host: &mut Host, query: &str, max: usize) -> Vec<String> {
     let mut found = Vec::new();
     let mut token = String::new();
     for _ in 0..100 {
         let target = format!("/bucket?list-type=2&max-keys={max}{query}{token}");
-        let reply = host.ask(Ask::get(&target));
+        let reply = host.send(Req::get(&target));
         assert_eq!(reply.outcome(), "200", "{target}");
         let mut page: Vec<String> = reply.elements("Key").into_iter().map(str::to_owned).collect();
         let prefixes = reply.elements("CommonPrefixes");
@@ -43,33 +43,33 @@ fn walk(host: &mut Host, query: &str, max: usize) -> Vec<String> {
 }
 
 #[test]
-fn version_1_is_as_documented() {
+fn list_objects_v1_matches_the_golden_file() {
     let mut host = host_with(&["a", "b/1", "b/2", "c"]);
-    let reply = host.ask(Ask::get("/bucket?delimiter=/&max-keys=2&marker=A"));
+    let reply = host.send(Req::get("/bucket?delimiter=/&max-keys=2&marker=A"));
     mews_golden::check("testdata/s3/list-v1.xml", reply.text());
-    let rest = host.ask(Ask::get("/bucket?delimiter=/&marker=b/"));
+    let rest = host.send(Req::get("/bucket?delimiter=/&marker=b/"));
     assert_eq!(rest.elements("Key"), ["c"]);
     assert_eq!(rest.element("NextMarker"), None);
 }
 
 #[test]
-fn version_2_is_as_documented() {
+fn list_objects_v2_matches_the_golden_file() {
     let mut host = host_with(&["a", "b/1", "b/2", "c"]);
     let target = "/bucket?list-type=2&delimiter=/&max-keys=2&start-after=A&fetch-owner=true";
-    let reply = host.ask(Ask::get(target));
+    let reply = host.send(Req::get(target));
     mews_golden::check("testdata/s3/list-v2.xml", reply.text());
 }
 
 #[test]
-fn pages_of_any_size_make_the_same_listing() {
+fn listing_is_independent_of_page_size() {
     let keys = ["a", "a/", "a/b", "a/c/d", "a0", "b/x", "b/y", "c", "%C3%A9", "%F0%9F%90%88/1"];
     let mut host = host_with(&keys);
     let plain = ["a", "a/", "a/b", "a/c/d", "a0", "b/x", "b/y", "c", "é", "🐈/1"];
     let rolled = ["a", "a/", "a0", "b/", "c", "é", "🐈/"];
     for max in 1..=11 {
-        assert_eq!(walk(&mut host, "", max), plain, "{max} a page");
-        assert_eq!(walk(&mut host, "&delimiter=/", max), rolled, "{max} a page");
-        let below = walk(&mut host, "&delimiter=/&prefix=a/", max);
+        assert_eq!(list_pages(&mut host, "", max), plain, "{max} a page");
+        assert_eq!(list_pages(&mut host, "&delimiter=/", max), rolled, "{max} a page");
+        let below = list_pages(&mut host, "&delimiter=/&prefix=a/", max);
         assert_eq!(below, ["a/", "a/b", "a/c/"], "{max} a page");
     }
 }
@@ -77,70 +77,74 @@ fn pages_of_any_size_make_the_same_listing() {
 #[test]
 fn deleted_objects_are_not_listed() {
     let mut host = host_with(&["a", "b", "c"]);
-    host.ask(Ask::new("DELETE", "/bucket/b"));
-    assert_eq!(walk(&mut host, "", 1), ["a", "c"]);
+    host.send(Req::new("DELETE", "/bucket/b"));
+    assert_eq!(list_pages(&mut host, "", 1), ["a", "c"]);
 }
 
 #[test]
 fn a_delimiter_may_have_any_length() {
     let mut host = host_with(&["one--two--three", "one--two", "one-x"]);
-    assert_eq!(walk(&mut host, "&delimiter=--", 10), ["one--", "one-x"]);
-    assert_eq!(walk(&mut host, "&delimiter=--two", 10), ["one--two", "one-x"]);
+    assert_eq!(list_pages(&mut host, "&delimiter=--", 10), ["one--", "one-x"]);
+    assert_eq!(list_pages(&mut host, "&delimiter=--two", 10), ["one--two", "one-x"]);
 }
 
 #[test]
-fn no_keys_at_all_may_be_asked_for() {
+fn max_keys_0_returns_an_empty_page() {
     let mut host = host_with(&["a"]);
-    let reply = host.ask(Ask::get("/bucket?list-type=2&max-keys=0"));
+    let reply = host.send(Req::get("/bucket?list-type=2&max-keys=0"));
     assert_eq!(reply.element("IsTruncated"), Some("false"));
     assert_eq!(reply.element("KeyCount"), Some("0"));
     assert_eq!(reply.element("MaxKeys"), Some("0"));
 }
 
 #[test]
-fn a_page_has_a_thousand_keys_at_most() {
+fn max_keys_is_capped_at_1000() {
     let mut host = host_with(&["a"]);
-    let reply = host.ask(Ask::get("/bucket?list-type=2&max-keys=5000"));
+    let reply = host.send(Req::get("/bucket?list-type=2&max-keys=5000"));
     assert_eq!(reply.element("MaxKeys"), Some("1000"));
     for max in ["-1", "x", "99999999999"] {
-        let reply = host.ask(Ask::get(&format!("/bucket?max-keys={max}")));
+        let reply = host.send(Req::get(&format!("/bucket?max-keys={max}")));
         assert_eq!(reply.outcome(), "400 InvalidArgument", "{max}");
     }
 }
 
 #[test]
-fn a_token_is_checked() {
+fn invalid_continuation_token_is_refused() {
     let mut host = host_with(&["a", "b"]);
-    let reply = host.ask(Ask::get("/bucket?list-type=2&continuation-token=abc"));
+    let reply = host.send(Req::get("/bucket?list-type=2&continuation-token=abc"));
     assert_eq!(reply.outcome(), "400 InvalidArgument");
-    let reply = host.ask(Ask::get("/bucket?list-type=2&continuation-token="));
+    let reply = host.send(Req::get("/bucket?list-type=2&continuation-token="));
     assert_eq!(reply.outcome(), "400 InvalidArgument");
 }
 
 #[test]
-fn keys_are_encoded_when_asked_for() {
+fn encoding_type_url_encodes_listed_keys() {
     let mut host = host_with(&["a%20b%2Bc/%C3%A9", "x%01y"]);
-    let reply = host.ask(Ask::get("/bucket?list-type=2"));
+    let reply = host.send(Req::get("/bucket?list-type=2"));
     assert!(reply.text().contains("<Key>x&#1;y</Key>"), "{}", reply.text());
-    let reply = host.ask(Ask::get("/bucket?list-type=2&encoding-type=url&prefix=a%20"));
+    let reply = host.send(Req::get("/bucket?list-type=2&encoding-type=url&prefix=a%20"));
     assert_eq!(reply.elements("Key"), ["a%20b%2Bc/%C3%A9"]);
     assert_eq!(reply.element("Prefix"), Some("a%20"));
     assert_eq!(reply.element("EncodingType"), Some("url"));
-    let first = host.ask(Ask::get("/bucket?encoding-type=url&prefix=a%20"));
+    let first = host.send(Req::get("/bucket?encoding-type=url&prefix=a%20"));
     assert_eq!(first.element("Prefix"), Some("a "), "SDKs do not decode it");
-    let reply = host.ask(Ask::get("/bucket?list-type=2&encoding-type=url"));
+    let reply = host.send(Req::get("/bucket?list-type=2&encoding-type=url"));
     assert_eq!(reply.elements("Key"), ["a%20b%2Bc/%C3%A9", "x%01y"]);
-    let reply = host.ask(Ask::get("/bucket?encoding-type=base64"));
+    let reply = host.send(Req::get("/bucket?encoding-type=base64"));
     assert_eq!(reply.outcome(), "400 InvalidArgument");
 }
 
 #[test]
 fn start_after_need_not_exist() {
     let mut host = host_with(&["a", "b/1", "b/2", "c"]);
-    assert_eq!(walk(&mut host, "&start-after=b", 10), ["b/1", "b/2", "c"]);
-    assert_eq!(walk(&mut host, "&start-after=b/1", 10), ["b/2", "c"]);
-    assert_eq!(walk(&mut host, "&start-after=b&delimiter=/", 10), ["b/", "c"]);
-    assert_eq!(walk(&mut host, "&start-after=b/1&delimiter=/", 10), ["c"], "AWS leaves b/ out");
-    assert_eq!(walk(&mut host, "&start-after=z", 10), Vec::<String>::new());
-    assert_eq!(walk(&mut host, "&start-after=a&prefix=b/", 1), ["b/1", "b/2"]);
+    assert_eq!(list_pages(&mut host, "&start-after=b", 10), ["b/1", "b/2", "c"]);
+    assert_eq!(list_pages(&mut host, "&start-after=b/1", 10), ["b/2", "c"]);
+    assert_eq!(list_pages(&mut host, "&start-after=b&delimiter=/", 10), ["b/", "c"]);
+    assert_eq!(
+        list_pages(&mut host, "&start-after=b/1&delimiter=/", 10),
+        ["c"],
+        "AWS leaves b/ out"
+    );
+    assert_eq!(list_pages(&mut host, "&start-after=z", 10), Vec::<String>::new());
+    assert_eq!(list_pages(&mut host, "&start-after=a&prefix=b/", 1), ["b/1", "b/2"]);
 }

@@ -30,30 +30,30 @@ mod website;
 
 use crate::{
     store::Table,
-    testing::{Ask, Host},
+    testing::{Host, Req},
 };
 
 /// Returns bytes that differ from block to block.
-fn bytes(len: usize) -> Vec<u8> {
+fn test_data(len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len];
     blake3::Hasher::new().finalize_xof().fill(&mut bytes);
     bytes
 }
 
-fn put(host: &mut Host, target: &str, body: impl Into<bytes::Bytes>) {
-    let reply = host.ask(Ask::put(target, body));
+fn put_ok(host: &mut Host, target: &str, body: impl Into<bytes::Bytes>) {
+    let reply = host.send(Req::put(target, body));
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
 }
 
-fn get(host: &mut Host, target: &str) -> Vec<u8> {
-    let reply = host.ask(Ask::get(target));
+fn get_ok(host: &mut Host, target: &str) -> Vec<u8> {
+    let reply = host.send(Req::get(target));
     assert_eq!(reply.outcome(), "200");
     assert_eq!(reply.body.len() as u64, reply.len);
     reply.body
 }
 
 /// Returns the effects since the last call, one per line, without those that every request starts with.
-fn effects(host: &mut Host) -> String {
+fn take_trace(host: &mut Host) -> String {
     let mut lines = std::mem::take(&mut host.trace);
     lines.retain(|line| line != "Read access_key alias" && line != "Read bucket");
     lines.join("\n")

@@ -3,16 +3,16 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ring::hmac;
 
-use super::{bytes, get};
+use super::{get_ok, test_data};
 use crate::{
     s3::auth::canonical::{CredentialScope, signing_key},
-    testing::{Ask, Host, KEY_ID, SECRET},
+    testing::{Host, KEY_ID, Req, SECRET},
 };
 
 const DENIED: &str = "403 AccessDenied";
 
 /// A form with these fields and this file.
-fn form(fields: &[(&str, &str)], file: &[u8]) -> Ask {
+fn form_req(fields: &[(&str, &str)], file: &[u8]) -> Req {
     let mut body = Vec::new();
     for (name, value) in fields {
         let part =
@@ -26,14 +26,14 @@ fn form(fields: &[(&str, &str)], file: &[u8]) -> Ask {
     body.extend_from_slice(
         b"\r\n--XX\r\nContent-Disposition: form-data; name=\"submit\"\r\n\r\nUpload\r\n--XX--\r\n",
     );
-    Ask::new("POST", "/bucket")
+    Req::new("POST", "/bucket")
         .anonymous()
         .header("content-type", "multipart/form-data; boundary=XX")
         .body(body)
 }
 
 /// The Base64 form of a policy with conditions beside those that every form here needs.
-fn policy(conditions: &str) -> String {
+fn encode_policy(conditions: &str) -> String {
     STANDARD.encode(format!(
         r#"{{"expiration": "2030-01-01T00:00:00Z", "conditions": [{{"bucket": "bucket"}}, ["starts-with", "$key", "in/"],
         ["starts-with", "$x-amz-algorithm", ""], ["starts-with", "$x-amz-credential", ""],
@@ -42,7 +42,7 @@ fn policy(conditions: &str) -> String {
 }
 
 /// A form with a policy that is signed with Version 4.
-fn signed(policy: &str, fields: &[(&str, &str)], file: &[u8]) -> Ask {
+fn signed_form(policy: &str, fields: &[(&str, &str)], file: &[u8]) -> Req {
     let scope = CredentialScope {
         day: "20231114".to_owned(),
         region: "mews".to_owned(),
@@ -58,11 +58,11 @@ fn signed(policy: &str, fields: &[(&str, &str)], file: &[u8]) -> Ask {
         ("x-amz-date", "20231114T000000Z"),
         ("x-amz-signature", &signature),
     ];
-    form(&[fields, &of_policy[..]].concat(), file)
+    form_req(&[fields, &of_policy[..]].concat(), file)
 }
 
 #[test]
-fn a_form_uploads_an_object_with_the_properties_in_its_fields() {
+fn form_fields_become_object_metadata() {
     let mut host = Host::new();
     let conditions = r#", {"acl": "public-read"}, ["starts-with", "$Content-Type", "image/"], ["starts-with", "$tagging", ""],
         ["eq", "$x-amz-meta-a", "b"], {"success_action_status": "201"}"#;
@@ -76,11 +76,11 @@ fn a_form_uploads_an_object_with_the_properties_in_its_fields() {
         ("success_action_status", "201"),
         ("x-ignore-a", "b"),
     ];
-    let reply = host.ask(signed(&policy(conditions), &fields, b"a cat"));
+    let reply = host.send(signed_form(&encode_policy(conditions), &fields, b"a cat"));
     assert_eq!(reply.outcome(), "201", "{}", reply.text());
     assert_eq!(reply.element("Key"), Some("in/cat.jpg"));
     assert!(reply.text().contains("<PostResponse><Location>"), "{}", reply.text());
-    let stored = host.ask(Ask::get("/bucket/in/cat.jpg"));
+    let stored = host.send(Req::get("/bucket/in/cat.jpg"));
     assert_eq!(stored.body, b"a cat");
     for (name, value) in
         [("content-type", "image/jpeg"), ("x-amz-meta-a", "b"), ("x-amz-tagging-count", "1")]
@@ -88,62 +88,76 @@ fn a_form_uploads_an_object_with_the_properties_in_its_fields() {
         assert_eq!(stored.header(name), Some(value), "{name}");
     }
     assert_eq!(stored.header("etag"), reply.header("etag"));
-    assert_eq!(host.ask(Ask::get("/bucket/in/cat.jpg").anonymous()).outcome(), "200");
+    assert_eq!(host.send(Req::get("/bucket/in/cat.jpg").anonymous()).outcome(), "200");
 }
 
 #[test]
-fn a_file_of_any_length_is_stored() {
+fn form_file_is_stored_within_content_length_range() {
     let mut host = Host::new();
     let key = [("key", "in/k")];
     for len in [0, 1, 8 << 10, 30 << 10, (2 << 20) + 5] {
-        let file = bytes(len);
-        assert_eq!(host.ask(signed(&policy(""), &key, &file)).outcome(), "204", "{len}");
-        assert_eq!(get(&mut host, "/bucket/in/k"), file);
+        let file = test_data(len);
+        assert_eq!(
+            host.send(signed_form(&encode_policy(""), &key, &file)).outcome(),
+            "204",
+            "{len}"
+        );
+        assert_eq!(get_ok(&mut host, "/bucket/in/k"), file);
     }
-    let range = policy(r#", ["content-length-range", 3, 30000]"#);
+    let range = encode_policy(r#", ["content-length-range", 3, 30000]"#);
     for (len, expected) in
         [(2, "400 EntityTooSmall"), (3, "204"), (30_000, "204"), (30_001, "400 EntityTooLarge")]
     {
-        assert_eq!(host.ask(signed(&range, &key, &bytes(len))).outcome(), expected, "{len}");
+        assert_eq!(
+            host.send(signed_form(&range, &key, &test_data(len))).outcome(),
+            expected,
+            "{len}"
+        );
     }
-    let least = policy(r#", ["content-length-range", 3000000, 4000000]"#);
-    let short = host.ask(signed(&least, &key, &bytes(2 << 20)));
+    let least = encode_policy(r#", ["content-length-range", 3000000, 4000000]"#);
+    let short = host.send(signed_form(&least, &key, &test_data(2 << 20)));
     assert_eq!(short.outcome(), "400 EntityTooSmall");
-    assert_eq!(get(&mut host, "/bucket/in/k").len(), 30_000);
+    assert_eq!(get_ok(&mut host, "/bucket/in/k").len(), 30_000);
 }
 
 #[test]
 fn a_form_without_a_valid_policy_is_refused() {
     let mut host = Host::new();
     let key = [("key", "in/k")];
-    assert_eq!(host.ask(form(&key, b"x")).outcome(), DENIED);
-    assert_eq!(host.ask(signed(&policy(""), &[("key", "out/k")], b"x")).outcome(), DENIED);
+    assert_eq!(host.send(form_req(&key, b"x")).outcome(), DENIED);
+    assert_eq!(
+        host.send(signed_form(&encode_policy(""), &[("key", "out/k")], b"x")).outcome(),
+        DENIED
+    );
     let more = [("key", "in/k"), ("acl", "private")];
-    assert_eq!(host.ask(signed(&policy(""), &more, b"x")).outcome(), DENIED);
-    let wrong = signed(&policy(""), &key, b"x");
+    assert_eq!(host.send(signed_form(&encode_policy(""), &more, b"x")).outcome(), DENIED);
+    let wrong = signed_form(&encode_policy(""), &key, b"x");
     let body = String::from_utf8(wrong.clone().into_body().to_vec()).expect("text");
     let body = body.replace("x-amz-signature\"\r\n\r\n", "x-amz-signature\"\r\n\r\n0");
-    assert_eq!(host.ask(wrong.body(body)).outcome(), "403 SignatureDoesNotMatch");
-    assert_eq!(host.ask(signed("e30=", &key, b"x")).outcome(), "400 InvalidPolicyDocument");
-    assert_eq!(host.ask(signed(&policy(""), &[], b"x")).outcome(), "400 InvalidArgument");
+    assert_eq!(host.send(wrong.body(body)).outcome(), "403 SignatureDoesNotMatch");
+    assert_eq!(host.send(signed_form("e30=", &key, b"x")).outcome(), "400 InvalidPolicyDocument");
+    assert_eq!(
+        host.send(signed_form(&encode_policy(""), &[], b"x")).outcome(),
+        "400 InvalidArgument"
+    );
     let name = [("key", "in/k"), ("x-amz-meta-file name", "x")];
-    let any = policy(r#", ["starts-with", "$x-amz-meta-file name", ""]"#);
-    assert_eq!(host.ask(signed(&any, &name, b"x")).outcome(), "400 InvalidArgument");
-    let text = Ask::new("POST", "/bucket").anonymous().header("content-type", "text/plain");
-    assert_eq!(host.ask(text).outcome(), "400 RequestIsNotMultiPartContent");
+    let any = encode_policy(r#", ["starts-with", "$x-amz-meta-file name", ""]"#);
+    assert_eq!(host.send(signed_form(&any, &name, b"x")).outcome(), "400 InvalidArgument");
+    let text = Req::new("POST", "/bucket").anonymous().header("content-type", "text/plain");
+    assert_eq!(host.send(text).outcome(), "400 RequestIsNotMultiPartContent");
     // Without a policy, everybody must be allowed to write.
-    let open = Ask::new("PUT", "/bucket?acl").header("x-amz-acl", "public-read-write");
-    assert_eq!(host.ask(open).outcome(), "200");
-    assert_eq!(host.ask(form(&key, b"x")).outcome(), "204");
+    let open = Req::new("PUT", "/bucket?acl").header("x-amz-acl", "public-read-write");
+    assert_eq!(host.send(open).outcome(), "200");
+    assert_eq!(host.send(form_req(&key, b"x")).outcome(), "204");
 }
 
 #[test]
-fn a_form_leads_back_to_its_page() {
+fn form_upload_follows_success_action_redirect() {
     let mut host = Host::new();
-    let policy = policy(r#", ["starts-with", "$success_action_redirect", ""]"#);
+    let policy = encode_policy(r#", ["starts-with", "$success_action_redirect", ""]"#);
     let mut target = |url: &str| {
         let fields = [("key", "in/a b"), ("success_action_redirect", url)];
-        let reply = host.ask(signed(&policy, &fields, b"x"));
+        let reply = host.send(signed_form(&policy, &fields, b"x"));
         (reply.status, reply.header("location").map(str::to_owned).unwrap_or_default())
     };
     let (status, url) = target("https://example.org/done?a=b");
@@ -158,7 +172,7 @@ fn a_form_leads_back_to_its_page() {
 
 /// As botocore signs it.
 #[test]
-fn a_url_can_be_signed_with_version_2() {
+fn sigv2_presigned_urls_are_verified() {
     let mut host = Host::new();
     let until = "1700003600";
     let url = |method: &str, path: &str, signed: &str, more: &str| {
@@ -167,36 +181,36 @@ fn a_url_can_be_signed_with_version_2() {
         let signature = STANDARD.encode(hmac::sign(&key, text.as_bytes()));
         let signature = signature.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
         let query = format!("AWSAccessKeyId={KEY_ID}&Signature={signature}&Expires={until}{more}");
-        Ask::new(method, &format!("{path}?{query}")).anonymous()
+        Req::new(method, &format!("{path}?{query}")).anonymous()
     };
     let put = url("PUT", "/bucket/a%20b", "/bucket/a%20b", "").body("hello");
-    assert_eq!(host.ask(put).outcome(), "200");
+    assert_eq!(host.send(put).outcome(), "200");
     let kind = "response-content-type";
     let signed = format!("/bucket/a%20b?{kind}=text/plain");
-    let reply = host.ask(url("GET", "/bucket/a%20b", &signed, &format!("&{kind}=text%2Fplain")));
+    let reply = host.send(url("GET", "/bucket/a%20b", &signed, &format!("&{kind}=text%2Fplain")));
     assert_eq!(reply.body, b"hello");
     assert_eq!(reply.header("content-type"), Some("text/plain"));
     let list = url("GET", "/bucket", "/bucket/", "&list-type=2");
-    assert_eq!(host.ask(list).outcome(), "200");
+    assert_eq!(host.send(list).outcome(), "200");
     let more = url("DELETE", "/bucket", "/bucket/", "&ownershipControls");
-    assert_eq!(host.ask(more).outcome(), "403 SignatureDoesNotMatch");
+    assert_eq!(host.send(more).outcome(), "403 SignatureDoesNotMatch");
     let other = url("GET", "/bucket/a%20b", "/bucket/k", "");
-    assert_eq!(host.ask(other).outcome(), "403 SignatureDoesNotMatch");
-    host.pass(std::time::Duration::from_secs(3700));
-    assert_eq!(host.ask(url("GET", "/bucket/a%20b", "/bucket/a%20b", "")).outcome(), DENIED);
+    assert_eq!(host.send(other).outcome(), "403 SignatureDoesNotMatch");
+    host.elapse(std::time::Duration::from_secs(3700));
+    assert_eq!(host.send(url("GET", "/bucket/a%20b", "/bucket/a%20b", "")).outcome(), DENIED);
     host.view_mut().config.signature_v2 = false;
     let refused = url("GET", "/bucket/a%20b", "/bucket/a%20b", "");
-    assert_eq!(host.ask(refused).outcome(), "400 InvalidRequest");
+    assert_eq!(host.send(refused).outcome(), "400 InvalidRequest");
 }
 
 #[test]
-fn each_type_of_a_list_must_meet_the_condition() {
+fn every_listed_content_type_must_meet_the_post_policy() {
     let mut host = Host::new();
-    let policy = policy(r#", ["starts-with", "$Content-Type", "image/"]"#);
+    let policy = encode_policy(r#", ["starts-with", "$Content-Type", "image/"]"#);
     let mut post = |types: &[&str]| {
         let fields: Vec<_> =
             types.iter().map(|kind| ("Content-Type", *kind)).chain([("key", "in/k")]).collect();
-        host.ask(signed(&policy, &fields, b"x")).outcome()
+        host.send(signed_form(&policy, &fields, b"x")).outcome()
     };
     assert_eq!(post(&["image/png, image/gif"]), "204");
     assert_eq!(post(&["image/avif;codecs=av01,mp4a"]), "204");
@@ -205,18 +219,18 @@ fn each_type_of_a_list_must_meet_the_condition() {
 }
 
 /// A URL of Signature V2 with this query, whose signer has signed these fields and parameters.
-fn presign(method: &str, query: &str, fields: &str, parameters: &str) -> Ask {
+fn presign_v2(method: &str, query: &str, fields: &str, parameters: &str) -> Req {
     let text = format!("{method}\n\n\n1900000000\n{fields}/bucket/k{parameters}");
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, SECRET.as_bytes());
     let signature = STANDARD.encode(hmac::sign(&key, text.as_bytes())).replace('+', "%2B");
     let target = format!(
         "/bucket/k?AWSAccessKeyId={KEY_ID}&Expires=1900000000&Signature={signature}&{query}"
     );
-    Ask::new(method, &target).anonymous()
+    Req::new(method, &target).anonymous()
 }
 
 #[test]
-fn the_holder_of_a_version_2_url_cannot_hide_a_signed_field_in_another() {
+fn sigv2_url_cannot_hide_a_signed_field_in_another() {
     let mut host = Host::new();
     let fields = "x-amz-meta-a:1\nx-amz-tagging:b=c:d\n";
     for (query, expected) in [
@@ -225,7 +239,7 @@ fn the_holder_of_a_version_2_url_cannot_hide_a_signed_field_in_another() {
         ("x-amz-meta-a=1&x-amz-tagging=b=c:d", "200"),
     ] {
         assert_eq!(
-            host.ask(presign("PUT", query, fields, "").body("x")).outcome(),
+            host.send(presign_v2("PUT", query, fields, "").body("x")).outcome(),
             expected,
             "{query}"
         );
@@ -235,17 +249,25 @@ fn the_holder_of_a_version_2_url_cannot_hide_a_signed_field_in_another() {
         ("response-content-type=a%26b%26versionId%3Dnull", DENIED),
         ("response-content-type=a%26b&versionId=null", "200"),
     ] {
-        assert_eq!(host.ask(presign("GET", query, "", parameters)).outcome(), expected, "{query}");
+        assert_eq!(
+            host.send(presign_v2("GET", query, "", parameters)).outcome(),
+            expected,
+            "{query}"
+        );
     }
 }
 
 #[test]
-fn a_checksum_that_version_2_signs_also_counts_as_a_parameter() {
+fn checksum_parameter_of_a_sigv2_url_is_verified() {
     let mut host = Host::new();
     let mut put = |body: &'static str| {
-        let ask =
-            presign("PUT", "x-amz-checksum-crc32=y/Q5Jg==", "x-amz-checksum-crc32:y/Q5Jg==\n", "");
-        host.ask(ask.body(body)).outcome()
+        let req = presign_v2(
+            "PUT",
+            "x-amz-checksum-crc32=y/Q5Jg==",
+            "x-amz-checksum-crc32:y/Q5Jg==\n",
+            "",
+        );
+        host.send(req.body(body)).outcome()
     };
     assert_eq!([put("123456789"), put("other")], ["200", "400 BadDigest"]);
 }

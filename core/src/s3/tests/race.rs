@@ -1,11 +1,11 @@
 //! Concurrent writers of one key, with their effects in random order.
 
-use super::{assert_no_open_intent, bytes, get};
+use super::{assert_no_open_intent, get_ok, test_data};
 use crate::{
     seed::Seed,
     store::{Op, Table},
     table::{self, key, queue::QueueItem},
-    testing::{Ask, Host},
+    testing::{Host, Req},
 };
 
 /// Drops all queued data, like the job.
@@ -27,12 +27,12 @@ fn drop_queued_data(host: &mut Host) {
             refs.map(|(row_key, _)| Op::Remove { table: Table::BlockRef, key: row_key.to_vec() }),
         );
     }
-    host.change(ops);
+    host.apply_ops(ops);
 }
 
 /// Every writer is acknowledged, one of them wins, its data is complete, and no other data remains.
 #[test]
-fn writers_of_one_key_leave_one_whole_object() {
+fn concurrent_writers_leave_one_complete_object() {
     for n in 0..150u8 {
         let mut seed = Seed::new([n; 32]);
         let mut host = Host::new();
@@ -42,13 +42,13 @@ fn writers_of_one_key_leave_one_whole_object() {
         for _ in 0..4 {
             let content = match seed.below(5) {
                 4 => None,
-                kind => Some(bytes(lengths[usize::from(kind as u8)] + running.len())),
+                kind => Some(test_data(lengths[usize::from(kind as u8)] + running.len())),
             };
-            let ask = match &content {
-                Some(content) => Ask::put("/bucket/k", content.clone()),
-                None => Ask::new("DELETE", "/bucket/k"),
+            let req = match &content {
+                Some(content) => Req::put("/bucket/k", content.clone()),
+                None => Req::new("DELETE", "/bucket/k"),
             };
-            running.push(host.begin(ask));
+            running.push(host.begin(req));
             contents.push(content);
         }
         let mut open: Vec<usize> = (0..running.len()).collect();
@@ -63,14 +63,14 @@ fn writers_of_one_key_leave_one_whole_object() {
         }
         assert_no_open_intent(&host);
         drop_queued_data(&mut host);
-        let reply = host.ask(Ask::get("/bucket/k"));
+        let reply = host.send(Req::get("/bucket/k"));
         match reply.status {
             404 => {
                 assert!(contents.contains(&None), "seed {n}");
                 assert_eq!(host.count(Table::BlockList), 0, "seed {n}");
             }
             _ => {
-                let found = get(&mut host, "/bucket/k");
+                let found = get_ok(&mut host, "/bucket/k");
                 assert!(contents.contains(&Some(found.clone())), "seed {n}");
                 let blocks = if found.len() <= 100 { 0 } else { found.len().div_ceil(1000) };
                 assert_eq!(host.count(Table::BlockList), blocks, "seed {n}");

@@ -2,19 +2,19 @@
 
 use serde_json::{Value, json};
 
-use super::{access::permit, put};
+use super::{access::set_permissions, put_ok};
 use crate::{
     store::Table,
     table::{
         self,
         access::{BucketRow, Permissions},
     },
-    testing::{Ask, Host, KEY_ID, Reply},
+    testing::{Host, KEY_ID, Reply, Req},
 };
 
 const DENIED: &str = "403 AccessDenied";
 
-fn write_policy(effect: &str, principal: Value, condition: Value) -> String {
+fn policy_json(effect: &str, principal: Value, condition: Value) -> String {
     let resources = ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/*"];
     let statement = json!({
         "Effect": effect, "Principal": principal, "Action": "s3:*", "Resource": resources, "Condition": condition,
@@ -23,13 +23,13 @@ fn write_policy(effect: &str, principal: Value, condition: Value) -> String {
 }
 
 fn deny_if(host: &mut Host, condition: Value) {
-    let reply = host.ask(Ask::put("/bucket?policy", write_policy("Deny", json!("*"), condition)));
+    let reply = host.send(Req::put("/bucket?policy", policy_json("Deny", json!("*"), condition)));
     assert_eq!(reply.outcome(), "204", "{}", reply.text());
 }
 
 fn list_warnings(host: &mut Host) -> Vec<String> {
-    let found = host.flow(|cx, view| async move {
-        crate::s3::access::policy::denials::describe_void(cx, &view).await
+    let found = host.run_flow(|cx, view| async move {
+        crate::s3::access::policy::denials::list_policy_warnings(cx, &view).await
     });
     found.expect("a sound database")
 }
@@ -38,7 +38,7 @@ fn list_warnings(host: &mut Host) -> Vec<String> {
 fn a_denial_that_names_no_access_key_is_refused() {
     let mut host = Host::new();
     let mut set = |effect, principal, condition| -> Reply {
-        host.ask(Ask::put("/bucket?policy", write_policy(effect, principal, condition)))
+        host.send(Req::put("/bucket?policy", policy_json(effect, principal, condition)))
     };
     let (own, none) = (format!("arn:aws:iam:::user/{KEY_ID}"), json!({}));
     for name in [
@@ -90,15 +90,15 @@ fn a_denial_that_names_no_access_key_is_refused() {
 #[test]
 fn a_stored_denial_that_names_no_access_key_stays_and_is_reported() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "x");
+    put_ok(&mut host, "/bucket/k", "x");
     let (id, value) = host.store.rows(Table::Bucket).next().expect("a bucket");
     let (id, mut row) =
         (id.to_vec(), table::decode::<BucketRow>(Table::Bucket, value).expect("a row"));
     let names =
         json!({ "AWS": ["arn:aws:iam:::user/intern", format!("arn:aws:iam:::user/{KEY_ID}")] });
-    row.policy.set(Some(write_policy("Deny", names, json!({}))), host.now.wall);
+    row.policy.set(Some(policy_json("Deny", names, json!({}))), host.now.wall);
     host.merge(Table::Bucket, &id, table::encode(&row));
-    assert_eq!(host.ask(Ask::get("/bucket/k")).outcome(), DENIED);
+    assert_eq!(host.send(Req::get("/bucket/k")).outcome(), DENIED);
     let warnings = list_warnings(&mut host).concat();
     assert!(
         warnings.starts_with("Check the policy of bucket bucket: it denies access to intern,"),
@@ -107,50 +107,50 @@ fn a_stored_denial_that_names_no_access_key_stays_and_is_reported() {
 }
 
 #[test]
-fn a_condition_on_the_acl_also_applies_to_a_document() {
+fn acl_condition_also_applies_to_an_acl_in_the_body() {
     let mut host = Host::new();
-    let public = Ask::put("/bucket/public", "x").header("x-amz-acl", "public-read");
-    assert_eq!(host.ask(public).outcome(), "200");
-    put(&mut host, "/bucket/k", "x");
+    let public = Req::put("/bucket/public", "x").header("x-amz-acl", "public-read");
+    assert_eq!(host.send(public).outcome(), "200");
+    put_ok(&mut host, "/bucket/k", "x");
     let [public, private] =
-        ["public", "k"].map(|key| host.ask(Ask::get(&format!("/bucket/{key}?acl"))).body);
+        ["public", "k"].map(|key| host.send(Req::get(&format!("/bucket/{key}?acl"))).body);
     deny_if(&mut host, json!({ "StringEquals": { "s3:x-amz-acl": "public-read" } }));
     for target in ["/bucket/k?acl", "/bucket?acl"] {
-        assert_eq!(host.ask(Ask::put(target, public.clone())).outcome(), DENIED, "{target}");
-        assert_eq!(host.ask(Ask::put(target, private.clone())).outcome(), "200", "{target}");
+        assert_eq!(host.send(Req::put(target, public.clone())).outcome(), DENIED, "{target}");
+        assert_eq!(host.send(Req::put(target, private.clone())).outcome(), "200", "{target}");
     }
 }
 
 #[test]
 fn conditions_see_the_values_that_the_operation_uses() {
     let copy_source =
-        || Ask::new("POST", "/bucket/k?uploads").header("x-amz-copy-source", "bucket/in");
-    for (condition, ask) in [
-        (json!({ "StringEquals": { "s3:max-keys": "1000" } }), Ask::get("/bucket?max-keys=01000")),
-        (json!({ "Null": { "s3:max-keys": true } }), Ask::get("/bucket?max-keys=")),
+        || Req::new("POST", "/bucket/k?uploads").header("x-amz-copy-source", "bucket/in");
+    for (condition, req) in [
+        (json!({ "StringEquals": { "s3:max-keys": "1000" } }), Req::get("/bucket?max-keys=01000")),
+        (json!({ "Null": { "s3:max-keys": true } }), Req::get("/bucket?max-keys=")),
         (
             json!({ "Null": { "s3:x-amz-acl": true } }),
-            Ask::put("/bucket/k", "x").header("x-amz-acl", ""),
+            Req::put("/bucket/k", "x").header("x-amz-acl", ""),
         ),
         (json!({ "Null": { "s3:x-amz-copy-source": true } }), copy_source()),
         (
             json!({ "StringEquals": { "s3:authType": "REST-HEADER" } }),
-            Ask::get("/bucket?Signature=x"),
+            Req::get("/bucket?Signature=x"),
         ),
     ] {
         let mut host = Host::new();
         deny_if(&mut host, condition.clone());
-        assert_eq!(host.ask(ask).outcome(), DENIED, "{condition}");
+        assert_eq!(host.send(req).outcome(), DENIED, "{condition}");
     }
 }
 
 #[test]
-fn a_key_that_only_writes_sets_an_acl_with_its_upload_and_can_make_objects_private() {
+fn write_only_key_can_set_a_public_acl_only_on_upload() {
     let mut host = Host::new();
     host.add_key("writer", "secret", false);
-    permit(&mut host, "writer", Permissions { write: true, ..Permissions::default() });
+    set_permissions(&mut host, "writer", Permissions { write: true, ..Permissions::default() });
     let mut write = |target, acl| {
-        host.ask(Ask::put(target, "").header("x-amz-acl", acl).key("writer", "secret")).outcome()
+        host.send(Req::put(target, "").header("x-amz-acl", acl).key("writer", "secret")).outcome()
     };
     assert_eq!(write("/bucket/k", "public-read"), "200");
     assert_eq!(write("/bucket/k?acl", "private"), "200");
@@ -161,10 +161,10 @@ fn a_key_that_only_writes_sets_an_acl_with_its_upload_and_can_make_objects_priva
 fn a_version_with_a_public_acl_is_readable_by_its_id() {
     let mut host = Host::new();
     let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    assert_eq!(host.ask(Ask::put("/bucket?versioning", enable).digested()).outcome(), "200");
-    let stored = host.ask(Ask::put("/bucket/k", "old").header("x-amz-acl", "public-read"));
-    put(&mut host, "/bucket/k", "new");
+    assert_eq!(host.send(Req::put("/bucket?versioning", enable).with_md5()).outcome(), "200");
+    let stored = host.send(Req::put("/bucket/k", "old").header("x-amz-acl", "public-read"));
+    put_ok(&mut host, "/bucket/k", "new");
     let target =
         format!("/bucket/k?versionId={}", stored.header("x-amz-version-id").expect("an ID"));
-    assert_eq!(host.ask(Ask::get(&target).anonymous()).body, b"old");
+    assert_eq!(host.send(Req::get(&target).anonymous()).body, b"old");
 }

@@ -2,23 +2,23 @@
 
 use crate::{
     s3::{bucket, copy, list, multipart, object, serve},
-    testing::{Ask, Host},
+    testing::{Host, Req},
 };
 
 /// A handler stays boxed until its request ends. With thousands of connections, the size of handlers determines the
 /// memory of idle ones.
-const MAX: usize = 4608;
+const FUTURE_SIZE_MAX: usize = 4608;
 
 #[test]
-fn every_future_is_small() {
+fn handler_futures_stay_below_the_size_limit() {
     let host = Host::new();
-    let call = host.call(Ask::put("/bucket/k", ""));
+    let call = host.build_call(Req::put("/bucket/k", ""));
     let head = call.request.head.clone();
     let view = call.view.clone();
     let mut sizes = Vec::new();
     host.with_cx(|cx| {
         sizes = vec![
-            ("serve", size_of_val(&serve::serve(cx, view, head))),
+            ("serve", size_of_val(&serve::serve_request(cx, view, head))),
             ("put_object", size_of_val(&object::put::put_object(cx, &call))),
             ("get_object", size_of_val(&object::get::get_object(cx, &call))),
             ("head_object", size_of_val(&object::get::head_object(cx, &call))),
@@ -44,6 +44,6 @@ fn every_future_is_small() {
         ];
     });
     for (name, size) in sizes {
-        assert!(size <= MAX, "{name}: {size} bytes");
+        assert!(size <= FUTURE_SIZE_MAX, "{name}: {size} bytes");
     }
 }

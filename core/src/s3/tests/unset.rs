@@ -1,16 +1,16 @@
 //! Reads of unsupported settings.
 
-use super::{access::permit, put};
+use super::{access::set_permissions, put_ok};
 use crate::{
     table::access::Permissions,
-    testing::{Ask, Host},
+    testing::{Host, Req},
 };
 
 /// Returns the response of each target as a client sees it: the outcome, and the content of the document if any.
-fn answers(host: &mut Host, targets: &[&str]) -> String {
+fn format_responses(host: &mut Host, targets: &[&str]) -> String {
     let mut text = String::new();
     for target in targets {
-        let reply = host.ask(Ask::get(target));
+        let reply = host.send(Req::get(target));
         let shown = reply.text();
         let inside = shown.split_once("/\">").map_or("", |(_, inside)| inside);
         text.push_str(format!("{target}: {} {inside}", reply.outcome()).trim_end());
@@ -20,10 +20,10 @@ fn answers(host: &mut Host, targets: &[&str]) -> String {
 }
 
 #[test]
-fn settings_that_were_never_set_are_answered_as_aws_does() {
+fn unset_bucket_settings_get_the_responses_of_aws() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "x");
-    let found = answers(
+    put_ok(&mut host, "/bucket/k", "x");
+    let found = format_responses(
         &mut host,
         &[
             "/bucket?accelerate",
@@ -52,19 +52,19 @@ fn settings_that_were_never_set_are_answered_as_aws_does() {
         ],
     );
     mews_golden::check("testdata/s3/unset.txt", &found);
-    let acl = host.ask(Ask::get("/bucket?acl"));
+    let acl = host.send(Req::get("/bucket?acl"));
     mews_golden::check("testdata/s3/acl.xml", acl.text());
-    assert_eq!(host.ask(Ask::get("/bucket/k?acl")).text(), acl.text());
+    assert_eq!(host.send(Req::get("/bucket/k?acl")).text(), acl.text());
 }
 
 #[test]
-fn a_reader_reads_tags_and_not_the_policy() {
+fn read_permission_allows_tags_and_acl_but_not_the_policy() {
     let mut host = Host::new();
-    put(&mut host, "/bucket/k", "x");
+    put_ok(&mut host, "/bucket/k", "x");
     host.add_key("reader", "reader's secret", false);
-    permit(&mut host, "reader", Permissions { read: true, ..Permissions::default() });
+    set_permissions(&mut host, "reader", Permissions { read: true, ..Permissions::default() });
     let mut outcome =
-        |target| host.ask(Ask::get(target).key("reader", "reader's secret")).outcome();
+        |target| host.send(Req::get(target).key("reader", "reader's secret")).outcome();
     assert_eq!(outcome("/bucket/k?tagging"), "200");
     assert_eq!(outcome("/bucket?acl"), "200");
     assert_eq!(outcome("/bucket?policy"), "403 AccessDenied");
@@ -73,12 +73,12 @@ fn a_reader_reads_tags_and_not_the_policy() {
 #[test]
 fn the_health_checks_of_minio_are_answered() {
     let mut host = Host::new();
-    let ask = |method, check| Ask::new(method, &format!("/minio/health/{check}")).anonymous();
+    let req = |method, check| Req::new(method, &format!("/minio/health/{check}")).anonymous();
     for check in ["live", "ready", "cluster"] {
-        assert_eq!(host.ask(ask("GET", check)).outcome(), "200", "{check}");
-        assert_eq!(host.ask(ask("HEAD", check)).outcome(), "200", "{check}");
+        assert_eq!(host.send(req("GET", check)).outcome(), "200", "{check}");
+        assert_eq!(host.send(req("HEAD", check)).outcome(), "200", "{check}");
     }
-    assert_eq!(host.ask(ask("GET", "other")).outcome(), "404 NoSuchBucket");
-    assert_eq!(host.ask(Ask::put("/minio", "")).outcome(), "200");
-    assert_eq!(host.ask(ask("GET", "live")).outcome(), "403 AccessDenied", "a bucket hides them");
+    assert_eq!(host.send(req("GET", "other")).outcome(), "404 NoSuchBucket");
+    assert_eq!(host.send(Req::put("/minio", "")).outcome(), "200");
+    assert_eq!(host.send(req("GET", "live")).outcome(), "403 AccessDenied", "a bucket hides them");
 }

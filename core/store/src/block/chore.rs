@@ -6,7 +6,7 @@ use mews_base::{id::Hash, time::Timestamp};
 
 /// A piece of maintenance, small enough to be paced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Chore {
+pub enum BlockChore {
     /// The next blocks after `after`, in order of hash, that have a file (even in quarantine) → [`ChoreReport::Files`].
     List {
         /// The end of the last page; `None` to begin.
@@ -37,15 +37,15 @@ pub enum Chore {
 pub enum ChoreReport {
     /// In order of hash.
     Files(Vec<Hash>),
-    Checked(Soundness),
+    Checked(BlockHealth),
     /// The state before any action.
-    Orphan(Orphan),
+    Orphan(OrphanState),
     Moved(bool),
 }
 
 /// The result of verifying one block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Soundness {
+pub enum BlockHealth {
     Sound,
     /// Its file is damaged, and was quarantined by this check or an earlier one.
     Damaged,
@@ -55,7 +55,7 @@ pub enum Soundness {
 
 /// Whether the files of a block are orphans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Orphan {
+pub enum OrphanState {
     /// No: the block is counted, is being written or was written recently, or has no files.
     No,
     /// Orphans that are not quarantined yet.

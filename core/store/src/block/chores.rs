@@ -6,44 +6,52 @@ use bytes::Bytes;
 use mews_base::{error::PeerError, id::Hash};
 
 use super::{
-    Form,
-    chore::{Chore, ChoreReport, Soundness},
-    dirs::{LEAVES, leaf_of, parse_name},
+    BlockEncoding,
+    chore::{BlockChore, BlockHealth, ChoreReport},
+    dirs::{LEAF_DIR_COUNT, leaf_number, parse_file_name},
     disk::DiskError,
     encoding::{self, BLOCK_MAX},
-    files::{Counted, DataFsync, Files, failed},
+    files::{BlockStore, DataFsync, ReferenceCheck, to_peer_error},
 };
 
-impl Files {
-    /// Only [`Chore::Orphan`] calls `counted`.
-    pub fn chore(&self, chore: &Chore, counted: Counted) -> Result<ChoreReport, PeerError> {
+impl BlockStore {
+    /// Only [`BlockChore::Orphan`] calls `is_referenced`.
+    pub fn run_chore(
+        &self,
+        chore: &BlockChore,
+        is_referenced: ReferenceCheck,
+    ) -> Result<ChoreReport, PeerError> {
         match chore {
-            Chore::List { after, limit } => self.list(*after, *limit).map(ChoreReport::Files),
-            Chore::Verify(hash) => self.verify(*hash).map(ChoreReport::Checked),
-            Chore::VerifyAndSync(hash) => self.verify_and_sync(*hash).map(ChoreReport::Checked),
-            Chore::Orphan { block, now, keep, act } => {
-                self.orphan(*block, *now, *keep, *act, counted).map(ChoreReport::Orphan)
+            BlockChore::List { after, limit } => {
+                self.list_blocks(*after, *limit).map(ChoreReport::Files)
             }
-            Chore::Rebalance(hash) => self.rebalance(*hash).map(ChoreReport::Moved),
+            BlockChore::Verify(hash) => self.verify(*hash).map(ChoreReport::Checked),
+            BlockChore::VerifyAndSync(hash) => {
+                self.verify_and_sync(*hash).map(ChoreReport::Checked)
+            }
+            BlockChore::Orphan { block, now, keep, act } => self
+                .handle_orphan(*block, *now, *keep, *act, is_referenced)
+                .map(ChoreReport::Orphan),
+            BlockChore::Rebalance(hash) => self.rebalance(*hash).map(ChoreReport::Moved),
         }
     }
 
     /// Hashes in order. Only one leaf folder and the page are in memory at a time: with a thousand million blocks,
     /// about 15,000 names.
-    fn list(&self, after: Option<Hash>, limit: usize) -> Result<Vec<Hash>, PeerError> {
+    fn list_blocks(&self, after: Option<Hash>, limit: usize) -> Result<Vec<Hash>, PeerError> {
         let mut page = Vec::new();
-        let mut leaf = after.map_or(0, |after| usize::from(leaf_of(after)));
+        let mut leaf = after.map_or(0, |after| usize::from(leaf_number(after)));
         let mut branch = None;
         let mut present = [false; 256];
-        while leaf < LEAVES && page.len() < limit {
+        while leaf < LEAF_DIR_COUNT && page.len() < limit {
             let number = u16::try_from(leaf).expect("below LEAVES");
             let [first, second] = number.to_be_bytes();
             if branch != Some(first) {
                 branch = Some(first);
-                present = self.leaves_of(first)?;
+                present = self.list_leaf_dirs(first)?;
             }
             if present[usize::from(second)] {
-                let found = self.blocks_in(number)?;
+                let found = self.list_blocks_in_leaf(number)?;
                 let new = found.into_iter().filter(|hash| after.is_none_or(|after| *hash > after));
                 page.extend(new.take(limit - page.len()));
             }
@@ -53,11 +61,11 @@ impl Files {
     }
 
     /// Which leaf folders a branch has, in any data directory.
-    fn leaves_of(&self, first: u8) -> Result<[bool; 256], PeerError> {
+    fn list_leaf_dirs(&self, first: u8) -> Result<[bool; 256], PeerError> {
         let mut present = [false; 256];
         for dir in &self.dirs.dirs {
-            let path = dir.branch(first);
-            for entry in self.dirs.disk.list(&path).map_err(|error| failed(&path, error))? {
+            let path = dir.branch_path(first);
+            for entry in self.dirs.disk.list(&path).map_err(|error| to_peer_error(&path, error))? {
                 let name = entry.name.as_str();
                 if name.len() == 2
                     && let Ok(second) = u8::from_str_radix(name, 16)
@@ -69,45 +77,46 @@ impl Files {
         Ok(present)
     }
 
-    fn blocks_in(&self, leaf: u16) -> Result<BTreeSet<Hash>, PeerError> {
+    fn list_blocks_in_leaf(&self, leaf: u16) -> Result<BTreeSet<Hash>, PeerError> {
         let mut hashes = BTreeSet::new();
         for dir in &self.dirs.dirs {
-            let path = dir.leaf(leaf);
-            let entries = self.dirs.disk.list(&path).map_err(|error| failed(&path, error))?;
-            let found = entries.iter().filter_map(|entry| parse_name(&entry.name));
+            let path = dir.leaf_path(leaf);
+            let entries =
+                self.dirs.disk.list(&path).map_err(|error| to_peer_error(&path, error))?;
+            let found = entries.iter().filter_map(|entry| parse_file_name(&entry.name));
             // A file in the wrong folder is not ours: no lookup would find it by its name.
-            hashes.extend(found.filter(|hash| leaf_of(*hash) == leaf));
+            hashes.extend(found.filter(|hash| leaf_number(*hash) == leaf));
         }
         Ok(hashes)
     }
 
-    fn verify(&self, hash: Hash) -> Result<Soundness, PeerError> {
+    fn verify(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
         match self.load(hash) {
             Ok(_) => {
                 // The earlier files are obsolete. If one cannot be unlinked now, the next scrub finds it.
-                if let Err(error) = self.unlink_set_aside(hash) {
+                if let Err(error) = self.unlink_quarantined(hash) {
                     log::warn!("cannot delete the set-aside files of block {hash}: {error}");
                 }
-                Ok(Soundness::Sound)
+                Ok(BlockHealth::Sound)
             }
-            Err(PeerError::Corrupt) => Ok(Soundness::Damaged),
-            Err(PeerError::Missing) if self.is_set_aside(hash)? => Ok(Soundness::Damaged),
-            Err(PeerError::Missing) => Ok(Soundness::Missing),
+            Err(PeerError::Corrupt) => Ok(BlockHealth::Damaged),
+            Err(PeerError::Missing) if self.is_quarantined(hash)? => Ok(BlockHealth::Damaged),
+            Err(PeerError::Missing) => Ok(BlockHealth::Missing),
             Err(error) => Err(error),
         }
     }
 
-    fn verify_and_sync(&self, hash: Hash) -> Result<Soundness, PeerError> {
-        let soundness = self.verify(hash)?;
-        if soundness != Soundness::Sound || self.fsync == DataFsync::Off {
-            return Ok(soundness);
+    fn verify_and_sync(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
+        let health = self.verify(hash)?;
+        if health != BlockHealth::Sound || self.fsync == DataFsync::Off {
+            return Ok(health);
         }
-        for (dir, _, file) in self.dirs.places(hash) {
-            if self.dirs.disk.stat(&file).map_err(|error| failed(&file, error))?.is_some() {
+        for (dir, _, file) in self.dirs.candidate_paths(hash) {
+            if self.dirs.disk.stat(&file).map_err(|error| to_peer_error(&file, error))?.is_some() {
                 self.make_durable(dir, hash, &file)?;
             }
         }
-        Ok(soundness)
+        Ok(health)
     }
 
     /// Moves a block to the first directory of its order that has room: copied durably, then unlinked in the old
@@ -115,20 +124,20 @@ impl Files {
     /// removes it.
     fn rebalance(&self, hash: Hash) -> Result<bool, PeerError> {
         let _pin = self.pin(hash);
-        if self.is_only_at_home(hash)? {
+        if self.is_only_in_preferred_dir(hash)? {
             return Ok(false);
         }
-        let copies = self.copies(hash)?;
+        let copies = self.read_intact_copies(hash)?;
         let Some(first) = copies.first() else { return Ok(false) };
-        let wanted = self.dirs.order(hash)[0];
-        let home = if first.dir == wanted {
+        let preferred = self.dirs.rank_dirs(hash)[0];
+        let target = if first.dir == preferred {
             // The file may be new, or from a time without syncs.
             self.make_durable(first.dir, hash, &first.file)?;
             first.dir
         } else {
-            match self.dirs.room().take(hash, first.stored.len() as u64, &[]) {
+            match self.dirs.space_budget().allocate(hash, first.stored.len() as u64, &[]) {
                 Some(dir) if dir != first.dir => {
-                    self.put_copy(dir, hash, first.form, &first.stored)?;
+                    self.store_copy(dir, hash, first.form, &first.stored)?;
                     dir
                 }
                 // The operator is about to remove this disk.
@@ -137,11 +146,11 @@ impl Files {
             }
         };
         let mut moved = false;
-        for Copy { file, .. } in copies.iter().filter(|copy| copy.dir != home) {
+        for BlockCopy { file, .. } in copies.iter().filter(|copy| copy.dir != target) {
             let unlinked = self.pins.unless_pinned(hash, 1, || match self.dirs.disk.unlink(file) {
                 Ok(()) => Ok(true),
                 Err(DiskError::NotFound) => Ok(false),
-                Err(error) => Err(failed(file, error)),
+                Err(error) => Err(to_peer_error(file, error)),
             });
             moved |= unlinked.unwrap_or(Ok(false))?;
         }
@@ -149,37 +158,37 @@ impl Files {
     }
 
     /// If true, a rebalance need not read or move the block.
-    fn is_only_at_home(&self, hash: Hash) -> Result<bool, PeerError> {
-        let home = self.dirs.order(hash)[0];
-        let (mut there, mut elsewhere) = (false, false);
-        for (dir, _, file) in self.dirs.places(hash) {
-            let stat = self.dirs.disk.stat(&file).map_err(|error| failed(&file, error))?;
-            there |= stat.is_some() && dir == home;
-            elsewhere |= stat.is_some() && dir != home;
+    fn is_only_in_preferred_dir(&self, hash: Hash) -> Result<bool, PeerError> {
+        let preferred = self.dirs.rank_dirs(hash)[0];
+        let (mut in_preferred, mut elsewhere) = (false, false);
+        for (dir, _, file) in self.dirs.candidate_paths(hash) {
+            let stat = self.dirs.disk.stat(&file).map_err(|error| to_peer_error(&file, error))?;
+            in_preferred |= stat.is_some() && dir == preferred;
+            elsewhere |= stat.is_some() && dir != preferred;
         }
-        Ok(there && !elsewhere)
+        Ok(in_preferred && !elsewhere)
     }
 
     /// The sound files of a block, in its order of directories. Rarely more than one.
-    fn copies(&self, hash: Hash) -> Result<Vec<Copy>, PeerError> {
+    fn read_intact_copies(&self, hash: Hash) -> Result<Vec<BlockCopy>, PeerError> {
         let mut copies = Vec::new();
-        for (dir, form, file) in self.dirs.places(hash) {
+        for (dir, form, file) in self.dirs.candidate_paths(hash) {
             let stored = match self.dirs.disk.read(&file) {
                 Ok(stored) => Bytes::from(stored),
                 Err(DiskError::NotFound) => continue,
-                Err(error) => return Err(failed(&file, error)),
+                Err(error) => return Err(to_peer_error(&file, error)),
             };
             if encoding::decode_block(hash, form, stored.clone(), BLOCK_MAX).is_ok() {
-                copies.push(Copy { dir, form, file, stored });
+                copies.push(BlockCopy { dir, form, file, stored });
             }
         }
         Ok(copies)
     }
 }
 
-struct Copy {
+struct BlockCopy {
     dir: usize,
-    form: Form,
+    form: BlockEncoding,
     file: String,
     stored: Bytes,
 }

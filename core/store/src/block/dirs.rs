@@ -14,104 +14,104 @@ use std::sync::{
 use mews_base::id::Hash;
 
 use super::{
-    Form,
+    BlockEncoding,
     disk::{Disk, DiskError, INODES_PER_BLOCK},
-    files::{DataDir, FilesError},
+    files::{BlockStoreError, DataDir},
 };
 
 /// Suffix of damaged files.
-pub(super) const CORRUPTED: &str = ".corrupted";
+pub(super) const CORRUPTED_SUFFIX: &str = ".corrupted";
 
 /// Suffix of quarantined files whose block has no reference count.
-pub(super) const ORPHANED: &str = ".orphan";
+pub(super) const ORPHAN_SUFFIX: &str = ".orphan";
 
 /// The number of leaf folders `ab/cd` in a data directory.
-pub(super) const LEAVES: usize = 1 << 16;
+pub(super) const LEAF_DIR_COUNT: usize = 1 << 16;
 
-const MARKER: &str = "mews-marker";
+const MARKER_FILE: &str = "mews-marker";
 const MARKER_TEXT: &[u8] =
     b"This directory holds blocks of a Mews store. Mews starts only if this file exists:\n without it, the disk is probably not mounted.\n";
 
-pub(super) struct Dir {
+pub(super) struct BlockDir {
     pub(super) path: String,
     capacity: u64,
     pub(super) read_only: bool,
-    key: u64,
+    placement_key: u64,
     /// A bit for each leaf folder whose own name, and those of its parents, are known to be durable.
-    leaves: Vec<AtomicU64>,
+    durable_leaves: Vec<AtomicU64>,
     /// Whether the last write to it has failed.
-    pub(super) fails: AtomicBool,
+    pub(super) is_failing: AtomicBool,
 }
 
-impl Dir {
+impl BlockDir {
     fn new(dir: DataDir) -> Self {
         let digest = Hash::of(dir.path.as_bytes());
         Self {
-            key: first_u64(&digest.0),
+            placement_key: first_u64(&digest.0),
             path: dir.path,
             capacity: dir.capacity.max(1),
             read_only: dir.read_only,
-            leaves: (0..LEAVES / 64).map(|_| AtomicU64::new(0)).collect(),
-            fails: AtomicBool::new(false),
+            durable_leaves: (0..LEAF_DIR_COUNT / 64).map(|_| AtomicU64::new(0)).collect(),
+            is_failing: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn blocks(&self) -> String {
+    pub(super) fn blocks_path(&self) -> String {
         format!("{}/blocks", self.path)
     }
 
     /// The folder of the blocks whose hashes begin with this byte.
-    pub(super) fn branch(&self, first: u8) -> String {
+    pub(super) fn branch_path(&self, first: u8) -> String {
         format!("{}/blocks/{first:02x}", self.path)
     }
 
     /// The folder of the blocks whose hashes begin with these two bytes.
-    pub(super) fn leaf(&self, leaf: u16) -> String {
+    pub(super) fn leaf_path(&self, leaf: u16) -> String {
         let [first, second] = leaf.to_be_bytes();
         format!("{}/blocks/{first:02x}/{second:02x}", self.path)
     }
 
     /// The path of a block's file, whether it exists or not.
-    pub(super) fn file(&self, hash: Hash, form: Form) -> String {
+    pub(super) fn file_path(&self, hash: Hash, form: BlockEncoding) -> String {
         let suffix = match form {
-            Form::Plain => "",
-            Form::Zstd => ".zst",
+            BlockEncoding::Plain => "",
+            BlockEncoding::Zstd => ".zst",
         };
-        format!("{}/{hash}{suffix}", self.leaf(leaf_of(hash)))
+        format!("{}/{hash}{suffix}", self.leaf_path(leaf_number(hash)))
     }
 
-    pub(super) fn tmp(&self) -> String {
+    pub(super) fn tmp_path(&self) -> String {
         format!("{}/tmp", self.path)
     }
 
-    pub(super) fn leaf_is_durable(&self, leaf: u16) -> bool {
-        self.leaves[usize::from(leaf) / 64].load(Relaxed) & (1 << (leaf % 64)) != 0
+    pub(super) fn is_leaf_durable(&self, leaf: u16) -> bool {
+        self.durable_leaves[usize::from(leaf) / 64].load(Relaxed) & (1 << (leaf % 64)) != 0
     }
 
     pub(super) fn set_leaf_durable(&self, leaf: u16) {
-        self.leaves[usize::from(leaf) / 64].fetch_or(1 << (leaf % 64), Relaxed);
+        self.durable_leaves[usize::from(leaf) / 64].fetch_or(1 << (leaf % 64), Relaxed);
     }
 }
 
-pub(super) fn leaf_of(hash: Hash) -> u16 {
+pub(super) fn leaf_number(hash: Hash) -> u16 {
     u16::from_be_bytes([hash.0[0], hash.0[1]])
 }
 
 /// The block that a file in a leaf folder belongs to, set aside or not; `None` for a foreign file.
-pub(super) fn parse_name(name: &str) -> Option<Hash> {
+pub(super) fn parse_file_name(name: &str) -> Option<Hash> {
     let (hex, rest) = name.split_at_checked(64)?;
-    let rest = rest.strip_suffix(ORPHANED).unwrap_or(rest);
+    let rest = rest.strip_suffix(ORPHAN_SUFFIX).unwrap_or(rest);
     let known = ["", ".zst", ".corrupted", ".zst.corrupted"].contains(&rest);
     known.then(|| Hash::from_hex(hex)).flatten()
 }
 
-pub fn holds_blocks(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
+pub fn has_block_files(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
     let blocks = format!("{dir}/blocks");
     for branch in disk.list(&blocks)? {
         let branch = format!("{blocks}/{}", branch.name);
         for leaf in disk.list(&branch)? {
             let files = disk.list(&format!("{branch}/{}", leaf.name))?;
-            if files.iter().any(|file| parse_name(&file.name).is_some()) {
+            if files.iter().any(|file| parse_file_name(&file.name).is_some()) {
                 return Ok(true);
             }
         }
@@ -119,45 +119,46 @@ pub fn holds_blocks(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
     Ok(false)
 }
 
-pub(super) struct Dirs {
+pub(super) struct BlockDirs {
     pub(super) disk: Arc<dyn Disk>,
-    pub(super) dirs: Vec<Dir>,
+    pub(super) dirs: Vec<BlockDir>,
     reserve: Option<u64>,
 }
 
-impl Dirs {
+impl BlockDirs {
     /// Checks the directories, prepares new ones and wipes the files of unfinished writes.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         dirs: Vec<DataDir>,
         reserve: Option<u64>,
         used_before: bool,
-    ) -> Result<Self, FilesError> {
+    ) -> Result<Self, BlockStoreError> {
         if dirs.is_empty() {
-            return Err(FilesError::None);
+            return Err(BlockStoreError::NoDataDir);
         }
         if dirs.iter().all(|dir| dir.read_only) {
             log::warn!("all data directories are read-only: this node rejects new blocks");
         }
         for (i, dir) in dirs.iter().enumerate() {
             if dirs[..i].iter().any(|other| other.path == dir.path) {
-                return Err(FilesError::Twice { path: dir.path.clone() });
+                return Err(BlockStoreError::DuplicateDir { path: dir.path.clone() });
             }
         }
         for dir in &dirs {
-            prepare(&*disk, dir, used_before).map_err(|failure| failure.at(&dir.path))?;
+            prepare_data_dir(&*disk, dir, used_before)
+                .map_err(|failure| failure.with_path(&dir.path))?;
         }
-        let dirs = dirs.into_iter().map(Dir::new).collect();
+        let dirs = dirs.into_iter().map(BlockDir::new).collect();
         Ok(Self { disk, dirs, reserve })
     }
 
     /// The directories in the block's order of preference. Writable ones come first, by weighted rendezvous hashing
     /// (Thaler and Ravishankar 1998, with the weights of Schindelhauer and Schomaker 2005), so that a new directory
     /// receives only its fair share. Read-only ones follow.
-    pub(super) fn order(&self, hash: Hash) -> Vec<usize> {
+    pub(super) fn rank_dirs(&self, hash: Hash) -> Vec<usize> {
         let block = first_u64(&hash.0[8..]);
         let mut order: Vec<(usize, u64)> = (0..self.dirs.len())
-            .map(|index| (index, minus_log2(mix(block ^ self.dirs[index].key))))
+            .map(|index| (index, minus_log2(mix_bits(block ^ self.dirs[index].placement_key))))
             .collect();
         order.sort_by(|(a, log_a), (b, log_b)| {
             let (dir_a, dir_b) = (&self.dirs[*a], &self.dirs[*b]);
@@ -171,87 +172,91 @@ impl Dirs {
     }
 
     /// Every path at which a file of this block may be, likeliest first.
-    pub(super) fn places(&self, hash: Hash) -> Vec<(usize, Form, String)> {
-        let forms = [Form::Plain, Form::Zstd];
-        let order = self.order(hash).into_iter();
+    pub(super) fn candidate_paths(&self, hash: Hash) -> Vec<(usize, BlockEncoding, String)> {
+        let forms = [BlockEncoding::Plain, BlockEncoding::Zstd];
+        let order = self.rank_dirs(hash).into_iter();
         order
-            .flat_map(|index| forms.map(|form| (index, form, self.dirs[index].file(hash, form))))
+            .flat_map(|index| {
+                forms.map(|form| (index, form, self.dirs[index].file_path(hash, form)))
+            })
             .collect()
     }
 
     /// The space that may still be used, for each directory.
-    pub(super) fn room(&self) -> Room<'_> {
-        Room { dirs: self, left: vec![None; self.dirs.len()] }
+    pub(super) fn space_budget(&self) -> SpaceBudget<'_> {
+        SpaceBudget { dirs: self, remaining: vec![None; self.dirs.len()] }
     }
 }
 
 /// Counts the space that one group of blocks uses. Groups on several threads do not see each other's counts. They
 /// overdraw by threads × one group at most, a few dozen MiB, which the reserve covers.
-pub(super) struct Room<'a> {
-    dirs: &'a Dirs,
+pub(super) struct SpaceBudget<'a> {
+    dirs: &'a BlockDirs,
     /// Bytes and inodes.
-    left: Vec<Option<(u64, u64)>>,
+    remaining: Vec<Option<(u64, u64)>>,
 }
 
-impl Room<'_> {
+impl SpaceBudget<'_> {
     /// Takes `len` bytes from the first writable directory in the block's order that has room and is not in `refused`.
-    pub(super) fn take(&mut self, hash: Hash, len: u64, refused: &[usize]) -> Option<usize> {
-        let order = self.dirs.order(hash).into_iter();
+    pub(super) fn allocate(&mut self, hash: Hash, len: u64, refused: &[usize]) -> Option<usize> {
+        let order = self.dirs.rank_dirs(hash).into_iter();
         let mut writable =
             order.filter(|index| !self.dirs.dirs[*index].read_only && !refused.contains(index));
         writable.find(|index| {
-            let (bytes, inodes) = self.left(*index);
+            let (bytes, inodes) = self.remaining_in(*index);
             let left = bytes.checked_sub(len).zip(inodes.checked_sub(INODES_PER_BLOCK));
-            self.left[*index] = left.or(self.left[*index]);
+            self.remaining[*index] = left.or(self.remaining[*index]);
             left.is_some()
         })
     }
 
-    fn left(&mut self, index: usize) -> (u64, u64) {
-        if let Some(left) = self.left[index] {
+    fn remaining_in(&mut self, index: usize) -> (u64, u64) {
+        if let Some(left) = self.remaining[index] {
             return left;
         }
         let path = &self.dirs.dirs[index].path;
-        let Dirs { disk, reserve, .. } = self.dirs;
+        let BlockDirs { disk, reserve, .. } = self.dirs;
         let left = disk
             .space(path)
-            .and_then(|space| Ok((space.spare(*reserve), disk.count_spare_inodes(path)?)));
+            .and_then(|space| Ok((space.usable_bytes(*reserve), disk.count_spare_inodes(path)?)));
         let left = left.unwrap_or_else(|error| {
             log::error!("data directory {path}: {error}; no more blocks are written to it");
             (0, 0)
         });
-        self.left[index] = Some(left);
+        self.remaining[index] = Some(left);
         left
     }
 }
 
-enum Failure {
+enum PrepareError {
     Disk(DiskError),
     NoMarker,
 }
 
-impl Failure {
-    fn at(self, path: &str) -> FilesError {
+impl PrepareError {
+    fn with_path(self, path: &str) -> BlockStoreError {
         let path = path.to_owned();
         match self {
-            Self::Disk(error) => FilesError::Disk { path, error },
-            Self::NoMarker => FilesError::NoMarker { marker: format!("{path}/{MARKER}"), path },
+            Self::Disk(error) => BlockStoreError::Disk { path, error },
+            Self::NoMarker => {
+                BlockStoreError::NoMarker { marker: format!("{path}/{MARKER_FILE}"), path }
+            }
         }
     }
 }
 
-impl From<DiskError> for Failure {
+impl From<DiskError> for PrepareError {
     fn from(error: DiskError) -> Self {
         Self::Disk(error)
     }
 }
 
-fn prepare(disk: &dyn Disk, dir: &DataDir, used_before: bool) -> Result<(), Failure> {
+fn prepare_data_dir(disk: &dyn Disk, dir: &DataDir, used_before: bool) -> Result<(), PrepareError> {
     let path = &dir.path;
-    let marker = format!("{path}/{MARKER}");
-    let marked = disk.stat(&marker)?.is_some();
-    if !marked && used_before {
-        return Err(Failure::NoMarker);
+    let marker = format!("{path}/{MARKER_FILE}");
+    let has_marker = disk.stat(&marker)?.is_some();
+    if !has_marker && used_before {
+        return Err(PrepareError::NoMarker);
     }
     if dir.read_only {
         // Write nothing, not even a marker: the file system may be read-only too.
@@ -260,12 +265,12 @@ fn prepare(disk: &dyn Disk, dir: &DataDir, used_before: bool) -> Result<(), Fail
     let (blocks, tmp) = (format!("{path}/blocks"), format!("{path}/tmp"));
     disk.create_dir(&blocks)?;
     disk.create_dir(&tmp)?;
-    for left_behind in disk.list(&tmp)? {
-        disk.unlink(&format!("{tmp}/{}", left_behind.name))?;
+    for stale in disk.list(&tmp)? {
+        disk.unlink(&format!("{tmp}/{}", stale.name))?;
     }
-    if !marked {
+    if !has_marker {
         // A rename makes the marker complete or missing, never partial.
-        let new = format!("{tmp}/{MARKER}");
+        let new = format!("{tmp}/{MARKER_FILE}");
         disk.create(&new, MARKER_TEXT)?;
         disk.sync(std::slice::from_ref(&new))?;
         disk.rename(&new, &marker)?;
@@ -282,7 +287,7 @@ fn first_u64(bytes: &[u8]) -> u64 {
 }
 
 /// Spreads the bits of a number: the finalizer of splitmix64 (Steele, Lea and Flood 2014).
-fn mix(number: u64) -> u64 {
+fn mix_bits(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ number >> 31

@@ -12,10 +12,10 @@ pub use super::mem::MemDisk;
 pub const DIRECT_ALIGNMENT: usize = 4 << 10;
 
 /// Blocks of at least this size do not stay in the page cache: half of the default size of a block.
-pub const UNCACHED_FROM: usize = 512 << 10;
+pub const UNCACHED_BLOCK_MIN: usize = 512 << 10;
 
 /// From this many files on, one flush of the whole file system is cheaper than one for each.
-pub const SYNCFS_FROM: usize = 8;
+pub const SYNCFS_FILES_MIN: usize = 8;
 
 /// A disk error. `Other` has the operating system's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,36 +51,36 @@ pub struct Space {
 const RESERVE_MAX: u64 = 1 << 30;
 
 /// The default reserve is this fraction of a small file system.
-const RESERVE_SHARE: u64 = 20;
+const RESERVE_DIVISOR: u64 = 20;
 
 /// The default reserve at least, unless that is more than a quarter. Deleting a thousand objects temporarily took 5
 /// MiB.
 const RESERVE_MIN: u64 = 16 << 20;
 
 /// The maximum part of the reserve that is kept for tombstone collection.
-const FLOOR_MAX: u64 = 16 << 20;
+const RESERVE_FLOOR_MAX: u64 = 16 << 20;
 
 /// A block needs a file, and perhaps two new folders.
 pub const INODES_PER_BLOCK: u64 = 3;
 
 impl Space {
-    /// The last part of the [reserve](Self::reserve). Deletes may not use it: tombstone collection and the files
+    /// The last part of the [reserve](Self::reserved_bytes). Deletes may not use it: tombstone collection and the files
     /// beside the database need it.
-    pub fn floor(self, reserve: Option<u64>) -> u64 {
-        FLOOR_MAX.min(self.reserve(reserve) / 4)
+    pub fn reserve_floor(self, reserve: Option<u64>) -> u64 {
+        RESERVE_FLOOR_MAX.min(self.reserved_bytes(reserve) / 4)
     }
 
     /// The bytes that stay free: `bytes`, or by default 5 % or 1 GiB, whichever is smaller, and more of a tiny file
     /// system.
-    pub fn reserve(self, bytes: Option<u64>) -> u64 {
+    pub fn reserved_bytes(self, bytes: Option<u64>) -> u64 {
         let least = RESERVE_MIN.min(self.total / 4);
-        bytes.unwrap_or_else(|| RESERVE_MAX.min(self.total / RESERVE_SHARE).max(least))
+        bytes.unwrap_or_else(|| RESERVE_MAX.min(self.total / RESERVE_DIVISOR).max(least))
     }
 
-    /// The bytes that may be used without touching the [reserve](Self::reserve), so that deletes still work on a full
+    /// The bytes that may be used without touching the [reserve](Self::reserved_bytes), so that deletes still work on a full
     /// disk.
-    pub fn spare(self, reserve: Option<u64>) -> u64 {
-        self.available.saturating_sub(self.reserve(reserve))
+    pub fn usable_bytes(self, reserve: Option<u64>) -> u64 {
+        self.available.saturating_sub(self.reserved_bytes(reserve))
     }
 }
 

@@ -12,10 +12,10 @@ use super::disk::{DirEntry, Disk, DiskError, Space};
 /// A [`Disk`] for tests and for the simulator. It keeps two states: the visible one and the durable one.
 /// [`MemDisk::crash`] loses or tears changes that are not durable. The root is the empty path or `/`.
 #[derive(Default)]
-pub struct MemDisk(Mutex<State>);
+pub struct MemDisk(Mutex<MemDiskState>);
 
 #[derive(Clone, Default)]
-struct State {
+struct MemDiskState {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     names: Names,
@@ -24,13 +24,13 @@ struct State {
     total: Option<u64>,
     steps: u64,
     direct_writes: usize,
-    failure: Option<Failure>,
+    failure: Option<InjectedFailure>,
 }
 
-type Names = BTreeMap<String, Entry>;
+type Names = BTreeMap<String, NameEntry>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Entry {
+enum NameEntry {
     File(u64),
     Dir,
 }
@@ -43,9 +43,9 @@ struct Inode {
 }
 
 #[derive(Clone, Copy)]
-struct Failure {
+struct InjectedFailure {
     step: u64,
-    for_ever: bool,
+    is_permanent: bool,
 }
 
 impl MemDisk {
@@ -54,7 +54,7 @@ impl MemDisk {
         Self::default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MemDiskState> {
         // A test that panicked with the lock held has failed anyway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -65,7 +65,7 @@ impl MemDisk {
     }
 
     /// Limits the total size of all files.
-    pub fn set_total(&self, bytes: u64) {
+    pub fn set_capacity(&self, bytes: u64) {
         self.lock().total = Some(bytes);
     }
 
@@ -79,9 +79,9 @@ impl MemDisk {
         self.lock().direct_writes
     }
 
-    /// Makes the operation fail that starts when [`MemDisk::steps`] is at `step`, and all later ones too if `for_ever`.
-    pub fn fail_at(&self, step: u64, for_ever: bool) {
-        self.lock().failure = Some(Failure { step, for_ever });
+    /// Makes the operation fail that starts when [`MemDisk::steps`] is at `step`, and all later ones too if `is_permanent`.
+    pub fn fail_at_step(&self, step: u64, is_permanent: bool) {
+        self.lock().failure = Some(InjectedFailure { step, is_permanent });
     }
 
     /// A power failure. For each change that was not made durable, `seed` decides whether and how far it got to the
@@ -96,9 +96,9 @@ impl MemDisk {
     }
 
     /// Changes a file's bytes, the durable ones too, like bit rot. Panics if the file does not exist.
-    pub fn damage(&self, path: &str, damage: impl FnOnce(&mut Vec<u8>)) {
+    pub fn damage_file(&self, path: &str, damage: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.lock();
-        let Some(Entry::File(inode)) = state.names.get(path).copied() else {
+        let Some(NameEntry::File(inode)) = state.names.get(path).copied() else {
             panic!("no file {path}");
         };
         let inode = state.inodes.get_mut(&inode).expect("names refer to inodes");
@@ -107,7 +107,7 @@ impl MemDisk {
     }
 
     /// Whether any file contains these bytes. Unlinked files count too.
-    pub fn contains(&self, wanted: &[u8]) -> bool {
+    pub fn contains_bytes(&self, wanted: &[u8]) -> bool {
         let state = self.lock();
         let has = |inode: &Inode| inode.bytes.windows(wanted.len()).any(|bytes| bytes == wanted);
         state.inodes.values().any(has)
@@ -115,7 +115,7 @@ impl MemDisk {
 
     /// Another disk with everything that a running process sees on this one, all of it durable.
     #[must_use]
-    pub fn copy(&self) -> Self {
+    pub fn durable_copy(&self) -> Self {
         let mut state = self.lock().clone();
         state.durable_names.clone_from(&state.names);
         for inode in state.inodes.values_mut() {
@@ -126,20 +126,22 @@ impl MemDisk {
     }
 
     /// The paths of all files, in order.
-    pub fn files(&self) -> Vec<String> {
+    pub fn list_files(&self) -> Vec<String> {
         let state = self.lock();
-        let files = state.names.iter().filter(|(_, entry)| matches!(entry, Entry::File(_)));
+        let files = state.names.iter().filter(|(_, entry)| matches!(entry, NameEntry::File(_)));
         files.map(|(path, _)| path.clone()).collect()
     }
 }
 
-impl State {
+impl MemDiskState {
     /// Counts an operation, and fails it if a failure was injected for it.
-    fn step(&mut self) -> Result<(), DiskError> {
+    fn count_operation(&mut self) -> Result<(), DiskError> {
         let step = self.steps;
         self.steps += 1;
         match self.failure {
-            Some(failure) if step == failure.step || (failure.for_ever && step > failure.step) => {
+            Some(failure)
+                if step == failure.step || (failure.is_permanent && step > failure.step) =>
+            {
                 Err(DiskError::Other("injected failure".to_owned()))
             }
             Some(_) | None => Ok(()),
@@ -147,31 +149,31 @@ impl State {
     }
 
     fn dir_exists(&self, path: &str) -> bool {
-        path.is_empty() || path == "/" || self.names.get(path) == Some(&Entry::Dir)
+        path.is_empty() || path == "/" || self.names.get(path) == Some(&NameEntry::Dir)
     }
 
-    fn file(&self, path: &str) -> Result<&Inode, DiskError> {
+    fn find_inode(&self, path: &str) -> Result<&Inode, DiskError> {
         match self.names.get(path) {
-            Some(Entry::File(inode)) => Ok(&self.inodes[inode]),
-            Some(Entry::Dir) => Err(DiskError::Other("is a directory".to_owned())),
+            Some(NameEntry::File(inode)) => Ok(&self.inodes[inode]),
+            Some(NameEntry::Dir) => Err(DiskError::Other("is a directory".to_owned())),
             None => Err(DiskError::NotFound),
         }
     }
 
-    fn free(&self) -> u64 {
-        self.total.map_or(u64::MAX, |total| total.saturating_sub(self.used()))
+    fn free_bytes(&self) -> u64 {
+        self.total.map_or(u64::MAX, |total| total.saturating_sub(self.used_bytes()))
     }
 
-    fn used(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         let files = self.names.values().filter_map(|entry| match entry {
-            Entry::File(inode) => self.inodes.get(inode),
-            Entry::Dir => None,
+            NameEntry::File(inode) => self.inodes.get(inode),
+            NameEntry::Dir => None,
         });
         files.map(|inode| inode.bytes.len() as u64).sum()
     }
 
     /// Frees inodes that have neither a visible nor a durable name. Runs only once there may be many.
-    fn drop_unnamed(&mut self) {
+    fn drop_unlinked_inodes(&mut self) {
         if self.inodes.len() < 2 * (self.names.len() + self.durable_names.len()) + 16 {
             return;
         }
@@ -180,8 +182,8 @@ impl State {
             .values()
             .chain(self.durable_names.values())
             .filter_map(|entry| match entry {
-                Entry::File(inode) => Some(*inode),
-                Entry::Dir => None,
+                NameEntry::File(inode) => Some(*inode),
+                NameEntry::Dir => None,
             })
             .collect();
         self.inodes.retain(|inode, _| named.contains(inode));
@@ -196,27 +198,27 @@ impl State {
             let survivor = if new == old || seed.below(2) == 0 { old } else { new };
             // In order of path, a folder comes before its contents.
             if let Some(entry) = survivor
-                && parents(&path).all(|parent| names.get(parent) == Some(&Entry::Dir))
+                && ancestor_dirs(&path).all(|parent| names.get(parent) == Some(&NameEntry::Dir))
             {
                 names.insert(path, *entry);
             }
         }
         for inode in self.inodes.values_mut() {
             if inode.durable.as_ref() != Some(&inode.bytes) {
-                inode.bytes = torn(inode, seed);
+                inode.bytes = torn_contents(inode, seed);
                 inode.durable = Some(inode.bytes.clone());
             }
         }
         self.names.clone_from(&names);
         self.durable_names = names;
         self.failure = None;
-        self.drop_unnamed();
+        self.drop_unlinked_inodes();
     }
 }
 
 /// The remains of a file whose bytes were not synced: the old ones, a prefix of the new ones, that prefix with zeros to
 /// the full length, or all new ones.
-fn torn(inode: &Inode, seed: &mut Seed) -> Vec<u8> {
+fn torn_contents(inode: &Inode, seed: &mut Seed) -> Vec<u8> {
     let len = inode.bytes.len();
     let cut = usize::try_from(seed.below(len as u64 + 1)).expect("at most a file's length");
     match seed.below(4) {
@@ -231,12 +233,15 @@ fn torn(inode: &Inode, seed: &mut Seed) -> Vec<u8> {
     }
 }
 
-fn parent(path: &str) -> &str {
+fn parent_dir(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
 /// The entries of a folder, without those of its subfolders.
-fn inside<'a>(names: &'a Names, path: &'a str) -> impl Iterator<Item = (&'a String, &'a Entry)> {
+fn dir_children<'a>(
+    names: &'a Names,
+    path: &'a str,
+) -> impl Iterator<Item = (&'a String, &'a NameEntry)> {
     // Entries of the root have no common prefix.
     let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
     let mut range = names.range(prefix.clone()..);
@@ -253,25 +258,25 @@ fn inside<'a>(names: &'a Names, path: &'a str) -> impl Iterator<Item = (&'a Stri
 }
 
 /// All folders above, except the root.
-fn parents(path: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(parent(path)), |path| Some(parent(path)))
+fn ancestor_dirs(path: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(parent_dir(path)), |path| Some(parent_dir(path)))
         .take_while(|path| !path.is_empty())
 }
 
 impl Disk for MemDisk {
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
         let mut state = self.lock();
-        state.step()?;
-        if !state.dir_exists(parent(path)) {
+        state.count_operation()?;
+        if !state.dir_exists(parent_dir(path)) {
             return Err(DiskError::NotFound);
         }
-        let free = state.free();
+        let free = state.free_bytes();
         let fits = usize::try_from(free).unwrap_or(usize::MAX).min(bytes.len());
         let inode = Inode { bytes: bytes[..fits].to_vec(), durable: None, modified: state.clock };
         let number = state.next_inode;
         state.next_inode += 1;
         state.inodes.insert(number, inode);
-        state.names.insert(path.to_owned(), Entry::File(number));
+        state.names.insert(path.to_owned(), NameEntry::File(number));
         if fits < bytes.len() { Err(DiskError::NoSpace) } else { Ok(()) }
     }
 
@@ -283,9 +288,9 @@ impl Disk for MemDisk {
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
         let mut state = self.lock();
         for path in paths {
-            state.step()?;
-            state.file(path)?;
-            if let Some(Entry::File(inode)) = state.names.get(path).copied()
+            state.count_operation()?;
+            state.find_inode(path)?;
+            if let Some(NameEntry::File(inode)) = state.names.get(path).copied()
                 && let Some(inode) = state.inodes.get_mut(&inode)
             {
                 inode.durable = Some(inode.bytes.clone());
@@ -296,65 +301,66 @@ impl Disk for MemDisk {
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         let mut state = self.lock();
-        state.step()?;
-        state.file(from)?;
-        if !state.dir_exists(parent(to)) {
+        state.count_operation()?;
+        state.find_inode(from)?;
+        if !state.dir_exists(parent_dir(to)) {
             return Err(DiskError::NotFound);
         }
         if let Some(entry) = state.names.remove(from) {
             state.names.insert(to.to_owned(), entry);
         }
-        state.drop_unnamed();
+        state.drop_unlinked_inodes();
         Ok(())
     }
 
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
         let mut state = self.lock();
         for path in paths {
-            state.step()?;
+            state.count_operation()?;
             if !state.dir_exists(path) {
                 return Err(DiskError::NotFound);
             }
             let path = path.trim_end_matches('/');
-            let State { names, durable_names, .. } = &mut *state;
-            let gone = inside(durable_names, path).filter(|(name, _)| !names.contains_key(*name));
+            let MemDiskState { names, durable_names, .. } = &mut *state;
+            let gone =
+                dir_children(durable_names, path).filter(|(name, _)| !names.contains_key(*name));
             let gone: Vec<String> = gone.map(|(name, _)| name.clone()).collect();
-            let new = inside(names, path)
+            let new = dir_children(names, path)
                 .filter(|(name, entry)| durable_names.get(*name) != Some(*entry))
                 .map(|(name, entry)| (name.clone(), *entry));
-            let new: Vec<(String, Entry)> = new.collect();
+            let new: Vec<(String, NameEntry)> = new.collect();
             for name in gone {
                 durable_names.remove(&name);
             }
             durable_names.extend(new);
         }
-        state.drop_unnamed();
+        state.drop_unlinked_inodes();
         Ok(())
     }
 
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
         let mut state = self.lock();
-        state.step()?;
-        for dir in parents(path).chain([path]) {
+        state.count_operation()?;
+        for dir in ancestor_dirs(path).chain([path]) {
             match state.names.get(dir) {
-                Some(Entry::File(_)) => {
+                Some(NameEntry::File(_)) => {
                     return Err(DiskError::Other("not a directory".to_owned()));
                 }
-                Some(Entry::Dir) => {}
-                None => drop(state.names.insert(dir.to_owned(), Entry::Dir)),
+                Some(NameEntry::Dir) => {}
+                None => drop(state.names.insert(dir.to_owned(), NameEntry::Dir)),
             }
         }
         Ok(())
     }
 
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
-        self.lock().file(path).map(|inode| inode.bytes.clone())
+        self.lock().find_inode(path).map(|inode| inode.bytes.clone())
     }
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {
         let state = self.lock();
-        match state.file(path) {
-            Ok(inode) => Ok(Some(entry(path, inode))),
+        match state.find_inode(path) {
+            Ok(inode) => Ok(Some(to_dir_entry(path, inode))),
             Err(DiskError::NotFound) => Ok(None),
             Err(error) => Err(error),
         }
@@ -362,10 +368,10 @@ impl Disk for MemDisk {
 
     fn touch(&self, path: &str) -> Result<(), DiskError> {
         let mut state = self.lock();
-        state.step()?;
-        state.file(path)?;
+        state.count_operation()?;
+        state.find_inode(path)?;
         let clock = state.clock;
-        if let Some(Entry::File(inode)) = state.names.get(path).copied()
+        if let Some(NameEntry::File(inode)) = state.names.get(path).copied()
             && let Some(inode) = state.inodes.get_mut(&inode)
         {
             inode.modified = clock;
@@ -375,36 +381,36 @@ impl Disk for MemDisk {
 
     fn unlink(&self, path: &str) -> Result<(), DiskError> {
         let mut state = self.lock();
-        state.step()?;
-        state.file(path)?;
+        state.count_operation()?;
+        state.find_inode(path)?;
         state.names.remove(path);
-        state.drop_unnamed();
+        state.drop_unlinked_inodes();
         Ok(())
     }
 
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError> {
         let state = self.lock();
         let path = path.trim_end_matches('/');
-        Ok(inside(&state.names, path)
+        Ok(dir_children(&state.names, path)
             .map(|(name, what)| match what {
-                Entry::File(inode) => entry(name, &state.inodes[inode]),
-                Entry::Dir => DirEntry { name: base(name), len: 0, modified: 0 },
+                NameEntry::File(inode) => to_dir_entry(name, &state.inodes[inode]),
+                NameEntry::Dir => DirEntry { name: base_name(name), len: 0, modified: 0 },
             })
             .collect())
     }
 
     fn space(&self, _path: &str) -> Result<Space, DiskError> {
         let state = self.lock();
-        Ok(Space { total: state.total.unwrap_or(u64::MAX), available: state.free() })
+        Ok(Space { total: state.total.unwrap_or(u64::MAX), available: state.free_bytes() })
     }
 }
 
-fn base(path: &str) -> String {
+fn base_name(path: &str) -> String {
     path.rsplit_once('/').map_or(path, |(_, base)| base).to_owned()
 }
 
-fn entry(path: &str, inode: &Inode) -> DirEntry {
-    DirEntry { name: base(path), len: inode.bytes.len() as u64, modified: inode.modified }
+fn to_dir_entry(path: &str, inode: &Inode) -> DirEntry {
+    DirEntry { name: base_name(path), len: inode.bytes.len() as u64, modified: inode.modified }
 }
 
 #[cfg(test)]
@@ -412,7 +418,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_synced_is_sure_to_survive() {
+    fn only_synced_files_always_survive_a_crash() {
         let (mut lost, mut kept) = (0, 0);
         for n in 0..64 {
             let disk = MemDisk::new();
@@ -433,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_does_not_survive_its_folder() {
+    fn crash_may_lose_a_file_in_an_unsynced_directory() {
         let lost = (0..64).filter(|n| {
             let disk = MemDisk::new();
             disk.create_dir("d").unwrap();
@@ -441,15 +447,15 @@ mod tests {
             disk.sync(&["d/f".to_owned()]).unwrap();
             disk.sync_dirs(&["d".to_owned()]).unwrap();
             disk.crash(&mut Seed::new([*n; 32]));
-            disk.files().is_empty()
+            disk.list_files().is_empty()
         });
         assert!(lost.count() > 8, "the name of `d` was never synced");
     }
 
     #[test]
-    fn a_full_disk_keeps_what_was_written_of_a_file() {
+    fn full_disk_keeps_a_partially_written_file() {
         let disk = MemDisk::new();
-        disk.set_total(2);
+        disk.set_capacity(2);
         assert_eq!(disk.create("f", b"abc"), Err(DiskError::NoSpace));
         assert_eq!(disk.read("f").unwrap(), b"ab");
         assert_eq!(disk.space("").unwrap().available, 0);

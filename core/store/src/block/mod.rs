@@ -22,13 +22,13 @@ use serde::{Deserialize, Serialize};
 pub struct Payload {
     hash: Hash,
     len: u32,
-    form: Form,
+    form: BlockEncoding,
     bytes: Bytes,
 }
 
 /// How a block's bytes are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Form {
+pub enum BlockEncoding {
     /// Uncompressed.
     #[serde(rename = "p")]
     Plain,
@@ -54,22 +54,22 @@ impl Payload {
     }
 
     /// The plain bytes, without a copy. `None` if they are compressed: use [`encoding::decode_block`].
-    pub fn plain(&self) -> Option<Bytes> {
+    pub fn plain_bytes(&self) -> Option<Bytes> {
         match self.form {
-            Form::Plain => Some(self.bytes.clone()),
-            Form::Zstd => None,
+            BlockEncoding::Plain => Some(self.bytes.clone()),
+            BlockEncoding::Zstd => None,
         }
     }
 
-    /// The same block, its bytes wrapped by `hold`, which must not change them. With it a shell reserves memory for as
+    /// The same block, its bytes wrapped by `wrap`, which must not change them. With it a shell reserves memory for as
     /// long as the block lives.
     #[must_use]
-    pub fn held_by(self, hold: impl FnOnce(Bytes) -> Bytes) -> Self {
-        Self { bytes: hold(self.bytes), ..self }
+    pub fn wrap_bytes(self, wrap: impl FnOnce(Bytes) -> Bytes) -> Self {
+        Self { bytes: wrap(self.bytes), ..self }
     }
 
     /// The bytes as they are stored and sent.
-    pub fn stored(&self) -> (Form, &Bytes) {
+    pub fn stored_bytes(&self) -> (BlockEncoding, &Bytes) {
         (self.form, &self.bytes)
     }
 }

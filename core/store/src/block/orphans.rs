@@ -8,48 +8,54 @@ use std::time::Duration;
 use mews_base::{error::PeerError, id::Hash, time::Timestamp};
 
 use super::{
-    chore::Orphan,
-    dirs::{CORRUPTED, ORPHANED},
+    chore::OrphanState,
+    dirs::{CORRUPTED_SUFFIX, ORPHAN_SUFFIX},
     disk::DiskError,
-    files::{Counted, Files, failed},
+    files::{BlockStore, ReferenceCheck, to_peer_error},
 };
 
 /// Younger files are no orphans. Pins should protect files that this process is writing. This limit covers cases in
 /// which they do not. It is longer than any write takes from its file to its row.
-const YOUNG: Duration = Duration::from_secs(3600);
+const ORPHAN_AGE_MIN: Duration = Duration::from_secs(3600);
 
 /// A file dated further into the future than this was written under a wrong clock.
-const FUTURE: Duration = Duration::from_secs(24 * 3600);
+const FUTURE_MTIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-impl Files {
+impl BlockStore {
     /// Finds out whether a block's files are orphans. With `act`, also quarantines them, or unlinks them after
-    /// `keep` in quarantine.
-    pub(super) fn orphan(
+    /// `retention` in quarantine.
+    pub(super) fn handle_orphan(
         &self,
         hash: Hash,
         now: Timestamp,
-        keep: Duration,
+        retention: Duration,
         act: bool,
-        counted: Counted,
-    ) -> Result<Orphan, PeerError> {
+        is_referenced: ReferenceCheck,
+    ) -> Result<OrphanState, PeerError> {
         // Runs under the lock of the pins. Later pins see the result. Earlier pins that have ended have committed a
-        // row, which `counted` finds.
-        let unused = |then: &dyn Fn() -> Result<Orphan, PeerError>| {
+        // row, which `is_referenced` finds.
+        let if_unused = |then: &dyn Fn() -> Result<OrphanState, PeerError>| {
             let done = self.pins.unless_pinned(hash, 0, || {
-                if counted(hash).map_err(PeerError::Store)? { Ok(Orphan::No) } else { then() }
+                if is_referenced(hash).map_err(PeerError::Store)? {
+                    Ok(OrphanState::No)
+                } else {
+                    then()
+                }
             });
-            done.unwrap_or(Ok(Orphan::No))
+            done.unwrap_or(Ok(OrphanState::No))
         };
-        let found = unused(&|| self.orphan_state(hash, now, keep))?;
+        let found = if_unused(&|| self.orphan_state(hash, now, retention))?;
         match found {
-            Orphan::No | Orphan::Kept => Ok(found),
-            Orphan::Found | Orphan::Expired if !act => Ok(found),
-            Orphan::Found => {
+            OrphanState::No | OrphanState::Kept => Ok(found),
+            OrphanState::Found | OrphanState::Expired if !act => Ok(found),
+            OrphanState::Found => {
                 // Outside of the lock, because it waits for the disk.
-                self.date_orphan(hash)?;
-                unused(&|| self.set_orphan_aside(hash).map(|()| Orphan::Found))
+                self.touch_orphan(hash)?;
+                if_unused(&|| self.quarantine_orphan(hash).map(|()| OrphanState::Found))
             }
-            Orphan::Expired => unused(&|| self.unlink_all(hash).map(|_| Orphan::Expired)),
+            OrphanState::Expired => {
+                if_unused(&|| self.unlink_all(hash).map(|_| OrphanState::Expired))
+            }
         }
     }
 
@@ -57,91 +63,97 @@ impl Files {
         &self,
         hash: Hash,
         now: Timestamp,
-        keep: Duration,
-    ) -> Result<Orphan, PeerError> {
-        let mut state = Orphan::No;
-        for file in self.names(hash) {
-            if let Some(written) = self.written(&file)? {
-                if (now.before(YOUNG).0..now.after(FUTURE).0).contains(&written.0) {
-                    return Ok(Orphan::No);
+        retention: Duration,
+    ) -> Result<OrphanState, PeerError> {
+        let mut state = OrphanState::No;
+        for file in self.block_file_paths(hash) {
+            if let Some(written) = self.modified_time(&file)? {
+                if (now.before(ORPHAN_AGE_MIN).0..now.after(FUTURE_MTIME_MAX).0)
+                    .contains(&written.0)
+                {
+                    return Ok(OrphanState::No);
                 }
-                state = Orphan::Found;
+                state = OrphanState::Found;
             }
         }
-        if state == Orphan::Found {
+        if state == OrphanState::Found {
             return Ok(state);
         }
-        for file in self.names(hash) {
-            state = match (state, self.written(&format!("{file}{ORPHANED}"))?) {
+        for file in self.block_file_paths(hash) {
+            state = match (state, self.modified_time(&format!("{file}{ORPHAN_SUFFIX}"))?) {
                 (_, None) => state,
                 // The date is from a wrong clock: restart the quarantine.
-                (_, Some(since)) if since >= now.after(FUTURE) => return Ok(Orphan::Found),
-                (_, Some(since)) if since.after(keep) > now => Orphan::Kept,
-                (Orphan::Kept, Some(_)) => Orphan::Kept,
-                (_, Some(_)) => Orphan::Expired,
+                (_, Some(since)) if since >= now.after(FUTURE_MTIME_MAX) => {
+                    return Ok(OrphanState::Found);
+                }
+                (_, Some(since)) if since.after(retention) > now => OrphanState::Kept,
+                (OrphanState::Kept, Some(_)) => OrphanState::Kept,
+                (_, Some(_)) => OrphanState::Expired,
             };
         }
         Ok(state)
     }
 
     /// When a file was last written; `None` if it does not exist.
-    fn written(&self, file: &str) -> Result<Option<Timestamp>, PeerError> {
-        let stat = self.dirs.disk.stat(file).map_err(|error| failed(file, error))?;
+    fn modified_time(&self, file: &str) -> Result<Option<Timestamp>, PeerError> {
+        let stat = self.dirs.disk.stat(file).map_err(|error| to_peer_error(file, error))?;
         Ok(stat.map(|entry| Timestamp(entry.modified)))
     }
 
     /// Every name that a file of the block may have, unless it is set aside as an orphan.
-    fn names(&self, hash: Hash) -> impl Iterator<Item = String> + use<> {
-        let places = self.dirs.places(hash).into_iter();
-        places.flat_map(|(_, _, file)| [format!("{file}{CORRUPTED}"), file])
+    fn block_file_paths(&self, hash: Hash) -> impl Iterator<Item = String> + use<> {
+        let places = self.dirs.candidate_paths(hash).into_iter();
+        places.flat_map(|(_, _, file)| [format!("{file}{CORRUPTED_SUFFIX}"), file])
     }
 
     /// Sets the modification time of the block's files to now. Their time as orphans counts from it.
-    fn date_orphan(&self, hash: Hash) -> Result<(), PeerError> {
-        for file in self.names(hash).flat_map(|file| [format!("{file}{ORPHANED}"), file]) {
+    fn touch_orphan(&self, hash: Hash) -> Result<(), PeerError> {
+        for file in
+            self.block_file_paths(hash).flat_map(|file| [format!("{file}{ORPHAN_SUFFIX}"), file])
+        {
             match self.dirs.disk.touch(&file) {
                 Ok(()) | Err(DiskError::NotFound) => {}
-                Err(error) => return Err(failed(&file, error)),
+                Err(error) => return Err(to_peer_error(&file, error)),
             }
         }
         Ok(())
     }
 
-    fn set_orphan_aside(&self, hash: Hash) -> Result<(), PeerError> {
-        self.names(hash)
-            .try_for_each(|file| self.move_if_there(&file, &format!("{file}{ORPHANED}")))
+    fn quarantine_orphan(&self, hash: Hash) -> Result<(), PeerError> {
+        self.block_file_paths(hash)
+            .try_for_each(|file| self.rename_if_exists(&file, &format!("{file}{ORPHAN_SUFFIX}")))
     }
 
     /// Restores the names of a block's files that were set aside as orphans, unless the block is being written. Returns
     /// whether there were any.
-    pub(super) fn bring_back(&self, hash: Hash) -> Result<bool, PeerError> {
-        let aside = |file: &String| self.written(&format!("{file}{ORPHANED}"));
+    pub(super) fn restore_orphan(&self, hash: Hash) -> Result<bool, PeerError> {
+        let orphaned_at = |file: &String| self.modified_time(&format!("{file}{ORPHAN_SUFFIX}"));
         let mut found = Vec::new();
-        for file in self.names(hash) {
-            if aside(&file)?.is_some() {
+        for file in self.block_file_paths(hash) {
+            if orphaned_at(&file)?.is_some() {
                 found.push(file);
             }
         }
         if found.is_empty() {
             return Ok(false);
         }
-        let back = self.pins.unless_pinned(hash, 0, || {
+        let restored = self.pins.unless_pinned(hash, 0, || {
             for file in &found {
                 // A file written since is as good or better.
-                if self.written(file)?.is_none() {
-                    self.move_if_there(&format!("{file}{ORPHANED}"), file)?;
+                if self.modified_time(file)?.is_none() {
+                    self.rename_if_exists(&format!("{file}{ORPHAN_SUFFIX}"), file)?;
                     log::info!("{file}: restored an orphan that is in use again");
                 }
             }
             Ok(true)
         });
-        back.unwrap_or(Ok(false))
+        restored.unwrap_or(Ok(false))
     }
 
-    fn move_if_there(&self, from: &str, to: &str) -> Result<(), PeerError> {
+    fn rename_if_exists(&self, from: &str, to: &str) -> Result<(), PeerError> {
         match self.dirs.disk.rename(from, to) {
             Ok(()) | Err(DiskError::NotFound) => Ok(()),
-            Err(error) => Err(failed(from, error)),
+            Err(error) => Err(to_peer_error(from, error)),
         }
     }
 }

@@ -9,41 +9,41 @@ use mews_base::id::Hash;
 
 /// The number of pins on each block. Bounded by the requests in flight, times the blocks that each may use at once.
 #[derive(Default)]
-pub(super) struct Pins(Mutex<BTreeMap<Hash, usize>>);
+pub(super) struct PinCounts(Mutex<BTreeMap<Hash, usize>>);
 
-impl Pins {
+impl PinCounts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, usize>> {
         // Each change is a single step on the map: a panic elsewhere leaves it whole.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn pin(self: &Arc<Self>, hash: Hash) -> Pin {
+    pub(super) fn pin(self: &Arc<Self>, hash: Hash) -> BlockPin {
         *self.lock().entry(hash).or_default() += 1;
-        Pin { pins: self.clone(), hash }
+        BlockPin { pins: self.clone(), hash }
     }
 
-    /// Runs `f` if the block has at most `own` pins. Nothing can be pinned before `f` is done, so `f` must be short: a
+    /// Runs `f` if the block has at most `own_pins` pins. Nothing can be pinned before `f` is done, so `f` must be short: a
     /// system call or two.
     pub(super) fn unless_pinned<R>(
         &self,
         hash: Hash,
-        own: usize,
+        own_pins: usize,
         f: impl FnOnce() -> R,
     ) -> Option<R> {
         let pins = self.lock();
-        (pins.get(&hash).copied().unwrap_or(0) <= own).then(f)
+        (pins.get(&hash).copied().unwrap_or(0) <= own_pins).then(f)
     }
 }
 
 /// Keeps all files of its block from being unlinked or set aside, for as long as it lives. From
-/// [`Files::pin`](super::files::Files::pin).
+/// [`BlockStore::pin`](super::files::BlockStore::pin).
 #[must_use = "a pin that is dropped at once protects nothing"]
-pub struct Pin {
-    pins: Arc<Pins>,
+pub struct BlockPin {
+    pins: Arc<PinCounts>,
     hash: Hash,
 }
 
-impl Drop for Pin {
+impl Drop for BlockPin {
     fn drop(&mut self) {
         let mut pins = self.pins.lock();
         match pins.get_mut(&self.hash) {

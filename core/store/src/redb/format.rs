@@ -11,11 +11,11 @@
 
 use ::redb::{ReadableTable, WriteTransaction};
 
-use super::{Bytes, OpenError, definition, migration, sum};
-use crate::{BOOT_KEY, FORMAT_KEY, Table};
+use super::{OpenError, RawBytes, migration, sum, table_definition};
+use crate::{BOOT_COUNT_KEY, FORMAT_KEY, Table};
 
 /// The first word of the marker.
-const NAME: &str = "mews";
+const MARKER_NAME: &str = "mews";
 
 /// The number of a storage format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,11 +26,11 @@ impl Format {
     pub const CURRENT: Self = Self(3);
 
     /// Reads the marker. It has no checksum in any format, so that every release can read it.
-    pub(crate) fn read(meta: &impl ReadableTable<Bytes, Bytes>) -> Result<Self, OpenError> {
+    pub(crate) fn read(meta: &impl ReadableTable<RawBytes, RawBytes>) -> Result<Self, OpenError> {
         let foreign = || OpenError::Foreign("it has no format marker of ours".to_owned());
         let marker = meta.get(FORMAT_KEY)?.ok_or_else(foreign)?;
         let marker = std::str::from_utf8(marker.value()).map_err(|_| foreign())?;
-        let number = marker.split_once(' ').filter(|(name, _)| *name == NAME);
+        let number = marker.split_once(' ').filter(|(name, _)| *name == MARKER_NAME);
         let format = number.and_then(|(_, number)| number.parse().ok()).ok_or_else(foreign)?;
         if Self(format) > Self::CURRENT {
             Err(OpenError::Newer { format })
@@ -40,19 +40,19 @@ impl Format {
     }
 
     pub(super) fn write_marker(self, transaction: &WriteTransaction) -> Result<(), OpenError> {
-        let mut meta = transaction.open_table(definition(Table::Meta))?;
-        meta.insert(FORMAT_KEY, format!("{NAME} {}", self.0).as_bytes())?;
+        let mut meta = transaction.open_table(table_definition(Table::Meta))?;
+        meta.insert(FORMAT_KEY, format!("{MARKER_NAME} {}", self.0).as_bytes())?;
         Ok(())
     }
 
     /// Whether [`JOURNAL_KEY`](crate::JOURNAL_KEY) may name a run. Release 0.1.0 refuses a database in which it does.
-    pub(super) fn names_journals(self) -> bool {
+    pub(super) fn has_journal_run_id(self) -> bool {
         self >= Self(2)
     }
 
     /// A value as it is stored. Both earlier formats allow values without a checksum.
-    pub(super) fn stored(self, row_key: &[u8], value: &[u8]) -> Vec<u8> {
-        if self == Self::CURRENT { sum::stored(row_key, value) } else { value.to_vec() }
+    pub(super) fn encode_value(self, row_key: &[u8], value: &[u8]) -> Vec<u8> {
+        if self == Self::CURRENT { sum::append_checksum(row_key, value) } else { value.to_vec() }
     }
 
     /// The value in these stored bytes; `None` if it is damaged.
@@ -62,8 +62,9 @@ impl Format {
         row_key: &[u8],
         stored: &'v [u8],
     ) -> Option<&'v [u8]> {
-        sum::verify(row_key, stored).or_else(|| {
-            let is_sound = self < Self::CURRENT && migration::is_bare_row(table, row_key, stored);
+        sum::verify_checksum(row_key, stored).or_else(|| {
+            let is_sound =
+                self < Self::CURRENT && migration::is_legacy_value(table, row_key, stored);
             is_sound.then_some(stored)
         })
     }
@@ -75,18 +76,18 @@ impl Format {
         row_key: &[u8],
         value: &[u8],
     ) -> Result<(), ::redb::TableError> {
-        let mut meta = transaction.open_table(definition(Table::Meta))?;
-        meta.insert(row_key, &self.stored(row_key, value)[..])?;
+        let mut meta = transaction.open_table(table_definition(Table::Meta))?;
+        meta.insert(row_key, &self.encode_value(row_key, value)[..])?;
         Ok(())
     }
 
-    pub(crate) fn read_boot(
+    pub(crate) fn read_boot_count(
         self,
-        meta: &impl ReadableTable<Bytes, Bytes>,
+        meta: &impl ReadableTable<RawBytes, RawBytes>,
     ) -> Result<u64, OpenError> {
         let damaged = |state: &str| OpenError::Damaged(format!("the boot counter is {state}"));
-        let stored = meta.get(BOOT_KEY)?.ok_or_else(|| damaged("missing"))?;
-        let value = self.verify(Table::Meta, BOOT_KEY, stored.value());
+        let stored = meta.get(BOOT_COUNT_KEY)?.ok_or_else(|| damaged("missing"))?;
+        let value = self.verify(Table::Meta, BOOT_COUNT_KEY, stored.value());
         let value = value.and_then(|value| value.try_into().ok());
         value.map(u64::from_be_bytes).ok_or_else(|| damaged("unreadable"))
     }

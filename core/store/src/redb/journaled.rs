@@ -1,18 +1,18 @@
-//! Commits through a [`journal`], and its replay.
+//! Commits through a [`build_journal`], and its replay.
 
 use std::sync::{MutexGuard, PoisonError};
 
 use ::redb::{Durability, StorageBackend, WriteTransaction};
 
-use super::{Db, Format, engine};
+use super::{Db, Format, engine_error};
 use crate::{
     Batch, JOURNAL_KEY, Outcome, Snapshot, StoreError, Table,
-    journal::{self, Remains, RunId, Syncs},
+    journal::{self, RecoveredJournal, RunId, SyncPolicy},
 };
 
-/// Calls of [`Db::rest`] without a commit before a checkpoint. Background jobs write a row from time to time, and each of
+/// Calls of [`Db::tick_journal`] without a commit before a checkpoint. Background jobs write a row from time to time, and each of
 /// these checkpoints writes 170 KiB.
-const IDLE: u32 = 10;
+const IDLE_TICKS_MAX: u32 = 10;
 
 /// The journal of an open database.
 pub(super) struct Journal {
@@ -20,14 +20,14 @@ pub(super) struct Journal {
     run: RunId,
     /// Whether each record is synced before its transaction is committed.
     syncs_each: bool,
-    number: u64,
+    last_record: u64,
     /// Changes since the last checkpoint.
     changes: usize,
-    end: u64,
+    write_offset: u64,
     /// The length of the file, which does not change.
     len: u64,
-    /// Calls of [`Db::rest`] since the last commit.
-    idle: u32,
+    /// Calls of [`Db::tick_journal`] since the last commit.
+    idle_ticks: u32,
     /// Whether a write or sync has failed. The last record may then be incomplete, so a replay would not find later
     /// ones. A second sync could succeed although the data is lost.
     failed: bool,
@@ -42,25 +42,29 @@ impl Journal {
         outcomes: &[Result<Outcome, StoreError>],
         transaction: &mut WriteTransaction,
     ) -> Result<(), StoreError> {
-        let number = self.number + 1;
-        note(transaction, Format::CURRENT, Place { number, run: Some(self.run) })?;
-        let applied = journal::applied(batches, outcomes);
-        let record = journal::record(&self.run, number, &applied);
-        let end = self.end + record.len() as u64;
-        (self.number, self.idle) = (number, 0);
+        let number = self.last_record + 1;
+        write_position(
+            transaction,
+            Format::CURRENT,
+            JournalPosition { number, run: Some(self.run) },
+        )?;
+        let applied = journal::applied_batches(batches, outcomes);
+        let record = journal::encode_record(&self.run, number, &applied);
+        let end = self.write_offset + record.len() as u64;
+        (self.last_record, self.idle_ticks) = (number, 0);
         if end > self.len {
             transaction.set_quick_repair(true);
             // If this commit fails, the process writes no more.
-            self.restart();
+            self.rewind();
             return Ok(());
         }
         self.write(|journal| {
-            journal.file.write(journal.end, &record)?;
+            journal.file.write(journal.write_offset, &record)?;
             if journal.syncs_each { journal.file.sync_data() } else { Ok(()) }
         })?;
-        self.end = end;
+        self.write_offset = end;
         self.changes += applied.iter().map(|(batch, _)| batch.ops.len()).sum::<usize>();
-        transaction.set_durability(Durability::None).map_err(engine)
+        transaction.set_durability(Durability::None).map_err(engine_error)
     }
 
     /// Writes or syncs the file, unless that has failed before.
@@ -77,27 +81,27 @@ impl Journal {
     }
 
     fn is_empty(&self) -> bool {
-        self.end == journal::START
+        self.write_offset == journal::FIRST_RECORD_OFFSET
     }
 
     /// Call only after a checkpoint: the next record overwrites the first.
-    fn restart(&mut self) {
-        (self.end, self.changes) = (journal::START, 0);
+    fn rewind(&mut self) {
+        (self.write_offset, self.changes) = (journal::FIRST_RECORD_OFFSET, 0);
     }
 }
 
 /// The last journal record that a database contains.
 #[derive(Clone, Copy)]
-struct Place {
+struct JournalPosition {
     /// The number of the last record.
     number: u64,
     /// `None` in a new database, and in format 1.
     run: Option<RunId>,
 }
 
-impl Place {
+impl JournalPosition {
     /// In place of a run: the database is complete without a journal.
-    const ENDED: RunId = [0; 16];
+    const NO_RUN: RunId = [0; 16];
 
     fn decode(value: &[u8]) -> Option<Self> {
         let (number, run) = value.split_first_chunk()?;
@@ -111,21 +115,26 @@ impl Place {
     }
 
     /// Whether this is the journal that the database needs. The first format does not name its run.
-    fn is_in(self, journal: &Remains<'_>) -> bool {
-        self.run.is_none_or(|run| journal.run().is_none_or(|written| written == run))
+    fn matches_journal(self, journal: &RecoveredJournal<'_>) -> bool {
+        self.run.is_none_or(|run| journal.run_id().is_none_or(|written| written == run))
     }
 }
 
-fn note(transaction: &WriteTransaction, format: Format, place: Place) -> Result<(), StoreError> {
-    let place = Place { run: place.run.filter(|_| format.names_journals()), ..place };
-    format.put_meta(transaction, JOURNAL_KEY, &place.encode()).map_err(engine)
+fn write_position(
+    transaction: &WriteTransaction,
+    format: Format,
+    position: JournalPosition,
+) -> Result<(), StoreError> {
+    let position =
+        JournalPosition { run: position.run.filter(|_| format.has_journal_run_id()), ..position };
+    format.put_meta(transaction, JOURNAL_KEY, &position.encode()).map_err(engine_error)
 }
 
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replayed {
+pub enum JournalReplay {
     /// The number of transactions replayed. `whole` is false if some are missing, because records or rows are damaged.
-    Records { count: u64, whole: bool },
+    Records { count: u64, is_complete: bool },
     /// The journal belongs to another database, or to another state of this one: for example, to that before a restore.
     Foreign,
     /// The journal that this database needs does not exist.
@@ -133,61 +142,66 @@ pub enum Replayed {
 }
 
 impl Db {
-    pub(super) fn journal(&self) -> MutexGuard<'_, Option<Journal>> {
+    pub(super) fn lock_journal(&self) -> MutexGuard<'_, Option<Journal>> {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Commits through this journal from now on. The file must be [`journal::blank`] and durable.
+    /// Commits through this journal from now on. The file must be [`journal::empty_journal`] and durable.
     pub fn begin_journal(
         &self,
         file: impl StorageBackend,
         run: RunId,
-        syncs: Syncs<'_>,
+        syncs: SyncPolicy<'_>,
     ) -> Result<(), StoreError> {
         assert_eq!(self.format, Format::CURRENT, "a database is migrated before it is used");
-        let number = self.place()?.number;
+        let last_record = self.read_journal_position()?.number;
         let len = file.len().map_err(|error| StoreError::Engine(error.to_string()))?;
-        self.sync(Place { number, run: Some(run) })?;
-        *self.journal() = Some(Journal {
+        self.commit_position(JournalPosition { number: last_record, run: Some(run) })?;
+        *self.lock_journal() = Some(Journal {
             file: Box::new(file),
             run,
-            syncs_each: syncs == Syncs::Each,
-            number,
+            syncs_each: syncs == SyncPolicy::EachRecord,
+            last_record,
             changes: 0,
-            end: journal::START,
+            write_offset: journal::FIRST_RECORD_OFFSET,
             len,
-            idle: 0,
+            idle_ticks: 0,
             failed: false,
         });
         Ok(())
     }
 
-    fn place(&self) -> Result<Place, StoreError> {
+    fn read_journal_position(&self) -> Result<JournalPosition, StoreError> {
         let value = self.snapshot()?.get(Table::Meta, JOURNAL_KEY)?;
-        let Some(value) = value else { return Ok(Place { number: 0, run: None }) };
-        Place::decode(&value).ok_or_else(|| StoreError::Damaged {
+        let Some(value) = value else { return Ok(JournalPosition { number: 0, run: None }) };
+        JournalPosition::decode(&value).ok_or_else(|| StoreError::Damaged {
             table: Table::Meta,
             reason: "the number of the last record of the journal is none".to_owned(),
         })
     }
 
     /// Whether the database is complete, so that a journal file beside it is obsolete.
-    pub fn has_ended(&self) -> Result<bool, StoreError> {
-        Ok(self.place()?.run == Some(Place::ENDED))
+    pub fn has_journal_ended(&self) -> Result<bool, StoreError> {
+        Ok(self.read_journal_position()?.run == Some(JournalPosition::NO_RUN))
     }
 
     /// Applies the records of the last run's journal that this database lacks. No new journal may have begun.
     /// The old one must be kept until [`Db::end_journal`] has made the result durable.
-    pub fn replay(&self, journal: Option<Remains<'_>>) -> Result<Replayed, StoreError> {
-        let place = self.place()?;
-        let (mut last, mut count, mut whole) = (place.number, 0, true);
+    pub fn replay(
+        &self,
+        journal: Option<RecoveredJournal<'_>>,
+    ) -> Result<JournalReplay, StoreError> {
+        let position = self.read_journal_position()?;
+        let (mut last, mut count, mut whole) = (position.number, 0, true);
         let journal = match journal {
             // A journal may remain from an interrupted start or stop.
-            _ if place.run == Some(Place::ENDED) => return Ok(Replayed::Records { count, whole }),
-            Some(journal) if place.is_in(&journal) => journal,
-            Some(_) => return Ok(Replayed::Foreign),
-            None if place.run.is_some() => return Ok(Replayed::Missing),
-            None => return Ok(Replayed::Records { count, whole }),
+            _ if position.run == Some(JournalPosition::NO_RUN) => {
+                return Ok(JournalReplay::Records { count, is_complete: whole });
+            }
+            Some(journal) if position.matches_journal(&journal) => journal,
+            Some(_) => return Ok(JournalReplay::Foreign),
+            None if position.run.is_some() => return Ok(JournalReplay::Missing),
+            None => return Ok(JournalReplay::Records { count, is_complete: whole }),
         };
         let mut records = journal.records.clone();
         for (number, batches) in &mut records {
@@ -195,7 +209,7 @@ impl Db {
                 continue;
             }
             if number > last + 1 {
-                return Ok(Replayed::Foreign);
+                return Ok(JournalReplay::Foreign);
             }
             let batches = batches.map_err(|error| {
                 let reason = format!(
@@ -203,22 +217,22 @@ impl Db {
                 );
                 StoreError::Engine(reason)
             })?;
-            let outcomes = self.transact(&batches, |transaction, _| {
-                note(transaction, self.format, Place { number, ..place })?;
-                transaction.set_durability(Durability::None).map_err(engine)
+            let outcomes = self.apply_and_commit(&batches, |transaction, _| {
+                write_position(transaction, self.format, JournalPosition { number, ..position })?;
+                transaction.set_durability(Durability::None).map_err(engine_error)
             })?;
-            if journal::applied(&batches, &outcomes).len() < batches.len() {
+            if journal::applied_batches(&batches, &outcomes).len() < batches.len() {
                 log::error!("a part of record {number} of the journal cannot be applied again");
                 whole = false;
             }
             (last, count) = (number, count + 1);
         }
         // Records that were not synced may be missing in the middle.
-        if !journal.torn && records.has_later_than(last) {
+        if !journal.may_be_truncated && records.has_record_after(last) {
             log::error!("record {} of the journal is damaged; later ones are useless", last + 1);
             whole = false;
         }
-        Ok(Replayed::Records { count, whole })
+        Ok(JournalReplay::Records { count, is_complete: whole })
     }
 
     /// Makes the database durable, so that the next record is written to the beginning of the journal. Does nothing if
@@ -227,8 +241,8 @@ impl Db {
     /// # Errors
     /// [`StoreError::Engine`]: the disk failed. The process must not write any more.
     pub fn checkpoint(&self) -> Result<(), StoreError> {
-        match &mut *self.journal() {
-            Some(journal) => self.checkpoint_of(journal),
+        match &mut *self.lock_journal() {
+            Some(journal) => self.checkpoint_journal(journal),
             None => Ok(()),
         }
     }
@@ -239,9 +253,9 @@ impl Db {
     /// # Errors
     /// See [`Db::checkpoint`].
     pub fn checkpoint_after(&self, changes: usize) -> Result<bool, StoreError> {
-        match &mut *self.journal() {
+        match &mut *self.lock_journal() {
             Some(journal) if journal.changes >= changes => {
-                self.checkpoint_of(journal).map(|()| true)
+                self.checkpoint_journal(journal).map(|()| true)
             }
             Some(_) | None => Ok(false),
         }
@@ -252,13 +266,13 @@ impl Db {
     ///
     /// # Errors
     /// See [`Db::checkpoint`].
-    pub fn rest(&self) -> Result<(), StoreError> {
-        let mut journal = self.journal();
+    pub fn tick_journal(&self) -> Result<(), StoreError> {
+        let mut journal = self.lock_journal();
         let Some(journal) = &mut *journal else { return Ok(()) };
-        journal.idle = journal.idle.saturating_add(1);
-        if journal.idle > IDLE {
-            self.checkpoint_of(journal)
-        } else if journal.idle == 1 && !journal.syncs_each {
+        journal.idle_ticks = journal.idle_ticks.saturating_add(1);
+        if journal.idle_ticks > IDLE_TICKS_MAX {
+            self.checkpoint_journal(journal)
+        } else if journal.idle_ticks == 1 && !journal.syncs_each {
             journal.write(|journal| journal.file.sync_data())
         } else {
             Ok(())
@@ -269,28 +283,31 @@ impl Db {
     /// itself. After an error, the journal is still needed.
     pub fn end_journal(&self) -> Result<(), StoreError> {
         // Locked until the journal is gone, so that no commit gets into it after the last checkpoint.
-        let mut journal = self.journal();
+        let mut journal = self.lock_journal();
         let number = match &*journal {
-            Some(journal) => journal.number,
-            None => self.place()?.number,
+            Some(journal) => journal.last_record,
+            None => self.read_journal_position()?.number,
         };
-        self.sync(Place { number, run: Some(Place::ENDED) })?;
+        self.commit_position(JournalPosition { number, run: Some(JournalPosition::NO_RUN) })?;
         *journal = None;
         Ok(())
     }
 
-    fn checkpoint_of(&self, journal: &mut Journal) -> Result<(), StoreError> {
+    fn checkpoint_journal(&self, journal: &mut Journal) -> Result<(), StoreError> {
         if !journal.is_empty() {
-            self.sync(Place { number: journal.number, run: Some(journal.run) })?;
-            journal.restart();
+            self.commit_position(JournalPosition {
+                number: journal.last_record,
+                run: Some(journal.run),
+            })?;
+            journal.rewind();
         }
         Ok(())
     }
 
     /// A durable commit, which makes earlier ones durable too.
-    fn sync(&self, place: Place) -> Result<(), StoreError> {
+    fn commit_position(&self, position: JournalPosition) -> Result<(), StoreError> {
         let transaction = self.begin_durable()?;
-        note(&transaction, self.format, place)?;
-        transaction.commit().map_err(engine)
+        write_position(&transaction, self.format, position)?;
+        transaction.commit().map_err(engine_error)
     }
 }

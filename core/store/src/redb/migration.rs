@@ -12,13 +12,14 @@ use ::redb::{ReadableTable, WriteTransaction};
 use mews_base::time::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned, de::IgnoredAny};
 
-use super::{Db, Format, OpenError, Transaction, definition, sum};
+use super::{Db, Format, OpenError, WriteTables, sum, table_definition};
 use crate::{
-    BOOT_KEY, CLAIMS_KEY, COLLECTED_KEY, COPY_KEY, DAMAGED_KEY, DATABASE_KEY, FORMAT_KEY,
-    JOURNAL_KEY, Replaced, SYNCED_KEY, Snapshot, Table, Writer,
+    BOOT_COUNT_KEY, CLAIM_SUSPENSION_KEY, COLLECTED_COUNT_KEY, COPY_MARKER_KEY, DAMAGED_COUNT_KEY,
+    DATABASE_ID_KEY, FORMAT_KEY, JOURNAL_KEY, ReplacedVersions, SYNCED_LAYOUT_KEY, Snapshot, Table,
+    Writer,
     claim::ClaimRow,
     digest::Fingerprint,
-    read::position_of,
+    read::parse_position,
     recount,
     table::{
         self, CounterRow,
@@ -29,8 +30,8 @@ use crate::{
         key,
         object::ObjectRow,
         queue::QueueItem,
-        reshard::UNFINISHED,
-        summary::Summary,
+        reshard::UNFINISHED_PREFIX,
+        summary::ObjectSummary,
         token::AdminTokenRow,
         upload::{IntentRow, ManifestRow, OpenUploadRow, PartRow, UploadRow},
     },
@@ -40,7 +41,7 @@ use crate::{
 const PROGRESS_KEY: &[u8] = b"migration";
 
 /// Key in [`Table::Meta`] with which format 2 records that its counters include the parts of open uploads.
-const UPLOADS_KEY: &[u8] = b"uploads_counted";
+const UPLOADS_COUNTED_KEY: &[u8] = b"uploads_counted";
 
 /// Key in [`Table::Meta`] with which formats 1 and 2 record that they have fingerprints. Both always have them.
 const FINGERPRINTED_KEY: &[u8] = b"fingerprinted";
@@ -51,7 +52,7 @@ const CHUNK_BYTES: usize = 4 << 20;
 /// Rows that one transaction reads. Bounds the work that an interruption repeats.
 const CHUNK_ROWS: usize = if cfg!(test) { 8 } else { 100_000 };
 
-const LOG_EVERY: u64 = 50;
+const CHUNKS_PER_LOG_LINE: u64 = 50;
 
 /// Where a migration continues.
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,7 +66,7 @@ struct MigrationRow {
 
 impl MigrationRow {
     /// The beginning of the table that follows this one. Payloads are converted with their objects.
-    fn after(done: Table) -> Option<Self> {
+    fn next_table(done: Table) -> Option<Self> {
         let mut later = Table::ALL.into_iter().skip_while(|table| *table != done).skip(1);
         later.find(|table| *table != Table::Inline).map(|table| Self { table, from: Vec::new() })
     }
@@ -73,24 +74,24 @@ impl MigrationRow {
 
 /// The rows of one transaction.
 #[derive(Default)]
-struct Chunk {
+struct MigrationChunk {
     /// The intact legacy values, with their tables and keys.
-    bare: Vec<(Table, Vec<u8>, Vec<u8>)>,
+    without_checksum: Vec<(Table, Vec<u8>, Vec<u8>)>,
     bytes: usize,
     has_damage: bool,
     /// The first key of the next chunk; `None` at the end of the table.
     next: Option<Vec<u8>>,
 }
 
-impl Chunk {
+impl MigrationChunk {
     /// Reads rows from `from` on. `with_payloads` also looks up the payloads of objects.
     fn read(
         transaction: &WriteTransaction,
         MigrationRow { table, from }: &MigrationRow,
         with_payloads: bool,
     ) -> Result<Self, OpenError> {
-        let rows = transaction.open_table(definition(*table))?;
-        let payloads = transaction.open_table(definition(Table::Inline))?;
+        let rows = transaction.open_table(table_definition(*table))?;
+        let payloads = transaction.open_table(table_definition(Table::Inline))?;
         let mut chunk = Self::default();
         let range = rows.range::<&[u8]>((Bound::Included(&from[..]), Bound::Unbounded))?;
         for (count, row) in range.enumerate() {
@@ -104,92 +105,96 @@ impl Chunk {
             if (*table, row_key) == (Table::Meta, FORMAT_KEY) {
                 continue;
             }
-            let value =
-                chunk.check(*table, row_key, stored, || is_bare_row(*table, row_key, stored));
+            let value = chunk
+                .verify_value(*table, row_key, stored, || is_legacy_value(*table, row_key, stored));
             let object = value.filter(|_| with_payloads && *table == Table::Object);
             if let Some((payload_key, size)) = object.and_then(|row| locate_payload(row_key, row))
                 && let Some(payload) = payloads.get(&payload_key[..])?
             {
                 let payload = payload.value();
-                chunk.check(Table::Inline, &payload_key, payload, || payload.len() as u64 == size);
+                chunk.verify_value(Table::Inline, &payload_key, payload, || {
+                    payload.len() as u64 == size
+                });
             }
         }
         Ok(chunk)
     }
 
     /// Returns the value unless it is damaged, and records it if it needs a checksum.
-    fn check<'v>(
+    fn verify_value<'v>(
         &mut self,
         table: Table,
         row_key: &[u8],
         stored: &'v [u8],
-        is_bare: impl FnOnce() -> bool,
+        is_legacy: impl FnOnce() -> bool,
     ) -> Option<&'v [u8]> {
-        if let Some(value) = sum::verify(row_key, stored) {
+        if let Some(value) = sum::verify_checksum(row_key, stored) {
             return Some(value);
         }
-        if !is_bare() {
+        if !is_legacy() {
             log::error!("damaged row {} in table {}", hex::encode(row_key), table.name());
             self.has_damage = true;
             return None;
         }
         self.bytes += row_key.len() + stored.len();
-        self.bare.push((table, row_key.to_vec(), stored.to_vec()));
+        self.without_checksum.push((table, row_key.to_vec(), stored.to_vec()));
         Some(stored)
     }
 }
 
 /// The key and the size of the payload of an inline object.
 fn locate_payload(row_key: &[u8], row: &[u8]) -> Option<(Vec<u8>, u64)> {
-    let summary = Summary::decode(row).ok()?.filter(|summary| summary.is_inline)?;
-    let position = position_of(Table::Object, row_key).ok()?;
+    let summary = ObjectSummary::decode(row).ok()?.filter(|summary| summary.is_inline)?;
+    let position = parse_position(Table::Object, row_key).ok()?;
     Some((key::inline(position, summary.version), summary.size))
 }
 
 /// Whether these stored bytes are exactly a value of the table, without a checksum. Any bytes can be a payload: only its
 /// object's row knows its size.
-pub(super) fn is_bare_row(table: Table, row_key: &[u8], stored: &[u8]) -> bool {
-    fn decodes<R: DeserializeOwned>(table: Table, stored: &[u8]) -> bool {
+pub(super) fn is_legacy_value(table: Table, row_key: &[u8], stored: &[u8]) -> bool {
+    fn decodes_as<R: DeserializeOwned>(table: Table, stored: &[u8]) -> bool {
         table::decode::<R>(table, stored).is_ok()
     }
     // A damaged length inside a row can make the checksum a part of its last field.
-    if stored.ends_with(&sum::MARK) {
+    if stored.ends_with(&sum::CHECKSUM_TRAILER) {
         return false;
     }
     match table {
         Table::Meta => match row_key {
-            BOOT_KEY | SYNCED_KEY | COLLECTED_KEY | CLAIMS_KEY => stored.len() == 8,
-            DATABASE_KEY => stored.len() == 16,
+            BOOT_COUNT_KEY | SYNCED_LAYOUT_KEY | COLLECTED_COUNT_KEY | CLAIM_SUSPENSION_KEY => {
+                stored.len() == 8
+            }
+            DATABASE_ID_KEY => stored.len() == 16,
             JOURNAL_KEY => matches!(stored.len(), 8 | 24),
-            COPY_KEY | UPLOADS_KEY | FINGERPRINTED_KEY => stored == b"1",
-            _ if row_key.starts_with(UNFINISHED) => stored == b"1",
+            COPY_MARKER_KEY | UPLOADS_COUNTED_KEY | FINGERPRINTED_KEY => stored == b"1",
+            _ if row_key.starts_with(UNFINISHED_PREFIX) => stored == b"1",
             // The jobs know the types of their rows.
-            _ => decodes::<IgnoredAny>(table, stored),
+            _ => decodes_as::<IgnoredAny>(table, stored),
         },
         Table::Inline => true,
-        Table::Alias => decodes::<AliasRow>(table, stored),
-        Table::Bucket => decodes::<BucketRow>(table, stored),
-        Table::AccessKey => decodes::<AccessKeyRow>(table, stored),
-        Table::AdminToken => decodes::<AdminTokenRow>(table, stored),
-        Table::Object => decodes::<ObjectRow>(table, stored),
-        Table::Upload => decodes::<UploadRow>(table, stored),
-        Table::Part => decodes::<PartRow>(table, stored),
-        Table::Manifest => decodes::<ManifestRow>(table, stored),
-        Table::Intent => decodes::<IntentRow>(table, stored),
-        Table::BlockList => decodes::<BlockListRow>(table, stored),
-        Table::BlockRef => decodes::<BlockRefRow>(table, stored),
-        Table::BlockCount => decodes::<BlockCountRow>(table, stored),
-        Table::Counter => decodes::<CounterRow>(table, stored),
-        Table::Queue => decodes::<QueueItem>(table, stored),
-        Table::Ballot => decodes::<BallotRow>(table, stored),
-        Table::Fetch => decodes::<FetchRow>(table, stored),
-        Table::BlockError => decodes::<BlockErrorRow>(table, stored),
-        Table::Fingerprint => decodes::<Fingerprint>(table, stored),
-        Table::OpenUpload => decodes::<OpenUploadRow>(table, stored),
-        Table::Setting => decodes::<SettingRow>(table, stored),
-        Table::Claim => decodes::<ClaimRow>(table, stored),
-        Table::Event => decodes::<EventRow>(table, stored),
-        Table::Delivered => decodes::<DeliveredRow>(table, stored),
+        Table::Alias => decodes_as::<AliasRow>(table, stored),
+        Table::Bucket => decodes_as::<BucketRow>(table, stored),
+        Table::AccessKey => decodes_as::<AccessKeyRow>(table, stored),
+        Table::AdminToken => decodes_as::<AdminTokenRow>(table, stored),
+        Table::Object => decodes_as::<ObjectRow>(table, stored),
+        Table::Upload => decodes_as::<UploadRow>(table, stored),
+        Table::Part => decodes_as::<PartRow>(table, stored),
+        Table::Manifest => decodes_as::<ManifestRow>(table, stored),
+        Table::Intent => decodes_as::<IntentRow>(table, stored),
+        Table::BlockList => decodes_as::<BlockListRow>(table, stored),
+        Table::BlockRef => decodes_as::<BlockRefRow>(table, stored),
+        Table::BlockCount => decodes_as::<BlockCountRow>(table, stored),
+        Table::Counter => decodes_as::<CounterRow>(table, stored),
+        Table::Queue => decodes_as::<QueueItem>(table, stored),
+        Table::Ballot => decodes_as::<BallotRow>(table, stored),
+        Table::Fetch => decodes_as::<FetchRow>(table, stored),
+        Table::BlockError => decodes_as::<BlockErrorRow>(table, stored),
+        Table::Fingerprint => decodes_as::<Fingerprint>(table, stored),
+        Table::OpenUpload => decodes_as::<OpenUploadRow>(table, stored),
+        Table::Setting => decodes_as::<SettingRow>(table, stored),
+        Table::Claim => decodes_as::<ClaimRow>(table, stored),
+        Table::Event => decodes_as::<EventRow>(table, stored),
+        Table::Delivered => decodes_as::<DeliveredRow>(table, stored),
     }
 }
 
@@ -219,13 +224,13 @@ impl Db {
         };
         // Converted rows stay as they are, so a damaged row of progress only costs time.
         let progress = table::decode(Table::Meta, &progress).ok();
-        let mut next = progress.or_else(|| MigrationRow::after(Table::Meta));
-        let with_payloads = self.has_bare_payloads()?;
+        let mut next = progress.or_else(|| MigrationRow::next_table(Table::Meta));
+        let with_payloads = self.has_legacy_payloads()?;
         let mut chunks = 0;
         while let Some(at) = next {
             next = self.convert_chunk(self.begin_durable()?, &at, with_payloads)?;
             chunks += 1;
-            if chunks % LOG_EVERY == 0 {
+            if chunks % CHUNKS_PER_LOG_LINE == 0 {
                 let (number, tables) = (u8::from(at.table) + 1, Table::ALL.len());
                 log::info!("converting the metadata database: table {number} of {tables}");
             }
@@ -235,11 +240,11 @@ impl Db {
     }
 
     /// Whether any payload lacks a sound checksum. One scan in order saves a lookup for each object.
-    fn has_bare_payloads(&self) -> Result<bool, OpenError> {
+    fn has_legacy_payloads(&self) -> Result<bool, OpenError> {
         let snapshot = self.snapshot()?;
-        for row in snapshot.stored(Table::Inline)? {
+        for row in snapshot.raw_rows(Table::Inline)? {
             let (row_key, stored) = row?;
-            if sum::verify(row_key.value(), stored.value()).is_none() {
+            if sum::verify_checksum(row_key.value(), stored.value()).is_none() {
                 return Ok(true);
             }
         }
@@ -253,32 +258,32 @@ impl Db {
         at: &MigrationRow,
         with_payloads: bool,
     ) -> Result<Option<MigrationRow>, OpenError> {
-        let chunk = Chunk::read(&transaction, at, with_payloads)?;
+        let chunk = MigrationChunk::read(&transaction, at, with_payloads)?;
         let next = chunk.next.map(|from| MigrationRow { table: at.table, from });
-        let next = next.or_else(|| MigrationRow::after(at.table));
+        let next = next.or_else(|| MigrationRow::next_table(at.table));
         {
-            let replaced = &mut Replaced::default();
-            let mut tables = Transaction::new(&transaction, self, replaced);
-            for (table, row_key, value) in &chunk.bare {
+            let replaced = &mut ReplacedVersions::default();
+            let mut tables = WriteTables::new(&transaction, self, replaced);
+            for (table, row_key, value) in &chunk.without_checksum {
                 tables.put(*table, row_key, value)?;
             }
             if chunk.has_damage {
                 // The repair of tables then replaces damaged rows from other nodes, or reports them.
-                tables.put(Table::Meta, DAMAGED_KEY, &table::encode(&0_u64))?;
+                tables.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&0_u64))?;
             }
             if let Some(next) = &next {
                 tables.put(Table::Meta, PROGRESS_KEY, &table::encode(next))?;
             } else {
-                if tables.get(Table::Meta, UPLOADS_KEY)?.is_none() {
-                    recount::count_uploads(&mut tables, &self.delays)?;
+                if tables.get(Table::Meta, UPLOADS_COUNTED_KEY)?.is_none() {
+                    recount::count_open_uploads(&mut tables, &self.delays)?;
                 }
-                for row_key in [UPLOADS_KEY, FINGERPRINTED_KEY, PROGRESS_KEY] {
+                for row_key in [UPLOADS_COUNTED_KEY, FINGERPRINTED_KEY, PROGRESS_KEY] {
                     tables.delete(Table::Meta, row_key)?;
                 }
             }
         }
         transaction.commit()?;
-        self.committed();
+        self.drop_shared_snapshot();
         Ok(next)
     }
 }

@@ -6,24 +6,24 @@ use mews_base::id::{Position, VersionId};
 
 use super::*;
 use crate::{
-    DAMAGED_KEY, JOURNAL_KEY, is_damaged,
+    DAMAGED_COUNT_KEY, JOURNAL_KEY, is_damaged,
     table::{
         CounterRow,
         upload::{PartRow, UploadRow},
     },
 };
 
-const UPGRADED: Timestamp = Timestamp(1_800_000_000_000);
+const UPGRADE_TIME: Timestamp = Timestamp(1_800_000_000_000);
 
 /// More than one chunk.
-const OBJECTS: u8 = 20;
+const OBJECT_COUNT: u8 = 20;
 
 fn make_version(n: u8) -> VersionId {
     VersionId::new(Stamp(1), [n; 8])
 }
 
 fn object_key(n: u8) -> Vec<u8> {
-    key(&format!("{n:02}"))
+    named_key(&format!("{n:02}"))
 }
 
 fn payload_key(n: u8) -> Vec<u8> {
@@ -41,7 +41,7 @@ fn put_object(n: u8) -> Batch {
 
 fn list_stored(db: &Db, table: Table) -> Vec<(Vec<u8>, Vec<u8>)> {
     let snapshot = db.snapshot().unwrap();
-    let rows = snapshot.stored(table).unwrap().map(Result::unwrap);
+    let rows = snapshot.raw_rows(table).unwrap().map(Result::unwrap);
     rows.map(|(row_key, stored)| (row_key.value().to_vec(), stored.value().to_vec())).collect()
 }
 
@@ -51,9 +51,9 @@ fn list_all_stored(db: &Db) -> Vec<Vec<(Vec<u8>, Vec<u8>)>> {
 }
 
 /// A database with some objects, in this release's format.
-fn fill_database(disk: &Disk) -> Db {
-    let db = open(disk);
-    db.commit(&(0..OBJECTS).map(put_object).collect::<Vec<_>>()).expect("committed");
+fn fill_database(disk: &TestDisk) -> Db {
+    let db = open_db(disk);
+    db.commit(&(0..OBJECT_COUNT).map(put_object).collect::<Vec<_>>()).expect("committed");
     db
 }
 
@@ -69,36 +69,37 @@ fn close_in_format(db: Db, format: u32) {
     change_stored(&db, Table::Meta, FORMAT_KEY, |marker| *marker = format!("mews {format}").into());
 }
 
-fn migrate_database(disk: &Disk) -> Db {
-    let mut db = open(disk);
-    db.migrate(UPGRADED).expect("migrated");
+fn migrate_database(disk: &TestDisk) -> Db {
+    let mut db = open_db(disk);
+    db.migrate(UPGRADE_TIME).expect("migrated");
     db
 }
 
 fn read_object(db: &Db, n: u8) -> Result<Answer, StoreError> {
-    read(&Read::Object { key: object_key(n), payload: true }, &db.snapshot().unwrap())
+    answer_read(&Read::Object { key: object_key(n), payload: true }, &db.snapshot().unwrap())
 }
 
-fn is_damage_noted(db: &Db) -> bool {
-    db.snapshot().unwrap().get(Table::Meta, DAMAGED_KEY).unwrap().is_some()
+fn is_damage_recorded(db: &Db) -> bool {
+    db.snapshot().unwrap().get(Table::Meta, DAMAGED_COUNT_KEY).unwrap().is_some()
 }
 
 #[test]
 fn migration_gives_every_row_its_checksum() {
     for format in [1, 2] {
-        let disk = Disk::default();
+        let disk = TestDisk::default();
         let db = fill_database(&disk);
         let expected = list_all_stored(&db);
         close_in_format(db, format);
-        assert_eq!(open(&disk).format(), Format(format), "opening alone changes no format");
+        assert_eq!(open_db(&disk).format(), Format(format), "opening alone changes no format");
         drop(migrate_database(&disk));
-        let db = open(&disk);
-        assert_eq!((db.format(), db.boot()), (Format::CURRENT, 4));
+        let db = open_db(&disk);
+        assert_eq!((db.format(), db.boot_count()), (Format::CURRENT, 4));
         assert_eq!(list_all_stored(&db), expected);
         let meta = list_stored(&db, Table::Meta);
-        let bare = meta.iter().filter(|(row_key, stored)| sum::verify(row_key, stored).is_none());
+        let bare =
+            meta.iter().filter(|(row_key, stored)| sum::verify_checksum(row_key, stored).is_none());
         assert_eq!(bare.collect::<Vec<_>>(), [&(FORMAT_KEY.to_vec(), b"mews 3".to_vec())]);
-        assert!(!is_damage_noted(&db));
+        assert!(!is_damage_recorded(&db));
     }
 }
 
@@ -110,13 +111,13 @@ fn migration_gives_no_checksum_to_a_damaged_row() {
     let cut: fn(&mut Vec<u8>) = |stored| stored.truncate(stored.len() - 9);
     for (table, row_key) in [(Table::Object, object_key(3)), (Table::Inline, payload_key(3))] {
         for damage in [flip_last, zero_checksum, cut] {
-            let disk = Disk::default();
+            let disk = TestDisk::default();
             close_in_format(fill_database(&disk), 2);
-            change_stored(&open(&disk), table, &row_key, damage);
+            change_stored(&open_db(&disk), table, &row_key, damage);
             let db = migrate_database(&disk);
             assert_eq!(db.snapshot().unwrap().get(table, &row_key), Ok(Some(Vec::new())));
-            assert!(is_damage_noted(&db));
-            let damaged = (0..OBJECTS).filter(|n| read_object(&db, *n).is_err());
+            assert!(is_damage_recorded(&db));
+            let damaged = (0..OBJECT_COUNT).filter(|n| read_object(&db, *n).is_err());
             assert_eq!(damaged.collect::<Vec<_>>(), [3]);
             db.commit(&[put_object(3)]).expect("committed");
             assert!(read_object(&db, 3).is_ok(), "another replica's row replaces it");
@@ -126,10 +127,10 @@ fn migration_gives_no_checksum_to_a_damaged_row() {
 
 #[test]
 fn migration_refuses_a_row_of_another_table() {
-    let disk = Disk::default();
+    let disk = TestDisk::default();
     close_in_format(fill_database(&disk), 1);
     let counter = encode(&CounterRow::default());
-    change_stored(&open(&disk), Table::Object, &object_key(3), |stored| *stored = counter);
+    change_stored(&open_db(&disk), Table::Object, &object_key(3), |stored| *stored = counter);
     let value = migrate_database(&disk).snapshot().unwrap().get(Table::Object, &object_key(3));
     assert!(is_damaged(Table::Object, &value.unwrap().unwrap()));
 }
@@ -137,8 +138,8 @@ fn migration_refuses_a_row_of_another_table() {
 /// A disk that fails for good at its sync with this number, and loses what that should have synced.
 #[derive(Debug)]
 struct FailingDisk {
-    disk: Disk,
-    synced: Disk,
+    disk: TestDisk,
+    synced: TestDisk,
     syncs_left: AtomicUsize,
 }
 
@@ -161,32 +162,32 @@ impl StorageBackend for FailingDisk {
 
     fn sync_data(&self) -> io::Result<()> {
         if self.syncs_left.fetch_sub(1, Ordering::Relaxed) == 0 {
-            self.disk.bytes().1 = true;
+            self.disk.lock_state().1 = true;
         }
-        self.synced.bytes().0 = self.disk.working()?.0.clone();
+        self.synced.lock_state().0 = self.disk.lock_if_healthy()?.0.clone();
         Ok(())
     }
 }
 
 #[test]
 fn an_interrupted_migration_is_finished_by_the_next_start() {
-    let old = Disk::default();
+    let old = TestDisk::default();
     let db = fill_database(&old);
     let expected = list_all_stored(&db);
     close_in_format(db, 1);
-    let copy = || Disk(Arc::new(Mutex::new(old.bytes().clone())));
+    let copy = || TestDisk(Arc::new(Mutex::new(old.lock_state().clone())));
     let mut resumed = 0;
     for syncs in 0.. {
         let synced = copy();
         let disk = FailingDisk { disk: copy(), synced: synced.clone(), syncs_left: syncs.into() };
-        if Db::open(disk, CACHE, DELAYS).and_then(|mut db| db.migrate(UPGRADED)).is_ok() {
+        if Db::open(disk, CACHE_BYTES, DELAYS).and_then(|mut db| db.migrate(UPGRADE_TIME)).is_ok() {
             break;
         }
-        let mut db = open(&synced);
+        let mut db = open_db(&synced);
         if db.format() == Format::CURRENT {
             resumed += 1;
         } else {
-            db.migrate(UPGRADED).expect("migrated");
+            db.migrate(UPGRADE_TIME).expect("migrated");
         }
         assert_eq!(list_all_stored(&db), expected, "after {syncs} syncs");
     }
@@ -195,28 +196,29 @@ fn an_interrupted_migration_is_finished_by_the_next_start() {
 
 #[test]
 fn a_snapshot_before_the_migration_has_the_earlier_format() {
-    let disk = Disk::default();
+    let disk = TestDisk::default();
     close_in_format(fill_database(&disk), 1);
-    let db = open(&disk);
+    let db = open_db(&disk);
     // As the replay of a journal does.
-    db.commit(&[put_object(OBJECTS)]).expect("committed");
+    db.commit(&[put_object(OBJECT_COUNT)]).expect("committed");
     db.end_journal().expect("ended");
-    let copied = Disk::default();
-    crate::copy::copy(&db.snapshot().unwrap(), copied.clone(), &mut || {}).expect("copied");
-    let snapshot = open(&copied);
+    let copied = TestDisk::default();
+    crate::copy::copy_database(&db.snapshot().unwrap(), copied.clone(), &mut || {})
+        .expect("copied");
+    let snapshot = open_db(&copied);
     assert_eq!(snapshot.format(), Format(1));
-    assert_eq!(snapshot.boot(), db.boot(), "by that, a start notices the restore");
+    assert_eq!(snapshot.boot_count(), db.boot_count(), "by that, a start notices the restore");
     let mut rows = Table::ALL.into_iter().flat_map(|table| list_stored(&snapshot, table));
-    assert!(rows.all(|(_, stored)| !stored.ends_with(&sum::MARK)));
+    assert!(rows.all(|(_, stored)| !stored.ends_with(&sum::CHECKSUM_TRAILER)));
     let journal = snapshot.snapshot().unwrap().get(Table::Meta, JOURNAL_KEY);
     assert_eq!(journal, Ok(Some(vec![0; 8])), "release 0.1.0 reads only a number there");
-    assert!(read_object(&snapshot, OBJECTS).is_ok_and(|found| found.into_object().is_some()));
+    assert!(read_object(&snapshot, OBJECT_COUNT).is_ok_and(|found| found.into_object().is_some()));
 }
 
 #[test]
 fn migration_from_format_1_counts_the_parts_of_open_uploads() {
-    let disk = Disk::default();
-    let db = open(&disk);
+    let disk = TestDisk::default();
+    let db = open_db(&disk);
     let (bucket, id) = (BucketId([7; 16]), make_version(1));
     let part = PartRow {
         data: id,
@@ -233,11 +235,14 @@ fn migration_from_format_1_counts_the_parts_of_open_uploads() {
     ];
     db.commit(&[Batch::new(Timestamp(1), ops)]).expect("committed");
     let expected = list_all_stored(&db);
-    let old = sum::stored(&bucket.0, &encode(&CounterRow { uploads: 1, ..CounterRow::default() }));
+    let old = sum::append_checksum(
+        &bucket.0,
+        &encode(&CounterRow { uploads: 1, ..CounterRow::default() }),
+    );
     change_stored(&db, Table::Counter, &bucket.0, |stored| *stored = old);
     let transaction = db.database.begin_write().expect("a transaction");
-    transaction.delete_table(definition(Table::OpenUpload)).expect("deleted");
-    transaction.open_table(definition(Table::OpenUpload)).expect("an empty table");
+    transaction.delete_table(table_definition(Table::OpenUpload)).expect("deleted");
+    transaction.open_table(table_definition(Table::OpenUpload)).expect("an empty table");
     transaction.commit().expect("committed");
     close_in_format(db, 1);
     assert_eq!(list_all_stored(&migrate_database(&disk)), expected);

@@ -12,7 +12,7 @@ use super::{
     event::NotificationRule,
     lifecycle::LifecycleRule,
     lock::ObjectLock,
-    object::Slot,
+    object::VersionSlot,
     public::{Acl, Ownership, PublicAccessBlock},
     reshard::Reshard,
 };
@@ -30,7 +30,7 @@ impl<T: PartialEq> Lww<T> {
     /// Sets the value with a later stamp, even if the clock has gone back. An equal value keeps its stamp.
     pub fn set(&mut self, value: T, now: Timestamp) {
         if value != self.value {
-            *self = Self { at: Stamp::past(now, self.at), value };
+            *self = Self { at: Stamp::later_than(now, self.at), value };
         }
     }
 }
@@ -232,12 +232,12 @@ pub struct RoutingRule {
     pub status: Option<u16>,
     /// How the key changes. `None` keeps it.
     #[serde(rename = "n", default, skip_serializing_if = "Option::is_none")]
-    pub replace: Option<Replace>,
+    pub replace: Option<KeyRewrite>,
 }
 
 /// How a rule changes a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Replace {
+pub enum KeyRewrite {
     /// Replaces the prefix that the rule matches.
     #[serde(rename = "p")]
     Prefix(String),
@@ -278,7 +278,7 @@ pub struct CorsRule {
     pub headers: Vec<String>,
     /// Response headers that scripts may read, beside those that CORS always exposes.
     #[serde(rename = "x", default, skip_serializing_if = "Vec::is_empty")]
-    pub expose: Vec<String>,
+    pub expose_headers: Vec<String>,
     /// For how many seconds browsers cache the answer to a preflight request.
     #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
     pub max_age: Option<u32>,
@@ -300,51 +300,51 @@ pub enum CorsMethod {
 }
 
 impl BucketRow {
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn global_aliases(&self) -> impl Iterator<Item = &str> {
         let used = self.aliases.iter().filter(|(_, used)| used.value);
-        used.map(|(name, _)| name.as_str()).filter(|name| !is_hidden(name))
+        used.map(|(name, _)| name.as_str()).filter(|name| !is_internal_alias(name))
     }
 
     /// Where versions written now are kept. With object lock, each has an ID, even if versioning was suspended at the same
     /// moment: a null version would be replaced by the next one.
-    pub fn slot(&self) -> Option<Slot> {
+    pub fn new_version_slot(&self) -> Option<VersionSlot> {
         match self.versioning.value {
-            _ if self.lock.value.is_some() => Some(Slot::Id),
+            _ if self.lock.value.is_some() => Some(VersionSlot::Id),
             Versioning::Never => None,
-            Versioning::Suspended => Some(Slot::Null),
-            Versioning::Enabled => Some(Slot::Id),
+            Versioning::Suspended => Some(VersionSlot::Null),
+            Versioning::Enabled => Some(VersionSlot::Id),
         }
     }
 
     /// When the rules by which versions are placed, kept, locked and reported were last changed.
-    pub fn rules_changed(&self) -> Stamp {
+    pub fn rules_changed_at(&self) -> Stamp {
         let moved = self.reshard.as_ref().map_or(Stamp(0), |reshard| reshard.since);
         self.versioning.at.max(self.lock.at).max(self.notifications.at).max(moved)
     }
 
-    /// The date for a change of these rules. It is later than [`Self::rules_changed`] even by a slow clock, because
+    /// The date for a change of these rules. It is later than [`Self::rules_changed_at`] even by a slow clock, because
     /// replicas recognise an outdated writer by that stamp alone.
-    pub fn date_rule_change(&self, now: Timestamp) -> Timestamp {
-        now.max(Timestamp(self.rules_changed().wall().0.saturating_add(1)))
+    pub fn next_rule_change_time(&self, now: Timestamp) -> Timestamp {
+        now.max(Timestamp(self.rules_changed_at().wall().0.saturating_add(1)))
     }
 
     /// Whether a deletion is in progress, so that the bucket accepts no objects.
     pub fn is_sealed(&self) -> bool {
-        let stands = |(name, at): (&String, &Stamp)| {
+        let is_active = |(name, at): (&String, &Stamp)| {
             self.aliases.get(name).is_none_or(|used| used.at <= *at)
         };
-        self.seals.iter().any(stands)
+        self.seals.iter().any(is_active)
     }
 }
 
 /// An internal alias that no client can use. Deletions of a bucket are decided under one of its aliases, and it may
 /// have no global one.
-pub fn hidden_name(bucket: BucketId) -> String {
+pub fn internal_alias(bucket: BucketId) -> String {
     format!("id:{bucket}")
 }
 
 /// Whether an alias is internal: aliases of clients have no colon.
-pub fn is_hidden(name: &str) -> bool {
+pub fn is_internal_alias(name: &str) -> bool {
     name.contains(':')
 }
 
@@ -370,7 +370,7 @@ pub struct AccessKeyRow {
     pub buckets: BTreeMap<BucketId, Lww<Permissions>>,
     /// Its permissions for the objects with a prefix, for each bucket.
     #[serde(rename = "f", default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub prefixes: BTreeMap<BucketId, Lww<Prefixes>>,
+    pub prefixes: BTreeMap<BucketId, Lww<PrefixPermissions>>,
     /// When it expires, if ever.
     #[serde(rename = "e", default, skip_serializing_if = "Lww::is_unset")]
     pub expiration: Lww<Option<Timestamp>>,
@@ -379,10 +379,10 @@ pub struct AccessKeyRow {
     pub aliases: BTreeMap<String, Lww<Option<BucketId>>>,
 }
 
-pub type Prefixes = BTreeMap<String, Permissions>;
+pub type PrefixPermissions = BTreeMap<String, Permissions>;
 
 impl AccessKeyRow {
-    pub fn prefixes(&self, bucket: BucketId) -> Prefixes {
+    pub fn prefix_permissions(&self, bucket: BucketId) -> PrefixPermissions {
         self.prefixes.get(&bucket).map(|granted| granted.value.clone()).unwrap_or_default()
     }
 
@@ -391,11 +391,11 @@ impl AccessKeyRow {
     }
 
     /// The bucket with this local alias. It may be deleted.
-    pub fn local(&self, name: &str) -> Option<BucketId> {
+    pub fn resolve_local_alias(&self, name: &str) -> Option<BucketId> {
         self.aliases.get(name).and_then(|alias| alias.value)
     }
 
-    pub fn local_names(&self, bucket: BucketId) -> impl Iterator<Item = &str> {
+    pub fn local_aliases(&self, bucket: BucketId) -> impl Iterator<Item = &str> {
         let names = self.aliases.iter().filter(move |(_, alias)| alias.value == Some(bucket));
         names.map(|(name, _)| name.as_str())
     }

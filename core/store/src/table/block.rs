@@ -76,7 +76,7 @@ pub struct BlockCountRow {
     pub refs: u64,
     /// When the count reached zero. Missing in rows from before metadata snapshots existed.
     #[serde(rename = "z", default, skip_serializing_if = "Option::is_none")]
-    pub dropped: Option<Timestamp>,
+    pub unreferenced_at: Option<Timestamp>,
 }
 
 /// The value of a row in [`Table::Fetch`](crate::Table::Fetch), keyed by block. Local. Rewritten each time a block is
@@ -84,7 +84,7 @@ pub struct BlockCountRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchRow {
     #[serde(rename = "t")]
-    pub queued: Timestamp,
+    pub queued_at: Timestamp,
     /// The node that has just written the block. It is asked last, to spare its uplink.
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub writer: Option<mews_base::id::NodeId>,
@@ -97,11 +97,11 @@ pub struct BlockErrorRow {
     #[serde(rename = "n")]
     pub errors: u32,
     #[serde(rename = "f")]
-    pub first: Timestamp,
+    pub first_failure: Timestamp,
     #[serde(rename = "l")]
-    pub last: Timestamp,
+    pub last_failure: Timestamp,
     #[serde(rename = "x")]
-    pub next: Timestamp,
+    pub next_attempt: Timestamp,
     /// The reason, for operators.
     #[serde(rename = "r")]
     pub reason: String,

@@ -64,15 +64,15 @@ pub struct EventRow {
     #[serde(rename = "b")]
     pub bucket: String,
     #[serde(rename = "c")]
-    pub cause: Cause,
+    pub cause: EventSource,
     /// When the event reached the first replica, by its clock.
     #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
-    pub arrived: Option<Timestamp>,
+    pub arrived_at: Option<Timestamp>,
 }
 
 /// The request that caused an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cause {
+pub struct EventSource {
     /// The ID of the request.
     #[serde(rename = "r")]
     pub request: String,

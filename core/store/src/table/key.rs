@@ -13,14 +13,14 @@ pub fn shard_of(key: &[u8], shards: u16) -> u16 {
     u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]) % shards.max(1)
 }
 
-fn concat(parts: &[&[u8]]) -> Vec<u8> {
+fn concat_parts(parts: &[&[u8]]) -> Vec<u8> {
     parts.concat()
 }
 
 /// The prefix of all keys of one index shard in [`Table::Object`] and `Upload`.
 pub fn shard_prefix(bucket: BucketId, shard: u16) -> Vec<u8> {
     let position = Position::of_shard(bucket, shard);
-    concat(&[&position.0.to_be_bytes(), &bucket.0, &shard.to_be_bytes()])
+    concat_parts(&[&position.0.to_be_bytes(), &bucket.0, &shard.to_be_bytes()])
 }
 
 pub const SHARD_PREFIX_LEN: usize = 2 + 16 + 2;
@@ -30,101 +30,102 @@ pub fn bucket_of(row_key: &[u8]) -> Option<BucketId> {
 }
 
 /// The shard and the S3 key in the key of an object, a version or an upload.
-pub fn located(table: Table, row_key: &[u8]) -> Option<(u16, Vec<u8>)> {
-    let shard = u16::from_be_bytes(row_key.get(SHARD_AT..SHARD_PREFIX_LEN)?.try_into().ok()?);
+pub fn parse_shard_and_key(table: Table, row_key: &[u8]) -> Option<(u16, Vec<u8>)> {
+    let shard = u16::from_be_bytes(row_key.get(SHARD_OFFSET..SHARD_PREFIX_LEN)?.try_into().ok()?);
     let has_id = table == Table::Upload || is_version(row_key);
-    let key = if has_id { upload_parts(row_key)?.0 } else { object_key(row_key).to_vec() };
-    Some((shard & !Position::VERSIONS, key))
+    let key =
+        if has_id { parse_key_and_id(row_key)?.0 } else { parse_object_key(row_key).to_vec() };
+    Some((shard & !Position::VERSIONS_FLAG, key))
 }
 
 /// `Setting`: the bucket, then the name of the setting.
 pub fn setting(bucket: BucketId, name: &str) -> Vec<u8> {
-    concat(&[&bucket.0, name.as_bytes()])
+    concat_parts(&[&bucket.0, name.as_bytes()])
 }
 
 /// `Object`: the shard's prefix, then the S3 key as it is.
 pub fn object(bucket: BucketId, shard: u16, key: &[u8]) -> Vec<u8> {
-    concat(&[&shard_prefix(bucket, shard), key])
+    concat_parts(&[&shard_prefix(bucket, shard), key])
 }
 
-pub fn object_key(row_key: &[u8]) -> &[u8] {
+pub fn parse_object_key(row_key: &[u8]) -> &[u8] {
     &row_key[SHARD_PREFIX_LEN..]
 }
 
 /// `Object`, for one of the versions that a bucket with versioning keeps: the shard's prefix with
-/// [`Position::VERSIONS`], the S3 key with an end mark, and the inverted version id, so that the newest version comes
-/// first. The null version has [`NULL`] instead.
+/// [`Position::VERSIONS_FLAG`], the S3 key with an end mark, and the inverted version id, so that the newest version comes
+/// first. The null version has [`NULL_VERSION`] instead.
 ///
 /// `row_key` is the key of the object row.
 pub fn version(row_key: &[u8], id: Option<VersionId>) -> Vec<u8> {
-    let id = id.map_or(NULL, |id| inverted(id).0);
-    concat(&[&versions(row_key), &id])
+    let id = id.map_or(NULL_VERSION, |id| invert_id(id).0);
+    concat_parts(&[&versions_prefix(row_key), &id])
 }
 
 /// The beginning of the keys of all versions of an object.
-pub fn versions(row_key: &[u8]) -> Vec<u8> {
+pub fn versions_prefix(row_key: &[u8]) -> Vec<u8> {
     let (shard, key) = row_key.split_at(SHARD_PREFIX_LEN);
-    let mut prefix = concat(&[shard, &escape(key)]);
-    prefix[SHARD_AT] |= VERSIONS;
+    let mut prefix = concat_parts(&[shard, &escape(key)]);
+    prefix[SHARD_OFFSET] |= VERSIONS_BIT;
     prefix
 }
 
 /// In place of the inverted id of the null version. No id is inverted to it.
-pub const NULL: [u8; 16] = [0; 16];
+pub const NULL_VERSION: [u8; 16] = [0; 16];
 
 /// The first byte of the shard's number.
-const SHARD_AT: usize = 2 + 16;
+const SHARD_OFFSET: usize = 2 + 16;
 
-const VERSIONS: u8 = Position::VERSIONS.to_be_bytes()[0];
+const VERSIONS_BIT: u8 = Position::VERSIONS_FLAG.to_be_bytes()[0];
 
-pub fn inverted(id: VersionId) -> VersionId {
+pub fn invert_id(id: VersionId) -> VersionId {
     VersionId(id.0.map(|byte| !byte))
 }
 
 /// Whether the key of a row in `Object` is that of a version, and not of an object's current row.
 pub fn is_version(row_key: &[u8]) -> bool {
-    row_key.get(SHARD_AT).is_some_and(|byte| byte & VERSIONS != 0)
+    row_key.get(SHARD_OFFSET).is_some_and(|byte| byte & VERSIONS_BIT != 0)
 }
 
 /// The key of the current row, given that of a version.
-pub fn current(version_key: &[u8]) -> Option<Vec<u8>> {
-    let (key, _) = upload_parts(version_key)?;
-    let mut row_key = concat(&[version_key.get(..SHARD_PREFIX_LEN)?, &key]);
-    row_key[SHARD_AT] &= !VERSIONS;
+pub fn current_of_version(version_key: &[u8]) -> Option<Vec<u8>> {
+    let (key, _) = parse_key_and_id(version_key)?;
+    let mut row_key = concat_parts(&[version_key.get(..SHARD_PREFIX_LEN)?, &key]);
+    row_key[SHARD_OFFSET] &= !VERSIONS_BIT;
     Some(row_key)
 }
 
 /// `Inline`: position and version.
 pub fn inline(position: Position, version: VersionId) -> Vec<u8> {
-    concat(&[&position.0.to_be_bytes(), &version.0])
+    concat_parts(&[&position.0.to_be_bytes(), &version.0])
 }
 
 /// `Upload`: the shard's prefix, the S3 key with an end mark, then the upload id. Sorts by (key, id).
 pub fn upload(bucket: BucketId, shard: u16, key: &[u8], upload: VersionId) -> Vec<u8> {
-    concat(&[&shard_prefix(bucket, shard), &escape(key), &upload.0])
+    concat_parts(&[&shard_prefix(bucket, shard), &escape(key), &upload.0])
 }
 
-pub fn upload_parts(row_key: &[u8]) -> Option<(Vec<u8>, VersionId)> {
+pub fn parse_key_and_id(row_key: &[u8]) -> Option<(Vec<u8>, VersionId)> {
     let rest = row_key.get(SHARD_PREFIX_LEN..)?;
     let (escaped, id) = rest.split_at_checked(rest.len().checked_sub(16)?)?;
     Some((unescape(escaped)?, VersionId::from_slice(id)?))
 }
 
 /// The `Upload` key of an upload to the object with this `Object` key.
-pub fn upload_beside(row_key: &[u8], upload: VersionId) -> Vec<u8> {
+pub fn upload_of_object(row_key: &[u8], upload: VersionId) -> Vec<u8> {
     let (shard, key) = row_key.split_at(SHARD_PREFIX_LEN);
-    concat(&[shard, &escape(key), &upload.0])
+    concat_parts(&[shard, &escape(key), &upload.0])
 }
 
 /// The `Object` key of the object that an upload creates, and the upload id.
-pub fn object_beside(row_key: &[u8]) -> Option<(Vec<u8>, VersionId)> {
-    let (key, upload) = upload_parts(row_key)?;
-    Some((concat(&[row_key.get(..SHARD_PREFIX_LEN)?, &key]), upload))
+pub fn object_of_upload(row_key: &[u8]) -> Option<(Vec<u8>, VersionId)> {
+    let (key, upload) = parse_key_and_id(row_key)?;
+    Some((concat_parts(&[row_key.get(..SHARD_PREFIX_LEN)?, &key]), upload))
 }
 
 /// `Part`: position, upload, part number.
 pub fn part(position: Position, upload: VersionId, number: u16) -> Vec<u8> {
-    concat(&[&position.0.to_be_bytes(), &upload.0, &number.to_be_bytes()])
+    concat_parts(&[&position.0.to_be_bytes(), &upload.0, &number.to_be_bytes()])
 }
 
 pub fn part_number(row_key: &[u8]) -> Option<u16> {
@@ -133,7 +134,7 @@ pub fn part_number(row_key: &[u8]) -> Option<u16> {
 
 /// `Manifest`: position, upload, page.
 pub fn manifest(position: Position, upload: VersionId, page: u16) -> Vec<u8> {
-    concat(&[&position.0.to_be_bytes(), &upload.0, &page.to_be_bytes()])
+    concat_parts(&[&position.0.to_be_bytes(), &upload.0, &page.to_be_bytes()])
 }
 
 /// `Manifest`, for a page that belongs to one completion alone.
@@ -143,17 +144,17 @@ pub fn completion_page(
     page: u16,
     completion: VersionId,
 ) -> Vec<u8> {
-    concat(&[&manifest(position, upload, page), &completion.0])
+    concat_parts(&[&manifest(position, upload, page), &completion.0])
 }
 
 /// `Intent`: position and the id of the data being written.
 pub fn intent(position: Position, data: VersionId) -> Vec<u8> {
-    concat(&[&position.0.to_be_bytes(), &data.0])
+    concat_parts(&[&position.0.to_be_bytes(), &data.0])
 }
 
 /// `BlockList`: position and id of the data, then the block's offset in it.
 pub fn block_list(position: Position, data: VersionId, offset: u64) -> Vec<u8> {
-    concat(&[&position.0.to_be_bytes(), &data.0, &offset.to_be_bytes()])
+    concat_parts(&[&position.0.to_be_bytes(), &data.0, &offset.to_be_bytes()])
 }
 
 pub fn block_list_offset(row_key: &[u8]) -> Option<u64> {
@@ -162,7 +163,7 @@ pub fn block_list_offset(row_key: &[u8]) -> Option<u64> {
 
 /// `BlockRef`: the block, then the data that refers to it. A block's hash begins with its position.
 pub fn block_ref(block: Hash, data: VersionId) -> Vec<u8> {
-    concat(&[&block.0, &data.0])
+    concat_parts(&[&block.0, &data.0])
 }
 
 pub fn block_count(block: Hash) -> Vec<u8> {
@@ -173,7 +174,7 @@ pub fn block_count(block: Hash) -> Vec<u8> {
 /// The same event has the same key on every node, and however often it is reported.
 pub fn event(webhook: &str, version: VersionId, row_key: &[u8]) -> Vec<u8> {
     let hash = blake3::hash(row_key);
-    concat(&[webhook.as_bytes(), &[0], &version.0, &hash.as_bytes()[..8]])
+    concat_parts(&[webhook.as_bytes(), &[0], &version.0, &hash.as_bytes()[..8]])
 }
 
 /// The webhook of a key in `Event`.
@@ -220,10 +221,10 @@ fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
 pub const SNAPSHOT_PREFIX: &[u8] = b"snapshot/";
 
 pub fn snapshot(at: Timestamp) -> Vec<u8> {
-    concat(&[SNAPSHOT_PREFIX, &at.0.to_be_bytes()])
+    concat_parts(&[SNAPSHOT_PREFIX, &at.0.to_be_bytes()])
 }
 
 /// The key of a snapshot from before an upgrade, which later snapshots do not replace.
 pub fn upgrade_snapshot(at: Timestamp) -> Vec<u8> {
-    concat(&[&snapshot(at), b"/upgrade"])
+    concat_parts(&[&snapshot(at), b"/upgrade"])
 }

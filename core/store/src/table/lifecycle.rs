@@ -65,7 +65,7 @@ pub struct Noncurrent {
     pub days: u32,
     /// The number of newer noncurrent versions that are kept.
     #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
-    pub kept: Option<u32>,
+    pub versions_kept: Option<u32>,
 }
 
 impl LifecycleRule {

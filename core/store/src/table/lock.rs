@@ -14,7 +14,7 @@ pub struct Lock {
     pub retention: Option<Retention>,
     /// A legal hold forbids the deletion until somebody ends it. `None` if there never was one.
     #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
-    pub hold: Option<bool>,
+    pub legal_hold: Option<bool>,
 }
 
 /// Forbids the deletion of a version until a date.
@@ -46,7 +46,7 @@ impl Lock {
     pub fn forbids_deletion(&self, now: Timestamp, bypass: bool) -> bool {
         let is_bypassed =
             |retention: Retention| bypass && retention.mode == RetentionMode::Governance;
-        self.hold == Some(true)
+        self.legal_hold == Some(true)
             || self.retention_at(now).is_some_and(|retention| !is_bypassed(retention))
     }
 }

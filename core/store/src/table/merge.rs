@@ -12,11 +12,11 @@ use super::{
     access::{AccessKeyRow, AliasRow, BucketRow, Lww, SettingRow},
     block::{BlockListRow, BlockRefRow},
     decode, encode,
-    object::{Marks, ObjectRow},
+    object::{MutableAttrs, ObjectRow},
     token::{AdminTokenRow, Scope},
     upload::{IntentRow, ManifestRow, PartRow, UploadRow},
 };
-use crate::{Answer, Found, Read, StoreError, Table};
+use crate::{Answer, ObjectReply, Read, StoreError, Table};
 
 /// A row with a schema and a merge.
 pub trait Row: Serialize + DeserializeOwned + Clone + PartialEq {
@@ -27,7 +27,7 @@ pub trait Row: Serialize + DeserializeOwned + Clone + PartialEq {
     fn merge(self, other: Self) -> Self;
 }
 
-fn greater<R: Serialize>(a: R, b: R) -> R {
+fn max_by_encoding<R: Serialize>(a: R, b: R) -> R {
     if encode(&a) >= encode(&b) { a } else { b }
 }
 
@@ -35,17 +35,17 @@ impl Row for ObjectRow {
     const TABLE: Table = Table::Object;
 
     fn merge(self, other: Self) -> Self {
-        let (ours, theirs) = (self.place(), other.place());
-        if !ours.is_beside(theirs) {
+        let (ours, theirs) = (self.write_order(), other.write_order());
+        if !ours.is_same_write(theirs) {
             return if ours > theirs { self } else { other };
         }
         // An object's tags may change while it is copied onto itself: neither change is lost.
         let marks = self.marks.clone().merge(other.marks.clone());
-        let unmarked = |row: Self| Self { marks: Marks::default(), ..row };
+        let unmarked = |row: Self| Self { marks: MutableAttrs::default(), ..row };
         let row = match ours.cmp(&theirs) {
             std::cmp::Ordering::Greater => self,
             std::cmp::Ordering::Less => other,
-            std::cmp::Ordering::Equal => greater(unmarked(self), unmarked(other)),
+            std::cmp::Ordering::Equal => max_by_encoding(unmarked(self), unmarked(other)),
         };
         Self { marks, ..row }
     }
@@ -66,7 +66,7 @@ impl Row for UploadRow {
                     other
                 }
             }
-            (Self::Open(_), Self::Open(_)) => greater(self, other),
+            (Self::Open(_), Self::Open(_)) => max_by_encoding(self, other),
         }
     }
 }
@@ -75,10 +75,10 @@ impl Row for PartRow {
     const TABLE: Table = Table::Part;
 
     fn merge(self, other: Self) -> Self {
-        match (self.finished(), self.data).cmp(&(other.finished(), other.data)) {
+        match (self.finished_at(), self.data).cmp(&(other.finished_at(), other.data)) {
             std::cmp::Ordering::Greater => self,
             std::cmp::Ordering::Less => other,
-            std::cmp::Ordering::Equal => greater(self, other),
+            std::cmp::Ordering::Equal => max_by_encoding(self, other),
         }
     }
 }
@@ -90,7 +90,7 @@ impl Row for ManifestRow {
         match self.completion.cmp(&other.completion) {
             std::cmp::Ordering::Greater => self,
             std::cmp::Ordering::Less => other,
-            std::cmp::Ordering::Equal => greater(self, other),
+            std::cmp::Ordering::Equal => max_by_encoding(self, other),
         }
     }
 }
@@ -103,19 +103,19 @@ impl Row for IntentRow {
             (Self::Dropped, _) | (_, Self::Dropped) => Self::Dropped,
             (Self::Done, _) | (_, Self::Done) => Self::Done,
             (Self::Abandoned, Self::Abandoned) => Self::Abandoned,
-            // Keep the writing row: the job that continues needs `named_by`.
-            (Self::Writing { boot, node, named_by, .. }, Self::Abandoned)
-            | (Self::Abandoned, Self::Writing { boot, node, named_by, .. }) => {
-                Self::Writing { boot, node, named_by, abandoned: true }
+            // Keep the writing row: the job that continues needs `referrer`.
+            (Self::Writing { boot, node, referrer, .. }, Self::Abandoned)
+            | (Self::Abandoned, Self::Writing { boot, node, referrer, .. }) => {
+                Self::Writing { boot, node, referrer, abandoned: true }
             }
             // An id has one writer, so only the last field can differ.
             (
-                Self::Writing { boot: a, node: m, named_by: x, abandoned: p },
-                Self::Writing { boot: b, node: n, named_by: y, abandoned: q },
+                Self::Writing { boot: a, node: m, referrer: x, abandoned: p },
+                Self::Writing { boot: b, node: n, referrer: y, abandoned: q },
             ) => Self::Writing {
                 boot: a.max(b),
                 node: m.max(n),
-                named_by: x.max(y),
+                referrer: x.max(y),
                 abandoned: p || q,
             },
         }
@@ -126,7 +126,7 @@ impl Row for BlockListRow {
     const TABLE: Table = Table::BlockList;
 
     fn merge(self, other: Self) -> Self {
-        greater(self, other)
+        max_by_encoding(self, other)
     }
 }
 
@@ -163,7 +163,10 @@ fn merge_maps<K: Ord, T: Ord>(
     a
 }
 
-fn later(mut a: BTreeMap<String, Stamp>, b: BTreeMap<String, Stamp>) -> BTreeMap<String, Stamp> {
+fn merge_stamps(
+    mut a: BTreeMap<String, Stamp>,
+    b: BTreeMap<String, Stamp>,
+) -> BTreeMap<String, Stamp> {
     for (name, theirs) in b {
         let ours = a.entry(name).or_insert(theirs);
         *ours = theirs.max(*ours);
@@ -193,7 +196,7 @@ impl Row for BucketRow {
             },
             deleted: self.deleted || other.deleted,
             aliases: merge_maps(self.aliases, other.aliases),
-            seals: later(self.seals, other.seals),
+            seals: merge_stamps(self.seals, other.seals),
             quotas: self.quotas.merge(other.quotas),
             website: self.website.merge(other.website),
             public_read: self.public_read.merge(other.public_read),
@@ -252,21 +255,21 @@ impl Row for AdminTokenRow {
             deleted: self.deleted || other.deleted,
             name: self.name.merge(other.name),
             // Of two values set at the same time, the stricter.
-            expires: later_or_both(self.expires, other.expires, |a, b| match (a, b) {
+            expires: later_or_combined(self.expires, other.expires, |a, b| match (a, b) {
                 (Some(a), Some(b)) => Some(a.min(b)),
                 (a, b) => a.or(b),
             }),
-            scope: later_or_both(self.scope, other.scope, Scope::and),
+            scope: later_or_combined(self.scope, other.scope, Scope::intersect),
         }
     }
 }
 
-/// The later of two. Two with the same stamp are combined by `both`.
-fn later_or_both<T>(a: Lww<T>, b: Lww<T>, both: impl Fn(T, T) -> T) -> Lww<T> {
+/// The later of two. Two with the same stamp are combined by `combine`.
+fn later_or_combined<T>(a: Lww<T>, b: Lww<T>, combine: impl Fn(T, T) -> T) -> Lww<T> {
     match a.at.cmp(&b.at) {
         std::cmp::Ordering::Greater => a,
         std::cmp::Ordering::Less => b,
-        std::cmp::Ordering::Equal => Lww { at: a.at, value: both(a.value, b.value) },
+        std::cmp::Ordering::Equal => Lww { at: a.at, value: combine(a.value, b.value) },
     }
 }
 
@@ -279,46 +282,49 @@ pub struct Merged<R> {
     pub after: R,
     /// The bytes to store; `None` if they are stored already. If one side wins as a whole, its bytes are kept, so that
     /// replicas have the same bytes. Only a real mixture is encoded anew.
-    pub write: Option<Vec<u8>>,
+    pub bytes_to_write: Option<Vec<u8>>,
 }
 
-pub fn rows<R: Row>(stored: Option<&[u8]>, incoming: &[u8]) -> Result<Merged<R>, StoreError> {
+pub fn merge_with_stored<R: Row>(
+    stored: Option<&[u8]>,
+    incoming: &[u8],
+) -> Result<Merged<R>, StoreError> {
     let new: R = decode(R::TABLE, incoming)?;
     let Some(stored) = stored else {
-        let write = Some(incoming.to_vec());
-        return Ok(Merged { before: None, incoming: new.clone(), after: new, write });
+        let bytes_to_write = Some(incoming.to_vec());
+        return Ok(Merged { before: None, incoming: new.clone(), after: new, bytes_to_write });
     };
     let old: R = decode(R::TABLE, stored)?;
     let after = old.clone().merge(new.clone());
-    let write = match (after == old, after == new) {
+    let bytes_to_write = match (after == old, after == new) {
         // The same row, perhaps in two encodings: every replica keeps the greater.
         (true, true) => (incoming > stored).then(|| incoming.to_vec()),
         (true, false) => None,
         (false, true) => Some(incoming.to_vec()),
         (false, false) => Some(encode(&after)),
     };
-    Ok(Merged { before: Some(old), incoming: new, after, write })
+    Ok(Merged { before: Some(old), incoming: new, after, bytes_to_write })
 }
 
 /// Merges two encoded rows of a table by its schema. Local tables have no merge: the greater encoding wins.
-pub fn encoded(table: Table, a: Vec<u8>, b: Vec<u8>) -> Result<Vec<u8>, StoreError> {
-    fn typed<R: Row>(a: Vec<u8>, b: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let merged: Merged<R> = rows(Some(&a), b)?;
-        Ok(merged.write.unwrap_or(a))
+pub fn merge_encoded(table: Table, a: Vec<u8>, b: Vec<u8>) -> Result<Vec<u8>, StoreError> {
+    fn merge_as<R: Row>(a: Vec<u8>, b: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let merged: Merged<R> = merge_with_stored(Some(&a), b)?;
+        Ok(merged.bytes_to_write.unwrap_or(a))
     }
     match table {
-        Table::Alias => typed::<AliasRow>(a, &b),
-        Table::Bucket => typed::<BucketRow>(a, &b),
-        Table::AccessKey => typed::<AccessKeyRow>(a, &b),
-        Table::AdminToken => typed::<AdminTokenRow>(a, &b),
-        Table::Setting => typed::<SettingRow>(a, &b),
-        Table::Object => typed::<ObjectRow>(a, &b),
-        Table::Upload => typed::<UploadRow>(a, &b),
-        Table::Part => typed::<PartRow>(a, &b),
-        Table::Manifest => typed::<ManifestRow>(a, &b),
-        Table::Intent => typed::<IntentRow>(a, &b),
-        Table::BlockList => typed::<BlockListRow>(a, &b),
-        Table::BlockRef => typed::<BlockRefRow>(a, &b),
+        Table::Alias => merge_as::<AliasRow>(a, &b),
+        Table::Bucket => merge_as::<BucketRow>(a, &b),
+        Table::AccessKey => merge_as::<AccessKeyRow>(a, &b),
+        Table::AdminToken => merge_as::<AdminTokenRow>(a, &b),
+        Table::Setting => merge_as::<SettingRow>(a, &b),
+        Table::Object => merge_as::<ObjectRow>(a, &b),
+        Table::Upload => merge_as::<UploadRow>(a, &b),
+        Table::Part => merge_as::<PartRow>(a, &b),
+        Table::Manifest => merge_as::<ManifestRow>(a, &b),
+        Table::Intent => merge_as::<IntentRow>(a, &b),
+        Table::BlockList => merge_as::<BlockListRow>(a, &b),
+        Table::BlockRef => merge_as::<BlockRefRow>(a, &b),
         Table::Meta
         | Table::Inline
         | Table::BlockCount
@@ -335,13 +341,13 @@ pub fn encoded(table: Table, a: Vec<u8>, b: Vec<u8>) -> Result<Vec<u8>, StoreErr
     }
 }
 
-type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+type RowPairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn merge_pairs(table: Table, a: Pairs, b: Pairs) -> Result<Pairs, StoreError> {
+fn merge_pairs(table: Table, a: RowPairs, b: RowPairs) -> Result<RowPairs, StoreError> {
     let mut rows: BTreeMap<Vec<u8>, Vec<u8>> = a.into_iter().collect();
     for (key, theirs) in b {
         let merged = match rows.remove(&key) {
-            Some(ours) => encoded(table, ours, theirs)?,
+            Some(ours) => merge_encoded(table, ours, theirs)?,
             None => theirs,
         };
         rows.insert(key, merged);
@@ -351,20 +357,20 @@ fn merge_pairs(table: Table, a: Pairs, b: Pairs) -> Result<Pairs, StoreError> {
 
 /// Merges two replicas' answers to `read`, row by row. Pages cut short by their limit are complete only up to the end
 /// of the shorter one, so the merged page has at most `limit` rows. Not for listings,
-/// which lack tombstones: `quorum::list` merges those.
+/// which lack tombstones: `quorum::list_bucket` merges those.
 pub fn answers(read: &Read, a: Answer, b: Answer) -> Result<Answer, StoreError> {
     match (read, a, b) {
         (Read::Get(keys), Answer::Values(a), Answer::Values(b)) => {
             let pairs = keys.iter().zip(a.into_iter().zip(b));
             let merged = pairs.map(|((table, _), (a, b))| match (a, b) {
-                (Some(a), Some(b)) => encoded(*table, a, b).map(Some),
+                (Some(a), Some(b)) => merge_encoded(*table, a, b).map(Some),
                 (a, b) => Ok(a.or(b)),
             });
             merged.collect::<Result<_, _>>().map(Answer::Values)
         }
         (Read::Object { .. }, Answer::Object(a), Answer::Object(b)) => {
             Ok(Answer::Object(match (a, b) {
-                (Some(a), Some(b)) => Some(found(a, b)?),
+                (Some(a), Some(b)) => Some(merge_found(a, b)?),
                 (a, b) => a.or(b),
             }))
         }
@@ -379,23 +385,23 @@ pub fn answers(read: &Read, a: Answer, b: Answer) -> Result<Answer, StoreError> 
 
 /// Merges two replicas' versions of an object. Payload and blocks belong to the version that wins, not to the latest
 /// marks. Of one version, each replica may have blocks that the other lacks.
-fn found(a: Found, b: Found) -> Result<Found, StoreError> {
-    let row = encoded(Table::Object, a.row.clone(), b.row.clone())?;
+fn merge_found(a: ObjectReply, b: ObjectReply) -> Result<ObjectReply, StoreError> {
+    let row = merge_encoded(Table::Object, a.row.clone(), b.row.clone())?;
     let (ours, theirs) = if a.row == b.row {
         (true, true)
     } else {
-        let won: ObjectRow = decode(Table::Object, &row)?;
-        let has = |row| decode(Table::Object, row).map(|row| won.is_same_version(&row));
+        let winner: ObjectRow = decode(Table::Object, &row)?;
+        let has = |row| decode(Table::Object, row).map(|row| winner.is_same_version(&row));
         (has(&a.row)?, has(&b.row)?)
     };
     Ok(match (ours, theirs) {
         (true, true) => {
             let mut blocks = merge_pairs(Table::BlockList, a.blocks, b.blocks)?;
-            blocks.truncate(Found::BLOCKS);
-            Found { row, inline: a.inline.or(b.inline), blocks }
+            blocks.truncate(ObjectReply::BLOCK_ROWS_MAX);
+            ObjectReply { row, inline: a.inline.or(b.inline), blocks }
         }
-        (true, false) => Found { row, ..a },
-        (false, _) => Found { row, ..b },
+        (true, false) => ObjectReply { row, ..a },
+        (false, _) => ObjectReply { row, ..b },
     })
 }
 

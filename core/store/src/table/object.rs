@@ -1,4 +1,4 @@
-//! Object rows: the current version of a key. The last writer wins: the row with the greatest [`Place`].
+//! Object rows: the current version of a key. The last writer wins: the row with the greatest [`WriteOrder`].
 
 use std::collections::BTreeMap;
 
@@ -25,30 +25,30 @@ pub struct ObjectRow {
     pub version: VersionId,
     #[serde(rename = "c")]
     pub content: Content,
-    /// Only in a copy of an object onto itself: the version that it replaces. See [`ObjectRow::place`].
+    /// Only in a copy of an object onto itself: the version that it replaces. See [`ObjectRow::write_order`].
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
-    pub base: Option<VersionId>,
+    pub copy_source: Option<VersionId>,
     /// Only in a conditional write among several replicas, and in copies of it onto itself.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
-    pub behind: Option<Behind>,
+    pub cas_order: Option<CasOrder>,
     /// Tags and ACL, which change without a new version.
-    #[serde(rename = "m", default, skip_serializing_if = "Marks::is_unset")]
-    pub marks: Marks,
+    #[serde(rename = "m", default, skip_serializing_if = "MutableAttrs::is_unset")]
+    pub marks: MutableAttrs,
     /// In a bucket with versioning: where this version is kept when another one replaces it. See
-    /// [`ObjectRow::kept`].
+    /// [`ObjectRow::to_version_row`].
     #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
-    pub slot: Option<Slot>,
+    pub slot: Option<VersionSlot>,
     /// Only the row that keeps the version has its present lock.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<Lock>,
-    /// When the version was written, if its id has another time. See [`ObjectRow::ordered`].
+    /// When the version was written, if its id has another time. See [`ObjectRow::with_id_after`].
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
-    pub late: Option<Stamp>,
+    pub written_at: Option<Stamp>,
 }
 
 /// The kind of version row that keeps a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Slot {
+pub enum VersionSlot {
     /// The null version, written while versioning was suspended, or before it was enabled. There is one at most.
     #[serde(rename = "n")]
     Null,
@@ -60,35 +60,41 @@ pub enum Slot {
 /// The *place* (position in the write order) of a conditional write: directly after the version on which its condition
 /// held. So every concurrent write replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Behind {
+pub struct CasOrder {
     /// The place of that version, or later.
     #[serde(rename = "a")]
-    at: VersionId,
+    after: VersionId,
     #[serde(rename = "b")]
     ballot: VersionId,
     /// That version; `None` if there was none.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
-    onto: Option<VersionId>,
+    base_version: Option<VersionId>,
     /// Identifies the client's request, retries included.
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
-    request: Option<u64>,
-    /// See [`ObjectRow::leaves_none`].
+    request_id: Option<u64>,
+    /// See [`ObjectRow::is_final_tombstone`].
     #[serde(rename = "l", default, skip_serializing_if = "std::ops::Not::not")]
-    last: bool,
+    deletes_last_version: bool,
 }
 
-impl Behind {
+impl CasOrder {
     fn new(base: Option<&ObjectRow>, ballot: VersionId, oldest: Timestamp) -> Self {
         let oldest = VersionId::new(Stamp::from_wall(oldest), [0; 8]);
-        let at = base.map_or(oldest, |base| base.place().at.max(oldest));
-        Self { at, ballot, onto: base.map(|base| base.version), request: None, last: false }
+        let after = base.map_or(oldest, |base| base.write_order().at.max(oldest));
+        Self {
+            after,
+            ballot,
+            base_version: base.map(|base| base.version),
+            request_id: None,
+            deletes_last_version: false,
+        }
     }
 }
 
 /// The parts of an object that can change while its version stays. Each is a register, so that concurrent changes of
 /// two of them are both kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Marks {
+pub struct MutableAttrs {
     #[serde(rename = "t", default, skip_serializing_if = "Lww::is_unset")]
     pub tags: Lww<Tags>,
     #[serde(rename = "a", default, skip_serializing_if = "Lww::is_unset")]
@@ -97,7 +103,7 @@ pub struct Marks {
 
 pub type Tags = BTreeMap<String, String>;
 
-/// The values of [`Marks`].
+/// The values of [`MutableAttrs`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MarkValues {
     pub tags: Tags,
@@ -110,7 +116,7 @@ impl From<Tags> for MarkValues {
     }
 }
 
-impl Marks {
+impl MutableAttrs {
     /// The marks of an object that is stored with these values.
     pub fn new(at: Stamp, values: MarkValues) -> Self {
         Self { tags: Lww::initial(at, values.tags), acl: Lww::initial(at, values.acl) }
@@ -122,7 +128,7 @@ impl Marks {
     }
 
     /// The time of the last change.
-    pub fn changed(&self) -> Stamp {
+    pub fn changed_at(&self) -> Stamp {
         self.tags.at.max(self.acl.at)
     }
 
@@ -139,7 +145,7 @@ impl Marks {
 
 /// The *place* of a row in the order of a key's writes. The greatest place wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct WriteOrder {
     /// Whether the row keeps a version that only a quorum of the replicas can delete ([`Lock::ballot`]). So the tombstone
     /// of a node that does not know of the bucket's object lock never wins.
     is_protected: bool,
@@ -147,13 +153,13 @@ pub struct Place {
     /// The ballot of a conditional write. `None` is less than any.
     ballot: Option<VersionId>,
     /// The version of a copy onto itself, or the ballot of the last change of the lock. `None` is less than any.
-    copy: Option<VersionId>,
+    revision: Option<VersionId>,
 }
 
-impl Place {
+impl WriteOrder {
     /// The place of an ordinary write.
     pub fn of(version: VersionId) -> Self {
-        Self { is_protected: false, at: version, ballot: None, copy: None }
+        Self { is_protected: false, at: version, ballot: None, revision: None }
     }
 
     /// The time that decides between ordinary writes.
@@ -162,7 +168,7 @@ impl Place {
     }
 
     /// Whether both belong to the same write: its own place, or that of a copy of it onto itself.
-    pub fn is_beside(self, other: Self) -> bool {
+    pub fn is_same_write(self, other: Self) -> bool {
         (self.is_protected, self.at, self.ballot) == (other.is_protected, other.at, other.ballot)
     }
 }
@@ -170,8 +176,17 @@ impl Place {
 impl ObjectRow {
     /// The row of an ordinary write.
     pub fn new(version: VersionId, content: Content) -> Self {
-        let (base, behind, slot, lock, late) = (None, None, None, None, None);
-        Self { version, content, base, behind, marks: Marks::default(), slot, lock, late }
+        let (copy_source, cas_order, slot, lock, written_at) = (None, None, None, None, None);
+        Self {
+            version,
+            content,
+            copy_source,
+            cas_order,
+            marks: MutableAttrs::default(),
+            slot,
+            lock,
+            written_at,
+        }
     }
 
     /// The row of a conditional write whose condition holds on `base`.
@@ -185,67 +200,77 @@ impl ObjectRow {
         ballot: VersionId,
         oldest: Timestamp,
     ) -> Self {
-        Self { behind: Some(Behind::new(base, ballot, oldest)), ..Self::new(version, content) }
+        Self { cas_order: Some(CasOrder::new(base, ballot, oldest)), ..Self::new(version, content) }
     }
 
     /// Gives a conditional write in a bucket with versioning an id directly after that of `base`. So the ids of versions
     /// have the order of their places: a plain write that replaces this one has a later id, too.
     #[must_use]
-    pub fn ordered(self, base: Option<&Self>) -> Self {
-        let Some(Behind { at, .. }) = self.behind else { return self };
-        let version = base.map_or(at, |base| base.version.max(at)).next(self.version);
-        Self { version, late: Some(self.version.stamp()), ..self }
+    pub fn with_id_after(self, base: Option<&Self>) -> Self {
+        let Some(CasOrder { after, .. }) = self.cas_order else { return self };
+        let version = base.map_or(after, |base| base.version.max(after)).next(self.version);
+        Self { version, written_at: Some(self.version.stamp()), ..self }
     }
 
     /// Has no effect on a plain write.
     #[must_use]
-    pub fn by_request(self, request: Option<u64>) -> Self {
-        Self { behind: self.behind.map(|behind| Behind { request, ..behind }), ..self }
+    pub fn with_request_id(self, request_id: Option<u64>) -> Self {
+        Self { cas_order: self.cas_order.map(|behind| CasOrder { request_id, ..behind }), ..self }
     }
 
     /// The tombstone that replaces `base`, the last version of an object in a bucket with versioning, after its deletion
     /// by id.
-    pub fn last_deleted(base: Option<&Self>, ballot: VersionId, oldest: Timestamp) -> Self {
+    pub fn final_tombstone(base: Option<&Self>, ballot: VersionId, oldest: Timestamp) -> Self {
         let row = Self::conditional(ballot, Content::Deleted, base, ballot, oldest);
-        Self { behind: row.behind.map(|behind| Behind { last: true, ..behind }), ..row }
+        Self {
+            cas_order: row
+                .cas_order
+                .map(|behind| CasOrder { deletes_last_version: true, ..behind }),
+            ..row
+        }
     }
 
     /// Whether this tombstone replaces an object's last version. It is no version itself, and deletes only that one.
-    pub fn leaves_none(&self) -> bool {
-        self.behind.is_some_and(|behind| behind.last)
+    pub fn is_final_tombstone(&self) -> bool {
+        self.cas_order.is_some_and(|behind| behind.deletes_last_version)
     }
 
     /// Whether this is an older version that is current again, because the one after it was deleted.
     pub fn is_restored(&self) -> bool {
-        self.behind.is_some_and(|behind| self.version < behind.at)
+        self.cas_order.is_some_and(|behind| self.version < behind.after)
     }
 
     /// Records the request of a conditional write that a single replica has checked. No other write comes in between.
     #[must_use]
-    pub fn checked_for(self, request: Option<u64>) -> Self {
-        let at = self.place().at;
-        let behind =
-            |request| Behind { at, ballot: at, onto: None, request: Some(request), last: false };
-        Self { behind: request.map(behind).or(self.behind), ..self }
+    pub fn with_local_request_id(self, request: Option<u64>) -> Self {
+        let after = self.write_order().at;
+        let behind = |request| CasOrder {
+            after,
+            ballot: after,
+            base_version: None,
+            request_id: Some(request),
+            deletes_last_version: false,
+        };
+        Self { cas_order: request.map(behind).or(self.cas_order), ..self }
     }
 
     /// Whether this is a conditional write, and no copy of one.
     pub fn is_conditional(&self) -> bool {
-        self.behind.is_some() && self.base.is_none()
+        self.cas_order.is_some() && self.copy_source.is_none()
     }
 
     pub fn ballot(&self) -> Option<VersionId> {
-        self.behind.map(|behind| behind.ballot).max(self.lock.and_then(|lock| lock.ballot))
+        self.cas_order.map(|behind| behind.ballot).max(self.lock.and_then(|lock| lock.ballot))
     }
 
     /// The version on which the condition of a conditional write held.
-    pub fn onto(&self) -> Option<VersionId> {
-        self.behind.and_then(|behind| behind.onto)
+    pub fn base_version(&self) -> Option<VersionId> {
+        self.cas_order.and_then(|behind| behind.base_version)
     }
 
     /// The request of a conditional write.
-    pub fn request(&self) -> Option<u64> {
-        self.behind.and_then(|behind| behind.request)
+    pub fn request_id(&self) -> Option<u64> {
+        self.cas_order.and_then(|behind| behind.request_id)
     }
 
     /// The same conditional write, or change of a lock, under a later ballot.
@@ -254,31 +279,40 @@ impl ObjectRow {
         if let Some(lock @ Lock { ballot: Some(_), .. }) = self.lock {
             return Self { lock: Some(Lock { ballot: Some(ballot), ..lock }), ..self };
         }
-        let behind = self.behind.map(|behind| Behind {
-            at: behind.at.max(Behind::new(None, ballot, oldest).at),
+        let cas_order = self.cas_order.map(|cas_order| CasOrder {
+            after: cas_order.after.max(CasOrder::new(None, ballot, oldest).after),
             ballot,
-            ..behind
+            ..cas_order
         });
-        Self { behind, ..self }
+        Self { cas_order, ..self }
     }
 
     /// The row of a copy of `source` onto itself, with the marks of `source`. Its place is directly after that of
     /// `source`. So it never replaces a write unknown to the copy, because every such write is later than `source`.
-    pub fn copy_of(source: &Self, version: VersionId, content: Content) -> Self {
-        let Self { behind, ref marks, slot, .. } = *source;
-        let base = Some(source.place().at);
-        Self { version, content, base, behind, marks: marks.clone(), slot, lock: None, late: None }
+    pub fn self_copy(source: &Self, version: VersionId, content: Content) -> Self {
+        let Self { cas_order, ref marks, slot, .. } = *source;
+        let copy_source = Some(source.write_order().at);
+        Self {
+            version,
+            content,
+            copy_source,
+            cas_order,
+            marks: marks.clone(),
+            slot,
+            lock: None,
+            written_at: None,
+        }
     }
 
     /// The row that keeps this version beside the object row, and its key. `is_versioned` says whether a bucket with
-    /// versioning has replaced a row without a [`Slot`]: that one was its null version. `None` if the version is lost
+    /// versioning has replaced a row without a [`VersionSlot`]: that one was its null version. `None` if the version is lost
     /// when another one replaces it.
-    pub fn kept(&self, row_key: &[u8], is_versioned: bool) -> Option<(Vec<u8>, Self)> {
-        if key::is_version(row_key) || self.leaves_none() {
+    pub fn to_version_row(&self, row_key: &[u8], is_versioned: bool) -> Option<(Vec<u8>, Self)> {
+        if key::is_version(row_key) || self.is_final_tombstone() {
             return None;
         }
-        let slot = self.slot.or_else(|| is_versioned.then_some(Slot::Null))?;
-        let id = (slot == Slot::Id).then_some(self.version);
+        let slot = self.slot.or_else(|| is_versioned.then_some(VersionSlot::Null))?;
+        let id = (slot == VersionSlot::Id).then_some(self.version);
         let content = match (&self.content, self.slot) {
             (Content::Deleted, Some(_)) => Content::Marker,
             (content, _) => content.clone(),
@@ -287,49 +321,63 @@ impl ObjectRow {
         let lock = self.lock.map(protected);
         let kept = Self { content, slot: Some(slot), lock, ..self.clone() };
         // The place of a version with an id only matters in the object row.
-        let kept = if id.is_some() { Self { base: None, behind: None, ..kept } } else { kept };
+        let kept =
+            if id.is_some() { Self { copy_source: None, cas_order: None, ..kept } } else { kept };
         Some((key::version(row_key, id), kept))
     }
 
     /// Whether the rows differ in their marks and locks at most.
     pub fn is_same_version(&self, other: &Self) -> bool {
-        let Self { version, content, base, behind, marks: _, slot: _, lock: _, late: _ } = self;
-        (version, content, base, behind)
-            == (&other.version, &other.content, &other.base, &other.behind)
+        let Self {
+            version,
+            content,
+            copy_source,
+            cas_order,
+            marks: _,
+            slot: _,
+            lock: _,
+            written_at: _,
+        } = self;
+        (version, content, copy_source, cas_order)
+            == (&other.version, &other.content, &other.copy_source, &other.cas_order)
     }
 
     /// When the version was written, as shown to users.
-    pub fn written(&self) -> Timestamp {
-        self.late.unwrap_or(self.version.stamp()).wall()
+    pub fn last_modified(&self) -> Timestamp {
+        self.written_at.unwrap_or(self.version.stamp()).wall()
     }
 
     /// When the row was written. An ordinary write with a later stamp replaces it. An older version that is current again
     /// has the place of the one that it followed.
     pub fn stamp(&self) -> Stamp {
-        self.place().stamp().max(self.version.stamp()).max(self.late.unwrap_or_default())
+        self.write_order()
+            .stamp()
+            .max(self.version.stamp())
+            .max(self.written_at.unwrap_or_default())
     }
 
     /// When the row was written or last changed.
-    pub fn changed(&self) -> Stamp {
+    pub fn changed_at(&self) -> Stamp {
         let locked = self.lock.and_then(|lock| lock.ballot).map_or(Stamp(0), VersionId::stamp);
-        self.stamp().max(self.marks.changed()).max(locked)
+        self.stamp().max(self.marks.changed_at()).max(locked)
     }
 
     /// Orders the versions of an object. That is their ID, except for a conditional write or a copy from before versioning:
     /// its place is earlier, so a version with an earlier ID may have replaced it.
-    pub fn rank(&self) -> VersionId {
-        if self.slot == Some(Slot::Id) || self.late.is_some() {
+    pub fn version_rank(&self) -> VersionId {
+        if self.slot == Some(VersionSlot::Id) || self.written_at.is_some() {
             return self.version;
         }
-        self.version.min(self.place().at.next(self.version))
+        self.version.min(self.write_order().at.next(self.version))
     }
 
-    pub fn place(&self) -> Place {
-        let at = self.base.or(self.behind.map(|behind| behind.at)).unwrap_or(self.version);
-        let ballot = self.behind.map(|behind| behind.ballot);
+    pub fn write_order(&self) -> WriteOrder {
+        let at =
+            self.copy_source.or(self.cas_order.map(|behind| behind.after)).unwrap_or(self.version);
+        let ballot = self.cas_order.map(|behind| behind.ballot);
         let locked = self.lock.and_then(|lock| lock.ballot);
-        let copy = self.base.map(|_| self.version).max(locked);
-        Place { is_protected: locked.is_some(), at, ballot, copy }
+        let revision = self.copy_source.map(|_| self.version).max(locked);
+        WriteOrder { is_protected: locked.is_some(), at, ballot, revision }
     }
 }
 
@@ -346,10 +394,10 @@ pub enum Content {
     Inline(Meta),
     /// Blocks, listed in [`Table::BlockList`].
     #[serde(rename = "b")]
-    Blocks(Meta, Data),
+    Blocks(Meta, BlockListRef),
     /// Parts, listed in the manifest of their upload.
     #[serde(rename = "p")]
-    Parts(Meta, Parts),
+    Parts(Meta, ManifestRef),
 }
 
 /// An object's properties in S3, beside its bytes.
@@ -393,7 +441,7 @@ pub enum SseKey {
 
 /// Where an object's blocks are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Data {
+pub struct BlockListRef {
     /// The id of the block list. Not the row's version: a writer that finds a newer row takes a new version and keeps
     /// its blocks.
     #[serde(rename = "d")]
@@ -405,7 +453,7 @@ pub struct Data {
 
 /// Where a multipart object's parts are listed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Parts {
+pub struct ManifestRef {
     /// The upload that has the manifest.
     #[serde(rename = "u")]
     pub upload: VersionId,
@@ -425,7 +473,7 @@ pub struct Parts {
     pub has_own_pages: bool,
 }
 
-impl Parts {
+impl ManifestRef {
     /// The key of a page of the manifest.
     pub fn page_key(&self, position: Position, page: u16) -> Vec<u8> {
         match self.completion.filter(|_| self.has_own_pages) {
@@ -475,45 +523,45 @@ pub fn is_live(encoded: &[u8]) -> Result<bool, StoreError> {
     {
         return Ok(true);
     }
-    super::decode(Table::Object, encoded).map(|Peek { content: Kind(live) }| live)
+    super::decode(Table::Object, encoded).map(|LivenessRow { content: Liveness(live) }| live)
 }
 
 /// An [`ObjectRow`] of which only the kind of its content is decoded.
 #[derive(Deserialize)]
-struct Peek {
+struct LivenessRow {
     #[serde(rename = "c")]
-    content: Kind,
+    content: Liveness,
 }
 
 /// Whether the content is live. A variant without fields is encoded as its name, the others as a map with it as the
 /// key.
-struct Kind(bool);
+struct Liveness(bool);
 
-impl<'de> Deserialize<'de> for Kind {
+impl<'de> Deserialize<'de> for Liveness {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(KindVisitor)
+        deserializer.deserialize_any(LivenessVisitor)
     }
 }
 
-struct KindVisitor;
+struct LivenessVisitor;
 
-impl<'de> Visitor<'de> for KindVisitor {
-    type Value = Kind;
+impl<'de> Visitor<'de> for LivenessVisitor {
+    type Value = Liveness;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("the content of an object")
     }
 
-    fn visit_str<E: serde::de::Error>(self, name: &str) -> Result<Kind, E> {
+    fn visit_str<E: serde::de::Error>(self, name: &str) -> Result<Liveness, E> {
         match name {
-            "d" => Ok(Kind(false)),
-            "m" => Ok(Kind(true)),
+            "d" => Ok(Liveness(false)),
+            "m" => Ok(Liveness(true)),
             other => Err(E::unknown_variant(other, &["d", "m"])),
         }
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Kind, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Liveness, A::Error> {
         while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-        Ok(Kind(true))
+        Ok(Liveness(true))
     }
 }

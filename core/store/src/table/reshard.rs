@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::{access::BucketRow, key};
 
 /// The beginning of the keys in [`Table::Meta`](crate::Table::Meta) that name the buckets with an unfinished move.
-pub const UNFINISHED: &[u8] = b"reshard/";
+pub const UNFINISHED_PREFIX: &[u8] = b"reshard/";
 
 pub fn unfinished_key(bucket: BucketId) -> Vec<u8> {
-    [UNFINISHED, &bucket.0].concat()
+    [UNFINISHED_PREFIX, &bucket.0].concat()
 }
 
 /// The end of a range of S3 keys that begins with the first key.
@@ -48,7 +48,7 @@ pub struct Reshard {
     pub since: Stamp,
     /// The number of the first new shard. No new shard has the position of an old one.
     #[serde(rename = "n")]
-    pub first: u16,
+    pub first_shard: u16,
     /// The number of new shards.
     #[serde(rename = "s")]
     pub shards: u16,
@@ -75,12 +75,12 @@ pub struct Reshard {
 
 impl Reshard {
     pub fn new_shards(&self) -> Range<u16> {
-        self.first..self.first.saturating_add(self.shards)
+        self.first_shard..self.first_shard.saturating_add(self.shards)
     }
 
     /// The new shard of a key.
     pub fn shard_of(&self, key: &[u8]) -> u16 {
-        self.first.saturating_add(key::shard_of(key, self.shards))
+        self.first_shard.saturating_add(key::shard_of(key, self.shards))
     }
 
     pub fn is_finished(&self) -> bool {
@@ -97,7 +97,7 @@ impl Reshard {
         Self {
             since: self.since.max(other.since),
             // Every node that begins a move chooses the same shards.
-            first: self.first.max(other.first),
+            first_shard: self.first_shard.max(other.first_shard),
             shards: self.shards.max(other.shards),
             frozen: self.frozen.max(other.frozen),
             frozen_at: self.frozen_at.max(other.frozen_at),
@@ -128,16 +128,16 @@ impl BucketRow {
     }
 
     /// The move, while some keys are still in the old shards.
-    pub fn moving(&self) -> Option<&Reshard> {
+    pub fn active_reshard(&self) -> Option<&Reshard> {
         self.reshard.as_deref().filter(|reshard| reshard.moved != KeyBound::All)
     }
 
     /// Whether a row of an object, version or upload is in use: it is neither an old row of a frozen key, nor the copy
     /// for a key that has not moved yet.
-    pub fn is_home(&self, shard: u16, key: &[u8]) -> bool {
+    pub fn is_active_shard(&self, shard: u16, key: &[u8]) -> bool {
         match &self.reshard {
             None => true,
-            Some(reshard) if shard >= reshard.first => reshard.moved.covers(key),
+            Some(reshard) if shard >= reshard.first_shard => reshard.moved.covers(key),
             Some(reshard) => !reshard.frozen.covers(key),
         }
     }

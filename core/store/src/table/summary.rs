@@ -14,9 +14,9 @@ use super::ROW_VERSION;
 use crate::{StoreError, Table};
 
 #[derive(Debug, Default)]
-pub struct Summary<'a> {
+pub struct ObjectSummary<'a> {
     pub version: VersionId,
-    pub written: Timestamp,
+    pub last_modified: Timestamp,
     /// Whether its bytes are in a row of their own.
     pub is_inline: bool,
     pub size: u64,
@@ -26,13 +26,14 @@ pub struct Summary<'a> {
     headers: &'a [u8],
 }
 
-impl<'a> Summary<'a> {
+impl<'a> ObjectSummary<'a> {
     /// Reads an encoded object row. `None` for a tombstone or a delete marker.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] if it is no object row.
     pub fn decode(encoded: &'a [u8]) -> Result<Option<Self>, StoreError> {
-        let summary = encoded.strip_prefix(&[ROW_VERSION]).and_then(|row| Self::row(Cbor(row)));
+        let summary =
+            encoded.strip_prefix(&[ROW_VERSION]).and_then(|row| Self::read_row(CborReader(row)));
         summary.ok_or_else(|| StoreError::Damaged {
             table: Table::Object,
             reason: "an object row does not decode".to_owned(),
@@ -41,10 +42,10 @@ impl<'a> Summary<'a> {
 
     /// The value of a stored header field.
     pub fn header(&self, name: &str) -> Option<&'a [u8]> {
-        let mut cbor = Cbor(self.headers);
-        for _ in 0..cbor.head(ARRAY)? {
-            cbor.head(ARRAY)?;
-            let (stored, value) = (cbor.string(TEXT)?, cbor.string(BYTES)?);
+        let mut cbor = CborReader(self.headers);
+        for _ in 0..cbor.read_head(ARRAY)? {
+            cbor.read_head(ARRAY)?;
+            let (stored, value) = (cbor.read_string(TEXT)?, cbor.read_string(BYTES)?);
             if stored == name.as_bytes() {
                 return Some(value);
             }
@@ -52,59 +53,59 @@ impl<'a> Summary<'a> {
         None
     }
 
-    fn row(mut cbor: Cbor<'a>) -> Option<Option<Self>> {
-        let (mut version, mut late, mut content) = (None, None, None);
-        for _ in 0..cbor.head(MAP)? {
-            match cbor.string(TEXT)? {
-                b"v" => version = VersionId::from_slice(cbor.string(BYTES)?),
-                b"c" => content = Some(Self::content(&mut cbor)?),
-                b"w" => late = Some(Stamp(cbor.head(UNSIGNED)?)),
-                _ => drop(cbor.item()?),
+    fn read_row(mut cbor: CborReader<'a>) -> Option<Option<Self>> {
+        let (mut version, mut written_at, mut content) = (None, None, None);
+        for _ in 0..cbor.read_head(MAP)? {
+            match cbor.read_string(TEXT)? {
+                b"v" => version = VersionId::from_slice(cbor.read_string(BYTES)?),
+                b"c" => content = Some(Self::read_content(&mut cbor)?),
+                b"w" => written_at = Some(Stamp(cbor.read_head(UNSIGNED)?)),
+                _ => drop(cbor.skip_item()?),
             }
         }
         let version = version?;
-        let written = late.unwrap_or(version.stamp()).wall();
-        Some(content?.map(|summary| Self { version, written, ..summary }))
+        let last_modified = written_at.unwrap_or(version.stamp()).wall();
+        Some(content?.map(|summary| Self { version, last_modified, ..summary }))
     }
 
     /// A variant without fields is its name. The others are a map from their name to their fields, of which the first
     /// is the `Meta`.
-    fn content(cbor: &mut Cbor<'a>) -> Option<Option<Self>> {
-        if cbor.kind()? == TEXT {
-            return cbor.item().map(|_| None);
+    fn read_content(cbor: &mut CborReader<'a>) -> Option<Option<Self>> {
+        if cbor.peek_type()? == TEXT {
+            return cbor.skip_item().map(|_| None);
         }
-        cbor.head(MAP)?;
-        let is_inline = cbor.string(TEXT)? == b"i";
-        let fields = if cbor.kind()? == ARRAY { cbor.head(ARRAY)? } else { 1 };
-        let summary = Self::meta(cbor)?;
+        cbor.read_head(MAP)?;
+        let is_inline = cbor.read_string(TEXT)? == b"i";
+        let fields = if cbor.peek_type()? == ARRAY { cbor.read_head(ARRAY)? } else { 1 };
+        let summary = Self::read_meta(cbor)?;
         for _ in 1..fields {
-            cbor.item()?;
+            cbor.skip_item()?;
         }
         Some(Some(Self { is_inline, ..summary }))
     }
 
-    fn meta(cbor: &mut Cbor<'a>) -> Option<Self> {
+    fn read_meta(cbor: &mut CborReader<'a>) -> Option<Self> {
         let mut summary = Self::default();
-        for _ in 0..cbor.head(MAP)? {
-            match cbor.string(TEXT)? {
-                b"s" => summary.size = cbor.head(UNSIGNED)?,
-                b"e" => summary.etag = cbor.text()?,
-                b"h" => summary.headers = cbor.item()?,
-                b"k" => summary.checksum = Some(checksum(cbor)?),
-                _ => drop(cbor.item()?),
+        for _ in 0..cbor.read_head(MAP)? {
+            match cbor.read_string(TEXT)? {
+                b"s" => summary.size = cbor.read_head(UNSIGNED)?,
+                b"e" => summary.etag = cbor.read_text()?,
+                b"h" => summary.headers = cbor.skip_item()?,
+                b"k" => summary.checksum = Some(read_checksum_kind(cbor)?),
+                _ => drop(cbor.skip_item()?),
             }
         }
         Some(summary)
     }
 }
 
-fn checksum(cbor: &mut Cbor<'_>) -> Option<ChecksumKind> {
+fn read_checksum_kind(cbor: &mut CborReader<'_>) -> Option<ChecksumKind> {
     let (mut algorithm, mut scope) = (None, None);
-    for _ in 0..cbor.head(MAP)? {
-        match cbor.string(TEXT)? {
-            b"a" => algorithm = cbor.variant(),
-            b"s" => scope = cbor.variant(),
-            _ => drop(cbor.item()?),
+    for _ in 0..cbor.read_head(MAP)? {
+        match cbor.read_string(TEXT)? {
+            b"a" => algorithm = cbor.read_variant(),
+            b"s" => scope = cbor.read_variant(),
+            _ => drop(cbor.skip_item()?),
         }
     }
     Some(ChecksumKind { algorithm: algorithm?, scope: scope? })
@@ -119,16 +120,16 @@ const MAP: u8 = 5;
 const TAG: u8 = 6;
 
 /// The unread rest of CBOR with definite lengths, as all rows have. Methods return `None` for anything else.
-struct Cbor<'a>(&'a [u8]);
+struct CborReader<'a>(&'a [u8]);
 
-impl<'a> Cbor<'a> {
+impl<'a> CborReader<'a> {
     /// The major type of the next item.
-    fn kind(&self) -> Option<u8> {
+    fn peek_type(&self) -> Option<u8> {
         self.0.first().map(|first| first >> 5)
     }
 
     /// Reads the head of an item of this type, and returns its number or length.
-    fn head(&mut self, kind: u8) -> Option<u64> {
+    fn read_head(&mut self, kind: u8) -> Option<u64> {
         let first = self.0.split_off_first().filter(|first| **first >> 5 == kind)?;
         match first & 0x1f {
             small @ 0..24 => Some(small.into()),
@@ -140,29 +141,29 @@ impl<'a> Cbor<'a> {
         }
     }
 
-    fn string(&mut self, kind: u8) -> Option<&'a [u8]> {
-        let len = usize::try_from(self.head(kind)?).ok()?;
+    fn read_string(&mut self, kind: u8) -> Option<&'a [u8]> {
+        let len = usize::try_from(self.read_head(kind)?).ok()?;
         self.0.split_off(..len)
     }
 
-    fn text(&mut self) -> Option<&'a str> {
-        std::str::from_utf8(self.string(TEXT)?).ok()
+    fn read_text(&mut self) -> Option<&'a str> {
+        std::str::from_utf8(self.read_string(TEXT)?).ok()
     }
 
-    fn variant<T: Deserialize<'a>>(&mut self) -> Option<T> {
-        T::deserialize(StrDeserializer::<serde::de::value::Error>::new(self.text()?)).ok()
+    fn read_variant<T: Deserialize<'a>>(&mut self) -> Option<T> {
+        T::deserialize(StrDeserializer::<serde::de::value::Error>::new(self.read_text()?)).ok()
     }
 
     /// Passes the next item with all that it contains, and returns its bytes.
-    fn item(&mut self) -> Option<&'a [u8]> {
+    fn skip_item(&mut self) -> Option<&'a [u8]> {
         let (all, mut left) = (self.0, 1_u64);
         while left > 0 {
-            let inside = match self.kind()? {
-                kind @ (BYTES | TEXT) => self.string(kind).map(|_| 0)?,
-                ARRAY => self.head(ARRAY)?,
-                MAP => self.head(MAP)?.checked_mul(2)?,
-                TAG => self.head(TAG).map(|_| 1)?,
-                kind => self.head(kind).map(|_| 0)?,
+            let inside = match self.peek_type()? {
+                kind @ (BYTES | TEXT) => self.read_string(kind).map(|_| 0)?,
+                ARRAY => self.read_head(ARRAY)?,
+                MAP => self.read_head(MAP)?.checked_mul(2)?,
+                TAG => self.read_head(TAG).map(|_| 1)?,
+                kind => self.read_head(kind).map(|_| 0)?,
             };
             left = (left - 1).checked_add(inside)?;
         }

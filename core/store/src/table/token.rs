@@ -58,7 +58,7 @@ impl Scope {
 
     /// The intersection of both.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn intersect(self, other: Self) -> Self {
         match (self, other) {
             (Self::All, scope) | (scope, Self::All) => scope,
             (Self::Calls(a), Self::Calls(b)) => Self::Calls(a.intersection(&b).cloned().collect()),

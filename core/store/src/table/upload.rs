@@ -74,7 +74,7 @@ pub struct PartRow {
     pub data: VersionId,
     #[serde(rename = "s")]
     pub size: u64,
-    /// Length in bytes of the longest block, as in [`super::object::Data`]; 0 for an empty part.
+    /// Length in bytes of the longest block, as in [`super::object::BlockListRef`]; 0 for an empty part.
     #[serde(rename = "m")]
     pub block_max: u32,
     /// MD5 of the bytes, in hexadecimal.
@@ -91,7 +91,7 @@ pub struct PartRow {
 }
 
 impl PartRow {
-    pub fn finished(&self) -> Stamp {
+    pub fn finished_at(&self) -> Stamp {
         self.finished.unwrap_or(self.data.stamp())
     }
 }
@@ -107,10 +107,10 @@ pub struct OpenUploadRow {
 /// One page of a completed object's parts, in order: a row of [`Table::Manifest`].
 ///
 /// An upload may be completed more than once, also with other parts. Each completion has pages of its own, which never
-/// change ([`Parts::has_own_pages`](super::object::Parts::has_own_pages)). Of shared pages, the later one wins.
+/// change ([`ManifestRef::has_own_pages`](super::object::ManifestRef::has_own_pages)). Of shared pages, the later one wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestRow {
-    /// At most [`ManifestRow::PAGE`].
+    /// At most [`ManifestRow::PARTS_PER_PAGE`].
     #[serde(rename = "p")]
     pub parts: Vec<ManifestPart>,
     /// The version that this completion made. `None` in rows of earlier releases.
@@ -120,7 +120,7 @@ pub struct ManifestRow {
 
 impl ManifestRow {
     /// Parts in a page: 10,000 parts make 20 pages of about 40 KiB.
-    pub const PAGE: usize = 500;
+    pub const PARTS_PER_PAGE: usize = 500;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,7 +150,7 @@ pub enum IntentRow {
         node: NodeId,
         /// The row that will refer to the data: one lookup tells whether it does. `None` in rows of earlier releases.
         #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
-        named_by: Option<RowRef>,
+        referrer: Option<RowRef>,
         /// Equivalent to [`IntentRow::Abandoned`], which is also sent, for releases that ignore this field.
         #[serde(rename = "a", default, skip_serializing_if = "std::ops::Not::not")]
         abandoned: bool,
@@ -167,13 +167,13 @@ pub enum IntentRow {
 }
 
 impl IntentRow {
-    /// The intent of data that this node's current process writes for the row `named_by`.
+    /// The intent of data that this node's current process writes for the row `find_referrer`.
     pub fn writing(boot: u64, node: NodeId, named_by: Option<RowRef>) -> Self {
-        Self::Writing { boot, node, named_by, abandoned: false }
+        Self::Writing { boot, node, referrer: named_by, abandoned: false }
     }
 
     /// Whether batches that refer to the data are refused, because the writer is gone or the data is dropped.
-    pub fn is_given_up(&self) -> bool {
+    pub fn is_abandoned_or_dropped(&self) -> bool {
         match self {
             Self::Writing { abandoned, .. } => *abandoned,
             Self::Abandoned | Self::Dropped => true,

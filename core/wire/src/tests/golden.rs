@@ -5,11 +5,12 @@ use super::*;
 const GOLDEN: &str = include_str!("../../../../testdata/wire/version-1.txt");
 
 /// All bytes of both ends, from fixed keys and seeds, up to one answered request.
-fn conversation(aes: bool) -> String {
-    let [one, other] = [1, 2].map(|name| Identity { aes, versions: (1, 1), ..identity(name) });
-    let mut pair = Pair::of(&one, &other, Some(other.id));
+fn record_transcript(has_aes: bool) -> String {
+    let [one, other] =
+        [1, 2].map(|name| Identity { has_aes, versions: (1, 1), ..identity_of(name) });
+    let mut pair = ConnectionPair::new(&one, &other, Some(other.id));
     let mut text = String::new();
-    let asked = pair.ask(Priority::Request, message(b"head", 6));
+    let asked = pair.request(Priority::Request, new_message(b"head", 6));
     for _ in 0..8 {
         pair.dialer.poll_output(pair.now, &mut pair.to_acceptor);
         pair.acceptor.poll_output(pair.now, &mut pair.to_dialer);
@@ -22,32 +23,32 @@ fn conversation(aes: bool) -> String {
         pair.dialer.handle_input(pair.now, &mut pair.to_dialer).expect("honest");
         while let Some(event) = pair.acceptor.poll_event() {
             if let Event::Request { stream, .. } = event {
-                pair.acceptor.respond(pair.now, stream, message(b"answer", 0));
+                pair.acceptor.respond(pair.now, stream, new_message(b"answer", 0));
             }
         }
     }
     let told = std::iter::from_fn(|| pair.dialer.poll_event()).last();
-    let result = Ok(message(b"answer", 0));
+    let result = Ok(new_message(b"answer", 0));
     assert_eq!(told, Some(Event::Response { stream: asked, result }));
     text
 }
 
 #[test]
-fn version_1_is_spoken_as_it_was_released() {
+fn protocol_version_1_matches_its_golden_transcript() {
     let found = format!(
         "# Noise_XXpsk3_25519_AESGCM_BLAKE2s\n{}# Noise_XXpsk3_25519_ChaChaPoly_BLAKE2s\n{}",
-        conversation(true),
-        conversation(false)
+        record_transcript(true),
+        record_transcript(false)
     );
     assert_eq!(found, GOLDEN, "neighbouring releases would no longer understand each other");
 }
 
 #[test]
 fn a_peer_with_only_version_1_is_connected_with_that_version() {
-    let old = Identity { versions: (1, 1), ..identity(2) };
-    for (dialer, acceptor) in [(&identity(1), &old), (&old, &identity(1))] {
-        let mut pair = Pair::of(dialer, acceptor, None);
-        pair.settle().expect("they have a version in common");
+    let old = Identity { versions: (1, 1), ..identity_of(2) };
+    for (dialer, acceptor) in [(&identity_of(1), &old), (&old, &identity_of(1))] {
+        let mut pair = ConnectionPair::new(dialer, acceptor, None);
+        pair.flush().expect("they have a version in common");
         let established = |peer| Some(Event::Established { peer, protocol: 1 });
         assert_eq!(pair.dialer.poll_event(), established(acceptor.id));
         assert_eq!(pair.acceptor.poll_event(), established(dialer.id));

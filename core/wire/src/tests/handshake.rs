@@ -1,45 +1,47 @@
 //! Tests of authentication and its errors.
 
 use super::*;
-use crate::{Cipher, VERSIONS};
+use crate::{Cipher, PROTOCOL_VERSIONS};
 
 #[test]
-fn both_ends_learn_who_the_other_is() {
-    for expected in [None, Some(identity(2).id)] {
-        let mut pair = Pair::of(&identity(1), &identity(2), expected);
+fn handshake_gives_both_ends_the_peer_id() {
+    for expected in [None, Some(identity_of(2).id)] {
+        let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), expected);
         assert_eq!(pair.dialer.peer(), None);
-        pair.settle().expect("an honest pair");
-        assert_eq!(pair.dialer.peer(), Some(identity(2).id));
-        assert_eq!(pair.acceptor.peer(), Some(identity(1).id));
+        pair.flush().expect("an honest pair");
+        assert_eq!(pair.dialer.peer(), Some(identity_of(2).id));
+        assert_eq!(pair.acceptor.peer(), Some(identity_of(1).id));
     }
 }
 
 #[test]
-fn the_faster_cipher_is_taken_where_both_have_it() {
+fn aes_is_negotiated_only_if_both_ends_support_it() {
     for (one, other, cipher) in [
         (true, true, Cipher::AesGcm),
         (true, false, Cipher::ChaChaPoly),
         (false, true, Cipher::ChaChaPoly),
         (false, false, Cipher::ChaChaPoly),
     ] {
-        let (one, other) =
-            (Identity { aes: one, ..identity(1) }, Identity { aes: other, ..identity(2) });
-        let mut pair = Pair::of(&one, &other, None);
-        pair.settle().expect("an honest pair");
-        assert_eq!(pair.dialer.agreed(), Some((VERSIONS.1, cipher)));
-        assert_eq!(pair.acceptor.agreed(), Some((VERSIONS.1, cipher)));
+        let (one, other) = (
+            Identity { has_aes: one, ..identity_of(1) },
+            Identity { has_aes: other, ..identity_of(2) },
+        );
+        let mut pair = ConnectionPair::new(&one, &other, None);
+        pair.flush().expect("an honest pair");
+        assert_eq!(pair.dialer.negotiated(), Some((PROTOCOL_VERSIONS.1, cipher)));
+        assert_eq!(pair.acceptor.negotiated(), Some((PROTOCOL_VERSIONS.1, cipher)));
         while pair.dialer.poll_event().is_some() || pair.acceptor.poll_event().is_some() {}
-        pair.ask(Priority::Bulk, message(b"", 100_000));
-        assert_eq!(pair.echo().len(), 1);
+        pair.request(Priority::Bulk, new_message(b"", 100_000));
+        assert_eq!(pair.echo_requests().len(), 1);
     }
 }
 
 #[test]
-fn another_secret_opens_no_session_on_either_end() {
-    let stranger = Identity { secret: [43; 32], ..identity(1) };
-    let mut pair = Pair::of(&stranger, &identity(2), None);
-    let asked = pair.ask(Priority::Request, message(b"let me in", 0));
-    assert_eq!(pair.settle(), Err(WireError::Secret));
+fn handshake_with_a_wrong_secret_fails_on_both_ends() {
+    let stranger = Identity { secret: [43; 32], ..identity_of(1) };
+    let mut pair = ConnectionPair::new(&stranger, &identity_of(2), None);
+    let asked = pair.request(Priority::Request, new_message(b"let me in", 0));
+    assert_eq!(pair.flush(), Err(WireError::Secret));
     assert_eq!(pair.acceptor.poll_event(), None);
     // The dialer has finished its part of the handshake, but sends and trusts nothing before the acceptor is
     // authenticated.
@@ -53,27 +55,27 @@ fn another_secret_opens_no_session_on_either_end() {
 }
 
 #[test]
-fn another_node_than_the_one_dialled_learns_nothing() {
-    let (expected, found) = (identity(3).id, identity(2).id);
-    let mut pair = Pair::of(&identity(1), &identity(2), Some(expected));
-    assert_eq!(pair.settle(), Err(WireError::WrongPeer { expected, found }));
+fn dialer_aborts_the_handshake_with_an_unexpected_peer() {
+    let (expected, found) = (identity_of(3).id, identity_of(2).id);
+    let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), Some(expected));
+    assert_eq!(pair.flush(), Err(WireError::WrongPeer { expected, found }));
     assert!(!pair.dialer.poll_output(pair.now, &mut pair.to_acceptor));
     assert_eq!(pair.acceptor.peer(), None);
 }
 
 #[test]
-fn a_node_that_reaches_itself_says_so() {
-    let mut pair = Pair::of(&identity(1), &identity(1), None);
-    assert_eq!(pair.settle(), Err(WireError::Myself));
+fn dialing_the_own_node_is_an_error() {
+    let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(1), None);
+    assert_eq!(pair.flush(), Err(WireError::Myself));
 }
 
 #[test]
-fn whatever_is_changed_in_the_opening_ends_it_on_both_ends() {
+fn any_tampered_handshake_byte_ends_the_connection() {
     // The dialer's bytes up to its last message (8, 50 and 108), and the acceptor's up to its first record (8, 140,
     // 29).
     for (direction, len) in [166, 177].into_iter().enumerate() {
         for byte in 0..len {
-            let mut pair = Pair::of(&identity(1), &identity(2), None);
+            let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
             let mut passed = [0, 0];
             let mut ended = [None, None];
             for _ in 0..6 {
@@ -108,7 +110,7 @@ fn whatever_is_changed_in_the_opening_ends_it_on_both_ends() {
             let [acceptor, dialer] = ended;
             for (end, ended) in [(&mut pair.acceptor, acceptor), (&mut pair.dialer, dialer)] {
                 let silent = end.peer().map_or(WireError::HandshakeTimedOut, |_| WireError::Silent);
-                let late = end.handle_timeout(at(10_001));
+                let late = end.handle_timeout(at_ms(10_001));
                 assert_eq!(late, Err(ended.unwrap_or(silent)), "{which}");
             }
         }
@@ -116,8 +118,8 @@ fn whatever_is_changed_in_the_opening_ends_it_on_both_ends() {
 }
 
 #[test]
-fn an_attacker_cannot_talk_two_nodes_into_the_slower_cipher() {
-    let mut pair = Pair::of(&identity(1), &identity(2), None);
+fn cipher_downgrade_fails_the_handshake() {
+    let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
     pair.dialer.poll_output(pair.now, &mut pair.to_acceptor);
     pair.acceptor.poll_output(pair.now, &mut pair.to_dialer);
     // The offered ciphers are in the seventh byte. Both ends now agree on ChaChaPoly, but the handshake must fail.
@@ -127,23 +129,23 @@ fn an_attacker_cannot_talk_two_nodes_into_the_slower_cipher() {
     }
     pair.acceptor.handle_input(pair.now, &mut pair.to_acceptor).expect("nothing to see yet");
     pair.dialer.handle_input(pair.now, &mut pair.to_dialer).expect("nothing to see yet");
-    assert_eq!(pair.settle(), Err(WireError::Handshake));
+    assert_eq!(pair.flush(), Err(WireError::Handshake));
 }
 
 #[test]
-fn what_is_not_mews_is_refused_at_its_first_byte() {
-    let mut pair = Pair::of(&identity(1), &identity(2), None);
+fn foreign_protocols_and_unsupported_versions_are_refused() {
+    let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
     let mut request = BytesMut::from(&b"GET / HTTP/1.1\r\n\r\n"[..]);
     assert_eq!(pair.acceptor.handle_input(pair.now, &mut request), Err(WireError::NotMews));
-    let mut pair = Pair::of(&identity(1), &identity(2), None);
+    let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
     let mut future = BytesMut::from(&b"MEWS\x07\x09\x03\x00"[..]);
-    let error = Err(WireError::Version { ours: VERSIONS.1, theirs: (7, 9) });
+    let error = Err(WireError::Version { ours: PROTOCOL_VERSIONS.1, theirs: (7, 9) });
     assert_eq!(pair.acceptor.handle_input(pair.now, &mut future), error);
 }
 
 #[test]
-fn the_opening_may_come_byte_by_byte() {
-    let mut pair = Pair::of(&identity(1), &identity(2), None);
+fn handshake_succeeds_when_delivered_byte_by_byte() {
+    let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
     let (mut to_acceptor, mut to_dialer) = (BytesMut::new(), BytesMut::new());
     for _ in 0..10 {
         pair.dialer.poll_output(pair.now, &mut to_acceptor);
@@ -162,13 +164,13 @@ fn the_opening_may_come_byte_by_byte() {
 }
 
 #[test]
-fn a_handshake_that_stops_is_given_up_in_time() {
+fn stalled_handshake_times_out() {
     for end in 0..2 {
-        let mut pair = Pair::of(&identity(1), &identity(2), None);
+        let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
         let silent = if end == 0 { &mut pair.dialer } else { &mut pair.acceptor };
-        assert_eq!(silent.poll_timeout().map(|(at, _)| at), Some(at(10_001).mono));
-        assert_eq!(silent.handle_timeout(at(10_000)), Ok(()));
-        assert_eq!(silent.handle_timeout(at(10_001)), Err(WireError::HandshakeTimedOut));
+        assert_eq!(silent.poll_timeout().map(|(at, _)| at), Some(at_ms(10_001).mono));
+        assert_eq!(silent.handle_timeout(at_ms(10_000)), Ok(()));
+        assert_eq!(silent.handle_timeout(at_ms(10_001)), Err(WireError::HandshakeTimedOut));
         assert_eq!(silent.poll_timeout(), None);
     }
 }

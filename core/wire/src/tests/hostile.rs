@@ -4,19 +4,22 @@ use std::collections::BTreeSet;
 
 use proptest::{collection::vec, prelude::*};
 
-use super::{bounds::Insider, *};
+use super::{bounds::MaliciousPeer, *};
 use crate::{
-    frame::{Kind, put_begin, put_cancel, put_credit, put_failed, put_more, put_ping, put_pong},
+    frame::{
+        MessageKind, put_begin, put_cancel, put_continuation, put_credit, put_failed, put_ping,
+        put_pong,
+    },
     limits::RECORD_MAX,
 };
 
 /// A well-formed frame, often with valid contents.
-fn frame() -> impl Strategy<Value = Vec<u8>> {
+fn any_frame() -> impl Strategy<Value = Vec<u8>> {
     let stream = prop_oneof![0..12u64, any::<u64>()];
     let size = prop_oneof![0..3000u32, Just(4 << 20), any::<u32>()];
     (0..9u8, stream, 0..4usize, any::<bool>(), size.clone(), size, vec(any::<u8>(), 0..600))
         .prop_map(|(code, stream, class, request, head, payload, data)| {
-            let kind = if request { Kind::Request } else { Kind::Response };
+            let kind = if request { MessageKind::Request } else { MessageKind::Response };
             let priority = Priority::ALL[class];
             let mut out = BytesMut::new();
             match code {
@@ -25,7 +28,7 @@ fn frame() -> impl Strategy<Value = Vec<u8>> {
                     out.extend_from_slice(&data);
                 }
                 3 => {
-                    put_more(&mut out, kind, stream, data.len());
+                    put_continuation(&mut out, kind, stream, data.len());
                     out.extend_from_slice(&data);
                 }
                 4 => put_cancel(&mut out, stream),
@@ -40,24 +43,24 @@ fn frame() -> impl Strategy<Value = Vec<u8>> {
 
 /// An action of this end meanwhile.
 #[derive(Clone, Debug)]
-enum Step {
+enum FuzzStep {
     Frames(Vec<u8>),
-    Ask(usize, usize),
+    Request(usize, usize),
     Respond(usize),
     Cancel(usize),
     Output,
     Sleep(u64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn any_step() -> impl Strategy<Value = FuzzStep> {
     prop_oneof![
-        6 => vec(frame(), 1..6).prop_map(|frames| Step::Frames(frames.concat())),
-        2 => vec(any::<u8>(), 1..100).prop_map(Step::Frames),
-        2 => (0..4usize, 0..70_000usize).prop_map(|(class, size)| Step::Ask(class, size)),
-        2 => (0..70_000usize).prop_map(Step::Respond),
-        1 => (0..20usize).prop_map(Step::Cancel),
-        3 => Just(Step::Output),
-        1 => (0..20_000u64).prop_map(Step::Sleep),
+        6 => vec(any_frame(), 1..6).prop_map(|frames| FuzzStep::Frames(frames.concat())),
+        2 => vec(any::<u8>(), 1..100).prop_map(FuzzStep::Frames),
+        2 => (0..4usize, 0..70_000usize).prop_map(|(class, size)| FuzzStep::Request(class, size)),
+        2 => (0..70_000usize).prop_map(FuzzStep::Respond),
+        1 => (0..20usize).prop_map(FuzzStep::Cancel),
+        3 => Just(FuzzStep::Output),
+        1 => (0..20_000u64).prop_map(FuzzStep::Sleep),
     ]
 }
 
@@ -65,45 +68,45 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn an_insider_may_send_any_frames(steps in vec(step(), 1..60)) {
-        let mut insider = Insider::new();
+    fn arbitrary_frames_from_an_authenticated_peer_keep_invariants(steps in vec(any_step(), 1..60)) {
+        let mut peer = MaliciousPeer::new();
         let (mut asked, mut served) = (Vec::new(), Vec::new());
         let (mut handed, mut out) = (BTreeSet::new(), BytesMut::new());
         for step in steps {
             match step {
-                Step::Frames(frames) if frames.len() < RECORD_MAX - 18 => {
-                    let _ended = insider.send(&frames);
+                FuzzStep::Frames(frames) if frames.len() < RECORD_MAX - 18 => {
+                    let _ended = peer.send(&frames);
                 }
-                Step::Frames(_) => {}
-                Step::Ask(class, size) => {
-                    let message = message(b"", size);
+                FuzzStep::Frames(_) => {}
+                FuzzStep::Request(class, size) => {
+                    let message = new_message(b"", size);
                     let wait = Duration::from_secs(20);
-                    let stream = insider.victim.request(insider.now, Priority::ALL[class], message, wait);
+                    let stream = peer.victim.request(peer.now, Priority::ALL[class], message, wait);
                     asked.extend(stream.ok());
                 }
-                Step::Respond(size) => {
+                FuzzStep::Respond(size) => {
                     if let Some(stream) = served.pop() {
-                        insider.victim.respond(insider.now, stream, message(b"", size));
+                        peer.victim.respond(peer.now, stream, new_message(b"", size));
                     }
                 }
-                Step::Cancel(at) => {
+                FuzzStep::Cancel(at) => {
                     if at < asked.len() {
-                        insider.victim.cancel(insider.now, asked.swap_remove(at));
+                        peer.victim.cancel(peer.now, asked.swap_remove(at));
                     }
                 }
-                Step::Output => {
+                FuzzStep::Output => {
                     out.clear();
-                    let more = insider.victim.poll_output(insider.now, &mut out);
+                    let more = peer.victim.poll_output(peer.now, &mut out);
                     prop_assert_eq!(more, !out.is_empty());
                     prop_assert!(out.len() <= (64 << 10) + RECORD_MAX);
                 }
-                Step::Sleep(millis) => {
-                    insider.now.mono = insider.now.mono.after(Duration::from_millis(millis));
-                    let _ended = insider.victim.handle_timeout(insider.now);
+                FuzzStep::Sleep(millis) => {
+                    peer.now.mono = peer.now.mono.after(Duration::from_millis(millis));
+                    let _ended = peer.victim.handle_timeout(peer.now);
                 }
             }
             for _ in 0..10_000 {
-                match insider.victim.poll_event() {
+                match peer.victim.poll_event() {
                     Some(Event::Request { stream, .. }) => {
                         prop_assert!(handed.insert(stream), "handed out twice");
                         served.push(stream);
@@ -120,22 +123,22 @@ proptest! {
                     None => break,
                 }
             }
-            prop_assert!(insider.victim.footprint() < 80 << 20, "{}", insider.victim.footprint());
+            prop_assert!(peer.victim.memory_bytes() < 80 << 20, "{}", peer.victim.memory_bytes());
         }
-        insider.victim.close();
-        let last = std::iter::from_fn(|| insider.victim.poll_event());
+        peer.victim.close();
+        let last = std::iter::from_fn(|| peer.victim.poll_event());
         let last = last.filter(|event| matches!(event, Event::Response { .. })).count();
         prop_assert_eq!(last, asked.len(), "exactly one result for each request");
     }
 
     #[test]
-    fn a_stranger_may_send_any_bytes(
+    fn arbitrary_bytes_never_establish_a_session(
         bytes in vec(any::<u8>(), 0..2000),
         greeting in any::<bool>(),
         cuts in vec(1..300usize, 0..20),
         dialled in any::<bool>(),
     ) {
-        let pair = Pair::of(&identity(1), &identity(2), None);
+        let pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
         let mut end = if dialled { pair.dialer } else { pair.acceptor };
         let mut all = if greeting { b"MEWS\x01\x01\x03\x00".to_vec() } else { Vec::new() };
         all.extend(bytes);
@@ -153,20 +156,20 @@ proptest! {
         }
         prop_assert_eq!(end.peer(), None);
         prop_assert_eq!(end.poll_event(), None);
-        prop_assert!(end.footprint() < 16 << 10);
+        prop_assert!(end.memory_bytes() < 16 << 10);
     }
 
     #[test]
-    fn no_changed_stream_of_records_passes_for_the_honest_one(
+    fn tampered_records_never_deliver_forged_or_duplicate_messages(
         sizes in vec(0..40_000usize, 1..8),
         at in any::<prop::sample::Index>(),
         change in 0..5u8,
         cut in 1..5000usize,
     ) {
-        let mut pair = Pair::open();
-        let asked = sizes.iter().map(|size| message(b"", *size)).collect::<Vec<_>>();
+        let mut pair = ConnectionPair::established();
+        let asked = sizes.iter().map(|size| new_message(b"", *size)).collect::<Vec<_>>();
         for message in &asked {
-            pair.ask(Priority::Request, message.clone());
+            pair.request(Priority::Request, message.clone());
         }
         let mut sent = BytesMut::new();
         while pair.dialer.poll_output(pair.now, &mut sent) {}
@@ -202,15 +205,15 @@ proptest! {
     }
 
     #[test]
-    fn honest_ends_deliver_everything_once_however_bytes_are_sliced(
+    fn messages_arrive_exactly_once_however_bytes_are_split(
         sizes in vec((0..4usize, prop_oneof![0..200usize, 0..60_000usize]), 1..40),
         cuts in vec(1..40_000usize, 1..50),
     ) {
-        let mut pair = Pair::open();
+        let mut pair = ConnectionPair::established();
         let mut expected = Vec::new();
         for (at, (class, size)) in sizes.iter().enumerate() {
-            let message = message(&at.to_be_bytes(), *size);
-            let asked = pair.dialer.request(pair.now, Priority::ALL[*class], message.clone(), PATIENCE);
+            let message = new_message(&at.to_be_bytes(), *size);
+            let asked = pair.dialer.request(pair.now, Priority::ALL[*class], message.clone(), TIMEOUT);
             if let Ok(stream) = asked {
                 expected.push((stream, Ok(message)));
             }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Moves all bytes once, each way taking `millis`.
-fn exchange(pair: &mut Pair, millis: u64) {
+fn exchange_bytes(pair: &mut ConnectionPair, millis: u64) {
     pair.dialer.poll_output(pair.now, &mut pair.to_acceptor);
     pair.acceptor.poll_output(pair.now, &mut pair.to_dialer);
     pair.now.mono = pair.now.mono.after(Duration::from_millis(millis));
@@ -13,19 +13,19 @@ fn exchange(pair: &mut Pair, millis: u64) {
 
 #[test]
 fn both_ends_measure_the_round_trip() {
-    let mut pair = Pair::of(&identity(1), &identity(2), None);
+    let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
     assert_eq!(pair.dialer.rtt(), None);
     for _ in 0..10 {
-        exchange(&mut pair, 25);
+        exchange_bytes(&mut pair, 25);
     }
     assert_eq!(pair.dialer.rtt(), Some(Duration::from_millis(50)));
     assert_eq!(pair.acceptor.rtt(), Some(Duration::from_millis(50)));
 }
 
 #[test]
-fn an_idle_connection_lives_for_hours_on_two_pings_every_five_seconds() {
-    let mut pair = Pair::open();
-    let (mut bytes, end) = (0, at(3_600_000).mono);
+fn idle_connection_stays_alive_with_a_ping_every_five_seconds() {
+    let mut pair = ConnectionPair::established();
+    let (mut bytes, end) = (0, at_ms(3_600_000).mono);
     while pair.now.mono < end {
         let next = [&pair.dialer, &pair.acceptor].map(|end| end.poll_timeout().expect("alive").0);
         pair.now.mono = next[0].min(next[1]);
@@ -46,9 +46,9 @@ fn an_idle_connection_lives_for_hours_on_two_pings_every_five_seconds() {
 }
 
 #[test]
-fn a_silent_peer_is_given_up_and_requests_with_it() {
-    let mut pair = Pair::open();
-    let asked = pair.ask(Priority::Request, message(b"anybody?", 0));
+fn keepalive_timeout_fails_open_requests() {
+    let mut pair = ConnectionPair::established();
+    let asked = pair.request(Priority::Request, new_message(b"anybody?", 0));
     let mut wakes = 0;
     let error = loop {
         pair.now.mono = pair.dialer.poll_timeout().expect("alive").0;
@@ -66,13 +66,13 @@ fn a_silent_peer_is_given_up_and_requests_with_it() {
 }
 
 #[test]
-fn a_machine_that_has_slept_does_not_blame_its_peer() {
-    let mut pair = Pair::open();
-    pair.settle().expect("honest");
-    pair.now = at(3_600_000);
+fn clock_jump_after_suspend_does_not_time_out_the_peer() {
+    let mut pair = ConnectionPair::established();
+    pair.flush().expect("honest");
+    pair.now = at_ms(3_600_000);
     pair.dialer.handle_timeout(pair.now).expect("first a ping");
     pair.acceptor.handle_timeout(pair.now).expect("first a ping");
-    pair.settle().expect("honest");
-    pair.now = at(3_610_001);
+    pair.flush().expect("honest");
+    pair.now = at_ms(3_610_001);
     pair.dialer.handle_timeout(pair.now).expect("the ping was answered");
 }

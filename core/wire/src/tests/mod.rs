@@ -20,23 +20,23 @@ use mews_base::{
 
 use super::{Connection, Event, Identity, Message, Priority, StreamId, WireError};
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn at(millis: u64) -> Now {
+pub(super) fn at_ms(millis: u64) -> Now {
     Now { mono: Instant(millis * 1_000_000), ..Now::default() }
 }
 
-pub(super) fn identity(name: u8) -> Identity {
+pub(super) fn identity_of(name: u8) -> Identity {
     Identity::new([name; 32], [42; 32], true)
 }
 
-pub(super) fn message(head: &[u8], payload: usize) -> Message {
+pub(super) fn new_message(head: &[u8], payload: usize) -> Message {
     let bytes = (0..payload).map(|i| (i % 251) as u8).collect::<Vec<_>>();
     Message { head: Bytes::copy_from_slice(head), payload: Bytes::from(bytes) }
 }
 
 /// Both ends of a connection, and the bytes in flight between them.
-pub(super) struct Pair {
+pub(super) struct ConnectionPair {
     pub dialer: Connection,
     pub acceptor: Connection,
     pub to_acceptor: BytesMut,
@@ -44,9 +44,9 @@ pub(super) struct Pair {
     pub now: Now,
 }
 
-impl Pair {
-    pub fn of(dialer: &Identity, acceptor: &Identity, expected: Option<NodeId>) -> Self {
-        let now = at(1);
+impl ConnectionPair {
+    pub fn new(dialer: &Identity, acceptor: &Identity, expected: Option<NodeId>) -> Self {
+        let now = at_ms(1);
         Self {
             dialer: Connection::dial(dialer, expected, Seed::new([1; 32]), now),
             acceptor: Connection::accept(acceptor, Seed::new([2; 32]), now),
@@ -57,17 +57,18 @@ impl Pair {
     }
 
     /// An established pair, whose first events are taken.
-    pub fn open() -> Self {
-        let mut pair = Self::of(&identity(1), &identity(2), Some(identity(2).id));
-        pair.settle().expect("an honest pair");
-        let established = |peer| Some(Event::Established { peer, protocol: crate::VERSIONS.1 });
-        assert_eq!(pair.dialer.poll_event(), established(identity(2).id));
-        assert_eq!(pair.acceptor.poll_event(), established(identity(1).id));
+    pub fn established() -> Self {
+        let mut pair = Self::new(&identity_of(1), &identity_of(2), Some(identity_of(2).id));
+        pair.flush().expect("an honest pair");
+        let established =
+            |peer| Some(Event::Established { peer, protocol: crate::PROTOCOL_VERSIONS.1 });
+        assert_eq!(pair.dialer.poll_event(), established(identity_of(2).id));
+        assert_eq!(pair.acceptor.poll_event(), established(identity_of(1).id));
         pair
     }
 
     /// Moves bytes until none are left.
-    pub fn settle(&mut self) -> Result<(), WireError> {
+    pub fn flush(&mut self) -> Result<(), WireError> {
         for _ in 0..100_000 {
             let sent = self.dialer.poll_output(self.now, &mut self.to_acceptor)
                 | self.acceptor.poll_output(self.now, &mut self.to_dialer);
@@ -80,17 +81,17 @@ impl Pair {
         panic!("two honest ends never come to rest");
     }
 
-    pub fn ask(&mut self, priority: Priority, message: Message) -> StreamId {
-        self.dialer.request(self.now, priority, message, PATIENCE).expect("room for a request")
+    pub fn request(&mut self, priority: Priority, message: Message) -> StreamId {
+        self.dialer.request(self.now, priority, message, TIMEOUT).expect("room for a request")
     }
 
     /// Flushes, and echoes requests until there are none. Returns the dialer's events.
-    pub fn echo(&mut self) -> Vec<Event> {
-        let mut told = Vec::new();
+    pub fn echo_requests(&mut self) -> Vec<Event> {
+        let mut events = Vec::new();
         loop {
-            self.settle().expect("an honest pair");
-            let before = told.len();
-            told.extend(std::iter::from_fn(|| self.dialer.poll_event()));
+            self.flush().expect("an honest pair");
+            let before = events.len();
+            events.extend(std::iter::from_fn(|| self.dialer.poll_event()));
             let mut answered = false;
             while let Some(event) = self.acceptor.poll_event() {
                 if let Event::Request { stream, message, .. } = event {
@@ -98,8 +99,8 @@ impl Pair {
                     answered = true;
                 }
             }
-            if !answered && told.len() == before {
-                return told;
+            if !answered && events.len() == before {
+                return events;
             }
         }
     }

@@ -3,28 +3,32 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{Patience, limits::WAIT_MAX};
+use crate::{RequestTimeout, limits::QUEUE_WAIT_MAX};
 
 const STEP: Duration = Duration::from_millis(100);
 const BYTES_PER_STEP: usize = 12_500;
-const BLOCK: usize = 1 << 20;
+const BLOCK_BYTES: usize = 1 << 20;
 
 /// The timeouts that nodes use.
-const FOR_BLOCKS: Patience = Patience::Stalled(Duration::from_secs(60));
-const FOR_ROWS: Patience = Patience::Total(Duration::from_secs(10));
+const BLOCK_TIMEOUT: RequestTimeout = RequestTimeout::Idle(Duration::from_secs(60));
+const ROW_TIMEOUT: RequestTimeout = RequestTimeout::Total(Duration::from_secs(10));
 
 /// The acceptor answers `load` with a block, `hang` never, and all else with nothing.
-struct SlowLine {
-    pair: Pair,
+struct SlowLink {
+    pair: ConnectionPair,
     /// Bytes that have crossed the line, at the acceptor and at the dialer.
     arrived: [BytesMut; 2],
     /// The result of each request, and its time in whole seconds.
     results: BTreeMap<StreamId, (Result<(), PeerError>, u64)>,
 }
 
-impl SlowLine {
+impl SlowLink {
     fn new() -> Self {
-        Self { pair: Pair::open(), arrived: Default::default(), results: BTreeMap::new() }
+        Self {
+            pair: ConnectionPair::established(),
+            arrived: Default::default(),
+            results: BTreeMap::new(),
+        }
     }
 
     fn send_request(
@@ -32,29 +36,31 @@ impl SlowLine {
         priority: Priority,
         head: &[u8],
         len: usize,
-        patience: Patience,
+        timeout: RequestTimeout,
     ) -> StreamId {
         self.pair
             .dialer
-            .request(self.pair.now, priority, message(head, len), patience)
+            .request(self.pair.now, priority, new_message(head, len), timeout)
             .expect("room")
     }
 
     fn store_blocks(&mut self, count: usize) -> Vec<StreamId> {
-        (0..count).map(|_| self.send_request(Priority::Bulk, b"store", BLOCK, FOR_BLOCKS)).collect()
+        (0..count)
+            .map(|_| self.send_request(Priority::Bulk, b"store", BLOCK_BYTES, BLOCK_TIMEOUT))
+            .collect()
     }
 
     fn pass_seconds(&mut self, seconds: u64) {
         for _ in 0..10 * seconds {
-            let Pair { dialer, acceptor, to_acceptor, to_dialer, now } = &mut self.pair;
+            let ConnectionPair { dialer, acceptor, to_acceptor, to_dialer, now } = &mut self.pair;
             now.mono = now.mono.after(STEP);
             carry_bytes(*now, (dialer, to_acceptor), (acceptor, &mut self.arrived[0]));
             while let Some(event) = acceptor.poll_event() {
                 if let Event::Request { stream, message: request, .. } = event
                     && request.head != "hang"
                 {
-                    let len = if request.head == "load" { BLOCK } else { 0 };
-                    acceptor.respond(*now, stream, message(b"", len));
+                    let len = if request.head == "load" { BLOCK_BYTES } else { 0 };
+                    acceptor.respond(*now, stream, new_message(b"", len));
                 }
             }
             carry_bytes(*now, (acceptor, to_dialer), (dialer, &mut self.arrived[1]));
@@ -80,9 +86,9 @@ fn carry_bytes(
 
 #[test]
 fn blocks_arrive_one_after_the_other_and_none_times_out_in_the_queue() {
-    for (head, len) in [(&b"store"[..], BLOCK), (b"load", 0)] {
-        let mut line = SlowLine::new();
-        let ask = |_| line.send_request(Priority::Bulk, head, len, FOR_BLOCKS);
+    for (head, len) in [(&b"store"[..], BLOCK_BYTES), (b"load", 0)] {
+        let mut line = SlowLink::new();
+        let ask = |_| line.send_request(Priority::Bulk, head, len, BLOCK_TIMEOUT);
         let blocks: Vec<_> = (0..20).map(ask).collect();
         line.pass_seconds(180);
         for (count, block) in (1..).zip(blocks) {
@@ -98,15 +104,15 @@ fn blocks_arrive_one_after_the_other_and_none_times_out_in_the_queue() {
 
 #[test]
 fn short_blocks_and_background_rows_do_not_wait_for_uploads() {
-    for (priority, head, len, patience) in [
-        (Priority::Bulk, vec![], 100_000, FOR_BLOCKS),
-        (Priority::Background, vec![0; 100], 0, FOR_ROWS),
-        (Priority::Background, vec![0; 100_000], 0, FOR_ROWS),
+    for (priority, head, len, timeout) in [
+        (Priority::Bulk, vec![], 100_000, BLOCK_TIMEOUT),
+        (Priority::Background, vec![0; 100], 0, ROW_TIMEOUT),
+        (Priority::Background, vec![0; 100_000], 0, ROW_TIMEOUT),
     ] {
-        let mut line = SlowLine::new();
+        let mut line = SlowLink::new();
         line.store_blocks(20);
         line.pass_seconds(1);
-        let short = line.send_request(priority, &head, len, patience);
+        let short = line.send_request(priority, &head, len, timeout);
         line.pass_seconds(3);
         assert!(matches!(line.results.get(&short), Some((Ok(()), _))), "{priority:?}, {len}");
     }
@@ -114,8 +120,8 @@ fn short_blocks_and_background_rows_do_not_wait_for_uploads() {
 
 #[test]
 fn a_background_block_yields_to_uploads_without_timing_out() {
-    let mut line = SlowLine::new();
-    let background = line.send_request(Priority::Background, b"store", BLOCK, FOR_BLOCKS);
+    let mut line = SlowLink::new();
+    let background = line.send_request(Priority::Background, b"store", BLOCK_BYTES, BLOCK_TIMEOUT);
     let uploads = line.store_blocks(10);
     line.pass_seconds(100);
     let (result, second) = &line.results[&background];
@@ -123,22 +129,22 @@ fn a_background_block_yields_to_uploads_without_timing_out() {
 }
 
 #[test]
-fn a_block_without_an_answer_times_out_although_others_move() {
-    let mut line = SlowLine::new();
-    let hanging = line.send_request(Priority::Bulk, b"hang", BLOCK, FOR_BLOCKS);
+fn unanswered_block_upload_times_out_despite_other_traffic() {
+    let mut line = SlowLink::new();
+    let hanging = line.send_request(Priority::Bulk, b"hang", BLOCK_BYTES, BLOCK_TIMEOUT);
     line.store_blocks(15);
     line.pass_seconds(70);
     assert!(matches!(line.results[&hanging], (Err(PeerError::TimedOut), 67..=69)));
 }
 
 #[test]
-fn a_load_without_an_answer_times_out_once_nothing_moves_or_at_the_limit() {
-    for (is_busy, limit) in [(false, 60), (true, WAIT_MAX.as_secs())] {
-        let mut line = SlowLine::new();
-        let hanging = line.send_request(Priority::Bulk, b"hang", 0, FOR_BLOCKS);
+fn unanswered_block_download_times_out_when_idle_or_at_the_wait_limit() {
+    for (is_busy, limit) in [(false, 60), (true, QUEUE_WAIT_MAX.as_secs())] {
+        let mut line = SlowLink::new();
+        let hanging = line.send_request(Priority::Bulk, b"hang", 0, BLOCK_TIMEOUT);
         for _ in 0..=limit / 30 {
             let priority = if is_busy { Priority::Bulk } else { Priority::Request };
-            line.send_request(priority, b"other", 0, FOR_ROWS);
+            line.send_request(priority, b"other", 0, ROW_TIMEOUT);
             line.pass_seconds(30);
         }
         assert_eq!(line.results[&hanging], (Err(PeerError::TimedOut), limit));
@@ -146,9 +152,9 @@ fn a_load_without_an_answer_times_out_once_nothing_moves_or_at_the_limit() {
 }
 
 #[test]
-fn the_time_limit_for_rows_includes_their_queue() {
-    let mut line = SlowLine::new();
-    let ask = |_| line.send_request(Priority::Request, b"commit", BLOCK, FOR_ROWS);
+fn total_request_timeout_includes_queueing_time() {
+    let mut line = SlowLink::new();
+    let ask = |_| line.send_request(Priority::Request, b"commit", BLOCK_BYTES, ROW_TIMEOUT);
     let commits: Vec<_> = (0..2).map(ask).collect();
     line.store_blocks(2);
     line.pass_seconds(20);
@@ -156,13 +162,13 @@ fn the_time_limit_for_rows_includes_their_queue() {
 }
 
 #[test]
-fn short_messages_leave_the_credit_to_one_that_needs_the_whole_window() {
-    let mut pair = Pair::open();
-    pair.ask(Priority::Control, message(b"short", 200_000));
-    pair.ask(Priority::Control, message(b"long", BLOCK));
-    pair.settle().expect("an honest pair");
-    pair.ask(Priority::Control, message(b"later", 10_000));
-    let heads = pair.echo().into_iter().map(|event| match event {
+fn short_messages_do_not_starve_a_window_sized_message() {
+    let mut pair = ConnectionPair::established();
+    pair.request(Priority::Control, new_message(b"short", 200_000));
+    pair.request(Priority::Control, new_message(b"long", BLOCK_BYTES));
+    pair.flush().expect("an honest pair");
+    pair.request(Priority::Control, new_message(b"later", 10_000));
+    let heads = pair.echo_requests().into_iter().map(|event| match event {
         Event::Response { result: Ok(message), .. } => message.head,
         other => panic!("{other:?}"),
     });
@@ -170,8 +176,8 @@ fn short_messages_leave_the_credit_to_one_that_needs_the_whole_window() {
 }
 
 #[test]
-fn both_ends_learn_the_rate_of_the_line_and_pauses_do_not_lower_it() {
-    let mut line = SlowLine::new();
+fn both_ends_measure_the_link_rate_excluding_pauses() {
+    let mut line = SlowLink::new();
     assert_eq!(line.pair.dialer.rates(), crate::Rates::default());
     for _ in 0..2 {
         line.store_blocks(1);

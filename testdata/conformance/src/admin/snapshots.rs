@@ -11,10 +11,10 @@ use std::{
 use mews_core::daemon::plan;
 use serde_json::json;
 
-use super::{done, here};
+use super::{call_ok, single_node_result};
 use crate::{
     daemon::Daemon,
-    lifecycle::{output, refusal},
+    lifecycle::{expect_exit, run_to_exit},
     signed,
 };
 
@@ -28,7 +28,7 @@ test_both_daemons! {
 }
 
 /// Some are stored in rows, most in blocks.
-fn content(n: usize) -> Vec<u8> {
+fn object_content(n: usize) -> Vec<u8> {
     let len = if n.is_multiple_of(4) { 100 } else { 20_000 * (n + 1) };
     (0..len).map(|at| u8::try_from((at * 31 + n * 7 + at / 251) % 256).expect("a byte")).collect()
 }
@@ -36,9 +36,9 @@ fn content(n: usize) -> Vec<u8> {
 fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     for n in 0..OBJECTS {
-        assert_eq!(signed::put(&daemon, &format!("kept-{n}"), &content(n)).status, 200);
+        assert_eq!(signed::put(&daemon, &format!("kept-{n}"), &object_content(n)).status, 200);
     }
-    let name = under_load(&daemon);
+    let name = snapshot_under_load(&daemon);
     // The restore undoes changes made after the snapshot.
     for n in 0..OBJECTS {
         let key = format!("kept-{n}");
@@ -50,32 +50,32 @@ fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
         assert!(matches!(status, 200 | 204), "{key}: {status}");
     }
     let dir = daemon.dir().display().to_string();
-    let restore = as_documented(&dir, &name);
+    let restore = documented_restore_args(&dir, &name);
     let restore: Vec<&str> = restore.iter().map(String::as_str).collect();
-    let said = refusal(binary, &restore, 1);
-    assert!(said.contains("in use by another Mews daemon"), "{said}");
+    let text = expect_exit(binary, &restore, 1);
+    assert!(text.contains("in use by another Mews daemon"), "{text}");
     daemon.kill();
-    let said = refusal(binary, &["restore", "--dir", &dir, "--from", "yesterday"], 1);
-    assert!(said.contains("unknown snapshot") && said.contains(&name), "{said}");
+    let text = expect_exit(binary, &["restore", "--dir", &dir, "--from", "yesterday"], 1);
+    assert!(text.contains("unknown snapshot") && text.contains(&name), "{text}");
 
     let database = daemon.dir().join("meta/db.redb");
     fs::write(&database, "not what it was").expect("it can be written");
-    let restored = output(binary, &restore);
-    let said = String::from_utf8_lossy(&restored.stdout).into_owned();
-    assert!(restored.status.success() && said.contains("db.redb.before-"), "{restored:?}");
+    let restored = run_to_exit(binary, &restore);
+    let text = String::from_utf8_lossy(&restored.stdout).into_owned();
+    assert!(restored.status.success() && text.contains("db.redb.before-"), "{restored:?}");
     daemon.start_again();
     assert!(daemon.output().contains("restored from a backup"), "it knows: {}", daemon.output());
     for n in 0..OBJECTS {
         let response = signed::get(&daemon, &format!("kept-{n}"));
         assert_eq!(response.status, 200, "kept-{n}");
-        assert!(response.body == content(n), "kept-{n} is another");
+        assert!(response.body == object_content(n), "kept-{n} is another");
     }
-    assert_eq!(signed::put(&daemon, "after", &content(5)).status, 200);
-    assert!(signed::get(&daemon, "after").body == content(5));
+    assert_eq!(signed::put(&daemon, "after", &object_content(5)).status, 200);
+    assert!(signed::get(&daemon, "after").body == object_content(5));
 }
 
 /// The arguments of the documented command that restores a snapshot.
-fn as_documented(dir: &str, snapshot: &str) -> Vec<String> {
+fn documented_restore_args(dir: &str, snapshot: &str) -> Vec<String> {
     let page = include_str!("../../../../core/docs/operations.md");
     let line = page.lines().find(|line| line.starts_with("mewsd restore "));
     let (command, _comment) = line.and_then(|line| line.split_once('#')).expect("the command");
@@ -98,12 +98,12 @@ fn automatic_snapshots_follow_the_configuration(binary: &Path) {
     let config = daemon.restart_with(&options, "");
     assert_eq!(signed::put(daemon, "in-both", b"of before").status, 200);
     // The next snapshot replaces the first.
-    let first = the_only_one(&copies, None);
-    let second = the_only_one(&copies, Some(&first));
+    let first = wait_for_single_snapshot(&copies, None);
+    let second = wait_for_single_snapshot(&copies, Some(&first));
     assert_eq!(signed::put(daemon, "in-none", b"of after").status, 200);
     daemon.kill();
     let config = config.display().to_string();
-    let restored = output(binary, &["restore", "--config", &config, "--from", &second]);
+    let restored = run_to_exit(binary, &["restore", "--config", &config, "--from", &second]);
     assert!(restored.status.success(), "{restored:?}");
     daemon.start_again();
     assert_eq!(signed::get(daemon, "in-both").body, b"of before");
@@ -111,21 +111,21 @@ fn automatic_snapshots_follow_the_configuration(binary: &Path) {
 }
 
 /// Waits until there is a single snapshot, other than `other`.
-fn the_only_one(dir: &Path, other: Option<&str>) -> String {
+fn wait_for_single_snapshot(dir: &Path, other: Option<&str>) -> String {
     let began = Instant::now();
     loop {
-        if let [name] = &snapshots(dir)[..]
+        if let [name] = &list_snapshots(dir)[..]
             && other != Some(name)
         {
             return name.clone();
         }
-        assert!(began.elapsed() < Duration::from_secs(60), "{:?}", snapshots(dir));
+        assert!(began.elapsed() < Duration::from_secs(60), "{:?}", list_snapshots(dir));
         thread::sleep(Duration::from_millis(100));
     }
 }
 
 /// Makes a snapshot during writes and deletions. Returns its name.
-fn under_load(daemon: &Daemon) -> String {
+fn snapshot_under_load(daemon: &Daemon) -> String {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         for writer in 0..3 {
@@ -136,21 +136,21 @@ fn under_load(daemon: &Daemon) -> String {
                         break;
                     }
                     let key = format!("load-{writer}-{}", n % 5);
-                    assert_eq!(signed::put(daemon, &key, &content(n % 7)).status, 200);
+                    assert_eq!(signed::put(daemon, &key, &object_content(n % 7)).status, 200);
                     if n % 3 == 0 {
                         assert_eq!(signed::send(daemon, "DELETE", &key, b"").status, 204);
                     }
                 }
             });
         }
-        let answer = done(daemon, "POST CreateMetadataSnapshot?node=self", None);
+        let response = call_ok(daemon, "POST CreateMetadataSnapshot?node=self", None);
         stop.store(true, Ordering::Relaxed);
-        here(&answer)["snapshot"].as_str().expect("a name").to_owned()
+        single_node_result(&response)["snapshot"].as_str().expect("a name").to_owned()
     })
 }
 
 /// The complete snapshots in a directory, if it exists.
-fn snapshots(dir: &Path) -> Vec<String> {
+fn list_snapshots(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten();
     let names = entries.map(|entry| entry.expect("an entry").file_name());
     let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
@@ -162,17 +162,17 @@ fn snapshots(dir: &Path) -> Vec<String> {
 fn only_the_newest_snapshots_are_kept(binary: &Path) {
     let daemon = &Daemon::start(binary);
     let take = || {
-        let answer = done(daemon, "POST CreateMetadataSnapshot", None);
-        here(&answer)["snapshot"].as_str().expect("a name").to_owned()
+        let response = call_ok(daemon, "POST CreateMetadataSnapshot", None);
+        single_node_result(&response)["snapshot"].as_str().expect("a name").to_owned()
     };
-    let made = [take(), take(), take()];
-    let snapshots = || snapshots(&daemon.dir().join("meta/snapshots"));
-    assert_eq!(snapshots(), made[1..], "two, if nothing was said");
+    let created = [take(), take(), take()];
+    let snapshots = || list_snapshots(&daemon.dir().join("meta/snapshots"));
+    assert_eq!(snapshots(), created[1..], "two, if nothing was said");
     keep_one_snapshot(daemon);
-    assert_eq!(snapshots(), made[2..]);
+    assert_eq!(snapshots(), created[2..]);
 }
 
 fn keep_one_snapshot(daemon: &Daemon) {
     let body = json!({ "variable": "metadata-snapshots-kept", "value": "1" });
-    done(daemon, "POST SetWorkerVariable", Some(body));
+    call_ok(daemon, "POST SetWorkerVariable", Some(body));
 }

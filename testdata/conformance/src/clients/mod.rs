@@ -14,13 +14,13 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_core::daemon::plan;
-pub use setup::{promtool, python_for};
+pub use setup::{find_promtool, python_venv};
 use tempfile::TempDir;
 
 use crate::{
     daemon::{ACCESS_KEY, BUCKET, Daemon, SECRET_KEY},
-    metrics::admin,
-    shared::Shared,
+    metrics::get_admin,
+    shared::SharedFixture,
     signed,
 };
 
@@ -28,13 +28,13 @@ use crate::{
 const CUSTOMER_KEY: &str = "the key of one client, 32 bytes.";
 
 /// The timeout of a client. On an idle machine, the slowest takes half a minute.
-const CLIENT_MAX: Duration = Duration::from_secs(300);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The length of the file for multipart uploads.
-const BIG: usize = 100 << 20;
+const BIG_FILE_SIZE: usize = 100 << 20;
 
 /// The number of keys in the bucket that every client lists: 50 folders of 100.
-const MANY: usize = 5000;
+const LISTED_KEYS: usize = 5000;
 
 test_both_daemons! {
     #[ignore = "needs Python"]
@@ -60,48 +60,48 @@ test_both_daemons! {
 }
 
 fn aws_cli_works(binary: &Path) {
-    run_on_single_node(binary, Client::Python("awscli_client.py"));
+    run_on_single_node(binary, ClientScript::Python("awscli_client.py"));
 }
 
 fn boto3_works(binary: &Path) {
-    run_on_single_node(binary, Client::Python("boto3_client.py"));
+    run_on_single_node(binary, ClientScript::Python("boto3_client.py"));
 }
 
 fn acls_and_policies_work_with_boto3(binary: &Path) {
-    run_on_single_node(binary, Client::Python("access_client.py"));
+    run_on_single_node(binary, ClientScript::Python("access_client.py"));
 }
 
 fn minio_py_works(binary: &Path) {
-    run_on_single_node(binary, Client::Python("minio_client.py"));
+    run_on_single_node(binary, ClientScript::Python("minio_client.py"));
 }
 
 fn s3cmd_works(binary: &Path) {
-    run_on_single_node(binary, Client::Python("s3cmd_client.py"));
+    run_on_single_node(binary, ClientScript::Python("s3cmd_client.py"));
 }
 
 fn s5cmd_works(binary: &Path) {
-    run_on_single_node(binary, Client::Python("s5cmd_client.py"));
+    run_on_single_node(binary, ClientScript::Python("s5cmd_client.py"));
 }
 
 fn rclone_works(binary: &Path) {
-    run_on_single_node(binary, Client::Debian("rclone_client.py"));
+    run_on_single_node(binary, ClientScript::Debian("rclone_client.py"));
 }
 
 fn restic_works(binary: &Path) {
-    run_on_single_node(binary, Client::Debian("restic_client.py"));
+    run_on_single_node(binary, ClientScript::Debian("restic_client.py"));
 }
 
 fn the_javascript_sdk_works(binary: &Path) {
-    run_on_single_node(binary, Client::Node("js_client.mjs"));
+    run_on_single_node(binary, ClientScript::Node("js_client.mjs"));
 }
 
 fn the_console_works_in_a_browser(binary: &Path) {
-    run_on_single_node(binary, Client::Browser("console_client.mjs"));
+    run_on_single_node(binary, ClientScript::Browser("console_client.mjs"));
 }
 
 /// The script of a client, by its requirements.
 #[derive(Clone, Copy, Debug)]
-pub enum Client {
+pub enum ClientScript {
     Python(&'static str),
     /// A Python script that runs a program from Debian.
     Debian(&'static str),
@@ -111,12 +111,12 @@ pub enum Client {
 }
 
 /// Concurrent clients use one daemon, because filling it takes longer than most of them.
-static DAEMONS: Shared<Daemon> = Shared::new();
+static DAEMONS: SharedFixture<Daemon> = SharedFixture::new();
 
-fn run_on_single_node(binary: &Path, client: Client) {
+fn run_on_single_node(binary: &Path, client: ClientScript) {
     let daemon = DAEMONS.get_or_start(binary, || {
         let daemon = Daemon::start(binary);
-        fill(&[&daemon]);
+        fill_bucket(&[&daemon]);
         daemon
     });
     client.run(&daemon);
@@ -125,9 +125,9 @@ fn run_on_single_node(binary: &Path, client: Client) {
 
 /// Neither the log nor the metrics have a key of a client or of the cluster.
 fn assert_keys_are_hidden(daemon: &Daemon) {
-    let metrics = admin(daemon, "/metrics", None).body;
+    let metrics = get_admin(daemon, "/metrics", None).body;
     let shown = daemon.output() + &String::from_utf8_lossy(&metrics);
-    let cluster = fs::read_to_string(daemon.dir().join(plan::META).join(plan::ENCRYPTION_KEY));
+    let cluster = fs::read_to_string(daemon.dir().join(plan::META_DIR).join(plan::ENCRYPTION_KEY));
     let cluster = cluster.expect("quickstart creates a key");
     for key in [SECRET_KEY, CUSTOMER_KEY, &STANDARD.encode(CUSTOMER_KEY), cluster.trim()] {
         assert!(!shown.contains(key), "{key} is in the log or in the metrics");
@@ -135,19 +135,19 @@ fn assert_keys_are_hidden(daemon: &Daemon) {
 }
 
 /// Stores the keys that every client lists.
-pub fn fill(daemons: &[&Daemon]) {
+pub fn fill_bucket(daemons: &[&Daemon]) {
     let next = AtomicUsize::new(0);
     thread::scope(|scope| {
         for _ in 0..16 {
             scope.spawn(|| {
                 loop {
                     let n = next.fetch_add(1, Ordering::Relaxed);
-                    if n >= MANY {
+                    if n >= LISTED_KEYS {
                         return;
                     }
                     let key = format!("dir-{:02}/key-{:02}", n / 100, n % 100);
-                    let reply = signed::put(daemons[n % daemons.len()], &key, b"");
-                    assert_eq!(reply.status, 200, "{}", String::from_utf8_lossy(&reply.body));
+                    let response = signed::put(daemons[n % daemons.len()], &key, b"");
+                    assert_eq!(response.status, 200, "{}", String::from_utf8_lossy(&response.body));
                 }
             });
         }
@@ -155,10 +155,10 @@ pub fn fill(daemons: &[&Daemon]) {
 }
 
 /// Writes the file for multipart uploads. Its bytes do not compress, and no two blocks are equal.
-fn big(path: &Path) {
+fn write_big_file(path: &Path) {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut bytes = Vec::with_capacity(BIG);
-    while bytes.len() < BIG {
+    let mut bytes = Vec::with_capacity(BIG_FILE_SIZE);
+    while bytes.len() < BIG_FILE_SIZE {
         // xorshift64 (Marsaglia, 2003).
         state ^= state << 13;
         state ^= state >> 7;
@@ -168,20 +168,20 @@ fn big(path: &Path) {
     fs::write(path, bytes).expect("room for 100 MiB in the temporary directory");
 }
 
-impl Client {
-    /// Runs the script against a daemon that [`fill`] has filled; panics if it fails.
+impl ClientScript {
+    /// Runs the script against a daemon that [`fill_bucket`] has filled; panics if it fails.
     pub fn run(self, daemon: &Daemon) {
         let dir = TempDir::with_prefix("mews-client-").expect("a temporary directory");
         let [work, big_file, log] = ["work", "big", "log"].map(|name| dir.path().join(name));
         fs::create_dir(&work).expect("a folder in a directory of ours");
-        big(&big_file);
+        write_big_file(&big_file);
         let mut command = self.command(&work);
         set_environment(&mut command, daemon, &big_file, &work);
         let out = File::create(&log).expect("a file in a directory of ours");
         let err = out.try_clone().expect("a second handle");
         let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn();
         let child = child.unwrap_or_else(|error| panic!("{self:?}: {error}"));
-        let status = finish(child, CLIENT_MAX).expect("a child can be waited for");
+        let status = wait_for_exit(child, CLIENT_TIMEOUT).expect("a child can be waited for");
         let text = String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into_owned();
         let succeeded = status.is_some_and(|status| status.success());
         assert!(succeeded, "{self:?}: {status:?}\n{text}\nThe daemon:\n{}", daemon.output());
@@ -209,7 +209,7 @@ impl Client {
         command.arg(script).env_clear();
         match self {
             Self::Debian(_) => path.push(setup::debian_clients()),
-            Self::Browser(_) => _ = command.env("CHROMIUM", setup::chromium()),
+            Self::Browser(_) => _ = command.env("CHROMIUM", setup::find_chromium()),
             Self::Python(_) | Self::Node(_) => {}
         }
         path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
@@ -219,7 +219,7 @@ impl Client {
 }
 
 /// Waits for the end of a child process; `None` if it timed out.
-pub(crate) fn finish(mut child: Child, max: Duration) -> Result<Option<ExitStatus>, String> {
+pub(crate) fn wait_for_exit(mut child: Child, max: Duration) -> Result<Option<ExitStatus>, String> {
     let began = Instant::now();
     loop {
         if let Some(status) = child.try_wait().map_err(|error| error.to_string())? {

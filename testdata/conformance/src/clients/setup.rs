@@ -16,43 +16,46 @@ use rustix::fs::{FlockOperation, flock};
 use crate::programs;
 
 const REQUIREMENTS: &str = include_str!("../../../clients/requirements.txt");
-const PACKAGE: &str = include_str!("../../../clients/package.json");
+const PACKAGE_JSON: &str = include_str!("../../../clients/package.json");
 const PACKAGE_LOCK: &str = include_str!("../../../clients/package-lock.json");
 /// Debian packages that contain nothing but a program.
-const DEBIAN: [&str; 2] = ["rclone", "restic"];
+const DEBIAN_PACKAGES: [&str; 2] = ["rclone", "restic"];
 /// The package with promtool.
 const PROMETHEUS: &str = "prometheus";
 
 /// A virtual environment with the Python clients.
 pub fn python_clients() -> PathBuf {
-    python_for("python", REQUIREMENTS)
+    python_venv("python", REQUIREMENTS)
 }
 
 /// A virtual environment of this kind with these requirements.
-pub fn python_for(kind: &str, requirements: &str) -> PathBuf {
-    fetch_once(kind, requirements, |folder| install(folder, requirements))
+pub fn python_venv(kind: &str, requirements: &str) -> PathBuf {
+    fetch_once(kind, requirements, |folder| pip_install(folder, requirements))
 }
 
 /// A folder with `node_modules`.
 pub fn node_clients() -> PathBuf {
-    fetch_once("node", &[PACKAGE, PACKAGE_LOCK].concat(), node)
+    fetch_once("node", &[PACKAGE_JSON, PACKAGE_LOCK].concat(), npm_install)
 }
 
 /// A folder with the programs of Debian's packages.
 pub fn debian_clients() -> PathBuf {
-    fetch_once("debian", &DEBIAN.join(" "), |folder| packages(folder, &DEBIAN)).join("usr/bin")
+    fetch_once("debian", &DEBIAN_PACKAGES.join(" "), |folder| {
+        unpack_debian_packages(folder, &DEBIAN_PACKAGES)
+    })
+    .join("usr/bin")
 }
 
 /// Prometheus's own checker.
-pub fn promtool() -> PathBuf {
+pub fn find_promtool() -> PathBuf {
     find_installed("promtool").unwrap_or_else(|| {
-        let fetch = |folder: &Path| packages(folder, &[PROMETHEUS]);
+        let fetch = |folder: &Path| unpack_debian_packages(folder, &[PROMETHEUS]);
         fetch_once(PROMETHEUS, PROMETHEUS, fetch).join("usr/bin/promtool")
     })
 }
 
 /// Chromium is too large to be fetched for a test.
-pub fn chromium() -> PathBuf {
+pub fn find_chromium() -> PathBuf {
     find_installed("chromium").expect("chromium is missing; install it: apt install chromium")
 }
 
@@ -80,28 +83,28 @@ fn fetch_once(kind: &str, pins: &str, fetch: impl Fn(&Path) -> Result<(), String
     ready
 }
 
-fn install(folder: &Path, requirements: &str) -> Result<(), String> {
-    let requirements = write(folder, "requirements.txt", requirements)?;
-    run(Command::new("python3").args(["-m", "venv"]).arg(folder), "python3 -m venv")?;
+fn pip_install(folder: &Path, requirements: &str) -> Result<(), String> {
+    let requirements = write_file(folder, "requirements.txt", requirements)?;
+    run_command(Command::new("python3").args(["-m", "venv"]).arg(folder), "python3 -m venv")?;
     let mut pip = Command::new(folder.join("bin/python"));
     pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]);
-    run(pip.arg(requirements), "PyPI (pip install)")
+    run_command(pip.arg(requirements), "PyPI (pip install)")
 }
 
-fn node(folder: &Path) -> Result<(), String> {
-    write(folder, "package.json", PACKAGE)?;
-    write(folder, "package-lock.json", PACKAGE_LOCK)?;
+fn npm_install(folder: &Path) -> Result<(), String> {
+    write_file(folder, "package.json", PACKAGE_JSON)?;
+    write_file(folder, "package-lock.json", PACKAGE_LOCK)?;
     let mut npm = Command::new("npm");
     npm.args(["ci", "--no-audit", "--no-fund", "--loglevel=error"]).current_dir(folder);
-    run(&mut npm, "the npm registry (npm ci)")
+    run_command(&mut npm, "the npm registry (npm ci)")
 }
 
 /// Unpacks Debian packages into a folder.
-fn packages(folder: &Path, names: &[&str]) -> Result<(), String> {
+fn unpack_debian_packages(folder: &Path, names: &[&str]) -> Result<(), String> {
     let download = |options: &[String]| {
         let mut apt = Command::new("apt-get");
         apt.args(options).arg("download").args(names).current_dir(folder);
-        run(&mut apt, "Debian (apt-get download)")
+        run_command(&mut apt, "Debian (apt-get download)")
     };
     if download(&[]).is_err() {
         // A fresh container has no package lists. They go into the build folder, because tests must not change the
@@ -109,26 +112,26 @@ fn packages(folder: &Path, names: &[&str]) -> Result<(), String> {
         let lists = folder.join("lists");
         fs::create_dir_all(lists.join("partial")).map_err(|error| error.to_string())?;
         let lists = [format!("-oDir::State::lists={}", lists.display())];
-        run(Command::new("apt-get").args(&lists).arg("update"), "Debian (apt-get update)")?;
+        run_command(Command::new("apt-get").args(&lists).arg("update"), "Debian (apt-get update)")?;
         download(&lists)?;
     }
     let entries = fs::read_dir(folder).map_err(|error| error.to_string())?;
     for package in entries.filter_map(|entry| Some(entry.ok()?.path())) {
         if package.extension().is_some_and(|end| end == "deb") {
-            run(Command::new("dpkg").arg("-x").arg(&package).arg(folder), "dpkg -x")?;
+            run_command(Command::new("dpkg").arg("-x").arg(&package).arg(folder), "dpkg -x")?;
         }
     }
     Ok(())
 }
 
-fn write(folder: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
+fn write_file(folder: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
     let path = folder.join(name);
     fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(path)
 }
 
 /// Runs a command. Returns a one-line error.
-fn run(command: &mut Command, what: &str) -> Result<(), String> {
+fn run_command(command: &mut Command, what: &str) -> Result<(), String> {
     let output = command.output().map_err(|error| format!("{what}: {error}"))?;
     if output.status.success() {
         return Ok(());

@@ -3,24 +3,24 @@
 use std::{thread, time::Duration};
 
 use super::{
-    Cluster, More,
-    load::{UNCERTAIN, Written},
+    Cluster, ExtraConfig,
+    load::{UNCERTAIN_KEY, WrittenObjects},
     mixed_nodes,
 };
 use crate::{
-    clients::{self, Client},
+    clients::{self, ClientScript},
     daemon::Daemon,
-    metrics::told,
+    metrics::read_metric,
     programs,
-    signed::{self, Session},
+    signed::{self, SignedSession},
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts three nodes, and writes objects through each.
-fn start_with_objects() -> (Cluster, Written) {
+fn start_with_objects() -> (Cluster, WrittenObjects) {
     let cluster = Cluster::start(&mixed_nodes());
-    let mut written = Written::default();
+    let mut written = WrittenObjects::default();
     written.write(&cluster, "calm", &[0, 1, 2]);
     written.check(&cluster, &[0, 1, 2]);
     (cluster, written)
@@ -36,7 +36,7 @@ fn a_killed_node_catches_up_after_its_restart() {
     cluster.start_again(2);
     written.check(&cluster, &[0, 1, 2]);
     cluster.wait_until_healed(2);
-    has_all_by_itself(&mut cluster, 2, &written);
+    assert_node_has_all_data(&mut cluster, 2, &written);
     written.check(&cluster, &[0, 1, 2]);
 }
 
@@ -44,11 +44,11 @@ fn a_killed_node_catches_up_after_its_restart() {
 #[ignore = "runs a cluster"]
 fn a_partitioned_node_answers_503_while_the_others_serve() {
     let (cluster, mut written) = start_with_objects();
-    cluster.net.cut(1, true);
+    cluster.net.set_partitioned(1, true);
     written.write(&cluster, "one-cut-off", &[0, 2]);
     written.check(&cluster, &[0, 2]);
-    alone(&cluster.nodes[1]);
-    cluster.net.cut(1, false);
+    assert_unavailable(&cluster.nodes[1]);
+    cluster.net.set_partitioned(1, false);
     written.check(&cluster, &[0, 1, 2]);
     written.write(&cluster, "healed", &[0, 1, 2]);
     written.check(&cluster, &[0, 1, 2]);
@@ -61,8 +61,8 @@ fn one_of_concurrent_conditional_writes_succeeds() {
     let cluster = Cluster::start(&mixed_nodes());
     let nodes = [0, 1, 2];
     let ask = |node: usize, method: &str, headers: &[(&str, &str)]| {
-        let mut session = Session::open(&cluster.nodes[node]).expect("it listens");
-        session.ask(method, "lock", headers, b"", PATIENCE).expect("an answer").status
+        let mut session = SignedSession::open(&cluster.nodes[node]).expect("it listens");
+        session.send(method, "lock", headers, b"", RESPONSE_TIMEOUT).expect("an answer").status
     };
     let create = |node: usize| ask(node, "PUT", &[("if-none-match", "*")]);
     let mut statuses: Vec<u16> = thread::scope(|scope| {
@@ -82,18 +82,18 @@ fn the_last_node_recovers_from_the_loss_of_two() {
     let (mut cluster, mut written) = start_with_objects();
     cluster.kill(1);
     cluster.kill(2);
-    cluster.wait(|| {
-        let status = cluster.ask(0, "GetClusterStatus");
+    cluster.wait_until(|| {
+        let status = cluster.call_admin(0, "GetClusterStatus");
         let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
         let up = nodes.iter().filter(|node| node["isUp"] == true).count();
         (up == 1).then_some(()).ok_or_else(|| status.to_string())
     });
-    cluster.lead(0, &["layout", "recover", &cluster.id(1), &cluster.id(2), "--yes"]);
-    cluster.settle(3);
+    cluster.run_cli(0, &["layout", "recover", &cluster.id(1), &cluster.id(2), "--yes"]);
+    cluster.wait_for_layout(3);
     written.check(&cluster, &[0]);
     written.write(&cluster, "alone", &[0]);
     cluster.start_again(1);
-    cluster.wait_for(&[0, 1]);
+    cluster.wait_for_peers(&[0, 1]);
     written.check(&cluster, &[0]);
 }
 
@@ -101,18 +101,19 @@ fn the_last_node_recovers_from_the_loss_of_two() {
 #[test]
 #[ignore = "runs a cluster"]
 fn all_nodes_log_the_same_request_id() {
-    let variables = [("MEWS_LOG", "info,access=debug,peers=debug"), ("MEWS_LOG_FORMAT", "json")];
-    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-    let cluster = Cluster::start_with(&mixed_nodes(), More { variables, ..More::default() });
+    let env_vars = [("MEWS_LOG", "info,access=debug,peers=debug"), ("MEWS_LOG_FORMAT", "json")];
+    let env_vars = env_vars.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let cluster =
+        Cluster::start_with(&mixed_nodes(), ExtraConfig { env_vars, ..ExtraConfig::default() });
     let stored = signed::put(&cluster.nodes[0], "traced", b"three copies");
     assert_eq!(stored.status, 200);
     let request = stored.header("x-amz-request-id").expect("every answer has one");
     for (node, target) in [(0, "access"), (1, "peers"), (2, "peers")] {
-        cluster.wait(|| {
-            let lines = cluster.nodes[node].logged(request);
+        cluster.wait_until(|| {
+            let lines = cluster.nodes[node].find_log_lines(request);
             let found = lines.iter().any(|line| line["target"] == target);
-            let said = || format!("{request} is not in the log of node {node}: {lines:?}");
-            found.then_some(()).ok_or_else(said)
+            let text = || format!("{request} is not in the log of node {node}: {lines:?}");
+            found.then_some(()).ok_or_else(text)
         });
     }
     assert_eq!(signed::send(&cluster.nodes[0], "DELETE", "traced", b"").status, 204);
@@ -121,33 +122,33 @@ fn all_nodes_log_the_same_request_id() {
 /// A node with another secret learns nothing and serves nothing. Both ends report the reason.
 #[test]
 #[ignore = "runs a cluster"]
-fn a_node_with_another_secret_is_refused() {
+fn a_node_with_another_rpc_secret_is_refused() {
     let (mut cluster, written) = start_with_objects();
-    let stranger = cluster.add_stranger(&programs::mewsd_smol());
-    for (node, said) in [
+    let stranger = cluster.add_with_wrong_secret(&programs::mewsd_smol());
+    for (node, text) in [
         (0, "has a different rpc_secret"),
         (stranger, "check that both nodes have the same rpc_secret"),
     ] {
-        cluster.wait(|| {
+        cluster.wait_until(|| {
             let output = cluster.nodes[node].output();
-            output.contains(said).then_some(()).ok_or(output)
+            output.contains(text).then_some(()).ok_or(output)
         });
     }
     let refused = "mews_connections_refused_total{api=\"rpc\",reason=\"handshake\"}";
-    assert!(told(&cluster.nodes[0], refused) >= 1.0);
-    let status = cluster.ask(stranger, "GetClusterStatus");
+    assert!(read_metric(&cluster.nodes[0], refused) >= 1.0);
+    let status = cluster.call_admin(stranger, "GetClusterStatus");
     // It knows of the other through its configuration.
     let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
     let up: Vec<_> =
         nodes.iter().filter(|node| node["isUp"] == true).map(|node| &node["id"]).collect();
     assert_eq!(up, [&*cluster.id(stranger)], "{status}");
-    alone(&cluster.nodes[stranger]);
+    assert_unavailable(&cluster.nodes[stranger]);
     cluster.kill(stranger);
     written.check(&cluster, &[0, 1, 2]);
 }
 
 /// With all others dead, and in a mode that uses only its own copies, this node has all data.
-fn has_all_by_itself(cluster: &mut Cluster, node: usize, written: &Written) {
+fn assert_node_has_all_data(cluster: &mut Cluster, node: usize, written: &WrittenObjects) {
     let all: Vec<usize> = (0..cluster.nodes.len()).collect();
     all.iter().for_each(|node| cluster.kill(*node));
     cluster.start_again_in_mode(node, "degraded");
@@ -158,9 +159,9 @@ fn has_all_by_itself(cluster: &mut Cluster, node: usize, written: &Written) {
 }
 
 /// A node that reaches no other reports it, and gives no answers that may be wrong.
-fn alone(node: &Daemon) {
+fn assert_unavailable(node: &Daemon) {
     for (method, body) in [("PUT", &b"x"[..]), ("GET", b"")] {
-        let response = signed::send(node, method, UNCERTAIN, body);
+        let response = signed::send(node, method, UNCERTAIN_KEY, body);
         let text = String::from_utf8_lossy(&response.body).into_owned();
         assert_eq!(response.status, 503, "{method}: {text}");
         assert!(response.header("retry-after").is_some(), "{method}: {text}");
@@ -173,12 +174,12 @@ fn alone(node: &Daemon) {
 fn each_node_serves_a_real_client() {
     // Other clients than the SDKs would test nothing more here.
     let sdks = [
-        Client::Python("boto3_client.py"),
-        Client::Node("js_client.mjs"),
-        Client::Python("minio_client.py"),
+        ClientScript::Python("boto3_client.py"),
+        ClientScript::Node("js_client.mjs"),
+        ClientScript::Python("minio_client.py"),
     ];
     let cluster = Cluster::start(&mixed_nodes());
-    clients::fill(&cluster.nodes.iter().collect::<Vec<_>>());
+    clients::fill_bucket(&cluster.nodes.iter().collect::<Vec<_>>());
     thread::scope(|scope| {
         for (client, node) in sdks.into_iter().zip(&cluster.nodes) {
             scope.spawn(move || client.run(node));

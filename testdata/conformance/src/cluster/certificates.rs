@@ -13,13 +13,13 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::{Cluster, More, NODES_MAX, Subnet, mixed_nodes};
-use crate::tls::{Secure, handshake};
+use super::{Cluster, ExtraConfig, NODES_MAX, Subnet, mixed_nodes};
+use crate::tls::{TlsStream, tls_handshake};
 
 /// The domain of the S3 API in clusters with TLS.
 pub(super) const DOMAIN: &str = "s3.example.org";
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The authority, and a name server for it that gives all domains the address of the third node.
 struct Pebble {
@@ -40,7 +40,7 @@ impl Drop for Pebble {
 }
 
 /// A port that is free at the addresses of the first three nodes.
-fn shared_port(subnet: Subnet) -> u16 {
+fn find_shared_port(subnet: Subnet) -> u16 {
     loop {
         let port = subnet.free_ports::<1>(0)[0].port();
         if [1, 2].iter().all(|node| TcpListener::bind((subnet.address(*node), port)).is_ok()) {
@@ -86,36 +86,36 @@ impl Pebble {
         let pebble = Self { dir, addresses: [directory, roots], processes };
         let began = Instant::now();
         while TcpStream::connect(directory).is_err() {
-            assert!(began.elapsed() < PATIENCE, "pebble does not start");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "pebble does not start");
             thread::sleep(Duration::from_millis(20));
         }
         pebble
     }
 
     /// Its own certificate, which the daemons have to trust.
-    fn own(&self) -> String {
+    fn own_certificate_path(&self) -> String {
         self.dir.path().join("own.pem").display().to_string()
     }
 
     /// The certificate that signs all others.
-    fn root(&self) -> String {
-        let own = fs::read_to_string(self.own()).expect("it is written");
+    fn fetch_root_certificate(&self) -> String {
+        let own = fs::read_to_string(self.own_certificate_path()).expect("it is written");
         let stream = TcpStream::connect(self.addresses[1]).expect("pebble runs");
         let mut stream =
-            handshake(stream, self.addresses[1].ip().into(), &own).expect("its certificate");
+            tls_handshake(stream, self.addresses[1].ip().into(), &own).expect("its certificate");
         stream.write_all(b"GET /roots/0 HTTP/1.0\r\n\r\n").expect("it is open");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer");
-        answer.split_once("\r\n\r\n").expect("a body").1.to_owned()
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("an answer");
+        response.split_once("\r\n\r\n").expect("a body").1.to_owned()
     }
 }
 
-fn name(name: &str) -> ServerName<'static> {
+fn server_name(name: &str) -> ServerName<'static> {
     ServerName::try_from(name.to_owned()).expect("a name")
 }
 
 /// The leaf certificate that the server has presented.
-fn shown(stream: &Secure) -> Vec<u8> {
+fn peer_certificate(stream: &TlsStream) -> Vec<u8> {
     stream.conn.peer_certificates().expect("it is open")[0].to_vec()
 }
 
@@ -124,27 +124,27 @@ fn shown(stream: &Secure) -> Vec<u8> {
 #[ignore = "needs the package pebble"]
 fn nodes_share_their_acme_certificates() {
     let subnet = Subnet::default();
-    let port = shared_port(subnet);
+    let port = find_shared_port(subnet);
     let pebble = Pebble::start(subnet, port);
     let directory = format!("https://{}/dir", pebble.addresses[0]);
-    let more = More {
+    let more = ExtraConfig {
         subnet,
-        tls: Some(port),
+        tls_port: Some(port),
         sections: format!("[tls.acme]\ndomains = [\"{DOMAIN}\"]\ndirectory = \"{directory}\"\n"),
-        variables: vec![("SSL_CERT_FILE".to_owned(), pebble.own())],
+        env_vars: vec![("SSL_CERT_FILE".to_owned(), pebble.own_certificate_path())],
     };
     let cluster = Cluster::start_with(&mixed_nodes(), more);
-    let root = pebble.root();
+    let root = pebble.fetch_root_certificate();
     let connect = |node: usize, domain: &str| {
         let stream = TcpStream::connect((cluster.nodes[node].s3().ip(), port))?;
-        handshake(stream, name(domain), &root)
+        tls_handshake(stream, server_name(domain), &root)
     };
     let began = Instant::now();
     let certificates = [0, 1, 2].map(|node| {
         loop {
             match connect(node, DOMAIN) {
-                Ok(stream) => return shown(&stream),
-                Err(error) => assert!(began.elapsed() < PATIENCE, "node {node}: {error}"),
+                Ok(stream) => return peer_certificate(&stream),
+                Err(error) => assert!(began.elapsed() < WAIT_TIMEOUT, "node {node}: {error}"),
             }
             thread::sleep(Duration::from_millis(100));
         }
@@ -155,13 +155,13 @@ fn nodes_share_their_acme_certificates() {
     let public = format!("conformance.{DOMAIN}");
     let error = connect(1, &public).expect_err("the bucket is private");
     assert!(error.to_string().contains("not valid for name"), "{error}");
-    cluster.lead(0, &["bucket", "public", "conformance", "--read"]);
-    let certificate = shown(&connect(1, &public).expect("a certificate"));
-    assert_eq!(shown(&connect(0, &public).expect("the same")), certificate);
+    cluster.run_cli(0, &["bucket", "public", "conformance", "--read"]);
+    let certificate = peer_certificate(&connect(1, &public).expect("a certificate"));
+    assert_eq!(peer_certificate(&connect(0, &public).expect("the same")), certificate);
 
     let mut plain = TcpStream::connect((cluster.nodes[0].s3().ip(), port)).expect("it listens");
     plain.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").expect("it is open");
-    let mut answer = String::new();
-    plain.read_to_string(&mut answer).expect("an answer");
-    assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("https://"), "{answer}");
+    let mut response = String::new();
+    plain.read_to_string(&mut response).expect("an answer");
+    assert!(response.starts_with("HTTP/1.1 400") && response.contains("https://"), "{response}");
 }

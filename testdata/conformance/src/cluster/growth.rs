@@ -1,6 +1,6 @@
 //! Layout changes under load.
 
-use super::{Cluster, load::Written};
+use super::{Cluster, load::WrittenObjects};
 use crate::programs;
 
 /// Five nodes in three zones. One loses its disks, and a new one replaces it. Then a zone is added. Clients continue
@@ -11,7 +11,7 @@ fn nodes_are_replaced_and_added_under_load() {
     let (tokio, smol) = (programs::mewsd, programs::mewsd_smol);
     let nodes = [(tokio(), "a"), (smol(), "b"), (tokio(), "c"), (smol(), "a"), (tokio(), "b")];
     let mut cluster = Cluster::start(&nodes);
-    let mut written = Written::default();
+    let mut written = WrittenObjects::default();
     written.write(&cluster, "calm", &[0, 1, 2, 3, 4]);
 
     cluster.kill(4);
@@ -22,26 +22,26 @@ fn nodes_are_replaced_and_added_under_load() {
             if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
         removed.expect("it can be removed");
     }
-    let new = cluster.add(&smol());
-    cluster.wait_for(&[0, 1, 2, 3, new]);
+    let new = cluster.add_node(&smol());
+    cluster.wait_for_peers(&[0, 1, 2, 3, new]);
     let load = [&cluster.nodes[0], &cluster.nodes[1], &cluster.nodes[2]];
-    written.under_load(&load, "replaced", || {
-        cluster.lead(0, &["node", "replace", &cluster.id(4), &cluster.id(new)]);
-        cluster.lead(0, &["layout", "apply"]);
+    written.run_under_load(&load, "replaced", || {
+        cluster.run_cli(0, &["node", "replace", &cluster.id(4), &cluster.id(new)]);
+        cluster.run_cli(0, &["layout", "apply"]);
         // The old node will never acknowledge the new layout.
         let dead = cluster.id(4);
-        cluster.lead(0, &["layout", "skip-dead-nodes", "--node", &dead, "--yes"]);
-        cluster.settle(3);
+        cluster.run_cli(0, &["layout", "skip-dead-nodes", "--node", &dead, "--yes"]);
+        cluster.wait_for_layout(3);
     });
     written.check(&cluster, &[0, 3, new]);
 
-    let added = cluster.add(&tokio());
-    cluster.wait_for(&[0, 1, 2, 3, new, added]);
+    let added = cluster.add_node(&tokio());
+    cluster.wait_for_peers(&[0, 1, 2, 3, new, added]);
     let load = [&cluster.nodes[0], &cluster.nodes[1], &cluster.nodes[new]];
-    written.under_load(&load, "added", || {
-        cluster.assign(added, "d");
-        cluster.lead(0, &["layout", "apply", "--wait"]);
-        cluster.settle(4);
+    written.run_under_load(&load, "added", || {
+        cluster.assign_role(added, "d");
+        cluster.run_cli(0, &["layout", "apply", "--wait"]);
+        cluster.wait_for_layout(4);
     });
     written.check(&cluster, &[0, 1, 2, 3, new, added]);
 }

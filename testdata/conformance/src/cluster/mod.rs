@@ -29,42 +29,42 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub use net::Net;
+pub use net::ProxyNet;
 
 use crate::{daemon::Daemon, programs};
 
 /// The maximum time until a cluster has settled. A sync begins within seconds, and there is hardly any data.
-const SETTLE_MAX: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The maximum number of nodes in a cluster, including removed ones.
 const NODES_MAX: usize = 8;
 
-const TOKEN: &str = "the-operator-of-the-conformance-suite";
+const ADMIN_TOKEN: &str = "the-operator-of-the-conformance-suite";
 
 #[derive(Debug)]
 pub struct Cluster {
     pub nodes: Vec<Daemon>,
     /// The network between the daemons.
-    pub net: Net,
-    plans: Vec<Plan>,
-    secret: String,
-    more: More,
+    pub net: ProxyNet,
+    configs: Vec<NodeConfig>,
+    rpc_secret: String,
+    extra: ExtraConfig,
 }
 
 /// A part of the configuration that only some clusters have.
 #[derive(Debug, Default)]
-struct More {
+struct ExtraConfig {
     subnet: Subnet,
     /// The port for HTTPS, if there is one.
-    tls: Option<u16>,
+    tls_port: Option<u16>,
     /// TOML to append to the configuration file.
     sections: String,
-    variables: Vec<(String, String)>,
+    env_vars: Vec<(String, String)>,
 }
 
 /// The configuration of a node before its start.
 #[derive(Debug)]
-struct Plan {
+struct NodeConfig {
     binary: PathBuf,
     dir: Arc<TempDir>,
     id: NodeId,
@@ -74,7 +74,7 @@ struct Plan {
     s3: SocketAddr,
 }
 
-fn random<const N: usize>() -> [u8; N] {
+fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).expect("the machine has random bytes");
     bytes
@@ -86,7 +86,7 @@ struct Subnet([u8; 2]);
 
 impl Default for Subnet {
     fn default() -> Self {
-        let [a, b] = random();
+        let [a, b] = random_bytes();
         Self([a.clamp(1, 254), b])
     }
 }
@@ -123,90 +123,90 @@ impl Cluster {
     /// A cluster with one node for each binary, in these zones, with three copies. It has grown from a quickstart with
     /// the first binary, and has settled.
     pub fn start(nodes: &[(PathBuf, &str)]) -> Self {
-        Self::start_with(nodes, More::default())
+        Self::start_with(nodes, ExtraConfig::default())
     }
 
-    fn start_with(nodes: &[(PathBuf, &str)], more: More) -> Self {
+    fn start_with(nodes: &[(PathBuf, &str)], extra: ExtraConfig) -> Self {
         let mut cluster = Self {
             nodes: Vec::new(),
-            net: Net::new(NODES_MAX),
-            plans: Vec::new(),
-            secret: hex::encode(random::<32>()),
-            more,
+            net: ProxyNet::new(NODES_MAX),
+            configs: Vec::new(),
+            rpc_secret: hex::encode(random_bytes::<32>()),
+            extra,
         };
         // First a single-node cluster, which creates the bucket and the key.
         let mut first = Daemon::start(&nodes[0].0);
         assert!(first.terminate().success(), "{}", first.output());
         cluster.launch(&nodes[0].0, first.shared_dir());
         for (binary, _) in &nodes[1..] {
-            cluster.add(binary);
+            cluster.add_node(binary);
         }
-        cluster.wait_for(&(0..nodes.len()).collect::<Vec<_>>());
+        cluster.wait_for_peers(&(0..nodes.len()).collect::<Vec<_>>());
         for (node, (_, zone)) in nodes.iter().enumerate() {
-            cluster.assign(node, zone);
+            cluster.assign_role(node, zone);
         }
-        cluster.lead(0, &["layout", "config", "--replication-factor", "3"]);
-        cluster.lead(0, &["layout", "apply", "--wait"]);
-        cluster.settle(2);
+        cluster.run_cli(0, &["layout", "config", "--replication-factor", "3"]);
+        cluster.run_cli(0, &["layout", "apply", "--wait"]);
+        cluster.wait_for_layout(2);
         cluster
     }
 
     /// Starts another node without a role. Returns its number.
-    pub fn add(&mut self, binary: &Path) -> usize {
+    pub fn add_node(&mut self, binary: &Path) -> usize {
         let dir = tempfile::Builder::new().prefix("mews-").tempdir().expect("a directory");
         self.launch(binary, Arc::new(dir));
         self.nodes.len() - 1
     }
 
     /// Starts another node with a different secret. Returns its number.
-    pub fn add_stranger(&mut self, binary: &Path) -> usize {
-        let secret = mem::replace(&mut self.secret, hex::encode(random::<32>()));
-        let stranger = self.add(binary);
-        self.secret = secret;
+    pub fn add_with_wrong_secret(&mut self, binary: &Path) -> usize {
+        let secret = mem::replace(&mut self.rpc_secret, hex::encode(random_bytes::<32>()));
+        let stranger = self.add_node(binary);
+        self.rpc_secret = secret;
         stranger
     }
 
     fn launch(&mut self, binary: &Path, dir: Arc<TempDir>) {
         let index = self.nodes.len();
-        let plan = Plan::new(index, binary, dir, &self.net, self.more.subnet);
-        let first = self.plans.first().unwrap_or(&plan);
+        let plan = NodeConfig::new(index, binary, dir, &self.net, self.extra.subnet);
+        let first = self.configs.first().unwrap_or(&plan);
         let bootstrap = format!("{}@{}", first.id, first.public);
-        let args = plan.configure(&self.secret, &bootstrap, "consistent", &self.more);
-        let variables = self.more.variables.clone();
-        self.nodes.push(Daemon::launch_with(&plan.binary, Arc::clone(&plan.dir), args, variables));
-        self.plans.push(plan);
-        self.net.set_process(index, Some(self.nodes[index].process()));
+        let args = plan.write_config(&self.rpc_secret, &bootstrap, "consistent", &self.extra);
+        let env_vars = self.extra.env_vars.clone();
+        self.nodes.push(Daemon::launch_with(&plan.binary, Arc::clone(&plan.dir), args, env_vars));
+        self.configs.push(plan);
+        self.net.set_pid(index, Some(self.nodes[index].process_id()));
     }
 
     /// A node's id in hexadecimal.
     pub fn id(&self, node: usize) -> String {
-        self.plans[node].id.to_string()
+        self.configs[node].id.to_string()
     }
 
     /// Runs `mews` against a node. Returns its output.
-    pub fn lead(&self, node: usize, args: &[&str]) -> String {
+    pub fn run_cli(&self, node: usize, args: &[&str]) -> String {
         let admin = format!("http://{}", self.nodes[node].admin());
         let mut command = Command::new(programs::mews());
-        command.args(["--admin", &admin, "--token", TOKEN]).args(args);
+        command.args(["--admin", &admin, "--token", ADMIN_TOKEN]).args(args);
         let output = command.output().expect("mews runs");
         assert!(output.status.success(), "mews {args:?}: {output:?}");
         String::from_utf8(output.stdout).expect("text")
     }
 
     /// The answer of a node's Admin API.
-    pub fn ask(&self, node: usize, call: &str) -> Value {
-        serde_json::from_str(&self.lead(node, &["json-api", call])).expect("JSON")
+    pub fn call_admin(&self, node: usize, call: &str) -> Value {
+        serde_json::from_str(&self.run_cli(node, &["json-api", call])).expect("JSON")
     }
 
-    pub fn assign(&self, node: usize, zone: &str) {
+    pub fn assign_role(&self, node: usize, zone: &str) {
         let args = ["layout", "assign", &self.id(node), "--zone", zone, "--capacity", "1G"];
-        self.lead(0, &args);
+        self.run_cli(0, &args);
     }
 
     /// Waits until the first node is connected to all of these.
-    pub fn wait_for(&self, nodes: &[usize]) {
-        self.wait(|| {
-            let status = self.ask(0, "GetClusterStatus");
+    pub fn wait_for_peers(&self, nodes: &[usize]) {
+        self.wait_until(|| {
+            let status = self.call_admin(0, "GetClusterStatus");
             let known = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
             let is_up = |node: &usize| {
                 let id = self.id(*node);
@@ -217,10 +217,10 @@ impl Cluster {
     }
 
     /// Waits until every running node uses only this layout.
-    pub fn settle(&self, version: u64) {
-        for node in self.running() {
-            self.wait(|| {
-                let history = self.ask(node, "GetClusterLayoutHistory");
+    pub fn wait_for_layout(&self, version: u64) {
+        for node in self.list_running() {
+            self.wait_until(|| {
+                let history = self.call_admin(node, "GetClusterLayoutHistory");
                 let waits = history["waitingFor"].as_array().is_none_or(|list| !list.is_empty());
                 let here = history["readVersion"] == version && !waits;
                 here.then_some(()).ok_or_else(|| history.to_string())
@@ -231,8 +231,8 @@ impl Cluster {
     /// Waits until a node has compared its tables with the others', and has fetched all missing blocks.
     pub fn wait_until_healed(&self, node: usize) {
         // A sync begins as soon as the others are connected. The next one is only due ten minutes later.
-        self.wait(|| {
-            let workers = self.lead(node, &["json-api", "ListWorkers", "null"]);
+        self.wait_until(|| {
+            let workers = self.run_cli(node, &["json-api", "ListWorkers", "null"]);
             let parsed: Value = serde_json::from_str(&workers).expect("JSON");
             let list = &parsed["success"][self.id(node)];
             let list = list.as_array().unwrap_or_else(|| panic!("no list: {workers}"));
@@ -247,40 +247,40 @@ impl Cluster {
         });
     }
 
-    fn wait(&self, ready: impl Fn() -> Result<(), String>) {
+    fn wait_until(&self, ready: impl Fn() -> Result<(), String>) {
         let began = Instant::now();
         while let Err(state) = ready() {
-            assert!(began.elapsed() < SETTLE_MAX, "after {SETTLE_MAX:?}: {state}");
+            assert!(began.elapsed() < SETTLE_TIMEOUT, "after {SETTLE_TIMEOUT:?}: {state}");
             thread::sleep(Duration::from_millis(200));
         }
     }
 
-    fn running(&self) -> Vec<usize> {
+    fn list_running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| self.net.is_running(*node)).collect()
     }
 
     /// Kills a node, as a power failure would.
     pub fn kill(&mut self, node: usize) {
         self.nodes[node].kill();
-        self.net.set_process(node, None);
+        self.net.set_pid(node, None);
     }
 
     /// Stops a node cleanly and restarts it.
     pub fn restart(&mut self, node: usize) {
         self.nodes[node].restart();
-        self.net.set_process(node, Some(self.nodes[node].process()));
+        self.net.set_pid(node, Some(self.nodes[node].process_id()));
     }
 
     /// Restarts a killed node.
     pub fn start_again(&mut self, node: usize) {
         self.nodes[node].start_again();
-        self.net.set_process(node, Some(self.nodes[node].process()));
+        self.net.set_pid(node, Some(self.nodes[node].process_id()));
     }
 
     /// Restarts a killed node with this `consistency_mode`.
     pub fn start_again_in_mode(&mut self, node: usize, mode: &str) {
-        let bootstrap = format!("{}@{}", self.plans[0].id, self.plans[0].public);
-        self.plans[node].configure(&self.secret, &bootstrap, mode, &self.more);
+        let bootstrap = format!("{}@{}", self.configs[0].id, self.configs[0].public);
+        self.configs[node].write_config(&self.rpc_secret, &bootstrap, mode, &self.extra);
         self.start_again(node);
     }
 }
@@ -295,24 +295,31 @@ impl Drop for Cluster {
     }
 }
 
-impl Plan {
-    fn new(index: usize, binary: &Path, dir: Arc<TempDir>, net: &Net, subnet: Subnet) -> Self {
-        let meta = dir.path().join(plan::META);
+impl NodeConfig {
+    fn new(index: usize, binary: &Path, dir: Arc<TempDir>, net: &ProxyNet, subnet: Subnet) -> Self {
+        let meta = dir.path().join(plan::META_DIR);
         fs::create_dir_all(&meta).expect("a writable directory");
         let path = meta.join(plan::NODE_KEY);
         if !path.exists() {
-            write_secret(&path, &NodeKey::from_random(random()).to_text());
+            write_secret(&path, &NodeKey::from_random(random_bytes()).to_text());
         }
         let key = NodeKey::from_text(&fs::read_to_string(&path).expect("a key")).expect("a key");
         let [rpc, s3] = subnet.free_ports(index);
-        let public = net.proxy(index, rpc);
+        let public = net.start_proxy(index, rpc);
         Self { binary: binary.to_owned(), dir, id: key.id(), rpc, public, s3 }
     }
 
     /// Writes the configuration file. Returns the arguments that name it.
-    fn configure(&self, secret: &str, bootstrap: &str, mode: &str, more: &More) -> Vec<String> {
+    fn write_config(
+        &self,
+        secret: &str,
+        bootstrap: &str,
+        mode: &str,
+        extra: &ExtraConfig,
+    ) -> Vec<String> {
         let dir = self.dir.path();
-        let tls = more.tls.map(|port| format!("tls_bind_addr = \"{}:{port}\"\n", self.s3.ip()));
+        let tls =
+            extra.tls_port.map(|port| format!("tls_bind_addr = \"{}:{port}\"\n", self.s3.ip()));
         let text = format!(
             "metadata_dir = {meta:?}\n\
              data_dir = {data:?}\n\
@@ -329,16 +336,16 @@ impl Plan {
              {tls}\
              [admin]\n\
              api_bind_addr = \"127.0.0.1:0\"\n\
-             admin_token = \"{TOKEN}\"\n\
+             admin_token = \"{ADMIN_TOKEN}\"\n\
              {sections}",
-            meta = dir.join(plan::META),
-            data = dir.join(plan::DATA),
+            meta = dir.join(plan::META_DIR),
+            data = dir.join(plan::DATA_DIR),
             rpc = self.rpc,
             public = self.public,
             s3 = self.s3,
             domain = if tls.is_some() { certificates::DOMAIN } else { "localhost" },
             tls = tls.unwrap_or_default(),
-            sections = more.sections,
+            sections = extra.sections,
         );
         let path = dir.join("mews.toml");
         write_secret(&path, &text);

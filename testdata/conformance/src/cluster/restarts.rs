@@ -9,13 +9,13 @@ use std::{
 
 use super::{
     Cluster,
-    load::{Written, blob},
+    load::{WrittenObjects, seeded_bytes},
     mixed_nodes,
 };
 use crate::{signed, wire::Response};
 
 /// The maximum number of attempts of a client, as in boto3 and the AWS CLI by default.
-const ATTEMPTS: u32 = 5;
+const ATTEMPTS_MAX: u32 = 5;
 
 /// The mean wait of such a client before its second attempt. It doubles with each further one.
 const BACKOFF: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ const BACKOFF: Duration = Duration::from_millis(500);
 #[ignore = "runs a cluster"]
 fn no_request_fails_during_a_rolling_restart() {
     let mut cluster = Cluster::start(&mixed_nodes());
-    let mut written = Written::default();
+    let mut written = WrittenObjects::default();
     written.write(&cluster, "calm", &[0, 1, 2]);
     keep_clients_busy(&mut cluster, |cluster| {
         for node in 0..3 {
@@ -44,8 +44,8 @@ pub(super) fn keep_clients_busy(cluster: &mut Cluster, meanwhile: impl FnOnce(&m
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.s3()).collect();
     let over = AtomicBool::new(false);
     // Stops the threads after a panic, too. Otherwise the scope would wait for ever.
-    struct End<'a>(&'a AtomicBool);
-    impl Drop for End<'_> {
+    struct StopClientsOnDrop<'a>(&'a AtomicBool);
+    impl Drop for StopClientsOnDrop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Ordering::Relaxed);
         }
@@ -54,30 +54,33 @@ pub(super) fn keep_clients_busy(cluster: &mut Cluster, meanwhile: impl FnOnce(&m
         for address in &addresses {
             let over = &over;
             scope.spawn(move || {
-                let (key, body) = (format!("restarted/{address}"), blob(7, 100 << 10));
+                let (key, body) = (format!("restarted/{address}"), seeded_bytes(7, 100 << 10));
                 while !over.load(Ordering::Relaxed) {
-                    insist(*address, "PUT", &key, &body);
-                    assert!(insist(*address, "GET", &key, b"").body == body, "{key} came wrong");
+                    send_with_retries(*address, "PUT", &key, &body);
+                    assert!(
+                        send_with_retries(*address, "GET", &key, b"").body == body,
+                        "{key} came wrong"
+                    );
                 }
-                insist(*address, "DELETE", &key, b"");
+                send_with_retries(*address, "DELETE", &key, b"");
             });
         }
-        let _end = End(&over);
+        let _end = StopClientsOnDrop(&over);
         meanwhile(cluster);
     });
 }
 
 /// Retries after a connection error or a 503, as clients do by default.
-fn insist(address: SocketAddr, method: &str, key: &str, body: &[u8]) -> Response {
-    let mut met = Vec::new();
-    for attempt in 0..ATTEMPTS {
+fn send_with_retries(address: SocketAddr, method: &str, key: &str, body: &[u8]) -> Response {
+    let mut failures = Vec::new();
+    for attempt in 0..ATTEMPTS_MAX {
         match signed::try_send(address, method, key, body) {
             Ok(response) if response.status < 300 => return response,
-            Ok(response) if response.status == 503 => met.push("503".to_owned()),
+            Ok(response) if response.status == 503 => failures.push("503".to_owned()),
             Ok(response) => panic!("{method} {key}: {}", response.status),
-            Err(reason) => met.push(reason),
+            Err(reason) => failures.push(reason),
         }
         thread::sleep(BACKOFF * (1 << attempt));
     }
-    panic!("{method} {key} at {address} failed: {met:?}");
+    panic!("{method} {key} at {address} failed: {failures:?}");
 }

@@ -4,10 +4,10 @@ use std::{fs, path::Path, sync::Arc};
 
 use serde_json::json;
 
-use super::Keeper;
+use super::CliRunner;
 use crate::daemon::Daemon;
 
-const FILE: &str = r#"
+const CLUSTER_TOML: &str = r#"
 [layout]
 zone_redundancy = "maximum"
 [layout.nodes.NODE]
@@ -37,20 +37,20 @@ test_both_daemons! {
 }
 
 fn apply_makes_only_the_missing_changes(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    keeper.says(&["layout", "config", "--redundancy", "1"]);
-    keeper.says(&["layout", "apply", "--wait"]);
-    let id = keeper.json(&["node", "id"])["id"].as_str().expect("an id").to_owned();
-    let path = keeper.daemon.dir().join("cluster.toml");
+    let cli = &CliRunner::start(binary);
+    cli.run_ok(&["layout", "config", "--redundancy", "1"]);
+    cli.run_ok(&["layout", "apply", "--wait"]);
+    let id = cli.json(&["node", "id"])["id"].as_str().expect("an id").to_owned();
+    let path = cli.daemon.dir().join("cluster.toml");
     let file = path.display().to_string();
-    let text = FILE.replace("NODE", &id[..8]);
+    let text = CLUSTER_TOML.replace("NODE", &id[..8]);
     fs::write(&path, &text).expect("written");
-    fs::write(keeper.daemon.dir().join("moved.secret"), "a-moved-secret\n").expect("written");
+    fs::write(cli.daemon.dir().join("moved.secret"), "a-moved-secret\n").expect("written");
     let apply = ["apply", "-f", &file];
     let diff = ["apply", "-f", &file, "--diff"];
 
-    let output = keeper.output(&diff);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let output = cli.output(&diff);
+    let message = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     for line in [
         &format!("~ node {}: zone cellar, 1 GB", &id[..16]),
@@ -69,46 +69,46 @@ fn apply_makes_only_the_missing_changes(binary: &Path) {
         "~ bucket videos: allow moved to read",
         "Not applied. Run without --diff to apply these changes.",
     ] {
-        assert!(said.contains(&format!("{line}\n")), "no `{line}`:\n{said}");
+        assert!(message.contains(&format!("{line}\n")), "no `{line}`:\n{message}");
     }
-    keeper.is_refused(&["bucket", "info", "videos"], 1, "no bucket matches videos");
+    cli.expect_err(&["bucket", "info", "videos"], 1, "no bucket matches videos");
 
-    keeper.hears(&apply, "+ bucket videos\n");
-    keeper.hears(&["bucket", "info", "films"], "at most 10 GiB");
-    keeper.hears(&["bucket", "info", "films"], "objects with the prefix trailers/");
-    keeper.hears(&["key", "info", "camera"], "films   read, write  roll");
-    keeper.hears(&["key", "info", "camera"], "2090-01-31T00:00:00Z");
-    keeper.hears(&["key", "info", "MOVEDKEY", "--show-secret"], "a-moved-secret");
-    keeper.hears(&["layout", "show"], "cellar");
+    cli.expect(&apply, "+ bucket videos\n");
+    cli.expect(&["bucket", "info", "films"], "at most 10 GiB");
+    cli.expect(&["bucket", "info", "films"], "objects with the prefix trailers/");
+    cli.expect(&["key", "info", "camera"], "films   read, write  roll");
+    cli.expect(&["key", "info", "camera"], "2090-01-31T00:00:00Z");
+    cli.expect(&["key", "info", "MOVEDKEY", "--show-secret"], "a-moved-secret");
+    cli.expect(&["layout", "show"], "cellar");
     // The second time, nothing changes.
-    keeper.hears(&diff, "No changes.");
-    keeper.hears(&apply, "No changes.");
-    assert_eq!(keeper.json(&apply)["changes"], json!([]));
+    cli.expect(&diff, "No changes.");
+    cli.expect(&apply, "No changes.");
+    assert_eq!(cli.json(&apply)["changes"], json!([]));
 
     let text = text.replace("[\"read\", \"write\"]", "[\"read\"]").replace("10GiB", "none");
     let text = text.replace("{ prefixes = [\"trailers/\"] }", "false");
     fs::write(&path, &text).expect("written");
     let expected = "~ bucket videos: no quotas\n- bucket videos: disable public read access\n\
                     - bucket videos: revoke from camera: write\n";
-    assert_eq!(keeper.says(&apply), expected);
-    keeper.hears(&apply, "No changes.");
+    assert_eq!(cli.run_ok(&apply), expected);
+    cli.expect(&apply, "No changes.");
 
     // Rules that the file format does not support are kept.
     let rules =
         json!([{ "Redirect": { "ReplaceKeyWith": "moved.html", "HttpRedirectCode": 301 } }]);
     let access = json!({ "enabled": true, "indexDocument": "index.html", "routingRules": rules });
-    let id = keeper.json(&["bucket", "info", "videos"])["id"].take();
+    let id = cli.json(&["bucket", "info", "videos"])["id"].take();
     let change = json!({ "id": id, "body": { "websiteAccess": access } });
-    keeper.json(&["json-api", "UpdateBucket", &change.to_string()]);
-    keeper.hears(
+    cli.json(&["json-api", "UpdateBucket", &change.to_string()]);
+    cli.expect(
         &apply,
         "~ bucket videos: enable website, index index.html, error document 404.html\n",
     );
-    let config = keeper.json(&["bucket", "info", "videos"])["websiteConfig"].take();
+    let config = cli.json(&["bucket", "info", "videos"])["websiteConfig"].take();
     assert_eq!((&config["errorDocument"], &config["routingRules"]), (&json!("404.html"), &rules));
 
     fs::write(&path, "[buckets.b]\nmax_sise = 1\n").expect("written");
-    keeper.is_refused(&apply, 2, "cluster.toml: line 2: unknown key max_sise");
+    cli.expect_err(&apply, 2, "cluster.toml: line 2: unknown key max_sise");
 }
 
 /// On a node without a cluster, the first layout comes before the keys and the buckets.
@@ -132,26 +132,27 @@ fn apply_creates_the_first_layout(binary: &Path) {
     fs::write(&config, text).expect("written");
     fs::write(dir.path().join("admin.token"), "0123456789abcdef").expect("written");
     let arguments = ["serve", "--config", &config].map(str::to_owned);
-    let keeper = Keeper { daemon: Daemon::launch(binary, dir, arguments.into()) };
-    let id = keeper.json(&["node", "id"])["id"].as_str().expect("an id").to_owned();
-    let text =
-        FILE.replace("NODE", &id[..8]).replace("[layout]", "[layout]\nreplication_factor = 1");
+    let cli = CliRunner { daemon: Daemon::launch(binary, dir, arguments.into()) };
+    let id = cli.json(&["node", "id"])["id"].as_str().expect("an id").to_owned();
+    let text = CLUSTER_TOML
+        .replace("NODE", &id[..8])
+        .replace("[layout]", "[layout]\nreplication_factor = 1");
     fs::write(&cluster, text).expect("written");
     fs::write(format!("{place}/moved.secret"), "a-moved-secret\n").expect("written");
-    keeper.hears(&["apply", "-f", &cluster], "+ bucket videos\n");
-    keeper.hears(&["apply", "-f", &cluster], "No changes.");
+    cli.expect(&["apply", "-f", &cluster], "+ bucket videos\n");
+    cli.expect(&["apply", "-f", &cluster], "No changes.");
 }
 
 /// So many buckets are read in pages, and not one by one.
 fn apply_of_many_buckets_for_one_key_leaves_no_difference(binary: &Path) {
-    let keeper = &Keeper::start(binary);
+    let cli = &CliRunner::start(binary);
     let bucket = |number| format!("[buckets.site-{number}]\nallow = {{ deploy = [\"write\"] }}\n");
-    let path = keeper.daemon.dir().join("cluster.toml");
+    let path = cli.daemon.dir().join("cluster.toml");
     let buckets: String = (0..60).map(bucket).collect();
     fs::write(&path, format!("[keys.deploy]\n{buckets}")).expect("written");
     let file = path.display().to_string();
-    keeper.says(&["apply", "-f", &file]);
-    assert_eq!(keeper.json(&["apply", "-f", &file, "--diff"])["changes"], json!([]));
-    let key = keeper.json(&["key", "info", "deploy"]);
+    cli.run_ok(&["apply", "-f", &file]);
+    assert_eq!(cli.json(&["apply", "-f", &file, "--diff"])["changes"], json!([]));
+    let key = cli.json(&["key", "info", "deploy"]);
     assert_eq!(key["buckets"].as_array().map(Vec::len), Some(60));
 }

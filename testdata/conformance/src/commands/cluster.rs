@@ -7,126 +7,126 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::Keeper;
+use super::CliRunner;
 use crate::signed;
 
 test_both_daemons! {
     status_and_health_report_a_healthy_node,
-    nodes_are_managed,
+    node_commands_stage_changes_and_refuse_bad_targets,
     layout_changes_are_staged_and_applied,
     workers_and_repairs_are_controlled,
     blocks_are_inspected_and_purged,
-    json_api_makes_any_call,
+    json_api_command_sends_raw_admin_calls,
     connection_errors_name_the_option_to_check,
 }
 
-fn id(keeper: &Keeper) -> String {
-    keeper.json(&["node", "id"])["id"].as_str().expect("an id").to_owned()
+fn node_id(cli: &CliRunner) -> String {
+    cli.json(&["node", "id"])["id"].as_str().expect("an id").to_owned()
 }
 
 fn status_and_health_report_a_healthy_node(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    keeper.hears(&["status"], "All data can be read and written");
-    keeper.hears(&["status"], "Layout version 1.\n");
-    keeper.hears(&["status"], "Each object has 1 copy");
-    assert_eq!(keeper.json(&["status"])["layoutVersion"], 1);
-    keeper.hears(&["health"], "healthy: ");
-    assert_eq!(keeper.says(&["health", "-q"]), "");
-    assert_eq!(keeper.json(&["health"])["status"], "healthy");
-    assert!(!keeper.says(&["stats"]).is_empty());
+    let cli = &CliRunner::start(binary);
+    cli.expect(&["status"], "All data can be read and written");
+    cli.expect(&["status"], "Layout version 1.\n");
+    cli.expect(&["status"], "Each object has 1 copy");
+    assert_eq!(cli.json(&["status"])["layoutVersion"], 1);
+    cli.expect(&["health"], "healthy: ");
+    assert_eq!(cli.run_ok(&["health", "-q"]), "");
+    assert_eq!(cli.json(&["health"])["status"], "healthy");
+    assert!(!cli.run_ok(&["stats"]).is_empty());
 }
 
-fn nodes_are_managed(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    let id = id(keeper);
-    keeper.hears(&["node", "id"], &format!("{id}@127.0.0.1:"));
+fn node_commands_stage_changes_and_refuse_bad_targets(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    let id = node_id(cli);
+    cli.expect(&["node", "id"], &format!("{id}@127.0.0.1:"));
     let asked = Instant::now();
-    keeper.is_refused(&["node", "connect", "127.0.0.1:1"], 1, "127.0.0.1:1: Connection refused");
+    cli.expect_err(&["node", "connect", "127.0.0.1:1"], 1, "127.0.0.1:1: Connection refused");
     assert!(asked.elapsed() < Duration::from_secs(4), "it waits for what has failed");
     let unknown = "0".repeat(64);
-    keeper.is_refused(&["node", "replace", &id[..8], &unknown], 1, "0000");
-    keeper.is_refused(&["node", "forget", &id[..8]], 1, "use --admin with another node");
-    keeper.hears(&["node", "drain", &id[..8]], "leaves");
-    keeper.hears(&["layout", "revert"], "No staged changes.");
-    keeper.is_refused(&["node", "drain", "nobody"], 1, "no node matches nobody");
+    cli.expect_err(&["node", "replace", &id[..8], &unknown], 1, "0000");
+    cli.expect_err(&["node", "forget", &id[..8]], 1, "use --admin with another node");
+    cli.expect(&["node", "drain", &id[..8]], "leaves");
+    cli.expect(&["layout", "revert"], "No staged changes.");
+    cli.expect_err(&["node", "drain", "nobody"], 1, "no node matches nobody");
 }
 
 fn layout_changes_are_staged_and_applied(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    let id = id(keeper);
+    let cli = &CliRunner::start(binary);
+    let id = node_id(cli);
     let node = &id[..8];
-    keeper.hears(&["layout", "show"], "Layout version 1: 1 copy");
-    keeper.hears(&["layout", "assign", node, "--zone", "attic", "--tag", "ssd"], "Staged:");
-    keeper.hears(&["layout", "config", "--redundancy", "1"], "at least 1 zone");
-    keeper.hears(&["layout", "plan"], "mews layout apply --version 2");
-    keeper.is_refused(&["layout", "apply", "--version", "7"], 1, "then apply version 2");
-    keeper.hears(&["layout", "apply", "--version", "2", "--wait"], "Layout change complete.");
-    keeper.hears(&["layout", "history"], "Current");
-    keeper.hears(&["layout", "config", "--primary-zone", "attic"], "primary zone attic");
-    keeper.is_refused(&["layout", "plan"], 1, "`attic` cannot be the primary zone");
-    keeper.hears(&["layout", "config", "--no-primary-zone"], "256 partitions\n");
-    keeper.hears(&["layout", "remove", node], "leaves");
-    keeper.hears(&["layout", "revert"], "No staged changes.");
-    keeper.is_refused(&["layout", "skip-dead-nodes"], 1, "no node with a role is down");
+    cli.expect(&["layout", "show"], "Layout version 1: 1 copy");
+    cli.expect(&["layout", "assign", node, "--zone", "attic", "--tag", "ssd"], "Staged:");
+    cli.expect(&["layout", "config", "--redundancy", "1"], "at least 1 zone");
+    cli.expect(&["layout", "plan"], "mews layout apply --version 2");
+    cli.expect_err(&["layout", "apply", "--version", "7"], 1, "then apply version 2");
+    cli.expect(&["layout", "apply", "--version", "2", "--wait"], "Layout change complete.");
+    cli.expect(&["layout", "history"], "Current");
+    cli.expect(&["layout", "config", "--primary-zone", "attic"], "primary zone attic");
+    cli.expect_err(&["layout", "plan"], 1, "`attic` cannot be the primary zone");
+    cli.expect(&["layout", "config", "--no-primary-zone"], "256 partitions\n");
+    cli.expect(&["layout", "remove", node], "leaves");
+    cli.expect(&["layout", "revert"], "No staged changes.");
+    cli.expect_err(&["layout", "skip-dead-nodes"], 1, "no node with a role is down");
     let dead = "1".repeat(64);
     let skip = ["layout", "skip-dead-nodes", "--node", &dead];
-    keeper.is_refused(&skip, 2, "add --yes to confirm");
-    keeper.is_refused(&["layout", "recover"], 2, "missing lost nodes");
-    keeper.is_refused(
+    cli.expect_err(&skip, 2, "add --yes to confirm");
+    cli.expect_err(&["layout", "recover"], 2, "missing lost nodes");
+    cli.expect_err(
         &["layout", "recover", node, "--yes"],
         1,
         "is up, so it cannot be removed as lost",
     );
-    keeper.is_refused(&["layout", "config"], 2, "nothing to change");
+    cli.expect_err(&["layout", "config"], 2, "nothing to change");
 }
 
 fn workers_and_repairs_are_controlled(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    keeper.hears(&["worker", "list"], "scrub");
-    keeper.hears(&["worker", "list", "--errors"], "None.");
-    keeper.hears(&["worker", "info", "scrub"], "progress");
-    keeper.is_refused(&["worker", "info", "frob"], 1, "no worker matches frob");
-    keeper.hears(&["worker", "get"], "pace ");
-    keeper.hears(&["worker", "set", "pace", "fast"], "Set pace to fast.");
-    keeper.hears(&["worker", "get", "pace"], "fast");
-    keeper.is_refused(&["worker", "set", "pace", "breakneck"], 1, "idle, normal, fast");
-    keeper.hears(&["meta", "snapshot"], "snapshot");
+    let cli = &CliRunner::start(binary);
+    cli.expect(&["worker", "list"], "scrub");
+    cli.expect(&["worker", "list", "--errors"], "None.");
+    cli.expect(&["worker", "info", "scrub"], "progress");
+    cli.expect_err(&["worker", "info", "frob"], 1, "no worker matches frob");
+    cli.expect(&["worker", "get"], "pace ");
+    cli.expect(&["worker", "set", "pace", "fast"], "Set pace to fast.");
+    cli.expect(&["worker", "get", "pace"], "fast");
+    cli.expect_err(&["worker", "set", "pace", "breakneck"], 1, "idle, normal, fast");
+    cli.expect(&["meta", "snapshot"], "snapshot");
     // Before there is other work that it would wait for.
-    keeper.hears(&["repair", "uploads", "--node", "*", "--wait"], "Repair complete.");
+    cli.expect(&["repair", "uploads", "--node", "*", "--wait"], "Repair complete.");
     for what in ["tables", "blocks", "versions", "block-refs", "counters", "rebalance"] {
-        keeper.hears(&["repair", what], "Repair started. See `mews worker list`.");
+        cli.expect(&["repair", what], "Repair started. See `mews worker list`.");
     }
-    keeper.is_refused(&["repair", "hand-over"], 1, "no rows to hand over");
-    keeper.hears(&["repair", "scrub", "start"], "Repair started.");
-    keeper.hears(&["repair", "scrub", "pause"], "Scrub paused");
-    keeper.hears(&["repair", "scrub", "resume"], "Scrub resumed");
-    keeper.is_refused(&["repair", "everything"], 2, "available: tables, blocks");
-    keeper.is_refused(&["repair", "tables", "pause"], 2, "does not support pause");
+    cli.expect_err(&["repair", "hand-over"], 1, "no rows to hand over");
+    cli.expect(&["repair", "scrub", "start"], "Repair started.");
+    cli.expect(&["repair", "scrub", "pause"], "Scrub paused");
+    cli.expect(&["repair", "scrub", "resume"], "Scrub resumed");
+    cli.expect_err(&["repair", "everything"], 2, "available: tables, blocks");
+    cli.expect_err(&["repair", "tables", "pause"], 2, "does not support pause");
 }
 
 fn blocks_are_inspected_and_purged(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    assert_eq!(signed::put(&keeper.daemon, "commands", &[7; 100_000]).status, 200);
-    keeper.hears(&["block", "list-errors"], "No block errors.");
-    keeper.hears(&["block", "retry-now", "--all"], "Retrying 0 blocks.");
-    keeper.is_refused(&["block", "retry-now"], 2, "missing block hashes, or --all");
+    let cli = &CliRunner::start(binary);
+    assert_eq!(signed::put(&cli.daemon, "commands", &[7; 100_000]).status, 200);
+    cli.expect(&["block", "list-errors"], "No block errors.");
+    cli.expect(&["block", "retry-now", "--all"], "Retrying 0 blocks.");
+    cli.expect_err(&["block", "retry-now"], 2, "missing block hashes, or --all");
     let hash = "ab".repeat(32);
-    keeper.is_refused(&["block", "info", &hash], 1, &hash);
+    cli.expect_err(&["block", "info", &hash], 1, &hash);
     let purge = ["block", "purge", &hash];
-    keeper.is_refused(&purge, 2, "add --yes to confirm");
-    keeper.hears(&["block", "purge", &hash, "--yes"], "0 objects deleted");
+    cli.expect_err(&purge, 2, "add --yes to confirm");
+    cli.expect(&["block", "purge", &hash, "--yes"], "0 objects deleted");
 }
 
-fn json_api_makes_any_call(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    let health = keeper.says(&["json-api", "GetClusterHealth"]);
+fn json_api_command_sends_raw_admin_calls(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    let health = cli.run_ok(&["json-api", "GetClusterHealth"]);
     let health: serde_json::Value =
         serde_json::from_str(&health).expect("JSON, also without --json");
     assert_eq!(health["status"], "healthy");
-    keeper.hears(&["json-api", "GetNodeInfo", "{\"node\": \"*\"}"], "\"success\"");
-    keeper.hears(&["json-api", "GetNodeInfo", "--node", "self"], "\"success\"");
-    keeper.is_refused(&["json-api", "GetClusterHeath"], 2, "did you mean GetClusterHealth?");
-    let mut command = keeper.command(&["json-api", "ListWorkers", "-", "--node=self"]);
+    cli.expect(&["json-api", "GetNodeInfo", "{\"node\": \"*\"}"], "\"success\"");
+    cli.expect(&["json-api", "GetNodeInfo", "--node", "self"], "\"success\"");
+    cli.expect_err(&["json-api", "GetClusterHeath"], 2, "did you mean GetClusterHealth?");
+    let mut command = cli.command(&["json-api", "ListWorkers", "-", "--node=self"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().expect("mews runs");
     let mut stdin = child.stdin.take().expect("it is piped");
@@ -138,12 +138,12 @@ fn json_api_makes_any_call(binary: &Path) {
 }
 
 fn connection_errors_name_the_option_to_check(binary: &Path) {
-    let keeper = &Keeper::start(binary);
+    let cli = &CliRunner::start(binary);
     let nowhere = ["status", "--admin", "http://127.0.0.1:1", "--token", "t"];
-    keeper.is_refused(&nowhere, 1, "set --admin or MEWS_ADMIN_URL");
-    let s3 = format!("http://{}", keeper.daemon.s3());
-    keeper.is_refused(&["status", "--admin", &s3], 1, "not the S3 API");
-    keeper.is_refused(&["status", "--admin", "h:1"], 2, "not a URL of the form http://HOST:PORT");
+    cli.expect_err(&nowhere, 1, "set --admin or MEWS_ADMIN_URL");
+    let s3 = format!("http://{}", cli.daemon.s3());
+    cli.expect_err(&["status", "--admin", &s3], 1, "not the S3 API");
+    cli.expect_err(&["status", "--admin", "h:1"], 2, "not a URL of the form http://HOST:PORT");
     let wrong = ["status", "--token", "wrong"];
-    keeper.is_refused(&wrong, 1, "Check the admin token: --token, MEWS_ADMIN_TOKEN or --dir");
+    cli.expect_err(&wrong, 1, "Check the admin token: --token, MEWS_ADMIN_TOKEN or --dir");
 }

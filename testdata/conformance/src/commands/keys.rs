@@ -2,82 +2,75 @@
 
 use std::path::Path;
 
-use super::Keeper;
+use super::CliRunner;
 
 test_both_daemons! {
     keys_are_created_and_shown,
-    keys_are_changed,
-    keys_are_imported,
+    key_name_expiry_and_permissions_can_be_changed,
+    access_key_can_be_imported_only_once,
     import_minio_needs_both_credentials,
     keys_are_deleted_permanently_after_confirmation,
 }
 
 fn keys_are_created_and_shown(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    let made = keeper.json(&["key", "create", "phone"]);
-    let id = made["accessKeyId"].as_str().expect("an id");
-    let secret = made["secretAccessKey"].as_str().expect("a secret");
-    keeper.hears(&["key", "list"], id);
-    keeper.hears(&["key", "list"], "phone");
+    let cli = &CliRunner::start(binary);
+    let created = cli.json(&["key", "create", "phone"]);
+    let id = created["accessKeyId"].as_str().expect("an id");
+    let secret = created["secretAccessKey"].as_str().expect("a secret");
+    cli.expect(&["key", "list"], id);
+    cli.expect(&["key", "list"], "phone");
     for name in [id, &id[..10], "phone", "pho"] {
-        let info = keeper.says(&["key", "info", name]);
+        let info = cli.run_ok(&["key", "info", name]);
         assert!(info.contains(id) && !info.contains(secret), "{name}: {info}");
     }
-    keeper.hears(&["key", "info", "phone", "--show-secret"], secret);
-    keeper.is_refused(&["key", "info", "fone"], 1, "no access key matches fone");
-    let env = keeper.says(&["key", "create", "tablet", "--env", "--expires-in", "30d"]);
+    cli.expect(&["key", "info", "phone", "--show-secret"], secret);
+    cli.expect_err(&["key", "info", "fone"], 1, "no access key matches fone");
+    let env = cli.run_ok(&["key", "create", "tablet", "--env", "--expires-in", "30d"]);
     let lines: Vec<&str> = env.lines().collect();
     let [id, secret] = lines[..] else { panic!("{env}") };
     assert!(id.starts_with("export AWS_ACCESS_KEY_ID="), "{env}");
     assert!(secret.starts_with("export AWS_SECRET_ACCESS_KEY="), "{env}");
-    let info = keeper.json(&["key", "info", "tablet"]);
+    let info = cli.json(&["key", "info", "tablet"]);
     assert!(info["expiration"].is_string() && info["expired"] == false, "{info}");
-    keeper.is_refused(&["key", "create", "k", "--expires-in", "soon"], 2, "invalid duration");
+    cli.expect_err(&["key", "create", "k", "--expires-in", "soon"], 2, "invalid duration");
 }
 
-fn keys_are_changed(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    keeper.says(&["key", "create", "phone"]);
-    keeper.says(&["key", "create", "tablet", "--expires-in", "30d"]);
-    keeper.hears(&["key", "rename", "tablet", "old tablet"], "to old tablet");
-    keeper.hears(&["key", "set", "old tablet", "--never-expires"], "expires: never");
-    keeper.hears(&["key", "set", "old tablet", "--expires-in", "1d"], "expires: 20");
-    keeper.is_refused(&["key", "set", "old tablet"], 2, "missing --expires-in or --never-expires");
-    keeper.hears(&["key", "allow", "phone", "--create-bucket"], "(phone) may create buckets");
-    keeper.hears(&["key", "deny", "phone", "--create-bucket"], "(phone) may not create buckets");
-    keeper.is_refused(&["key", "allow", "phone"], 2, "--create-bucket");
+fn key_name_expiry_and_permissions_can_be_changed(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    cli.run_ok(&["key", "create", "phone"]);
+    cli.run_ok(&["key", "create", "tablet", "--expires-in", "30d"]);
+    cli.expect(&["key", "rename", "tablet", "old tablet"], "to old tablet");
+    cli.expect(&["key", "set", "old tablet", "--never-expires"], "expires: never");
+    cli.expect(&["key", "set", "old tablet", "--expires-in", "1d"], "expires: 20");
+    cli.expect_err(&["key", "set", "old tablet"], 2, "missing --expires-in or --never-expires");
+    cli.expect(&["key", "allow", "phone", "--create-bucket"], "(phone) may create buckets");
+    cli.expect(&["key", "deny", "phone", "--create-bucket"], "(phone) may not create buckets");
+    cli.expect_err(&["key", "allow", "phone"], 2, "--create-bucket");
 }
 
-fn keys_are_imported(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    let words = ["key", "import", "AKIAIOSFODNN7EXAMPLE", "a-foreign-secret", "--name", "foreign"];
-    keeper.hears(&words, "Imported AKIAIOSFODNN7EXAMPLE (foreign).");
-    keeper.hears(&["key", "info", "foreign", "--show-secret"], "a-foreign-secret");
-    keeper.is_refused(&words, 1, "AKIAIOSFODNN7EXAMPLE");
+fn access_key_can_be_imported_only_once(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    let args = ["key", "import", "AKIAIOSFODNN7EXAMPLE", "a-foreign-secret", "--name", "foreign"];
+    cli.expect(&args, "Imported AKIAIOSFODNN7EXAMPLE (foreign).");
+    cli.expect(&["key", "info", "foreign", "--show-secret"], "a-foreign-secret");
+    cli.expect_err(&args, 1, "AKIAIOSFODNN7EXAMPLE");
 }
 
 /// Only the usage error: an actual import needs a MinIO server.
 fn import_minio_needs_both_credentials(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    let words = ["import", "minio", "http://127.0.0.1:1", "--access-key", "a", "--yes"];
-    keeper.is_refused(&words, 2, "--access-key and --secret-key must be used together");
+    let cli = &CliRunner::start(binary);
+    let args = ["import", "minio", "http://127.0.0.1:1", "--access-key", "a", "--yes"];
+    cli.expect_err(&args, 2, "--access-key and --secret-key must be used together");
 }
 
 fn keys_are_deleted_permanently_after_confirmation(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    keeper.says(&[
-        "key",
-        "import",
-        "AKIAIOSFODNN7EXAMPLE",
-        "a-foreign-secret",
-        "--name",
-        "foreign",
-    ]);
+    let cli = &CliRunner::start(binary);
+    cli.run_ok(&["key", "import", "AKIAIOSFODNN7EXAMPLE", "a-foreign-secret", "--name", "foreign"]);
     let whole = "no access key has the exact name fore. Destructive commands need the full name; did you mean foreign?";
-    keeper.is_refused(&["key", "delete", "fore", "--yes"], 1, whole);
-    keeper.is_refused(&["key", "delete", "foreign"], 2, "add --yes to confirm");
-    keeper.hears(&["key", "delete", "foreign", "--yes"], "(foreign).");
-    keeper.is_refused(&["key", "info", "foreign"], 1, "no access key matches foreign");
+    cli.expect_err(&["key", "delete", "fore", "--yes"], 1, whole);
+    cli.expect_err(&["key", "delete", "foreign"], 2, "add --yes to confirm");
+    cli.expect(&["key", "delete", "foreign", "--yes"], "(foreign).");
+    cli.expect_err(&["key", "info", "foreign"], 1, "no access key matches foreign");
     let again = ["key", "import", "AKIAIOSFODNN7EXAMPLE", "a-foreign-secret"];
-    keeper.is_refused(&again, 1, "never");
+    cli.expect_err(&again, 1, "never");
 }

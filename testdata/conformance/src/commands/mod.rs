@@ -22,57 +22,56 @@ use serde_json::Value;
 use crate::{daemon::Daemon, programs};
 
 /// Commands for any S3 endpoint, which [`tools`](crate::tools) and [`imports`](crate::imports) run against both daemons.
-const TOOLS: [&str; 4] = ["bench", "doctor s3", "import garage", "import s3"];
+const S3_TOOL_COMMANDS: [&str; 4] = ["bench", "doctor s3", "import garage", "import s3"];
 
 /// Runs `mews` beside a daemon.
-struct Keeper {
+struct CliRunner {
     daemon: Daemon,
 }
 
-impl Keeper {
+impl CliRunner {
     fn start(binary: &Path) -> Self {
         Self { daemon: Daemon::start(binary) }
     }
 
     /// `mews` with these arguments, without a terminal.
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(programs::mews());
         // The directory alone suffices to find the API.
         command.env_remove("MEWS_ADMIN_URL").env_remove("MEWS_ADMIN_TOKEN");
-        command.arg("--dir").arg(self.daemon.dir()).args(words).stdin(Stdio::null());
+        command.arg("--dir").arg(self.daemon.dir()).args(args).stdin(Stdio::null());
         command
     }
 
-    fn output(&self, words: &[&str]) -> Output {
-        self.command(words).output().expect("mews runs")
+    fn output(&self, args: &[&str]) -> Output {
+        self.command(args).output().expect("mews runs")
     }
 
     /// Runs a command that must succeed. Returns its output.
-    fn says(&self, words: &[&str]) -> String {
-        let output = self.output(words);
-        assert!(output.status.success(), "mews {words:?}: {output:?}");
+    fn run_ok(&self, args: &[&str]) -> String {
+        let output = self.output(args);
+        assert!(output.status.success(), "mews {args:?}: {output:?}");
         String::from_utf8(output.stdout).expect("text")
     }
 
     /// Runs a command whose output must contain `part`.
-    fn hears(&self, words: &[&str], part: &str) {
-        let text = self.says(words);
-        assert!(text.contains(part), "mews {words:?} does not say `{part}`:\n{text}");
+    fn expect(&self, args: &[&str], part: &str) {
+        let text = self.run_ok(args);
+        assert!(text.contains(part), "mews {args:?} does not say `{part}`:\n{text}");
     }
 
     /// The output with `--json`.
-    fn json(&self, words: &[&str]) -> Value {
-        let text = self.says(&[words, &["--json"]].concat());
-        serde_json::from_str(&text)
-            .unwrap_or_else(|error| panic!("mews {words:?}: {error}\n{text}"))
+    fn json(&self, args: &[&str]) -> Value {
+        let text = self.run_ok(&[args, &["--json"]].concat());
+        serde_json::from_str(&text).unwrap_or_else(|error| panic!("mews {args:?}: {error}\n{text}"))
     }
 
     /// Runs a command that must fail with this exit code, and whose output on stderr must contain `part`.
-    fn is_refused(&self, words: &[&str], code: i32, part: &str) {
-        let output = self.output(words);
+    fn expect_err(&self, args: &[&str], code: i32, part: &str) {
+        let output = self.output(args);
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "mews {words:?}: {output:?}");
-        assert!(text.contains(part), "mews {words:?} does not say `{part}`:\n{text}");
+        assert_eq!(output.status.code(), Some(code), "mews {args:?}: {output:?}");
+        assert!(text.contains(part), "mews {args:?} does not say `{part}`:\n{text}");
     }
 }
 
@@ -94,7 +93,7 @@ fn every_command_has_a_test() {
         let words = words.take_while(|word| word.starts_with(|c: char| c.is_ascii_lowercase()));
         let command = words.collect::<Vec<_>>().join(" ");
         let arguments = format!("[\"{}\"", command.replace(' ', "\",\""));
-        let is_tested = tests.contains(&arguments) || TOOLS.contains(&command.as_str());
+        let is_tested = tests.contains(&arguments) || S3_TOOL_COMMANDS.contains(&command.as_str());
         assert!(is_tested, "no test runs `mews {command}`");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
-use crate::{daemon::Daemon, programs, signed::Access};
+use crate::{daemon::Daemon, programs, signed::BucketAccess};
 
 /// The heading in the README.
 const HEADING: &str = "## A second key";
@@ -31,7 +31,7 @@ fn the_readme_creates_a_read_only_key(binary: &Path) {
         args.extend([address, "127.0.0.1:0"].map(str::to_owned));
     }
     let daemon = Daemon::launch(binary, Arc::new(dir), args);
-    let mut said = Vec::new();
+    let mut text = Vec::new();
     for line in rest {
         let mut words = line.split(' ');
         assert_eq!(words.next(), Some("mews"), "{line}");
@@ -40,15 +40,15 @@ fn the_readme_creates_a_read_only_key(binary: &Path) {
         command.env_remove("MEWS_ADMIN_URL").env_remove("MEWS_ADMIN_TOKEN");
         let output = command.output().expect("mews runs");
         assert!(output.status.success(), "{line}: {output:?}");
-        said.push(String::from_utf8(output.stdout).expect("text"));
+        text.push(String::from_utf8(output.stdout).expect("text"));
     }
-    assert!(said[1].contains("(reader): read."), "{}", said[1]);
+    assert!(text[1].contains("(reader): read."), "{}", text[1]);
     let field = |name: &str| {
-        let line = said[0].lines().find_map(|line| line.strip_prefix(name));
-        line.unwrap_or_else(|| panic!("no {name}:\n{}", said[0])).trim().to_owned()
+        let line = text[0].lines().find_map(|line| line.strip_prefix(name));
+        line.unwrap_or_else(|| panic!("no {name}:\n{}", text[0])).trim().to_owned()
     };
     let (id, secret) = (field("access key"), field("secret key"));
-    let reader = Access { id: &id, secret: &secret, bucket: "default" };
+    let reader = BucketAccess { id: &id, secret: &secret, bucket: "default" };
     assert_eq!(reader.send(&daemon, "GET", "", b"").status, 200, "it lists");
     assert_eq!(reader.send(&daemon, "GET", "none", b"").status, 404, "it reads");
     assert_eq!(reader.send(&daemon, "PUT", "none", b"x").status, 403, "it does not write");

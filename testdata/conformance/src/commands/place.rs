@@ -2,20 +2,20 @@
 
 use std::{fs, path::Path};
 
-use super::Keeper;
+use super::CliRunner;
 
 test_both_daemons! {
     mews_uses_the_saved_admin_address,
 }
 
 fn mews_uses_the_saved_admin_address(binary: &Path) {
-    let mut keeper = Keeper::start(binary);
-    let dir = keeper.daemon.dir().to_owned();
-    let left = dir.join("meta/admin.url");
-    let said = fs::read_to_string(&left).expect("the daemon left it");
-    assert_eq!(said, format!("http://{}\n", keeper.daemon.admin()));
+    let mut cli = CliRunner::start(binary);
+    let dir = cli.daemon.dir().to_owned();
+    let url_file = dir.join("meta/admin.url");
+    let message = fs::read_to_string(&url_file).expect("the daemon left it");
+    assert_eq!(message, format!("http://{}\n", cli.daemon.admin()));
     // Arguments take precedence over the saved address.
-    keeper.is_refused(&["status", "--admin", "http://127.0.0.1:1"], 1, "at http://127.0.0.1:1: ");
+    cli.expect_err(&["status", "--admin", "http://127.0.0.1:1"], 1, "at http://127.0.0.1:1: ");
 
     // The store of quickstart continues with a configuration file and another address.
     let config = dir.join("mews.toml");
@@ -32,18 +32,18 @@ fn mews_uses_the_saved_admin_address(binary: &Path) {
         "#
     );
     fs::write(&config, format!("{text}api_bind_addr = \"[::1]:0\"\n")).expect("written");
-    keeper.daemon.restart_as_configured(&config);
-    assert!(keeper.daemon.admin().is_ipv6());
-    keeper.hears(&["status"], "Layout version 1.\n");
-    let port = keeper.daemon.admin().port();
+    cli.daemon.restart_as_configured(&config);
+    assert!(cli.daemon.admin().is_ipv6());
+    cli.expect(&["status"], "Layout version 1.\n");
+    let port = cli.daemon.admin().port();
 
-    keeper.daemon.kill();
-    let stale = format!("at http://[::1]:{port} (from {}): ", left.display());
-    keeper.is_refused(&["status"], 1, &stale);
-    keeper.is_refused(&["status"], 1, "set --admin or MEWS_ADMIN_URL");
+    cli.daemon.kill();
+    let stale = format!("at http://[::1]:{port} (from {}): ", url_file.display());
+    cli.expect_err(&["status"], 1, &stale);
+    cli.expect_err(&["status"], 1, "set --admin or MEWS_ADMIN_URL");
 
     text = text.replace("[admin]", "").replace("admin_token_file", "#");
     fs::write(&config, text).expect("written");
-    keeper.daemon.start_again();
-    assert!(!left.exists(), "there is no Admin API any more");
+    cli.daemon.start_again();
+    assert!(!url_file.exists(), "there is no Admin API any more");
 }

@@ -12,7 +12,7 @@ use rustix::{
     pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
 };
 
-use super::Keeper;
+use super::CliRunner;
 use crate::{daemon::BUCKET, signed};
 
 /// End of input, as typed at a terminal.
@@ -20,19 +20,19 @@ const CONTROL_D: &str = "\x04";
 
 test_both_daemons! {
     destructive_commands_ask_for_confirmation,
-    a_grant_by_an_abbreviated_name_asks_or_warns,
+    public_access_by_abbreviated_bucket_name_asks_or_warns,
     control_characters_in_names_are_shown_as_text,
 }
 
 fn destructive_commands_ask_for_confirmation(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    keeper.says(&["bucket", "create", "asked"]);
-    keeper.says(&["key", "create", "asked"]);
-    keeper.says(&["token", "create", "asked", "--scope", "GetClusterHealth"]);
+    let cli = &CliRunner::start(binary);
+    cli.run_ok(&["bucket", "create", "asked"]);
+    cli.run_ok(&["key", "create", "asked"]);
+    cli.run_ok(&["token", "create", "asked", "--scope", "GetClusterHealth"]);
     for what in ["bucket", "key", "token"] {
         let delete = [what, "delete", "asked"];
         for answer in ["no\n", "\n", "yess\n", CONTROL_D] {
-            let (code, shown) = answered(keeper, &delete, answer);
+            let (code, shown) = run_in_terminal(cli, &delete, answer);
             assert!(shown.contains(". Continue? [y/N] "), "{delete:?}: {shown}");
             assert!(
                 shown.contains("mews: aborted; nothing was changed"),
@@ -40,68 +40,68 @@ fn destructive_commands_ask_for_confirmation(binary: &Path) {
             );
             assert_eq!(code, Some(1), "{delete:?} {answer:?}: {shown}");
         }
-        keeper.hears(&[what, "info", "asked"], "asked");
-        let (code, shown) = answered(keeper, &delete, "yes\n");
+        cli.expect(&[what, "info", "asked"], "asked");
+        let (code, shown) = run_in_terminal(cli, &delete, "yes\n");
         assert_eq!(code, Some(0), "{delete:?}: {shown}");
-        keeper.is_refused(&[what, "info", "asked"], 1, "asked");
+        cli.expect_err(&[what, "info", "asked"], 1, "asked");
     }
     let purge = ["block", "purge", &"ab".repeat(32)];
-    assert_eq!(answered(keeper, &purge, "n\n").0, Some(1));
-    assert_eq!(answered(keeper, &purge, "Y\n").0, Some(0));
+    assert_eq!(run_in_terminal(cli, &purge, "n\n").0, Some(1));
+    assert_eq!(run_in_terminal(cli, &purge, "Y\n").0, Some(0));
 }
 
-fn a_grant_by_an_abbreviated_name_asks_or_warns(binary: &Path) {
-    let keeper = &Keeper::start(binary);
-    keeper.says(&["bucket", "create", "logs-archive"]);
-    let is_public = || keeper.json(&["bucket", "info", "logs"])["publicAccess"]["isPublic"] == true;
+fn public_access_by_abbreviated_bucket_name_asks_or_warns(binary: &Path) {
+    let cli = &CliRunner::start(binary);
+    cli.run_ok(&["bucket", "create", "logs-archive"]);
+    let is_public = || cli.json(&["bucket", "info", "logs"])["publicAccess"]["isPublic"] == true;
     let open = ["bucket", "public", "logs", "--read"];
-    let (code, shown) = answered(keeper, &open, "n\n");
+    let (code, shown) = run_in_terminal(cli, &open, "n\n");
     assert!(code == Some(1) && shown.contains("this applies to logs-archive"), "{shown}");
     assert!(!is_public());
-    let output = keeper.output(&open);
+    let output = cli.output(&open);
     let warning = String::from_utf8_lossy(&output.stderr);
     assert!(warning.contains("warning: no bucket is named logs"), "{warning}");
     assert!(output.status.success() && is_public());
-    let (code, shown) = answered(keeper, &["bucket", "public", "logs-archive", "--read"], "");
+    let (code, shown) = run_in_terminal(cli, &["bucket", "public", "logs-archive", "--read"], "");
     assert!(code == Some(0) && !shown.contains("Continue?"), "{shown}");
 }
 
 fn control_characters_in_names_are_shown_as_text(binary: &Path) {
     const KEY: &str = "a\u{9b}2J\nforged\u{202e}";
-    let keeper = &Keeper::start(binary);
-    assert_eq!(signed::put(&keeper.daemon, KEY, b"bytes").status, 200);
+    let cli = &CliRunner::start(binary);
+    assert_eq!(signed::put(&cli.daemon, KEY, b"bytes").status, 200);
     let inspect = ["bucket", "inspect-object", BUCKET, KEY];
-    let missing = keeper.output(&["bucket", "info", KEY]).stderr;
-    let json = keeper.says(&[&inspect[..], &["--json"]].concat());
-    for shown in [keeper.says(&inspect), String::from_utf8_lossy(&missing).into_owned(), json] {
+    let missing = cli.output(&["bucket", "info", KEY]).stderr;
+    let json = cli.run_ok(&[&inspect[..], &["--json"]].concat());
+    for shown in [cli.run_ok(&inspect), String::from_utf8_lossy(&missing).into_owned(), json] {
         assert!(shown.contains("forged") && !shown.contains("\nforged"), "{shown:?}");
         assert!(!shown.contains(['\u{9b}', '\u{202e}']), "{shown:?}");
     }
-    assert_eq!(keeper.json(&inspect)["key"], KEY);
+    assert_eq!(cli.json(&inspect)["key"], KEY);
 }
 
 /// Runs a command at a terminal with this input. Returns the exit code and the output.
-fn answered(keeper: &Keeper, words: &[&str], answer: &str) -> (Option<i32>, String) {
+fn run_in_terminal(cli: &CliRunner, args: &[&str], answer: &str) -> (Option<i32>, String) {
     // Without CLOEXEC, the daemons of other tests would inherit the terminal and keep it open.
-    let person =
+    let master =
         openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a terminal");
-    grantpt(&person).and_then(|()| unlockpt(&person)).expect("it is ours");
-    let name = ptsname(&person, Vec::new()).expect("it has a name");
-    let program =
+    grantpt(&master).and_then(|()| unlockpt(&master)).expect("it is ours");
+    let name = ptsname(&master, Vec::new()).expect("it has a name");
+    let terminal =
         rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty());
-    let program = File::from(program.expect("its other side"));
-    let mut person = File::from(person);
-    person.write_all(answer.as_bytes()).expect("somebody types");
-    let mut command = keeper.command(words);
-    command.stdin(program.try_clone().expect("a handle")).stdout(Stdio::null()).stderr(program);
+    let terminal = File::from(terminal.expect("its other side"));
+    let mut master = File::from(master);
+    master.write_all(answer.as_bytes()).expect("somebody types");
+    let mut command = cli.command(args);
+    command.stdin(terminal.try_clone().expect("a handle")).stdout(Stdio::null()).stderr(terminal);
     let mut child = command.spawn().expect("mews runs");
     // Closes the last handles of the terminal on this side, except for the child's own.
     drop(command);
     let status = child.wait().expect("it ends");
     let mut shown = Vec::new();
     // Linux reports the end of a terminal as an error.
-    let end = person.read_to_end(&mut shown).map_err(|error| error.raw_os_error());
+    let end = master.read_to_end(&mut shown).map_err(|error| error.raw_os_error());
     let hung_up = Some(rustix::io::Errno::IO.raw_os_error());
-    assert!(end.is_ok() || end == Err(hung_up), "{words:?}: {end:?}");
+    assert!(end.is_ok() || end == Err(hung_up), "{args:?}: {end:?}");
     (status.code(), String::from_utf8_lossy(&shown).into_owned())
 }

@@ -6,15 +6,15 @@ mod table;
 
 use std::{path::Path, sync::LazyLock};
 
-use table::{Case, Step};
+use table::{CaseStep, HttpCase};
 
-use crate::{daemon::Daemon, shared::Shared};
+use crate::{daemon::Daemon, shared::SharedFixture};
 
-static CASES: LazyLock<Vec<Case>> =
+static CASES: LazyLock<Vec<HttpCase>> =
     LazyLock::new(|| table::parse(include_str!("../../../http/cases.txt")));
 
 /// Concurrent cases use one daemon, so that they also show that a bad client does not disturb others.
-static DAEMONS: Shared<Daemon> = Shared::new();
+static DAEMONS: SharedFixture<Daemon> = SharedFixture::new();
 
 /// The maximum memory of the daemon. It must not include the 64 MiB that two of the cases send.
 const MEMORY_MAX: u64 = 56 << 20;
@@ -24,10 +24,10 @@ include!(concat!(env!("OUT_DIR"), "/http_cases.rs"));
 fn play_case(binary: &Path, name: &str) {
     let case = CASES.iter().find(|case| case.name == name).expect("a case of the table");
     let daemon = DAEMONS.get_or_start(binary, || Daemon::start(binary));
-    if let Err(error) = play::play(&daemon, case) {
+    if let Err(error) = play::run_case(&daemon, case) {
         panic!("{name} (line {}): {error}", case.line);
     }
-    let (_, most) = daemon.memory();
+    let (_, most) = daemon.memory_usage();
     assert!(most < MEMORY_MAX, "the daemon took {} MiB of memory", most >> 20);
 }
 
@@ -35,6 +35,6 @@ fn play_case(binary: &Path, name: &str) {
 fn every_case_has_an_expectation() {
     assert!(CASES.len() > 100, "{} cases", CASES.len());
     for case in CASES.iter() {
-        assert!(case.steps.iter().any(Step::is_expectation), "{} expects nothing", case.name);
+        assert!(case.steps.iter().any(CaseStep::is_expectation), "{} expects nothing", case.name);
     }
 }

@@ -2,64 +2,72 @@
 
 use std::{thread, time::Duration};
 
-use super::table::{Case, Fate, Outcome, Step, expand};
+use super::table::{CaseStep, ConnectionState, ExpectedOutcome, HttpCase, expand_template};
 use crate::{
     daemon::{BUCKET, Daemon},
-    signed::{self, presigned},
-    wire::{Response, Silence, Wire},
+    signed::{self, presign_target},
+    wire::{NoResponse, RawConnection, Response},
 };
 
 /// The timeout of immediate answers. The build is unoptimised, and other tests run concurrently.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct Player<'a> {
+struct CaseRunner<'a> {
     daemon: &'a Daemon,
-    wire: Wire,
+    wire: RawConnection,
     /// The number of bytes per packet, if they are split.
-    split: Option<usize>,
-    patience: Duration,
-    last: Option<Response>,
+    packet_size: Option<usize>,
+    timeout: Duration,
+    last_response: Option<Response>,
 }
 
 /// Runs the case. The error describes the unexpected result.
-pub(super) fn play(daemon: &Daemon, case: &Case) -> Result<(), String> {
+pub(super) fn run_case(daemon: &Daemon, case: &HttpCase) -> Result<(), String> {
     for step in &case.steps {
-        if let Step::With { key, text } = step {
+        if let CaseStep::PutObject { key, text } = step {
             let response = signed::put(daemon, key, text.as_bytes());
             expect_status(&response, 200, "storing the object beforehand")?;
         }
     }
-    let wire = Wire::connect(daemon.s3());
-    let mut player = Player { daemon, wire, split: None, patience: PATIENCE, last: None };
-    case.steps.iter().try_for_each(|step| player.step(step))
+    let conn = RawConnection::connect(daemon.s3());
+    let mut player = CaseRunner {
+        daemon,
+        wire: conn,
+        packet_size: None,
+        timeout: RESPONSE_TIMEOUT,
+        last_response: None,
+    };
+    case.steps.iter().try_for_each(|step| player.run_step(step))
 }
 
-impl Player<'_> {
-    fn step(&mut self, step: &Step) -> Result<(), String> {
+impl CaseRunner<'_> {
+    fn run_step(&mut self, step: &CaseStep) -> Result<(), String> {
         match step {
-            Step::With { .. } => {}
-            Step::Send(text) => self.send(text),
-            Step::Split(size) => self.split = Some(*size),
-            Step::Pause(wait) => thread::sleep(*wait),
-            Step::HalfClose => self.wire.half_close(),
-            Step::Patience(patience) => self.patience = *patience,
-            Step::Expect { head_only, any_of } => return self.expect(*head_only, any_of),
-            Step::Body(text) => {
-                let body = self.last()?.body.as_slice();
+            CaseStep::PutObject { .. } => {}
+            CaseStep::Send(text) => self.send(text),
+            CaseStep::Split(size) => self.packet_size = Some(*size),
+            CaseStep::Pause(wait) => thread::sleep(*wait),
+            CaseStep::HalfClose => self.wire.half_close(),
+            CaseStep::SetTimeout(timeout) => self.timeout = *timeout,
+            CaseStep::Expect { head_only, any_of } => {
+                return self.expect_response(*head_only, any_of);
+            }
+            CaseStep::ExpectBody(text) => {
+                let body = self.last_response()?.body.as_slice();
                 if body != text.as_bytes() {
                     return Err(format!("the body is {:?}", String::from_utf8_lossy(body)));
                 }
             }
-            Step::Header { name, value } => match self.last()?.header(name) {
+            CaseStep::ExpectHeader { name, value } => match self.last_response()?.header(name) {
                 Some(found) if value == "*" || found.eq_ignore_ascii_case(value) => {}
                 found => return Err(format!("{name} is {found:?}")),
             },
-            Step::NoHeader(name) => {
-                if let Some(value) = self.last()?.header(name) {
+            CaseStep::ExpectNoHeader(name) => {
+                if let Some(value) = self.last_response()?.header(name) {
                     return Err(format!("{name} is there: {value:?}"));
                 }
             }
-            Step::Stored { key, text } => {
+            CaseStep::ExpectStored { key, text } => {
                 let response = signed::get(self.daemon, key);
                 expect_status(&response, 200, &format!("reading {key}"))?;
                 if response.body != text.as_bytes() {
@@ -67,35 +75,35 @@ impl Player<'_> {
                     return Err(format!("{key} holds {body:?}"));
                 }
             }
-            Step::Absent(key) => {
+            CaseStep::ExpectAbsent(key) => {
                 expect_status(&signed::get(self.daemon, key), 404, &format!("reading {key}"))?;
             }
         }
         Ok(())
     }
 
-    fn last(&self) -> Result<&Response, String> {
-        self.last.as_ref().ok_or_else(|| "there is no response to look at".to_owned())
+    fn last_response(&self) -> Result<&Response, String> {
+        self.last_response.as_ref().ok_or_else(|| "there is no response to look at".to_owned())
     }
 
     fn send(&mut self, text: &str) {
         let daemon = self.daemon;
-        let bytes = expand(text, &|name| {
+        let bytes = expand_template(text, &|name| {
             Some(match name.split_once(' ').unwrap_or((name, "")) {
                 ("host", _) => daemon.s3().to_string(),
                 ("bucket", _) => BUCKET.to_owned(),
-                ("put", key) => presigned(daemon, "PUT", key, &[]),
-                ("get", key) => presigned(daemon, "GET", key, &[]),
-                ("head", key) => presigned(daemon, "HEAD", key, &[]),
-                ("delete", key) => presigned(daemon, "DELETE", key, &[]),
+                ("put", key) => presign_target(daemon, "PUT", key, &[]),
+                ("get", key) => presign_target(daemon, "GET", key, &[]),
+                ("head", key) => presign_target(daemon, "HEAD", key, &[]),
+                ("delete", key) => presign_target(daemon, "DELETE", key, &[]),
                 ("chunked", key_and_length) => {
                     let (key, length) = key_and_length.split_once(' ')?;
-                    presigned(daemon, "PUT", key, &[("x-amz-decoded-content-length", length)])
+                    presign_target(daemon, "PUT", key, &[("x-amz-decoded-content-length", length)])
                 }
                 _ => return None,
             })
         });
-        match self.split {
+        match self.packet_size {
             None => {
                 self.wire.send(&bytes);
             }
@@ -109,30 +117,36 @@ impl Player<'_> {
         }
     }
 
-    fn expect(&mut self, head_only: bool, any_of: &[Outcome]) -> Result<(), String> {
-        let mut came = self.wire.response(head_only, self.patience);
-        if came.as_ref().is_ok_and(|response| response.status == 100)
+    fn expect_response(
+        &mut self,
+        head_only: bool,
+        any_of: &[ExpectedOutcome],
+    ) -> Result<(), String> {
+        let mut received = self.wire.response(head_only, self.timeout);
+        if received.as_ref().is_ok_and(|response| response.status == 100)
             && !any_of.iter().any(|outcome| outcome.allows(100))
         {
-            came = self.wire.response(head_only, self.patience);
+            received = self.wire.response(head_only, self.timeout);
         }
-        let response = match came {
-            Err(Silence::Closed) if any_of.iter().any(|o| matches!(o, Outcome::Closed)) => {
+        let response = match received {
+            Err(NoResponse::Closed)
+                if any_of.iter().any(|o| matches!(o, ExpectedOutcome::Closed)) =>
+            {
                 return Ok(());
             }
-            Err(silence) => return Err(format!("no response: {silence:?}")),
+            Err(error) => return Err(format!("no response: {error:?}")),
             Ok(response) => response,
         };
         let status = response.status;
-        if !response.whole {
+        if !response.complete {
             return Err(format!("the body of the {status} was cut short"));
         }
-        let fates: Vec<Fate> = any_of
+        let fates: Vec<ConnectionState> = any_of
             .iter()
             .filter(|outcome| outcome.allows(status))
             .filter_map(|outcome| match outcome {
-                Outcome::Response { fate, .. } => Some(*fate),
-                Outcome::Closed => None,
+                ExpectedOutcome::Response { connection, .. } => Some(*connection),
+                ExpectedOutcome::Closed => None,
             })
             .collect();
         if fates.is_empty() {
@@ -140,10 +154,10 @@ impl Player<'_> {
             return Err(format!("the status is {status}: {body}"));
         }
         let said_close = response.header("connection") == Some("close");
-        self.last = Some(response);
+        self.last_response = Some(response);
         let mut problem = None;
-        for fate in fates {
-            match self.fate(fate, said_close) {
+        for connection in fates {
+            match self.check_connection(connection, said_close) {
                 Ok(()) => return Ok(()),
                 Err(what) => problem = Some(format!("after the {status}: {what}")),
             }
@@ -151,23 +165,25 @@ impl Player<'_> {
         problem.map_or(Ok(()), Err)
     }
 
-    fn fate(&mut self, fate: Fate, said_close: bool) -> Result<(), String> {
+    fn check_connection(&mut self, fate: ConnectionState, said_close: bool) -> Result<(), String> {
         match fate {
-            Fate::Open | Fate::Any => Ok(()),
-            Fate::Close => self.closes(),
-            Fate::Keep if said_close => Err("it says `connection: close`".to_owned()),
-            Fate::Keep => {
+            ConnectionState::Open | ConnectionState::Any => Ok(()),
+            ConnectionState::Close => self.expect_close(),
+            ConnectionState::KeepAlive if said_close => {
+                Err("it says `connection: close`".to_owned())
+            }
+            ConnectionState::KeepAlive => {
                 self.wire.send(b"GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n");
-                let probe = self.wire.response(false, PATIENCE);
-                let probe = probe.map_err(|silence| format!("no second response: {silence:?}"))?;
+                let probe = self.wire.response(false, RESPONSE_TIMEOUT);
+                let probe = probe.map_err(|error| format!("no second response: {error:?}"))?;
                 expect_status(&probe, 403, "the next request on the connection")?;
-                self.closes()
+                self.expect_close()
             }
         }
     }
 
-    fn closes(&mut self) -> Result<(), String> {
-        match self.wire.closes(PATIENCE) {
+    fn expect_close(&mut self) -> Result<(), String> {
+        match self.wire.wait_for_close(RESPONSE_TIMEOUT) {
             Ok(true) => Ok(()),
             Ok(false) => Err("the connection stays open".to_owned()),
             Err(more) => {

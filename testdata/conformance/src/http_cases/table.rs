@@ -3,61 +3,61 @@
 use std::time::Duration;
 
 #[derive(Debug)]
-pub(super) struct Case {
+pub(super) struct HttpCase {
     pub name: String,
     /// Its first line in the table.
     pub line: usize,
-    pub steps: Vec<Step>,
+    pub steps: Vec<CaseStep>,
 }
 
 /// A line of a case.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum CaseStep {
     /// Text with escapes, not expanded yet.
     Send(String),
     Split(usize),
     Pause(Duration),
     HalfClose,
-    Patience(Duration),
-    With {
+    SetTimeout(Duration),
+    PutObject {
         key: String,
         text: String,
     },
     Expect {
         head_only: bool,
-        any_of: Vec<Outcome>,
+        any_of: Vec<ExpectedOutcome>,
     },
-    Body(String),
+    ExpectBody(String),
     /// The value `*` matches any.
-    Header {
+    ExpectHeader {
         name: String,
         value: String,
     },
-    NoHeader(String),
-    Stored {
+    ExpectNoHeader(String),
+    ExpectStored {
         key: String,
         text: String,
     },
-    Absent(String),
+    ExpectAbsent(String),
 }
 
-impl Step {
+impl CaseStep {
     pub(super) fn is_expectation(&self) -> bool {
         matches!(self, Self::Expect { .. })
     }
 }
 
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum ExpectedOutcome {
     Response {
         statuses: Vec<u16>,
-        fate: Fate,
+        connection: ConnectionState,
     },
     /// The connection ends without a response.
     Closed,
 }
 
-impl Outcome {
+impl ExpectedOutcome {
     pub(super) fn allows(&self, status: u16) -> bool {
         match self {
             Self::Response { statuses, .. } => statuses.contains(&status),
@@ -68,37 +68,37 @@ impl Outcome {
 
 /// The expected state of the connection after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum ConnectionState {
     /// The case continues.
     Open,
     Close,
-    Keep,
+    KeepAlive,
     Any,
 }
 
-pub(super) fn parse(table: &str) -> Vec<Case> {
-    let mut cases: Vec<Case> = Vec::new();
+pub(super) fn parse(table: &str) -> Vec<HttpCase> {
+    let mut cases: Vec<HttpCase> = Vec::new();
     for (at, line) in table.lines().enumerate() {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         if let Some(name) = line.strip_prefix("== ") {
-            cases.push(Case { name: name.to_owned(), line: at + 1, steps: Vec::new() });
+            cases.push(HttpCase { name: name.to_owned(), line: at + 1, steps: Vec::new() });
             continue;
         }
         let case = cases.last_mut().expect("a case begins with its name");
-        let step = step(line).unwrap_or_else(|| panic!("line {}: {line:?}", at + 1));
+        let step = parse_step(line).unwrap_or_else(|| panic!("line {}: {line:?}", at + 1));
         case.steps.push(step);
     }
     cases
 }
 
-fn step(line: &str) -> Option<Step> {
+fn parse_step(line: &str) -> Option<CaseStep> {
     if let Some(bytes) = line.strip_prefix(">>") {
-        return Some(Step::Send(bytes.strip_prefix(' ')?.to_owned()));
+        return Some(CaseStep::Send(bytes.strip_prefix(' ')?.to_owned()));
     }
     if let Some(line) = line.strip_prefix('>') {
-        return Some(Step::Send(format!("{}\\r\\n", line.strip_prefix(' ').unwrap_or(line))));
+        return Some(CaseStep::Send(format!("{}\\r\\n", line.strip_prefix(' ').unwrap_or(line))));
     }
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     let key_and_text = || {
@@ -106,50 +106,50 @@ fn step(line: &str) -> Option<Step> {
         (key.to_owned(), text.to_owned())
     };
     Some(match word {
-        "<" | "<HEAD" => Step::Expect {
+        "<" | "<HEAD" => CaseStep::Expect {
             head_only: word == "<HEAD",
-            any_of: rest.split(" or ").map(outcome).collect::<Option<_>>()?,
+            any_of: rest.split(" or ").map(parse_outcome).collect::<Option<_>>()?,
         },
-        "split" => Step::Split(rest.parse().ok()?),
-        "pause" => Step::Pause(duration(rest)?),
-        "patience" => Step::Patience(duration(rest)?),
-        "half" => Step::HalfClose,
+        "split" => CaseStep::Split(rest.parse().ok()?),
+        "pause" => CaseStep::Pause(parse_duration(rest)?),
+        "patience" => CaseStep::SetTimeout(parse_duration(rest)?),
+        "half" => CaseStep::HalfClose,
         "with" => {
             let (key, text) = key_and_text();
-            Step::With { key, text }
+            CaseStep::PutObject { key, text }
         }
         "stored" => {
             let (key, text) = key_and_text();
-            Step::Stored { key, text }
+            CaseStep::ExpectStored { key, text }
         }
-        "absent" => Step::Absent(rest.to_owned()),
-        "body" => Step::Body(rest.to_owned()),
+        "absent" => CaseStep::ExpectAbsent(rest.to_owned()),
+        "body" => CaseStep::ExpectBody(rest.to_owned()),
         "header" => {
             let (name, value) = rest.split_once(": ")?;
-            Step::Header { name: name.to_owned(), value: value.to_owned() }
+            CaseStep::ExpectHeader { name: name.to_owned(), value: value.to_owned() }
         }
-        "noheader" => Step::NoHeader(rest.to_owned()),
+        "noheader" => CaseStep::ExpectNoHeader(rest.to_owned()),
         _ => return None,
     })
 }
 
-fn outcome(text: &str) -> Option<Outcome> {
+fn parse_outcome(text: &str) -> Option<ExpectedOutcome> {
     if text == "closed" {
-        return Some(Outcome::Closed);
+        return Some(ExpectedOutcome::Closed);
     }
     let (statuses, fate) = text.split_once(' ').unwrap_or((text, ""));
     let fate = match fate {
-        "" => Fate::Open,
-        "close" => Fate::Close,
-        "keep" => Fate::Keep,
-        "any" => Fate::Any,
+        "" => ConnectionState::Open,
+        "close" => ConnectionState::Close,
+        "keep" => ConnectionState::KeepAlive,
+        "any" => ConnectionState::Any,
         _ => return None,
     };
     let statuses = statuses.split('|').map(|status| status.parse().ok()).collect::<Option<_>>()?;
-    Some(Outcome::Response { statuses, fate })
+    Some(ExpectedOutcome::Response { statuses, connection: fate })
 }
 
-fn duration(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     if let Some(millis) = text.strip_suffix("ms") {
         return millis.parse().ok().map(Duration::from_millis);
     }
@@ -157,31 +157,31 @@ fn duration(text: &str) -> Option<Duration> {
 }
 
 /// Expands escapes and `{…}`. `named` resolves names; this function handles `{N*TEXT}` itself.
-pub(super) fn expand(text: &str, named: &dyn Fn(&str) -> Option<String>) -> Vec<u8> {
+pub(super) fn expand_template(text: &str, named: &dyn Fn(&str) -> Option<String>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut rest = text;
     while let Some(start) = rest.find('{') {
         let len = rest[start..].find('}').expect("braces are closed");
         let (before, inside) = (&rest[..start], &rest[start + 1..start + len]);
-        out.extend(unescape(before));
-        if let Some((count, piece)) = repeat(inside) {
-            out.extend(unescape(piece).repeat(count));
+        out.extend(decode_escapes(before));
+        if let Some((count, piece)) = parse_repeat(inside) {
+            out.extend(decode_escapes(piece).repeat(count));
         } else {
             let value = named(inside);
             out.extend(value.unwrap_or_else(|| panic!("{{{inside}}} means nothing")).into_bytes());
         }
         rest = &rest[start + len + 1..];
     }
-    out.extend(unescape(rest));
+    out.extend(decode_escapes(rest));
     out
 }
 
-fn repeat(inside: &str) -> Option<(usize, &str)> {
+fn parse_repeat(inside: &str) -> Option<(usize, &str)> {
     let (count, piece) = inside.split_once('*')?;
     Some((count.parse().ok()?, piece))
 }
 
-fn unescape(text: &str) -> Vec<u8> {
+fn decode_escapes(text: &str) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
@@ -213,8 +213,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_expanded() {
+    fn escapes_names_and_repeats_are_expanded() {
         let named = |name: &str| (name == "host").then(|| "h:1".to_owned());
-        assert_eq!(expand(r"a\x0b\0{host}{3*x\r}\\", &named), b"a\x0b\0h:1x\rx\rx\r\\");
+        assert_eq!(expand_template(r"a\x0b\0{host}{3*x\r}\\", &named), b"a\x0b\0h:1x\rx\rx\r\\");
     }
 }

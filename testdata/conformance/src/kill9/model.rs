@@ -1,19 +1,19 @@
 //! The possible contents of each key after a crash: those of the last acknowledged write, or of a later unanswered one.
 
 /// The content of an object; `None` if it is deleted.
-pub type Content = Option<Blob>;
+pub type Content = Option<SeededBytes>;
 
 /// Bytes that can be generated again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Blob {
+pub struct SeededBytes {
     /// Determines all bytes.
     pub seed: u64,
     pub len: usize,
 }
 
-impl Blob {
+impl SeededBytes {
     pub fn bytes(self) -> Vec<u8> {
-        let mut random = Random::new(self.seed);
+        let mut random = XorShift::new(self.seed);
         let mut bytes = Vec::with_capacity(self.len + 8);
         while bytes.len() < self.len {
             bytes.extend_from_slice(&random.next().to_le_bytes());
@@ -25,37 +25,38 @@ impl Blob {
 
 /// A key. Only one writer uses it at a time.
 #[derive(Clone, Debug)]
-pub struct Key {
+pub struct KeyModel {
     pub name: String,
     /// The last content known for certain.
-    pub sure: Content,
+    pub acknowledged: Content,
     /// Possible other contents, because the daemon died before it answered.
-    pub unsure: Vec<Content>,
+    pub unacknowledged: Vec<Content>,
     /// Whether the key was written since it was last read.
-    pub touched: bool,
+    pub is_dirty: bool,
 }
 
-impl Key {
+impl KeyModel {
     /// A key that was never written.
     pub fn new(name: String) -> Self {
-        Self { name, sure: None, unsure: Vec::new(), touched: false }
+        Self { name, acknowledged: None, unacknowledged: Vec::new(), is_dirty: false }
     }
 
     /// Records a write, and whether it was acknowledged.
-    pub fn wrote(&mut self, content: Content, acknowledged: bool) {
-        self.touched = true;
+    pub fn record_write(&mut self, content: Content, acknowledged: bool) {
+        self.is_dirty = true;
         if acknowledged {
-            self.sure = content;
-            self.unsure.clear();
+            self.acknowledged = content;
+            self.unacknowledged.clear();
         } else {
-            self.unsure.push(content);
+            self.unacknowledged.push(content);
         }
     }
 
     /// Records a read. `found` is the body, or `None` if the key does not exist. Fails if that is none of the possible
     /// contents.
-    pub fn read(&mut self, found: Option<&[u8]>) -> Result<(), String> {
-        let candidates = std::iter::once(self.sure).chain(self.unsure.iter().copied());
+    pub fn check_read(&mut self, found: Option<&[u8]>) -> Result<(), String> {
+        let candidates =
+            std::iter::once(self.acknowledged).chain(self.unacknowledged.iter().copied());
         let held = candidates.into_iter().find(|content| match (content, found) {
             (None, None) => true,
             (Some(blob), Some(found)) => blob.len == found.len() && blob.bytes() == found,
@@ -65,23 +66,23 @@ impl Key {
             return Err(format!(
                 "{}: acknowledged {:?}, unanswered {:?}, and there is {:?} bytes",
                 self.name,
-                self.sure,
-                self.unsure,
+                self.acknowledged,
+                self.unacknowledged,
                 found.map(<[u8]>::len)
             ));
         };
-        self.sure = held;
-        self.unsure.clear();
-        self.touched = false;
+        self.acknowledged = held;
+        self.unacknowledged.clear();
+        self.is_dirty = false;
         Ok(())
     }
 }
 
 /// xorshift64* (Vigna, 2014): good enough for random choices, and deterministic.
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub struct XorShift(u64);
 
-impl Random {
+impl XorShift {
     /// A generator with any seed.
     pub fn new(seed: u64) -> Self {
         // A state of zero would remain zero, and similar seeds should not begin alike.
@@ -96,7 +97,7 @@ impl Random {
     }
 
     /// A number from `from` up to, but not including, `until`.
-    pub fn within(&mut self, from: u64, until: u64) -> u64 {
+    pub fn range(&mut self, from: u64, until: u64) -> u64 {
         from + self.next() % (until - from)
     }
 }
@@ -105,42 +106,42 @@ impl Random {
 mod tests {
     use super::*;
 
-    const A: Blob = Blob { seed: 1, len: 20 };
-    const B: Blob = Blob { seed: 2, len: 20 };
+    const A: SeededBytes = SeededBytes { seed: 1, len: 20 };
+    const B: SeededBytes = SeededBytes { seed: 2, len: 20 };
 
-    fn key() -> Key {
-        let mut key = Key::new("k".to_owned());
-        key.wrote(Some(A), true);
+    fn written_key() -> KeyModel {
+        let mut key = KeyModel::new("k".to_owned());
+        key.record_write(Some(A), true);
         key
     }
 
     #[test]
-    fn what_was_acknowledged_must_be_there() {
-        assert!(key().read(Some(&A.bytes())).is_ok());
-        assert!(key().read(None).is_err());
-        assert!(key().read(Some(&B.bytes())).is_err());
-        assert!(key().read(Some(&A.bytes()[..19])).is_err());
+    fn read_must_return_the_acknowledged_write() {
+        assert!(written_key().check_read(Some(&A.bytes())).is_ok());
+        assert!(written_key().check_read(None).is_err());
+        assert!(written_key().check_read(Some(&B.bytes())).is_err());
+        assert!(written_key().check_read(Some(&A.bytes()[..19])).is_err());
     }
 
     #[test]
-    fn what_was_never_answered_may_be_there_whole() {
-        let mut key = key();
-        key.wrote(Some(B), false);
+    fn unacknowledged_write_may_be_read_but_never_partially() {
+        let mut key = written_key();
+        key.record_write(Some(B), false);
         for held in [A, B] {
-            assert!(key.clone().read(Some(&held.bytes())).is_ok());
+            assert!(key.clone().check_read(Some(&held.bytes())).is_ok());
         }
         let half = [&B.bytes()[..10], &A.bytes()[10..]].concat();
-        assert!(key.clone().read(Some(&half)).is_err());
+        assert!(key.clone().check_read(Some(&half)).is_err());
         // After a read, the content is certain.
-        key.read(Some(&B.bytes())).expect("one of the two");
-        assert!(key.read(Some(&A.bytes())).is_err());
+        key.check_read(Some(&B.bytes())).expect("one of the two");
+        assert!(key.check_read(Some(&A.bytes())).is_err());
     }
 
     #[test]
     fn a_deletion_counts_as_a_write() {
-        let mut key = key();
-        key.wrote(None, true);
-        assert!(key.clone().read(None).is_ok());
-        assert!(key.read(Some(&A.bytes())).is_err());
+        let mut key = written_key();
+        key.record_write(None, true);
+        assert!(key.clone().check_read(None).is_ok());
+        assert!(key.check_read(Some(&A.bytes())).is_err());
     }
 }

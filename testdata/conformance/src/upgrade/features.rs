@@ -8,8 +8,8 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_core::{level::Level, s3::digest::md5};
 
 use crate::{
-    signed::{self, Access},
-    wire::{Response, Wire},
+    signed::{self, BucketAccess},
+    wire::{RawConnection, Response},
 };
 
 /// A feature, which uses a bucket of its own name.
@@ -17,8 +17,8 @@ pub struct Feature {
     name: &'static str,
     /// The level of the first release that has it.
     level: Level,
-    store: fn(&Bucket),
-    verify: fn(&Bucket),
+    store: fn(&BucketClient),
+    verify: fn(&BucketClient),
 }
 
 const FEATURES: [Feature; 10] = [
@@ -29,15 +29,30 @@ const FEATURES: [Feature; 10] = [
     Feature { name: "locks", level: Level(2), store: store_lock, verify: verify_lock },
     Feature { name: "tags", level: Level(2), store: store_tags, verify: verify_tags },
     Feature { name: "policy", level: Level(2), store: store_policy, verify: verify_policy },
-    Feature { name: "lifecycle", level: Level(2), store: store_rules, verify: verify_rules },
-    Feature { name: "encryption", level: Level(2), store: store_secrets, verify: verify_secrets },
-    Feature { name: "conditions", level: Level(2), store: store_once, verify: verify_once },
+    Feature {
+        name: "lifecycle",
+        level: Level(2),
+        store: store_lifecycle,
+        verify: verify_lifecycle,
+    },
+    Feature {
+        name: "encryption",
+        level: Level(2),
+        store: store_encrypted,
+        verify: verify_encrypted,
+    },
+    Feature {
+        name: "conditions",
+        level: Level(2),
+        store: store_conditional,
+        verify: verify_conditional,
+    },
 ];
 
 /// Stores all features up to this level, in buckets whose names begin with `prefix`.
 pub fn store_all(address: SocketAddr, prefix: &str, level: Level) {
     for feature in FEATURES.iter().filter(|feature| feature.level <= level) {
-        let bucket = Bucket { address, name: format!("{prefix}-{}", feature.name) };
+        let bucket = BucketClient { address, name: format!("{prefix}-{}", feature.name) };
         bucket.expect(200, "PUT", "", &[], b"");
         (feature.store)(&bucket);
     }
@@ -46,19 +61,19 @@ pub fn store_all(address: SocketAddr, prefix: &str, level: Level) {
 /// Checks all that [`store_all`] has stored.
 pub fn verify_all(address: SocketAddr, prefix: &str, level: Level) {
     for feature in FEATURES.iter().filter(|feature| feature.level <= level) {
-        (feature.verify)(&Bucket { address, name: format!("{prefix}-{}", feature.name) });
+        (feature.verify)(&BucketClient { address, name: format!("{prefix}-{}", feature.name) });
     }
 }
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
 /// A bucket at one node.
-struct Bucket {
+struct BucketClient {
     address: SocketAddr,
     name: String,
 }
 
-impl Bucket {
+impl BucketClient {
     /// How often a request is repeated after a 503. A node that has just got its role refuses locks for a minute.
     const RETRIES: usize = 240;
 
@@ -72,10 +87,10 @@ impl Bucket {
         headers: Headers<'_>,
         body: &[u8],
     ) -> Response {
-        let access = Access { bucket: &self.name, ..signed::FIRST };
+        let access = BucketAccess { bucket: &self.name, ..signed::DEFAULT_ACCESS };
         let mut retries = 0;
         let response = loop {
-            let target = access.presigned_at(self.address, method, key, headers);
+            let target = access.presign_at(self.address, method, key, headers);
             let response = self.send(method, &target, headers, body);
             if response.status != 503 || retries == Self::RETRIES {
                 break response;
@@ -100,10 +115,10 @@ impl Bucket {
         let head = format!(
             "{method} {target} HTTP/1.1\r\nHost: {host}\r\n{lines}{digest}Content-Length: {length}\r\nConnection: close\r\n\r\n"
         );
-        let mut wire = Wire::connect(self.address);
-        wire.send(&[head.as_bytes(), body].concat());
-        let response = wire.response(false, Duration::from_secs(120));
-        response.unwrap_or_else(|silence| panic!("{method} {target}: {silence:?}"))
+        let mut conn = RawConnection::connect(self.address);
+        conn.send(&[head.as_bytes(), body].concat());
+        let response = conn.response(false, Duration::from_secs(120));
+        response.unwrap_or_else(|error| panic!("{method} {target}: {error:?}"))
     }
 
     #[track_caller]
@@ -143,7 +158,7 @@ fn make_content(len: usize) -> Vec<u8> {
 /// Empty, in a row, in one block, in two.
 const SIZES: [usize; 4] = [0, 100, 9000, (1 << 20) + 1];
 
-fn store_objects(bucket: &Bucket) {
+fn store_objects(bucket: &BucketClient) {
     for size in SIZES {
         bucket.put(&format!("size/{size}"), make_content(size));
     }
@@ -156,7 +171,7 @@ fn store_objects(bucket: &Bucket) {
     bucket.expect(204, "DELETE", "deleted", &[], b"");
 }
 
-fn verify_objects(bucket: &Bucket) {
+fn verify_objects(bucket: &BucketClient) {
     for size in SIZES {
         bucket.check_body(&format!("size/{size}"), &make_content(size));
     }
@@ -170,7 +185,7 @@ fn verify_objects(bucket: &Bucket) {
 }
 
 /// Begins an upload with one part. Returns its ID, and the document that completes it.
-fn begin_upload(bucket: &Bucket, key: &str) -> (String, String) {
+fn begin_upload(bucket: &BucketClient, key: &str) -> (String, String) {
     let begun = bucket.expect(200, "POST", &format!("{key}?uploads="), &[], b"");
     let id = find_texts(&String::from_utf8_lossy(&begun.body), "UploadId").remove(0);
     let part = bucket.put(&format!("{key}?partNumber=1&uploadId={id}"), make_content(40_000));
@@ -179,20 +194,20 @@ fn begin_upload(bucket: &Bucket, key: &str) -> (String, String) {
     (id, format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>"))
 }
 
-fn store_uploads(bucket: &Bucket) {
+fn store_uploads(bucket: &BucketClient) {
     let (id, document) = begin_upload(bucket, "completed");
     bucket.expect(200, "POST", &format!("completed?uploadId={id}"), &[], document.as_bytes());
     begin_upload(bucket, "open");
 }
 
-fn verify_uploads(bucket: &Bucket) {
+fn verify_uploads(bucket: &BucketClient) {
     bucket.check_body("completed", &make_content(40_000));
     let ids = find_texts(&bucket.get_text("?uploads="), "UploadId");
     let [id] = &ids[..] else { panic!("one upload is open, not {ids:?}") };
     bucket.check_contains(&format!("open?uploadId={id}"), "<Size>40000</Size>");
 }
 
-fn store_website(bucket: &Bucket) {
+fn store_website(bucket: &BucketClient) {
     let index = "<IndexDocument><Suffix>start.html</Suffix></IndexDocument>";
     bucket.put("?website=", format!("<WebsiteConfiguration>{index}</WebsiteConfiguration>"));
     let rule =
@@ -203,12 +218,12 @@ fn store_website(bucket: &Bucket) {
     );
 }
 
-fn verify_website(bucket: &Bucket) {
+fn verify_website(bucket: &BucketClient) {
     bucket.check_contains("?website=", "start.html");
     bucket.check_contains("?cors=", "https://example.org");
 }
 
-fn enable_versioning(bucket: &Bucket) {
+fn enable_versioning(bucket: &BucketClient) {
     let status = "<Status>Enabled</Status>";
     bucket.put(
         "?versioning=",
@@ -216,7 +231,7 @@ fn enable_versioning(bucket: &Bucket) {
     );
 }
 
-fn store_versions(bucket: &Bucket) {
+fn store_versions(bucket: &BucketClient) {
     bucket.put("k", make_content(SIZES[2]));
     enable_versioning(bucket);
     bucket.put("k", make_content(10_000));
@@ -224,7 +239,7 @@ fn store_versions(bucket: &Bucket) {
     bucket.expect(204, "DELETE", "k", &[], b"");
 }
 
-fn verify_versions(bucket: &Bucket) {
+fn verify_versions(bucket: &BucketClient) {
     bucket.expect(404, "GET", "k", &[], b"");
     // The first is the delete marker.
     let ids = find_texts(&bucket.get_text("?versions="), "VersionId");
@@ -234,7 +249,7 @@ fn verify_versions(bucket: &Bucket) {
     }
 }
 
-fn store_lock(bucket: &Bucket) {
+fn store_lock(bucket: &BucketClient) {
     enable_versioning(bucket);
     let enabled = "<ObjectLockEnabled>Enabled</ObjectLockEnabled>";
     bucket.put(
@@ -245,24 +260,24 @@ fn store_lock(bucket: &Bucket) {
     bucket.expect(200, "PUT", "k", &[("x-amz-object-lock-mode", "COMPLIANCE"), until], b"kept");
 }
 
-fn verify_lock(bucket: &Bucket) {
+fn verify_lock(bucket: &BucketClient) {
     bucket.check_body("k", b"kept");
     bucket.check_contains("k?retention=", "<Mode>COMPLIANCE</Mode>");
     bucket.expect(409, "DELETE", "", &[], b"");
 }
 
-fn store_tags(bucket: &Bucket) {
+fn store_tags(bucket: &BucketClient) {
     bucket.expect(200, "PUT", "k", &[("x-amz-tagging", "colour=blue")], b"tagged");
     let tags = b"<Tagging><TagSet><Tag><Key>team</Key><Value>cats</Value></Tag></TagSet></Tagging>";
     bucket.expect(204, "PUT", "?tagging=", &[], tags);
 }
 
-fn verify_tags(bucket: &Bucket) {
+fn verify_tags(bucket: &BucketClient) {
     bucket.check_contains("k?tagging=", "<Value>blue</Value>");
     bucket.check_contains("?tagging=", "<Value>cats</Value>");
 }
 
-fn store_policy(bucket: &Bucket) {
+fn store_policy(bucket: &BucketClient) {
     let resource = format!("arn:aws:s3:::{}/*", bucket.name);
     let statement = |effect, action| serde_json::json!({ "Effect": effect, "Principal": "*", "Action": action, "Resource": resource });
     let statements = [statement("Allow", "s3:GetObject"), statement("Deny", "s3:DeleteObject")];
@@ -271,12 +286,12 @@ fn store_policy(bucket: &Bucket) {
     bucket.put("k", "public");
 }
 
-fn verify_policy(bucket: &Bucket) {
+fn verify_policy(bucket: &BucketClient) {
     bucket.expect(403, "DELETE", "k", &[], b"");
     assert_eq!(bucket.send("GET", &format!("/{}/k", bucket.name), &[], b"").body, b"public");
 }
 
-fn store_rules(bucket: &Bucket) {
+fn store_lifecycle(bucket: &BucketClient) {
     let rule = "<Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter><Expiration><Days>7</Days></Expiration>";
     bucket.put(
         "?lifecycle=",
@@ -284,18 +299,18 @@ fn store_rules(bucket: &Bucket) {
     );
 }
 
-fn verify_rules(bucket: &Bucket) {
+fn verify_lifecycle(bucket: &BucketClient) {
     bucket.check_contains("?lifecycle=", "<Days>7</Days>");
 }
 
-fn store_secrets(bucket: &Bucket) {
+fn store_encrypted(bucket: &BucketClient) {
     for size in [100, 9000] {
         let encrypted = [("x-amz-server-side-encryption", "AES256")];
         bucket.expect(200, "PUT", &size.to_string(), &encrypted, &make_content(size));
     }
 }
 
-fn verify_secrets(bucket: &Bucket) {
+fn verify_encrypted(bucket: &BucketClient) {
     for size in [100, 9000] {
         let response = bucket.expect(200, "GET", &size.to_string(), &[], b"");
         assert_eq!(response.header("x-amz-server-side-encryption"), Some("AES256"));
@@ -303,11 +318,11 @@ fn verify_secrets(bucket: &Bucket) {
     }
 }
 
-fn store_once(bucket: &Bucket) {
+fn store_conditional(bucket: &BucketClient) {
     bucket.expect(200, "PUT", "k", &[("if-none-match", "*")], b"first");
 }
 
-fn verify_once(bucket: &Bucket) {
+fn verify_conditional(bucket: &BucketClient) {
     bucket.expect(412, "PUT", "k", &[("if-none-match", "*")], b"second");
     bucket.check_body("k", b"first");
 }

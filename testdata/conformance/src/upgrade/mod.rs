@@ -21,10 +21,10 @@ pub struct Release {
     pub commit: &'static str,
 }
 
-pub const FIRST: Release = Release { level: Level(1), commit: "728e1c5" };
+pub const FIRST_RELEASE: Release = Release { level: Level(1), commit: "728e1c5" };
 
 /// The release before this one.
-pub const PREVIOUS: Release = Release { level: Level(2), commit: "f93ced2" };
+pub const PREVIOUS_RELEASE: Release = Release { level: Level(2), commit: "f93ced2" };
 
 fn find_repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -37,8 +37,8 @@ impl Release {
 
     /// Builds the daemon and `mews` from the release's commit, unless that was done before. Returns their folder.
     pub fn build(self) -> PathBuf {
-        static TURN: Mutex<()> = Mutex::new(());
-        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        static BUILD_LOCK: Mutex<()> = Mutex::new(());
+        let _turn = BUILD_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let home = programs::target_dir().join("releases").join(self.version());
         let built = home.join("target/debug");
         if ["mewsd", "mews"].iter().all(|program| built.join(program).exists()) {
@@ -67,8 +67,8 @@ impl Release {
 #[test]
 fn the_table_of_releases_has_their_commits_and_levels() {
     let page = include_str!("../../../../core/docs/upgrades.md");
-    assert_eq!(PREVIOUS.level.0 + 1, Level::CURRENT.0);
-    for release in [FIRST, PREVIOUS] {
+    assert_eq!(PREVIOUS_RELEASE.level.0 + 1, Level::CURRENT.0);
+    for release in [FIRST_RELEASE, PREVIOUS_RELEASE] {
         let begins = format!("| {} | `{}` |", release.version(), release.commit);
         let row = page.lines().find(|line| line.starts_with(&begins));
         assert!(

@@ -13,20 +13,20 @@ use std::{
 use mews_core::{daemon::plan, level::Level, release::VERSION};
 use tempfile::TempDir;
 
-use super::{FIRST, PREVIOUS, Release, features, find_repository};
+use super::{FIRST_RELEASE, PREVIOUS_RELEASE, Release, features, find_repository};
 use crate::{
     admin,
     daemon::Daemon,
-    lifecycle::{output, refusal},
+    lifecycle::{expect_exit, run_to_exit},
 };
 
 /// The beginning of the names of the stored buckets.
-const PREFIX: &str = "old";
+const BUCKET_PREFIX: &str = "old";
 
 test_both_daemons! {
-    the_store_of_the_first_release_opens_whole,
-    the_store_of_the_previous_release_opens_whole,
-    a_start_without_room_for_its_snapshot_converts_nothing,
+    store_of_the_first_release_upgrades_without_data_loss,
+    store_of_the_previous_release_upgrades_without_data_loss,
+    migration_does_not_start_if_its_snapshot_fails,
 }
 
 /// The files below a folder, relative to it.
@@ -55,8 +55,8 @@ fn write_private(path: &Path, bytes: &[u8]) {
 /// Lets a release write its store, and packs that into `packed`.
 fn record_store(release: Release, packed: &Path) {
     let mut daemon = Daemon::start(release.build().join("mewsd"));
-    features::store_all(daemon.s3(), PREFIX, release.level);
-    features::verify_all(daemon.s3(), PREFIX, release.level);
+    features::store_all(daemon.s3(), BUCKET_PREFIX, release.level);
+    features::verify_all(daemon.s3(), BUCKET_PREFIX, release.level);
     daemon.kill();
     for file in list_files(daemon.dir()) {
         let bytes = fs::read(daemon.dir().join(&file)).expect("a readable file");
@@ -105,50 +105,51 @@ fn write_config(dir: &Path, options: &str) -> Vec<String> {
 
 /// The names of the snapshots that starts of this release have taken before a migration.
 pub fn list_upgrade_snapshots(dir: &Path) -> Vec<String> {
-    let entries = fs::read_dir(dir.join(plan::META).join(plan::SNAPSHOTS)).expect("snapshots");
+    let entries =
+        fs::read_dir(dir.join(plan::META_DIR).join(plan::SNAPSHOTS_DIR)).expect("snapshots");
     let names = entries.map(|entry| entry.expect("readable").file_name().display().to_string());
     names.filter(|name| name.ends_with(&format!("-before-{VERSION}"))).collect()
 }
 
-fn check_store_opens_whole(binary: &Path, release: Release) {
+fn check_store_upgrade(binary: &Path, release: Release) {
     let dir = unpack_store(release);
     let args = write_config(dir.path(), "");
     let mut daemon = Daemon::launch(binary, Arc::clone(&dir), args.clone());
-    features::verify_all(daemon.s3(), PREFIX, release.level);
+    features::verify_all(daemon.s3(), BUCKET_PREFIX, release.level);
     assert!(!daemon.output().contains("ERROR"), "{}", daemon.output());
-    let status = admin::done(&daemon, "GET GetClusterStatus", None);
+    let status = admin::call_ok(&daemon, "GET GetClusterStatus", None);
     assert_eq!(status["level"]["current"], Level::CURRENT.0, "{status}");
-    let usage = admin::done(&daemon, "GET GetBucketInfo?globalAlias=old-uploads", None);
+    let usage = admin::call_ok(&daemon, "GET GetBucketInfo?globalAlias=old-uploads", None);
     assert_eq!(usage["unfinishedMultipartUploadBytes"], 40_000, "{usage}");
 
     daemon.kill_and_restart();
     let snapshots = list_upgrade_snapshots(dir.path());
     let [snapshot] = &snapshots[..] else { panic!("one migration, but {snapshots:?}") };
-    features::verify_all(daemon.s3(), PREFIX, release.level);
+    features::verify_all(daemon.s3(), BUCKET_PREFIX, release.level);
 
     // The snapshot has the writes that only the journal had.
     daemon.kill();
-    let restored = output(binary, &["restore", "--config", &args[2], "--from", snapshot]);
+    let restored = run_to_exit(binary, &["restore", "--config", &args[2], "--from", snapshot]);
     assert!(restored.status.success(), "{restored:?}");
     daemon.start_again();
-    features::verify_all(daemon.s3(), PREFIX, release.level);
+    features::verify_all(daemon.s3(), BUCKET_PREFIX, release.level);
 }
 
-fn the_store_of_the_first_release_opens_whole(binary: &Path) {
-    check_store_opens_whole(binary, FIRST);
+fn store_of_the_first_release_upgrades_without_data_loss(binary: &Path) {
+    check_store_upgrade(binary, FIRST_RELEASE);
 }
 
-fn the_store_of_the_previous_release_opens_whole(binary: &Path) {
-    check_store_opens_whole(binary, PREVIOUS);
+fn store_of_the_previous_release_upgrades_without_data_loss(binary: &Path) {
+    check_store_upgrade(binary, PREVIOUS_RELEASE);
 }
 
-fn a_start_without_room_for_its_snapshot_converts_nothing(binary: &Path) {
-    let dir = unpack_store(PREVIOUS);
+fn migration_does_not_start_if_its_snapshot_fails(binary: &Path) {
+    let dir = unpack_store(PREVIOUS_RELEASE);
     let file = dir.path().join(plan::CREDENTIALS);
     let args = write_config(dir.path(), &format!("metadata_snapshots_dir = {:?}", file.join("x")));
-    let said = refusal(binary, &args.iter().map(String::as_str).collect::<Vec<_>>(), 1);
-    assert!(said.contains("the earlier release still starts"), "{said}");
+    let text = expect_exit(binary, &args.iter().map(String::as_str).collect::<Vec<_>>(), 1);
+    assert!(text.contains("the earlier release still starts"), "{text}");
     let daemon = Daemon::launch(binary, Arc::clone(&dir), write_config(dir.path(), ""));
-    features::verify_all(daemon.s3(), PREFIX, PREVIOUS.level);
+    features::verify_all(daemon.s3(), BUCKET_PREFIX, PREVIOUS_RELEASE.level);
     assert_eq!(list_upgrade_snapshots(dir.path()).len(), 1, "this start has found the old format");
 }

@@ -8,8 +8,8 @@ use super::Membership;
 use crate::node::{
     effects::Effects,
     links::{Link, LinkId},
-    peers::{BACKOFF_MAX, Peer},
-    status::name_node,
+    peers::{BACKOFF_MAX, PeerState},
+    status::format_node_name,
 };
 
 impl Membership {
@@ -22,9 +22,9 @@ impl Membership {
         effects: &mut Effects,
     ) {
         let others =
-            self.links.of(newest.peer).filter(|(_, link)| link.protocol != newest.protocol);
+            self.links.of_peer(newest.peer).filter(|(_, link)| link.protocol != newest.protocol);
         for link in others.map(|(link, _)| link).collect::<Vec<_>>() {
-            self.close(link, now, effects);
+            self.close_link(link, now, effects);
         }
     }
 
@@ -34,7 +34,7 @@ impl Membership {
         let is_admitted = level >= self.required_level;
         if is_admitted && !peer.is_admitted {
             log::info!("node {id} is up");
-            self.behind = true;
+            self.needs_sync = true;
         }
         (peer.level, peer.is_admitted) = (Some(level), is_admitted);
     }
@@ -42,20 +42,20 @@ impl Membership {
     /// Refuses peers below this level from now on.
     pub(in crate::node) fn require_level(&mut self, level: Level, now: Now, effects: &mut Effects) {
         self.required_level = level;
-        let lower = self.up().filter(|(_, peer)| self.is_below_level(peer));
+        let lower = self.up_peers().filter(|(_, peer)| self.is_below_level(peer));
         for id in lower.map(|(id, _)| id).collect::<Vec<_>>() {
             self.refuse_peer(id, now, effects);
         }
     }
 
-    fn is_below_level(&self, peer: &Peer) -> bool {
+    fn is_below_level(&self, peer: &PeerState) -> bool {
         peer.level.is_some_and(|level| level < self.required_level)
     }
 
     /// Why a peer is refused, and what to do; `None` if it is not refused.
     pub(in crate::node) fn explain_refusal(&self, id: NodeId) -> Option<String> {
         let peer = self.peers.get(&id).filter(|peer| self.is_below_level(peer))?;
-        let name = name_node(id, peer.card.as_ref().map(|card| card.hostname.as_str()));
+        let name = format_node_name(id, peer.info.as_ref().map(|info| info.hostname.as_str()));
         let (level, required) = (peer.level?, self.required_level);
         let advice = if level < Level::OLDEST_PEER {
             "which cannot share a cluster with later releases; stop all nodes, upgrade them, then start them".to_owned()
@@ -69,15 +69,15 @@ impl Membership {
     pub(super) fn refuse_peer(&mut self, id: NodeId, now: Now, effects: &mut Effects) {
         let reason = self.explain_refusal(id).expect("only peers below the level are refused");
         self.log_refusal(now, true, format_args!("refused a peer: {reason}"));
-        let links: Vec<LinkId> = self.links.of(id).map(|(link, _)| link).collect();
+        let links: Vec<LinkId> = self.links.of_peer(id).map(|(link, _)| link).collect();
         for link in links {
-            self.close(link, now, effects);
+            self.close_link(link, now, effects);
         }
-        let again = now.mono.after(BACKOFF_MAX);
-        self.peers.entry(id).and_modify(|peer| peer.backoff.at = again);
-        for place in &mut self.bootstrap {
-            if place.expected.or(place.met) == Some(id) {
-                (place.backoff.at, place.trouble) = (again, Some(reason.clone()));
+        let retry_at = now.mono.after(BACKOFF_MAX);
+        self.peers.entry(id).and_modify(|peer| peer.backoff.retry_at = retry_at);
+        for bootstrap in &mut self.bootstrap {
+            if bootstrap.expected.or(bootstrap.last_peer) == Some(id) {
+                (bootstrap.backoff.retry_at, bootstrap.error) = (retry_at, Some(reason.clone()));
             }
         }
     }

@@ -8,17 +8,17 @@ use super::Membership;
 use crate::{effect::EffectId, node::gossip::Known};
 
 /// The delay before changed addresses are saved, to save several at once.
-const SAVE_AFTER: Duration = Duration::from_secs(5);
+const SAVE_DELAY: Duration = Duration::from_secs(5);
 
 /// The wait after a failed save.
-const SAVE_AGAIN: Duration = Duration::from_secs(60);
+const SAVE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The first byte of the file.
 const FORMAT: u8 = 1;
 
 impl Membership {
     pub(super) fn save_soon(&mut self, now: Now) {
-        self.save_by(now.mono.after(SAVE_AFTER));
+        self.save_by(now.mono.after(SAVE_DELAY));
     }
 
     pub(super) fn save_by(&mut self, at: Instant) {
@@ -32,10 +32,10 @@ impl Membership {
         save: EffectId,
         result: Result<(), String>,
     ) {
-        self.progress_saved(save, result.is_ok());
+        self.handle_progress_saved(save, result.is_ok());
         if let Err(reason) = result {
             log::warn!("cannot save the peer list: {reason}");
-            self.save_at = Some(now.mono.after(SAVE_AGAIN));
+            self.save_at = Some(now.mono.after(SAVE_RETRY_DELAY));
         }
     }
 

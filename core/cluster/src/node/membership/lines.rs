@@ -7,31 +7,31 @@ use mews_wire::{Rate, Rates};
 
 use super::Membership;
 use crate::{
-    node::{gossip::Line, links::LinkId, peers::Peer},
+    node::{gossip::Line, links::LinkId, peers::PeerState},
     view::{LOCAL_RTT, SlowRates},
 };
 
 /// 100 Mbit/s. On a faster line, a further copy of each block costs less than fetching it later.
-const FAST: u64 = 12_500_000;
+const FAST_RATE: u64 = 12_500_000;
 
 /// 32 Mbit/s. In a local network, busy connections and processors measure far less than it carries.
-const FAST_LOCAL: u64 = 4_000_000;
+const FAST_LOCAL_RATE: u64 = 4_000_000;
 
 /// 20 Mbit/s, for a distant peer without a measurement. The first blocks correct that within a second.
-const ASSUMED: u64 = 2_500_000;
+const ASSUMED_RATE: u64 = 2_500_000;
 
 /// A slow line gets fewer blocks, and so fewer measurements. So a slow measurement expires after this time.
-const SLOW_AGE: Duration = Duration::from_secs(60);
+const SLOW_RATE_TTL: Duration = Duration::from_secs(60);
 
 /// The number of lines in a node's description.
 const LINES_MAX: usize = 8;
 
 /// One for IPv4, one for IPv6.
-const LOCAL_ADDRESSES: usize = 2;
+const LOCAL_ADDRESSES_MAX: usize = 2;
 
 impl Membership {
     /// The peer to which requests go through this connection.
-    fn find_user(&mut self, link: LinkId) -> Option<&mut Peer> {
+    fn find_peer_using(&mut self, link: LinkId) -> Option<&mut PeerState> {
         let peer = self.peer_of(link).filter(|peer| self.link_to(*peer) == Some(link))?;
         self.peers.get_mut(&peer)
     }
@@ -39,14 +39,14 @@ impl Membership {
     /// Records the round-trip time of a connection, as measured by pings. Gossip would include the processing time of
     /// both ends.
     pub(in crate::node) fn record_rtt(&mut self, now: Instant, link: LinkId, rtt: Duration) {
-        if let Some(peer) = self.find_user(link) {
+        if let Some(peer) = self.find_peer_using(link) {
             peer.rtt = Some(rtt);
             self.classify_lines(now);
         }
     }
 
     pub(in crate::node) fn record_rates(&mut self, now: Instant, link: LinkId, rates: Rates) {
-        if let Some(Peer { rates: known, .. }) = self.find_user(link) {
+        if let Some(PeerState { rates: known, .. }) = self.find_peer_using(link) {
             known.incoming = rates.incoming.or(known.incoming);
             known.outgoing = rates.outgoing.or(known.outgoing);
             self.classify_lines(now);
@@ -56,35 +56,36 @@ impl Membership {
     pub(in crate::node) fn record_local_address(&mut self, address: String) {
         self.local_addresses.retain(|known| *known != address);
         self.local_addresses.insert(0, address);
-        self.local_addresses.truncate(LOCAL_ADDRESSES);
+        self.local_addresses.truncate(LOCAL_ADDRESSES_MAX);
     }
 
     pub(super) fn classify_lines(&mut self, now: Instant) {
-        let is_far = |peer: &Peer| peer.rtt.is_some_and(|rtt| rtt >= LOCAL_RTT);
+        let is_far = |peer: &PeerState| peer.rtt.is_some_and(|rtt| rtt >= LOCAL_RTT);
         // Then this node's own line is fast, and probably those of others.
         let is_any_fast = |direction: fn(Rates) -> Option<Rate>| {
             let far = self.peers.values().filter(|peer| is_far(peer));
-            far.filter_map(|peer| direction(peer.rates)).any(|rate| rate.bytes_per_second >= FAST)
+            far.filter_map(|peer| direction(peer.rates))
+                .any(|rate| rate.bytes_per_second >= FAST_RATE)
         };
         let is_fast_in = is_any_fast(|rates| rates.incoming);
         let is_fast_out = is_any_fast(|rates| rates.outgoing);
         for peer in self.peers.values_mut() {
             let is_far = is_far(peer);
-            let fast = if is_far { FAST } else { FAST_LOCAL };
+            let fast = if is_far { FAST_RATE } else { FAST_LOCAL_RATE };
             let classify = |rate: Option<Rate>, is_own_fast: bool, before: Option<u64>| {
                 let slow = match rate {
                     Some(rate) if rate.bytes_per_second >= fast => None,
-                    Some(rate) if now < rate.at.after(SLOW_AGE) => {
+                    Some(rate) if now < rate.at.after(SLOW_RATE_TTL) => {
                         Some(rate.bytes_per_second.max(1))
                     }
-                    Some(_) | None => (is_far && !is_own_fast).then_some(ASSUMED),
+                    Some(_) | None => (is_far && !is_own_fast).then_some(ASSUMED_RATE),
                 };
                 // Each change costs a new view.
                 slow.map(|new| before.filter(|old| old.abs_diff(new) < old / 4).unwrap_or(new))
             };
-            peer.slow = SlowRates {
-                incoming: classify(peer.rates.incoming, is_fast_in, peer.slow.incoming),
-                outgoing: classify(peer.rates.outgoing, is_fast_out, peer.slow.outgoing),
+            peer.slow_rates = SlowRates {
+                incoming: classify(peer.rates.incoming, is_fast_in, peer.slow_rates.incoming),
+                outgoing: classify(peer.rates.outgoing, is_fast_out, peer.slow_rates.outgoing),
             };
         }
     }

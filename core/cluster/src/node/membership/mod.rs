@@ -21,20 +21,20 @@ use std::{
 
 use bytes::Bytes;
 
-use dial::{Attempt, DIAL_MAX, Target};
-use news::News;
+use dial::{DIAL_TIMEOUT, DialAttempt, DialTarget};
+use news::Announcement;
 use places::Bootstrap;
-use progress::Progress;
+use progress::ProgressCounter;
 use relay::Relays;
-pub use relay::{Leg, Meeting, Ticket};
-pub(super) use talk::Heard;
+pub use relay::{Meeting, RelayLeg, Ticket};
+pub(super) use talk::ReceivedGossip;
 
 use super::{
     Contact, NodeEffect,
     effects::Effects,
-    gossip::{Digest, Known, NodeInfo},
+    gossip::{HistoryDigest, Known, NodeInfo},
     links::{Link, LinkId, Links},
-    peers::{Peer, canonical},
+    peers::{PeerState, canonicalize_address},
 };
 use crate::effect::EffectId;
 use mews_base::{
@@ -50,62 +50,62 @@ use mews_wire::WireError;
 pub(super) const PEERS_MAX: usize = 512;
 
 /// The minimum time between log lines about refused connections.
-const REFUSED: Duration = Duration::from_secs(60);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The interval between rounds of gossip.
-const TICK: Duration = Duration::from_secs(1);
+const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of peers asked per round.
-const FANOUT: usize = 3;
+const GOSSIP_FANOUT: usize = 3;
 
 /// The number of peers per round of urgent gossip, after a change.
 const URGENT_FANOUT: usize = 8;
 
 /// The interval between urgent rounds. Peers forward the change, so it reaches a hundred nodes within three rounds.
-const URGENT_GAP: Duration = Duration::from_millis(50);
+const URGENT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The same for changes without a new layout, which only report the progress of nodes. Many of them happen at once, so
 /// they are collected for a moment. Late nodes take the steps of a layout at most a second later.
-const CLAIMS_GAP: Duration = Duration::from_millis(200);
+const TRACKER_GOSSIP_DELAY: Duration = Duration::from_millis(200);
 
 /// The number of addresses sent for each peer.
-pub(super) const NAMED_ADDRESSES: usize = 4;
+pub(super) const GOSSIP_ADDRESSES_MAX: usize = 4;
 
 /// The minimum age of two connections before a superfluous one is closed: all requests through it have been answered by
 /// then.
-const SUPERFLUOUS: Duration = Duration::from_secs(60);
+const REDUNDANT_LINK_AGE: Duration = Duration::from_secs(60);
 
 /// A node without a role is forgotten after it has been disconnected for this long.
-const FORGET: Duration = Duration::from_secs(3600);
+const FORGET_PEER_AFTER: Duration = Duration::from_secs(3600);
 
 /// How long a node of another cluster may stay connected, so that it learns of the mistake.
-const FOREIGN: Duration = Duration::from_secs(5);
+const FOREIGN_LINK_AGE: Duration = Duration::from_secs(5);
 
 /// The error of a connection attempt that has reached this node itself.
-const OWN_ADDRESS: &str = "this is the address of this node itself";
+const OWN_ADDRESS_ERROR: &str = "this is the address of this node itself";
 
 /// The layout history, prepared for gossip.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Brief {
+pub(super) struct HistorySummary {
     pub(super) cluster: Option<ClusterId>,
-    pub(super) digest: Option<Digest>,
+    pub(super) digest: Option<HistoryDigest>,
     /// The encoded history.
     pub(super) bytes: Bytes,
     /// The hash of the layouts in it, and the encoded history without them.
-    pub(super) layouts: Option<Hash>,
-    pub(super) news: Bytes,
+    pub(super) layouts_hash: Option<Hash>,
+    pub(super) delta: Bytes,
     /// All nodes with a role.
     pub(super) members: BTreeSet<NodeId>,
     /// The members without storage.
     pub(super) gateways: BTreeSet<NodeId>,
 }
 
-struct Exchange {
+struct GossipExchange {
     peer: NodeId,
     link: LinkId,
-    sent: Instant,
+    sent_at: Instant,
     /// The peer has been told that it has missed a write.
-    told: bool,
+    reported_missed: bool,
     /// This node's progress counter in the message.
     progress: u64,
 }
@@ -113,38 +113,38 @@ struct Exchange {
 /// See the [module](self).
 pub(super) struct Membership {
     me: NodeId,
-    pub(super) started: Instant,
-    pub(super) card: NodeInfo,
+    pub(super) started_at: Instant,
+    pub(super) info: NodeInfo,
     /// The `HOST:PORT` at which this node listens: for people on this machine, if no other address is known.
-    pub(super) listens_at: Option<String>,
+    pub(super) listen_address: Option<String>,
     /// Its addresses in its own network, the latest first.
     local_addresses: Vec<String>,
     pub(super) links: Links,
     relays: Relays,
-    news: News,
-    pub(super) peers: BTreeMap<NodeId, Peer>,
+    announcement: Announcement,
+    pub(super) peers: BTreeMap<NodeId, PeerState>,
     /// Peers below this level are refused.
     required_level: Level,
     bootstrap: Vec<Bootstrap>,
-    attempts: BTreeMap<LinkId, Attempt>,
-    exchanges: BTreeMap<EffectId, Exchange>,
-    tick: Instant,
+    attempts: BTreeMap<LinkId, DialAttempt>,
+    exchanges: BTreeMap<EffectId, GossipExchange>,
+    next_round_at: Instant,
     /// The peers that get urgent gossip, and the time of its next round.
-    urgent: BTreeSet<NodeId>,
+    urgent_peers: BTreeSet<NodeId>,
     urgent_at: Instant,
     save_at: Option<Instant>,
-    pub(super) progress: Progress,
+    pub(super) progress: ProgressCounter,
     /// This node may lack rows that others have: it was disconnected from one of them, or a peer says so.
-    pub(super) behind: bool,
+    pub(super) needs_sync: bool,
     /// When the next refused connection may be logged.
-    refused_at: Instant,
+    next_warning_at: Instant,
     seed: Seed,
 }
 
 impl Membership {
     pub(super) fn new(
         me: NodeId,
-        card: NodeInfo,
+        info: NodeInfo,
         contacts: Vec<Contact>,
         saved: Option<&[u8]>,
         seed: Seed,
@@ -152,80 +152,83 @@ impl Membership {
     ) -> Self {
         let mut this = Self {
             me,
-            started: now.mono,
-            card,
-            listens_at: None,
+            started_at: now.mono,
+            info,
+            listen_address: None,
             local_addresses: Vec::new(),
             links: Links::default(),
             relays: Relays::default(),
-            news: News::default(),
+            announcement: Announcement::default(),
             peers: BTreeMap::new(),
             required_level: Level::OLDEST_PEER,
             bootstrap: Vec::new(),
             attempts: BTreeMap::new(),
             exchanges: BTreeMap::new(),
-            tick: now.mono,
-            urgent: BTreeSet::new(),
+            next_round_at: now.mono,
+            urgent_peers: BTreeSet::new(),
             urgent_at: now.mono,
             save_at: None,
-            progress: Progress::default(),
-            behind: false,
-            refused_at: now.mono,
+            progress: ProgressCounter::default(),
+            needs_sync: false,
+            next_warning_at: now.mono,
             seed,
         };
         // Peers send the same addresses, so a damaged file must not prevent a start. The next save replaces it.
         match saved.map_or(Ok(Vec::new()), file::decode_peers) {
             Ok(known) => {
                 let own = known.iter().find(|known| known.id == me);
-                this.progress.saved_before(own.map_or(0, |own| own.progress));
-                known.iter().for_each(|known| this.learn(known, now));
+                this.progress.restore_count(own.map_or(0, |own| own.progress));
+                known.iter().for_each(|known| this.merge_peer(known, now));
             }
             Err(reason) => log::warn!(
                 "cannot read the peer list: {reason}. Starting with bootstrap_peers only"
             ),
         }
         for contact in contacts {
-            this.contact(contact, now);
+            this.add_contact(contact, now);
         }
         this.save_at = None;
         this
     }
 
     /// Forgets a peer. If it is still running, it reconnects by itself, or is found at a configured address.
-    pub(super) fn forget(&mut self, peer: NodeId, now: Now, effects: &mut Effects) {
-        let links: Vec<LinkId> = self.links.of(peer).map(|(link, _)| link).collect();
+    pub(super) fn forget_peer(&mut self, peer: NodeId, now: Now, effects: &mut Effects) {
+        let links: Vec<LinkId> = self.links.of_peer(peer).map(|(link, _)| link).collect();
         for link in links {
-            self.close(link, now, effects);
+            self.close_link(link, now, effects);
         }
         if self.peers.remove(&peer).is_some() {
             self.save_soon(now);
         }
     }
 
-    fn learn(&mut self, known: &Known, now: Now) {
+    fn merge_peer(&mut self, known: &Known, now: Now) {
         if known.id == self.me
             || (self.peers.len() >= PEERS_MAX && !self.peers.contains_key(&known.id))
         {
             return;
         }
-        let peer = self.peers.entry(known.id).or_insert_with(|| Peer::new(now));
+        let peer = self.peers.entry(known.id).or_insert_with(|| PeerState::new(now));
         let had_no_address = peer.addresses.is_empty();
-        let mut news = false;
-        for address in known.addresses.iter().take(NAMED_ADDRESSES) {
-            news |= peer.learn(address);
+        let mut has_new_address = false;
+        for address in known.addresses.iter().take(GOSSIP_ADDRESSES_MAX) {
+            has_new_address |= peer.add_address(address);
         }
-        if news && had_no_address {
+        if has_new_address && had_no_address {
             // Behind NAT, this peer may be the only way back into the cluster after a restart.
             self.save_by(now.mono);
-        } else if news {
+        } else if has_new_address {
             self.save_soon(now);
         }
         self.remember_progress(known.id, known.progress, now);
     }
 
     /// The admitted peers of this cluster.
-    pub(super) fn up(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
-        let up = self.peers.iter().filter(|(_, peer)| peer.is_admitted && peer.foreign.is_none());
+    pub(super) fn up_peers(&self) -> impl Iterator<Item = (NodeId, &PeerState)> {
+        let up = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_admitted && peer.foreign_cluster.is_none());
         up.map(|(id, peer)| (*id, peer))
     }
 
@@ -235,13 +238,14 @@ impl Membership {
     }
 
     /// Whether a peer is refused, or attempts at all its known addresses have failed.
-    pub(super) fn is_away(&self, peer: NodeId) -> bool {
-        let failed = |peer: &Peer| peer.backoff.failures as usize >= peer.addresses.len().max(1);
+    pub(super) fn is_unreachable(&self, peer: NodeId) -> bool {
+        let failed =
+            |peer: &PeerState| peer.backoff.failures as usize >= peer.addresses.len().max(1);
         self.peers.get(&peer).is_some_and(failed) || self.explain_refusal(peer).is_some()
     }
 
     pub(super) fn link_to(&self, peer: NodeId) -> Option<LinkId> {
-        self.links.to(self.me, peer)
+        self.links.choose_link(self.me, peer)
     }
 
     /// The peer of this cluster at the other end of `link`, if that is up.
@@ -250,15 +254,15 @@ impl Membership {
     }
 
     /// Records that a peer lacks rows that others have. It is told once it is connected, and fetches them.
-    pub(super) fn missed(&mut self, peer: NodeId, bytes: usize) {
+    pub(super) fn record_missed_write(&mut self, peer: NodeId, bytes: usize) {
         if let Some(peer) = self.peers.get_mut(&peer) {
-            peer.missed = true;
+            peer.missed_write = true;
             peer.missed_bytes = peer.missed_bytes.saturating_add(bytes as u64);
         }
     }
 
     /// Handles an incoming connection.
-    pub(super) fn link_accepted(
+    pub(super) fn accept_link(
         &mut self,
         now: Now,
         peer: NodeId,
@@ -266,11 +270,11 @@ impl Membership {
         address: &str,
         effects: &mut Effects,
     ) -> LinkId {
-        let link = self.links.fresh();
+        let link = self.links.allocate_id();
         if peer != self.me {
-            self.insert(
+            self.insert_link(
                 link,
-                Link::new(peer, protocol, false, canonical(address), now.mono),
+                Link::new(peer, protocol, false, canonicalize_address(address), now.mono),
                 now,
                 effects,
             );
@@ -278,7 +282,7 @@ impl Membership {
         link
     }
 
-    fn insert(&mut self, id: LinkId, link: Link, now: Now, effects: &mut Effects) {
+    fn insert_link(&mut self, id: LinkId, link: Link, now: Now, effects: &mut Effects) {
         self.close_links_of_other_release(&link, now, effects);
         let Link { peer, protocol, .. } = link;
         let was_up = self.links.is_up(peer);
@@ -287,33 +291,34 @@ impl Membership {
         }
         log::debug!("connected to {peer} at {}", link.address);
         self.links.insert(id, link);
-        let entry = self.peers.entry(peer).or_insert_with(|| Peer::new(now));
-        (entry.turn, entry.relays_asked, entry.told_at) = (0, 0, None);
-        let expected = self.bootstrap.iter_mut().filter(|place| place.expected == Some(peer));
-        expected.for_each(|place| place.trouble = None);
+        let entry = self.peers.entry(peer).or_insert_with(|| PeerState::new(now));
+        (entry.address_index, entry.relays_asked, entry.gossiped_at) = (0, 0, None);
+        let expected =
+            self.bootstrap.iter_mut().filter(|bootstrap| bootstrap.expected == Some(peer));
+        expected.for_each(|bootstrap| bootstrap.error = None);
         if !was_up {
             // It may have restarted without its state.
-            (entry.digest, entry.sent, entry.introduced) = (None, None, false);
+            (entry.digest, entry.sent_digest, entry.has_peer_list) = (None, None, false);
         }
         if let Some(level) = Level::of_protocol(protocol) {
             self.record_level(peer, level);
         }
-        self.urgent.insert(peer);
+        self.urgent_peers.insert(peer);
     }
 
     /// How long this node has been disconnected from `id`, or has known it without ever being connected.
-    pub(super) fn away(&self, id: NodeId, now: Now) -> Duration {
+    pub(super) fn downtime(&self, id: NodeId, now: Now) -> Duration {
         if self.is_up(id) {
             return Duration::ZERO;
         }
-        now.mono.since(self.peers.get(&id).map_or(self.started, |peer| peer.lost))
+        now.mono.since(self.peers.get(&id).map_or(self.started_at, |peer| peer.down_since))
     }
 
     /// Handles the end of a connection, or a failed attempt.
-    pub(super) fn link_down(&mut self, now: Now, link: LinkId, reason: &str) {
+    pub(super) fn handle_link_down(&mut self, now: Now, link: LinkId, reason: &str) {
         if let Some(attempt) = self.attempts.remove(&link) {
             log::debug!("cannot connect to {}: {reason}", attempt.address);
-            self.failed(now, attempt, reason);
+            self.handle_dial_failure(now, attempt, reason);
         }
         let Some(Link { peer, address, since, relay, .. }) = self.links.remove(link) else {
             return;
@@ -324,23 +329,26 @@ impl Membership {
         if !is_up {
             if std::mem::take(&mut entry.is_admitted) {
                 log::info!("node {peer} is down: {reason}");
-                (entry.seen, entry.lost) = (now.wall, now.mono);
+                (entry.last_seen, entry.down_since) = (now.wall, now.mono);
                 // It may have ended before its last writes have reached this node.
-                self.behind = true;
+                self.needs_sync = true;
             }
-            (entry.rtt, entry.skew, entry.clock, entry.call) = (None, None, None, None);
+            (entry.rtt, entry.clock_skew, entry.clock, entry.pending_gossip) =
+                (None, None, None, None);
         }
         if !is_up || (relay.is_none() && !self.links.is_direct(peer)) {
-            let (lived, seed) = (now.mono.since(since), &mut self.seed);
-            entry.backoff.fell(lived, now.mono, seed);
-            for place in self.bootstrap.iter_mut().filter(|place| place.met == Some(peer)) {
-                place.backoff.fell(lived, now.mono, seed);
+            let (lifetime, seed) = (now.mono.since(since), &mut self.seed);
+            entry.backoff.record_disconnect(lifetime, now.mono, seed);
+            for bootstrap in
+                self.bootstrap.iter_mut().filter(|bootstrap| bootstrap.last_peer == Some(peer))
+            {
+                bootstrap.backoff.record_disconnect(lifetime, now.mono, seed);
             }
         }
     }
 
     /// Logs a refused incoming connection. If the secrets differ, only this end knows the reason.
-    pub(super) fn link_refused(&mut self, now: Now, address: &str, error: &WireError) {
+    pub(super) fn log_refused_link(&mut self, now: Now, address: &str, error: &WireError) {
         let by_mistake = matches!(error, WireError::Secret | WireError::Version { .. });
         let line = format_args!("refused a connection from {address}: {error}");
         self.log_refusal(now, by_mistake, line);
@@ -348,81 +356,90 @@ impl Membership {
 
     /// Logs a refusal. Refused nodes retry, so warnings are rate-limited, and only for misconfigurations.
     fn log_refusal(&mut self, now: Now, by_mistake: bool, line: std::fmt::Arguments<'_>) {
-        if by_mistake && self.refused_at <= now.mono {
+        if by_mistake && self.next_warning_at <= now.mono {
             log::warn!("{line}");
-            self.refused_at = now.mono.after(REFUSED);
+            self.next_warning_at = now.mono.after(REFUSAL_LOG_INTERVAL);
         } else {
             log::debug!("{line}");
         }
     }
 
-    fn close(&mut self, link: LinkId, now: Now, effects: &mut Effects) {
+    fn close_link(&mut self, link: LinkId, now: Now, effects: &mut Effects) {
         effects.push(NodeEffect::Close { link });
-        self.link_down(now, link, "closed by this node");
+        self.handle_link_down(now, link, "closed by this node");
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Now, brief: &Brief, effects: &mut Effects) {
-        let late =
-            |(link, attempt): (&LinkId, &Attempt)| (attempt.until <= now.mono).then_some(*link);
+    pub(super) fn handle_timeout(
+        &mut self,
+        now: Now,
+        summary: &HistorySummary,
+        effects: &mut Effects,
+    ) {
+        let late = |(link, attempt): (&LinkId, &DialAttempt)| {
+            (attempt.deadline <= now.mono).then_some(*link)
+        };
         let late: Vec<LinkId> = self.attempts.iter().filter_map(late).collect();
         for link in late {
             effects.push(NodeEffect::Close { link });
-            self.link_down(now, link, "timed out");
+            self.handle_link_down(now, link, "timed out");
         }
-        self.dial(now, effects);
-        if self.tick <= now.mono {
-            self.tick = now.mono.after(TICK);
-            self.tidy(now, brief, effects);
-            self.count_progress(now);
+        self.start_due_dials(now, effects);
+        if self.next_round_at <= now.mono {
+            self.next_round_at = now.mono.after(GOSSIP_INTERVAL);
+            self.prune_links_and_peers(now, summary, effects);
+            self.increment_progress(now);
             self.classify_lines(now.mono);
-            self.search_relays(now, brief, effects);
-            let due = self.list_untold(now, brief);
-            for peer in self.choose(due, FANOUT) {
-                self.exchange(peer, now, brief, effects);
+            self.search_relays(now, summary, effects);
+            let due = self.list_outdated_peers(now, summary);
+            for peer in self.sample_peers(due, GOSSIP_FANOUT) {
+                self.send_gossip(peer, now, summary, effects);
             }
         }
-        if !self.urgent.is_empty() && self.urgent_at <= now.mono {
-            self.tell_urgent(now, brief, effects);
+        if !self.urgent_peers.is_empty() && self.urgent_at <= now.mono {
+            self.send_urgent_gossip(now, summary, effects);
         }
         if self.save_at.is_some_and(|at| at <= now.mono) {
-            self.save(effects);
+            self.save_peers(effects);
         }
     }
 
     /// When [`Membership::handle_timeout`] has something to do.
     pub(super) fn next_timeout(&self) -> Instant {
-        let attempts = self.attempts.values().map(|attempt| attempt.until);
-        let urgent = (!self.urgent.is_empty()).then_some(self.urgent_at);
+        let attempts = self.attempts.values().map(|attempt| attempt.deadline);
+        let urgent = (!self.urgent_peers.is_empty()).then_some(self.urgent_at);
         let timers = attempts.chain(urgent).chain(self.save_at).chain(self.find_next_dial());
-        timers.fold(self.tick, Instant::min)
+        timers.fold(self.next_round_at, Instant::min)
     }
 
     /// Closes unused connections, and forgets nodes that have long been gone.
-    fn tidy(&mut self, now: Now, brief: &Brief, effects: &mut Effects) {
-        let before = |age| Instant(now.mono.0.saturating_sub(nanos(age)));
-        let mut close = self.links.superfluous(self.me, before(SUPERFLUOUS), DIAL_MAX);
+    fn prune_links_and_peers(&mut self, now: Now, summary: &HistorySummary, effects: &mut Effects) {
+        let before = |age| Instant(now.mono.0.saturating_sub(to_nanos(age)));
+        let mut close =
+            self.links.list_redundant(self.me, before(REDUNDANT_LINK_AGE), DIAL_TIMEOUT);
         // A peer of another cluster closes the connection itself as soon as it knows. If it does not, this node does.
-        let foreign = self.peers.iter().filter(|(_, peer)| peer.foreign.is_some());
-        for (link, of) in foreign.flat_map(|(id, _)| self.links.of(*id)) {
-            if of.since < before(FOREIGN) {
+        let foreign = self.peers.iter().filter(|(_, peer)| peer.foreign_cluster.is_some());
+        for (link, state) in foreign.flat_map(|(id, _)| self.links.of_peer(*id)) {
+            if state.since < before(FOREIGN_LINK_AGE) {
                 close.push(link);
             }
         }
         for link in close {
-            self.close(link, now, effects);
+            self.close_link(link, now, effects);
         }
         // By the monotonic clock: a board without a battery starts in 1970, and then jumps to the present.
         let gone = self.peers.iter().filter(|(id, peer)| {
-            peer.lost < before(FORGET) && !brief.members.contains(id) && !self.links.is_up(**id)
+            peer.down_since < before(FORGET_PEER_AFTER)
+                && !summary.members.contains(id)
+                && !self.links.is_up(**id)
         });
         let gone: Vec<NodeId> = gone.map(|(id, _)| *id).collect();
         for id in gone {
             log::info!("forgetting node {id}, which has no role and was down for an hour");
-            self.forget(id, now, effects);
+            self.forget_peer(id, now, effects);
         }
     }
 }
 
-fn nanos(time: Duration) -> u64 {
+fn to_nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }

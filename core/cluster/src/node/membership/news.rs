@@ -7,71 +7,80 @@ use mews_base::{
     time::{Instant, Now},
 };
 
-use super::{Brief, Membership, talk::PATIENCE};
+use super::{HistorySummary, Membership, talk::GOSSIP_TIMEOUT};
 use crate::{
     node::{
         gossip::{NodeInfo, Space},
-        peers::Peer,
+        peers::PeerState,
     },
     view::PeerClock,
 };
 
 /// Without news, a peer gets the exact figures this often, and its clock is compared.
-const IDLE_GAP: Duration = Duration::from_secs(60);
+const IDLE_GOSSIP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A smaller jump of a clock causes no gossip.
-pub(super) const CLOCK_JUMP: Duration = Duration::from_secs(2);
+pub(super) const CLOCK_JUMP_MIN: Duration = Duration::from_secs(2);
 
 /// Other programs change the free space all the time.
-const SPACE_STEP: u64 = 64 << 20;
+const SPACE_GRANULARITY: u64 = 64 << 20;
 
 /// The state whose changes cause gossip, and the time of its last change.
 #[derive(Default)]
-pub(super) struct News {
-    card: NodeInfo,
+pub(super) struct Announcement {
+    info: NodeInfo,
     /// The connected peers, with the number of their addresses.
     peers: Vec<(NodeId, usize)>,
     clock: Option<PeerClock>,
-    changed: Instant,
+    changed_at: Instant,
 }
 
 impl Membership {
     /// The description of this node for others. Also records whether it has changed enough to cause gossip.
     pub(super) fn describe_self(&mut self, now: Now) -> NodeInfo {
-        let mut card = self.card.clone();
-        card.network.lines = self.list_lines();
-        let rough = round_figures(card.clone());
-        let peers: Vec<_> = self.up().map(|(id, peer)| (id, peer.addresses.len())).collect();
+        let mut info = self.info.clone();
+        info.network.lines = self.list_lines();
+        let rounded = round_figures(info.clone());
+        let peers: Vec<_> = self.up_peers().map(|(id, peer)| (id, peer.addresses.len())).collect();
         let clock = PeerClock::new(now.wall, now.mono);
-        let has_jumped = self.news.clock.is_none_or(|old| old.distance_to(clock) >= CLOCK_JUMP);
-        if has_jumped || rough != self.news.card || peers != self.news.peers {
-            self.news = News { card: rough, peers, clock: Some(clock), changed: now.mono };
+        let has_jumped =
+            self.announcement.clock.is_none_or(|old| old.distance_to(clock) >= CLOCK_JUMP_MIN);
+        if has_jumped || rounded != self.announcement.info || peers != self.announcement.peers {
+            self.announcement =
+                Announcement { info: rounded, peers, clock: Some(clock), changed_at: now.mono };
         }
-        card
+        info
     }
 
-    pub(super) fn list_untold(&mut self, now: Now, brief: &Brief) -> Vec<NodeId> {
+    pub(super) fn list_outdated_peers(
+        &mut self,
+        now: Now,
+        summary: &HistorySummary,
+    ) -> Vec<NodeId> {
         self.describe_self(now);
         // An older reply of this node may arrive after the update. So repeat the update once all replies have timed
         // out.
-        let (changed, settled) = (self.news.changed, self.news.changed.after(PATIENCE));
-        let wanted = if now.mono >= settled { settled } else { changed };
-        let is_untold = |peer: &Peer| {
-            peer.missed
-                || peer.digest != Some(brief.digest)
-                || peer.told_at.is_none_or(|at| at < wanted || now.mono >= at.after(IDLE_GAP))
+        let (changed, repeat_at) =
+            (self.announcement.changed_at, self.announcement.changed_at.after(GOSSIP_TIMEOUT));
+        let wanted = if now.mono >= repeat_at { repeat_at } else { changed };
+        let is_outdated = |peer: &PeerState| {
+            peer.missed_write
+                || peer.digest != Some(summary.digest)
+                || peer
+                    .gossiped_at
+                    .is_none_or(|at| at < wanted || now.mono >= at.after(IDLE_GOSSIP_INTERVAL))
         };
-        self.up().filter(|(_, peer)| is_untold(peer)).map(|(id, _)| id).collect()
+        self.up_peers().filter(|(_, peer)| is_outdated(peer)).map(|(id, _)| id).collect()
     }
 }
 
-fn round_figures(mut card: NodeInfo) -> NodeInfo {
-    for space in [&mut card.disk, &mut card.condition.metadata].into_iter().flatten() {
-        let available = if space.is_full() { 0 } else { 1 + space.available / SPACE_STEP };
-        *space = Space { total: space.total / SPACE_STEP, available };
+fn round_figures(mut info: NodeInfo) -> NodeInfo {
+    for space in [&mut info.disk, &mut info.condition.metadata].into_iter().flatten() {
+        let available = if space.is_full() { 0 } else { 1 + space.available / SPACE_GRANULARITY };
+        *space = Space { total: space.total / SPACE_GRANULARITY, available };
     }
-    for line in &mut card.network.lines {
+    for line in &mut info.network.lines {
         line.rtt_micros = line.rtt_micros.map(|_| 0);
     }
-    card
+    info
 }

@@ -20,17 +20,17 @@ use crate::{
 
 /// Time between two increments, each of which writes a small file. A restore to a state of the same run that is younger
 /// than this is not noticed.
-const EVERY: Duration = Duration::from_secs(30);
+const INCREMENT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How long a node that has just started waits for a peer's value before it trusts its own rows. Longer than a
 /// connection takes. Without any peer, reads fail for this time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PEER_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(in crate::node) struct Progress {
+pub(in crate::node) struct ProgressCounter {
     count: u64,
     /// There may have been writes since the last increment.
-    pub(in crate::node) used: bool,
+    pub(in crate::node) has_writes: bool,
     /// The count that the previous process has saved.
     at_start: u64,
     /// The time of the next increment.
@@ -38,13 +38,13 @@ pub(in crate::node) struct Progress {
     /// The counts in files that are being saved.
     saving: BTreeMap<EffectId, u64>,
     /// The value that peers remember, while it is greater than the own count.
-    lost: Option<u64>,
+    lost_count: Option<u64>,
     /// A peer has sent the value that it remembers.
-    heard: bool,
+    has_peer_report: bool,
 }
 
-impl Progress {
-    pub(super) fn saved_before(&mut self, count: u64) {
+impl ProgressCounter {
+    pub(super) fn restore_count(&mut self, count: u64) {
         (self.count, self.at_start) = (count, count);
     }
 
@@ -53,27 +53,31 @@ impl Progress {
     }
 
     /// Handles the value that a peer remembers of this node. Returns whether it is the first sign of lost rows.
-    pub(super) fn hear(&mut self, remembered: u64) -> bool {
-        self.heard = true;
+    pub(super) fn handle_peer_report(&mut self, remembered: u64) -> bool {
+        self.has_peer_report = true;
         if remembered <= self.count {
             return false;
         }
-        let before = self.lost.replace(remembered.max(self.lost.unwrap_or(0)));
+        let before = self.lost_count.replace(remembered.max(self.lost_count.unwrap_or(0)));
         before.is_none()
     }
 }
 
 impl Membership {
     /// Increments the counter if it is time to. Not while rows are missing, because a restart must detect that again.
-    pub(super) fn count_progress(&mut self, now: Now) {
+    pub(super) fn increment_progress(&mut self, now: Now) {
         let progress = &self.progress;
-        let is_due =
-            (progress.used || progress.count == progress.at_start) && progress.due <= now.mono;
+        let is_due = (progress.has_writes || progress.count == progress.at_start)
+            && progress.due <= now.mono;
         // Without peers, nobody would remember it.
-        if is_due && progress.heard && progress.lost.is_none() && self.up().next().is_some() {
+        if is_due
+            && progress.has_peer_report
+            && progress.lost_count.is_none()
+            && self.up_peers().next().is_some()
+        {
             self.progress.count += 1;
-            self.progress.due = now.mono.after(EVERY);
-            self.progress.used = false;
+            self.progress.due = now.mono.after(INCREMENT_INTERVAL);
+            self.progress.has_writes = false;
             self.save_at = Some(now.mono);
         }
     }
@@ -84,12 +88,13 @@ impl Membership {
             return;
         };
         peer.progress = count;
-        let is_new = self.links.of(id).any(|(_, link)| now.mono < link.since.after(EVERY));
-        self.save_by(if is_new { now.mono } else { now.mono.after(EVERY) });
+        let is_new =
+            self.links.of_peer(id).any(|(_, link)| now.mono < link.since.after(INCREMENT_INTERVAL));
+        self.save_by(if is_new { now.mono } else { now.mono.after(INCREMENT_INTERVAL) });
     }
 
     /// Saves the file of peers.
-    pub(super) fn save(&mut self, effects: &mut Effects) {
+    pub(super) fn save_peers(&mut self, effects: &mut Effects) {
         self.save_at = None;
         let (file, bytes) = (StateFile::Peers, self.encode_peers());
         let save = effects.push(NodeEffect::Save { file, bytes });
@@ -97,30 +102,30 @@ impl Membership {
     }
 
     /// Handles the end of a save. A count on disk may be sent.
-    pub(super) fn progress_saved(&mut self, save: EffectId, saved: bool) {
+    pub(super) fn handle_progress_saved(&mut self, save: EffectId, saved: bool) {
         let count = self.progress.saving.remove(&save);
-        if let Some(count) = count.filter(|count| saved && *count > self.card.progress) {
-            self.card.progress = count;
+        if let Some(count) = count.filter(|count| saved && *count > self.info.progress) {
+            self.info.progress = count;
             if count == self.progress.at_start + 1 {
-                let up: Vec<NodeId> = self.up().map(|(id, _)| id).collect();
-                self.urgent.extend(up);
+                let up: Vec<NodeId> = self.up_peers().map(|(id, _)| id).collect();
+                self.urgent_peers.extend(up);
             }
         }
     }
 
     /// Whether this node has just started, and no peer has sent the value that it remembers yet.
-    pub(in crate::node) fn is_unheard(&self, now: Now) -> bool {
-        !self.progress.heard && now.mono < self.started.after(PATIENCE)
+    pub(in crate::node) fn is_peer_report_pending(&self, now: Now) -> bool {
+        !self.progress.has_peer_report && now.mono < self.started_at.after(PEER_REPORT_TIMEOUT)
     }
 
     /// Whether the node knows that it lacks rows, and has not fetched them yet.
     pub(in crate::node) fn lacks_rows(&self) -> bool {
-        self.progress.lost.is_some()
+        self.progress.lost_count.is_some()
     }
 
     /// Records that the node has fetched the lost rows. It continues to count from there.
-    pub(in crate::node) fn recovered(&mut self, now: Now) {
-        if let Some(lost) = self.progress.lost.take() {
+    pub(in crate::node) fn mark_recovered(&mut self, now: Now) {
+        if let Some(lost) = self.progress.lost_count.take() {
             self.progress.count = lost + 1;
             self.save_at = Some(now.mono);
         }

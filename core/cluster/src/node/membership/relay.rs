@@ -15,27 +15,27 @@ use mews_base::{
     level::{Item, Level},
     time::{Instant, Now},
 };
-use mews_wire::{Message, Priority, limits::HANDSHAKE_PATIENCE};
+use mews_wire::{Message, Priority, limits::HANDSHAKE_TIMEOUT};
 use serde::{Deserialize, Serialize};
 
-use super::{Brief, Membership, Target, dial::DIALS_MAX, talk::PATIENCE};
+use super::{DialTarget, HistorySummary, Membership, dial::DIALS_MAX, talk::GOSSIP_TIMEOUT};
 use crate::{
     effect::{EffectId, PeerError},
     node::{
         NodeEffect,
         effects::Effects,
         links::LinkId,
-        peers::{BACKOFF_MAX, Peer},
+        peers::{BACKOFF_MAX, PeerState},
     },
     rpc::{self, Reply, Request},
 };
 
 /// The time for direct attempts before a relay is asked. The node with the greater ID waits twice as long, so that
 /// usually only one asks.
-const DIRECT_FIRST: Duration = Duration::from_secs(2);
+const RELAY_DELAY: Duration = Duration::from_secs(2);
 
 /// Relays that are asked for one peer, one each second, before a pause.
-const ROUND: usize = 8;
+const RELAYS_PER_ROUND: usize = 8;
 
 /// Tickets that wait for their legs.
 const TICKETS_MAX: usize = 256;
@@ -58,7 +58,7 @@ pub struct Meeting {
 
 /// One of the two connections to a relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leg {
+pub struct RelayLeg {
     pub ticket: Ticket,
     /// Whether this end begins the handshake.
     pub is_dialer: bool,
@@ -67,22 +67,27 @@ pub struct Leg {
 #[derive(Default)]
 pub(super) struct Relays {
     /// Own meetings without an answer, each with its relay.
-    asked: BTreeMap<EffectId, (NodeId, Meeting)>,
+    pending: BTreeMap<EffectId, (NodeId, Meeting)>,
     /// As a relay: the end of each ticket, and the legs that may still come.
     tickets: BTreeMap<Ticket, (Instant, u8)>,
 }
 
 impl Membership {
     /// Asks the next relay for each peer that is out of reach.
-    pub(super) fn search_relays(&mut self, now: Now, brief: &Brief, effects: &mut Effects) {
+    pub(super) fn search_relays(
+        &mut self,
+        now: Now,
+        summary: &HistorySummary,
+        effects: &mut Effects,
+    ) {
         self.relays.tickets.retain(|_, (until, _)| now.mono < *until);
-        let is_due = |(id, peer): &(&NodeId, &Peer)| {
-            let wait = DIRECT_FIRST * if self.me < **id { 1 } else { 2 };
+        let is_due = |(id, peer): &(&NodeId, &PeerState)| {
+            let wait = RELAY_DELAY * if self.me < **id { 1 } else { 2 };
             !peer.is_admitted
                 && !self.links.is_up(**id)
-                && peer.foreign.is_none()
-                && now.mono >= peer.relay_at.max(peer.lost.after(wait))
-                && !self.is_meeting(**id)
+                && peer.foreign_cluster.is_none()
+                && now.mono >= peer.relay_at.max(peer.down_since.after(wait))
+                && !self.is_relay_pending(**id)
         };
         let due = self.peers.iter().filter(is_due).take(DIALS_MAX);
         let due: Vec<NodeId> = due.map(|(id, _)| *id).collect();
@@ -91,11 +96,11 @@ impl Membership {
         }
         // A gateway usually has the best line.
         let mut relays: Vec<_> = self
-            .up()
+            .up_peers()
             .filter_map(|(id, peer)| Some((id, peer.rtt, self.find_link_for_meetings(id)?)))
             .collect();
-        relays.sort_by_key(|(id, rtt, _)| (!brief.gateways.contains(id), *rtt));
-        relays.truncate(ROUND);
+        relays.sort_by_key(|(id, rtt, _)| (!summary.gateways.contains(id), *rtt));
+        relays.truncate(RELAYS_PER_ROUND);
         for id in due {
             let peer = self.peers.get_mut(&id).expect("it is due");
             let Some((relay, _, link)) = relays.get(peer.relays_asked).or(relays.first()) else {
@@ -107,7 +112,7 @@ impl Membership {
             }
             let meeting =
                 Meeting { ticket: Ticket(self.seed.bytes()), peer: id, is_forwarded: false };
-            self.relays.asked.insert(send_meeting(*link, meeting, effects), (*relay, meeting));
+            self.relays.pending.insert(send_meeting(*link, meeting, effects), (*relay, meeting));
         }
     }
 
@@ -116,10 +121,11 @@ impl Membership {
         self.peers.values_mut().for_each(|peer| peer.relay_at = Instant(0));
     }
 
-    fn is_meeting(&self, id: NodeId) -> bool {
+    fn is_relay_pending(&self, id: NodeId) -> bool {
         let mut attempts = self.attempts.values();
-        attempts.any(|attempt| matches!(attempt.target, Target::Relayed { peer, .. } if peer == id))
-            || self.relays.asked.values().any(|(_, meeting)| meeting.peer == id)
+        attempts
+            .any(|attempt| matches!(attempt.target, DialTarget::Relayed { peer, .. } if peer == id))
+            || self.relays.pending.values().any(|(_, meeting)| meeting.peer == id)
     }
 
     /// The connection to a peer, if it is direct and the peer knows of relays.
@@ -145,21 +151,21 @@ impl Membership {
             return self.open_leg(now, sender, meeting, effects);
         }
         let link = self.find_link_for_meetings(meeting.peer).ok_or(PeerError::Unreachable)?;
-        self.relays.tickets.insert(meeting.ticket, (now.mono.after(HANDSHAKE_PATIENCE), 2));
+        self.relays.tickets.insert(meeting.ticket, (now.mono.after(HANDSHAKE_TIMEOUT), 2));
         // Without the second leg, the first one times out. So the answer does not matter.
         send_meeting(link, Meeting { peer: sender, is_forwarded: true, ..meeting }, effects);
         Ok(())
     }
 
     /// Handles the answer to an effect, if that was a meeting of this node.
-    pub(in crate::node) fn handle_meeting_answer(
+    pub(in crate::node) fn handle_meeting_reply(
         &mut self,
         now: Now,
         effect: EffectId,
         answer: &Result<Message, PeerError>,
         effects: &mut Effects,
     ) {
-        let Some((relay, meeting)) = self.relays.asked.remove(&effect) else { return };
+        let Some((relay, meeting)) = self.relays.pending.remove(&effect) else { return };
         let opened = match answer.as_ref().map_err(Clone::clone).and_then(rpc::decode_reply) {
             Ok(Reply::Agreed) => self.open_leg(now, relay, meeting, effects),
             Ok(Reply::Failed(error)) | Err(error) => Err(error),
@@ -183,12 +189,13 @@ impl Membership {
         let address = self.peers.get(&relay).and_then(|relay| relay.addresses.first().cloned());
         let address = address.ok_or(PeerError::Unreachable)?;
         let Meeting { ticket, peer, is_forwarded } = meeting;
-        let target = Target::Relayed { peer, relay, leg: Leg { ticket, is_dialer: !is_forwarded } };
-        self.attempt(target, address, Some(peer), now, effects);
+        let target =
+            DialTarget::Relayed { peer, relay, leg: RelayLeg { ticket, is_dialer: !is_forwarded } };
+        self.start_dial(target, address, Some(peer), now, effects);
         Ok(())
     }
 
-    pub(in crate::node) fn admit_leg(&mut self, now: Now, ticket: Ticket) -> bool {
+    pub(in crate::node) fn admit_relay_leg(&mut self, now: Now, ticket: Ticket) -> bool {
         let valid = self.relays.tickets.get_mut(&ticket);
         let valid = valid.filter(|(until, legs)| now.mono < *until && *legs > 0);
         valid.map(|(_, legs)| *legs -= 1).is_some()
@@ -201,6 +208,6 @@ fn send_meeting(link: LinkId, meeting: Meeting, effects: &mut Effects) -> Effect
         link,
         priority: Priority::Control,
         message,
-        patience: PATIENCE,
+        timeout: GOSSIP_TIMEOUT,
     })
 }

@@ -8,12 +8,12 @@ use mews_base::{
 };
 use mews_http::RequestHead;
 
-use super::net::{Net, id};
+use super::net::{Net, host_id};
 use crate::{
     node::{
-        Node, NodeEffect, NodeEvent, Saved, StateFile,
-        control::{Command, Refusal, Report},
-        jobs::JOB_GRACE,
+        Node, NodeEffect, NodeEvent, SavedState, StateFile,
+        control::{Command, CommandError, Report},
+        jobs::STALE_JOB_GRACE,
         layouts::{self},
     },
     placement::{
@@ -26,11 +26,11 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) fn role(zone: usize) -> Role {
+pub(super) fn role_in_zone(zone: usize) -> Role {
     Role { zone: format!("zone-{zone}"), capacity: Some(1 << 40), tags: vec![] }
 }
 
-pub(super) fn head() -> RequestHead {
+pub(super) fn request_head() -> RequestHead {
     RequestHead {
         method: "GET".to_owned(),
         target: b"/bucket/key".to_vec(),
@@ -42,28 +42,31 @@ pub(super) fn head() -> RequestHead {
 }
 
 /// The first of `count` machines has a cluster of its own, as quickstart makes it; the others are fresh.
-pub(super) fn grown(count: usize) -> Net {
+pub(super) fn start_quickstart_mesh(count: usize) -> Net {
     let mut net = Net::new(count);
-    let layout = layouts::found(id(0), role(0), ClusterId([7; 16]));
-    net.machines[0].saved = Saved { layout: Some(layout), peers: None, synced: 1, lost: false };
+    let layout = layouts::encode_first_layout(host_id(0), role_in_zone(0), ClusterId([7; 16]));
+    net.machines[0].saved =
+        SavedState { layout: Some(layout), peers: None, synced_version: 1, has_lost_rows: false };
     (0..count).for_each(|host| net.start(host));
     let hosts: Vec<usize> = (0..count).collect();
-    net.until(SECOND * 10, |net| net.is_mesh(&hosts));
+    net.run_until(SECOND * 10, |net| net.is_mesh(&hosts));
     net
 }
 
 /// Applies a layout with exactly these hosts and this replication factor. Returns its version.
-pub(super) fn apply(net: &mut Net, at: usize, hosts: &[usize], copies: u16) -> u64 {
+pub(super) fn apply_layout(net: &mut Net, at: usize, hosts: &[usize], copies: u16) -> u64 {
     let version = net.node(at).history().version() + 1;
-    let result = net.with(at, |node, now| {
+    let result = net.with_node(at, |node, now| {
         node.change_layout(now, |history| {
-            let gone =
-                history.members().into_iter().filter(|node| hosts.iter().all(|h| id(*h) != *node));
+            let gone = history
+                .members()
+                .into_iter()
+                .filter(|node| hosts.iter().all(|h| host_id(*h) != *node));
             for node in gone.collect::<Vec<_>>() {
-                history.drain(node, now.wall).unwrap();
+                history.stage_drain(node, now.wall).unwrap();
             }
             for host in hosts {
-                history.stage(id(*host), Some(role(*host)), now.wall).unwrap();
+                history.stage_role(host_id(*host), Some(role_in_zone(*host)), now.wall).unwrap();
             }
             let bits = Parameters::default().bits;
             let parameters = Parameters {
@@ -81,19 +84,24 @@ pub(super) fn apply(net: &mut Net, at: usize, hosts: &[usize], copies: u16) -> u
     version
 }
 
-fn skip(net: &mut Net, at: usize, version: u64, dead: &[usize]) -> Result<Vec<NodeId>, Refusal> {
-    let nodes = dead.iter().map(|host| id(*host)).collect();
+fn skip_dead(
+    net: &mut Net,
+    at: usize,
+    version: u64,
+    dead: &[usize],
+) -> Result<Vec<NodeId>, CommandError> {
+    let nodes = dead.iter().map(|host| host_id(*host)).collect();
     let command = Command::SkipDead { version, nodes, missing_data: true };
-    net.with(at, |node, now| node.control(now, command)).map(|report| match report {
+    net.with_node(at, |node, now| node.control(now, command)).map(|report| match report {
         Report::Skipped(nodes) => nodes,
         other => panic!("{other:?}"),
     })
 }
 
 #[test]
-fn a_change_is_on_disk_with_its_own_save_whatever_comes_after_it() {
+fn each_layout_change_is_durable_after_its_own_save() {
     let now = Now::default();
-    let mut node = crate::testing::alone(now);
+    let mut node = crate::testing::create_single_node(now);
     let save = |node: &mut Node| loop {
         let (id, effect) = node.poll_effect().expect("a save");
         if matches!(effect, NodeEffect::Save { file: StateFile::Layout, .. }) {
@@ -102,7 +110,7 @@ fn a_change_is_on_disk_with_its_own_save_whatever_comes_after_it() {
     };
     let saves = |node: &Node| {
         let status = node.status(now);
-        (status.save, status.saved)
+        (status.pending_save, status.last_save)
     };
     assert_eq!(saves(&node), (0, 0));
     let parameters = |replication| {
@@ -122,14 +130,14 @@ fn a_change_is_on_disk_with_its_own_save_whatever_comes_after_it() {
 }
 
 /// Whether this version is the only active one on these hosts.
-pub(super) fn settled(net: &Net, hosts: &[usize], version: u64) -> bool {
+pub(super) fn use_only_version(net: &Net, hosts: &[usize], version: u64) -> bool {
     hosts.iter().all(|host| {
         let ring = &net.node(*host).view().ring;
         (ring.version(), ring.oldest()) == (version, version)
     })
 }
 
-fn check(net: &Net) {
+fn assert_invariants(net: &Net) {
     let decode = |bytes: &Vec<u8>| History::decode(bytes).unwrap();
     let machines = net.machines.iter();
     let saved: Vec<History> = machines
@@ -150,7 +158,7 @@ fn check(net: &Net) {
             }
         }
         // Reads use only a version that all members write to.
-        for other in running().filter(|other| history.members().contains(&id(*other))) {
+        for other in running().filter(|other| history.members().contains(&host_id(*other))) {
             let version = net.node(other).view().ring.version();
             let ring = &node.view().ring;
             if ring.version() > 1 {
@@ -167,172 +175,181 @@ fn check(net: &Net) {
     }
 }
 
-pub(super) fn run(net: &mut Net, most: Duration, what: impl Fn(&Net) -> bool) -> Duration {
-    net.until(most, |net| {
-        check(net);
-        what(net)
+pub(super) fn run_checked_until(
+    net: &mut Net,
+    timeout: Duration,
+    is_done: impl Fn(&Net) -> bool,
+) -> Duration {
+    net.run_until(timeout, |net| {
+        assert_invariants(net);
+        is_done(net)
     })
 }
 
 #[test]
-fn a_sync_claims_no_layout_that_somebody_may_write_past() {
-    let mut net = grown(3);
-    let held = net.with(2, |node, now| node.admit(Api::S3, now, head()));
-    let version = apply(&mut net, 0, &[0, 1, 2], 2);
-    let goes = |net: &Net, host: usize| net.node(host).view().ring.version();
-    run(&mut net, SECOND * 10, |net| (0..3).all(|host| goes(net, host) == version));
-    net.run(SECOND * 5);
+fn sync_counts_only_for_a_layout_that_all_nodes_acknowledged() {
+    let mut net = start_quickstart_mesh(3);
+    let held = net.with_node(2, |node, now| node.admit(Api::S3, now, request_head()));
+    let version = apply_layout(&mut net, 0, &[0, 1, 2], 2);
+    let version_of = |net: &Net, host: usize| net.node(host).view().ring.version();
+    run_checked_until(&mut net, SECOND * 10, |net| {
+        (0..3).all(|host| version_of(net, host) == version)
+    });
+    net.run_for(SECOND * 5);
     // One node has not acknowledged the new layout, because its task may write by the old one. A sync ends meanwhile.
-    let acknowledged = net.node(0).layouts.acknowledged();
+    let acknowledged = net.node(0).layouts.acknowledged_version();
     assert!(acknowledged < version);
-    net.with(0, |node, now| {
-        node.layouts.synced(version, acknowledged);
+    net.with_node(0, |node, now| {
+        node.layouts.record_sync(version, acknowledged);
         node.handle_timeout(now);
     });
-    net.run(SECOND * 5);
-    let claimed = |net: &Net| net.node(1).history().trackers().get(Step::Sync, id(0));
+    net.run_for(SECOND * 5);
+    let claimed = |net: &Net| net.node(1).history().trackers().get(Step::Sync, host_id(0));
     assert!(claimed(&net) < version, "what is written now, it lacks");
-    net.with(2, |node, now| node.released(now, held.origin()));
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], version));
+    net.with_node(2, |node, now| node.end_request(now, held.origin()));
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], version));
     assert_eq!(claimed(&net), version, "another sync has begun after that");
 }
 
 #[test]
 fn a_quickstart_node_grows_to_three() {
-    let mut net = grown(3);
-    let task = net.with(0, |node, now| node.admit(Api::S3, now, head()));
+    let mut net = start_quickstart_mesh(3);
+    let task = net.with_node(0, |node, now| node.admit(Api::S3, now, request_head()));
     assert_eq!(task.name(), "request");
-    net.with(0, |node, now| node.released(now, task.origin()));
-    let task = net.with(1, |node, now| node.admit(Api::S3, now, head()));
+    net.with_node(0, |node, now| node.end_request(now, task.origin()));
+    let task = net.with_node(1, |node, now| node.admit(Api::S3, now, request_head()));
     assert_eq!(task.name(), "refusal", "it belongs to no cluster yet");
-    net.with(1, |node, now| node.released(now, task.origin()));
-    let version = apply(&mut net, 1, &[0, 1, 2], 3);
+    net.with_node(1, |node, now| node.end_request(now, task.origin()));
+    let version = apply_layout(&mut net, 1, &[0, 1, 2], 3);
     assert_eq!(version, 2);
-    let took = run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
+    let took = run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
     assert!(took < SECOND * 4, "two of which are for fetching the data: {took:?}");
     for host in 0..3 {
         let history = net.node(host).history();
         assert_eq!(history.cluster(), Some(ClusterId([7; 16])), "still the same cluster");
         assert_eq!(history.waiting_for(), []);
         assert_eq!(history.retired().count(), 1);
-        assert_eq!(net.node(host).view().ring.everyone().len(), 3);
+        assert_eq!(net.node(host).view().ring.members().len(), 3);
     }
     // An idle cluster sends only a few small messages.
     let (messages, bytes) = net.sent;
-    net.run(SECOND * 30);
+    net.run_for(SECOND * 30);
     let each = (net.sent.1 - bytes) / (net.sent.0 - messages);
     assert!(net.sent.0 - messages <= 30 * 6 + 6 && each < 1500, "{each} bytes a message");
 }
 
 #[test]
 fn all_nodes_learn_which_have_offloaded() {
-    let mut net = grown(3);
-    let version = apply(&mut net, 0, &[0, 1, 2], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], version));
+    let mut net = start_quickstart_mesh(3);
+    let version = apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], version));
     for host in 0..3 {
-        net.with(host, |node, _| node.layouts.offloaded(version));
+        net.with_node(host, |node, _| node.layouts.record_offload(version));
     }
-    net.run(SECOND * 5);
+    net.run_for(SECOND * 5);
     for (host, other) in [(0, 1), (1, 2), (2, 0)] {
-        let offloaded = net.node(host).history().trackers().get(Step::Offload, id(other));
+        let offloaded = net.node(host).history().trackers().get(Step::Offload, host_id(other));
         assert_eq!(offloaded, version, "{other}");
     }
 }
 
 #[test]
-fn what_is_under_way_holds_a_layout_up_and_nothing_else() {
-    let mut net = grown(3);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
-    let old = net.with(1, |node, now| node.admit(Api::S3, now, head()).origin());
+fn only_requests_with_an_older_view_delay_a_layout_change() {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    let old = net.with_node(1, |node, now| node.admit(Api::S3, now, request_head()).origin());
     assert_eq!(old.layout, 2);
-    apply(&mut net, 0, &[0, 1, 2], 2);
-    net.run(SECOND * 30);
+    apply_layout(&mut net, 0, &[0, 1, 2], 2);
+    net.run_for(SECOND * 30);
     let waiting = net.node(2).history().waiting_for();
     assert_eq!(
         (waiting[0].version, waiting[0].step, &waiting[0].nodes[..]),
-        (3, Step::Ack, &[id(1)][..])
+        (3, Step::Ack, &[host_id(1)][..])
     );
     assert_eq!(net.node(0).view().ring.oldest(), 2);
     // A new request uses the new layout, and does not delay the acknowledgement.
-    let new = net.with(1, |node, now| node.admit(Api::S3, now, head()).origin());
+    let new = net.with_node(1, |node, now| node.admit(Api::S3, now, request_head()).origin());
     assert_eq!(new.layout, 3);
-    net.with(1, |node, now| node.released(now, old));
-    run(&mut net, SECOND * 20, |net| net.node(0).history().read_version() == 3);
+    net.with_node(1, |node, now| node.end_request(now, old));
+    run_checked_until(&mut net, SECOND * 20, |net| net.node(0).history().read_version() == 3);
     // But it still reads by the old layout, so it delays the read step.
-    net.run(SECOND * 20);
+    net.run_for(SECOND * 20);
     assert_eq!(net.node(0).history().waiting_for()[0].step, Step::Read);
-    net.with(1, |node, now| node.released(now, new));
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 3));
+    net.with_node(1, |node, now| node.end_request(now, new));
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 3));
 }
 
 #[test]
-fn a_long_download_does_not_hold_a_layout_up() {
-    let mut net = grown(3);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
-    let download = net.with(1, |node, now| node.admit(Api::S3, now, head()).origin());
+fn download_with_a_renewed_view_does_not_delay_a_layout_change() {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    let download = net.with_node(1, |node, now| node.admit(Api::S3, now, request_head()).origin());
     let renew = |net: &mut Net, origin| {
-        let report = net.with(1, |node, now| node.control(now, Command::Renew(origin)));
+        let report = net.with_node(1, |node, now| node.control(now, Command::Renew(origin)));
         let Ok(Report::Renewed(view, origin)) = report else { panic!("{report:?}") };
         assert_eq!(view.ring.version(), origin.layout);
         origin
     };
-    apply(&mut net, 0, &[0, 1, 2], 2);
-    net.run(SECOND * 5);
+    apply_layout(&mut net, 0, &[0, 1, 2], 2);
+    net.run_for(SECOND * 5);
     assert_eq!(net.node(0).view().ring.oldest(), 2, "it may still write");
     let renewed = renew(&mut net, download);
     assert_eq!((renewed.layout, renewed.request), (3, download.request));
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 3));
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 3));
     // After any number of renewals, the request ends once, with its first origin or its latest.
     renew(&mut net, renewed);
-    net.with(1, |node, now| node.released(now, download));
+    net.with_node(1, |node, now| node.end_request(now, download));
     assert_eq!(net.node(1).requests(), 0);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 4));
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 4));
 }
 
 /// Readers rely on a node's claimed sync, even after the node has lost its disks and forgotten the claim.
 #[test]
-fn readers_say_whether_they_count_on_a_layout() {
-    let mut net = grown(3);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
-    net.machines[2].saved = Saved::default();
+fn wiped_node_vouches_for_a_layout_only_after_its_sync() {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    net.machines[2].saved = SavedState::default();
     net.lose_power(2);
     net.start(2);
     assert!(!net.node(2).view().vouches_for(0), "it knows nothing");
-    let task = net.with(0, |node, now| node.admit(Api::S3, now, head()).origin());
+    let task = net.with_node(0, |node, now| node.admit(Api::S3, now, request_head()).origin());
     assert_eq!((task.layout, task.vouched), (2, 2));
     assert!(!net.node(2).view().vouches_for(task.vouched));
-    net.until(SECOND * 20, |net| net.node(2).view().ring.version() == 2);
+    net.run_until(SECOND * 20, |net| net.node(2).view().ring.version() == 2);
     assert!(!net.node(2).view().vouches_for(task.vouched), "it knows what it has lost");
-    net.until(SECOND * 20, |net| net.node(2).view().vouches_for(task.vouched));
+    net.run_until(SECOND * 20, |net| net.node(2).view().vouches_for(task.vouched));
 }
 
 #[test]
 fn a_dead_node_is_waited_for_until_it_is_skipped() {
-    let mut net = grown(4);
-    apply(&mut net, 0, &[0, 1, 2, 3], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2, 3], 2));
+    let mut net = start_quickstart_mesh(4);
+    apply_layout(&mut net, 0, &[0, 1, 2, 3], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2, 3], 2));
     net.stop(3);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    net.run(SECOND * 60);
-    check(&net);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    net.run_for(SECOND * 60);
+    assert_invariants(&net);
     let waiting = net.node(1).history().waiting_for();
-    assert_eq!((waiting[0].step, &waiting[0].nodes[..]), (Step::Ack, &[id(3)][..]));
-    assert_eq!(skip(&mut net, 1, 3, &[]), Ok(vec![id(3)]));
-    net.until(SECOND * 20, |net| settled(net, &[0, 1, 2], 3));
+    assert_eq!((waiting[0].step, &waiting[0].nodes[..]), (Step::Ack, &[host_id(3)][..]));
+    assert_eq!(skip_dead(&mut net, 1, 3, &[]), Ok(vec![host_id(3)]));
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 3));
     // It comes back, learns that it has no role any more, and serves nobody.
     net.start(3);
-    net.until(SECOND * 20, |net| settled(net, &[3], 3));
-    assert_eq!(net.with(3, |node, now| node.admit(Api::S3, now, head()).name()), "refusal");
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[3], 3));
+    assert_eq!(
+        net.with_node(3, |node, now| node.admit(Api::S3, now, request_head()).name()),
+        "refusal"
+    );
 }
 
 /// Applies a layout without these permanently lost hosts.
-fn recover(net: &mut Net, at: usize, lost: &[usize]) -> Result<u64, Refusal> {
-    let lost = lost.iter().map(|host| id(*host)).collect();
-    net.with(at, |node, now| {
+fn recover_without(net: &mut Net, at: usize, lost: &[usize]) -> Result<u64, CommandError> {
+    let lost = lost.iter().map(|host| host_id(*host)).collect();
+    net.with_node(at, |node, now| {
         let draft = node.history().draft_without(lost).unwrap();
         let version = draft.layout.version;
         node.control(now, Command::Apply(Box::new(draft))).map(|_| version)
@@ -340,113 +357,139 @@ fn recover(net: &mut Net, at: usize, lost: &[usize]) -> Result<u64, Refusal> {
 }
 
 #[test]
-fn the_last_of_three_nodes_goes_on_alone() {
-    let mut net = grown(3);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
-    assert_eq!(recover(&mut net, 0, &[1, 2]), Err(Refusal::Alive(vec![id(1), id(2)])));
+fn last_of_three_nodes_recovers_without_the_lost_ones() {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    assert_eq!(
+        recover_without(&mut net, 0, &[1, 2]),
+        Err(CommandError::Alive(vec![host_id(1), host_id(2)]))
+    );
     net.stop(1);
     net.stop(2);
     // An operator tries a normal layout change first.
-    apply(&mut net, 0, &[0], 1);
-    net.run(SECOND * 60);
-    assert!(!settled(&net, &[0], 3), "it waits for nodes that are gone");
-    assert_eq!(recover(&mut net, 0, &[1, 2]), Ok(4));
-    net.until(SECOND * 20, |net| settled(net, &[0], 4));
-    let status = net.with(0, |node, now| node.status(now));
+    apply_layout(&mut net, 0, &[0], 1);
+    net.run_for(SECOND * 60);
+    assert!(!use_only_version(&net, &[0], 3), "it waits for nodes that are gone");
+    assert_eq!(recover_without(&mut net, 0, &[1, 2]), Ok(4));
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[0], 4));
+    let status = net.with_node(0, |node, now| node.status(now));
     assert!(status.former_holders().is_empty(), "nobody knows what only they had");
     let ring = &net.node(0).view().ring;
-    assert_eq!(ring.everyone(), [id(0)]);
-    assert!(ring.write_sets(Position(0)).iter().all(|set| set.nodes == [id(0)]));
-    assert_eq!(net.with(0, |node, now| node.admit(Api::S3, now, head()).name()), "request");
+    assert_eq!(ring.members(), [host_id(0)]);
+    assert!(ring.write_sets(Position(0)).iter().all(|set| set.nodes == [host_id(0)]));
+    assert_eq!(
+        net.with_node(0, |node, now| node.admit(Api::S3, now, request_head()).name()),
+        "request"
+    );
     // The others come back after all. They learn that they have no role any more, and serve nobody.
     net.start(1);
     net.start(2);
-    net.until(SECOND * 20, |net| settled(net, &[0, 1, 2], 4));
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 4));
     for host in [1, 2] {
-        assert_eq!(net.with(host, |node, now| node.admit(Api::S3, now, head()).name()), "refusal");
+        assert_eq!(
+            net.with_node(host, |node, now| node.admit(Api::S3, now, request_head()).name()),
+            "refusal"
+        );
     }
 }
 
 #[test]
-fn only_the_dead_are_skipped() {
-    let mut net = grown(4);
-    apply(&mut net, 0, &[0, 1, 2, 3], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2, 3], 2));
-    assert_eq!(skip(&mut net, 0, 2, &[]), Ok(vec![]), "all are there");
-    assert_eq!(skip(&mut net, 0, 1, &[3]), Err(Refusal::NoSuchVersion(1)));
-    assert_eq!(skip(&mut net, 0, 2, &[9]), Err(Refusal::NoMember(id(9))));
-    assert_eq!(skip(&mut net, 0, 2, &[2, 3]), Err(Refusal::Alive(vec![id(2), id(3)])));
+fn skip_dead_refuses_live_nodes_and_minority_partitions() {
+    let mut net = start_quickstart_mesh(4);
+    apply_layout(&mut net, 0, &[0, 1, 2, 3], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2, 3], 2));
+    assert_eq!(skip_dead(&mut net, 0, 2, &[]), Ok(vec![]), "all are there");
+    assert_eq!(skip_dead(&mut net, 0, 1, &[3]), Err(CommandError::NoSuchVersion(1)));
+    assert_eq!(skip_dead(&mut net, 0, 2, &[9]), Err(CommandError::NoMember(host_id(9))));
+    assert_eq!(
+        skip_dead(&mut net, 0, 2, &[2, 3]),
+        Err(CommandError::Alive(vec![host_id(2), host_id(3)]))
+    );
     net.stop(3);
-    net.run(SECOND * 50);
-    assert_eq!(skip(&mut net, 0, 2, &[]), Err(Refusal::Alive(vec![id(3)])), "it may be back soon");
-    net.run(SECOND * 11);
-    assert_eq!(skip(&mut net, 0, 2, &[]), Ok(vec![id(3)]));
+    net.run_for(SECOND * 50);
+    assert_eq!(
+        skip_dead(&mut net, 0, 2, &[]),
+        Err(CommandError::Alive(vec![host_id(3)])),
+        "it may be back soon"
+    );
+    net.run_for(SECOND * 11);
+    assert_eq!(skip_dead(&mut net, 0, 2, &[]), Ok(vec![host_id(3)]));
     // Two of four: either half may be the one that is cut off.
     net.stop(2);
-    net.run(SECOND * 61);
-    assert_eq!(skip(&mut net, 0, 2, &[]), Err(Refusal::Minority { reached: 2, members: 4 }));
-    assert_eq!(skip(&mut net, 0, 2, &[2, 3]), Ok(vec![id(2), id(3)]), "the operator knows");
+    net.run_for(SECOND * 61);
+    assert_eq!(
+        skip_dead(&mut net, 0, 2, &[]),
+        Err(CommandError::Minority { reached: 2, members: 4 })
+    );
+    assert_eq!(
+        skip_dead(&mut net, 0, 2, &[2, 3]),
+        Ok(vec![host_id(2), host_id(3)]),
+        "the operator knows"
+    );
 }
 
 #[test]
-fn nothing_is_claimed_that_a_failing_disk_has_not_kept() {
-    let mut net = grown(3);
+fn layout_is_not_acknowledged_until_it_is_saved() {
+    let mut net = start_quickstart_mesh(3);
     net.machines[2].disk_fails = true;
-    apply(&mut net, 0, &[0, 1, 2], 3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
     for _ in 0..300 {
-        net.run(Duration::from_millis(100));
-        check(&net);
+        net.run_for(Duration::from_millis(100));
+        assert_invariants(&net);
     }
     assert_eq!(net.node(2).view().ring.version(), 1, "it goes by what it has saved");
-    assert_eq!(net.node(0).history().waiting_for()[0].nodes, [id(2)]);
+    assert_eq!(net.node(0).history().waiting_for()[0].nodes, [host_id(2)]);
     net.machines[2].disk_fails = false;
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
 }
 
 #[test]
-fn two_layouts_at_once_end_in_one() {
-    let mut net = grown(4);
-    apply(&mut net, 0, &[0, 1, 2, 3], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2, 3], 2));
+fn conflicting_layouts_converge_after_a_network_partition() {
+    let mut net = start_quickstart_mesh(4);
+    apply_layout(&mut net, 0, &[0, 1, 2, 3], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2, 3], 2));
     for (a, b) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
         net.set_cut(a, b, true);
     }
-    assert_eq!(apply(&mut net, 0, &[0, 1, 2], 3), apply(&mut net, 2, &[1, 2, 3], 3));
-    net.run(SECOND * 5);
+    assert_eq!(apply_layout(&mut net, 0, &[0, 1, 2], 3), apply_layout(&mut net, 2, &[1, 2, 3], 3));
+    net.run_for(SECOND * 5);
     for (a, b) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
         net.set_cut(a, b, false);
     }
-    net.until(SECOND * 60, |net| net.is_mesh(&[0, 1, 2, 3]));
-    net.run(SECOND * 5);
+    net.run_until(SECOND * 60, |net| net.is_mesh(&[0, 1, 2, 3]));
+    net.run_for(SECOND * 5);
     for host in 0..4 {
         let history = net.node(host).history();
         assert_eq!(history.current(), net.node(0).history().current(), "host {host}");
         assert_eq!(history.conflicts().collect::<Vec<_>>(), [3]);
     }
-    let version = apply(&mut net, 1, &[0, 1, 2, 3], 3);
-    net.until(SECOND * 30, |net| settled(net, &[0, 1, 2, 3], version));
+    let version = apply_layout(&mut net, 1, &[0, 1, 2, 3], 3);
+    net.run_until(SECOND * 30, |net| use_only_version(net, &[0, 1, 2, 3], version));
 }
 
 #[test]
-fn jobs_of_an_older_layout_are_broken_off() {
-    let mut net = grown(2);
+fn jobs_with_an_older_layout_are_cancelled() {
+    let mut net = start_quickstart_mesh(2);
     net.machines[1].jobs_hang = true;
-    net.run(SECOND * 2);
-    apply(&mut net, 0, &[0, 1], 2);
-    let took = run(&mut net, SECOND * 60, |net| settled(net, &[0, 1], 2));
-    assert!(took > JOB_GRACE && took < JOB_GRACE * 5, "each step waits for them: {took:?}");
+    net.run_for(SECOND * 2);
+    apply_layout(&mut net, 0, &[0, 1], 2);
+    let took = run_checked_until(&mut net, SECOND * 60, |net| use_only_version(net, &[0, 1], 2));
+    assert!(
+        took > STALE_JOB_GRACE && took < STALE_JOB_GRACE * 5,
+        "each step waits for them: {took:?}"
+    );
 }
 
 #[test]
-fn layouts_come_through_whatever_order_nodes_crash_in() {
+fn layout_changes_complete_despite_random_crashes() {
     for seed in 0..3 {
-        let mut dice = Seed::new([seed; 32]);
-        let mut net = grown(5);
-        let mut version = apply(&mut net, 0, &[0, 1, 2], 3);
+        let mut rng = Seed::new([seed; 32]);
+        let mut net = start_quickstart_mesh(5);
+        let mut version = apply_layout(&mut net, 0, &[0, 1, 2], 3);
         for round in 0..24 {
-            let host = usize::try_from(dice.below(5)).unwrap();
-            match dice.below(4) {
+            let host = usize::try_from(rng.below(5)).unwrap();
+            match rng.below(4) {
                 0 if net.machines[host].node.is_some() => net.lose_power(host),
                 1 if net.machines[host].node.is_some() => net.stop(host),
                 _ if net.machines[host].node.is_none() => net.start(host),
@@ -458,15 +501,15 @@ fn layouts_come_through_whatever_order_nodes_crash_in() {
                     .collect::<Vec<_>>()
                     .into_iter()
                     .for_each(|h| net.start(h));
-                net.until(SECOND * 120, |net| net.is_mesh(&[0, 1, 2, 3, 4]));
-                net.run(SECOND);
+                net.run_until(SECOND * 120, |net| net.is_mesh(&[0, 1, 2, 3, 4]));
+                net.run_for(SECOND);
                 let hosts: &[usize] = if round == 8 { &[2, 3, 4] } else { &[0, 1, 2, 3, 4] };
-                version = apply(&mut net, host, hosts, 3);
-                net.run(Duration::from_millis(10));
+                version = apply_layout(&mut net, host, hosts, 3);
+                net.run_for(Duration::from_millis(10));
             }
-            for _ in 0..dice.below(12) {
-                net.run(Duration::from_millis(80));
-                check(&net);
+            for _ in 0..rng.below(12) {
+                net.run_for(Duration::from_millis(80));
+                assert_invariants(&net);
             }
         }
         (0..5)
@@ -474,20 +517,22 @@ fn layouts_come_through_whatever_order_nodes_crash_in() {
             .collect::<Vec<_>>()
             .into_iter()
             .for_each(|h| net.start(h));
-        run(&mut net, SECOND * 120, |net| settled(net, &[0, 1, 2, 3, 4], version));
+        run_checked_until(&mut net, SECOND * 120, |net| {
+            use_only_version(net, &[0, 1, 2, 3, 4], version)
+        });
     }
 }
 
 #[test]
-fn what_a_change_among_twenty_costs() {
-    let mut net = grown(20);
+fn layout_change_on_twenty_nodes_bounds_traffic_and_time() {
+    let mut net = start_quickstart_mesh(20);
     let hosts: Vec<usize> = (0..20).collect();
-    apply(&mut net, 0, &hosts, 3);
-    net.until(SECOND * 60, |net| settled(net, &hosts, 2));
-    net.run(SECOND * 10);
+    apply_layout(&mut net, 0, &hosts, 3);
+    net.run_until(SECOND * 60, |net| use_only_version(net, &hosts, 2));
+    net.run_for(SECOND * 10);
     let (_, before) = net.sent;
-    let version = apply(&mut net, 0, &hosts[1..], 3);
-    let took = net.until(SECOND * 60, |net| settled(net, &hosts[1..], version));
+    let version = apply_layout(&mut net, 0, &hosts[1..], 3);
+    let took = net.run_until(SECOND * 60, |net| use_only_version(net, &hosts[1..], version));
     let bytes = net.sent.1 - before;
     // Each step of each node goes to all others, and a new layout goes once. With the layouts beside each step it would
     // be 20 MB.
@@ -496,15 +541,15 @@ fn what_a_change_among_twenty_costs() {
 }
 
 #[test]
-fn a_ring_seen_by_other_distances_is_as_a_new_one() {
-    let mut net = grown(4);
-    apply(&mut net, 0, &[0, 1, 2, 3], 3);
-    net.until(SECOND * 20, |net| settled(net, &[0, 1, 2, 3], 2));
+fn reordered_ring_equals_a_newly_built_one() {
+    let mut net = start_quickstart_mesh(4);
+    apply_layout(&mut net, 0, &[0, 1, 2, 3], 3);
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2, 3], 2));
     let far = |node: NodeId| (u64::from(node.0[0]), node);
     let history = net.node(0).history();
     let layouts: Vec<_> = history.active().map(|layout| &**layout).collect();
     let retired: Vec<_> = history.retired().map(|layout| &**layout).collect();
     let ring = &net.node(0).view().ring;
     let new = Ring::new(&layouts, ring.read_version(), &retired, Consistency::Consistent, &far);
-    assert_eq!(format!("{:?}", ring.ordered(&far)), format!("{new:?}"));
+    assert_eq!(format!("{:?}", ring.reordered(&far)), format!("{new:?}"));
 }

@@ -9,34 +9,34 @@ use mews_base::{
 };
 
 use super::{
-    layouts::{apply, grown, role},
-    net::{Net, id},
+    layouts::{apply_layout, role_in_zone, start_quickstart_mesh},
+    net::{Net, host_id},
 };
 use crate::{
     effect::PeerError,
     node::{
-        Served,
-        control::{Command, Refusal},
+        PeerResponse,
+        control::{Command, CommandError},
         gossip::MissingBlocks,
     },
     rpc::{self, Request},
 };
 
 const SECOND: Duration = Duration::from_secs(1);
-const OLD: Level = Level::OLDEST_PEER;
-const NEW: Level = Level::CURRENT;
+const OLD_LEVEL: Level = Level::OLDEST_PEER;
+const NEW_LEVEL: Level = Level::CURRENT;
 
 /// Machines with the previous release. The first three have a role.
 fn start_old_cluster(count: usize) -> Net {
     let mut net = Net::new(count);
     for host in 0..count {
-        net.machines[host].level = OLD;
+        net.machines[host].level = OLD_LEVEL;
         net.start(host);
     }
     let hosts: Vec<usize> = (0..count).collect();
-    net.until(10 * SECOND, |net| net.is_mesh(&hosts));
-    apply(&mut net, 0, &[0, 1, 2], 2);
-    net.run(10 * SECOND);
+    net.run_until(10 * SECOND, |net| net.is_mesh(&hosts));
+    apply_layout(&mut net, 0, &[0, 1, 2], 2);
+    net.run_for(10 * SECOND);
     net
 }
 
@@ -45,7 +45,7 @@ fn install_release(net: &mut Net, hosts: &[usize], level: Level) {
         net.stop(*host);
         net.machines[*host].level = level;
         net.start(*host);
-        net.run(10 * SECOND);
+        net.run_for(10 * SECOND);
     }
 }
 
@@ -55,76 +55,76 @@ fn list_levels(net: &Net, hosts: &[usize]) -> Vec<Level> {
 
 /// Why a host refuses an item of the new level.
 fn read_refusal(net: &Net, host: usize) -> String {
-    let checked = net.node(host).view().check_level(Item::Field { of: "Stored", name: "v" });
+    let checked = net.node(host).view().check_level(Item::Field { of: "StoredHistory", name: "v" });
     checked.expect_err("the level is too low").to_string()
 }
 
 fn name_host(host: usize) -> String {
-    format!("host-{host} ({:.16})", id(host).to_string())
+    format!("host-{host} ({:.16})", host_id(host).to_string())
 }
 
 #[test]
 fn a_new_cluster_has_the_level_of_its_nodes_with_its_first_layout() {
     let mut net = Net::running(3);
-    net.until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    assert_eq!(net.node(0).history().level(), NEW);
+    net.run_until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    assert_eq!(net.node(0).history().level(), NEW_LEVEL);
 }
 
 #[test]
 fn a_single_node_raises_its_level_at_its_start() {
     let mut net = Net::new(1);
-    net.machines[0].level = OLD;
+    net.machines[0].level = OLD_LEVEL;
     net.start(0);
-    apply(&mut net, 0, &[0], 1);
-    net.run(10 * SECOND);
-    install_release(&mut net, &[0], NEW);
-    assert_eq!(list_levels(&net, &[0]), [NEW]);
-    install_release(&mut net, &[0], OLD);
-    assert_eq!(list_levels(&net, &[0]), [OLD], "it can go back");
+    apply_layout(&mut net, 0, &[0], 1);
+    net.run_for(10 * SECOND);
+    install_release(&mut net, &[0], NEW_LEVEL);
+    assert_eq!(list_levels(&net, &[0]), [NEW_LEVEL]);
+    install_release(&mut net, &[0], OLD_LEVEL);
+    assert_eq!(list_levels(&net, &[0]), [OLD_LEVEL], "it can go back");
 }
 
 #[test]
-fn the_level_rises_with_the_last_node_and_outlives_restarts() {
+fn level_rises_after_the_last_upgrade_and_survives_restarts() {
     let mut net = start_old_cluster(3);
     let saved = net.machines[0].saved.layout.clone();
-    install_release(&mut net, &[0, 1], NEW);
+    install_release(&mut net, &[0, 1], NEW_LEVEL);
     assert!(net.is_mesh(&[0, 1, 2]));
-    assert_eq!(list_levels(&net, &[0, 1, 2]), [OLD; 3]);
+    assert_eq!(list_levels(&net, &[0, 1, 2]), [OLD_LEVEL; 3]);
     assert_eq!(net.machines[0].saved.layout, saved, "the release before has the same bytes");
     let expected = format!("node {} runs 0.2.0; upgrade it first", name_host(2));
     assert_eq!(read_refusal(&net, 0), format!("this feature needs 0.3.0 on all nodes: {expected}"));
-    install_release(&mut net, &[2], NEW);
-    assert_eq!(list_levels(&net, &[0, 1, 2]), [NEW; 3]);
+    install_release(&mut net, &[2], NEW_LEVEL);
+    assert_eq!(list_levels(&net, &[0, 1, 2]), [NEW_LEVEL; 3]);
     (0..3).for_each(|host| net.stop(host));
     net.start(1);
-    assert_eq!(list_levels(&net, &[1]), [NEW]);
+    assert_eq!(list_levels(&net, &[1]), [NEW_LEVEL]);
 }
 
 #[test]
-fn a_node_that_is_down_holds_the_level_back_because_it_may_go_back() {
+fn node_that_is_down_blocks_the_level_upgrade() {
     let mut net = start_old_cluster(3);
-    install_release(&mut net, &[0, 1], NEW);
+    install_release(&mut net, &[0, 1], NEW_LEVEL);
     net.stop(0);
-    install_release(&mut net, &[2], NEW);
-    assert_eq!(list_levels(&net, &[1, 2]), [OLD; 2]);
+    install_release(&mut net, &[2], NEW_LEVEL);
+    assert_eq!(list_levels(&net, &[1, 2]), [OLD_LEVEL; 2]);
     assert!(
         read_refusal(&net, 1).ends_with("is down; start it first"),
         "{}",
         read_refusal(&net, 1)
     );
-    net.machines[0].level = OLD;
+    net.machines[0].level = OLD_LEVEL;
     net.start(0);
-    net.until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
+    net.run_until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
 }
 
 #[test]
-fn a_node_of_an_earlier_layout_in_force_holds_the_level_back() {
+fn node_of_an_older_active_layout_blocks_the_level_upgrade() {
     let mut net = start_old_cluster(3);
-    net.machines[0].stuck = true;
-    apply(&mut net, 0, &[0, 1], 2);
-    net.run(SECOND);
-    install_release(&mut net, &[0, 1], NEW);
+    net.machines[0].sync_hangs = true;
+    apply_layout(&mut net, 0, &[0, 1], 2);
+    net.run_for(SECOND);
+    install_release(&mut net, &[0, 1], NEW_LEVEL);
     assert_eq!(net.node(0).history().active().count(), 2);
     assert!(read_refusal(&net, 0).contains(&name_host(2)));
 }
@@ -132,97 +132,105 @@ fn a_node_of_an_earlier_layout_in_force_holds_the_level_back() {
 /// A cluster whose third node was removed, and whose other nodes were upgraded.
 fn remove_old_node() -> Net {
     let mut net = start_old_cluster(3);
-    apply(&mut net, 0, &[0, 1], 2);
-    net.until(30 * SECOND, |net| net.node(0).history().oldest() == 2);
-    install_release(&mut net, &[0, 1], NEW);
+    apply_layout(&mut net, 0, &[0, 1], 2);
+    net.run_until(30 * SECOND, |net| net.node(0).history().oldest() == 2);
+    install_release(&mut net, &[0, 1], NEW_LEVEL);
     net
 }
 
 #[test]
-fn a_removed_node_holds_the_level_back_until_its_hand_over() {
+fn removed_node_blocks_the_level_upgrade_until_drained() {
     let mut net = remove_old_node();
     for host in [0, 1] {
         let none_missing = MissingBlocks { version: 2, ..MissingBlocks::default() };
-        net.with(host, |node, _| node.membership.card.missing = Some(none_missing));
+        net.with_node(host, |node, _| node.membership.info.missing = Some(none_missing));
     }
     // It is up, so it comes back.
-    net.with(0, |node, now| node.control(now, Command::Forget(id(2)))).unwrap();
-    net.run(10 * SECOND);
+    net.with_node(0, |node, now| node.control(now, Command::Forget(host_id(2)))).unwrap();
+    net.run_for(10 * SECOND);
     assert!(read_refusal(&net, 0).contains(&name_host(2)));
-    net.with(2, |node, _| node.membership.card.handed_over = Some(2));
-    net.run(10 * SECOND);
-    assert_eq!(list_levels(&net, &[0, 1]), [NEW; 2]);
+    net.with_node(2, |node, _| node.membership.info.handed_over = Some(2));
+    net.run_for(10 * SECOND);
+    assert_eq!(list_levels(&net, &[0, 1]), [NEW_LEVEL; 2]);
 }
 
 #[test]
-fn a_removed_node_that_is_down_holds_the_level_back_until_it_is_forgotten() {
+fn removed_down_node_blocks_the_level_upgrade_until_forgotten() {
     let mut net = remove_old_node();
     net.stop(2);
-    net.run(3700 * SECOND);
+    net.run_for(3700 * SECOND);
     assert!(read_refusal(&net, 0).contains("mews node forget"), "{}", read_refusal(&net, 0));
-    net.with(0, |node, now| node.control(now, Command::Forget(id(2)))).unwrap();
-    net.run(10 * SECOND);
-    assert_eq!(list_levels(&net, &[0, 1]), [NEW; 2]);
+    net.with_node(0, |node, now| node.control(now, Command::Forget(host_id(2)))).unwrap();
+    net.run_for(10 * SECOND);
+    assert_eq!(list_levels(&net, &[0, 1]), [NEW_LEVEL; 2]);
 }
 
 #[test]
-fn all_nodes_disconnect_lower_ones_before_the_level_rises() {
+fn older_releases_are_disconnected_before_the_level_rises() {
     let mut net = start_old_cluster(4);
-    install_release(&mut net, &[0, 1], NEW);
+    install_release(&mut net, &[0, 1], NEW_LEVEL);
     // This node cannot save that the new level is required, so it stays connected to the node without a role.
     net.machines[1].disk_fails = true;
-    install_release(&mut net, &[2], NEW);
-    let links = |net: &Net| [0, 1, 2].map(|host| net.node(host).link_to(id(3)).is_some());
-    assert_eq!((links(&net), list_levels(&net, &[0, 1, 2])), ([false, true, false], vec![OLD; 3]));
+    install_release(&mut net, &[2], NEW_LEVEL);
+    let links = |net: &Net| [0, 1, 2].map(|host| net.node(host).link_to(host_id(3)).is_some());
+    assert_eq!(
+        (links(&net), list_levels(&net, &[0, 1, 2])),
+        ([false, true, false], vec![OLD_LEVEL; 3])
+    );
     net.machines[1].disk_fails = false;
-    net.run(10 * SECOND);
-    assert_eq!((links(&net), list_levels(&net, &[0, 1, 2])), ([false; 3], vec![NEW; 3]));
+    net.run_for(10 * SECOND);
+    assert_eq!((links(&net), list_levels(&net, &[0, 1, 2])), ([false; 3], vec![NEW_LEVEL; 3]));
 }
 
 /// Starts a fresh machine with this level, and returns host 0's reason for refusing it.
 fn try_to_join(net: &mut Net, host: usize, level: Level) -> String {
     net.machines[host].saved = Default::default();
     install_release(net, &[host], level);
-    assert_eq!(net.node(0).link_to(id(host)), None);
+    assert_eq!(net.node(0).link_to(host_id(host)), None);
     assert_eq!(net.node(host).history().version(), 0, "it has got no layout");
     let status = net.node(0).status(net.clock(0));
-    let node = status.nodes.iter().find(|node| node.id == id(host)).unwrap();
+    let node = status.nodes.iter().find(|node| node.id == host_id(host)).unwrap();
     assert_eq!((node.up, node.version.as_deref()), (false, Some(level.release())));
     node.refusal.clone().unwrap()
 }
 
 #[test]
 fn a_node_below_the_level_cannot_join_until_its_upgrade() {
-    let mut net = grown(2);
-    let reason = try_to_join(&mut net, 1, OLD);
+    let mut net = start_quickstart_mesh(2);
+    let reason = try_to_join(&mut net, 1, OLD_LEVEL);
     let expected = "runs 0.2.0, but this cluster needs 0.3.0 or later; upgrade it first";
     assert_eq!(reason, format!("node {} {expected}", name_host(1)));
-    let stage =
-        Command::Stage { roles: vec![(id(1), Some(role(1)))], parameters: None, force: true };
-    let staged = net.with(0, |node, now| node.control(now, stage));
-    assert_eq!(staged.unwrap_err(), Refusal::BelowLevel(reason));
-    install_release(&mut net, &[1], NEW);
+    let stage = Command::Stage {
+        roles: vec![(host_id(1), Some(role_in_zone(1)))],
+        parameters: None,
+        force: true,
+    };
+    let staged = net.with_node(0, |node, now| node.control(now, stage));
+    assert_eq!(staged.unwrap_err(), CommandError::BelowLevel(reason));
+    install_release(&mut net, &[1], NEW_LEVEL);
     assert!(net.is_mesh(&[0, 1]));
-    assert_eq!(list_levels(&net, &[1]), [NEW]);
+    assert_eq!(list_levels(&net, &[1]), [NEW_LEVEL]);
 }
 
 #[test]
 fn a_node_of_the_first_release_is_refused_with_the_advice_to_stop_all() {
     let mut net = start_old_cluster(4);
-    install_release(&mut net, &[0], NEW);
+    install_release(&mut net, &[0], NEW_LEVEL);
     let reason = try_to_join(&mut net, 3, Level(1));
     assert!(reason.contains("runs 0.1.0") && reason.contains("stop all nodes"), "{reason}");
 }
 
 #[test]
 fn only_gossip_passes_until_the_release_of_a_peer_is_known() {
-    let (mut node, now) = (crate::testing::alone(Now::default()), Now::default());
+    let (mut node, now) = (crate::testing::create_single_node(Now::default()), Now::default());
     // As if its earlier process, of this release, had lost its power.
-    node.link_accepted(now, id(1), NEW.protocol(), "host:1".to_owned());
-    assert!(node.link_to(id(1)).is_some());
-    let link = node.link_accepted(now, id(1), OLD.protocol(), "host:2".to_owned());
-    assert_eq!(node.link_to(id(1)), None);
+    node.accept_link(now, host_id(1), NEW_LEVEL.protocol(), "host:1".to_owned());
+    assert!(node.link_to(host_id(1)).is_some());
+    let link = node.accept_link(now, host_id(1), OLD_LEVEL.protocol(), "host:2".to_owned());
+    assert_eq!(node.link_to(host_id(1)), None);
     let request = Request::Holds { blocks: Vec::new(), request: None };
-    let served = node.serve(now, link, rpc::encode_request(&request, Bytes::new()));
-    assert!(matches!(served, Served::Reply(reply) if reply == rpc::failed(PeerError::Busy)));
+    let served = node.serve_peer(now, link, rpc::encode_request(&request, Bytes::new()));
+    assert!(
+        matches!(served, PeerResponse::Reply(reply) if reply == rpc::encode_error(PeerError::Busy))
+    );
 }

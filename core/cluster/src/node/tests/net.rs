@@ -15,7 +15,9 @@ use mews_wire::Message;
 
 use crate::{
     effect::{EffectId, PeerError},
-    node::{Contact, LinkId, Node, NodeEffect, NodeEvent, Saved, Served, Setup, StateFile},
+    node::{
+        Contact, LinkId, Node, NodeEffect, NodeEvent, PeerResponse, SavedState, Setup, StateFile,
+    },
     view::Config,
 };
 
@@ -23,42 +25,42 @@ use crate::{
 pub(super) const LATENCY: Duration = Duration::from_millis(5);
 
 /// How long a job takes.
-const JOB: Duration = Duration::from_millis(100);
+const JOB_DURATION: Duration = Duration::from_millis(100);
 
 /// How long it takes a node to fetch its data.
-const SYNC: Duration = Duration::from_secs(2);
+const SYNC_DURATION: Duration = Duration::from_secs(2);
 
 /// How long a connection may be silent.
-const SILENCE: Duration = Duration::from_secs(15);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A host, and its ID for one of its connections.
-pub(super) type End = (usize, LinkId);
+pub(super) type LinkEnd = (usize, LinkId);
 
-enum Event {
-    Dialled { from: End, address: String, expected: Option<NodeId> },
-    Request { to: End, back: (usize, EffectId), message: Message },
+enum NetEvent {
+    Dialled { from: LinkEnd, address: String, expected: Option<NodeId> },
+    Request { to: LinkEnd, back: (usize, EffectId), message: Message },
     Answered { to: (usize, EffectId), answer: Result<Message, PeerError> },
     Saved { to: (usize, EffectId), file: StateFile, bytes: Vec<u8> },
     Done { to: (usize, EffectId) },
     Synced { host: usize, version: u64, acknowledged: u64 },
-    Silent { end: End },
-    Measured { end: End, rtt: Duration },
+    Silent { end: LinkEnd },
+    Measured { end: LinkEnd, rtt: Duration },
 }
 
 /// A node and its surroundings.
-pub(super) struct Machine {
+pub(super) struct TestMachine {
     pub(super) id: NodeId,
     pub(super) address: String,
     pub(super) bootstrap: Vec<Contact>,
-    pub(super) saved: Saved,
+    pub(super) saved: SavedState,
     /// The level of its release.
     pub(super) level: Level,
-    pub(super) skew: Duration,
+    pub(super) clock_skew: Duration,
     pub(super) disk_fails: bool,
     /// It closes every connection as soon as it is up.
     pub(super) hangs_up: bool,
     /// Its data cannot be fetched.
-    pub(super) stuck: bool,
+    pub(super) sync_hangs: bool,
     /// Its jobs end only when they are cancelled.
     pub(super) jobs_hang: bool,
     boot: u64,
@@ -69,22 +71,22 @@ pub(super) struct Machine {
 
 /// See the [module](self).
 pub(super) struct Net {
-    pub(super) machines: Vec<Machine>,
+    pub(super) machines: Vec<TestMachine>,
     pub(super) now: Instant,
-    events: BTreeMap<(Instant, u64), (u64, usize, Event)>,
-    next: u64,
+    events: BTreeMap<(Instant, u64), (u64, usize, NetEvent)>,
+    next_event: u64,
     /// Both ends of each connection.
-    wires: BTreeMap<End, End>,
+    wires: BTreeMap<LinkEnd, LinkEnd>,
     /// An address that resolves to each of these hosts in turn.
     pub(super) alias: (&'static str, Vec<usize>),
     /// Pairs that cannot talk.
-    pub(super) cut: BTreeSet<(usize, usize)>,
+    pub(super) cut_pairs: BTreeSet<(usize, usize)>,
     /// How many messages have been sent, and their bytes.
     pub(super) sent: (u64, u64),
     pub(super) dials: u64,
 }
 
-pub(super) fn id(number: usize) -> NodeId {
+pub(super) fn host_id(number: usize) -> NodeId {
     NodeId(mews_base::id::Hash::of(&number.to_le_bytes()).0)
 }
 
@@ -93,16 +95,16 @@ impl Net {
     pub(super) fn new(count: usize) -> Self {
         let machine = |number: usize| {
             let contact = Contact { id: None, address: "host-0:1".to_owned() };
-            Machine {
-                id: id(number),
+            TestMachine {
+                id: host_id(number),
                 address: format!("host-{number}:1"),
                 bootstrap: if number == 0 { vec![] } else { vec![contact] },
-                saved: Saved::default(),
+                saved: SavedState::default(),
                 level: Level::CURRENT,
-                skew: Duration::ZERO,
+                clock_skew: Duration::ZERO,
                 disk_fails: false,
                 hangs_up: false,
-                stuck: false,
+                sync_hangs: false,
                 jobs_hang: false,
                 boot: 0,
                 syncing: None,
@@ -113,10 +115,10 @@ impl Net {
             machines: (0..count).map(machine).collect(),
             now: Instant(0),
             events: BTreeMap::new(),
-            next: 0,
+            next_event: 0,
             wires: BTreeMap::new(),
             alias: ("all:1", Vec::new()),
-            cut: BTreeSet::new(),
+            cut_pairs: BTreeSet::new(),
             sent: (0, 0),
             dials: 0,
         }
@@ -131,7 +133,7 @@ impl Net {
 
     pub(super) fn clock(&self, host: usize) -> Now {
         let wall = Timestamp(1_750_000_000_000 + self.now.0 / 1_000_000);
-        Now { mono: self.now, wall: wall.after(self.machines[host].skew) }
+        Now { mono: self.now, wall: wall.after(self.machines[host].clock_skew) }
     }
 
     pub(super) fn start(&mut self, host: usize) {
@@ -148,17 +150,17 @@ impl Net {
             config: Config::default(),
             seed: Seed::new(key),
             hostname: format!("host-{host}"),
-            listen: Some(1),
-            public: None,
+            listen_port: Some(1),
+            public_address: None,
             disk: None,
             bootstrap: machine.bootstrap.clone(),
             saved: machine.saved.clone(),
         };
-        let mut node = crate::testing::idle(setup, now);
+        let mut node = crate::testing::create_idle_node(setup, now);
         if machine.level == Level(1) {
             // Its gossip is all that it has of release 0.1.0.
-            node.membership.card.handed_over = None;
-            node.membership.card.version = "0.1.0".to_owned();
+            node.membership.info.handed_over = None;
+            node.membership.info.version = "0.1.0".to_owned();
         }
         machine.node = Some(node);
         machine.syncing = None;
@@ -168,7 +170,7 @@ impl Net {
     pub(super) fn stop(&mut self, host: usize) {
         self.machines[host].node = None;
         self.events.retain(|_, (_, of, _)| *of != host);
-        let ends: Vec<End> = self.wires.keys().filter(|(of, _)| *of == host).copied().collect();
+        let ends: Vec<LinkEnd> = self.wires.keys().filter(|(of, _)| *of == host).copied().collect();
         for end in ends {
             self.hang_up(end);
         }
@@ -178,11 +180,11 @@ impl Net {
     pub(super) fn lose_power(&mut self, host: usize) {
         self.machines[host].node = None;
         self.events.retain(|_, (_, of, _)| *of != host);
-        let ends: Vec<End> = self.wires.keys().filter(|(of, _)| *of == host).copied().collect();
+        let ends: Vec<LinkEnd> = self.wires.keys().filter(|(of, _)| *of == host).copied().collect();
         for end in ends {
             let other = self.wires.remove(&end).unwrap();
             self.wires.remove(&other);
-            self.post(SILENCE, other.0, Event::Silent { end: other });
+            self.schedule_event(SILENCE_TIMEOUT, other.0, NetEvent::Silent { end: other });
         }
     }
 
@@ -190,12 +192,12 @@ impl Net {
     pub(super) fn set_cut(&mut self, a: usize, b: usize, cut: bool) {
         let pair = (a.min(b), a.max(b));
         if !cut {
-            self.cut.remove(&pair);
+            self.cut_pairs.remove(&pair);
             return;
         }
-        self.cut.insert(pair);
-        let between = |((x, _), (y, _)): (&End, &End)| (*x.min(y), *x.max(y)) == pair;
-        let ends: Vec<End> =
+        self.cut_pairs.insert(pair);
+        let between = |((x, _), (y, _)): (&LinkEnd, &LinkEnd)| (*x.min(y), *x.max(y)) == pair;
+        let ends: Vec<LinkEnd> =
             self.wires.iter().filter(|wire| between(*wire)).map(|(end, _)| *end).collect();
         for end in ends {
             self.hang_up(end);
@@ -207,21 +209,21 @@ impl Net {
     }
 
     /// Calls `act` on a node, then performs the node's effects.
-    pub(super) fn with<T>(&mut self, host: usize, act: impl FnOnce(&mut Node, Now) -> T) -> T {
+    pub(super) fn with_node<T>(&mut self, host: usize, act: impl FnOnce(&mut Node, Now) -> T) -> T {
         let now = self.clock(host);
         let node = self.machines[host].node.as_mut().expect("it is running");
         let result = act(node, now);
-        self.drain(host);
+        self.perform_effects(host);
         result
     }
 
-    fn post(&mut self, wait: Duration, host: usize, event: Event) {
+    fn schedule_event(&mut self, wait: Duration, host: usize, event: NetEvent) {
         let boot = self.machines[host].boot;
-        self.events.insert((self.now.after(wait), self.next), (boot, host, event));
-        self.next += 1;
+        self.events.insert((self.now.after(wait), self.next_event), (boot, host, event));
+        self.next_event += 1;
     }
 
-    pub(super) fn run(&mut self, time: Duration) {
+    pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.now.after(time);
         let mut steps = 0;
         loop {
@@ -238,12 +240,12 @@ impl Net {
                     self.now = self.now.max(at);
                     let (_, (boot, host, event)) = self.events.pop_first().unwrap();
                     if self.machines[host].boot == boot && self.machines[host].node.is_some() {
-                        self.handle(event);
+                        self.handle_event(event);
                     }
                 }
                 (_, Some((at, host))) if at <= end => {
                     self.now = self.now.max(at);
-                    self.with(host, |node, now| node.handle_timeout(now));
+                    self.with_node(host, |node, now| node.handle_timeout(now));
                 }
                 _ => break,
             }
@@ -252,16 +254,20 @@ impl Net {
     }
 
     /// Runs until the condition holds. Returns the elapsed time.
-    pub(super) fn until(&mut self, most: Duration, what: impl Fn(&Self) -> bool) -> Duration {
+    pub(super) fn run_until(
+        &mut self,
+        timeout: Duration,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> Duration {
         let begun = self.now;
-        while !what(self) {
-            assert!(self.now.since(begun) < most, "it has not happened");
-            self.run(Duration::from_millis(10));
+        while !is_done(self) {
+            assert!(self.now.since(begun) < timeout, "it has not happened");
+            self.run_for(Duration::from_millis(10));
         }
         self.now.since(begun)
     }
 
-    fn drain(&mut self, host: usize) {
+    fn perform_effects(&mut self, host: usize) {
         while let Some((id, effect)) = self.machines[host].node.as_mut().and_then(Node::poll_effect)
         {
             let to = (host, id);
@@ -269,11 +275,11 @@ impl Net {
                 NodeEffect::Run(task) => {
                     drop(task);
                     if !self.machines[host].jobs_hang {
-                        self.post(JOB, host, Event::Done { to });
+                        self.schedule_event(JOB_DURATION, host, NetEvent::Done { to });
                     }
                 }
                 NodeEffect::Stop(run) => {
-                    self.post(Duration::ZERO, host, Event::Done { to: (host, run) });
+                    self.schedule_event(Duration::ZERO, host, NetEvent::Done { to: (host, run) });
                 }
                 // A leg fails here, because the relay is not the expected node. The simulator has relays.
                 NodeEffect::Dial { link, address, expected, leg: _ } => {
@@ -281,7 +287,7 @@ impl Net {
                     let from = (host, link);
                     // A name that stands for several is looked up first.
                     let wait = if address == self.alias.0 { LATENCY * 4 } else { LATENCY * 2 };
-                    self.post(wait, host, Event::Dialled { from, address, expected });
+                    self.schedule_event(wait, host, NetEvent::Dialled { from, address, expected });
                 }
                 NodeEffect::Close { link } => self.hang_up((host, link)),
                 NodeEffect::Call { link, message, .. } => {
@@ -289,112 +295,128 @@ impl Net {
                     self.sent.1 += message.len() as u64;
                     match self.wires.get(&(host, link)).copied() {
                         Some(end) => {
-                            let request = Event::Request { to: end, back: to, message };
-                            self.post(LATENCY, end.0, request);
+                            let request = NetEvent::Request { to: end, back: to, message };
+                            self.schedule_event(LATENCY, end.0, request);
                         }
                         None => {
                             let answer = Err(PeerError::Unreachable);
-                            self.post(LATENCY, host, Event::Answered { to, answer });
+                            self.schedule_event(LATENCY, host, NetEvent::Answered { to, answer });
                         }
                     }
                 }
                 NodeEffect::Save { file, bytes } => {
-                    self.post(Duration::from_millis(3), host, Event::Saved { to, file, bytes });
+                    self.schedule_event(
+                        Duration::from_millis(3),
+                        host,
+                        NetEvent::Saved { to, file, bytes },
+                    );
                 }
             }
         }
         let machine = &mut self.machines[host];
-        let wanted = machine.node.as_ref().and_then(|node| node.layouts.to_sync());
-        if wanted.is_some() && machine.syncing != wanted && !machine.stuck {
+        let wanted = machine.node.as_ref().and_then(|node| node.layouts.version_to_sync());
+        if wanted.is_some() && machine.syncing != wanted && !machine.sync_hangs {
             machine.syncing = wanted;
             // Like the sync job: syncs the newest layout, and notes the version acknowledged at its start.
             let node = self.node(host);
-            let (version, acknowledged) = (node.view().ring.version(), node.layouts.acknowledged());
-            self.post(SYNC, host, Event::Synced { host, version, acknowledged });
+            let (version, acknowledged) =
+                (node.view().ring.version(), node.layouts.acknowledged_version());
+            self.schedule_event(
+                SYNC_DURATION,
+                host,
+                NetEvent::Synced { host, version, acknowledged },
+            );
         }
     }
 
-    fn hang_up(&mut self, end: End) {
+    fn hang_up(&mut self, end: LinkEnd) {
         let Some(other) = self.wires.remove(&end) else { return };
         self.wires.remove(&other);
         for (host, link) in [end, other] {
             if self.machines[host].node.is_some() {
-                self.with(host, |node, now| node.link_down(now, link, "hung up"));
+                self.with_node(host, |node, now| node.handle_link_down(now, link, "hung up"));
             }
         }
         // Requests in flight on this connection fail.
-        let lost = |(_, _, event): &(u64, usize, Event)| match event {
-            Event::Request { to, back, .. } if *to == other || *to == end => Some(*back),
+        let lost = |(_, _, event): &(u64, usize, NetEvent)| match event {
+            NetEvent::Request { to, back, .. } if *to == other || *to == end => Some(*back),
             _ => None,
         };
         let back: Vec<_> = self.events.values().filter_map(lost).collect();
         self.events.retain(|_, event| lost(event).is_none());
         for to in back {
             let answer = Err(PeerError::Unreachable);
-            self.post(LATENCY, to.0, Event::Answered { to, answer });
+            self.schedule_event(LATENCY, to.0, NetEvent::Answered { to, answer });
         }
     }
 
-    fn dialled(&mut self, from: End, address: &str, expected: Option<NodeId>) {
+    fn handle_dial(&mut self, from: LinkEnd, address: &str, expected: Option<NodeId>) {
         if address.starts_with("hole-") {
             // A black hole: the attempt never ends.
             return;
         }
-        let mut there = self.machines.iter().position(|machine| machine.address == address);
+        let mut target = self.machines.iter().position(|machine| machine.address == address);
         if address == self.alias.0 && !self.alias.1.is_empty() {
-            there = self.alias.1.first().copied();
+            target = self.alias.1.first().copied();
             self.alias.1.rotate_left(1);
         }
-        let there = there.filter(|host| {
+        let target = target.filter(|host| {
             let pair = (from.0.min(*host), from.0.max(*host));
-            self.machines[*host].node.is_some() && !self.cut.contains(&pair)
+            self.machines[*host].node.is_some() && !self.cut_pairs.contains(&pair)
         });
-        if there == Some(from.0) {
+        if target == Some(from.0) {
             // Like the real host: reports a self-dial, whichever node was expected.
             let address = address.to_owned();
-            return self.with(from.0, |node, now| node.link_to_self(now, from.1, address));
+            return self.with_node(from.0, |node, now| node.handle_self_dial(now, from.1, address));
         }
-        let found = there.filter(|host| expected.is_none_or(|id| self.machines[*host].id == id));
+        let found = target.filter(|host| expected.is_none_or(|id| self.machines[*host].id == id));
         let Some(host) = found else {
-            return self.with(from.0, |node, now| node.link_down(now, from.1, "nobody there"));
+            return self
+                .with_node(from.0, |node, now| node.handle_link_down(now, from.1, "nobody there"));
         };
         let (me, peer) = (self.machines[from.0].id, self.machines[host].id);
         let (name, _) = self.machines[from.0].address.rsplit_once(':').unwrap();
         let seen = format!("{name}:50000");
         let protocol = self.machines[host].level.min(self.machines[from.0].level).protocol();
-        let link = self.with(host, |node, now| node.link_accepted(now, me, protocol, seen));
+        let link = self.with_node(host, |node, now| node.accept_link(now, me, protocol, seen));
         self.wires.insert(from, (host, link));
         self.wires.insert((host, link), from);
-        self.drain(host);
-        self.with(from.0, |node, now| {
-            node.link_up(now, from.1, peer, protocol, address.to_owned())
+        self.perform_effects(host);
+        self.with_node(from.0, |node, now| {
+            node.handle_link_up(now, from.1, peer, protocol, address.to_owned())
         });
         for end in [from, (host, link)] {
-            self.post(LATENCY * 2, end.0, Event::Measured { end, rtt: LATENCY * 2 });
+            self.schedule_event(LATENCY * 2, end.0, NetEvent::Measured { end, rtt: LATENCY * 2 });
         }
         if self.machines[host].hangs_up {
             self.hang_up((host, link));
         }
     }
 
-    fn handle(&mut self, event: Event) {
+    fn handle_event(&mut self, event: NetEvent) {
         match event {
-            Event::Dialled { from, address, expected } => self.dialled(from, &address, expected),
-            Event::Request { to, back, message } => {
-                match self.with(to.0, |node, now| node.serve(now, to.1, message)) {
-                    Served::Reply(reply) => {
+            NetEvent::Dialled { from, address, expected } => {
+                self.handle_dial(from, &address, expected)
+            }
+            NetEvent::Request { to, back, message } => {
+                match self.with_node(to.0, |node, now| node.serve_peer(now, to.1, message)) {
+                    PeerResponse::Reply(reply) => {
                         self.sent.1 += reply.len() as u64;
-                        self.post(LATENCY, back.0, Event::Answered { to: back, answer: Ok(reply) });
+                        self.schedule_event(
+                            LATENCY,
+                            back.0,
+                            NetEvent::Answered { to: back, answer: Ok(reply) },
+                        );
                     }
-                    Served::Run(..) => panic!("only gossip is sent"),
+                    PeerResponse::Run(..) => panic!("only gossip is sent"),
                 }
             }
-            Event::Answered { to, answer } => {
-                self.with(to.0, |node, now| {
+            NetEvent::Answered { to, answer } => {
+                self.with_node(to.0, |node, now| {
                     node.handle_event(now, to.1, NodeEvent::Answered(answer))
                 });
             }
-            Event::Saved { to, file, bytes } => {
+            NetEvent::Saved { to, file, bytes } => {
                 let machine = &mut self.machines[to.0];
                 let result = if machine.disk_fails {
                     Err("no space".to_owned())
@@ -405,21 +427,23 @@ impl Net {
                     }
                     Ok(())
                 };
-                self.with(to.0, |node, now| node.handle_event(now, to.1, NodeEvent::Saved(result)));
+                self.with_node(to.0, |node, now| {
+                    node.handle_event(now, to.1, NodeEvent::Saved(result))
+                });
             }
-            Event::Done { to } => {
-                self.with(to.0, |node, now| node.handle_event(now, to.1, NodeEvent::Done));
+            NetEvent::Done { to } => {
+                self.with_node(to.0, |node, now| node.handle_event(now, to.1, NodeEvent::Done));
             }
-            Event::Measured { end, rtt } => {
-                self.with(end.0, |node, now| node.link_measured(now, end.1, rtt));
+            NetEvent::Measured { end, rtt } => {
+                self.with_node(end.0, |node, now| node.record_rtt(now, end.1, rtt));
             }
-            Event::Silent { end } => {
-                self.with(end.0, |node, now| node.link_down(now, end.1, "silent"));
+            NetEvent::Silent { end } => {
+                self.with_node(end.0, |node, now| node.handle_link_down(now, end.1, "silent"));
             }
-            Event::Synced { host, version, acknowledged } => {
-                self.machines[host].saved.synced = version;
-                self.with(host, |node, now| {
-                    node.synced(now, version, acknowledged);
+            NetEvent::Synced { host, version, acknowledged } => {
+                self.machines[host].saved.synced_version = version;
+                self.with_node(host, |node, now| {
+                    node.record_sync(now, version, acknowledged);
                     node.handle_timeout(now);
                 });
             }
@@ -427,7 +451,7 @@ impl Net {
     }
 
     /// The host and the link ID at the other end of a connection.
-    pub(super) fn other_end(&self, end: End) -> End {
+    pub(super) fn other_end(&self, end: LinkEnd) -> LinkEnd {
         self.wires[&end]
     }
 

@@ -1,59 +1,59 @@
 use std::time::Duration;
 
 use super::{
-    layouts::{apply, grown, settled},
+    layouts::{apply_layout, start_quickstart_mesh, use_only_version},
     net::Net,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Three nodes that hold everything, two of which are stopped.
-fn restarting() -> Net {
-    let mut net = grown(3);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    net.until(SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
-    net.run(SECOND * 40);
+fn stop_two_of_three() -> Net {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    net.run_for(SECOND * 40);
     net.stop(1);
     net.stop(2);
     net
 }
 
 fn is_ready(net: &mut Net, host: usize) -> bool {
-    net.with(host, |node, now| node.is_ready(now))
+    net.with_node(host, |node, now| node.is_ready(now))
 }
 
 #[test]
-fn a_node_serves_once_it_has_found_the_others() {
-    let mut net = restarting();
+fn node_is_ready_once_connected_to_its_peers() {
+    let mut net = stop_two_of_three();
     net.start(2);
     net.start(1);
     assert!(!is_ready(&mut net, 1), "it knows nobody yet");
-    net.until(SECOND * 3, |net| net.is_mesh(&[0, 1, 2]));
-    net.run(SECOND);
+    net.run_until(SECOND * 3, |net| net.is_mesh(&[0, 1, 2]));
+    net.run_for(SECOND);
     assert!(is_ready(&mut net, 1));
 }
 
 #[test]
-fn a_node_that_is_gone_is_not_waited_for_if_there_are_quorums() {
-    let mut net = restarting();
+fn node_is_ready_without_an_unreachable_peer_if_it_has_quorums() {
+    let mut net = stop_two_of_three();
     net.start(1);
-    net.run(SECOND * 5);
+    net.run_for(SECOND * 5);
     assert!(is_ready(&mut net, 1));
 }
 
 #[test]
-fn a_node_that_finds_nobody_serves_after_a_while_and_says_why() {
-    let mut net = restarting();
+fn isolated_node_is_ready_after_the_startup_timeout() {
+    let mut net = stop_two_of_three();
     net.stop(0);
     net.start(1);
-    net.run(SECOND * 9);
+    net.run_for(SECOND * 9);
     assert!(!is_ready(&mut net, 1), "the others may be starting, too");
-    net.run(SECOND * 2);
+    net.run_for(SECOND * 2);
     assert!(is_ready(&mut net, 1));
 }
 
 #[test]
-fn a_node_without_others_or_without_a_role_serves_at_once() {
+fn node_without_a_layout_is_ready_at_once() {
     let mut net = Net::new(1);
     net.start(0);
     assert!(is_ready(&mut net, 0));

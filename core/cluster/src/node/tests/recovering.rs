@@ -6,32 +6,36 @@ use std::time::Duration;
 use mews_base::{api::Api, id::ClusterId, time::Timestamp};
 
 use super::{
-    layouts::{apply, grown, head, role, run, settled},
-    net::{Net, id},
+    layouts::{
+        apply_layout, request_head, role_in_zone, run_checked_until, start_quickstart_mesh,
+        use_only_version,
+    },
+    net::{Net, host_id},
 };
 use crate::{
-    node::{Saved, layouts::Layouts},
+    node::{SavedState, layouts::Layouts},
     placement::{history::History, layout::Layout, trackers::Step},
 };
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_member_recovers_what_its_database_lost_before_it_ever_said_that_it_had_it() {
-    let first = History::new(ClusterId([7; 16]), Layout::single(id(1), role(1))).encode();
+fn member_with_lost_rows_recovers_even_before_its_first_sync() {
+    let first =
+        History::new(ClusterId([7; 16]), Layout::single(host_id(1), role_in_zone(1))).encode();
     let recovers = |node, lost| {
         let loaded = Layouts::load(node, Level::CURRENT, Some(&first), 0, lost);
         loaded.map(|layouts| layouts.is_recovering())
     };
-    assert_eq!(recovers(id(1), true), Ok(true));
-    assert_eq!(recovers(id(1), false), Ok(false), "nothing was there when the layout began");
-    assert_eq!(recovers(id(2), true), Ok(false), "it is not a member, and holds nothing");
+    assert_eq!(recovers(host_id(1), true), Ok(true));
+    assert_eq!(recovers(host_id(1), false), Ok(false), "nothing was there when the layout began");
+    assert_eq!(recovers(host_id(2), true), Ok(false), "it is not a member, and holds nothing");
 }
 
 /// Node 1 has a role by versions 2 and 4, and none by version 3.
 #[test]
-fn a_member_that_had_no_role_for_a_while_recovers_before_it_is_read_from() {
-    let mut history = History::new(ClusterId([7; 16]), Layout::single(id(0), role(0)));
+fn member_that_regains_a_role_recovers_before_it_serves_reads() {
+    let mut history = History::new(ClusterId([7; 16]), Layout::single(host_id(0), role_in_zone(0)));
     let recovers = |history: &History, node, complete| {
         let loaded = Layouts::load(node, Level::CURRENT, Some(&history.encode()), complete, false);
         loaded.map(|layouts| layouts.is_recovering())
@@ -39,68 +43,69 @@ fn a_member_that_had_no_role_for_a_while_recovers_before_it_is_read_from() {
     for version in 2..=4 {
         for step in [Step::Ack, Step::Sync, Step::Read] {
             history.members().into_iter().for_each(|node| {
-                history.reach(step, node, version - 1);
+                history.record_step(step, node, version - 1);
             });
         }
-        history.advance();
+        history.retire_versions();
         if version == 4 {
             let mut layouts =
-                Layouts::load(id(1), Level::CURRENT, Some(&history.encode()), 3, false).unwrap();
-            layouts.synced(9, 9);
-            assert_eq!(layouts.complete(), 3, "it holds nothing by a layout without it");
+                Layouts::load(host_id(1), Level::CURRENT, Some(&history.encode()), 3, false)
+                    .unwrap();
+            layouts.record_sync(9, 9);
+            assert_eq!(layouts.complete_version(), 3, "it holds nothing by a layout without it");
         }
-        let new = (version != 3).then(|| role(1));
-        history.stage(id(1), new, Timestamp(version)).unwrap();
+        let new = (version != 3).then(|| role_in_zone(1));
+        history.stage_role(host_id(1), new, Timestamp(version)).unwrap();
         let draft = history.draft().unwrap();
         history.apply(draft, ClusterId([7; 16]), Timestamp(version)).unwrap();
         if version == 2 {
-            assert_eq!(recovers(&history, id(1), 0), Ok(false), "it is new");
+            assert_eq!(recovers(&history, host_id(1), 0), Ok(false), "it is new");
         }
     }
     assert_eq!(history.oldest(), 3);
     for (node, complete, expected) in [(1, 2, true), (1, 3, true), (1, 4, false), (0, 3, false)] {
-        assert_eq!(recovers(&history, id(node), complete), Ok(expected), "{node} {complete}");
+        assert_eq!(recovers(&history, host_id(node), complete), Ok(expected), "{node} {complete}");
     }
 }
 
 /// The node has never claimed a sync: the first layout had no data to fetch, so reads used the node at once.
 #[test]
-fn a_node_that_loses_its_disks_in_the_first_seconds_notices_it() {
+fn disk_loss_before_the_first_sync_starts_recovery() {
     let mut net = Net::running(3);
-    net.until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    let acked = |net: &Net| net.node(0).history().trackers().get(Step::Ack, id(1)) == 1;
-    net.until(SECOND, |net| settled(net, &[0, 1, 2], 1) && acked(net));
-    assert_eq!(net.node(0).history().trackers().get(Step::Sync, id(1)), 0);
+    net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    let acked = |net: &Net| net.node(0).history().trackers().get(Step::Ack, host_id(1)) == 1;
+    net.run_until(SECOND, |net| use_only_version(net, &[0, 1, 2], 1) && acked(net));
+    assert_eq!(net.node(0).history().trackers().get(Step::Sync, host_id(1)), 0);
     net.stop(1);
-    net.machines[1].saved = Saved::default();
+    net.machines[1].saved = SavedState::default();
     net.start(1);
-    net.until(SECOND * 10, |net| net.node(1).view().ring.version() > 0);
+    net.run_until(SECOND * 10, |net| net.node(1).view().ring.version() > 0);
     assert!(net.node(1).view().recovering);
-    net.until(SECOND * 20, |net| !net.node(1).view().recovering);
-    assert_eq!(net.node(1).history().trackers().get(Step::Sync, id(1)), 1);
+    net.run_until(SECOND * 20, |net| !net.node(1).view().recovering);
+    assert_eq!(net.node(1).history().trackers().get(Step::Sync, host_id(1)), 1);
 }
 
 /// A snapshot of its virtual machine is restored: the node's state is consistent, but a minute old.
 #[test]
-fn a_node_whose_disks_were_all_put_back_learns_it_from_its_peers() {
-    let mut net = grown(3);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
-    net.run(SECOND * 60);
+fn node_detects_a_restored_backup_through_its_peers() {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    net.run_for(SECOND * 60);
     let restart = |net: &mut Net| {
         net.stop(1);
         net.start(1);
         assert!(net.node(1).view().recovering, "it has not heard what its peers know");
-        net.run(SECOND);
+        net.run_for(SECOND);
     };
     restart(&mut net);
     assert!(!net.node(1).view().recovering, "it lacks nothing");
     let copy = net.machines[1].saved.clone();
     for _ in 0..3 {
-        let task = net.with(1, |node, now| node.admit(Api::S3, now, head()));
-        net.with(1, |node, now| node.released(now, task.origin()));
-        net.run(SECOND * 30);
+        let task = net.with_node(1, |node, now| node.admit(Api::S3, now, request_head()));
+        net.with_node(1, |node, now| node.end_request(now, task.origin()));
+        net.run_for(SECOND * 30);
     }
     restart(&mut net);
     assert!(!net.node(1).view().recovering, "it lacks nothing");
@@ -110,37 +115,37 @@ fn a_node_whose_disks_were_all_put_back_learns_it_from_its_peers() {
     // It stops before it has fetched that.
     restart(&mut net);
     assert!(net.node(1).view().recovering);
-    net.until(SECOND * 20, |net| !net.node(1).view().recovering);
-    net.run(SECOND * 10);
+    net.run_until(SECOND * 20, |net| !net.node(1).view().recovering);
+    net.run_for(SECOND * 10);
     restart(&mut net);
     assert!(!net.node(1).view().recovering, "it has fetched all");
 }
 
 #[test]
-fn peers_remember_a_start_at_once_and_across_their_own_restart() {
-    let mut net = grown(3);
-    apply(&mut net, 0, &[0, 1, 2], 3);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1, 2], 2));
-    net.run(SECOND * 60);
+fn peers_save_the_progress_counter_of_a_start_at_once() {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    net.run_for(SECOND * 60);
     net.stop(2);
     let backup = net.machines[2].saved.clone();
     net.start(2);
-    net.run(SECOND * 2);
+    net.run_for(SECOND * 2);
     (0..3).for_each(|host| net.stop(host));
     net.machines[2].saved = backup;
     [1, 2].into_iter().for_each(|host| net.start(host));
-    net.run(SECOND * 2);
-    assert!(net.node(2).view().peers[&id(1)].up && net.node(2).view().recovering);
+    net.run_for(SECOND * 2);
+    assert!(net.node(2).view().peers[&host_id(1)].up && net.node(2).view().recovering);
 }
 
 #[test]
-fn a_node_that_finds_no_peer_trusts_its_rows_after_a_while() {
-    let mut net = grown(2);
-    apply(&mut net, 0, &[0, 1], 2);
-    run(&mut net, SECOND * 20, |net| settled(net, &[0, 1], 2));
+fn isolated_node_trusts_its_rows_after_a_timeout() {
+    let mut net = start_quickstart_mesh(2);
+    apply_layout(&mut net, 0, &[0, 1], 2);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1], 2));
     (0..2).for_each(|host| net.stop(host));
     net.start(1);
     assert!(net.node(1).view().recovering);
-    net.run(SECOND * 6);
+    net.run_for(SECOND * 6);
     assert!(!net.node(1).view().recovering);
 }

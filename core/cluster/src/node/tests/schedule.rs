@@ -6,15 +6,18 @@ use mews_store::{Answer, Applied, Outcome, StoreError};
 use super::super::*;
 use crate::{
     effect::{Completion, Effect, PeerError},
-    job::{Job, Verdict},
+    job::{Job, JobOutcome},
     testing,
     view::Config,
 };
 
-fn alone() -> Node {
+fn create_single_node() -> Node {
     // Resharding is due every ten seconds, which would hide the other jobs in the traces.
     let config = Config { resharding: None, ..Config::default() };
-    testing::idle(Setup::alone(testing::node(0), 1, config, Seed::new([1; 32])), at(Instant(0)))
+    testing::create_idle_node(
+        Setup::single_node(testing::node_id(0), 1, config, Seed::new([1; 32])),
+        clocks_at(Instant(0)),
+    )
 }
 
 /// The next job that the node begins; a node that is alone asks for nothing else.
@@ -25,12 +28,12 @@ fn poll_job(node: &mut Node) -> Option<(EffectId, Task)> {
     }
 }
 
-fn at(mono: Instant) -> Now {
+fn clocks_at(mono: Instant) -> Now {
     Now { mono, wall: Timestamp(1_000_000_000_000).after(mono.since(Instant(0))) }
 }
 
 /// Drives a job's task over an empty store; `fails` says whether the database does.
-fn drive(mut task: Task, now: Now, fails: bool) {
+fn drive_job(mut task: Task, now: Now, fails: bool) {
     task.start(now);
     while let Some((id, effect)) = task.poll_effect() {
         let failure = || PeerError::Store(StoreError::Engine("injected".to_owned()));
@@ -60,16 +63,16 @@ fn drive(mut task: Task, now: Now, fails: bool) {
 }
 
 /// A node whose jobs end as soon as they begin, and what it does, line by line.
-struct Trace {
+struct JobTrace {
     node: Node,
     now: Instant,
     text: String,
     fails: bool,
 }
 
-impl Trace {
+impl JobTrace {
     fn new(fails: bool) -> Self {
-        let node = alone();
+        let node = create_single_node();
         Self { node, now: Instant(0), text: String::new(), fails }
     }
 
@@ -84,15 +87,15 @@ impl Trace {
         let mut counts = BTreeMap::new();
         while let Some((next, _)) = self.node.poll_timeout().filter(|(next, _)| *next < end) {
             self.now = self.now.max(next);
-            self.node.handle_timeout(at(self.now));
+            self.node.handle_timeout(clocks_at(self.now));
             while let Some((id, task)) = poll_job(&mut self.node) {
                 let name = task.name();
                 *counts.entry(name).or_default() += 1;
-                if !quiet.contains(&name) && !FREQUENT.contains(&name) {
+                if !quiet.contains(&name) && !FREQUENT_JOBS.contains(&name) {
                     writeln!(self.text, "{} {name}", self.clock()).unwrap();
                 }
-                drive(task, at(self.now), self.fails);
-                self.node.handle_event(at(self.now), id, NodeEvent::Done);
+                drive_job(task, clocks_at(self.now), self.fails);
+                self.node.handle_event(clocks_at(self.now), id, NodeEvent::Done);
             }
         }
         self.now = end;
@@ -101,15 +104,15 @@ impl Trace {
 }
 
 /// Jobs that the trace of a day leaves out.
-const QUIET: [&str; 3] = ["queue", "scrub", "sync"];
+const UNTRACED_JOBS: [&str; 3] = ["queue", "scrub", "sync"];
 
 /// Jobs that poll every few seconds or minutes. No trace shows them.
-const FREQUENT: [&str; 5] = ["events", "fetch", "offload", "repair", "watch"];
+const FREQUENT_JOBS: [&str; 5] = ["events", "fetch", "offload", "repair", "watch"];
 
 #[test]
-fn a_day_of_a_node() {
-    let mut trace = Trace::new(false);
-    let counts = trace.run(Duration::from_secs(25 * 3600), &QUIET);
+fn hourly_and_daily_jobs_run_on_schedule() {
+    let mut trace = JobTrace::new(false);
+    let counts = trace.run(Duration::from_secs(25 * 3600), &UNTRACED_JOBS);
     let mut expected = String::new();
     for hour in 0..25 {
         if hour % 24 == 0 {
@@ -126,8 +129,8 @@ fn a_day_of_a_node() {
 }
 
 #[test]
-fn the_first_minutes_of_a_node() {
-    let mut trace = Trace::new(false);
+fn jobs_start_on_schedule_in_the_first_minutes() {
+    let mut trace = JobTrace::new(false);
     trace.run(Duration::from_secs(2), &[]);
     trace.text.push_str("...\n");
     trace.run(Duration::from_secs(57), &["queue", "sync"]);
@@ -158,7 +161,7 @@ fn the_first_minutes_of_a_node() {
 /// Before the first sync, the rows of the node may be out of date.
 #[test]
 fn nothing_is_deleted_before_the_first_sync() {
-    let mut trace = Trace::new(true);
+    let mut trace = JobTrace::new(true);
     let counts = trace.run(Duration::from_secs(3 * 24 * 3600), &[]);
     let names: Vec<&str> = counts.into_keys().collect();
     assert_eq!(names, ["events", "fetch", "scrub", "sync", "watch"], "every sync fails");
@@ -170,8 +173,8 @@ fn nothing_is_deleted_before_the_first_sync() {
 }
 
 #[test]
-fn a_job_that_fails_comes_again_ever_later_and_never_spins() {
-    let mut trace = Trace::new(true);
+fn failed_job_is_retried_with_exponential_backoff() {
+    let mut trace = JobTrace::new(true);
     trace.node.has_synced = true;
     trace.run(Duration::from_secs(200), &["intents", "uploads", "orphans", "scrub", "sync"]);
     assert_eq!(
@@ -203,11 +206,11 @@ fn a_job_that_fails_comes_again_ever_later_and_never_spins() {
 }
 
 #[test]
-fn jobs_that_share_a_slot_wait_for_each_other_and_the_queue_waits_for_none() {
-    let mut node = alone();
+fn only_jobs_that_share_a_slot_wait_for_each_other() {
+    let mut node = create_single_node();
     node.has_synced = true;
     let begin = |node: &mut Node, seconds| {
-        node.handle_timeout(at(Instant(0).after(Duration::from_secs(seconds))));
+        node.handle_timeout(clocks_at(Instant(0).after(Duration::from_secs(seconds))));
         let mut begun = Vec::new();
         while let Some((id, task)) = poll_job(node) {
             begun.push((id, task.name()));
@@ -225,10 +228,10 @@ fn jobs_that_share_a_slot_wait_for_each_other_and_the_queue_waits_for_none() {
     assert_eq!(next(&node), Some(Reason("peers")), "all slots are taken");
     assert!(begin(&mut node, 1000).is_empty());
     // The queue's task has left no verdict: it has panicked. It is retried nevertheless.
-    let now = at(Instant(0).after(Duration::from_secs(1000)));
+    let now = clocks_at(Instant(0).after(Duration::from_secs(1000)));
     node.handle_event(now, first[0].0, NodeEvent::Done);
     assert_eq!(node.poll_timeout().map(|(at, _)| at), Some(now.mono.after(Duration::from_secs(1))));
-    assert!(node.schedule.next().is_some_and(|(_, job)| job == Job::Queue));
+    assert!(node.schedule.find_next_job().is_some_and(|(_, job)| job == Job::Queue));
     node.handle_event(now, first[1].0, NodeEvent::Done);
     assert_eq!(begin(&mut node, 1000)[0].1, "scrub", "waiting since the first seconds");
     // An event for an unknown effect changes nothing.
@@ -237,21 +240,21 @@ fn jobs_that_share_a_slot_wait_for_each_other_and_the_queue_waits_for_none() {
 }
 
 #[test]
-fn why_a_job_has_failed_is_told_until_it_fails_again() {
-    let mut node = alone();
+fn status_keeps_the_last_job_error_after_a_success() {
+    let mut node = create_single_node();
     node.has_synced = true;
     let queue = |node: &Node| {
-        let now = at(Instant(0).after(Duration::from_secs(100)));
+        let now = clocks_at(Instant(0).after(Duration::from_secs(100)));
         let found = node.status(now).jobs.into_iter().find(|status| status.job == Job::Queue);
         let status = found.expect("there is one");
         (status.failures, status.errors, status.last_error)
     };
     let run = |node: &mut Node, seconds, fails| {
-        let now = at(Instant(0).after(Duration::from_secs(seconds)));
+        let now = clocks_at(Instant(0).after(Duration::from_secs(seconds)));
         node.handle_timeout(now);
         while let Some((id, task)) = poll_job(node) {
             let fails = fails && task.name() == "queue";
-            drive(task, now, fails);
+            drive_job(task, now, fails);
             node.handle_event(now, id, NodeEvent::Done);
         }
         now.mono
@@ -267,31 +270,32 @@ fn why_a_job_has_failed_is_told_until_it_fails_again() {
 }
 
 #[test]
-fn a_job_that_is_asked_for_while_it_runs_runs_once_more() {
+fn job_requested_during_its_run_runs_once_more() {
     let hour = Some(Duration::from_secs(3600));
     let config =
         Config { snapshot_interval: hour, webhooks: vec!["a".to_owned()], ..Config::default() };
     let mut schedule = Schedule::new(Instant(0), &config);
     let at = |seconds| Instant(0).after(Duration::from_secs(seconds));
-    let sync =
-        |schedule: &Schedule| schedule.lines().find(|line| line.job == Job::Sync).unwrap().due;
+    let sync = |schedule: &Schedule| {
+        schedule.list_statuses().find(|line| line.job == Job::Sync).unwrap().due
+    };
     let begin = |schedule: &mut Schedule, now| {
-        while schedule.begin(now).is_some_and(|job| job != Job::Sync) {}
+        while schedule.start_due_job(now).is_some_and(|job| job != Job::Sync) {}
         assert_eq!(sync(schedule), None, "it runs");
     };
     begin(&mut schedule, at(5));
-    schedule.hasten(at(6), Job::Sync);
-    schedule.hasten(at(7), Job::Sync);
+    schedule.make_due(at(6), Job::Sync);
+    schedule.make_due(at(7), Job::Sync);
     assert_eq!(sync(&schedule), None, "what runs goes on");
-    let wait = schedule.end(at(8), Job::Sync, Verdict::Synced { version: 1 });
+    let wait = schedule.end_run(at(8), Job::Sync, JobOutcome::Synced { version: 1 });
     assert_eq!((wait, sync(&schedule)), (Duration::ZERO, Some(at(8))));
     begin(&mut schedule, at(8));
-    schedule.end(at(9), Job::Sync, Verdict::Synced { version: 1 });
+    schedule.end_run(at(9), Job::Sync, JobOutcome::Synced { version: 1 });
     assert_eq!(sync(&schedule), Some(at(609)), "once is enough");
     begin(&mut schedule, at(609));
-    schedule.hasten(at(610), Job::Sync);
-    schedule.stopped(at(611), Job::Sync);
+    schedule.make_due(at(610), Job::Sync);
+    schedule.record_cancel(at(611), Job::Sync);
     begin(&mut schedule, at(611));
-    schedule.end(at(612), Job::Sync, Verdict::Done);
+    schedule.end_run(at(612), Job::Sync, JobOutcome::Done);
     assert_eq!(sync(&schedule), Some(at(1212)), "that run was the other one");
 }

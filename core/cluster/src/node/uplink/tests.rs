@@ -1,7 +1,7 @@
 use mews_base::time::Timestamp;
 
 use super::*;
-use crate::view::Hours;
+use crate::view::DailyHours;
 
 const BLOCK: u64 = 1 << 20;
 
@@ -12,8 +12,8 @@ fn after_seconds(seconds: u64) -> Instant {
     Instant(0).after(Duration::from_secs(seconds))
 }
 
-fn want_block(upload: u8, blocks_unread: u64) -> Turn {
-    Turn {
+fn build_turn(upload: u8, blocks_unread: u64) -> UplinkTurn {
+    UplinkTurn {
         request: RequestId([upload; 8]),
         bytes: BLOCK,
         unread: blocks_unread * BLOCK,
@@ -25,24 +25,24 @@ fn want_block(upload: u8, blocks_unread: u64) -> Turn {
 fn fill_uplink() -> Uplink {
     let mut uplink = Uplink::default();
     for _ in 0..3 {
-        assert_eq!(uplink.take_turn(Instant(0), want_block(0, 50)), Admission::Now);
+        assert_eq!(uplink.take_turn(Instant(0), build_turn(0, 50)), Admission::Now);
     }
     uplink
 }
 
 /// Queues all turns, ends one block, and returns the upload that gets the next turn.
-fn pass_turn(uplink: &mut Uplink, second: u64, ended: u8, turns: &[Turn]) -> u8 {
+fn pass_turn(uplink: &mut Uplink, second: u64, ended: u8, turns: &[UplinkTurn]) -> u8 {
     let now = after_seconds(second);
     turns.iter().for_each(|turn| assert_eq!(uplink.take_turn(now, *turn), ASK_AGAIN));
-    uplink.end_turn(want_block(ended, 0));
+    uplink.end_turn(build_turn(ended, 0));
     let winner = turns.iter().find(|turn| uplink.take_turn(now, **turn) == Admission::Now);
     winner.expect("a place is free").request.0[0]
 }
 
 #[test]
-fn the_upload_with_the_least_left_goes_first_and_the_others_trickle() {
+fn shortest_upload_goes_first_without_starving_the_others() {
     let mut uplink = fill_uplink();
-    let turns = [want_block(1, 9), want_block(2, 8), want_block(3, 2)];
+    let turns = [build_turn(1, 9), build_turn(2, 8), build_turn(3, 2)];
     assert_eq!(pass_turn(&mut uplink, 1, 0, &turns), 3);
     let mut winner = 3;
     let winners = [10, 21, 22, 23, 24, 25].map(|second| {
@@ -55,15 +55,15 @@ fn the_upload_with_the_least_left_goes_first_and_the_others_trickle() {
 #[test]
 fn a_request_that_has_ended_frees_its_turns() {
     let mut uplink = fill_uplink();
-    assert_eq!(uplink.take_turn(Instant(0), want_block(1, 9)), ASK_AGAIN);
-    uplink.forget_request(want_block(0, 0).request);
-    assert_eq!(uplink.take_turn(Instant(0), want_block(1, 9)), Admission::Now);
+    assert_eq!(uplink.take_turn(Instant(0), build_turn(1, 9)), ASK_AGAIN);
+    uplink.forget_request(build_turn(0, 0).request);
+    assert_eq!(uplink.take_turn(Instant(0), build_turn(1, 9)), Admission::Now);
 }
 
 #[test]
 fn only_new_uploads_are_refused_once_five_minutes_of_blocks_wait() {
     let mut uplink = fill_uplink();
-    let mut ask = |upload| uplink.take_turn(Instant(0), want_block(upload, 9));
+    let mut ask = |upload| uplink.take_turn(Instant(0), build_turn(upload, 9));
     let admitted = (1..=255).take_while(|upload| ask(*upload) == ASK_AGAIN).count() as u64;
     assert_eq!(admitted, (300 * RATE).div_ceil(BLOCK));
     assert_eq!([ask(255), ask(1)], [Admission::Refused, ASK_AGAIN]);
@@ -71,7 +71,7 @@ fn only_new_uploads_are_refused_once_five_minutes_of_blocks_wait() {
 
 #[test]
 fn background_blocks_keep_to_the_limit_except_during_its_hours() {
-    let (background_rate, background_hours) = (Some(BLOCK / 20), Hours::parse("1-7"));
+    let (background_rate, background_hours) = (Some(BLOCK / 20), DailyHours::parse("1-7"));
     let tuning = Tuning { background_rate, background_hours, ..Tuning::default() };
     let mut uplink = Uplink::default();
     let mut admit = |hour: u64| {

@@ -1,7 +1,7 @@
 //! The layouts that still matter, the staged changes, and each node's progress: the state that nodes gossip.
 //!
 //! It is a CRDT: [`History::merge`] is commutative, associative and idempotent. Local consequences, such as retiring a
-//! version, are a separate step, [`History::advance`], so that merging stays a pure merge.
+//! version, are a separate step, [`History::retire_versions`], so that merging stays a pure merge.
 //!
 //! A new version passes through three [steps](Step). Once every node has *acknowledged* it, all writes reach its
 //! replica sets. Then its storage nodes *sync*. Once all of them have, reads use it, and when every node *reads* by it,
@@ -28,12 +28,12 @@ use mews_base::{
     level::Level,
 };
 
-/// The number of retired layouts to keep. Blocks may still be on their nodes. For rows, see [`History::hoarders`].
+/// The number of retired layouts to keep. Blocks may still be on their nodes. For rows, see [`History::stale_holders`].
 pub const RETIRED_MAX: usize = 5;
 
 /// The maximum number of layouts in force. Each one adds a replica set to every write, so a stuck transition must be
 /// resolved before new ones begin.
-pub const IN_FORCE_MAX: usize = 5;
+pub const ACTIVE_MAX: usize = 5;
 
 /// See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,17 +43,17 @@ pub struct History {
     /// The layouts in force and the retired ones.
     layouts: BTreeMap<u64, Arc<Layout>>,
     /// The oldest version in force; older ones are retired. 0 before the first layout.
-    floor: u64,
+    oldest_active: u64,
     /// Lower versions are pruned from the history.
-    forgotten: u64,
+    oldest_kept: u64,
     /// Versions with two different layouts.
     conflicts: BTreeSet<u64>,
     staged: Staged,
     trackers: Trackers,
-    /// See [`History::forced`].
-    forced: u64,
+    /// See [`History::forced_version`].
+    forced_version: u64,
     /// Permanently lost nodes, each with the first version that does not need it; see [`History::is_lost`].
-    lost: BTreeMap<NodeId, u64>,
+    lost_nodes: BTreeMap<NodeId, u64>,
     /// See [`History::required_level`].
     required_level: Level,
     /// See [`History::level`].
@@ -62,7 +62,7 @@ pub struct History {
 
 /// The changes made by a merge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Merged {
+pub struct MergeChanges {
     /// Versions were added, removed or replaced.
     pub layouts: bool,
     /// A tracker advanced.
@@ -76,31 +76,31 @@ pub struct Merged {
     pub conflict: Option<u64>,
 }
 
-impl Merged {
-    pub fn any(self) -> bool {
+impl MergeChanges {
+    pub fn has_changes(self) -> bool {
         self.layouts || self.trackers || self.staged || self.levels
     }
 }
 
 /// The other history belongs to another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OtherCluster {
+pub struct ClusterMismatch {
     pub ours: ClusterId,
     pub theirs: ClusterId,
 }
 
-impl std::fmt::Display for OtherCluster {
+impl std::fmt::Display for ClusterMismatch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { ours, theirs } = self;
         write!(f, "belongs to cluster {theirs}, not to {ours}; clusters cannot be merged")
     }
 }
 
-impl std::error::Error for OtherCluster {}
+impl std::error::Error for ClusterMismatch {}
 
 /// The nodes that a version in force waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct PendingStep {
     pub version: u64,
     /// The step in progress.
     pub step: Step,
@@ -115,8 +115,8 @@ impl History {
         Self {
             cluster: Some(cluster),
             layouts: BTreeMap::from([(version, Arc::new(layout))]),
-            floor: version,
-            forgotten: version,
+            oldest_active: version,
+            oldest_kept: version,
             ..Self::default()
         }
     }
@@ -142,17 +142,17 @@ impl History {
 
     /// The versions in force, oldest first.
     pub fn active(&self) -> impl DoubleEndedIterator<Item = &Arc<Layout>> {
-        self.layouts.range(self.floor..).map(|(_, layout)| layout)
+        self.layouts.range(self.oldest_active..).map(|(_, layout)| layout)
     }
 
     /// The retired versions that are kept, newest first.
     pub fn retired(&self) -> impl Iterator<Item = &Arc<Layout>> {
-        self.layouts.range(..self.floor).rev().map(|(_, layout)| layout)
+        self.layouts.range(..self.oldest_active).rev().map(|(_, layout)| layout)
     }
 
     /// The oldest version in force; 0 before the first layout.
     pub fn oldest(&self) -> u64 {
-        self.floor
+        self.oldest_active
     }
 
     /// The changes staged for the next version.
@@ -175,7 +175,7 @@ impl History {
     /// they are a read quorum of all replicas, their quorums overlap those of all replicas. So nodes may learn of a
     /// loss at different times.
     pub fn is_lost(&self, node: NodeId, version: u64) -> bool {
-        self.lost.get(&node).is_some_and(|since| version < *since)
+        self.lost_nodes.get(&node).is_some_and(|since| version < *since)
     }
 
     /// The storage nodes of a layout, without lost ones.
@@ -194,8 +194,8 @@ impl History {
     /// nodes may have been partitioned but alive, and may have acknowledged writes that no node of a later layout has
     /// seen. Fewer nodes cannot do that alone. After a conflict in which a side has continued alone, it is the version
     /// after that side's last one.
-    pub fn forced(&self) -> u64 {
-        self.forced
+    pub fn forced_version(&self) -> u64 {
+        self.forced_version
     }
 
     /// The level of the cluster: nodes may send and store its items.
@@ -225,14 +225,14 @@ impl History {
 
     /// Versions in force with two different layouts. One of these won; the next version ends the conflict.
     pub fn conflicts(&self) -> impl Iterator<Item = u64> {
-        self.conflicts.range(self.floor..).copied()
+        self.conflicts.range(self.oldest_active..).copied()
     }
 
     /// Members that have not offloaded layouts that are already pruned. They may have rows and blocks of any partition.
-    pub fn hoarders(&self) -> BTreeSet<NodeId> {
+    pub fn stale_holders(&self) -> BTreeSet<NodeId> {
         let mut members = self.members();
         // The first layout has version 1.
-        members.retain(|node| self.trackers.get(Step::Offload, *node).max(1) < self.forgotten);
+        members.retain(|node| self.trackers.get(Step::Offload, *node).max(1) < self.oldest_kept);
         members
     }
 
@@ -249,7 +249,7 @@ impl History {
     }
 
     /// The version that every member has reached with `step`.
-    pub fn min(&self, step: Step) -> u64 {
+    pub fn min_version(&self, step: Step) -> u64 {
         // This runs after every event, so it does not collect the members. Duplicates do no harm.
         let members = self.active().flat_map(|layout| {
             let nodes = layout.roles.keys().copied();
@@ -261,7 +261,7 @@ impl History {
     /// The version that reads use: the newest in force whose storage nodes all have its data, or else the oldest in
     /// force.
     pub fn read_version(&self) -> u64 {
-        self.vouched_version().unwrap_or(self.floor)
+        self.vouched_version().unwrap_or(self.oldest_active)
     }
 
     /// The newest version in force for whose data all its storage nodes have vouched. `None` while the cluster's first
@@ -276,20 +276,21 @@ impl History {
 
     /// The newest version in force that every member writes to. Its storage nodes may fetch their data.
     pub fn sync_version(&self) -> u64 {
-        self.min(Step::Ack).clamp(self.floor, self.version().max(self.floor))
+        self.min_version(Step::Ack)
+            .clamp(self.oldest_active, self.version().max(self.oldest_active))
     }
 
     /// The nodes that each version in force waits for. Empty once all nodes read by the newest version.
-    pub fn waiting_for(&self) -> Vec<Waiting> {
+    pub fn waiting_for(&self) -> Vec<PendingStep> {
         let members = self.members();
-        let newest = self.active().rev().take(IN_FORCE_MAX);
-        let mut waiting: Vec<Waiting> = newest
+        let newest = self.active().rev().take(ACTIVE_MAX);
+        let mut waiting: Vec<PendingStep> = newest
             .filter_map(|layout| {
                 let version = layout.version;
                 let behind = |step: Step, nodes: &mut dyn Iterator<Item = NodeId>| {
                     let nodes: Vec<NodeId> =
                         nodes.filter(|node| self.trackers.get(step, *node) < version).collect();
-                    (!nodes.is_empty()).then_some(Waiting { version, step, nodes })
+                    (!nodes.is_empty()).then_some(PendingStep { version, step, nodes })
                 };
                 behind(Step::Ack, &mut members.iter().copied())
                     .or_else(|| behind(Step::Sync, &mut self.storage(layout)))
@@ -302,23 +303,23 @@ impl History {
 
     /// Records that `node` has done `step` for `version` and all earlier ones. Ignores versions that do not exist.
     /// Returns whether anything changed.
-    pub fn reach(&mut self, step: Step, node: NodeId, version: u64) -> bool {
+    pub fn record_step(&mut self, step: Step, node: NodeId, version: u64) -> bool {
         version <= self.version() && self.trackers.raise(step, node, version)
     }
 
     /// Retires the versions before the one that every member reads by. Returns whether there were any.
-    pub fn advance(&mut self) -> bool {
-        if self.floor == self.version() {
+    pub fn retire_versions(&mut self) -> bool {
+        if self.oldest_active == self.version() {
             return false;
         }
-        let floor = self.min(Step::Read).min(self.version());
-        if floor <= self.floor {
+        let floor = self.min_version(Step::Read).min(self.version());
+        if floor <= self.oldest_active {
             return false;
         }
-        self.floor = floor;
+        self.oldest_active = floor;
         let last = self.retired().nth(RETIRED_MAX - 1).map_or(0, |layout| layout.version);
-        self.forgotten = self.forgotten.max(last);
-        self.forget();
+        self.oldest_kept = self.oldest_kept.max(last);
+        self.prune_old_versions();
         true
     }
 
@@ -334,20 +335,20 @@ impl History {
         missing_data: bool,
     ) -> bool {
         let steps = [Some(Step::Ack), missing_data.then_some(Step::Sync), Some(Step::Read)];
-        let mut news = false;
+        let mut changed = false;
         for node in nodes {
             for step in steps.into_iter().flatten() {
-                news |= self.reach(step, *node, version);
+                changed |= self.record_step(step, *node, version);
             }
         }
-        if news && self.can_write(&[nodes, away].concat()) {
-            self.forced = self.forced.max(version);
+        if changed && self.is_write_quorum(&[nodes, away].concat()) {
+            self.forced_version = self.forced_version.max(version);
         }
-        news
+        changed
     }
 
     /// Whether these nodes are a write quorum of some partition in a layout in force.
-    fn can_write(&self, nodes: &[NodeId]) -> bool {
+    fn is_write_quorum(&self, nodes: &[NodeId]) -> bool {
         let is_quorum = |replicas: Vec<NodeId>| {
             let among = replicas.iter().filter(|node| nodes.contains(node)).count();
             among + replicas.len().div_ceil(2) > replicas.len()
@@ -359,56 +360,57 @@ impl History {
 
     /// The newest version by which nodes may have written without the others. While no node reads by a version, and no
     /// node is lost for it, each write also reaches a write quorum of the version before it.
-    fn alone(&self) -> u64 {
-        let versions = self.trackers.of(Step::Read).values().chain(self.lost.values());
-        versions.copied().max().unwrap_or(0).max(self.floor)
+    fn last_isolated_version(&self) -> u64 {
+        let versions = self.trackers.of_step(Step::Read).values().chain(self.lost_nodes.values());
+        versions.copied().max().unwrap_or(0).max(self.oldest_active)
     }
 
     /// Merges the state of another node.
-    pub fn merge(&mut self, other: &Self) -> Result<Merged, OtherCluster> {
+    pub fn merge(&mut self, other: &Self) -> Result<MergeChanges, ClusterMismatch> {
         match (self.cluster, other.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => {
-                return Err(OtherCluster { ours, theirs });
+                return Err(ClusterMismatch { ours, theirs });
             }
             _ => self.cluster = self.cluster.or(other.cluster),
         }
         let before = self.clone();
-        self.forgotten = self.forgotten.max(other.forgotten);
+        self.oldest_kept = self.oldest_kept.max(other.oldest_kept);
         let (lost, won) = self.merge_layouts(other);
         // Claims about the losing layout of a version are void.
         let capped = |lost: Option<u64>, of: &Self| match lost {
-            Some(version) => (of.trackers.capped(version), of.floor.min(version - 1)),
-            None => (of.trackers.clone(), of.floor),
+            Some(version) => (of.trackers.capped_below(version), of.oldest_active.min(version - 1)),
+            None => (of.trackers.clone(), of.oldest_active),
         };
         let (ours, our_floor) = capped(lost, self);
         let (theirs, their_floor) = capped(won, other);
         self.trackers = ours;
         self.trackers.merge(&theirs);
-        self.floor = our_floor.max(their_floor).max(self.forgotten);
+        self.oldest_active = our_floor.max(their_floor).max(self.oldest_kept);
         self.conflicts.extend(&other.conflicts);
         self.staged.merge(&other.staged);
-        self.forced = self.forced.max(other.forced);
+        self.forced_version = self.forced_version.max(other.forced_version);
         self.raise_required_level(other.required_level);
         self.raise_level(other.level);
-        for (node, since) in &other.lost {
-            let ours = self.lost.entry(*node).or_insert(0);
+        for (node, since) in &other.lost_nodes {
+            let ours = self.lost_nodes.entry(*node).or_insert(0);
             *ours = (*ours).max(*since);
         }
-        self.forget();
+        self.prune_old_versions();
         let conflict = lost.into_iter().chain(won).min();
         for side in [&before, other] {
-            let mut news = self.conflicts.difference(&side.conflicts).chain(&conflict);
-            let alone = side.alone();
-            if news.any(|version| *version <= alone) {
+            let mut new_conflicts = self.conflicts.difference(&side.conflicts).chain(&conflict);
+            let alone = side.last_isolated_version();
+            if new_conflicts.any(|version| *version <= alone) {
                 // Nodes of this side may have settled with its last version.
-                self.forced = self.forced.max(alone + 1);
+                self.forced_version = self.forced_version.max(alone + 1);
             }
         }
-        Ok(Merged {
+        Ok(MergeChanges {
             layouts: self.layouts != before.layouts
-                || self.floor != before.floor
-                || self.lost != before.lost,
-            trackers: self.trackers != before.trackers || self.forced != before.forced,
+                || self.oldest_active != before.oldest_active
+                || self.lost_nodes != before.lost_nodes,
+            trackers: self.trackers != before.trackers
+                || self.forced_version != before.forced_version,
             staged: self.staged != before.staged,
             levels: (self.required_level, self.level) != (before.required_level, before.level),
             conflict,
@@ -424,7 +426,7 @@ impl History {
                 continue;
             }
             self.conflicts.insert(*version);
-            match encoded(ours).cmp(&encoded(theirs)) {
+            match encode_layout(ours).cmp(&encode_layout(theirs)) {
                 std::cmp::Ordering::Less => {
                     *ours = Arc::clone(theirs);
                     lost = lost.or(Some(*version));
@@ -436,17 +438,17 @@ impl History {
         (lost, won)
     }
 
-    fn forget(&mut self) {
-        let forgotten = self.forgotten;
+    fn prune_old_versions(&mut self) {
+        let forgotten = self.oldest_kept;
         self.layouts.retain(|version, _| *version >= forgotten);
         self.conflicts.retain(|version| *version >= forgotten);
         self.trackers.forget_before(forgotten);
-        self.lost.retain(|_, since| *since > forgotten);
+        self.lost_nodes.retain(|_, since| *since > forgotten);
     }
 }
 
 /// The bytes that decide between two layouts of a version.
-fn encoded(layout: &Layout) -> Vec<u8> {
+fn encode_layout(layout: &Layout) -> Vec<u8> {
     let mut bytes = Vec::new();
     ciborium::into_writer(layout, &mut bytes).expect("plain data, and memory does not fail");
     bytes

@@ -10,9 +10,9 @@ use mews_base::{
     time::Timestamp,
 };
 
-use super::{History, IN_FORCE_MAX};
+use super::{ACTIVE_MAX, History};
 use crate::placement::{
-    explain::{self, Plan},
+    explain::{self, LayoutPlan},
     layout::{Layout, LayoutError, NODES_MAX, Parameters, Redundancy, Role},
     solve::{self, SolveError},
     staging::Staged,
@@ -24,13 +24,13 @@ use crate::placement::{
 /// applied only if they have not changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draft {
-    upon: Option<Arc<Layout>>,
+    base: Option<Arc<Layout>>,
     staged: Staged,
     /// Permanently lost nodes that the layout does without; see [`History::draft_without`].
     pub lost: Vec<NodeId>,
     pub layout: Layout,
     /// The consequences of the layout.
-    pub plan: Plan,
+    pub plan: LayoutPlan,
 }
 
 /// The reason for which staged changes cannot be applied.
@@ -42,7 +42,7 @@ pub enum ApplyError {
         /// The correct number.
         next: u64,
     },
-    /// Too many versions are in force; see [`IN_FORCE_MAX`].
+    /// Too many versions are in force; see [`ACTIVE_MAX`].
     InTransition,
     /// The staged changes or the present layout have changed since the draft was computed.
     Changed,
@@ -60,7 +60,7 @@ impl std::fmt::Display for ApplyError {
             ),
             Self::InTransition => write!(
                 f,
-                "{IN_FORCE_MAX} layout versions are already active; wait for the layout change, or run `mews layout skip-dead-nodes`"
+                "{ACTIVE_MAX} layout versions are already active; wait for the layout change, or run `mews layout skip-dead-nodes`"
             ),
             Self::Changed => {
                 write!(f, "the staged changes were modified concurrently; check `mews layout plan`")
@@ -105,17 +105,17 @@ impl std::error::Error for StageError {}
 
 impl History {
     /// Stages a role for `node`, or its removal.
-    pub fn stage(
+    pub fn stage_role(
         &mut self,
         node: NodeId,
         role: Option<Role>,
         now: Timestamp,
     ) -> Result<(), StageError> {
-        if role.is_none() && self.role(node).is_none() && !self.staged.names(node) {
+        if role.is_none() && self.role(node).is_none() && !self.staged.has_change_for(node) {
             return Err(StageError::NoRole(node));
         }
         role.as_ref().map_or(Ok(()), Role::check).map_err(StageError::Invalid)?;
-        if self.staged.len() >= NODES_MAX && !self.staged.names(node) {
+        if self.staged.len() >= NODES_MAX && !self.staged.has_change_for(node) {
             return Err(StageError::Invalid(LayoutError::Nodes(self.staged.len() + 1)));
         }
         self.staged.stage(node, role, now);
@@ -132,21 +132,26 @@ impl History {
     }
 
     /// Stages that `node` hands its data over to the others and leaves.
-    pub fn drain(&mut self, node: NodeId, now: Timestamp) -> Result<(), StageError> {
+    pub fn stage_drain(&mut self, node: NodeId, now: Timestamp) -> Result<(), StageError> {
         if self.role(node).is_none() {
             return Err(StageError::NoRole(node));
         }
-        self.stage(node, None, now)
+        self.stage_role(node, None, now)
     }
 
     /// Stages the replacement of `old` by `new`, which takes over its zone, capacity, tags, and thus its partitions.
-    pub fn replace(&mut self, old: NodeId, new: NodeId, now: Timestamp) -> Result<(), StageError> {
+    pub fn stage_replacement(
+        &mut self,
+        old: NodeId,
+        new: NodeId,
+        now: Timestamp,
+    ) -> Result<(), StageError> {
         let role = self.role(old).cloned().ok_or(StageError::NoRole(old))?;
         if self.role(new).is_some() {
             return Err(StageError::InUse(new));
         }
-        self.stage(old, None, now)?;
-        self.stage(new, Some(role), now)
+        self.stage_role(old, None, now)?;
+        self.stage_role(new, Some(role), now)
     }
 
     /// Forgets `node`, which must not have a role in any version in force. Unstages the changes staged for it.
@@ -154,7 +159,7 @@ impl History {
         if self.members().contains(&node) {
             return Err(StageError::InUse(node));
         }
-        if self.staged.names(node) {
+        if self.staged.has_change_for(node) {
             self.staged.unstage(node, now);
         }
         Ok(())
@@ -188,84 +193,86 @@ impl History {
             return Err(ApplyError::NothingStaged);
         }
         let (roles, parameters) = self.proposed();
-        let (upon, version) = (self.current().cloned(), self.version() + 1);
-        let layout = solve::solve(upon.as_deref(), version, roles, parameters)
+        let (base, version) = (self.current().cloned(), self.version() + 1);
+        let layout = solve::compute_layout(base.as_deref(), version, roles, parameters)
             .map_err(ApplyError::Unsolvable)?;
-        let plan = explain::explain(upon.as_deref(), &layout);
-        Ok(Draft { upon, staged: self.staged.clone(), lost: Vec::new(), layout, plan })
+        let plan = explain::compare_layouts(base.as_deref(), &layout);
+        Ok(Draft { base, staged: self.staged.clone(), lost: Vec::new(), layout, plan })
     }
 
     /// Computes the next version for the case that these nodes are permanently lost. The others' quorums no longer need
     /// them. The layout has as many copies, in as many zones, as the others can hold, but not more than before.
     pub fn draft_without(&self, lost: Vec<NodeId>) -> Result<Draft, ApplyError> {
-        let upon = self.current().cloned().ok_or(ApplyError::NothingStaged)?;
-        let mut roles = upon.roles.clone();
+        let base = self.current().cloned().ok_or(ApplyError::NothingStaged)?;
+        let mut roles = base.roles.clone();
         roles.retain(|node, _| !lost.contains(node));
         let stores = roles.values().filter(|role| role.capacity.is_some());
         let zones: BTreeSet<&str> = stores.clone().map(|role| role.zone.as_str()).collect();
-        let most = |wanted: u16, there: usize| wanted.min(u16::try_from(there).unwrap_or(u16::MAX));
-        let Parameters { replication, redundancy, bits, primary_zone } = upon.parameters.clone();
-        let replication = most(replication, stores.count()).max(1);
+        let clamp_to = |wanted: u16, available: usize| {
+            wanted.min(u16::try_from(available).unwrap_or(u16::MAX))
+        };
+        let Parameters { replication, redundancy, bits, primary_zone } = base.parameters.clone();
+        let replication = clamp_to(replication, stores.count()).max(1);
         let redundancy = match redundancy {
             Redundancy::Maximum => redundancy,
             Redundancy::AtLeast(wanted) => {
-                Redundancy::AtLeast(most(wanted, zones.len()).clamp(1, replication))
+                Redundancy::AtLeast(clamp_to(wanted, zones.len()).clamp(1, replication))
             }
         };
         let solve_with = |primary_zone| {
             let parameters = Parameters { replication, redundancy, bits, primary_zone };
-            solve::solve(Some(&upon), self.version() + 1, roles.clone(), parameters)
+            solve::compute_layout(Some(&base), self.version() + 1, roles.clone(), parameters)
         };
         // Too little may be left of the primary zone, or of the others.
         let layout = solve_with(primary_zone)
             .or_else(|_| solve_with(None))
             .map_err(ApplyError::Unsolvable)?;
-        let plan = explain::explain(Some(&upon), &layout);
-        Ok(Draft { upon: Some(upon), staged: self.staged.clone(), lost, layout, plan })
+        let plan = explain::compare_layouts(Some(&base), &layout);
+        Ok(Draft { base: Some(base), staged: self.staged.clone(), lost, layout, plan })
     }
 
     /// Checks whether the staged changes can become version `version`.
-    pub fn may_apply(&self, version: u64) -> Result<(), ApplyError> {
-        self.is_next(version)?;
-        if self.active().count() >= IN_FORCE_MAX {
+    pub fn check_can_apply(&self, version: u64) -> Result<(), ApplyError> {
+        self.check_next_version(version)?;
+        if self.active().count() >= ACTIVE_MAX {
             return Err(ApplyError::InTransition);
         }
         Ok(())
     }
 
     /// Checks that `version` is the next one.
-    pub fn is_next(&self, version: u64) -> Result<(), ApplyError> {
+    pub fn check_next_version(&self, version: u64) -> Result<(), ApplyError> {
         let next = self.version() + 1;
         if version == next { Ok(()) } else { Err(ApplyError::WrongVersion { next }) }
     }
 
-    /// Makes the draft the current layout, if its inputs have not changed. `fresh` is the id of the cluster if this is
+    /// Makes the draft the current layout, if its inputs have not changed. `new_cluster` is the id of the cluster if this is
     /// its first layout. Returns the consequences.
     pub fn apply(
         &mut self,
         draft: Draft,
-        fresh: ClusterId,
+        new_cluster: ClusterId,
         now: Timestamp,
-    ) -> Result<Plan, ApplyError> {
-        let Draft { upon, staged, lost, layout, plan } = draft;
+    ) -> Result<LayoutPlan, ApplyError> {
+        let Draft { base, staged, lost, layout, plan } = draft;
         let version = layout.version;
         // Versions in force may be waiting for the lost nodes.
         if lost.is_empty() {
-            self.may_apply(version)?
+            self.check_can_apply(version)?
         } else {
-            self.is_next(version)?
+            self.check_next_version(version)?
         }
-        if upon.as_ref() != self.current() || staged != self.staged {
+        if base.as_ref() != self.current() || staged != self.staged {
             return Err(ApplyError::Changed);
         }
-        self.cluster.get_or_insert(fresh);
+        self.cluster.get_or_insert(new_cluster);
         self.layouts.insert(version, Arc::new(layout));
-        if self.floor == 0 {
-            (self.floor, self.forgotten) = (version, version);
+        if self.oldest_active == 0 {
+            (self.oldest_active, self.oldest_kept) = (version, version);
         }
         if !lost.is_empty() {
-            self.forced = version;
-            self.lost.extend(lost.into_iter().map(|node| (node, version)));
+            self.forced_version = version;
+            self.lost_nodes.extend(lost.into_iter().map(|node| (node, version)));
         }
         self.staged.clear(now);
         Ok(plan)

@@ -27,7 +27,7 @@ const FORMAT: u8 = 1;
 const VERSION_MAX: u64 = 1 << 48;
 
 /// The maximum number of layouts to accept in a history. A node keeps a few less; see
-/// [`IN_FORCE_MAX`](super::IN_FORCE_MAX) and [`RETIRED_MAX`](super::RETIRED_MAX).
+/// [`ACTIVE_MAX`](super::ACTIVE_MAX) and [`RETIRED_MAX`](super::RETIRED_MAX).
 const LAYOUTS_MAX: usize = 32;
 
 /// The maximum number of nodes with trackers to accept. Trackers of removed nodes stay until their versions are
@@ -50,22 +50,22 @@ impl History {
 
     /// The encoded history without its layouts, for a receiver with the same layouts. `hash` is their
     /// [hash](Self::layouts_hash). Layouts are by far the largest part, and change least.
-    pub fn encode_upon(&self, hash: Hash) -> Vec<u8> {
+    pub fn encode_delta(&self, hash: Hash) -> Vec<u8> {
         self.encode_with(Vec::new(), Some(hash))
     }
 
-    fn encode_with(&self, layouts: Vec<Cow<'_, Layout>>, same: Option<Hash>) -> Vec<u8> {
-        let stored = Stored {
+    fn encode_with(&self, layouts: Vec<Cow<'_, Layout>>, layouts_hash: Option<Hash>) -> Vec<u8> {
+        let stored = StoredHistory {
             cluster: self.cluster,
             layouts,
-            same,
-            floor: self.floor,
-            forgotten: self.forgotten,
+            layouts_hash,
+            floor: self.oldest_active,
+            forgotten: self.oldest_kept,
             conflicts: self.conflicts.clone(),
             staged: self.staged.clone(),
             trackers: self.trackers.clone(),
-            forced: self.forced,
-            lost: self.lost.clone(),
+            forced: self.forced_version,
+            lost: self.lost_nodes.clone(),
             required_level: self.required_level,
             level: self.level,
         };
@@ -76,31 +76,31 @@ impl History {
 
     /// Decodes and checks a history: a peer or a disk may return anything.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let history = Self::decode_upon(bytes, |_| None)?;
+        let history = Self::decode_delta(bytes, |_| None)?;
         history.ok_or_else(|| "layout history: its layouts are not in it".to_owned())
     }
 
-    /// The same for a history that may come [without its layouts](Self::encode_upon). `known` returns a history with
+    /// The same for a history that may come [without its layouts](Self::encode_delta). `known` returns a history with
     /// layouts of this hash. `None` if there is none.
-    pub fn decode_upon<'a>(
+    pub fn decode_delta<'a>(
         bytes: &[u8],
         known: impl FnOnce(Hash) -> Option<&'a Self>,
     ) -> Result<Option<Self>, String> {
-        let stored = Stored::decode(bytes)?;
-        let layouts = match stored.same {
+        let stored = StoredHistory::decode(bytes)?;
+        let layouts = match stored.layouts_hash {
             None => None,
             Some(hash) => match known(hash) {
                 Some(known) => Some(known.layouts.clone()),
                 None => return Ok(None),
             },
         };
-        let checked = stored.checked(layouts);
+        let checked = stored.into_history(layouts);
         checked.map(Some).map_err(|error| format!("layout history: {error}"))
     }
 
     /// Passes the fields of an encoded history to a serializer. With this, the simulator checks their levels.
     pub fn serialize_encoded<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
-        Stored::decode(bytes).map_err(serde::ser::Error::custom)?.serialize(to)
+        StoredHistory::decode(bytes).map_err(serde::ser::Error::custom)?.serialize(to)
     }
 
     /// Checks the invariants that the rest of the program relies on. Layouts and staged changes have been checked
@@ -108,19 +108,19 @@ impl History {
     pub fn check(&self) -> Result<(), String> {
         let first = self.layouts.first_key_value().map_or(0, |(version, _)| *version);
         let last = self.version();
-        if last.max(self.forgotten) > VERSION_MAX {
-            let version = last.max(self.forgotten);
+        if last.max(self.oldest_kept) > VERSION_MAX {
+            let version = last.max(self.oldest_kept);
             return Err(format!("version {version}: no cluster gets so far"));
         }
         if self.layouts.len() > LAYOUTS_MAX {
             return Err(format!("{} versions at once", self.layouts.len()));
         }
-        let expected = self.forgotten..self.forgotten + self.layouts.len() as u64;
+        let expected = self.oldest_kept..self.oldest_kept + self.layouts.len() as u64;
         if let Some(missing) = expected.into_iter().find(|v| !self.layouts.contains_key(v)) {
             return Err(format!("version {missing} is missing"));
         }
-        if self.floor < first
-            || self.floor > last
+        if self.oldest_active < first
+            || self.oldest_active > last
             || self.layouts.is_empty() != self.cluster.is_none()
         {
             return Err("it contradicts itself".to_owned());
@@ -130,10 +130,10 @@ impl History {
             return Err("its versions differ in the number of partitions".to_owned());
         }
         let void = self.conflicts.iter().find(|version| !(first..=last).contains(*version));
-        if let Some(version) = void.copied().or_else(|| self.trackers.above(last)) {
+        if let Some(version) = void.copied().or_else(|| self.trackers.find_above(last)) {
             return Err(format!("it refers to version {version}, but has only {first} to {last}"));
         }
-        if let Some(version) = self.lost.values().find(|version| **version > last) {
+        if let Some(version) = self.lost_nodes.values().find(|version| **version > last) {
             return Err(format!(
                 "nodes were lost before version {version}, and the last is {last}"
             ));
@@ -144,8 +144,8 @@ impl History {
                 self.level, self.required_level
             ));
         }
-        if self.lost.len() > TRACKERS_MAX {
-            return Err(format!("{} nodes are lost", self.lost.len()));
+        if self.lost_nodes.len() > TRACKERS_MAX {
+            return Err(format!("{} nodes are lost", self.lost_nodes.len()));
         }
         if self.trackers.len() > TRACKERS_MAX {
             return Err(format!("{} nodes have claims", self.trackers.len()));
@@ -155,14 +155,14 @@ impl History {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored<'a> {
+struct StoredHistory<'a> {
     #[serde(rename = "c")]
     cluster: Option<ClusterId>,
     #[serde(rename = "l")]
     layouts: Vec<Cow<'a, Layout>>,
     /// The hash of the layouts, if they are omitted.
     #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
-    same: Option<Hash>,
+    layouts_hash: Option<Hash>,
     #[serde(rename = "f")]
     floor: u64,
     #[serde(rename = "g")]
@@ -192,7 +192,7 @@ fn is_zero(version: &u64) -> bool {
     *version == 0
 }
 
-impl Stored<'_> {
+impl StoredHistory<'_> {
     fn decode(bytes: &[u8]) -> Result<Self, String> {
         let Some((&FORMAT, mut body)) = bytes.split_first() else {
             let format = bytes.first().map_or("none".to_owned(), u8::to_string);
@@ -208,7 +208,7 @@ impl Stored<'_> {
     }
 
     /// The history, checked. `known` are its layouts, if they were omitted.
-    fn checked(self, known: Option<BTreeMap<u64, Arc<Layout>>>) -> Result<History, String> {
+    fn into_history(self, known: Option<BTreeMap<u64, Arc<Layout>>>) -> Result<History, String> {
         let mut layouts = known.unwrap_or_default();
         for layout in self.layouts {
             let version = layout.version;
@@ -221,13 +221,13 @@ impl Stored<'_> {
         let history = History {
             cluster: self.cluster,
             layouts,
-            floor: self.floor,
-            forgotten: self.forgotten,
+            oldest_active: self.floor,
+            oldest_kept: self.forgotten,
             conflicts: self.conflicts,
             staged: self.staged,
             trackers: self.trackers,
-            forced: self.forced,
-            lost: self.lost,
+            forced_version: self.forced,
+            lost_nodes: self.lost,
             required_level: self.required_level,
             level: self.level,
         };
@@ -247,48 +247,48 @@ mod tests {
 
     const NODE: NodeId = NodeId([1; 32]);
 
-    fn role() -> Role {
+    fn test_role() -> Role {
         Role { zone: "z".to_owned(), capacity: Some(1 << 30), tags: Vec::new() }
     }
 
-    fn layout(version: u64) -> Layout {
-        Layout { version, ..Layout::single(NODE, role()) }
+    fn build_layout(version: u64) -> Layout {
+        Layout { version, ..Layout::single(NODE, test_role()) }
     }
 
     /// A history with these versions, all in force.
-    fn history(versions: &[u64]) -> History {
-        let mut history = History::new(ClusterId([9; 16]), layout(versions[0]));
+    fn build_history(versions: &[u64]) -> History {
+        let mut history = History::new(ClusterId([9; 16]), build_layout(versions[0]));
         for version in versions {
-            history.layouts.insert(*version, Arc::new(layout(*version)));
+            history.layouts.insert(*version, Arc::new(build_layout(*version)));
         }
         history
     }
 
-    fn refused(history: &History) -> String {
+    fn decode_error(history: &History) -> String {
         History::decode(&history.encode()).expect_err("it must not be believed")
     }
 
     #[test]
-    fn versions_without_a_gap_and_with_room_above_are_believed() {
-        let good = history(&[3, 4, 5]);
+    fn decode_accepts_only_consecutive_bounded_versions() {
+        let good = build_history(&[3, 4, 5]);
         assert_eq!(History::decode(&good.encode()), Ok(good));
         assert_eq!(History::decode(&History::default().encode()), Ok(History::default()));
-        assert!(refused(&history(&[1, 4, 6])).contains("version 2 is missing"));
-        assert!(refused(&history(&[u64::MAX])).contains("no cluster gets"));
-        assert!(refused(&history(&(1..40).collect::<Vec<_>>())).contains("39 versions"));
-        let mut gap = history(&[4]);
-        gap.forgotten = 2;
-        assert!(refused(&gap).contains("version 2 is missing"));
-        let mut bits = history(&[1, 2]);
-        let mut other = layout(2);
+        assert!(decode_error(&build_history(&[1, 4, 6])).contains("version 2 is missing"));
+        assert!(decode_error(&build_history(&[u64::MAX])).contains("no cluster gets"));
+        assert!(decode_error(&build_history(&(1..40).collect::<Vec<_>>())).contains("39 versions"));
+        let mut gap = build_history(&[4]);
+        gap.oldest_kept = 2;
+        assert!(decode_error(&gap).contains("version 2 is missing"));
+        let mut bits = build_history(&[1, 2]);
+        let mut other = build_layout(2);
         (other.parameters.bits, other.assignment) = (9, vec![0; 512]);
         bits.layouts.insert(2, Arc::new(other));
-        assert!(refused(&bits).contains("partitions"));
+        assert!(decode_error(&bits).contains("partitions"));
         let mut twice = Vec::from([FORMAT]);
-        let stored = Stored {
+        let stored = StoredHistory {
             cluster: Some(ClusterId([9; 16])),
-            layouts: vec![Cow::Owned(layout(1)), Cow::Owned(layout(1))],
-            same: None,
+            layouts: vec![Cow::Owned(build_layout(1)), Cow::Owned(build_layout(1))],
+            layouts_hash: None,
             floor: 1,
             forgotten: 1,
             conflicts: BTreeSet::new(),
@@ -304,47 +304,47 @@ mod tests {
     }
 
     #[test]
-    fn layouts_that_both_have_are_left_out() {
-        let mut ours = history(&[1, 2, 3]);
-        let old = history(&[1, 2]);
-        let bytes = ours.encode_upon(ours.layouts_hash());
+    fn delta_encoding_omits_shared_layouts() {
+        let mut ours = build_history(&[1, 2, 3]);
+        let old = build_history(&[1, 2]);
+        let bytes = ours.encode_delta(ours.layouts_hash());
         ours.trackers.raise(Step::Ack, NODE, 2);
-        let claims = ours.encode_upon(ours.layouts_hash());
+        let claims = ours.encode_delta(ours.layouts_hash());
         assert!(bytes.len() < ours.encode().len() / 4, "{} bytes", bytes.len());
         let known = |hash| [&old, &ours].into_iter().find(|known| known.layouts_hash() == hash);
-        assert_eq!(History::decode_upon(&bytes, known), Ok(Some(history(&[1, 2, 3]))));
-        assert_eq!(History::decode_upon(&claims, known), Ok(Some(ours.clone())));
-        assert_eq!(History::decode_upon(&bytes, |_| None), Ok(None), "nobody has them");
+        assert_eq!(History::decode_delta(&bytes, known), Ok(Some(build_history(&[1, 2, 3]))));
+        assert_eq!(History::decode_delta(&claims, known), Ok(Some(ours.clone())));
+        assert_eq!(History::decode_delta(&bytes, |_| None), Ok(None), "nobody has them");
         assert!(History::decode(&bytes).is_err(), "nothing is saved so");
     }
 
     #[test]
-    fn claims_and_conflicts_of_versions_that_there_are_not_are_refused() {
-        let mut claims = history(&[1]);
+    fn decode_rejects_trackers_and_conflicts_of_unknown_versions() {
+        let mut claims = build_history(&[1]);
         claims.trackers.raise(Step::Read, NODE, 7);
-        assert!(refused(&claims).contains("version 7"));
-        let mut conflict = history(&[1]);
+        assert!(decode_error(&claims).contains("version 7"));
+        let mut conflict = build_history(&[1]);
         conflict.conflicts.insert(9);
-        assert!(refused(&conflict).contains("version 9"));
+        assert!(decode_error(&conflict).contains("version 9"));
     }
 
     #[test]
-    fn what_could_not_be_staged_is_refused() {
-        let mut bits = history(&[1]);
+    fn decode_rejects_invalid_staged_changes() {
+        let mut bits = build_history(&[1]);
         let parameters = Parameters { bits: 200, ..Parameters::default() };
         bits.staged.stage_parameters(parameters, Timestamp(1));
-        assert!(refused(&bits).contains("2^200"));
-        let mut zone = history(&[1]);
-        zone.staged.stage(NODE, Some(Role { zone: String::new(), ..role() }), Timestamp(1));
-        assert!(refused(&zone).contains("zone"));
-        let mut late = history(&[1]);
+        assert!(decode_error(&bits).contains("2^200"));
+        let mut zone = build_history(&[1]);
+        zone.staged.stage(NODE, Some(Role { zone: String::new(), ..test_role() }), Timestamp(1));
+        assert!(decode_error(&zone).contains("zone"));
+        let mut late = build_history(&[1]);
         late.staged.clear(Timestamp(u64::MAX >> 16));
-        assert!(refused(&late).contains("clock"));
+        assert!(decode_error(&late).contains("clock"));
     }
 
     #[test]
-    fn another_number_of_partitions_staged_elsewhere_before_the_first_layout_is_not_applied() {
-        let mut history = history(&[1]);
+    fn staged_partition_count_is_ignored_once_a_layout_exists() {
+        let mut history = build_history(&[1]);
         let parameters = Parameters { replication: 1, bits: 12, ..Parameters::default() };
         history.staged.stage_parameters(parameters.clone(), Timestamp(1));
         assert_eq!(history.proposed().1, Parameters { bits: 8, ..parameters });

@@ -1,66 +1,66 @@
 //! Tracks which partitions can move from which node to which, and at what cost.
 
-use super::Problem;
+use super::AssignmentProblem;
 
 /// The cost of a path: first the pairs of the previous layout that it gives up, then its steps. Among the cheapest
 /// paths, one with the fewest steps can be applied as a whole, even if it passes through a partition twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Cost {
+pub(super) struct PathCost {
     /// Additional copies to fetch; negative if fewer.
     pub moved: i64,
     steps: u32,
 }
 
 /// No partition can move that way.
-const NONE: i8 = i8::MAX;
+const NO_EDGE: i8 = i8::MAX;
 
 /// For each pair of nodes, the number of partitions that can move from one to the other.
-pub(super) struct Exchanges<'a> {
-    problem: &'a Problem,
+pub(super) struct ExchangeGraph<'a> {
+    problem: &'a AssignmentProblem,
     nodes: usize,
     /// At `from * nodes + to`: the number of partitions that can move at cost −1, 0, 1.
     counts: Vec<[u32; 3]>,
-    /// The least cost in `counts`, or [`NONE`].
-    least: Vec<i8>,
+    /// The least cost in `counts`, or [`NO_EDGE`].
+    min_costs: Vec<i8>,
     /// For each node, the number of incomplete partitions that could have a copy there, at cost −1 and 0.
-    adds: Vec<[u32; 2]>,
+    addable_counts: Vec<[u32; 2]>,
 }
 
-impl<'a> Exchanges<'a> {
-    pub fn new(problem: &'a Problem, assigned: &[Vec<usize>]) -> Self {
+impl<'a> ExchangeGraph<'a> {
+    pub fn new(problem: &'a AssignmentProblem, assigned: &[Vec<usize>]) -> Self {
         let nodes = problem.capacities.len();
         let mut new = Self {
             problem,
             nodes,
             counts: vec![[0; 3]; nodes * nodes],
-            least: vec![NONE; nodes * nodes],
-            adds: vec![[0; 2]; nodes],
+            min_costs: vec![NO_EDGE; nodes * nodes],
+            addable_counts: vec![[0; 2]; nodes],
         };
         for (partition, nodes) in assigned.iter().enumerate() {
-            new.count(partition, nodes, true);
+            new.update_counts(partition, nodes, true);
         }
         new
     }
 
     /// The cheapest paths from incomplete partitions to each node.
     pub fn paths_to_add(&self) -> Paths {
-        let starts = self.adds.iter().map(|adds| match adds {
+        let starts = self.addable_counts.iter().map(|adds| match adds {
             [0, 0] => None,
-            [0, _] => Some(Cost { moved: 0, steps: 0 }),
-            [_, _] => Some(Cost { moved: -1, steps: 0 }),
+            [0, _] => Some(PathCost { moved: 0, steps: 0 }),
+            [_, _] => Some(PathCost { moved: -1, steps: 0 }),
         });
-        self.search(starts.collect())
+        self.find_cheapest_paths(starts.collect())
     }
 
     /// The cheapest paths from a node to each other one.
     pub fn paths_from(&self, from: usize) -> Paths {
         let mut starts = vec![None; self.nodes];
-        starts[from] = Some(Cost { moved: 0, steps: 0 });
-        self.search(starts)
+        starts[from] = Some(PathCost { moved: 0, steps: 0 });
+        self.find_cheapest_paths(starts)
     }
 
     /// Bellman–Ford in rounds: costs may be negative, cycles are not.
-    fn search(&self, best: Vec<Option<Cost>>) -> Paths {
+    fn find_cheapest_paths(&self, best: Vec<Option<PathCost>>) -> Paths {
         let mut changed: Vec<usize> =
             (0..self.nodes).filter(|node| best[*node].is_some()).collect();
         let mut paths = Paths { best, parent: vec![None; self.nodes] };
@@ -68,13 +68,13 @@ impl<'a> Exchanges<'a> {
             let mut next = vec![false; self.nodes];
             for from in changed {
                 let Some(cost) = paths.best[from] else { continue };
-                let row = &self.least[from * self.nodes..(from + 1) * self.nodes];
+                let row = &self.min_costs[from * self.nodes..(from + 1) * self.nodes];
                 for (to, least) in row.iter().enumerate() {
-                    if *least == NONE {
+                    if *least == NO_EDGE {
                         continue;
                     }
                     let cost =
-                        Cost { moved: cost.moved + i64::from(*least), steps: cost.steps + 1 };
+                        PathCost { moved: cost.moved + i64::from(*least), steps: cost.steps + 1 };
                     if paths.best[to].is_none_or(|best| cost < best) {
                         paths.best[to] = Some(cost);
                         paths.parent[to] = Some(from);
@@ -90,49 +90,53 @@ impl<'a> Exchanges<'a> {
     /// Adds a copy of an incomplete partition at the path's first node, and shifts others along the path.
     pub fn add_along(&mut self, path: &[usize], assigned: &mut [Vec<usize>]) {
         let first = path[0];
-        let kept = self.adds[first][0] > 0;
+        let kept = self.addable_counts[first][0] > 0;
         let partition = (0..assigned.len()).find(|partition| {
-            self.addable(&assigned[*partition], first) && self.had(*partition, first) == kept
+            self.can_add(&assigned[*partition], first) && self.was_holder(*partition, first) == kept
         });
         let partition = partition.expect("what was counted is there");
-        let mut changes = self.changes(path, assigned);
+        let mut changes = self.list_moves(path, assigned);
         changes.push((partition, None, first));
-        self.make(&changes, assigned);
+        self.apply_moves(&changes, assigned);
     }
 
     /// Shifts one partition from each node on the path to the next.
     pub fn shift_along(&mut self, path: &[usize], assigned: &mut [Vec<usize>]) {
-        let changes = self.changes(path, assigned);
-        self.make(&changes, assigned);
+        let changes = self.list_moves(path, assigned);
+        self.apply_moves(&changes, assigned);
     }
 
     /// For each step of the path, a partition that can make it now: (partition, from, to).
-    fn changes(
+    fn list_moves(
         &self,
         path: &[usize],
         assigned: &[Vec<usize>],
     ) -> Vec<(usize, Option<usize>, usize)> {
         let step = |pair: &[usize]| {
             let (from, to) = (pair[0], pair[1]);
-            let least = self.least[from * self.nodes + to];
+            let least = self.min_costs[from * self.nodes + to];
             let partition = (0..assigned.len()).find(|partition| {
                 let nodes = &assigned[*partition];
                 self.cost(*partition, from, to) == least
                     && nodes.contains(&from)
                     && !nodes.contains(&to)
-                    && self.exchangeable(nodes, from, to)
+                    && self.can_exchange(nodes, from, to)
             });
             (partition.expect("what was counted is there"), Some(from), to)
         };
         path.windows(2).map(step).collect()
     }
 
-    fn make(&mut self, changes: &[(usize, Option<usize>, usize)], assigned: &mut [Vec<usize>]) {
+    fn apply_moves(
+        &mut self,
+        changes: &[(usize, Option<usize>, usize)],
+        assigned: &mut [Vec<usize>],
+    ) {
         let mut partitions: Vec<usize> = changes.iter().map(|(partition, ..)| *partition).collect();
         partitions.sort_unstable();
         partitions.dedup();
         for partition in &partitions {
-            self.count(*partition, &assigned[*partition], false);
+            self.update_counts(*partition, &assigned[*partition], false);
         }
         for (partition, from, to) in changes {
             let nodes = &mut assigned[*partition];
@@ -142,28 +146,31 @@ impl<'a> Exchanges<'a> {
             }
         }
         for partition in &partitions {
-            debug_assert!(self.problem.holds(&assigned[*partition]), "a shortest path is sound");
-            self.count(*partition, &assigned[*partition], true);
+            debug_assert!(
+                self.problem.is_valid_set(&assigned[*partition]),
+                "a shortest path is sound"
+            );
+            self.update_counts(*partition, &assigned[*partition], true);
         }
     }
 
     /// Adds the possible moves of a partition on these nodes to the counts, or subtracts them.
-    fn count(&mut self, partition: usize, nodes: &[usize], more: bool) {
-        let change = |count: &mut u32| *count = if more { *count + 1 } else { *count - 1 };
+    fn update_counts(&mut self, partition: usize, nodes: &[usize], is_added: bool) {
+        let change = |count: &mut u32| *count = if is_added { *count + 1 } else { *count - 1 };
         for to in (0..self.nodes).filter(|node| !nodes.contains(node)) {
-            let fresh = usize::from(!self.had(partition, to));
-            if self.addable(nodes, to) {
-                change(&mut self.adds[to][fresh]);
+            let fresh = usize::from(!self.was_holder(partition, to));
+            if self.can_add(nodes, to) {
+                change(&mut self.addable_counts[to][fresh]);
             }
             for from in nodes {
-                if !self.exchangeable(nodes, *from, to) {
+                if !self.can_exchange(nodes, *from, to) {
                     continue;
                 }
                 let at = from * self.nodes + to;
-                let class = fresh + usize::from(self.had(partition, *from));
+                let class = fresh + usize::from(self.was_holder(partition, *from));
                 change(&mut self.counts[at][class]);
-                self.least[at] = match self.counts[at] {
-                    [0, 0, 0] => NONE,
+                self.min_costs[at] = match self.counts[at] {
+                    [0, 0, 0] => NO_EDGE,
                     [0, 0, _] => 1,
                     [0, _, _] => 0,
                     [_, _, _] => -1,
@@ -172,39 +179,39 @@ impl<'a> Exchanges<'a> {
         }
     }
 
-    fn had(&self, partition: usize, node: usize) -> bool {
-        self.problem.before[partition].contains(&node)
+    fn was_holder(&self, partition: usize, node: usize) -> bool {
+        self.problem.previous[partition].contains(&node)
     }
 
     fn cost(&self, partition: usize, from: usize, to: usize) -> i8 {
-        i8::from(self.had(partition, from)) - i8::from(self.had(partition, to))
+        i8::from(self.was_holder(partition, from)) - i8::from(self.was_holder(partition, to))
     }
 
-    fn addable(&self, nodes: &[usize], to: usize) -> bool {
-        nodes.len() < self.problem.replication && self.problem.admits(nodes, to)
+    fn can_add(&self, nodes: &[usize], to: usize) -> bool {
+        nodes.len() < self.problem.replication && self.problem.can_add(nodes, to)
     }
 
     /// Whether `to`, which does not have the partition, can replace `from`, which does.
-    fn exchangeable(&self, nodes: &[usize], from: usize, to: usize) -> bool {
+    fn can_exchange(&self, nodes: &[usize], from: usize, to: usize) -> bool {
         self.problem.zone_of[from] == self.problem.zone_of[to]
-            || self.problem.spreads(nodes.iter().filter(|node| **node != from).chain([&to]))
+            || self.problem.can_span_zones(nodes.iter().filter(|node| **node != from).chain([&to]))
     }
 }
 
 /// The cheapest paths to each node.
 pub(super) struct Paths {
-    best: Vec<Option<Cost>>,
+    best: Vec<Option<PathCost>>,
     parent: Vec<Option<usize>>,
 }
 
 impl Paths {
     /// The cost of reaching `node`, if possible.
-    pub fn cost(&self, node: usize) -> Option<Cost> {
+    pub fn cost(&self, node: usize) -> Option<PathCost> {
         self.best[node]
     }
 
     /// The nodes on the path to `node`, in order.
-    pub fn to(&self, node: usize) -> Vec<usize> {
+    pub fn path_to(&self, node: usize) -> Vec<usize> {
         let mut path = vec![node];
         let mut at = node;
         while let Some(parent) = self.parent[at] {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Problem, SolveError, assign};
+use super::{AssignmentProblem, SolveError, assign};
 use crate::{
     placement::layout::{Layout, Parameters},
     view::Consistency,
@@ -12,7 +12,7 @@ use crate::{
 
 /// Why a zone cannot be the primary one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PrimaryError {
+pub enum PrimaryZoneError {
     /// A write quorum would be all copies.
     TooFewCopies,
     TooFewInside {
@@ -27,7 +27,7 @@ pub enum PrimaryError {
     Redundancy(usize),
 }
 
-impl std::fmt::Display for PrimaryError {
+impl std::fmt::Display for PrimaryZoneError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::TooFewCopies => {
@@ -52,38 +52,40 @@ impl std::fmt::Display for PrimaryError {
     }
 }
 
-pub(super) fn count_quorum(copies: usize) -> usize {
+pub(super) fn write_quorum_size(copies: usize) -> usize {
     Consistency::Consistent.quorums(copies, copies).write
 }
 
 /// The nodes of each partition. `zone` is the index of the primary zone, if that has storage nodes.
-pub(super) fn solve(
-    whole: &Problem,
+pub(super) fn assign_with_primary(
+    whole: &AssignmentProblem,
     name: &str,
     zone: Option<usize>,
 ) -> Result<Vec<Vec<usize>>, SolveError> {
     let (inside, outside): (Vec<usize>, Vec<usize>) =
         (0..whole.capacities.len()).partition(|node| Some(whole.zone_of[*node]) == zone);
-    let quorum = count_quorum(whole.replication);
+    let quorum = write_quorum_size(whole.replication);
     let rest = whole.replication - quorum;
     let refuse = |error| Err(SolveError::Primary(name.to_owned(), error));
     if rest == 0 {
-        return refuse(PrimaryError::TooFewCopies);
+        return refuse(PrimaryZoneError::TooFewCopies);
     } else if inside.len() < quorum {
-        return refuse(PrimaryError::TooFewInside { nodes: inside.len(), needed: quorum });
+        return refuse(PrimaryZoneError::TooFewInside { nodes: inside.len(), needed: quorum });
     } else if outside.len() < rest {
-        return refuse(PrimaryError::TooFewOutside { nodes: outside.len(), needed: rest });
+        return refuse(PrimaryZoneError::TooFewOutside { nodes: outside.len(), needed: rest });
     } else if whole.redundancy > whole.zones.min(rest + 1) {
-        return refuse(PrimaryError::Redundancy(whole.zones.min(rest + 1)));
+        return refuse(PrimaryZoneError::Redundancy(whole.zones.min(rest + 1)));
     }
     let parts = [
         (restrict_problem(whole, &inside, quorum, 1), inside),
         (restrict_problem(whole, &outside, rest, (whole.redundancy - 1).max(1)), outside),
     ];
-    let size = parts[0].0.size()?.min(parts[1].0.size()?);
+    let size = parts[0].0.max_partition_size()?.min(parts[1].0.max_partition_size()?);
     let mut assignment = vec![Vec::new(); whole.partitions()];
     for (part, nodes) in &parts {
-        for (all, some) in assignment.iter_mut().zip(assign::assign(part, &part.quotas(size))) {
+        for (all, some) in
+            assignment.iter_mut().zip(assign::assign_partitions(part, &part.quotas(size)))
+        {
             all.extend(some.into_iter().map(|node| nodes[node]));
             all.sort_unstable();
         }
@@ -93,20 +95,20 @@ pub(super) fn solve(
 
 /// The problem of placing some of the copies on some of the nodes.
 fn restrict_problem(
-    whole: &Problem,
+    whole: &AssignmentProblem,
     nodes: &[usize],
     replication: usize,
     redundancy: usize,
-) -> Problem {
+) -> AssignmentProblem {
     let renumber =
         |had: &Vec<usize>| had.iter().filter_map(|node| nodes.binary_search(node).ok()).collect();
-    Problem {
+    AssignmentProblem {
         replication,
         redundancy,
         zones: whole.zones,
         zone_of: nodes.iter().map(|node| whole.zone_of[*node]).collect(),
         capacities: nodes.iter().map(|node| whole.capacities[*node]).collect(),
-        before: whole.before.iter().map(renumber).collect(),
+        previous: whole.previous.iter().map(renumber).collect(),
     }
 }
 
@@ -114,7 +116,7 @@ fn restrict_problem(
 pub fn propose_primary_zone(layout: &Layout) -> Option<Layout> {
     let zone_of = |node| layout.roles.get(&node).map(|role| role.zone.as_str());
     let zones: BTreeSet<&str> = layout.storage.iter().copied().filter_map(zone_of).collect();
-    let quorum = count_quorum(usize::from(layout.parameters.replication));
+    let quorum = write_quorum_size(usize::from(layout.parameters.replication));
     let works_alone = |zone: &&str| {
         let count = |partition| {
             layout
@@ -131,7 +133,7 @@ pub fn propose_primary_zone(layout: &Layout) -> Option<Layout> {
     let solved = zones.into_iter().rev().filter_map(|zone| {
         let parameters =
             Parameters { primary_zone: Some(zone.to_owned()), ..layout.parameters.clone() };
-        super::solve(Some(layout), layout.version, layout.roles.clone(), parameters).ok()
+        super::compute_layout(Some(layout), layout.version, layout.roles.clone(), parameters).ok()
     });
     solved.max_by_key(Layout::partition_size)
 }
@@ -141,7 +143,7 @@ mod tests {
     use mews_base::id::NodeId;
 
     use super::*;
-    use crate::placement::{layout::Role, solve::solve};
+    use crate::placement::{layout::Role, solve::compute_layout};
 
     /// One node for each letter, which is its zone. The first one has twice the capacity.
     fn solve_zones(
@@ -159,11 +161,11 @@ mod tests {
             primary_zone: primary.map(str::to_owned),
             ..Parameters::default()
         };
-        solve(before, 1, roles.collect(), parameters)
+        compute_layout(before, 1, roles.collect(), parameters)
     }
 
     #[test]
-    fn the_primary_zone_holds_a_quorum_of_each_partition_and_the_others_the_rest() {
+    fn primary_zone_holds_exactly_a_write_quorum_of_each_partition() {
         for (zones, copies, spread) in
             [("aabb", 3, 2), ("babac", 3, 2), ("aaab", 4, 2), ("aaaabbc", 5, 3)]
         {
@@ -178,7 +180,7 @@ mod tests {
                     .collect();
                 assert_eq!(
                     of.iter().filter(|zone| *zone == "a").count(),
-                    count_quorum(copies.into())
+                    write_quorum_size(copies.into())
                 );
                 assert_eq!(of.iter().collect::<BTreeSet<_>>().len(), spread, "{zones}");
             }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 
 /// A problem that is small enough for brute force.
-fn small() -> impl Strategy<Value = Problem> {
+fn small_problem() -> impl Strategy<Value = AssignmentProblem> {
     (1_usize..=5, 1_usize..=3, 1_usize..=6).prop_flat_map(|(nodes, replication, partitions)| {
         let replication = replication.min(nodes);
         (
@@ -17,18 +17,18 @@ fn small() -> impl Strategy<Value = Problem> {
             ),
             1_usize..=replication,
         )
-            .prop_map(move |(zone_of, capacities, before, redundancy)| {
+            .prop_map(move |(zone_of, capacities, previous, redundancy)| {
                 let mut names = zone_of.clone();
                 names.sort_unstable();
                 names.dedup();
                 let zone_of = zone_of.iter().map(|z| names.partition_point(|name| name < z));
-                Problem {
+                AssignmentProblem {
                     replication,
                     redundancy: redundancy.min(names.len()),
                     zones: names.len(),
                     zone_of: zone_of.collect(),
                     capacities,
-                    before,
+                    previous,
                 }
             })
     })
@@ -37,7 +37,7 @@ fn small() -> impl Strategy<Value = Problem> {
 /// The objectives in order; smaller is better.
 type Score = (std::cmp::Reverse<u64>, usize, u128);
 
-fn score(problem: &Problem, loads: &[usize], moved: usize) -> Score {
+fn score_loads(problem: &AssignmentProblem, loads: &[usize], moved: usize) -> Score {
     // A common multiple of all capacities, so that the sums are exact.
     let common: u128 = problem.capacities.iter().fold(1, |all, c| {
         let (mut a, mut b) = (all, u128::from(*c));
@@ -54,27 +54,27 @@ fn score(problem: &Problem, loads: &[usize], moved: usize) -> Score {
     (std::cmp::Reverse(size), moved, squares.sum())
 }
 
-fn score_of(problem: &Problem, assignment: &[Vec<usize>]) -> Score {
+fn score_assignment(problem: &AssignmentProblem, assignment: &[Vec<usize>]) -> Score {
     let mut loads = vec![0; problem.capacities.len()];
     let mut moved = 0;
-    for (nodes, before) in assignment.iter().zip(&problem.before) {
+    for (nodes, before) in assignment.iter().zip(&problem.previous) {
         for node in nodes {
             loads[*node] += 1;
             moved += usize::from(!before.contains(node));
         }
     }
-    score(problem, &loads, moved)
+    score_loads(problem, &loads, moved)
 }
 
 /// The best score of all assignments, by brute force: for each vector of loads, the least movement.
-fn brute(problem: &Problem) -> Option<Score> {
+fn brute_force_score(problem: &AssignmentProblem) -> Option<Score> {
     let nodes = problem.capacities.len();
     let sets: Vec<Vec<usize>> = (0..1_u32 << nodes)
         .map(|mask| (0..nodes).filter(|node| mask >> node & 1 == 1).collect::<Vec<_>>())
-        .filter(|set| set.len() == problem.replication && problem.holds(set))
+        .filter(|set| set.len() == problem.replication && problem.is_valid_set(set))
         .collect();
     let mut reached = BTreeMap::from([(vec![0; nodes], 0)]);
-    for before in &problem.before {
+    for before in &problem.previous {
         let mut next: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
         for (loads, moved) in &reached {
             for set in &sets {
@@ -89,7 +89,7 @@ fn brute(problem: &Problem) -> Option<Score> {
         }
         reached = next;
     }
-    let scores = reached.iter().map(|(loads, moved)| score(problem, loads, *moved));
+    let scores = reached.iter().map(|(loads, moved)| score_loads(problem, loads, *moved));
     scores.min().filter(|(size, ..)| size.0 > 0)
 }
 
@@ -97,8 +97,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn no_assignment_is_better(problem in small()) {
-        let best = brute(&problem);
+    fn solver_matches_the_brute_force_optimum(problem in small_problem()) {
+        let best = brute_force_score(&problem);
         match problem.solve() {
             Err(error) => {
                 prop_assert_eq!(error, SolveError::NoCapacity);
@@ -106,31 +106,31 @@ proptest! {
             }
             Ok(assignment) => {
                 for nodes in &assignment {
-                    prop_assert!(problem.holds(nodes) && nodes.len() == problem.replication);
+                    prop_assert!(problem.is_valid_set(nodes) && nodes.len() == problem.replication);
                 }
-                prop_assert_eq!(Some(score_of(&problem, &assignment)), best);
+                prop_assert_eq!(Some(score_assignment(&problem, &assignment)), best);
             }
         }
     }
 }
 
-fn node(n: u16) -> NodeId {
+fn node_id(n: u16) -> NodeId {
     let mut id = [0; 32];
     id[..2].copy_from_slice(&n.to_be_bytes());
     NodeId(id)
 }
 
 /// 100 nodes in 7 zones of unequal size, with 10 different capacities.
-fn hundred() -> BTreeMap<NodeId, Role> {
+fn hundred_roles() -> BTreeMap<NodeId, Role> {
     let role = |n: u16| Role {
         zone: format!("zone{}", n * n % 7),
         capacity: Some((500 + 250 * u64::from(n % 10)) << 30),
         tags: Vec::new(),
     };
-    (0..100).map(|n| (node(n), role(n))).collect()
+    (0..100).map(|n| (node_id(n), role(n))).collect()
 }
 
-fn moved(old: &Layout, new: &Layout) -> usize {
+fn count_moved(old: &Layout, new: &Layout) -> usize {
     let lacks = |partition| {
         let before = old.replicas(partition);
         new.replicas(partition).iter().filter(|node| !before.contains(node)).count()
@@ -139,40 +139,41 @@ fn moved(old: &Layout, new: &Layout) -> usize {
 }
 
 #[test]
-fn a_hundred_nodes_and_4096_partitions_are_filled_to_what_fits() {
+fn large_layout_uses_nearly_all_capacity_and_moves_the_minimum() {
     let parameters = Parameters {
         replication: 3,
         redundancy: Redundancy::AtLeast(2),
         bits: 12,
         primary_zone: None,
     };
-    let first = solve(None, 1, hundred(), parameters.clone()).expect("a layout");
+    let first = compute_layout(None, 1, hundred_roles(), parameters.clone()).expect("a layout");
     assert_eq!(first.check(), Ok(()));
     // No assignment uses more than the sum of capacities. Rounding to whole partitions costs less than one partition
     // per node.
-    let all: u64 = hundred().values().filter_map(|role| role.capacity).sum();
+    let all: u64 = hundred_roles().values().filter_map(|role| role.capacity).sum();
     let used = first.partition_size() * 3 * 4096;
     assert!(used <= all && all - used < 100 * first.partition_size(), "{used} of {all}");
     assert_eq!(
-        solve(None, 1, hundred(), parameters.clone()),
+        compute_layout(None, 1, hundred_roles(), parameters.clone()),
         Ok(first.clone()),
         "the same every time"
     );
     assert_eq!(
-        solve(Some(&first), 1, hundred(), parameters.clone()),
+        compute_layout(Some(&first), 1, hundred_roles(), parameters.clone()),
         Ok(first.clone()),
         "nothing to do"
     );
 
-    let mut fewer = hundred();
-    fewer.remove(&node(13));
-    let second = solve(Some(&first), 2, fewer, parameters.clone()).expect("a layout");
-    let lost = first.loads()[13];
-    assert_eq!(moved(&first, &second) as u64, lost, "only what the lost node had");
+    let mut fewer = hundred_roles();
+    fewer.remove(&node_id(13));
+    let second = compute_layout(Some(&first), 2, fewer, parameters.clone()).expect("a layout");
+    let lost = first.partitions_per_node()[13];
+    assert_eq!(count_moved(&first, &second) as u64, lost, "only what the lost node had");
 
-    let third = solve(Some(&second), 3, hundred(), parameters.clone()).expect("a layout");
-    let gained = third.loads()[13];
-    assert_eq!(moved(&second, &third) as u64, gained, "only what the new node gets");
+    let third =
+        compute_layout(Some(&second), 3, hundred_roles(), parameters.clone()).expect("a layout");
+    let gained = third.partitions_per_node()[13];
+    assert_eq!(count_moved(&second, &third) as u64, gained, "only what the new node gets");
     assert_eq!(third.partition_size(), first.partition_size(), "the same capacity as before");
 }
 
@@ -180,23 +181,25 @@ fn a_hundred_nodes_and_4096_partitions_are_filled_to_what_fits() {
 fn raising_and_lowering_the_replication_factor_moves_the_least() {
     let parameters =
         Parameters { replication: 2, redundancy: Redundancy::Maximum, bits: 8, primary_zone: None };
-    let two = solve(None, 1, hundred(), parameters.clone()).expect("a layout");
+    let two = compute_layout(None, 1, hundred_roles(), parameters.clone()).expect("a layout");
     let raised = Parameters { replication: 3, ..parameters.clone() };
-    let three = solve(Some(&two), 2, hundred(), raised).expect("a layout");
-    assert!(moved(&two, &three) < 256 + 100, "a copy more of each of 256, and rounding");
-    let back = solve(Some(&three), 3, hundred(), parameters.clone()).expect("a layout");
-    assert!(moved(&three, &back) < 30, "dropping a copy moves next to nothing");
+    let three = compute_layout(Some(&two), 2, hundred_roles(), raised).expect("a layout");
+    assert!(count_moved(&two, &three) < 256 + 100, "a copy more of each of 256, and rounding");
+    let back =
+        compute_layout(Some(&three), 3, hundred_roles(), parameters.clone()).expect("a layout");
+    assert!(count_moved(&three, &back) < 30, "dropping a copy moves next to nothing");
     assert!(back.check().is_ok() && three.check().is_ok());
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_the_reason() {
+fn unsolvable_layouts_fail_with_the_reason() {
     let parameters = Parameters::default();
     let roles = |nodes: u16, zones: u16, capacity| -> BTreeMap<NodeId, Role> {
         let role = |n: u16| Role { zone: (n % zones).to_string(), capacity, tags: Vec::new() };
-        (0..nodes).map(|n| (node(n), role(n))).collect()
+        (0..nodes).map(|n| (node_id(n), role(n))).collect()
     };
-    let refused = |roles, parameters| solve(None, 1, roles, parameters).expect_err("impossible");
+    let refused =
+        |roles, parameters| compute_layout(None, 1, roles, parameters).expect_err("impossible");
     assert_eq!(
         refused(roles(2, 2, Some(1 << 30)), parameters.clone()),
         SolveError::TooFewNodes { nodes: 2, replication: 3 }

@@ -6,13 +6,13 @@ use crate::s3::request::Operation;
 
 /// The kind of resource that an action is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(super) enum ActionScope {
     Bucket,
     Object,
 }
 
 /// Includes actions that this store does not support.
-const OF_OBJECTS: &[&str] = &[
+const OBJECT_ACTIONS: &[&str] = &[
     "AbortMultipartUpload",
     "BypassGovernanceRetention",
     "DeleteObject",
@@ -50,7 +50,7 @@ const OF_OBJECTS: &[&str] = &[
 ];
 
 /// Includes actions that this store does not support.
-const OF_BUCKETS: &[&str] = &[
+const BUCKET_ACTIONS: &[&str] = &[
     "CreateBucket",
     "CreateBucketMetadataTableConfiguration",
     "DeleteBucket",
@@ -107,7 +107,7 @@ const OF_BUCKETS: &[&str] = &[
 ];
 
 /// Operations whose action has another name.
-const RENAMED: &[(&str, &str)] = &[
+const OPERATION_ACTIONS: &[(&str, &str)] = &[
     ("CompleteMultipartUpload", "PutObject"),
     ("CopyObject", "PutObject"),
     ("CreateMultipartUpload", "PutObject"),
@@ -149,7 +149,7 @@ const RENAMED: &[(&str, &str)] = &[
 ];
 
 /// Actions with a name of their own for requests with a version ID.
-const OF_VERSIONS: &[(&str, &str)] = &[
+const VERSION_ACTIONS: &[(&str, &str)] = &[
     ("DeleteObject", "DeleteObjectVersion"),
     ("DeleteObjectTagging", "DeleteObjectVersionTagging"),
     ("GetObject", "GetObjectVersion"),
@@ -160,30 +160,31 @@ const OF_VERSIONS: &[(&str, &str)] = &[
     ("PutObjectTagging", "PutObjectVersionTagging"),
 ];
 
-fn renamed(name: &'static str, table: &[(&str, &'static str)]) -> &'static str {
+fn map_name(name: &'static str, table: &[(&str, &'static str)]) -> &'static str {
     table.iter().find(|(each, _)| *each == name).map_or(name, |(_, action)| *action)
 }
 
 /// The action of an operation, without `s3:`.
-pub(in crate::s3) fn of(op: Operation, names_version: bool) -> &'static str {
-    let action = renamed(op.name(), RENAMED);
-    if names_version { renamed(action, OF_VERSIONS) } else { action }
+pub(in crate::s3) fn for_operation(op: Operation, names_version: bool) -> &'static str {
+    let action = map_name(op.name(), OPERATION_ACTIONS);
+    if names_version { map_name(action, VERSION_ACTIONS) } else { action }
 }
 
-/// A set of actions: a bit for each of [`all`].
+/// A set of actions: a bit for each of [`all_actions`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Actions(u128);
+pub(super) struct ActionSet(u128);
 
-const _: () = assert!(OF_OBJECTS.len() + OF_BUCKETS.len() <= u128::BITS as usize);
+const _: () = assert!(OBJECT_ACTIONS.len() + BUCKET_ACTIONS.len() <= u128::BITS as usize);
 
-impl Actions {
-    pub(super) fn select(is_member: impl Fn(&str, Scope) -> bool) -> Self {
-        let members = all().enumerate().filter(|(_, (name, scope))| is_member(name, *scope));
+impl ActionSet {
+    pub(super) fn select(is_member: impl Fn(&str, ActionScope) -> bool) -> Self {
+        let members =
+            all_actions().enumerate().filter(|(_, (name, scope))| is_member(name, *scope));
         Self(members.fold(0, |set, (at, _)| set | 1 << at))
     }
 
     /// The action with this name, without `s3:`, in any case.
-    pub(super) fn named(wanted: &str) -> Self {
+    pub(super) fn from_name(wanted: &str) -> Self {
         Self::select(|name, _| name.eq_ignore_ascii_case(wanted))
     }
 
@@ -195,28 +196,28 @@ impl Actions {
         Self(!self.0)
     }
 
-    pub(super) fn overlap(self, other: Self) -> bool {
+    pub(super) fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }
 
 /// All actions, with their scopes.
-fn all() -> impl Iterator<Item = (&'static str, Scope)> {
-    let of_objects = OF_OBJECTS.iter().map(|name| (*name, Scope::Object));
-    of_objects.chain(OF_BUCKETS.iter().map(|name| (*name, Scope::Bucket)))
+fn all_actions() -> impl Iterator<Item = (&'static str, ActionScope)> {
+    let of_objects = OBJECT_ACTIONS.iter().map(|name| (*name, ActionScope::Object));
+    of_objects.chain(BUCKET_ACTIONS.iter().map(|name| (*name, ActionScope::Bucket)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::s3::{access::Needs, request::operations};
+    use crate::s3::{access::Requirement, request::operations};
 
     #[test]
     fn every_operation_on_a_bucket_has_an_action() {
-        for op in operations().filter(|op| op.needs() != Needs::Signature) {
+        for op in operations().filter(|op| op.needs() != Requirement::Signature) {
             for names_version in [false, true] {
-                let action = of(op, names_version);
-                assert!(all().any(|(name, _)| name == action), "{}: {action}", op.name());
+                let action = for_operation(op, names_version);
+                assert!(all_actions().any(|(name, _)| name == action), "{}: {action}", op.name());
             }
         }
     }

@@ -9,39 +9,39 @@ use ipnet::IpNet;
 
 use super::{
     Truth,
-    context::{Context, Values},
-    key::Key,
+    context::{KeyValues, PolicyContext},
+    key::ConditionKey,
     pattern::{Pattern, Wildcards},
 };
 use crate::{s3::date, time::Timestamp};
 
 /// One key with an operator and the values that it is compared with.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Condition {
-    key: Key,
-    test: Test,
+pub(super) struct PolicyCondition {
+    key: ConditionKey,
+    matcher: ValueMatcher,
     /// Whether the operator is negated, such as `StringNotEquals`.
     is_negated: bool,
     /// Whether it holds for requests without the key.
     if_exists: bool,
-    quantity: Option<Quantity>,
+    quantifier: Option<Quantifier>,
 }
 
 /// How the values of a key with several are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Quantity {
+enum Quantifier {
     Any,
     All,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Test {
+enum ValueMatcher {
     Text(Vec<Pattern>),
     TextAnyCase(Vec<Pattern>),
     /// Each of the six parts, separated by colons, must match.
     Arn(Vec<Vec<Pattern>>),
-    Number(Order, Vec<f64>),
-    Date(Order, Vec<Timestamp>),
+    Number(Relation, Vec<f64>),
+    Date(Relation, Vec<Timestamp>),
     Bool(Vec<bool>),
     Binary(Vec<Vec<u8>>),
     Address(Vec<IpNet>),
@@ -50,7 +50,7 @@ enum Test {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
+enum Relation {
     Equal,
     Less,
     LessOrEqual,
@@ -58,7 +58,7 @@ enum Order {
     GreaterOrEqual,
 }
 
-impl Order {
+impl Relation {
     fn holds<T: PartialOrd>(self, found: &T, wanted: &T) -> bool {
         match self {
             Self::Equal => found == wanted,
@@ -82,16 +82,16 @@ impl Order {
     }
 }
 
-impl Condition {
+impl PolicyCondition {
     pub(super) fn parse(
         operator: &str,
         key: &str,
         values: &[String],
         has_variables: bool,
     ) -> Result<Self, String> {
-        let (quantity, name) = match operator.split_once(':') {
-            Some(("ForAnyValue", name)) => (Some(Quantity::Any), name),
-            Some(("ForAllValues", name)) => (Some(Quantity::All), name),
+        let (quantifier, name) = match operator.split_once(':') {
+            Some(("ForAnyValue", name)) => (Some(Quantifier::Any), name),
+            Some(("ForAllValues", name)) => (Some(Quantifier::All), name),
             Some(_) | None => (None, operator),
         };
         let (name, if_exists) = match name.strip_suffix("IfExists") {
@@ -99,13 +99,13 @@ impl Condition {
             Some(_) | None => (name, false),
         };
         let key_name = key;
-        let key = Key::parse(key)?;
-        if key.has_many_values() && quantity.is_none() {
+        let key = ConditionKey::parse(key)?;
+        if key.has_many_values() && quantifier.is_none() {
             return Err(format!("{key_name} needs ForAnyValue or ForAllValues"));
         }
         // Keys of this store belong to no account.
         let without_account = |value: &String| match value.strip_prefix("arn:aws:iam::") {
-            Some(rest) if key == Key::PrincipalArn => {
+            Some(rest) if key == ConditionKey::PrincipalArn => {
                 let rest = rest.trim_start_matches(|c: char| c.is_ascii_digit());
                 format!("arn:aws:iam::{rest}")
             }
@@ -115,43 +115,49 @@ impl Condition {
         if values.is_empty() {
             return Err(format!("{operator} of {key_name} has no value"));
         }
-        let (plain, is_negated) = without_not(name);
-        let test = Test::parse(plain, values, has_variables)
+        let (plain, is_negated) = split_negation(name);
+        let matcher = ValueMatcher::parse(plain, values, has_variables)
             .ok_or_else(|| format!("the condition operator {operator} is unknown"))??;
-        if matches!(test, Test::Address(_)) != (key == Key::SourceIp)
-            && !matches!(test, Test::Null(_))
+        if matches!(matcher, ValueMatcher::Address(_)) != (key == ConditionKey::SourceIp)
+            && !matches!(matcher, ValueMatcher::Null(_))
         {
             return Err(format!("{operator} cannot be used with {key_name}"));
         }
-        Ok(Self { key, test, is_negated, if_exists, quantity })
+        Ok(Self { key, matcher, is_negated, if_exists, quantifier })
     }
 
-    pub(super) fn key(&self) -> &Key {
+    pub(super) fn key(&self) -> &ConditionKey {
         &self.key
     }
 
     /// Whether the condition holds only for senders that its values name, so that a statement with it is not public.
-    pub(super) fn fixes_sender(&self) -> bool {
-        let holds_for_others = self.if_exists || self.quantity == Some(Quantity::All);
-        if self.is_negated || holds_for_others || !self.key.is_of_sender() {
+    pub(super) fn restricts_sender(&self) -> bool {
+        let holds_for_others = self.if_exists || self.quantifier == Some(Quantifier::All);
+        if self.is_negated || holds_for_others || !self.key.is_sender_key() {
             return false;
         }
-        match &self.test {
-            Test::Text(values) | Test::TextAnyCase(values) => values.iter().all(Pattern::is_fixed),
-            Test::Arn(values) => values.iter().flatten().all(Pattern::is_fixed),
-            Test::Address(networks) => networks.iter().all(|network| match network {
+        match &self.matcher {
+            ValueMatcher::Text(values) | ValueMatcher::TextAnyCase(values) => {
+                values.iter().all(Pattern::is_fixed)
+            }
+            ValueMatcher::Arn(values) => values.iter().flatten().all(Pattern::is_fixed),
+            ValueMatcher::Address(networks) => networks.iter().all(|network| match network {
                 IpNet::V4(network) => network.prefix_len() >= 8,
                 IpNet::V6(network) => network.prefix_len() >= 32,
             }),
-            Test::Number(..) | Test::Date(..) | Test::Bool(_) | Test::Binary(_) | Test::Null(_) => {
-                false
-            }
+            ValueMatcher::Number(..)
+            | ValueMatcher::Date(..)
+            | ValueMatcher::Bool(_)
+            | ValueMatcher::Binary(_)
+            | ValueMatcher::Null(_) => false,
         }
     }
 
     /// The senders that the condition names exactly, as IDs or ARNs, if it holds for them (`holds`) or for all others.
     pub(super) fn list_senders(&self, holds: bool) -> Vec<String> {
-        if !matches!(self.key, Key::Username | Key::PrincipalArn) || self.is_negated == holds {
+        if !matches!(self.key, ConditionKey::Username | ConditionKey::PrincipalArn)
+            || self.is_negated == holds
+        {
             return Vec::new();
         }
         let read_arn = |parts: &Vec<Pattern>| {
@@ -160,38 +166,39 @@ impl Condition {
             let texts = parts.iter().zip(own).map(|(part, own)| part.fixed_text().or(own));
             Some(texts.collect::<Option<Vec<_>>>()?.join(":"))
         };
-        match &self.test {
-            Test::Text(values) | Test::TextAnyCase(values) => {
+        match &self.matcher {
+            ValueMatcher::Text(values) | ValueMatcher::TextAnyCase(values) => {
                 values.iter().filter_map(Pattern::fixed_text).map(str::to_owned).collect()
             }
-            Test::Arn(values) => values.iter().filter_map(read_arn).collect(),
-            Test::Number(..)
-            | Test::Date(..)
-            | Test::Bool(_)
-            | Test::Binary(_)
-            | Test::Address(_)
-            | Test::Null(_) => Vec::new(),
+            ValueMatcher::Arn(values) => values.iter().filter_map(read_arn).collect(),
+            ValueMatcher::Number(..)
+            | ValueMatcher::Date(..)
+            | ValueMatcher::Bool(_)
+            | ValueMatcher::Binary(_)
+            | ValueMatcher::Address(_)
+            | ValueMatcher::Null(_) => Vec::new(),
         }
     }
 
-    pub(super) fn holds(&self, context: &Context<'_>) -> Truth {
-        let Values::Known(values) = context.values(&self.key) else { return Truth::Unknown };
-        if let Test::Null(wanted) = self.test {
+    pub(super) fn evaluate(&self, context: &PolicyContext<'_>) -> Truth {
+        let KeyValues::Known(values) = context.values(&self.key) else { return Truth::Unknown };
+        if let ValueMatcher::Null(wanted) = self.matcher {
             return Truth::from(values.is_empty() == wanted);
         }
         if values.is_empty() {
-            let holds = self.is_negated || self.if_exists || self.quantity == Some(Quantity::All);
-            return Truth::from(holds && self.quantity != Some(Quantity::Any));
+            let holds =
+                self.is_negated || self.if_exists || self.quantifier == Some(Quantifier::All);
+            return Truth::from(holds && self.quantifier != Some(Quantifier::Any));
         }
-        let fits = |value: &String| self.test.fits(value, context) != self.is_negated;
-        Truth::from(match self.quantity {
-            Some(Quantity::Any) => values.iter().any(fits),
-            Some(Quantity::All) | None => values.iter().all(fits),
+        let fits = |value: &String| self.matcher.matches(value, context) != self.is_negated;
+        Truth::from(match self.quantifier {
+            Some(Quantifier::Any) => values.iter().any(fits),
+            Some(Quantifier::All) | None => values.iter().all(fits),
         })
     }
 }
 
-impl Test {
+impl ValueMatcher {
     /// Parses the values of an operator without negation. `None`: it is unknown.
     fn parse(
         operator: &str,
@@ -201,59 +208,65 @@ impl Test {
         let patterns = |wildcards| -> Result<Vec<Pattern>, String> {
             values.iter().map(|text| Pattern::parse(text, wildcards, has_variables)).collect()
         };
-        let order = |family| operator.strip_prefix(family).and_then(Order::parse);
-        let parsed = match operator {
-            "StringEquals" => patterns(Wildcards::No).map(Self::Text),
-            "StringLike" => patterns(Wildcards::Yes).map(Self::Text),
-            "StringEqualsIgnoreCase" => patterns(Wildcards::No).map(Self::TextAnyCase),
-            "ArnEquals" | "ArnLike" => values
-                .iter()
-                .map(|text| arn(text, has_variables))
-                .collect::<Result<_, _>>()
-                .map(Self::Arn),
-            "Bool" => all(values, "true or false", |text| text.parse().ok()).map(Self::Bool),
-            "BinaryEquals" => {
-                all(values, "Base64", |text| STANDARD.decode(text).ok()).map(Self::Binary)
-            }
-            "IpAddress" => all(values, "an IP address or a network", network).map(Self::Address),
-            "Null" => match values {
-                [value] => value
-                    .parse()
-                    .map(Self::Null)
-                    .map_err(|_| format!("{value} is not true or false")),
-                _ => Err("Null needs one value".to_owned()),
-            },
-            _ => match (order("Numeric"), order("Date")) {
-                (Some(order), _) => all(values, "a number", |text| text.parse().ok())
-                    .map(|all| Self::Number(order, all)),
-                (_, Some(order)) => all(values, "a date", moment).map(|all| Self::Date(order, all)),
-                (None, None) => return None,
-            },
-        };
+        let order = |family| operator.strip_prefix(family).and_then(Relation::parse);
+        let parsed =
+            match operator {
+                "StringEquals" => patterns(Wildcards::No).map(Self::Text),
+                "StringLike" => patterns(Wildcards::Yes).map(Self::Text),
+                "StringEqualsIgnoreCase" => patterns(Wildcards::No).map(Self::TextAnyCase),
+                "ArnEquals" | "ArnLike" => values
+                    .iter()
+                    .map(|text| parse_arn(text, has_variables))
+                    .collect::<Result<_, _>>()
+                    .map(Self::Arn),
+                "Bool" => {
+                    parse_values(values, "true or false", |text| text.parse().ok()).map(Self::Bool)
+                }
+                "BinaryEquals" => parse_values(values, "Base64", |text| STANDARD.decode(text).ok())
+                    .map(Self::Binary),
+                "IpAddress" => parse_values(values, "an IP address or a network", parse_network)
+                    .map(Self::Address),
+                "Null" => match values {
+                    [value] => value
+                        .parse()
+                        .map(Self::Null)
+                        .map_err(|_| format!("{value} is not true or false")),
+                    _ => Err("Null needs one value".to_owned()),
+                },
+                _ => match (order("Numeric"), order("Date")) {
+                    (Some(order), _) => parse_values(values, "a number", |text| text.parse().ok())
+                        .map(|all| Self::Number(order, all)),
+                    (_, Some(order)) => parse_values(values, "a date", parse_timestamp)
+                        .map(|all| Self::Date(order, all)),
+                    (None, None) => return None,
+                },
+            };
         Some(parsed)
     }
 
     /// Whether a value of the request matches at least one of the condition's values.
-    fn fits(&self, found: &str, context: &Context<'_>) -> bool {
+    fn matches(&self, found: &str, context: &PolicyContext<'_>) -> bool {
         match self {
-            Self::Text(wanted) => wanted.iter().any(|pattern| pattern.fits(found, context)),
+            Self::Text(wanted) => wanted.iter().any(|pattern| pattern.matches(found, context)),
             Self::TextAnyCase(wanted) => {
-                wanted.iter().any(|pattern| pattern.fits_any_case(found, context))
+                wanted.iter().any(|pattern| pattern.matches_any_case(found, context))
             }
             Self::Arn(wanted) => {
                 let found: Vec<&str> = found.splitn(6, ':').collect();
                 wanted.iter().any(|parts| {
                     found.len() == parts.len()
-                        && parts.iter().zip(&found).all(|(part, found)| part.fits(found, context))
+                        && parts
+                            .iter()
+                            .zip(&found)
+                            .all(|(part, found)| part.matches(found, context))
                 })
             }
             Self::Number(order, wanted) => {
                 let found = found.parse::<f64>();
                 found.is_ok_and(|found| wanted.iter().any(|wanted| order.holds(&found, wanted)))
             }
-            Self::Date(order, wanted) => {
-                moment(found).is_some_and(|found| wanted.iter().any(|at| order.holds(&found, at)))
-            }
+            Self::Date(order, wanted) => parse_timestamp(found)
+                .is_some_and(|found| wanted.iter().any(|at| order.holds(&found, at))),
             Self::Bool(wanted) => wanted.iter().any(|wanted| wanted.to_string() == found),
             Self::Binary(wanted) => wanted.iter().any(|wanted| wanted == found.as_bytes()),
             Self::Address(wanted) => found
@@ -265,7 +278,7 @@ impl Test {
 }
 
 /// Splits a negated operator, such as `StringNotEquals`, from its negation.
-fn without_not(name: &str) -> (&str, bool) {
+fn split_negation(name: &str) -> (&str, bool) {
     let negated = [
         ("NotIpAddress", "IpAddress"),
         ("StringNotEquals", "StringEquals"),
@@ -280,17 +293,17 @@ fn without_not(name: &str) -> (&str, bool) {
     found.map_or((name, false), |(_, plain)| (plain, true))
 }
 
-/// Parses all values with the same function. `what` describes a valid one.
-fn all<T>(
+/// Parses all values with the same function. `expected` describes a valid one.
+fn parse_values<T>(
     values: &[String],
-    what: &str,
+    expected: &str,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<T>, String> {
-    let each = |text: &String| parse(text).ok_or_else(|| format!("{text} is not {what}"));
+    let each = |text: &String| parse(text).ok_or_else(|| format!("{text} is not {expected}"));
     values.iter().map(each).collect()
 }
 
-fn arn(text: &str, has_variables: bool) -> Result<Vec<Pattern>, String> {
+fn parse_arn(text: &str, has_variables: bool) -> Result<Vec<Pattern>, String> {
     let parts: Vec<&str> = text.splitn(6, ':').collect();
     if parts.len() != 6 && text != "*" {
         return Err(format!("{text} is not an ARN"));
@@ -300,13 +313,13 @@ fn arn(text: &str, has_variables: bool) -> Result<Vec<Pattern>, String> {
 }
 
 /// Parses an address or a network. IPv4 addresses in IPv6 notation are IPv4 addresses.
-pub(crate) fn network(text: &str) -> Option<IpNet> {
+pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
     let address = text.parse::<IpAddr>().map(|address| IpNet::from(address.to_canonical()));
     address.ok().or_else(|| text.parse().ok())
 }
 
 /// Parses a date, or a number of seconds since 1970.
-fn moment(text: &str) -> Option<Timestamp> {
+fn parse_timestamp(text: &str) -> Option<Timestamp> {
     let seconds = text.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1000));
     seconds.map(Timestamp).or_else(|| date::parse_iso8601(text.as_bytes()))
 }

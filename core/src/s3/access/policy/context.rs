@@ -2,12 +2,12 @@
 
 use core::net::{IpAddr, SocketAddr};
 
-use super::{budget::Budget, key::Key};
+use super::{budget::Budget, key::ConditionKey};
 use crate::{
     s3::{
         access::others::is_listing,
         call::Version,
-        copy::source::{self, Source},
+        copy::source::{self, CopySource},
         date,
         request::{Operation, Request},
         tagging,
@@ -27,7 +27,7 @@ pub(in crate::s3) enum KnownTags<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::s3) struct Context<'a> {
+pub(in crate::s3) struct PolicyContext<'a> {
     pub(in crate::s3) request: &'a Request,
     /// The operation to authorize. For the source of a copy, it is not that of the request.
     pub(in crate::s3) op: Operation,
@@ -38,20 +38,20 @@ pub(in crate::s3) struct Context<'a> {
     /// The ID of the access key; `None` for unsigned requests.
     pub(in crate::s3) sender: Option<&'a str>,
     /// The tags of the object before the request.
-    pub(in crate::s3) existing: KnownTags<'a>,
+    pub(in crate::s3) existing_tags: KnownTags<'a>,
     /// The tags in the document of PutObjectTagging, or those that a copy takes over.
-    pub(in crate::s3) document: KnownTags<'a>,
+    pub(in crate::s3) body_tags: KnownTags<'a>,
     pub(in crate::s3) budget: &'a Budget,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Values {
+pub(super) enum KeyValues {
     Unread,
     /// Empty if the request has none.
     Known(Vec<String>),
 }
 
-impl Values {
+impl KeyValues {
     pub(super) fn into_known(self) -> Option<Vec<String>> {
         match self {
             Self::Unread => None,
@@ -63,33 +63,39 @@ impl Values {
 /// The cost of finding and copying a short value, in bytes of a [`Budget`].
 const LOOKUP_BYTES: usize = 64;
 
-pub(super) fn arn(key: &str) -> String {
+pub(super) fn access_key_arn(key: &str) -> String {
     format!("arn:aws:iam:::user/{key}")
 }
 
-impl Context<'_> {
+impl PolicyContext<'_> {
     /// The values of a key, as the operation uses them. None once the budget is exceeded.
-    pub(super) fn values(&self, key: &Key) -> Values {
-        if self.budget.spend(LOOKUP_BYTES + self.measure_source(key)).is_none() {
-            return Values::Known(Vec::new());
+    pub(super) fn values(&self, key: &ConditionKey) -> KeyValues {
+        if self.budget.spend(LOOKUP_BYTES + self.source_len(key)).is_none() {
+            return KeyValues::Known(Vec::new());
         }
-        let one = |value: Option<String>| Values::Known(value.into_iter().collect());
+        let one = |value: Option<String>| KeyValues::Known(value.into_iter().collect());
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
         match key {
-            Key::SourceIp => {
-                one(client(self.request, self.config).0.map(|address| address.to_string()))
+            ConditionKey::SourceIp => {
+                one(resolve_client(self.request, self.config).0.map(|address| address.to_string()))
             }
-            Key::SecureTransport => one(Some(client(self.request, self.config).1.to_string())),
-            Key::CurrentTime => one(Some(date::iso8601(self.now))),
-            Key::EpochTime => one(Some((self.now.0 / 1000).to_string())),
-            Key::Username => one(self.sender.map(str::to_owned)),
-            Key::PrincipalArn => one(self.sender.map(arn)),
-            Key::SignatureVersion => one(self.sender.map(|_| self.signature_version().to_owned())),
-            Key::AuthType => one(self.sender.map(|_| self.auth_type().to_owned())),
-            Key::ObjectCreation => one(Some(self.creates_object().to_string())),
-            Key::VersionId => one(self.version.map(|version| version.to_string())),
+            ConditionKey::SecureTransport => {
+                one(Some(resolve_client(self.request, self.config).1.to_string()))
+            }
+            ConditionKey::CurrentTime => one(Some(date::to_iso8601(self.now))),
+            ConditionKey::EpochTime => one(Some((self.now.0 / 1000).to_string())),
+            ConditionKey::Username => one(self.sender.map(str::to_owned)),
+            ConditionKey::PrincipalArn => one(self.sender.map(access_key_arn)),
+            ConditionKey::SignatureVersion => {
+                one(self.sender.map(|_| self.signature_version().to_owned()))
+            }
+            ConditionKey::AuthType => one(self.sender.map(|_| self.auth_type().to_owned())),
+            ConditionKey::ObjectCreation => one(Some(self.creates_object().to_string())),
+            ConditionKey::VersionId => one(self.version.map(|version| version.to_string())),
             // Parameters and fields without a meaning for the operation could be made up to fulfil a condition.
-            Key::Listing(name) if is_listing(self.op) && self.op == self.request.op => {
+            ConditionKey::ListParameter(name)
+                if is_listing(self.op) && self.op == self.request.op =>
+            {
                 let value = self.request.query.get(name);
                 match *name {
                     "max-keys" => {
@@ -98,61 +104,68 @@ impl Context<'_> {
                     _ => one(value.map(str::to_owned)),
                 }
             }
-            Key::Write("x-amz-copy-source" | "x-amz-metadata-directive") if !self.is_copy() => {
+            ConditionKey::WriteHeader("x-amz-copy-source" | "x-amz-metadata-directive")
+                if !self.is_copy() =>
+            {
                 one(None)
             }
             // The header may be encoded in several ways.
-            Key::Write("x-amz-copy-source") => {
+            ConditionKey::WriteHeader("x-amz-copy-source") => {
                 let source = self.request.header("x-amz-copy-source").map(source::parse);
-                let path = |source: Source| format!("{}/{}", source.bucket, text(&source.key));
+                let path = |source: CopySource| format!("{}/{}", source.bucket, text(&source.key));
                 one(source.and_then(Result::ok).map(path))
             }
-            Key::Write("x-amz-server-side-encryption") if self.request.has_sealed_upload => {
+            ConditionKey::WriteHeader("x-amz-server-side-encryption")
+                if self.request.is_upload_encrypted =>
+            {
                 one(Some("AES256".to_owned()))
             }
-            Key::Write(name) if !self.is_read() && self.op == self.request.op => {
-                let lines: Vec<_> = self.request.head.all(name).map(text).collect();
+            ConditionKey::WriteHeader(name) if !self.is_read() && self.op == self.request.op => {
+                let lines: Vec<_> = self.request.head.get_all(name).map(text).collect();
                 let value = Some(lines.join(",")).filter(|value| !value.is_empty());
                 // A condition on an entity tag does not keep an object from being overwritten.
                 one(value.filter(|value| *name != "if-none-match" || value == "*"))
             }
-            Key::Listing(_) | Key::Write(_) | Key::OtherSender | Key::Absent => one(None),
-            Key::Header("x-amz-content-sha256") => one(self.find_payload_hash()),
-            Key::Header(name) => one(self.request.header(name).map(text)),
-            Key::ExistingTag(tag) => match self.existing {
-                KnownTags::Unread => Values::Unread,
+            ConditionKey::ListParameter(_)
+            | ConditionKey::WriteHeader(_)
+            | ConditionKey::ForeignSender
+            | ConditionKey::Absent => one(None),
+            ConditionKey::Header("x-amz-content-sha256") => one(self.find_payload_hash()),
+            ConditionKey::Header(name) => one(self.request.header(name).map(text)),
+            ConditionKey::ExistingTag(tag) => match self.existing_tags {
+                KnownTags::Unread => KeyValues::Unread,
                 KnownTags::Read(tags) => one(tags.and_then(|tags| tags.get(tag)).cloned()),
             },
-            Key::RequestTag(tag) => match self.new_tags() {
+            ConditionKey::RequestTag(tag) => match self.request_tags() {
                 Some(tags) => one(tags.get(tag).cloned()),
-                None => Values::Unread,
+                None => KeyValues::Unread,
             },
-            Key::RequestTagKeys => match self.new_tags() {
-                Some(tags) => Values::Known(tags.into_keys().collect()),
-                None => Values::Unread,
+            ConditionKey::RequestTagKeys => match self.request_tags() {
+                Some(tags) => KeyValues::Known(tags.into_keys().collect()),
+                None => KeyValues::Unread,
             },
         }
     }
 
     /// The bytes of the request from which the values of a key are made.
-    fn measure_source(&self, key: &Key) -> usize {
-        let measure = |name: &str| self.request.head.all(name).map(<[u8]>::len).sum();
+    fn source_len(&self, key: &ConditionKey) -> usize {
+        let measure = |name: &str| self.request.head.get_all(name).map(<[u8]>::len).sum();
         match key {
-            Key::Header(name) | Key::Write(name) => measure(name),
-            Key::Listing(name) => self.request.query.get(name).map_or(0, str::len),
-            Key::SourceIp | Key::SecureTransport => measure("x-forwarded-for"),
-            Key::RequestTag(_) | Key::RequestTagKeys => measure("x-amz-tagging"),
-            Key::CurrentTime
-            | Key::EpochTime
-            | Key::Username
-            | Key::PrincipalArn
-            | Key::SignatureVersion
-            | Key::AuthType
-            | Key::ObjectCreation
-            | Key::VersionId
-            | Key::ExistingTag(_)
-            | Key::OtherSender
-            | Key::Absent => 0,
+            ConditionKey::Header(name) | ConditionKey::WriteHeader(name) => measure(name),
+            ConditionKey::ListParameter(name) => self.request.query.get(name).map_or(0, str::len),
+            ConditionKey::SourceIp | ConditionKey::SecureTransport => measure("x-forwarded-for"),
+            ConditionKey::RequestTag(_) | ConditionKey::RequestTagKeys => measure("x-amz-tagging"),
+            ConditionKey::CurrentTime
+            | ConditionKey::EpochTime
+            | ConditionKey::Username
+            | ConditionKey::PrincipalArn
+            | ConditionKey::SignatureVersion
+            | ConditionKey::AuthType
+            | ConditionKey::ObjectCreation
+            | ConditionKey::VersionId
+            | ConditionKey::ExistingTag(_)
+            | ConditionKey::ForeignSender
+            | ConditionKey::Absent => 0,
         }
     }
 
@@ -161,7 +174,7 @@ impl Context<'_> {
         const NAME: &str = "x-amz-content-sha256";
         let query = &self.request.query;
         let header = self.request.header(NAME).map(String::from_utf8_lossy);
-        if !query.is_presigned() && !query.is_version_2() {
+        if !query.is_presigned() && !query.is_sigv2() {
             return header.map(String::from);
         }
         let value = query.get_any_case(NAME).or(header.as_deref());
@@ -179,7 +192,7 @@ impl Context<'_> {
     fn signature_version(&self) -> &'static str {
         let is_version_2 = match &self.request.form {
             Some(form) => form.field("x-amz-algorithm").is_none(),
-            None => self.request.query.is_version_2(),
+            None => self.request.query.is_sigv2(),
         };
         if is_version_2 { "AWS" } else { "AWS4-HMAC-SHA256" }
     }
@@ -187,7 +200,7 @@ impl Context<'_> {
     fn auth_type(&self) -> &'static str {
         if self.request.form.is_some() {
             "POST"
-        } else if self.request.query.is_presigned() || self.request.query.is_version_2() {
+        } else if self.request.query.is_presigned() || self.request.query.is_sigv2() {
             "REST-QUERY-STRING"
         } else {
             "REST-HEADER"
@@ -202,9 +215,9 @@ impl Context<'_> {
     }
 
     /// The tags in the request; `None` if they are not read yet.
-    fn new_tags(&self) -> Option<Tags> {
+    fn request_tags(&self) -> Option<Tags> {
         if self.request.op == Operation::PutObjectTagging {
-            return match self.document {
+            return match self.body_tags {
                 KnownTags::Unread => None,
                 KnownTags::Read(tags) => Some(tags.cloned().unwrap_or_default()),
             };
@@ -212,19 +225,19 @@ impl Context<'_> {
         // A copy has the tags of its source, unless it replaces them.
         let replaces = self.request.header("x-amz-tagging-directive") == Some(b"REPLACE");
         if self.request.op == Operation::CopyObject && !replaces {
-            return Some(match self.document {
+            return Some(match self.body_tags {
                 KnownTags::Read(Some(tags)) => tags.clone(),
                 KnownTags::Read(None) | KnownTags::Unread => Tags::new(),
             });
         }
         // Tags that cannot be parsed are refused before anything is stored.
-        Some(tagging::of_header(self.request).unwrap_or_default())
+        Some(tagging::parse_header(self.request).unwrap_or_default())
     }
 }
 
 /// The client's address, and whether it uses TLS. A proxy that the configuration names says so in `X-Forwarded-For`
 /// and `X-Forwarded-Proto`.
-pub(in crate::s3) fn client(request: &Request, config: &Config) -> (Option<IpAddr>, bool) {
+pub(in crate::s3) fn resolve_client(request: &Request, config: &Config) -> (Option<IpAddr>, bool) {
     let Ok(peer) = request.head.peer.parse::<SocketAddr>() else { return (None, false) };
     let proxies = config.trusted_proxies.as_deref().unwrap_or_default();
     let is_proxy = |address: &IpAddr| proxies.iter().any(|network| network.contains(address));
@@ -233,17 +246,17 @@ pub(in crate::s3) fn client(request: &Request, config: &Config) -> (Option<IpAdd
         return (Some(peer), request.head.is_secure);
     }
     let head = &request.head;
-    let protocol = head.all("x-forwarded-proto").last().unwrap_or_default();
+    let protocol = head.get_all("x-forwarded-proto").last().unwrap_or_default();
     let is_secure = protocol.trim_ascii().eq_ignore_ascii_case(b"https");
-    let hops = head.all("x-forwarded-for").flat_map(|value| value.split(|b| *b == b','));
-    let hops: Vec<Option<IpAddr>> = hops.map(address).collect();
+    let hops = head.get_all("x-forwarded-for").flat_map(|value| value.split(|b| *b == b','));
+    let hops: Vec<Option<IpAddr>> = hops.map(parse_forwarded_ip).collect();
     // The client is the last address that is no trusted proxy. It can forge all earlier ones.
     let client = hops.into_iter().rev().find(|hop| !hop.as_ref().is_some_and(is_proxy));
     (client.unwrap_or(Some(peer)), is_secure)
 }
 
 /// Parses an address in `X-Forwarded-For`. Some proxies add the port.
-fn address(hop: &[u8]) -> Option<IpAddr> {
+fn parse_forwarded_ip(hop: &[u8]) -> Option<IpAddr> {
     let hop = std::str::from_utf8(hop.trim_ascii()).ok()?;
     let address = hop.parse::<SocketAddr>().map(|address| address.ip());
     address.or_else(|_| hop.parse()).ok().map(|address| address.to_canonical())

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Key, Policy, Principals, context};
+use super::{BucketPolicy, ConditionKey, Effect, Principals, context};
 use crate::{
     effect::PeerError,
     quorum,
-    s3::{access::Rows, operator},
+    s3::{access::RowSource, operator},
     store::{Read, Table},
     table::{self, access::BucketRow},
     task::Cx,
@@ -16,49 +16,51 @@ use crate::{
 const REMEDY: &str = "name an access key by its ID, as arn:aws:iam:::user/ID";
 
 #[derive(Default)]
-struct Excluded {
+struct DeniedPrincipals {
     /// Names that may be IDs of access keys.
     keys: BTreeSet<String>,
     /// Names that cannot be IDs of access keys.
     foreign: Vec<String>,
 }
 
-fn list_excluded(policy: &Policy) -> Excluded {
-    let mut excluded = Excluded::default();
+fn list_denied(policy: &BucketPolicy) -> DeniedPrincipals {
+    let mut denied = DeniedPrincipals::default();
     for statement in &policy.statements {
         let is_denial = statement.effect == Effect::Deny;
         if is_denial && let (false, Principals::Named { keys, foreign }) = &statement.principals {
-            excluded.keys.extend(keys.iter().cloned());
-            excluded.foreign.extend(foreign.iter().cloned());
+            denied.keys.extend(keys.iter().cloned());
+            denied.foreign.extend(foreign.iter().cloned());
             if keys.is_empty() && foreign.is_empty() {
-                excluded.foreign.push("an empty list".to_owned());
+                denied.foreign.push("an empty list".to_owned());
             }
         }
         for condition in &statement.conditions {
             for name in condition.list_senders(is_denial) {
-                match name.strip_prefix(&context::arn("")) {
-                    _ if *condition.key() == Key::Username => drop(excluded.keys.insert(name)),
-                    Some(key) => drop(excluded.keys.insert(key.to_owned())),
-                    None => excluded.foreign.push(name),
+                match name.strip_prefix(&context::access_key_arn("")) {
+                    _ if *condition.key() == ConditionKey::Username => {
+                        drop(denied.keys.insert(name))
+                    }
+                    Some(key) => drop(denied.keys.insert(key.to_owned())),
+                    None => denied.foreign.push(name),
                 }
             }
         }
     }
-    excluded
+    denied
 }
 
 /// Describes a denial of an unknown principal, if any. A deleted key counts as known: its ID is never used again.
-pub(in crate::s3) async fn find_void(
+pub(in crate::s3) async fn find_ineffective_deny(
     cx: Cx,
     view: &View,
-    policy: &Policy,
-    whose: Rows,
+    policy: &BucketPolicy,
+    source: RowSource,
 ) -> Result<Option<String>, PeerError> {
-    let Excluded { mut keys, mut foreign } = list_excluded(policy);
-    keys.remove(operator::ID);
+    let DeniedPrincipals { mut keys, mut foreign } = list_denied(policy);
+    keys.remove(operator::OPERATOR_ID);
     if foreign.is_empty() && !keys.is_empty() {
         let row_keys = keys.iter().map(|id| (Table::AccessKey, id.as_bytes().to_vec())).collect();
-        let rows = whose.get_all(cx, view, row_keys).await?;
+        let rows = source.get_all(cx, view, row_keys).await?;
         foreign
             .extend(keys.into_iter().zip(rows).filter(|(_, row)| row.is_none()).map(|(id, _)| id));
     }
@@ -68,11 +70,11 @@ pub(in crate::s3) async fn find_void(
 }
 
 /// The status names at most this many buckets.
-const BUCKETS_SHOWN: usize = 20;
+const WARNINGS_MAX: usize = 20;
 
 /// One warning for each bucket whose policy is unreadable or has an ineffective denial. Reads this node's copy only.
-pub(crate) async fn describe_void(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
-    let (mut found, mut from) = (Vec::new(), Vec::new());
+pub(crate) async fn list_policy_warnings(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
+    let (mut warnings, mut from) = (Vec::new(), Vec::new());
     loop {
         let limit = quorum::FULL_COPY_PAGE;
         let read = Read::Scan { table: Table::Bucket, from, until: None, limit };
@@ -81,21 +83,22 @@ pub(crate) async fn describe_void(cx: Cx, view: &View) -> Result<Vec<String>, Pe
             // The status reports damaged rows by themselves.
             let Ok(row) = table::decode::<BucketRow>(Table::Bucket, value) else { continue };
             let Some(text) = row.policy.value.as_ref().filter(|_| !row.deleted) else { continue };
-            let fault = match Policy::parse(text, |_| true) {
-                Ok(policy) => find_void(cx, view, &policy, Rows::Own).await?,
+            let fault = match BucketPolicy::parse(text, |_| true) {
+                Ok(policy) => find_ineffective_deny(cx, view, &policy, RowSource::Local).await?,
                 Err(error) => Some(format!("it cannot be read, so it denies everything: {error}")),
             };
-            let name = row.names().next().map_or_else(|| hex::encode(id), str::to_owned);
-            found.extend(fault.map(|fault| format!("Check the policy of bucket {name}: {fault}.")));
+            let name = row.global_aliases().next().map_or_else(|| hex::encode(id), str::to_owned);
+            warnings
+                .extend(fault.map(|fault| format!("Check the policy of bucket {name}: {fault}.")));
         }
         match rows.last() {
             Some((last, _)) if rows.len() == limit => from = [&last[..], &[0]].concat(),
             Some(_) | None => break,
         }
     }
-    if found.len() > BUCKETS_SHOWN {
-        let more = found.drain(BUCKETS_SHOWN..).count();
-        found.push(format!("Further buckets with such a policy: {more}."));
+    if warnings.len() > WARNINGS_MAX {
+        let more = warnings.drain(WARNINGS_MAX..).count();
+        warnings.push(format!("Further buckets with such a policy: {more}."));
     }
-    Ok(found)
+    Ok(warnings)
 }

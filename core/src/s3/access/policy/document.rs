@@ -10,15 +10,15 @@ use serde::{
 };
 
 use super::{
-    Effect, Policy, Principals, Statement,
-    action::{Actions, Scope},
-    condition::Condition,
+    BucketPolicy, Effect, Principals, Statement,
+    action::{ActionScope, ActionSet},
+    condition::PolicyCondition,
     pattern::{Pattern, Wildcards},
 };
 
-const WITH_VARIABLES: &str = "2012-10-17";
+const VERSION_WITH_VARIABLES: &str = "2012-10-17";
 
-const VERSIONS: [&str; 2] = ["2008-10-17", WITH_VARIABLES];
+const VERSIONS: [&str; 2] = ["2008-10-17", VERSION_WITH_VARIABLES];
 
 /// A JSON value. Objects keep all their members, so that none is silently replaced by another one of the same name.
 #[derive(Clone, Debug)]
@@ -30,8 +30,8 @@ enum Json {
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Any;
-        impl<'de> Visitor<'de> for Any {
+        struct JsonVisitor;
+        impl<'de> Visitor<'de> for JsonVisitor {
             type Value = Json;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -77,51 +77,56 @@ impl<'de> Deserialize<'de> for Json {
                 Ok(Json::Object(members))
             }
         }
-        deserializer.deserialize_any(Any)
+        deserializer.deserialize_any(JsonVisitor)
     }
 }
 
 impl Json {
-    fn object(self, what: &str) -> Result<Vec<(String, Self)>, String> {
+    fn into_object(self, element: &str) -> Result<Vec<(String, Self)>, String> {
         match self {
             Self::Object(members) => Ok(members),
-            Self::Text(_) | Self::List(_) => Err(format!("{what} must be an object")),
+            Self::Text(_) | Self::List(_) => Err(format!("{element} must be an object")),
         }
     }
 
-    fn text(self, what: &str) -> Result<String, String> {
+    fn into_text(self, element: &str) -> Result<String, String> {
         match self {
             Self::Text(text) => Ok(text),
-            Self::List(_) | Self::Object(_) => Err(format!("{what} must be a text")),
+            Self::List(_) | Self::Object(_) => Err(format!("{element} must be a text")),
         }
     }
 
     /// A text, or a list of them.
-    fn texts(self, what: &str) -> Result<Vec<String>, String> {
+    fn into_texts(self, element: &str) -> Result<Vec<String>, String> {
         match self {
             Self::Text(text) => Ok(vec![text]),
-            Self::List(values) => values.into_iter().map(|value| value.text(what)).collect(),
-            Self::Object(_) => Err(format!("{what} must be a text or a list of texts")),
+            Self::List(values) => {
+                values.into_iter().map(|value| value.into_text(element)).collect()
+            }
+            Self::Object(_) => Err(format!("{element} must be a text or a list of texts")),
         }
     }
 }
 
-const BUCKET: &str = "arn:aws:s3:::";
+const BUCKET_ARN_PREFIX: &str = "arn:aws:s3:::";
 
 /// The predicate accepts the names of the policy's bucket.
-pub(super) fn parse(document: &str, is_own: &dyn Fn(&str) -> bool) -> Result<Policy, String> {
+pub(super) fn parse(
+    document: &str,
+    is_own_bucket: &dyn Fn(&str) -> bool,
+) -> Result<BucketPolicy, String> {
     let document: Json = serde_json::from_str(document).map_err(|error| error.to_string())?;
     let (mut has_variables, mut statements) = (false, None);
-    for (name, value) in document.object("the policy")? {
+    for (name, value) in document.into_object("the policy")? {
         match name.as_str() {
             "Version" => {
-                let version = value.text("Version")?;
+                let version = value.into_text("Version")?;
                 if !VERSIONS.contains(&&*version) {
                     return Err(format!("Version must be {}", VERSIONS.join(" or ")));
                 }
-                has_variables = version == WITH_VARIABLES;
+                has_variables = version == VERSION_WITH_VARIABLES;
             }
-            "Id" => drop(value.text("Id")?),
+            "Id" => drop(value.into_text("Id")?),
             "Statement" => {
                 statements = Some(match value {
                     Json::List(list) => list,
@@ -133,43 +138,44 @@ pub(super) fn parse(document: &str, is_own: &dyn Fn(&str) -> bool) -> Result<Pol
     }
     let statements = statements.filter(|list| !list.is_empty()).ok_or("it has no Statement")?;
     let parse = |(number, one)| {
-        let parsed = statement(one, is_own, has_variables);
+        let parsed = parse_statement(one, is_own_bucket, has_variables);
         parsed.map_err(|error| format!("statement {number}: {error}"))
     };
     let statements = (1..).zip(statements).map(parse).collect::<Result<_, _>>()?;
-    Ok(Policy { statements })
+    Ok(BucketPolicy { statements })
 }
 
-fn statement(
+fn parse_statement(
     value: Json,
-    is_own: &dyn Fn(&str) -> bool,
+    is_own_bucket: &dyn Fn(&str) -> bool,
     has_variables: bool,
 ) -> Result<Statement, String> {
     let (mut effect, mut principals, mut actions, mut resources) = (None, None, None, None);
     let mut conditions = Vec::new();
-    for (name, value) in value.object("a statement")? {
+    for (name, value) in value.into_object("a statement")? {
         let is_negated = name.starts_with("Not");
         match name.as_str() {
-            "Sid" => drop(value.text("Sid")?),
+            "Sid" => drop(value.into_text("Sid")?),
             "Effect" => {
-                effect = Some(match &*value.text("Effect")? {
+                effect = Some(match &*value.into_text("Effect")? {
                     "Allow" => Effect::Allow,
                     "Deny" => Effect::Deny,
                     other => return Err(format!("Effect must be Allow or Deny, not {other}")),
                 });
             }
             "Principal" | "NotPrincipal" => {
-                set(&mut principals, &name, (is_negated, self::principals(value)?))?;
+                set_once(&mut principals, &name, (is_negated, self::parse_principals(value)?))?;
             }
             "Action" | "NotAction" => {
-                let named = self::actions(value.texts(&name)?)?;
-                set(&mut actions, &name, if is_negated { named.complement() } else { named })?;
+                let named = self::parse_actions(value.into_texts(&name)?)?;
+                set_once(&mut actions, &name, if is_negated { named.complement() } else { named })?;
             }
             "Resource" | "NotResource" => {
-                let found = self::resources(value.texts(&name)?, is_own, has_variables)?;
-                set(&mut resources, &name, (is_negated, found))?;
+                let found =
+                    self::parse_resources(value.into_texts(&name)?, is_own_bucket, has_variables)?;
+                set_once(&mut resources, &name, (is_negated, found))?;
             }
-            "Condition" => conditions = self::conditions(value, has_variables)?,
+            "Condition" => conditions = self::parse_conditions(value, has_variables)?,
             other => return Err(format!("the element {other} is unknown")),
         }
     }
@@ -189,24 +195,24 @@ fn statement(
 }
 
 /// Refuses a statement with both an element and its negation, such as `Action` and `NotAction`.
-fn set<T>(found: &mut Option<T>, name: &str, value: T) -> Result<(), String> {
+fn set_once<T>(found: &mut Option<T>, name: &str, value: T) -> Result<(), String> {
     match found.replace(value) {
         None => Ok(()),
         Some(_) => Err(format!("{name} is there with and without Not")),
     }
 }
 
-fn principals(value: Json) -> Result<Principals, String> {
+fn parse_principals(value: Json) -> Result<Principals, String> {
     let members = match &value {
         Json::Text(text) if text == "*" => return Ok(Principals::Everybody),
-        Json::Text(_) | Json::List(_) | Json::Object(_) => value.object("Principal")?,
+        Json::Text(_) | Json::List(_) | Json::Object(_) => value.into_object("Principal")?,
     };
     let (mut keys, mut foreign, mut all) = (Vec::new(), Vec::new(), false);
     for (family, names) in members {
         if family != "AWS" {
             return Err(format!("principals of the kind {family} do not exist in this store"));
         }
-        for name in names.texts("Principal")? {
+        for name in names.into_texts("Principal")? {
             if name == "*" {
                 return Ok(Principals::Everybody);
             }
@@ -241,8 +247,8 @@ fn principals(value: Json) -> Result<Principals, String> {
 }
 
 /// Parses actions. Their case does not matter.
-fn actions(names: Vec<String>) -> Result<Actions, String> {
-    let add = |all: Actions, name: String| {
+fn parse_actions(names: Vec<String>) -> Result<ActionSet, String> {
+    let add = |all: ActionSet, name: String| {
         let rest = match name.split_once(':') {
             None if name == "*" => "*",
             Some((service, rest)) if service.eq_ignore_ascii_case("s3") => rest,
@@ -250,27 +256,27 @@ fn actions(names: Vec<String>) -> Result<Actions, String> {
         };
         let pattern = Pattern::parse(&rest.to_ascii_lowercase(), Wildcards::Yes, false)?;
         let named = match pattern.fixed_text() {
-            Some(text) => Actions::named(text),
-            None => Actions::select(|known, _| pattern.may_fit(&known.to_ascii_lowercase())),
+            Some(text) => ActionSet::from_name(text),
+            None => ActionSet::select(|known, _| pattern.may_match(&known.to_ascii_lowercase())),
         };
-        if named == Actions::default() {
+        if named == ActionSet::default() {
             return Err(format!("the action {name} is unknown"));
         }
         Ok(all.union(named))
     };
-    BTreeSet::from_iter(names).into_iter().try_fold(Actions::default(), add)
+    BTreeSet::from_iter(names).into_iter().try_fold(ActionSet::default(), add)
 }
 
 /// Parses resources. The patterns are without the name of the bucket, because it may have several.
-fn resources(
+fn parse_resources(
     names: Vec<String>,
-    is_own: &dyn Fn(&str) -> bool,
+    is_own_bucket: &dyn Fn(&str) -> bool,
     has_variables: bool,
 ) -> Result<Vec<Pattern>, String> {
     let parse = |name: String| {
-        let rest = name.strip_prefix(BUCKET).unwrap_or_default();
+        let rest = name.strip_prefix(BUCKET_ARN_PREFIX).unwrap_or_default();
         let (bucket, rest) = rest.split_at(rest.find(['/', '*', '?', '$']).unwrap_or(rest.len()));
-        if bucket.is_empty() || !is_own(bucket) {
+        if bucket.is_empty() || !is_own_bucket(bucket) {
             return Err(format!("the resource {name} is not in this bucket"));
         }
         Pattern::parse(rest, Wildcards::Yes, has_variables)
@@ -286,24 +292,27 @@ fn check_scopes(statement: &Statement) -> Result<(), String> {
     }
     let covers = |scope| {
         resources.iter().any(|resource| match scope {
-            Scope::Bucket => resource.may_fit(""),
-            Scope::Object => !resource.is_fixed() || !resource.may_fit(""),
+            ActionScope::Bucket => resource.may_match(""),
+            ActionScope::Object => !resource.is_fixed() || !resource.may_match(""),
         })
     };
     let has_action =
-        |wanted| statement.actions.overlap(Actions::select(|_, scope| scope == wanted));
-    if [Scope::Bucket, Scope::Object].into_iter().any(|scope| has_action(scope) && covers(scope)) {
+        |wanted| statement.actions.intersects(ActionSet::select(|_, scope| scope == wanted));
+    if [ActionScope::Bucket, ActionScope::Object]
+        .into_iter()
+        .any(|scope| has_action(scope) && covers(scope))
+    {
         return Ok(());
     }
     Err("no action is for its resources; actions on objects need a resource such as arn:aws:s3:::BUCKET/*".to_owned())
 }
 
-fn conditions(value: Json, has_variables: bool) -> Result<Vec<Condition>, String> {
+fn parse_conditions(value: Json, has_variables: bool) -> Result<Vec<PolicyCondition>, String> {
     let mut conditions = Vec::new();
-    for (operator, keys) in value.object("Condition")? {
-        for (key, values) in keys.object(&operator)? {
-            let values = values.texts(&key)?;
-            conditions.push(Condition::parse(&operator, &key, &values, has_variables)?);
+    for (operator, keys) in value.into_object("Condition")? {
+        for (key, values) in keys.into_object(&operator)? {
+            let values = values.into_texts(&key)?;
+            conditions.push(PolicyCondition::parse(&operator, &key, &values, has_variables)?);
         }
     }
     Ok(conditions)

@@ -4,7 +4,7 @@
 
 /// A fact about a request that a policy can refer to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Key {
+pub(super) enum ConditionKey {
     SourceIp,
     SecureTransport,
     CurrentTime,
@@ -18,9 +18,9 @@ pub(super) enum Key {
     ObjectCreation,
     VersionId,
     /// A query parameter of a listing.
-    Listing(&'static str),
+    ListParameter(&'static str),
     /// A header field of a write, or the field of a form.
-    Write(&'static str),
+    WriteHeader(&'static str),
     /// A header field of any request.
     Header(&'static str),
     /// The value of this tag of the object.
@@ -30,53 +30,53 @@ pub(super) enum Key {
     /// The keys of all tags in the request.
     RequestTagKeys,
     /// The organisation or service of the sender. There are none here, so it is always absent.
-    OtherSender,
+    ForeignSender,
     /// A fact that is always absent here, such as multi-factor authentication.
     Absent,
 }
 
 /// The keys without a variable part, in lower case.
-const KEYS: &[(&str, Key)] = &[
-    ("aws:sourceip", Key::SourceIp),
-    ("aws:securetransport", Key::SecureTransport),
-    ("aws:currenttime", Key::CurrentTime),
-    ("aws:epochtime", Key::EpochTime),
-    ("aws:username", Key::Username),
-    ("aws:userid", Key::Username),
-    ("aws:principalarn", Key::PrincipalArn),
-    ("aws:principalorgid", Key::OtherSender),
-    ("aws:sourceaccount", Key::OtherSender),
-    ("aws:sourcearn", Key::OtherSender),
-    ("aws:sourceorgid", Key::OtherSender),
-    ("aws:sourcevpc", Key::OtherSender),
-    ("aws:sourcevpce", Key::OtherSender),
-    ("aws:multifactorauthage", Key::Absent),
-    ("aws:multifactorauthpresent", Key::Absent),
-    ("aws:referer", Key::Header("referer")),
-    ("aws:useragent", Key::Header("user-agent")),
-    ("s3:signatureversion", Key::SignatureVersion),
-    ("s3:authtype", Key::AuthType),
-    ("s3:objectcreationoperation", Key::ObjectCreation),
-    ("s3:prefix", Key::Listing("prefix")),
-    ("s3:delimiter", Key::Listing("delimiter")),
-    ("s3:max-keys", Key::Listing("max-keys")),
-    ("s3:versionid", Key::VersionId),
-    ("s3:if-match", Key::Write("if-match")),
-    ("s3:if-none-match", Key::Write("if-none-match")),
-    ("s3:x-amz-acl", Key::Write("x-amz-acl")),
-    ("s3:x-amz-content-sha256", Key::Header("x-amz-content-sha256")),
-    ("s3:x-amz-copy-source", Key::Write("x-amz-copy-source")),
-    ("s3:x-amz-metadata-directive", Key::Write("x-amz-metadata-directive")),
-    ("s3:x-amz-server-side-encryption", Key::Write("x-amz-server-side-encryption")),
+const KEYS: &[(&str, ConditionKey)] = &[
+    ("aws:sourceip", ConditionKey::SourceIp),
+    ("aws:securetransport", ConditionKey::SecureTransport),
+    ("aws:currenttime", ConditionKey::CurrentTime),
+    ("aws:epochtime", ConditionKey::EpochTime),
+    ("aws:username", ConditionKey::Username),
+    ("aws:userid", ConditionKey::Username),
+    ("aws:principalarn", ConditionKey::PrincipalArn),
+    ("aws:principalorgid", ConditionKey::ForeignSender),
+    ("aws:sourceaccount", ConditionKey::ForeignSender),
+    ("aws:sourcearn", ConditionKey::ForeignSender),
+    ("aws:sourceorgid", ConditionKey::ForeignSender),
+    ("aws:sourcevpc", ConditionKey::ForeignSender),
+    ("aws:sourcevpce", ConditionKey::ForeignSender),
+    ("aws:multifactorauthage", ConditionKey::Absent),
+    ("aws:multifactorauthpresent", ConditionKey::Absent),
+    ("aws:referer", ConditionKey::Header("referer")),
+    ("aws:useragent", ConditionKey::Header("user-agent")),
+    ("s3:signatureversion", ConditionKey::SignatureVersion),
+    ("s3:authtype", ConditionKey::AuthType),
+    ("s3:objectcreationoperation", ConditionKey::ObjectCreation),
+    ("s3:prefix", ConditionKey::ListParameter("prefix")),
+    ("s3:delimiter", ConditionKey::ListParameter("delimiter")),
+    ("s3:max-keys", ConditionKey::ListParameter("max-keys")),
+    ("s3:versionid", ConditionKey::VersionId),
+    ("s3:if-match", ConditionKey::WriteHeader("if-match")),
+    ("s3:if-none-match", ConditionKey::WriteHeader("if-none-match")),
+    ("s3:x-amz-acl", ConditionKey::WriteHeader("x-amz-acl")),
+    ("s3:x-amz-content-sha256", ConditionKey::Header("x-amz-content-sha256")),
+    ("s3:x-amz-copy-source", ConditionKey::WriteHeader("x-amz-copy-source")),
+    ("s3:x-amz-metadata-directive", ConditionKey::WriteHeader("x-amz-metadata-directive")),
+    ("s3:x-amz-server-side-encryption", ConditionKey::WriteHeader("x-amz-server-side-encryption")),
     (
         "s3:x-amz-server-side-encryption-customer-algorithm",
-        Key::Header("x-amz-server-side-encryption-customer-algorithm"),
+        ConditionKey::Header("x-amz-server-side-encryption-customer-algorithm"),
     ),
-    ("s3:x-amz-storage-class", Key::Write("x-amz-storage-class")),
-    ("s3:requestobjecttagkeys", Key::RequestTagKeys),
+    ("s3:x-amz-storage-class", ConditionKey::WriteHeader("x-amz-storage-class")),
+    ("s3:requestobjecttagkeys", ConditionKey::RequestTagKeys),
 ];
 
-impl Key {
+impl ConditionKey {
     /// Parses a name, whose case does not matter, except in the key of a tag.
     pub(super) fn parse(name: &str) -> Result<Self, String> {
         let (family, tag) = name.split_once('/').unwrap_or((name, ""));
@@ -93,12 +93,12 @@ impl Key {
     }
 
     /// Whether only a proxy in front of the store may know the value.
-    pub(super) fn is_of_connection(&self) -> bool {
+    pub(super) fn is_connection_key(&self) -> bool {
         matches!(self, Self::SourceIp | Self::SecureTransport)
     }
 
     /// Whether the value may be unknown until the object or the body is read.
-    pub(super) fn is_of_tags(&self) -> bool {
+    pub(super) fn is_tag_key(&self) -> bool {
         matches!(self, Self::ExistingTag(_) | Self::RequestTag(_) | Self::RequestTagKeys)
     }
 
@@ -107,7 +107,7 @@ impl Key {
     }
 
     /// Whether a fixed value names the senders of a request.
-    pub(super) fn is_of_sender(&self) -> bool {
-        matches!(self, Self::SourceIp | Self::Username | Self::PrincipalArn | Self::OtherSender)
+    pub(super) fn is_sender_key(&self) -> bool {
+        matches!(self, Self::SourceIp | Self::Username | Self::PrincipalArn | Self::ForeignSender)
     }
 }

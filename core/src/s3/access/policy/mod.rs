@@ -1,6 +1,6 @@
 //! Bucket policies: who may do what under which conditions.
 //!
-//! [`Policy::parse`] refuses unknown elements, so that an evaluation never meets one.
+//! [`BucketPolicy::parse`] refuses unknown elements, so that an evaluation never meets one.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-policies.html>
 
@@ -19,22 +19,22 @@ use std::{cell::RefCell, sync::Arc};
 
 pub(super) use budget::Budget;
 pub(in crate::s3) use budget::STEPS_MAX;
-pub(crate) use condition::network;
-pub(in crate::s3) use context::client;
-pub(super) use context::{Context, KnownTags};
+pub(crate) use condition::parse_network;
+pub(in crate::s3) use context::resolve_client;
+pub(super) use context::{KnownTags, PolicyContext};
 
-use action::Actions;
-use condition::Condition;
-use key::Key;
+use action::ActionSet;
+use condition::PolicyCondition;
+use key::ConditionKey;
 use pattern::Pattern;
 
-use crate::{s3::recent::Recent, table::access::BucketRow};
+use crate::{s3::recent::RecentCache, table::access::BucketRow};
 
 /// The maximum size of a document.
 pub(in crate::s3) const SIZE_MAX: usize = 20 << 10;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::s3) struct Policy {
+pub(in crate::s3) struct BucketPolicy {
     statements: Vec<Statement>,
 }
 
@@ -49,10 +49,10 @@ enum Effect {
 struct Statement {
     effect: Effect,
     principals: (bool, Principals),
-    actions: Actions,
+    actions: ActionSet,
     /// After the name of the bucket: empty for the bucket itself, and `/KEY` for an object.
     resources: (bool, Vec<Pattern>),
-    conditions: Vec<Condition>,
+    conditions: Vec<PolicyCondition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,11 +75,11 @@ pub(super) enum Decision {
     Allow,
     Deny,
     /// No statement applies.
-    Silent,
+    NoMatch,
     /// It depends on tags that are not read yet.
-    Open,
+    NeedsTags,
     /// The request exceeds the [`Budget`].
-    TooCostly,
+    OverBudget,
 }
 
 impl Decision {
@@ -87,9 +87,9 @@ impl Decision {
     pub(super) fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Deny, _) | (_, Self::Deny) => Self::Deny,
-            (Self::TooCostly, _) | (_, Self::TooCostly) => Self::TooCostly,
-            (Self::Open, _) | (_, Self::Open) => Self::Open,
-            (Self::Silent, _) | (_, Self::Silent) => Self::Silent,
+            (Self::OverBudget, _) | (_, Self::OverBudget) => Self::OverBudget,
+            (Self::NeedsTags, _) | (_, Self::NeedsTags) => Self::NeedsTags,
+            (Self::NoMatch, _) | (_, Self::NoMatch) => Self::NoMatch,
             (Self::Allow, Self::Allow) => Self::Allow,
         }
     }
@@ -98,12 +98,12 @@ impl Decision {
 /// Whether the bucket has a policy that allows something to everybody. `None`: it has no policy.
 pub(crate) fn is_public(row: &BucketRow) -> Option<bool> {
     let text = row.policy.value.as_ref()?;
-    Some(Policy::parse(text, |_| true).is_ok_and(|policy| policy.is_public()))
+    Some(BucketPolicy::parse(text, |_| true).is_ok_and(|policy| policy.is_public()))
 }
 
 /// The document without the statements that allow something to everybody; `None` if no other one is left.
 pub(super) fn remove_public_statements(text: &str) -> Result<Option<String>, String> {
-    let policy = Policy::parse(text, |_| true)?;
+    let policy = BucketPolicy::parse(text, |_| true)?;
     if policy.statements.iter().all(Statement::is_public) {
         return Ok(None);
     }
@@ -117,20 +117,20 @@ pub(super) fn remove_public_statements(text: &str) -> Result<Option<String>, Str
 }
 
 /// A stored policy, or why this release cannot read it.
-type Parsed = Arc<Result<Policy, String>>;
+type ParsedPolicy = Arc<Result<BucketPolicy, String>>;
 
 /// The total size of the documents whose policies one thread caches.
-const REMEMBERED_BYTES: usize = 128 << 10;
+const CACHE_BYTES_MAX: usize = 128 << 10;
 
-pub(in crate::s3) fn read_stored(text: &str) -> Parsed {
+pub(in crate::s3) fn parse_cached(text: &str) -> ParsedPolicy {
     thread_local! {
-        static POLICIES: RefCell<Recent<String, Parsed>> = const { RefCell::new(Recent::new()) };
+        static POLICIES: RefCell<RecentCache<String, ParsedPolicy>> = const { RefCell::new(RecentCache::new()) };
     }
     POLICIES.with_borrow_mut(|policies| {
         policies.get(|known| known == text).unwrap_or_else(|| {
-            let parsed = Arc::new(Policy::parse(text, |_| true));
+            let parsed = Arc::new(BucketPolicy::parse(text, |_| true));
             policies.add(text.to_owned(), Arc::clone(&parsed));
-            policies.limit_bytes(REMEMBERED_BYTES);
+            policies.limit_bytes(CACHE_BYTES_MAX);
             parsed
         })
     })
@@ -150,25 +150,25 @@ impl From<bool> for Truth {
     }
 }
 
-impl Policy {
+impl BucketPolicy {
     /// The predicate accepts the names of the policy's bucket.
     pub(in crate::s3) fn parse(
         document: &str,
-        is_own: impl Fn(&str) -> bool,
+        is_own_bucket: impl Fn(&str) -> bool,
     ) -> Result<Self, String> {
-        document::parse(document, &is_own)
+        document::parse(document, &is_own_bucket)
     }
 
     /// Decides about one action, named without `s3:`, on the bucket or on the object with this key. A denial has
     /// precedence over everything that is allowed.
-    pub(super) fn decide(
+    pub(super) fn evaluate(
         &self,
         action: &str,
         key: Option<&str>,
-        context: &Context<'_>,
+        context: &PolicyContext<'_>,
     ) -> Decision {
         let resource = key.map(|key| format!("/{key}")).unwrap_or_default();
-        let action = Actions::named(action);
+        let action = ActionSet::from_name(action);
         let applies = |effect| {
             let statements = self.statements.iter().filter(move |each| each.effect == effect);
             let mut applies = Truth::False;
@@ -182,11 +182,11 @@ impl Policy {
             applies
         };
         match (applies(Effect::Deny), applies(Effect::Allow)) {
-            _ if context.budget.is_exceeded() => Decision::TooCostly,
+            _ if context.budget.is_exceeded() => Decision::OverBudget,
             (Truth::True, _) => Decision::Deny,
-            (Truth::Unknown, _) | (Truth::False, Truth::Unknown) => Decision::Open,
+            (Truth::Unknown, _) | (Truth::False, Truth::Unknown) => Decision::NeedsTags,
             (Truth::False, Truth::True) => Decision::Allow,
-            (Truth::False, Truth::False) => Decision::Silent,
+            (Truth::False, Truth::False) => Decision::NoMatch,
         }
     }
 
@@ -196,46 +196,48 @@ impl Policy {
     }
 
     /// Whether a condition depends on facts that only a proxy in front of the store may know.
-    pub(in crate::s3) fn needs_proxies(&self) -> bool {
-        self.has_condition_on(Key::is_of_connection)
+    pub(in crate::s3) fn needs_trusted_proxies(&self) -> bool {
+        self.has_condition_on(ConditionKey::is_connection_key)
     }
 
     /// Whether the tags of an object can decide who may use it.
     pub(super) fn depends_on_object_tags(&self) -> bool {
-        self.has_condition_on(|key| matches!(key, Key::ExistingTag(_)))
+        self.has_condition_on(|key| matches!(key, ConditionKey::ExistingTag(_)))
     }
 
     /// Whether a condition is about encryption with a key of the cluster.
     pub(in crate::s3) fn depends_on_encryption(&self) -> bool {
-        self.has_condition_on(|key| *key == Key::Write("x-amz-server-side-encryption"))
+        self.has_condition_on(|key| {
+            *key == ConditionKey::WriteHeader("x-amz-server-side-encryption")
+        })
     }
 
-    fn has_condition_on(&self, is_meant: impl Fn(&Key) -> bool) -> bool {
+    fn has_condition_on(&self, predicate: impl Fn(&ConditionKey) -> bool) -> bool {
         let mut conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
-        conditions.any(|condition| is_meant(condition.key()))
+        conditions.any(|condition| predicate(condition.key()))
     }
 }
 
 impl Statement {
     fn is_public(&self) -> bool {
-        let (others, resources) = &self.resources;
+        let (is_negated, resources) = &self.resources;
         self.effect == Effect::Allow
-            && (*others || !resources.iter().all(Pattern::needs_username))
+            && (*is_negated || !resources.iter().all(Pattern::needs_username))
             && self.principals.1 == Principals::Everybody
-            && !self.conditions.iter().any(Condition::fixes_sender)
+            && !self.conditions.iter().any(PolicyCondition::restricts_sender)
     }
 
-    fn applies(&self, action: Actions, resource: &str, context: &Context<'_>) -> Truth {
-        let (others, resources) = &self.resources;
-        if !self.actions.overlap(action)
-            || !self.is_about(context.sender)
-            || resources.iter().any(|pattern| pattern.fits(resource, context)) == *others
+    fn applies(&self, action: ActionSet, resource: &str, context: &PolicyContext<'_>) -> Truth {
+        let (is_negated, resources) = &self.resources;
+        if !self.actions.intersects(action)
+            || !self.matches_sender(context.sender)
+            || resources.iter().any(|pattern| pattern.matches(resource, context)) == *is_negated
         {
             return Truth::False;
         }
         let mut holds = Truth::True;
         for condition in &self.conditions {
-            match condition.holds(context) {
+            match condition.evaluate(context) {
                 Truth::True => {}
                 Truth::Unknown => holds = Truth::Unknown,
                 Truth::False => return Truth::False,
@@ -244,8 +246,8 @@ impl Statement {
         holds
     }
 
-    fn is_about(&self, sender: Option<&str>) -> bool {
-        let (others, principals) = &self.principals;
+    fn matches_sender(&self, sender: Option<&str>) -> bool {
+        let (is_negated, principals) = &self.principals;
         let is_named = match principals {
             Principals::Everybody => true,
             Principals::Account => sender.is_some(),
@@ -253,6 +255,6 @@ impl Statement {
                 sender.is_some_and(|sender| keys.iter().any(|key| key == sender))
             }
         };
-        is_named != *others
+        is_named != *is_negated
     }
 }

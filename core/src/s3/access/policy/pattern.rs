@@ -2,21 +2,21 @@
 
 use std::borrow::Cow;
 
-use super::{budget::Budget, context::Context, key::Key};
+use super::{budget::Budget, context::PolicyContext, key::ConditionKey};
 
 /// A text in which `*` stands for any characters, `?` for one, and `${KEY}` for a value of the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pattern(Vec<Piece>);
+pub(super) struct Pattern(Vec<PatternToken>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum PatternToken {
     Text(String),
     /// `?`
-    One,
+    AnyChar,
     /// `*`
-    Any,
+    AnyText,
     /// The value of a key, or this text if the request has none.
-    Value(Box<(Key, Option<String>)>),
+    Variable(Box<(ConditionKey, Option<String>)>),
 }
 
 /// Whether `*` and `?` are wildcards.
@@ -32,27 +32,27 @@ impl Pattern {
         wildcards: Wildcards,
         has_variables: bool,
     ) -> Result<Self, String> {
-        let (mut pieces, mut rest) = (Vec::new(), text);
+        let (mut tokens, mut rest) = (Vec::new(), text);
         while let Some(next) = rest.chars().next() {
             if has_variables && let Some(variable) = rest.strip_prefix("${") {
                 let (inside, after) =
                     variable.split_once('}').ok_or_else(|| format!("{text}: `}}` is missing"))?;
                 match inside {
-                    "*" | "?" | "$" => push_text(&mut pieces, inside),
-                    _ => pieces.push(parse_variable(inside)?),
+                    "*" | "?" | "$" => push_text(&mut tokens, inside),
+                    _ => tokens.push(parse_variable(inside)?),
                 }
                 rest = after;
                 continue;
             }
             let (character, after) = rest.split_at(next.len_utf8());
             match (next, wildcards) {
-                ('*', Wildcards::Yes) => pieces.push(Piece::Any),
-                ('?', Wildcards::Yes) => pieces.push(Piece::One),
-                _ => push_text(&mut pieces, character),
+                ('*', Wildcards::Yes) => tokens.push(PatternToken::AnyText),
+                ('?', Wildcards::Yes) => tokens.push(PatternToken::AnyChar),
+                _ => push_text(&mut tokens, character),
             }
             rest = after;
         }
-        Ok(Self(pieces))
+        Ok(Self(tokens))
     }
 
     /// The text of a pattern without wildcards and variables.
@@ -66,69 +66,74 @@ impl Pattern {
 
     /// Whether it matches only for a request with an access key.
     pub(super) fn needs_username(&self) -> bool {
-        let is_username = |piece: &Piece| matches!(piece, Piece::Value(value) if **value == (Key::Username, None));
+        let is_username = |token: &PatternToken| matches!(token, PatternToken::Variable(value) if **value == (ConditionKey::Username, None));
         self.0.iter().any(is_username)
     }
 
     /// Matches the whole text. A variable without a value matches nothing.
-    pub(super) fn fits(&self, text: &str, context: &Context<'_>) -> bool {
-        let pieces = self.insert_values(context, text.len());
-        pieces.is_some_and(|pieces| match_pieces(&pieces, text, context.budget).is_some())
+    pub(super) fn matches(&self, text: &str, context: &PolicyContext<'_>) -> bool {
+        let tokens = self.expand_variables(context, text.len());
+        tokens.is_some_and(|tokens| match_tokens(&tokens, text, context.budget).is_some())
     }
 
-    /// Like [`Pattern::fits`] for a pattern without wildcards, but ignores case.
-    pub(super) fn fits_any_case(&self, text: &str, context: &Context<'_>) -> bool {
-        let pieces =
-            self.insert_values(context, text.len()).unwrap_or(Cow::Borrowed(&[Piece::Any]));
-        read_fixed_text(&pieces).is_some_and(|wanted| wanted.eq_ignore_ascii_case(text))
+    /// Like [`Pattern::matches`] for a pattern without wildcards, but ignores case.
+    pub(super) fn matches_any_case(&self, text: &str, context: &PolicyContext<'_>) -> bool {
+        let tokens = self
+            .expand_variables(context, text.len())
+            .unwrap_or(Cow::Borrowed(&[PatternToken::AnyText]));
+        read_fixed_text(&tokens).is_some_and(|wanted| wanted.eq_ignore_ascii_case(text))
     }
 
     /// `None` if a variable has no value, or if the values are longer than `len`, the length of the text to match.
-    fn insert_values(&self, context: &Context<'_>, mut len: usize) -> Option<Cow<'_, [Piece]>> {
-        if !self.0.iter().any(|piece| matches!(piece, Piece::Value(_))) {
+    fn expand_variables(
+        &self,
+        context: &PolicyContext<'_>,
+        mut len: usize,
+    ) -> Option<Cow<'_, [PatternToken]>> {
+        if !self.0.iter().any(|token| matches!(token, PatternToken::Variable(_))) {
             return Some(Cow::Borrowed(&self.0));
         }
-        let mut pieces = Vec::with_capacity(self.0.len());
-        for piece in &self.0 {
-            context.budget.spend(size_of::<Piece>())?;
-            match piece {
-                Piece::Value(variable) => {
+        let mut tokens = Vec::with_capacity(self.0.len());
+        for token in &self.0 {
+            context.budget.spend(size_of::<PatternToken>())?;
+            match token {
+                PatternToken::Variable(variable) => {
                     let (key, default) = &**variable;
                     let values = context.values(key).into_known().filter(|all| all.len() == 1);
                     let value = values.as_ref().map(|all| &all[0]).or(default.as_ref())?;
                     len = len.checked_sub(value.len())?;
-                    push_text(&mut pieces, value);
+                    push_text(&mut tokens, value);
                 }
-                Piece::Text(text) => push_text(&mut pieces, text),
-                Piece::One | Piece::Any => pieces.push(piece.clone()),
+                PatternToken::Text(text) => push_text(&mut tokens, text),
+                PatternToken::AnyChar | PatternToken::AnyText => tokens.push(token.clone()),
             }
         }
-        Some(Cow::Owned(pieces))
+        Some(Cow::Owned(tokens))
     }
 
     /// Treats variables as `*`. Has no budget, so the text must be a short constant.
-    pub(super) fn may_fit(&self, text: &str) -> bool {
-        match_pieces(&self.0, text, &Budget::new(usize::MAX)).is_some()
+    pub(super) fn may_match(&self, text: &str) -> bool {
+        match_tokens(&self.0, text, &Budget::new(usize::MAX)).is_some()
     }
 }
 
-fn push_text(pieces: &mut Vec<Piece>, text: &str) {
-    match pieces.last_mut() {
-        Some(Piece::Text(before)) => before.push_str(text),
-        Some(_) | None => pieces.push(Piece::Text(text.to_owned())),
+fn push_text(tokens: &mut Vec<PatternToken>, text: &str) {
+    match tokens.last_mut() {
+        Some(PatternToken::Text(before)) => before.push_str(text),
+        Some(_) | None => tokens.push(PatternToken::Text(text.to_owned())),
     }
 }
 
-fn read_fixed_text(pieces: &[Piece]) -> Option<&str> {
-    match pieces {
+fn read_fixed_text(tokens: &[PatternToken]) -> Option<&str> {
+    match tokens {
         [] => Some(""),
-        [Piece::Text(text)] => Some(text),
+        [PatternToken::Text(text)] => Some(text),
         _ => None,
     }
 }
 
 /// Parses the inside of `${…}`: a key, or a key with a default.
-fn parse_variable(inside: &str) -> Result<Piece, String> {
+fn parse_variable(inside: &str) -> Result<PatternToken, String> {
     let (name, default) = match inside.split_once(',') {
         Some((name, default)) => {
             let default = default.trim();
@@ -139,38 +144,41 @@ fn parse_variable(inside: &str) -> Result<Piece, String> {
         }
         None => (inside, None),
     };
-    let key = Key::parse(name)?;
-    if key.is_of_tags() {
+    let key = ConditionKey::parse(name)?;
+    if key.is_tag_key() {
         return Err(format!("${{{inside}}}: tags cannot be variables in this store"));
     }
-    Ok(Piece::Value(Box::new((key, default))))
+    Ok(PatternToken::Variable(Box::new((key, default))))
 }
 
 /// `None` if the text does not match, or the budget is exceeded. The segments before the first `*` and after the last
 /// one are anchored. For each other one, the earliest match is the best, so there is no backtracking.
-fn match_pieces(pieces: &[Piece], text: &str, budget: &Budget) -> Option<()> {
+fn match_tokens(tokens: &[PatternToken], text: &str, budget: &Budget) -> Option<()> {
     budget.spend(0)?;
-    let mut segments = pieces.split(|piece| matches!(piece, Piece::Any | Piece::Value(_)));
+    let mut segments =
+        tokens.split(|token| matches!(token, PatternToken::AnyText | PatternToken::Variable(_)));
     let mut rest = strip_start(segments.next()?, text, budget)?;
     let Some(last) = segments.next_back() else { return rest.is_empty().then_some(()) };
-    for piece in last.iter().rev() {
+    for token in last.iter().rev() {
         budget.spend(0)?;
-        rest = match piece {
-            Piece::Text(end) => rest.strip_suffix(end.as_str())?,
-            Piece::One | Piece::Any | Piece::Value(_) => rest.strip_suffix(|_| true)?,
+        rest = match token {
+            PatternToken::Text(end) => rest.strip_suffix(end.as_str())?,
+            PatternToken::AnyChar | PatternToken::AnyText | PatternToken::Variable(_) => {
+                rest.strip_suffix(|_| true)?
+            }
         };
     }
     segments.try_fold(rest, |rest, segment| skip_past(segment, rest, budget)).map(drop)
 }
 
 /// The text after a segment at its start.
-fn strip_start<'a>(segment: &[Piece], text: &'a str, budget: &Budget) -> Option<&'a str> {
-    segment.iter().try_fold(text, |rest, piece| match piece {
-        Piece::Text(start) => {
+fn strip_start<'a>(segment: &[PatternToken], text: &'a str, budget: &Budget) -> Option<&'a str> {
+    segment.iter().try_fold(text, |rest, token| match token {
+        PatternToken::Text(start) => {
             let rest = rest.strip_prefix(start.as_str())?;
             budget.spend(start.len()).map(|()| rest)
         }
-        Piece::One | Piece::Any | Piece::Value(_) => {
+        PatternToken::AnyChar | PatternToken::AnyText | PatternToken::Variable(_) => {
             budget.spend(0)?;
             rest.strip_prefix(|_| true)
         }
@@ -178,13 +186,13 @@ fn strip_start<'a>(segment: &[Piece], text: &'a str, budget: &Budget) -> Option<
 }
 
 /// The text after the first occurrence of a segment.
-fn skip_past<'a>(segment: &[Piece], mut text: &'a str, budget: &Budget) -> Option<&'a str> {
+fn skip_past<'a>(segment: &[PatternToken], mut text: &'a str, budget: &Budget) -> Option<&'a str> {
     // A failed comparison may have read all texts of the segment.
     let texts = segment.chunks(1).filter_map(read_fixed_text);
     let len: usize = texts.map(str::len).sum();
     loop {
         budget.spend(len)?;
-        if let Some(Piece::Text(start)) = segment.first() {
+        if let Some(PatternToken::Text(start)) = segment.first() {
             let found = text.find(start.as_str());
             budget.spend(found.unwrap_or(text.len()))?;
             text = &text[found?..];
@@ -200,12 +208,12 @@ fn skip_past<'a>(segment: &[Piece], mut text: &'a str, budget: &Budget) -> Optio
 mod tests {
     use super::*;
 
-    fn fits(pattern: &str, text: &str) -> bool {
-        Pattern::parse(pattern, Wildcards::Yes, false).expect("a pattern").may_fit(text)
+    fn is_match(pattern: &str, text: &str) -> bool {
+        Pattern::parse(pattern, Wildcards::Yes, false).expect("a pattern").may_match(text)
     }
 
     #[test]
-    fn wildcards_stand_for_characters() {
+    fn star_and_question_mark_match_characters() {
         for (pattern, text) in [
             ("", ""),
             ("*", ""),
@@ -215,41 +223,41 @@ mod tests {
             ("é?", "éé"),
             ("*ab", "aab"),
         ] {
-            assert!(fits(pattern, text), "{pattern} {text}");
+            assert!(is_match(pattern, text), "{pattern} {text}");
         }
         for (pattern, text) in
             [("", "a"), ("a", ""), ("a?", "a"), ("*b", "abc"), ("a*c", "ab"), ("A", "a")]
         {
-            assert!(!fits(pattern, text), "{pattern} {text}");
+            assert!(!is_match(pattern, text), "{pattern} {text}");
         }
     }
 
     /// The reference implementation.
-    fn fits_by_recursion(pattern: &[char], text: &[char]) -> bool {
+    fn is_match_recursive(pattern: &[char], text: &[char]) -> bool {
         match pattern.split_first() {
             None => text.is_empty(),
-            Some(('*', rest)) => (0..=text.len()).any(|at| fits_by_recursion(rest, &text[at..])),
+            Some(('*', rest)) => (0..=text.len()).any(|at| is_match_recursive(rest, &text[at..])),
             Some((wanted, rest)) => text.split_first().is_some_and(|(found, text)| {
-                (*wanted == '?' || wanted == found) && fits_by_recursion(rest, text)
+                (*wanted == '?' || wanted == found) && is_match_recursive(rest, text)
             }),
         }
     }
 
     proptest::proptest! {
         #[test]
-        fn matching_agrees_with_the_definition(pattern in "[aé*?]{0,8}", text in "[aé]{0,8}") {
+        fn matching_agrees_with_recursive_reference(pattern in "[aé*?]{0,8}", text in "[aé]{0,8}") {
             let split = |text: &str| text.chars().collect::<Vec<_>>();
-            assert_eq!(fits(&pattern, &text), fits_by_recursion(&split(&pattern), &split(&text)));
+            assert_eq!(is_match(&pattern, &text), is_match_recursive(&split(&pattern), &split(&text)));
         }
     }
 
     #[test]
-    fn the_steps_of_a_pattern_with_stars_grow_with_the_text() {
+    fn matching_many_stars_takes_linear_steps() {
         let text = "a".repeat(16_000);
         for pattern in ["*a".repeat(500) + "*b*", format!("*{}b*", "a".repeat(5000))] {
-            let Pattern(pieces) = Pattern::parse(&pattern, Wildcards::Yes, false).expect("valid");
+            let Pattern(tokens) = Pattern::parse(&pattern, Wildcards::Yes, false).expect("valid");
             let budget = Budget::new(text.len());
-            assert_eq!(match_pieces(&pieces, &text, &budget), None);
+            assert_eq!(match_tokens(&tokens, &text, &budget), None);
             assert!(!budget.is_exceeded());
         }
     }

@@ -7,21 +7,21 @@
 use crate::{
     effect::PeerError,
     id::VersionId,
-    quorum::{self, Grant, Proposal, Proposed},
+    quorum::{self, ClaimQuorum, Proposal, ProposalOutcome},
     s3::{
         access,
         call::{Target, Version},
         error::{Code, S3Error},
         object::{
-            register::{CLAIM_MAX, ROUNDS, Register},
-            row::{self, Stored},
+            register::{CLAIM_TIMEOUT, ROUNDS_MAX, RowRegister},
+            row::{self, StoredObject},
         },
     },
-    store::{Found, Guard},
+    store::{Guard, ObjectReply},
     table::{
         self,
         lock::{Lock, Retention, RetentionMode},
-        object::{Content, ObjectRow, Slot},
+        object::{Content, ObjectRow, VersionSlot},
     },
     task::Cx,
     time::{Stamp, Timestamp},
@@ -29,7 +29,7 @@ use crate::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum LockChange {
     /// `None` removes the retention.
     Retention(Option<Retention>),
     /// Only an owner of the bucket may end a legal hold. Otherwise, a key that may write could delete what it has written.
@@ -43,79 +43,80 @@ pub(crate) enum Change {
 /// Changes a version, if its lock allows it. `bypass` ignores the governance mode. Returns whether the version exists.
 ///
 /// `stored` is the row that keeps the version, with its payload, if the caller has read it.
-pub(crate) async fn change(
+pub(crate) async fn apply_change(
     cx: Cx,
     view: &View,
     target: &Target,
     version: Version,
-    stored: Option<Stored>,
-    change: Change,
+    stored: Option<StoredObject>,
+    change: LockChange,
     bypass: bool,
 ) -> Result<bool, S3Error> {
     let view = &view.for_deletion();
     let bucket = target.bucket.to_string();
-    let own = Target { row_key: target.version_key(version), ..target.clone() };
-    let register = Register { cx, view, target: &own, bucket: &bucket };
+    let version_target = Target { row_key: target.version_key(version), ..target.clone() };
+    let register = RowRegister { cx, view, target: &version_target, bucket: &bucket };
     let stored = match stored {
         Some(stored) => Some(stored),
-        None => kept(register, target, version).await?,
+        None => ensure_version_row(register, target, version).await?,
     };
     let Some(stored) = stored else { return Ok(false) };
-    let (mut seen, mut known) = (Stamp(0), stored.row.lock);
+    let (mut seen, mut known_lock) = (Stamp(0), stored.row.lock);
     let began = cx.now().mono;
-    for round in 0..ROUNDS {
-        register.pause(round).await;
-        if cx.now().mono.since(began) > CLAIM_MAX {
+    for round in 0..ROUNDS_MAX {
+        register.back_off(round).await;
+        if cx.now().mono.since(began) > CLAIM_TIMEOUT {
             break;
         }
-        let ballot = cx.version_past(seen);
+        let ballot = cx.new_version_after(seen);
         // The claim has these guards, too. So no replica accepts a proposal that others would refuse for ever.
-        let conditions = guards(target, known, change, cx.now().wall);
-        let claimed =
-            register.claim_if(ballot, Grant::Majority, &mut seen, conditions.clone()).await?;
+        let conditions = change_guards(target, known_lock, change, cx.now().wall);
+        let claimed = register
+            .claim_guarded(ballot, ClaimQuorum::Majority, &mut seen, conditions.clone())
+            .await?;
         let Some(claimed) = claimed else { continue };
         let exists = |row: &ObjectRow| row.content != Content::Deleted;
         let Some(current) = claimed.current.filter(exists) else { return Ok(false) };
-        if current.lock != known {
-            known = current.lock;
+        if current.lock != known_lock {
+            known_lock = current.lock;
             continue;
         }
-        let oldest = register.oldest(ballot);
+        let oldest = register.oldest_place_time(ballot);
         // A majority may have accepted a pending proposal, so complete it before this change.
         let earlier = claimed.proposal.map(|proposal| proposal.row.with_ballot(ballot, oldest));
         let is_ours = earlier.is_none();
         let row = match earlier {
             Some(row) => row,
-            None => changed(&current, change, bypass, ballot, cx.now().wall)?,
+            None => build_changed_row(&current, change, bypass, ballot, cx.now().wall)?,
         };
         // A job that completes the proposal may write it to a replica that has missed the version.
         let payload = stored.inline.clone().filter(|_| matches!(row.content, Content::Inline(_)));
         let proposal = Proposal { row, payload, manifest: Vec::new() };
         match register.propose(ballot, &proposal, conditions.clone()).await {
-            Proposed::Accepted => {
-                publish(register, proposal.row, &stored).await?;
+            ProposalOutcome::Accepted => {
+                write_accepted_row(register, proposal.row, &stored).await?;
                 if is_ours {
                     return Ok(true);
                 }
             }
-            Proposed::Refused(promised) => seen = seen.max(promised.stamp()),
-            Proposed::Unwanted { guard } => {
-                return Err(row::refused(cx, view, target, &conditions[guard]).await);
+            ProposalOutcome::Refused(promised) => seen = seen.max(promised.stamp()),
+            ProposalOutcome::GuardFailed { guard } => {
+                return Err(row::guard_error(cx, view, target, &conditions[guard]).await);
             }
-            Proposed::Uncertain => {}
+            ProposalOutcome::Uncertain => {}
         }
     }
-    Err(row::too_fast())
+    Err(row::contention_error())
 }
 
 /// Deletes a version for a job, if its lock allows it. Returns whether it did.
-pub(crate) async fn delete(
+pub(crate) async fn delete_if_unlocked(
     cx: Cx,
     view: &View,
     target: &Target,
     version: Version,
 ) -> Result<bool, PeerError> {
-    match change(cx, view, target, version, None, Change::Delete, false).await {
+    match apply_change(cx, view, target, version, None, LockChange::Delete, false).await {
         Ok(deleted) => Ok(deleted),
         Err(error) if error.code == Code::AccessDenied => Ok(false),
         Err(error) => {
@@ -126,18 +127,18 @@ pub(crate) async fn delete(
 }
 
 /// Reads the version row. Creates it for a null version from before versioning.
-async fn kept(
-    register: Register<'_>,
+async fn ensure_version_row(
+    register: RowRegister<'_>,
     target: &Target,
     version: Version,
-) -> Result<Option<Stored>, S3Error> {
-    let Register { cx, view, target: own, .. } = register;
+) -> Result<Option<StoredObject>, S3Error> {
+    let RowRegister { cx, view, target: version_target, .. } = register;
     // Read the object row first, because a concurrent write moves the null version from there to its version row.
     let current = match version {
         Version::Null => row::read(cx, view, target, true).await?,
         Version::Id(_) => None,
     };
-    let found = row::read(cx, view, own, true).await?;
+    let found = row::read(cx, view, version_target, true).await?;
     let found = found.filter(|stored| stored.row.content != Content::Deleted);
     let is_null =
         |row: &ObjectRow| row.content.meta().is_some() && Version::of(row) == Version::Null;
@@ -145,35 +146,40 @@ async fn kept(
     let Some(current) = current else { return Ok(found) };
     // With a lock, later changes of its tags reach the protected row, too.
     let lock = Some(current.row.lock.unwrap_or_default());
-    let row = ObjectRow { slot: Some(Slot::Null), lock, ..current.row.clone() };
-    let found = Found { row: table::encode(&row), inline: current.inline.clone(), blocks: vec![] };
-    let ops = quorum::whole(cx, view, target.position, &target.row_key, &found).await?;
-    register.write(&row.content, ops).await?;
-    Ok(row.kept(&target.row_key, true).map(|(_, row)| Stored { row, ..current }))
+    let row = ObjectRow { slot: Some(VersionSlot::Null), lock, ..current.row.clone() };
+    let found =
+        ObjectReply { row: table::encode(&row), inline: current.inline.clone(), blocks: vec![] };
+    let ops = quorum::build_object_ops(cx, view, target.position, &target.row_key, &found).await?;
+    register.write_accepted(&row.content, ops).await?;
+    Ok(row.to_version_row(&target.row_key, true).map(|(_, row)| StoredObject { row, ..current }))
 }
 
 /// The new row. Its place follows from its ballot only, for locks and tombstones alike.
-fn changed(
+fn build_changed_row(
     current: &ObjectRow,
-    change: Change,
+    change: LockChange,
     bypass: bool,
     ballot: VersionId,
     now: Timestamp,
 ) -> Result<ObjectRow, S3Error> {
     let before = current.lock.unwrap_or_default();
     let row = match change {
-        Change::Delete => ObjectRow::copy_of(current, ballot, Content::Deleted),
-        Change::Hold { .. } | Change::Retention(_) => current.clone(),
+        LockChange::Delete => ObjectRow::self_copy(current, ballot, Content::Deleted),
+        LockChange::Hold { .. } | LockChange::Retention(_) => current.clone(),
     };
     let lock = match change {
-        Change::Delete if before.forbids_deletion(now, bypass) => return Err(locked_error()),
-        Change::Delete => Lock::default(),
-        Change::Hold { on: false, by_owner: false } if before.hold == Some(true) => {
-            return Err(access::denied("only a key that owns the bucket may end a legal hold."));
+        LockChange::Delete if before.forbids_deletion(now, bypass) => return Err(locked_error()),
+        LockChange::Delete => Lock::default(),
+        LockChange::Hold { on: false, by_owner: false } if before.legal_hold == Some(true) => {
+            return Err(access::access_denied(
+                "only a key that owns the bucket may end a legal hold.",
+            ));
         }
-        Change::Hold { on, .. } => Lock { hold: Some(on), ..before },
-        Change::Retention(retention) => match before.retention_at(now) {
-            Some(before) if !may_replace(before, retention, bypass) => return Err(locked_error()),
+        LockChange::Hold { on, .. } => Lock { legal_hold: Some(on), ..before },
+        LockChange::Retention(retention) => match before.retention_at(now) {
+            Some(before) if !may_replace_retention(before, retention, bypass) => {
+                return Err(locked_error());
+            }
             Some(_) | None => Lock { retention, ..before },
         },
     };
@@ -181,27 +187,37 @@ fn changed(
 }
 
 /// Whether a retention in force may be replaced by another one.
-fn may_replace(before: Retention, after: Option<Retention>, bypass: bool) -> bool {
+fn may_replace_retention(before: Retention, after: Option<Retention>, bypass: bool) -> bool {
     let is_longer =
         after.is_some_and(|after| after.mode == before.mode && after.until >= before.until);
     is_longer || (bypass && before.mode == RetentionMode::Governance)
 }
 
 /// The replicas must have the same bucket rules. An expired retention must have expired by their clocks, too.
-fn guards(target: &Target, lock: Option<Lock>, change: Change, now: Timestamp) -> Vec<Guard> {
+fn change_guards(
+    target: &Target,
+    lock: Option<Lock>,
+    change: LockChange,
+    now: Timestamp,
+) -> Vec<Guard> {
     let retention = lock.and_then(|lock| lock.retention);
     let ended = retention.filter(|retention| retention.until <= now);
-    let ended = ended.filter(|_| !matches!(change, Change::Hold { .. }));
+    let ended = ended.filter(|_| !matches!(change, LockChange::Hold { .. }));
     let ended = ended.map(|retention| Guard::After { time: retention.until });
-    target.same_rules().into_iter().chain(ended).collect()
+    target.rules_guard().into_iter().chain(ended).collect()
 }
 
 /// Writes an accepted row, with all that a replica without this version needs.
-async fn publish(register: Register<'_>, row: ObjectRow, stored: &Stored) -> Result<(), S3Error> {
-    let Register { cx, view, target, .. } = register;
-    let found = Found { row: table::encode(&row), inline: stored.inline.clone(), blocks: vec![] };
-    let ops = quorum::whole(cx, view, target.position, &target.row_key, &found).await?;
-    register.write(&row.content, ops).await
+async fn write_accepted_row(
+    register: RowRegister<'_>,
+    row: ObjectRow,
+    stored: &StoredObject,
+) -> Result<(), S3Error> {
+    let RowRegister { cx, view, target, .. } = register;
+    let found =
+        ObjectReply { row: table::encode(&row), inline: stored.inline.clone(), blocks: vec![] };
+    let ops = quorum::build_object_ops(cx, view, target.position, &target.row_key, &found).await?;
+    register.write_accepted(&row.content, ops).await
 }
 
 pub(crate) fn locked_error() -> S3Error {
@@ -214,31 +230,31 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1000);
 
-    fn until(mode: RetentionMode, at: u64) -> Option<Retention> {
+    fn retention_until(mode: RetentionMode, at: u64) -> Option<Retention> {
         Some(Retention { mode, until: Timestamp(at) })
     }
 
     #[test]
-    fn retention_is_replaced_as_on_aws() {
+    fn retention_is_only_extended_unless_governance_is_bypassed() {
         use RetentionMode::{Compliance, Governance};
         let may = |before: Option<Retention>, after, bypass| {
             let lock = Some(Lock { retention: before, ..Lock::default() });
             let version = VersionId::new(Stamp(1), [0; 8]);
             let row = ObjectRow { lock, ..ObjectRow::new(version, Content::Marker) };
-            changed(&row, Change::Retention(after), bypass, version, NOW).is_ok()
+            build_changed_row(&row, LockChange::Retention(after), bypass, version, NOW).is_ok()
         };
         for (before, after, without, with) in [
-            (until(Governance, 2000), until(Governance, 3000), true, true),
-            (until(Governance, 2000), until(Governance, 2000), true, true),
-            (until(Governance, 2000), until(Governance, 1500), false, true),
-            (until(Governance, 2000), until(Compliance, 2000), false, true),
-            (until(Governance, 2000), None, false, true),
-            (until(Compliance, 2000), until(Compliance, 3000), true, true),
-            (until(Compliance, 2000), until(Compliance, 1500), false, false),
-            (until(Compliance, 2000), until(Governance, 3000), false, false),
-            (until(Compliance, 2000), None, false, false),
-            (until(Compliance, 1000), None, true, true),
-            (None, until(Compliance, 3000), true, true),
+            (retention_until(Governance, 2000), retention_until(Governance, 3000), true, true),
+            (retention_until(Governance, 2000), retention_until(Governance, 2000), true, true),
+            (retention_until(Governance, 2000), retention_until(Governance, 1500), false, true),
+            (retention_until(Governance, 2000), retention_until(Compliance, 2000), false, true),
+            (retention_until(Governance, 2000), None, false, true),
+            (retention_until(Compliance, 2000), retention_until(Compliance, 3000), true, true),
+            (retention_until(Compliance, 2000), retention_until(Compliance, 1500), false, false),
+            (retention_until(Compliance, 2000), retention_until(Governance, 3000), false, false),
+            (retention_until(Compliance, 2000), None, false, false),
+            (retention_until(Compliance, 1000), None, true, true),
+            (None, retention_until(Compliance, 3000), true, true),
         ] {
             let may = (may(before, after, false), may(before, after, true));
             assert_eq!(may, (without, with), "{before:?} to {after:?}");

@@ -11,7 +11,7 @@ type Acknowledged = std::collections::BTreeSet<u64>;
 
 /// One event in the history of the store.
 #[derive(Clone, Debug)]
-enum Step {
+enum StoreStep {
     Store(Vec<u64>),
     Reap(u64),
     Rebalance(u64),
@@ -21,65 +21,67 @@ enum Step {
     },
 }
 
-const NUMBERS: std::ops::Range<u64> = 0..6;
+const BLOCK_NUMBERS: std::ops::Range<u64> = 0..6;
 
 /// Cached, because encoding the same blocks thousands of times would take most of the time.
-fn cached(number: u64) -> (Payload, Bytes) {
+fn cached_block(number: u64) -> (Payload, Bytes) {
     static BLOCKS: LazyLock<Vec<(Payload, Bytes)>> = LazyLock::new(|| {
-        NUMBERS.map(block).map(|block| (block.clone(), plain_of(&block))).collect()
+        BLOCK_NUMBERS.map(test_block).map(|block| (block.clone(), plain_of(&block))).collect()
     });
     BLOCKS[usize::try_from(number).unwrap()].clone()
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn any_step() -> impl Strategy<Value = StoreStep> {
     prop_oneof![
-        4 => proptest::collection::vec(NUMBERS, 1..4).prop_map(Step::Store),
-        1 => NUMBERS.prop_map(Step::Reap),
-        1 => NUMBERS.prop_map(Step::Rebalance),
-        2 => any::<bool>().prop_map(|power_failure| Step::Restart { power_failure }),
+        4 => proptest::collection::vec(BLOCK_NUMBERS, 1..4).prop_map(StoreStep::Store),
+        1 => BLOCK_NUMBERS.prop_map(StoreStep::Reap),
+        1 => BLOCK_NUMBERS.prop_map(StoreStep::Rebalance),
+        2 => any::<bool>().prop_map(|power_failure| StoreStep::Restart { power_failure }),
     ]
 }
 
-struct World {
+struct CrashHarness {
     disk: Arc<MemDisk>,
-    files: Files,
+    files: BlockStore,
     fsync: DataFsync,
     acknowledged: Acknowledged,
     seed: Seed,
 }
 
-impl World {
+impl CrashHarness {
     fn new(fsync: DataFsync, seed: u8) -> Self {
         let disk = Arc::new(MemDisk::new());
         let files = Self::open(&disk, fsync, false);
         Self { disk, files, fsync, acknowledged: Acknowledged::new(), seed: Seed::new([seed; 32]) }
     }
 
-    fn open(disk: &Arc<MemDisk>, fsync: DataFsync, used_before: bool) -> Files {
-        let options = FilesOptions { fsync, reserve: Some(0), used_before };
-        let dirs = vec![dir("a", 3), dir("b", 1), dir("c", 2)];
-        Files::open(disk.clone(), dirs, options).unwrap()
+    fn open(disk: &Arc<MemDisk>, fsync: DataFsync, used_before: bool) -> BlockStore {
+        let options = BlockStoreOptions { fsync, reserve: Some(0), used_before };
+        let dirs = vec![data_dir("a", 3), data_dir("b", 1), data_dir("c", 2)];
+        BlockStore::open(disk.clone(), dirs, options).unwrap()
     }
 
-    fn run(&mut self, step: &Step) {
+    fn run(&mut self, step: &StoreStep) {
         match step {
-            Step::Store(numbers) => {
-                let group: Vec<Payload> = numbers.iter().map(|n| cached(*n).0).collect();
+            StoreStep::Store(numbers) => {
+                let group: Vec<Payload> = numbers.iter().map(|n| cached_block(*n).0).collect();
                 for (number, result) in numbers.iter().zip(self.files.store(&group)) {
                     if result.is_ok() {
                         self.acknowledged.insert(*number);
                     }
                 }
             }
-            Step::Reap(number) => {
+            StoreStep::Reap(number) => {
                 // As soon as a deletion starts, the block may be missing.
                 self.acknowledged.remove(number);
-                let _ = self.files.unlink_reaped(&[cached(*number).0.hash()], &none);
+                let _ = self.files.unlink_reaped(&[cached_block(*number).0.hash()], &no_refs);
             }
-            Step::Rebalance(number) => {
-                let _ = self.files.chore(&Chore::Rebalance(cached(*number).0.hash()), &none);
+            StoreStep::Rebalance(number) => {
+                let _ = self
+                    .files
+                    .run_chore(&BlockChore::Rebalance(cached_block(*number).0.hash()), &no_refs);
             }
-            Step::Restart { power_failure } => self.restart(*power_failure),
+            StoreStep::Restart { power_failure } => self.restart(*power_failure),
         }
     }
 
@@ -90,15 +92,15 @@ impl World {
             self.disk.kill();
         }
         self.files = Self::open(&self.disk, self.fsync, true);
-        self.check();
+        self.assert_blocks_readable();
     }
 
-    fn check(&self) {
-        for number in NUMBERS {
-            let (block, plain) = cached(number);
+    fn assert_blocks_readable(&self) {
+        for number in BLOCK_NUMBERS {
+            let (block, plain) = cached_block(number);
             match self.files.load(block.hash()) {
                 Ok(loaded) => {
-                    assert!(loaded.plain() == Some(plain), "{number}: half a block");
+                    assert!(loaded.plain_bytes() == Some(plain), "{number}: half a block");
                 }
                 Err(error) => {
                     let lost = self.acknowledged.contains(&number);
@@ -115,99 +117,103 @@ proptest! {
     /// Repeats one history with a power failure at each of its steps. The history has restarts and power failures of
     /// its own.
     #[test]
-    fn what_was_acknowledged_survives_a_power_failure_at_any_step(
-        history in proptest::collection::vec(step(), 1..8),
+    fn acknowledged_blocks_survive_a_power_failure_at_any_step(
+        history in proptest::collection::vec(any_step(), 1..8),
         seed in any::<u8>(),
         each in any::<bool>(),
     ) {
         let fsync = if each { DataFsync::Each } else { DataFsync::Batch };
-        let mut whole = World::new(fsync, seed);
-        let first = whole.disk.steps();
-        history.iter().for_each(|step| whole.run(step));
-        for crash_at in first..=whole.disk.steps() {
-            let mut world = World::new(fsync, seed);
+        let mut full_run = CrashHarness::new(fsync, seed);
+        let first = full_run.disk.steps();
+        history.iter().for_each(|step| full_run.run(step));
+        for crash_at in first..=full_run.disk.steps() {
+            let mut harness = CrashHarness::new(fsync, seed);
             for step in &history {
                 // A restart within the history clears the injected failure, so inject it again.
-                if world.disk.steps() <= crash_at {
-                    world.disk.fail_at(crash_at, true);
+                if harness.disk.steps() <= crash_at {
+                    harness.disk.fail_at_step(crash_at, true);
                 }
-                if matches!(step, Step::Restart { .. }) {
-                    world.disk.kill();
+                if matches!(step, StoreStep::Restart { .. }) {
+                    harness.disk.kill();
                 }
-                world.run(step);
-                if world.disk.steps() > crash_at {
+                harness.run(step);
+                if harness.disk.steps() > crash_at {
                     break;
                 }
             }
-            world.restart(true);
-            world.restart(true);
+            harness.restart(true);
+            harness.restart(true);
         }
     }
 
     /// With `off`, a kill of the process at any step loses nothing, though a power failure may.
     #[test]
     fn unsynced_blocks_survive_a_kill(
-        history in proptest::collection::vec(step(), 1..6),
+        history in proptest::collection::vec(any_step(), 1..6),
     ) {
-        let kills_only = |step: &Step| !matches!(step, Step::Restart { power_failure: true });
-        let mut whole = World::new(DataFsync::Off, 0);
-        let first = whole.disk.steps();
-        let history: Vec<&Step> = history.iter().filter(|step| kills_only(step)).collect();
-        history.iter().for_each(|step| whole.run(step));
-        for kill_at in first..=whole.disk.steps() {
-            let mut world = World::new(DataFsync::Off, 0);
-            world.disk.fail_at(kill_at, true);
-            for step in history.iter().filter(|step| !matches!(step, Step::Restart { .. })) {
-                world.run(step);
+        let kills_only = |step: &StoreStep| !matches!(step, StoreStep::Restart { power_failure: true });
+        let mut full_run = CrashHarness::new(DataFsync::Off, 0);
+        let first = full_run.disk.steps();
+        let history: Vec<&StoreStep> = history.iter().filter(|step| kills_only(step)).collect();
+        history.iter().for_each(|step| full_run.run(step));
+        for kill_at in first..=full_run.disk.steps() {
+            let mut harness = CrashHarness::new(DataFsync::Off, 0);
+            harness.disk.fail_at_step(kill_at, true);
+            for step in history.iter().filter(|step| !matches!(step, StoreStep::Restart { .. })) {
+                harness.run(step);
             }
-            world.restart(false);
+            harness.restart(false);
         }
     }
 }
 
 /// Proves that the checker works: without syncs it finds losses.
 #[test]
-fn the_checker_sees_what_a_missing_sync_costs() {
+fn power_failure_without_fsync_loses_blocks() {
     let lost = (0..32).filter(|seed| {
-        let mut world = World::new(DataFsync::Off, *seed);
-        world.run(&Step::Store(vec![0, 1, 2]));
-        world.disk.crash(&mut world.seed);
-        let files = World::open(&world.disk, DataFsync::Off, true);
-        NUMBERS.take(3).any(|number| files.load(block(number).hash()).is_err())
+        let mut harness = CrashHarness::new(DataFsync::Off, *seed);
+        harness.run(&StoreStep::Store(vec![0, 1, 2]));
+        harness.disk.crash(&mut harness.seed);
+        let files = CrashHarness::open(&harness.disk, DataFsync::Off, true);
+        BLOCK_NUMBERS.take(3).any(|number| files.load(test_block(number).hash()).is_err())
     });
     assert!(lost.count() > 16);
 }
 
 /// The file may be from a time without syncs, so its existence proves nothing about its durability.
 #[test]
-fn a_block_found_from_a_time_without_syncs_is_made_durable() {
+fn storing_an_existing_unsynced_block_makes_it_durable() {
     for seed in 0..32 {
-        let mut world = World::new(DataFsync::Off, seed);
-        world.run(&Step::Store(vec![0, 1, 2]));
-        world.fsync = DataFsync::Batch;
-        world.acknowledged.clear();
-        world.restart(false);
-        world.run(&Step::Store(vec![0, 1]));
-        assert_eq!(world.acknowledged.len(), 2);
-        world.restart(true);
+        let mut harness = CrashHarness::new(DataFsync::Off, seed);
+        harness.run(&StoreStep::Store(vec![0, 1, 2]));
+        harness.fsync = DataFsync::Batch;
+        harness.acknowledged.clear();
+        harness.restart(false);
+        harness.run(&StoreStep::Store(vec![0, 1]));
+        assert_eq!(harness.acknowledged.len(), 2);
+        harness.restart(true);
     }
 }
 
 #[test]
-fn a_file_of_an_interrupted_write_is_durable_once_it_is_verified_and_synced() {
-    let hash = cached(0).0.hash();
+fn verify_and_sync_makes_an_interrupted_write_durable() {
+    let hash = cached_block(0).0.hash();
     let mut leftovers = 0;
     for (step, seed) in (0..12).flat_map(|step| (0..8).map(move |seed| (step, seed))) {
-        let mut world = World::new(DataFsync::Batch, seed);
-        world.disk.fail_at(world.disk.steps() + step, true);
-        world.run(&Step::Store(vec![0]));
-        world.restart(false);
-        let report = world.files.chore(&Chore::VerifyAndSync(hash), &none).unwrap();
-        if report == ChoreReport::Checked(Soundness::Sound) {
-            leftovers += usize::from(world.acknowledged.insert(0));
+        let mut harness = CrashHarness::new(DataFsync::Batch, seed);
+        harness.disk.fail_at_step(harness.disk.steps() + step, true);
+        harness.run(&StoreStep::Store(vec![0]));
+        harness.restart(false);
+        let report = harness.files.run_chore(&BlockChore::VerifyAndSync(hash), &no_refs).unwrap();
+        if report == ChoreReport::Checked(BlockHealth::Sound) {
+            leftovers += usize::from(harness.acknowledged.insert(0));
         }
-        world.restart(true);
-        assert_eq!(world.files.load(hash).is_ok(), world.acknowledged.contains(&0), "step {step}");
+        harness.restart(true);
+        assert_eq!(
+            harness.files.load(hash).is_ok(),
+            harness.acknowledged.contains(&0),
+            "step {step}"
+        );
     }
     assert!(leftovers > 0, "no write failed after its rename");
 }

@@ -13,31 +13,31 @@ use mews_base::{error::PeerError, id::Hash, seed::Seed, time::Timestamp};
 
 use super::{
     Payload,
-    chore::{Chore, ChoreReport, Soundness},
-    disk::{DirEntry, Disk, DiskError, MemDisk, SYNCFS_FROM, Space},
+    chore::{BlockChore, BlockHealth, ChoreReport},
+    disk::{DirEntry, Disk, DiskError, MemDisk, SYNCFS_FILES_MIN, Space},
     encoding::encode_block,
-    files::{DataDir, DataFsync, Files, FilesError, FilesOptions},
+    files::{BlockStore, BlockStoreError, BlockStoreOptions, DataDir, DataFsync},
 };
 use crate::StoreError;
 
-fn dir(path: &str, capacity: u64) -> DataDir {
+fn data_dir(path: &str, capacity: u64) -> DataDir {
     DataDir { path: path.to_owned(), capacity, read_only: false }
 }
 
-fn options(fsync: DataFsync) -> FilesOptions {
-    FilesOptions { fsync, reserve: Some(0), used_before: false }
+fn store_options(fsync: DataFsync) -> BlockStoreOptions {
+    BlockStoreOptions { fsync, reserve: Some(0), used_before: false }
 }
 
-fn open(disk: &Arc<MemDisk>, dirs: Vec<DataDir>) -> Files {
-    Files::open(disk.clone(), dirs, options(DataFsync::Batch)).unwrap()
+fn open_store(disk: &Arc<MemDisk>, dirs: Vec<DataDir>) -> BlockStore {
+    BlockStore::open(disk.clone(), dirs, store_options(DataFsync::Batch)).unwrap()
 }
 
-fn one(disk: &Arc<MemDisk>) -> Files {
-    open(disk, vec![dir("data", 1)])
+fn open_one_dir(disk: &Arc<MemDisk>) -> BlockStore {
+    open_store(disk, vec![data_dir("data", 1)])
 }
 
 /// The block with this number. Blocks with even numbers compress.
-fn block(number: u64) -> Payload {
+fn test_block(number: u64) -> Payload {
     let mut plain = vec![u8::try_from(number % 251).unwrap(); 3000];
     plain[..8].copy_from_slice(&number.to_le_bytes());
     if number % 2 == 1 {
@@ -50,253 +50,267 @@ fn block(number: u64) -> Payload {
     encode_block(plain.into(), Some(1))
 }
 
-fn blocks(numbers: std::ops::Range<u64>) -> Vec<Payload> {
-    numbers.map(block).collect()
+fn test_blocks(numbers: std::ops::Range<u64>) -> Vec<Payload> {
+    numbers.map(test_block).collect()
 }
 
 fn plain_of(payload: &Payload) -> Bytes {
-    let (form, stored) = payload.stored();
+    let (form, stored) = payload.stored_bytes();
     super::encoding::decode_block(payload.hash(), form, stored.clone(), u32::MAX)
         .unwrap()
-        .plain()
+        .plain_bytes()
         .unwrap()
 }
 
-fn stored(files: &Files, blocks: &[Payload]) {
+fn store_all(files: &BlockStore, blocks: &[Payload]) {
     assert_eq!(files.store(blocks), vec![Ok(()); blocks.len()]);
 }
 
-fn none(_: Hash) -> Result<bool, StoreError> {
+fn no_refs(_: Hash) -> Result<bool, StoreError> {
     Ok(false)
 }
 
-fn assert_loads(files: &Files, block: &Payload) {
+fn assert_loads(files: &BlockStore, block: &Payload) {
     let loaded = files.load(block.hash()).unwrap_or_else(|error| panic!("{block:?}: {error}"));
-    assert!(loaded.plain() == Some(plain_of(block)), "{block:?} came back different");
+    assert!(loaded.plain_bytes() == Some(plain_of(block)), "{block:?} came back different");
 }
 
 #[test]
 fn only_small_groups_that_are_synced_use_direct_io() {
     let direct_writes = |fsync, count: usize| {
         let disk = Arc::new(MemDisk::new());
-        let files = Files::open(disk.clone(), vec![dir("data", 1)], options(fsync)).unwrap();
-        stored(&files, &blocks(0..count as u64));
+        let files = BlockStore::open(disk.clone(), vec![data_dir("data", 1)], store_options(fsync))
+            .unwrap();
+        store_all(&files, &test_blocks(0..count as u64));
         disk.direct_writes()
     };
-    assert_eq!(direct_writes(DataFsync::Batch, SYNCFS_FROM - 1), SYNCFS_FROM - 1);
-    assert_eq!(direct_writes(DataFsync::Batch, SYNCFS_FROM), 0);
-    assert_eq!(direct_writes(DataFsync::Each, SYNCFS_FROM), SYNCFS_FROM);
+    assert_eq!(direct_writes(DataFsync::Batch, SYNCFS_FILES_MIN - 1), SYNCFS_FILES_MIN - 1);
+    assert_eq!(direct_writes(DataFsync::Batch, SYNCFS_FILES_MIN), 0);
+    assert_eq!(direct_writes(DataFsync::Each, SYNCFS_FILES_MIN), SYNCFS_FILES_MIN);
     assert_eq!(direct_writes(DataFsync::Off, 1), 0);
 }
 
 #[test]
-fn a_block_comes_back_whether_compressed_or_not() {
+fn compressed_and_plain_blocks_round_trip() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    stored(&files, &[block(0), block(1), block(0)]);
-    assert_loads(&files, &block(0));
-    assert_loads(&files, &block(1));
-    let names = disk.files();
+    let files = open_one_dir(&disk);
+    store_all(&files, &[test_block(0), test_block(1), test_block(0)]);
+    assert_loads(&files, &test_block(0));
+    assert_loads(&files, &test_block(1));
+    let names = disk.list_files();
     assert_eq!(names.len(), 3, "two blocks and the marker: {names:?}");
-    assert!(names.iter().any(|name| name.ends_with(&format!("/{}.zst", block(0).hash()))));
-    let hex = block(1).hash().to_string();
+    assert!(names.iter().any(|name| name.ends_with(&format!("/{}.zst", test_block(0).hash()))));
+    let hex = test_block(1).hash().to_string();
     assert!(names.contains(&format!("data/blocks/{}/{}/{hex}", &hex[..2], &hex[2..4])));
-    assert_eq!(files.load(block(2).hash()), Err(PeerError::Missing));
+    assert_eq!(files.load(test_block(2).hash()), Err(PeerError::Missing));
 }
 
 #[test]
 fn a_block_stored_again_in_another_form_is_not_stored_twice() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    stored(&files, &[block(0)]);
-    stored(&files, &[encode_block(plain_of(&block(0)), None)]);
-    assert_eq!(disk.files().len(), 2);
+    let files = open_one_dir(&disk);
+    store_all(&files, &[test_block(0)]);
+    store_all(&files, &[encode_block(plain_of(&test_block(0)), None)]);
+    assert_eq!(disk.list_files().len(), 2);
 }
 
-fn file_of(disk: &MemDisk, hash: Hash) -> String {
+fn block_path(disk: &MemDisk, hash: Hash) -> String {
     let name = hash.to_string();
-    disk.files().into_iter().find(|file| file.contains(&name)).unwrap()
+    disk.list_files().into_iter().find(|file| file.contains(&name)).unwrap()
 }
 
 #[test]
-fn a_damaged_file_is_set_aside_and_an_upload_heals_it() {
+fn damaged_block_file_is_quarantined_and_repaired_by_an_upload() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
+    let files = open_one_dir(&disk);
     for number in [0, 1] {
-        let block = block(number);
-        stored(&files, std::slice::from_ref(&block));
-        let file = file_of(&disk, block.hash());
-        disk.damage(&file, |bytes| *bytes.last_mut().unwrap() ^= 1);
+        let block = test_block(number);
+        store_all(&files, std::slice::from_ref(&block));
+        let file = block_path(&disk, block.hash());
+        disk.damage_file(&file, |bytes| *bytes.last_mut().unwrap() ^= 1);
         assert_eq!(files.load(block.hash()), Err(PeerError::Corrupt));
-        assert_eq!(file_of(&disk, block.hash()), format!("{file}.corrupted"));
+        assert_eq!(block_path(&disk, block.hash()), format!("{file}.corrupted"));
         assert_eq!(files.load(block.hash()), Err(PeerError::Missing));
-        stored(&files, std::slice::from_ref(&block));
+        store_all(&files, std::slice::from_ref(&block));
         assert_loads(&files, &block);
     }
 }
 
 #[test]
-fn an_upload_does_not_rely_on_a_file_that_has_been_damaged() {
+fn storing_a_block_again_replaces_its_damaged_file() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    stored(&files, &blocks(0..2));
-    for block in blocks(0..2) {
-        disk.damage(&file_of(&disk, block.hash()), |bytes| bytes.truncate(5));
+    let files = open_one_dir(&disk);
+    store_all(&files, &test_blocks(0..2));
+    for block in test_blocks(0..2) {
+        disk.damage_file(&block_path(&disk, block.hash()), |bytes| bytes.truncate(5));
     }
-    stored(&files, &blocks(0..2));
-    blocks(0..2).iter().for_each(|block| assert_loads(&files, block));
+    store_all(&files, &test_blocks(0..2));
+    test_blocks(0..2).iter().for_each(|block| assert_loads(&files, block));
 }
 
 #[test]
-fn a_file_that_is_being_replaced_is_not_set_aside() {
+fn damaged_file_of_a_pinned_block_is_not_quarantined() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    stored(&files, &[block(0)]);
-    let file = file_of(&disk, block(0).hash());
-    disk.damage(&file, |bytes| bytes.clear());
-    let pin = files.pin(block(0).hash());
-    assert_eq!(files.load(block(0).hash()), Err(PeerError::Corrupt));
-    assert_eq!(file_of(&disk, block(0).hash()), file);
+    let files = open_one_dir(&disk);
+    store_all(&files, &[test_block(0)]);
+    let file = block_path(&disk, test_block(0).hash());
+    disk.damage_file(&file, |bytes| bytes.clear());
+    let pin = files.pin(test_block(0).hash());
+    assert_eq!(files.load(test_block(0).hash()), Err(PeerError::Corrupt));
+    assert_eq!(block_path(&disk, test_block(0).hash()), file);
     drop(pin);
 }
 
 #[test]
-fn reaped_blocks_go_unless_pinned_or_counted_again() {
+fn reaped_blocks_are_unlinked_unless_pinned_or_referenced() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    stored(&files, &blocks(0..4));
-    disk.damage(&file_of(&disk, block(3).hash()), |bytes| bytes.clear());
-    assert_eq!(files.load(block(3).hash()), Err(PeerError::Corrupt));
-    let pins = [files.pin(block(0).hash()), files.pin(block(0).hash())];
-    let hashes: Vec<Hash> = blocks(0..5).iter().map(Payload::hash).collect();
-    let counted = |hash: Hash| Ok(hash == block(1).hash());
+    let files = open_one_dir(&disk);
+    store_all(&files, &test_blocks(0..4));
+    disk.damage_file(&block_path(&disk, test_block(3).hash()), |bytes| bytes.clear());
+    assert_eq!(files.load(test_block(3).hash()), Err(PeerError::Corrupt));
+    let pins = [files.pin(test_block(0).hash()), files.pin(test_block(0).hash())];
+    let hashes: Vec<Hash> = test_blocks(0..5).iter().map(Payload::hash).collect();
+    let counted = |hash: Hash| Ok(hash == test_block(1).hash());
     assert_eq!(files.unlink_reaped(&hashes, &counted), Ok(2));
-    assert_eq!(disk.files().len(), 3, "blocks 0 and 1, the marker: {:?}", disk.files());
+    assert_eq!(disk.list_files().len(), 3, "blocks 0 and 1, the marker: {:?}", disk.list_files());
     let [first, second] = pins;
     drop(first);
-    assert_eq!(files.unlink_reaped(&hashes[..1], &none), Ok(0));
+    assert_eq!(files.unlink_reaped(&hashes[..1], &no_refs), Ok(0));
     drop(second);
-    assert_eq!(files.unlink_reaped(&hashes[..1], &none), Ok(1));
+    assert_eq!(files.unlink_reaped(&hashes[..1], &no_refs), Ok(1));
     let closed = |_| Err(StoreError::Closed);
     let error = files.unlink_reaped(&hashes, &closed);
     assert_eq!(error, Err(PeerError::Store(StoreError::Closed)));
-    assert_loads(&files, &block(1));
+    assert_loads(&files, &test_block(1));
 }
 
 #[test]
-fn a_damaged_file_that_cannot_be_set_aside_does_not_hide_a_sound_one() {
+fn load_finds_an_intact_copy_even_if_quarantine_fails() {
     let disk = Arc::new(MemDisk::new());
-    stored(&open(&disk, vec![dir("a", 1)]), &blocks(0..1));
-    stored(&open(&disk, vec![dir("b", 1)]), &blocks(0..1));
-    let files = open(&disk, vec![dir("a", 1), dir("b", 1)]);
-    let victim = |dir: &str| disk.files().into_iter().find(|file| file.starts_with(dir)).unwrap();
-    disk.damage(&victim("a/blocks/"), |bytes| bytes.clear());
-    disk.fail_at(disk.steps(), true);
-    assert_loads(&files, &block(0));
+    store_all(&open_store(&disk, vec![data_dir("a", 1)]), &test_blocks(0..1));
+    store_all(&open_store(&disk, vec![data_dir("b", 1)]), &test_blocks(0..1));
+    let files = open_store(&disk, vec![data_dir("a", 1), data_dir("b", 1)]);
+    let victim =
+        |dir: &str| disk.list_files().into_iter().find(|file| file.starts_with(dir)).unwrap();
+    disk.damage_file(&victim("a/blocks/"), |bytes| bytes.clear());
+    disk.fail_at_step(disk.steps(), true);
+    assert_loads(&files, &test_block(0));
     disk.kill();
-    disk.damage(&victim("b/blocks/"), |bytes| bytes.clear());
-    disk.fail_at(disk.steps(), true);
-    assert_eq!(files.load(block(0).hash()), Err(PeerError::Corrupt));
+    disk.damage_file(&victim("b/blocks/"), |bytes| bytes.clear());
+    disk.fail_at_step(disk.steps(), true);
+    assert_eq!(files.load(test_block(0).hash()), Err(PeerError::Corrupt));
 }
 
 #[test]
-fn verify_tells_sound_from_damaged_from_missing() {
+fn verify_distinguishes_intact_damaged_and_missing_blocks() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    stored(&files, &blocks(0..2));
-    disk.damage(&file_of(&disk, block(1).hash()), |bytes| bytes[40] ^= 4);
-    let verify = |n| files.chore(&Chore::Verify(block(n).hash()), &none).unwrap();
-    assert_eq!(verify(0), ChoreReport::Checked(Soundness::Sound));
-    assert_eq!(verify(1), ChoreReport::Checked(Soundness::Damaged));
-    assert_eq!(verify(2), ChoreReport::Checked(Soundness::Missing));
+    let files = open_one_dir(&disk);
+    store_all(&files, &test_blocks(0..2));
+    disk.damage_file(&block_path(&disk, test_block(1).hash()), |bytes| bytes[40] ^= 4);
+    let verify = |n| files.run_chore(&BlockChore::Verify(test_block(n).hash()), &no_refs).unwrap();
+    assert_eq!(verify(0), ChoreReport::Checked(BlockHealth::Sound));
+    assert_eq!(verify(1), ChoreReport::Checked(BlockHealth::Damaged));
+    assert_eq!(verify(2), ChoreReport::Checked(BlockHealth::Missing));
 }
 
 #[test]
-fn an_unmounted_disk_stops_the_start() {
+fn open_fails_if_a_data_directory_lacks_its_marker() {
     let disk = Arc::new(MemDisk::new());
     let reopen = |dirs: Vec<DataDir>, used_before| {
-        let options = FilesOptions { used_before, ..FilesOptions::default() };
-        Files::open(disk.clone(), dirs, options).map(drop)
+        let options = BlockStoreOptions { used_before, ..BlockStoreOptions::default() };
+        BlockStore::open(disk.clone(), dirs, options).map(drop)
     };
-    assert_eq!(reopen(vec![], false), Err(FilesError::None));
-    let twice = Err(FilesError::Twice { path: "a".into() });
-    assert_eq!(reopen(vec![dir("a", 1), dir("a", 1)], false), twice);
-    assert_eq!(reopen(vec![dir("/mnt/a", 1)], false), Ok(()));
+    assert_eq!(reopen(vec![], false), Err(BlockStoreError::NoDataDir));
+    let twice = Err(BlockStoreError::DuplicateDir { path: "a".into() });
+    assert_eq!(reopen(vec![data_dir("a", 1), data_dir("a", 1)], false), twice);
+    assert_eq!(reopen(vec![data_dir("/mnt/a", 1)], false), Ok(()));
     disk.crash(&mut Seed::new([1; 32]));
-    assert_eq!(reopen(vec![dir("/mnt/a", 1)], true), Ok(()));
-    let error = reopen(vec![dir("/mnt/a", 1), dir("/mnt/b", 1)], true).unwrap_err();
+    assert_eq!(reopen(vec![data_dir("/mnt/a", 1)], true), Ok(()));
+    let error = reopen(vec![data_dir("/mnt/a", 1), data_dir("/mnt/b", 1)], true).unwrap_err();
     assert_eq!(
         error.to_string(),
         "data directory /mnt/b has no marker file. Check that its disk is mounted. For a new, empty directory, create the file /mnt/b/mews-marker, then start again"
     );
     disk.create_dir("/mnt/b").unwrap();
     disk.create("/mnt/b/mews-marker", b"").unwrap();
-    assert_eq!(reopen(vec![dir("/mnt/a", 1), dir("/mnt/b", 1)], true), Ok(()));
+    assert_eq!(reopen(vec![data_dir("/mnt/a", 1), data_dir("/mnt/b", 1)], true), Ok(()));
 }
 
 #[test]
-fn a_start_wipes_what_half_finished_writes_left() {
+fn open_removes_temporary_files() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    disk.fail_at(disk.steps() + 1, true);
-    assert!(matches!(files.store(&[block(0)])[0], Err(PeerError::Disk(_))));
+    let files = open_one_dir(&disk);
+    disk.fail_at_step(disk.steps() + 1, true);
+    assert!(matches!(files.store(&[test_block(0)])[0], Err(PeerError::Disk(_))));
     disk.kill();
-    assert_eq!(disk.files().iter().filter(|file| file.contains("/tmp/")).count(), 1);
-    one(&disk);
-    assert_eq!(disk.files(), ["data/mews-marker"]);
+    assert_eq!(disk.list_files().iter().filter(|file| file.contains("/tmp/")).count(), 1);
+    open_one_dir(&disk);
+    assert_eq!(disk.list_files(), ["data/mews-marker"]);
 }
 
 #[test]
-fn the_reserve_is_kept_free_and_a_full_disk_still_deletes() {
+fn full_disk_keeps_its_reserve_and_still_deletes_blocks() {
     let disk = Arc::new(MemDisk::new());
-    disk.set_total(100_000);
-    let files = Files::open(disk.clone(), vec![dir("d", 1)], FilesOptions::default()).unwrap();
-    let sound: Vec<u64> =
-        (0..200).map(|n| 2 * n + 1).take_while(|n| files.store(&[block(*n)])[0].is_ok()).collect();
+    disk.set_capacity(100_000);
+    let files =
+        BlockStore::open(disk.clone(), vec![data_dir("d", 1)], BlockStoreOptions::default())
+            .unwrap();
+    let sound: Vec<u64> = (0..200)
+        .map(|n| 2 * n + 1)
+        .take_while(|n| files.store(&[test_block(*n)])[0].is_ok())
+        .collect();
     let left = disk.space("d").unwrap().available;
     assert!((25_000..28_100).contains(&left), "{left} bytes left: a quarter and less than a block");
-    assert_eq!(files.store(&[block(1001), block(1)]), [Err(PeerError::Full), Ok(())]);
-    let hashes: Vec<Hash> = sound.iter().map(|n| block(*n).hash()).collect();
-    assert_eq!(files.unlink_reaped(&hashes, &none), Ok(sound.len()));
-    stored(&files, &[block(1001)]);
+    assert_eq!(files.store(&[test_block(1001), test_block(1)]), [Err(PeerError::Full), Ok(())]);
+    let hashes: Vec<Hash> = sound.iter().map(|n| test_block(*n).hash()).collect();
+    assert_eq!(files.unlink_reaped(&hashes, &no_refs), Ok(sound.len()));
+    store_all(&files, &[test_block(1001)]);
 }
 
 #[test]
-fn a_disk_that_fills_up_midway_loses_nothing() {
+fn disk_full_within_a_group_fails_only_blocks_that_do_not_fit() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
+    let files = open_one_dir(&disk);
     let small = encode_block(Bytes::from_static(b"small"), None);
-    disk.set_total(4_000);
+    disk.set_capacity(4_000);
     // This disk reports too much free space, as a disk with other users may.
-    let lying = Arc::new(Wrapped { disk: disk.clone(), space: 1 << 30, ..Wrapped::default() });
+    let lying =
+        Arc::new(RecordingDisk { disk: disk.clone(), space: 1 << 30, ..RecordingDisk::default() });
     drop(files);
-    let files = Files::open(lying, vec![dir("data", 1)], options(DataFsync::Batch)).unwrap();
-    let results = files.store(&[block(1), block(3), small.clone()]);
+    let files = BlockStore::open(lying, vec![data_dir("data", 1)], store_options(DataFsync::Batch))
+        .unwrap();
+    let results = files.store(&[test_block(1), test_block(3), small.clone()]);
     assert_eq!(results, [Ok(()), Err(PeerError::Full), Ok(())]);
-    assert_loads(&files, &block(1));
+    assert_loads(&files, &test_block(1));
     assert_loads(&files, &small);
-    assert!(disk.files().iter().all(|file| !file.contains("/tmp/")), "{:?}", disk.files());
+    assert!(
+        disk.list_files().iter().all(|file| !file.contains("/tmp/")),
+        "{:?}",
+        disk.list_files()
+    );
 }
 
 #[test]
-fn a_disk_without_spare_inodes_is_full_and_not_failing() {
-    let disk = Arc::new(Wrapped { space: 1 << 30, inodes: Some(4), ..Wrapped::default() });
-    let files = Files::open(disk, vec![dir("d", 1)], options(DataFsync::Batch)).unwrap();
-    assert_eq!(files.store(&[block(1), block(3)]), [Ok(()), Err(PeerError::Full)]);
-    assert!(!files.fails("d"));
+fn disk_without_free_inodes_is_reported_full_not_failing() {
+    let disk =
+        Arc::new(RecordingDisk { space: 1 << 30, inodes: Some(4), ..RecordingDisk::default() });
+    let files =
+        BlockStore::open(disk, vec![data_dir("d", 1)], store_options(DataFsync::Batch)).unwrap();
+    assert_eq!(files.store(&[test_block(1), test_block(3)]), [Ok(()), Err(PeerError::Full)]);
+    assert!(!files.is_dir_failing("d"));
 }
 
 /// A disk that records its calls, or reports a wrong amount of free space.
 #[derive(Default)]
-struct Wrapped {
+struct RecordingDisk {
     disk: Arc<MemDisk>,
     log: Mutex<Vec<String>>,
     space: u64,
     inodes: Option<u64>,
 }
 
-impl Wrapped {
-    fn note(&self, what: &str, paths: &[String]) {
+impl RecordingDisk {
+    fn record_call(&self, what: &str, paths: &[String]) {
         // Cuts each component to its first four characters: the rest of hashes and counters does not matter here.
         let short = |path: &String| {
             path.split('/').map(|part| &part[..part.len().min(4)]).collect::<Vec<_>>().join("/")
@@ -306,25 +320,25 @@ impl Wrapped {
     }
 }
 
-impl Disk for Wrapped {
+impl Disk for RecordingDisk {
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        self.note("create", &[path.to_owned()]);
+        self.record_call("create", &[path.to_owned()]);
         self.disk.create(path, bytes)
     }
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
-        self.note("sync", paths);
+        self.record_call("sync", paths);
         self.disk.sync(paths)
     }
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        self.note("rename", &[to.to_owned()]);
+        self.record_call("rename", &[to.to_owned()]);
         self.disk.rename(from, to)
     }
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
-        self.note("sync_dirs", paths);
+        self.record_call("sync_dirs", paths);
         self.disk.sync_dirs(paths)
     }
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
-        self.note("create_dir", &[path.to_owned()]);
+        self.record_call("create_dir", &[path.to_owned()]);
         self.disk.create_dir(path)
     }
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
@@ -337,7 +351,7 @@ impl Disk for Wrapped {
         self.disk.touch(path)
     }
     fn unlink(&self, path: &str) -> Result<(), DiskError> {
-        self.note("unlink", &[path.to_owned()]);
+        self.record_call("unlink", &[path.to_owned()]);
         self.disk.unlink(path)
     }
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError> {
@@ -351,18 +365,19 @@ impl Disk for Wrapped {
     }
 }
 
-fn operations(fsync: DataFsync, groups: &[&[Payload]]) -> Vec<String> {
-    let disk = Arc::new(Wrapped { space: 1 << 40, ..Wrapped::default() });
-    let files = Files::open(disk.clone(), vec![dir("d", 1)], options(fsync)).unwrap();
+fn record_disk_calls(fsync: DataFsync, groups: &[&[Payload]]) -> Vec<String> {
+    let disk = Arc::new(RecordingDisk { space: 1 << 40, ..RecordingDisk::default() });
+    let files =
+        BlockStore::open(disk.clone(), vec![data_dir("d", 1)], store_options(fsync)).unwrap();
     disk.log.lock().unwrap().clear();
-    groups.iter().for_each(|group| stored(&files, group));
+    groups.iter().for_each(|group| store_all(&files, group));
     let log = disk.log.lock().unwrap();
     log.clone()
 }
 
 #[test]
-fn a_group_shares_its_syncs_in_the_order_that_a_crash_needs() {
-    let log = operations(DataFsync::Batch, &[&blocks(0..2), &blocks(0..1)]);
+fn block_group_shares_syncs_in_crash_safe_order() {
+    let log = record_disk_calls(DataFsync::Batch, &[&test_blocks(0..2), &test_blocks(0..1)]);
     // 93d5… and 812b… are the blocks' hashes. The second group finds its block on disk, and may not rely on earlier
     // syncs.
     let expected = "\
@@ -382,24 +397,24 @@ sync_dirs d/bloc/93/d5";
 }
 
 #[test]
-fn each_syncs_every_block_for_itself_and_off_syncs_nothing() {
-    let each = operations(DataFsync::Each, &[&blocks(0..3)]);
+fn data_fsync_each_syncs_every_block_and_off_syncs_none() {
+    let each = record_disk_calls(DataFsync::Each, &[&test_blocks(0..3)]);
     let count =
         |log: &[String], what: &str| log.iter().filter(|line| line.starts_with(what)).count();
     assert_eq!((count(&each, "sync "), count(&each, "sync_dirs ")), (3, 3));
-    let off = operations(DataFsync::Off, &[&blocks(0..3)]);
+    let off = record_disk_calls(DataFsync::Off, &[&test_blocks(0..3)]);
     assert_eq!((count(&off, "sync"), count(&off, "create d")), (0, 3));
 }
 
 #[test]
-fn a_failed_sync_acknowledges_nothing_and_leaves_nothing() {
+fn failed_sync_fails_all_blocks_and_leaves_no_files() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
+    let files = open_one_dir(&disk);
     // Two creates, then the syncs.
-    disk.fail_at(disk.steps() + 3, false);
-    for result in files.store(&blocks(0..2)) {
+    disk.fail_at_step(disk.steps() + 3, false);
+    for result in files.store(&test_blocks(0..2)) {
         assert!(matches!(result, Err(PeerError::Disk(_))), "{result:?}");
     }
-    assert_eq!(disk.files(), ["data/mews-marker"]);
-    stored(&files, &blocks(0..2));
+    assert_eq!(disk.list_files(), ["data/mews-marker"]);
+    store_all(&files, &test_blocks(0..2));
 }

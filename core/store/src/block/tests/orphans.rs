@@ -3,87 +3,99 @@
 use std::time::Duration;
 
 use super::*;
-use crate::block::chore::Orphan;
+use crate::block::chore::OrphanState;
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
 
 /// Runs the orphan check on a block at this time.
-fn look(files: &Files, hash: Hash, now: u64, counted: bool) -> Orphan {
+fn check_orphan(files: &BlockStore, hash: Hash, now: u64, counted: bool) -> OrphanState {
     let keep = Duration::from_millis(7 * DAY);
-    let chore = Chore::Orphan { block: hash, now: Timestamp(now), keep, act: true };
-    match files.chore(&chore, &|_| Ok(counted)).unwrap() {
+    let chore = BlockChore::Orphan { block: hash, now: Timestamp(now), keep, act: true };
+    match files.run_chore(&chore, &|_| Ok(counted)).unwrap() {
         ChoreReport::Orphan(orphan) => orphan,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn only_old_uncounted_and_unused_files_are_orphans() {
+fn only_old_unreferenced_unpinned_files_are_orphans() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
+    let files = open_one_dir(&disk);
     disk.set_clock(DAY);
-    stored(&files, &[block(0)]);
-    let hash = block(0).hash();
-    assert_eq!(look(&files, hash, DAY + HOUR, false), Orphan::No, "too young");
-    assert_eq!(look(&files, hash, DAY + HOUR + 1, true), Orphan::No, "counted");
+    store_all(&files, &[test_block(0)]);
+    let hash = test_block(0).hash();
+    assert_eq!(check_orphan(&files, hash, DAY + HOUR, false), OrphanState::No, "too young");
+    assert_eq!(check_orphan(&files, hash, DAY + HOUR + 1, true), OrphanState::No, "counted");
     let pin = files.pin(hash);
-    assert_eq!(look(&files, hash, DAY + HOUR + 1, false), Orphan::No, "pinned");
+    assert_eq!(check_orphan(&files, hash, DAY + HOUR + 1, false), OrphanState::No, "pinned");
     drop(pin);
-    assert_eq!(look(&files, block(1).hash(), DAY, false), Orphan::No, "not there");
-    assert!(!file_of(&disk, hash).ends_with(".orphan"));
-    assert_eq!(look(&files, hash, DAY + HOUR + 1, false), Orphan::Found);
-    assert!(file_of(&disk, hash).ends_with(".orphan"));
+    assert_eq!(
+        check_orphan(&files, test_block(1).hash(), DAY, false),
+        OrphanState::No,
+        "not there"
+    );
+    assert!(!block_path(&disk, hash).ends_with(".orphan"));
+    assert_eq!(check_orphan(&files, hash, DAY + HOUR + 1, false), OrphanState::Found);
+    assert!(block_path(&disk, hash).ends_with(".orphan"));
 }
 
 #[test]
-fn an_orphan_is_unlinked_after_a_week_aside_unless_it_is_wanted() {
+fn quarantined_orphan_is_unlinked_after_a_week_unless_used_again() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    let hashes = blocks(0..4).iter().map(Payload::hash).collect::<Vec<_>>();
-    stored(&files, &blocks(0..4));
+    let files = open_one_dir(&disk);
+    let hashes = test_blocks(0..4).iter().map(Payload::hash).collect::<Vec<_>>();
+    store_all(&files, &test_blocks(0..4));
     disk.set_clock(2 * DAY);
     for hash in &hashes {
-        assert_eq!(look(&files, *hash, 2 * DAY, false), Orphan::Found);
-        assert_eq!(look(&files, *hash, 9 * DAY - 1, false), Orphan::Kept);
+        assert_eq!(check_orphan(&files, *hash, 2 * DAY, false), OrphanState::Found);
+        assert_eq!(check_orphan(&files, *hash, 9 * DAY - 1, false), OrphanState::Kept);
     }
-    assert_loads(&files, &block(0));
-    assert_eq!(files.holds(&hashes[1..2]), Ok(vec![true]));
-    assert_eq!(look(&files, hashes[2], 9 * DAY, true), Orphan::No, "counted again");
-    assert_eq!(look(&files, hashes[3], 9 * DAY, false), Orphan::Expired);
+    assert_loads(&files, &test_block(0));
+    assert_eq!(files.has_files(&hashes[1..2]), Ok(vec![true]));
+    assert_eq!(check_orphan(&files, hashes[2], 9 * DAY, true), OrphanState::No, "counted again");
+    assert_eq!(check_orphan(&files, hashes[3], 9 * DAY, false), OrphanState::Expired);
     assert_eq!(files.load(hashes[3]), Err(PeerError::Missing));
-    blocks(0..3).iter().for_each(|block| assert_loads(&files, block));
+    test_blocks(0..3).iter().for_each(|block| assert_loads(&files, block));
     // A restored block gets a new quarantine period.
     disk.set_clock(20 * DAY);
-    assert_eq!(look(&files, hashes[0], 20 * DAY, false), Orphan::Found);
-    assert_eq!(look(&files, hashes[0], 20 * DAY, false), Orphan::Kept);
+    assert_eq!(check_orphan(&files, hashes[0], 20 * DAY, false), OrphanState::Found);
+    assert_eq!(check_orphan(&files, hashes[0], 20 * DAY, false), OrphanState::Kept);
 }
 
 #[test]
-fn a_clock_that_was_ahead_neither_protects_an_orphan_for_ever_nor_hastens_its_end() {
+fn future_mtime_restarts_the_retention_of_an_orphan() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
+    let files = open_one_dir(&disk);
     disk.set_clock(1000 * DAY);
-    stored(&files, &[block(0)]);
-    let hash = block(0).hash();
-    assert_eq!(look(&files, hash, 2 * DAY, false), Orphan::Found, "written by a clock far ahead");
-    assert_eq!(look(&files, hash, 2 * DAY, false), Orphan::Found, "and set aside by it");
+    store_all(&files, &[test_block(0)]);
+    let hash = test_block(0).hash();
+    assert_eq!(
+        check_orphan(&files, hash, 2 * DAY, false),
+        OrphanState::Found,
+        "written by a clock far ahead"
+    );
+    assert_eq!(
+        check_orphan(&files, hash, 2 * DAY, false),
+        OrphanState::Found,
+        "and set aside by it"
+    );
     disk.set_clock(2 * DAY);
-    assert_eq!(look(&files, hash, 2 * DAY, false), Orphan::Found);
-    assert_eq!(look(&files, hash, 3 * DAY, false), Orphan::Kept);
+    assert_eq!(check_orphan(&files, hash, 2 * DAY, false), OrphanState::Found);
+    assert_eq!(check_orphan(&files, hash, 3 * DAY, false), OrphanState::Kept);
 }
 
 #[test]
-fn a_block_that_is_stored_again_leaves_no_second_file() {
+fn verify_removes_the_orphan_file_of_a_block_stored_again() {
     let disk = Arc::new(MemDisk::new());
-    let files = one(&disk);
-    stored(&files, &[block(0)]);
+    let files = open_one_dir(&disk);
+    store_all(&files, &[test_block(0)]);
     disk.set_clock(2 * DAY);
-    assert_eq!(look(&files, block(0).hash(), 2 * DAY, false), Orphan::Found);
-    stored(&files, &[block(0)]);
-    assert_eq!(disk.files().len(), 3, "{:?}", disk.files());
-    let verify = files.chore(&Chore::Verify(block(0).hash()), &none);
-    assert_eq!(verify, Ok(ChoreReport::Checked(Soundness::Sound)));
-    assert_eq!(disk.files().len(), 2, "{:?}", disk.files());
-    assert_loads(&files, &block(0));
+    assert_eq!(check_orphan(&files, test_block(0).hash(), 2 * DAY, false), OrphanState::Found);
+    store_all(&files, &[test_block(0)]);
+    assert_eq!(disk.list_files().len(), 3, "{:?}", disk.list_files());
+    let verify = files.run_chore(&BlockChore::Verify(test_block(0).hash()), &no_refs);
+    assert_eq!(verify, Ok(ChoreReport::Checked(BlockHealth::Sound)));
+    assert_eq!(disk.list_files().len(), 2, "{:?}", disk.list_files());
+    assert_loads(&files, &test_block(0));
 }
