@@ -73,11 +73,11 @@ pub mod admin;
 pub mod daemon;
 pub mod domain;
 pub mod job;
+pub mod request_log;
 pub mod s3;
 pub mod service;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
-pub mod visit;
 pub mod web;

@@ -6,7 +6,7 @@ mod workers;
 use std::process::ExitCode;
 
 use mews_core::daemon::{bounds::ResourceLimits, setup::Setup, startup::StartupError};
-use mews_host::{daemon, machine::system_error, process};
+use mews_host::start::{daemon, machine::system_error, process};
 use runtime::Smol;
 use workers::Workers;
 

@@ -17,7 +17,7 @@ use std::{
 use bytes::BytesMut;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use mews_core::effect::PeerError;
-use mews_host::{peers::READ_BYTES_MAX, runtime::Runtime};
+use mews_host::{peer::READ_BYTES_MAX, runtime::Runtime};
 use signal_hook::{
     consts::{SIGINT, SIGTERM},
     low_level::pipe,

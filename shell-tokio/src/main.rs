@@ -6,7 +6,7 @@ mod runtime;
 use std::{process::ExitCode, time::Duration};
 
 use mews_core::daemon::{bounds::ResourceLimits, setup::Setup, startup::StartupError};
-use mews_host::{daemon, machine::system_error, process};
+use mews_host::start::{daemon, machine::system_error, process};
 use runtime::Tokio;
 use tokio::runtime::Builder;
 

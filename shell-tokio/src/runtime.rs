@@ -14,7 +14,7 @@ use bytes::BytesMut;
 use hyper_util::rt::TokioIo;
 use mews_core::effect::PeerError;
 use mews_host::{
-    peers::READ_BYTES_MAX,
+    peer::READ_BYTES_MAX,
     runtime::{Runtime, race},
 };
 use tokio::{

@@ -2,9 +2,9 @@
 
 use crate::bench::{
     ToolError,
+    fixture::Fixture,
     load::Measurement,
-    stage::Fixture,
-    work::{Workload, WorkloadKind},
+    workload::{Workload, WorkloadKind},
 };
 
 /// The number of turns of each endpoint for a workload.

@@ -18,7 +18,7 @@ use crate::bench::{
     client::{HttpClient, HttpResponse},
     histogram::Histogram,
     target::S3Target,
-    work::{
+    workload::{
         BenchRequest, LIST_PAGE_KEYS, Random, RandomPayload, RequestBuilder, Workload, WorkloadKind,
     },
 };

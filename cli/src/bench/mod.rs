@@ -5,25 +5,25 @@
 
 pub mod client;
 mod compare;
+mod fixture;
 mod histogram;
 pub mod load;
 mod process;
 mod report;
-mod stage;
 mod suite;
 pub mod target;
 #[cfg(test)]
 mod tests;
-mod work;
+mod workload;
 
 use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 
 use compare::Contender;
-use stage::Fixture;
+use fixture::Fixture;
 use target::S3Target;
-use work::{Workload, WorkloadKind};
+use workload::{Workload, WorkloadKind};
 
 /// Why `bench` or `doctor` has no result.
 #[derive(Debug, PartialEq, Eq)]
@@ -208,7 +208,7 @@ fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, ToolError> {
     if args.puts > 100 {
         return usage("--puts must be a percentage from 0 to 100");
     }
-    if args.size > work::OBJECT_SIZE_MAX {
+    if args.size > workload::OBJECT_SIZE_MAX {
         return usage("--size must be at most 5GiB");
     }
     if args.objects == Some(0) || args.count == Some(0) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::{
-    bench::{ToolError, load::Measurement, work::Workload},
+    bench::{ToolError, load::Measurement, workload::Workload},
     terminal,
 };
 

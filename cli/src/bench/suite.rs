@@ -2,7 +2,7 @@
 
 use crate::bench::{
     BenchArgs,
-    work::{Workload, WorkloadKind},
+    workload::{Workload, WorkloadKind},
 };
 
 /// Kind, size and connections, in order of execution.

@@ -121,14 +121,14 @@ fn durations_are_parsed_within_bounds() {
 
 #[test]
 fn payloads_differ_in_every_block() {
-    let mut fill = work::RandomPayload::new((128 << 10) + 3, 1).unwrap();
+    let mut fill = workload::RandomPayload::new((128 << 10) + 3, 1).unwrap();
     let first = fill.with_mark(1).to_vec();
     let second = fill.with_mark(2);
     assert_ne!(first[..64 << 10], second[..64 << 10]);
     assert_ne!(first[64 << 10..128 << 10], second[64 << 10..128 << 10]);
     assert_ne!(first[128 << 10..], second[128 << 10..]);
     assert_ne!(
-        work::RandomPayload::new(100, 1).unwrap().with_mark(1),
-        work::RandomPayload::new(100, 2).unwrap().with_mark(1)
+        workload::RandomPayload::new(100, 1).unwrap().with_mark(1),
+        workload::RandomPayload::new(100, 2).unwrap().with_mark(1)
     );
 }

@@ -5,8 +5,8 @@
 //! status.
 
 mod conditions;
+mod features;
 mod integrity;
-mod meaning;
 mod objects;
 mod report;
 pub mod session;
@@ -84,7 +84,7 @@ pub fn run(args: DoctorArgs) -> Result<(), ToolError> {
     let prefix = if args.bucket.is_some() { format!("{own}/") } else { String::new() };
     let mut report = DoctorReport::new(&args.endpoint, args.json);
     let mut session = Session::open(target, prefix, args.bucket.is_none())?;
-    let probes = [objects::PROBES, conditions::PROBES, integrity::PROBES, meaning::PROBES];
+    let probes = [objects::PROBES, conditions::PROBES, integrity::PROBES, features::PROBES];
     let probed = probes.into_iter().flatten().try_for_each(|(feature, probe)| {
         let finding = probe(&mut session).unwrap_or_else(Finding::from);
         report.add_finding(feature, finding)

@@ -23,17 +23,15 @@ use std::{collections::BTreeMap, rc::Rc};
 pub use args::ImportArgs;
 use args::{CommonArgs, Source};
 
-use self::{
-    apply::TemporaryKey,
-    copy::BucketDiff,
-    inventory::{BucketAccess, Inventory, InventoryBucket},
-    listing::BucketPair,
-    plan::ImportPlan,
-    report::Preview,
-    settings::TargetState,
-    store::S3Store,
-};
 use crate::admin::{Client, Failure, Output, confirm::require_confirmation};
+use apply::TemporaryKey;
+use copy::BucketDiff;
+use inventory::{BucketAccess, Inventory, InventoryBucket};
+use listing::BucketPair;
+use plan::ImportPlan;
+use report::Preview;
+use settings::TargetState;
+use store::S3Store;
 
 /// `mews import`.
 pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {

@@ -20,7 +20,7 @@ use mews_core::daemon::{
     buffers::{Buffers, ClientId, Direction, EVICTION_INTERVAL, MemoryRequest, Ticket},
 };
 
-use crate::{abort::AbortOnPanic, clock::Clock};
+use crate::{clock::Clock, start::abort::AbortOnPanic};
 
 /// The memory for blocks, by use.
 pub struct BlockMemory {

@@ -1,5 +1,14 @@
 //! The operating system's files, as a [`Disk`].
 
+pub(crate) mod ballast;
+pub(crate) mod block_cache;
+pub(crate) mod block_writers;
+pub(crate) mod blocks;
+pub(crate) mod file_system;
+pub(crate) mod monitor;
+pub(crate) mod state_files;
+pub(crate) mod state_saver;
+
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, Write},
@@ -16,7 +25,7 @@ use mews_core::{
 };
 use rustix::fs::{Advice, OFlags, fadvise};
 
-use crate::file_system::FileSystem;
+use crate::disk::file_system::FileSystem;
 
 /// Paths are relative to a directory, or absolute.
 #[derive(Debug)]

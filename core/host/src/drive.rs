@@ -19,9 +19,8 @@ use mews_core::{
 use tokio::sync::oneshot;
 
 use crate::{
-    body_reader::BodyReader,
-    client::RequestClient,
     host::Host,
+    http::{body_reader::BodyReader, request_client::RequestClient},
     runtime::{Runtime, race, sleep},
 };
 

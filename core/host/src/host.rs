@@ -22,22 +22,18 @@ use mews_core::{
 use tokio::sync::{Notify, Semaphore};
 
 use crate::{
-    abort::AbortOnPanic,
-    acme,
-    block_cache::BlockCache,
-    blocks::Blocks,
-    client::RequestClient,
     clock::Clock,
-    database_file::PageCacheMisses,
+    db::{file::PageCacheMisses, rows, snapshots::Snapshots, writer::Writer},
+    disk::{block_cache::BlockCache, blocks::Blocks, state_saver::StateSaver},
     drive::drive_task,
-    http::webhook::Webhooks,
-    links::{self, Links},
-    relay::Relay,
-    rows,
+    http::{request_client::RequestClient, webhook::Webhooks},
+    peer::{
+        links::{self, Links},
+        relay::Relay,
+    },
     runtime::{Runtime, race, sleep},
-    saver::StateSaver,
-    snapshots::Snapshots,
-    writer::Writer,
+    start::abort::AbortOnPanic,
+    tls::acme,
 };
 
 /// The resources for effects, shared by all requests.

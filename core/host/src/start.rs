@@ -1,15 +1,27 @@
 //! The start: opens a node's directories and starts its host.
 
+pub(crate) mod abort;
+pub(crate) mod config;
+pub mod daemon;
+pub(crate) mod logger;
+pub mod loss;
+pub mod machine;
+pub(crate) mod owner_files;
+pub mod process;
+pub(crate) mod store_dir;
+#[cfg(test)]
+mod store_dir_tests;
+
 use std::sync::{Arc, Mutex, OnceLock, atomic::AtomicBool};
 
 use mews_core::{
     daemon::{
         bounds::ResourceLimits,
         identity::KeyPair,
+        messages::BoundAddresses,
         quickstart::{self, QuickstartOptions, QuickstartOutcome},
         setup::{QuickstartResources, Setup},
         startup::StartupError,
-        texts::BoundAddresses,
     },
     node::{NodeEvent, gossip::DiskReport},
     seed::Seed,
@@ -19,20 +31,19 @@ use mews_core::{
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::{
-    block_cache::BlockCache,
-    blocks::Blocks,
+    db::writer::Writer,
+    disk::{
+        block_cache::BlockCache, blocks::Blocks, monitor::DiskMonitor, state_saver::StateSaver,
+    },
     drive::drive_task,
     host::Host,
     http::webhook::Webhooks,
-    links::Links,
-    machine::{has_aes, random_bytes, system_error},
-    peers::DETACHED_EFFECTS_MAX,
-    relay::Relay,
+    peer::{DETACHED_EFFECTS_MAX, links::Links, relay::Relay},
     runtime::Runtime,
-    saver::StateSaver,
-    space::DiskMonitor,
-    store_dir::{OpenedNode, StoreDir},
-    writer::Writer,
+    start::{
+        machine::{has_aes, random_bytes, system_error},
+        store_dir::{OpenedNode, StoreDir},
+    },
 };
 
 /// The host, and a receiver for the failure of its database.

@@ -11,9 +11,9 @@ use mews_core::{
 };
 
 use crate::{
+    drop_check,
     host::{ClientEvent, Crash, Host, HostOptions, SentRequest},
     net::{Net, NetConditions},
-    proof,
     rng::Rng,
     world::{World, WorldEvent},
 };
@@ -149,7 +149,7 @@ impl Cluster {
                     self.hosts[host].handle_event(&mut self.world, event);
                     let split = self.world.is_split_brain;
                     for (host, listed) in std::mem::take(&mut self.world.dropped_data) {
-                        let objection = proof::find_unsafe_drop(&self.hosts, host, listed);
+                        let objection = drop_check::find_unsafe_drop(&self.hosts, host, listed);
                         self.world.errors.extend(objection.filter(|_| !split));
                     }
                 }

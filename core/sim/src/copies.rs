@@ -1,4 +1,4 @@
-//! Checks that every object that a write quorum has is complete on all its holders. Unlike [`agree`](crate::agree), it
+//! Checks that every object that a write quorum has is complete on all its holders. Unlike [`agree`](crate::convergence), it
 //! allows writes and deletions that were never acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +16,8 @@ use mews_core::{
 };
 
 use crate::{
-    agree::{decode_position, read_rows},
     cluster::Cluster,
+    convergence::{decode_position, read_rows},
     host::Host,
 };
 

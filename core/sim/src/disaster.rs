@@ -7,7 +7,7 @@ use std::time::Duration;
 use mews_core::{node::control::Command, placement::layout::Role};
 
 use crate::{
-    agree, check,
+    consistency, convergence,
     host::Crash,
     stress::{SYNC_TIME, Stress},
 };
@@ -162,7 +162,8 @@ impl Stress {
         // A copy or a crash should happen during an upload.
         let latest = self.sent() + PHASE_OPS / 2;
         self.serve_until(|stress| {
-            stress.sent() >= latest || check::has_write_in_progress(&stress.cluster.hosts[host])
+            stress.sent() >= latest
+                || consistency::has_write_in_progress(&stress.cluster.hosts[host])
         })?;
         self.inject_disaster(disaster, host)?;
         self.allow_requests(PHASE_OPS);
@@ -174,7 +175,7 @@ impl Stress {
         // daily.
         for _ in 0..WORK_DAYS_MAX {
             self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
-            if !agree::has_queued_work(&self.cluster) {
+            if !convergence::has_queued_work(&self.cluster) {
                 break;
             }
             self.cluster.skip_time(DAY);
@@ -446,7 +447,7 @@ impl Stress {
     fn wait_for_equal_replicas(&mut self) -> Result<(), String> {
         // The cleanup of an old upload is postponed by an hour if a holder does not answer.
         self.wait_until("the replicas were not equal", 2 * HOUR, MINUTE, |stress| {
-            let lacks = agree::compare_replicas(&stress.cluster);
+            let lacks = convergence::compare_replicas(&stress.cluster);
             if lacks.is_empty() { Ok(()) } else { Err(lacks.join("; ")) }
         })
     }

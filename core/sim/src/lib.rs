@@ -2,31 +2,31 @@
 
 #![forbid(unsafe_code)]
 
-pub mod agree;
 pub mod body;
-pub mod check;
+pub mod bucket_clients;
+pub mod bucket_history;
 pub mod client;
 pub mod clients;
 pub mod cluster;
+pub mod consistency;
+pub mod convergence;
 mod copies;
 pub mod counter;
+pub mod crash_matrix;
 pub mod database;
 pub mod disaster;
 pub mod disk;
 pub mod disk_image;
+mod drop_check;
 pub mod fault;
 pub mod fault_injection;
-pub mod founders;
 pub mod history;
 pub mod host;
 mod level_check;
 pub mod linearizability;
-pub mod matrix;
-pub mod name_history;
 mod nemesis;
 pub mod net;
 pub mod planted;
-mod proof;
 pub mod race;
 mod rebalance;
 pub mod rng;

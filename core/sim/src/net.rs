@@ -21,13 +21,13 @@ use mews_core::{
     wire::{Message, Priority, Rate, Rates, RequestTimeout},
 };
 
-pub use self::dial::DialAttempt;
-use self::lines::WireEnd;
 use crate::{
     host::Host,
     rng::Rng,
     world::{self, World},
 };
+pub use dial::DialAttempt;
+use lines::WireEnd;
 
 /// The timeout of a silent connection, as in the wire protocol.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);

@@ -3,8 +3,8 @@
 
 use crate::{
     client::{ClientRequest, TestContent, xml_texts},
+    crash_matrix::call_ok,
     host::HostOptions,
-    matrix::call_ok,
     sim::SingleNodeSim,
 };
 

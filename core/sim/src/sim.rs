@@ -12,9 +12,9 @@ use mews_core::{
 };
 
 use crate::{
-    check,
     client::{BUCKET, ClientRequest, SigningClient},
     cluster::Cluster,
+    consistency,
     host::{ClientEvent, Crash, Host, HostOptions, HttpResponse},
 };
 
@@ -139,7 +139,7 @@ impl SingleNodeSim {
                 self.cluster.step();
             }
             // Includes tombstones: work that becomes due during the check counts too.
-            let Some(jobs) = check::describe_queue(self.host())? else { return Ok(()) };
+            let Some(jobs) = consistency::describe_queue(self.host())? else { return Ok(()) };
             if until >= last {
                 let waiting = self.host().describe_tasks().join(", ");
                 return Err(format!("there are still {jobs}; tasks wait for {waiting}"));
@@ -150,6 +150,6 @@ impl SingleNodeSim {
 
     /// All errors on the idle node.
     pub fn check_consistency(&self) -> Vec<String> {
-        check::check_idle_node(self.host())
+        consistency::check_idle_node(self.host())
     }
 }

@@ -15,11 +15,11 @@ use std::{collections::BTreeMap, time::Duration};
 use mews_core::time::Instant;
 
 use crate::{
-    agree,
+    bucket_clients::BucketClients,
     client::{ClientRequest, SigningClient, xml_texts},
     clients::Clients,
     cluster::Cluster,
-    founders::BucketClients,
+    convergence,
     host::{ClientEvent, Crash, HttpResponse},
     rebalance,
     rng::Rng,
@@ -479,15 +479,18 @@ impl Stress {
             CONVERGE_TIMEOUT,
             every,
             |stress| {
-                if agree::has_queued_work(&stress.cluster) {
+                if convergence::has_queued_work(&stress.cluster) {
                     return Err("there is work left".to_owned());
                 }
-                let differences = agree::check_convergence(&stress.cluster);
+                let differences = convergence::check_convergence(&stress.cluster);
                 if differences.is_empty() { Ok(()) } else { Err("replicas differ".to_owned()) }
             },
         );
         if let Err(error) = converged {
-            return Err(format!("{error}: {}", agree::check_convergence(&self.cluster).join("; ")));
+            return Err(format!(
+                "{error}: {}",
+                convergence::check_convergence(&self.cluster).join("; ")
+            ));
         }
         // All replicas are equal, so unanswered writes have either left nothing, or have permanently taken effect.
         self.clients.history.mark_converged();
@@ -512,7 +515,7 @@ impl Stress {
         self.run_until(now.after(Duration::from_secs(400)))?;
         self.wait_for_expiry()?;
         self.converge()?;
-        self.clients.errors.extend(agree::check_idle_cluster(&self.cluster));
+        self.clients.errors.extend(convergence::check_idle_cluster(&self.cluster));
         self.read_listed_versions()?;
         self.read_all()
     }

@@ -8,9 +8,9 @@ use std::{
 use mews_core::time::{Instant, Timestamp};
 
 use crate::{
+    drop_check::DataKey,
     host::{self, ClientEvent},
     net::{self, NetOutput},
-    proof::DataKey,
     rng::Rng,
     trace::Trace,
 };

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::error::AdminError;
 use crate::{
     id::Hash,
-    job::{blocks, purge},
+    job::block::{inspect, purge},
     table::block::BlockErrorRow,
     task::Cx,
     view::View,
@@ -22,12 +22,12 @@ fn parse_hash(text: &str) -> Result<Hash, AdminError> {
 pub(super) async fn list_errors(cx: Cx, view: &View) -> Result<Value, AdminError> {
     let (mut all, mut after) = (Vec::new(), None);
     // Bounds the memory of the response.
-    while all.len() < 10 * blocks::ERRORS_PER_PAGE {
-        let page = blocks::list_errors(cx, view, after).await?;
+    while all.len() < 10 * inspect::ERRORS_PER_PAGE {
+        let page = inspect::list_errors(cx, view, after).await?;
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
         for (block, row) in page {
-            let refs = blocks::read_info(cx, view, block).await?.refs;
+            let refs = inspect::read_info(cx, view, block).await?.refs;
             all.push(error_json(cx, block, refs, &row));
         }
     }
@@ -57,7 +57,7 @@ pub(super) async fn get_info(
     view: &View,
     request: BlockRequest,
 ) -> Result<Value, AdminError> {
-    let info = blocks::read_info(cx, view, parse_hash(&request.block_hash)?).await?;
+    let info = inspect::read_info(cx, view, parse_hash(&request.block_hash)?).await?;
     if info.refs.is_none() && info.referrers.is_empty() && !info.has_file {
         let message = format!("this node has no record of block {}", info.block);
         return Err(AdminError::not_found("NoSuchBlock", message));
@@ -99,11 +99,11 @@ pub(super) async fn retry_fetches(
         return Err(AdminError::invalid("use either `all` or `blockHashes`"));
     }
     let count = if request.all {
-        blocks::retry_all(cx, view).await?
+        inspect::retry_all(cx, view).await?
     } else {
         let hashes: Vec<Hash> =
             request.block_hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
-        blocks::queue_retry(cx, view, &hashes).await?;
+        inspect::queue_retry(cx, view, &hashes).await?;
         hashes.len() as u64
     };
     Ok(json!({ "count": count }))

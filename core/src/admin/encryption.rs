@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{cluster, error::AdminError};
-use crate::{job::keys, store::Table, task::Cx, view::View};
+use crate::{job::repair::encryption_keys, store::Table, task::Cx, view::View};
 
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
@@ -24,7 +24,7 @@ pub(super) async fn list_objects(
             AdminError::invalid("after: expected the value of `next` in the last answer")
         })?,
     };
-    let (found, next) = keys::list_old(cx, view, cursor).await?;
+    let (found, next) = encryption_keys::list_old(cx, view, cursor).await?;
     let objects = found.into_iter().map(|(name, key)| {
         json!({
             "bucket": name.bucket,
@@ -38,7 +38,7 @@ pub(super) async fn list_objects(
     Ok(json!({ "objects": objects.collect::<Vec<_>>(), "next": next }))
 }
 
-fn parse_cursor(text: &str) -> Option<keys::ScanCursor> {
+fn parse_cursor(text: &str) -> Option<encryption_keys::ScanCursor> {
     let bytes = hex::decode(text).ok()?;
     let (table, key) = bytes.split_first()?;
     let table = Table::try_from(*table).ok()?;

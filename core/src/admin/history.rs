@@ -6,7 +6,7 @@ use super::error::AdminError;
 use crate::{
     node::{
         control::{Command, Report},
-        history::{INTERVAL, MetricsSample},
+        metrics_history::{INTERVAL, MetricsSample},
     },
     task::Cx,
 };

@@ -6,8 +6,8 @@ use super::{error::AdminError, row};
 use crate::{
     domain, quorum,
     s3::{
+        body_stream::{BlockSlices, DataSource},
         call::Target,
-        egress::{BlockSlices, DataSource},
         manifest::Manifest,
         object::row as object,
     },

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    admit::AdminPrincipal,
+    authorize::AdminPrincipal,
     call::Call,
     error::AdminError,
     query::{AdminQuery, Pagination},

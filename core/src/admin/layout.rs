@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{
     cluster::{self, NodeRequest, parse_node_id, role_json},
     error::AdminError,
-    stored,
+    usage,
 };
 use crate::{
     id::NodeId,
@@ -217,7 +217,7 @@ pub(super) async fn preview(cx: Cx, view: &View) -> Result<Value, AdminError> {
     let status = cluster::read_status(cx).await?;
     match status.history.draft() {
         Ok(Draft { layout, mut plan, .. }) => {
-            plan.stored_bytes = stored::estimate_cluster_bytes(cx, view, &status).await?;
+            plan.stored_bytes = usage::estimate_cluster_bytes(cx, view, &status).await?;
             let mut message = describe_plan(&plan, &status);
             message.extend(
                 describe_proposal(&layout).into_iter().flat_map(|text| [String::new(), text]),
@@ -315,7 +315,7 @@ pub(super) async fn apply(
     request: ApplyLayoutRequest,
 ) -> Result<Value, AdminError> {
     let status = cluster::read_status(cx).await?;
-    let stored = stored::estimate_cluster_bytes(cx, view, &status).await?;
+    let stored = usage::estimate_cluster_bytes(cx, view, &status).await?;
     let history = &status.history;
     let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;

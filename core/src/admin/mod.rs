@@ -4,48 +4,48 @@
 //! The node that receives a call about the cluster answers from its own knowledge. A call about nodes goes to those
 //! that its parameter `node` selects: `self`, `*`, or the prefix of an id; see `each`.
 
-mod admit;
 pub mod advice;
 mod alias;
 pub mod auth;
+mod authorize;
 mod block;
 mod browser;
 mod bucket;
 pub mod call;
-mod check;
+mod check_domain;
 mod cluster;
 mod console;
-mod document;
-mod each;
 mod encryption;
 mod error;
 mod health;
 mod history;
 mod inspect;
+mod json_body;
 mod key;
 mod layout;
 mod lifecycle;
 mod metrics;
 mod objects;
 mod openapi;
+mod per_node;
 mod permission;
 mod query;
 mod recovery;
 mod row;
 mod serve;
 mod share;
-mod stored;
 #[cfg(test)]
 mod tests;
 mod ticket;
 mod token;
 mod upload;
+mod usage;
 pub mod value;
 mod warning;
 mod website;
 mod worker;
 mod zones;
 
-pub use each::handle_peer_call;
 pub use health::is_healthy;
+pub use per_node::handle_peer_call;
 pub use serve::serve;

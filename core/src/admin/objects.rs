@@ -12,14 +12,15 @@ use std::sync::Arc;
 use percent_encoding::percent_decode;
 
 use super::{
-    admit::{READ_OBJECTS, WRITE_OBJECTS, authorize_request},
     auth::Tokens,
+    authorize::{READ_OBJECTS, WRITE_OBJECTS, authorize_request},
     error::AdminError,
     ticket::{self, TicketSubject},
 };
 use crate::{
     http::{RequestHead, ResponseHead},
     id::BucketId,
+    request_log::RequestLog,
     s3::{
         access::Requirement,
         auth::canonical,
@@ -32,7 +33,6 @@ use crate::{
     table::access::Permissions,
     task::Cx,
     view::View,
-    visit::RequestLog,
 };
 
 const PATH: &str = "/s3/";

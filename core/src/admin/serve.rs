@@ -6,16 +6,16 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{
-    admit::{AdminPrincipal, METRICS_SCOPE, authorize_request},
     alias,
     auth::Tokens,
+    authorize::{AdminPrincipal, METRICS_SCOPE, authorize_request},
     browser, bucket,
     call::{Call, Method},
-    check, cluster, console,
-    document::parse_body,
-    each,
+    check_domain, cluster, console,
     error::AdminError,
-    health, inspect, key, layout, metrics, objects, openapi, permission,
+    health, inspect,
+    json_body::parse_body,
+    key, layout, metrics, objects, openapi, per_node, permission,
     query::AdminQuery,
     recovery, share, ticket, token, upload,
 };
@@ -25,10 +25,10 @@ use crate::{
     id::BucketId,
     level::Item,
     metrics::page::CONTENT_TYPE,
+    request_log::RequestLog,
     s3::{body::S3BodyDecoder, error::S3Error},
     task::Cx,
     view::View,
-    visit::RequestLog,
 };
 
 /// The largest body. A role has some 200 bytes, and a body may have one for each of a thousand nodes.
@@ -89,7 +89,7 @@ fn operation_name(method: &str, path: &str) -> &'static str {
         ("OPTIONS", _) => "Options",
         (_, HEALTH_PATH) => "Health",
         (_, metrics::PATH) => "Metrics",
-        (_, check::PATH) => "CheckDomain",
+        (_, check_domain::PATH) => "CheckDomain",
         (_, openapi::PATH) => "OpenApi",
         _ => path.strip_prefix("/v2/").and_then(Call::from_name).map_or("Invalid", Call::name),
     }
@@ -149,10 +149,10 @@ async fn handle_request(
             authorize_request(cx, view, tokens, head.get("authorization"), METRICS_SCOPE).await?;
             return metrics::get_page(cx, view).await.map(AdminBody::Metrics);
         }
-        ("GET" | "HEAD", check::PATH) => {
+        ("GET" | "HEAD", check_domain::PATH) => {
             browser::check_origin(head)?;
             let query = head.path_and_query().1.unwrap_or_default();
-            return Ok(AdminBody::Text(200, check::check_domain(cx, view, query).await?));
+            return Ok(AdminBody::Text(200, check_domain::check_domain(cx, view, query).await?));
         }
         ("GET" | "HEAD", openapi::PATH) => {
             let document = openapi::document();
@@ -177,7 +177,7 @@ async fn handle_request(
         check_empty_body(call, &body)?;
     }
     let answer = if call.is_per_node() {
-        each::fan_out(cx, view, call, query.get("node"), &body).await?
+        per_node::fan_out(cx, view, call, query.get("node"), &body).await?
     } else {
         let request =
             ClusterRequest { query, body, principal, tokens, is_minimal: prefers_minimal(head) };
@@ -191,7 +191,7 @@ const HEALTH_PATH: &str = "/health";
 
 /// Paths that are not calls. They are read with GET.
 pub(super) const SPECIAL_PATHS: [&str; 4] =
-    [HEALTH_PATH, metrics::PATH, check::PATH, openapi::PATH];
+    [HEALTH_PATH, metrics::PATH, check_domain::PATH, openapi::PATH];
 
 pub(super) fn route_call(method: &str, path: &str) -> Result<Call, AdminError> {
     if SPECIAL_PATHS.contains(&path) {
@@ -320,7 +320,7 @@ async fn dispatch_call(
         | Call::ListBlockErrors
         | Call::GetBlockInfo
         | Call::RetryBlockResync
-        | Call::PurgeBlocks => each::run_locally(cx, view, call, body).await,
+        | Call::PurgeBlocks => per_node::run_locally(cx, view, call, body).await,
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    admit::{AdminPrincipal, READ_OBJECTS},
+    authorize::{AdminPrincipal, READ_OBJECTS},
     error::AdminError,
     row,
 };

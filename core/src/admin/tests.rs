@@ -18,16 +18,17 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::{
-    admit::authorize_request,
     auth::Tokens,
+    authorize::authorize_request,
     call::Call,
     cluster,
-    document::parse_body,
+    json_body::parse_body,
     layout,
     query::AdminQuery,
     serve::{build_response_head, check_empty_body, route_call},
-    stored::extrapolate_total,
-    token, worker,
+    token,
+    usage::extrapolate_total,
+    worker,
 };
 use crate::{
     http::RequestHead,

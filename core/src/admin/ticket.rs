@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    admit::{self, AdminPrincipal, READ_OBJECTS},
+    authorize::{self, AdminPrincipal, READ_OBJECTS},
     error::AdminError,
     row,
 };
@@ -113,6 +113,7 @@ pub(super) async fn check(
         let expected = subject.sign(secret, expires);
         hmac::verify(&key, &tag, hmac::sign(&key, expected.as_ref()).as_ref()).is_ok()
     };
-    let by_token = admit::verify_token(cx, view, id, READ_OBJECTS, |row| signed(&row.hash)).await;
+    let by_token =
+        authorize::verify_token(cx, view, id, READ_OBJECTS, |row| signed(&row.hash)).await;
     by_token.map(|_| ())
 }

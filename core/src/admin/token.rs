@@ -11,11 +11,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    admit::{
+    auth::{Tokens, hash_token},
+    authorize::{
         AdminPrincipal, KEY_INFO_WITHOUT_SECRET, METRICS_SCOPE, READ_OBJECTS, WRITE_OBJECTS,
         is_token_id,
     },
-    auth::{Tokens, hash_token},
     call::Call,
     error::AdminError,
     query::AdminQuery,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::error::AdminError;
 use crate::{
-    job::{held, watch},
+    job::{sync::held_rows, watch},
     task::Cx,
     view::View,
 };
@@ -43,7 +43,7 @@ pub(super) async fn confirm_warning(
         Warning::Loss => "The node knows of no loss.".to_owned(),
         Warning::Deletion => format!(
             "Rows that were held back and are deleted now: {}.",
-            held::discard_rows(cx, view).await?
+            held_rows::discard_rows(cx, view).await?
         ),
     };
     // The next status must not show it any more.

@@ -10,9 +10,12 @@ use crate::{
     daemon::plan,
     effect::PeerError,
     job::{
-        FetchProgress, Job, blocks, events, offload,
+        FetchProgress, Job,
+        block::{inspect, scrub},
+        events,
+        rebalance::offload,
         repair::{self, Repair, Unrepaired},
-        scrub, snapshot,
+        snapshot,
         variables::{self, SetError, Variable},
     },
     node::{control::Command, pace::PaceStatus, status::JobError},
@@ -195,7 +198,7 @@ pub(super) async fn list(
 ) -> Result<Value, AdminError> {
     let filter = filter.unwrap_or_default();
     let status = cluster::read_status(cx).await?;
-    let resync = blocks::read_resync_progress(cx, view).await?;
+    let resync = inspect::read_resync_progress(cx, view).await?;
     let scrub = scrub::read_status(cx, view).await?;
     let (waiting, webhooks) = describe_webhooks(cx, view).await?;
     // Read running repairs before failures, so that a repair that ends in between is not missed.

@@ -9,7 +9,7 @@ use log::{
 use serde_json::{Map, json};
 use time::{OffsetDateTime, macros::format_description};
 
-use crate::{task, time::Timestamp, visit::REFUSED_LOG};
+use crate::{request_log::REFUSED_LOG, task, time::Timestamp};
 
 /// Filter and format of log lines: `MEWS_LOG` and `MEWS_LOG_FORMAT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl LogConfig {
         let mut logging = Self {
             level: LevelFilter::Info,
             target_levels: Vec::new(),
-            format: self::parse_format(form)?,
+            format: parse_format(form)?,
         };
         let rules = rules.unwrap_or_default();
         for rule in rules.split(',').map(str::trim).filter(|rule| !rule.is_empty()) {

@@ -7,14 +7,14 @@ pub mod cache_index;
 pub mod chunker;
 pub mod config;
 pub mod identity;
+pub mod log_throttle;
+pub mod messages;
 
 pub mod log;
 pub mod owner;
 pub mod plan;
 pub mod quickstart;
-pub mod repeats;
 pub mod setup;
 pub mod startup;
-pub mod texts;
 pub mod unproven;
 pub mod webhook;

@@ -11,7 +11,7 @@ pub const CREDENTIALS: &str = "credentials";
 /// In quickstart's directory: the token of the Admin API. [`SECRET_MODE`].
 pub const ADMIN_TOKEN: &str = "admin.token";
 
-/// In the metadata directory: the URL of the Admin API, from [`crate::daemon::texts::admin_url`]. `mews --dir` reads it
+/// In the metadata directory: the URL of the Admin API, from [`crate::daemon::messages::admin_url`]. `mews --dir` reads it
 /// in [`META_DIR`].
 pub const ADMIN_URL: &str = "admin.url";
 /// In the metadata directory: the lock that keeps a second daemon out.

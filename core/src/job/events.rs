@@ -12,8 +12,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobOutcome, PAGE_ROWS, RowPage, commit_local, commit_quorum, pace::TimeSlice, parse_position,
-    remove_op, scan_local,
+    JobOutcome, PAGE_ROWS, RowPage, commit_local, commit_quorum, parse_position, remove_op,
+    scan_local, time_slice::TimeSlice,
 };
 use crate::{
     domain::{

@@ -7,34 +7,20 @@
 //!
 //! [`crate::node`] schedules the jobs.
 
-pub mod blocks;
+pub mod block;
 mod certificates;
-mod collect;
-mod data;
 pub mod events;
-mod fetch;
-mod hand_over;
-pub mod held;
-mod intents;
-pub mod keys;
+pub mod gc;
 mod lifecycle;
-pub mod offload;
-mod orphans;
-mod pace;
-mod proof;
-pub mod purge;
-mod queue;
+pub mod rebalance;
 pub mod repair;
 mod reshard;
-pub mod scrub;
 pub mod snapshot;
-mod sync;
+pub mod sync;
 #[cfg(test)]
 mod tests;
-mod upload;
-mod uploads;
+mod time_slice;
 pub mod variables;
-mod void;
 pub mod watch;
 
 use std::{sync::Arc, time::Duration};
@@ -69,15 +55,15 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
     let task = Task::new(job.name(), seed, |cx| async move {
         let before = read_progress(cx, &view, job).await;
         let outcome = match job {
-            Job::Queue => queue::run(cx, &view).await,
-            Job::Intents => intents::run(cx, &view).await,
-            Job::Uploads => uploads::run(cx, &view).await,
+            Job::Queue => gc::queue::run(cx, &view).await,
+            Job::Intents => gc::intents::run(cx, &view).await,
+            Job::Uploads => lifecycle::abort_uploads::run(cx, &view).await,
             Job::Lifecycle => lifecycle::run(cx, &view).await,
-            Job::Orphans => orphans::run(cx, &view).await,
-            Job::Scrub => scrub::run(cx, &view).await,
-            Job::Fetch => fetch::run(cx, &view).await,
+            Job::Orphans => gc::orphans::run(cx, &view).await,
+            Job::Scrub => block::scrub::run(cx, &view).await,
+            Job::Fetch => block::fetch::run(cx, &view).await,
             Job::Sync => sync::run(cx, &view).await,
-            Job::Offload => offload::run(cx, &view).await,
+            Job::Offload => rebalance::offload::run(cx, &view).await,
             Job::Repair => repair::run(cx, &view).await,
             Job::Snapshot => snapshot::run(cx, &view).await,
             Job::Certificates => certificates::run(cx, &view).await,
@@ -160,13 +146,13 @@ pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
 
 /// The blocks that this node lacks. `None` if the database fails.
 async fn count_missing_blocks(cx: Cx, view: &View) -> Option<FetchProgress> {
-    let missing = blocks::read_resync_progress(cx, view).await;
+    let missing = block::inspect::read_resync_progress(cx, view).await;
     missing.inspect_err(|error| log::error!("cannot count missing blocks: {error}")).ok()
 }
 
 /// The progress of offloading. `None` if the database fails.
 async fn read_offload_state(cx: Cx, view: &View) -> Option<OffloadProgress> {
-    let offloaded = offload::read_state(cx, view).await;
+    let offloaded = rebalance::offload::read_state(cx, view).await;
     offloaded.inspect_err(|error| log::error!("cannot read the state of offload: {error}")).ok()
 }
 

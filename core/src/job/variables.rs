@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::scrub;
+use super::block::scrub;
 use crate::{
     effect::PeerError,
     node::control::{Command, CommandError},

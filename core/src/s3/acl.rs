@@ -11,7 +11,7 @@ use super::{
     bucket::{list::OwnerXml, setting},
     call::{Response, S3Call},
     error::{Code, S3Error},
-    object::{get, marks},
+    object::{get, tags_and_acl},
     request::Request,
     xml,
 };
@@ -120,7 +120,7 @@ pub(crate) async fn put_object_acl(cx: Cx, call: &S3Call) -> Result<Response, S3
     let acl = read_requested_acl(cx, call).await?;
     let call = &authorize_document(cx, call, acl)?;
     check_allowed(&call.bucket().row, acl)?;
-    marks::update_marks(cx, call, None, |marks, now| marks.acl.set(acl, now)).await?;
+    tags_and_acl::update_marks(cx, call, None, |marks, now| marks.acl.set(acl, now)).await?;
     Ok(Response::empty(200))
 }
 

@@ -8,15 +8,15 @@ use super::{
     access::{AccessCheck, AccessGrant, policy::STEPS_MAX},
     auth::{self, VerifiedRequest},
     body::S3BodyDecoder,
-    egress::BodyStream,
+    body_stream::BodyStream,
     error::{Code, S3Error},
     request::Request,
     sse::Encryptor,
 };
 pub use crate::domain::data::{Target, Version};
-use crate::domain::notification::EventContext;
 use crate::{
     checksum::Algorithm,
+    domain::notification::EventContext,
     http::ResponseHead,
     id::{BucketId, Position},
     quorum,

@@ -8,8 +8,9 @@ use super::{
     auth::VerifiedRequest,
     call::{Response, S3Call, Signer},
     error::{Code, S3Error},
-    event, moving,
+    event,
     request::{self, Operation, Request},
+    resharding,
     serve::authorize_and_validate,
 };
 use crate::{
@@ -70,7 +71,7 @@ pub(crate) async fn handle_request(
     let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
     let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });
     let call = S3Call { view: Arc::clone(view), request, signer, bucket: found, allowed };
-    moving::run_operation(cx, &call).await
+    resharding::run_operation(cx, &call).await
 }
 
 /// A key that exists for one request. Its local alias for the bucket is the ID.

@@ -7,6 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use super::{
     access::{self, AccessGrant, RowSource},
     acl, auth,
+    body_stream::BodyStream,
     bucket::{
         self, cors::BucketCors, encryption::BucketEncryption, lifecycle::BucketLifecycle,
         lock::BucketLock, notification::Notifications, ownership::BucketOwnership,
@@ -16,13 +17,12 @@ use super::{
     call::{Body, ResolvedBucket, Response, S3Call, Signer},
     copy,
     cors::{self, CorsRequest},
-    egress::BodyStream,
     error::{Code, S3Error},
-    event, health, list, moving, multipart, object, post,
+    event, health, list, multipart, object, post,
     request::{self, Operation, Request},
-    sse,
+    resharding, sse,
     tagging::{self, BucketTagging},
-    unset,
+    unsupported_settings,
 };
 use crate::{
     effect::{PeerError, ResponseBody},
@@ -33,11 +33,11 @@ use crate::{
         lookups::LookupDecision,
     },
     quorum,
+    request_log::{self, RequestLog},
     store::Table,
     table::access::AccessKeyRow,
     task::Cx,
     view::View,
-    visit::{self, RequestLog},
 };
 
 /// The operation in metrics and logs if a request cannot be parsed.
@@ -191,10 +191,10 @@ pub(crate) fn log_error(cx: Cx, error: &S3Error, visit: &RequestLog) {
         cx.record_failure();
         // These messages are written for this store, and say more than the code.
         let kind = error.message.as_str();
-        log::warn!(target: visit::REFUSED_LOG, kind = kind; "{method} {path}: {error} {cause}");
+        log::warn!(target: request_log::REFUSED_LOG, kind = kind; "{method} {path}: {error} {cause}");
     } else if let Some(advice) = operator_advice(error.code) {
         let kind = error.code.name();
-        log::info!(target: visit::REFUSED_LOG, kind = kind; "{method} {path}: {error} {cause} {advice}");
+        log::info!(target: request_log::REFUSED_LOG, kind = kind; "{method} {path}: {error} {cause} {advice}");
     } else {
         log::debug!("{method} {path}: {error} {cause}");
     }
@@ -353,9 +353,9 @@ async fn run_call(
     call.view.check_level(Item::Operation(call.request.op.name()))?;
     if call.allowed == AccessGrant::Everything {
         context.set_cors_after_auth(call);
-        return moving::run_operation(cx, call).await;
+        return resharding::run_operation(cx, call).await;
     }
-    let response = moving::run_operation(cx, call).await?;
+    let response = resharding::run_operation(cx, call).await?;
     context.set_cors_after_auth(call);
     Ok(response)
 }
@@ -623,7 +623,7 @@ pub(super) async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response
         Operation::PutObjectTagging => Box::pin(tagging::put_object_tagging(cx, call)).await,
         Operation::DeleteObjectTagging => Box::pin(tagging::delete_object_tagging(cx, call)).await,
         Operation::Options => Ok(bucket::cors::preflight_response()),
-        Operation::ReadUnset { name, .. } => unset::get_setting(call, name),
+        Operation::ReadUnset { name, .. } => unsupported_settings::get_setting(call, name),
         Operation::Unsupported { .. } => Err(S3Error::not_implemented(call.request.op.name())),
     }
 }

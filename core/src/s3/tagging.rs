@@ -11,7 +11,7 @@ use super::{
     bucket::setting::Setting,
     call::{Response, S3Call},
     error::{Code, S3Error},
-    object::{get, marks, version},
+    object::{get, tags_and_acl, version},
     request::{QueryParams, Request},
     xml,
 };
@@ -79,7 +79,7 @@ pub(crate) async fn delete_object_tagging(cx: Cx, call: &S3Call) -> Result<Respo
 
 async fn set_object_tags(cx: Cx, call: &S3Call, tags: Tags) -> Result<ObjectRow, S3Error> {
     let new = tags.clone();
-    marks::update_marks(cx, call, Some(&tags), |marks, now| marks.tags.set(new, now)).await
+    tags_and_acl::update_marks(cx, call, Some(&tags), |marks, now| marks.tags.set(new, now)).await
 }
 
 /// The tags of a bucket, stored as their XML document.

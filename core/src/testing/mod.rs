@@ -4,13 +4,13 @@
 //! one effect at a time, so that a test can interleave requests, or stop. [`Host::trace`] records every effect.
 //! [`cluster`] has several nodes and the network between them.
 
+mod acme;
 mod admin;
-mod ask;
-mod authority;
 mod body_reader;
 pub mod cluster;
 mod disk;
 mod job;
+mod req;
 mod running;
 mod trace;
 
@@ -38,10 +38,10 @@ use crate::{
     web,
 };
 
+pub use acme::TestAuthority;
 pub use admin::AdminResponse;
-pub use ask::{Reply, Req};
-pub use authority::TestAuthority;
 use body_reader::BodyReader;
+pub use req::{Reply, Req};
 pub use running::RunningTask;
 
 /// The access key that signs requests by default.

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use super::{
-    contest::{cluster_with_gateways, session_outcomes},
-    get_object,
-    orders::run_in_random_order,
-    put_object,
+    deletion_race::{cluster_with_gateways, session_outcomes},
+    get_object, put_object,
+    schedules::run_in_random_order,
     superseded::delete_entry,
     test_bytes,
 };

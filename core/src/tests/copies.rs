@@ -1,6 +1,6 @@
 //! Copies of objects onto themselves, with several replicas.
 
-use super::{get_object, orders::run_in_random_order, put_object, test_bytes};
+use super::{get_object, put_object, schedules::run_in_random_order, test_bytes};
 use crate::testing::{Req, cluster::Cluster};
 
 fn copy_onto_itself() -> Req {

@@ -3,10 +3,10 @@
 use serde_json::json;
 
 use super::{
-    contest::{DeletionRace, RacedBucket, cluster_with_gateways, session_outcomes},
-    get_path,
-    orders::run_in_random_order,
-    put_object, spread_cluster, test_bytes,
+    deletion_race::{DeletionRace, RacedBucket, cluster_with_gateways, session_outcomes},
+    get_path, put_object,
+    schedules::run_in_random_order,
+    spread_cluster, test_bytes,
 };
 use crate::testing::{
     KEY_ID, Req,

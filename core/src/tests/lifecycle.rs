@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    contest::cluster_with_gateways, get_object, orders::run_in_random_order, put_object, test_bytes,
+    deletion_race::cluster_with_gateways, get_object, put_object, schedules::run_in_random_order,
+    test_bytes,
 };
 use crate::{
     job::Job,

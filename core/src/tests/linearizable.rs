@@ -1,7 +1,7 @@
 //! Concurrent requests for one key are linearizable, with messages in any order and clocks that differ: some order of
 //! the requests explains all answers.
 
-use super::{get_object, orders::SeededRandom, put_object};
+use super::{get_object, put_object, schedules::SeededRandom};
 use crate::testing::{
     Req,
     cluster::{Cluster, Session, build_layout},

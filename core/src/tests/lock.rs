@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::{contest::cluster_with_gateways, get_object, orders::run_in_random_order, put_object};
+use super::{
+    deletion_race::cluster_with_gateways, get_object, put_object, schedules::run_in_random_order,
+};
 use crate::{
-    job::purge::purge_block,
+    job::block::purge::purge_block,
     s3::date,
     testing::{Req, cluster::Cluster},
 };

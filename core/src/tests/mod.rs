@@ -1,30 +1,30 @@
 //! S3 on several nodes in memory: guarantees, and numbers of round trips.
 
 mod access;
+mod bucket_creation;
 mod buckets;
 mod conditional;
-mod contest;
 mod copies;
 mod deletion;
+mod deletion_race;
 mod events;
 mod layouts;
 mod lifecycle;
 mod linearizable;
 mod listings;
+mod local_alias;
 mod lock;
 mod multipart;
-mod names;
-mod orders;
 mod outages;
 mod proposals;
-mod repair;
+mod read_repair;
 mod reshard;
 mod round_trips;
+mod schedules;
 mod slow_lines;
-mod strangers;
 mod superseded;
 mod tagging;
-mod unnamed;
+mod unauthenticated;
 mod versions;
 
 use crate::testing::{

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{contest::cluster_with_gateways, get_object, orders::SeededRandom, test_bytes};
+use super::{
+    deletion_race::cluster_with_gateways, get_object, schedules::SeededRandom, test_bytes,
+};
 use crate::{
     job::{Job, JobOutcome},
     store::{Table, claim::WRITE_DURATION_MAX},

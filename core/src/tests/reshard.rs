@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    get_object, get_path, orders::run_in_random_order, put_object, spread_cluster, test_bytes,
+    get_object, get_path, put_object, schedules::run_in_random_order, spread_cluster, test_bytes,
 };
 use crate::{
     id::{BucketId, Position},

@@ -9,10 +9,10 @@ use crate::{
     http::{RequestHead, ResponseHead, host},
     metrics::ApiMetrics,
     quorum,
+    request_log::RequestLog,
     store::Table,
     task::Cx,
     view::View,
-    visit::RequestLog,
 };
 
 const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";

@@ -4,9 +4,9 @@
 
 pub mod challenge;
 pub mod page;
+pub mod page_request;
 pub mod rule;
 pub mod serve;
 pub mod site;
 #[cfg(test)]
 mod tests;
-pub mod visitor;

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use super::{
     page::{self, ErrorPage},
+    page_request::PageRequest,
     site::Site,
-    visitor::PageRequest,
 };
 use crate::{
     http::{RequestHead, ResponseHead},
+    request_log::RequestLog,
     s3::{
         call::{Body, Response},
         cors::{self, CorsRequest},
@@ -17,7 +18,6 @@ use crate::{
     },
     task::Cx,
     view::{Consistency, View},
-    visit::RequestLog,
 };
 
 /// The methods of websites.

@@ -91,7 +91,7 @@ pub fn run_recount(
 ) -> Result<RecountResult, StoreError> {
     match question {
         Recount::Blocks { from, limit } => recount_blocks(snapshot, from, *limit),
-        Recount::Bucket { bucket, shards } => self::recount_bucket(snapshot, *bucket, *shards),
+        Recount::Bucket { bucket, shards } => recount_bucket(snapshot, *bucket, *shards),
         Recount::Position(at) => recount_fingerprints(snapshot, *at),
     }
 }

@@ -4,12 +4,12 @@
 //! size, as measured. That costs two flushes, and 170 KiB for the smallest change. So a daemon's commits are durable by
 //! their [journal](super::build_journal), and redb's only at a checkpoint. Without a journal, as in a start, each commit is one.
 
+mod checksum;
+mod compaction;
 mod error;
 mod format;
 mod journaled;
 mod migration;
-mod room;
-mod sum;
 
 use std::{
     cell::OnceCell,
@@ -25,13 +25,15 @@ use ::redb::{
     WriteTransaction,
 };
 
-use self::journaled::Journal;
-pub use self::{error::OpenError, format::Format, journaled::JournalReplay};
 use super::{
     BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Cursor, DATABASE_ID_KEY, Outcome, ROWS_LOST,
     ReplacedVersions, SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
     apply::{DeletionDelays, apply_batch},
 };
+pub use error::OpenError;
+pub use format::Format;
+use journaled::Journal;
+pub use journaled::JournalReplay;
 use mews_base::{id::DatabaseId, metrics::Metrics};
 
 type RawBytes = &'static [u8];

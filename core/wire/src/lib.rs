@@ -23,35 +23,33 @@ mod error;
 mod frame;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
-mod gauge;
+mod handshake;
 mod incoming;
+mod keepalive;
 pub mod limits;
 mod noise;
-mod opening;
 mod outgoing;
-mod patience;
 mod preamble;
-mod pulse;
+mod rate_meter;
 mod receive;
 mod send;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod timeout;
 
 use std::fmt;
 
 use bytes::Bytes;
 use curve25519_dalek::MontgomeryPoint;
 
-pub use self::{
-    connection::Connection,
-    error::WireError,
-    gauge::{Rate, Rates},
-    noise::Cipher,
-    patience::RequestTimeout,
-    preamble::{PREAMBLE_LEN, PROTOCOL_VERSIONS},
-};
+pub use connection::Connection;
+pub use error::WireError;
 use mews_base::{error::PeerError, id::NodeId};
+pub use noise::Cipher;
+pub use preamble::{PREAMBLE_LEN, PROTOCOL_VERSIONS};
+pub use rate_meter::{Rate, Rates};
+pub use timeout::RequestTimeout;
 
 /// Priority classes for sending. They are strict: less urgent classes wait as long as a more urgent one has data to
 /// send and credit for it. A response has the priority of its request.

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_host::peers::HANDSHAKES_MAX;
+use mews_host::peer::HANDSHAKES_MAX;
 
 use crate::{
     daemon::{BUCKET, Daemon},

@@ -11,16 +11,14 @@ use std::{
 use argh::{ArgsInfo, FromArgs};
 use serde_json::{Map, Value, json};
 
-use self::{
-    file::{DesiredState, PERMISSIONS},
-    plan::{ApplyChange, CurrentState, WebsiteDocuments},
-};
 use super::{
     Client, Failure, INFO_PAGE_SIZE, LIST_PAGE_SIZE, Output, find,
     value::{as_list, to_text},
     wait,
 };
 use crate::page::Page;
+use file::{DesiredState, PERMISSIONS};
+use plan::{ApplyChange, CurrentState, WebsiteDocuments};
 
 /// Apply a configuration file for keys, buckets and the layout. Idempotent; anything that the file does not mention is unchanged.
 #[derive(FromArgs, ArgsInfo, Debug)]

@@ -12,8 +12,8 @@ use mews_wire::Rates;
 use super::{
     Contact, Node, WatchReport,
     gossip::CertificateInfo,
-    history::MetricsSample,
     lookups::LookupDecision,
+    metrics_history::MetricsSample,
     pace::{RestAdvice, RestQuery},
     status::Status,
     uplink::{Admission, UplinkTurn},

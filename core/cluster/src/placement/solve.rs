@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 
 use mews_base::id::NodeId;
 
-pub use self::primary::{PrimaryZoneError, propose_primary_zone};
 use super::layout::{Layout, LayoutError, NODES_MAX, Parameters, Redundancy, Role};
+pub use primary::{PrimaryZoneError, propose_primary_zone};
 
 /// The reason for which no layout exists.
 #[derive(Clone, Debug, PartialEq, Eq)]

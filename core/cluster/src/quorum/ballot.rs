@@ -28,7 +28,7 @@ use mews_store::{
     },
 };
 
-use super::{ask::PendingCalls, prefer_temporary, write_full_copy};
+use super::{hedged::PendingCalls, prefer_temporary, write_full_copy};
 use crate::{
     effect::PeerError,
     task::{Cx, Reason},

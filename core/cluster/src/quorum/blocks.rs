@@ -10,8 +10,9 @@ use mews_store::{
 };
 
 use super::{
-    ask::{ReadPlan, hedged_read, max_rtt, order_for_read},
-    get_local, slow_lines,
+    get_local,
+    hedged::{ReadPlan, hedged_read, max_rtt, order_for_read},
+    slow_lines,
     write::{write_and_list_nodes, write_to_sets},
 };
 use crate::{

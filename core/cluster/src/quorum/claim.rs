@@ -13,7 +13,7 @@ use mews_store::{
 };
 
 use super::{
-    ask::PendingCalls,
+    hedged::PendingCalls,
     prefer_temporary,
     read::merge_replica_answers,
     repair::{self, RepairConditions, RepairOutcome},

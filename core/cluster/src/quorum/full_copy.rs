@@ -4,8 +4,8 @@ use mews_base::id::{NodeId, Position};
 use mews_store::{Answer, Batch, Op, Outcome, Read, Rows, Table, digest::FULL_COPY_TABLES};
 
 use super::{
-    ask::{ReadPlan, hedged_read, order_for_read},
     has_single_full_copy,
+    hedged::{ReadPlan, hedged_read, order_for_read},
     read::{check_answer, merge_replica_answers},
     repair,
     restore::{check_intact, is_damaged_row_error, restore_rows},

@@ -6,7 +6,7 @@ use mews_base::id::{BucketId, NodeId, Position};
 use mews_store::{Answer, ListEntry, ListQuery, Listing, Read};
 
 use super::{
-    ask::{PendingCalls, hedge_delay, order_for_read},
+    hedged::{PendingCalls, hedge_delay, order_for_read},
     pages, prefer_temporary,
     read::check_answer,
 };

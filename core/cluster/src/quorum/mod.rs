@@ -4,19 +4,19 @@
 //! of every replica set in force, and returns when each set has its quorum; the rest continues in the background. So
 //! the quorums of a node with an older layout and of one with a newer layout always overlap.
 
-mod ask;
 mod ballot;
 mod blocks;
 mod claim;
 mod edit;
 mod full_copy;
+mod hedged;
+mod latest_write;
 mod list;
 mod pages;
 mod read;
 mod repair;
 mod restore;
 mod slow_lines;
-mod stand;
 mod usage;
 mod write;
 
@@ -33,12 +33,12 @@ pub use full_copy::{
     FULL_COPY_PAGE, get_confirmed, get_local, read_local, scan_confirmed, write_full_copy,
     write_full_copy_at, write_full_copy_everywhere,
 };
+pub use latest_write::{LatestWrite, write_as_latest, write_each_as_latest};
 pub use list::{list_among, list_bucket};
 pub use read::{read, read_from_write_quorum, read_guarded};
 pub use repair::build_object_ops;
 pub use restore::{record_damage, restore_local_rows};
 pub use slow_lines::{UplinkFull, end_uplink_turn, is_behind_slow_lines, take_uplink_turn};
-pub use stand::{LatestWrite, write_as_latest, write_each_as_latest};
 pub use usage::{BucketUsage, read_usage, read_usage_nearby};
 pub use write::write;
 

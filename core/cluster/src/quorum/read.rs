@@ -4,7 +4,7 @@ use mews_base::id::Position;
 use mews_store::{Answer, Guard, Read, table::merge};
 
 use super::{
-    ask::hedged_read_of_sets,
+    hedged::hedged_read_of_sets,
     repair::{self, RepairConditions, RepairOutcome},
     restore::{check_intact, is_damaged_row_error, record_damage, restore_rows},
 };

@@ -16,10 +16,10 @@ use mews_store::{
 };
 
 use super::{
-    ask::PendingCalls,
     full_copy,
+    hedged::PendingCalls,
+    latest_write::{LatestWrite, write_back_objects},
     read::check_answer,
-    stand::{LatestWrite, write_back_objects},
     write::write_to_sets,
 };
 use crate::{

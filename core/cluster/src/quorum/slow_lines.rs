@@ -13,7 +13,7 @@ use mews_store::{Batch, Op, Outcome, block::Payload, table::queue::QueueItem};
 use mews_wire::{Rate, Rates};
 
 use super::{
-    ask::{PendingCalls, hedge_delay},
+    hedged::{PendingCalls, hedge_delay},
     prefer_temporary,
     write::{PendingCommit, merge_outcomes},
 };

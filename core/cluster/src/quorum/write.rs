@@ -3,7 +3,7 @@
 use mews_base::id::{NodeId, Position};
 use mews_store::{Applied, Batch, Outcome};
 
-use super::{ask::PendingCalls, prefer_temporary};
+use super::{hedged::PendingCalls, prefer_temporary};
 use crate::{
     effect::PeerError,
     task::{Cx, Wait},

@@ -24,8 +24,10 @@ use tokio_rustls::{
     rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
 };
 
-use super::tls::crypto_provider;
-use crate::runtime::{Runtime, race, timeout};
+use crate::{
+    runtime::{Runtime, race, timeout},
+    tls::crypto_provider,
+};
 
 /// The maximum length of a response's body. A longer one is an error.
 const RESPONSE_BODY_MAX: usize = 1 << 20;

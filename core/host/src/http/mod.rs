@@ -1,13 +1,13 @@
 //! HTTP by hyper on any runtime, with the strict checks of `mews_core::http` on the parsed heads.
 
 mod body;
-pub mod certificates;
+pub(crate) mod body_reader;
 pub mod client;
-mod io;
-mod issued;
 mod request;
+pub(crate) mod request_client;
 pub mod serve;
-pub mod tls;
+mod timed_stream;
+pub(crate) mod unproven;
 pub mod webhook;
 
 pub use body::IncomingBody;

@@ -18,7 +18,7 @@ use hyper::{
     service::Service,
 };
 use mews_core::{
-    daemon::texts,
+    daemon::messages,
     http::{
         RequestHead, ResponseHead,
         check::{Framing, ParsedHead, RequestMeta, Version, check_head},
@@ -29,12 +29,14 @@ use mews_core::{
 };
 use tokio::sync::oneshot;
 
-use super::{IncomingBody, io::IdleTracker};
+use super::{IncomingBody, timed_stream::IdleTracker};
 use crate::{
-    body_reader::BodyReader,
     buffers::ConnectionMemory,
-    client::{ConnectionSlot, RequestClient, TaskResponse, TaskResponseBody},
     host::Host,
+    http::{
+        body_reader::BodyReader,
+        request_client::{ConnectionSlot, RequestClient, TaskResponse, TaskResponseBody},
+    },
     runtime::Runtime,
 };
 
@@ -198,7 +200,7 @@ impl<R: Runtime> Future for ResponseFuture<R> {
         };
         let busy = self.busy.take().expect("polled after its end");
         // A task that ends without a response has panicked.
-        let answer = answer.unwrap_or_else(|| reject_response(texts::INTERNAL_ERROR));
+        let answer = answer.unwrap_or_else(|| reject_response(messages::INTERNAL_ERROR));
         let fields = std::mem::take(&mut self.spare_headers);
         Poll::Ready(Ok(to_hyper_response(answer, self.drains, busy, fields)))
     }

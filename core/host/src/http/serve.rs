@@ -13,8 +13,8 @@ use hyper::server::conn::http1;
 use mews_core::{
     daemon::{
         buffers::{self, UNSENT_BYTES_MAX},
+        messages,
         setup::max_unproven,
-        texts,
     },
     http::{limits::Limits, reject::Reject},
     node::Api,
@@ -22,16 +22,15 @@ use mews_core::{
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::{
-    io::{IdleTracker, TimedStream},
     request::RequestService,
-    tls::{MaybeTlsStream, TlsAcceptError, TlsAcceptor},
+    timed_stream::{IdleTracker, TimedStream},
 };
 use crate::{
-    client::ConnectionSlot,
     host::Host,
-    machine,
+    http::{request_client::ConnectionSlot, unproven::UnprovenLimiter},
     runtime::{Runtime, race, timeout},
-    unproven::UnprovenLimiter,
+    start::machine,
+    tls::{MaybeTlsStream, TlsAcceptError, TlsAcceptor},
 };
 
 /// Concurrent refusals. Beyond that, connections are closed without a response.
@@ -84,7 +83,7 @@ impl<R: Runtime> Server<R> {
         };
         race(stopped, serving).await;
         let count_open = || self.max_connections - limits.open.available_permits();
-        log::info!("{}", texts::stopping_message(self.api, count_open()));
+        log::info!("{}", messages::stopping_message(self.api, count_open()));
         let end = Instant::now() + grace_period;
         let (late, mut late_closed) = mpsc::channel(1);
         let ended = async {
@@ -161,7 +160,7 @@ impl<R: Runtime> Server<R> {
     async fn refuse_connection(self: Arc<Self>, stream: R::Stream, _permit: OwnedSemaphorePermit) {
         // A handshake would cost more than a connection that is served.
         if self.tls.is_none() {
-            self.send_rejection(stream, texts::TOO_MANY_CONNECTIONS).await;
+            self.send_rejection(stream, messages::TOO_MANY_CONNECTIONS).await;
         }
     }
 
@@ -303,7 +302,7 @@ impl<R: Runtime> Server<R> {
             Some(Ok(stream)) => return Some(stream),
             Some(Err(TlsAcceptError::Plain(stream))) => {
                 log::debug!("{peer}: a request without TLS");
-                self.send_rejection(stream, texts::NEEDS_TLS).await;
+                self.send_rejection(stream, messages::NEEDS_TLS).await;
             }
             Some(Err(TlsAcceptError::AcmeChallenge)) => {
                 log::info!("{peer} has checked a domain for a certificate")

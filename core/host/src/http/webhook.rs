@@ -26,8 +26,10 @@ use tokio_rustls::{
     rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
 };
 
-use super::tls::crypto_provider;
-use crate::runtime::{Runtime, timeout};
+use crate::{
+    runtime::{Runtime, timeout},
+    tls::crypto_provider,
+};
 
 /// The time for a delivery, connection included. A replica's turn to deliver ends later than that.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use mews_core::{
 };
 
 use super::{CommitWaiter, Host, HostEvent};
-use crate::{database::Database, fault::PlantedFault, fault_injection, proof, world::World};
+use crate::{database::Database, drop_check, fault::PlantedFault, fault_injection, world::World};
 
 impl Host {
     pub(super) fn perform_effect(&mut self, world: &mut World, task: u64, id: EffectId) {
@@ -263,7 +263,7 @@ impl Host {
         let count = group.batches().len();
         world.trace.record(world.now, format_args!("{count} batches committed"));
         if let Ok(outcomes) = &committed {
-            let dropped = proof::list_dropped(group.batches(), outcomes);
+            let dropped = drop_check::list_dropped(group.batches(), outcomes);
             world.dropped_data.extend(dropped.into_iter().map(|listed| (self.number, listed)));
         }
         let mut reaped = Vec::new();

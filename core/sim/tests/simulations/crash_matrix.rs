@@ -2,8 +2,8 @@
 //! and after a long downtime every row and block is either referenced or gone.
 
 use mews_sim::{
+    crash_matrix::{CrashCase, sweep_crash_points},
     host::HostOptions,
-    matrix::{CrashCase, sweep_crash_points},
 };
 
 /// The number of seeds per case. Each has other delays, groups and remains of unsynced data. `MEWS_SIM_SEEDS` sets

@@ -17,12 +17,6 @@ use std::fmt;
 
 use ipnet::IpNet;
 
-use self::{
-    keys::{ADMIN, DATA_DIR, S3_API, S3_WEB, TOP_LEVEL},
-    reader::{ConfigReader, Located, Table},
-    secrets::SecretReader,
-};
-pub use self::{reader::ConfigError, reference::format_reference, secrets::SecretFile};
 use crate::{
     block::{
         encoding::BLOCK_MAX,
@@ -40,6 +34,12 @@ use crate::{
     span,
     view::{Config, Consistency, WebConfig},
 };
+use keys::{ADMIN, DATA_DIR, S3_API, S3_WEB, TOP_LEVEL};
+pub use reader::ConfigError;
+use reader::{ConfigReader, Located, Table};
+pub use reference::format_reference;
+pub use secrets::SecretFile;
+use secrets::SecretReader;
 
 /// The default address for connections from other nodes.
 pub const DEFAULT_RPC_ADDRESS: &str = "[::]:3901";

@@ -1,9 +1,10 @@
-//! Removes what lifecycle rules say: objects, noncurrent versions and delete markers. [`super::uploads`] aborts uploads.
+//! Removes what lifecycle rules say: objects, noncurrent versions and delete markers. [`abort_uploads`] aborts uploads.
 //!
 //! A pass begins after midnight UTC. It reads every index shard of the buckets with rules once, on one of the shard's
 //! holders: the first that is up, in an order that changes each day. So a row that one holder lacks is found on another
 //! day. If two holders read a shard, no harm is done: see [`remove_if_due`].
 
+pub(super) mod abort_uploads;
 mod remove;
 mod walk;
 
@@ -11,9 +12,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use self::walk::VersionWalk;
 use super::{
-    JobOutcome, NO_AGREED_TIME, PAGE_ROWS, RowPage, commit_local, pace::TimeSlice, scan_local,
+    JobOutcome, NO_AGREED_TIME, PAGE_ROWS, RowPage, commit_local, scan_local, time_slice::TimeSlice,
 };
 use crate::{
     domain::{
@@ -35,6 +35,7 @@ use crate::{
     time::Timestamp,
     view::View,
 };
+use walk::VersionWalk;
 
 /// The key of the [`LifecycleProgress`] row in [`Table::Meta`].
 pub(super) const PROGRESS_KEY: &[u8] = b"lifecycle";

@@ -5,9 +5,10 @@
 //! slice. Any node can watch and cancel it.
 
 mod counts;
+pub mod encryption_keys;
 mod files;
-mod lists;
 mod objects;
+mod orphaned_data;
 pub(super) mod refs;
 mod rows;
 
@@ -18,8 +19,8 @@ pub(super) use rows::{describe_row, read_damage_count, report_lost};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobOutcome, NO_AGREED_TIME, commit_local, keys, pace::TimeSlice, read_meta, remove_op,
-    set_meta_op,
+    JobOutcome, NO_AGREED_TIME, commit_local, read_meta, remove_op, set_meta_op,
+    time_slice::TimeSlice,
 };
 use crate::{
     effect::PeerError,
@@ -355,10 +356,10 @@ async fn continue_repair(
             Repair::Blocks => files::queue_missing(cx, view, &mut row).await?,
             Repair::Rebalance => files::rebalance_page(cx, &mut row).await?,
             Repair::BlockRefs => refs::repair_page(cx, view, &mut row).await?,
-            Repair::Versions => lists::drop_orphaned_data(cx, view, &mut row).await?,
-            Repair::Uploads => lists::drop_orphaned_uploads(cx, view, &mut row).await?,
+            Repair::Versions => orphaned_data::drop_orphaned_data(cx, view, &mut row).await?,
+            Repair::Uploads => orphaned_data::drop_orphaned_uploads(cx, view, &mut row).await?,
             Repair::Objects => objects::check_page(cx, view, &mut row).await?,
-            Repair::Encryption => keys::rewrite_next(cx, view, &mut row).await?,
+            Repair::Encryption => encryption_keys::rewrite_next(cx, view, &mut row).await?,
         };
         let ops = if more {
             vec![set_meta_op(repair.key(), &row)]

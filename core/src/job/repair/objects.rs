@@ -9,12 +9,12 @@ use crate::{
     effect::PeerError,
     id::{Position, VersionId},
     job::{
-        PAGE_ROWS, commit_local, held, keys, parse_position, remove_op, scan_local, scan_meta,
-        set_meta_op,
+        PAGE_ROWS, commit_local, parse_position, remove_op, repair::encryption_keys, scan_local,
+        scan_meta, set_meta_op, sync::held_rows,
     },
     quorum,
     s3::{
-        egress::{BlockSlices, DataSource},
+        body_stream::{BlockSlices, DataSource},
         manifest::Manifest,
     },
     store::{
@@ -87,7 +87,7 @@ async fn commit_unless_empty(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), Pe
 /// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
 async fn forget_unused_keys(cx: Cx, view: &View) -> Result<(), PeerError> {
     // These rows may need any key.
-    if read_damage_count(cx, view).await?.is_some() || held::count_rows(cx, view).await? > 0 {
+    if read_damage_count(cx, view).await?.is_some() || held_rows::count_rows(cx, view).await? > 0 {
         return Ok(());
     }
     for (key, _) in scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {
@@ -121,7 +121,8 @@ async fn check_objects(
         }
         if !has_local_lists(cx, view, position, row).await?
             && !is_readable(cx, view, position, row_key, row.version).await?
-            && let Some(name) = keys::name_version(cx, view, Table::Object, row_key).await?
+            && let Some(name) =
+                encryption_keys::name_version(cx, view, Table::Object, row_key).await?
         {
             log::error!("{name} cannot be read: the list of its blocks or parts is lost");
             progress.record_unrepaired(name.to_string());
@@ -137,7 +138,9 @@ async fn queue_promotions(cx: Cx, view: &View, row_keys: Vec<Vec<u8>>) -> Result
     let lookups = row_keys.iter().map(|row_key| (Table::Object, row_key.clone())).collect();
     let mut ops = Vec::new();
     for (key, value) in row_keys.iter().zip(quorum::get_local(cx, view, lookups).await?) {
-        if value.is_none() && keys::name_version(cx, view, Table::Object, key).await?.is_some() {
+        if value.is_none()
+            && encryption_keys::name_version(cx, view, Table::Object, key).await?.is_some()
+        {
             ops.push(Op::Enqueue {
                 due: cx.now().wall,
                 job: QueueItem::Promote { key: key.clone() },

@@ -15,8 +15,12 @@ use crate::{
     flow::Window,
     id::{Hash, NodeId, Position, VersionId},
     job::{
-        commit_quorum, intents, malformed_key, proof, scan_local,
-        void::{self, DataKind, DataRef},
+        commit_quorum,
+        gc::{
+            drop_replicated::{self, DataKind, DataRef},
+            intents, reference_check,
+        },
+        malformed_key, scan_local,
     },
     quorum,
     store::{Op, Read, Table, is_damaged},
@@ -109,7 +113,13 @@ async fn is_dropped(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerEr
         DataRemains::Unfinished(intent) => {
             match intents::find_stale_referrer(view, cx.now(), id, intent) {
                 Some(named_by) => {
-                    void::drop_if_unused(cx, view, listed, DataKind::Data(named_by.as_ref())).await
+                    drop_replicated::drop_if_unused(
+                        cx,
+                        view,
+                        listed,
+                        DataKind::Data(named_by.as_ref()),
+                    )
+                    .await
                 }
                 None => Ok(false),
             }
@@ -141,14 +151,18 @@ pub(in crate::job) async fn read_remains(
     let until = key::after_prefix(&from);
     let list = Read::Scan { table: Table::BlockList, from, until, limit: 1 };
     for holder in holders.iter().copied() {
-        match proof::read_intent_at(cx, view, holder, owner, data).await? {
+        match reference_check::read_intent_at(cx, view, holder, owner, data).await? {
             Some(intent @ (IntentRow::Writing { .. } | IntentRow::Abandoned)) => {
                 return Ok(DataRemains::Unfinished(intent));
             }
             Some(IntentRow::Dropped) => return Ok(DataRemains::Nothing),
             Some(IntentRow::Done) | None => {}
         }
-        if !proof::read_holder(cx, view, holder, list.clone()).await?.into_rows().is_empty() {
+        if !reference_check::read_holder(cx, view, holder, list.clone())
+            .await?
+            .into_rows()
+            .is_empty()
+        {
             return Ok(DataRemains::List);
         }
     }

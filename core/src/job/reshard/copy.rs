@@ -21,7 +21,7 @@ use crate::{
     },
     effect::PeerError,
     id::{Position, VersionId},
-    job::{PAGE_ROWS, commit_quorum, malformed_key, proof::read_holder, scan_quorum},
+    job::{PAGE_ROWS, commit_quorum, gc::reference_check::read_holder, malformed_key, scan_quorum},
     quorum,
     s3::block_writer,
     store::{Answer, Batch, Guard, Op, Outcome, Read, Rows, StoreError, Table, is_damaged},

@@ -2,7 +2,7 @@
 //!
 //! Keys move in slices, in their order. A slice is *frozen*, *copied* and *moved*: each step is a bound in the bucket's
 //! row ([`Reshard`]). Bounds only grow and copies merge like any rows, so a run may stop anywhere, and two nodes may
-//! run at once. [`moving`](crate::s3::moving) has the checks that requests make during a move.
+//! run at once. [`moving`](crate::s3::resharding) has the checks that requests make during a move.
 //!
 //! Copies have data IDs of their own. So the old rows are deleted like any others, and no proof for the deletion of data
 //! has to know of a move.
@@ -13,8 +13,7 @@ mod source;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use self::copy::{CopyPhase, ShardCopier};
-use super::{JobOutcome, PAGE_ROWS, pace::TimeSlice, scan_local, scan_quorum};
+use super::{JobOutcome, PAGE_ROWS, scan_local, scan_quorum, time_slice::TimeSlice};
 use crate::{
     domain::{
         bucket::seal,
@@ -38,6 +37,7 @@ use crate::{
     time::{Stamp, Timestamp},
     view::{Consistency, Resharding, View},
 };
+use copy::{CopyPhase, ShardCopier};
 
 /// Old shards that are read or copied at a time.
 const CONCURRENT_SHARDS: usize = 16;

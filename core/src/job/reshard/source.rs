@@ -12,7 +12,7 @@ use crate::{
     domain::bucket::seal::{self, LiftError},
     effect::PeerError,
     id::{NodeId, Position, VersionId},
-    job::{PAGE_ROWS, RowPage, proof::read_holder},
+    job::{PAGE_ROWS, RowPage, gc::reference_check::read_holder},
     quorum,
     store::{
         Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Table,

@@ -18,7 +18,7 @@
 //! blocks.
 //!
 //! Without that proof, the row may be deleted, or the only copy: the others have lost their databases, or its side has
-//! acknowledged it without them. Such an object or upload is [held back](crate::job::held) for the operator.
+//! acknowledged it without them. Such an object or upload is [held back](crate::job::sync::held_rows) for the operator.
 //!
 //! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
 //! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
@@ -35,9 +35,13 @@ use crate::{
     flow::Window,
     id::{NodeId, Position, VersionId},
     job::{
-        PAGE_ROWS, hand_over, held, offload, remove_op,
+        PAGE_ROWS,
+        rebalance::{hand_over, offload},
+        remove_op,
         repair::refs::{self, DataRemains},
-        scan_local, yield_to_requests,
+        scan_local,
+        sync::held_rows,
+        yield_to_requests,
     },
     node::pace::WorkKind,
     rpc::RPC_TIMEOUT,
@@ -247,7 +251,7 @@ impl SyncRun<'_> {
             self.remove_rows(&deleted).await.map_err(SyncError::Local)?;
             let doubtful: Vec<_> =
                 doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
-            held::hold_back(self.cx, self.view, table, &doubtful)
+            held_rows::hold_back(self.cx, self.view, table, &doubtful)
                 .await
                 .map_err(SyncError::Local)?;
             held += doubtful.len();

@@ -14,12 +14,11 @@
 
 mod compare;
 mod deleted;
+pub mod held_rows;
 mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::compare::FIRST_WINDOW;
-pub(super) use self::witness::{WITNESS_KEY, Witness, is_witnessed, read_compared_time};
 use super::{JobOutcome, yield_to_requests};
 use crate::{
     effect::PeerError,
@@ -33,6 +32,8 @@ use crate::{
     time::Timestamp,
     view::{Replicas, View},
 };
+use compare::FIRST_WINDOW;
+pub(super) use witness::{WITNESS_KEY, Witness, is_witnessed, read_compared_time};
 
 /// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5 KiB and an answer of
 /// 12 KiB.

@@ -6,7 +6,7 @@ use super::{Coverage, SyncRun};
 use crate::{
     effect::PeerError,
     id::{NodeId, Position},
-    job::{commit_local, offload, watch},
+    job::{commit_local, rebalance::offload, watch},
     quorum,
     store::{Op, SYNCED_LAYOUT_KEY, Table, claim},
     table,

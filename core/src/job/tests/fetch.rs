@@ -1,9 +1,9 @@
 //! Lost and damaged blocks are fetched again. Failures are recorded, and retried with backoff.
 
 use super::*;
-use crate::job::{
-    blocks,
+use crate::job::block::{
     fetch::{FIRST_RETRY_DELAY, RETRY_DELAY_MAX, retry_delay},
+    inspect,
     scrub::DEFAULT_INTERVAL,
 };
 
@@ -26,13 +26,13 @@ fn read_fetch_error(
     block: Hash,
 ) -> Option<(u32, Timestamp, String)> {
     let info = cluster
-        .run_flow(index, move |cx, view| async move { blocks::read_info(cx, &view, block).await });
+        .run_flow(index, move |cx, view| async move { inspect::read_info(cx, &view, block).await });
     info.unwrap().error.map(|row| (row.errors, row.next_attempt, row.reason))
 }
 
 fn queue_block_repair(cluster: &mut Cluster, index: usize, block: Hash) {
     let retried = cluster.run_flow(index, move |cx, view| async move {
-        blocks::queue_retry(cx, &view, &[block]).await
+        inspect::queue_retry(cx, &view, &[block]).await
     });
     retried.unwrap();
 }

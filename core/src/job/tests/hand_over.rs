@@ -5,7 +5,7 @@ use super::*;
 use crate::{
     id::BucketId,
     job::{
-        offload::force_hand_over,
+        rebalance::offload::force_hand_over,
         repair::{Repair, launch},
     },
     placement::layout::Layout,
@@ -380,8 +380,9 @@ fn a_damaged_row_that_no_other_node_has_is_reported_and_removed() {
     cluster.run_jobs_for_hours(2);
     let lost = |cluster: &mut Cluster| {
         while cluster.run(0, Job::Repair) == JobOutcome::Paused {}
-        let resync = cluster
-            .run_flow(0, |cx, view| async move { blocks::read_resync_progress(cx, &view).await });
+        let resync = cluster.run_flow(0, |cx, view| async move {
+            crate::job::block::inspect::read_resync_progress(cx, &view).await
+        });
         resync.unwrap().damaged_rows
     };
     assert_eq!(lost(&mut cluster), 1);

@@ -2,10 +2,7 @@
 
 use super::{repair::run_repair, *};
 use crate::{
-    job::{
-        keys::list_old,
-        repair::{Repair, launch},
-    },
+    job::repair::{Repair, encryption_keys::list_old, launch},
     testing::{Reply, Req},
     view::EncryptionKey,
 };

@@ -3,24 +3,24 @@
 #![allow(clippy::wildcard_enum_match_arm)]
 
 mod certificates;
+mod cleanup;
 mod clocks;
 mod fetch;
 mod hand_over;
-mod handlers;
 mod keys;
-mod life;
 mod lifecycle;
 mod objects;
 mod offload;
 mod proof;
 mod queue;
+mod random_crashes;
 mod recovery;
 mod repair;
-mod returned;
+mod request_crashes;
+mod returning_node;
 mod scrub;
 mod snapshot;
 mod sync;
-mod tidying;
 mod tombstones;
 mod uploads;
 mod versions;

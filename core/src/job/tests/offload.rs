@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    job::scrub::DEFAULT_INTERVAL,
+    job::block::scrub::DEFAULT_INTERVAL,
     placement::{
         explain::compare_layouts,
         layout::{Layout, Parameters, Redundancy, Role},

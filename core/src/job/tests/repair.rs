@@ -5,7 +5,7 @@ use crate::{
     block::files::{BlockStore, BlockStoreOptions, DataDir, DataFsync},
     id::BucketId,
     job::{
-        blocks::read_resync_progress,
+        block::inspect::read_resync_progress,
         repair::{DAMAGED_ROWS, Repair, Unrepaired, cancel, launch, list_failures, list_running},
     },
     store::{DAMAGED_COUNT_KEY, Writer as _, digest::CompareQuery},
@@ -148,10 +148,13 @@ fn reference_repair_drops_only_orphaned_references() {
         }
         cluster.elapse(THREE_DAYS);
         run_repair(&mut cluster, 0, Repair::BlockRefs);
-        let info = cluster.run_flow(0, {
-            let hash = blocks[3].hash();
-            move |cx, view| async move { crate::job::blocks::read_info(cx, &view, hash).await }
-        });
+        let info =
+            cluster.run_flow(0, {
+                let hash = blocks[3].hash();
+                move |cx, view| async move {
+                    crate::job::block::inspect::read_info(cx, &view, hash).await
+                }
+            });
         assert!(info.unwrap().referrers.iter().all(|referrer| !referrer.row.is_live()), "now old");
     }
 }
@@ -557,7 +560,7 @@ fn purge_deletes_only_objects_that_contain_the_block() {
     }
     let lost = blocks[1].hash();
     let purged = cluster.run_flow(0, move |cx, view| async move {
-        crate::job::purge::purge_block(cx, &view, lost).await
+        crate::job::block::purge::purge_block(cx, &view, lost).await
     });
     let purged = purged.unwrap();
     assert_eq!((purged.objects, purged.uploads, purged.unknown, purged.more), (2, 0, 0, false));

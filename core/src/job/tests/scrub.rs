@@ -1,7 +1,7 @@
 //! The scrub: its schedule, its saved progress, and the damage that it finds.
 
 use super::*;
-use crate::job::scrub::{self, DEFAULT_INTERVAL, PROGRESS_KEY, ScrubRow};
+use crate::job::block::scrub::{self, DEFAULT_INTERVAL, PROGRESS_KEY, ScrubRow};
 
 fn read_scrub_row(host: &Host) -> ScrubRow {
     let value = host.store.get(Table::Meta, PROGRESS_KEY).unwrap().unwrap();

@@ -3,9 +3,9 @@
 
 mod clock;
 
-pub use self::clock::confirm_clock;
 use super::{
-    JobOutcome, PAGE_ROWS, commit_local, held, read_meta, remove_op, repair, scan_meta, set_meta_op,
+    JobOutcome, PAGE_ROWS, commit_local, read_meta, remove_op, repair, scan_meta, set_meta_op,
+    sync::held_rows,
 };
 use crate::{
     effect::PeerError,
@@ -21,6 +21,7 @@ use crate::{
     time::Timestamp,
     view::View,
 };
+pub use clock::confirm_clock;
 
 /// The key in [`Table::Meta`] of the text about the last known loss. It stays until the operator confirms it.
 pub const LOSS_KEY: &[u8] = b"loss";
@@ -83,7 +84,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let keys = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows;
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
     notices.keys_in_use = keys.map(u64::from_be_bytes).collect();
-    let held_rows = held::count_rows(cx, view).await?;
+    let held_rows = held_rows::count_rows(cx, view).await?;
     let reported =
         cx.control(Command::Watched(WatchReport { notices, held_rows, trusted_clock })).await;
     reported.expect("the node refuses no report");

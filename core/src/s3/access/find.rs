@@ -9,7 +9,7 @@ use crate::{
     effect::PeerError,
     id::BucketId,
     quorum,
-    s3::{call::ResolvedBucket, error::S3Error, recent::RecentCache, request::Request},
+    s3::{call::ResolvedBucket, error::S3Error, recent_cache::RecentCache, request::Request},
     store::Table,
     table::{
         self,

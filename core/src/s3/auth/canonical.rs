@@ -8,7 +8,7 @@ use bytes::Bytes;
 use percent_encoding::percent_decode;
 use ring::hmac;
 
-use crate::s3::{digest::sha256_hex, recent::RecentCache, request::QueryParams};
+use crate::s3::{digest::sha256_hex, recent_cache::RecentCache, request::QueryParams};
 
 /// The only supported algorithm of Signature V4.
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";

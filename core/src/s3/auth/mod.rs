@@ -10,9 +10,9 @@ mod chain;
 mod form;
 mod header;
 mod presigned;
+mod sigv2;
 #[cfg(test)]
 mod tests;
-mod version2;
 
 use std::time::Duration;
 
@@ -137,7 +137,7 @@ pub fn parse_claim(
     }
     if version2 {
         return if config.signature_v2 {
-            version2::parse_claim(request, now)
+            sigv2::parse_claim(request, now)
         } else {
             Err(sigv2_error())
         };

@@ -5,7 +5,7 @@
 //! is safe because no part of a body takes effect before [`BodyDecoder::finish`] returns its [`BodySummary`].
 
 mod chunked;
-mod file;
+mod form_file;
 mod open;
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,7 @@ use crate::{
 };
 
 use chunked::ChunkedDecoder;
-use file::FormFileDecoder;
+use form_file::FormFileDecoder;
 
 pub use crate::http::decode::{BodyDecoder, BodyError, BodySummary};
 

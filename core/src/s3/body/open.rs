@@ -8,7 +8,7 @@ use crate::{
         auth::{PayloadMode, SignatureChain, unsigned_error},
         body::{
             BodyFraming, ExpectedChecksum, ExpectedDigests, HashingSink, S3BodyDecoder,
-            chunked::ChunkedDecoder, file::FormFileDecoder,
+            chunked::ChunkedDecoder, form_file::FormFileDecoder,
         },
         digest::Hasher,
         error::{Code, S3Error},

@@ -20,8 +20,8 @@ use crate::{
     quorum,
     s3::{
         block_writer,
+        body_stream::{self, BlockSlice, BlockSlices},
         digest::Hasher,
-        egress::{self, BlockSlice, BlockSlices},
         error::S3Error,
         sse::{Decryptor, Encryptor, Salt},
     },
@@ -236,7 +236,7 @@ async fn load_if_needed(
     decryptor: Option<&Decryptor>,
 ) -> Result<(BlockSlice, Option<Bytes>), PeerError> {
     let bytes = if always || slice.take < slice.block_len {
-        Some(egress::load_slice(cx, view, slice, decryptor).await?)
+        Some(body_stream::load_slice(cx, view, slice, decryptor).await?)
     } else {
         None
     };

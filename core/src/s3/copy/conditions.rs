@@ -6,7 +6,7 @@ use crate::{
     http::RequestHead,
     s3::{
         error::S3Error,
-        object::conditions::{
+        object::preconditions::{
             COPY_SOURCE_HEADERS, ConditionResult, Validators, evaluate, failed_error,
         },
     },

@@ -16,8 +16,8 @@ use crate::{
     quorum,
     s3::{
         access, acl, block_writer,
+        body_stream::{BlockSlices, DataSource},
         call::{Response, S3Call, Target},
-        egress::{BlockSlices, DataSource},
         error::{Code, S3Error},
         event,
         manifest::Manifest,
@@ -26,9 +26,9 @@ use crate::{
             parts::{self, PART_LEN_MAX},
         },
         object::{
-            conditional::{self, WriteCondition, WriteReport},
-            conditions::Validators,
+            conditional_write::{self, WriteCondition, WriteReport},
             expiration, get, lock, meta,
+            preconditions::Validators,
             row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteOutcome},
             version,
         },
@@ -337,7 +337,8 @@ impl ObjectCopy<'_> {
         };
         let result = match (condition, base) {
             (Some(condition), _) => {
-                return Box::pin(conditional::write(cx, call, target, condition, write)).await;
+                return Box::pin(conditional_write::write(cx, call, target, condition, write))
+                    .await;
             }
             (None, Some(base)) => {
                 Box::pin(row::write_self_copy(cx, &call.view, target, write, base)).await

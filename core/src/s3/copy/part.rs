@@ -16,8 +16,8 @@ use crate::{
     s3::{
         block_writer::{self, StoredBody},
         body::BodySummary,
+        body_stream::{BlockSlices, DataSource},
         call::{Response, S3Call, Target},
-        egress::{BlockSlices, DataSource},
         error::{Code, S3Error},
         manifest::Manifest,
         multipart::{
@@ -26,7 +26,7 @@ use crate::{
             requested_upload,
             upload_part::{self, PartContext},
         },
-        object::{conditions::Validators, row::StoredObject},
+        object::{preconditions::Validators, row::StoredObject},
         quota, sse,
     },
     table::object::Content,

@@ -10,7 +10,7 @@ use crate::{
     id::VersionId,
     quorum,
     s3::{
-        egress::{BlockSlices, DataSource},
+        body_stream::{BlockSlices, DataSource},
         error::S3Error,
         manifest::Manifest,
         object::row::{self, ObjectWrite, StoredObject, WriteOutcome},

@@ -12,9 +12,9 @@ use crate::{
         access::{self, AccessCheck, AccessGrant, RowSource},
         call::{ResolvedBucket, Response, S3Call, Target, Version},
         error::{Code, S3Error},
-        moving,
         object::{get, row::StoredObject},
         request::{KEY_MAX, Operation},
+        resharding,
     },
     table::object::ObjectRow,
     task::Cx,
@@ -107,8 +107,9 @@ pub(crate) async fn resolve_and_authorize(
         return Err(access::access_denied(what));
     }
     if bucket.is_in_transit(&source.key) {
-        bucket.row =
-            Box::pin(moving::wait_until_moved(cx, &call.view, &bucket, &source.key)).await?.into();
+        bucket.row = Box::pin(resharding::wait_until_moved(cx, &call.view, &bucket, &source.key))
+            .await?
+            .into();
     }
     let target = Target { version: source.version, ..bucket.target(&source.key) };
     let located = ResolvedSource { bucket, target };
@@ -139,11 +140,11 @@ pub(crate) async fn read_object(
     from: &ResolvedSource,
 ) -> Result<StoredObject, S3Error> {
     let found = get::read_requested(cx, call, &from.target, true).await;
-    if Box::pin(moving::find_row_if_frozen(cx, &call.view, &from.bucket, from.target.key()))
+    if Box::pin(resharding::find_row_if_frozen(cx, &call.view, &from.bucket, from.target.key()))
         .await?
         .is_some()
     {
-        return Err(moving::in_transit_error());
+        return Err(resharding::in_transit_error());
     }
     from.access(cx, call).check_object(found, None, AccessGrant::ByObject).map_err(|error| {
         if error.code == Code::MethodNotAllowed {

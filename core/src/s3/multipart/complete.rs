@@ -21,7 +21,7 @@ use crate::{
         error::{Code, S3Error},
         event,
         object::{
-            conditional::{self, WriteCondition},
+            conditional_write::{self, WriteCondition},
             expiration, lock,
             row::{self, ObjectWrite, WriteOutcome},
             version,
@@ -120,7 +120,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
         let write = build_write(call, &upload, (meta, marks), chosen, &stored);
         let written = match &condition {
             Some(condition) => {
-                let write = conditional::write(cx, call, &upload.target, condition, write);
+                let write = conditional_write::write(cx, call, &upload.target, condition, write);
                 Box::pin(write).await.result
             }
             None => Box::pin(row::write(cx, &call.view, &upload.target, write, None)).await,

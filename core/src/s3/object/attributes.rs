@@ -12,9 +12,9 @@ use crate::{
         manifest::Manifest,
         multipart::ChecksumXml,
         object::{
-            conditions::{self, ConditionResult, Validators},
             get,
             meta::storage_class_of,
+            preconditions::{self, ConditionResult, Validators},
             version,
         },
         sse::{self, Decryptor},
@@ -80,10 +80,10 @@ pub(crate) async fn get_object_attributes(cx: Cx, call: &S3Call) -> Result<Respo
     let decryptor = sse::object_decryptor(call, meta)?;
     let modified = stored.row.last_modified();
     let current = Validators { etag: &meta.etag, modified, now: cx.now().wall };
-    match conditions::evaluate(&call.request.head, conditions::OBJECT_HEADERS, current) {
+    match preconditions::evaluate(&call.request.head, preconditions::OBJECT_HEADERS, current) {
         ConditionResult::Holds => {}
         ConditionResult::NotModified(_) => return Ok(Response::empty(304)),
-        ConditionResult::Failed(header) => return Err(conditions::failed_error(header)),
+        ConditionResult::Failed(header) => return Err(preconditions::failed_error(header)),
     }
     let parts = match content {
         Content::Parts(_, parts) => Some(parts),

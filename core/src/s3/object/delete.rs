@@ -11,7 +11,7 @@ use crate::{
         error::S3Error,
         event,
         object::{
-            conditional::{self, WriteCondition},
+            conditional_write::{self, WriteCondition},
             row::{self, ObjectWrite, StoredObject, WriteOutcome},
             version::{self, RemovedVersion},
         },
@@ -83,7 +83,7 @@ pub(super) async fn delete_current(
     };
     let written = match condition {
         Some(condition) => {
-            Box::pin(conditional::write(cx, call, target, condition, write)).await.result
+            Box::pin(conditional_write::write(cx, call, target, condition, write)).await.result
         }
         None => row::write(cx, &call.view, target, write, None).await,
     };

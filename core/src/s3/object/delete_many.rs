@@ -16,15 +16,15 @@ use crate::{
         access::{AccessCheck, AccessGrant, policy::STEPS_MAX},
         call::{Response, S3Call, Target, Version},
         error::{Code, S3Error},
-        event, moving,
+        event,
         object::{
-            conditional::WriteCondition,
+            conditional_write::WriteCondition,
             delete,
             row::{self, WriteAttempt},
             version::{self, RemovedVersion},
         },
         request::KEY_MAX,
-        xml,
+        resharding, xml,
     },
     store::{Batch, Op, Read, Table},
     table::{
@@ -117,7 +117,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
     check_not_empty(&request)?;
     let refusals = check_entries(cx, call, &request.objects).await;
     let mut groups: Vec<(Position, BTreeMap<Vec<u8>, Target>)> = Vec::new();
-    let is_moving = moving::is_moving(cx, &call.view, call.bucket()).await?;
+    let is_moving = resharding::is_moving(cx, &call.view, call.bucket()).await?;
     let individual = delete_individually(cx, call, &request.objects, &refusals, is_moving).await?;
     let accepted = request.objects.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     for (object, _) in accepted {
@@ -172,8 +172,8 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
     {
         return Err(error);
     }
-    if !is_moving && moving::is_moving(cx, &call.view, call.bucket()).await? {
-        return Err(moving::in_transit_error());
+    if !is_moving && resharding::is_moving(cx, &call.view, call.bucket()).await? {
+        return Err(resharding::in_transit_error());
     }
     let result = build_result(call, request, refusals, (&individual, &markers, &failed));
     Ok(Response::xml(200, xml::to_xml("DeleteResult", &result)?))
@@ -338,16 +338,16 @@ async fn delete_while_resharding(
     object: &DeleteEntry,
 ) -> Result<Result<MarkerId, S3Error>, S3Error> {
     let (mut call, key) = (Cow::Borrowed(call), object.key.as_bytes());
-    moving::wait_for_key(cx, &mut call, key).await?;
+    resharding::wait_for_key(cx, &mut call, key).await?;
     let target = call.bucket().target(key);
     let deleted = delete_one(cx, &call, &target, object).await;
     if requested_version(&target, object).is_some() {
         promote_newest_version(cx, &call.view, target.position, &target.row_key).await?;
     }
-    if moving::passes_freeze_check(cx, &mut call, key).await? {
+    if resharding::passes_freeze_check(cx, &mut call, key).await? {
         Ok(deleted)
     } else {
-        Err(moving::in_transit_error())
+        Err(resharding::in_transit_error())
     }
 }
 

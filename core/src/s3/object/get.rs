@@ -7,14 +7,14 @@ use std::ops::Range;
 use crate::{
     http::ResponseHead,
     s3::{
+        body_stream::{BlockSlices, BodyStream, DataSource},
         call::{Body, Response, S3Call, Target},
-        egress::{BlockSlices, BodyStream, DataSource},
         error::{Code, S3Error},
         manifest::Manifest,
         object::{
-            conditions::{self, ConditionResult, Validators},
             expiration, lock, meta,
             part::{self, RequestedPart},
+            preconditions::{self, ConditionResult, Validators},
             range::{self, RangeRequest},
             row::{self, StoredObject},
             version,
@@ -117,13 +117,13 @@ async fn build_response(
         None => None,
     };
     let decryptor = sse::object_decryptor(call, meta)?;
-    match conditions::evaluate(&request.head, conditions::OBJECT_HEADERS, current) {
+    match preconditions::evaluate(&request.head, preconditions::OBJECT_HEADERS, current) {
         ConditionResult::Holds => {}
         ConditionResult::NotModified(_) => {
             let head = meta::add_cache_headers(ResponseHead::new(304, 0), meta, modified);
             return Ok(Response { head, body: Body::Empty });
         }
-        ConditionResult::Failed(header) => return Err(conditions::failed_error(header)),
+        ConditionResult::Failed(header) => return Err(preconditions::failed_error(header)),
     }
     let selection = select_range(call, meta.size, current, part)?;
     let len = selection.range.end - selection.range.start;
@@ -173,7 +173,7 @@ fn select_range(
     part: Option<RequestedPart>,
 ) -> Result<SelectedRange, S3Error> {
     let head = &call.request.head;
-    let range_header = head.get("range").filter(|_| conditions::range_applies(head, current));
+    let range_header = head.get("range").filter(|_| preconditions::range_applies(head, current));
     if let Some(part) = part {
         return Ok(SelectedRange { range: part.range(size), partial: size > 0, part: Some(part) });
     }

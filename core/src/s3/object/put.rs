@@ -15,7 +15,7 @@ use crate::{
         digest::to_hex,
         error::{Code, S3Error},
         object::{
-            conditional::{self, WriteCondition, WriteReport},
+            conditional_write::{self, WriteCondition, WriteReport},
             expiration, lock,
             meta::{self, ObjectOptions},
             row::{self, ObjectWrite, WriteOutcome},
@@ -46,7 +46,7 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let view = &call.view;
     let condition = WriteCondition::from_headers(call);
     let needs_consensus =
-        condition.is_some() && conditional::needs_consensus(cx, view, &target).await?;
+        condition.is_some() && conditional_write::needs_consensus(cx, view, &target).await?;
     if let Some(condition) = &condition
         && (!needs_consensus || len > u64::from(view.config.block_size))
     {
@@ -75,7 +75,9 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
             let write = build_inline_write(view, bytes, options, &summary, guards);
             let written = match &condition {
                 Some(condition) => {
-                    Box::pin(conditional::write(cx, call, &target, condition, write)).await.result
+                    Box::pin(conditional_write::write(cx, call, &target, condition, write))
+                        .await
+                        .result
                 }
                 None => row::write(cx, view, &target, write, None).await,
             };
@@ -158,7 +160,7 @@ async fn put_blocks(
         ObjectWrite { content, marks, inline: None, guards, ops, manifest, invocation_id: None };
     let WriteReport { result, is_data_unused } = match condition {
         Some(condition) => {
-            conditional::write_locally(cx, call, target, condition, write, Some(&body)).await
+            conditional_write::write_locally(cx, call, target, condition, write, Some(&body)).await
         }
         None => {
             let result = row::write_after(cx, view, target, write, Some(&body), seen).await;
@@ -200,9 +202,15 @@ async fn put_blocks_by_consensus(
     let (marks, ops, manifest) = (options.marks, Vec::new(), Vec::new());
     let write =
         ObjectWrite { content, marks, inline: None, guards, ops, manifest, invocation_id: None };
-    let WriteReport { result, is_data_unused } =
-        conditional::write_by_consensus(cx, call, target, condition, write, Some(&mut writer))
-            .await;
+    let WriteReport { result, is_data_unused } = conditional_write::write_by_consensus(
+        cx,
+        call,
+        target,
+        condition,
+        write,
+        Some(&mut writer),
+    )
+    .await;
     if is_data_unused {
         writer.discard().await;
     }

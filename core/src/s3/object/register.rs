@@ -1,7 +1,7 @@
 //! An object row as a register on which several replicas agree, for conditional writes and for jobs that delete data.
 //!
 //! A writer claims the key, proposes a row, and writes it once a majority has accepted it. See
-//! [`conditional`](super::conditional).
+//! [`conditional`](super::conditional_write).
 
 use std::time::Duration;
 

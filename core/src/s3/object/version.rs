@@ -11,7 +11,7 @@ use crate::{
         error::{Code, S3Error},
         event,
         object::{
-            conditional::WriteCondition,
+            conditional_write::WriteCondition,
             get::no_such_key,
             lock::{
                 self,

@@ -3,19 +3,19 @@
 
 mod operation;
 mod query;
-mod refuse;
 mod route;
 #[cfg(test)]
 mod tests;
+mod unsupported;
 
 #[cfg(test)]
 pub(super) use operation::list_routes;
 pub use operation::{Operation, operations};
 pub use query::QueryParams;
 pub(super) use query::is_auth_parameter;
-pub(super) use refuse::creates_object;
-pub(crate) use refuse::{check_duplicates, check_supported};
 pub(super) use route::is_subresource;
+pub(super) use unsupported::creates_object;
+pub(crate) use unsupported::{check_duplicates, check_supported};
 
 use std::borrow::Cow;
 

@@ -14,9 +14,9 @@ pub(super) use cipher::{Cipher, Salt, Secret};
 
 use super::{
     access::policy::{self, BucketPolicy},
+    body_stream::BlockSlice,
     call::{ResolvedBucket, Response, S3Call},
     digest,
-    egress::BlockSlice,
     error::{Code, S3Error},
     request::{Operation, Request},
 };

@@ -11,7 +11,7 @@
 
 use ::redb::{ReadableTable, WriteTransaction};
 
-use super::{OpenError, RawBytes, migration, sum, table_definition};
+use super::{OpenError, RawBytes, checksum, migration, table_definition};
 use crate::{BOOT_COUNT_KEY, FORMAT_KEY, Table};
 
 /// The first word of the marker.
@@ -52,7 +52,11 @@ impl Format {
 
     /// A value as it is stored. Both earlier formats allow values without a checksum.
     pub(super) fn encode_value(self, row_key: &[u8], value: &[u8]) -> Vec<u8> {
-        if self == Self::CURRENT { sum::append_checksum(row_key, value) } else { value.to_vec() }
+        if self == Self::CURRENT {
+            checksum::append_checksum(row_key, value)
+        } else {
+            value.to_vec()
+        }
     }
 
     /// The value in these stored bytes; `None` if it is damaged.
@@ -62,7 +66,7 @@ impl Format {
         row_key: &[u8],
         stored: &'v [u8],
     ) -> Option<&'v [u8]> {
-        sum::verify_checksum(row_key, stored).or_else(|| {
+        checksum::verify_checksum(row_key, stored).or_else(|| {
             let is_sound =
                 self < Self::CURRENT && migration::is_legacy_value(table, row_key, stored);
             is_sound.then_some(stored)

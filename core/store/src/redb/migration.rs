@@ -12,7 +12,7 @@ use ::redb::{ReadableTable, WriteTransaction};
 use mews_base::time::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned, de::IgnoredAny};
 
-use super::{Db, Format, OpenError, WriteTables, sum, table_definition};
+use super::{Db, Format, OpenError, WriteTables, checksum, table_definition};
 use crate::{
     BOOT_COUNT_KEY, CLAIM_SUSPENSION_KEY, COLLECTED_COUNT_KEY, COPY_MARKER_KEY, DAMAGED_COUNT_KEY,
     DATABASE_ID_KEY, FORMAT_KEY, JOURNAL_KEY, ReplacedVersions, SYNCED_LAYOUT_KEY, Snapshot, Table,
@@ -128,7 +128,7 @@ impl MigrationChunk {
         stored: &'v [u8],
         is_legacy: impl FnOnce() -> bool,
     ) -> Option<&'v [u8]> {
-        if let Some(value) = sum::verify_checksum(row_key, stored) {
+        if let Some(value) = checksum::verify_checksum(row_key, stored) {
             return Some(value);
         }
         if !is_legacy() {
@@ -156,7 +156,7 @@ pub(super) fn is_legacy_value(table: Table, row_key: &[u8], stored: &[u8]) -> bo
         table::decode::<R>(table, stored).is_ok()
     }
     // A damaged length inside a row can make the checksum a part of its last field.
-    if stored.ends_with(&sum::CHECKSUM_TRAILER) {
+    if stored.ends_with(&checksum::CHECKSUM_TRAILER) {
         return false;
     }
     match table {
@@ -244,7 +244,7 @@ impl Db {
         let snapshot = self.snapshot()?;
         for row in snapshot.raw_rows(Table::Inline)? {
             let (row_key, stored) = row?;
-            if sum::verify_checksum(row_key.value(), stored.value()).is_none() {
+            if checksum::verify_checksum(row_key.value(), stored.value()).is_none() {
                 return Ok(true);
             }
         }

@@ -96,8 +96,9 @@ fn migration_gives_every_row_its_checksum() {
         assert_eq!((db.format(), db.boot_count()), (Format::CURRENT, 4));
         assert_eq!(list_all_stored(&db), expected);
         let meta = list_stored(&db, Table::Meta);
-        let bare =
-            meta.iter().filter(|(row_key, stored)| sum::verify_checksum(row_key, stored).is_none());
+        let bare = meta
+            .iter()
+            .filter(|(row_key, stored)| checksum::verify_checksum(row_key, stored).is_none());
         assert_eq!(bare.collect::<Vec<_>>(), [&(FORMAT_KEY.to_vec(), b"mews 3".to_vec())]);
         assert!(!is_damage_recorded(&db));
     }
@@ -209,7 +210,7 @@ fn a_snapshot_before_the_migration_has_the_earlier_format() {
     assert_eq!(snapshot.format(), Format(1));
     assert_eq!(snapshot.boot_count(), db.boot_count(), "by that, a start notices the restore");
     let mut rows = Table::ALL.into_iter().flat_map(|table| list_stored(&snapshot, table));
-    assert!(rows.all(|(_, stored)| !stored.ends_with(&sum::CHECKSUM_TRAILER)));
+    assert!(rows.all(|(_, stored)| !stored.ends_with(&checksum::CHECKSUM_TRAILER)));
     let journal = snapshot.snapshot().unwrap().get(Table::Meta, JOURNAL_KEY);
     assert_eq!(journal, Ok(Some(vec![0; 8])), "release 0.1.0 reads only a number there");
     assert!(read_object(&snapshot, OBJECT_COUNT).is_ok_and(|found| found.into_object().is_some()));
@@ -235,7 +236,7 @@ fn migration_from_format_1_counts_the_parts_of_open_uploads() {
     ];
     db.commit(&[Batch::new(Timestamp(1), ops)]).expect("committed");
     let expected = list_all_stored(&db);
-    let old = sum::append_checksum(
+    let old = checksum::append_checksum(
         &bucket.0,
         &encode(&CounterRow { uploads: 1, ..CounterRow::default() }),
     );

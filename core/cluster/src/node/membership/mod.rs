@@ -5,14 +5,14 @@
 //! exchanges its state with a few others that lack some of it; after a layout change, it does so at once.
 
 mod admission;
+mod bootstrap;
 mod dial;
-mod file;
+mod exchange;
 mod lines;
 mod news;
-mod places;
+mod peers_file;
 mod progress;
 mod relay;
-mod talk;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,13 +21,13 @@ use std::{
 
 use bytes::Bytes;
 
+use bootstrap::Bootstrap;
 use dial::{DIAL_TIMEOUT, DialAttempt, DialTarget};
+pub(super) use exchange::ReceivedGossip;
 use news::Announcement;
-use places::Bootstrap;
 use progress::ProgressCounter;
 use relay::Relays;
 pub use relay::{Meeting, RelayLeg, Ticket};
-pub(super) use talk::ReceivedGossip;
 
 use super::{
     Contact, NodeEffect,
@@ -174,7 +174,7 @@ impl Membership {
             seed,
         };
         // Peers send the same addresses, so a damaged file must not prevent a start. The next save replaces it.
-        match saved.map_or(Ok(Vec::new()), file::decode_peers) {
+        match saved.map_or(Ok(Vec::new()), peers_file::decode_peers) {
             Ok(known) => {
                 let own = known.iter().find(|known| known.id == me);
                 this.progress.restore_count(own.map_or(0, |own| own.progress));

@@ -7,7 +7,7 @@ use mews_base::{
     time::{Instant, Now},
 };
 
-use super::{HistorySummary, Membership, talk::GOSSIP_TIMEOUT};
+use super::{HistorySummary, Membership, exchange::GOSSIP_TIMEOUT};
 use crate::{
     node::{
         gossip::{NodeInfo, Space},

@@ -18,7 +18,7 @@ use mews_base::{
 use mews_wire::{Message, Priority, limits::HANDSHAKE_TIMEOUT};
 use serde::{Deserialize, Serialize};
 
-use super::{DialTarget, HistorySummary, Membership, dial::DIALS_MAX, talk::GOSSIP_TIMEOUT};
+use super::{DialTarget, HistorySummary, Membership, dial::DIALS_MAX, exchange::GOSSIP_TIMEOUT};
 use crate::{
     effect::{EffectId, PeerError},
     node::{

@@ -36,12 +36,12 @@ fn list_denied(policy: &BucketPolicy) -> DeniedPrincipals {
         }
         for condition in &statement.conditions {
             for name in condition.list_senders(is_denial) {
-                match name.strip_prefix(&context::access_key_arn("")) {
-                    _ if *condition.key() == ConditionKey::Username => {
-                        drop(denied.keys.insert(name))
-                    }
-                    Some(key) => drop(denied.keys.insert(key.to_owned())),
-                    None => denied.foreign.push(name),
+                if *condition.key() == ConditionKey::Username {
+                    denied.keys.insert(name);
+                } else if let Some(key) = name.strip_prefix(&context::access_key_arn("")) {
+                    denied.keys.insert(key.to_owned());
+                } else {
+                    denied.foreign.push(name);
                 }
             }
         }

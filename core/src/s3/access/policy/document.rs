@@ -164,18 +164,18 @@ fn parse_statement(
                 });
             }
             "Principal" | "NotPrincipal" => {
-                set_once(&mut principals, &name, (is_negated, self::parse_principals(value)?))?;
+                set_once(&mut principals, &name, (is_negated, parse_principals(value)?))?;
             }
             "Action" | "NotAction" => {
-                let named = self::parse_actions(value.into_texts(&name)?)?;
+                let named = parse_actions(value.into_texts(&name)?)?;
                 set_once(&mut actions, &name, if is_negated { named.complement() } else { named })?;
             }
             "Resource" | "NotResource" => {
                 let found =
-                    self::parse_resources(value.into_texts(&name)?, is_own_bucket, has_variables)?;
+                    parse_resources(value.into_texts(&name)?, is_own_bucket, has_variables)?;
                 set_once(&mut resources, &name, (is_negated, found))?;
             }
-            "Condition" => conditions = self::parse_conditions(value, has_variables)?,
+            "Condition" => conditions = parse_conditions(value, has_variables)?,
             other => return Err(format!("the element {other} is unknown")),
         }
     }

@@ -28,7 +28,7 @@ use condition::PolicyCondition;
 use key::ConditionKey;
 use pattern::Pattern;
 
-use crate::{s3::recent::RecentCache, table::access::BucketRow};
+use crate::{s3::recent_cache::RecentCache, table::access::BucketRow};
 
 /// The maximum size of a document.
 pub(in crate::s3) const SIZE_MAX: usize = 20 << 10;

@@ -213,7 +213,7 @@ fn conditions_ignore_values_that_the_operation_does_not_use() {
     }
     let key =
         allow_if(r#"{"ArnEquals": {"aws:PrincipalArn": "arn:aws:iam::123456789012:user/MK1"}}"#);
-    assert_eq!(eval_policy(&key, "GetObject", Some("k"), self::get_input()), Decision::Allow);
+    assert_eq!(eval_policy(&key, "GetObject", Some("k"), get_input()), Decision::Allow);
 }
 
 #[test]

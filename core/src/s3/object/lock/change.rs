@@ -1,6 +1,6 @@
 //! Changes of a version's lock, and deletions of versions in buckets with object lock.
 //!
-//! Several replicas agree on them like on a [conditional write](crate::s3::object::conditional), with the version's own row as
+//! Several replicas agree on them like on a [conditional write](crate::s3::object::conditional_write), with the version's own row as
 //! register. So a lock and a deletion at the same time have the same order on every node: either the deletion is refused,
 //! or there is nothing left to lock.
 

@@ -1,0 +1,8 @@
+//! The database: its file, its journal, the thread that commits to it, and its snapshots.
+
+pub(crate) mod commit_timer;
+pub(crate) mod file;
+pub(crate) mod journal;
+pub(crate) mod rows;
+pub(crate) mod snapshots;
+pub(crate) mod writer;

@@ -1,0 +1,200 @@
+//! The writer thread: the only one that commits to the database.
+
+use std::{
+    io,
+    sync::Arc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use mews_core::{
+    block::files::{BlockPin, BlockStore},
+    daemon::messages,
+    effect::PeerError,
+    id::Hash,
+    store::{
+        self, Batch, Outcome, StoreError, group::CommitGroup, redb::Db, reserve::SpaceReserve,
+    },
+};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::{
+    db::{commit_timer::CommitTimer, rows::has_block_count},
+    start::abort::AbortOnPanic,
+};
+
+/// Batches in the writer's queue. Each belongs to an effect in progress, so the requests in flight bound their number.
+/// A queue as long as a group keeps the writer busy.
+const QUEUE_LEN: usize = store::group::GROUP_BATCHES_MAX;
+
+/// The queue of the writer thread.
+#[derive(Clone)]
+pub struct Writer {
+    queue: mpsc::Sender<(Batch, CommitWaiter)>,
+    reserve: Arc<SpaceReserve>,
+}
+
+struct CommitWaiter {
+    done: oneshot::Sender<Result<Outcome, StoreError>>,
+    /// Kept until the commit is over, even if its waiter is cancelled: until the batch has made its reference, only the
+    /// pin protects the block.
+    _pin: Option<BlockPin>,
+}
+
+impl CommitWaiter {
+    fn complete(self, outcome: Result<Outcome, StoreError>) {
+        // The waiter may be cancelled; the commit remains.
+        drop(self.done.send(outcome));
+    }
+}
+
+impl Writer {
+    /// Starts the thread. The receiver learns of its end: with an error if the database has failed, with `None` after
+    /// the last `Writer` was dropped.
+    pub fn start(
+        db: Arc<Db>,
+        files: Arc<BlockStore>,
+        reserve: Arc<SpaceReserve>,
+        commits: Arc<CommitTimer>,
+    ) -> io::Result<(Self, oneshot::Receiver<Option<StoreError>>)> {
+        let (queue, mut batches) = mpsc::channel(QUEUE_LEN);
+        let (ended, end) = oneshot::channel();
+        let space = Arc::clone(&reserve);
+        thread::Builder::new().name("writer".to_owned()).spawn(move || {
+            // After a panic within a transaction, the process cannot continue.
+            let _abort = AbortOnPanic::new("the writer").with_advice(messages::DAMAGED_DATABASE);
+            let result = run_writer(&db, &files, (&space, &commits), &mut batches);
+            // From now on, batches are refused immediately.
+            drop(batches);
+            // Without a receiver, the process is ending anyway.
+            drop(ended.send(result.err()));
+        })?;
+        Ok((Self { queue, reserve }, end))
+    }
+
+    /// Commits a batch, and waits until it is durable. Fails if the database has failed, or if its disk is full.
+    pub async fn commit(&self, batch: Batch, pin: Option<BlockPin>) -> Result<Outcome, PeerError> {
+        self.reserve.admit(&batch)?;
+        let (done, outcome) = oneshot::channel();
+        let closed = PeerError::Store(StoreError::Closed);
+        if self.queue.send((batch, CommitWaiter { done, _pin: pin })).await.is_err() {
+            return Err(closed);
+        }
+        outcome.await.map_err(|_| closed)?.map_err(PeerError::Store)
+    }
+}
+
+fn run_writer(
+    db: &Db,
+    files: &BlockStore,
+    (space, commits): (&SpaceReserve, &CommitTimer),
+    queue: &mut mpsc::Receiver<(Batch, CommitWaiter)>,
+) -> Result<(), StoreError> {
+    let (mut group, mut checkpoints) =
+        (CommitGroup::default(), CheckpointSchedule { interval: CHECKPOINT_CHANGES_MAX });
+    while let Some((batch, waiter)) = queue.blocking_recv() {
+        group.push(batch, waiter);
+        // A disk that does not report its space may be full.
+        let full_disk = space.is_disk_full().unwrap_or(true);
+        while !group.is_full(full_disk)
+            && let Ok((batch, waiter)) = queue.try_recv()
+        {
+            group.push(batch, waiter);
+        }
+        let began = Instant::now();
+        commits.begin(began);
+        let committed = db.commit(group.batches());
+        commits.end(Instant::now());
+        store::count_commit(db.metrics(), group.batches(), began.elapsed());
+        let waiters = group.take_waiters();
+        match committed {
+            Ok(outcomes) => {
+                let reaped = outcomes.iter().flatten().flat_map(reaped_blocks).copied();
+                let reaped: Vec<Hash> = reaped.collect();
+                for (waiter, outcome) in waiters.into_iter().zip(outcomes) {
+                    waiter.complete(outcome);
+                }
+                // Before the next commit, which may refer to the same blocks again.
+                if !reaped.is_empty()
+                    && let Err(error) =
+                        files.unlink_reaped(&reaped, &|block| has_block_count(db, block))
+                {
+                    log::warn!("cannot delete unreferenced blocks: {error}");
+                }
+                commits.begin(Instant::now());
+                checkpoints.checkpoint_if_due(db, space)?;
+                commits.end(Instant::now());
+            }
+            Err(error) => {
+                for waiter in waiters {
+                    waiter.complete(Err(error.clone()));
+                }
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Changes between two checkpoints at most. With fewer, more than one commit in a hundred of 64 clients would wait for
+/// one.
+const CHECKPOINT_CHANGES_MAX: usize = 4096;
+
+/// Changes between two checkpoints at least: those of a large group, which takes as long.
+const CHECKPOINT_CHANGES_MIN: usize = 64;
+
+/// A checkpoint should take no longer. Meanwhile, commits wait.
+const CHECKPOINT_TARGET_TIME: Duration = Duration::from_millis(250);
+
+/// Decides when to make checkpoints. They write random pages, of which an SD card writes some hundred a second, and an SSD a
+/// hundred times as many.
+struct CheckpointSchedule {
+    /// Changes between two checkpoints.
+    interval: usize,
+}
+
+impl CheckpointSchedule {
+    /// Makes a checkpoint after a commit, if it is time. On a nearly full disk it always is: only a checkpoint frees the
+    /// pages that the commit has replaced.
+    fn checkpoint_if_due(&mut self, db: &Db, space: &SpaceReserve) -> Result<(), StoreError> {
+        if space.is_disk_nearly_full().unwrap_or(true) {
+            return db.checkpoint();
+        }
+        let began = Instant::now();
+        if db.checkpoint_after(self.interval)? {
+            self.interval = next_checkpoint_interval(self.interval, began.elapsed());
+        }
+        Ok(())
+    }
+}
+
+/// The number of changes before the next checkpoint, if one after `interval` changes took this long.
+fn next_checkpoint_interval(interval: usize, took: Duration) -> usize {
+    let next = if took > CHECKPOINT_TARGET_TIME {
+        interval / 2
+    } else if took < CHECKPOINT_TARGET_TIME / 4 {
+        interval * 2
+    } else {
+        interval
+    };
+    next.clamp(CHECKPOINT_CHANGES_MIN, CHECKPOINT_CHANGES_MAX)
+}
+
+fn reaped_blocks(outcome: &Outcome) -> &[Hash] {
+    match outcome {
+        Outcome::Applied(applied) => &applied.reaped,
+        Outcome::Refused { .. } => &[],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_checkpoints_become_smaller_and_fast_ones_larger() {
+        let after = |every, millis| next_checkpoint_interval(every, Duration::from_millis(millis));
+        assert_eq!([after(1000, 300), after(1000, 200), after(1000, 10)], [500, 1000, 2000]);
+        assert_eq!([after(64, 9000), after(4096, 1)], [64, 4096]);
+    }
+}

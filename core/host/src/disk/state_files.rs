@@ -1,0 +1,42 @@
+//! The small files that a node keeps beside its database.
+
+use std::{fs, io::ErrorKind, path::PathBuf};
+
+use mews_core::{
+    daemon::{plan, startup::StartupError},
+    node::{SavedState, StateFile},
+};
+
+use crate::{disk, start::store_dir::startup_error};
+
+#[derive(Clone, Debug)]
+pub struct StateFiles {
+    pub(crate) meta: PathBuf,
+}
+
+impl StateFiles {
+    pub(crate) fn path(&self, file: StateFile) -> PathBuf {
+        self.meta.join(match file {
+            StateFile::Layout => plan::LAYOUT_FILE,
+            StateFile::Peers => plan::PEERS_FILE,
+        })
+    }
+
+    /// Replaces a file, durably.
+    pub fn save(&self, file: StateFile, bytes: &[u8]) -> std::io::Result<()> {
+        disk::replace_file(&self.path(file), bytes)
+    }
+
+    pub(crate) fn load(&self) -> Result<SavedState, StartupError> {
+        let read = |file| {
+            let path = self.path(file);
+            match fs::read(&path) {
+                Ok(bytes) => Ok(Some(bytes)),
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(startup_error(&path)(error)),
+            }
+        };
+        let (layout, peers) = (read(StateFile::Layout)?, read(StateFile::Peers)?);
+        Ok(SavedState { layout, peers, synced_version: 0, has_lost_rows: false })
+    }
+}

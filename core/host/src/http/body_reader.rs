@@ -1,0 +1,85 @@
+//! Cuts a request's body into pieces: from the HTTP server, through the core's chunker.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mews_core::{
+    daemon::chunker::{ChunkContent, Chunker, ChunkerStep},
+    effect::{Chunk, PulledChunk},
+    http::decode::{BodyDecoder, BodyError},
+};
+
+use crate::{disk::blocks::UploadBuffer, host::Host, http::IncomingBody, runtime::Runtime};
+
+pub struct BodyReader<R: Runtime> {
+    host: Arc<Host<R>>,
+    body: IncomingBody<R>,
+    chunker: Chunker,
+    permit: Option<UploadBuffer>,
+}
+
+impl<R: Runtime> BodyReader<R> {
+    pub fn new(host: Arc<Host<R>>, body: IncomingBody<R>) -> Self {
+        let mut chunker = Chunker::default();
+        if body.is_at_end() {
+            chunker.end(Vec::new());
+        }
+        Self { host, body, chunker, permit: None }
+    }
+
+    pub(crate) fn set_decoder(&mut self, decoder: Box<dyn BodyDecoder>) {
+        self.chunker.open(decoder);
+    }
+
+    pub(crate) async fn pull(&mut self, block: u32, inline: u32) -> Result<PulledChunk, BodyError> {
+        loop {
+            match self.chunker.pull(block, inline)? {
+                ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
+                ChunkerStep::NeedMemory(bytes) => self.reserve_buffer(bytes).await,
+                ChunkerStep::Done(cut) => {
+                    let chunk = match cut.content {
+                        ChunkContent::None => Chunk::None,
+                        ChunkContent::Inline(plain) => Chunk::Inline(plain),
+                        ChunkContent::Block(plain) => {
+                            let permit = self.permit.take();
+                            let sealed = self.host.blocks.encode_block(plain, permit).await;
+                            Chunk::Block(sealed.map_err(|_| BodyError::Incomplete)?)
+                        }
+                    };
+                    return Ok(PulledChunk { chunk, end: cut.summary });
+                }
+            }
+        }
+    }
+
+    /// Reads the whole body.
+    pub(crate) async fn collect(&mut self, max: u32) -> Result<Bytes, BodyError> {
+        loop {
+            match self.chunker.collect(max)? {
+                ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
+                ChunkerStep::NeedMemory(bytes) => self.reserve_buffer(bytes).await,
+                ChunkerStep::Done(document) => return Ok(document),
+            }
+        }
+    }
+
+    /// Whether the body has been read from the connection to its end.
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.chunker.is_complete()
+    }
+
+    /// Reads and drops the rest, if that is worthwhile.
+    pub(crate) async fn drain(self) {
+        let Self { body, chunker, permit, host: _host } = self;
+        let is_over = chunker.is_complete();
+        drop((chunker, permit));
+        if !is_over {
+            body.drain().await;
+        }
+    }
+
+    async fn reserve_buffer(&mut self, bytes: usize) {
+        self.permit = Some(self.host.blocks.reserve_upload_buffer(self.body.memory(), bytes).await);
+        self.chunker.grant(bytes);
+    }
+}

@@ -1,0 +1,116 @@
+//! The client of a request, as its task sees it.
+
+use std::{convert::Infallible, sync::Arc};
+
+use bytes::Bytes;
+use mews_core::{effect::ResponseBody, http::ResponseHead, http::decode::BodyDecoder};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+
+use crate::{
+    buffers::{self, ResponseMemory},
+    http::{body_reader::BodyReader, unproven::UnprovenEntry},
+    runtime::Runtime,
+};
+
+/// Pieces of a streamed body between the task and the connection. With one, the next block is read from disk while the
+/// last is being sent.
+const STREAM_QUEUE_LEN: usize = 1;
+
+/// The response of a task to its client.
+pub struct TaskResponse {
+    pub head: ResponseHead,
+    pub body: TaskResponseBody,
+    /// Whether the request's body was read to its end.
+    pub is_request_read: bool,
+}
+
+pub enum TaskResponseBody {
+    Full(Bytes),
+    /// Piece by piece, up to the length in the head.
+    Stream(mpsc::Receiver<Bytes>),
+}
+
+/// The connection's resources, held until it is closed and its last request has ended.
+pub struct ConnectionSlot {
+    /// Its entry among unproven connections, until a request was served.
+    pub unproven: UnprovenEntry<Arc<Notify>>,
+    pub close: Arc<Notify>,
+    /// Counts towards the limit of connections.
+    pub _permit: OwnedSemaphorePermit,
+    /// The receiver learns when all connections have ended.
+    pub _open: mpsc::Sender<Infallible>,
+}
+
+pub struct RequestClient<R: Runtime> {
+    /// Receives the response; `None` after that.
+    response_sender: Option<oneshot::Sender<TaskResponse>>,
+    /// Receives the pieces of a streamed body.
+    pub(crate) stream: Option<mpsc::Sender<Bytes>>,
+    /// The memory for these pieces.
+    pub(crate) memory: ResponseMemory,
+    /// The request's body. `None` while a piece is being read, and after such a read was cancelled.
+    pub(crate) body_reader: Option<Box<BodyReader<R>>>,
+    /// Counts the connection as open until its requests have ended.
+    slot: Arc<ConnectionSlot>,
+}
+
+impl<R: Runtime> RequestClient<R> {
+    /// `response_sender` receives the response; `body_reader` reads the request's body.
+    pub fn new(
+        response_sender: oneshot::Sender<TaskResponse>,
+        body_reader: BodyReader<R>,
+        memory: buffers::PoolClient,
+        slot: Arc<ConnectionSlot>,
+    ) -> Self {
+        let (response_sender, body_reader) = (Some(response_sender), Some(Box::new(body_reader)));
+        Self {
+            response_sender,
+            stream: None,
+            memory: ResponseMemory::new(memory),
+            body_reader,
+            slot,
+        }
+    }
+
+    /// Reads and drops the rest of the body after the request, if that is worthwhile.
+    pub(crate) async fn drain(self) {
+        let Self { response_sender, stream, memory, body_reader, slot: _admission } = self;
+        drop((response_sender, stream, memory));
+        if let Some(body_reader) = body_reader {
+            body_reader.drain().await;
+        }
+    }
+
+    pub(crate) fn open_body(&mut self, decoder: Box<dyn BodyDecoder>) {
+        // An upload may take long.
+        if decoder.is_authenticated() {
+            self.slot.unproven.mark_proven();
+        }
+        self.body_reader.as_mut().expect("opened before it is read").set_decoder(decoder);
+    }
+
+    pub(crate) fn respond(&mut self, head: ResponseHead, body: ResponseBody) {
+        let body = match body {
+            ResponseBody::Empty => TaskResponseBody::Full(Bytes::new()),
+            ResponseBody::Full(bytes) => TaskResponseBody::Full(bytes),
+            ResponseBody::Stream => {
+                let (pieces, stream) = mpsc::channel(STREAM_QUEUE_LEN);
+                self.stream = Some(pieces);
+                TaskResponseBody::Stream(stream)
+            }
+        };
+        let is_request_read =
+            self.body_reader.as_ref().is_some_and(|body_reader| body_reader.is_at_end());
+        let reply = self.response_sender.take().expect("a task answers once");
+        // If the client has disconnected, [`RequestClient::wait_for_disconnect`] tells the task.
+        drop(reply.send(TaskResponse { head, body, is_request_read }));
+    }
+
+    pub(crate) async fn wait_for_disconnect(&mut self) {
+        match (&mut self.response_sender, &self.stream) {
+            (Some(reply), _) => reply.closed().await,
+            (None, Some(stream)) => stream.closed().await,
+            (None, None) => std::future::pending().await,
+        }
+    }
+}

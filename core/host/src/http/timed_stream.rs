@@ -1,0 +1,281 @@
+//! A connection's stream, with deadlines. Clients that send no request, send their head slowly, or do not read their
+//! response must not keep a connection for ever.
+
+use std::{
+    future::poll_fn,
+    io::{self, ErrorKind, IoSlice},
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    task::{Context, Poll},
+};
+
+use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
+use mews_core::{
+    http::limits::{Limits, ProgressDeadline},
+    time::Instant,
+};
+
+use crate::{
+    buffers::PoolClient,
+    clock::Clock,
+    runtime::{Deadline, Runtime, timeout},
+    tls::MaybeTlsStream,
+};
+
+/// Whether a connection waits for a request, and since when. Shared by its stream and its requests.
+#[derive(Clone)]
+pub struct IdleTracker(Arc<IdleState>);
+
+struct IdleState {
+    since: AtomicU64,
+    /// Whether a part of the last response is unsent. hyper drops a response once it has buffered its last block.
+    writing: AtomicBool,
+}
+
+impl IdleTracker {
+    const BUSY: u64 = u64::MAX;
+
+    /// A connection that waits for its first request.
+    pub fn new(now: Instant) -> Self {
+        let (since, writing) = (AtomicU64::new(now.0), AtomicBool::new(false));
+        Self(Arc::new(IdleState { since, writing }))
+    }
+
+    /// A request has arrived.
+    pub fn mark_busy(&self) {
+        self.0.since.store(Self::BUSY, Ordering::Relaxed);
+    }
+
+    /// The request was answered.
+    pub fn mark_idle(&self, now: Instant) {
+        self.0.since.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Records whether the stream currently accepts bytes.
+    fn record_write(&self, now: Instant, pending: bool) {
+        let waited = self.0.writing.swap(pending, Ordering::Relaxed);
+        if waited && !pending && self.is_idle() {
+            self.mark_idle(now);
+        }
+    }
+
+    /// Whether the connection waits for a request.
+    pub fn is_idle(&self) -> bool {
+        self.idle_since().is_some()
+    }
+
+    fn idle_since(&self) -> Option<Instant> {
+        match self.0.since.load(Ordering::Relaxed) {
+            Self::BUSY => None,
+            _ if self.0.writing.load(Ordering::Relaxed) => None,
+            since => Some(Instant(since)),
+        }
+    }
+}
+
+/// A client's stream with deadlines for heads and writes. [`IncomingBody`](super::body::IncomingBody) has the deadline for
+/// bodies.
+pub struct TimedStream<R: Runtime> {
+    stream: MaybeTlsStream<R>,
+    clock: Clock,
+    limits: Limits,
+    idle: IdleTracker,
+    /// When the first bytes of the next head arrived, and the idle period that this ended.
+    head_start: Option<(Instant, Instant)>,
+    write_pace: ProgressDeadline,
+    /// The memory of the responses.
+    memory: PoolClient,
+    read_deadline: Deadline<R>,
+    write_deadline: Deadline<R>,
+}
+
+fn timeout_error(what: &'static str) -> io::Error {
+    io::Error::new(ErrorKind::TimedOut, what)
+}
+
+impl<R: Runtime> TimedStream<R> {
+    /// The service must keep `idle` up to date. Responses hold `memory`.
+    pub fn new(
+        stream: MaybeTlsStream<R>,
+        clock: Clock,
+        limits: &Limits,
+        idle: IdleTracker,
+        memory: PoolClient,
+    ) -> Self {
+        let write_pace = ProgressDeadline::of_write(limits);
+        let (read_deadline, write_deadline) = (Deadline::new(clock), Deadline::new(clock));
+        let (limits, head_start) = (*limits, None);
+        Self {
+            stream,
+            clock,
+            limits,
+            idle,
+            head_start,
+            write_pace,
+            memory,
+            read_deadline,
+            write_deadline,
+        }
+    }
+
+    pub async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            match poll_fn(|cx| Pin::new(&mut self.stream).poll_write(cx, bytes)).await? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                count => bytes = &bytes[count..],
+            }
+        }
+        Ok(())
+    }
+
+    /// Closes the sending side and reads the rest of the input, within bounds. Otherwise a reset could destroy the last
+    /// response before the client reads it.
+    pub async fn close_lingering(mut self) {
+        let limit = self.limits.linger_timeout;
+        let read = async {
+            poll_fn(|cx| Pin::new(&mut self.stream).poll_shutdown(cx)).await?;
+            let mut left = self.limits.linger_bytes;
+            let mut buffer = [0; 4096];
+            while left > 0 {
+                let mut buffer = ReadBuf::new(&mut buffer);
+                poll_fn(|cx| Pin::new(&mut self.stream).poll_read(cx, buffer.unfilled())).await?;
+                match buffer.filled().len() {
+                    0 => break,
+                    n => left = left.saturating_sub(n as u64),
+                }
+            }
+            Ok::<(), io::Error>(())
+        };
+        if let Some(Err(error)) = timeout::<R, _>(limit, read).await {
+            log::trace!("lingering close: {error}");
+        }
+    }
+
+    /// Shuts an idle connection down (TLS `close_notify`), if that is possible without waiting.
+    pub async fn close_idle(mut self) {
+        poll_fn(|cx| {
+            drop(Pin::new(&mut self.stream).poll_shutdown(cx));
+            Poll::Ready(())
+        })
+        .await;
+    }
+
+    /// The deadline for the next request.
+    fn head_deadline(&self) -> Option<Instant> {
+        let since = self.idle.idle_since()?;
+        Some(match self.head_start {
+            Some((first, idle_since)) if idle_since == since => {
+                first.after(self.limits.head_timeout)
+            }
+            _ => since.after(self.limits.idle_timeout),
+        })
+    }
+
+    /// Records the progress of a write, or fails after the deadline.
+    fn track_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let now = self.clock.mono();
+        self.idle.record_write(now, written.is_pending());
+        match &written {
+            Poll::Ready(Ok(n)) => {
+                self.write_pace.record_progress(now, *n as u64);
+                self.memory.record_progress(*n);
+            }
+            Poll::Ready(Err(_)) => {}
+            Poll::Pending => {
+                self.write_pace.resume(now);
+                let until = self.write_pace.deadline().expect("waiting has begun");
+                if self.memory.poll_closed(cx).is_ready()
+                    || self.write_deadline.has_passed(cx, until)
+                {
+                    return Poll::Ready(Err(timeout_error("the client reads too slowly")));
+                }
+            }
+        }
+        written
+    }
+}
+
+impl<R: Runtime> Read for TimedStream<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
+        if read.is_ready() {
+            if let Some(since) = self.idle.idle_since()
+                && self.head_start.is_none_or(|(_, idle_since)| idle_since != since)
+            {
+                self.head_start = Some((self.clock.mono(), since));
+            }
+            return read;
+        }
+        if let Some(until) = self.head_deadline()
+            && self.read_deadline.has_passed(cx, until)
+        {
+            return Poll::Ready(Err(timeout_error("timed out waiting for a request")));
+        }
+        Poll::Pending
+    }
+}
+
+impl<R: Runtime> Write for TimedStream<R> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(cx, buf);
+        self.track_write(cx, written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        self.track_write(cx, written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        if let MaybeTlsStream::Plain(_) = self.stream {
+            return flushed;
+        }
+        // TLS may still have bytes that it has accepted.
+        let flushed = flushed.map_ok(|()| 0);
+        self.track_write(cx, flushed).map_ok(drop)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connection_is_idle_only_after_response_is_fully_written() {
+        let idle = IdleTracker::new(Instant(0));
+        idle.mark_busy();
+        idle.record_write(Instant(1), true);
+        idle.mark_idle(Instant(2));
+        assert!(!idle.is_idle(), "hyper has the last block, and the client not all of it");
+        idle.record_write(Instant(9), false);
+        assert_eq!(idle.idle_since(), Some(Instant(9)));
+    }
+}

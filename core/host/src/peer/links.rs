@@ -1,0 +1,568 @@
+//! Connections to other nodes: a loop for each, and the requests through it.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    future::{Future, poll_fn},
+    io::ErrorKind,
+    net::SocketAddr,
+    pin::{Pin, pin},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+    time::{self, Duration},
+};
+
+use bytes::{Buf, BytesMut};
+use hyper::rt::Write;
+use mews_core::{
+    daemon::{messages, startup::StartupError},
+    effect::{Completion, PeerError},
+    id::NodeId,
+    node::{LinkId, PeerResponse, RelayLeg},
+    rpc::{self, Call, Origin, ReplySlot},
+    seed::Seed,
+    time::Instant,
+    wire::{Connection, Message, PREAMBLE_LEN, Priority, RequestTimeout, StreamId, WireError},
+};
+use socket2::SockRef;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+
+use crate::{
+    clock::Clock,
+    drive::drive_task,
+    host::Host,
+    http::unproven::{UnprovenEntry, UnprovenLimiter},
+    peer::{
+        self, ACCEPTED_LINKS_MAX, CloseReason, HANDSHAKES_MAX, record_call_failure,
+        relay::{self, Greeting},
+        request_limiter::RequestLimiter,
+        response_or_busy,
+        shared_connection::{LinkEvent, SharedConnection},
+    },
+    runtime::{Deadline, Runtime, race, sleep, yield_now},
+    start::machine::{configure_socket, random_bytes, read_tcp_buffer_max},
+};
+
+/// A permit for one of [`ACCEPTED_LINKS_MAX`].
+type ConnectionPermit = OwnedSemaphorePermit;
+
+type RuntimeLinkEnd<R> = peer::LinkEnd<UnprovenEntry<Arc<Link<R>>>, ConnectionPermit>;
+
+type ResponseWaiter = oneshot::Sender<Result<Message, PeerError>>;
+
+pub struct Link<R: Runtime> {
+    connection: SharedConnection<ResponseWaiter, R::Task>,
+    limiter: RequestLimiter,
+    /// Wakes its loop.
+    wake: Notify,
+}
+
+impl<R: Runtime> Link<R> {
+    fn new(host: &Host<R>, connection: Connection) -> Self {
+        let limiter = RequestLimiter::new(host.blocks.upload_bytes);
+        Self { connection: SharedConnection::new(connection), limiter, wake: Notify::new() }
+    }
+
+    /// Makes its loop close the connection.
+    fn close(&self) {
+        self.connection.request_close();
+        self.wake.notify_one();
+    }
+}
+
+/// All connections that are open or being opened.
+pub struct Links<R: Runtime>(Mutex<BTreeMap<LinkId, Arc<Link<R>>>>);
+
+impl<R: Runtime> Default for Links<R> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<R: Runtime> Links<R> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<LinkId, Arc<Link<R>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn close(&self, link: LinkId) {
+        if let Some(link) = self.lock().remove(&link) {
+            link.close();
+        }
+    }
+
+    /// Sends a request and waits for the response. Dropping the future cancels the request. While it still waits for
+    /// room for its `memory`, it fails with [`PeerError::Busy`] as soon as `abandoned` is ready.
+    pub(crate) async fn send_request(
+        &self,
+        clock: Clock,
+        link: LinkId,
+        priority: Priority,
+        (message, memory): (Message, usize),
+        timeout: RequestTimeout,
+        abandoned: impl Future<Output = ()>,
+    ) -> Result<Message, PeerError> {
+        struct CancelOnDrop<'a, R: Runtime>(Clock, &'a Link<R>, StreamId);
+        impl<R: Runtime> Drop for CancelOnDrop<'_, R> {
+            fn drop(&mut self) {
+                if self.1.connection.cancel_request(self.0.now(), self.2) {
+                    self.1.wake.notify_one();
+                }
+            }
+        }
+        let link = self.lock().get(&link).cloned().ok_or(PeerError::Unreachable)?;
+        let began = clock.now().mono;
+        let abandoned = async {
+            abandoned.await;
+            Err(PeerError::Busy)
+        };
+        let timed_out = async {
+            loop {
+                let until = timeout.deadline(began, link.connection.last_progress());
+                if until <= clock.now().mono {
+                    return Err(PeerError::TimedOut);
+                }
+                sleep::<R>(clock, Some(until)).await;
+            }
+        };
+        let room = link.limiter.acquire(priority, memory);
+        let _room = race(room, race(abandoned, timed_out)).await?;
+        let timeout = timeout.minus_waited(clock.now().mono.since(began));
+        let (waiter, answer) = oneshot::channel();
+        let stream =
+            link.connection.send_request(clock.now(), priority, message, timeout, waiter)?;
+        link.wake.notify_one();
+        let _asked = CancelOnDrop(clock, &link, stream);
+        answer.await.unwrap_or(Err(PeerError::Unreachable))
+    }
+}
+
+/// Performs an effect at another node. Fails if it waits for room when `abandoned` is ready.
+pub(crate) async fn call_peer<R: Runtime>(
+    host: &Arc<Host<R>>,
+    call: Call,
+    abandoned: impl Future<Output = ()>,
+) -> Completion {
+    let Call { to, priority, timeout, message, memory, expected } = call;
+    let bytes = message.len();
+    let link = host.with_node(|node| node.link_to(to));
+    let answer = match link {
+        Some(link) => {
+            host.links
+                .send_request(host.clock, link, priority, (message, memory), timeout, abandoned)
+                .await
+        }
+        None => Err(PeerError::Unreachable),
+    };
+    let completion = match answer {
+        // Verifies the block on a thread for blocking work.
+        Ok(message) if !message.payload.is_empty() => {
+            let verified =
+                host.runtime.run_blocking(move || rpc::to_completion(expected, Ok(message))).await;
+            verified.unwrap_or_else(|error| rpc::to_completion(expected, Err(error)))
+        }
+        answer => rpc::to_completion(expected, answer),
+    };
+    if completion.failure().is_some() {
+        let now = host.clock.now();
+        host.with_node(|node| record_call_failure(node, now, to, (expected, bytes), &completion));
+        host.wake_node.notify_one();
+    }
+    completion
+}
+
+/// Connects to another node and serves the connection to its end.
+pub(crate) fn dial_peer<R: Runtime>(
+    host: &Arc<Host<R>>,
+    id: LinkId,
+    address: String,
+    expected: Option<NodeId>,
+    leg: Option<RelayLeg>,
+) {
+    let now = host.clock.now();
+    let seed = match random_bytes() {
+        Ok(seed) => Seed::new(seed),
+        Err(error) => {
+            return host.with_node(|node| node.handle_link_down(now, id, &error.to_string()));
+        }
+    };
+    let connection = if leg.is_none_or(|leg| leg.is_dialer) {
+        Connection::dial(&host.identity, expected, seed, now)
+    } else {
+        Connection::accept(&host.identity, seed, now)
+    };
+    let link = Arc::new(Link::new(host, connection));
+    host.links.lock().insert(id, Arc::clone(&link));
+    let host = Arc::clone(host);
+    host.runtime.clone().spawn_connection(async move {
+        let mut run = LinkLoop::new(&host, &link, RuntimeLinkEnd::dialled(id, address));
+        if let Some(leg) = leg {
+            (run.output, run.prefix) =
+                (relay::encode_greeting(leg.ticket), LinkPrefix::RelayPreamble);
+        }
+        match run.connect().await {
+            Ok(mut stream) => {
+                report_local_address(&host, &stream);
+                run.run_until_closed(&mut stream).await;
+            }
+            Err(close_reason) => run.close_reason = close_reason,
+        }
+    });
+}
+
+/// Reports the local address of an outgoing connection to the node, if the node listens on it.
+fn report_local_address<R: Runtime>(host: &Arc<Host<R>>, stream: &R::Stream) {
+    let own =
+        SockRef::from(&R::socket_fd(stream)).local_addr().ok().and_then(|own| own.as_socket());
+    let bound = host.rpc_address.ip();
+    let ip =
+        if bound.is_unspecified() { own.map(|own| own.ip().to_canonical()) } else { Some(bound) };
+    if let Some(ip) = ip.filter(|ip| !ip.is_loopback() && (ip.is_ipv4() || bound.is_ipv6())) {
+        let address = SocketAddr::new(ip, host.rpc_address.port()).to_string();
+        host.with_node(|node| node.record_local_address(address));
+    }
+}
+
+/// Accepts connections of other nodes, for ever.
+pub async fn accept_peers<R: Runtime>(host: Arc<Host<R>>, listener: R::Listener) {
+    let handshakes = UnprovenLimiter::new(HANDSHAKES_MAX);
+    let accepted = Arc::new(Semaphore::new(ACCEPTED_LINKS_MAX));
+    loop {
+        let (stream, peer) = match R::accept(&listener).await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Out of descriptors, or the peer disconnected first. An immediate retry would not help.
+                log::warn!("cannot accept a connection from another node: {error}");
+                R::sleep_until(time::Instant::now() + Duration::from_millis(50)).await;
+                continue;
+            }
+        };
+        let Ok(open) = Arc::clone(&accepted).try_acquire_owned() else {
+            host.with_node(|node| node.record_link_overload(&peer.to_string()));
+            continue;
+        };
+        if let Err(error) = accept_peer(&host, stream, peer, &handshakes, open) {
+            log::warn!("{peer}: {error}");
+        }
+    }
+}
+
+fn accept_peer<R: Runtime>(
+    host: &Arc<Host<R>>,
+    mut stream: R::Stream,
+    peer: SocketAddr,
+    handshakes: &UnprovenLimiter<Arc<Link<R>>>,
+    open: ConnectionPermit,
+) -> Result<(), StartupError> {
+    let connection =
+        Connection::accept(&host.identity, Seed::new(random_bytes()?), host.clock.now());
+    let link = Arc::new(Link::new(host, connection));
+    let (handshake, oldest) = handshakes.admit(peer.ip(), Arc::clone(&link));
+    if let Some(oldest) = oldest {
+        host.with_node(|node| node.record_link_overload(&peer.to_string()));
+        oldest.close();
+    }
+    let end = RuntimeLinkEnd::accepted(peer.to_string(), handshake, open);
+    let host = Arc::clone(host);
+    host.runtime.clone().spawn_connection(async move {
+        let mut run = LinkLoop::new(&host, &link, end);
+        run.prefix = LinkPrefix::MaybeRelayGreeting;
+        run.run_until_closed(&mut stream).await;
+        let CloseReason::RelayLeg(ticket) = run.close_reason else { return };
+        let leg = relay::Leg { stream, unsent: std::mem::take(&mut run.input) };
+        drop(run);
+        if let Err(error) = host.relay.join_leg(host.clock, ticket, leg).await {
+            log::debug!("the relayed connection of {peer} has ended: {error}");
+        }
+    });
+    Ok(())
+}
+
+/// What the first bytes of a connection may be, before those of the wire protocol.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LinkPrefix {
+    /// The greeting of a leg, if this node is to be a relay.
+    MaybeRelayGreeting,
+    /// The preamble of the relay.
+    RelayPreamble,
+    Done,
+}
+
+/// Steps of a connection before it lets other tasks run: it reads 1 MiB at most in these. If the network is faster than the
+/// cipher, the socket never makes it wait.
+const STEPS_PER_YIELD: usize = 16;
+
+/// What the kernel buffers beside the bytes in flight. Urgent frames cannot overtake it.
+const UNSENT_BYTES_MAX: u32 = 64 << 10;
+
+/// The loop of a connection.
+struct LinkLoop<'a, R: Runtime> {
+    host: &'a Arc<Host<R>>,
+    link: &'a Arc<Link<R>>,
+    end: RuntimeLinkEnd<R>,
+    close_reason: CloseReason,
+    prefix: LinkPrefix,
+    input: BytesMut,
+    output: BytesMut,
+    deadline: Deadline<R>,
+    /// `None` before the handshake.
+    peer: Option<NodeId>,
+    /// How often the round-trip time was measured.
+    rtt_samples: u32,
+}
+
+impl<'a, R: Runtime> LinkLoop<'a, R> {
+    fn new(host: &'a Arc<Host<R>>, link: &'a Arc<Link<R>>, end: RuntimeLinkEnd<R>) -> Self {
+        let (input, output) = (BytesMut::new(), BytesMut::new());
+        let close_reason = CloseReason::Wire(WireError::Closed);
+        let deadline = Deadline::new(host.clock);
+        Self {
+            host,
+            link,
+            end,
+            close_reason,
+            prefix: LinkPrefix::Done,
+            input,
+            output,
+            deadline,
+            peer: None,
+            rtt_samples: 0,
+        }
+    }
+
+    /// Opens the TCP connection. Fails if that takes longer than a handshake may, or if the connection is no longer
+    /// needed.
+    async fn connect(&mut self) -> Result<R::Stream, CloseReason> {
+        let mut connecting = pin!(R::connect(self.end.address().to_owned()));
+        loop {
+            let timeout = self.process_events()?;
+            let connected = async { Some(connecting.as_mut().await) };
+            let woken = async {
+                self.link.wake.notified().await;
+                None
+            };
+            let late = poll_fn(|cx| self.deadline.poll(cx, timeout).map(|()| None));
+            if let Some(stream) = race(connected, race(woken, late)).await {
+                return Ok(stream?);
+            }
+        }
+    }
+
+    async fn run_until_closed(&mut self, stream: &mut R::Stream) {
+        let Err(close_reason) = self.run(stream).await;
+        self.close_reason = close_reason;
+    }
+
+    async fn run(&mut self, stream: &mut R::Stream) -> Result<Infallible, CloseReason> {
+        configure_socket(&R::socket_fd(stream), UNSENT_BYTES_MAX)?;
+        loop {
+            for _ in 0..STEPS_PER_YIELD {
+                self.step(stream).await?;
+            }
+            yield_now().await;
+        }
+    }
+
+    /// Handles events, and waits for bytes to move, a new event or a deadline.
+    async fn step(&mut self, stream: &mut R::Stream) -> Result<(), CloseReason> {
+        let (link, timeout) = (self.link, self.process_events()?);
+        let woken = async {
+            link.wake.notified().await;
+            Ok(())
+        };
+        let moved = poll_fn(|cx| match self.poll_io(cx, stream) {
+            Poll::Pending => self.deadline.poll(cx, timeout).map(Ok),
+            moved @ Poll::Ready(_) => moved,
+        });
+        race(moved, woken).await
+    }
+
+    /// Writes and reads without blocking; ready if any bytes were moved.
+    fn poll_io(
+        &mut self,
+        cx: &mut Context<'_>,
+        stream: &mut R::Stream,
+    ) -> Poll<Result<(), CloseReason>> {
+        let mut moved = Poll::Pending;
+        if !self.output.is_empty()
+            && let Poll::Ready(count) = Pin::new(&mut *stream).poll_write(cx, &self.output)
+        {
+            self.output.advance(count?);
+            if self.output.is_empty() {
+                // An idle connection holds no buffers.
+                self.output = BytesMut::new();
+            }
+            moved = Poll::Ready(Ok(()));
+        }
+        match R::poll_read(stream, cx, &mut self.input) {
+            Poll::Ready(Ok(0)) => {
+                return Poll::Ready(Err(CloseReason::Socket(ErrorKind::UnexpectedEof.into())));
+            }
+            Poll::Ready(Ok(_)) => {
+                if self.consume_prefix()? {
+                    self.link.connection.handle_input(self.host.clock.now(), &mut self.input)?;
+                }
+                moved = Poll::Ready(Ok(()));
+            }
+            Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
+            Poll::Pending => {}
+        }
+        if self.input.is_empty() {
+            self.input = BytesMut::new();
+        }
+        moved
+    }
+
+    /// Returns whether the remaining input belongs to the wire protocol.
+    fn consume_prefix(&mut self) -> Result<bool, CloseReason> {
+        match self.prefix {
+            LinkPrefix::Done => {}
+            LinkPrefix::RelayPreamble if self.input.len() < PREAMBLE_LEN => return Ok(false),
+            LinkPrefix::RelayPreamble => self.input.advance(PREAMBLE_LEN),
+            LinkPrefix::MaybeRelayGreeting => match relay::take_greeting(&mut self.input) {
+                Greeting::Incomplete => return Ok(false),
+                Greeting::Other => {}
+                Greeting::Leg(ticket) => {
+                    let now = self.host.clock.now();
+                    // The leg skips the preamble, so that must have been written.
+                    let is_admitted = self.output.is_empty()
+                        && self.host.with_node(|node| node.admit_relay_leg(now, ticket));
+                    return Err(if is_admitted {
+                        CloseReason::RelayLeg(ticket)
+                    } else {
+                        WireError::NotMews.into()
+                    });
+                }
+            },
+        }
+        self.prefix = LinkPrefix::Done;
+        Ok(true)
+    }
+
+    /// Runs timeouts and handles events. Returns the next deadline.
+    fn process_events(&mut self) -> Result<Option<Instant>, WireError> {
+        let (clock, link) = (self.host.clock, self.link);
+        let mut output = std::mem::take(&mut self.output);
+        let timeout = link.connection.process_events(
+            || clock.now(),
+            &mut output,
+            |event| self.handle_event(event),
+        );
+        self.output = output;
+        timeout
+    }
+
+    fn handle_event(&mut self, event: LinkEvent<ResponseWaiter, R::Task>) {
+        match event {
+            LinkEvent::Established { peer, protocol } => self.handle_established(peer, protocol),
+            LinkEvent::RttChanged(rtt) => {
+                let now = self.host.clock.now();
+                let (end, peer) = (&self.end, self.peer);
+                let is_in_use = self.host.with_node(|node| {
+                    end.report_rtt(node, now, rtt);
+                    peer.and_then(|peer| node.link_to(peer)) == end.id()
+                });
+                self.rtt_samples = self.rtt_samples.saturating_add(1);
+                // Nodes may have several connections at first. Later measurements include the queues of a busy link.
+                if self.rtt_samples == 2 && is_in_use {
+                    self.log_buffer_hint(rtt);
+                }
+            }
+            LinkEvent::RatesChanged(rates) => {
+                if let Some(id) = self.end.id() {
+                    let now = self.host.clock.now();
+                    self.host.with_node(|node| node.record_rates(now, id, rates));
+                }
+            }
+            LinkEvent::Request(stream, priority, message) => {
+                self.serve_request(stream, priority, message)
+            }
+            // A request without a waiter was cancelled.
+            LinkEvent::Response(waiter, answer) => drop(waiter.send(answer)),
+            LinkEvent::Cancelled(serving) => drop(serving),
+        }
+    }
+
+    /// Logs if the kernel's buffers are too small for this distance.
+    fn log_buffer_hint(&self, rtt: Duration) {
+        let buffer = read_tcp_buffer_max();
+        let hint =
+            buffer.and_then(|buffer| messages::slow_connection(self.end.address(), rtt, buffer));
+        if let Some(hint) = hint {
+            log::info!("{hint}");
+        }
+    }
+
+    fn handle_established(&mut self, peer: NodeId, protocol: u8) {
+        self.peer = Some(peer);
+        let now = self.host.clock.now();
+        let enter = |id| drop(self.host.links.lock().insert(id, Arc::clone(self.link)));
+        self.host.with_node(|node| self.end.report_up(node, now, peer, protocol, enter));
+        self.host.wake_node.notify_one();
+    }
+
+    fn serve_request(&self, stream: StreamId, priority: Priority, message: Message) {
+        let id = self.end.id().expect("requests come after the handshake");
+        let now = self.host.clock.now();
+        match self.host.with_node(|node| node.serve_peer(now, id, message)) {
+            PeerResponse::Reply(message) => {
+                drop(self.link.connection.respond(now, stream, message))
+            }
+            PeerResponse::Run(task, slot) => {
+                let (host, link) = (Arc::clone(self.host), Arc::clone(self.link));
+                let served = ServedRequest { host, link, stream, origin: task.origin(), slot };
+                let task = task.with_origin(Origin {
+                    background: priority == Priority::Background,
+                    ..served.origin
+                });
+                let serving = self.host.runtime.spawn_cancellable(async move {
+                    drive_task(&served.host, task, None).await;
+                    drop(served);
+                });
+                drop(self.link.connection.set_serving_task(stream, serving));
+            }
+        }
+    }
+}
+
+/// Cleans up however the loop ends, even after a panic.
+impl<R: Runtime> Drop for LinkLoop<'_, R> {
+    fn drop(&mut self) {
+        self.link.limiter.close();
+        let (closed, event) = self.link.connection.close();
+        for event in event {
+            match event {
+                LinkEvent::Established { .. }
+                | LinkEvent::RttChanged(_)
+                | LinkEvent::RatesChanged(_)
+                | LinkEvent::Request(..) => {}
+                LinkEvent::Response(waiter, answer) => drop(waiter.send(answer)),
+                LinkEvent::Cancelled(serving) => drop(serving),
+            }
+        }
+        let reason = self.close_reason.describe(&closed);
+        if let Some(id) = self.end.id() {
+            self.host.links.lock().remove(&id);
+        }
+        let now = self.host.clock.now();
+        self.host.with_node(|node| self.end.report_down(node, now, &self.close_reason, &reason));
+        self.host.wake_node.notify_one();
+    }
+}
+
+/// A peer's request while it is served. Dropping it sends the response, even if the task has panicked.
+struct ServedRequest<R: Runtime> {
+    host: Arc<Host<R>>,
+    link: Arc<Link<R>>,
+    stream: StreamId,
+    origin: Origin,
+    slot: ReplySlot,
+}
+
+impl<R: Runtime> Drop for ServedRequest<R> {
+    fn drop(&mut self) {
+        let now = self.host.clock.now();
+        self.host.with_node(|node| node.end_peer_request(now, self.origin));
+        drop(self.link.connection.respond(now, self.stream, response_or_busy(&self.slot)));
+        self.link.wake.notify_one();
+    }
+}

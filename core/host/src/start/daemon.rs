@@ -1,0 +1,143 @@
+//! The life of a daemon, from start to stop.
+
+use std::{
+    io,
+    net::{SocketAddr, TcpListener},
+    path::Path,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use mews_core::{
+    daemon::{
+        bounds::ResourceLimits,
+        messages::{self, BoundAddresses, StartupInfo},
+        setup::{Listen, Setup},
+        startup::StartupError,
+    },
+    http::limits::Limits,
+    node::Api,
+};
+use socket2::SockRef;
+use tokio::sync::{oneshot, watch};
+
+use crate::{
+    db::journal,
+    host::Host,
+    http::serve::Server,
+    peer::links,
+    runtime::{Runtime, race},
+    start::{self, machine::system_error, process, store_dir::StoreDir},
+    tls::{TlsAcceptor, certificate_files::FileCertificate},
+};
+
+/// Connections that the kernel has accepted and the daemon has not; the kernel has a bound of its own. The standard
+/// library's queue of 128 is too short for a client that opens all its connections at once.
+const LISTEN_BACKLOG: i32 = 1024;
+
+/// Runs the daemon until a signal or a failed database ends it.
+pub async fn run<R: Runtime>(
+    runtime: R,
+    setup: &Setup,
+    bounds: &ResourceLimits,
+) -> Result<(), StartupError> {
+    let store_dir = StoreDir::open(setup)?;
+    let (mut listeners, mut apis) = (Vec::new(), Vec::new());
+    for (api, at) in setup.apis() {
+        if let Some((listener, address)) = at.skip_if_optional(bind_listener::<R>(at))? {
+            listeners.push((api, listener, false));
+            apis.push((api, address));
+        }
+    }
+    let certificates =
+        setup.tls.as_ref().map(|tls| FileCertificate::open(setup, tls)).transpose()?;
+    let certificates = certificates.flatten();
+    let mut tls_apis = Vec::new();
+    for (api, at) in setup.tls_apis() {
+        let (listener, address) = bind_listener::<R>(at)?;
+        listeners.push((api, listener, true));
+        tls_apis.push((api, address));
+    }
+    let rpc = bind_listener::<R>(setup.rpc)?;
+    let bound = BoundAddresses { rpc: rpc.1, apis, tls_apis };
+    let (host, database_failure) = start::start_host(runtime, &store_dir, setup, bounds, &bound)?;
+    let tls = setup.tls.as_ref().map(|_| TlsAcceptor::new(&host, setup, certificates.clone()));
+    let tls = tls.transpose()?;
+    let node = host.runtime.spawn_cancellable(Arc::clone(&host).run_node());
+    host.runtime.spawn(links::accept_peers(Arc::clone(&host), rpc.0));
+    let prepared = match &setup.quickstart {
+        Some(options) => start::run_quickstart(&host, options).await?,
+        None => None,
+    };
+    if let Some(key) = prepared.as_ref().and_then(|prepared| prepared.key.as_ref()) {
+        store_dir.write_credentials(key)?;
+    }
+    store_dir.write_address(&bound)?;
+    let signalled = R::wait_for_stop_signal().map_err(system_error)?;
+
+    let (stop, stopping) = watch::channel(false);
+    if let Some(certificates) = certificates {
+        host.runtime.spawn(certificates.watch_files(Arc::clone(&host)));
+    }
+    let serve = |(api, listener, is_secure)| {
+        let tls = if is_secure { tls.clone() } else { None };
+        let connections = setup.max_connections(api, bounds);
+        spawn_server(&host, (api, connections), listener, tls, stopping.clone())
+    };
+    let serving: Vec<_> = listeners.into_iter().map(serve).collect();
+    let ready = StartupInfo { setup, bound: &bound, node: host.id, prepared: prepared.as_ref() };
+    process::print_ready(&ready);
+
+    let signalled = async {
+        signalled.await;
+        None
+    };
+    let failed = race(signalled, async { database_failure.await.ok().flatten() }).await;
+    host.stopping.store(true, Ordering::Relaxed);
+    drop(node);
+    stop.send_replace(true);
+    let mut cut_off = 0;
+    for serving in serving {
+        let reason = "a listener has panicked".to_owned();
+        cut_off += serving.await.map_err(|_| StartupError::System { reason })?;
+    }
+    journal::end(&host.db, Path::new(&setup.metadata_dir));
+    log::info!("{}", messages::stopped_message(cut_off));
+    match failed {
+        None => Ok(()),
+        Some(error) => Err(StartupError::DatabaseFailed { reason: error.to_string() }),
+    }
+}
+
+/// Serves an API until it is stopped, with at most `max_connections` clients. Sends the number of connections that were cut
+/// off.
+fn spawn_server<R: Runtime>(
+    host: &Arc<Host<R>>,
+    (api, max_connections): (Api, usize),
+    listener: R::Listener,
+    tls: Option<Arc<TlsAcceptor>>,
+    stop: watch::Receiver<bool>,
+) -> oneshot::Receiver<usize> {
+    let (ended, end) = oneshot::channel();
+    let grace_period = Duration::from_secs(messages::SHUTDOWN_GRACE_SECS);
+    let limits = Limits::default();
+    let server = Server { host: Arc::clone(host), api, limits, max_connections, tls };
+    let serving = Arc::new(server).run(listener, stop, grace_period);
+    host.runtime.spawn(async move {
+        // The receiver no longer exists if the daemon has ended.
+        let _ = ended.send(serving.await);
+    });
+    end
+}
+
+fn bind_listener<R: Runtime>(listen: Listen) -> Result<(R::Listener, SocketAddr), StartupError> {
+    let Listen { option, address, .. } = listen;
+    let bind = || -> io::Result<_> {
+        let listener = TcpListener::bind(address)?;
+        SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
+        listener.set_nonblocking(true)?;
+        let address = listener.local_addr()?;
+        Ok((R::wrap_listener(listener)?, address))
+    };
+    bind().map_err(|error| StartupError::from_listen_error(option, &address.to_string(), &error))
+}

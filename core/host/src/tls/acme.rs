@@ -1,0 +1,338 @@
+//! An ACME client (RFC 8555). The core decides what to order.
+//!
+//! An ACME library would bring a second version of a dependency, and a timer of its own.
+
+use std::{
+    marker::PhantomData,
+    time::{Duration, Instant},
+};
+
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
+use bytes::Bytes;
+use hyper::{
+    Method, Request, Response,
+    header::{CONTENT_TYPE, LOCATION, RETRY_AFTER, USER_AGENT},
+};
+use mews_core::acme::{
+    Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate, Challenge,
+    ExternalAccount, Method as Check, Order,
+};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
+use ring::{
+    digest::{SHA256, digest},
+    hmac,
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    http::client::HttpClient,
+    runtime::{Runtime, timeout},
+    tls::certificate_files::parse_certified_key,
+};
+
+/// Includes the validation by the certificate authority. The core relies on this for its claims.
+const STEP_TIMEOUT: Duration = Duration::from_secs(90);
+
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(15);
+
+/// How often a request is repeated because its nonce was no longer valid.
+const NONCE_RETRIES: usize = 10;
+
+const USER_AGENT_VALUE: &str = concat!("mews/", env!("CARGO_PKG_VERSION"));
+
+fn unavailable_error(reason: impl ToString) -> AcmeError {
+    AcmeError::new(AcmeErrorKind::Unavailable, reason.to_string())
+}
+
+fn refused_error(reason: impl ToString) -> AcmeError {
+    AcmeError::new(AcmeErrorKind::Refused, reason.to_string())
+}
+
+/// Performs one ACME step: registration, order or finalization.
+pub async fn perform_command<R: Runtime>(
+    runtime: &R,
+    command: AcmeCommand,
+) -> Result<AcmeReport, AcmeError> {
+    let done = timeout::<R, _>(STEP_TIMEOUT, Box::pin(run_step(runtime, command))).await;
+    done.unwrap_or_else(|| Err(unavailable_error("the authority has not finished in time")))
+}
+
+async fn run_step<R: Runtime>(runtime: &R, command: AcmeCommand) -> Result<AcmeReport, AcmeError> {
+    match command {
+        AcmeCommand::Register { authority } => {
+            let random = SystemRandom::new();
+            let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random);
+            let key = key.map_err(|_| unavailable_error("cannot create a key"))?;
+            let account = Account { url: String::new(), key: STANDARD.encode(key.as_ref()) };
+            let mut session = AcmeSession::open(runtime, &authority.directory, &account).await?;
+            session.register(account, &authority).await.map(AcmeReport::Registered)
+        }
+        AcmeCommand::Order { directory, account, name, method } => {
+            let mut session = AcmeSession::open(runtime, &directory, &account).await?;
+            let (order, challenge) = Box::pin(session.create_order(name, method)).await?;
+            Ok(AcmeReport::Ordered(order, challenge))
+        }
+        AcmeCommand::Finish { directory, account, order } => {
+            let mut session = AcmeSession::open(runtime, &directory, &account).await?;
+            Box::pin(session.finish_order(&order)).await.map(AcmeReport::Issued)
+        }
+    }
+}
+
+struct AcmeSession<R: Runtime> {
+    client: HttpClient,
+    directory: Value,
+    key: EcdsaKeyPair,
+    random: SystemRandom,
+    /// The URL of the account; empty before it is created.
+    account_url: String,
+    /// For the next request.
+    nonce: Option<String>,
+    _runtime: PhantomData<R>,
+}
+
+/// `name` is for the error message.
+fn require_text(field: &Value, name: &str) -> Result<String, AcmeError> {
+    let text = field.as_str().map(str::to_owned);
+    text.ok_or_else(|| unavailable_error(format!("the authority sent no {name}")))
+}
+
+fn find_header(
+    response: &Response<Bytes>,
+    name: impl hyper::header::AsHeaderName,
+) -> Option<String> {
+    Some(response.headers().get(name)?.to_str().ok()?.to_owned())
+}
+
+fn parse_json(response: &Response<Bytes>) -> Result<Value, AcmeError> {
+    serde_json::from_slice(response.body())
+        .map_err(|error| unavailable_error(format!("the authority sent no JSON: {error}")))
+}
+
+/// The error in a response that is not a success.
+fn parse_problem(response: &Response<Bytes>) -> AcmeError {
+    let problem = serde_json::from_slice(response.body()).unwrap_or(Value::Null);
+    let status = response.status();
+    let kind = match problem["type"].as_str() {
+        Some("urn:ietf:params:acme:error:accountDoesNotExist") => AcmeErrorKind::NoAccount,
+        _ if status.is_server_error() => AcmeErrorKind::Unavailable,
+        _ => AcmeErrorKind::Refused,
+    };
+    let detail = problem["detail"].as_str().map_or_else(|| status.to_string(), str::to_owned);
+    // The other form, a date, is rare. Then the core's own delays apply.
+    let seconds = find_header(response, RETRY_AFTER).and_then(|text| text.parse().ok());
+    AcmeError { retry_after: seconds.map(Duration::from_secs), ..AcmeError::new(kind, detail) }
+}
+
+impl<R: Runtime> AcmeSession<R> {
+    async fn open(runtime: &R, directory: &str, account_url: &Account) -> Result<Self, AcmeError> {
+        let random = SystemRandom::new();
+        let key = STANDARD.decode(&account_url.key).ok().and_then(|key| {
+            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key, &random).ok()
+        });
+        let key = key.ok_or_else(|| {
+            AcmeError::new(AcmeErrorKind::NoAccount, "the key of the account is damaged")
+        })?;
+        let client = HttpClient::new(runtime).await.map_err(unavailable_error)?;
+        let request =
+            Request::get(directory).header(USER_AGENT, USER_AGENT_VALUE).body(Bytes::new());
+        let found =
+            client.send::<R>(request.map_err(refused_error)?).await.map_err(unavailable_error)?;
+        if !found.status().is_success() {
+            return Err(refused_error(format!("{directory}: {}", found.status())));
+        }
+        let (directory, account_url) = (parse_json(&found)?, account_url.url.clone());
+        Ok(Self { client, directory, key, random, account_url, nonce: None, _runtime: PhantomData })
+    }
+
+    /// The public key in the form of RFC 7638, whose hash identifies it.
+    fn public_key(&self) -> Value {
+        // After a byte for the format, the two coordinates have 32 bytes each.
+        let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
+        let [x, y] = [x, y].map(|number| URL_SAFE_NO_PAD.encode(number));
+        json!({ "crv": "P-256", "kty": "EC", "x": x, "y": y })
+    }
+
+    /// The body of a signed request (RFC 7515).
+    fn sign_request(
+        &self,
+        url: &str,
+        nonce: &str,
+        payload: Option<&Value>,
+    ) -> Result<String, AcmeError> {
+        let mut head = json!({ "alg": "ES256", "nonce": nonce, "url": url });
+        if self.account_url.is_empty() {
+            head["jwk"] = self.public_key();
+        } else {
+            head["kid"] = json!(self.account_url);
+        }
+        let head = URL_SAFE_NO_PAD.encode(head.to_string());
+        let payload = payload.map(ToString::to_string).unwrap_or_default();
+        let payload = URL_SAFE_NO_PAD.encode(payload);
+        let signature = self.key.sign(&self.random, format!("{head}.{payload}").as_bytes());
+        let signature = signature.map_err(|_| unavailable_error("cannot sign a request"))?;
+        let signature = URL_SAFE_NO_PAD.encode(signature);
+        let body = json!({ "protected": head, "payload": payload, "signature": signature });
+        Ok(body.to_string())
+    }
+
+    /// External account binding: our public key, signed with the key of the external account.
+    fn sign_account_binding(
+        &self,
+        url: &str,
+        external: &ExternalAccount,
+    ) -> Result<Value, AcmeError> {
+        let key = URL_SAFE_NO_PAD.decode(external.key.trim_end_matches('='));
+        let key = key.map_err(|_| refused_error("external_account_key is not Base64 for URLs"))?;
+        let head = json!({ "alg": "HS256", "kid": external.id, "url": url });
+        let head = URL_SAFE_NO_PAD.encode(head.to_string());
+        let payload = URL_SAFE_NO_PAD.encode(self.public_key().to_string());
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
+        let signature = hmac::sign(&key, format!("{head}.{payload}").as_bytes());
+        let signature = URL_SAFE_NO_PAD.encode(signature);
+        Ok(json!({ "protected": head, "payload": payload, "signature": signature }))
+    }
+
+    async fn take_nonce(&mut self) -> Result<String, AcmeError> {
+        if let Some(nonce) = self.nonce.take() {
+            return Ok(nonce);
+        }
+        let url = require_text(&self.directory["newNonce"], "newNonce")?;
+        let request = Request::head(url).header(USER_AGENT, USER_AGENT_VALUE).body(Bytes::new());
+        let sent = self.client.send::<R>(request.map_err(unavailable_error)?).await;
+        let nonce = find_header(&sent.map_err(unavailable_error)?, "replay-nonce");
+        nonce.ok_or_else(|| unavailable_error("the authority sent no nonce"))
+    }
+
+    /// Sends a signed request. Without a payload, it only reads.
+    async fn post(
+        &mut self,
+        url: &str,
+        payload: Option<&Value>,
+    ) -> Result<Response<Bytes>, AcmeError> {
+        for _ in 0..NONCE_RETRIES {
+            let nonce = self.take_nonce().await?;
+            let request = Request::builder()
+                .method(Method::POST)
+                .uri(url)
+                .header(USER_AGENT, USER_AGENT_VALUE)
+                .header(CONTENT_TYPE, "application/jose+json")
+                .body(self.sign_request(url, &nonce, payload)?.into());
+            let sent = self.client.send::<R>(request.map_err(unavailable_error)?).await;
+            let response = sent.map_err(unavailable_error)?;
+            self.nonce = find_header(&response, "replay-nonce");
+            if response.status().is_success() {
+                return Ok(response);
+            }
+            let error = serde_json::from_slice::<Value>(response.body()).unwrap_or(Value::Null);
+            if error["type"] != "urn:ietf:params:acme:error:badNonce" {
+                return Err(parse_problem(&response));
+            }
+        }
+        Err(unavailable_error("the authority accepts none of its nonces"))
+    }
+
+    async fn register(
+        &mut self,
+        account: Account,
+        authority: &Authority,
+    ) -> Result<Account, AcmeError> {
+        let contact: Vec<String> =
+            authority.email.iter().map(|email| format!("mailto:{email}")).collect();
+        let url = require_text(&self.directory["newAccount"], "newAccount")?;
+        let mut payload = json!({ "termsOfServiceAgreed": true, "contact": contact });
+        if let Some(external) = &authority.external_account {
+            payload["externalAccountBinding"] = self.sign_account_binding(&url, external)?;
+        }
+        let created = self.post(&url, Some(&payload)).await?;
+        let url = find_header(&created, LOCATION);
+        let url = url.ok_or_else(|| unavailable_error("the authority sent no account"))?;
+        Ok(Account { url, ..account })
+    }
+
+    async fn create_order(
+        &mut self,
+        name: String,
+        method: Check,
+    ) -> Result<(Order, Option<Challenge>), AcmeError> {
+        let url = require_text(&self.directory["newOrder"], "newOrder")?;
+        let payload = json!({ "identifiers": [{ "type": "dns", "value": name }] });
+        let created = self.post(&url, Some(&payload)).await?;
+        let url = find_header(&created, LOCATION);
+        let url = url.ok_or_else(|| unavailable_error("the authority sent no order"))?;
+        let order = parse_json(&created)?;
+        let authorization = require_text(&order["authorizations"][0], "authorization")?;
+        let finalize = require_text(&order["finalize"], "finalize")?;
+        let mut order = Order { name, url, authorization, finalize, challenge: None };
+        let found = parse_json(&self.post(&order.authorization, None).await?)?;
+        if found["status"] == "valid" {
+            return Ok((order, None));
+        }
+        let offered = found["challenges"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let challenge = offered.iter().find(|offered| offered["type"] == method.name());
+        let challenge = challenge.ok_or_else(|| {
+            refused_error(format!("the authority does not offer the challenge {}", method.name()))
+        })?;
+        order.challenge = Some(require_text(&challenge["url"], "url of a challenge")?);
+        let token = require_text(&challenge["token"], "token")?;
+        let thumbprint = digest(&SHA256, self.public_key().to_string().as_bytes());
+        let answer = format!("{token}.{}", URL_SAFE_NO_PAD.encode(thumbprint));
+        Ok((order, Some(Challenge { method, token, answer })))
+    }
+
+    async fn poll_while_status(&mut self, url: &str, pending: &[&str]) -> Result<Value, AcmeError> {
+        let mut wait = Duration::from_millis(250);
+        loop {
+            let response = self.post(url, None).await?;
+            let found = parse_json(&response)?;
+            if !pending.iter().any(|state| found["status"] == *state) {
+                return Ok(found);
+            }
+            let retry_after =
+                find_header(&response, RETRY_AFTER).and_then(|text| text.parse().ok());
+            let next = retry_after.map_or(wait, Duration::from_secs).clamp(wait, POLL_INTERVAL_MAX);
+            R::sleep_until(Instant::now() + next).await;
+            wait = (wait * 2).min(POLL_INTERVAL_MAX);
+        }
+    }
+
+    async fn finish_order(&mut self, order: &Order) -> Result<Certificate, AcmeError> {
+        if let Some(challenge) = &order.challenge {
+            self.post(challenge, Some(&json!({}))).await?;
+            let checked =
+                self.poll_while_status(&order.authorization, &["pending", "processing"]).await?;
+            if checked["status"] != "valid" {
+                let all = checked["challenges"].as_array().map(Vec::as_slice).unwrap_or_default();
+                let detail = all.iter().find_map(|challenge| challenge["error"]["detail"].as_str());
+                return Err(refused_error(
+                    detail.unwrap_or("the authority could not check the domain"),
+                ));
+            }
+        }
+        self.poll_while_status(&order.url, &["pending"]).await?;
+        let csr_error =
+            |error: rcgen::Error| unavailable_error(format!("cannot create a request: {error}"));
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(csr_error)?;
+        let mut params = CertificateParams::new([order.name.clone()]).map_err(csr_error)?;
+        params.distinguished_name = DistinguishedName::new();
+        let request = params.serialize_request(&key).map_err(csr_error)?;
+        let request = json!({ "csr": URL_SAFE_NO_PAD.encode(request.der()) });
+        self.post(&order.finalize, Some(&request)).await?;
+        let done = self.poll_while_status(&order.url, &["ready", "processing"]).await?;
+        if done["status"] != "valid" {
+            return Err(refused_error(
+                done["error"]["detail"].as_str().unwrap_or("the order has failed"),
+            ));
+        }
+        let chain = self.post(&require_text(&done["certificate"], "certificate")?, None).await?;
+        let chain = String::from_utf8_lossy(chain.body()).into_owned();
+        let key = key.serialize_pem();
+        let (_, valid) = parse_certified_key(&chain, &key).map_err(refused_error)?;
+        Ok(Certificate { chain, key, valid })
+    }
+}

@@ -1,0 +1,135 @@
+//! The cluster's certificates by ACME: rows of the database, chosen by the domain that a client names.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    io::{self, ErrorKind},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use mews_core::{
+    acme::{Certificate, Method},
+    daemon::setup::Setup,
+    domain::certificate::{CERTIFICATE_PREFIX, ORDER_PREFIX, OrderState, decode_value, row_key},
+    effect::PeerError,
+    store::{Read, Table, redb::Db},
+    time::Timestamp,
+};
+use rcgen::{CertificateParams, CustomExtension, KeyPair, PKCS_ECDSA_P256_SHA256};
+use ring::digest::{SHA256, digest};
+use serde::de::DeserializeOwned;
+use tokio_rustls::rustls::{
+    ServerConfig,
+    pki_types::PrivateKeyDer,
+    server::{ClientHello, ResolvesServerCert},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+
+use super::{build_server_config, certificate_files::parse_certified_key, crypto_provider};
+use crate::db::rows;
+
+/// The ALPN protocol of the TLS-ALPN-01 challenge (RFC 8737).
+pub const ACME_ALPN: &[u8] = b"acme-tls/1";
+
+/// The maximum number of parsed certificates, of some 10 KB each.
+const PARSED_MAX: usize = 1000;
+
+/// The certificates in the database. Each handshake reads its row, so a new one is in use at once.
+pub struct AcmeCertificates {
+    db: Arc<Db>,
+    /// The domain for clients that name none, or an unknown one.
+    default_domain: Option<String>,
+    /// Saves the time for parsing: the certificate of each domain, and its text.
+    parsed: Mutex<BTreeMap<String, (String, Arc<CertifiedKey>)>>,
+}
+
+impl AcmeCertificates {
+    pub fn new(db: Arc<Db>, setup: &Setup) -> Self {
+        let authority = setup.config.acme.as_ref();
+        let default_domain = authority.and_then(|authority| authority.domains.first().cloned());
+        Self { db, default_domain, parsed: Mutex::default() }
+    }
+
+    fn read_row<T: DeserializeOwned>(
+        &self,
+        prefix: &str,
+        name: &str,
+    ) -> Result<Option<T>, PeerError> {
+        let keys = vec![(Table::Setting, row_key(prefix, name))];
+        let value = rows::read(&self.db, &Read::Get(keys))?.into_values().pop().flatten();
+        decode_value(value.as_deref())
+    }
+
+    pub fn has_certificate(&self, name: &str) -> bool {
+        self.find_certificate(name).is_some()
+    }
+
+    fn find_certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        let found =
+            self.read_row::<Certificate>(CERTIFICATE_PREFIX, name).unwrap_or_else(|error| {
+                log::error!("cannot read the TLS certificate {name}: {error}");
+                None
+            })?;
+        let mut parsed = self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, key)) = parsed.get(name).filter(|(chain, _)| *chain == found.chain) {
+            return Some(Arc::clone(key));
+        }
+        let key = match parse_certified_key(&found.chain, &found.key) {
+            Ok((key, _)) => key,
+            Err(error) => {
+                log::error!("cannot use the TLS certificate {name}: {error}");
+                return None;
+            }
+        };
+        if parsed.len() >= PARSED_MAX {
+            parsed.clear();
+        }
+        parsed.insert(name.to_owned(), (found.chain, Arc::clone(&key)));
+        Some(key)
+    }
+
+    /// For a TLS-ALPN-01 challenge: a certificate that contains the hash of the key authorization.
+    pub fn build_challenge_config(
+        &self,
+        name: Option<&str>,
+        now: Timestamp,
+    ) -> io::Result<Arc<ServerConfig>> {
+        let name = name.unwrap_or_default();
+        let order = self.read_row::<OrderState>(ORDER_PREFIX, name).map_err(io::Error::other)?;
+        let challenge =
+            order.as_ref().and_then(|order| order.pending_challenge(Method::TlsAlpn, now));
+        let challenge = challenge.ok_or_else(|| {
+            let reason = format!("no certificate is being ordered for {name:?}");
+            io::Error::new(ErrorKind::NotFound, reason)
+        })?;
+        let hash = digest(&SHA256, challenge.answer.as_bytes());
+        let signed = || {
+            let mut params = CertificateParams::new([name.to_owned()])?;
+            params.custom_extensions = vec![CustomExtension::new_acme_identifier(hash.as_ref())];
+            let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+            Ok::<_, rcgen::Error>((params.self_signed(&key)?.der().clone(), key.serialize_der()))
+        };
+        let (certificate, key) = signed().map_err(io::Error::other)?;
+        let key = PrivateKeyDer::try_from(key).map_err(io::Error::other)?;
+        let key = crypto_provider().key_provider.load_private_key(key).map_err(io::Error::other)?;
+        // Without the usual checks: rustls does not know the extension.
+        let key = CertifiedKey::new(vec![certificate], key);
+        log::debug!("answering a challenge for {name}");
+        build_server_config(Arc::new(SingleCertAndKey::from(key)), ACME_ALPN)
+            .map_err(io::Error::other)
+    }
+}
+
+impl fmt::Debug for AcmeCertificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Issued").field("default", &self.default_domain).finish_non_exhaustive()
+    }
+}
+
+impl ResolvesServerCert for AcmeCertificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let named =
+            hello.server_name().and_then(|name| self.find_certificate(&name.to_ascii_lowercase()));
+        named.or_else(|| self.find_certificate(self.default_domain.as_deref()?))
+    }
+}

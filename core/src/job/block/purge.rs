@@ -1,0 +1,218 @@
+//! Purges a block that is lost for good, with every object and open upload that contains it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    domain::{
+        data::{Target, Version},
+        version,
+    },
+    effect::PeerError,
+    id::{Hash, Position, VersionId},
+    job::{PAGE_ROWS, malformed_key, scan_quorum},
+    quorum,
+    s3::object::lock::change,
+    store::{Batch, Guard, Op, Outcome, Read, Table},
+    table::{
+        self,
+        block::BlockRefRow,
+        key,
+        object::{Content, ObjectRow},
+        upload::{ManifestRow, PartRow, UploadRow},
+    },
+    task::Cx,
+    view::View,
+};
+
+/// References per purge, of 16 bytes each. More references take another purge.
+pub const REFS_MAX: usize = 10_000;
+
+/// Manifest pages per read, of 500 parts and about 40 KiB each.
+const MANIFESTS_PER_READ: usize = 2;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PurgeCounts {
+    /// Deleted objects.
+    pub objects: u64,
+    /// Aborted uploads.
+    pub uploads: u64,
+    /// References without the position of their data, from single-node releases.
+    pub unknown: u64,
+    /// Whether references are left for another purge.
+    pub more: bool,
+}
+
+/// Deletes every object that contains this block, and aborts every open upload that does. Reads all index rows of the
+/// shards that these are in. After an error, what was purged stays purged, and the purge may be repeated.
+pub async fn purge_block(cx: Cx, view: &View, block: Hash) -> Result<PurgeCounts, PeerError> {
+    let view = &view.for_deletion();
+    let from = key::block_count(block);
+    let until = key::after_prefix(&from);
+    let read = Read::Scan { table: Table::BlockRef, from, until, limit: REFS_MAX };
+    let rows = quorum::read(cx, view, Position::of_block(block), read).await?.into_rows();
+    let mut purged = PurgeCounts { more: rows.len() >= REFS_MAX, ..PurgeCounts::default() };
+    let mut by_owner: BTreeMap<Position, BTreeSet<VersionId>> = BTreeMap::new();
+    for (row_key, value) in rows {
+        let data = row_key.get(32..).and_then(VersionId::from_slice);
+        let data = data.ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
+        match table::decode(Table::BlockRef, &value).map_err(PeerError::Store)? {
+            BlockRefRow::Live { owner: Some(owner) } => {
+                by_owner.entry(owner).or_default().insert(data);
+            }
+            BlockRefRow::Live { owner: None } => purged.unknown += 1,
+            BlockRefRow::Dropped => {}
+        }
+    }
+    for (position, data) in by_owner {
+        purge_position(cx, view, position, &data, &mut purged).await?;
+    }
+    Ok(purged)
+}
+
+async fn purge_position(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    data: &BTreeSet<VersionId>,
+    purged: &mut PurgeCounts,
+) -> Result<(), PeerError> {
+    let mut uploads = BTreeSet::new();
+    for table in [Table::Manifest, Table::Part] {
+        let mut rows = PositionScan::new(position, table);
+        while let Some(page) = rows.next(cx, view).await? {
+            for (row_key, value) in page {
+                if contains_data(table, &value, data)? {
+                    let upload = row_key.get(2..18).and_then(VersionId::from_slice);
+                    uploads.insert(upload.ok_or_else(|| malformed_key(table, &row_key))?);
+                }
+            }
+        }
+    }
+    let mut rows = PositionScan::new(position, Table::Object);
+    while let Some(page) = rows.next(cx, view).await? {
+        for (row_key, value) in page {
+            let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
+            let is_affected = match &row.content {
+                Content::Blocks(_, listed) => data.contains(&listed.data),
+                Content::Parts(_, parts) => uploads.contains(&parts.upload),
+                Content::Deleted | Content::Marker | Content::Inline(_) => false,
+            };
+            if is_affected {
+                let deleted = delete_version(cx, view, position, row_key, value, &row).await?;
+                purged.objects += u64::from(deleted);
+            }
+        }
+    }
+    let mut rows = PositionScan::new(position, Table::Upload);
+    while let Some(page) = rows.next(cx, view).await? {
+        for (row_key, value) in page {
+            let row: UploadRow = table::decode(Table::Upload, &value).map_err(PeerError::Store)?;
+            let parts = key::parse_key_and_id(&row_key);
+            let (_, upload) = parts.ok_or_else(|| malformed_key(Table::Upload, &row_key))?;
+            if row.is_open() && uploads.contains(&upload) {
+                let closed = table::encode(&UploadRow::Closed { etag: None });
+                let changed =
+                    replace_if_unchanged(cx, view, position, Table::Upload, row_key, value, closed);
+                purged.uploads += u64::from(changed.await?);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the version in this row, unless it is locked or has changed. Returns whether it did.
+async fn delete_version(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    row_key: Vec<u8>,
+    value: Vec<u8>,
+    row: &ObjectRow,
+) -> Result<bool, PeerError> {
+    let version_of =
+        if key::is_version(&row_key) { key::current_of_version(&row_key) } else { None };
+    if version_of.is_none() && row.slot.is_some() {
+        // The row that keeps this version follows. Once it is deleted, an older version may become current again.
+        return Ok(false);
+    }
+    if row.lock.is_some_and(|lock| lock.forbids_deletion(cx.now().wall, false)) {
+        log::warn!("a version with lost data stays, because it is protected by object lock");
+        return Ok(false);
+    }
+    let is_deleted = if let (Some(current), Some(_)) = (&version_of, row.lock) {
+        let target = Target::from_row_key(current.clone());
+        let target = target.ok_or_else(|| malformed_key(Table::Object, &row_key))?;
+        change::delete_if_unlocked(cx, view, &target, Version::of(row)).await?
+    } else {
+        let id = cx.new_version_after(row.stamp());
+        // A plain tombstone would keep the object as a version if the bucket has versioning by now.
+        let tombstone = match version_of {
+            None => ObjectRow::self_copy(row, id, Content::Deleted),
+            Some(_) => ObjectRow::new(id, Content::Deleted),
+        };
+        let tombstone = table::encode(&tombstone);
+        replace_if_unchanged(cx, view, position, Table::Object, row_key, value, tombstone).await?
+    };
+    if let Some(current) = version_of {
+        version::promote_newest_version(cx, view, position, &current).await?;
+    }
+    Ok(is_deleted)
+}
+
+/// Whether a part, or a part in a manifest, consists of this data.
+fn contains_data(
+    table: Table,
+    value: &[u8],
+    data: &BTreeSet<VersionId>,
+) -> Result<bool, PeerError> {
+    let found = if table == Table::Part {
+        table::decode::<PartRow>(table, value).map(|row| data.contains(&row.data))
+    } else {
+        table::decode::<ManifestRow>(table, value)
+            .map(|row| row.parts.iter().any(|part| data.contains(&part.part.data)))
+    };
+    found.map_err(PeerError::Store)
+}
+
+/// Replaces a row unless it has changed since it was read. A newer row has other blocks.
+async fn replace_if_unchanged(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    table: Table,
+    key: Vec<u8>,
+    before: Vec<u8>,
+    value: Vec<u8>,
+) -> Result<bool, PeerError> {
+    let unchanged = Guard::Unchanged { table, key: key.clone(), value: before };
+    let op = Op::Merge { table, key, value, inline: None };
+    let batch = Batch::new(cx.now().wall, vec![op]).with_guard(unchanged);
+    let outcome = quorum::write(cx, view, position, batch).await?;
+    Ok(matches!(outcome, Outcome::Applied(_)))
+}
+
+/// All rows of a position from a quorum of its replicas, page by page.
+struct PositionScan {
+    position: Position,
+    table: Table,
+    from: Option<Vec<u8>>,
+}
+
+impl PositionScan {
+    fn new(position: Position, table: Table) -> Self {
+        Self { position, table, from: Some(position.0.to_be_bytes().to_vec()) }
+    }
+
+    async fn next(
+        &mut self,
+        cx: Cx,
+        view: &View,
+    ) -> Result<Option<Vec<(Vec<u8>, Vec<u8>)>>, PeerError> {
+        let Some(from) = self.from.take() else { return Ok(None) };
+        let range = (from, key::after_prefix(&self.position.0.to_be_bytes()));
+        let limit = if self.table == Table::Manifest { MANIFESTS_PER_READ } else { PAGE_ROWS };
+        let page = scan_quorum(cx, view, self.position, self.table, range, limit).await?;
+        self.from = page.next;
+        Ok(Some(page.rows))
+    }
+}

@@ -1,0 +1,77 @@
+//! Drops data that only one node holds: its references, then its block list. Blocks without other references are
+//! deleted later. For data on several nodes see [`super::drop_replicated`].
+
+use crate::{
+    domain::data::drop_reference_op,
+    effect::PeerError,
+    flow::Window,
+    id::{Position, VersionId},
+    job::{PAGE_ROWS, commit_quorum, remove_op, scan_quorum, yield_to_requests},
+    node::pace::WorkKind,
+    quorum,
+    store::{Batch, Op, Table},
+    table::{self, block::BlockListRow, key},
+    task::Cx,
+    view::View,
+};
+
+/// References that are dropped concurrently, if their replicas are not those of the list.
+const CONCURRENT_DROPS: usize = 16;
+
+/// Drops everything listed under `data`. Idempotent, also after a crash: a block's reference is dropped in the same
+/// transaction as its line in the list, or before it.
+pub(crate) async fn drop_data(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    data: VersionId,
+) -> Result<(), PeerError> {
+    let mut first = key::block_list(position, data, 0);
+    first.truncate(first.len() - size_of::<u64>());
+    let until = key::after_prefix(&first);
+    loop {
+        let began = cx.now().mono;
+        let range = (first.clone(), until.clone());
+        let page = scan_quorum(cx, view, position, Table::BlockList, range, PAGE_ROWS).await?;
+        let mut ops = Vec::with_capacity(2 * page.rows.len());
+        let mut elsewhere = Vec::new();
+        for (row_key, value) in page.rows {
+            let block = table::decode::<BlockListRow>(Table::BlockList, &value);
+            let block = block.map_err(PeerError::Store)?.block;
+            let reference = drop_reference_op(view, block, data);
+            let at = Position::of_block(block);
+            if quorum::have_same_replicas(view, position, at) {
+                ops.push(reference);
+            } else {
+                elsewhere.push((at, reference));
+            }
+            ops.push(remove_op(Table::BlockList, row_key));
+        }
+        drop_remote_references(cx, view, elsewhere).await?;
+        if !ops.is_empty() {
+            commit_quorum(cx, view, position, ops).await?;
+        }
+        if page.next.is_none() {
+            return Ok(());
+        }
+        yield_to_requests(cx, WorkKind::Backlog, began, 1).await;
+    }
+}
+
+async fn drop_remote_references(
+    cx: Cx,
+    view: &View,
+    references: Vec<(Position, Op)>,
+) -> Result<(), PeerError> {
+    let mut window = Window::new(CONCURRENT_DROPS);
+    for (position, reference) in references {
+        if window.is_full() {
+            window.next().await.expect("a full window is not empty")?;
+        }
+        window.push(quorum::write(cx, view, position, Batch::new(cx.now().wall, vec![reference])));
+    }
+    while let Some(dropped) = window.next().await {
+        dropped?;
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Drops data whose writer is gone, because its process has ended.
+
+use super::drop_replicated::{self, DataKind, DataRef};
+use crate::{
+    effect::PeerError,
+    id::{NodeId, Position, VersionId},
+    job::{JobOutcome, PAGE_ROWS, malformed_key, scan_local, yield_to_requests},
+    node::pace::WorkKind,
+    store::{StoreError, Table},
+    table::{
+        self,
+        upload::{IntentRow, RowRef},
+    },
+    task::Cx,
+    time::Now,
+    view::View,
+};
+
+/// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running process: their writers
+/// are alive and may take any time, or have panicked, and then the next start cleans up.
+pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let mut from = Vec::new();
+    let mut dropped = 0_u64;
+    let mut verdict = JobOutcome::Done;
+    loop {
+        let began = cx.now().mono;
+        let page = scan_local(cx, view, Table::Intent, from, None, PAGE_ROWS).await?;
+        for (row_key, value) in page.rows {
+            match find_stale(view, cx.now(), &row_key, &value) {
+                Ok(None) => {}
+                Ok(Some(StaleIntent { data, referrer })) => {
+                    match drop_replicated::drop_if_unused(
+                        cx,
+                        view,
+                        data,
+                        DataKind::Data(referrer.as_ref()),
+                    )
+                    .await
+                    {
+                        Ok(gone) => dropped += u64::from(gone),
+                        Err(
+                            error @ PeerError::Store(StoreError::Engine(_) | StoreError::Closed),
+                        ) => {
+                            return Err(error);
+                        }
+                        Err(error) => {
+                            log::info!("cannot drop data {:?}, retrying later: {error}", data.id);
+                            verdict = JobOutcome::Failed;
+                        }
+                    }
+                }
+                Err(error) => {
+                    // A damaged row does not block the others.
+                    log::error!("intent {}: {error}", hex::encode(&row_key));
+                    verdict = JobOutcome::Failed;
+                }
+            }
+        }
+        let Some(next) = page.next else { break };
+        from = next;
+        yield_to_requests(cx, WorkKind::Maintenance, began, 1).await;
+    }
+    if dropped > 0 {
+        log::info!("dropped {dropped} uploads that were interrupted by a restart of this node");
+    }
+    Ok(verdict)
+}
+
+/// The intent of data whose writer is gone.
+struct StaleIntent {
+    data: DataRef,
+    /// The row that was to refer to the data, if known.
+    referrer: Option<RowRef>,
+}
+
+/// The data of an intent, if its writer is gone and this node may decide.
+fn find_stale(
+    view: &View,
+    now: Now,
+    row_key: &[u8],
+    value: &[u8],
+) -> Result<Option<StaleIntent>, PeerError> {
+    let (position, id) =
+        parse_intent_key(row_key).ok_or_else(|| malformed_key(Table::Intent, row_key))?;
+    let intent = table::decode(Table::Intent, value).map_err(PeerError::Store)?;
+    // Only holders decide: rows that are left on a former holder may be outdated.
+    let referrer =
+        find_stale_referrer(view, now, id, intent).filter(|_| view.ring.holds(view.node, position));
+    Ok(referrer.map(|referrer| StaleIntent { data: DataRef { position, id }, referrer }))
+}
+
+/// The row that was to refer to the data, if known. The outer `None` means that the writer may be alive, or has ended
+/// the intent.
+pub(crate) fn find_stale_referrer(
+    view: &View,
+    now: Now,
+    id: VersionId,
+    intent: IntentRow,
+) -> Option<Option<RowRef>> {
+    match intent {
+        IntentRow::Writing { boot, node, referrer, abandoned } => {
+            let own = node == view.node || node == NodeId::default();
+            let is_old = view.has_reached(
+                id.stamp().wall().after(drop_replicated::peer_intent_min_age(view)),
+                now,
+            );
+            // An abandoned intent is left from an interrupted search for rows that refer to the data.
+            let gone = abandoned || if own { boot != view.boot } else { is_old };
+            gone.then_some(referrer)
+        }
+        IntentRow::Abandoned => Some(None),
+        IntentRow::Done | IntentRow::Dropped => None,
+    }
+}
+
+fn parse_intent_key(row_key: &[u8]) -> Option<(Position, VersionId)> {
+    let (position, data) = row_key.split_at_checked(2)?;
+    let position = Position(u16::from_be_bytes(position.try_into().ok()?));
+    Some((position, VersionId::from_slice(data)?))
+}

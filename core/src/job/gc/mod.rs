@@ -1,0 +1,10 @@
+//! Garbage collection: tombstones, orphaned blocks, and data that no object refers to.
+
+pub(super) mod drop_replicated;
+pub(super) mod drop_single;
+pub(super) mod intents;
+pub(super) mod orphans;
+pub(super) mod queue;
+pub(super) mod reference_check;
+pub(super) mod tombstones;
+pub(super) mod upload_cleanup;

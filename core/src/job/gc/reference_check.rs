@@ -1,0 +1,220 @@
+//! Proves that no row refers to a piece of data. Every holder is asked, and every holder has to answer.
+//!
+//! Data is deleted on proof that nothing refers to it, not because no reference is known. An intent records for one day
+//! only that rows referred to its data (*done*). An old intent may come back after that: with a replaced node that is
+//! switched on again, or with a snapshot. The rows that refer to data live as long as the data, so this module reads
+//! them. A holder that is away, or that is recovering lost rows, may be the only one that has such a row.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    effect::PeerError,
+    id::{NodeId, Position, VersionId},
+    job::{PAGE_ROWS, RowPage, malformed_key, yield_to_requests},
+    node::pace::WorkKind,
+    store::{Answer, Read, Table, claim::ClaimRow},
+    table::{
+        self, key,
+        object::{Content, ObjectRow},
+        upload::{IntentRow, ManifestRow, PartRow, RowRef, UploadRow},
+    },
+    task::Cx,
+    view::View,
+};
+
+/// Manifest pages per read, of 500 parts and about 40 KiB each.
+const MANIFESTS_PER_READ: usize = 2;
+
+/// Reads from one holder, which may be this node. While this node recovers, its own rows prove nothing.
+pub(crate) async fn read_holder(
+    cx: Cx,
+    view: &View,
+    holder: NodeId,
+    read: Read,
+) -> Result<Answer, PeerError> {
+    if holder == view.node && view.recovering {
+        return Err(PeerError::Syncing);
+    }
+    cx.read(holder, read).await
+}
+
+/// The intent of the data on this holder.
+pub(crate) async fn read_intent_at(
+    cx: Cx,
+    view: &View,
+    holder: NodeId,
+    position: Position,
+    id: VersionId,
+) -> Result<Option<IntentRow>, PeerError> {
+    let read = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
+    let value =
+        read_holder(cx, view, holder, read).await?.into_values().into_iter().flatten().next();
+    let row = value.map(|value| table::decode(Table::Intent, &value));
+    row.transpose().map_err(PeerError::Store)
+}
+
+/// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer to it, this takes one or
+/// two lookups. Without, as in intents of earlier releases, it reads all rows of the position.
+pub(crate) async fn is_referenced_at(
+    cx: Cx,
+    view: &View,
+    holder: NodeId,
+    (position, data): (Position, VersionId),
+    referrer: Option<&RowRef>,
+) -> Result<bool, PeerError> {
+    let mut unreferenced = BTreeSet::from([data]);
+    match referrer {
+        Some(RowRef { table: table @ (Table::Object | Table::Part), key: row_key }) => {
+            let read = Read::Get(vec![(*table, row_key.clone())]);
+            let value =
+                read_holder(cx, view, holder, read).await?.into_values().into_iter().flatten();
+            for value in value {
+                remove_ids(
+                    &mut unreferenced,
+                    &list_referenced_ids(*table, row_key, &value, IdKind::Data)?,
+                );
+            }
+            // In a bucket with versioning, another version may have replaced the object that refers to it.
+            if *table == Table::Object && !key::is_version(row_key) {
+                let versions = key::versions_prefix(row_key);
+                let range = (versions.clone(), key::after_prefix(&versions));
+                remove_referenced(
+                    cx,
+                    view,
+                    holder,
+                    (Table::Object, range),
+                    IdKind::Data,
+                    &mut unreferenced,
+                )
+                .await?;
+            }
+            // The completion of its upload moves a part into the manifest.
+            if let (Table::Part, Some(upload)) = (table, row_key.get(..18)) {
+                let range = (upload.to_vec(), key::after_prefix(upload));
+                remove_referenced(
+                    cx,
+                    view,
+                    holder,
+                    (Table::Manifest, range),
+                    IdKind::Data,
+                    &mut unreferenced,
+                )
+                .await?;
+            }
+        }
+        Some(_) | None => {
+            for table in [Table::Object, Table::Part, Table::Manifest] {
+                let rows = (table, position_range(position));
+                remove_referenced(cx, view, holder, rows, IdKind::Data, &mut unreferenced).await?;
+            }
+        }
+    }
+    Ok(unreferenced.is_empty())
+}
+
+/// The kind of ids to look for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IdKind {
+    Data,
+    Uploads,
+}
+
+/// The first key, and the first key after the range.
+type KeyRange = (Vec<u8>, Option<Vec<u8>>);
+
+/// All rows at a position.
+pub(crate) fn position_range(position: Position) -> KeyRange {
+    let from = position.0.to_be_bytes().to_vec();
+    let until = key::after_prefix(&from);
+    (from, until)
+}
+
+/// Removes from `ids` those that rows in this range refer to on this holder.
+pub(crate) async fn remove_referenced(
+    cx: Cx,
+    view: &View,
+    holder: NodeId,
+    (table, (mut from, until)): (Table, KeyRange),
+    kind: IdKind,
+    ids: &mut BTreeSet<VersionId>,
+) -> Result<(), PeerError> {
+    let limit = if table == Table::Manifest { MANIFESTS_PER_READ } else { PAGE_ROWS };
+    while !ids.is_empty() {
+        let began = cx.now().mono;
+        let read = Read::Scan { table, from, until: until.clone(), limit };
+        let page = RowPage::new(read_holder(cx, view, holder, read).await?.into_rows(), limit);
+        for (row_key, value) in &page.rows {
+            remove_ids(ids, &list_referenced_ids(table, row_key, value, kind)?);
+        }
+        let Some(next) = page.next else { break };
+        from = next;
+        yield_to_requests(cx, WorkKind::Maintenance, began, 1).await;
+    }
+    Ok(())
+}
+
+fn remove_ids(ids: &mut BTreeSet<VersionId>, named: &[VersionId]) {
+    for id in named {
+        ids.remove(id);
+    }
+}
+
+/// The ids of the data, or of the uploads, that a row refers to.
+fn list_referenced_ids(
+    table: Table,
+    row_key: &[u8],
+    value: &[u8],
+    kind: IdKind,
+) -> Result<Vec<VersionId>, PeerError> {
+    let uploads = kind == IdKind::Uploads;
+    let named = match table {
+        Table::Object => match table::decode::<ObjectRow>(table, value).map(|row| row.content) {
+            Ok(Content::Parts(_, parts)) if uploads => Ok(vec![parts.upload]),
+            Ok(Content::Blocks(_, data)) if !uploads => Ok(vec![data.data]),
+            Ok(
+                Content::Deleted
+                | Content::Marker
+                | Content::Inline(_)
+                | Content::Blocks(..)
+                | Content::Parts(..),
+            ) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        },
+        Table::Claim => {
+            let row = table::decode::<ClaimRow>(table, value).map_err(PeerError::Store)?;
+            let Some((_, found)) = row.accepted else { return Ok(Vec::new()) };
+            return list_referenced_ids(Table::Object, row_key, &found.row, kind);
+        }
+        Table::Part => table::decode::<PartRow>(table, value).map(|row| vec![row.data]),
+        Table::Manifest => table::decode::<ManifestRow>(table, value)
+            .map(|row| row.parts.iter().map(|part| part.part.data).collect()),
+        // A closed upload refers to nothing: the object of a completed one does.
+        Table::Upload => {
+            let parts =
+                key::parse_key_and_id(row_key).ok_or_else(|| malformed_key(table, row_key))?;
+            let row = table::decode::<UploadRow>(table, value);
+            row.map(|row| if row.is_open() { vec![parts.1] } else { Vec::new() })
+        }
+        Table::Meta
+        | Table::Alias
+        | Table::Bucket
+        | Table::AccessKey
+        | Table::AdminToken
+        | Table::Setting
+        | Table::Inline
+        | Table::Intent
+        | Table::BlockList
+        | Table::BlockRef
+        | Table::BlockCount
+        | Table::Counter
+        | Table::Queue
+        | Table::Ballot
+        | Table::Fingerprint
+        | Table::OpenUpload
+        | Table::Fetch
+        | Table::BlockError
+        | Table::Event
+        | Table::Delivered => panic!("rows of {table:?} name no data"),
+    };
+    named.map_err(PeerError::Store)
+}

@@ -1,0 +1,4 @@
+//! Moves rows and blocks to their new holders after a change of the layout.
+
+pub(super) mod hand_over;
+pub mod offload;

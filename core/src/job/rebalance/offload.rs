@@ -1,0 +1,417 @@
+//! Offloads rows and blocks of partitions that other nodes hold after a change of the layout.
+//!
+//! First, `job::hand_over` sends rows to the present holders that lack them. Only after all are handed over, this node
+//! removes its own. It removes a reference only when every present holder of the block has answered, and each of them
+//! that needs the block has its file. The hook then queues the block to be deleted. Until then, this node is a source
+//! for holders that still have to fetch it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::hand_over::{HandOver, HandOverProgress};
+use crate::{
+    effect::PeerError,
+    flow,
+    id::{Hash, NodeId, Position},
+    job::{
+        JobOutcome, OffloadProgress, PAGE_ROWS, RowPage, commit_local, malformed_key, repair,
+        scan_local,
+        sync::{self, held_rows},
+        time_slice::TimeSlice,
+    },
+    node::pace::WorkKind,
+    quorum,
+    store::{
+        Op, Read, Table,
+        digest::{CompareQuery, Fingerprint, SHARDED_TABLES},
+    },
+    table::{self, block::BlockCountRow, key},
+    task::Cx,
+    time::Timestamp,
+    view::View,
+};
+
+/// Tables whose rows are removed once they are handed over. Inline payloads go with their objects.
+const OFFLOADED_TABLES: [Table; 6] =
+    [Table::Object, Table::Upload, Table::Part, Table::Manifest, Table::Intent, Table::BlockList];
+
+/// Ranges of positions per question: with seven tables, fingerprints of 12 KiB.
+const RANGES_PER_READ: usize = 64;
+
+/// The interval between checks of rows that only this node has.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The key of the [`OffloadRow`] in [`Table::Meta`].
+const PROGRESS_KEY: &[u8] = b"offload";
+
+/// The progress of offloading: the value of the row at [`PROGRESS_KEY`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct OffloadRow {
+    /// The layout version that this progress belongs to.
+    #[serde(rename = "v")]
+    version: u64,
+    /// The oldest version in force when this progress began. When it retires, the node gives up more partitions.
+    #[serde(rename = "o", default)]
+    oldest: u64,
+    /// When a pass over everything last ended with nothing left.
+    #[serde(rename = "e")]
+    ended: Option<Timestamp>,
+    /// The reference up to which the current pass has come.
+    #[serde(rename = "a", with = "serde_bytes")]
+    after: Vec<u8>,
+    /// References that had to stay in the current pass.
+    #[serde(rename = "k")]
+    kept: u64,
+    #[serde(rename = "h", default)]
+    hand_over: HandOverProgress,
+    /// The number of rows that only this node has and that cannot be handed over, and when they were counted.
+    #[serde(rename = "u", default)]
+    unconfirmed: Option<(u64, Timestamp)>,
+    /// The newest layout version for which this node had nothing to offload while no other version was in force.
+    #[serde(rename = "s", default)]
+    clean_version: u64,
+    /// Whether the operator wants the unconfirmed rows handed over after all.
+    #[serde(rename = "r", default)]
+    restore: bool,
+}
+
+/// Hands over and removes rows for one time slice.
+pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let version = view.ring.version();
+    // Without a layout, no other node holds anything.
+    if version == 0 || view.recovering {
+        return Ok(JobOutcome::Done);
+    }
+    // Offloading would drop the data of held rows, which the operator may still publish.
+    if held_rows::count_rows(cx, view).await? > 0 {
+        return Ok(JobOutcome::Done);
+    }
+    let mut row = load_progress(cx, view).await?;
+    let oldest = view.ring.oldest();
+    if (row.version, row.oldest) != (version, oldest) {
+        let restore = row.restore && row.version == version;
+        row = OffloadRow {
+            version,
+            oldest,
+            restore,
+            clean_version: row.clean_version,
+            ..OffloadRow::default()
+        };
+    }
+    let released = list_released_ranges(view);
+    // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
+    let clean = has_no_rows(cx, view, &released).await?;
+    let settled = clean && oldest == version;
+    if clean && row.ended.is_some() && settled == (row.clean_version == version) {
+        return Ok(JobOutcome::Done);
+    }
+    if let Some((rows, at)) = row.unconfirmed
+        && !row.restore
+        && cx.now().wall < at.after(RECHECK_INTERVAL)
+    {
+        return Ok(JobOutcome::KeptRows { rows });
+    }
+    row.ended = None;
+    let slice = TimeSlice::begin(cx, view);
+    let mut verdict = hand_over(cx, view, slice, &mut row).await;
+    if verdict == Ok(JobOutcome::Done) && !clean {
+        let released: Vec<OffloadRange> = released.into_iter().map(to_key_range).collect();
+        verdict = remove_released_rows(cx, view, slice, &released, &mut row).await;
+    }
+    if verdict == Ok(JobOutcome::Done) {
+        if row.hand_over.damaged > 0 {
+            repair::report_lost(cx, view, row.hand_over.damaged).await?;
+        }
+        (row.hand_over, row.ended) = (HandOverProgress::default(), Some(cx.now().wall));
+        row.restore = false;
+        row.clean_version = if settled { version } else { row.clean_version };
+    }
+    save_progress(cx, view, &row).await?;
+    verdict
+}
+
+/// Publishes the rows that may have been deleted elsewhere, or makes the next run hand them over. Returns false if there are none.
+pub async fn force_hand_over(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let published = held_rows::publish_rows(cx, view).await?;
+    let mut row = load_progress(cx, view).await?;
+    if published == 0 && row.unconfirmed.is_none() {
+        return Ok(false);
+    }
+    if row.version != view.ring.version() {
+        row = OffloadRow {
+            version: view.ring.version(),
+            clean_version: row.clean_version,
+            ..OffloadRow::default()
+        };
+    }
+    (row.restore, row.ended) = (true, None);
+    save_progress(cx, view, &row).await?;
+    Ok(true)
+}
+
+/// Hands rows over to their present holders. Done once these have all of them.
+async fn hand_over(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    row: &mut OffloadRow,
+) -> Result<JobOutcome, PeerError> {
+    let has_skipped_quorum = view.ring.forced_version() > row.clean_version;
+    let compared = sync::read_compared_time(cx, view).await?;
+    let hand_over =
+        HandOver { cx, view, slice, has_skipped_quorum, restore: row.restore, compared };
+    if !hand_over.run(&mut row.hand_over).await? {
+        return Ok(JobOutcome::Paused);
+    }
+    let (waiting, rows) = (row.hand_over.waiting, row.hand_over.unconfirmed);
+    row.unconfirmed = (rows > 0).then_some((rows, cx.now().wall));
+    if waiting == 0 && rows == 0 {
+        return Ok(JobOutcome::Done);
+    }
+    row.hand_over = HandOverProgress::default();
+    if rows > 0 {
+        log::warn!(
+            "offload: keeping {rows} objects, uploads and block references that exist on this node only: written during a network partition, or lost or deleted elsewhere since"
+        );
+    }
+    if waiting > 0 {
+        log::info!("offload: keeping {waiting} rows until enough of their new nodes have them");
+        return Ok(JobOutcome::Failed);
+    }
+    Ok(JobOutcome::KeptRows { rows })
+}
+
+/// Removes all rows at positions that this node does not hold, references last.
+async fn remove_released_rows(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    released: &[OffloadRange],
+    row: &mut OffloadRow,
+) -> Result<JobOutcome, PeerError> {
+    for table in OFFLOADED_TABLES {
+        for (first, until) in released {
+            if !forget_range(cx, view, slice, table, first.clone(), until.clone()).await? {
+                return Ok(JobOutcome::Paused);
+            }
+        }
+    }
+    release_references(cx, view, slice, released, row).await
+}
+
+pub(crate) async fn read_state(cx: Cx, view: &View) -> Result<OffloadProgress, PeerError> {
+    let row = load_progress(cx, view).await?;
+    let has_handed_over = row.ended.is_some() || row.hand_over.is_complete();
+    let handed_over = if has_handed_over { row.oldest } else { 0 };
+    Ok(OffloadProgress { handed_over, completed: row.clean_version })
+}
+
+/// The newest layout version for which this node had nothing to offload while no other version was in force.
+pub(crate) async fn read_clean_version(cx: Cx, view: &View) -> Result<u64, PeerError> {
+    Ok(load_progress(cx, view).await?.clean_version)
+}
+
+/// The first key, and the first key after the range.
+type OffloadRange = (Vec<u8>, Option<Vec<u8>>);
+
+/// The ranges of positions that this node does not hold, both ends inclusive.
+fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
+    let mut ranges: Vec<(Position, Position)> = Vec::new();
+    for (first, last) in view.ring.partitions() {
+        if view.ring.holds(view.node, first) {
+            continue;
+        }
+        match ranges.last_mut() {
+            Some((_, end)) if end.0.checked_add(1) == Some(first.0) => *end = last,
+            Some(_) | None => ranges.push((first, last)),
+        }
+    }
+    ranges
+}
+
+pub(crate) fn to_key_range((first, last): (Position, Position)) -> OffloadRange {
+    let bytes = |position: u16| position.to_be_bytes().to_vec();
+    (bytes(first.0), last.0.checked_add(1).map(bytes))
+}
+
+/// Whether this node has no rows at these positions. Reads only a few fingerprints.
+async fn has_no_rows(
+    cx: Cx,
+    view: &View,
+    released: &[(Position, Position)],
+) -> Result<bool, PeerError> {
+    for chunk in released.chunks(RANGES_PER_READ) {
+        let of = |table: Table| chunk.iter().map(move |(first, last)| (table, *first, *last));
+        let question = CompareQuery::Positions(SHARDED_TABLES.into_iter().flat_map(of).collect());
+        let answer = quorum::read_local(cx, view, Read::Compare(question)).await?;
+        let fingerprints = answer.into_compared().into_fingerprints();
+        let fingerprints = fingerprints.expect("the node answers what it was asked");
+        if fingerprints.iter().any(|each| *each != Fingerprint::default()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Removes a range of rows. Returns false if the time slice ends first.
+async fn forget_range(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    table: Table,
+    mut from: Vec<u8>,
+    until: Option<Vec<u8>>,
+) -> Result<bool, PeerError> {
+    loop {
+        let began = cx.now().mono;
+        let page = scan_local(cx, view, table, from, until.clone(), PAGE_ROWS).await?;
+        if !page.rows.is_empty() {
+            let keys = page.rows.into_iter().map(|(key, _)| Op::Forget { table, key });
+            commit_local(cx, view, keys.collect()).await?;
+        }
+        let Some(next) = page.next else { return Ok(true) };
+        if slice.is_over(cx) {
+            return Ok(false);
+        }
+        from = next;
+        slice.rest(cx, WorkKind::Maintenance, began).await;
+    }
+}
+
+/// Continues the pass over references.
+async fn release_references(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    released: &[OffloadRange],
+    row: &mut OffloadRow,
+) -> Result<JobOutcome, PeerError> {
+    for (first, until) in released {
+        if until.as_ref().is_some_and(|until| *until <= row.after) {
+            continue;
+        }
+        let mut from = first.clone().max(row.after.clone());
+        loop {
+            let began = cx.now().mono;
+            let page =
+                scan_local(cx, view, Table::BlockRef, from, until.clone(), PAGE_ROWS).await?;
+            let next = page.next.clone();
+            row.kept += release_page(cx, view, page).await?;
+            let Some(next) = next else { break };
+            row.after.clone_from(&next);
+            if slice.is_over(cx) {
+                return Ok(JobOutcome::Paused);
+            }
+            from = next;
+            slice.rest(cx, WorkKind::Maintenance, began).await;
+        }
+    }
+    let kept = std::mem::take(&mut row.kept);
+    row.after.clear();
+    if kept > 0 {
+        log::info!("offload: keeping {kept} references until the new nodes have their blocks");
+        return Ok(JobOutcome::Failed);
+    }
+    row.ended = Some(cx.now().wall);
+    Ok(JobOutcome::Done)
+}
+
+/// A block of a page, with the answers of its holders.
+#[derive(Default)]
+struct ReleasedBlock {
+    /// The keys of its references.
+    reference_keys: Vec<Vec<u8>>,
+    /// Holders that need the block.
+    needed_by: usize,
+    /// Holders that need the block and have its file.
+    stored_by: usize,
+    lacks_answer: bool,
+}
+
+impl ReleasedBlock {
+    /// Whether no holder depends on this copy. By now, the holders have the references: if none needs the block, its
+    /// references have been dropped.
+    fn is_removable(&self) -> bool {
+        !self.lacks_answer && self.stored_by == self.needed_by
+    }
+}
+
+/// Removes the references of a page whose blocks are on all holders that need them. Returns how many references had to
+/// stay.
+async fn release_page(cx: Cx, view: &View, page: RowPage) -> Result<u64, PeerError> {
+    let mut blocks: BTreeMap<Hash, ReleasedBlock> = BTreeMap::new();
+    for (row_key, _) in page.rows {
+        let hash = row_key.get(..32).and_then(Hash::from_slice);
+        let hash = hash.ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
+        blocks.entry(hash).or_default().reference_keys.push(row_key);
+    }
+    ask_holders(cx, view, &mut blocks).await;
+    let (gone, kept): (Vec<_>, Vec<_>) =
+        blocks.into_values().partition(ReleasedBlock::is_removable);
+    let keys = gone.into_iter().flat_map(|block| block.reference_keys);
+    let ops: Vec<Op> = keys.map(|key| Op::Forget { table: Table::BlockRef, key }).collect();
+    if !ops.is_empty() {
+        commit_local(cx, view, ops).await?;
+    }
+    Ok(kept.into_iter().map(|block| block.reference_keys.len() as u64).sum())
+}
+
+/// Asks each holder once about all its blocks.
+async fn ask_holders(cx: Cx, view: &View, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
+    let mut by_holder: BTreeMap<NodeId, Vec<Hash>> = BTreeMap::new();
+    for hash in blocks.keys() {
+        for holder in view.ring.holders(Position::of_block(*hash)) {
+            by_holder.entry(holder).or_default().push(*hash);
+        }
+    }
+    for (holder, hashes) in by_holder {
+        if let Err(error) = ask_holder(cx, holder, &hashes, blocks).await {
+            log::debug!("offload: cannot compare blocks with {holder:?}: {error}");
+            for hash in &hashes {
+                blocks.get_mut(hash).expect("made from the same blocks").lacks_answer = true;
+            }
+        }
+    }
+}
+
+/// Asks a holder which of the blocks it needs, and which of these it stores.
+async fn ask_holder(
+    cx: Cx,
+    node: NodeId,
+    hashes: &[Hash],
+    blocks: &mut BTreeMap<Hash, ReleasedBlock>,
+) -> Result<(), PeerError> {
+    let counts = hashes.iter().map(|hash| (Table::BlockCount, key::block_count(*hash)));
+    let rows = cx.read(node, Read::Get(counts.collect()));
+    let held = cx.has_blocks(node, hashes.to_vec());
+    let (rows, held) = flow::join(rows, held).await;
+    let (rows, held) = (rows?.into_values(), held?);
+    if rows.len() != hashes.len() || held.len() != hashes.len() {
+        return Err(PeerError::Malformed);
+    }
+    for (hash, (count, held)) in hashes.iter().zip(rows.into_iter().zip(held)) {
+        let count = count.map(|value| table::decode(Table::BlockCount, &value));
+        let count: Option<BlockCountRow> = count.transpose().map_err(PeerError::Store)?;
+        let needed = count.is_some_and(|row| row.refs > 0);
+        let block = blocks.get_mut(hash).expect("made from the same blocks");
+        block.needed_by += usize::from(needed);
+        block.stored_by += usize::from(needed && held);
+    }
+    Ok(())
+}
+
+async fn load_progress(cx: Cx, view: &View) -> Result<OffloadRow, PeerError> {
+    let mut values =
+        quorum::get_local(cx, view, vec![(Table::Meta, PROGRESS_KEY.to_vec())]).await?;
+    let Some(value) = values.pop().flatten() else { return Ok(OffloadRow::default()) };
+    Ok(table::decode(Table::Meta, &value).unwrap_or_else(|error| {
+        log::warn!("offload: cannot read the saved progress, starting over: {error}");
+        OffloadRow::default()
+    }))
+}
+
+async fn save_progress(cx: Cx, view: &View, row: &OffloadRow) -> Result<(), PeerError> {
+    let (key, value) = (PROGRESS_KEY.to_vec(), table::encode(row));
+    commit_local(cx, view, vec![Op::Merge { table: Table::Meta, key, value, inline: None }]).await
+}
