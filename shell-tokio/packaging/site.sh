@@ -13,7 +13,11 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir "$work/src"
 cp -r core/docs/book.toml core/docs/theme "$work"
-cp README.md CHANGELOG.md .github/*.md core/*.md core/docs/*.md core/docs/*.svg "$work/src"
+cp core/*.md "$work/src"
+# The project's README has the same name.
+mv "$work/src/README.md" "$work/src/crates.md"
+cp README.md CHANGELOG.md .github/*.md core/architecture/*.md core/docs/*.md core/docs/*.svg "$work/src"
+sed -i -E 's#\]\((core/|\.\./)?README\.md#](crates.md#' "$work/src/README.md" "$work/src/ARCHITECTURE.md" "$work/src/SUMMARY.md"
 for licence in LICENSE-*; do cp "$licence" "$work/src/$licence.txt"; done
 # All pages of the site are in one folder, so relative links lose theirs.
 sed -i -E -e 's#\]\(([A-Za-z.-]+/)*([^/)]+\.md)#](\2#g' \
@@ -22,7 +26,7 @@ sed -i -E -e 's#\]\(([A-Za-z.-]+/)*([^/)]+\.md)#](\2#g' \
 rm -rf target/site
 mdbook build --dest-dir "$PWD/target/site" "$work"
 check() { lychee --offline --no-progress --include-fragments "$@"; }
-check README.md CHANGELOG.md .github/*.md core/*.md core/docs/*.md
+check README.md CHANGELOG.md .github/*.md core/*.md core/architecture/*.md core/docs/*.md
 check --root-dir "$PWD/target/site" target/site/*.html
 
 cat <<'END'
