@@ -20,7 +20,7 @@
 //! ```
 //! use std::time::Duration;
 //! use mews_core::{
-//!     effect::{Completion, Effect},
+//!     effect::{Completion, Effect, PeerEffect},
 //!     id::NodeId,
 //!     seed::Seed,
 //!     store::{Answer, Read},
@@ -40,7 +40,7 @@
 //! while !task.is_done() {
 //!     while let Some((id, effect)) = task.poll_effect() {
 //!         match effect {
-//!             Effect::Read { at, read: Read::Get(keys) } if at == me && keys.is_empty() => {
+//!             Effect::At(node, PeerEffect::Read(Read::Get(_))) if node == me => {
 //!                 task.handle_event(now, id, Completion::Read(Ok(Answer::Values(vec![]))));
 //!             }
 //!             other => panic!("not in this example: {other:?}"),

@@ -35,30 +35,51 @@ pub use mews_base::error::PeerError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EffectId(pub u64);
 
-/// Work for the host. Each variant names the [`Completion`] that answers it.
+/// Work for the host, grouped by who performs it. Each effect names the [`Completion`] that answers it.
 #[derive(Debug)]
 pub enum Effect {
+    /// The named node performs it: the own node, or another one by a [call](crate::rpc::build_call).
+    At(NodeId, PeerEffect),
+    /// The own node performs it.
+    Local(LocalEffect),
+    /// The connection of the task's client performs it. Jobs and the requests of peers have no client.
+    Client(ClientEffect),
+    /// How long the task has waited for others since its last report, for [`Node::record_waits`](crate::node::Node::record_waits).
+    /// No completion.
+    Waited(Waits),
+    /// The task no longer waits for this effect. The host may abandon or complete it; the task ignores the completion.
+    Cancel(EffectId),
+}
+
+/// An effect that any node can perform.
+#[derive(Debug)]
+pub enum PeerEffect {
     /// Read from a node's database → [`Completion::Read`]. On the own node, this reads a snapshot at once.
-    Read { at: NodeId, read: Read },
+    Read(Read),
     /// Change a node's database → [`Completion::Committed`], once durable there.
-    Commit { at: NodeId, batch: Batch },
+    Commit(Batch),
     /// Store a block on a node's disk, then commit the rows that refer to it → [`Completion::Committed`]. The file is
     /// durable before the commit begins, and nothing unlinks it in between.
     StoreBlock {
-        at: NodeId,
         block: Payload,
         /// The block's reference, and all other changes of the same transaction.
         then: Batch,
     },
     /// Load a block, verified against its hash → [`Completion::Loaded`].
     LoadBlock {
-        at: NodeId,
         hash: Hash,
         /// The load completes the copies of a new write, so it has the write's priority, not that of background jobs.
         is_new: bool,
     },
     /// Ask which of these blocks a node has files of, unverified → [`Completion::Held`].
-    Holds { at: NodeId, blocks: Vec<Hash> },
+    Holds(Vec<Hash>),
+    /// Make a call of the Admin API at the node that it is about → [`Completion::Asked`].
+    Ask(AdminCall),
+}
+
+/// An effect that only the own node performs.
+#[derive(Debug)]
+pub enum LocalEffect {
     /// Maintenance of the own node's block files → [`Completion::Chore`].
     Chore(BlockChore),
     /// Manage snapshots of the own node's metadata → [`Completion::Snapshots`].
@@ -68,10 +89,13 @@ pub enum Effect {
     /// Command the own node's state machine, by [`Node::control`](crate::node::Node::control) →
     /// [`Completion::Control`].
     Control(Box<Command>),
-    /// Make a call of the Admin API at the node that it is about → [`Completion::Asked`].
-    Ask { at: NodeId, call: AdminCall },
     /// Send a JSON document to a webhook of the configuration → [`Completion::Notified`].
     Notify { webhook: String, document: String },
+}
+
+/// An effect on the request's body or on its response.
+#[derive(Debug)]
+pub enum ClientEffect {
     /// How to decode and check the request's body. No completion. Comes before the first pull.
     Open(Box<dyn BodyDecoder>),
     /// The next piece of the request's body → [`Completion::Pulled`]. Bytes enter only this way, so a handler that does
@@ -90,7 +114,7 @@ pub enum Effect {
     /// The response's head, and its body unless that is streamed. Exactly one per request. No completion.
     Respond { head: ResponseHead, body: ResponseBody },
     /// Memory for the next block of a streamed response → [`Completion::Reserved`]. Comes before the block is loaded,
-    /// from any node. The next [`Effect::Send`] without memory takes it over, until the client has received those
+    /// from any node. The next [`Self::Send`] without memory takes it over, until the client has received those
     /// bytes.
     Reserve {
         bytes: u32,
@@ -101,34 +125,24 @@ pub enum Effect {
     },
     /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for more.
     Send(Bytes),
-    /// How long the task has waited for others since its last report, for [`Node::record_waits`](crate::node::Node::record_waits).
-    /// No completion.
-    Waited(Waits),
-    /// The task no longer waits for this effect. The host may abandon or complete it; the task ignores the completion.
-    Cancel(EffectId),
 }
 
 impl Effect {
     /// The name in logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Read { .. } => "Read",
-            Self::Commit { .. } => "Commit",
-            Self::StoreBlock { .. } => "StoreBlock",
-            Self::LoadBlock { .. } => "LoadBlock",
-            Self::Holds { .. } => "Holds",
-            Self::Chore(_) => "Chore",
-            Self::Snapshot(_) => "Snapshot",
-            Self::Acme(_) => "Acme",
-            Self::Control(_) => "Control",
-            Self::Ask { .. } => "Ask",
-            Self::Notify { .. } => "Notify",
-            Self::Open(_) => "Open",
-            Self::Pull { .. } => "Pull",
-            Self::Collect { .. } => "Collect",
-            Self::Respond { .. } => "Respond",
-            Self::Reserve { .. } => "Reserve",
-            Self::Send(_) => "Send",
+            Self::At(_, effect) => effect.name(),
+            Self::Local(LocalEffect::Chore(_)) => "Chore",
+            Self::Local(LocalEffect::Snapshot(_)) => "Snapshot",
+            Self::Local(LocalEffect::Acme(_)) => "Acme",
+            Self::Local(LocalEffect::Control(_)) => "Control",
+            Self::Local(LocalEffect::Notify { .. }) => "Notify",
+            Self::Client(ClientEffect::Open(_)) => "Open",
+            Self::Client(ClientEffect::Pull { .. }) => "Pull",
+            Self::Client(ClientEffect::Collect { .. }) => "Collect",
+            Self::Client(ClientEffect::Respond { .. }) => "Respond",
+            Self::Client(ClientEffect::Reserve { .. }) => "Reserve",
+            Self::Client(ClientEffect::Send(_)) => "Send",
             Self::Waited(_) => "Waited",
             Self::Cancel(_) => "Cancel",
         }
@@ -136,26 +150,20 @@ impl Effect {
 
     /// The node that performs the effect, for effects that any node can perform.
     pub fn at(&self) -> Option<NodeId> {
+        if let Self::At(node, _) = self { Some(*node) } else { None }
+    }
+}
+
+impl PeerEffect {
+    /// The name in logs and metrics.
+    pub fn name(&self) -> &'static str {
         match self {
-            Self::Read { at, .. }
-            | Self::Commit { at, .. }
-            | Self::StoreBlock { at, .. }
-            | Self::LoadBlock { at, .. }
-            | Self::Holds { at, .. }
-            | Self::Ask { at, .. } => Some(*at),
-            Self::Chore(_)
-            | Self::Snapshot(_)
-            | Self::Acme(_)
-            | Self::Control(_)
-            | Self::Notify { .. }
-            | Self::Open(_)
-            | Self::Pull { .. }
-            | Self::Collect { .. }
-            | Self::Respond { .. }
-            | Self::Reserve { .. }
-            | Self::Send(_)
-            | Self::Waited(_)
-            | Self::Cancel(_) => None,
+            Self::Read(_) => "Read",
+            Self::Commit(_) => "Commit",
+            Self::StoreBlock { .. } => "StoreBlock",
+            Self::LoadBlock { .. } => "LoadBlock",
+            Self::Holds(_) => "Holds",
+            Self::Ask(_) => "Ask",
         }
     }
 }
@@ -181,7 +189,7 @@ pub enum ResponseBody {
     /// No bytes. In an answer to HEAD, the head may declare a length nevertheless.
     Empty,
     Full(Bytes),
-    /// As many bytes as the head's `content-length` declares, by [`Effect::Send`]. If the task ends before that, the
+    /// As many bytes as the head's `content-length` declares, by [`ClientEffect::Send`]. If the task ends before that, the
     /// host breaks off the connection, so that the client notices.
     Stream,
 }
@@ -190,10 +198,10 @@ pub enum ResponseBody {
 #[derive(Debug)]
 pub enum Completion {
     Read(Result<Answer, PeerError>),
-    /// Answers [`Effect::Commit`] and [`Effect::StoreBlock`].
+    /// Answers [`PeerEffect::Commit`] and [`PeerEffect::StoreBlock`].
     Committed(Result<Outcome, PeerError>),
     Loaded(Result<Payload, PeerError>),
-    /// Answers [`Effect::Holds`], for each block in turn.
+    /// Answers [`PeerEffect::Holds`], for each block in turn.
     Held(Result<Vec<bool>, PeerError>),
     Chore(Result<ChoreReport, PeerError>),
     /// The snapshots after the operation, oldest first.

@@ -40,8 +40,8 @@ use mews_store::{
 use crate::{
     acme::{AcmeCommand, AcmeError, AcmeReport},
     effect::{
-        ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, ResponseBody,
-        SnapshotCommand,
+        ClientEffect, ClientGone, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
+        PulledChunk, ResponseBody, SnapshotCommand,
     },
     node::{
         control::{Command, CommandError, Report},
@@ -72,6 +72,13 @@ struct TaskContext {
     /// The declared length of the request's body.
     body_len: Option<u64>,
     failed: bool,
+}
+
+impl TaskContext {
+    fn new_id(&mut self) -> EffectId {
+        self.next_id += 1;
+        EffectId(self.next_id - 1)
+    }
 }
 
 struct PendingEffect {
@@ -113,15 +120,16 @@ pub struct Cx(());
 impl Cx {
     fn emit(self, effect: Effect) -> EffectId {
         with_context(|a| {
-            let id = EffectId(a.next_id);
-            a.next_id += 1;
+            let id = a.new_id();
             a.outbox.push_back((id, effect));
             id
         })
     }
 
     fn issue<T>(self, effect: Effect) -> Wait<T> {
-        let (name, at, operation) = (effect.name(), effect.at(), Operation::of_effect(&effect));
+        let (name, at) = (effect.name(), effect.at());
+        let operation =
+            if let Effect::At(_, effect) = &effect { Operation::of_effect(effect) } else { None };
         let id = self.emit(effect);
         with_context(|a| {
             let since = a.now.mono;
@@ -169,59 +177,59 @@ impl Cx {
         with_context(|a| a.transferred)
     }
 
-    /// See [`Effect::Read`].
+    /// See [`PeerEffect::Read`].
     pub fn read(self, at: NodeId, read: Read) -> Wait<Result<Answer, PeerError>> {
-        self.issue(Effect::Read { at, read })
+        self.issue(Effect::At(at, PeerEffect::Read(read)))
     }
 
-    /// See [`Effect::Commit`].
+    /// See [`PeerEffect::Commit`].
     pub fn commit(self, at: NodeId, batch: Batch) -> Wait<Result<Outcome, PeerError>> {
-        self.issue(Effect::Commit { at, batch })
+        self.issue(Effect::At(at, PeerEffect::Commit(batch)))
     }
 
-    /// See [`Effect::StoreBlock`].
+    /// See [`PeerEffect::StoreBlock`].
     pub fn store_block(
         self,
         at: NodeId,
         block: Payload,
         then: Batch,
     ) -> Wait<Result<Outcome, PeerError>> {
-        self.issue(Effect::StoreBlock { at, block, then })
+        self.issue(Effect::At(at, PeerEffect::StoreBlock { block, then }))
     }
 
-    /// See [`Effect::LoadBlock`].
+    /// See [`PeerEffect::LoadBlock`].
     pub fn load_block(self, at: NodeId, hash: Hash) -> Wait<Result<Payload, PeerError>> {
-        self.issue(Effect::LoadBlock { at, hash, is_new: false })
+        self.issue(Effect::At(at, PeerEffect::LoadBlock { hash, is_new: false }))
     }
 
     /// [`Cx::load_block`] for the remaining copy of a new write.
     pub fn load_new_block(self, at: NodeId, hash: Hash) -> Wait<Result<Payload, PeerError>> {
-        self.issue(Effect::LoadBlock { at, hash, is_new: true })
+        self.issue(Effect::At(at, PeerEffect::LoadBlock { hash, is_new: true }))
     }
 
-    /// See [`Effect::Holds`].
+    /// See [`PeerEffect::Holds`].
     pub fn has_blocks(self, at: NodeId, blocks: Vec<Hash>) -> Wait<Result<Vec<bool>, PeerError>> {
-        self.issue(Effect::Holds { at, blocks })
+        self.issue(Effect::At(at, PeerEffect::Holds(blocks)))
     }
 
-    /// See [`Effect::Chore`].
+    /// See [`LocalEffect::Chore`].
     pub fn run_chore(self, chore: BlockChore) -> Wait<Result<ChoreReport, PeerError>> {
-        self.issue(Effect::Chore(chore))
+        self.issue(Effect::Local(LocalEffect::Chore(chore)))
     }
 
-    /// See [`Effect::Snapshot`].
+    /// See [`LocalEffect::Snapshot`].
     pub fn snapshot(self, command: SnapshotCommand) -> Wait<Result<Vec<Timestamp>, PeerError>> {
-        self.issue(Effect::Snapshot(command))
+        self.issue(Effect::Local(LocalEffect::Snapshot(command)))
     }
 
-    /// See [`Effect::Acme`].
+    /// See [`LocalEffect::Acme`].
     pub fn acme(self, command: AcmeCommand) -> Wait<Result<AcmeReport, AcmeError>> {
-        self.issue(Effect::Acme(Box::new(command)))
+        self.issue(Effect::Local(LocalEffect::Acme(Box::new(command))))
     }
 
-    /// See [`Effect::Control`].
+    /// See [`LocalEffect::Control`].
     pub fn control(self, command: Command) -> Wait<Result<Report, CommandError>> {
-        self.issue(Effect::Control(Box::new(command)))
+        self.issue(Effect::Local(LocalEffect::Control(Box::new(command))))
     }
 
     /// The node's newest view, for a request that from now on only reads an object's data: see [`Command::Renew`].
@@ -236,26 +244,26 @@ impl Cx {
         }
     }
 
-    /// See [`Effect::Ask`].
+    /// See [`PeerEffect::Ask`].
     pub fn call_admin(
         self,
         at: NodeId,
         call: AdminCall,
     ) -> Wait<Result<Result<String, String>, PeerError>> {
-        self.issue(Effect::Ask { at, call })
+        self.issue(Effect::At(at, PeerEffect::Ask(call)))
     }
 
-    /// See [`Effect::Notify`].
+    /// See [`LocalEffect::Notify`].
     pub fn notify_webhook(self, webhook: &str, document: String) -> Wait<Result<u16, String>> {
-        self.issue(Effect::Notify { webhook: webhook.to_owned(), document })
+        self.issue(Effect::Local(LocalEffect::Notify { webhook: webhook.to_owned(), document }))
     }
 
-    /// See [`Effect::Open`].
+    /// See [`ClientEffect::Open`].
     pub fn open_body(self, body: impl BodyDecoder + 'static) {
         with_context(|a| {
             a.body_len = body.remaining().map(|len| len.saturating_add(a.transferred.received))
         });
-        self.emit(Effect::Open(Box::new(body)));
+        self.emit(Effect::Client(ClientEffect::Open(Box::new(body))));
     }
 
     /// The bytes of the request's body that are still to come, if the client has declared its length.
@@ -263,33 +271,33 @@ impl Cx {
         with_context(|a| Some(a.body_len?.saturating_sub(a.transferred.received)))
     }
 
-    /// See [`Effect::Pull`].
+    /// See [`ClientEffect::Pull`].
     pub fn pull_chunk(self, block: u32, inline: u32) -> Wait<Result<PulledChunk, BodyError>> {
-        self.issue(Effect::Pull { block, inline })
+        self.issue(Effect::Client(ClientEffect::Pull { block, inline }))
     }
 
-    /// See [`Effect::Collect`].
+    /// See [`ClientEffect::Collect`].
     pub fn collect_body(self, max: u32) -> Wait<Result<Bytes, BodyError>> {
-        self.issue(Effect::Collect { max })
+        self.issue(Effect::Client(ClientEffect::Collect { max }))
     }
 
-    /// See [`Effect::Respond`].
+    /// See [`ClientEffect::Respond`].
     pub fn respond(self, head: ResponseHead, body: ResponseBody) {
         if let ResponseBody::Full(bytes) = &body {
             with_context(|a| a.transferred.sent += bytes.len() as u64);
         }
-        self.emit(Effect::Respond { head, body });
+        self.emit(Effect::Client(ClientEffect::Respond { head, body }));
     }
 
-    /// See [`Effect::Reserve`].
+    /// See [`ClientEffect::Reserve`].
     pub fn reserve_memory(self, bytes: u32, spare: bool, public: bool) -> Wait<bool> {
-        self.issue(Effect::Reserve { bytes, spare, public })
+        self.issue(Effect::Client(ClientEffect::Reserve { bytes, spare, public }))
     }
 
-    /// See [`Effect::Send`].
+    /// See [`ClientEffect::Send`].
     pub fn send(self, bytes: Bytes) -> Wait<Result<(), ClientGone>> {
         with_context(|a| a.transferred.sent += bytes.len() as u64);
-        self.issue(Effect::Send(bytes))
+        self.issue(Effect::Client(ClientEffect::Send(bytes)))
     }
 
     pub async fn sleep(self, wait: Duration, reason: Reason) {
@@ -313,8 +321,7 @@ struct Timer {
 impl Timer {
     fn start(wait: Duration, reason: Reason) -> Self {
         with_context(|a| {
-            let id = EffectId(a.next_id);
-            a.next_id += 1;
+            let id = a.new_id();
             let at = a.now.mono.after(wait);
             a.timers.insert((at, id), reason);
             Self { at, id }
@@ -397,12 +404,12 @@ impl Task {
 
     /// The origin of the task's calls to other nodes. Changes when the task [renews](Cx::renew_view) its view.
     pub fn origin(&self) -> Origin {
-        self.context.as_deref().expect("not inside a step").origin
+        self.context().origin
     }
 
     /// The request that the task serves, once known.
     pub fn request_id(&self) -> Option<RequestId> {
-        self.context.as_deref().expect("not inside a step").request
+        self.context().request
     }
 
     /// The task's kind, for logs.
@@ -475,16 +482,13 @@ impl Task {
             meter.record_failure();
         }
         let waits = meter.take_report(context.now.mono, ended)?;
-        let id = EffectId(context.next_id);
-        context.next_id += 1;
-        Some((id, Effect::Waited(waits)))
+        Some((context.new_id(), Effect::Waited(waits)))
     }
 
     /// When the task needs [`Task::handle_timeout`], and why. May change after every `handle_*`.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<(Instant, Reason)> {
-        let context = self.context.as_deref().expect("not inside a step");
-        context.timers.first_key_value().map(|((at, _), reason)| (*at, *reason))
+        self.context().timers.first_key_value().map(|((at, _), reason)| (*at, *reason))
     }
 
     /// Whether the flow has ended. Effects may still be left to drain.
@@ -494,13 +498,16 @@ impl Task {
 
     /// The effects that the task waits for, each with its start time, oldest first.
     pub fn waiting_for(&self) -> Vec<(&'static str, Instant)> {
-        let context = self.context.as_deref().expect("not inside a step");
-        context.pending.values().map(|slot| (slot.name, slot.since)).collect()
+        self.context().pending.values().map(|slot| (slot.name, slot.since)).collect()
     }
 
     /// Whether the task waits for this effect, neither cancelled nor detached.
     pub fn is_waiting_for(&self, id: EffectId) -> bool {
-        self.context.as_deref().expect("not inside a step").pending.contains_key(&id)
+        self.context().pending.contains_key(&id)
+    }
+
+    fn context(&self) -> &TaskContext {
+        self.context.as_deref().expect("not inside a step")
     }
 
     fn context_mut(&mut self) -> &mut TaskContext {
@@ -512,13 +519,12 @@ impl Task {
         let mut context = self.context.take().expect("a step is not re-entrant");
         context.now = now;
         // After a panic, the thread must not keep this task's context for its next task.
-        let mut guard = ContextGuard::new(context, &mut self.context);
+        let guard = ContextGuard::new(context, &mut self.context);
         let done = flow.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
         if done {
             // Drop it while the context is set, so that open waits turn into cancellations.
             self.future = None;
         }
-        guard.leave();
         drop(guard);
         let context = self.context.as_deref().expect("the step has ended");
         assert!(
@@ -541,17 +547,11 @@ impl<'a> ContextGuard<'a> {
         });
         Self { owner }
     }
-
-    fn leave(&mut self) {
-        if self.owner.is_none() {
-            *self.owner = CONTEXT.with(|slot| slot.borrow_mut().take());
-        }
-    }
 }
 
 impl Drop for ContextGuard<'_> {
     fn drop(&mut self) {
-        self.leave();
+        *self.owner = CONTEXT.with(|slot| slot.borrow_mut().take());
     }
 }
 

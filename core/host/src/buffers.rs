@@ -315,7 +315,7 @@ impl ResponseMemory {
         Self { client, permits: Arc::default() }
     }
 
-    /// Performs [`Effect::Reserve`](mews_core::effect::Effect::Reserve) for spare memory.
+    /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for spare memory.
     pub fn reserve_spare(&self, bytes: u32, is_anonymous: bool) -> bool {
         let permit = self.client.reserve_spare(bytes as usize, is_anonymous);
         let reserved = permit.is_some();
@@ -323,7 +323,7 @@ impl ResponseMemory {
         reserved
     }
 
-    /// Performs [`Effect::Reserve`](mews_core::effect::Effect::Reserve) for memory that is worth waiting for.
+    /// Performs [`ClientEffect::Reserve`](mews_core::effect::ClientEffect::Reserve) for memory that is worth waiting for.
     pub async fn reserve(self, bytes: u32, is_anonymous: bool) {
         // A response waits only while it has no loaded block. Any reservation left is from a block that could not be
         // loaded. Responses that kept theirs would wait for each other.

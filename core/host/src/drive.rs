@@ -10,8 +10,9 @@ use std::{
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use mews_core::{
-    effect::{ClientGone, Completion, Effect, EffectId},
+    effect::{ClientEffect, ClientGone, Completion, Effect, EffectId, PeerEffect},
     http::decode::BodyError,
+    id::NodeId,
     rpc::Origin,
     task::Task,
     time::Instant,
@@ -115,40 +116,53 @@ impl<R: Runtime> Driver<'_, R> {
                     flight.future = None;
                 }
             }
-            Effect::Read { at, read } => match self.host.try_read_inline(at, &read) {
-                Some(answer) => self.completed.push((id, Completion::Read(answer))),
-                None => self.perform_by_host(id, Effect::Read { at, read }),
-            },
-            Effect::LoadBlock { at, hash, .. } if at == self.host.id && self.has_reserved() => {
+            Effect::At(at, effect) => self.perform_at(id, at, effect),
+            Effect::Local(effect) => {
                 let host = Arc::clone(self.host);
-                self.start_effect(id, async move {
-                    (Completion::Loaded(host.blocks.load_reserved(hash).await), None)
-                });
+                self.start_effect(id, async move { (host.perform_local(effect).await, None) });
             }
-            effect @ (Effect::Commit { .. }
-            | Effect::StoreBlock { .. }
-            | Effect::LoadBlock { .. }
-            | Effect::Holds { .. }
-            | Effect::Chore(_)
-            | Effect::Snapshot(_)
-            | Effect::Acme(_)
-            | Effect::Control(_)
-            | Effect::Ask { .. }
-            | Effect::Notify { .. }) => self.perform_by_host(id, effect),
-            Effect::Open(decoder) => self.client().open_body(decoder),
-            Effect::Respond { head, body } => self.client().respond(head, body),
+            Effect::Client(effect) => self.perform_for_client(id, effect),
             Effect::Waited(waits) => {
                 let now = self.host.clock.now();
                 self.host.with_node(|node| node.record_waits(now, &waits));
             }
-            Effect::Pull { block, inline } => match self.client().body_reader.take() {
+        }
+    }
+
+    fn perform_at(&mut self, id: EffectId, at: NodeId, effect: PeerEffect) {
+        if let PeerEffect::Read(read) = &effect
+            && let Some(answer) = self.host.try_read_inline(at, read)
+        {
+            return self.completed.push((id, Completion::Read(answer)));
+        }
+        let (host, origin) = (Arc::clone(self.host), self.origin);
+        if let PeerEffect::LoadBlock { hash, .. } = effect
+            && at == host.id
+            && self.has_reserved()
+        {
+            let load =
+                async move { (Completion::Loaded(host.blocks.load_reserved(hash).await), None) };
+            return self.start_effect(id, load);
+        }
+        let (abandon_on_drop, abandoned) = oneshot::channel();
+        let abandon_on_drop = (at != host.id).then_some(abandon_on_drop);
+        let abandoned = async { drop(abandoned.await) };
+        let future = async move { (host.perform_at(at, effect, origin, abandoned).await, None) };
+        self.pending.push(PendingEffect { id, future: Some(Box::pin(future)), abandon_on_drop });
+    }
+
+    fn perform_for_client(&mut self, id: EffectId, effect: ClientEffect) {
+        match effect {
+            ClientEffect::Open(decoder) => self.client().open_body(decoder),
+            ClientEffect::Respond { head, body } => self.client().respond(head, body),
+            ClientEffect::Pull { block, inline } => match self.client().body_reader.take() {
                 None => self.completed.push((id, Completion::Pulled(Err(BodyError::Incomplete)))),
                 Some(mut body_reader) => self.start_effect(id, async move {
                     let pulled = body_reader.pull(block, inline).await;
                     (Completion::Pulled(pulled), Some(body_reader))
                 }),
             },
-            Effect::Collect { max } => match self.client().body_reader.take() {
+            ClientEffect::Collect { max } => match self.client().body_reader.take() {
                 None => {
                     self.completed.push((id, Completion::Collected(Err(BodyError::Incomplete))))
                 }
@@ -157,18 +171,18 @@ impl<R: Runtime> Driver<'_, R> {
                     (Completion::Collected(collected), Some(body_reader))
                 }),
             },
-            Effect::Reserve { bytes, spare: true, public } => {
+            ClientEffect::Reserve { bytes, spare: true, public } => {
                 let reserved = self.client().memory.reserve_spare(bytes, public);
                 self.completed.push((id, Completion::Reserved(reserved)));
             }
-            Effect::Reserve { bytes, spare: false, public } => {
+            ClientEffect::Reserve { bytes, spare: false, public } => {
                 let memory = self.client().memory.clone();
                 self.start_effect(id, async move {
                     memory.reserve(bytes, public).await;
                     (Completion::Reserved(true), None)
                 });
             }
-            Effect::Send(bytes) => {
+            ClientEffect::Send(bytes) => {
                 let bytes = self.client().memory.attach_next_permit(bytes);
                 let stream = self.client().stream.clone().expect("the response is a stream");
                 self.start_effect(id, async move {
@@ -186,15 +200,6 @@ impl<R: Runtime> Driver<'_, R> {
     /// Whether the blocks that the task loads have memory already.
     fn has_reserved(&self) -> bool {
         self.client.as_ref().is_some_and(|client| client.memory.has_reserved())
-    }
-
-    fn perform_by_host(&mut self, id: EffectId, effect: Effect) {
-        let (host, origin) = (Arc::clone(self.host), self.origin);
-        let (abandon_on_drop, abandoned) = oneshot::channel();
-        let abandon_on_drop = effect.at().filter(|at| *at != host.id).map(|_| abandon_on_drop);
-        let abandoned = async { drop(abandoned.await) };
-        let future = async move { (host.perform_effect(effect, origin, abandoned).await, None) };
-        self.pending.push(PendingEffect { id, future: Some(Box::pin(future)), abandon_on_drop });
     }
 
     /// Abandons the effects that the task no longer waits for. A write that has its quorum does not wait until a busy

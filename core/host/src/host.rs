@@ -10,7 +10,7 @@ use std::{
 
 use mews_core::{
     block::Payload,
-    effect::{Completion, Effect, EffectId, PeerError},
+    effect::{Completion, EffectId, LocalEffect, PeerEffect, PeerError},
     http::RequestHead,
     id::{Hash, NodeId},
     node::{Api, Node, NodeEffect, NodeEvent},
@@ -85,16 +85,16 @@ impl<R: Runtime> Host<R> {
         Completion::Committed(outcome)
     }
 
-    /// Performs an effect that needs no client, on this node or on another one. At a busy node, it is given up when
-    /// `abandoned` is ready.
-    pub async fn perform_effect(
+    /// Performs an effect on this node or on another one. At a busy node, it is given up when `abandoned` is ready.
+    pub async fn perform_at(
         self: &Arc<Self>,
-        effect: Effect,
+        at: NodeId,
+        effect: PeerEffect,
         origin: Origin,
         abandoned: impl Future<Output = ()>,
     ) -> Completion {
-        if effect.at().is_some_and(|at| at != self.id) {
-            let call = rpc::build_call(effect, origin).expect("it names a node");
+        if at != self.id {
+            let call = rpc::build_call(at, effect, origin);
             // Jobs bypass the cache: they must learn whether the other node has the block.
             if let (ExpectedReply::Loaded(hash), false) = (call.expected, origin.background) {
                 return Completion::Loaded(Box::pin(self.load_for_client(hash, call)).await);
@@ -102,50 +102,45 @@ impl<R: Runtime> Host<R> {
             return links::call_peer(self, call, abandoned).await;
         }
         match effect {
-            Effect::Read { read, .. } => Completion::Read(self.read(read).await),
-            Effect::Commit { batch, .. } => {
+            PeerEffect::Read(read) => Completion::Read(self.read(read).await),
+            PeerEffect::Commit(batch) => {
                 let is_replicated = batch.is_replicated();
                 self.finish_write(self.writer.commit(batch, None).await, is_replicated)
             }
-            Effect::StoreBlock { block, then, .. } => {
+            PeerEffect::StoreBlock { block, then } => {
                 self.finish_write(self.blocks.store(block, then, &self.writer).await, true)
             }
-            Effect::LoadBlock { hash, .. } => {
+            PeerEffect::LoadBlock { hash, .. } => {
                 Completion::Loaded(self.blocks.load(hash, origin.background).await)
             }
-            Effect::Holds { blocks, .. } => Completion::Held(self.blocks.has_blocks(blocks).await),
-            Effect::Chore(chore) => {
+            PeerEffect::Holds(blocks) => Completion::Held(self.blocks.has_blocks(blocks).await),
+            // Tasks answer these themselves for the local node.
+            PeerEffect::Ask(_) => Completion::Asked(Err(PeerError::Unreachable)),
+        }
+    }
+
+    pub async fn perform_local(self: &Arc<Self>, effect: LocalEffect) -> Completion {
+        match effect {
+            LocalEffect::Chore(chore) => {
                 Completion::Chore(self.blocks.run_chore(chore, Arc::clone(&self.db)).await)
             }
-            Effect::Snapshot(snapshot_command) => {
+            LocalEffect::Snapshot(command) => {
                 let (snapshots, db) = (Arc::clone(&self.snapshots), Arc::clone(&self.db));
-                let perform = move || snapshots.perform(&db, snapshot_command);
-                Completion::Snapshots(
-                    self.runtime.run_blocking(perform).await.and_then(|done| done),
-                )
+                let done = self.runtime.run_blocking(move || snapshots.perform(&db, command));
+                Completion::Snapshots(done.await.and_then(|done| done))
             }
-            Effect::Acme(command) => {
+            LocalEffect::Acme(command) => {
                 Completion::Acme(acme::perform_command(&self.runtime, *command).await)
             }
-            Effect::Control(command) => {
+            LocalEffect::Control(command) => {
                 let now = self.clock.now();
                 let report = self.with_node(|node| node.control(now, *command));
                 self.wake_node.notify_one();
                 Completion::Control(report)
             }
-            Effect::Notify { webhook, document } => {
+            LocalEffect::Notify { webhook, document } => {
                 Completion::Notified(self.webhooks.post(&self.runtime, &webhook, document).await)
             }
-            // Tasks answer these themselves for the local node.
-            Effect::Ask { .. } => Completion::Asked(Err(PeerError::Unreachable)),
-            other @ (Effect::Open(_)
-            | Effect::Pull { .. }
-            | Effect::Collect { .. }
-            | Effect::Respond { .. }
-            | Effect::Reserve { .. }
-            | Effect::Send(_)
-            | Effect::Waited(_)
-            | Effect::Cancel(_)) => panic!("{other:?} is the driver's"),
         }
     }
 

@@ -39,7 +39,7 @@ impl IncomingBody {
         }
     }
 
-    /// See [`Effect::Pull`](mews_core::effect::Effect::Pull).
+    /// See [`ClientEffect::Pull`](mews_core::effect::ClientEffect::Pull).
     pub fn pull(
         &mut self,
         block: u32,
@@ -62,7 +62,7 @@ impl IncomingBody {
         }
     }
 
-    /// See [`Effect::Collect`](mews_core::effect::Effect::Collect).
+    /// See [`ClientEffect::Collect`](mews_core::effect::ClientEffect::Collect).
     pub fn collect(&mut self, max: u32) -> Result<Bytes, BodyError> {
         loop {
             match self.chunker.collect(max)? {

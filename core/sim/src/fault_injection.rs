@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_core::{
-    effect::{Completion, Effect, PeerError},
+    effect::{ClientEffect, Completion, Effect, LocalEffect, PeerEffect, PeerError},
     id::VersionId,
     job::Job,
     store::{
@@ -87,12 +87,12 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
 
 /// The forged completion of an effect of the named task, on any node, if the fault requires one.
 pub fn forge_completion(fault: PlantedFault, task: &str, effect: &Effect) -> Option<Completion> {
-    if let (PlantedFault::BlindBlockCopy, "request", Effect::Holds { blocks, .. }) =
+    if let (PlantedFault::BlindBlockCopy, "request", Effect::At(_, PeerEffect::Holds(blocks))) =
         (fault, task, effect)
     {
         return Some(Completion::Held(Ok(vec![true; blocks.len()])));
     }
-    let Effect::Read { read, .. } = effect else { return None };
+    let Effect::At(_, PeerEffect::Read(read)) = effect else { return None };
     if fault != PlantedFault::BlindIntentDrop || task != Job::Intents.name() {
         return None;
     }
@@ -127,13 +127,13 @@ pub fn corrupt_outcome(fault: PlantedFault, is_read: bool, completion: &mut Comp
 pub fn forge_peer_reply(
     fault: PlantedFault,
     task: &str,
-    effect: &Effect,
+    effect: &PeerEffect,
     read_locally: impl FnOnce(&Read) -> Result<Answer, StoreError>,
 ) -> Option<Completion> {
-    if let (PlantedFault::BlindOffload, Effect::Holds { blocks, .. }) = (fault, effect) {
+    if let (PlantedFault::BlindOffload, PeerEffect::Holds(blocks)) = (fault, effect) {
         return Some(Completion::Held(Ok(vec![true; blocks.len()])));
     }
-    let Effect::Read { read, .. } = effect else { return None };
+    let PeerEffect::Read(read) = effect else { return None };
     let offloads = task == Job::Offload.name();
     let deletes = [Job::Queue, Job::Intents, Job::Uploads].iter().any(|job| task == job.name());
     let answer = match (fault, read) {
@@ -311,7 +311,7 @@ pub fn corrupt_counter(disk_image: &DiskImage) -> Result<(), String> {
 /// A number that distinguishes an effect from others, cheaper than a description.
 pub fn hash_effect(effect: &Effect) -> u64 {
     match effect {
-        Effect::Read { read, .. } => match read {
+        Effect::At(_, PeerEffect::Read(read)) => match read {
             Read::Get(keys) => hash_rows(keys.iter().map(|(_, key)| (&key[..], &[][..]))),
             Read::Object { key, .. } => hash_rows([(&key[..], &[][..])].into_iter()),
             Read::Scan { from, limit, .. } => {
@@ -320,23 +320,27 @@ pub fn hash_effect(effect: &Effect) -> u64 {
             // The hash of the completion already distinguishes these reads.
             Read::Count(_) | Read::List(_) | Read::Compare(_) | Read::Recount(_) => 1,
         },
-        Effect::Commit { batch, .. } => hash_batch(batch),
-        Effect::StoreBlock { block, then, .. } => hash_batch(then) ^ u64::from(block.len()),
-        Effect::Send(bytes) => bytes.len() as u64,
-        Effect::LoadBlock { hash, .. } => u64::from(hash.0[0]) << 8 | u64::from(hash.0[1]),
-        Effect::Holds { blocks, .. } => blocks.len() as u64,
-        Effect::Chore(_) => 2,
-        Effect::Snapshot(_) => 9,
-        Effect::Acme(_) => 12,
-        Effect::Control(_) => 7,
+        Effect::At(_, PeerEffect::Commit(batch)) => hash_batch(batch),
+        Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
+            hash_batch(then) ^ u64::from(block.len())
+        }
+        Effect::Client(ClientEffect::Send(bytes)) => bytes.len() as u64,
+        Effect::At(_, PeerEffect::LoadBlock { hash, .. }) => {
+            u64::from(hash.0[0]) << 8 | u64::from(hash.0[1])
+        }
+        Effect::At(_, PeerEffect::Holds(blocks)) => blocks.len() as u64,
+        Effect::Local(LocalEffect::Chore(_)) => 2,
+        Effect::Local(LocalEffect::Snapshot(_)) => 9,
+        Effect::Local(LocalEffect::Acme(_)) => 12,
+        Effect::Local(LocalEffect::Control(_)) => 7,
         Effect::Waited(_) => 10,
-        Effect::Notify { document, .. } => 12 ^ (document.len() as u64) << 8,
-        Effect::Ask { call, .. } => 8 ^ (call.parameters.len() as u64) << 8,
-        Effect::Reserve { bytes, .. } => 11 ^ u64::from(*bytes) << 8,
-        Effect::Open(_) => 3,
-        Effect::Pull { .. } => 4,
-        Effect::Collect { .. } => 5,
-        Effect::Respond { .. } => 6,
+        Effect::Local(LocalEffect::Notify { document, .. }) => 12 ^ (document.len() as u64) << 8,
+        Effect::At(_, PeerEffect::Ask(call)) => 8 ^ (call.parameters.len() as u64) << 8,
+        Effect::Client(ClientEffect::Reserve { bytes, .. }) => 11 ^ u64::from(*bytes) << 8,
+        Effect::Client(ClientEffect::Open(_)) => 3,
+        Effect::Client(ClientEffect::Pull { .. }) => 4,
+        Effect::Client(ClientEffect::Collect { .. }) => 5,
+        Effect::Client(ClientEffect::Respond { .. }) => 6,
         Effect::Cancel(id) => id.0,
     }
 }
@@ -380,37 +384,24 @@ fn hash_batch(batch: &Batch) -> u64 {
 }
 
 /// A short description of an effect, with a digest of its contents.
+#[allow(clippy::wildcard_enum_match_arm, reason = "the others are small")]
 pub fn describe_effect(effect: &Effect) -> String {
     match effect {
-        Effect::Read { read, .. } => {
+        Effect::At(_, PeerEffect::Read(read)) => {
             format!("Read {} {}", digest_debug(read), truncate_text(&format!("{read:?}")))
         }
-        Effect::Commit { batch, .. } => {
+        Effect::At(_, PeerEffect::Commit(batch)) => {
             format!("Commit {} {}", digest_batch(batch), describe_ops(batch))
         }
-        Effect::StoreBlock { block, then, .. } => {
+        Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
             format!("StoreBlock {} {block:?} then {}", digest_batch(then), describe_ops(then))
         }
-        Effect::Send(bytes) => {
+        Effect::Client(ClientEffect::Send(bytes)) => {
             format!("Send {} B {}", bytes.len(), format_short_hash(&blake3::hash(bytes)))
         }
-        other @ (Effect::LoadBlock { .. }
-        | Effect::Holds { .. }
-        | Effect::Chore(_)
-        | Effect::Snapshot(_)
-        | Effect::Acme(_)
-        | Effect::Control(_)
-        | Effect::Waited(_)
-        | Effect::Ask { .. }
-        | Effect::Notify { .. }
-        | Effect::Open(_)
-        | Effect::Pull { .. }
-        | Effect::Collect { .. }
-        | Effect::Respond { .. }
-        | Effect::Reserve { .. }
-        | Effect::Cancel(_)) => {
+        other => {
             let text = format!("{other:?}");
-            format!("{} {}", digest_debug(&text), truncate_text(&text))
+            format!("{} {} {}", other.name(), digest_debug(&text), truncate_text(&text))
         }
     }
 }

@@ -7,7 +7,7 @@ pub(crate) mod seams;
 use std::time::Duration;
 
 use mews_core::{
-    effect::Effect,
+    effect::{Effect, PeerEffect},
     id::{ClusterId, NodeId, Position},
     job::{self, Job},
     store::{Batch, Guard, Op, Table},
@@ -398,7 +398,7 @@ fn find_object_row(db: &Database) -> Result<Option<RawRow>, String> {
 }
 
 fn is_read_repair(effect: &Effect, _: NodeId) -> bool {
-    let Effect::Commit { batch, .. } = effect else { return false };
+    let Effect::At(_, PeerEffect::Commit(batch)) = effect else { return false };
     batch.guards.iter().any(is_tombstone_gc_guard)
 }
 
@@ -454,16 +454,16 @@ fn replace_host(stress: &mut Stress, old: usize, new: usize) -> Result<(), Strin
 }
 
 fn references_data(effect: &Effect) -> bool {
-    let Effect::Commit { batch, .. } = effect else { return false };
+    let Effect::At(_, PeerEffect::Commit(batch)) = effect else { return false };
     batch.guards.iter().any(|guard| matches!(guard, Guard::Wanted { .. }))
 }
 
 fn is_block_fetch(effect: &Effect, me: NodeId) -> bool {
-    matches!(effect, Effect::LoadBlock { at, .. } if *at != me)
+    matches!(effect, Effect::At(at, PeerEffect::LoadBlock { .. }) if *at != me)
 }
 
 fn writes_object_row(effect: &Effect) -> bool {
-    let Effect::Commit { batch, .. } = effect else { return false };
+    let Effect::At(_, PeerEffect::Commit(batch)) = effect else { return false };
     batch.ops.iter().any(|op| matches!(op, Op::Merge { table: Table::Object, .. }))
 }
 

@@ -65,7 +65,8 @@ enum DecodeState {
 }
 
 impl Chunker {
-    /// Sets the decoder: [`Effect::Open`](crate::effect::Effect::Open). A second decoder gets the rest of the body.
+    /// Sets the decoder: [`ClientEffect::Open`](crate::effect::ClientEffect::Open). A second decoder gets the rest
+    /// of the body.
     pub fn open(&mut self, mut decoder: Box<dyn BodyDecoder>) {
         let unread = decoder.take_unread();
         if self.decoder.replace(decoder).is_none() {
@@ -104,7 +105,7 @@ impl Chunker {
         self.plain.extend_from_slice(&before);
     }
 
-    /// Performs [`Effect::Pull`](crate::effect::Effect::Pull).
+    /// Performs [`ClientEffect::Pull`](crate::effect::ClientEffect::Pull).
     pub fn pull(&mut self, block: u32, inline: u32) -> Result<ChunkerStep<Chunk>, BodyError> {
         let (block, inline) = (block as usize, inline as usize);
         let end = match self.advance(block, inline)? {
@@ -127,7 +128,7 @@ impl Chunker {
         Ok(ChunkerStep::Done(Chunk { content, summary: end }))
     }
 
-    /// Performs [`Effect::Collect`](crate::effect::Effect::Collect).
+    /// Performs [`ClientEffect::Collect`](crate::effect::ClientEffect::Collect).
     pub fn collect(&mut self, max: u32) -> Result<ChunkerStep<Bytes>, BodyError> {
         let max = max as usize;
         match self.advance(max + 1, PERMIT_FREE_BYTES)? {

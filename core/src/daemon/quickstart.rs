@@ -322,7 +322,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        effect::{Completion, Effect},
+        effect::{Completion, Effect, PeerEffect},
         id::NodeId,
         store::{
             Batch, Op, Outcome, Snapshot,
@@ -371,10 +371,10 @@ mod tests {
         fn perform(&mut self, effect: Effect) -> Completion {
             #[allow(clippy::wildcard_enum_match_arm)]
             match effect {
-                Effect::Read { read, .. } => Completion::Read(
+                Effect::At(_, PeerEffect::Read(read)) => Completion::Read(
                     read::answer_read(&read, &self.store).map_err(PeerError::Store),
                 ),
-                Effect::Commit { batch, .. } => {
+                Effect::At(_, PeerEffect::Commit(batch)) => {
                     self.commits += 1;
                     Completion::Committed(self.apply(&batch).map_err(PeerError::Store))
                 }

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::{
-    effect::{Completion, Effect},
+    effect::{Completion, Effect, PeerEffect},
     id::{Hash, Position, RequestId},
     rpc::{ExpectedReply, Origin, build_call, decode_reply, encode_request, to_completion},
     store::{
@@ -61,7 +61,10 @@ fn peer_request_with_an_outdated_layout_is_refused() {
     assert!(matches!(refused, Err(Reply::Failed(PeerError::Outdated))));
     for layout in [1, 2] {
         let served = serve_one(single_view(), &commit(layout), Bytes::new());
-        assert!(matches!(served, Ok(Effect::Commit { at: LOCAL_NODE, .. })), "newer is fine");
+        assert!(
+            matches!(served, Ok(Effect::At(LOCAL_NODE, PeerEffect::Commit(_)))),
+            "newer is fine"
+        );
     }
 }
 
@@ -156,7 +159,7 @@ fn unbounded_peer_reads_are_refused() {
         rows(1 << 20),
         Read::Count(vec![Table::Object]),
     ] {
-        assert!(matches!(served(read.clone()), Ok(Effect::Read { .. })), "{read:?}");
+        assert!(matches!(served(read.clone()), Ok(Effect::At(_, PeerEffect::Read(_)))), "{read:?}");
     }
     let keys = Read::Get(vec![(Table::Object, vec![1]); 10_001]);
     let counts = Read::Recount(Recount::Position(Position(1)));
@@ -172,15 +175,17 @@ fn unbounded_peer_reads_are_refused() {
 fn received_block_is_verified_and_keeps_its_encoding() {
     let plain = Bytes::from(vec![7; 10_000]);
     let block = encoding::encode_block(plain.clone(), Some(1));
-    let effect = Effect::StoreBlock { at: LOCAL_NODE, block: block.clone(), then: sample_batch() };
-    let sent = build_call(effect, Origin { layout: 1, ..Origin::default() }).unwrap();
+    let effect = PeerEffect::StoreBlock { block: block.clone(), then: sample_batch() };
+    let sent = build_call(LOCAL_NODE, effect, Origin { layout: 1, ..Origin::default() });
     assert_eq!(
         (sent.to, sent.priority, sent.expected),
         (LOCAL_NODE, Priority::Bulk, ExpectedReply::Committed)
     );
     let request = decode_request(&sent.message).unwrap();
     match serve_one(single_view(), &request, sent.message.payload.clone()) {
-        Ok(Effect::StoreBlock { block: arrived, .. }) => assert_eq!(arrived, block),
+        Ok(Effect::At(_, PeerEffect::StoreBlock { block: arrived, .. })) => {
+            assert_eq!(arrived, block)
+        }
         other => panic!("{other:?}"),
     }
     let mut damaged = sent.message.payload.to_vec();

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::*;
 use crate::{
-    effect::{Completion, Effect, ResponseBody},
+    effect::{ClientEffect, Completion, Effect, PeerEffect, ResponseBody},
     id::Hash,
     node::{Node, NodeEffect, NodeEvent, REQUESTS_MAX, Setup},
     store::{Table, Writer, map::MapStore, read::answer_read},
@@ -37,9 +37,10 @@ fn request_head() -> RequestHead {
 fn run_to_response(task: &mut Task) -> (u16, String) {
     task.start(NOW);
     match task.poll_effect() {
-        Some((_, Effect::Respond { head, body: ResponseBody::Full(body) })) => {
-            (head.status, String::from_utf8_lossy(&body).into_owned())
-        }
+        Some((
+            _,
+            Effect::Client(ClientEffect::Respond { head, body: ResponseBody::Full(body) }),
+        )) => (head.status, String::from_utf8_lossy(&body).into_owned()),
         other => panic!("{other:?}"),
     }
 }
@@ -104,7 +105,7 @@ fn fetch_job_updates_missing_blocks_in_the_status() {
     };
     task.start(now);
     while let Some((effect, what)) = task.poll_effect() {
-        let Effect::Read { read: plan, .. } = what else { panic!("{what:?}") };
+        let Effect::At(_, PeerEffect::Read(plan)) = what else { panic!("{what:?}") };
         task.handle_event(now, effect, Completion::Read(Ok(answer_read(&plan, &store).unwrap())));
     }
     assert!(task.is_done());

@@ -13,7 +13,7 @@ use super::{
     BodyReader, Host, KEY_ID, Reply, Req, RunningTask, SECRET, START, running::EffectStep, trace,
 };
 use crate::{
-    effect::{Completion, Effect, EffectId, PeerError},
+    effect::{ClientEffect, Completion, Effect, EffectId, PeerEffect, PeerError},
     id::NodeId,
     placement::layout::Layout,
     rpc,
@@ -476,11 +476,11 @@ impl Session {
             let EffectStep::Effect(effect) = step else {
                 unreachable!("effects are finished at once")
             };
-            if let Some(to) = effect.at().filter(|to| *to != node_id(self.node_index)) {
-                self.send_call(cluster, id, to, *effect);
+            if effect.at().is_some_and(|to| to != node_id(self.node_index)) {
+                self.send_call(cluster, id, *effect);
                 continue;
             }
-            if matches!(*effect, Effect::Respond { .. }) {
+            if matches!(*effect, Effect::Client(ClientEffect::Respond { .. })) {
                 self.responded_at = Some(cluster.now.mono);
             }
             if merges_object(&effect)
@@ -502,15 +502,15 @@ impl Session {
         }
     }
 
-    fn send_call(&mut self, cluster: &mut Cluster, id: EffectId, to: NodeId, effect: Effect) {
-        let to = usize::from(to.0[0]) - 1;
+    fn send_call(&mut self, cluster: &mut Cluster, id: EffectId, effect: Effect) {
         let what = trace::describe(&effect);
+        let Effect::At(node, effect) = effect else { panic!("{what} names no node") };
+        let to = usize::from(node.0[0]) - 1;
         let question = match &effect {
-            Effect::Read { read: Read::Compare(question), .. } => Some(question.clone()),
+            PeerEffect::Read(Read::Compare(question)) => Some(question.clone()),
             _ => None,
         };
-        let sent = rpc::build_call(effect, self.running.task.origin())
-            .expect("an effect of another node's");
+        let sent = rpc::build_call(node, effect, self.running.task.origin());
         let call = PeerCall { from: self.node_index, to, effect: what, question };
         let is_down = [to, self.node_index].iter().any(|node| cluster.down.contains(node));
         let delivery = if is_down { Delivery::Unreachable } else { (cluster.network)(&call) };
@@ -535,5 +535,5 @@ impl Session {
 
 fn merges_object(effect: &Effect) -> bool {
     let merges = |op: &Op| matches!(op, Op::Merge { table: Table::Object, .. });
-    matches!(effect, Effect::Commit { batch, .. } if batch.ops.iter().any(merges))
+    matches!(effect, Effect::At(_, PeerEffect::Commit(batch)) if batch.ops.iter().any(merges))
 }

@@ -5,7 +5,10 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use super::{BodyReader, CommitFault, Host, Reply, trace};
 use crate::{
     block::files::BlockPin,
-    effect::{Completion, Effect, EffectId, PeerError, ResponseBody, SnapshotCommand},
+    effect::{
+        ClientEffect, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
+        ResponseBody, SnapshotCommand,
+    },
     http::ResponseHead,
     node::control::{Command, Report},
     rpc::Origin,
@@ -185,11 +188,11 @@ impl RunningTask {
 
     fn begin_effect(&mut self, host: &mut Host, effect: Effect) -> StepResult {
         let completion = match effect {
-            Effect::Read { read, .. } => {
+            Effect::At(_, PeerEffect::Read(read)) => {
                 Completion::Read(read::answer_read(&read, &host.store).map_err(PeerError::Store))
             }
-            Effect::Commit { batch, .. } => return host.commit(&batch, None),
-            Effect::StoreBlock { block, then, .. } => {
+            Effect::At(_, PeerEffect::Commit(batch)) => return host.commit(&batch, None),
+            Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
                 let pin = host.files.pin(block.hash());
                 match host.files.store(std::slice::from_ref(&block)).remove(0) {
                     Ok(()) => {
@@ -199,10 +202,14 @@ impl RunningTask {
                     Err(error) => Completion::Committed(Err(error)),
                 }
             }
-            Effect::LoadBlock { hash, .. } => Completion::Loaded(host.load_block(hash)),
-            Effect::Holds { blocks, .. } => Completion::Held(host.files.has_files(&blocks)),
-            Effect::Chore(chore) => Completion::Chore(host.run_chore(&chore)),
-            Effect::Snapshot(shot) => {
+            Effect::At(_, PeerEffect::LoadBlock { hash, .. }) => {
+                Completion::Loaded(host.load_block(hash))
+            }
+            Effect::At(_, PeerEffect::Holds(blocks)) => {
+                Completion::Held(host.files.has_files(&blocks))
+            }
+            Effect::Local(LocalEffect::Chore(chore)) => Completion::Chore(host.run_chore(&chore)),
+            Effect::Local(LocalEffect::Snapshot(shot)) => {
                 match shot {
                     SnapshotCommand::List => {}
                     SnapshotCommand::Take { at, .. } => host.snapshots.push(at),
@@ -210,30 +217,36 @@ impl RunningTask {
                 }
                 Completion::Snapshots(Ok(host.snapshots.clone()))
             }
-            Effect::Acme(command) => Completion::Acme(host.handle_acme(*command)),
-            Effect::Open(decoder) => {
+            Effect::Local(LocalEffect::Acme(command)) => {
+                Completion::Acme(host.handle_acme(*command))
+            }
+            Effect::Client(ClientEffect::Open(decoder)) => {
                 self.body_reader.open(decoder);
                 return StepResult::NoCompletion;
             }
-            Effect::Pull { block, inline } => {
+            Effect::Client(ClientEffect::Pull { block, inline }) => {
                 let level = host.view.config.compression;
                 Completion::Pulled(self.body_reader.pull(block, inline, level))
             }
-            Effect::Collect { max } => Completion::Collected(self.body_reader.collect(max)),
-            Effect::Respond { head, body } => {
+            Effect::Client(ClientEffect::Collect { max }) => {
+                Completion::Collected(self.body_reader.collect(max))
+            }
+            Effect::Client(ClientEffect::Respond { head, body }) => {
                 self.record_response(head, body);
                 return StepResult::NoCompletion;
             }
-            Effect::Reserve { spare, .. } => {
+            Effect::Client(ClientEffect::Reserve { spare, .. }) => {
                 Completion::Reserved(!spare || !host.faults.no_spare_memory)
             }
-            Effect::Send(bytes) => {
+            Effect::Client(ClientEffect::Send(bytes)) => {
                 self.reply.body.extend_from_slice(&bytes);
                 Completion::Sent(Ok(()))
             }
-            Effect::Control(command) => Completion::Control(Ok(host.handle_control(*command))),
-            Effect::Ask { .. } => panic!("no request of S3 asks for this"),
-            Effect::Notify { document, .. } => {
+            Effect::Local(LocalEffect::Control(command)) => {
+                Completion::Control(Ok(host.handle_control(*command)))
+            }
+            Effect::At(_, PeerEffect::Ask(_)) => panic!("no request of S3 asks for this"),
+            Effect::Local(LocalEffect::Notify { document, .. }) => {
                 let answer = host.faults.webhook.clone().map_or(Ok(200), Err);
                 if answer.is_ok() {
                     host.webhook_events.push(document);

@@ -1,30 +1,27 @@
 //! Effects as short lines of text.
 
 use crate::{
-    effect::{Effect, ResponseBody},
+    effect::{ClientEffect, Effect, LocalEffect, PeerEffect, ResponseBody},
     store::{Batch, Guard, Op, Read, Table},
     table::{self, queue::QueueItem, upload::IntentRow},
 };
 
+#[allow(clippy::wildcard_enum_match_arm, reason = "the name suffices for the others")]
 pub(super) fn describe(effect: &Effect) -> String {
     match effect {
-        Effect::Read { read, .. } => format!("Read {}", describe_read(read)),
-        Effect::Commit { batch, .. } => format!("Commit{}", describe_batch(batch)),
-        Effect::StoreBlock { block, then, .. } => {
+        Effect::At(_, PeerEffect::Read(read)) => format!("Read {}", describe_read(read)),
+        Effect::At(_, PeerEffect::Commit(batch)) => format!("Commit{}", describe_batch(batch)),
+        Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
             format!("StoreBlock {} B{}", block.len(), describe_batch(then))
         }
-        Effect::LoadBlock { .. } => "LoadBlock".to_owned(),
-        Effect::Holds { blocks, .. } => format!("Holds {blocks:?}"),
-        Effect::Chore(chore) => format!("Chore {chore:?}"),
-        Effect::Snapshot(shot) => format!("Snapshot {shot:?}"),
-        Effect::Acme(command) => format!("Acme {command:?}"),
-        Effect::Control(command) => format!("Control {command:?}"),
-        Effect::Ask { call, .. } => format!("Ask {}", call.call),
-        Effect::Notify { webhook, .. } => format!("Notify {webhook}"),
-        Effect::Open(_) => "Open".to_owned(),
-        Effect::Pull { .. } => "Pull".to_owned(),
-        Effect::Collect { .. } => "Collect".to_owned(),
-        Effect::Respond { head, body } => {
+        Effect::At(_, PeerEffect::Holds(blocks)) => format!("Holds {blocks:?}"),
+        Effect::Local(LocalEffect::Chore(chore)) => format!("Chore {chore:?}"),
+        Effect::Local(LocalEffect::Snapshot(shot)) => format!("Snapshot {shot:?}"),
+        Effect::Local(LocalEffect::Acme(command)) => format!("Acme {command:?}"),
+        Effect::Local(LocalEffect::Control(command)) => format!("Control {command:?}"),
+        Effect::At(_, PeerEffect::Ask(call)) => format!("Ask {}", call.call),
+        Effect::Local(LocalEffect::Notify { webhook, .. }) => format!("Notify {webhook}"),
+        Effect::Client(ClientEffect::Respond { head, body }) => {
             let body = match body {
                 ResponseBody::Empty => "empty",
                 ResponseBody::Full(_) => "full",
@@ -32,10 +29,8 @@ pub(super) fn describe(effect: &Effect) -> String {
             };
             format!("Respond {} {body}", head.status)
         }
-        Effect::Reserve { .. } => "Reserve".to_owned(),
-        Effect::Send(bytes) => format!("Send {} B", bytes.len()),
-        Effect::Waited(_) => "Waited".to_owned(),
-        Effect::Cancel(_) => "Cancel".to_owned(),
+        Effect::Client(ClientEffect::Send(bytes)) => format!("Send {} B", bytes.len()),
+        other => other.name().to_owned(),
     }
 }
 

@@ -26,7 +26,7 @@ pub struct Batch {
     pub guards: Vec<Guard>,
     pub ops: Vec<Op>,
     /// A block whose file is already durable on this node: its first reference need not queue a fetch. Set only where
-    /// `Effect::StoreBlock` turns into a commit.
+    /// `PeerEffect::StoreBlock` turns into a commit.
     #[serde(skip)]
     pub stored: Option<Hash>,
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use mews_base::time::{Instant, Now};
 
 use super::Node;
-use crate::{effect::Effect, view::Pace};
+use crate::{effect::PeerEffect, view::Pace};
 
 /// The longest rest between two steps. It guarantees a minimum rate of steps.
 pub const REST_MAX: Duration = Duration::from_secs(10);
@@ -69,27 +69,13 @@ impl Operation {
         [Self::Read, Self::Commit, Self::StoreBlock, Self::LoadBlock, Self::Remote];
 
     /// The operation that an effect on the own node causes, if it is measured.
-    pub fn of_effect(effect: &Effect) -> Option<Self> {
+    pub fn of_effect(effect: &PeerEffect) -> Option<Self> {
         match effect {
-            Effect::Read { .. } => Some(Self::Read),
-            Effect::Commit { .. } => Some(Self::Commit),
-            Effect::StoreBlock { .. } => Some(Self::StoreBlock),
-            Effect::LoadBlock { .. } => Some(Self::LoadBlock),
-            Effect::Holds { .. }
-            | Effect::Chore(_)
-            | Effect::Snapshot(_)
-            | Effect::Acme(_)
-            | Effect::Control(_)
-            | Effect::Ask { .. }
-            | Effect::Notify { .. }
-            | Effect::Open(_)
-            | Effect::Pull { .. }
-            | Effect::Collect { .. }
-            | Effect::Respond { .. }
-            | Effect::Reserve { .. }
-            | Effect::Send(_)
-            | Effect::Waited(_)
-            | Effect::Cancel(_) => None,
+            PeerEffect::Read(_) => Some(Self::Read),
+            PeerEffect::Commit(_) => Some(Self::Commit),
+            PeerEffect::StoreBlock { .. } => Some(Self::StoreBlock),
+            PeerEffect::LoadBlock { .. } => Some(Self::LoadBlock),
+            PeerEffect::Holds(_) | PeerEffect::Ask(_) => None,
         }
     }
 

@@ -158,7 +158,7 @@ fn is_block_lost(error: &PeerError) -> bool {
 }
 
 /// Queues the check of a block whose file the own node could not read. If the block is needed, it is then fetched from
-/// another node. Call this when the own node's [`Effect::LoadBlock`](crate::effect::Effect::LoadBlock) failed with
+/// another node. Call this when the own node's [`PeerEffect::LoadBlock`](crate::effect::PeerEffect::LoadBlock) failed with
 /// [`PeerError::Missing`], [`PeerError::Corrupt`] or [`PeerError::Disk`]. Does nothing while the block is queued or
 /// waits for a retry.
 pub async fn queue_block_repair(cx: Cx, view: &View, block: Hash) {

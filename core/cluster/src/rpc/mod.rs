@@ -25,7 +25,7 @@ use mews_wire::{Message, Priority, RequestTimeout};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    effect::{Completion, Effect, PeerError},
+    effect::{Completion, PeerEffect, PeerError},
     node::{Meeting, gossip::Gossip},
     view::Ring,
 };
@@ -47,7 +47,7 @@ pub const BLOCK_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// [`Effect::Read`].
+    /// [`PeerEffect::Read`].
     #[serde(rename = "r")]
     Read {
         /// The newest layout that the sender knows.
@@ -63,7 +63,7 @@ pub enum Request {
         #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
         request: Option<RequestId>,
     },
-    /// [`Effect::Commit`].
+    /// [`PeerEffect::Commit`].
     #[serde(rename = "c")]
     Commit {
         /// The newest layout that the sender knows.
@@ -78,7 +78,7 @@ pub enum Request {
         #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
         request: Option<RequestId>,
     },
-    /// [`Effect::StoreBlock`]. The payload is the block.
+    /// [`PeerEffect::StoreBlock`]. The payload is the block.
     #[serde(rename = "s")]
     StoreBlock {
         /// The newest layout that the sender knows.
@@ -94,7 +94,7 @@ pub enum Request {
         #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
         request: Option<RequestId>,
     },
-    /// [`Effect::LoadBlock`].
+    /// [`PeerEffect::LoadBlock`].
     #[serde(rename = "g")]
     LoadBlock {
         #[serde(rename = "h")]
@@ -105,7 +105,7 @@ pub enum Request {
         #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
         request: Option<RequestId>,
     },
-    /// [`Effect::Holds`].
+    /// [`PeerEffect::Holds`].
     #[serde(rename = "h")]
     Holds {
         #[serde(rename = "h")]
@@ -260,54 +260,53 @@ pub enum ExpectedReply {
     Asked,
 }
 
-/// The call to the node at which an effect is to happen. `None` for effects that only the own node performs.
-pub fn build_call(effect: Effect, origin: Origin) -> Option<Call> {
+impl ExpectedReply {
+    fn fail(self, error: PeerError) -> Completion {
+        match self {
+            Self::Read => Completion::Read(Err(error)),
+            Self::Committed => Completion::Committed(Err(error)),
+            Self::Loaded(_) => Completion::Loaded(Err(error)),
+            Self::Held(_) => Completion::Held(Err(error)),
+            Self::Asked => Completion::Asked(Err(error)),
+        }
+    }
+}
+
+/// The call that performs an effect at another node.
+pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
     let Origin { layout, vouched, request: id, .. } = origin;
     let urgent = if origin.background { Priority::Background } else { Priority::Request };
     let bulk = if origin.background { Priority::Background } else { Priority::Bulk };
-    let plain = if let Effect::StoreBlock { block, .. } = &effect { block.len() } else { 0 };
-    let (to, request, payload, priority, expected) = match effect {
-        Effect::Read { at, read } => {
+    let plain = if let PeerEffect::StoreBlock { block, .. } = &effect { block.len() } else { 0 };
+    let (request, payload, priority, expected) = match effect {
+        PeerEffect::Read(read) => {
             let request = Request::Read { layout, vouched, read, request: id };
-            (at, request, Bytes::new(), urgent, ExpectedReply::Read)
+            (request, Bytes::new(), urgent, ExpectedReply::Read)
         }
-        Effect::Commit { at, batch } => {
+        PeerEffect::Commit(batch) => {
             let claims = batch.ops.iter().any(|op| matches!(op, Op::Claim { .. }));
             let vouched = claims.then_some(vouched);
             let request = Request::Commit { layout, batch, vouched, request: id };
-            (at, request, Bytes::new(), urgent, ExpectedReply::Committed)
+            (request, Bytes::new(), urgent, ExpectedReply::Committed)
         }
-        Effect::StoreBlock { at, block, then } => {
+        PeerEffect::StoreBlock { block, then } => {
             let (block, bytes) = BlockHead::split_block(&block);
             let request = Request::StoreBlock { layout, block, then, request: id };
-            (at, request, bytes, bulk, ExpectedReply::Committed)
+            (request, bytes, bulk, ExpectedReply::Committed)
         }
-        Effect::LoadBlock { at, hash, is_new } => {
+        PeerEffect::LoadBlock { hash, is_new } => {
             let request = Request::LoadBlock { hash, is_new, request: id };
             let priority = if is_new { Priority::Bulk } else { bulk };
-            (at, request, Bytes::new(), priority, ExpectedReply::Loaded(hash))
+            (request, Bytes::new(), priority, ExpectedReply::Loaded(hash))
         }
-        Effect::Holds { at, blocks } => {
+        PeerEffect::Holds(blocks) => {
             let expected = ExpectedReply::Held(blocks.len());
-            (at, Request::Holds { blocks, request: id }, Bytes::new(), urgent, expected)
+            (Request::Holds { blocks, request: id }, Bytes::new(), urgent, expected)
         }
-        Effect::Ask { at, call } => {
+        PeerEffect::Ask(call) => {
             let request = Request::Admin(AdminCall { request: id, ..call });
-            (at, request, Bytes::new(), urgent, ExpectedReply::Asked)
+            (request, Bytes::new(), urgent, ExpectedReply::Asked)
         }
-        Effect::Chore(_)
-        | Effect::Snapshot(_)
-        | Effect::Acme(_)
-        | Effect::Control(_)
-        | Effect::Notify { .. }
-        | Effect::Open(_)
-        | Effect::Pull { .. }
-        | Effect::Collect { .. }
-        | Effect::Respond { .. }
-        | Effect::Reserve { .. }
-        | Effect::Send(_)
-        | Effect::Waited(_)
-        | Effect::Cancel(_) => return None,
     };
     let blocks = matches!(request, Request::StoreBlock { .. } | Request::LoadBlock { .. });
     let timeout = if blocks {
@@ -317,56 +316,29 @@ pub fn build_call(effect: Effect, origin: Origin) -> Option<Call> {
     };
     let message = encode_request(&request, payload);
     let memory = message.head.len() + message.payload.len().max(plain as usize);
-    Some(Call { to, priority, timeout, message, memory, expected })
+    Call { to, priority, timeout, message, memory, expected }
 }
 
 /// Converts an answer to the completion of its effect. Verifies a block, which takes a millisecond for each MiB.
 pub fn to_completion(expect: ExpectedReply, answer: Result<Message, PeerError>) -> Completion {
-    let reply = answer.and_then(|message| decode_reply(&message).map(|reply| (reply, message)));
-    let reply = match reply {
-        Ok((Reply::Failed(error), _)) => Err(error),
-        other @ (Ok(_) | Err(_)) => other,
-    };
-    match expect {
-        ExpectedReply::Read => Completion::Read(reply.and_then(|(reply, _)| {
-            if let Reply::Answer(answer) = reply {
-                Ok(answer)
-            } else {
-                Err(log_unexpected_reply(&reply))
-            }
-        })),
-        ExpectedReply::Committed => Completion::Committed(reply.and_then(|(reply, _)| {
-            if let Reply::Outcome(outcome) = reply {
-                Ok(outcome)
-            } else {
-                Err(log_unexpected_reply(&reply))
-            }
-        })),
-        ExpectedReply::Loaded(hash) => Completion::Loaded(reply.and_then(|(reply, message)| {
-            if let Reply::Block(head) = reply
-                && head.hash == hash
-            {
-                decode_received_block(head, message.payload)
-            } else {
-                Err(log_unexpected_reply(&reply))
-            }
-        })),
-        ExpectedReply::Held(count) => Completion::Held(reply.and_then(|(reply, _)| {
-            if let Reply::Held(held) = &reply
-                && held.len() == count
-            {
-                Ok(held.clone())
-            } else {
-                Err(log_unexpected_reply(&reply))
-            }
-        })),
-        ExpectedReply::Asked => Completion::Asked(reply.and_then(|(reply, _)| {
-            if let Reply::Admin(answer) = reply {
-                Ok(answer)
-            } else {
-                Err(log_unexpected_reply(&reply))
-            }
-        })),
+    let reply = answer.and_then(|message| Ok((decode_reply(&message)?, message.payload)));
+    match (expect, reply) {
+        (ExpectedReply::Read, Ok((Reply::Answer(answer), _))) => Completion::Read(Ok(answer)),
+        (ExpectedReply::Committed, Ok((Reply::Outcome(outcome), _))) => {
+            Completion::Committed(Ok(outcome))
+        }
+        (ExpectedReply::Loaded(hash), Ok((Reply::Block(head), bytes))) if head.hash == hash => {
+            Completion::Loaded(decode_received_block(head, bytes))
+        }
+        (ExpectedReply::Held(count), Ok((Reply::Held(held), _))) if held.len() == count => {
+            Completion::Held(Ok(held))
+        }
+        (ExpectedReply::Asked, Ok((Reply::Admin(answer), _))) => Completion::Asked(Ok(answer)),
+        (_, Ok((Reply::Failed(error), _)) | Err(error)) => expect.fail(error),
+        (_, Ok((reply, _))) => {
+            log::warn!("unexpected answer of a peer: {reply:?}");
+            expect.fail(PeerError::Malformed)
+        }
     }
 }
 
@@ -375,11 +347,6 @@ fn decode_received_block(head: BlockHead, bytes: Bytes) -> Result<Payload, PeerE
         log::error!("received a damaged block {} from a peer: {error}", head.hash);
         PeerError::Corrupt
     })
-}
-
-fn log_unexpected_reply(reply: &Reply) -> PeerError {
-    log::warn!("unexpected answer of a peer: {reply:?}");
-    PeerError::Malformed
 }
 
 pub fn encode_error(error: PeerError) -> Message {

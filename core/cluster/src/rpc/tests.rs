@@ -144,26 +144,26 @@ fn message_encodings_match_the_golden_file() {
 #[test]
 fn request_id_adds_at_most_sixteen_bytes() {
     let id = RequestId([0xab; 8]);
-    let effect = || Effect::LoadBlock { at: NODE, hash: HASH, is_new: false };
+    let effect = || PeerEffect::LoadBlock { hash: HASH, is_new: false };
     let sent =
-        |request| build_call(effect(), Origin { request, ..Origin::default() }).unwrap().message;
+        |request| build_call(NODE, effect(), Origin { request, ..Origin::default() }).message;
     let (without, with) = (sent(None), sent(Some(id)));
     let block = encoding::encode_block(Bytes::from_static(b"plain"), None);
     let ask = AdminCall { call: String::new(), parameters: String::new(), request: None };
     let effects = || {
         [
             effect(),
-            Effect::Read { at: NODE, read: Read::Get(Vec::new()) },
-            Effect::Commit { at: NODE, batch: sample_batch() },
-            Effect::StoreBlock { at: NODE, block: block.clone(), then: sample_batch() },
-            Effect::Holds { at: NODE, blocks: vec![HASH] },
-            Effect::Ask { at: NODE, call: ask.clone() },
+            PeerEffect::Read(Read::Get(Vec::new())),
+            PeerEffect::Commit(sample_batch()),
+            PeerEffect::StoreBlock { block: block.clone(), then: sample_batch() },
+            PeerEffect::Holds(vec![HASH]),
+            PeerEffect::Ask(ask.clone()),
         ]
     };
     for (plain, marked) in effects().into_iter().zip(effects()) {
         let name = plain.name();
-        let plain = build_call(plain, Origin::default()).unwrap().message;
-        let marked = build_call(marked, Origin { request: Some(id), ..Origin::default() }).unwrap();
+        let plain = build_call(NODE, plain, Origin::default()).message;
+        let marked = build_call(NODE, marked, Origin { request: Some(id), ..Origin::default() });
         assert!(marked.message.head.len() <= plain.head.len() + 16, "{name}");
         assert_eq!(decode_request(&marked.message).unwrap().request_id(), Some(id), "{name}");
         assert_eq!(decode_request(&plain).unwrap().request_id(), None, "{name}");
@@ -210,15 +210,10 @@ fn reply_of_the_wrong_kind_is_malformed() {
     let lost = to_completion(ExpectedReply::Committed, Err(PeerError::TimedOut));
     assert!(matches!(lost, Completion::Committed(Err(PeerError::TimedOut))));
     let origin = Origin { background: true, ..Origin::default() };
-    let load =
-        build_call(Effect::LoadBlock { at: NODE, hash: HASH, is_new: false }, origin).unwrap();
+    let load = build_call(NODE, PeerEffect::LoadBlock { hash: HASH, is_new: false }, origin);
     assert_eq!(
         (load.priority, load.timeout),
         (Priority::Background, RequestTimeout::Idle(Duration::from_secs(60)))
-    );
-    assert!(
-        build_call(Effect::Send(Bytes::new()), origin).is_none(),
-        "not another node's business"
     );
 }
 

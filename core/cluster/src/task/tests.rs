@@ -36,7 +36,7 @@ fn a_dropped_wait_cancels_its_effect_and_its_late_answer_is_ignored() {
         }
     });
     let (id, effect) = task.poll_effect().expect("the read");
-    assert!(matches!(effect, Effect::Read { .. }));
+    assert!(matches!(effect, Effect::At(_, PeerEffect::Read(_))));
     assert_eq!(task.waiting_for(), [("Read", Instant(0))]);
     assert_eq!(task.poll_timeout(), Some((Instant(5), Reason("patience"))));
     task.handle_timeout(at_nanos(5));
@@ -129,7 +129,7 @@ fn collect_wait_reports(serves: bool, reads: &[u64]) -> Vec<(u64, Waits)> {
     let mut reads = reads.iter();
     while let Some((id, effect)) = task.poll_effect() {
         match effect {
-            Effect::Read { .. } => {
+            Effect::At(_, PeerEffect::Read(_)) => {
                 // A second poll finds nothing more to report.
                 if let Some((_, Effect::Waited(waits))) = task.poll_effect() {
                     reports.push((now, waits));

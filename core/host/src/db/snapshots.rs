@@ -43,7 +43,7 @@ impl Snapshots {
         Self { dir, database, creation_lock: Mutex::new(()) }
     }
 
-    /// Performs an [`Effect::Snapshot`](mews_core::effect::Effect::Snapshot), and returns all snapshots after it.
+    /// Performs a [`LocalEffect::Snapshot`](mews_core::effect::LocalEffect::Snapshot), and returns all snapshots after it.
     /// Blocks for as long as a copy takes. [`PeerError::Busy`] if a snapshot is being made already.
     pub fn perform(&self, db: &Db, command: SnapshotCommand) -> Result<Vec<Timestamp>, PeerError> {
         match command {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_core::{
-    effect::{Completion, Effect, EffectId, PeerError},
+    effect::{Completion, EffectId, PeerEffect, PeerError},
     id::NodeId,
     node::{
         LinkId, NodeEvent, PeerResponse, StateFile, Ticket,
@@ -186,13 +186,14 @@ impl Host {
         world: &mut World,
         task: u64,
         id: EffectId,
-        effect: Effect,
+        to: NodeId,
+        effect: PeerEffect,
         origin: Origin,
     ) {
         let forged = Origin { layout: u64::MAX, ..origin };
         let origin =
             if self.options.fault == Some(PlantedFault::ForgedLayout) { forged } else { origin };
-        let call = rpc::build_call(effect, origin).expect("it is for another node");
+        let call = rpc::build_call(to, effect, origin);
         let (host, caller) = (self.number, Caller::Task(task, id));
         match self.process().node.link_to(call.to) {
             Some(link) => {

@@ -5,8 +5,10 @@ use std::time::Duration;
 use mews_core::{
     acme::{AcmeError, AcmeErrorKind},
     block::Payload,
-    effect::{ClientGone, Completion, Effect, EffectId, PeerError},
-    id::Hash,
+    effect::{
+        ClientEffect, ClientGone, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
+    },
+    id::{Hash, NodeId},
     job::Job,
     rpc::Origin,
     store::{
@@ -24,7 +26,11 @@ impl Host {
         let given = self.process().pending_effects.remove(&(task, id));
         let Some((effect, origin)) = given else { return };
         world.stats.effects += 1;
-        if let Effect::Commit { batch, .. } | Effect::StoreBlock { then: batch, .. } = &effect {
+        if let Effect::At(
+            _,
+            PeerEffect::Commit(batch) | PeerEffect::StoreBlock { then: batch, .. },
+        ) = &effect
+        {
             self.check_level(world, |level| crate::level_check::check_batch(batch, level));
         }
         let digest = fault_injection::hash_effect(&effect);
@@ -40,63 +46,65 @@ impl Host {
         if let Some(forged) = forged {
             return self.schedule_soon(world, HostEvent::Complete(task, id, forged));
         }
-        if effect.at().is_some_and(|at| at != self.node) {
-            return self.perform_remotely(world, task, id, effect, origin);
-        }
         let fault = self.options.fault;
         let completion = match effect {
-            Effect::Read { at: _, read: plan } => {
+            Effect::At(to, effect) if to != self.node => {
+                return self.perform_remotely(world, task, id, to, effect, origin);
+            }
+            Effect::At(_, PeerEffect::Read(plan)) => {
                 Completion::Read(self.read(world, &plan).map_err(PeerError::Store))
             }
-            Effect::Commit { .. } if self.skips_repair(task) => applied_completion(),
-            Effect::Commit { at: _, batch } => {
+            Effect::At(_, PeerEffect::Commit(_)) if self.skips_repair(task) => applied_completion(),
+            Effect::At(_, PeerEffect::Commit(batch)) => {
                 let waiter = CommitWaiter { task, effect: id, _pin: None, late_block: None };
                 if fault == Some(PlantedFault::EarlyCommitAck) {
                     self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
                 }
                 return self.enqueue_batch(world, batch, waiter);
             }
-            Effect::StoreBlock { at: _, block, then } => {
+            Effect::At(_, PeerEffect::StoreBlock { block, then }) => {
                 return self.store_block(world, task, id, block, then);
             }
-            Effect::LoadBlock { hash, .. } => Completion::Loaded(self.process().files.load(hash)),
-            Effect::Holds { at: _, blocks } => {
+            Effect::At(_, PeerEffect::LoadBlock { hash, .. }) => {
+                Completion::Loaded(self.process().files.load(hash))
+            }
+            Effect::At(_, PeerEffect::Holds(blocks)) => {
                 Completion::Held(self.process().files.has_files(&blocks))
             }
-            Effect::Chore(chore) => {
+            Effect::Local(LocalEffect::Chore(chore)) => {
                 let process = self.process();
                 let counted = |hash| is_counted(&process.db, hash);
                 Completion::Chore(process.files.run_chore(&chore, &counted))
             }
             // No scenario makes snapshots.
-            Effect::Snapshot(_) => Completion::Snapshots(Ok(Vec::new())),
+            Effect::Local(LocalEffect::Snapshot(_)) => Completion::Snapshots(Ok(Vec::new())),
             // No scenario has an authority.
-            Effect::Acme(_) => {
+            Effect::Local(LocalEffect::Acme(_)) => {
                 Completion::Acme(Err(AcmeError::new(AcmeErrorKind::Unavailable, "no authority")))
             }
-            Effect::Control(command) => {
+            Effect::Local(LocalEffect::Control(command)) => {
                 let now = self.now(world);
                 let report = self.process().node.control(now, *command);
                 self.drain_node(world);
                 Completion::Control(report)
             }
-            Effect::Ask { .. } => Completion::Asked(Err(PeerError::Malformed)),
-            Effect::Notify { document, .. } => {
+            Effect::At(_, PeerEffect::Ask(_)) => Completion::Asked(Err(PeerError::Malformed)),
+            Effect::Local(LocalEffect::Notify { document, .. }) => {
                 let answer = simulate_webhook(world, &document);
                 let ignores_failure = fault == Some(PlantedFault::LostEvents);
                 Completion::Notified(if ignores_failure { Ok(200) } else { answer })
             }
-            Effect::Pull { block, inline } => {
+            Effect::Client(ClientEffect::Pull { block, inline }) => {
                 let level = self.options.config.compression;
                 let Some(body) = self.find_task(task).and_then(|r| r.body.as_mut()) else { return };
                 Completion::Pulled(body.pull(block, inline, level))
             }
-            Effect::Collect { max } => {
+            Effect::Client(ClientEffect::Collect { max }) => {
                 let Some(body) = self.find_task(task).and_then(|r| r.body.as_mut()) else { return };
                 Completion::Collected(body.collect(max))
             }
-            Effect::Reserve { .. } => Completion::Reserved(true),
-            Effect::Send(bytes) => {
+            Effect::Client(ClientEffect::Reserve { .. }) => Completion::Reserved(true),
+            Effect::Client(ClientEffect::Send(bytes)) => {
                 let Some(running) = self.find_task(task) else { return };
                 let response = running.response.as_mut().expect("a head comes before its body");
                 response.body.extend_from_slice(&bytes);
@@ -109,7 +117,9 @@ impl Host {
                 }
                 sent
             }
-            Effect::Open(_) | Effect::Respond { .. } | Effect::Waited(_) | Effect::Cancel(_) => {
+            Effect::Client(ClientEffect::Open(_) | ClientEffect::Respond { .. })
+            | Effect::Waited(_)
+            | Effect::Cancel(_) => {
                 unreachable!("these are not scheduled")
             }
         };
@@ -122,7 +132,8 @@ impl Host {
         world: &mut World,
         task: u64,
         id: EffectId,
-        effect: Effect,
+        to: NodeId,
+        effect: PeerEffect,
         origin: Origin,
     ) {
         if let Some(fault) = self.options.fault {
@@ -135,16 +146,16 @@ impl Host {
             {
                 return self.schedule_soon(world, HostEvent::Complete(task, id, answer));
             }
-            if matches!(effect, Effect::Commit { .. }) && self.skips_repair(task) {
+            if matches!(effect, PeerEffect::Commit(_)) && self.skips_repair(task) {
                 return self
                     .schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
             }
-            let writes = matches!(effect, Effect::Commit { .. } | Effect::StoreBlock { .. });
+            let writes = matches!(effect, PeerEffect::Commit(_) | PeerEffect::StoreBlock { .. });
             if fault == PlantedFault::QuorumOfOne && writes {
                 self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
             }
         }
-        self.call_peer(world, task, id, effect, origin);
+        self.call_peer(world, task, id, to, effect, origin);
     }
 
     /// Whether [`PlantedFault::NoReadRepair`] suppresses this task's commit.

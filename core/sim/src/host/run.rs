@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     api::Api,
-    effect::{Effect, EffectId, PeerError, ResponseBody},
+    effect::{ClientEffect, Effect, EffectId, PeerError, ResponseBody},
     node::{NodeEffect, NodeEvent, gossip::DiskReport},
     rpc::{self, Origin},
     task::Task,
@@ -285,11 +285,11 @@ impl Host {
                 let caller = Caller::Task(task, cancelled);
                 world.net_output.push_back(NetOutput::Cancel { host: self.number, caller });
             }
-            Effect::Open(decoder) => {
+            Effect::Client(ClientEffect::Open(decoder)) => {
                 let body = self.find_task(task).and_then(|running| running.body.as_mut());
                 body.expect("only requests have bodies").open(decoder);
             }
-            Effect::Respond { head, body } => {
+            Effect::Client(ClientEffect::Respond { head, body }) => {
                 let running = self.find_task(task).expect("it gave the effect");
                 assert!(running.response.is_none(), "a request is answered once");
                 let (body, complete) = match body {
@@ -303,21 +303,7 @@ impl Host {
                 let now = self.now(world);
                 self.process().node.record_waits(now, &waits);
             }
-            effect @ (Effect::Read { .. }
-            | Effect::Commit { .. }
-            | Effect::StoreBlock { .. }
-            | Effect::LoadBlock { .. }
-            | Effect::Holds { .. }
-            | Effect::Chore(_)
-            | Effect::Snapshot(_)
-            | Effect::Acme(_)
-            | Effect::Control(_)
-            | Effect::Ask { .. }
-            | Effect::Notify { .. }
-            | Effect::Pull { .. }
-            | Effect::Collect { .. }
-            | Effect::Reserve { .. }
-            | Effect::Send(_)) => {
+            effect @ (Effect::At(..) | Effect::Local(_) | Effect::Client(_)) => {
                 let origin = self.find_task(task).map(|running| running.task.origin());
                 let origin = origin.expect("it gave the effect");
                 let held = self.hold_filter.is_some_and(|held| held(&effect, self.node));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     admin,
-    effect::Effect,
+    effect::{Effect, PeerEffect},
     id::NodeId,
     node::control::Command,
     placement::layout::{Parameters, Redundancy},
@@ -131,7 +131,7 @@ fn kill_an_undelete(stress: &mut Stress) -> Result<(), String> {
 }
 
 fn writes_current_row(effect: &Effect, _: NodeId) -> bool {
-    let Effect::Commit { batch, .. } = effect else { return false };
+    let Effect::At(_, PeerEffect::Commit(batch)) = effect else { return false };
     let is_current = |op: &Op| matches!(op, Op::Merge { table: Table::Object, key, .. } if !key::is_version(key));
     batch.ops.iter().any(is_current)
 }

@@ -5,7 +5,7 @@ use std::{sync::OnceLock, time::Duration};
 use super::*;
 use crate::{
     admin::error::AdminError,
-    effect::{Completion, Effect},
+    effect::{Completion, Effect, LocalEffect},
     task::Task,
 };
 
@@ -43,7 +43,9 @@ impl DialingNode {
         task.start(self.now);
         loop {
             while let Some((id, effect)) = task.poll_effect() {
-                let Effect::Control(command) = effect else { panic!("{effect:?}") };
+                let Effect::Local(LocalEffect::Control(command)) = effect else {
+                    panic!("{effect:?}")
+                };
                 let report = self.node.control(self.now, *command);
                 self.dial(&dial_result);
                 task.handle_event(self.now, id, Completion::Control(report));

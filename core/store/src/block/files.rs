@@ -161,7 +161,7 @@ impl BlockStore {
         &self.metrics
     }
 
-    /// Keeps the block's files from being unlinked for as long as the pin lives. `Effect::StoreBlock` holds one from
+    /// Keeps the block's files from being unlinked for as long as the pin lives. `PeerEffect::StoreBlock` holds one from
     /// before [`BlockStore::store`] until the rows that refer to the block are committed.
     pub fn pin(&self, hash: Hash) -> BlockPin {
         self.pins.pin(hash)

@@ -5,7 +5,7 @@ use mews_store::{Answer, Applied, Outcome, StoreError};
 
 use super::super::*;
 use crate::{
-    effect::{Completion, Effect, PeerError},
+    effect::{Completion, Effect, LocalEffect, PeerEffect, PeerError},
     job::{Job, JobOutcome},
     testing,
     view::Config,
@@ -38,7 +38,7 @@ fn drive_job(mut task: Task, now: Now, fails: bool) {
     while let Some((id, effect)) = task.poll_effect() {
         let failure = || PeerError::Store(StoreError::Engine("injected".to_owned()));
         let completion = match effect {
-            Effect::Read { read, .. } => Completion::Read(if fails {
+            Effect::At(_, PeerEffect::Read(read)) => Completion::Read(if fails {
                 Err(failure())
             } else {
                 Ok(match read {
@@ -47,12 +47,12 @@ fn drive_job(mut task: Task, now: Now, fails: bool) {
                     _ => Answer::Rows(vec![]),
                 })
             }),
-            Effect::Commit { .. } => {
+            Effect::At(_, PeerEffect::Commit(_)) => {
                 Completion::Committed(Ok(Outcome::Applied(Applied::default())))
             }
-            Effect::Holds { .. } => panic!("no job of a single node asks for this"),
-            Effect::Chore(_) if fails => Completion::Chore(Err(failure())),
-            Effect::Chore(_) => {
+            Effect::At(_, PeerEffect::Holds(_)) => panic!("no job of a single node asks for this"),
+            Effect::Local(LocalEffect::Chore(_)) if fails => Completion::Chore(Err(failure())),
+            Effect::Local(LocalEffect::Chore(_)) => {
                 Completion::Chore(Ok(mews_store::block::chore::ChoreReport::Files(vec![])))
             }
             other => panic!("{other:?} is not a job's"),
