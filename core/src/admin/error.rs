@@ -5,7 +5,7 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use crate::{
-    domain::{self, bucket::name::InvalidName},
+    domain::{self, bucket::name::InvalidName, object::ObjectError},
     effect::PeerError,
     http::decode::BodyError,
     node::control::CommandError,
@@ -148,6 +148,12 @@ impl From<StoreError> for AdminError {
 
 impl From<InvalidName> for AdminError {
     fn from(error: InvalidName) -> Self {
+        S3Error::from(error).into()
+    }
+}
+
+impl From<ObjectError> for AdminError {
+    fn from(error: ObjectError) -> Self {
         S3Error::from(error).into()
     }
 }

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use super::{error::AdminError, row};
 use crate::{
-    domain, quorum,
+    domain::{self, object::row as object},
+    quorum,
     s3::{
         body_stream::{BlockSlices, DataSource},
         call::Target,
         manifest::Manifest,
-        object::row as object,
     },
     store::{ListEntry, ListQuery, ListStart, Table},
     table::{

@@ -9,6 +9,7 @@ pub mod key;
 pub mod lifecycle;
 pub mod limits;
 pub mod notification;
+pub mod object;
 pub(crate) mod upload;
 pub(crate) mod version;
 pub mod website;

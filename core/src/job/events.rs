@@ -19,16 +19,13 @@ use crate::{
     domain::{
         data::{Target, Version},
         notification::TEST_EVENT,
+        object::{ObjectError, row},
     },
     effect::PeerError,
     flow::Window,
     id::{NodeId, Position},
     quorum,
-    s3::{
-        error::Code,
-        event::{DELIVERY_RETENTION, to_json},
-        object::row,
-    },
+    s3::event::{DELIVERY_RETENTION, to_json},
     store::{
         Op, Read, Table,
         events::{QueueRow, queue_key},
@@ -422,7 +419,7 @@ async fn is_on_quorum(cx: Cx, view: &View, event: &EventRow) -> bool {
     match row::read(cx, view, &Target { row_key, ..target }, false).await {
         Ok(_) => true,
         // The whole bucket was deleted meanwhile.
-        Err(error) if error.code == Code::NoSuchBucket => true,
+        Err(ObjectError::BucketDeleted(_)) => true,
         Err(error) => {
             log::debug!("an event waits: {error}");
             false

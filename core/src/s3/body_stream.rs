@@ -6,13 +6,12 @@ use bytes::Bytes;
 
 use super::{
     error::S3Error,
-    in_flight::BlockTiming,
     manifest::Manifest,
-    object::row::damaged_error,
     sse::{Decryptor, Salt},
 };
 use crate::{
     block::Payload,
+    domain::object::{in_flight::BlockTiming, row::damaged_error},
     effect::{ClientGone, PeerError},
     flow::{Either, Window, either},
     id::{Hash, Position, VersionId},
@@ -24,7 +23,7 @@ use crate::{
     view::View,
 };
 
-/// Prefetched blocks: while one is sent to the client, the next is read from disk. Only [distant](super::in_flight) nodes
+/// Prefetched blocks: while one is sent to the client, the next is read from disk. Only [distant](crate::domain::object::in_flight) nodes
 /// need more.
 const PREFETCH_BLOCKS: usize = 2;
 

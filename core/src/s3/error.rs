@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use crate::{
-    domain::bucket::{name::InvalidName, seal::LiftError},
+    domain::{bucket::name::InvalidName, object::ObjectError},
     effect::{ClientGone, PeerError},
     s3::{access, body::BodyError, xml},
     store::StoreError,
@@ -268,12 +268,37 @@ impl From<InvalidName> for S3Error {
     }
 }
 
-impl From<LiftError> for S3Error {
-    fn from(error: LiftError) -> Self {
-        match error {
-            LiftError::Deleted { name } => access::no_such_bucket(&name),
-            LiftError::Peer(error) => error.into(),
-        }
+impl From<ObjectError> for S3Error {
+    fn from(error: ObjectError) -> Self {
+        let (code, message) = match error {
+            ObjectError::Peer(error) => return error.into(),
+            ObjectError::Body(error) => return error.into(),
+            ObjectError::BucketDeleted(name) => return access::no_such_bucket(&name),
+            ObjectError::Sealed => return Self::aborted(),
+            ObjectError::RulesChanged => (
+                Code::ServiceUnavailable,
+                "The configuration of this bucket has just been changed. Please try again.",
+            ),
+            ObjectError::Contended => {
+                (Code::SlowDown, "Too many concurrent writes to this key. Please try again.")
+            }
+            ObjectError::DataDropped => (
+                Code::ServiceUnavailable,
+                "This upload took too long, and its data was dropped. Please upload it again.",
+            ),
+            ObjectError::Locked => {
+                (Code::AccessDenied, "Access Denied because object protected by object lock.")
+            }
+            ObjectError::HoldNeedsOwner => (
+                Code::AccessDenied,
+                "Access Denied: only a key that owns the bucket may end a legal hold.",
+            ),
+            ObjectError::UplinkFull => (
+                Code::SlowDown,
+                "The uplink of this node is too slow for so many uploads at once. Send fewer at a time.",
+            ),
+        };
+        Self::new(code, message)
     }
 }
 
@@ -321,13 +346,6 @@ impl From<PeerError> for S3Error {
             ),
         };
         error.with_cause(cause)
-    }
-}
-
-impl From<crate::quorum::UplinkFull> for S3Error {
-    fn from(_: crate::quorum::UplinkFull) -> Self {
-        let message = "The uplink of this node is too slow for so many uploads at once. Send fewer at a time.";
-        Self::new(Code::SlowDown, message)
     }
 }
 
@@ -435,6 +453,36 @@ mod tests {
         for error in [PeerError::Store(engine), PeerError::Disk("I/O error".to_owned())] {
             let error = S3Error::from(error);
             assert_eq!((error.code.status(), &error.headers), (503, &full.headers));
+        }
+    }
+
+    #[test]
+    fn jobs_and_clients_retry_the_same_object_errors() {
+        let damaged =
+            StoreError::Damaged { table: crate::store::Table::Object, reason: String::new() };
+        let peer_errors = [
+            PeerError::Unreachable,
+            PeerError::Full,
+            PeerError::Missing,
+            PeerError::Corrupt,
+            PeerError::Disk(String::new()),
+            PeerError::Store(StoreError::Closed),
+            PeerError::Store(damaged),
+        ];
+        for error in peer_errors.map(ObjectError::Peer).into_iter().chain([
+            ObjectError::BucketDeleted(String::new()),
+            ObjectError::Sealed,
+            ObjectError::RulesChanged,
+            ObjectError::Contended,
+            ObjectError::DataDropped,
+            ObjectError::Locked,
+            ObjectError::HoldNeedsOwner,
+            ObjectError::Body(BodyError::TimedOut),
+            ObjectError::UplinkFull,
+        ]) {
+            let code = S3Error::from(error.clone()).code;
+            assert_eq!(error.is_unavailable(), code == Code::ServiceUnavailable, "{error}");
+            assert_eq!(error.is_temporary(), code.status() == 503, "{error}");
         }
     }
 

@@ -1,7 +1,8 @@
 //! Reads the manifest of an object: the list of its parts.
 
-use super::{multipart::parts, object::row::damaged_error};
+use super::multipart::parts;
 use crate::{
+    domain::object::row::damaged_error,
     effect::PeerError,
     id::Position,
     quorum,

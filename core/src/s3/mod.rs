@@ -3,7 +3,6 @@
 pub mod access;
 pub(crate) mod acl;
 pub mod auth;
-pub mod block_writer;
 pub mod body;
 pub mod body_stream;
 pub mod bucket;
@@ -17,7 +16,6 @@ pub mod digest;
 pub mod error;
 pub(crate) mod event;
 mod health;
-mod in_flight;
 pub mod list;
 pub mod manifest;
 pub mod multipart;

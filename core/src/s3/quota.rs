@@ -7,9 +7,9 @@
 use super::{
     call::{S3Call, Target},
     error::{Code, S3Error},
-    object::row,
 };
 use crate::{
+    domain::object::row,
     quorum::{self, BucketUsage},
     table::access::Quotas,
     task::Cx,

@@ -8,13 +8,14 @@ use super::{
     site::Site,
 };
 use crate::{
+    domain::object::row::StoredObject,
     http::RequestHead,
     request_log::RequestLog,
     s3::{
         access::AccessGrant,
         call::{Response, S3Call},
         error::{Code, S3Error},
-        object::{get, meta::REDIRECT_HEADER, row::StoredObject},
+        object::{get, meta::REDIRECT_HEADER},
         request::{KEY_MAX, Operation, Request, decode_path},
         resharding,
         serve::log_error,

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     domain::{
         data::{Target, Version},
+        object::lock,
         version,
     },
     effect::PeerError,
     id::{Hash, Position, VersionId},
     job::{PAGE_ROWS, malformed_key, scan_quorum},
     quorum,
-    s3::object::lock::change,
     store::{Batch, Guard, Op, Outcome, Read, Table},
     table::{
         self,
@@ -142,7 +142,7 @@ async fn delete_version(
     let is_deleted = if let (Some(current), Some(_)) = (&version_of, row.lock) {
         let target = Target::from_row_key(current.clone());
         let target = target.ok_or_else(|| malformed_key(Table::Object, &row_key))?;
-        change::delete_if_unlocked(cx, view, &target, Version::of(row)).await?
+        lock::delete_if_unlocked(cx, view, &target, Version::of(row)).await?
     } else {
         let id = cx.new_version_after(row.stamp());
         // A plain tombstone would keep the object as a version if the bucket has versioning by now.

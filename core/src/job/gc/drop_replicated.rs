@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use super::{drop_single, reference_check, upload_cleanup};
 use crate::{
-    domain::data::{Target, drop_reference_op, intent_op},
+    domain::{
+        data::{Target, drop_reference_op, intent_op},
+        object::{ObjectError, register},
+    },
     effect::PeerError,
     id::{Hash, NodeId, Position, VersionId},
     job::{
@@ -17,7 +20,6 @@ use crate::{
     },
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
-    s3::{error::Code, object::register},
     store::{Read, Table},
     table::{
         self,
@@ -376,7 +378,7 @@ async fn complete_proposals(
     match register::complete_proposals(cx, view, &target, ClaimQuorum::All).await {
         Ok(()) => Ok(()),
         // No object appears in a deleted bucket.
-        Err(error) if error.code == Code::NoSuchBucket => Ok(()),
+        Err(ObjectError::BucketDeleted(_)) => Ok(()),
         Err(error) => {
             log::info!("{id} may belong to a conditional write that has not ended: {error}");
             Err(PeerError::Busy)

@@ -8,7 +8,7 @@ use super::{
     upload_cleanup,
 };
 use crate::{
-    domain::version,
+    domain::{data::Target, object::register, version},
     effect::PeerError,
     flow::Window,
     id::{Hash, Position, VersionId},
@@ -18,7 +18,6 @@ use crate::{
     },
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
-    s3::{call::Target, error::Code, object::register},
     store::{
         Batch, Guard, Op, StoreError, Table,
         claim::{self, ClaimRow, ClaimState},
@@ -105,7 +104,7 @@ async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
                                 ClaimQuorum::Majority,
                             )
                             .await;
-                            is_reachable = !matches!(done, Err(error) if error.code == Code::ServiceUnavailable);
+                            is_reachable = !done.is_err_and(|error| error.is_unavailable());
                         }
                         continue;
                     }

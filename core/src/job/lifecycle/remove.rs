@@ -7,13 +7,13 @@ use crate::{
     domain::{
         data::Version,
         lifecycle::ItemKind,
+        object::lock,
         version::{self, object_row_ops},
     },
     effect::PeerError,
     id::{Position, VersionId},
     job::malformed_key,
     quorum,
-    s3::object::lock::change,
     store::{Batch, Guard, Op, Outcome, Read, Table},
     table::{
         self, key,
@@ -108,7 +108,7 @@ async fn delete_version(
     let at = cx.new_version_after(candidate.row.stamp());
     let event = target.removal_event_op(version, candidate.row.version, at);
     let removed = if bucket.row.lock.value.is_some() {
-        let removed = change::delete_if_unlocked(cx, view, &target, version).await?;
+        let removed = lock::delete_if_unlocked(cx, view, &target, version).await?;
         if removed {
             write_guarded(cx, view, bucket, position, event.into_iter().collect()).await?;
         }

@@ -11,7 +11,7 @@ use crate::{
     id::{BucketId, VersionId},
     job::{PAGE_ROWS, malformed_key, parse_position, scan_local},
     quorum,
-    s3::{copy::reencrypt::reencrypt_object, error::Code},
+    s3::copy::reencrypt::{ReencryptError, reencrypt_object},
     store::{
         Table,
         key_use::{self, KeyId},
@@ -150,11 +150,11 @@ pub(crate) async fn rewrite_next(
             .await
         {
             Ok(is_rewritten) => row.repaired += u64::from(is_rewritten),
-            Err(error) if matches!(error.code, Code::ServiceUnavailable | Code::SlowDown) => {
+            Err(ReencryptError::Temporary(error)) => {
                 log::warn!("repair encryption: retrying an object later: {error}");
                 return Err(PeerError::Busy);
             }
-            Err(error) => {
+            Err(ReencryptError::Permanent(error)) => {
                 if let Some(name) = name_version(cx, view, Table::Object, row_key).await? {
                     log::error!("cannot rewrite {name}: {error}");
                     row.record_unrepaired(name.to_string());

@@ -16,6 +16,7 @@ use crate::{
         bucket::seal::{self, LiftError},
         data::{Target, intent_op},
         index::{self, ListKind},
+        object::block_writer,
         upload::Upload,
         version::object_row_ops,
     },
@@ -23,7 +24,6 @@ use crate::{
     id::{Position, VersionId},
     job::{PAGE_ROWS, commit_quorum, gc::reference_check::read_holder, malformed_key, scan_quorum},
     quorum,
-    s3::block_writer,
     store::{Answer, Batch, Guard, Op, Outcome, Read, Rows, StoreError, Table, is_damaged},
     table::{
         self,

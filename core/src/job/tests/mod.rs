@@ -34,10 +34,9 @@ use std::{
 use super::*;
 use crate::{
     block::{Payload, encoding::encode_block},
-    domain::data::intent_op,
+    domain::{data::intent_op, object::block_writer::block_list_op},
     id::{Hash, NodeId, VersionId},
     placement::layout::Layout,
-    s3::block_writer::block_list_op,
     store::{
         Snapshot, apply::DeletionDelays, digest::SHARDED_TABLES, map::MapStore, read::answer_read,
     },

@@ -19,10 +19,10 @@ use super::{
     call::{ResolvedBucket, Version},
     cors, date,
     error::{Code, S3Error},
-    object::row::StoredObject,
     request::{Operation, Request, creates_object},
 };
 use crate::{
+    domain::object::row::StoredObject,
     table::{
         access::{AccessKeyRow, Permissions},
         object::{MutableAttrs, Tags},

@@ -13,16 +13,14 @@ use fast_md5::Md5;
 use crate::{
     block::{Payload, encoding::encode_block},
     checksum::{Algorithm, Checksum},
-    domain::data::intent_op,
+    domain::{data::intent_op, object::block_writer},
     effect::PeerError,
     flow::Window,
     id::{Hash, Position, VersionId},
     quorum,
     s3::{
-        block_writer,
         body_stream::{self, BlockSlice, BlockSlices},
         digest::Hasher,
-        error::S3Error,
         sse::{Decryptor, Encryptor, Salt},
     },
     store::{Batch, Guard, Op, Outcome},
@@ -139,7 +137,7 @@ struct CopyDestination<'a> {
     data: VersionId,
 }
 
-/// Copies `slices` to data listed at `position`, protected by an intent. The row `find_referrer` will name the data. On
+/// Copies `slices` to data listed at `position`, protected by an intent. The row `named_by` will name the data. On
 /// failure, queues the copied data to be dropped.
 pub(crate) async fn copy_data(
     cx: Cx,
@@ -149,7 +147,7 @@ pub(crate) async fn copy_data(
     options: DigestOptions,
     seen: Stamp,
     recode: Option<&Reencryption>,
-) -> Result<CopiedData, S3Error> {
+) -> Result<CopiedData, PeerError> {
     let data = cx.new_version_after(seen);
     let intent = block_writer::new_intent(view, named_by);
     let row = intent_op(position, data, intent.clone());
@@ -162,7 +160,7 @@ pub(crate) async fn copy_data(
         }
         Err(error) => {
             block_writer::drop_data(cx, view, position, data, &intent).await;
-            Err(error.into())
+            Err(error)
         }
     }
 }

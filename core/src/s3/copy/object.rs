@@ -13,9 +13,13 @@ use super::{
 };
 use crate::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
+    domain::object::{
+        ObjectError, block_writer,
+        row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteOutcome},
+    },
     quorum,
     s3::{
-        access, acl, block_writer,
+        access, acl,
         body_stream::{BlockSlices, DataSource},
         call::{Response, S3Call, Target},
         error::{Code, S3Error},
@@ -29,7 +33,6 @@ use crate::{
             conditional_write::{self, WriteCondition, WriteReport},
             expiration, get, lock, meta,
             preconditions::Validators,
-            row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteOutcome},
             version,
         },
         quota,
@@ -347,7 +350,7 @@ impl ObjectCopy<'_> {
         };
         let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)))
             && quorum::has_single_replica(&call.view, target.position);
-        WriteReport { result, is_data_unused }
+        WriteReport { result: result.map_err(S3Error::from), is_data_unused }
     }
 
     /// Writes new metadata for the same data: one row. The data stays, because the new row names it, too.
@@ -399,7 +402,7 @@ impl ObjectCopy<'_> {
                 }
             }
         }
-        Err(row::contention_error())
+        Err(ObjectError::Contended.into())
     }
 
     /// Adds references to the source's blocks, in one new block list.

@@ -11,10 +11,15 @@ use super::{
 };
 use crate::{
     block::encoding::encode_block,
-    domain::upload::Upload,
+    domain::{
+        object::{
+            block_writer::{self, StoredBody},
+            row::StoredObject,
+        },
+        upload::Upload,
+    },
     effect::{Chunk, PulledChunk},
     s3::{
-        block_writer::{self, StoredBody},
         body::BodySummary,
         body_stream::{BlockSlices, DataSource},
         call::{Response, S3Call, Target},
@@ -26,7 +31,7 @@ use crate::{
             requested_upload,
             upload_part::{self, PartContext},
         },
-        object::{preconditions::Validators, row::StoredObject},
+        object::preconditions::Validators,
         quota, sse,
     },
     table::object::Content,
@@ -182,7 +187,7 @@ async fn copy_inline(
     };
     let pulled = PulledChunk { chunk, end: Some(summary) };
     let (position, row) = (upload.target.position, upload.part_ref(number));
-    block_writer::store_body(cx, &call.view, position, row, pulled, seen).await
+    Ok(block_writer::store_body(cx, &call.view, position, row, pulled, seen).await?)
 }
 
 fn build_summary(len: u64, digests: DigestValues, recode: Option<&Reencryption>) -> BodySummary {

@@ -5,7 +5,13 @@ use std::time::Duration;
 use super::blocks::{self, DigestOptions, Reencryption};
 use crate::{
     checksum::Scope,
-    domain::data::{Target, Version},
+    domain::{
+        data::{Target, Version},
+        object::{
+            ObjectError,
+            row::{self, ObjectWrite, StoredObject, WriteOutcome},
+        },
+    },
     effect::PeerError,
     id::VersionId,
     quorum,
@@ -13,7 +19,6 @@ use crate::{
         body_stream::{BlockSlices, DataSource},
         error::S3Error,
         manifest::Manifest,
-        object::row::{self, ObjectWrite, StoredObject, WriteOutcome},
         sse,
     },
     store::{Guard, ObjectReply, Read, Table, key_use},
@@ -31,6 +36,24 @@ use crate::{
 /// that is in flight replaces it, also another copy onto itself.
 const BACKDATE_BY: Duration = Duration::from_secs(600);
 
+/// Why an object keeps its old key.
+pub(crate) enum ReencryptError {
+    /// A later retry may succeed.
+    Temporary(S3Error),
+    /// For example, a key is missing, or the object is damaged.
+    Permanent(S3Error),
+}
+
+impl From<ObjectError> for ReencryptError {
+    fn from(error: ObjectError) -> Self {
+        if error.is_temporary() {
+            Self::Temporary(error.into())
+        } else {
+            Self::Permanent(error.into())
+        }
+    }
+}
+
 /// Rewrites the current version if it has an old key. Returns whether it did.
 ///
 /// The copy keeps entity tag, metadata, tags, ACL and lock. It has no parts. It replaces the original and keeps its time, or is
@@ -39,12 +62,12 @@ pub(crate) async fn reencrypt_object(
     cx: Cx,
     view: &View,
     target: &Target,
-) -> Result<bool, S3Error> {
+) -> Result<bool, ReencryptError> {
     let read_at = cx.now().wall;
     let Some(stored) = row::read(cx, view, target, true).await? else { return Ok(false) };
     let source = &stored.row;
     let Some(meta) = source.content.meta() else { return Ok(false) };
-    let encryptor = sse::cluster_encryptor(cx, &view.config)?;
+    let encryptor = sse::cluster_encryptor(cx, &view.config).map_err(ReencryptError::Permanent)?;
     let needed = key_use::find_cluster_key(meta.sse);
     let Some(old_key_id) =
         needed.filter(|_| needed != key_use::find_cluster_key(Some(encryptor.stored)))
@@ -53,10 +76,9 @@ pub(crate) async fn reencrypt_object(
     };
     let checksum = meta.checksum.clone().filter(|checksum| checksum.scope == Scope::FullObject);
     let new = Meta { sse: Some(encryptor.stored), checksum, ..meta.clone() };
-    let recode = Reencryption {
-        decryptor: Some(sse::cluster_decryptor(&view.config, old_key_id)?),
-        encryptor: Some(encryptor),
-    };
+    let decryptor =
+        sse::cluster_decryptor(&view.config, old_key_id).map_err(ReencryptError::Permanent)?;
+    let recode = Reencryption { decryptor: Some(decryptor), encryptor: Some(encryptor) };
     let write = copy_content(cx, view, target, &stored, new, &recode).await?;
     let seen = source.version.stamp().max(source.write_order().stamp());
     let version = VersionId::new(Stamp::later_than(read_at.before(BACKDATE_BY), seen), cx.random());
@@ -89,7 +111,7 @@ async fn copy_content(
     stored: &StoredObject,
     new: Meta,
     recode: &Reencryption,
-) -> Result<ObjectWrite, S3Error> {
+) -> Result<ObjectWrite, ObjectError> {
     let salt = stored.row.content.meta().and_then(|meta| meta.sse).map(|sse| sse.salt);
     let source = match &stored.row.content {
         Content::Blocks(_, data) => Some(DataSource::Blocks(*data, salt)),
@@ -129,7 +151,7 @@ async fn read_version_row(
     view: &View,
     target: &Target,
     row: &ObjectRow,
-) -> Result<Option<ObjectRow>, S3Error> {
+) -> Result<Option<ObjectRow>, ObjectError> {
     let read = Read::Object { key: target.version_key(Version::of(row)), payload: false };
     let found = quorum::read(cx, view, target.position, read).await?.into_object();
     let decode =

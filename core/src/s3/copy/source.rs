@@ -8,11 +8,12 @@ use std::ops::Range;
 use percent_encoding::percent_decode;
 
 use crate::{
+    domain::object::row::StoredObject,
     s3::{
         access::{self, AccessCheck, AccessGrant, RowSource},
         call::{ResolvedBucket, Response, S3Call, Target, Version},
         error::{Code, S3Error},
-        object::{get, row::StoredObject},
+        object::get,
         request::{KEY_MAX, Operation},
         resharding,
     },

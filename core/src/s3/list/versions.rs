@@ -8,7 +8,10 @@ use serde::Serialize;
 
 use super::page::{self, CommonPrefix, ListRequest};
 use crate::{
-    domain::index::{self, ListKind},
+    domain::{
+        index::{self, ListKind},
+        object::row,
+    },
     effect::PeerError,
     flow,
     id::VersionId,
@@ -17,7 +20,7 @@ use crate::{
         call::{Response, S3Call, Target, Version},
         date,
         error::S3Error,
-        object::{meta::storage_class_of, row},
+        object::meta::storage_class_of,
         request::KEY_MAX,
         xml,
     },

@@ -12,7 +12,11 @@ use super::{
 };
 use crate::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
-    domain::{data::intent_op, upload::Upload},
+    domain::{
+        data::intent_op,
+        object::row::{self, ObjectWrite, WriteOutcome},
+        upload::Upload,
+    },
     level::Item,
     quorum,
     s3::{
@@ -22,9 +26,7 @@ use crate::{
         event,
         object::{
             conditional_write::{self, WriteCondition},
-            expiration, lock,
-            row::{self, ObjectWrite, WriteOutcome},
-            version,
+            expiration, lock, version,
         },
         quota,
         request::Request,
@@ -123,7 +125,9 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
                 let write = conditional_write::write(cx, call, &upload.target, condition, write);
                 Box::pin(write).await.result
             }
-            None => Box::pin(row::write(cx, &call.view, &upload.target, write, None)).await,
+            None => Box::pin(row::write(cx, &call.view, &upload.target, write, None))
+                .await
+                .map_err(S3Error::from),
         };
         match written? {
             WriteOutcome::Done(version, _) => {

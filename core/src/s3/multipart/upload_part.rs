@@ -3,13 +3,18 @@
 use super::{no_such_upload, parts, requested_upload};
 use crate::{
     checksum::ChecksumKind,
-    domain::upload::Upload,
+    domain::{
+        object::{
+            ObjectError,
+            block_writer::{self, StoredBody},
+        },
+        upload::Upload,
+    },
     flow, quorum,
     s3::{
-        block_writer::{self, StoredBody},
         call::{Response, S3Call},
         error::S3Error,
-        object::{put, row},
+        object::put,
         quota,
         sse::{self, Encryptor},
     },
@@ -147,13 +152,13 @@ pub(crate) async fn commit_part(
             if is_sole {
                 block_writer::discard_body(cx, view, position, body).await;
             }
-            Err(if guard == 0 { no_such_upload() } else { row::data_dropped_error() })
+            Err(if guard == 0 { no_such_upload() } else { ObjectError::DataDropped.into() })
         }
         Err(error) => {
             if is_sole {
                 block_writer::discard_body(cx, view, position, body).await;
             }
-            Err(error)
+            Err(error.into())
         }
     }
 }

@@ -13,21 +13,22 @@
 //! That takes three round trips, or one if the condition fails.
 
 use crate::{
+    domain::object::{
+        ObjectError,
+        block_writer::{self, BlockWriter, StoredBody},
+        register::{CLAIM_TIMEOUT, ClaimResult, ROUNDS_MAX, RowRegister},
+        row::{self, ObjectWrite, WriteOutcome},
+    },
     flow,
     id::{Hash, VersionId},
     quorum::{self, ClaimQuorum, Proposal, ProposalOutcome},
     rpc::RPC_TIMEOUT,
     s3::{
-        block_writer::{self, BlockWriter, StoredBody},
         call::{S3Call, Target},
         date,
         error::{Code, S3Error},
         event,
-        object::{
-            get, preconditions,
-            register::{CLAIM_TIMEOUT, ClaimResult, ROUNDS_MAX, RowRegister},
-            row::{self, ObjectWrite, WriteOutcome},
-        },
+        object::{get, preconditions},
     },
     store::{Guard, Read, Table},
     table::object::{Content, MutableAttrs, ObjectRow},
@@ -234,7 +235,7 @@ pub(crate) async fn write_locally(
     for _ in 0..ROUNDS_MAX {
         let stored = match row::read(cx, &call.view, target, false).await {
             Ok(stored) => stored,
-            Err(error) => return WriteReport { result: Err(error), is_data_unused: true },
+            Err(error) => return WriteReport { result: Err(error.into()), is_data_unused: true },
         };
         let current = stored.as_ref().map(|stored| &stored.row);
         if let Err(failed) = condition.check(target, current) {
@@ -250,13 +251,14 @@ pub(crate) async fn write_locally(
         });
         // After a change of the layout, other nodes may still agree on a write among more replicas.
         write.guards.push(Guard::Absent { table: Table::Claim, key: target.row_key.clone() });
-        let result = row::write(cx, &call.view, target, write.clone(), body).await;
+        let result =
+            row::write(cx, &call.view, target, write.clone(), body).await.map_err(S3Error::from);
         if !matches!(result, Ok(WriteOutcome::Refused(guard)) if guard == own_guards) {
             let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)));
             return WriteReport { result, is_data_unused };
         }
     }
-    WriteReport { result: Err(row::contention_error()), is_data_unused: true }
+    WriteReport { result: Err(ObjectError::Contended.into()), is_data_unused: true }
 }
 
 struct ConsensusWrite<'a> {
@@ -306,7 +308,7 @@ impl ConsensusWrite<'_> {
         Err(match self.last_proposal {
             Some(_) => unknown_outcome_error(),
             None if self.is_blocked => unfinished_write_error(),
-            None => row::contention_error(),
+            None => ObjectError::Contended.into(),
         })
     }
 
@@ -360,7 +362,9 @@ impl ConsensusWrite<'_> {
                 return if is_own {
                     Ok(Some(WriteOutcome::Refused(guard)))
                 } else {
-                    Err(row::guard_error(cx, self.register.view, target, &guards[guard]).await)
+                    Err(row::guard_error(cx, self.register.view, target, &guards[guard])
+                        .await
+                        .into())
                 };
             }
             ProposalOutcome::Accepted

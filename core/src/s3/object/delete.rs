@@ -3,7 +3,10 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteObject.html>
 
 use crate::{
-    domain::version::promote_newest_version,
+    domain::{
+        object::row::{self, ObjectWrite, StoredObject, WriteOutcome},
+        version::promote_newest_version,
+    },
     id::VersionId,
     quorum,
     s3::{
@@ -12,7 +15,6 @@ use crate::{
         event,
         object::{
             conditional_write::{self, WriteCondition},
-            row::{self, ObjectWrite, StoredObject, WriteOutcome},
             version::{self, RemovedVersion},
         },
     },
@@ -85,7 +87,7 @@ pub(super) async fn delete_current(
         Some(condition) => {
             Box::pin(conditional_write::write(cx, call, target, condition, write)).await.result
         }
-        None => row::write(cx, &call.view, target, write, None).await,
+        None => row::write(cx, &call.view, target, write, None).await.map_err(S3Error::from),
     };
     match written? {
         WriteOutcome::Done(version, _) => Ok(version),

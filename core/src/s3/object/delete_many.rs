@@ -7,7 +7,13 @@ use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    domain::version::promote_newest_version,
+    domain::{
+        object::{
+            ObjectError,
+            row::{self, WriteAttempt},
+        },
+        version::promote_newest_version,
+    },
     effect::PeerError,
     flow::Window,
     id::{Position, VersionId},
@@ -20,7 +26,6 @@ use crate::{
         object::{
             conditional_write::WriteCondition,
             delete,
-            row::{self, WriteAttempt},
             version::{self, RemovedVersion},
         },
         request::KEY_MAX,
@@ -157,7 +162,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
                 if uncertain.is_empty() {
                     continue;
                 }
-                (uncertain, row::contention_error())
+                (uncertain, ObjectError::Contended.into())
             }
             Err(error) => (targets.keys().collect(), error),
         };
@@ -449,7 +454,7 @@ async fn delete_group<'a>(
                 }
                 LatestWrite::Undecided => uncertain.push(each),
                 LatestWrite::Refused { .. } => {
-                    return Err(row::outdated_rules_error(cx, view, each.1).await);
+                    return Err(row::outdated_rules_error(cx, view, each.1).await.into());
                 }
             }
         }

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use crate::{
+    domain::object::row::{self, StoredObject},
     http::ResponseHead,
     s3::{
         body_stream::{BlockSlices, BodyStream, DataSource},
@@ -16,7 +17,6 @@ use crate::{
             part::{self, RequestedPart},
             preconditions::{self, ConditionResult, Validators},
             range::{self, RangeRequest},
-            row::{self, StoredObject},
             version,
         },
         sse::{self, Decryptor},

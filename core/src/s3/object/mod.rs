@@ -12,7 +12,5 @@ pub mod part;
 pub mod preconditions;
 pub mod put;
 pub mod range;
-pub mod register;
-pub mod row;
 pub(crate) mod tags_and_acl;
 pub(crate) mod version;

@@ -5,11 +5,14 @@
 use bytes::Bytes;
 
 use crate::{
+    domain::object::{
+        block_writer::{self, ReceivedBody},
+        row::{self, ObjectWrite, WriteOutcome},
+    },
     effect::{Chunk, PulledChunk},
     flow, quorum,
     s3::{
         access,
-        block_writer::{self, ReceivedBody},
         body::BodySummary,
         call::{Response, S3Call, Target},
         digest::to_hex,
@@ -18,7 +21,6 @@ use crate::{
             conditional_write::{self, WriteCondition, WriteReport},
             expiration, lock,
             meta::{self, ObjectOptions},
-            row::{self, ObjectWrite, WriteOutcome},
             version,
         },
         quota,
@@ -79,7 +81,7 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
                         .await
                         .result
                 }
-                None => row::write(cx, view, &target, write, None).await,
+                None => row::write(cx, view, &target, write, None).await.map_err(S3Error::from),
             };
             (written?, summary)
         }
@@ -144,7 +146,7 @@ async fn put_blocks(
     .await;
     let body = body?;
     let size_check = check_received_size(cx, call, target, body.summary.len).await;
-    let seen = match size_check.and(seen) {
+    let seen = match size_check.and(seen.map_err(S3Error::from)) {
         Ok(seen) => seen,
         Err(error) => {
             block_writer::discard_body(cx, view, target.position, &body).await;
@@ -163,7 +165,9 @@ async fn put_blocks(
             conditional_write::write_locally(cx, call, target, condition, write, Some(&body)).await
         }
         None => {
-            let result = row::write_after(cx, view, target, write, Some(&body), seen).await;
+            let result = row::write_after(cx, view, target, write, Some(&body), seen)
+                .await
+                .map_err(S3Error::from);
             let failed = !matches!(result, Ok(WriteOutcome::Done(..)));
             WriteReport {
                 result,

@@ -1,7 +1,8 @@
 //! Updates an object's *marks*: its tags and ACL, which change without a new version.
 
-use super::{get, row};
+use super::get;
 use crate::{
+    domain::object::row,
     quorum,
     s3::{
         access,

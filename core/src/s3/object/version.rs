@@ -1,7 +1,13 @@
 //! Reads and deletions of versions by id, and their headers.
 
 use crate::{
-    domain::version,
+    domain::{
+        object::{
+            lock::{LockChange, apply_change},
+            row::{self, StoredObject},
+        },
+        version,
+    },
     id::VersionId,
     quorum,
     s3::{
@@ -10,15 +16,7 @@ use crate::{
         date,
         error::{Code, S3Error},
         event,
-        object::{
-            conditional_write::WriteCondition,
-            get::no_such_key,
-            lock::{
-                self,
-                change::{self, LockChange},
-            },
-            row::{self, StoredObject},
-        },
+        object::{conditional_write::WriteCondition, get::no_such_key, lock},
     },
     store::{Batch, Outcome},
     table::object::{Content, ObjectRow, VersionSlot},
@@ -167,8 +165,7 @@ pub(crate) async fn delete_by_id(
             let stored = stored.filter(|_| version != Version::Null);
             let (change, bypass) =
                 (LockChange::Delete, lock::bypasses_governance(cx, call, target));
-            Box::pin(change::apply_change(cx, view, target, version, stored, change, bypass))
-                .await?;
+            Box::pin(apply_change(cx, view, target, version, stored, change, bypass)).await?;
             event::enqueue_event(cx, view, target, cx.now().wall, removal).await?;
         }
     } else if let Some(row) = &found {
@@ -183,7 +180,7 @@ pub(crate) async fn delete_by_id(
                 return Err(access::no_such_bucket(&call.bucket().name));
             }
             Outcome::Refused { .. } => {
-                return Err(row::outdated_rules_error(cx, view, target).await);
+                return Err(row::outdated_rules_error(cx, view, target).await.into());
             }
         }
     }

@@ -6,13 +6,18 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    domain::object::{
+        ObjectError,
+        lock::{LockChange, apply_change},
+        row,
+    },
     quorum,
     s3::{
         access::AccessCheck,
         call::{Response, S3Call, Target, Version},
         date,
         error::{Code, S3Error},
-        object::{get, row},
+        object::get,
         request::Request,
         xml,
     },
@@ -24,10 +29,6 @@ use crate::{
     task::Cx,
     time::Timestamp,
 };
-
-pub(crate) mod change;
-
-use change::LockChange;
 
 const MODE_HEADER: &str = "x-amz-object-lock-mode";
 const UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
@@ -134,7 +135,7 @@ async fn check_lock_enabled(cx: Cx, call: &S3Call) -> Result<(), S3Error> {
     // This node may have missed the configuration.
     let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &call.view, &bucket.id.0).await?;
     if row.is_some_and(|row| row.lock.value.is_some()) {
-        return Err(row::config_changed_error());
+        return Err(ObjectError::RulesChanged.into());
     }
     Err(S3Error::new(Code::InvalidRequest, "Bucket is missing Object Lock Configuration"))
 }
@@ -177,9 +178,7 @@ async fn change_lock(cx: Cx, call: &S3Call, change: LockChange) -> Result<Respon
     let stored = get::read_authorized(cx, call, &target, true).await?;
     let (version, bypass) = (Version::of(&stored.row), bypasses_governance(cx, call, &target));
     let stored = Some(stored).filter(|_| matches!(target.version, Some(Version::Id(_))));
-    if Box::pin(change::apply_change(cx, &call.view, &target, version, stored, change, bypass))
-        .await?
-    {
+    if Box::pin(apply_change(cx, &call.view, &target, version, stored, change, bypass)).await? {
         return Ok(Response::empty(200));
     }
     Err(get::no_such_key(&target))

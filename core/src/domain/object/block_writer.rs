@@ -17,12 +17,16 @@
 
 use std::pin::Pin;
 
-use super::{body::BodySummary, error::S3Error, in_flight::BlockTiming};
+use super::in_flight::BlockTiming;
 use crate::{
     block::{Payload, encoding},
-    domain::data::{drop_reference_op, intent_op},
+    domain::{
+        data::{drop_reference_op, intent_op},
+        object::ObjectError,
+    },
     effect::{Chunk, PeerError, PulledChunk},
     flow::{self, Window},
+    http::decode::BodySummary,
     id::{Position, VersionId},
     quorum,
     store::{Batch, Guard, Op, Outcome, Table},
@@ -69,7 +73,7 @@ pub(crate) fn not_dropped_guards(view: &View, position: Position, data: VersionI
 }
 
 /// Receives the rest of the body, and stores it in blocks listed at `position`. An inline `first` becomes a block, too.
-/// On failure, queues the stored data to be dropped. The data ID is later than `seen`. The row `find_referrer` will name the
+/// On failure, queues the stored data to be dropped. The data ID is later than `seen`. The row `named_by` will name the
 /// data.
 pub async fn store_body(
     cx: Cx,
@@ -78,7 +82,7 @@ pub async fn store_body(
     named_by: RowRef,
     first: PulledChunk,
     seen: Stamp,
-) -> Result<StoredBody, S3Error> {
+) -> Result<StoredBody, ObjectError> {
     let data = cx.new_version_after(seen);
     match (chunk_to_block(first.chunk, view), first.end) {
         (None, Some(summary)) => {
@@ -118,11 +122,11 @@ pub async fn commit_body(
     body: &StoredBody,
     guards: Vec<Guard>,
     mut ops: Vec<Op>,
-) -> Result<Outcome, S3Error> {
+) -> Result<Outcome, PeerError> {
     if body.intent.is_some() {
         ops.push(intent_op(position, body.data, IntentRow::Done));
     }
-    let outcome = match &body.pending_block {
+    match &body.pending_block {
         Some((block, rows)) => {
             // Readers of the batch expect lists and references before the row that depends on them.
             let ops = rows.iter().cloned().chain(ops).collect();
@@ -133,8 +137,7 @@ pub async fn commit_body(
             let batch = Batch { guards, ..Batch::new(cx.now().wall, ops) };
             quorum::write(cx, view, position, batch).await
         }
-    };
-    Ok(outcome?)
+    }
 }
 
 /// Queues the data to be dropped, unless the batch that names it has closed the intent: a failed commit may still have
@@ -145,7 +148,7 @@ pub async fn discard_body(cx: Cx, view: &View, position: Position, body: &Stored
     }
 }
 
-/// The intent of data that this process writes. The row `find_referrer` will name the data.
+/// The intent of data that this process writes. The row `named_by` will name the data.
 pub(crate) fn new_intent(view: &View, named_by: RowRef) -> IntentRow {
     IntentRow::writing(view.boot, view.node, Some(named_by))
 }
@@ -195,7 +198,7 @@ async fn store_with_intent(
     writer: BlockWriter<'_>,
     first: Option<Payload>,
     end: Option<BodySummary>,
-) -> Result<StoredBody, S3Error> {
+) -> Result<StoredBody, ObjectError> {
     let ReceivedBody { summary, mut writer } = receive_or_discard(writer, first, end).await?;
     if let Err(error) = writer.flush().await {
         writer.discard().await;
@@ -218,7 +221,7 @@ pub(crate) async fn receive_body<'a>(
     position: Position,
     named_by: RowRef,
     first: PulledChunk,
-) -> Result<ReceivedBody<'a>, S3Error> {
+) -> Result<ReceivedBody<'a>, ObjectError> {
     let data = cx.new_version_after(Stamp(0));
     let writer = BlockWriter::new(cx, view, position, data, new_intent(view, named_by));
     receive_or_discard(writer, chunk_to_block(first.chunk, view), first.end).await
@@ -228,7 +231,7 @@ async fn receive_or_discard(
     mut writer: BlockWriter<'_>,
     first: Option<Payload>,
     end: Option<BodySummary>,
-) -> Result<ReceivedBody<'_>, S3Error> {
+) -> Result<ReceivedBody<'_>, ObjectError> {
     match writer.receive_blocks(first, end).await {
         Ok(summary) => Ok(ReceivedBody { summary, writer }),
         Err(error) => {
@@ -277,7 +280,7 @@ impl<'a> BlockWriter<'a> {
         &mut self,
         first: Option<Payload>,
         end: Option<BodySummary>,
-    ) -> Result<BodySummary, S3Error> {
+    ) -> Result<BodySummary, ObjectError> {
         let (mut block, mut end) = (first, end);
         loop {
             if let Some(block) = block {
@@ -287,19 +290,20 @@ impl<'a> BlockWriter<'a> {
                 return Ok(summary);
             }
             let pull = self.cx.pull_chunk(self.view.config.block_size, 0);
-            let pulled = self.window.run_during(pull).await?;
+            let pulled = self.window.run_during(pull).await.map_err(ObjectError::Body)?;
             (block, end) = (chunk_to_block(pulled.chunk, self.view), pulled.end);
         }
     }
 
-    async fn push(&mut self, block: Payload) -> Result<(), S3Error> {
+    async fn push(&mut self, block: Payload) -> Result<(), ObjectError> {
         let is_single_node = quorum::has_single_full_copy(self.view);
         let mut rows = vec![block_list_op(self.position, self.data, self.offset, &block)];
         if self.offset == 0 || !is_single_node {
             rows.insert(0, intent_op(self.position, self.data, self.intent.clone()));
         }
         let turn =
-            self.window.run_during(quorum::take_uplink_turn(self.cx, self.view, &block)).await?;
+            self.window.run_during(quorum::take_uplink_turn(self.cx, self.view, &block)).await;
+        let turn = turn.map_err(|quorum::UplinkFull| ObjectError::UplinkFull)?;
         let min_window = if turn.is_some() { SLOW_LINE_BLOCKS_IN_FLIGHT } else { BLOCKS_IN_FLIGHT };
         self.window.resize(self.window.max().max(min_window));
         while self.offset > 0

@@ -1,15 +1,17 @@
 //! An object row as a register on which several replicas agree, for conditional writes and for jobs that delete data.
 //!
-//! A writer claims the key, proposes a row, and writes it once a majority has accepted it. See
-//! [`conditional`](super::conditional_write).
+//! A writer claims the key, proposes a row, and writes it once a majority has accepted it (CASPaxos).
 
 use std::time::Duration;
 
 use crate::{
-    domain::{data::intent_op, version::object_row_ops},
+    domain::{
+        data::{Target, intent_op},
+        object::{ObjectError, row},
+        version::object_row_ops,
+    },
     id::VersionId,
     quorum::{self, ClaimOutcome, ClaimQuorum, Proposal, ProposalOutcome},
-    s3::{access, call::Target, error::S3Error, object::row},
     store::{Batch, Guard, Op, Outcome, Read, Table},
     table::{
         key,
@@ -22,37 +24,37 @@ use crate::{
 };
 
 /// Limits the retries. Each means that another writer has claimed the key meanwhile.
-pub(super) const ROUNDS_MAX: u32 = 24;
+pub(crate) const ROUNDS_MAX: u32 = 24;
 
 /// A write claims nothing later than this. Its client has probably given up, and must not take a lock afterwards.
 /// Replicas that have lost their promises rely on it, too ([`WRITE_DURATION_MAX`](crate::store::claim::WRITE_DURATION_MAX)).
-pub(super) const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The unit of the random pauses between rounds: about a round trip.
 const BACKOFF_UNIT: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy)]
-pub(super) struct RowRegister<'a> {
-    pub(super) cx: Cx,
+pub(crate) struct RowRegister<'a> {
+    pub(crate) cx: Cx,
     /// Its quorums overlap ([`View::for_deletion`]).
-    pub(super) view: &'a View,
-    pub(super) target: &'a Target,
+    pub(crate) view: &'a View,
+    pub(crate) target: &'a Target,
     /// The bucket's name, for errors.
-    pub(super) bucket: &'a str,
+    pub(crate) bucket: &'a str,
 }
 
-pub(super) struct ClaimResult {
+pub(crate) struct ClaimResult {
     /// The current row, which stands.
-    pub(super) current: Option<ObjectRow>,
+    pub(crate) current: Option<ObjectRow>,
     /// A later row that some replicas have accepted.
-    pub(super) proposal: Option<Proposal>,
+    pub(crate) proposal: Option<Proposal>,
     /// Whether the writer of the proposal has ended.
-    pub(super) abandoned: bool,
+    pub(crate) abandoned: bool,
 }
 
 impl RowRegister<'_> {
     /// Lets another writer finish before the next round.
-    pub(super) async fn back_off(&self, round: u32) {
+    pub(crate) async fn back_off(&self, round: u32) {
         if round > 0 {
             let [byte] = self.cx.random();
             let pause = BACKOFF_UNIT * (1 + u32::from(byte) % (1 << round.min(6)));
@@ -61,29 +63,29 @@ impl RowRegister<'_> {
     }
 
     /// See [`ObjectRow::conditional`].
-    pub(super) fn oldest_place_time(&self, ballot: VersionId) -> Timestamp {
+    pub(crate) fn oldest_place_time(&self, ballot: VersionId) -> Timestamp {
         ballot.stamp().wall().before(self.view.config.tombstone_delay / 2)
     }
 
     /// `None` if the claim has to be repeated with a ballot past `seen`.
-    pub(super) async fn claim(
+    pub(crate) async fn claim(
         &self,
         ballot: VersionId,
         grant: ClaimQuorum,
         seen: &mut Stamp,
-    ) -> Result<Option<ClaimResult>, S3Error> {
+    ) -> Result<Option<ClaimResult>, ObjectError> {
         let guards = self.target.rules_guard().into_iter().collect();
         self.claim_guarded(ballot, grant, seen, guards).await
     }
 
     /// Claims the key if these guards hold.
-    pub(super) async fn claim_guarded(
+    pub(crate) async fn claim_guarded(
         &self,
         ballot: VersionId,
         grant: ClaimQuorum,
         seen: &mut Stamp,
         guards: Vec<Guard>,
-    ) -> Result<Option<ClaimResult>, S3Error> {
+    ) -> Result<Option<ClaimResult>, ObjectError> {
         let Self { cx, view, target, .. } = *self;
         let (position, key) = (target.position, &target.row_key);
         let granted = match quorum::claim_key(
@@ -128,7 +130,7 @@ impl RowRegister<'_> {
         Ok(is_same.then_some(ClaimResult { current, proposal: None, abandoned: false }))
     }
 
-    pub(super) async fn propose(
+    pub(crate) async fn propose(
         &self,
         ballot: VersionId,
         proposal: &Proposal,
@@ -140,13 +142,13 @@ impl RowRegister<'_> {
     }
 
     /// Writes a proposal that some replicas have accepted. Returns whether a majority has accepted it by now.
-    pub(super) async fn complete_proposal(
+    pub(crate) async fn complete_proposal(
         &self,
         ballot: VersionId,
         mut proposal: Proposal,
-    ) -> Result<bool, S3Error> {
+    ) -> Result<bool, ObjectError> {
         proposal.row = proposal.row.with_ballot(ballot, self.oldest_place_time(ballot));
-        // Its data needs no guard: jobs drop it only if no replica has the proposal (`settle`).
+        // Its data needs no guard: jobs drop it only if no replica has the proposal (`complete_proposals`).
         let accepted =
             self.propose(ballot, &proposal, Vec::new()).await == ProposalOutcome::Accepted;
         if accepted {
@@ -156,7 +158,7 @@ impl RowRegister<'_> {
     }
 
     /// Writes an accepted proposal. Whether a later row has replaced it by then does not matter.
-    pub(super) async fn write_proposal(&self, proposal: Proposal) -> Result<(), S3Error> {
+    pub(crate) async fn write_proposal(&self, proposal: Proposal) -> Result<(), ObjectError> {
         let target = self.target;
         let Proposal { row, payload, manifest } = proposal;
         let mut ops: Vec<Op> = manifest.into_iter().map(row::manifest_page_op).collect();
@@ -176,11 +178,11 @@ impl RowRegister<'_> {
     }
 
     /// Writes an accepted row with this content.
-    pub(super) async fn write_accepted(
+    pub(crate) async fn write_accepted(
         &self,
         content: &Content,
         ops: Vec<Op>,
-    ) -> Result<(), S3Error> {
+    ) -> Result<(), ObjectError> {
         let Self { cx, view, target, .. } = *self;
         let send = |guards| {
             let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
@@ -192,7 +194,7 @@ impl RowRegister<'_> {
         let target = &Target { rules_stamp: None, ..target.clone() };
         match row::send_lifting_seal(cx, view, target, content, vec![alive], refused, send).await? {
             Outcome::Applied(_) => Ok(()),
-            Outcome::Refused { .. } => Err(access::no_such_bucket(self.bucket)),
+            Outcome::Refused { .. } => Err(ObjectError::BucketDeleted(self.bucket.to_owned())),
         }
     }
 }
@@ -207,7 +209,7 @@ pub(crate) async fn complete_proposals(
     view: &View,
     target: &Target,
     grant: ClaimQuorum,
-) -> Result<(), S3Error> {
+) -> Result<(), ObjectError> {
     let view = view.for_deletion();
     if quorum::has_single_replica(&view, target.position) {
         let read = Read::Get(vec![(Table::Claim, target.row_key.clone())]);
@@ -229,5 +231,5 @@ pub(crate) async fn complete_proposals(
             Some(proposal) => drop(register.complete_proposal(ballot, proposal).await?),
         }
     }
-    Err(row::contention_error())
+    Err(ObjectError::Contended)
 }

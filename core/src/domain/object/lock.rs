@@ -1,22 +1,21 @@
 //! Changes of a version's lock, and deletions of versions in buckets with object lock.
 //!
-//! Several replicas agree on them like on a [conditional write](crate::s3::object::conditional_write), with the version's own row as
-//! register. So a lock and a deletion at the same time have the same order on every node: either the deletion is refused,
+//! Several replicas agree on them like on a conditional write, with the version's own row as
+//! [register](super::register). So a lock and a deletion at the same time have the same order on every node: either the deletion is refused,
 //! or there is nothing left to lock.
 
 use crate::{
-    effect::PeerError,
-    id::VersionId,
-    quorum::{self, ClaimQuorum, Proposal, ProposalOutcome},
-    s3::{
-        access,
-        call::{Target, Version},
-        error::{Code, S3Error},
+    domain::{
+        data::{Target, Version},
         object::{
+            ObjectError,
             register::{CLAIM_TIMEOUT, ROUNDS_MAX, RowRegister},
             row::{self, StoredObject},
         },
     },
+    effect::PeerError,
+    id::VersionId,
+    quorum::{self, ClaimQuorum, Proposal, ProposalOutcome},
     store::{Guard, ObjectReply},
     table::{
         self,
@@ -51,7 +50,7 @@ pub(crate) async fn apply_change(
     stored: Option<StoredObject>,
     change: LockChange,
     bypass: bool,
-) -> Result<bool, S3Error> {
+) -> Result<bool, ObjectError> {
     let view = &view.for_deletion();
     let bucket = target.bucket.to_string();
     let version_target = Target { row_key: target.version_key(version), ..target.clone() };
@@ -106,7 +105,7 @@ pub(crate) async fn apply_change(
             ProposalOutcome::Uncertain => {}
         }
     }
-    Err(row::contention_error())
+    Err(ObjectError::Contended)
 }
 
 /// Deletes a version for a job, if its lock allows it. Returns whether it did.
@@ -118,7 +117,7 @@ pub(crate) async fn delete_if_unlocked(
 ) -> Result<bool, PeerError> {
     match apply_change(cx, view, target, version, None, LockChange::Delete, false).await {
         Ok(deleted) => Ok(deleted),
-        Err(error) if error.code == Code::AccessDenied => Ok(false),
+        Err(ObjectError::Locked) => Ok(false),
         Err(error) => {
             log::info!("a version in a bucket with object lock stays for now: {error}");
             Err(PeerError::Busy)
@@ -131,7 +130,7 @@ async fn ensure_version_row(
     register: RowRegister<'_>,
     target: &Target,
     version: Version,
-) -> Result<Option<StoredObject>, S3Error> {
+) -> Result<Option<StoredObject>, ObjectError> {
     let RowRegister { cx, view, target: version_target, .. } = register;
     // Read the object row first, because a concurrent write moves the null version from there to its version row.
     let current = match version {
@@ -161,24 +160,24 @@ fn build_changed_row(
     bypass: bool,
     ballot: VersionId,
     now: Timestamp,
-) -> Result<ObjectRow, S3Error> {
+) -> Result<ObjectRow, ObjectError> {
     let before = current.lock.unwrap_or_default();
     let row = match change {
         LockChange::Delete => ObjectRow::self_copy(current, ballot, Content::Deleted),
         LockChange::Hold { .. } | LockChange::Retention(_) => current.clone(),
     };
     let lock = match change {
-        LockChange::Delete if before.forbids_deletion(now, bypass) => return Err(locked_error()),
+        LockChange::Delete if before.forbids_deletion(now, bypass) => {
+            return Err(ObjectError::Locked);
+        }
         LockChange::Delete => Lock::default(),
         LockChange::Hold { on: false, by_owner: false } if before.legal_hold == Some(true) => {
-            return Err(access::access_denied(
-                "only a key that owns the bucket may end a legal hold.",
-            ));
+            return Err(ObjectError::HoldNeedsOwner);
         }
         LockChange::Hold { on, .. } => Lock { legal_hold: Some(on), ..before },
         LockChange::Retention(retention) => match before.retention_at(now) {
             Some(before) if !may_replace_retention(before, retention, bypass) => {
-                return Err(locked_error());
+                return Err(ObjectError::Locked);
             }
             Some(_) | None => Lock { retention, ..before },
         },
@@ -212,16 +211,12 @@ async fn write_accepted_row(
     register: RowRegister<'_>,
     row: ObjectRow,
     stored: &StoredObject,
-) -> Result<(), S3Error> {
+) -> Result<(), ObjectError> {
     let RowRegister { cx, view, target, .. } = register;
     let found =
         ObjectReply { row: table::encode(&row), inline: stored.inline.clone(), blocks: vec![] };
     let ops = quorum::build_object_ops(cx, view, target.position, &target.row_key, &found).await?;
     register.write_accepted(&row.content, ops).await
-}
-
-pub(crate) fn locked_error() -> S3Error {
-    S3Error::new(Code::AccessDenied, "Access Denied because object protected by object lock.")
 }
 
 #[cfg(test)]

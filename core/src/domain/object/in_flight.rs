@@ -20,7 +20,7 @@ const BLOCKS_IN_FLIGHT_MAX: usize = 32;
 
 /// A block in flight.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BlockTiming {
+pub(crate) struct BlockTiming {
     began: Instant,
     /// The round-trip time to the nodes that store or load the block.
     rtt: Duration,

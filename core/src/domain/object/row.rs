@@ -3,16 +3,18 @@
 use bytes::Bytes;
 
 use crate::{
-    domain::{bucket::seal, version::object_row_ops},
+    domain::{
+        bucket::seal,
+        data::{Target, Version},
+        object::{
+            ObjectError,
+            block_writer::{self, StoredBody},
+        },
+        version::object_row_ops,
+    },
     effect::PeerError,
     id::{BucketId, VersionId},
     quorum::{self, LatestWrite},
-    s3::{
-        block_writer::{self, StoredBody},
-        call::{Target, Version},
-        error::{Code, S3Error},
-        object::lock::change::locked_error,
-    },
     store::{Answer, Batch, Guard, ObjectReply, Op, Outcome, Read, StoreError, Table},
     table::{
         self,
@@ -61,7 +63,7 @@ pub async fn read(
     view: &View,
     target: &Target,
     payload: bool,
-) -> Result<Option<StoredObject>, S3Error> {
+) -> Result<Option<StoredObject>, ObjectError> {
     read_with_repair(cx, view, target, payload, false).await
 }
 
@@ -70,7 +72,7 @@ pub async fn read_from_write_quorum(
     cx: Cx,
     view: &View,
     target: &Target,
-) -> Result<Option<StoredObject>, S3Error> {
+) -> Result<Option<StoredObject>, ObjectError> {
     read_with_repair(cx, view, target, false, true).await
 }
 
@@ -82,7 +84,7 @@ async fn read_with_repair(
     target: &Target,
     payload: bool,
     needs_write_quorum: bool,
-) -> Result<Option<StoredObject>, S3Error> {
+) -> Result<Option<StoredObject>, ObjectError> {
     let (bucket, guards) = (target.bucket, write_back_guards(target.bucket));
     for _ in 0..RETRIES_MAX {
         let read = Read::Object { key: target.row_key.clone(), payload };
@@ -90,11 +92,11 @@ async fn read_with_repair(
             quorum::read_guarded(cx, view, target.position, read, needs_write_quorum, &guards)
                 .await?;
         if let Some(answer) = answer {
-            return Ok(decode_object(answer)?);
+            return Ok(decode_object(answer).map_err(PeerError::Store)?);
         }
         Box::pin(seal::lift_seal(cx, view, bucket, &[target.position])).await?;
     }
-    Err(S3Error::aborted())
+    Err(ObjectError::Sealed)
 }
 
 /// The guards of a read repair.
@@ -137,7 +139,7 @@ pub enum WriteOutcome {
 }
 
 impl WriteOutcome {
-    pub(super) fn of(row: &ObjectRow) -> Self {
+    pub(crate) fn of(row: &ObjectRow) -> Self {
         Self::Done(row.version, row.last_modified())
     }
 }
@@ -150,7 +152,7 @@ impl From<VersionId> for WriteOutcome {
 }
 
 /// The stamp of the current version, tombstones included; 0 if there is none.
-pub async fn read_stamp(cx: Cx, view: &View, target: &Target) -> Result<Stamp, S3Error> {
+pub async fn read_stamp(cx: Cx, view: &View, target: &Target) -> Result<Stamp, ObjectError> {
     let current = read(cx, view, target, false).await?;
     Ok(current.map_or(Stamp(0), |stored| stored.row.stamp()))
 }
@@ -160,7 +162,7 @@ pub async fn read_stamp_if_replicated(
     cx: Cx,
     view: &View,
     target: &Target,
-) -> Result<Option<Stamp>, S3Error> {
+) -> Result<Option<Stamp>, ObjectError> {
     if quorum::has_single_replica(view, target.position) {
         return Ok(None);
     }
@@ -179,7 +181,7 @@ pub async fn write(
     target: &Target,
     write: ObjectWrite,
     body: Option<&StoredBody>,
-) -> Result<WriteOutcome, S3Error> {
+) -> Result<WriteOutcome, ObjectError> {
     write_after(cx, view, target, write, body, None).await
 }
 
@@ -192,7 +194,7 @@ pub async fn write_after(
     write: ObjectWrite,
     body: Option<&StoredBody>,
     seen: Option<Stamp>,
-) -> Result<WriteOutcome, S3Error> {
+) -> Result<WriteOutcome, ObjectError> {
     if quorum::has_single_replica(view, target.position) {
         return write_single_replica(cx, view, target, write, body).await;
     }
@@ -222,7 +224,7 @@ pub async fn write_self_copy(
     target: &Target,
     write: ObjectWrite,
     base: &SelfCopyBase,
-) -> Result<WriteOutcome, S3Error> {
+) -> Result<WriteOutcome, ObjectError> {
     let version = cx.new_version_after(base.row.version.stamp());
     let mut row = ObjectRow::self_copy(&base.row, version, write.content.clone());
     row.marks.set(write.marks.clone(), cx.now().wall);
@@ -230,14 +232,14 @@ pub async fn write_self_copy(
 }
 
 /// Commits the row of a copy onto itself, with the payload, guards and changes of `write`. Its source was read after `read_at`.
-pub(in crate::s3) async fn commit_self_copy(
+pub(crate) async fn commit_self_copy(
     cx: Cx,
     view: &View,
     target: &Target,
     row: &ObjectRow,
     write: ObjectWrite,
     read_at: Timestamp,
-) -> Result<WriteOutcome, S3Error> {
+) -> Result<WriteOutcome, ObjectError> {
     let mut guards = write.guards.clone();
     if let Content::Blocks(_, data) = &row.content {
         guards.push(Guard::Wanted { position: target.position, data: data.data });
@@ -255,15 +257,15 @@ pub(in crate::s3) async fn commit_self_copy(
         Outcome::Refused { guard } if guard < write.guards.len() => {
             refusal_outcome(&write.guards, guard)
         }
-        Outcome::Refused { .. } => Err(data_dropped_error()),
+        Outcome::Refused { .. } => Err(ObjectError::DataDropped),
     }
 }
 
 /// The outcome of a write that one of its own guards has refused.
-fn refusal_outcome(guards: &[Guard], guard: usize) -> Result<WriteOutcome, S3Error> {
+fn refusal_outcome(guards: &[Guard], guard: usize) -> Result<WriteOutcome, ObjectError> {
     if matches!(guards[guard], Guard::Absent { table: Table::Claim, .. }) {
         // More replicas are about to decide, and agree on a conditional write of this key.
-        return Err(contention_error());
+        return Err(ObjectError::Contended);
     }
     Ok(WriteOutcome::Refused(guard))
 }
@@ -284,7 +286,7 @@ async fn write_single_replica(
     target: &Target,
     write: ObjectWrite,
     body: Option<&StoredBody>,
-) -> Result<WriteOutcome, S3Error> {
+) -> Result<WriteOutcome, ObjectError> {
     let (mut seen, mut tried) = (Stamp(0), None);
     for _ in 0..RETRIES_MAX {
         let attempt = WriteAttempt::next(cx, tried, seen);
@@ -304,12 +306,12 @@ async fn write_single_replica(
                 return refusal_outcome(&write.guards, guard);
             }
             Outcome::Refused { guard } if guard > write.guards.len() => {
-                return Err(data_dropped_error());
+                return Err(ObjectError::DataDropped);
             }
             Outcome::Refused { .. } => seen = seen.max(read_stamp(cx, view, target).await?),
         }
     }
-    Err(contention_error())
+    Err(ObjectError::Contended)
 }
 
 /// Among several replicas, a row that owns data is committed only once. One replica may apply it while another finds it
@@ -323,7 +325,7 @@ async fn write_replicated_with_data(
     write: ObjectWrite,
     body: Option<&StoredBody>,
     seen: Option<Stamp>,
-) -> Result<WriteOutcome, S3Error> {
+) -> Result<WriteOutcome, ObjectError> {
     let seen = match seen {
         Some(seen) => seen,
         None => read_stamp(cx, view, target).await?,
@@ -349,7 +351,7 @@ async fn write_replicated_with_data(
         Outcome::Refused { guard } if guard < write.guards.len() => {
             Ok(WriteOutcome::Refused(guard))
         }
-        Outcome::Refused { .. } => Err(data_dropped_error()),
+        Outcome::Refused { .. } => Err(ObjectError::DataDropped),
     }
 }
 
@@ -361,7 +363,7 @@ async fn write_replicated_until_latest(
     view: &View,
     target: &Target,
     write: ObjectWrite,
-) -> Result<WriteOutcome, S3Error> {
+) -> Result<WriteOutcome, ObjectError> {
     let (mut seen, mut tried) = (Stamp(0), None);
     for _ in 0..RETRIES_MAX {
         let attempt = WriteAttempt::next(cx, tried, seen);
@@ -382,31 +384,31 @@ async fn write_replicated_until_latest(
             }
         }
     }
-    Err(contention_error())
+    Err(ObjectError::Contended)
 }
 
 /// One try to write a row.
 #[derive(Clone, Copy)]
-pub(super) struct WriteAttempt {
-    pub(super) version: VersionId,
+pub(crate) struct WriteAttempt {
+    pub(crate) version: VersionId,
     /// The last try, which was superseded.
     superseded: Option<VersionId>,
 }
 
 impl WriteAttempt {
     /// Returns an attempt past the stamp of the version that superseded the last one.
-    pub(super) fn next(cx: Cx, tried: Option<Self>, seen: Stamp) -> Self {
+    pub(crate) fn next(cx: Cx, tried: Option<Self>, seen: Stamp) -> Self {
         Self { version: cx.new_version_after(seen), superseded: tried.map(|tried| tried.version) }
     }
 
-    pub(super) fn row(self, target: &Target, content: Content) -> ObjectRow {
+    pub(crate) fn row(self, target: &Target, content: Content) -> ObjectRow {
         let Target { slot, lock, .. } = *target;
         ObjectRow { slot, lock, ..ObjectRow::new(self.version, content) }
     }
 
     /// The changes that write the row. In a bucket with versioning, the last try has made a version. It is deleted, and
     /// not kept under its id, because versions sort by id, and this write comes after the one that superseded it.
-    pub(super) fn ops(
+    pub(crate) fn ops(
         self,
         target: &Target,
         row: &ObjectRow,
@@ -462,7 +464,7 @@ async fn commit_attempt(
     guards: Vec<Guard>,
     write: &ObjectWrite,
     body: Option<&StoredBody>,
-) -> Result<Outcome, S3Error> {
+) -> Result<Outcome, ObjectError> {
     let send = |guards| {
         let batch = build_batch(cx, target, attempt, guards, write);
         async move {
@@ -471,7 +473,7 @@ async fn commit_attempt(
                     let Batch { guards, ops, .. } = batch;
                     block_writer::commit_body(cx, view, target.position, data, guards, ops).await
                 }
-                None => Ok(quorum::write(cx, view, target.position, batch).await?),
+                None => quorum::write(cx, view, target.position, batch).await,
             }
         }
     };
@@ -481,7 +483,7 @@ async fn commit_attempt(
 
 /// Sends a row with these guards, and one against outdated bucket rules. If the bucket's seal refuses it, lifts the
 /// seal and retries.
-pub(in crate::s3) async fn send_lifting_seal<T: PartialEq, E, F>(
+pub(crate) async fn send_lifting_seal<T: PartialEq, E, F>(
     cx: Cx,
     view: &View,
     target: &Target,
@@ -489,10 +491,10 @@ pub(in crate::s3) async fn send_lifting_seal<T: PartialEq, E, F>(
     mut guards: Vec<Guard>,
     refused: impl Fn(usize) -> T,
     send: impl Fn(Vec<Guard>) -> F,
-) -> Result<T, S3Error>
+) -> Result<T, ObjectError>
 where
     F: Future<Output = Result<T, E>>,
-    S3Error: From<E>,
+    ObjectError: From<E>,
 {
     let seal_index = guards.len();
     // A delete marker is a version, too.
@@ -512,24 +514,29 @@ where
         // Sending the row again is idempotent.
         Box::pin(seal::lift_seal(cx, view, target.bucket, &[target.position])).await?;
     }
-    Err(S3Error::aborted())
+    Err(ObjectError::Sealed)
 }
 
 /// The error for a write that this guard has refused.
-pub(super) async fn guard_error(cx: Cx, view: &View, target: &Target, guard: &Guard) -> S3Error {
+pub(crate) async fn guard_error(
+    cx: Cx,
+    view: &View,
+    target: &Target,
+    guard: &Guard,
+) -> ObjectError {
     if let Guard::Rules { .. } = guard {
         outdated_rules_error(cx, view, target).await
     } else if let Guard::After { .. } = guard {
-        locked_error()
+        ObjectError::Locked
     } else {
-        data_dropped_error()
+        ObjectError::DataDropped
     }
 }
 
 /// Also fetches the bucket's new rules, so that a retry succeeds.
-pub(super) async fn outdated_rules_error(cx: Cx, view: &View, target: &Target) -> S3Error {
+pub(crate) async fn outdated_rules_error(cx: Cx, view: &View, target: &Target) -> ObjectError {
     match refresh_rules(cx, view, target).await {
-        Ok(()) => config_changed_error(),
+        Ok(()) => ObjectError::RulesChanged,
         Err(error) => error.into(),
     }
 }
@@ -547,27 +554,6 @@ async fn refresh_rules(cx: Cx, view: &View, target: &Target) -> Result<(), PeerE
     let ops = known.into_values().into_iter().flatten().next().map(merge);
     let batch = Batch::new(cx.now().wall, ops.into_iter().collect());
     quorum::write_full_copy(cx, view, batch).await.map(drop)
-}
-
-pub(super) fn config_changed_error() -> S3Error {
-    S3Error::new(
-        Code::ServiceUnavailable,
-        "The configuration of this bucket has just been changed. Please try again.",
-    )
-}
-
-/// The error for a write that lost to concurrent writers too often.
-pub(crate) fn contention_error() -> S3Error {
-    S3Error::new(Code::SlowDown, "Too many concurrent writes to this key. Please try again.")
-}
-
-/// The error for data that was dropped before a row named it. Its writer took more than a day, or the cluster assumed
-/// that the writer was gone.
-pub(crate) fn data_dropped_error() -> S3Error {
-    S3Error::new(
-        Code::ServiceUnavailable,
-        "This upload took too long, and its data was dropped. Please upload it again.",
-    )
 }
 
 /// The error for a row whose data is missing.
