@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use mews_base::{
+    error::PeerError,
     id::{BucketId, Hash, Position, VersionId},
     time::{Stamp, Timestamp},
 };
@@ -203,15 +204,59 @@ pub enum Guard {
     },
 }
 
+impl Guard {
+    /// The guard that a replica's refusal names by its index.
+    ///
+    /// # Errors
+    /// [`PeerError::Malformed`] if the batch had no such guard.
+    pub fn at(guards: &[Self], index: usize) -> Result<&Self, PeerError> {
+        guards.get(index).ok_or(PeerError::Malformed)
+    }
+
+    /// Whether it checks the presence or the value of a row in this table.
+    pub fn checks_row_in(&self, wanted: Table) -> bool {
+        matches!(
+            self,
+            Self::Absent { table, .. }
+            | Self::Live { table, .. }
+            | Self::NotDeleted { table, .. }
+            | Self::Unchanged { table, .. } if *table == wanted
+        )
+    }
+}
+
+/// The outcome of a batch that a guard may have refused.
+///
+/// On the wire, a refusal has the index of its guard. Callers decide by the guard itself, so that one more guard in a
+/// batch changes no meaning.
+pub trait Refusable {
+    /// The index into [`Batch::guards`], if the batch was refused.
+    fn refused_index(&self) -> Option<usize>;
+
+    /// The first of the batch's `guards` that did not hold. `None` if all held.
+    ///
+    /// # Errors
+    /// As [`Guard::at`]'s.
+    fn find_refusal<'a>(&self, guards: &'a [Guard]) -> Result<Option<&'a Guard>, PeerError> {
+        self.refused_index().map(|index| Guard::at(guards, index)).transpose()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// Applied and durable.
     Applied(Applied),
     /// A guard did not hold; nothing changed.
     Refused {
-        /// Index into [`Batch::guards`].
+        /// Index into [`Batch::guards`]. [`Refusable::find_refusal`] returns the guard.
         guard: usize,
     },
+}
+
+impl Refusable for Outcome {
+    fn refused_index(&self) -> Option<usize> {
+        if let Self::Refused { guard } = self { Some(*guard) } else { None }
+    }
 }
 
 /// The result of an applied batch, for the shell and for the batch's writer.

@@ -40,7 +40,7 @@ pub use mews_base::{error::StoreError, table::Table};
 pub use answer::{
     Answer, ListEntry, ListQuery, ListStart, Listing, ObjectReply, Read, Rows, Witness,
 };
-pub use batch::{Applied, Batch, Guard, Op, Outcome, Superseded};
+pub use batch::{Applied, Batch, Guard, Op, Outcome, Refusable, Superseded};
 pub use claim::ClaimReply;
 pub use counts::{count_commit, count_read};
 pub use replaced::ReplacedVersions;

@@ -11,7 +11,7 @@ use mews_base::{
     id::{NodeId, Position},
     time::Stamp,
 };
-use mews_store::{Applied, Batch, Op, Outcome};
+use mews_store::{Applied, Batch, Op, Outcome, Refusable};
 
 use super::write::{PendingCommit, write_until_decided};
 use crate::{
@@ -32,6 +32,12 @@ pub enum LatestWrite {
     Undecided,
     /// As in [`write()`](super::write()).
     Refused { guard: usize },
+}
+
+impl Refusable for LatestWrite {
+    fn refused_index(&self) -> Option<usize> {
+        if let Self::Refused { guard } = self { Some(*guard) } else { None }
+    }
 }
 
 /// Writes an object row, and the rows that belong to it, for a writer that writes again if its row is not the latest.

@@ -135,7 +135,10 @@ pub(super) async fn repair_sharded(
     };
     match written {
         Ok(LatestWrite::Done) => Ok(RepairOutcome::Done),
-        Ok(LatestWrite::Refused { guard }) if guard < guards.len() => Ok(RepairOutcome::Refused),
+        // The guard against collected tombstones differs by node, and is not among the caller's.
+        Ok(LatestWrite::Refused { guard }) if Guard::at(guards, guard).is_ok() => {
+            Ok(RepairOutcome::Refused)
+        }
         Ok(LatestWrite::Refused { .. } | LatestWrite::Superseded(_) | LatestWrite::Undecided) => {
             Ok(RepairOutcome::Replaced)
         }

@@ -10,7 +10,7 @@ use crate::{
     effect::PeerError,
     id::BucketId,
     quorum,
-    store::{Batch, Guard, Op, Outcome, Table},
+    store::{Batch, Guard, Op, Outcome, Refusable, Table},
     table::{
         self,
         access::{AccessKeyRow, AliasRow, BucketRow, Lww},
@@ -78,13 +78,16 @@ pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result
             Stamp::later_than(now, latest_stamp(row, name, alias.at)),
             true,
         );
-        let batch = Batch::new(now, merge_ops(id, name, &rows))
-            .with_guard(Guard::Live { table: Table::Bucket, key: id.0.to_vec() })
-            .with_guard(Guard::Absent { table: Table::Alias, key: name.as_bytes().to_vec() });
-        return match quorum::write_full_copy(cx, view, batch).await? {
-            Outcome::Applied(_) => Ok(()),
-            Outcome::Refused { guard: 0 } => gone(),
-            Outcome::Refused { .. } => taken(),
+        let guards = [
+            Guard::Live { table: Table::Bucket, key: id.0.to_vec() },
+            Guard::Absent { table: Table::Alias, key: name.as_bytes().to_vec() },
+        ];
+        let batch =
+            Batch { guards: guards.to_vec(), ..Batch::new(now, merge_ops(id, name, &rows)) };
+        return match quorum::write_full_copy(cx, view, batch).await?.find_refusal(&guards)? {
+            None => Ok(()),
+            Some(Guard::Live { .. }) => gone(),
+            Some(_) => taken(),
         };
     }
     let propose = || {

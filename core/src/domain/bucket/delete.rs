@@ -8,7 +8,7 @@ use crate::{
     effect::PeerError,
     id::{BucketId, NodeId},
     quorum,
-    store::{Batch, Guard, ListQuery, ListStart, Op, Outcome, Table},
+    store::{Batch, Guard, ListQuery, ListStart, Op, Refusable, Table},
     table::{
         self,
         access::{AliasRow, BucketRow, Lww, internal_alias},
@@ -49,13 +49,13 @@ pub async fn delete_bucket(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOu
         if row.deleted {
             return Ok(DeleteOutcome::NotFound);
         }
-        let batch = Batch::new(now, deletion_ops(id, &row, now))
-            .with_guard(Guard::Unchanged { table, key, value })
-            .with_guard(Guard::Empty { bucket: id });
-        match quorum::write_full_copy(cx, view, batch).await? {
-            Outcome::Applied(_) => return Ok(DeleteOutcome::Done),
-            Outcome::Refused { guard: 0 } => {}
-            Outcome::Refused { .. } => return Ok(DeleteOutcome::NotEmpty),
+        let guards = [Guard::Unchanged { table, key, value }, Guard::Empty { bucket: id }];
+        let batch =
+            Batch { guards: guards.to_vec(), ..Batch::new(now, deletion_ops(id, &row, now)) };
+        match quorum::write_full_copy(cx, view, batch).await?.find_refusal(&guards)? {
+            None => return Ok(DeleteOutcome::Done),
+            Some(Guard::Empty { .. }) => return Ok(DeleteOutcome::NotEmpty),
+            Some(_changed) => {}
         }
     }
     Ok(DeleteOutcome::Contended)

@@ -100,7 +100,9 @@ pub(crate) async fn apply_change(
             }
             ProposalOutcome::Refused(promised) => seen = seen.max(promised.stamp()),
             ProposalOutcome::GuardFailed { guard } => {
-                return Err(row::guard_error(cx, view, target, &conditions[guard]).await);
+                return Err(
+                    row::guard_error(cx, view, target, Guard::at(&conditions, guard)?).await
+                );
             }
             ProposalOutcome::Uncertain => {}
         }

@@ -12,7 +12,7 @@ use crate::{
     },
     id::VersionId,
     quorum::{self, ClaimOutcome, ClaimQuorum, Proposal, ProposalOutcome},
-    store::{Batch, Guard, Op, Outcome, Read, Table},
+    store::{Guard, Op, Read, Table},
     table::{
         key,
         object::{Content, ObjectRow},
@@ -105,7 +105,7 @@ impl RowRegister<'_> {
                 return Ok(None);
             }
             ClaimOutcome::GuardFailed { guard } => {
-                return Err(row::guard_error(cx, view, target, &guards[guard]).await);
+                return Err(row::guard_error(cx, view, target, Guard::at(&guards, guard)?).await);
             }
         };
         let quorum::GrantedClaim { row, row_stands, rows, proposal, abandoned } = granted;
@@ -184,18 +184,11 @@ impl RowRegister<'_> {
         ops: Vec<Op>,
     ) -> Result<(), ObjectError> {
         let Self { cx, view, target, .. } = *self;
-        let send = |guards| {
-            let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
-            quorum::write(cx, view, target.position, batch)
-        };
-        let refused = |guard| Outcome::Refused { guard };
         let alive = Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() };
         // The bucket's rules were checked when the replicas accepted the row.
         let target = &Target { rules_stamp: None, ..target.clone() };
-        match row::send_lifting_seal(cx, view, target, content, vec![alive], refused, send).await? {
-            Outcome::Applied(_) => Ok(()),
-            Outcome::Refused { .. } => Err(ObjectError::BucketDeleted(self.bucket.to_owned())),
-        }
+        let written = row::write_lifting_seal(cx, view, target, content, vec![alive], &ops).await?;
+        written.map_err(|_| ObjectError::BucketDeleted(self.bucket.to_owned()))
     }
 }
 

@@ -15,7 +15,9 @@ use crate::{
     effect::PeerError,
     id::{BucketId, VersionId},
     quorum::{self, LatestWrite},
-    store::{Answer, Batch, Guard, ObjectReply, Op, Outcome, Read, StoreError, Table},
+    store::{
+        Answer, Applied, Batch, Guard, ObjectReply, Op, Outcome, Read, Refusable, StoreError, Table,
+    },
     table::{
         self,
         access::BucketRow,
@@ -130,12 +132,12 @@ pub struct ObjectWrite {
 }
 
 /// The outcome of a [`ObjectWrite`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
     /// The write is durable under this version, and was the latest one. Clients see this time.
     Done(VersionId, Timestamp),
-    /// The guard at this index of [`ObjectWrite::guards`] did not hold. Nothing changed.
-    Refused(usize),
+    /// This one of [`ObjectWrite::guards`] did not hold. Nothing changed.
+    Refused(Guard),
 }
 
 impl WriteOutcome {
@@ -247,27 +249,22 @@ pub(crate) async fn commit_self_copy(
     guards.push(Guard::Before { deadline: read_at.after(view.config.tombstone_delay / 2) });
     let mut ops = write.ops;
     ops.extend(object_row_ops(&target.row_key, row, write.inline).chain(target.event_op(row)));
-    let send = |guards| {
-        let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
-        quorum::write(cx, view, target.position, batch)
-    };
-    let refused = |guard| Outcome::Refused { guard };
-    match send_lifting_seal(cx, view, target, &row.content, guards, refused, send).await? {
-        Outcome::Applied(_) => Ok(row.version.into()),
-        Outcome::Refused { guard } if guard < write.guards.len() => {
-            refusal_outcome(&write.guards, guard)
-        }
-        Outcome::Refused { .. } => Err(ObjectError::DataDropped),
+    match write_lifting_seal(cx, view, target, &row.content, guards, &ops).await? {
+        Ok(()) => Ok(row.version.into()),
+        Err(guard) => refusal_outcome(&write.guards, guard),
     }
 }
 
-/// The outcome of a write that one of its own guards has refused.
-fn refusal_outcome(guards: &[Guard], guard: usize) -> Result<WriteOutcome, ObjectError> {
-    if matches!(guards[guard], Guard::Absent { table: Table::Claim, .. }) {
+/// The outcome of a write that `guard` has refused: one of the caller's, or one that protects the write's data.
+fn refusal_outcome(callers_guards: &[Guard], guard: Guard) -> Result<WriteOutcome, ObjectError> {
+    if guard.checks_row_in(Table::Claim) {
         // More replicas are about to decide, and agree on a conditional write of this key.
-        return Err(ObjectError::Contended);
+        Err(ObjectError::Contended)
+    } else if callers_guards.contains(&guard) {
+        Ok(WriteOutcome::Refused(guard))
+    } else {
+        Err(ObjectError::DataDropped)
     }
-    Ok(WriteOutcome::Refused(guard))
 }
 
 /// Whether the content's bytes are in other rows (blocks, parts).
@@ -298,17 +295,12 @@ async fn write_single_replica(
             guards.push(Guard::Wanted { position: target.position, data: data.data });
         }
         match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {
-            Outcome::Applied(applied) => match applied.superseded_by {
-                None => return Ok(attempt.version.into()),
-                Some(stamp) => (seen, tried) = (stamp, Some(attempt)),
-            },
-            Outcome::Refused { guard } if guard < write.guards.len() => {
-                return refusal_outcome(&write.guards, guard);
+            Ok(Outcome::Applied(Applied { superseded_by: Some(stamp), .. })) => {
+                (seen, tried) = (stamp, Some(attempt));
             }
-            Outcome::Refused { guard } if guard > write.guards.len() => {
-                return Err(ObjectError::DataDropped);
-            }
-            Outcome::Refused { .. } => seen = seen.max(read_stamp(cx, view, target).await?),
+            Ok(_) => return Ok(attempt.version.into()),
+            Err(Guard::Newest { .. }) => seen = seen.max(read_stamp(cx, view, target).await?),
+            Err(guard) => return refusal_outcome(&write.guards, guard),
         }
     }
     Err(ObjectError::Contended)
@@ -347,11 +339,8 @@ async fn write_replicated_with_data(
         Content::Deleted | Content::Marker | Content::Inline(_) => {}
     }
     match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {
-        Outcome::Applied(_) => Ok(attempt.version.into()),
-        Outcome::Refused { guard } if guard < write.guards.len() => {
-            Ok(WriteOutcome::Refused(guard))
-        }
-        Outcome::Refused { .. } => Err(ObjectError::DataDropped),
+        Ok(_) => Ok(attempt.version.into()),
+        Err(guard) => refusal_outcome(&write.guards, guard),
     }
 }
 
@@ -372,13 +361,13 @@ async fn write_replicated_until_latest(
             let batch = build_batch(cx, target, attempt, guards, &write);
             quorum::write_as_latest(cx, view, target.position, batch)
         };
-        let refused = |guard| LatestWrite::Refused { guard };
-        let guards = write.guards.clone();
-        match send_lifting_seal(cx, view, target, &write.content, guards, refused, send).await? {
-            LatestWrite::Done => return Ok(attempt.version.into()),
-            LatestWrite::Superseded(stamp) => seen = stamp,
-            LatestWrite::Refused { guard } => return Ok(WriteOutcome::Refused(guard)),
-            LatestWrite::Undecided => {
+        match send_lifting_seal(cx, view, target, &write.content, write.guards.clone(), send)
+            .await?
+        {
+            Err(guard) => return refusal_outcome(&write.guards, guard),
+            Ok(LatestWrite::Done) => return Ok(attempt.version.into()),
+            Ok(LatestWrite::Superseded(stamp)) => seen = stamp,
+            Ok(_undecided) => {
                 read(cx, view, target, false).await?;
                 break;
             }
@@ -464,7 +453,7 @@ async fn commit_attempt(
     guards: Vec<Guard>,
     write: &ObjectWrite,
     body: Option<&StoredBody>,
-) -> Result<Outcome, ObjectError> {
+) -> Result<Result<Outcome, Guard>, ObjectError> {
     let send = |guards| {
         let batch = build_batch(cx, target, attempt, guards, write);
         async move {
@@ -477,39 +466,49 @@ async fn commit_attempt(
             }
         }
     };
-    let refused = |guard| Outcome::Refused { guard };
-    send_lifting_seal(cx, view, target, &write.content, guards, refused, send).await
+    send_lifting_seal(cx, view, target, &write.content, guards, send).await
+}
+
+/// Writes `ops`, which hold a row with this content, like [`send_lifting_seal`].
+pub(crate) async fn write_lifting_seal(
+    cx: Cx,
+    view: &View,
+    target: &Target,
+    content: &Content,
+    guards: Vec<Guard>,
+    ops: &[Op],
+) -> Result<Result<(), Guard>, ObjectError> {
+    let send = |guards| {
+        let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.to_vec()) };
+        quorum::write(cx, view, target.position, batch)
+    };
+    Ok(send_lifting_seal(cx, view, target, content, guards, send).await?.map(drop))
 }
 
 /// Sends a row with these guards, and one against outdated bucket rules. If the bucket's seal refuses it, lifts the
-/// seal and retries.
-pub(crate) async fn send_lifting_seal<T: PartialEq, E, F>(
+/// seal and retries. The inner error is the one of `guards` that has refused it.
+async fn send_lifting_seal<T: Refusable, F: Future<Output = Result<T, PeerError>>>(
     cx: Cx,
     view: &View,
     target: &Target,
     content: &Content,
     mut guards: Vec<Guard>,
-    refused: impl Fn(usize) -> T,
     send: impl Fn(Vec<Guard>) -> F,
-) -> Result<T, ObjectError>
-where
-    F: Future<Output = Result<T, E>>,
-    ObjectError: From<E>,
-{
-    let seal_index = guards.len();
+) -> Result<Result<T, Guard>, ObjectError> {
     // A delete marker is a version, too.
     if *content != Content::Deleted || target.slot.is_some() {
         guards.push(Guard::Unsealed { bucket: target.bucket });
     }
-    let rules_index = guards.len();
     guards.extend(target.rules_guard());
     for _ in 0..RETRIES_MAX {
         let outcome = send(guards.clone()).await?;
-        if outcome == refused(rules_index) {
-            return Err(Box::pin(outdated_rules_error(cx, view, target)).await);
-        }
-        if outcome != refused(seal_index) {
-            return Ok(outcome);
+        match outcome.find_refusal(&guards)? {
+            None => return Ok(Ok(outcome)),
+            Some(Guard::Unsealed { .. }) => {}
+            Some(Guard::Rules { .. }) => {
+                return Err(Box::pin(outdated_rules_error(cx, view, target)).await);
+            }
+            Some(guard) => return Ok(Err(guard.clone())),
         }
         // Sending the row again is idempotent.
         Box::pin(seal::lift_seal(cx, view, target.bucket, &[target.position])).await?;

@@ -24,7 +24,7 @@ use crate::{
     id::{Position, VersionId},
     job::{PAGE_ROWS, commit_quorum, gc::reference_check::read_holder, malformed_key, scan_quorum},
     quorum,
-    store::{Answer, Batch, Guard, Op, Outcome, Read, Rows, StoreError, Table, is_damaged},
+    store::{Answer, Batch, Guard, Op, Read, Refusable, Rows, StoreError, Table, is_damaged},
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
@@ -442,17 +442,17 @@ impl RowCopy {
         if let Some(oldest) = self.lists.values().map(|list| list.data).min() {
             guards.extend(block_writer::not_dropped_guards(view, position, oldest));
         }
-        let batch = Batch { guards, ..Batch::new(cx.now().wall, self.ops) };
-        match quorum::write(cx, view, position, batch).await? {
-            Outcome::Applied(_) => Ok(()),
-            Outcome::Refused { guard: 0 } => {
+        let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, self.ops) };
+        match quorum::write(cx, view, position, batch).await?.find_refusal(&guards)? {
+            None => Ok(()),
+            Some(Guard::Unsealed { .. }) => {
                 match seal::lift_seal(cx, view, bucket, &[position]).await {
                     Ok(()) | Err(LiftError::Deleted { .. }) => Err(PeerError::Busy),
                     Err(LiftError::Peer(error)) => Err(error),
                 }
             }
             // The next run reads the bucket's row again.
-            Outcome::Refused { .. } => Err(PeerError::Busy),
+            Some(_) => Err(PeerError::Busy),
         }
     }
 }

@@ -375,11 +375,10 @@ impl ObjectCopy<'_> {
         for _ in 0..ATTEMPTS_MAX {
             let mut copy = self.clone();
             // If the source was replaced, its data may be dropped.
-            let unchanged = copy.guards.len();
             let key = self.target.row_key.clone();
             copy.guards.push(Guard::Unchanged { table: Table::Object, key, value });
             let written = copy.write(content.clone(), None, Vec::new()).await.result?;
-            if written != WriteOutcome::Refused(unchanged) {
+            if !matches!(written, WriteOutcome::Refused(Guard::Unchanged { .. })) {
                 return Ok((written, new));
             }
             let stored = row::read(self.cx, &self.call.view, self.target, false).await?;

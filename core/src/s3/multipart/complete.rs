@@ -33,7 +33,7 @@ use crate::{
         sse::{self, Decryptor},
         xml,
     },
-    store::Guard,
+    store::{Guard, Table},
     table::{
         object::{Content, ManifestRef, MarkValues, Meta, ObjectRow},
         upload::{IntentRow, ManifestPart, PartRow, RowRef, UploadOptions, UploadRow},
@@ -134,7 +134,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
                 let response = version::add_new_id(response, &upload.target, version);
                 return Ok(sse::add_headers(response, call, sse.as_ref()));
             }
-            WriteOutcome::Refused(BUCKET_GUARD_INDEX) => {
+            WriteOutcome::Refused(guard) if guard.checks_row_in(Table::Bucket) => {
                 return Err(access::no_such_bucket(&call.bucket().name));
             }
             // Closed, or a part was replaced, or the object changed: the next round finds out which.
@@ -154,8 +154,6 @@ async fn read_part_list(cx: Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Erro
         .await?;
     list.finish()
 }
-
-const BUCKET_GUARD_INDEX: usize = 0;
 
 fn build_write(
     call: &S3Call,

@@ -18,7 +18,7 @@ use crate::{
         quota,
         sse::{self, Encryptor},
     },
-    store::{Guard, Op, Outcome},
+    store::{Guard, Op, Outcome, Table},
     table::{
         object::Sse,
         upload::{PartRow, UploadRow},
@@ -139,26 +139,22 @@ pub(crate) async fn commit_part(
     };
     let (view, position) = (&call.view, upload.target.position);
     let op = Op::merge(upload.part_ref(number).key, &row);
-    let mut guards = vec![upload.open_guard(view)];
     let is_sole = quorum::has_single_replica(view, position);
-    if !is_sole {
-        guards.extend(block_writer::not_dropped_guards(view, position, body.data));
-    } else if body.intent.is_some() {
-        guards.push(Guard::Wanted { position, data: body.data });
-    }
-    match block_writer::commit_body(cx, view, position, body, guards, vec![op]).await {
-        Ok(Outcome::Applied(_)) => Ok(row),
-        Ok(Outcome::Refused { guard }) => {
-            if is_sole {
-                block_writer::discard_body(cx, view, position, body).await;
-            }
-            Err(if guard == 0 { no_such_upload() } else { ObjectError::DataDropped.into() })
+    let build_guards = || {
+        let mut guards = vec![upload.open_guard(view)];
+        if !is_sole {
+            guards.extend(block_writer::not_dropped_guards(view, position, body.data));
+        } else if body.intent.is_some() {
+            guards.push(Guard::Wanted { position, data: body.data });
         }
-        Err(error) => {
-            if is_sole {
-                block_writer::discard_body(cx, view, position, body).await;
-            }
-            Err(error.into())
-        }
+        guards
+    };
+    let outcome =
+        block_writer::commit_body(cx, view, position, body, build_guards(), vec![op]).await;
+    if is_sole && !matches!(outcome, Ok(Outcome::Applied(_))) {
+        block_writer::discard_body(cx, view, position, body).await;
     }
+    let Outcome::Refused { guard } = outcome? else { return Ok(row) };
+    let is_closed = Guard::at(&build_guards(), guard)?.checks_row_in(Table::Upload);
+    Err(if is_closed { no_such_upload() } else { ObjectError::DataDropped.into() })
 }

@@ -253,7 +253,8 @@ pub(crate) async fn write_locally(
         write.guards.push(Guard::Absent { table: Table::Claim, key: target.row_key.clone() });
         let result =
             row::write(cx, &call.view, target, write.clone(), body).await.map_err(S3Error::from);
-        if !matches!(result, Ok(WriteOutcome::Refused(guard)) if guard == own_guards) {
+        if !matches!(&result, Ok(WriteOutcome::Refused(guard)) if guard.checks_row_in(Table::Object))
+        {
             let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)));
             return WriteReport { result, is_data_unused };
         }
@@ -358,13 +359,11 @@ impl ConsensusWrite<'_> {
                 return Ok(None);
             }
             ProposalOutcome::GuardFailed { guard } if is_first => {
-                let is_own = guard < self.write.guards.len();
-                return if is_own {
-                    Ok(Some(WriteOutcome::Refused(guard)))
+                let guard = Guard::at(&guards, guard)?;
+                return if self.write.guards.contains(guard) {
+                    Ok(Some(WriteOutcome::Refused(guard.clone())))
                 } else {
-                    Err(row::guard_error(cx, self.register.view, target, &guards[guard])
-                        .await
-                        .into())
+                    Err(row::guard_error(cx, self.register.view, target, guard).await.into())
                 };
             }
             ProposalOutcome::Accepted

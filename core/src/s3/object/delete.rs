@@ -91,7 +91,7 @@ pub(super) async fn delete_current(
     };
     match written? {
         WriteOutcome::Done(version, _) => Ok(version),
-        WriteOutcome::Refused(guard) => unreachable!("guard {guard} of a write without guards"),
+        WriteOutcome::Refused(guard) => unreachable!("{guard:?} of a write without guards"),
     }
 }
 

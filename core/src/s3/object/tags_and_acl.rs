@@ -9,7 +9,7 @@ use crate::{
         call::S3Call,
         error::{Code, S3Error},
     },
-    store::{Batch, Guard, ObjectReply, Outcome},
+    store::{Guard, ObjectReply, Table},
     table::{
         self,
         lock::Lock,
@@ -53,15 +53,12 @@ pub(crate) async fn update_marks(
     let ops = quorum::build_object_ops(cx, view, target.position, &row_key, &found).await?;
     let guards =
         vec![call.bucket().exists_guard(view, target.position), Guard::Before { deadline }];
-    let refused = |guard| Outcome::Refused { guard };
-    let send = |guards| {
-        let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.clone()) };
-        quorum::write(cx, view, target.position, batch)
-    };
-    match row::send_lifting_seal(cx, view, &target, &row.content, guards, refused, send).await? {
-        Outcome::Applied(_) => Ok(row),
-        Outcome::Refused { guard: 0 } => Err(access::no_such_bucket(&call.bucket().name)),
-        Outcome::Refused { .. } => Err(S3Error::new(
+    match row::write_lifting_seal(cx, view, &target, &row.content, guards, &ops).await? {
+        Ok(()) => Ok(row),
+        Err(guard) if guard.checks_row_in(Table::Bucket) => {
+            Err(access::no_such_bucket(&call.bucket().name))
+        }
+        Err(_) => Err(S3Error::new(
             Code::ServiceUnavailable,
             "The clocks of the nodes differ by hours. Please synchronise them, and try again.",
         )),

@@ -18,7 +18,7 @@ use crate::{
         event,
         object::{conditional_write::WriteCondition, get::no_such_key, lock},
     },
-    store::{Batch, Outcome},
+    store::{Batch, Guard, Refusable},
     table::object::{Content, ObjectRow, VersionSlot},
     task::Cx,
     view::View,
@@ -171,17 +171,15 @@ pub(crate) async fn delete_by_id(
     } else if let Some(row) = &found {
         let deletion = version::deletion_op(cx, view, target, version, row);
         let ops = [deletion].into_iter().chain(removal).collect();
-        let batch = Batch::new(cx.now().wall, ops);
-        let mut batch = batch.with_guard(call.bucket().exists_guard(view, position));
-        batch.guards.extend(target.rules_guard());
-        match quorum::write(cx, view, position, batch).await? {
-            Outcome::Applied(_) => {}
-            Outcome::Refused { guard: 0 } => {
-                return Err(access::no_such_bucket(&call.bucket().name));
-            }
-            Outcome::Refused { .. } => {
+        let mut guards = vec![call.bucket().exists_guard(view, position)];
+        guards.extend(target.rules_guard());
+        let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, ops) };
+        match quorum::write(cx, view, position, batch).await?.find_refusal(&guards)? {
+            None => {}
+            Some(Guard::Rules { .. }) => {
                 return Err(row::outdated_rules_error(cx, view, target).await.into());
             }
+            Some(_) => return Err(access::no_such_bucket(&call.bucket().name)),
         }
     }
     Ok(match found.map(|row| row.content.meta().is_some()) {
