@@ -49,20 +49,25 @@ impl Algorithm {
         Self::XxHash128,
     ];
 
+    /// Its name, its header and its XML element.
+    fn spellings(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Crc32 => ("CRC32", "x-amz-checksum-crc32", "ChecksumCRC32"),
+            Self::Crc32c => ("CRC32C", "x-amz-checksum-crc32c", "ChecksumCRC32C"),
+            Self::Crc64Nvme => ("CRC64NVME", "x-amz-checksum-crc64nvme", "ChecksumCRC64NVME"),
+            Self::Sha1 => ("SHA1", "x-amz-checksum-sha1", "ChecksumSHA1"),
+            Self::Sha256 => ("SHA256", "x-amz-checksum-sha256", "ChecksumSHA256"),
+            Self::Sha512 => ("SHA512", "x-amz-checksum-sha512", "ChecksumSHA512"),
+            Self::Md5 => ("MD5", "x-amz-checksum-md5", "ChecksumMD5"),
+            Self::XxHash64 => ("XXHASH64", "x-amz-checksum-xxhash64", "ChecksumXXHASH64"),
+            Self::XxHash3 => ("XXHASH3", "x-amz-checksum-xxhash3", "ChecksumXXHASH3"),
+            Self::XxHash128 => ("XXHASH128", "x-amz-checksum-xxhash128", "ChecksumXXHASH128"),
+        }
+    }
+
     /// Its name in `x-amz-checksum-algorithm` and `ChecksumAlgorithm`.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Crc32 => "CRC32",
-            Self::Crc32c => "CRC32C",
-            Self::Crc64Nvme => "CRC64NVME",
-            Self::Sha1 => "SHA1",
-            Self::Sha256 => "SHA256",
-            Self::Sha512 => "SHA512",
-            Self::Md5 => "MD5",
-            Self::XxHash64 => "XXHASH64",
-            Self::XxHash3 => "XXHASH3",
-            Self::XxHash128 => "XXHASH128",
-        }
+        self.spellings().0
     }
 
     /// Ignores case.
@@ -72,18 +77,7 @@ impl Algorithm {
 
     /// The header or trailer with its value.
     pub fn header_name(self) -> &'static str {
-        match self {
-            Self::Crc32 => "x-amz-checksum-crc32",
-            Self::Crc32c => "x-amz-checksum-crc32c",
-            Self::Crc64Nvme => "x-amz-checksum-crc64nvme",
-            Self::Sha1 => "x-amz-checksum-sha1",
-            Self::Sha256 => "x-amz-checksum-sha256",
-            Self::Sha512 => "x-amz-checksum-sha512",
-            Self::Md5 => "x-amz-checksum-md5",
-            Self::XxHash64 => "x-amz-checksum-xxhash64",
-            Self::XxHash3 => "x-amz-checksum-xxhash3",
-            Self::XxHash128 => "x-amz-checksum-xxhash128",
-        }
+        self.spellings().1
     }
 
     /// `name` must be in lower case.
@@ -93,18 +87,7 @@ impl Algorithm {
 
     /// The XML element with its value.
     pub fn element_name(self) -> &'static str {
-        match self {
-            Self::Crc32 => "ChecksumCRC32",
-            Self::Crc32c => "ChecksumCRC32C",
-            Self::Crc64Nvme => "ChecksumCRC64NVME",
-            Self::Sha1 => "ChecksumSHA1",
-            Self::Sha256 => "ChecksumSHA256",
-            Self::Sha512 => "ChecksumSHA512",
-            Self::Md5 => "ChecksumMD5",
-            Self::XxHash64 => "ChecksumXXHASH64",
-            Self::XxHash3 => "ChecksumXXHASH3",
-            Self::XxHash128 => "ChecksumXXHASH128",
-        }
+        self.spellings().2
     }
 
     /// The length of a value in bytes.

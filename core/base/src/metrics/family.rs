@@ -26,7 +26,7 @@ pub enum MetricKind {
 }
 
 impl MetricKind {
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",
             Self::Gauge => "gauge",

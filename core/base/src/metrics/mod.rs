@@ -175,17 +175,7 @@ impl RpcMetrics {
             None => {}
             Some(PeerError::TimedOut) => self.timeouts.increment(),
             Some(PeerError::Unreachable | PeerError::Busy) => self.unreachable.increment(),
-            Some(
-                PeerError::Outdated
-                | PeerError::Syncing
-                | PeerError::Malformed
-                | PeerError::Store(_)
-                | PeerError::Missing
-                | PeerError::Corrupt
-                | PeerError::Full
-                | PeerError::MetadataFull
-                | PeerError::Disk(_),
-            ) => self.failures.increment(),
+            Some(_) => self.failures.increment(),
         }
     }
 }

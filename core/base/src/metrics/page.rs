@@ -5,7 +5,7 @@
 use std::fmt::{Display, Write as _};
 
 use super::{
-    family::{Family, MetricKind},
+    family::Family,
     value::{Histogram, Scale},
 };
 
@@ -55,12 +55,7 @@ impl MetricsPage {
             return;
         }
         self.last_family = Some(family.name);
-        let kind = match family.kind {
-            MetricKind::Counter => "counter",
-            MetricKind::Gauge => "gauge",
-            MetricKind::Histogram => "histogram",
-        };
-        let (name, help) = (family.name, family.help);
+        let (name, help, kind) = (family.name, family.help, family.kind.name());
         writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("text grows");
     }
 
