@@ -53,76 +53,24 @@ pub async fn join<A: Future, B: Future>(a: A, b: B) -> (A::Output, B::Output) {
     .await
 }
 
-/// Counts the answers of a quorum. Pure, so that explicit state machines can use it too.
-#[derive(Debug, Clone)]
-pub struct Quorum {
-    needed: usize,
-    total: usize,
-    succeeded: usize,
-    failed: usize,
-}
-
-/// The state of a [`Quorum`] after an answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum QuorumState {
-    /// More answers are needed.
-    Pending,
-    Reached,
-    /// So many have failed that the quorum is out of reach.
-    Lost,
-}
-
-impl Quorum {
-    /// `needed` of `total` members must agree.
-    pub fn new(total: usize, needed: usize) -> Self {
-        assert!(0 < needed && needed <= total, "a quorum of {needed} out of {total}");
-        Self { needed, total, succeeded: 0, failed: 0 }
-    }
-
-    pub fn record_answer(&mut self, ok: bool) -> QuorumState {
-        if ok {
-            self.succeeded += 1;
-        } else {
-            self.failed += 1;
-        }
-        if self.succeeded >= self.needed {
-            QuorumState::Reached
-        } else if self.total - self.failed < self.needed {
-            QuorumState::Lost
-        } else {
-            QuorumState::Pending
-        }
-    }
-}
-
-/// The first `need` successes among `calls`, in order of arrival, or the error that made them impossible. The calls
-/// still open are dropped, which cancels them.
-pub async fn wait_for_quorum<T, E, F>(calls: Vec<F>, need: usize) -> Result<Vec<T>, E>
+/// The outputs of all `calls`, in order of arrival, or the first error. The calls still open are then dropped, which
+/// cancels them.
+pub async fn try_join_all<T, E, F>(mut calls: Vec<F>) -> Result<Vec<T>, E>
 where
     F: Future<Output = Result<T, E>> + Unpin,
 {
-    let mut quorum = Quorum::new(calls.len(), need);
-    let mut calls: Vec<Option<F>> = calls.into_iter().map(Some).collect();
-    let mut answers = Vec::with_capacity(need);
+    let mut answers = Vec::with_capacity(calls.len());
     poll_fn(|cx| {
-        for slot in &mut calls {
-            let Some(call) = slot else { continue };
-            let Poll::Ready(answer) = Pin::new(call).poll(cx) else { continue };
-            *slot = None;
-            let (progress, error) = match answer {
-                Ok(answer) => {
-                    answers.push(answer);
-                    (quorum.record_answer(true), None)
-                }
-                Err(error) => (quorum.record_answer(false), Some(error)),
-            };
-            match (progress, error) {
-                (QuorumState::Reached, _) => return Poll::Ready(Ok(std::mem::take(&mut answers))),
-                (QuorumState::Lost, Some(error)) => return Poll::Ready(Err(error)),
-                (QuorumState::Lost | QuorumState::Pending, _) => {}
+        let mut at = 0;
+        while let Some(call) = calls.get_mut(at) {
+            if let Poll::Ready(answer) = Pin::new(call).poll(cx) {
+                drop(calls.remove(at));
+                answers.push(answer?);
+            } else {
+                at += 1;
             }
         }
-        Poll::Pending
+        if calls.is_empty() { Poll::Ready(Ok(std::mem::take(&mut answers))) } else { Poll::Pending }
     })
     .await
 }
@@ -260,18 +208,12 @@ mod tests {
     }
 
     #[test]
-    fn quorum_is_reached_or_lost_as_soon_as_that_is_known() {
+    fn try_join_all_returns_all_outputs_or_the_first_error() {
         let calls = |answers: &[Result<u8, &'static str>]| {
             answers.iter().copied().map(std::future::ready).collect::<Vec<_>>()
         };
-        assert_eq!(
-            poll_once(wait_for_quorum(calls(&[Ok(1), Err("down"), Ok(3)]), 2)),
-            Some(Ok(vec![1, 3]))
-        );
-        assert_eq!(
-            poll_once(wait_for_quorum(calls(&[Err("a"), Ok(2), Err("b")]), 2)),
-            Some(Err("b"))
-        );
+        assert_eq!(poll_once(try_join_all(calls(&[Ok(1), Ok(3)]))), Some(Ok(vec![1, 3])));
+        assert_eq!(poll_once(try_join_all(calls(&[Ok(1), Err("a"), Err("b")]))), Some(Err("a")));
     }
 
     #[test]

@@ -118,6 +118,11 @@ impl View {
             && self.config.consistency == Consistency::Consistent
     }
 
+    /// Whether this is the own node, or a connected one.
+    pub fn is_up(&self, node: NodeId) -> bool {
+        node == self.node || self.peers.get(&node).is_some_and(|peer| peer.up)
+    }
+
     /// The rates of the slow line to a peer. The own node has none.
     pub fn slow_rates(&self, node: NodeId) -> SlowRates {
         self.peers.get(&node).map(|peer| peer.slow_rates).unwrap_or_default()
@@ -233,13 +238,7 @@ impl ReplicaSets {
         for set in sets.iter_mut().chain([&mut storage]) {
             set.nodes.sort_by_key(|node| distance(*node));
         }
-        Self {
-            version: self.version,
-            bits: self.bits,
-            sets,
-            set_indices: Arc::clone(&self.set_indices),
-            storage,
-        }
+        Self { sets, set_indices: Arc::clone(&self.set_indices), storage, ..*self }
     }
 
     /// The same sets without lost nodes. If a set has no members left, there is nothing to read, and the replicas of
@@ -276,43 +275,38 @@ impl ReplicaSets {
     }
 }
 
+/// The nodes in the order of their first appearance.
+pub(crate) fn collect_distinct<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Vec<NodeId> {
+    let mut distinct = Vec::new();
+    for node in nodes {
+        if !distinct.contains(node) {
+            distinct.push(*node);
+        }
+    }
+    distinct
+}
+
 impl Ring {
     /// The ring of a single-node cluster.
     pub fn single(node: NodeId) -> Self {
-        let sets = Arc::new(ReplicaSets {
-            version: 1,
-            bits: 0,
-            sets: vec![ReplicaSet::new(vec![node])],
-            set_indices: Arc::new([0]),
-            storage: ReplicaSet::new(vec![node]),
-        });
-        Self {
-            version: 1,
-            read: Arc::clone(&sets),
-            writes: vec![sets],
-            retired: Vec::new(),
-            members: vec![node],
-            mode: Consistency::Consistent,
-            forced_version: 0,
-            stale_holders: BTreeSet::new(),
-        }
+        Self::with_one_set(1, vec![node])
     }
 
     /// The ring of a cluster without a layout: reads and writes are impossible.
     pub fn empty() -> Self {
-        let sets = Arc::new(ReplicaSets {
-            version: 0,
-            bits: 0,
-            sets: vec![ReplicaSet::new(Vec::new())],
-            set_indices: Arc::new([0]),
-            storage: ReplicaSet::new(Vec::new()),
-        });
+        Self::with_one_set(0, Vec::new())
+    }
+
+    fn with_one_set(version: u64, members: Vec<NodeId>) -> Self {
+        let storage = ReplicaSet::new(members.clone());
+        let (sets, set_indices) = (vec![storage.clone()], Arc::new([0]));
+        let sets = Arc::new(ReplicaSets { version, bits: 0, sets, set_indices, storage });
         Self {
-            version: 0,
+            version,
             read: Arc::clone(&sets),
             writes: vec![sets],
             retired: Vec::new(),
-            members: Vec::new(),
+            members,
             mode: Consistency::Consistent,
             forced_version: 0,
             stale_holders: BTreeSet::new(),
@@ -328,8 +322,8 @@ impl Ring {
         mode: Consistency,
         distance: &dyn Fn(NodeId) -> (u64, NodeId),
     ) -> Self {
-        let writes: Vec<Arc<ReplicaSets>> =
-            active.iter().map(|layout| Arc::new(ReplicaSets::new(layout, distance))).collect();
+        let to_sets = |layout: &&Layout| Arc::new(ReplicaSets::new(layout, distance));
+        let writes: Vec<Arc<ReplicaSets>> = active.iter().map(to_sets).collect();
         let newest = writes.last().expect("at least one layout is in force");
         let read = writes.iter().find(|sets| sets.version == read);
         let read = Arc::clone(read.expect("reads go to a version in force"));
@@ -340,10 +334,7 @@ impl Ring {
         Self {
             version: newest.version,
             read,
-            retired: retired
-                .iter()
-                .map(|layout| Arc::new(ReplicaSets::new(layout, distance)))
-                .collect(),
+            retired: retired.iter().map(to_sets).collect(),
             writes,
             members,
             mode,
@@ -465,39 +456,22 @@ impl Ring {
     /// The nodes that may have a block, likeliest first: the present holders, then the past ones.
     pub fn sources(&self, position: Position) -> Vec<NodeId> {
         let all = [&self.read].into_iter().chain(self.writes.iter().rev()).chain(&self.retired);
-        let mut nodes = Vec::new();
-        for node in all.flat_map(|sets| &sets.at(position).nodes).chain(&self.stale_holders) {
-            if !nodes.contains(node) {
-                nodes.push(*node);
-            }
-        }
-        nodes
+        collect_distinct(all.flat_map(|sets| &sets.at(position).nodes).chain(&self.stale_holders))
     }
 
     /// All holders of `position` in any version in force. A row is forgotten only if each of them agrees.
     pub fn holders(&self, position: Position) -> Vec<NodeId> {
-        let mut nodes = Vec::new();
-        for node in self.writes.iter().flat_map(|sets| &sets.at(position).nodes) {
-            if !nodes.contains(node) {
-                nodes.push(*node);
-            }
-        }
-        nodes
+        collect_distinct(self.writes.iter().flat_map(|sets| &sets.at(position).nodes))
     }
 
     /// Former holders of `position` that may still have its rows. They store other positions, so they do not recover
     /// before a later layout gives them this one again.
     pub fn former_holders(&self, position: Position) -> Vec<NodeId> {
         let holders = self.holders(position);
-        let mut nodes = Vec::new();
         let retired = self.retired.iter().flat_map(|sets| &sets.at(position).nodes);
-        for node in retired.chain(&self.stale_holders) {
-            let stores = self.writes.iter().any(|sets| sets.storage.nodes.contains(node));
-            if stores && !holders.contains(node) && !nodes.contains(node) {
-                nodes.push(*node);
-            }
-        }
-        nodes
+        let stores = |node| self.writes.iter().any(|sets| sets.storage.nodes.contains(node));
+        let former = retired.chain(&self.stale_holders);
+        collect_distinct(former.filter(|node| stores(*node) && !holders.contains(node)))
     }
 
     /// All nodes that may have rows of `position`, first its holders. Data is deleted only if none of them refers to

@@ -186,7 +186,7 @@ pub(crate) async fn count_open_uploads(
         for chunk in uploads.chunks(CONCURRENT_COUNTS) {
             let counts =
                 chunk.iter().map(|upload| Box::pin(count_parts(cx, view, upload))).collect();
-            for (parts, bytes) in flow::wait_for_quorum(counts, chunk.len()).await? {
+            for (parts, bytes) in flow::try_join_all(counts).await? {
                 sum.parts += parts;
                 sum.bytes = sum.bytes.saturating_add(bytes);
             }

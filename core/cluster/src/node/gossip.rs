@@ -10,7 +10,7 @@ use mews_base::{
 use mews_store::block::disk;
 use serde::{Deserialize, Serialize};
 
-use crate::acme::Validity;
+use crate::{acme::Validity, cbor::is_default};
 
 /// One side of a gossip exchange. The payload contains the sender's layout history if the receiver lacks part of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,13 +37,8 @@ pub struct Gossip {
     pub layouts_hash: Option<Hash>,
     /// The greatest [`NodeInfo::progress`] of the receiver that the sender knows. If the receiver's own is smaller, its
     /// disks were restored from an older state.
-    #[serde(rename = "y", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "y", default, skip_serializing_if = "is_default")]
     pub receiver_progress: u64,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -76,22 +71,22 @@ pub struct NodeInfo {
     pub recovering: bool,
     /// Rows that only this node has, and that may have been deleted elsewhere; see
     /// [`JobOutcome::KeptRows`](crate::job::JobOutcome::KeptRows).
-    #[serde(rename = "k", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "k", default, skip_serializing_if = "is_default")]
     pub unconfirmed: u64,
     /// The newest layout version for which the present holders have all rows that the node no longer holds. `None` in
     /// release 0.1.0.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     pub handed_over: Option<u64>,
     /// A counter that increases while the node is in use. It is on disk before it is sent.
-    #[serde(rename = "p", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "p", default, skip_serializing_if = "is_default")]
     pub progress: u64,
     /// The blocks that the node lacks; `None` before they are counted.
     #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<MissingBlocks>,
     /// Damaged rows on the node that no other node could replace.
-    #[serde(rename = "d", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "d", default, skip_serializing_if = "is_default")]
     pub damaged: u64,
-    #[serde(rename = "c", default, skip_serializing_if = "Condition::is_default")]
+    #[serde(rename = "c", default, skip_serializing_if = "is_default")]
     pub condition: Condition,
     /// The IDs of its keys for encrypted objects. The first one encrypts.
     #[serde(rename = "e", default, skip_serializing_if = "Vec::is_empty")]
@@ -100,10 +95,10 @@ pub struct NodeInfo {
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateInfo>,
     /// Not sent to nodes below level 3.
-    #[serde(rename = "n", default, skip_serializing_if = "Notices::is_empty")]
+    #[serde(rename = "n", default, skip_serializing_if = "is_default")]
     pub notices: Notices,
     /// Not sent to nodes below level 3.
-    #[serde(rename = "x", default, skip_serializing_if = "Network::is_empty")]
+    #[serde(rename = "x", default, skip_serializing_if = "is_default")]
     pub network: Network,
 }
 
@@ -124,12 +119,6 @@ pub struct Network {
     pub is_comparing: bool,
 }
 
-impl Network {
-    fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 /// The network path from a peer to the reporting node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
@@ -143,7 +132,7 @@ pub struct Line {
     #[serde(rename = "v", default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<NodeId>,
     /// The bytes of this process's writes that have not reached the peer, until it has caught up.
-    #[serde(rename = "m", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "m", default, skip_serializing_if = "is_default")]
     pub missed_bytes: u64,
 }
 
@@ -162,12 +151,6 @@ pub struct Notices {
     /// It may have missed writes since it last compared its rows and blocks.
     #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
     pub may_lack_writes: bool,
-}
-
-impl Notices {
-    fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 /// A problem of a node that does not end by itself.
@@ -253,17 +236,11 @@ pub struct Condition {
     #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Space>,
     /// Directories that should be writable, but are not.
-    #[serde(rename = "u", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "u", default, skip_serializing_if = "is_default")]
     pub unwritable: u64,
     /// Failed requests of clients. Reset after a minute without a failure.
-    #[serde(rename = "f", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "f", default, skip_serializing_if = "is_default")]
     pub failed: u64,
-}
-
-impl Condition {
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 /// A measurement of a node's disks.
@@ -330,6 +307,6 @@ pub struct Known {
     #[serde(rename = "a")]
     pub addresses: Vec<String>,
     /// The greatest [`NodeInfo::progress`] received from the node.
-    #[serde(rename = "p", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "p", default, skip_serializing_if = "is_default")]
     pub progress: u64,
 }

@@ -61,18 +61,16 @@ impl Node {
             };
             log::log!(level, "{} started", job.name());
             let id = self.effects.push(NodeEffect::Run(task));
-            self.running_jobs.insert(
-                id,
-                RunningJob {
-                    job,
-                    slot,
-                    origin,
-                    acknowledged: self.layouts.acknowledged_version(),
-                    lacked_rows: self.membership.lacks_rows(),
-                    synced: self.layouts.synced_version(),
-                    stopped: false,
-                },
-            );
+            let running = RunningJob {
+                job,
+                slot,
+                origin,
+                acknowledged: self.layouts.acknowledged_version(),
+                lacked_rows: self.membership.lacks_rows(),
+                synced: self.layouts.synced_version(),
+                stopped: false,
+            };
+            self.running_jobs.insert(id, running);
         }
     }
 
@@ -148,17 +146,10 @@ impl Node {
 
     /// `version` is the layout that this node had synced before it counted.
     fn record_missing(&mut self, missing: FetchProgress, version: u64) {
-        let FetchProgress {
-            queued,
-            errors: failed,
-            bytes_left: bytes,
-            damaged_rows,
-            time_left,
-            ..
-        } = missing;
+        let FetchProgress { queued, errors, bytes_left, time_left, .. } = missing;
         let info = &mut self.membership.info;
-        info.missing = Some(MissingBlocks { version, queued, failed, bytes });
-        info.damaged = damaged_rows;
+        info.missing = Some(MissingBlocks { version, queued, failed: errors, bytes: bytes_left });
+        info.damaged = missing.damaged_rows;
         info.network.fetch_seconds = time_left.filter(|_| queued > 0).map(|time| time.as_secs());
     }
 
@@ -197,11 +188,8 @@ impl Node {
         }
         let wait = self.schedule.end_run(now.mono, job, outcome);
         if matches!(outcome, JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. }) {
-            self.schedule.record_error(
-                now.mono,
-                job,
-                error.unwrap_or_else(|| INCOMPLETE_MESSAGE.to_owned()),
-            );
+            let reason = error.unwrap_or_else(|| INCOMPLETE_MESSAGE.to_owned());
+            self.schedule.record_error(now.mono, job, reason);
             log::warn!("{} failed; retrying in {} s", job.name(), wait.as_secs());
         }
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mews_base::{id::NodeId, time::Now};
 
-use super::{Node, peers};
+use super::{Node, peers::PeerState};
 use crate::view::{Peer, SlowRates, View};
 
 /// A round-trip time must change by this fraction, and by [`RTT_CHANGE_MIN`], before replicas are reordered.
@@ -23,7 +23,7 @@ impl Node {
             (Some(a), Some(b)) => a.abs_diff(b) > RTT_CHANGE_MIN.max(a / RTT_CHANGE_DIVISOR),
             (a, b) => a.is_some() != b.is_some(),
         };
-        let same = |old: &Peer, peer: &peers::PeerState| {
+        let same = |old: &Peer, peer: &PeerState| {
             let clocks = match (old.clock, peer.clock) {
                 (Some(old), Some(new)) => old.distance_to(new) < CLOCK_CHANGE_MIN,
                 (old, new) => old == new,
@@ -66,16 +66,8 @@ impl Node {
             Peer { up: false, rtt: None, clock: None, boot: 0, slow_rates: SlowRates::default() };
         let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down)).collect();
         peers.extend(self.membership.up_peers().map(|(id, peer)| {
-            (
-                id,
-                Peer {
-                    up: true,
-                    rtt: peer.rtt,
-                    clock: peer.clock,
-                    boot: peer.boot(),
-                    slow_rates: peer.slow_rates,
-                },
-            )
+            let PeerState { rtt, clock, slow_rates, .. } = *peer;
+            (id, Peer { up: true, rtt, clock, boot: peer.boot(), slow_rates })
         }));
         let distance = |id: NodeId| {
             let micros = match peers.get(&id) {

@@ -7,7 +7,7 @@
 //! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has
 //! waited longest runs first.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use mews_base::time::Instant;
 
@@ -35,125 +35,55 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// In order of precedence among jobs that are due at the same time.
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+const fn timing(
+    job: Job,
+    delay: Duration,
+    interval: Duration,
+    retry: Range<Duration>,
+) -> JobTiming {
+    JobTiming { job, delay, interval, retry: retry.start, retry_max: retry.end }
+}
+
+/// Each job's first run, its interval, and the range of its waits after a failure. In order of precedence among jobs
+/// that are due at the same time.
 const JOB_TIMINGS: [JobTiming; 15] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
-    JobTiming {
-        job: Job::Queue,
-        delay: Duration::ZERO,
-        interval: SECOND,
-        retry: SECOND,
-        retry_max: MINUTE,
-    },
+    timing(Job::Queue, Duration::ZERO, SECOND, SECOND..MINUTE),
     // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
     // missed writes since its stop.
-    JobTiming {
-        job: Job::Sync,
-        delay: Duration::from_secs(5),
-        interval: Duration::from_secs(600),
-        retry: Duration::from_secs(10),
-        retry_max: Duration::from_secs(300),
-    },
+    timing(Job::Sync, seconds(5), seconds(600), seconds(10)..seconds(300)),
     // Cleans up after the previous process. Later on, this process leaves nothing.
-    JobTiming {
-        job: Job::Intents,
-        delay: Duration::ZERO,
-        interval: DAY,
-        retry: MINUTE,
-        retry_max: HOUR,
-    },
-    JobTiming { job: Job::Uploads, delay: MINUTE, interval: HOUR, retry: MINUTE, retry_max: HOUR },
+    timing(Job::Intents, Duration::ZERO, DAY, MINUTE..HOUR),
+    timing(Job::Uploads, MINUTE, HOUR, MINUTE..HOUR),
     // One run a day has work. The others cost a read.
-    JobTiming {
-        job: Job::Lifecycle,
-        delay: Duration::from_secs(600),
-        interval: HOUR,
-        retry: MINUTE,
-        retry_max: HOUR,
-    },
+    timing(Job::Lifecycle, seconds(600), HOUR, MINUTE..HOUR),
     // Not in the first minutes, because the disk is busy after a crash.
-    JobTiming {
-        job: Job::Orphans,
-        delay: Duration::from_secs(300),
-        interval: DAY,
-        retry: MINUTE,
-        retry_max: HOUR,
-    },
+    timing(Job::Orphans, seconds(300), DAY, MINUTE..HOUR),
     // Each run catches up with the schedule of a 30-day pass. The first run notices a data disk that was replaced while
     // the node was off.
-    JobTiming {
-        job: Job::Scrub,
-        delay: Duration::from_secs(3),
-        interval: MINUTE,
-        retry: MINUTE,
-        retry_max: HOUR,
-    },
+    timing(Job::Scrub, seconds(3), MINUTE, MINUTE..HOUR),
     // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
-    JobTiming {
-        job: Job::Fetch,
-        delay: SECOND,
-        interval: SECOND,
-        retry: SECOND,
-        retry_max: MINUTE,
-    },
+    timing(Job::Fetch, SECOND, SECOND, SECOND..MINUTE),
     // An empty run costs two reads. While the new holders still fetch, each run asks them again, which costs them
     // little.
-    JobTiming {
-        job: Job::Offload,
-        delay: MINUTE,
-        interval: MINUTE,
-        retry: MINUTE,
-        retry_max: Duration::from_secs(300),
-    },
+    timing(Job::Offload, MINUTE, MINUTE, MINUTE..seconds(300)),
     // An operator may be waiting for it. An empty run costs two reads.
-    JobTiming {
-        job: Job::Repair,
-        delay: Duration::from_secs(5),
-        interval: Duration::from_secs(5),
-        retry: MINUTE,
-        retry_max: HOUR,
-    },
+    timing(Job::Repair, seconds(5), seconds(5), MINUTE..HOUR),
     // An empty run costs a read.
-    JobTiming {
-        job: Job::Snapshot,
-        delay: MINUTE,
-        interval: MINUTE,
-        retry: MINUTE,
-        retry_max: HOUR,
-    },
+    timing(Job::Snapshot, MINUTE, MINUTE, MINUTE..HOUR),
     // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
     // that has just started is connected to the others.
-    JobTiming {
-        job: Job::Certificates,
-        delay: Duration::from_secs(5),
-        interval: Duration::from_secs(10),
-        retry: Duration::from_secs(5),
-        retry_max: MINUTE,
-    },
+    timing(Job::Certificates, seconds(5), seconds(10), seconds(5)..MINUTE),
     // Somebody waits for the events. An empty run costs a read.
-    JobTiming {
-        job: Job::Events,
-        delay: SECOND,
-        interval: SECOND,
-        retry: SECOND,
-        retry_max: MINUTE,
-    },
+    timing(Job::Events, SECOND, SECOND, SECOND..MINUTE),
     // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
-    JobTiming {
-        job: Job::Reshard,
-        delay: MINUTE,
-        interval: MINUTE,
-        retry: SECOND,
-        retry_max: MINUTE,
-    },
+    timing(Job::Reshard, MINUTE, MINUTE, SECOND..MINUTE),
     // A run costs some reads of single rows.
-    JobTiming {
-        job: Job::Watch,
-        delay: Duration::ZERO,
-        interval: Duration::from_secs(5),
-        retry: SECOND,
-        retry_max: MINUTE,
-    },
+    timing(Job::Watch, Duration::ZERO, seconds(5), SECOND..MINUTE),
 ];
 
 struct JobState {

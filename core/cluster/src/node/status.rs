@@ -11,7 +11,7 @@ use mews_base::{
 
 use super::{
     Contact, Node, UpgradeObstacle,
-    gossip::{CertificateInfo, Condition, MissingBlocks, Network, Notices, Space},
+    gossip::{CertificateInfo, Condition, MissingBlocks, Network, NodeInfo, Notices, Space},
     links::LinkId,
     pace::PaceStatus,
 };
@@ -202,7 +202,7 @@ pub struct NodeStatus {
     pub recovering: bool,
     /// Rows that only this node has, and that may have been deleted elsewhere.
     pub unconfirmed_rows: u64,
-    /// See [`NodeInfo::handed_over`](super::gossip::NodeInfo::handed_over).
+    /// See [`NodeInfo::handed_over`].
     pub handed_over: Option<u64>,
     /// The blocks that it lacks, by its latest report.
     pub missing: Option<MissingBlocks>,
@@ -218,6 +218,32 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
+    /// The fields that a node reports about itself.
+    fn from_info(info: &NodeInfo, peer_level: Option<Level>) -> Self {
+        let build = match peer_level {
+            // It calls itself 0.1.0.
+            Some(level @ Level(2)) => Build { version: level.release(), commit: None },
+            Some(_) | None => Build::from_semver(&info.version),
+        };
+        Self {
+            hostname: Some(info.hostname.clone()),
+            version: Some(build.version.to_owned()),
+            commit: build.commit.map(str::to_owned),
+            disk: info.disk,
+            recovering: info.recovering,
+            unconfirmed_rows: info.unconfirmed,
+            handed_over: info.handed_over,
+            missing: info.missing,
+            damaged_rows: info.damaged,
+            condition: info.condition,
+            certificate: info.certificate.clone(),
+            encryption_keys: info.encryption_keys.clone(),
+            notices: info.notices.clone(),
+            network: info.network.clone(),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn name(&self) -> String {
         format_node_name(self.id, self.hostname.as_deref())
     }
@@ -278,59 +304,27 @@ impl Node {
 
     pub fn status(&self, now: Now) -> Status {
         let info = &self.membership.info;
-        let build = Build::from_semver(&info.version);
         let me = NodeStatus {
             id: self.view.node,
             up: true,
             address: info.address.as_ref().or(self.membership.listen_address.as_ref()).cloned(),
-            hostname: Some(info.hostname.clone()),
-            version: Some(build.version.to_owned()),
-            commit: build.commit.map(str::to_owned),
             level: Some(self.upgrade.own_level),
-            disk: info.disk,
-            recovering: info.recovering,
-            unconfirmed_rows: info.unconfirmed,
-            handed_over: info.handed_over,
-            missing: info.missing,
-            damaged_rows: info.damaged,
-            condition: info.condition,
-            certificate: info.certificate.clone(),
-            encryption_keys: info.encryption_keys.clone(),
-            notices: info.notices.clone(),
             network: Network { lines: self.membership.list_lines(), ..info.network.clone() },
-            ..NodeStatus::default()
+            ..NodeStatus::from_info(info, None)
         };
         let peers = self.membership.peers.iter().map(|(id, peer)| {
             let up = self.membership.is_up(*id);
             let info = peer.info.as_ref();
-            let build = info.map(|info| match peer.level {
-                // It calls itself 0.1.0.
-                Some(level @ Level(2)) => Build { version: level.release(), commit: None },
-                Some(_) | None => Build::from_semver(&info.version),
-            });
             NodeStatus {
                 id: *id,
                 up,
                 address: peer.addresses.first().cloned(),
-                hostname: info.map(|info| info.hostname.clone()),
-                version: build.map(|build| build.version.to_owned()),
-                commit: build.and_then(|build| build.commit).map(str::to_owned),
                 level: peer.level,
                 refusal: self.membership.explain_refusal(*id),
                 last_seen: (!up && info.is_some()).then_some(peer.last_seen),
                 rtt: peer.rtt.filter(|_| up),
                 clock_skew: peer.clock_skew.filter(|_| up),
-                disk: info.and_then(|info| info.disk),
-                recovering: info.is_some_and(|info| info.recovering),
-                unconfirmed_rows: info.map_or(0, |info| info.unconfirmed),
-                handed_over: info.and_then(|info| info.handed_over),
-                missing: info.and_then(|info| info.missing),
-                damaged_rows: info.map_or(0, |info| info.damaged),
-                condition: info.map(|info| info.condition).unwrap_or_default(),
-                certificate: info.and_then(|info| info.certificate.clone()),
-                encryption_keys: info.map(|info| info.encryption_keys.clone()).unwrap_or_default(),
-                notices: info.map(|info| info.notices.clone()).unwrap_or_default(),
-                network: info.map(|info| info.network.clone()).unwrap_or_default(),
+                ..info.map(|info| NodeStatus::from_info(info, peer.level)).unwrap_or_default()
             }
         });
         let mut nodes: Vec<NodeStatus> = peers.chain([me]).collect();

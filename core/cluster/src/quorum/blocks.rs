@@ -13,7 +13,7 @@ use super::{
     get_local,
     hedged::{ReadPlan, hedged_read, max_rtt, order_for_read},
     slow_lines,
-    write::{write_and_list_nodes, write_to_sets},
+    write::{write_to_sets, write_until_decided},
 };
 use crate::{
     effect::PeerError,
@@ -74,16 +74,16 @@ pub async fn write_references(
     let holders = view.ring.holders(position);
     let checks = holders.into_iter().map(|node| (node, cx.has_blocks(node, blocks.to_vec())));
     let checks: Vec<(NodeId, Wait<_>)> = checks.collect();
-    let mut reached = Vec::new();
-    let outcome =
-        write_and_list_nodes(&sets, &[], |node| cx.commit(node, batch.clone()), &mut reached)
-            .await?;
+    let mut applied = Vec::new();
+    let call = |node| cx.commit(node, batch.clone());
+    let outcome = write_until_decided(&sets, &[], call, |_| true, &mut applied).await?;
     if let Outcome::Refused { .. } = outcome {
         return Ok((outcome, Vec::new()));
     }
     // For each block, the replicas with both its references and its file.
     let mut complete: Vec<Vec<NodeId>> = vec![Vec::new(); blocks.len()];
-    for (node, check) in checks.into_iter().filter(|(node, _)| reached.contains(node)) {
+    let has_applied = |node: &NodeId| applied.iter().any(|(each, _)| each == node);
+    for (node, check) in checks.into_iter().filter(|(node, _)| has_applied(node)) {
         let held = check.await.unwrap_or_else(|error| {
             log::warn!("cannot get the list of blocks from node {node}: {error}");
             vec![false; blocks.len()]
@@ -102,11 +102,7 @@ pub async fn write_references(
             cx.commit(node, Batch::new(due, fetches)).detach();
         }
     }
-    let is_short = |nodes: &Vec<NodeId>| {
-        sets.iter().any(|set| {
-            nodes.iter().filter(|node| set.nodes.contains(node)).count() < set.write_quorum()
-        })
-    };
+    let is_short = |nodes: &[NodeId]| !sets.iter().all(|set| set.has_write_quorum(nodes));
     let short = blocks.iter().zip(&complete).filter(|(_, nodes)| is_short(nodes));
     Ok((outcome, short.map(|(block, _)| *block).collect()))
 }
@@ -135,16 +131,8 @@ pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Pay
         block_time: Some(BLOCK_TRANSFER_TIME),
     };
     let mut lost_here = false;
-    let loaded = hedged_read(
-        cx,
-        view,
-        plan,
-        |node| cx.load_block(node, hash),
-        |node, error| {
-            lost_here |= node == view.node && is_block_lost(error);
-        },
-    )
-    .await;
+    let failed = |node, error: &PeerError| lost_here |= node == view.node && is_block_lost(error);
+    let loaded = hedged_read(cx, view, plan, |node| cx.load_block(node, hash), failed).await;
     if lost_here {
         queue_block_repair(cx, view, hash).await;
     }

@@ -135,7 +135,7 @@ pub async fn claim_key(
     let have = places.into_iter().filter(|(_, stored)| *stored == place);
     let have: Vec<NodeId> = have.map(|(node, _)| node).collect();
     Ok(ClaimOutcome::Granted(Box::new(GrantedClaim {
-        row_stands: sets.iter().all(|set| is_majority(set, &have)),
+        row_stands: sets.iter().all(|set| set.has_write_quorum(&have)),
         proposal: proposal.filter(|proposal| Some(proposal.row.write_order()) > place),
         row,
         rows,
@@ -202,10 +202,6 @@ fn decode_object_row(found: &ObjectReply) -> Result<ObjectRow, PeerError> {
     table::decode(Table::Object, &found.row).map_err(PeerError::Store)
 }
 
-fn is_majority(set: &Replicas<'_>, nodes: &[NodeId]) -> bool {
-    set.nodes.iter().filter(|node| nodes.contains(node)).count() >= set.write_quorum()
-}
-
 #[derive(Default)]
 struct ClaimResponses {
     /// Each replica's row and proposal, and whether that is abandoned.
@@ -220,7 +216,7 @@ struct ClaimResponses {
 impl ClaimResponses {
     fn is_majority(&self, sets: &[Replicas<'_>]) -> bool {
         let granted: Vec<NodeId> = self.granted.iter().map(|(node, ..)| *node).collect();
-        sets.iter().all(|set| is_majority(set, &granted))
+        sets.iter().all(|set| set.has_write_quorum(&granted))
     }
 
     fn are_enough(&self, sets: &[Replicas<'_>], grant: ClaimQuorum) -> bool {

@@ -9,7 +9,7 @@ use super::{
     read::{check_answer, merge_replica_answers},
     repair,
     restore::{check_intact, is_damaged_row_error, restore_rows},
-    write::{write_and_list_nodes, write_to_all, write_to_sets},
+    write::{write_to_sets, write_until_decided},
 };
 use crate::{effect::PeerError, task::Cx, view::View};
 
@@ -152,7 +152,8 @@ pub async fn write_full_copy_everywhere(
     batch: Batch,
 ) -> Result<Outcome, PeerError> {
     let sets = view.ring.full_copy_write_sets();
-    write_to_all(&sets, view.ring.members(), |node| cx.commit(node, batch.clone())).await
+    let call = |node| cx.commit(node, batch.clone());
+    write_until_decided(&sets, view.ring.members(), call, |_| false, &mut Vec::new()).await
 }
 
 /// [`write_full_copy`], but returns only once a write quorum of each of `positions` has it too. From then on, no write
@@ -172,10 +173,10 @@ pub async fn write_full_copy_at(
             }
         }
     }
-    let mut reached = Vec::new();
+    let mut applied = Vec::new();
     let call = |node| cx.commit(node, batch.clone());
-    match write_and_list_nodes(&sets, view.ring.members(), call, &mut reached).await? {
-        Outcome::Applied(_) => Ok(reached),
+    match write_until_decided(&sets, view.ring.members(), call, |_| true, &mut applied).await? {
+        Outcome::Applied(_) => Ok(applied.into_iter().map(|(node, _)| node).collect()),
         Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
     }
 }

@@ -31,15 +31,7 @@ const ASSUMED_RTT: Duration = Duration::from_millis(50);
 pub(super) fn order_for_read(view: &View, nodes: &[NodeId]) -> Vec<NodeId> {
     let mut order: Vec<NodeId> =
         nodes.iter().copied().filter(|node| *node != view.node || !view.recovering).collect();
-    order.sort_by_key(|node| {
-        if *node == view.node {
-            0
-        } else if view.peers.get(node).is_some_and(|peer| peer.up) {
-            1
-        } else {
-            2
-        }
-    });
+    order.sort_by_key(|node| (*node != view.node, !view.is_up(*node)));
     order
 }
 

@@ -22,11 +22,7 @@ use super::{
     read::check_answer,
     write::write_to_sets,
 };
-use crate::{
-    effect::PeerError,
-    task::Cx,
-    view::{Replicas, View},
-};
+use crate::{effect::PeerError, task::Cx, view::View};
 
 /// The outcome of a read repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,11 +75,7 @@ pub(super) async fn read_collected_counts(
         pending.push(node, cx.read(node, read.clone()));
     }
     let (mut responded, mut counts) = (Vec::new(), Vec::new());
-    let is_enough = |responded: &[NodeId]| {
-        let responded =
-            |set: &Replicas<'_>| set.nodes.iter().filter(|node| responded.contains(node)).count();
-        sets.iter().all(|set| responded(set) >= set.write_quorum())
-    };
+    let is_enough = |responded: &[NodeId]| sets.iter().all(|set| set.has_write_quorum(responded));
     while !pending.is_empty() && !is_enough(&responded) {
         let (node, answer) = pending.next().await;
         if let Ok(Answer::Values(values)) = answer {
@@ -220,10 +212,7 @@ async fn plan_upload_repair(
 
 /// Whether a read quorum of each set in force has answered.
 fn has_read_quorums(view: &View, position: Position, nodes: &[NodeId]) -> bool {
-    view.ring.write_sets(position).iter().all(|set| {
-        let heard = set.nodes.iter().filter(|node| nodes.contains(node)).count();
-        heard >= set.read_quorum()
-    })
+    view.ring.write_sets(position).iter().all(|set| set.count_among(nodes) >= set.read_quorum())
 }
 
 /// Writes rows of the full-copy tables in which `answers` differ back to a write quorum.
@@ -293,15 +282,8 @@ fn collect_differing_rows(
 
 /// Whether the rows of this read are written back to stale replicas.
 pub(super) fn is_written_back(read: &Read) -> bool {
-    match read {
-        Read::Object { .. } => true,
-        Read::Get(keys) => keys.iter().any(|(table, _)| is_repairable(*table)),
-        Read::Scan { .. }
-        | Read::Count(_)
-        | Read::List(_)
-        | Read::Compare(_)
-        | Read::Recount(_) => false,
-    }
+    matches!(read, Read::Object { .. })
+        || matches!(read, Read::Get(keys) if keys.iter().any(|(table, _)| is_repairable(*table)))
 }
 
 /// Tables whose rows a `Get` writes back. Object rows are excluded because they would need their payload, and rows of

@@ -69,9 +69,7 @@ pub(super) fn list_slow_holders(view: &View, block: &Payload) -> Vec<(NodeId, u6
 pub(super) fn choose_source(view: &View, hash: Hash, len: u32, sources: &mut [NodeId]) {
     let is_holder =
         |node: NodeId| view.ring.replicas(Position::of_block(hash)).nodes.contains(&node);
-    let is_up =
-        |node: NodeId| node == view.node || view.peers.get(&node).is_some_and(|peer| peer.up);
-    let count = sources.iter().take_while(|node| is_holder(**node) && is_up(**node)).count();
+    let count = sources.iter().take_while(|node| is_holder(**node) && view.is_up(**node)).count();
     let holders = &mut sources[..count];
     let rate = |node: &NodeId| view.slow_rates(*node).incoming;
     holders.sort_by_key(|node| rate(node).is_some());
@@ -139,13 +137,7 @@ pub async fn take_uplink_turn(
 ) -> Result<Option<UplinkTurn>, UplinkFull> {
     let slow = list_slow_holders(view, block);
     let Some(rate) = slow.iter().map(|(_, rate)| *rate).max() else { return Ok(None) };
-    let is_fast = |node: &&NodeId| {
-        **node == view.node
-            || view
-                .peers
-                .get(node)
-                .is_some_and(|peer| peer.up && peer.slow_rates.outgoing.is_none())
-    };
+    let is_fast = |node: &&NodeId| view.is_up(**node) && view.slow_rates(**node).outgoing.is_none();
     let sets = view.ring.write_sets(Position::of_block(block.hash()));
     let lacking = sets
         .iter()
@@ -200,7 +192,7 @@ impl BlockDelivery<'_> {
     fn send_to_spares(&mut self) {
         loop {
             let short: Vec<_> =
-                self.sets.iter().filter(|set| !has_quorum(set, &self.counted)).collect();
+                self.sets.iter().filter(|set| !set.has_write_quorum(&self.counted)).collect();
             let count_sets =
                 |node: &NodeId| short.iter().filter(|set| set.nodes.contains(node)).count();
             let useful =
@@ -210,10 +202,6 @@ impl BlockDelivery<'_> {
             self.send_to(node);
         }
     }
-}
-
-fn has_quorum(set: &Replicas<'_>, nodes: &[NodeId]) -> bool {
-    set.nodes.iter().filter(|node| nodes.contains(node)).count() >= set.write_quorum()
 }
 
 /// [`store_block`](super::store_block), where the holders in `spare` get the block only if the quorum needs them.
@@ -230,22 +218,15 @@ pub(super) async fn store_on_quorum(
     let fast_holders: Vec<NodeId> =
         holders.into_iter().filter(|node| !spare.contains(node)).collect();
     let sets = view.ring.write_sets(Position::of_block(hash));
-    let mut delivery = BlockDelivery {
-        cx,
-        sets,
-        block,
-        then,
-        spare,
-        pending: PendingCalls::new(),
-        counted: Vec::new(),
-    };
+    let (pending, counted) = (PendingCalls::new(), Vec::new());
+    let mut delivery = BlockDelivery { cx, sets, block, then, spare, pending, counted };
     fast_holders.into_iter().for_each(|node| delivery.send_to(node));
     let (mut answers, mut stored, mut refused, mut failure) = (Vec::new(), Vec::new(), None, None);
-    while !delivery.sets.iter().all(|set| has_quorum(set, &stored)) {
+    while !delivery.sets.iter().all(|set| set.has_write_quorum(&stored)) {
         delivery.send_to_spares();
         let possible: Vec<NodeId> =
             stored.iter().chain(delivery.pending.keys()).chain(&delivery.spare).copied().collect();
-        if !delivery.sets.iter().all(|set| has_quorum(set, &possible)) {
+        if !delivery.sets.iter().all(|set| set.has_write_quorum(&possible)) {
             let refused = refused.map(|guard| Outcome::Refused { guard });
             return refused.ok_or_else(|| failure.unwrap_or(PeerError::Unreachable));
         }

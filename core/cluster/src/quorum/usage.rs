@@ -57,9 +57,7 @@ pub async fn read_usage(
     shards: &[u16],
 ) -> Result<BucketUsage, PeerError> {
     let holders = count_shards_per_node(view, bucket, shards);
-    let is_up =
-        |node: &NodeId| *node == view.node || view.peers.get(node).is_some_and(|peer| peer.up);
-    let asked = holders.iter().filter(|(node, _)| is_up(node));
+    let asked = holders.iter().filter(|(node, _)| view.is_up(**node));
     let asked: Vec<_> =
         asked.map(|(node, held)| (*held, cx.read(*node, build_counter_read(bucket)))).collect();
     let (mut counts, mut failure) = (Vec::new(), None);

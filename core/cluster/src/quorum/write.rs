@@ -7,7 +7,7 @@ use super::{hedged::PendingCalls, prefer_temporary};
 use crate::{
     effect::PeerError,
     task::{Cx, Wait},
-    view::{Replicas, View},
+    view::{Replicas, View, collect_distinct},
 };
 
 pub(super) type PendingCommit = Wait<Result<Outcome, PeerError>>;
@@ -40,28 +40,6 @@ pub(super) async fn write_to_sets(
     write_until_decided(sets, extra_nodes, call, |_| true, &mut Vec::new()).await
 }
 
-/// [`write_to_sets`], but then waits for the answers of all nodes.
-pub(super) async fn write_to_all(
-    sets: &[Replicas<'_>],
-    extra_nodes: &[NodeId],
-    call: impl Fn(NodeId) -> PendingCommit,
-) -> Result<Outcome, PeerError> {
-    write_until_decided(sets, extra_nodes, call, |_| false, &mut Vec::new()).await
-}
-
-/// [`write_to_sets`], but also returns the nodes that have applied it by then.
-pub(super) async fn write_and_list_nodes(
-    sets: &[Replicas<'_>],
-    extra_nodes: &[NodeId],
-    call: impl Fn(NodeId) -> PendingCommit,
-    reached: &mut Vec<NodeId>,
-) -> Result<Outcome, PeerError> {
-    let mut answers = Vec::new();
-    let outcome = write_until_decided(sets, extra_nodes, call, |_| true, &mut answers).await;
-    reached.extend(answers.into_iter().map(|(node, _)| node));
-    outcome
-}
-
 /// [`write_to_sets`], but then waits until the answers make the outcome clear (`is_decided`), or all nodes have answered.
 /// `answers` collects those of the nodes that have applied the batch.
 pub(super) async fn write_until_decided(
@@ -71,14 +49,8 @@ pub(super) async fn write_until_decided(
     is_decided: impl Fn(&[(NodeId, Applied)]) -> bool,
     answers: &mut Vec<(NodeId, Applied)>,
 ) -> Result<Outcome, PeerError> {
-    let mut nodes: Vec<NodeId> = Vec::new();
-    for node in sets.iter().flat_map(|set| set.nodes).chain(extra_nodes) {
-        if !nodes.contains(node) {
-            nodes.push(*node);
-        }
-    }
     let mut pending = PendingCalls::new();
-    for node in nodes {
+    for node in collect_distinct(sets.iter().flat_map(|set| set.nodes).chain(extra_nodes)) {
         pending.push(node, call(node));
     }
     let none = |set| SetTally { set, applied: 0, failed: 0 };

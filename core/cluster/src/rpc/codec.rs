@@ -5,7 +5,7 @@ use mews_wire::Message;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Reply, Request};
-use crate::effect::PeerError;
+use crate::{cbor, effect::PeerError};
 
 /// The first byte of every head. A later format takes the next number; the wire's version handshake tells which ones
 /// the other side reads.
@@ -36,8 +36,7 @@ pub fn is_for_node(message: &Message) -> bool {
 fn encode_head<T: Serialize>(value: &T) -> Bytes {
     let mut bytes = Vec::with_capacity(256);
     bytes.push(FORMAT);
-    ciborium::into_writer(value, &mut bytes).expect("plain data, and memory does not fail");
-    bytes.into()
+    cbor::append_encoded(bytes, value).into()
 }
 
 /// The peer may lie about lengths in the head. The decoder reads piece by piece and never allocates for more than has

@@ -51,6 +51,16 @@ impl Replicas<'_> {
         self.mode.quorums(self.nodes.len(), self.original_len).write
     }
 
+    /// The number of members among `nodes`.
+    pub fn count_among(&self, nodes: &[NodeId]) -> usize {
+        self.nodes.iter().filter(|node| nodes.contains(node)).count()
+    }
+
+    /// Whether `nodes` include a write quorum.
+    pub fn has_write_quorum(&self, nodes: &[NodeId]) -> bool {
+        self.count_among(nodes) >= self.write_quorum()
+    }
+
     /// Whether these are the same nodes with the same quorums.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.nodes == other.nodes && self.sync_quorum() == other.sync_quorum()

@@ -7,7 +7,7 @@ use mews_base::{id::NodeId, level::Level, time::Now};
 use super::Membership;
 use crate::node::{
     effects::Effects,
-    links::{Link, LinkId},
+    links::Link,
     peers::{BACKOFF_MAX, PeerState},
     status::format_node_name,
 };
@@ -69,10 +69,7 @@ impl Membership {
     pub(super) fn refuse_peer(&mut self, id: NodeId, now: Now, effects: &mut Effects) {
         let reason = self.explain_refusal(id).expect("only peers below the level are refused");
         self.log_refusal(now, true, format_args!("refused a peer: {reason}"));
-        let links: Vec<LinkId> = self.links.of_peer(id).map(|(link, _)| link).collect();
-        for link in links {
-            self.close_link(link, now, effects);
-        }
+        self.close_links_to(id, now, effects);
         let retry_at = now.mono.after(BACKOFF_MAX);
         self.peers.entry(id).and_modify(|peer| peer.backoff.retry_at = retry_at);
         for bootstrap in &mut self.bootstrap {

@@ -76,12 +76,8 @@ impl Membership {
                 return self.insert_link(link, relayed, now, effects);
             }
         }
-        self.insert_link(
-            link,
-            Link::new(peer, protocol, true, address.clone(), now.mono),
-            now,
-            effects,
-        );
+        let state = Link::new(peer, protocol, true, address.clone(), now.mono);
+        self.insert_link(link, state, now, effects);
         if self.peers.get_mut(&peer).is_some_and(|peer| peer.confirm_address(&address)) {
             self.save_soon(now);
         }

@@ -193,10 +193,7 @@ impl Membership {
 
     /// Forgets a peer. If it is still running, it reconnects by itself, or is found at a configured address.
     pub(super) fn forget_peer(&mut self, peer: NodeId, now: Now, effects: &mut Effects) {
-        let links: Vec<LinkId> = self.links.of_peer(peer).map(|(link, _)| link).collect();
-        for link in links {
-            self.close_link(link, now, effects);
-        }
+        self.close_links_to(peer, now, effects);
         if self.peers.remove(&peer).is_some() {
             self.save_soon(now);
         }
@@ -272,12 +269,8 @@ impl Membership {
     ) -> LinkId {
         let link = self.links.allocate_id();
         if peer != self.me {
-            self.insert_link(
-                link,
-                Link::new(peer, protocol, false, canonicalize_address(address), now.mono),
-                now,
-                effects,
-            );
+            let state = Link::new(peer, protocol, false, canonicalize_address(address), now.mono);
+            self.insert_link(link, state, now, effects);
         }
         link
     }
@@ -367,6 +360,12 @@ impl Membership {
     fn close_link(&mut self, link: LinkId, now: Now, effects: &mut Effects) {
         effects.push(NodeEffect::Close { link });
         self.handle_link_down(now, link, "closed by this node");
+    }
+
+    fn close_links_to(&mut self, peer: NodeId, now: Now, effects: &mut Effects) {
+        for link in self.links.of_peer(peer).map(|(link, _)| link).collect::<Vec<_>>() {
+            self.close_link(link, now, effects);
+        }
     }
 
     pub(super) fn handle_timeout(

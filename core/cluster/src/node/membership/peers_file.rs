@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_base::time::{Instant, Now};
 
 use super::Membership;
-use crate::{effect::EffectId, node::gossip::Known};
+use crate::{cbor, effect::EffectId, node::gossip::Known};
 
 /// The delay before changed addresses are saved, to save several at once.
 const SAVE_DELAY: Duration = Duration::from_secs(5);
@@ -48,10 +48,7 @@ impl Membership {
         });
         let me = Known { id: self.me, addresses: Vec::new(), progress: self.progress.count() };
         let me = Some(me).filter(|me| me.progress > 0);
-        let mut bytes = vec![FORMAT];
-        ciborium::into_writer(&known.chain(me).collect::<Vec<_>>(), &mut bytes)
-            .expect("plain data, and memory does not fail");
-        bytes
+        cbor::append_encoded(vec![FORMAT], &known.chain(me).collect::<Vec<_>>())
     }
 }
 

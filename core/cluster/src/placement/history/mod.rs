@@ -238,10 +238,14 @@ impl History {
 
     /// All nodes with a role in a version in force, gateways included, in order of id.
     pub fn members(&self) -> BTreeSet<NodeId> {
-        let roles = self.active().flat_map(|layout| {
+        self.iter_members().collect()
+    }
+
+    /// The same with duplicates, and without an allocation.
+    fn iter_members(&self) -> impl Iterator<Item = NodeId> {
+        self.active().flat_map(|layout| {
             layout.roles.keys().copied().filter(|node| !self.is_lost(*node, layout.version))
-        });
-        roles.collect()
+        })
     }
 
     pub fn role(&self, node: NodeId) -> Option<&Role> {
@@ -251,11 +255,7 @@ impl History {
     /// The version that every member has reached with `step`.
     pub fn min_version(&self, step: Step) -> u64 {
         // This runs after every event, so it does not collect the members. Duplicates do no harm.
-        let members = self.active().flat_map(|layout| {
-            let nodes = layout.roles.keys().copied();
-            nodes.filter(|node| !self.is_lost(*node, layout.version))
-        });
-        members.map(|node| self.trackers.get(step, node)).min().unwrap_or(0)
+        self.iter_members().map(|node| self.trackers.get(step, node)).min().unwrap_or(0)
     }
 
     /// The version that reads use: the newest in force whose storage nodes all have its data, or else the oldest in
@@ -449,7 +449,5 @@ impl History {
 
 /// The bytes that decide between two layouts of a version.
 fn encode_layout(layout: &Layout) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    ciborium::into_writer(layout, &mut bytes).expect("plain data, and memory does not fail");
-    bytes
+    crate::cbor::append_encoded(Vec::new(), layout)
 }

@@ -13,10 +13,13 @@ use mews_base::{
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::History;
-use crate::placement::{
-    layout::{Layout, NODES_MAX},
-    staging::Staged,
-    trackers::Trackers,
+use crate::{
+    cbor::{append_encoded, is_default},
+    placement::{
+        layout::{Layout, NODES_MAX},
+        staging::Staged,
+        trackers::Trackers,
+    },
 };
 
 /// The first byte of an encoded history.
@@ -42,10 +45,8 @@ impl History {
 
     /// The hash of all layouts in this history.
     pub fn layouts_hash(&self) -> Hash {
-        let mut bytes = Vec::new();
         let layouts: Vec<&Layout> = self.layouts.values().map(AsRef::as_ref).collect();
-        ciborium::into_writer(&layouts, &mut bytes).expect("plain data, and memory does not fail");
-        Hash::of(&bytes)
+        Hash::of(&append_encoded(Vec::new(), &layouts))
     }
 
     /// The encoded history without its layouts, for a receiver with the same layouts. `hash` is their
@@ -69,9 +70,7 @@ impl History {
             required_level: self.required_level,
             level: self.level,
         };
-        let mut bytes = vec![FORMAT];
-        ciborium::into_writer(&stored, &mut bytes).expect("plain data, and memory does not fail");
-        bytes
+        append_encoded(vec![FORMAT], &stored)
     }
 
     /// Decodes and checks a history: a peer or a disk may return anything.
@@ -173,23 +172,15 @@ struct StoredHistory<'a> {
     staged: Staged,
     #[serde(rename = "t")]
     trackers: Trackers,
-    #[serde(rename = "k", default, skip_serializing_if = "is_zero")]
+    #[serde(rename = "k", default, skip_serializing_if = "is_default")]
     forced: u64,
     #[serde(rename = "o", default, skip_serializing_if = "BTreeMap::is_empty")]
     lost: BTreeMap<NodeId, u64>,
-    #[serde(rename = "q", default, skip_serializing_if = "is_unrecorded")]
+    /// Histories are compared by their hashes. So at level 2, they must have the bytes that release 0.2.0 writes.
+    #[serde(rename = "q", default, skip_serializing_if = "is_default")]
     required_level: Level,
-    #[serde(rename = "v", default, skip_serializing_if = "is_unrecorded")]
+    #[serde(rename = "v", default, skip_serializing_if = "is_default")]
     level: Level,
-}
-
-/// Histories are compared by their hashes. So at level 2, they must have the bytes that release 0.2.0 writes.
-fn is_unrecorded(level: &Level) -> bool {
-    *level == Level::default()
-}
-
-fn is_zero(version: &u64) -> bool {
-    *version == 0
 }
 
 impl StoredHistory<'_> {
