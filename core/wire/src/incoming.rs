@@ -69,10 +69,8 @@ impl IncomingRequests {
         let assembly = PartialMessage::new(head, payload)?;
         self.last_stream = stream;
         self.counts[priority as usize] += 1;
-        self.open.insert(
-            stream,
-            IncomingRequest { priority, charge, phase: RequestPhase::Arriving(assembly) },
-        );
+        let phase = RequestPhase::Arriving(assembly);
+        self.open.insert(stream, IncomingRequest { priority, charge, phase });
         self.handle_continuation(stream, data)
     }
 

@@ -84,20 +84,17 @@ impl OutgoingRequests {
         let (stream, began_at) = (self.next_stream, now.mono);
         let deadline = timeout.deadline(began_at, began_at);
         self.next_stream += 2;
-        let (wire_number, sent_at, response) = (None, None, None);
-        self.open.insert(
-            stream,
-            OpenRequest {
-                priority,
-                timeout,
-                began_at,
-                deadline,
-                has_payload,
-                wire_number,
-                sent_at,
-                response,
-            },
-        );
+        let request = OpenRequest {
+            priority,
+            timeout,
+            began_at,
+            deadline,
+            has_payload,
+            wire_number: None,
+            sent_at: None,
+            response: None,
+        };
+        self.open.insert(stream, request);
         self.deadlines.insert((deadline, stream));
         self.counts[priority as usize] += 1;
         stream
