@@ -4,6 +4,7 @@
 //! overtake each other. A lost message eventually breaks its connection. With [`NetConditions::uplink_rate`], the real wire protocol
 //! runs over lines with a rate and a queue instead.
 
+mod calls;
 mod dial;
 mod lines;
 
@@ -18,7 +19,7 @@ use mews_core::{
     node::{LinkId, Ticket},
     rpc::ExpectedReply,
     time::Instant,
-    wire::{Message, Priority, Rate, Rates, RequestTimeout},
+    wire::{Message, Priority, RequestTimeout},
 };
 
 use crate::{
@@ -440,31 +441,6 @@ impl Net {
         }
     }
 
-    fn send_call(&mut self, world: &mut World, hosts: &mut [Host], call: OutgoingCall) {
-        let OutgoingCall { host, link, caller, expect, .. } = call;
-        let end = self.ends.get(&(host, link)).copied();
-        let Some((number, from)) = end else {
-            let (peer, gone) = (hosts[host].node, Err(PeerError::Unreachable));
-            return hosts[host].handle_peer_reply(world, peer, caller, expect, gone);
-        };
-        world.stats.messages += 1;
-        let token = CallToken { conn: number, stream: self.next_id, from };
-        self.next_id += 1;
-        self.count_message(token, from, caller, &call.message);
-        let conn = self.conns.get_mut(&number).expect("its end is known");
-        conn.calls.insert(token.stream, OpenCall { from, begun: world.now, caller, expect });
-        self.callers.insert((host, caller), token);
-        if self.conditions.uplink_rate.is_some() {
-            return self.request_by_wire(world, hosts, token, call);
-        }
-        let wait = self.draw_delay(number, from, call.message.len());
-        world.schedule(
-            call.timeout.duration(),
-            world::WorldEvent::Net(NetEvent::CallTimeout(token)),
-        );
-        world.schedule(wait, world::WorldEvent::Net(NetEvent::Request(token, call.message)));
-    }
-
     /// Handles a scheduled event.
     pub fn handle_event(&mut self, world: &mut World, hosts: &mut [Host], event: NetEvent) {
         match event {
@@ -503,85 +479,6 @@ impl Net {
             return None;
         }
         Some(event)
-    }
-
-    fn deliver_request(
-        &mut self,
-        world: &mut World,
-        hosts: &mut [Host],
-        token: CallToken,
-        message: Message,
-    ) {
-        let Some(conn) = self.conns.get(&token.conn) else { return };
-        // The caller may have given up by now, but the request still arrives.
-        let from = token.from;
-        let there = conn.ends[1 - from].host;
-        let link = conn.ends[1 - from].link;
-        if !conn.ends[1 - from].alive {
-            return;
-        }
-        let every = self.conditions.reset_every;
-        if self.rng.one_in(every) {
-            return self.reset_connection(world, hosts, token.conn);
-        }
-        let Some(NetEvent::Request(token, message)) =
-            self.hold_if_blocked(world, token.conn, from, NetEvent::Request(token, message))
-        else {
-            return;
-        };
-        hosts[there].serve_peer(world, link, token, message);
-    }
-
-    fn deliver_reply(
-        &mut self,
-        world: &mut World,
-        hosts: &mut [Host],
-        token: CallToken,
-        message: Message,
-    ) {
-        let Some(conn) = self.conns.get(&token.conn) else { return };
-        if !conn.calls.contains_key(&token.stream) {
-            return;
-        }
-        let every = self.conditions.reset_every;
-        if self.rng.one_in(every) {
-            return self.reset_connection(world, hosts, token.conn);
-        }
-        let Some(NetEvent::Reply(token, message)) = self.hold_if_blocked(
-            world,
-            token.conn,
-            1 - token.from,
-            NetEvent::Reply(token, message),
-        ) else {
-            return;
-        };
-        self.finish_call(world, hosts, token, Ok(message));
-    }
-
-    /// Ends a call.
-    fn finish_call(
-        &mut self,
-        world: &mut World,
-        hosts: &mut [Host],
-        token: CallToken,
-        result: Result<Message, PeerError>,
-    ) {
-        let Some(conn) = self.conns.get_mut(&token.conn) else { return };
-        let Some(open) = conn.calls.remove(&token.stream) else { return };
-        let (host, peer) = (conn.ends[open.from].host, conn.ends[1 - open.from].host);
-        self.callers.remove(&(host, open.caller));
-        let peer = self.node_ids[peer];
-        if let (Caller::Node(_), Ok(_), None) = (open.caller, &result, &conn.wire) {
-            // Gossip replaces the wire's measurements.
-            let (sample, end) = (world.now.since(open.begun), &mut conn.ends[open.from]);
-            let rtt = end.rtt.map_or(sample, |rtt| rtt - rtt / 8 + sample / 8);
-            end.rtt = Some(rtt);
-            let link = end.link;
-            let rate = Some(Rate { bytes_per_second: FAST_RATE, at: hosts[host].now(world).mono });
-            hosts[host].record_rates(world, link, Rates { incoming: rate, outgoing: rate });
-            hosts[host].record_rtt(world, link, rtt);
-        }
-        hosts[host].handle_peer_reply(world, peer, open.caller, open.expect, result);
     }
 
     /// Tells one end that the connection is broken.
