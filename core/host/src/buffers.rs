@@ -7,7 +7,7 @@ use std::{
     io,
     pin::Pin,
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc, Condvar, MutexGuard, PoisonError,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker},
@@ -20,7 +20,7 @@ use mews_core::daemon::{
     buffers::{Buffers, ClientId, Direction, EVICTION_INTERVAL, MemoryRequest, Ticket},
 };
 
-use crate::{clock::Clock, start::abort::AbortOnPanic};
+use crate::{clock::Clock, mutex::Mutex, start::abort::AbortOnPanic};
 
 /// The memory for blocks, by use.
 pub struct BlockMemory {
@@ -126,7 +126,7 @@ impl MemoryPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, PoolState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     fn run_watchdog(&self) -> ! {
@@ -319,7 +319,7 @@ impl ResponseMemory {
     pub fn reserve_spare(&self, bytes: u32, is_anonymous: bool) -> bool {
         let permit = self.client.reserve_spare(bytes as usize, is_anonymous);
         let reserved = permit.is_some();
-        self.lock().extend(permit);
+        self.permits.lock().extend(permit);
         reserved
     }
 
@@ -327,26 +327,22 @@ impl ResponseMemory {
     pub async fn reserve(self, bytes: u32, is_anonymous: bool) {
         // A response waits only while it has no loaded block. Any reservation left is from a block that could not be
         // loaded. Responses that kept theirs would wait for each other.
-        let unused = std::mem::take(&mut *self.lock());
+        let unused = std::mem::take(&mut *self.permits.lock());
         drop(unused);
         let permit = self.client.reserve(bytes as usize, is_anonymous).await;
-        self.lock().push_back(permit);
+        self.permits.lock().push_back(permit);
     }
 
     pub fn has_reserved(&self) -> bool {
-        !self.lock().is_empty()
+        !self.permits.lock().is_empty()
     }
 
     /// The bytes to send, together with the earliest reservation.
     pub fn attach_next_permit(&self, bytes: Bytes) -> Bytes {
-        match self.lock().pop_front() {
+        match self.permits.lock().pop_front() {
             Some(permit) => attach_permit(bytes, permit),
             None => bytes,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<MemoryPermit>> {
-        self.permits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -23,7 +23,7 @@ use mews_core::{
     },
     daemon::plan,
 };
-use rustix::fs::{Advice, OFlags, fadvise};
+use rustix::fs::{Advice, OFlags, StatVfs, fadvise};
 
 use crate::disk::file_system::FileSystem;
 
@@ -90,10 +90,14 @@ fn suits_direct_io(bytes: &[u8]) -> bool {
 }
 
 /// Creates or truncates a file, with access for the owner only.
-fn write_private_file(path: &Path, bytes: &[u8], flags: OFlags) -> io::Result<()> {
+fn create_private_file(path: &Path, flags: OFlags) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(plan::SECRET_MODE);
-    options.custom_flags(flags.bits().cast_signed()).open(path)?.write_all(bytes)
+    options.custom_flags(flags.bits().cast_signed()).open(path)
+}
+
+fn write_private_file(path: &Path, bytes: &[u8], flags: OFlags) -> io::Result<()> {
+    create_private_file(path, flags)?.write_all(bytes)
 }
 
 /// The free inodes beyond the reserve. File systems without a limit, such as btrfs, report a total of zero.
@@ -101,6 +105,21 @@ pub fn subtract_inode_reserve(total: u64, free: u64) -> u64 {
     /// More than all concurrent writes of blocks can overdraw.
     const RESERVE_MAX: u64 = 1024;
     if total == 0 { u64::MAX } else { free.saturating_sub(RESERVE_MAX.min(total / 8)) }
+}
+
+/// Turns the error for a missing file into `None`.
+pub fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The space of a path's file system, and its other statistics.
+pub fn read_space(path: &Path) -> io::Result<(Space, StatVfs)> {
+    let stat = rustix::fs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+    Ok((Space { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) }, stat))
 }
 
 pub fn is_full(error: &io::Error) -> bool {
@@ -149,12 +168,7 @@ pub fn create_dirs(path: &Path) -> io::Result<()> {
 /// complete.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let tmp = path.with_added_extension("tmp");
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(plan::SECRET_MODE)
-        .open(&tmp)?;
+    let mut file = create_private_file(&tmp, OFlags::empty())?;
     // The page cache of Linux keeps a large write as one unit, and some file systems write all of it again after a small
     // change, as in the journal.
     bytes.chunks(4 << 10).try_for_each(|piece| file.write_all(piece))?;
@@ -226,11 +240,8 @@ impl Disk for StdDisk {
 
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
         let mut builder = DirBuilder::new();
-        builder
-            .recursive(true)
-            .mode(plan::DIR_MODE)
-            .create(self.resolve_path(path))
-            .map_err(to_disk_error)
+        builder.recursive(true).mode(plan::DIR_MODE);
+        builder.create(self.resolve_path(path)).map_err(to_disk_error)
     }
 
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
@@ -239,11 +250,8 @@ impl Disk for StdDisk {
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {
         let path = self.resolve_path(path);
-        match fs::metadata(&path) {
-            Ok(meta) => Ok(Some(to_dir_entry(path.file_name().unwrap_or_default(), &meta))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(to_disk_error(error)),
-        }
+        let meta = if_found(fs::metadata(&path)).map_err(to_disk_error)?;
+        Ok(meta.map(|meta| to_dir_entry(path.file_name().unwrap_or_default(), &meta)))
     }
 
     fn touch(&self, path: &str) -> Result<(), DiskError> {
@@ -259,34 +267,23 @@ impl Disk for StdDisk {
     }
 
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError> {
-        let entries = match fs::read_dir(self.resolve_path(path)) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(to_disk_error(error)),
-        };
+        let entries = if_found(fs::read_dir(self.resolve_path(path))).map_err(to_disk_error)?;
         let mut found = Vec::new();
-        for item in entries {
+        for item in entries.into_iter().flatten() {
             let item = item.map_err(to_disk_error)?;
-            match item.metadata() {
-                Ok(meta) => found.push(to_dir_entry(&item.file_name(), &meta)),
-                // Deleted between the two calls.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(to_disk_error(error)),
-            }
+            // It may be deleted between the two calls.
+            let meta = if_found(item.metadata()).map_err(to_disk_error)?;
+            found.extend(meta.map(|meta| to_dir_entry(&item.file_name(), &meta)));
         }
         Ok(found)
     }
 
     fn space(&self, path: &str) -> Result<Space, DiskError> {
-        let stat = rustix::fs::statvfs(self.resolve_path(path))
-            .map_err(|error| to_disk_error(error.into()))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-        Ok(Space { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) })
+        Ok(read_space(&self.resolve_path(path)).map_err(to_disk_error)?.0)
     }
 
     fn count_spare_inodes(&self, path: &str) -> Result<u64, DiskError> {
-        let stat = rustix::fs::statvfs(self.resolve_path(path))
-            .map_err(|error| to_disk_error(error.into()))?;
+        let (_, stat) = read_space(&self.resolve_path(path)).map_err(to_disk_error)?;
         Ok(subtract_inode_reserve(stat.f_files, stat.f_favail))
     }
 }

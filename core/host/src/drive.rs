@@ -123,8 +123,7 @@ impl<R: Runtime> Driver<'_, R> {
             }
             Effect::Client(effect) => self.perform_for_client(id, effect),
             Effect::Waited(waits) => {
-                let now = self.host.clock.now();
-                self.host.with_node(|node| node.record_waits(now, &waits));
+                self.host.with_node_now(|node, now| node.record_waits(now, &waits));
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -17,6 +17,7 @@ use mews_core::{
     rpc::{self, Call, ExpectedReply, Origin},
     store::{Answer, Outcome, Read, redb::Db},
     task::Task,
+    time::Now,
     wire::Identity,
 };
 use tokio::sync::{Notify, Semaphore};
@@ -27,6 +28,7 @@ use crate::{
     disk::{block_cache::BlockCache, blocks::Blocks, state_saver::StateSaver},
     drive::drive_task,
     http::{request_client::RequestClient, webhook::Webhooks},
+    mutex::Mutex,
     peer::{
         links::{self, Links},
         relay::Relay,
@@ -133,8 +135,7 @@ impl<R: Runtime> Host<R> {
                 Completion::Acme(acme::perform_command(&self.runtime, *command).await)
             }
             LocalEffect::Control(command) => {
-                let now = self.clock.now();
-                let report = self.with_node(|node| node.control(now, *command));
+                let report = self.with_node_now(|node, now| node.control(now, *command));
                 self.wake_node.notify_one();
                 Completion::Control(report)
             }
@@ -189,12 +190,10 @@ impl<R: Runtime> Host<R> {
         struct ReleaseOnDrop<'a, R: Runtime>(&'a Arc<Host<R>>, Origin);
         impl<R: Runtime> Drop for ReleaseOnDrop<'_, R> {
             fn drop(&mut self) {
-                let now = self.0.clock.now();
-                self.0.with_node(|node| node.end_request(now, self.1));
+                self.0.with_node_now(|node, now| node.end_request(now, self.1));
             }
         }
-        let now = self.clock.now();
-        let task = self.with_node(|node| node.admit(api, now, head));
+        let task = self.with_node_now(|node, now| node.admit(api, now, head));
         // Released even if the task panics.
         let released = ReleaseOnDrop(self, task.origin());
         let client = drive_task(self, task, Some(client)).await;
@@ -210,11 +209,9 @@ impl<R: Runtime> Host<R> {
         let mut effects = Vec::new();
         let result = {
             let _abort = AbortOnPanic::new("the node");
-            let mut node = self.node.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut node = self.node.lock();
             let result = change(&mut node);
-            while let Some((id, effect)) = node.poll_effect() {
-                effects.push((id, effect));
-            }
+            effects.extend(std::iter::from_fn(|| node.poll_effect()));
             result
         };
         for (id, effect) in effects {
@@ -223,16 +220,22 @@ impl<R: Runtime> Host<R> {
         result
     }
 
+    /// [`Host::with_node`] for a change that needs the time.
+    pub fn with_node_now<T>(self: &Arc<Self>, change: impl FnOnce(&mut Node, Now) -> T) -> T {
+        let now = self.clock.now();
+        self.with_node(|node| change(node, now))
+    }
+
     fn perform_for_node(self: &Arc<Self>, id: EffectId, effect: NodeEffect) {
         let host = Arc::clone(self);
         match effect {
             NodeEffect::Run(task) => {
                 // Locked until the job is inserted, so that its end finds it.
-                let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut jobs = self.jobs.lock();
                 jobs.insert(id, self.runtime.spawn_cancellable(run_job(host, id, task)));
             }
             NodeEffect::Stop(job) => {
-                let job = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&job);
+                let job = self.jobs.lock().remove(&job);
                 // Dropped without the lock, because the end of the job takes it.
                 drop(job);
             }
@@ -265,8 +268,7 @@ impl<R: Runtime> Host<R> {
 
     /// Reports the result of an effect to the node.
     pub fn notify_node(self: &Arc<Self>, id: EffectId, event: NodeEvent) {
-        let now = self.clock.now();
-        self.with_node(|node| node.handle_event(now, id, event));
+        self.with_node_now(|node, now| node.handle_event(now, id, event));
         self.wake_node.notify_one();
     }
 
@@ -291,7 +293,7 @@ async fn run_job<R: Runtime>(host: Arc<Host<R>>, id: EffectId, task: Task) {
             if self.0.stopping.load(Ordering::Relaxed) {
                 return;
             }
-            let job = self.0.jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.1);
+            let job = self.0.jobs.lock().remove(&self.1);
             drop(job);
             self.0.notify_node(self.1, NodeEvent::Done);
         }

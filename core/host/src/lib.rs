@@ -10,6 +10,7 @@ mod disk;
 mod drive;
 mod host;
 mod http;
+mod mutex;
 pub mod peer;
 pub mod runtime;
 pub mod start;

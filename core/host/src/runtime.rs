@@ -86,6 +86,21 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     ) -> Poll<io::Result<usize>>;
 }
 
+/// The next connection of a listener. `what` names it in the log.
+pub async fn accept_next<R: Runtime>(
+    listener: &R::Listener,
+    what: &str,
+) -> (R::Stream, SocketAddr) {
+    loop {
+        match R::accept(listener).await {
+            Ok(accepted) => return accepted,
+            Err(error) => log::warn!("cannot accept {what}: {error}"),
+        }
+        // Out of descriptors, or the other end disconnected first. An immediate retry would not help.
+        R::sleep_until(time::Instant::now() + Duration::from_millis(50)).await;
+    }
+}
+
 /// Waits until `at`; for `None`, for ever.
 pub async fn sleep<R: Runtime>(clock: Clock, at: Option<Instant>) {
     match at {

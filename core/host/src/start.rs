@@ -12,7 +12,7 @@ pub(crate) mod store_dir;
 #[cfg(test)]
 mod store_dir_tests;
 
-use std::sync::{Arc, Mutex, OnceLock, atomic::AtomicBool};
+use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 
 use mews_core::{
     daemon::{
@@ -38,6 +38,7 @@ use crate::{
     drive::drive_task,
     host::Host,
     http::webhook::Webhooks,
+    mutex::Mutex,
     peer::{DETACHED_EFFECTS_MAX, links::Links, relay::Relay},
     runtime::Runtime,
     start::{
@@ -103,8 +104,7 @@ pub fn start_host<R: Runtime>(
     host.saver.get_or_init(|| saver);
     let measured = Arc::clone(&host);
     let measured = move |disks: DiskReport| {
-        let now = measured.clock.now();
-        measured.with_node(|node| node.record_disks(now, disks));
+        measured.with_node_now(|node, now| node.record_disks(now, disks));
     };
     monitor.start(measured).map_err(system_error)?;
     Ok((host, ended))

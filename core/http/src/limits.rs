@@ -114,11 +114,6 @@ impl ProgressDeadline {
         }
     }
 
-    /// Resets the deadline, because nothing is expected any more.
-    pub fn reset(&mut self) {
-        *self = Self::new(self.timeout, self.min_bytes);
-    }
-
     /// When the time runs out; `None` while stopped.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {

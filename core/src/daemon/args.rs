@@ -5,7 +5,7 @@ use core::net::{Ipv4Addr, SocketAddr};
 use argh::FromArgs;
 
 use crate::{
-    daemon::{config, quickstart::WantedBucket},
+    daemon::{config, quickstart::WantedBucket, setup::list_address_conflicts},
     domain::{bucket::name, key},
 };
 
@@ -177,46 +177,41 @@ pub fn parse(
 ) -> Invocation {
     let program = program.rsplit('/').next().unwrap_or(program);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    match DaemonArgs::from_args(&[program], &args) {
-        Err(exit) if exit.status.is_ok() => Invocation::Print(exit.output),
-        Err(exit) => Invocation::UsageError(format_usage_error(program, &exit.output)),
-        Ok(DaemonArgs { version: true, .. }) => Invocation::Version,
-        Ok(DaemonArgs { command: Some(DaemonCommand::Quickstart(args)), .. }) => {
-            match args.apply_environment(environment) {
-                Ok(args) => Invocation::Quickstart(args),
-                Err(reason) => Invocation::UsageError(format_usage_error(program, &reason)),
-            }
-        }
-        Ok(DaemonArgs {
-            command: Some(DaemonCommand::Serve(ServeArgs { config, adopt_data })),
-            ..
-        }) => Invocation::Serve { config, adopt_data },
-        Ok(DaemonArgs { command: Some(DaemonCommand::Check(CheckArgs { config })), .. }) => {
-            Invocation::Check { config }
-        }
-        Ok(DaemonArgs { command: Some(DaemonCommand::Reference(ReferenceArgs {})), .. }) => {
-            Invocation::Print(config::format_reference())
-        }
-        Ok(DaemonArgs { command: Some(DaemonCommand::Restore(args)), .. }) => {
-            let store = match (args.config, args.dir) {
-                (Some(config), None) => RestoreTarget::Config(config),
-                (None, Some(dir)) => RestoreTarget::Quickstart(Box::new(Quickstart::with_dir(dir))),
-                (Some(_), Some(_)) | (None, None) => {
-                    let reason = "missing --config or --dir";
-                    return Invocation::UsageError(format_usage_error(program, reason));
-                }
-            };
-            Invocation::Restore { from: args.from, store }
-        }
-        Ok(DaemonArgs { command: None, .. }) => Invocation::UsageError(format_usage_error(
-            program,
-            "missing command, for example `quickstart`",
-        )),
-    }
+    let parsed = match DaemonArgs::from_args(&[program], &args) {
+        Err(exit) if exit.status.is_ok() => Ok(Invocation::Print(exit.output)),
+        Err(exit) => Err(exit.output),
+        Ok(DaemonArgs { version: true, .. }) => Ok(Invocation::Version),
+        Ok(DaemonArgs { command, .. }) => check_command(command, environment),
+    };
+    parsed.unwrap_or_else(|reason| {
+        let reason = reason.trim_end();
+        Invocation::UsageError(format!("{program}: {reason}\nSee `{program} --help`.\n"))
+    })
 }
 
-fn format_usage_error(program: &str, reason: &str) -> String {
-    format!("{program}: {}\nSee `{program} --help`.\n", reason.trim_end())
+/// Fails with the reason for a usage error.
+fn check_command(
+    command: Option<DaemonCommand>,
+    environment: impl Fn(&str) -> Option<String>,
+) -> Result<Invocation, String> {
+    Ok(match command.ok_or("missing command, for example `quickstart`")? {
+        DaemonCommand::Quickstart(args) => {
+            Invocation::Quickstart(args.apply_environment(environment)?)
+        }
+        DaemonCommand::Serve(ServeArgs { config, adopt_data }) => {
+            Invocation::Serve { config, adopt_data }
+        }
+        DaemonCommand::Check(CheckArgs { config }) => Invocation::Check { config },
+        DaemonCommand::Reference(ReferenceArgs {}) => Invocation::Print(config::format_reference()),
+        DaemonCommand::Restore(RestoreArgs { from, config, dir }) => {
+            let store = match (config, dir) {
+                (Some(config), None) => RestoreTarget::Config(config),
+                (None, Some(dir)) => RestoreTarget::Quickstart(Box::new(Quickstart::with_dir(dir))),
+                _ => return Err("missing --config or --dir".to_owned()),
+            };
+            Invocation::Restore { from, store }
+        }
+    })
 }
 
 impl Quickstart {
@@ -285,7 +280,7 @@ impl Quickstart {
         self.bucket.iter().map(parse).collect()
     }
 
-    /// The listen addresses must differ. Port 0 selects any free port, so it never conflicts.
+    /// The listen addresses must differ.
     fn check_addresses(&self) -> Result<(), String> {
         let all = [
             ("--s3-addr", self.s3_addr),
@@ -293,14 +288,7 @@ impl Quickstart {
             ("--web-addr", self.web_address()),
             ("--admin-addr", self.admin_addr),
         ];
-        for (i, (name, address)) in all.iter().enumerate() {
-            if let Some((other, _)) =
-                all[..i].iter().find(|(_, before)| before == address && address.port() != 0)
-            {
-                return Err(format!("{other} and {name} are both {address}"));
-            }
-        }
-        Ok(())
+        list_address_conflicts(&all).next().map_or(Ok(()), Err)
     }
 }
 

@@ -183,8 +183,8 @@ impl Chunker {
                 if self.plain.len() + take > free && !self.has_permit && !last {
                     return Ok(DecodeState::NeedMemory);
                 }
-                let pushed =
-                    push_to_decoder(self.decoder.as_mut(), &self.raw[..take], &mut self.plain);
+                let decoder = self.decoder.as_mut().expect("Open comes before the first Pull");
+                let pushed = decoder.push(&self.raw[..take], &mut self.plain);
                 self.raw.advance(take);
                 if let Err(error) = pushed {
                     self.outcome = Some(Err(error));
@@ -205,14 +205,6 @@ fn allocate_aligned(bytes: usize) -> BytesMut {
     buffer.resize(gap, 0);
     buffer.advance(gap);
     buffer
-}
-
-fn push_to_decoder(
-    decoder: Option<&mut Box<dyn BodyDecoder>>,
-    raw: &[u8],
-    plain: &mut BytesMut,
-) -> Result<(), BodyError> {
-    decoder.expect("Open comes before the first Pull").push(raw, plain)
 }
 
 #[cfg(test)]

@@ -80,17 +80,8 @@ impl LogConfig {
 
     /// Formats a line without its line end: UTC time, level, target, message and fields. Lines of a request contain its
     /// ID. A message of several lines becomes one line, so that clients cannot forge log lines.
-    pub fn format_line(&self, at: Timestamp, record: &Record<'_>) -> String {
-        self.format_with_suppressed(at, record, 0)
-    }
-
-    /// Like [`LogConfig::format_line`], after `suppressed` similar lines were suppressed.
-    pub fn format_with_suppressed(
-        &self,
-        at: Timestamp,
-        record: &Record<'_>,
-        suppressed: u64,
-    ) -> String {
+    /// `suppressed` is the number of similar lines that were suppressed before it.
+    pub fn format_line(&self, at: Timestamp, record: &Record<'_>, suppressed: u64) -> String {
         let mut fields = LogFields::default();
         if record.key_values().visit(&mut fields).is_err() {
             // The fields read before the error are still useful.
@@ -234,7 +225,7 @@ mod tests {
         let args = format_args!("disk {} is slow", 2);
         let record =
             Record::builder().level(Level::Warn).target("mews_core::block").args(args).build();
-        let text = parse_config("", "").format_line(at, &record);
+        let text = parse_config("", "").format_line(at, &record, 0);
         assert_eq!(text, "2026-11-22T14:18:03.042Z WARN  block: disk 2 is slow");
     }
 
@@ -242,9 +233,9 @@ mod tests {
     fn a_message_cannot_forge_a_second_line() {
         let args = format_args!("GET /a\n1970 ERROR x");
         let record = Record::builder().level(Level::Info).target("s3").args(args).build();
-        let text = parse_config("", "").format_line(Timestamp(0), &record);
+        let text = parse_config("", "").format_line(Timestamp(0), &record, 0);
         assert_eq!(text, "1970-01-01T00:00:00.000Z INFO  s3: GET /a\\n1970 ERROR x");
-        let json = parse_config("", "json").format_line(Timestamp(0), &record);
+        let json = parse_config("", "json").format_line(Timestamp(0), &record, 0);
         let object: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
         assert_eq!(object["message"], "GET /a\n1970 ERROR x");
         assert!(!json.contains('\n'), "{json}");
@@ -264,10 +255,10 @@ mod tests {
             .key_values(&fields)
             .args(args)
             .build();
-        let text = parse_config("", "").format_line(Timestamp(0), &record);
+        let text = parse_config("", "").format_line(Timestamp(0), &record, 0);
         let end = "access: GET /b/k millis=1.5 operation=GetObject status=200";
         assert!(text.ends_with(end), "{text}");
-        let json = parse_config("", "json").format_line(Timestamp(0), &record);
+        let json = parse_config("", "json").format_line(Timestamp(0), &record, 0);
         let object: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
         let expected = json!({
             "time": "1970-01-01T00:00:00.000Z", "level": "DEBUG", "target": "access",

@@ -128,7 +128,7 @@ pub fn check_result(
             log::warn!("cannot check the key and bucket of quickstart: {error}");
             Ok(None)
         }
-        Err(error) => Err(StartupError::Quickstart { reason: error.to_string() }),
+        Err(error) => Err(StartupError::explained(error)),
     }
 }
 

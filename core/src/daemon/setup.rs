@@ -114,6 +114,15 @@ pub fn max_unproven(connections: usize) -> usize {
     connections.div_ceil(2)
 }
 
+/// A message for each option whose address equals that of an earlier one. Port 0 selects any free port, so it never
+/// conflicts.
+pub(super) fn list_address_conflicts(all: &[(&str, SocketAddr)]) -> impl Iterator<Item = String> {
+    all.iter().enumerate().filter_map(|(at, (option, address))| {
+        let (other, _) = all[..at].iter().find(|(_, each)| each == address && each.port() != 0)?;
+        Some(format!("{other} and {option} are both {address}"))
+    })
+}
+
 /// A listening address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listen {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{daemon::plan, id::NodeId, node::StateFile};
+use crate::{daemon::plan, id::NodeId};
 
 /// An error at the start. [`fmt::Display`] prints the problem and its solution.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,9 +66,8 @@ pub enum StartupError {
     RpcSecret {
         path: String,
     },
-    /// A state file of the node is damaged, or has another version.
-    InvalidStateFile {
-        file: StateFile,
+    /// The file of the layouts is damaged, or has another version.
+    InvalidLayout {
         path: String,
         reason: String,
     },
@@ -92,13 +91,8 @@ pub enum StartupError {
         /// The owner of the blocks, if the node's key is missing, too.
         former_owner: Option<NodeId>,
     },
-    /// The data directories cannot be used.
-    UnusableDataDirs {
-        /// The error, and its solution.
-        reason: String,
-    },
-    /// Quickstart cannot create its key or bucket.
-    Quickstart {
+    /// The directories cannot be used, or quickstart cannot create its key or bucket.
+    Explained {
         /// The error, and its solution.
         reason: String,
     },
@@ -128,6 +122,11 @@ impl StartupError {
             // For all other errors, the text of the operating system has to do.
             _ => Self::File { path, reason: error.to_string() },
         }
+    }
+
+    /// An error whose `reason` includes its solution.
+    pub fn explained(reason: impl ToString) -> Self {
+        Self::Explained { reason: reason.to_string() }
     }
 
     pub fn from_listen_error(option: &'static str, address: &str, error: &std::io::Error) -> Self {
@@ -190,14 +189,9 @@ impl fmt::Display for StartupError {
                 f,
                 "{path} is not a cluster secret (64 hexadecimal digits). Copy it from another node of the cluster."
             ),
-            Self::InvalidStateFile { file: StateFile::Layout, path, reason } => write!(
+            Self::InvalidLayout { path, reason } => write!(
                 f,
                 "cannot read the cluster layout {path}: {}. If there are other nodes, move the file away: this node fetches the layout from them. Otherwise, restore it from a backup.",
-                reason.trim_end_matches('.')
-            ),
-            Self::InvalidStateFile { file: StateFile::Peers, path, reason } => write!(
-                f,
-                "cannot read the peer list {path}: {}. Move the file away: this node then fetches missing data from the other nodes.",
                 reason.trim_end_matches('.')
             ),
             Self::NoLayout { path } => write!(
@@ -219,8 +213,7 @@ impl fmt::Display for StartupError {
                 f,
                 "{meta} has no metadata, but {data} has blocks of node {node}. Check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup. Without a backup, start once with --adopt-data: this creates a new node and keeps the blocks. In a cluster, replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects."
             ),
-            Self::UnusableDataDirs { reason } => write!(f, "{}.", reason.trim_end_matches('.')),
-            Self::Quickstart { reason } => write!(f, "{}.", reason.trim_end_matches('.')),
+            Self::Explained { reason } => write!(f, "{}.", reason.trim_end_matches('.')),
             Self::DatabaseFailed { reason } => write!(
                 f,
                 "stopped, because the database rejects writes: {}. Check the disk and its free space, then start again. No acknowledged data is lost.",

@@ -116,21 +116,15 @@ async fn handle_request(
                 return Err(PeerError::Syncing);
             }
             let ops = if view.recovering { batch.ops.clone() } else { Vec::new() };
-            Reply::Outcome(adjust_for_recovery(
-                view,
-                cx.commit(at, with_local_time(cx, batch)).await?,
-                &ops,
-            ))
+            let outcome = cx.commit(at, with_local_time(cx, batch)).await?;
+            Reply::Outcome(adjust_for_recovery(view, outcome, &ops))
         }
         Request::StoreBlock { layout, block, then, .. } => {
             check_layout(view, layout)?;
             let block = verify_payload(block, payload)?;
             let ops = if view.recovering { then.ops.clone() } else { Vec::new() };
-            Reply::Outcome(adjust_for_recovery(
-                view,
-                cx.store_block(at, block, with_local_time(cx, then)).await?,
-                &ops,
-            ))
+            let outcome = cx.store_block(at, block, with_local_time(cx, then)).await?;
+            Reply::Outcome(adjust_for_recovery(view, outcome, &ops))
         }
         Request::LoadBlock { hash, is_new, request } => {
             let is_limited =

@@ -68,7 +68,7 @@ pub use condition::WatchReport;
 pub use links::LinkId;
 pub use membership::{Meeting, RelayLeg, Ticket};
 pub use service::{RefusalReason, Service};
-pub use setup::{Contact, SavedState, Setup, SetupError, StateFile};
+pub use setup::{Contact, SavedState, Setup, StateFile};
 pub use upgrade::UpgradeObstacle;
 
 /// The maximum number of client requests in flight. The next one gets 503 SlowDown, upon which S3 clients retry more
@@ -192,12 +192,11 @@ impl Node {
     /// The state of a node at the start of its process.
     ///
     /// # Errors
-    /// The layout saved by an earlier run is damaged.
-    pub fn new(mut setup: Setup, service: Arc<dyn Service>, now: Now) -> Result<Self, SetupError> {
+    /// The layout saved by an earlier run is damaged. The text says why.
+    pub fn new(mut setup: Setup, service: Arc<dyn Service>, now: Now) -> Result<Self, String> {
         let SavedState { layout, peers, synced_version, has_lost_rows } = setup.saved;
         let layouts =
-            Layouts::load(setup.id, setup.level, layout.as_deref(), synced_version, has_lost_rows)
-                .map_err(|reason| SetupError::Damaged(StateFile::Layout, reason))?;
+            Layouts::load(setup.id, setup.level, layout.as_deref(), synced_version, has_lost_rows)?;
         let info = NodeInfo {
             boot: setup.boot,
             hostname: setup.hostname,

@@ -79,23 +79,6 @@ pub struct SavedState {
     pub has_lost_rows: bool,
 }
 
-/// The reason for which a node cannot start.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SetupError {
-    /// An indispensable state file does not decode. The text says why.
-    Damaged(StateFile, String),
-}
-
-impl fmt::Display for SetupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Damaged(_, reason) => write!(f, "{reason}"),
-        }
-    }
-}
-
-impl std::error::Error for SetupError {}
-
 /// The address of a node, and perhaps its id: `ID@HOST:PORT` or `HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Contact {

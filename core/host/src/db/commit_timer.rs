@@ -1,9 +1,8 @@
 //! How long commits take: a disk that hardly completes writes fails requests without any error.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+
+use crate::mutex::Mutex;
 
 /// The durations of the writer's commits.
 #[derive(Debug, Default)]
@@ -18,23 +17,19 @@ struct CommitTimes {
 }
 
 impl CommitTimer {
-    fn lock(&self) -> MutexGuard<'_, CommitTimes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn begin(&self, now: Instant) {
-        self.lock().began = Some(now);
+        self.0.lock().began = Some(now);
     }
 
     pub fn end(&self, now: Instant) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let took = state.began.take().map_or(Duration::ZERO, |began| now - began);
         state.longest = state.longest.max(took);
     }
 
     /// The longest commit since the last call, the one in progress included.
     pub fn take_longest(&self, now: Instant) -> Duration {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let current = state.began.map_or(Duration::ZERO, |began| now - began);
         std::mem::take(&mut state.longest).max(current)
     }

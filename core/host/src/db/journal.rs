@@ -2,7 +2,6 @@
 
 use std::{
     fs::{self, OpenOptions},
-    io::{self, ErrorKind},
     path::Path,
     sync::{Arc, Weak},
     thread,
@@ -19,7 +18,10 @@ use mews_core::{
 };
 use redb::backends::FileBackend;
 
-use crate::{disk, start::machine};
+use crate::{
+    disk::{self, if_found},
+    start::{machine, store_dir::startup_error},
+};
 
 /// With `metadata_fsync = false`, how long a change waits for its sync at most.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,30 +29,20 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Deletes a journal whose changes the database has. Idempotent.
 pub fn remove(meta: &Path) -> Result<(), StartupError> {
     let path = meta.join(plan::JOURNAL);
-    match fs::remove_file(&path) {
-        Ok(()) => disk::sync_dir(meta).map_err(file_error(&path)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(file_error(&path)(error)),
+    if if_found(fs::remove_file(&path)).map_err(startup_error(&path))?.is_some() {
+        disk::sync_dir(meta).map_err(startup_error(&path))?;
     }
-}
-
-fn file_error(path: &Path) -> impl Fn(io::Error) -> StartupError {
-    let path = path.display().to_string();
-    move |error| StartupError::from_file_error(&path, &error)
+    Ok(())
 }
 
 /// Another database would not help: the changes are in the journal.
 fn unusable_journal_error(path: &Path, reason: &str) -> StartupError {
-    StartupError::UnusableDataDirs {
-        reason: messages::unusable_journal(&path.display().to_string(), reason),
-    }
+    StartupError::explained(messages::unusable_journal(&path.display().to_string(), reason))
 }
 
 fn unwritable_database_error(meta: &Path) -> impl Fn(StoreError) -> StartupError {
     let path = meta.join(plan::DATABASE).display().to_string();
-    move |error| StartupError::UnusableDataDirs {
-        reason: messages::unwritable_database(&path, &error.to_string()),
-    }
+    move |error| StartupError::explained(messages::unwritable_database(&path, &error.to_string()))
 }
 
 /// Whether the replay has recovered all changes of the last run.
@@ -70,11 +62,7 @@ pub fn replay(db: &Db, meta: &Path, is_restored: bool) -> Result<ReplayOutcome, 
     if db.has_journal_ended().map_err(|error| unusable_journal_error(&path, &error.to_string()))? {
         return Ok(ReplayOutcome::Complete);
     }
-    let bytes = match fs::read(&path) {
-        Ok(bytes) => Some(bytes),
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => return Err(file_error(&path)(error)),
-    };
+    let bytes = if_found(fs::read(&path)).map_err(startup_error(&path))?;
     let remains =
         bytes.as_ref().map(|bytes| journal::parse_journal(bytes, &machine::read_boot_id()));
     let remains = match remains.transpose() {
@@ -110,13 +98,10 @@ pub fn finish_replay(db: &Db, meta: &Path, outcome: ReplayOutcome) -> Result<(),
     let path = meta.join(plan::JOURNAL);
     db.end_journal().map_err(unwritable_database_error(meta))?;
     let aside = meta.join(plan::FOREIGN_JOURNAL);
-    if outcome != ReplayOutcome::Incomplete {
-        return Ok(());
-    }
-    match fs::rename(&path, &aside) {
-        Ok(()) => log::warn!("the journal is kept as {}", aside.display()),
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(error) => return Err(file_error(&path)(error)),
+    if outcome == ReplayOutcome::Incomplete
+        && if_found(fs::rename(&path, &aside)).map_err(startup_error(&path))?.is_some()
+    {
+        log::warn!("the journal is kept as {}", aside.display());
     }
     Ok(())
 }
@@ -135,9 +120,9 @@ pub fn begin(db: &Arc<Db>, meta: &Path, fsync: bool) -> Result<(), StartupError>
         Err(error) if disk::is_full(&error) => create(0),
         created => created,
     }
-    .map_err(file_error(&path))?;
+    .map_err(startup_error(&path))?;
     let opened =
-        OpenOptions::new().read(true).write(true).open(&path).map_err(file_error(&path))?;
+        OpenOptions::new().read(true).write(true).open(&path).map_err(startup_error(&path))?;
     let backend = FileBackend::new(opened).map_err(|error| StartupError::Database {
         path: path.display().to_string(),
         reason: error.to_string(),

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, ErrorKind},
+    io,
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::{Mutex, TryLockError},
@@ -23,7 +23,7 @@ use mews_core::{
 use redb::backends::FileBackend;
 
 use crate::{
-    disk::{self, StdDisk},
+    disk::{self, StdDisk, if_found},
     start::store_dir::startup_error,
 };
 
@@ -105,18 +105,14 @@ impl Snapshots {
             sync_all(&[&self.dir]).map_err(dir)?;
             Ok(rows)
         });
-        match made {
-            Ok(rows) => {
-                log::info!("created metadata snapshot {} with {rows} rows", path.display());
-                Ok(())
-            }
-            Err(error) => {
-                if let Err(cleanup_error) = remove_dir_if_exists(&partial) {
-                    log::warn!("cannot remove {}: {cleanup_error}", partial.display());
-                }
-                Err(error)
-            }
+        if made.is_err()
+            && let Err(error) = remove_dir_if_exists(&partial)
+        {
+            log::warn!("cannot remove {}: {error}", partial.display());
         }
+        let rows = made?;
+        log::info!("created metadata snapshot {} with {rows} rows", path.display());
+        Ok(())
     }
 
     fn copy_database(&self, db: &Db, to: &Path, pause_factor: u32) -> Result<u64, PeerError> {
@@ -136,10 +132,7 @@ impl Snapshots {
 
 /// Removes a directory with its contents. Idempotent.
 fn remove_dir_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    if_found(fs::remove_dir_all(path)).map(drop)
 }
 
 fn sync_all(paths: &[&Path]) -> io::Result<()> {
@@ -164,11 +157,7 @@ pub(crate) fn list_restorable(dir: &Path, database: &Path) -> io::Result<Vec<Str
 
 /// The sorted names in a directory, which need not exist.
 fn list_names(dir: &Path) -> io::Result<Vec<String>> {
-    let entries = match fs::read_dir(dir) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
+    let entries = if_found(fs::read_dir(dir))?.into_iter().flatten();
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names = names.collect::<io::Result<Vec<String>>>()?;
     names.sort_unstable();
@@ -196,17 +185,12 @@ pub(crate) fn prepare_restore(from: &Path, database: &Path) -> Result<PathBuf, S
         fs::set_permissions(&path, mode).map_err(startup_error(&path))?;
         sync_all(&[&path]).map_err(startup_error(&path))
     });
-    match made {
-        Ok(()) => Ok(path),
-        Err(error) => {
-            if let Err(cleanup_error) = fs::remove_file(&path)
-                && cleanup_error.kind() != ErrorKind::NotFound
-            {
-                log::warn!("cannot remove {}: {cleanup_error}", path.display());
-            }
-            Err(error)
-        }
+    if made.is_err()
+        && let Err(error) = if_found(fs::remove_file(&path))
+    {
+        log::warn!("cannot remove {}: {error}", path.display());
     }
+    made.map(|()| path)
 }
 
 /// Replaces `database` by a copy. Keeps the old one as `aside`, and returns whether it existed.
@@ -216,12 +200,8 @@ pub(crate) fn replace_database(
     aside: &Path,
 ) -> Result<bool, StartupError> {
     // A link, so that there is a database at any time. Some file systems have none.
-    let link = fs::hard_link(database, aside);
-    let kept = match link.or_else(|_| fs::rename(database, aside)) {
-        Ok(()) => true,
-        Err(error) if error.kind() == ErrorKind::NotFound => false,
-        Err(error) => return Err(startup_error(database)(error)),
-    };
+    let link = fs::hard_link(database, aside).or_else(|_| fs::rename(database, aside));
+    let kept = if_found(link).map_err(startup_error(database))?.is_some();
     fs::rename(copy, database).map_err(startup_error(database))?;
     let dir = disk::parent_dir(database);
     sync_all(&[dir]).map_err(startup_error(dir))?;

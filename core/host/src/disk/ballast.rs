@@ -9,7 +9,7 @@ use std::{
 
 use mews_core::{block::disk::Space, daemon::plan};
 use rustix::{
-    fs::{FallocateFlags, fallocate, statvfs},
+    fs::{FallocateFlags, fallocate},
     io::Errno,
 };
 
@@ -26,9 +26,7 @@ pub(crate) fn adjust_ballast(meta: &Path) {
 }
 
 fn try_adjust_ballast(meta: &Path) -> io::Result<()> {
-    let stat = statvfs(meta)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    let space = Space { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) };
+    let (space, stat) = disk::read_space(meta)?;
     let inodes = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
     adjust_ballast_to(&meta.join(plan::BALLAST_DIR), space, inodes)
 }

@@ -9,7 +9,7 @@ use std::{
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use mews_core::{
@@ -20,7 +20,7 @@ use mews_core::{
 };
 use tokio::sync::OnceCell;
 
-use crate::{disk::monitor, runtime::Runtime};
+use crate::{disk::monitor, mutex::Mutex, runtime::Runtime};
 
 type LoadResult = Result<Payload, PeerError>;
 type PendingLoads = Mutex<BTreeMap<(Hash, NodeId), Arc<OnceCell<LoadResult>>>>;
@@ -39,10 +39,6 @@ struct RingFile {
     index: Mutex<CacheIndex>,
 }
 
-fn lock_state<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// One reader's part in a load. The last one removes the load, also if it is cancelled.
 struct LoadGuard<'a> {
     loads: &'a PendingLoads,
@@ -52,7 +48,7 @@ struct LoadGuard<'a> {
 
 impl Drop for LoadGuard<'_> {
     fn drop(&mut self) {
-        let mut loads = lock_state(self.loads);
+        let mut loads = self.loads.lock();
         if self.load.take().is_some_and(|load| Arc::strong_count(&load) == 2) {
             loads.remove(&self.key);
         }
@@ -74,11 +70,11 @@ impl BlockCache {
         (hash, from): (Hash, NodeId),
         fetch: impl Future<Output = (LoadResult, bool)>,
     ) -> LoadResult {
-        let load = Arc::clone(lock_state(&self.loads).entry((hash, from)).or_default());
+        let load = Arc::clone(self.loads.lock().entry((hash, from)).or_default());
         let share = LoadGuard { loads: &self.loads, key: (hash, from), load: Some(load) };
         let load = share.load.as_ref().expect("set above").get_or_init(|| async {
             let ring = Arc::clone(&self.ring);
-            let is_cached = lock_state(&ring.index).find_slot(hash).is_some();
+            let is_cached = ring.index.lock().find_slot(hash).is_some();
             if is_cached
                 && let Some(block) = runtime.run_blocking(move || ring.read_block(hash)).await?
             {
@@ -99,7 +95,7 @@ impl BlockCache {
 impl RingFile {
     /// `None` if the block is not cached, or was overwritten.
     fn read_block(&self, hash: Hash) -> Option<Payload> {
-        let place = lock_state(&self.index).find_slot(hash)?;
+        let place = self.index.lock().find_slot(hash)?;
         let mut bytes = vec![0; place.len as usize];
         if let Err(error) = self.file.get()?.as_ref()?.read_exact_at(&mut bytes, place.offset) {
             log::debug!("cannot read block {hash} from the cache: {error}");
@@ -119,8 +115,7 @@ impl RingFile {
         });
         let Some(file) = file else { return };
         let written = monitor::measure_spare(directory).and_then(|room| {
-            let place =
-                lock_state(&self.index).allocate_slot(block.hash(), block.len(), self.size, room);
+            let place = self.index.lock().allocate_slot(block.hash(), block.len(), self.size, room);
             place.map_or(Ok(()), |place| file.write_all_at(&bytes, place.offset))
         });
         if let Err(error) = written {

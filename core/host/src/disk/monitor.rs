@@ -23,7 +23,7 @@ use rustix::fs::StatVfsMountFlags;
 
 use crate::{
     db::commit_timer::CommitTimer,
-    disk::{ballast::adjust_ballast, subtract_inode_reserve},
+    disk::{ballast::adjust_ballast, read_space, subtract_inode_reserve},
 };
 
 /// A small disk fills within minutes, and a check costs microseconds.
@@ -203,7 +203,7 @@ fn measure_database(db: &Db, file: &Path) -> Result<(u64, u64), String> {
 /// The file system of a directory.
 struct FileSystemInfo {
     device: u64,
-    space: Space,
+    space: disk::Space,
     writable: bool,
     /// Too few inodes are free for another block.
     lacks_inodes: bool,
@@ -211,20 +211,13 @@ struct FileSystemInfo {
 
 /// The bytes that can be written to a directory without touching the default reserve.
 pub(crate) fn measure_spare(dir: &std::path::Path) -> io::Result<u64> {
-    let Space { total, available } = stat_file_system(&dir.to_string_lossy())?.space;
-    Ok(disk::Space { total, available }.usable_bytes(None))
+    Ok(stat_file_system(&dir.to_string_lossy())?.space.usable_bytes(None))
 }
 
 fn stat_file_system(dir: &str) -> io::Result<FileSystemInfo> {
     let device = rustix::fs::stat(dir)?.st_dev;
-    let stat = rustix::fs::statvfs(dir)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    let space = Space { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) };
+    let (space, stat) = read_space(Path::new(dir))?;
     let lacks_inodes = subtract_inode_reserve(stat.f_files, stat.f_favail) < disk::INODES_PER_BLOCK;
-    Ok(FileSystemInfo {
-        device,
-        space,
-        writable: !stat.f_flag.contains(StatVfsMountFlags::RDONLY),
-        lacks_inodes,
-    })
+    let writable = !stat.f_flag.contains(StatVfsMountFlags::RDONLY);
+    Ok(FileSystemInfo { device, space, writable, lacks_inodes })
 }

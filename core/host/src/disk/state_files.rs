@@ -1,6 +1,6 @@
 //! The small files that a node keeps beside its database.
 
-use std::{fs, io::ErrorKind, path::PathBuf};
+use std::{fs, path::PathBuf};
 
 use mews_core::{
     daemon::{plan, startup::StartupError},
@@ -30,11 +30,7 @@ impl StateFiles {
     pub(crate) fn load(&self) -> Result<SavedState, StartupError> {
         let read = |file| {
             let path = self.path(file);
-            match fs::read(&path) {
-                Ok(bytes) => Ok(Some(bytes)),
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(startup_error(&path)(error)),
-            }
+            disk::if_found(fs::read(&path)).map_err(startup_error(&path))
         };
         let (layout, peers) = (read(StateFile::Layout)?, read(StateFile::Peers)?);
         Ok(SavedState { layout, peers, synced_version: 0, has_lost_rows: false })

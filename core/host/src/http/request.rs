@@ -3,6 +3,7 @@
 use std::{
     convert::Infallible,
     future::Future,
+    io,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::Arc,
@@ -256,25 +257,16 @@ pub struct OutgoingBody<R: Runtime> {
 }
 
 /// The task ended before its body did, or sent more than it had declared. The connection is closed.
-#[derive(Debug)]
-pub struct WrongLength;
-
-impl std::fmt::Display for WrongLength {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the response's body was not as long as declared")
-    }
-}
-
-impl std::error::Error for WrongLength {}
+const WRONG_LENGTH: &str = "the response's body was not as long as declared";
 
 impl<R: Runtime> Body for OutgoingBody<R> {
     type Data = Bytes;
-    type Error = WrongLength;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, WrongLength>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         if self.remaining == 0 {
             return Poll::Ready(None);
         }
@@ -287,7 +279,7 @@ impl<R: Runtime> Body for OutgoingBody<R> {
                 self.remaining -= piece.len() as u64;
                 Ok(Frame::data(piece))
             }
-            Some(_) | None => Err(WrongLength),
+            Some(_) | None => Err(io::Error::other(WRONG_LENGTH)),
         }))
     }
 

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     host::Host,
     http::{request_client::ConnectionSlot, unproven::UnprovenLimiter},
-    runtime::{Runtime, race, timeout},
+    runtime::{Runtime, accept_next, race, timeout},
     start::machine,
     tls::{MaybeTlsStream, TlsAcceptError, TlsAcceptor},
 };
@@ -122,38 +122,23 @@ impl<R: Runtime> Server<R> {
         stop: &watch::Receiver<bool>,
     ) {
         loop {
-            match R::accept(listener).await {
-                Ok((stream, peer)) => match Arc::clone(&limits.open).try_acquire_owned() {
-                    Ok(permit) => {
-                        let close = Arc::new(Notify::new());
-                        let (unproven, oldest) =
-                            limits.unproven.admit(peer.ip(), Arc::clone(&close));
-                        if let Some(oldest) = oldest {
-                            self.host.with_node(|node| node.record_api_overload(self.api));
-                            oldest.notify_one();
-                        }
-                        let _open = open.clone();
-                        let slot = ConnectionSlot { unproven, close, _permit: permit, _open };
-                        let server = Arc::clone(self);
-                        let connection = server.serve_connection(stream, peer, slot, stop.clone());
-                        self.host.runtime.spawn_connection(connection);
-                    }
-                    Err(_) => {
-                        self.host.with_node(|node| node.record_api_overload(self.api));
-                        if let Ok(permit) = Arc::clone(&limits.refusals).try_acquire_owned() {
-                            self.host
-                                .runtime
-                                .spawn(Arc::clone(self).refuse_connection(stream, permit));
-                        }
-                    }
-                },
-                Err(error) => {
-                    // Out of descriptors, or the client disconnected before it was accepted. An immediate retry would
-                    // not help.
-                    log::warn!("cannot accept a connection: {error}");
-                    R::sleep_until(Instant::now() + Duration::from_millis(50)).await;
+            let (stream, peer) = accept_next::<R>(listener, "a connection").await;
+            let Ok(permit) = Arc::clone(&limits.open).try_acquire_owned() else {
+                self.host.with_node(|node| node.record_api_overload(self.api));
+                if let Ok(permit) = Arc::clone(&limits.refusals).try_acquire_owned() {
+                    self.host.runtime.spawn(Arc::clone(self).refuse_connection(stream, permit));
                 }
+                continue;
+            };
+            let close = Arc::new(Notify::new());
+            let (unproven, oldest) = limits.unproven.admit(peer.ip(), Arc::clone(&close));
+            if let Some(oldest) = oldest {
+                self.host.with_node(|node| node.record_api_overload(self.api));
+                oldest.notify_one();
             }
+            let slot = ConnectionSlot { unproven, close, _permit: permit, _open: open.clone() };
+            let connection = Arc::clone(self).serve_connection(stream, peer, slot, stop.clone());
+            self.host.runtime.spawn_connection(connection);
         }
     }
 
@@ -276,9 +261,7 @@ impl<R: Runtime> Server<R> {
         }
         Box::pin(connection.into_parts().io.close_lingering()).await;
     }
-}
 
-impl<R: Runtime> Server<R> {
     /// `None` if the handshake fails, if the connection is evicted for a newer one, or at a stop.
     async fn accept_tls(
         &self,

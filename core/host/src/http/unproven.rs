@@ -3,12 +3,14 @@
 use std::{
     net::IpAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use mews_core::daemon::unproven::UnprovenConnections;
+
+use crate::mutex::Mutex;
 
 /// Admits new connections.
 pub struct UnprovenLimiter<C>(Arc<Mutex<UnprovenConnections<C>>>);
@@ -22,7 +24,7 @@ impl<C> UnprovenLimiter<C> {
     /// Admits a connection. Drop its entry once the connection has proven itself, or has ended. Also returns a
     /// connection to close, if there are too many.
     pub fn admit(&self, from: IpAddr, connection: C) -> (UnprovenEntry<C>, Option<C>) {
-        let (id, closed) = lock_unproven(&self.0).add(from, connection);
+        let (id, closed) = self.0.lock().add(from, connection);
         (UnprovenEntry { all: Arc::clone(&self.0), id, proven: AtomicBool::new(false) }, closed)
     }
 }
@@ -38,7 +40,7 @@ impl<C> UnprovenEntry<C> {
     /// Marks the connection as proven. Repeated calls cost nothing.
     pub fn mark_proven(&self) {
         if !self.proven.swap(true, Ordering::Relaxed) {
-            let connection = lock_unproven(&self.all).remove(self.id);
+            let connection = self.all.lock().remove(self.id);
             // Dropped without the lock, because that may run arbitrary code.
             drop(connection);
         }
@@ -49,8 +51,4 @@ impl<C> Drop for UnprovenEntry<C> {
     fn drop(&mut self) {
         self.mark_proven();
     }
-}
-
-fn lock_unproven<C>(all: &Mutex<UnprovenConnections<C>>) -> MutexGuard<'_, UnprovenConnections<C>> {
-    all.lock().unwrap_or_else(PoisonError::into_inner)
 }

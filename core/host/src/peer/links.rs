@@ -7,9 +7,9 @@ use std::{
     io::ErrorKind,
     net::SocketAddr,
     pin::{Pin, pin},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
-    time::{self, Duration},
+    time::Duration,
 };
 
 use bytes::{Buf, BytesMut};
@@ -32,6 +32,7 @@ use crate::{
     drive::drive_task,
     host::Host,
     http::unproven::{UnprovenEntry, UnprovenLimiter},
+    mutex::Mutex,
     peer::{
         self, ACCEPTED_LINKS_MAX, CloseReason, HANDSHAKES_MAX, record_call_failure,
         relay::{self, Greeting},
@@ -39,7 +40,7 @@ use crate::{
         response_or_busy,
         shared_connection::{LinkEvent, SharedConnection},
     },
-    runtime::{Deadline, Runtime, race, sleep, yield_now},
+    runtime::{Deadline, Runtime, accept_next, race, sleep, yield_now},
     start::machine::{configure_socket, random_bytes, read_tcp_buffer_max},
 };
 
@@ -80,12 +81,8 @@ impl<R: Runtime> Default for Links<R> {
 }
 
 impl<R: Runtime> Links<R> {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<LinkId, Arc<Link<R>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn close(&self, link: LinkId) {
-        if let Some(link) = self.lock().remove(&link) {
+        if let Some(link) = self.0.lock().remove(&link) {
             link.close();
         }
     }
@@ -109,7 +106,7 @@ impl<R: Runtime> Links<R> {
                 }
             }
         }
-        let link = self.lock().get(&link).cloned().ok_or(PeerError::Unreachable)?;
+        let link = self.0.lock().get(&link).cloned().ok_or(PeerError::Unreachable)?;
         let began = clock.now().mono;
         let abandoned = async {
             abandoned.await;
@@ -163,8 +160,8 @@ pub(crate) async fn call_peer<R: Runtime>(
         answer => rpc::to_completion(expected, answer),
     };
     if completion.failure().is_some() {
-        let now = host.clock.now();
-        host.with_node(|node| record_call_failure(node, now, to, (expected, bytes), &completion));
+        let sent = (expected, bytes);
+        host.with_node_now(|node, now| record_call_failure(node, now, to, sent, &completion));
         host.wake_node.notify_one();
     }
     completion
@@ -191,7 +188,7 @@ pub(crate) fn dial_peer<R: Runtime>(
         Connection::accept(&host.identity, seed, now)
     };
     let link = Arc::new(Link::new(host, connection));
-    host.links.lock().insert(id, Arc::clone(&link));
+    host.links.0.lock().insert(id, Arc::clone(&link));
     let host = Arc::clone(host);
     host.runtime.clone().spawn_connection(async move {
         let mut run = LinkLoop::new(&host, &link, RuntimeLinkEnd::dialled(id, address));
@@ -227,15 +224,7 @@ pub async fn accept_peers<R: Runtime>(host: Arc<Host<R>>, listener: R::Listener)
     let handshakes = UnprovenLimiter::new(HANDSHAKES_MAX);
     let accepted = Arc::new(Semaphore::new(ACCEPTED_LINKS_MAX));
     loop {
-        let (stream, peer) = match R::accept(&listener).await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Out of descriptors, or the peer disconnected first. An immediate retry would not help.
-                log::warn!("cannot accept a connection from another node: {error}");
-                R::sleep_until(time::Instant::now() + Duration::from_millis(50)).await;
-                continue;
-            }
-        };
+        let (stream, peer) = accept_next::<R>(&listener, "a connection from another node").await;
         let Ok(open) = Arc::clone(&accepted).try_acquire_owned() else {
             host.with_node(|node| node.record_link_overload(&peer.to_string()));
             continue;
@@ -469,8 +458,7 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
             }
             LinkEvent::RatesChanged(rates) => {
                 if let Some(id) = self.end.id() {
-                    let now = self.host.clock.now();
-                    self.host.with_node(|node| node.record_rates(now, id, rates));
+                    self.host.with_node_now(|node, now| node.record_rates(now, id, rates));
                 }
             }
             LinkEvent::Request(stream, priority, message) => {
@@ -495,7 +483,7 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
     fn handle_established(&mut self, peer: NodeId, protocol: u8) {
         self.peer = Some(peer);
         let now = self.host.clock.now();
-        let enter = |id| drop(self.host.links.lock().insert(id, Arc::clone(self.link)));
+        let enter = |id| drop(self.host.links.0.lock().insert(id, Arc::clone(self.link)));
         self.host.with_node(|node| self.end.report_up(node, now, peer, protocol, enter));
         self.host.wake_node.notify_one();
     }
@@ -541,10 +529,11 @@ impl<R: Runtime> Drop for LinkLoop<'_, R> {
         }
         let reason = self.close_reason.describe(&closed);
         if let Some(id) = self.end.id() {
-            self.host.links.lock().remove(&id);
+            self.host.links.0.lock().remove(&id);
         }
-        let now = self.host.clock.now();
-        self.host.with_node(|node| self.end.report_down(node, now, &self.close_reason, &reason));
+        self.host.with_node_now(|node, now| {
+            self.end.report_down(node, now, &self.close_reason, &reason)
+        });
         self.host.wake_node.notify_one();
     }
 }

@@ -8,7 +8,6 @@ use std::{
     future::poll_fn,
     io::{self, ErrorKind},
     pin::Pin,
-    sync::{Mutex, PoisonError},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -24,6 +23,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::{
     clock::Clock,
+    mutex::Mutex,
     runtime::{Deadline, Runtime, timeout, yield_now},
 };
 
@@ -83,17 +83,16 @@ impl<R: Runtime> Default for Relay<R> {
 impl<R: Runtime> Relay<R> {
     /// Joins an admitted leg with the other one. The task of the first one moves the bytes, until either leg ends.
     pub async fn join_leg(&self, clock: Clock, ticket: Ticket, leg: Leg<R>) -> io::Result<()> {
-        let lock = || self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let (sender, second) = oneshot::channel();
         {
-            let mut waiting = lock();
+            let mut waiting = self.waiting.lock();
             if let Some(first) = waiting.remove(&ticket) {
                 return first.send(leg).map_err(|_| ErrorKind::TimedOut.into());
             }
             waiting.insert(ticket, sender);
         }
         let second = timeout::<R, _>(HANDSHAKE_TIMEOUT, second).await;
-        lock().remove(&ticket);
+        self.waiting.lock().remove(&ticket);
         let second = second.and_then(Result::ok).ok_or(ErrorKind::TimedOut)?;
         let _permit = self
             .permits

@@ -1,10 +1,6 @@
 //! A connection to a peer, shared by the tasks that send and serve requests and the loop that moves its bytes.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::BytesMut;
 use mews_core::{
@@ -13,6 +9,8 @@ use mews_core::{
     time::{Instant, Now},
     wire::{Connection, Event, Message, Priority, Rates, RequestTimeout, StreamId, WireError},
 };
+
+use crate::mutex::Mutex;
 
 /// The connection. `W` receives a response. `S` is the task that serves a request; dropping it cancels the task.
 pub struct SharedConnection<W, S> {
@@ -54,20 +52,8 @@ impl<W, S> SharedConnection<W, S> {
     pub fn new(connection: Connection) -> Self {
         let (waiting, serving) = (BTreeMap::new(), BTreeMap::new());
         let (closing, rtt, rates) = (false, None, Rates::default());
-        Self {
-            state: Mutex::new(ConnectionState {
-                connection,
-                waiting,
-                serving,
-                closing,
-                rtt,
-                rates,
-            }),
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ConnectionState<W, S>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let state = ConnectionState { connection, waiting, serving, closing, rtt, rates };
+        Self { state: Mutex::new(state) }
     }
 
     /// Sends a request. Wake the loop after that.
@@ -79,7 +65,7 @@ impl<W, S> SharedConnection<W, S> {
         timeout: RequestTimeout,
         waiter: W,
     ) -> Result<StreamId, PeerError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let stream = state.connection.request(now, priority, message, timeout)?;
         state.waiting.insert(stream, waiter);
         Ok(stream)
@@ -87,12 +73,12 @@ impl<W, S> SharedConnection<W, S> {
 
     /// See [`Connection::last_progress`].
     pub fn last_progress(&self) -> Instant {
-        self.lock().connection.last_progress()
+        self.state.lock().connection.last_progress()
     }
 
     /// Cancels a request. Returns true if it had no result yet; then wake the loop.
     pub fn cancel_request(&self, now: Now, stream: StreamId) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let waited = state.waiting.remove(&stream).is_some();
         if waited {
             state.connection.cancel(now, stream);
@@ -102,7 +88,7 @@ impl<W, S> SharedConnection<W, S> {
 
     /// Sets the task that serves a request. Returns it if the request is over.
     pub fn set_serving_task(&self, stream: StreamId, serving: S) -> Option<S> {
-        match self.lock().serving.get_mut(&stream) {
+        match self.state.lock().serving.get_mut(&stream) {
             Some(place) => place.replace(serving),
             None => Some(serving),
         }
@@ -110,7 +96,7 @@ impl<W, S> SharedConnection<W, S> {
 
     /// Responds to a request of the peer, and returns the task that served it. Wake the loop after that.
     pub fn respond(&self, now: Now, stream: StreamId, message: Message) -> Option<S> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let serving = state.serving.remove(&stream)?;
         state.connection.respond(now, stream, message);
         serving
@@ -118,7 +104,7 @@ impl<W, S> SharedConnection<W, S> {
 
     /// Handles received bytes. After an error, [`SharedConnection::close`] the connection.
     pub fn handle_input(&self, now: Now, input: &mut BytesMut) -> Result<(), WireError> {
-        self.lock().connection.handle_input(now, input)
+        self.state.lock().connection.handle_input(now, input)
     }
 
     /// Runs timeouts, passes events to `handle` and appends to `output`. Returns the next deadline. After an error,
@@ -141,7 +127,7 @@ impl<W, S> SharedConnection<W, S> {
     }
 
     fn poll_once(&self, now: Now, output: &mut BytesMut) -> Result<PollResult<W, S>, WireError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closing {
             return Err(WireError::Closed);
         }
@@ -160,12 +146,12 @@ impl<W, S> SharedConnection<W, S> {
 
     /// Makes the loop close the connection. Wake the loop after that.
     pub fn request_close(&self) {
-        self.lock().closing = true;
+        self.state.lock().closing = true;
     }
 
     /// Closes the connection. Returns the reason, unless the caller knows a better one, and the last events.
     pub fn close(&self) -> (WireError, Vec<LinkEvent<W, S>>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let error = state.connection.close();
         let mut events = state.take_events();
         // These requests can no longer be answered.

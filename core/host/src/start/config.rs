@@ -25,17 +25,6 @@ pub enum ConfigError {
     Problems(ConfigErrors),
 }
 
-impl std::fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::File(error) => error.fmt(f),
-            Self::Problems(problems) => problems.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ConfigError {}
-
 /// Reads a configuration file, with the environment and the files that it refers to. Reports all mistakes at once.
 pub fn read(path: &str) -> Result<ValidConfig, ConfigError> {
     let SecretFile { text, mode } = read_file_with_mode(path)

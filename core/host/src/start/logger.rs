@@ -2,7 +2,7 @@
 
 use std::{
     io::Write,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use log::{Level, Log, Metadata, Record};
@@ -15,7 +15,7 @@ use mews_core::{
     time::Timestamp,
 };
 
-use crate::clock::read_wall_clock;
+use crate::{clock::read_wall_clock, mutex::Mutex};
 
 struct StderrLogger {
     logging: LogConfig,
@@ -27,7 +27,7 @@ impl StderrLogger {
     fn count_suppressed(&self, record: &Record<'_>, now: Timestamp) -> Option<u64> {
         match log_throttle::find_kind(record) {
             Some(kind) if !self.logging.is_enabled(record.target(), Level::Debug) => {
-                self.repeats.lock().unwrap_or_else(PoisonError::into_inner).admit(&kind, now)
+                self.repeats.lock().admit(&kind, now)
             }
             Some(_) | None => Some(0),
         }
@@ -44,7 +44,7 @@ impl Log for StderrLogger {
         if self.enabled(record.metadata())
             && let Some(suppressed) = self.count_suppressed(record, now)
         {
-            let mut line = self.logging.format_with_suppressed(now, record, suppressed);
+            let mut line = self.logging.format_line(now, record, suppressed);
             line.push('\n');
             // If stderr is closed, the error cannot be reported anywhere.
             drop(std::io::stderr().write_all(line.as_bytes()));

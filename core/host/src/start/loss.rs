@@ -30,8 +30,8 @@ pub(crate) fn check_data_dirs(
     setup: &Setup,
     has_single_copy: bool,
 ) -> Result<(), StartupError> {
-    let failed = |error: String| StartupError::UnusableDataDirs {
-        reason: format!("cannot check the data directories: {error}"),
+    let failed = |error: String| {
+        StartupError::explained(format!("cannot check the data directories: {error}"))
     };
     let resolve = |path: &String| {
         fs::canonicalize(path).map_or(path.clone(), |path| path.display().to_string())
@@ -52,9 +52,7 @@ pub(crate) fn check_data_dirs(
         );
         if has_missing_blocks(db, files).map_err(|error| failed(error.to_string()))? {
             if !setup.adopt_data {
-                return Err(StartupError::UnusableDataDirs {
-                    reason: messages::data_dir_missing(&removed),
-                });
+                return Err(StartupError::explained(messages::data_dir_missing(&removed)));
             }
             record_loss(db, &messages::data_dir_given_up(&removed))
                 .map_err(|error| failed(error.to_string()))?;

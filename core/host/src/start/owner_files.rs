@@ -28,7 +28,7 @@ pub(crate) fn lock_data_dirs(setup: &Setup) -> Result<Vec<File>, StartupError> {
             Ok(lock) => locks.push(lock),
             Err(StartupError::Locked { pid: Some(by), .. }) if by == std::process::id() => {
                 let reason = format!("data_dir lists {} twice, with different paths", dir.path);
-                return Err(StartupError::UnusableDataDirs { reason });
+                return Err(StartupError::explained(reason));
             }
             // Without write access, no daemon can delete a block.
             Err(StartupError::PermissionDenied { .. } | StartupError::ReadOnly { .. })
@@ -49,16 +49,11 @@ pub(crate) fn check_database(setup: &Setup) -> Result<(), StartupError> {
     let has_key = Path::new(&setup.metadata_dir).join(plan::NODE_KEY).exists();
     for DataDir { path, .. } in &setup.data_dirs {
         let holds = dirs::has_block_files(&disk, path);
-        if holds.map_err(|error| StartupError::UnusableDataDirs {
-            reason: format!("{path}: {error}"),
-        })? {
+        if holds.map_err(|error| StartupError::explained(format!("{path}: {error}")))? {
             let owner = OwnerFiles::read(Path::new(path)).filter(|_| !has_key);
-            let (meta, former) = (setup.metadata_dir.clone(), owner.map(|owner| owner.node));
-            return Err(StartupError::NoDatabase {
-                meta,
-                data: path.clone(),
-                former_owner: former,
-            });
+            let former_owner = owner.map(|owner| owner.node);
+            let (meta, data) = (setup.metadata_dir.clone(), path.clone());
+            return Err(StartupError::NoDatabase { meta, data, former_owner });
         }
     }
     Ok(())

@@ -34,137 +34,102 @@ pub fn main(
     commit: Option<&'static str>,
     run: impl FnOnce(&Setup, &ResourceLimits) -> Result<(), StartupError>,
 ) -> ExitCode {
+    let (written, code) = match run_command(name, commit, run) {
+        Ok(text) => (write_and_flush(io::stdout(), &text), args::EXIT_SUCCESS),
+        Err(Exit::Failed(text)) => (write_and_flush(io::stderr(), &text), args::EXIT_FAILED),
+        Err(Exit::Usage(text)) => (write_and_flush(io::stderr(), &text), args::EXIT_USAGE),
+    };
+    ExitCode::from(if written.is_ok() { code } else { args::EXIT_FAILED })
+}
+
+/// An unsuccessful end of the process, with the text for stderr.
+enum Exit {
+    Failed(String),
+    Usage(String),
+}
+
+impl Exit {
+    fn from_startup_error(name: &str, error: &StartupError) -> Self {
+        Self::Failed(format!("{name}: {error}\n"))
+    }
+}
+
+/// Returns the text for stdout.
+fn run_command(
+    name: &str,
+    commit: Option<&'static str>,
+    run: impl FnOnce(&Setup, &ResourceLimits) -> Result<(), StartupError>,
+) -> Result<String, Exit> {
     let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let program = words.next().unwrap_or_else(|| name.to_owned());
     let words: Vec<String> = words.collect();
-    let variable = |name| std::env::var(name).ok();
+    let variable = |name: &str| std::env::var(name).ok();
     let (rules, form) = (variable("MEWS_LOG"), variable("MEWS_LOG_FORMAT"));
-    let logging = match LogConfig::parse(rules.as_deref(), form.as_deref()) {
-        Ok(logging) => logging,
-        Err(text) => {
-            return print_for_exit(&mut io::stderr(), &format!("{text}\n"), args::EXIT_USAGE);
-        }
-    };
-    logger::start(logging);
-    let mut setup = match args::parse(&program, &words, |name| std::env::var(name).ok()) {
+    let logging = LogConfig::parse(rules.as_deref(), form.as_deref());
+    logger::start(logging.map_err(|text| Exit::Usage(format!("{text}\n")))?);
+    let failed = |error| Exit::from_startup_error(name, &error);
+    let mut setup = match args::parse(&program, &words, variable) {
         Invocation::Quickstart(quickstart) => Setup::from(quickstart),
-        Invocation::Serve { config, adopt_data } => match config::read(&config) {
-            Ok(ValidConfig { setup, warnings, mistakes }) => {
-                if let Some(mistakes) = mistakes {
-                    if !has_database(&setup) {
-                        return print_for_exit(
-                            &mut io::stderr(),
-                            &format!("{mistakes}\n"),
-                            args::EXIT_FAILED,
-                        );
-                    }
-                    mistakes.to_string().lines().for_each(|line| log::warn!("{line}"));
-                }
-                warnings.iter().for_each(|note| log::warn!("{config}: {note}"));
-                Setup { adopt_data, ..setup }
-            }
-            Err(error) => {
-                return print_for_exit(
-                    &mut io::stderr(),
-                    &format_config_error(name, &error),
-                    args::EXIT_FAILED,
-                );
-            }
-        },
+        Invocation::Serve { config, adopt_data } => {
+            let ValidConfig { setup, warnings, .. } = read_config_for_start(name, &config)?;
+            warnings.iter().for_each(|note| log::warn!("{config}: {note}"));
+            Setup { adopt_data, ..setup }
+        }
         Invocation::Check { config } => return check_config(name, &config),
-        Invocation::Restore { from, store } => return restore_snapshot(name, &from, store),
-        Invocation::Version => {
-            let text = format!("{name} {}\n", Build::current(commit));
-            return print_for_exit(&mut io::stdout(), &text, args::EXIT_SUCCESS);
+        Invocation::Restore { from, store } => {
+            let setup = match store {
+                RestoreTarget::Quickstart(quickstart) => Setup::from(*quickstart),
+                RestoreTarget::Config(config) => read_config(name, &config)?.setup,
+            };
+            return StoreDir::restore(&setup, &from, Clock::start().now().wall).map_err(failed);
         }
-        Invocation::Print(text) => {
-            return print_for_exit(&mut io::stdout(), &text, args::EXIT_SUCCESS);
-        }
-        Invocation::UsageError(text) => {
-            return print_for_exit(&mut io::stderr(), &text, args::EXIT_USAGE);
-        }
+        Invocation::Version => return Ok(format!("{name} {}\n", Build::current(commit))),
+        Invocation::Print(text) => return Ok(text),
+        Invocation::UsageError(text) => return Err(Exit::Usage(text)),
     };
     setup.config.commit = commit;
-    match run(&setup, &machine::measure_bounds()) {
-        Ok(()) => ExitCode::from(args::EXIT_SUCCESS),
-        Err(error) => {
-            print_for_exit(&mut io::stderr(), &format!("{name}: {error}\n"), args::EXIT_FAILED)
-        }
-    }
+    run(&setup, &machine::measure_bounds()).map_err(failed)?;
+    Ok(String::new())
 }
 
-/// Restores a snapshot.
-fn restore_snapshot(name: &str, from: &str, store: RestoreTarget) -> ExitCode {
-    let setup = match store {
-        RestoreTarget::Quickstart(quickstart) => Setup::from(*quickstart),
-        RestoreTarget::Config(config) => match config::read(&config) {
-            Ok(ValidConfig { setup, .. }) => setup,
-            Err(error) => {
-                return print_for_exit(
-                    &mut io::stderr(),
-                    &format_config_error(name, &error),
-                    args::EXIT_FAILED,
-                );
-            }
-        },
-    };
-    let now = Clock::start().now().wall;
-    match StoreDir::restore(&setup, from, now) {
-        Ok(text) => print_for_exit(&mut io::stdout(), &text, args::EXIT_SUCCESS),
-        Err(error) => {
-            print_for_exit(&mut io::stderr(), &format!("{name}: {error}\n"), args::EXIT_FAILED)
-        }
+/// Checks a configuration and the files that it refers to. Service managers run this check before each start, so it is
+/// no stricter than that.
+fn check_config(name: &str, path: &str) -> Result<String, Exit> {
+    let ValidConfig { setup, warnings, .. } = read_config_for_start(name, path)?;
+    let problems = config::check_paths(&setup);
+    if problems.is_empty() {
+        return Ok(messages::config_is_valid(path, &warnings));
     }
+    Err(Exit::Failed(problems.iter().map(|problem| format!("{path}: {problem}\n")).collect()))
 }
 
-/// Checks a configuration and the files that it refers to, and prints the result.
-fn check_config(name: &str, path: &str) -> ExitCode {
-    let ValidConfig { setup, warnings, mistakes } = match config::read(path) {
-        Ok(checked) => checked,
-        Err(error) => {
-            return print_for_exit(
-                &mut io::stderr(),
-                &format_config_error(name, &error),
-                args::EXIT_FAILED,
-            );
-        }
-    };
-    if let Some(mistakes) = mistakes {
-        // Service managers run this check before each start, so it is no stricter than that.
-        if !has_database(&setup) {
-            return print_for_exit(&mut io::stderr(), &format!("{mistakes}\n"), args::EXIT_FAILED);
+/// Each error in the configuration names its file. If that is unreadable, the text begins with the daemon's name.
+fn read_config(name: &str, path: &str) -> Result<ValidConfig, Exit> {
+    config::read(path).map_err(|error| match error {
+        ConfigError::File(error) => Exit::from_startup_error(name, &error),
+        ConfigError::Problems(problems) => Exit::Failed(format!("{problems}\n")),
+    })
+}
+
+/// Also refuses [`ValidConfig::mistakes`] for a new store, and logs them for an existing one.
+fn read_config_for_start(name: &str, path: &str) -> Result<ValidConfig, Exit> {
+    let config = read_config(name, path)?;
+    if let Some(mistakes) = &config.mistakes {
+        if !Path::new(&config.setup.metadata_dir).join(plan::DATABASE).exists() {
+            return Err(Exit::Failed(format!("{mistakes}\n")));
         }
         mistakes.to_string().lines().for_each(|line| log::warn!("{line}"));
     }
-    let problems = config::check_paths(&setup);
-    if problems.is_empty() {
-        return print_for_exit(
-            &mut io::stdout(),
-            &messages::config_is_valid(path, &warnings),
-            args::EXIT_SUCCESS,
-        );
+    Ok(config)
+}
+
+fn write_and_flush(mut to: impl Write, text: &str) -> io::Result<()> {
+    // After a daemon's run, an output that was closed meanwhile is no failure.
+    if text.is_empty() {
+        return Ok(());
     }
-    let lines = problems.iter().map(|problems| format!("{path}: {problems}\n")).collect::<String>();
-    print_for_exit(&mut io::stderr(), &lines, args::EXIT_FAILED)
-}
-
-fn has_database(setup: &Setup) -> bool {
-    Path::new(&setup.metadata_dir).join(plan::DATABASE).exists()
-}
-
-/// The text for an unusable configuration. Each mistake names the configuration file. If that is unreadable, the
-/// text begins with the daemon's name.
-fn format_config_error(name: &str, error: &ConfigError) -> String {
-    match error {
-        ConfigError::File(error) => format!("{name}: {error}\n"),
-        ConfigError::Problems(problems) => format!("{problems}\n"),
-    }
-}
-
-/// Writes a text. Returns `code`, or 1 if the text could not be written.
-fn print_for_exit(to: &mut impl Write, text: &str, code: u8) -> ExitCode {
-    let written = to.write_all(text.as_bytes()).and_then(|()| to.flush());
-    ExitCode::from(if written.is_ok() { code } else { args::EXIT_FAILED })
+    to.write_all(text.as_bytes())?;
+    to.flush()
 }
 
 /// Tells the user that the store is ready, and how to use it.

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{ErrorKind, Read, Write},
+    io::{Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -25,7 +25,7 @@ use mews_core::{
     id::{ClusterId, DatabaseId, NodeId},
     job::{founding_rows, variables},
     level::Level,
-    node::{self, Api, Node, SavedState, SetupError, StateFile, layouts},
+    node::{self, Api, Node, SavedState, StateFile, layouts},
     seed::Seed,
     service::Service,
     store::{
@@ -49,7 +49,8 @@ use crate::{
         snapshots::{self, Snapshots},
     },
     disk::{
-        self, StdDisk, ballast::adjust_ballast, file_system::warn_of_fuse, state_files::StateFiles,
+        self, StdDisk, ballast::adjust_ballast, file_system::warn_of_fuse, if_found,
+        state_files::StateFiles,
     },
     start::{
         logger,
@@ -131,12 +132,7 @@ impl StoreDir {
         let path = self.meta.join(plan::ADMIN_URL);
         match bound.find_address(Api::Admin) {
             Some(admin) => write_if_changed(&path, &messages::admin_url(admin)),
-            None => match fs::remove_file(&path) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    Err(startup_error(&path)(error))
-                }
-                Ok(()) | Err(_) => Ok(()),
-            },
+            None => if_found(fs::remove_file(&path)).map(drop).map_err(startup_error(&path)),
         }
     }
 
@@ -154,51 +150,33 @@ impl StoreDir {
             Some(secret) => secret,
             None => self.load_or_create_rpc_secret()?,
         };
-        let token = match (&setup.admin_token, &self.home) {
-            (Some(token), _) => Some(token.clone()),
-            (None, Some(home)) => {
-                let fresh = identity::format_secret(random_bytes()?);
-                Some(read_or_create_secret(&home.join(plan::ADMIN_TOKEN), &fresh)?)
-            }
-            (None, None) if setup.has_api(Api::Admin) => {
-                let fresh = identity::format_secret(random_bytes()?);
-                Some(read_or_create_secret(&self.meta.join(plan::ADMIN_TOKEN), &fresh)?)
-            }
-            (None, None) => None,
+        let token_dir = self.home.as_ref().or(setup.has_api(Api::Admin).then_some(&self.meta));
+        let token = match (&setup.admin_token, token_dir) {
+            (None, Some(dir)) => Some(read_or_create_random(&dir.join(plan::ADMIN_TOKEN))?),
+            (token, _) => token.clone(),
         };
-        let config = &setup.config;
-        let delays =
-            DeletionDelays { block: config.block_delay, tombstone: config.tombstone_delay };
-        let mut db = self.open_database(bounds.cache_bytes, delays)?;
+        let mut db = self.open_database(bounds.cache_bytes, setup)?;
         let (id, state) = (key.id(), StateFiles { meta: self.meta.clone() });
         let (owners, is_new) = (OwnerFiles::new(id, setup), db.boot_count() == 1);
         // Before anything else can end this start: the next one would not notice that changes are missing.
         self.recover_database(&mut db, &owners)?;
         self.compact(&mut db)?;
-        let database = |error: StoreError| StartupError::Database {
-            path: self.meta.join(plan::DATABASE).display().to_string(),
-            reason: error.to_string(),
-        };
+        let database = |error: StoreError| self.database_error(error);
         let known = owners.last_database().filter(|_| !is_new);
         let identity = check_ownership(&db, &owners, known, setup.adopt_data, database)?;
         let (clock, snapshots) = (Clock::start(), self.snapshots(setup));
         migrate_database(&mut db, &snapshots, clock.now().wall)?;
-        let stored = db.snapshot().and_then(|rows| {
-            Ok((
-                read::has_block_counts(&rows)?,
-                (read::read_synced_layout(&rows)?, read::has_lost_rows(&rows)?),
-            ))
-        });
-        let (used_before, synced) = stored.map_err(database)?;
-        let mut config = config.clone();
+        let rows = db.snapshot().map_err(database)?;
+        let used_before = read::has_block_counts(&rows).map_err(database)?;
+        let synced = read::read_synced_layout(&rows).map_err(database)?;
+        let synced = (synced, read::has_lost_rows(&rows).map_err(database)?);
+        let mut config = setup.config.clone();
         config.s3_ports = bound.ports(Api::S3);
         config.web_ports = bound.ports(Api::Web);
-        let used =
-            db.snapshot().and_then(|rows| key_use::list_used_keys(&rows)).map_err(database)?;
+        let used = key_use::list_used_keys(&rows).map_err(database)?;
         self.add_encryption_keys(&mut config.encryption_keys, &used)?;
-        let tuned =
-            db.snapshot().and_then(|rows| variables::restore_saved(&rows, &mut config.tuning));
-        tuned.map_err(database)?;
+        variables::restore_saved(&rows, &mut config.tuning).map_err(database)?;
+        drop(rows);
         let replication = config.replication_factor;
         let files = open_files(setup, used_before)?;
         let has_single_copy = layouts::has_one_copy(state.load()?.layout.as_deref());
@@ -223,13 +201,9 @@ impl StoreDir {
         };
         let tokens = Tokens::new(token.as_deref(), setup.metrics_token.as_deref());
         let service = Service::new(tokens.metrics_need_token(setup.metrics_require_token));
-        let mut node = Node::new(node, Arc::new(service), clock.now()).map_err(
-            |SetupError::Damaged(file, reason)| StartupError::InvalidStateFile {
-                file,
-                path: state.path(file).display().to_string(),
-                reason,
-            },
-        )?;
+        let path = state.path(StateFile::Layout).display().to_string();
+        let mut node = Node::new(node, Arc::new(service), clock.now())
+            .map_err(|reason| StartupError::InvalidLayout { path, reason })?;
         let listens = std::net::SocketAddr::new(setup.rpc.address.ip(), bound.rpc.port());
         node.set_listen_address(messages::to_connectable(listens).to_string());
         if let Some(copies) =
@@ -247,6 +221,11 @@ impl StoreDir {
         journal::begin(&db, &self.meta, setup.config.metadata_fsync)?;
         let snapshots = Arc::new(snapshots);
         Ok(OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots })
+    }
+
+    fn database_error(&self, reason: impl ToString) -> StartupError {
+        let path = self.meta.join(plan::DATABASE).display().to_string();
+        StartupError::Database { path, reason: reason.to_string() }
     }
 
     fn snapshots(&self, setup: &Setup) -> Snapshots {
@@ -286,16 +265,10 @@ impl StoreDir {
         if !self.meta.join(plan::JOURNAL).exists() || !self.meta.join(plan::DATABASE).exists() {
             return;
         }
-        let delays = DeletionDelays {
-            block: setup.config.block_delay,
-            tombstone: setup.config.tombstone_delay,
-        };
         let replayed = || {
-            let mut db = self.open_database(CACHE, delays)?;
-            self.recover_database(
-                &mut db,
-                &OwnerFiles::new(self.load_or_create_node_key()?.id(), setup),
-            )?;
+            let mut db = self.open_database(CACHE, setup)?;
+            let owners = OwnerFiles::new(self.load_or_create_node_key()?.id(), setup);
+            self.recover_database(&mut db, &owners)?;
             journal::remove(&self.meta)
         };
         if let Err(error) = replayed() {
@@ -314,7 +287,7 @@ impl StoreDir {
 
     fn load_or_create_rpc_secret(&self) -> Result<[u8; 32], StartupError> {
         let path = self.meta.join(plan::RPC_SECRET);
-        let text = read_or_create_secret(&path, &identity::format_secret(random_bytes()?))?;
+        let text = read_or_create_random(&path)?;
         let secret = identity::parse_secret(&text);
         secret.ok_or_else(|| StartupError::RpcSecret { path: path.display().to_string() })
     }
@@ -336,7 +309,7 @@ impl StoreDir {
         let path = self.meta.join(plan::ENCRYPTION_KEY);
         let may_create = self.home.is_some() && list_missing(keys).is_empty();
         if may_create || path.try_exists().map_err(startup_error(&path))? {
-            let text = read_or_create_secret(&path, &identity::format_secret(random_bytes()?))?;
+            let text = read_or_create_random(&path)?;
             let mut found = identity::parse_encryption_keys(&text).ok_or_else(|| {
                 let reason =
                     format!("{} does not contain a key of 64 hexadecimal digits", path.display());
@@ -355,10 +328,7 @@ impl StoreDir {
     /// Adds the changes that only the journal has. If others are missing, the database remembers that until this node has
     /// fetched them.
     fn recover_database(&self, db: &mut Db, owners: &OwnerFiles) -> Result<(), StartupError> {
-        let failed = |error: StoreError| StartupError::Database {
-            path: self.meta.join(plan::DATABASE).display().to_string(),
-            reason: error.to_string(),
-        };
+        let failed = |error: StoreError| self.database_error(error);
         let state = StateFiles { meta: self.meta.clone() };
         let alone = layouts::is_only_member(owners.node, state.load()?.layout.as_deref());
         let last = owners.last_start();
@@ -385,32 +355,26 @@ impl StoreDir {
     /// Returns the space of deleted rows to the disk, if that is quick.
     fn compact(&self, db: &mut Db) -> Result<(), StartupError> {
         let path = self.meta.join(plan::DATABASE);
-        let failed = |error: std::io::Error| {
-            StartupError::from_file_error(&path.display().to_string(), &error)
-        };
-        let len = fs::metadata(&path).map_err(failed)?.len();
-        let disk = rustix::fs::statvfs(&self.meta).map_err(|error| failed(error.into()))?;
-        db.compact(len, disk.f_bavail.saturating_mul(disk.f_frsize))
-            .map_err(|error| StartupError::UnusableDataDirs { reason: error.to_string() })
+        let len = fs::metadata(&path).map_err(startup_error(&path))?.len();
+        let (space, _) = disk::read_space(&self.meta).map_err(startup_error(&path))?;
+        db.compact(len, space.available).map_err(StartupError::explained)
     }
 
-    fn open_database(&self, cache: usize, delays: DeletionDelays) -> Result<Db, StartupError> {
+    fn open_database(&self, cache: usize, setup: &Setup) -> Result<Db, StartupError> {
         let path = self.meta.join(plan::DATABASE);
-        let name = path.display().to_string();
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(plan::SECRET_MODE);
-        let file =
-            options.open(&path).map_err(|error| StartupError::from_file_error(&name, &error))?;
-        let database = |reason: String| StartupError::Database { path: name.clone(), reason };
+        let file = open_private_file(&path).map_err(startup_error(&path))?;
         let backend = DatabaseFile::new(file, Arc::clone(&self.misses));
-        let backend = backend.map_err(|error| database(error.to_string()))?;
+        let backend = backend.map_err(|error| self.database_error(error))?;
+        let config = &setup.config;
+        let delays =
+            DeletionDelays { block: config.block_delay, tombstone: config.tombstone_delay };
         Db::open(backend, cache, delays).map_err(|error| match &error {
-            OpenError::Damaged(reason) => database(format!("it is damaged ({reason})")),
+            OpenError::Damaged(reason) => self.database_error(format!("it is damaged ({reason})")),
             // The texts of these errors say what to do. A restore would not help.
             OpenError::Foreign(_)
             | OpenError::Newer { .. }
             | OpenError::Busy
-            | OpenError::Disk(_) => StartupError::UnusableDataDirs { reason: error.to_string() },
+            | OpenError::Disk(_) => StartupError::explained(error),
         })
     }
 }
@@ -427,12 +391,12 @@ fn migrate_database(
     }
     let name = plan::upgrade_snapshot_name(now);
     log::info!("upgrading: taking a snapshot of the metadata database");
-    snapshots.take_snapshot(db, &name, 0).map_err(|error| StartupError::UnusableDataDirs {
-        reason: messages::no_upgrade_snapshot(&error.to_string()),
+    snapshots.take_snapshot(db, &name, 0).map_err(|error| {
+        StartupError::explained(messages::no_upgrade_snapshot(&error.to_string()))
     })?;
     log::info!("{}", messages::migration_begins(db.format(), &name));
-    db.migrate(now).map_err(|error| StartupError::UnusableDataDirs {
-        reason: format!("{error}. The next start continues the upgrade"),
+    db.migrate(now).map_err(|error| {
+        StartupError::explained(format!("{error}. The next start continues the upgrade"))
     })
 }
 
@@ -447,17 +411,14 @@ fn check_home_dir(home: &Path) -> Result<(), StartupError> {
         // A Mews directory, even if its metadata is missing.
         return Ok(());
     }
-    let name = home.display().to_string();
-    let entries = match fs::read_dir(home) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(StartupError::from_file_error(&name, &error)),
+    let Some(entries) = if_found(fs::read_dir(home)).map_err(startup_error(home))? else {
+        return Ok(());
     };
     let names = entries
         .map(|entry| entry.map(|e| e.file_name().to_string_lossy().into_owned()))
         .collect::<Result<Vec<String>, _>>()
         .map_err(startup_error(home))?;
-    plan::inspect_dir(&name, &names).map(drop)
+    plan::inspect_dir(&home.display().to_string(), &names).map(drop)
 }
 
 /// The database's id, after a check that all data directories belong to the database. With `adopt`, they do from now
@@ -486,14 +447,16 @@ fn working_dir_disk() -> StdDisk {
 
 /// The contents of a file with a secret. Creates it from `fresh` if it is missing.
 fn read_or_create_secret(path: &Path, fresh: &str) -> Result<String, StartupError> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(text),
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            disk::replace_file(path, fresh.as_bytes()).map_err(startup_error(path))?;
-            Ok(fresh.to_owned())
-        }
-        Err(error) => Err(startup_error(path)(error)),
+    if let Some(text) = if_found(fs::read_to_string(path)).map_err(startup_error(path))? {
+        return Ok(text);
     }
+    disk::replace_file(path, fresh.as_bytes()).map_err(startup_error(path))?;
+    Ok(fresh.to_owned())
+}
+
+/// The same for a secret of random bytes.
+fn read_or_create_random(path: &Path) -> Result<String, StartupError> {
+    read_or_create_secret(path, &identity::format_secret(random_bytes()?))
 }
 
 /// The state saved by an earlier run. A quickstart creates a cluster of this node alone, if the node has never been in
@@ -514,15 +477,13 @@ fn load_saved_state(
         }
         let space =
             setup.data_dirs.first().map(|data| working_dir_disk().space(&data.path)).transpose();
-        let space =
-            space.map_err(|error| StartupError::UnusableDataDirs { reason: error.to_string() })?;
+        let space = space.map_err(StartupError::explained)?;
         let role = layouts::default_role(space.map_or(0, |space| space.total));
         let bytes = layouts::encode_first_layout(id, role, ClusterId(random_bytes()?));
         if db.boot_count() == 1 {
-            let written =
-                founding_rows().iter().try_for_each(|(key, value)| db.set_meta(key, value));
-            written
-                .map_err(|error| StartupError::UnusableDataDirs { reason: error.to_string() })?;
+            for (key, value) in &founding_rows() {
+                db.set_meta(key, value).map_err(StartupError::explained)?;
+            }
         }
         state.save(StateFile::Layout, &bytes).map_err(startup_error(&path))?;
         // A new cluster has no rows that could be missing.
@@ -535,15 +496,19 @@ fn load_saved_state(
 fn open_files(setup: &Setup, used_before: bool) -> Result<BlockStore, StartupError> {
     let options = BlockStoreOptions { fsync: setup.data_fsync, reserve: None, used_before };
     BlockStore::open(Arc::new(working_dir_disk()), setup.data_dirs.clone(), options)
-        .map_err(|error| StartupError::UnusableDataDirs { reason: error.to_string() })
+        .map_err(StartupError::explained)
+}
+
+/// Opens or creates a file for reading and writing, with access for the owner only.
+fn open_private_file(path: &Path) -> std::io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(false).mode(plan::SECRET_MODE).open(path)
 }
 
 /// Takes the lock that keeps other daemons out.
 pub(crate) fn lock_dir(dir: &str, path: &Path) -> Result<File, StartupError> {
     let startup_error = startup_error(path);
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).create(true).truncate(false).mode(plan::SECRET_MODE);
-    let mut file = options.open(path).map_err(&startup_error)?;
+    let mut file = open_private_file(path).map_err(&startup_error)?;
     if let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         if error != rustix::io::Errno::WOULDBLOCK {
             return Err(startup_error(error.into()));

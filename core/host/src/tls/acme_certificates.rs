@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     io::{self, ErrorKind},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use mews_core::{
@@ -26,7 +26,7 @@ use tokio_rustls::rustls::{
 };
 
 use super::{build_server_config, certificate_files::parse_certified_key, crypto_provider};
-use crate::db::rows;
+use crate::{db::rows, mutex::Mutex};
 
 /// The ALPN protocol of the TLS-ALPN-01 challenge (RFC 8737).
 pub const ACME_ALPN: &[u8] = b"acme-tls/1";
@@ -70,7 +70,7 @@ impl AcmeCertificates {
                 log::error!("cannot read the TLS certificate {name}: {error}");
                 None
             })?;
-        let mut parsed = self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parsed = self.parsed.lock();
         if let Some((_, key)) = parsed.get(name).filter(|(chain, _)| *chain == found.chain) {
             return Some(Arc::clone(key));
         }

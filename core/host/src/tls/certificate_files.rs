@@ -143,10 +143,7 @@ impl FileCertificate {
         }
         let loaded = parse_certificate(paths, files, &self.provider)?;
         if loaded.valid.is_expired(now) && !current.valid.is_expired(now) {
-            return Err(file_error(
-                &self.certificate,
-                "the new certificate has expired".to_owned(),
-            ));
+            return Err(file_error(&self.certificate, "the new certificate has expired"));
         }
         drop(current);
         log::info!("new TLS certificate: {}", format_fingerprint(&loaded.key));
@@ -155,12 +152,12 @@ impl FileCertificate {
     }
 }
 
-fn file_error(path: &Path, reason: String) -> StartupError {
-    StartupError::File { path: path.display().to_string(), reason }
+fn file_error(path: &Path, reason: impl ToString) -> StartupError {
+    StartupError::File { path: path.display().to_string(), reason: reason.to_string() }
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, StartupError> {
-    fs::read(path).map_err(|error| file_error(path, error.to_string()))
+    fs::read(path).map_err(|error| file_error(path, error))
 }
 
 fn load_certificate(
@@ -178,25 +175,24 @@ fn parse_certificate(
     let [certificate, key] = paths;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&files[0]).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty());
-    let chain = chain.ok_or_else(|| {
-        file_error(certificate, "it must contain a certificate in PEM format".to_owned())
-    })?;
+    let chain = chain
+        .ok_or_else(|| file_error(certificate, "it must contain a certificate in PEM format"))?;
     if files[1].windows(9).any(|word| word == b"ENCRYPTED") {
         let reason = "the private key has a passphrase; remove it with `openssl pkey`";
-        return Err(file_error(key, reason.to_owned()));
+        return Err(file_error(key, reason));
     }
     let private = PrivateKeyDer::from_pem_slice(&files[1])
-        .map_err(|_| file_error(key, "it must contain a private key in PEM format".to_owned()))?;
+        .map_err(|_| file_error(key, "it must contain a private key in PEM format"))?;
     let loaded = CertifiedKey::from_der(chain, private, provider).map_err(|error| {
         if let Error::InconsistentKeys(_) = error {
             let reason = "it does not belong to the first certificate in";
             file_error(key, format!("{reason} {}", certificate.display()))
         } else {
-            file_error(certificate, error.to_string())
+            file_error(certificate, error)
         }
     })?;
     let valid = loaded.cert.first().and_then(|end| parse_validity(end).ok());
-    let valid = valid.ok_or_else(|| file_error(certificate, "it has no valid dates".to_owned()))?;
+    let valid = valid.ok_or_else(|| file_error(certificate, "it has no valid dates"))?;
     Ok(LoadedCertificate { files, key: Arc::new(loaded), valid })
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Pure: the caller reads the file, the environment and the files with secrets.
 
+mod data_dirs;
 mod keys;
 mod placeholders;
 mod reader;
@@ -18,13 +19,10 @@ use std::fmt;
 use ipnet::IpNet;
 
 use crate::{
-    block::{
-        encoding::BLOCK_MAX,
-        files::{DataDir, DataFsync},
-    },
+    block::{encoding::BLOCK_MAX, files::DataFsync},
     daemon::{
         identity,
-        setup::{Listen, Setup},
+        setup::{Listen, Setup, list_address_conflicts},
     },
     domain::website,
     http::host,
@@ -34,7 +32,7 @@ use crate::{
     span,
     view::{Config, Consistency, WebConfig},
 };
-use keys::{ADMIN, DATA_DIR, S3_API, S3_WEB, TOP_LEVEL};
+use keys::{ADMIN, S3_API, S3_WEB, TOP_LEVEL};
 pub use reader::ConfigError;
 use reader::{ConfigReader, Located, Table};
 pub use reference::format_reference;
@@ -195,7 +193,7 @@ fn read_setup(
     if meta.is_none() && reader.errors.len() == before {
         reader.error("metadata_dir is missing; set the directory of the metadata database");
     }
-    let data = read_data_dirs(reader, top);
+    let data = data_dirs::read_data_dirs(reader, top);
     let listen = |option, address: Option<Located<SocketAddr>>| {
         address.map(|Located { value, .. }| Listen { option, address: value, is_optional: false })
     };
@@ -203,9 +201,10 @@ fn read_setup(
     let web = listen("[s3_web] bind_addr", web);
     let admin = listen("[admin] api_bind_addr", admin_address);
     let rpc = Listen { option: "rpc_bind_addr", address: rpc?, is_optional: false };
-    let mut all = vec![s3, web, Some(rpc), admin];
-    all.extend(listen_secure.map(|(_, listen)| Some(*listen)));
-    check_distinct_addresses(reader, &all);
+    let all = [s3, web, Some(rpc), admin].into_iter().flatten();
+    let all = all.chain(listen_secure.map(|(_, listen)| *listen));
+    let all: Vec<_> = all.map(|listen| (listen.option, listen.address)).collect();
+    list_address_conflicts(&all).for_each(|text| reader.error(text));
     let webhooks = webhooks::read_webhooks(reader, top, &secrets);
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
     Some(Setup {
@@ -265,7 +264,6 @@ fn read_node_config(
     let strict = s3.and_then(|table| reader.bool(table, "s3_region_strict"));
     let version2 = s3.and_then(|table| reader.bool(table, "s3_signature_v2"));
     Config {
-        commit: defaults.commit,
         region: region.unwrap_or(defaults.region),
         region_strict: strict.unwrap_or(defaults.region_strict),
         signature_v2: version2.unwrap_or(defaults.signature_v2),
@@ -273,9 +271,6 @@ fn read_node_config(
             .and_then(|table| read_root_domain(reader, table, "[s3_api]", "s3.example.org")),
         web: web.map(|table| read_web_config(reader, table)).unwrap_or_default(),
         public_url: s3.and_then(|table| read_public_url(reader, table)),
-        s3_ports: defaults.s3_ports,
-        web_ports: defaults.web_ports,
-        console: defaults.console,
         block_size: read_block_size(reader, top).unwrap_or(defaults.block_size),
         block_cache_size: reader
             .size(top, "block_cache_size")
@@ -284,13 +279,6 @@ fn read_node_config(
         consistency,
         replication_factor: copies.unwrap_or(defaults.replication_factor),
         metadata_fsync: reader.bool(top, "metadata_fsync").unwrap_or(defaults.metadata_fsync),
-        inline_max: defaults.inline_max,
-        part_min: defaults.part_min,
-        index_shards: defaults.index_shards,
-        resharding: defaults.resharding,
-        block_delay: defaults.block_delay,
-        tombstone_delay: defaults.tombstone_delay,
-        tuning: defaults.tuning,
         snapshot_interval: reader.duration(
             top,
             "metadata_auto_snapshot_interval",
@@ -298,10 +286,8 @@ fn read_node_config(
         ),
         allow_public_access: public,
         trusted_proxies: read_trusted_proxies(reader, top),
-        encryption_keys: Vec::new(),
-        acme: None,
-        webhooks: Vec::new(),
         upload_idle_max: read_upload_idle_max(reader, top).unwrap_or(defaults.upload_idle_max),
+        ..defaults
     }
 }
 
@@ -385,12 +371,8 @@ fn read_root_domain(
     let domain = value.strip_prefix('.').unwrap_or(&value).to_ascii_lowercase();
     let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.');
     if domain.is_empty() || domain.ends_with('.') || !domain.bytes().all(letter) {
-        reader.error_at(
-            line,
-            format!(
-                "{section} root_domain must be a domain such as \"{example}\", not \"{value}\""
-            ),
-        );
+        let expected = format!("must be a domain such as \"{example}\"");
+        reader.error_at(line, format!("{section} root_domain {expected}, not \"{value}\""));
         return None;
     }
     Some(domain)
@@ -440,76 +422,6 @@ fn trim_slashes(path: &str) -> String {
     }
 }
 
-fn read_data_dirs(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Vec<DataDir> {
-    let before = reader.errors.len();
-    let Some(Located { line, value }) = reader.text_or_tables(top, &DATA_DIR) else {
-        if reader.errors.len() == before {
-            reader.error("data_dir is missing; set the directory of the data blocks, or a list of directories");
-        }
-        return Vec::new();
-    };
-    let tables = match value {
-        Ok(path) if path.is_empty() => {
-            reader.error_at(line, "data_dir is empty");
-            return Vec::new();
-        }
-        Ok(path) => {
-            reader.check_literal("data_dir", &Located { line, value: path.clone() });
-            return vec![DataDir { path: trim_slashes(&path), capacity: 1, read_only: false }];
-        }
-        Err(tables) => tables,
-    };
-    if tables.is_empty() {
-        reader.error_at(line, "data_dir is an empty list");
-    }
-    let several = tables.len() > 1;
-    let mut dirs: Vec<DataDir> = Vec::new();
-    for Located { line, value: table } in tables {
-        let Some(dir) = read_data_dir(reader, table, line, several) else { continue };
-        if dirs.iter().any(|other| other.path == dir.path) {
-            reader.error_at(line, format!("data_dir lists {} twice", dir.path));
-        }
-        dirs.push(dir);
-    }
-    dirs
-}
-
-fn read_data_dir(
-    reader: &mut ConfigReader<'_>,
-    table: Table<'_, '_>,
-    line: usize,
-    several: bool,
-) -> Option<DataDir> {
-    let before = reader.errors.len();
-    let read_only = reader.bool(table, "read_only").unwrap_or(false);
-    let capacity = reader.size(table, "capacity");
-    let path = read_path(reader, table, "path");
-    if reader.errors.len() > before {
-        return None;
-    }
-    let Some(path) = path else {
-        reader.error_at(line, "path is missing in data_dir");
-        return None;
-    };
-    match capacity {
-        Some(Located { line, value: 0 }) => {
-            reader.error_at(line, format!("the capacity of {path} must be greater than 0"))
-        }
-        Some(_) if read_only => {
-            reader.error_at(
-                line,
-                format!("{path} has both capacity and read_only = true; remove one"),
-            );
-        }
-        None if several && !read_only => {
-            reader.error_at(line, format!("{path} needs a capacity or read_only = true, because data_dir lists several directories"));
-        }
-        Some(_) | None => {}
-    }
-    let capacity = capacity.map_or(1, |capacity| capacity.value);
-    Some(DataDir { path, capacity, read_only })
-}
-
 fn read_rpc_public_addr(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Option<String> {
     let Located { line, value } = reader.string(top, "rpc_public_addr")?;
     check_no_scheme(reader, "rpc_public_addr", line, &value);
@@ -557,17 +469,6 @@ fn read_trusted_proxies(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Op
         }
     }
     Some(found)
-}
-
-/// Checks that the addresses differ. Port 0 selects any free port, so it never conflicts.
-fn check_distinct_addresses(reader: &mut ConfigReader<'_>, all: &[Option<Listen>]) {
-    let all: Vec<&Listen> = all.iter().flatten().collect();
-    for (i, one) in all.iter().enumerate() {
-        let same = |other: &&&Listen| other.address == one.address && one.address.port() != 0;
-        if let Some(other) = all[..i].iter().find(same) {
-            reader.error(format!("{} and {} are both {}", other.option, one.option, one.address));
-        }
-    }
 }
 
 pub const NO_FSYNC_WARNING: &str = "metadata_fsync = false: a power failure can lose the last second of acknowledged writes on this node";

@@ -171,35 +171,17 @@ impl<'a> ConfigReader<'a> {
         key: &str,
         expected: &str,
     ) -> Option<Located<Result<i64, String>>> {
-        self.read_value(table, key, expected, |value| match value {
-            DeValue::Integer(number) => {
-                i64::from_str_radix(&strip_underscores(number.as_str()), number.radix())
-                    .ok()
-                    .map(Ok)
-            }
-            DeValue::String(text) => Some(Err(text.to_string())),
-            DeValue::Float(_)
-            | DeValue::Boolean(_)
-            | DeValue::Datetime(_)
-            | DeValue::Array(_)
-            | DeValue::Table(_) => None,
+        self.read_value(table, key, expected, |value| match value.as_str() {
+            Some(text) => Some(Err(text.to_owned())),
+            None => parse_integer(value).map(Ok),
         })
     }
 
     /// Reads an integer from `low` to `high`.
     pub fn number(&mut self, table: Table<'_, '_>, key: &str, low: i64, high: i64) -> Option<i64> {
         let expected = format!("a whole number from {low} to {high}");
-        let Located { line, value } = self.number_or_text(table, key, &expected)?;
-        match value {
-            Ok(number) if (low..=high).contains(&number) => Some(number),
-            Ok(_) | Err(_) => {
-                self.error_at(
-                    line,
-                    format!("{} must be {expected}", qualify_key(table.section, key)),
-                );
-                None
-            }
-        }
+        let read = |value: &DeValue<'_>| parse_integer(value).filter(|n| (low..=high).contains(n));
+        Some(self.read_value(table, key, &expected, read)?.value)
     }
 
     /// Reads a number of bytes, which may have a unit.
@@ -322,26 +304,16 @@ impl<'a> ConfigReader<'a> {
         section: &'static Section,
     ) -> Option<Located<Result<String, Vec<Located<Table<'t, 'i>>>>>> {
         let expected = "a quoted path, or a list: [{ path = \"...\", capacity = \"1T\" }, ...]";
-        let Located { line, value } =
-            self.read_value(table, section.name, expected, |value| match value {
-                DeValue::String(text) => Some(Ok(text.to_string())),
-                DeValue::Array(array) => Some(Err(array)),
-                DeValue::Integer(_)
-                | DeValue::Float(_)
-                | DeValue::Boolean(_)
-                | DeValue::Datetime(_)
-                | DeValue::Table(_) => None,
-            })?;
-        let array = match value {
-            Ok(text) => return Some(Located { line, value: Ok(text) }),
-            Err(array) => array,
-        };
-        let tables = self.check_tables(array, section, expected);
-        Some(Located { line, value: Err(tables) })
+        let Located { line, value } = self.read_value(table, section.name, expected, |value| {
+            value.as_str().map(Ok).or(value.as_array().map(Err))
+        })?;
+        let value = value.map_err(|array| self.check_tables(array, section, expected));
+        Some(Located { line, value: value.map(str::to_owned) })
     }
 }
 
-/// Removes the underscores that TOML allows in numbers.
-fn strip_underscores(text: &str) -> String {
-    text.chars().filter(|c| *c != '_').collect()
+fn parse_integer(value: &DeValue<'_>) -> Option<i64> {
+    let DeValue::Integer(number) = value else { return None };
+    // TOML allows underscores in numbers.
+    i64::from_str_radix(&number.as_str().replace('_', ""), number.radix()).ok()
 }

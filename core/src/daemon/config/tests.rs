@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{daemon::setup::Certificate, id::NodeId};
+use crate::{block::files::DataDir, daemon::setup::Certificate, id::NodeId};
 
 /// A fake machine with files and environment variables.
 #[derive(Default)]
