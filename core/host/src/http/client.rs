@@ -1,20 +1,12 @@
-//! A small client for other servers: each request has a connection of its own.
+//! The daemon's HTTP client, for webhooks and for the ACME authority. It runs on any runtime, and follows no redirects.
 
-use std::{
-    convert::Infallible,
-    fmt,
-    future::{pending, poll_fn},
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{error::Error, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use hyper::{
-    Request, Response, Uri,
-    body::{Body, Frame, SizeHint},
-    client::conn::http1,
+    Request, Response,
+    body::{Body, Incoming},
+    client::conn::http1::{self, SendRequest},
     header::{HOST, HeaderValue},
     rt::{Read, Write},
 };
@@ -25,146 +17,108 @@ use tokio_rustls::{
 };
 
 use crate::{
-    runtime::{Runtime, race, timeout},
+    runtime::{Runtime, timeout},
     tls::crypto_provider,
 };
 
-/// The maximum length of a response's body. A longer one is an error.
+/// The maximum length of a response's body in [`fetch_response`]. A longer one is an error.
 const RESPONSE_BODY_MAX: usize = 1 << 20;
 
-/// How long a request may take, with its connection and its response.
+/// How long [`fetch_response`] may take, with its connection and its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why there is no response, for the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientError(String);
+type ClientError = Box<dyn Error + Send + Sync>;
 
-impl fmt::Display for ClientError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+/// Trusts the certificates of the system, or those that the environment variable `SSL_CERT_FILE` names. Blocks while it
+/// reads them. If there are none, `explain_missing` turns the reason into the error.
+pub fn load_tls_connector(
+    explain_missing: impl FnOnce(String) -> String,
+) -> Result<TlsConnector, String> {
+    let found = rustls_native_certs::load_native_certs();
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(found.certs);
+    if roots.is_empty() {
+        let reason = found.errors.first().map_or("there is none".to_owned(), ToString::to_string);
+        return Err(explain_missing(reason));
     }
+    let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
+    let config = config.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())
 }
 
-impl std::error::Error for ClientError {}
-
-fn client_error(error: impl fmt::Display) -> ClientError {
-    ClientError(error.to_string())
+/// Connects to `HOST:PORT`, with TLS if there is a connector. `server` names the other end in the log.
+pub async fn open_connection<R: Runtime>(
+    runtime: &R,
+    server: &'static str,
+    address: &str,
+    tls: Option<&TlsConnector>,
+) -> Result<SendRequest<String>, ClientError> {
+    let stream = R::connect(address.to_owned()).await?;
+    let Some(tls) = tls else { return Ok(start_http(runtime, server, stream).await?) };
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
+    let stream = tls.connect(name, TokioIo::new(stream)).await?;
+    Ok(start_http(runtime, server, TokioIo::new(stream)).await?)
 }
 
-/// Trusts the certificates that the system trusts.
-#[derive(Clone)]
-pub struct HttpClient {
-    tls: TlsConnector,
-}
-
-impl HttpClient {
-    /// Reads the certificates of the system, or those that the environment variable `SSL_CERT_FILE` names.
-    pub async fn new<R: Runtime>(runtime: &R) -> Result<Self, ClientError> {
-        let found = runtime.run_blocking(rustls_native_certs::load_native_certs).await;
-        let found = found.map_err(client_error)?;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(found.certs);
-        if roots.is_empty() {
-            return Err(client_error(
-                "the system trusts no certificates; install the package ca-certificates, or set SSL_CERT_FILE",
-            ));
-        }
-        let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
-        let config = config.with_safe_default_protocol_versions().map_err(client_error)?;
-        let config = config.with_root_certificates(roots).with_no_client_auth();
-        Ok(Self { tls: Arc::new(config).into() })
-    }
-
-    /// Sends a request to an absolute URL, and returns the whole response. Follows no redirects.
-    pub async fn send<R: Runtime>(
-        &self,
-        request: Request<Bytes>,
-    ) -> Result<Response<Bytes>, ClientError> {
-        let url = request.uri().clone();
-        // The future is large: it contains the buffers of TLS.
-        let exchange = Box::pin(self.connect_and_send::<R>(request));
-        let response = timeout::<R, _>(REQUEST_TIMEOUT, exchange).await;
-        let response = response.unwrap_or_else(|| Err(client_error("no response in time")));
-        response.map_err(|error| {
-            // A path or a query may contain secrets.
-            let at = url.authority().map(ToString::to_string).unwrap_or_default();
-            client_error(format!("{at}: {error}"))
-        })
-    }
-
-    async fn connect_and_send<R: Runtime>(
-        &self,
-        request: Request<Bytes>,
-    ) -> Result<Response<Bytes>, ClientError> {
-        let url = request.uri();
-        let is_secure = url.scheme_str() == Some("https");
-        let host = url.host().ok_or_else(|| client_error("the URL has no host"))?.to_owned();
-        let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let stream = R::connect(format!("{host}:{port}")).await.map_err(client_error)?;
-        if !is_secure {
-            return Box::pin(send_on_stream(stream, request)).await;
-        }
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-        let stream = self.tls.connect(name.map_err(client_error)?, TokioIo::new(stream)).await;
-        Box::pin(send_on_stream(TokioIo::new(stream.map_err(client_error)?), request)).await
-    }
-}
-
-async fn send_on_stream(
+/// Begins HTTP on a new connection, which then lives as long as its requests.
+async fn start_http<R: Runtime>(
+    runtime: &R,
+    server: &'static str,
     stream: impl Read + Write + Unpin + Send + 'static,
-    request: Request<Bytes>,
-) -> Result<Response<Bytes>, ClientError> {
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(client_error)?;
-    let (mut head, body) = request.into_parts();
-    let host = head.uri.authority().map(|host| HeaderValue::from_str(host.as_str()));
-    let host = host
-        .transpose()
-        .map_err(client_error)?
-        .ok_or_else(|| client_error("the URL has no host"))?;
-    head.headers.insert(HOST, host);
-    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-    head.uri = path.parse::<Uri>().map_err(client_error)?;
-    let answer = async {
-        let response = sender.send_request(Request::from_parts(head, FullBody(Some(body)))).await;
-        let (head, mut body) = response.map_err(client_error)?.into_parts();
-        let mut bytes = BytesMut::new();
-        while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            let Ok(piece) = frame.map_err(client_error)?.into_data() else { continue };
-            if bytes.len() + piece.len() > RESPONSE_BODY_MAX {
-                return Err(client_error("the response is too long"));
-            }
-            bytes.extend_from_slice(&piece);
+) -> hyper::Result<SendRequest<String>> {
+    let (connection, driver) = http1::handshake(stream).await?;
+    runtime.spawn(async move {
+        if let Err(error) = driver.await {
+            log::debug!("connection to {server}: {error}");
         }
-        Ok(Response::from_parts(head, bytes.freeze()))
-    };
-    let driven = async {
-        // The response future reports any error of the connection.
-        drop(connection.await);
-        pending().await
-    };
-    race(answer, driven).await
+    });
+    Ok(connection)
 }
 
-struct FullBody(Option<Bytes>);
-
-impl Body for FullBody {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(
-            self.0.take().filter(|bytes| !bytes.is_empty()).map(|bytes| Ok(Frame::data(bytes))),
-        )
+/// Reads a response's body to its end. Fails if it is longer than `max` bytes.
+pub async fn read_body(mut body: Incoming, max: usize) -> Result<Bytes, ClientError> {
+    let mut bytes = BytesMut::new();
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        let Ok(piece) = frame?.into_data() else { continue };
+        if bytes.len() + piece.len() > max {
+            return Err("the response is too long".into());
+        }
+        bytes.extend_from_slice(&piece);
     }
+    Ok(bytes.freeze())
+}
 
-    fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(Bytes::is_empty)
-    }
+/// Sends a request to an absolute URL on a connection of its own, and returns the whole response.
+pub async fn fetch_response<R: Runtime>(
+    runtime: &R,
+    tls: &TlsConnector,
+    request: Request<String>,
+) -> Result<Response<Bytes>, String> {
+    // A path or a query may contain secrets, so errors name only the authority.
+    let at = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+    // The future is large: it contains the buffers of TLS.
+    let exchange = Box::pin(connect_and_send(runtime, tls, &at, request));
+    let response = timeout::<R, _>(REQUEST_TIMEOUT, exchange).await;
+    let response = response.unwrap_or_else(|| Err("no response in time".into()));
+    response.map_err(|error| format!("{at}: {error}"))
+}
 
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.0.as_ref().map_or(0, |bytes| bytes.len() as u64))
-    }
+async fn connect_and_send<R: Runtime>(
+    runtime: &R,
+    tls: &TlsConnector,
+    authority: &str,
+    mut request: Request<String>,
+) -> Result<Response<Bytes>, ClientError> {
+    let url = std::mem::take(request.uri_mut());
+    let tls = (url.scheme_str() == Some("https")).then_some(tls);
+    let host = url.host().ok_or("the URL has no host")?;
+    let port = url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
+    let address = format!("{host}:{port}");
+    let mut connection = open_connection(runtime, "a server", &address, tls).await?;
+    request.headers_mut().insert(HOST, HeaderValue::from_str(authority)?);
+    *request.uri_mut() = url.path_and_query().map_or("/", |path| path.as_str()).parse()?;
+    let (head, body) = connection.send_request(request).await?.into_parts();
+    Ok(Response::from_parts(head, read_body(body, RESPONSE_BODY_MAX).await?))
 }

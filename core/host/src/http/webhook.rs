@@ -1,34 +1,18 @@
-//! Delivers events to webhooks. A small HTTP client for any runtime: it knows only the addresses of the configuration, and
-//! follows no redirects.
+//! Delivers events to webhooks, over connections that stay open. It knows only the addresses of the configuration.
 
-use std::{
-    collections::BTreeMap,
-    future::poll_fn,
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use hyper::{
-    Request,
-    body::{Body, Incoming},
-    client::conn::http1::{self, SendRequest},
-    header,
-    rt::{Read, Write},
-};
-use hyper_util::rt::TokioIo;
+use hyper::{Request, client::conn::http1::SendRequest, header};
 use mews_core::daemon::{
     startup::StartupError,
     webhook::{Url, Webhook},
 };
-use tokio_rustls::{
-    TlsConnector,
-    rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
-};
+use tokio_rustls::TlsConnector;
 
+use super::client::{load_tls_connector, open_connection, read_body};
 use crate::{
+    mutex::Mutex,
     runtime::{Runtime, timeout},
-    tls::crypto_provider,
 };
 
 /// The time for a delivery, connection included. A replica's turn to deliver ends later than that.
@@ -56,7 +40,7 @@ impl Webhooks {
     /// Reads the certificates that the system trusts, if a webhook needs them.
     pub fn open(webhooks: &[Webhook]) -> Result<Self, StartupError> {
         let is_secure = webhooks.iter().any(|webhook| webhook.url.is_secure);
-        let tls = is_secure.then(build_tls_connector).transpose();
+        let tls = is_secure.then(|| load_tls_connector(explain_missing_roots)).transpose();
         let all = webhooks.iter().map(|webhook| {
             let target = WebhookTarget { webhook: webhook.clone(), idle: Mutex::default() };
             (webhook.name.clone(), target)
@@ -91,13 +75,18 @@ impl WebhookTarget {
         tls: Option<&TlsConnector>,
         document: String,
     ) -> Result<u16, String> {
-        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let Url { is_secure, host, port, .. } = &self.webhook.url;
+        let address =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let tls = tls.filter(|_| *is_secure);
         loop {
-            let reused = idle().pop();
+            let reused = self.idle.lock().pop();
             let is_reused = reused.is_some();
             let mut connection = match reused {
                 Some(connection) => connection,
-                None => open_connection(runtime, &self.webhook.url, tls).await?,
+                None => open_connection(runtime, "a webhook", &address, tls)
+                    .await
+                    .map_err(|error| format!("cannot connect to {address}: {error}"))?,
             };
             let request = self.build_request(document.clone())?;
             let response = match connection.send_request(request).await {
@@ -107,8 +96,8 @@ impl WebhookTarget {
                 Err(error) => return Err(error.to_string()),
             };
             let status = response.status().as_u16();
-            if drain_short_body(response.into_body()).await {
-                let mut idle = idle();
+            if read_body(response.into_body(), RESPONSE_MAX).await.is_ok() {
+                let mut idle = self.idle.lock();
                 if idle.len() < IDLE_CONNECTIONS_MAX {
                     idle.push(connection);
                 }
@@ -130,63 +119,8 @@ impl WebhookTarget {
     }
 }
 
-async fn open_connection<R: Runtime>(
-    runtime: &R,
-    url: &Url,
-    tls: Option<&TlsConnector>,
-) -> Result<SendRequest<String>, String> {
-    let Url { host, port, .. } = url;
-    let address =
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let failed = |error: &dyn std::fmt::Display| format!("cannot connect to {address}: {error}");
-    let stream = R::connect(address.clone()).await.map_err(|error| failed(&error))?;
-    let Some(tls) = tls.filter(|_| url.is_secure) else {
-        return start_http(runtime, stream).await.map_err(|error| failed(&error));
-    };
-    let name = ServerName::try_from(host.clone()).map_err(|error| failed(&error))?;
-    let secure = tls.connect(name, TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
-    start_http(runtime, TokioIo::new(secure)).await.map_err(|error| failed(&error))
-}
-
-/// Begins HTTP on a new connection, which then lives as long as its requests.
-async fn start_http<R: Runtime>(
-    runtime: &R,
-    stream: impl Read + Write + Unpin + Send + 'static,
-) -> hyper::Result<SendRequest<String>> {
-    let (connection, driver) = http1::handshake(stream).await?;
-    runtime.spawn(async move {
-        if let Err(error) = driver.await {
-            log::debug!("connection to a webhook: {error}");
-        }
-    });
-    Ok(connection)
-}
-
-/// Reads a response to its end, unless it is long or broken off.
-async fn drain_short_body(mut body: Incoming) -> bool {
-    let mut read = 0;
-    while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-        let Ok(frame) = frame else { return false };
-        read += frame.data_ref().map_or(0, |bytes| bytes.len());
-        if read > RESPONSE_MAX {
-            return false;
-        }
-    }
-    true
-}
-
-fn build_tls_connector() -> Result<TlsConnector, String> {
-    let found = rustls_native_certs::load_native_certs();
-    let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(found.certs);
-    if added == 0 {
-        let reason = found.errors.first().map_or("there is none".to_owned(), ToString::to_string);
-        return Err(format!(
-            "no trusted certificates for webhooks with https: {reason}. Install ca-certificates, or set SSL_CERT_FILE to a PEM file"
-        ));
-    }
-    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
-    let builder =
-        builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
+fn explain_missing_roots(reason: String) -> String {
+    format!(
+        "no trusted certificates for webhooks with https: {reason}. Install ca-certificates, or set SSL_CERT_FILE to a PEM file"
+    )
 }

@@ -2,10 +2,7 @@
 //!
 //! An ACME library would bring a second version of a dependency, and a timer of its own.
 
-use std::{
-    marker::PhantomData,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use base64::{
     Engine,
@@ -13,12 +10,13 @@ use base64::{
 };
 use bytes::Bytes;
 use hyper::{
-    Method, Request, Response,
-    header::{CONTENT_TYPE, LOCATION, RETRY_AFTER, USER_AGENT},
+    Request, Response,
+    header::{AsHeaderName, CONTENT_TYPE, LOCATION, RETRY_AFTER, USER_AGENT},
+    http,
 };
 use mews_core::acme::{
     Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate, Challenge,
-    ExternalAccount, Method as Check, Order,
+    ExternalAccount, Method, Order,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use ring::{
@@ -28,9 +26,10 @@ use ring::{
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
 };
 use serde_json::{Value, json};
+use tokio_rustls::TlsConnector;
 
 use crate::{
-    http::client::HttpClient,
+    http::client::{fetch_response, load_tls_connector},
     runtime::{Runtime, timeout},
     tls::certificate_files::parse_certified_key,
 };
@@ -44,6 +43,9 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(15);
 const NONCE_RETRIES: usize = 10;
 
 const USER_AGENT_VALUE: &str = concat!("mews/", env!("CARGO_PKG_VERSION"));
+
+const NO_ROOTS: &str =
+    "the system trusts no certificates; install the package ca-certificates, or set SSL_CERT_FILE";
 
 fn unavailable_error(reason: impl ToString) -> AcmeError {
     AcmeError::new(AcmeErrorKind::Unavailable, reason.to_string())
@@ -85,7 +87,8 @@ async fn run_step<R: Runtime>(runtime: &R, command: AcmeCommand) -> Result<AcmeR
 }
 
 struct AcmeSession<R: Runtime> {
-    client: HttpClient,
+    runtime: R,
+    tls: TlsConnector,
     directory: Value,
     key: EcdsaKeyPair,
     random: SystemRandom,
@@ -93,7 +96,6 @@ struct AcmeSession<R: Runtime> {
     account_url: String,
     /// For the next request.
     nonce: Option<String>,
-    _runtime: PhantomData<R>,
 }
 
 /// `name` is for the error message.
@@ -102,10 +104,7 @@ fn require_text(field: &Value, name: &str) -> Result<String, AcmeError> {
     text.ok_or_else(|| unavailable_error(format!("the authority sent no {name}")))
 }
 
-fn find_header(
-    response: &Response<Bytes>,
-    name: impl hyper::header::AsHeaderName,
-) -> Option<String> {
+fn find_header(response: &Response<Bytes>, name: impl AsHeaderName) -> Option<String> {
     Some(response.headers().get(name)?.to_str().ok()?.to_owned())
 }
 
@@ -130,24 +129,32 @@ fn parse_problem(response: &Response<Bytes>) -> AcmeError {
 }
 
 impl<R: Runtime> AcmeSession<R> {
-    async fn open(runtime: &R, directory: &str, account_url: &Account) -> Result<Self, AcmeError> {
+    async fn open(runtime: &R, directory: &str, account: &Account) -> Result<Self, AcmeError> {
         let random = SystemRandom::new();
-        let key = STANDARD.decode(&account_url.key).ok().and_then(|key| {
+        let key = STANDARD.decode(&account.key).ok().and_then(|key| {
             EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key, &random).ok()
         });
         let key = key.ok_or_else(|| {
             AcmeError::new(AcmeErrorKind::NoAccount, "the key of the account is damaged")
         })?;
-        let client = HttpClient::new(runtime).await.map_err(unavailable_error)?;
-        let request =
-            Request::get(directory).header(USER_AGENT, USER_AGENT_VALUE).body(Bytes::new());
-        let found =
-            client.send::<R>(request.map_err(refused_error)?).await.map_err(unavailable_error)?;
+        let tls = runtime.run_blocking(|| load_tls_connector(|_| NO_ROOTS.to_owned())).await;
+        let tls = tls.map_err(unavailable_error)?.map_err(unavailable_error)?;
+        let request = Request::get(directory).header(USER_AGENT, USER_AGENT_VALUE);
+        let request = request.body(String::new()).map_err(refused_error)?;
+        let found = fetch_response(runtime, &tls, request).await.map_err(unavailable_error)?;
         if !found.status().is_success() {
             return Err(refused_error(format!("{directory}: {}", found.status())));
         }
-        let (directory, account_url) = (parse_json(&found)?, account_url.url.clone());
-        Ok(Self { client, directory, key, random, account_url, nonce: None, _runtime: PhantomData })
+        let (directory, account_url) = (parse_json(&found)?, account.url.clone());
+        Ok(Self { runtime: runtime.clone(), tls, directory, key, random, account_url, nonce: None })
+    }
+
+    async fn send(
+        &self,
+        request: http::Result<Request<String>>,
+    ) -> Result<Response<Bytes>, AcmeError> {
+        let request = request.map_err(unavailable_error)?;
+        fetch_response(&self.runtime, &self.tls, request).await.map_err(unavailable_error)
     }
 
     /// The public key in the form of RFC 7638, whose hash identifies it.
@@ -203,9 +210,8 @@ impl<R: Runtime> AcmeSession<R> {
             return Ok(nonce);
         }
         let url = require_text(&self.directory["newNonce"], "newNonce")?;
-        let request = Request::head(url).header(USER_AGENT, USER_AGENT_VALUE).body(Bytes::new());
-        let sent = self.client.send::<R>(request.map_err(unavailable_error)?).await;
-        let nonce = find_header(&sent.map_err(unavailable_error)?, "replay-nonce");
+        let request = Request::head(url).header(USER_AGENT, USER_AGENT_VALUE).body(String::new());
+        let nonce = find_header(&self.send(request).await?, "replay-nonce");
         nonce.ok_or_else(|| unavailable_error("the authority sent no nonce"))
     }
 
@@ -217,14 +223,11 @@ impl<R: Runtime> AcmeSession<R> {
     ) -> Result<Response<Bytes>, AcmeError> {
         for _ in 0..NONCE_RETRIES {
             let nonce = self.take_nonce().await?;
-            let request = Request::builder()
-                .method(Method::POST)
-                .uri(url)
+            let request = Request::post(url)
                 .header(USER_AGENT, USER_AGENT_VALUE)
                 .header(CONTENT_TYPE, "application/jose+json")
-                .body(self.sign_request(url, &nonce, payload)?.into());
-            let sent = self.client.send::<R>(request.map_err(unavailable_error)?).await;
-            let response = sent.map_err(unavailable_error)?;
+                .body(self.sign_request(url, &nonce, payload)?);
+            let response = self.send(request).await?;
             self.nonce = find_header(&response, "replay-nonce");
             if response.status().is_success() {
                 return Ok(response);
@@ -258,7 +261,7 @@ impl<R: Runtime> AcmeSession<R> {
     async fn create_order(
         &mut self,
         name: String,
-        method: Check,
+        method: Method,
     ) -> Result<(Order, Option<Challenge>), AcmeError> {
         let url = require_text(&self.directory["newOrder"], "newOrder")?;
         let payload = json!({ "identifiers": [{ "type": "dns", "value": name }] });
