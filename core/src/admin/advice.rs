@@ -6,21 +6,15 @@ mod zones;
 
 use serde_json::Value;
 
+pub use super::api::Advice;
 use super::value::{as_list, format_bytes, short_id, to_text};
 use crate::block::disk::Space;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Advice {
-    /// Whether the operator has to act, or should at least know.
-    pub is_warning: bool,
-    pub text: String,
-}
 
 fn note(text: impl Into<String>) -> Advice {
     Advice { is_warning: false, text: text.into() }
 }
 
-fn warning(text: impl Into<String>) -> Advice {
+pub(super) fn warning(text: impl Into<String>) -> Advice {
     Advice { is_warning: true, text: text.into() }
 }
 

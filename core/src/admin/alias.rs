@@ -1,5 +1,6 @@
 //! Aliases of buckets: global ones, and local ones of an access key.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{error::AdminError, row};
@@ -11,8 +12,9 @@ use crate::{
 };
 
 /// The body of AddBucketAlias and RemoveBucketAlias.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "BucketAliasRequest")]
 pub(super) struct AliasRequest {
     bucket_id: String,
     global_alias: Option<String>,

@@ -1,9 +1,9 @@
 //! Calls about blocks: their state, failed fetches, retries, purges.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::error::AdminError;
+use super::{api, error::AdminError};
 use crate::{
     id::Hash,
     job::block::{inspect, purge},
@@ -19,7 +19,10 @@ fn parse_hash(text: &str) -> Result<Hash, AdminError> {
     })
 }
 
-pub(super) async fn list_errors(cx: Cx, view: &View) -> Result<Value, AdminError> {
+pub(super) async fn list_errors(
+    cx: Cx,
+    view: &View,
+) -> Result<Vec<api::BlockErrorResp>, AdminError> {
     let (mut all, mut after) = (Vec::new(), None);
     // Bounds the memory of the response.
     while all.len() < 10 * inspect::ERRORS_PER_PAGE {
@@ -28,26 +31,32 @@ pub(super) async fn list_errors(cx: Cx, view: &View) -> Result<Value, AdminError
         after = Some(*last);
         for (block, row) in page {
             let refs = inspect::read_info(cx, view, block).await?.refs;
-            all.push(error_json(cx, block, refs, &row));
+            all.push(describe_error(cx, block, refs, &row));
         }
     }
-    Ok(Value::Array(all))
+    Ok(all)
 }
 
-fn error_json(cx: Cx, block: Hash, refs: Option<u64>, row: &BlockErrorRow) -> Value {
+fn describe_error(
+    cx: Cx,
+    block: Hash,
+    refs: Option<u64>,
+    row: &BlockErrorRow,
+) -> api::BlockErrorResp {
     let now = cx.now().wall;
-    json!({
-        "blockHash": block.to_string(),
-        "refcount": refs.unwrap_or(0),
-        "errorCount": row.errors,
-        "lastTrySecsAgo": now.0.saturating_sub(row.last_failure.0) / 1000,
-        "nextTryInSecs": row.next_attempt.0.saturating_sub(now.0) / 1000,
-        "reason": row.reason,
-    })
+    api::BlockErrorResp {
+        block_hash: block.to_string(),
+        refcount: refs.unwrap_or(0),
+        error_count: row.errors.into(),
+        last_try_secs_ago: now.0.saturating_sub(row.last_failure.0) / 1000,
+        next_try_in_secs: row.next_attempt.0.saturating_sub(now.0) / 1000,
+        reason: row.reason.clone(),
+    }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "LocalGetBlockInfoRequest")]
 pub(super) struct BlockRequest {
     block_hash: String,
 }
@@ -56,33 +65,34 @@ pub(super) async fn get_info(
     cx: Cx,
     view: &View,
     request: BlockRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::LocalGetBlockInfoResponse, AdminError> {
     let info = inspect::read_info(cx, view, parse_hash(&request.block_hash)?).await?;
     if info.refs.is_none() && info.referrers.is_empty() && !info.has_file {
         let message = format!("this node has no record of block {}", info.block);
         return Err(AdminError::not_found("NoSuchBlock", message));
     }
     let versions = info.referrers.iter().map(|referrer| {
-        json!({
-            "versionId": referrer.data.to_string(),
-            "refDeleted": !referrer.row.is_live(),
+        api::BlockVersion {
+            version_id: referrer.data.to_string(),
+            ref_deleted: !referrer.row.is_live(),
             // A reference is dropped with its version, and its row is removed with it.
-            "versionDeleted": !referrer.row.is_live(),
-            "garbageCollected": false,
-        })
+            version_deleted: !referrer.row.is_live(),
+            garbage_collected: false,
+        }
     });
-    Ok(json!({
-        "blockHash": info.block.to_string(),
-        "refcount": info.refs.unwrap_or(0),
-        "held": info.has_file,
-        "queued": info.queued,
-        "error": info.error.as_ref().map(|row| error_json(cx, info.block, info.refs, row)),
-        "versions": versions.collect::<Vec<_>>(),
-    }))
+    Ok(api::LocalGetBlockInfoResponse {
+        block_hash: info.block.to_string(),
+        refcount: info.refs.unwrap_or(0),
+        held: info.has_file,
+        queued: info.queued,
+        error: info.error.as_ref().map(|row| describe_error(cx, info.block, info.refs, row)),
+        versions: versions.collect(),
+    })
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "LocalRetryBlockResyncRequest")]
 pub(super) struct RetryRequest {
     #[serde(default)]
     all: bool,
@@ -94,7 +104,7 @@ pub(super) async fn retry_fetches(
     cx: Cx,
     view: &View,
     request: RetryRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::LocalRetryBlockResyncResponse, AdminError> {
     if request.all != request.block_hashes.is_empty() {
         return Err(AdminError::invalid("use either `all` or `blockHashes`"));
     }
@@ -106,17 +116,21 @@ pub(super) async fn retry_fetches(
         inspect::queue_retry(cx, view, &hashes).await?;
         hashes.len() as u64
     };
-    Ok(json!({ "count": count }))
+    Ok(api::LocalRetryBlockResyncResponse { count })
 }
 
 /// Blocks per call. For each block, all rows of the shards that refer to it are read.
 const PURGE_MAX: usize = 100;
 
+#[derive(Deserialize, JsonSchema)]
+#[schemars(rename = "LocalPurgeBlocksRequest")]
+pub(super) struct PurgeRequest(#[schemars(length(min = 1, max = PURGE_MAX))] Vec<String>);
+
 pub(super) async fn purge_blocks(
     cx: Cx,
     view: &View,
-    hashes: Vec<String>,
-) -> Result<Value, AdminError> {
+    PurgeRequest(hashes): PurgeRequest,
+) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
     if hashes.is_empty() || hashes.len() > PURGE_MAX {
         return Err(AdminError::invalid(format!("expected 1 to {PURGE_MAX} block hashes")));
     }
@@ -129,14 +143,13 @@ pub(super) async fn purge_blocks(
         unknown += purged.unknown;
         more |= purged.more;
     }
-    Ok(json!({
-        "blocksPurged": blocks.len(),
-        "objectsDeleted": objects,
-        "uploadsDeleted": uploads,
+    Ok(api::LocalPurgeBlocksResponse {
+        blocks_purged: blocks.len(),
+        objects_deleted: objects,
+        uploads_deleted: uploads,
         // Each object has one version.
-        "versionsDeleted": objects,
-        // Not in Garage's API: references without the position of their data, and whether to repeat the call.
-        "refsWithoutOwner": unknown,
-        "more": more,
-    }))
+        versions_deleted: objects,
+        refs_without_owner: unknown,
+        more,
+    })
 }

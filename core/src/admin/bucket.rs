@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 
 use super::{
+    api::{self, NewQuotas},
     error::AdminError,
-    lifecycle, permission,
+    lifecycle,
     query::{AdminQuery, Pagination},
     row,
     website::{self, WebsiteAccess, WebsiteChange},
@@ -33,9 +35,12 @@ use crate::{
         },
         acl,
         cors::config,
+        date,
         request::KEY_MAX,
     },
-    table::access::{AccessKeyRow, BucketRow, Permissions, PublicRead, Quotas, Versioning},
+    table::access::{
+        AccessKeyRow, BucketRow, CorsRule, Permissions, PublicRead, Quotas, Versioning,
+    },
     task::Cx,
     view::View,
 };
@@ -56,46 +61,75 @@ fn group_by_bucket(keys: &KeysById) -> BTreeMap<BucketId, KeysOfBucket<'_>> {
     groups
 }
 
-fn describe_public_access(view: &View, bucket: &BucketRow) -> Value {
+fn describe_public_access(view: &View, bucket: &BucketRow) -> api::PublicAccessResp {
     let public = PublicAccess::of(bucket, &view.config);
-    let describe =
-        |opening: &PublicSetting| json!({ "setting": opening.name(), "text": opening.describe() });
-    json!({
-        "isPublic": public.is_public(),
-        "openings": public.settings.iter().map(describe).collect::<Vec<_>>(),
-        "objectAcls": public.has_object_acls,
-    })
+    let describe = |opening: &PublicSetting| api::PublicAccessOpening {
+        setting: opening.name().to_owned(),
+        text: opening.describe(),
+    };
+    api::PublicAccessResp {
+        is_public: public.is_public(),
+        openings: public.settings.iter().map(describe).collect(),
+        object_acls: public.has_object_acls,
+    }
 }
 
-pub(super) async fn list(cx: Cx, view: &View, page: Pagination) -> Result<Value, AdminError> {
+fn describe_cors_rule(rule: &CorsRule) -> api::CorsRuleResponse {
+    let rule = config::CorsRuleSpec::from(rule);
+    api::CorsRuleResponse {
+        id: rule.id,
+        max_age_seconds: rule.max_age,
+        allowed_origin: rule.origins,
+        allowed_method: rule.methods,
+        allowed_header: rule.headers,
+        expose_header: rule.expose,
+    }
+}
+
+pub(super) async fn list(
+    cx: Cx,
+    view: &View,
+    page: Pagination,
+) -> Result<Vec<api::ListBucketsResponseItem>, AdminError> {
     let (buckets, keys) = (bucket::list_all(cx, view).await?, key::list_all(cx, view).await?);
     let keys = group_by_bucket(&keys);
     let line = |(id, bucket): (&BucketId, &BucketRow)| {
         let local = keys.get(id).into_iter().flatten().flat_map(|(key_id, key)| {
-            let alias = move |name| json!({ "accessKeyId": key_id, "alias": name });
+            let alias = move |name: &str| api::BucketLocalAlias {
+                access_key_id: (*key_id).clone(),
+                alias: name.to_owned(),
+            };
             key.local_aliases(*id).map(alias)
         });
-        json!({
-            "id": id.to_string(),
-            "created": row::date_json(bucket.created),
-            "globalAliases": bucket.global_aliases().collect::<Vec<_>>(),
-            "localAliases": local.collect::<Vec<_>>(),
-            "publicAccess": describe_public_access(view, bucket),
-        })
+        api::ListBucketsResponseItem {
+            id: id.to_string(),
+            created: date::to_iso8601(bucket.created),
+            global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+            local_aliases: local.collect(),
+            public_access: Some(describe_public_access(view, bucket)),
+        }
     };
     Ok(page.select(buckets.iter()).map(line).collect())
 }
 
-pub(super) async fn list_info(cx: Cx, view: &View, page: Pagination) -> Result<Value, AdminError> {
+pub(super) async fn list_info(
+    cx: Cx,
+    view: &View,
+    page: Pagination,
+) -> Result<Vec<api::GetBucketInfoResponse>, AdminError> {
     let (buckets, keys) = (bucket::list_all(cx, view).await?, key::list_all(cx, view).await?);
     let (mut keys, mut infos) = (group_by_bucket(&keys), Vec::new());
     for (id, bucket) in page.select(buckets.iter()) {
         infos.push(build_info(cx, view, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
     }
-    Ok(json!(infos))
+    Ok(infos)
 }
 
-pub(super) async fn get(cx: Cx, view: &View, query: &AdminQuery) -> Result<Value, AdminError> {
+pub(super) async fn get(
+    cx: Cx,
+    view: &View,
+    query: &AdminQuery,
+) -> Result<api::GetBucketInfoResponse, AdminError> {
     let id = match query.one_of(&["id", "globalAlias", "search"])? {
         ("id", id) => row::parse_bucket_id(id)?,
         ("globalAlias", name) => bucket::resolve_alias(cx, view, name).await?,
@@ -105,7 +139,11 @@ pub(super) async fn get(cx: Cx, view: &View, query: &AdminQuery) -> Result<Value
 }
 
 /// The answer of GetBucketInfo.
-pub(super) async fn read_info(cx: Cx, view: &View, id: BucketId) -> Result<Value, AdminError> {
+pub(super) async fn read_info(
+    cx: Cx,
+    view: &View,
+    id: BucketId,
+) -> Result<api::GetBucketInfoResponse, AdminError> {
     let (bucket, keys) = (bucket::get(cx, view, id).await?, key::list_all(cx, view).await?);
     build_info(cx, view, id, &bucket, keys.iter().collect()).await
 }
@@ -116,74 +154,79 @@ async fn build_info(
     id: BucketId,
     bucket: &BucketRow,
     keys: KeysOfBucket<'_>,
-) -> Result<Value, AdminError> {
+) -> Result<api::GetBucketInfoResponse, AdminError> {
     let usage = quorum::read_usage(cx, view, id, &bucket.all_shards()).await?;
     let open = match usage.uploads {
         0 => OpenUploadTotals::default(),
         _ => upload::count_open_uploads(cx, view, id, bucket).await?,
     };
     let key = |(key_id, key): (&String, &AccessKeyRow)| {
-        let (granted, local) = (key.permissions(id), key.local_aliases(id).collect::<Vec<_>>());
+        let (granted, local) =
+            (key.permissions(id), key.local_aliases(id).map(str::to_owned).collect::<Vec<_>>());
         let prefixes = key.prefix_permissions(id);
         let is_named = !local.is_empty() || !prefixes.is_empty();
-        (granted != Permissions::default() || is_named).then(|| {
-            json!({
-                "accessKeyId": key_id,
-                "name": key.name.value,
-                "permissions": row::permissions_json(granted),
-                "bucketLocalAliases": local,
-                "prefixes": row::prefixes_json(&prefixes),
-            })
+        (granted != Permissions::default() || is_named).then(|| api::GetBucketInfoKey {
+            access_key_id: key_id.clone(),
+            name: key.name.value.clone(),
+            permissions: row::describe_permissions(granted),
+            bucket_local_aliases: local,
+            prefixes: row::describe_prefixes(&prefixes),
         })
     };
-    let website = bucket.website.value.as_ref().map(website::to_json);
+    let website = bucket.website.value.as_ref().map(website::describe_website);
     let Quotas { max_size, max_objects } = bucket.quotas.value;
     let public = bucket.public_read.value.as_ref();
-    let cors: Vec<_> = bucket.cors.value.iter().map(config::CorsRuleSpec::from).collect();
-    Ok(json!({
-        "id": id.to_string(),
-        "created": row::date_json(bucket.created),
-        "globalAliases": bucket.global_aliases().collect::<Vec<_>>(),
-        "websiteAccess": website.is_some(),
-        "websiteConfig": website,
-        "corsRules": (!cors.is_empty()).then_some(cors),
-        "lifecycleRules": lifecycle::to_json(&bucket.lifecycle.value),
-        "keys": keys.into_iter().filter_map(key).collect::<Vec<_>>(),
-        "objects": usage.objects,
-        "bytes": usage.bytes,
-        "unfinishedUploads": open.uploads,
-        "unfinishedMultipartUploads": open.uploads,
-        "unfinishedMultipartUploadParts": open.parts,
-        "unfinishedMultipartUploadBytes": open.bytes,
-        "quotas": { "maxSize": max_size, "maxObjects": max_objects },
-        "versioning": bucket.versioning.value.name(),
-        "objectLock": bucket.lock.value.is_some(),
-        "indexShards": bucket.reshard.as_ref().map_or(bucket.shards, |reshard| reshard.shards),
-        "resharding": bucket.reshard.as_ref().is_some_and(|reshard| !reshard.is_finished()),
-        "acl": acl::canned_name(bucket.acl.value),
-        "policy": policy::is_public(bucket).map(|is_public| if is_public { "public" } else { "private" }),
-        "publicAccess": describe_public_access(view, bucket),
-        "publicRead": {
-            "enabled": public.is_some(),
-            "prefixes": public.map(|public| &public.prefixes).into_iter().flatten().collect::<Vec<_>>(),
+    let cors: Vec<_> = bucket.cors.value.iter().map(describe_cors_rule).collect();
+    Ok(api::GetBucketInfoResponse {
+        id: id.to_string(),
+        created: date::to_iso8601(bucket.created),
+        global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+        website_access: website.is_some(),
+        website_config: website,
+        cors_rules: (!cors.is_empty()).then_some(cors),
+        lifecycle_rules: lifecycle::to_json(&bucket.lifecycle.value),
+        keys: keys.into_iter().filter_map(key).collect(),
+        objects: usage.objects,
+        bytes: usage.bytes,
+        unfinished_uploads: open.uploads,
+        unfinished_multipart_uploads: open.uploads,
+        unfinished_multipart_upload_parts: open.parts,
+        unfinished_multipart_upload_bytes: open.bytes,
+        quotas: NewQuotas { max_size, max_objects },
+        versioning: bucket.versioning.value.name().map(str::to_owned),
+        object_lock: bucket.lock.value.is_some(),
+        index_shards: bucket.reshard.as_ref().map_or(bucket.shards, |reshard| reshard.shards),
+        resharding: bucket.reshard.as_ref().is_some_and(|reshard| !reshard.is_finished()),
+        acl: acl::canned_name(bucket.acl.value).to_owned(),
+        policy: policy::is_public(bucket)
+            .map(|is_public| if is_public { "public" } else { "private" }.to_owned()),
+        public_access: Some(describe_public_access(view, bucket)),
+        public_read: api::GetBucketInfoPublicRead {
+            enabled: public.is_some(),
+            prefixes: public
+                .map(|public| &public.prefixes)
+                .into_iter()
+                .flatten()
+                .cloned()
+                .collect(),
         },
-    }))
+    })
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct CreateBucketRequest {
     global_alias: Option<String>,
     local_alias: Option<LocalAliasRequest>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "CreateBucketLocalAlias")]
 struct LocalAliasRequest {
     access_key_id: String,
     alias: String,
-    #[serde(default)]
-    allow: Option<permission::PermissionFlags>,
+    allow: Option<api::PermissionFlags>,
 }
 
 pub(super) async fn create(
@@ -221,30 +264,29 @@ pub(super) async fn create(
 }
 
 /// The body of UpdateBucket. Omitted fields stay unchanged.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "UpdateBucketRequestBody")]
 pub(super) struct UpdateBucketRequest {
     website_access: Option<WebsiteAccess>,
     quotas: Option<NewQuotas>,
     public_read: Option<NewPublicRead>,
+    #[schemars(length(max = 100))]
     cors_rules: Option<Vec<config::CorsRuleSpec>>,
+    #[schemars(with = "Option<Vec<Map<String, Value>>>", length(max = 0))]
     lifecycle_rules: Option<Vec<Value>>,
+    #[schemars(extend("enum" = ["Enabled", "Suspended", null]))]
     versioning: Option<String>,
-    /// Removes every setting that makes the bucket public.
+    /// Remove the public prefixes, the public statements of the policy, the ACL and the website, and ignore the ACLs of objects.
     close_public_access: Option<bool>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct NewQuotas {
-    max_size: Option<u64>,
-    max_objects: Option<u64>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "UpdateBucketPublicRead")]
 struct NewPublicRead {
     enabled: bool,
+    #[schemars(length(max = PREFIXES_MAX), inner(length(min = 1, max = KEY_MAX)))]
     prefixes: Option<Vec<String>>,
 }
 
@@ -339,11 +381,11 @@ pub(super) async fn update(
     Ok(bucket)
 }
 
-pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<Value, AdminError> {
+pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing, AdminError> {
     let bucket = row::parse_bucket_id(id)?;
     let stored = bucket::get(cx, view, bucket).await?;
     match delete::delete_bucket(cx, view, bucket).await? {
-        DeleteOutcome::Done => Ok(Value::Null),
+        DeleteOutcome::Done => Ok(api::Nothing),
         DeleteOutcome::NotFound => Err(domain::Error::NoSuchBucket(id.to_owned()).into()),
         DeleteOutcome::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
         DeleteOutcome::NotEmpty => {

@@ -1,5 +1,14 @@
 //! The calls of the Admin API.
 
+use std::collections::BTreeMap;
+
+use schemars::{Schema, SchemaGenerator};
+
+use super::{
+    alias, api::*, block, bucket, cluster, encryption, key, layout, permission, recovery, share,
+    ticket, token, upload, warning, worker,
+};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     /// Only reads.
@@ -18,7 +27,10 @@ impl Method {
 }
 
 macro_rules! calls {
-    ($($(#[doc = $doc:literal])* $name:ident: $method:ident $(($($parameter:literal),*))?,)*) => {
+    ($(
+        $(#[doc = $doc:literal])*
+        $name:ident($($body:ty)?) -> $answer:ty: $tag:literal, $method:ident $(($($parameter:literal),*))?;
+    )*) => {
         /// A call of the Admin API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Call {
@@ -48,6 +60,32 @@ macro_rules! calls {
                 }
             }
 
+            /// Its section in the OpenAPI document.
+            pub(super) fn tag(self) -> &'static str {
+                match self {
+                    $(Self::$name => $tag,)*
+                }
+            }
+
+            pub fn takes_body(self) -> bool {
+                match self {
+                    $(Self::$name => !matches!(stringify!($($body)?), ""),)*
+                }
+            }
+
+            pub(super) fn body_schema(self, generator: &mut SchemaGenerator) -> Option<Schema> {
+                match self {
+                    $(Self::$name => [$(generator.subschema_for::<$body>())?].into_iter().next(),)*
+                }
+            }
+
+            /// For a call about nodes, the answer of one node.
+            pub(super) fn answer_schema(self, generator: &mut SchemaGenerator) -> Schema {
+                match self {
+                    $(Self::$name => generator.subschema_for::<$answer>(),)*
+                }
+            }
+
             /// The names of its query parameters.
             pub fn parameters(self) -> &'static [&'static str] {
                 match self {
@@ -58,139 +96,127 @@ macro_rules! calls {
     };
 }
 
+// Name(body) -> answer: section, method (query parameters).
 calls! {
     /// List the nodes, their roles and status.
-    GetClusterStatus: Get,
+    GetClusterStatus() -> GetClusterStatusResponse: "Cluster", Get;
     /// Get the health of the cluster.
-    GetClusterHealth: Get,
+    GetClusterHealth() -> GetClusterHealthResponse: "Cluster", Get;
     /// Get the disk usage of the cluster.
-    GetClusterStatistics: Get,
+    GetClusterStatistics() -> GetClusterStatisticsResponse: "Cluster", Get;
     /// Connect to nodes.
-    ConnectClusterNodes: Post,
+    ConnectClusterNodes(Vec<String>) -> Vec<ConnectNodeResponse>: "Cluster", Post;
     /// Get the current layout and the staged changes.
-    GetClusterLayout: Get,
+    GetClusterLayout() -> GetClusterLayoutResponse: "Cluster layout", Get;
     /// Stage changes of roles and parameters.
-    UpdateClusterLayout: Post,
+    UpdateClusterLayout(layout::UpdateLayoutRequest) -> GetClusterLayoutResponse: "Cluster layout", Post;
     /// Preview the staged changes.
-    PreviewClusterLayoutChanges: Post,
+    PreviewClusterLayoutChanges() -> PreviewClusterLayoutChangesResponse: "Cluster layout", Post;
     /// Apply the staged changes as a new version.
-    ApplyClusterLayout: Post,
+    ApplyClusterLayout(layout::ApplyLayoutRequest) -> ApplyClusterLayoutResponse: "Cluster layout", Post;
     /// Discard the staged changes.
-    RevertClusterLayout: Post,
+    RevertClusterLayout() -> GetClusterLayoutResponse: "Cluster layout", Post;
     /// List the layout versions and the progress of each node.
-    GetClusterLayoutHistory: Get,
+    GetClusterLayoutHistory() -> GetClusterLayoutHistoryResponse: "Cluster layout", Get;
     /// Stop waiting for permanently lost nodes.
-    ClusterLayoutSkipDeadNodes: Post,
+    ClusterLayoutSkipDeadNodes(layout::SkipDeadRequest) -> ClusterLayoutSkipDeadNodesResponse: "Cluster layout", Post;
     /// Remove permanently lost nodes, even without a quorum. Not in Garage.
-    RecoverClusterLayout: Post,
+    RecoverClusterLayout(recovery::RecoverRequest) -> RecoverClusterLayoutResponse: "Cluster layout", Post;
     /// Stage the removal of a node. Not in Garage.
-    DrainNode: Post,
+    DrainNode(cluster::NodeRequest) -> GetClusterLayoutResponse: "Cluster layout", Post;
     /// Stage the replacement of a node. Not in Garage.
-    ReplaceNode: Post,
+    ReplaceNode(layout::ReplaceNodeRequest) -> GetClusterLayoutResponse: "Cluster layout", Post;
     /// Forget a node without a role. Not in Garage.
-    ForgetNode: Post,
+    ForgetNode(cluster::NodeRequest) -> Done: "Cluster", Post;
     /// List the admin tokens.
-    ListAdminTokens: Get,
+    ListAdminTokens() -> Vec<GetAdminTokenInfoResponse>: "Admin API token", Get;
     /// Get an admin token.
-    GetAdminTokenInfo: Get ("id", "search"),
+    GetAdminTokenInfo() -> GetAdminTokenInfoResponse: "Admin API token", Get ("id", "search");
     /// Get the admin token of this request.
-    GetCurrentAdminTokenInfo: Get,
+    GetCurrentAdminTokenInfo() -> GetAdminTokenInfoResponse: "Admin API token", Get;
     /// Create an admin token.
-    CreateAdminToken: Post,
+    CreateAdminToken(token::TokenChange) -> CreateAdminTokenResponse: "Admin API token", Post;
     /// Update an admin token.
-    UpdateAdminToken: Post ("id"),
+    UpdateAdminToken(token::TokenChange) -> GetAdminTokenInfoResponse: "Admin API token", Post ("id");
     /// Delete an admin token.
-    DeleteAdminToken: Post ("id"),
+    DeleteAdminToken() -> Nothing: "Admin API token", Post ("id");
     /// Get the version and features of a node.
-    GetNodeInfo: Get ("node"),
+    GetNodeInfo() -> LocalGetNodeInfoResponse: "Node", Get ("node");
     /// Get the storage statistics of a node.
-    GetNodeStatistics: Get ("node"),
+    GetNodeStatistics() -> LocalGetNodeStatisticsResponse: "Node", Get ("node");
     /// Start or cancel a repair.
-    LaunchRepairOperation: Post ("node"),
+    LaunchRepairOperation(worker::RepairRequest) -> Nothing: "Node", Post ("node");
     /// Get the requests, errors and latencies of a node in each minute of the last day. Not in Garage.
-    GetNodeHistory: Get ("node"),
+    GetNodeHistory() -> LocalGetNodeHistoryResponse: "Node", Get ("node");
     /// List the background workers.
-    ListWorkers: Post ("node"),
+    ListWorkers(Option<worker::WorkerFilter>) -> Vec<WorkerInfoResp>: "Worker", Post ("node");
     /// Get a background worker.
-    GetWorkerInfo: Post ("node"),
+    GetWorkerInfo(worker::WorkerRequest) -> WorkerInfoResp: "Worker", Post ("node");
     /// Get the settings of background workers.
-    GetWorkerVariable: Post ("node"),
+    GetWorkerVariable(Option<worker::GetVariableRequest>) -> BTreeMap<String, String>: "Worker", Post ("node");
     /// Change a setting of background workers.
-    SetWorkerVariable: Post ("node"),
+    SetWorkerVariable(worker::SetVariableRequest) -> LocalSetWorkerVariableResponse: "Worker", Post ("node");
     /// Create a snapshot of the metadata database.
-    CreateMetadataSnapshot: Post ("node"),
+    CreateMetadataSnapshot() -> LocalCreateMetadataSnapshotResponse: "Node", Post ("node");
     /// Confirm the clock of a node, its known loss, or the deletion of the rows that it holds back. Not in Garage.
-    ConfirmNodeWarning: Post ("node"),
+    ConfirmNodeWarning(warning::Confirmation) -> LocalConfirmNodeWarningResponse: "Node", Post ("node");
     /// List a page of the objects that need another encryption key than the first one of a node. Not in Garage.
-    ListObjectsWithOldKey: Post ("node"),
+    ListObjectsWithOldKey(Option<encryption::OldKeyListRequest>) -> LocalListObjectsWithOldKeyResponse: "Node", Post ("node");
     /// List blocks with fetch errors.
-    ListBlockErrors: Get ("node"),
+    ListBlockErrors() -> Vec<BlockErrorResp>: "Block", Get ("node");
     /// Get a block and its references.
-    GetBlockInfo: Post ("node"),
+    GetBlockInfo(block::BlockRequest) -> LocalGetBlockInfoResponse: "Block", Post ("node");
     /// Retry fetching blocks now.
-    RetryBlockResync: Post ("node"),
+    RetryBlockResync(block::RetryRequest) -> LocalRetryBlockResyncResponse: "Block", Post ("node");
     /// Delete all objects and uploads that refer to these blocks.
-    PurgeBlocks: Post ("node"),
+    PurgeBlocks(block::PurgeRequest) -> LocalPurgeBlocksResponse: "Block", Post ("node");
     /// List the access keys.
-    ListKeys: Get ("offset", "limit"),
+    ListKeys() -> Vec<ListKeysResponseItem>: "Access key", Get ("offset", "limit");
     /// List the access keys with their permissions.
-    ListKeysInfo: Get ("offset", "limit"),
+    ListKeysInfo() -> Vec<GetKeyInfoResponse>: "Access key", Get ("offset", "limit");
     /// Get an access key and its permissions.
-    GetKeyInfo: Get ("id", "search", "showSecretKey"),
+    GetKeyInfo() -> GetKeyInfoResponse: "Access key", Get ("id", "search", "showSecretKey");
     /// Create an access key.
-    CreateKey: Post,
+    CreateKey(Option<key::UpdateKeyRequest>) -> GetKeyInfoResponse: "Access key", Post;
     /// Import an existing access key.
-    ImportKey: Post,
+    ImportKey(key::ImportKeyRequest) -> GetKeyInfoResponse: "Access key", Post;
     /// Update the name, expiry and permissions of an access key.
-    UpdateKey: Post ("id"),
+    UpdateKey(key::UpdateKeyRequest) -> GetKeyInfoResponse: "Access key", Post ("id");
     /// Delete an access key.
-    DeleteKey: Post ("id"),
+    DeleteKey() -> Nothing: "Access key", Post ("id");
     /// List the buckets.
-    ListBuckets: Get ("offset", "limit"),
+    ListBuckets() -> Vec<ListBucketsResponseItem>: "Bucket", Get ("offset", "limit");
     /// List the buckets with their usage, permissions and settings.
-    ListBucketsInfo: Get ("offset", "limit"),
+    ListBucketsInfo() -> Vec<GetBucketInfoResponse>: "Bucket", Get ("offset", "limit");
     /// Get a bucket with its usage, permissions and settings.
-    GetBucketInfo: Get ("id", "globalAlias", "search"),
+    GetBucketInfo() -> GetBucketInfoResponse: "Bucket", Get ("id", "globalAlias", "search");
     /// Create a bucket.
-    CreateBucket: Post,
+    CreateBucket(Option<bucket::CreateBucketRequest>) -> GetBucketInfoResponse: "Bucket", Post;
     /// Update the quotas, website, public access and CORS rules of a bucket.
-    UpdateBucket: Post ("id"),
+    UpdateBucket(bucket::UpdateBucketRequest) -> GetBucketInfoResponse: "Bucket", Post ("id");
     /// Delete an empty bucket.
-    DeleteBucket: Post ("id"),
+    DeleteBucket() -> Nothing: "Bucket", Post ("id");
     /// Grant permissions on a bucket to an access key.
-    AllowBucketKey: Post,
+    AllowBucketKey(permission::PermissionChange) -> GetBucketInfoResponse: "Permission", Post;
     /// Revoke permissions on a bucket from an access key.
-    DenyBucketKey: Post,
+    DenyBucketKey(permission::PermissionChange) -> GetBucketInfoResponse: "Permission", Post;
     /// Add an alias to a bucket.
-    AddBucketAlias: Post,
+    AddBucketAlias(alias::AliasRequest) -> GetBucketInfoResponse: "Bucket alias", Post;
     /// Remove an alias from a bucket.
-    RemoveBucketAlias: Post,
+    RemoveBucketAlias(alias::AliasRequest) -> GetBucketInfoResponse: "Bucket alias", Post;
     /// Abort incomplete multipart uploads.
-    CleanupIncompleteUploads: Post,
+    CleanupIncompleteUploads(upload::CleanupRequest) -> CleanupIncompleteUploadsResponse: "Bucket", Post;
     /// Get the versions and blocks of an object.
-    InspectObject: Get ("bucketId", "key"),
+    InspectObject() -> InspectObjectResponse: "Bucket", Get ("bucketId", "key");
     /// Create a ticket that allows to read one object for ten minutes, for URLs below `/s3/`. Not in Garage.
-    CreateObjectTicket: Post,
+    CreateObjectTicket(ticket::TicketRequest) -> CreateObjectTicketResponse: "Object", Post;
     /// Create a link with which anybody can download an object for some time. Not in Garage.
-    CreateShareLink: Post,
+    CreateShareLink(share::ShareLinkRequest) -> CreateShareLinkResponse: "Object", Post;
 }
 
 impl Call {
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|call| call.name() == name)
-    }
-
-    pub fn takes_body(self) -> bool {
-        let bare = matches!(
-            self,
-            Self::PreviewClusterLayoutChanges
-                | Self::RevertClusterLayout
-                | Self::DeleteAdminToken
-                | Self::CreateMetadataSnapshot
-                | Self::DeleteKey
-                | Self::DeleteBucket
-        );
-        self.method() == Method::Post && !bare
     }
 
     /// Whether it goes to the nodes that its parameter `node` selects.

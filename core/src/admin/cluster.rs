@@ -2,14 +2,10 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
-use super::{
-    advice::{self, Advice},
-    error::AdminError,
-    layout::waiting_json,
-    serve, zones,
-};
+use super::{advice, api, error::AdminError, layout::describe_wait, zones};
 use crate::{
     id::NodeId,
     level::Level,
@@ -32,21 +28,10 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn read_status(cx: Cx) -> Result<Status, AdminError> {
-    match cx.control(Command::Status).await? {
-        Report::Status(status) => Ok(*status),
-        Report::Done
-        | Report::Applied(_)
-        | Report::Skipped(_)
-        | Report::Rest(_)
-        | Report::Admission(_)
-        | Report::Rates(_)
-        | Report::Lookup(_)
-        | Report::History(_)
-        | Report::Names(_)
-        | Report::Renewed(..) => {
-            Err(AdminError::internal("unexpected answer of the node to a status request"))
-        }
-    }
+    let Report::Status(status) = cx.control(Command::Status).await? else {
+        return Err(AdminError::internal("unexpected answer of the node to a status request"));
+    };
+    Ok(*status)
 }
 
 /// The status once all changes until now are on disk, so that a crash after the response does not lose them.
@@ -75,145 +60,154 @@ pub(super) fn parse_node_id(text: &str) -> Result<NodeId, AdminError> {
 }
 
 /// The answer of GetClusterStatus, which also warns of bucket policies that deny nothing.
-pub(super) async fn get_status_with_policies(cx: Cx, view: &View) -> Result<Value, AdminError> {
-    let mut json = get_status(view, &read_status(cx).await?);
+pub(super) async fn get_status_with_policies(
+    cx: Cx,
+    view: &View,
+) -> Result<api::GetClusterStatusResponse, AdminError> {
+    let mut status = get_status(view, &read_status(cx).await?);
     // The status is needed most when the database fails.
     let warnings = denials::list_policy_warnings(cx, view).await;
     let warnings =
         warnings.unwrap_or_else(|error| vec![format!("Cannot check bucket policies: {error}.")]);
-    if let Some(advice) = json["advice"].as_array_mut() {
-        advice.extend(warnings.iter().map(|text| json!({ "isWarning": true, "text": text })));
-    }
-    Ok(json)
+    status.advice.extend(warnings.into_iter().map(advice::warning));
+    Ok(status)
 }
 
-pub(super) fn get_status(view: &View, status: &Status) -> Value {
+pub(super) fn get_status(view: &View, status: &Status) -> api::GetClusterStatusResponse {
     let former = status.former_holders();
-    let nodes = status.nodes.iter().map(|node| {
-        let mut json = node_json(status, node);
-        let is_drained = former.contains(&node.id).then(|| status.is_drained(node));
-        json["mayBeSwitchedOff"] = json!(is_drained);
-        let last_keys = is_drained.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
-        json["encryptionKeys"]["onlyHere"] = format_key_ids(&last_keys);
-        json
+    let nodes =
+        status.nodes.iter().map(|node| describe_node(status, node, former.contains(&node.id)));
+    let obstacles = status.obstacles.iter().map(|obstacle| api::LevelObstacle {
+        node: obstacle.node.to_string(),
+        reason: obstacle.reason.clone(),
     });
-    let nodes: Vec<Value> = nodes.collect();
-    let mut json = json!({
-        "layoutVersion": status.history.version(),
-        "clusterId": status.history.cluster().map(|id| id.to_string()),
-        "node": status.node.to_string(),
-        "waitingFor": status.history.waiting_for().iter().map(waiting_json).collect::<Vec<_>>(),
-        "consistencyMode": match view.config.consistency {
-            Consistency::Consistent => "consistent",
-            Consistency::Degraded => "degraded",
-            Consistency::Dangerous => "dangerous",
-        },
-        "copying": copying_json(&status.copy_progress()),
-        "level": {
-            "current": status.history.level().0,
-            "supported": Level::CURRENT.0,
-            "release": status.history.level().release(),
-            "waitingFor": status.obstacles.iter().map(|obstacle| json!({
-                "node": obstacle.node.to_string(),
-                "reason": obstacle.reason,
-            })).collect::<Vec<_>>(),
-        },
-        "copies": status.history.current().map(|layout| layout.parameters.replication),
-        "zones": zones::describe_zones(status, view.config.consistency),
-        "lines": zones::describe_lines(status),
-        "relayed": zones::describe_relayed(status),
-        "nodes": nodes,
-        "jobs": status.jobs.iter().map(|job| json!({
-            "name": job.job.name(),
-            "running": job.due.is_none(),
-            "dueInSecs": job.due.map(|due| due.since(status.now.mono).as_secs()),
-            "failures": job.failures,
-            "stall": job.stall,
-        })).collect::<Vec<_>>(),
+    let jobs = status.jobs.iter().map(|job| api::JobResp {
+        name: job.job.name().to_owned(),
+        running: job.due.is_none(),
+        due_in_secs: job.due.map(|due| due.since(status.now.mono).as_secs()),
+        failures: job.failures.into(),
+        stall: job.stall.map(str::to_owned),
     });
-    let advice = advice::describe_status(&json).into_iter();
-    let advice =
-        advice.map(|Advice { is_warning, text }| json!({ "isWarning": is_warning, "text": text }));
-    json["advice"] = advice.collect();
-    json
+    let mode = match view.config.consistency {
+        Consistency::Consistent => "consistent",
+        Consistency::Degraded => "degraded",
+        Consistency::Dangerous => "dangerous",
+    };
+    let mut answer = api::GetClusterStatusResponse {
+        layout_version: status.history.version(),
+        cluster_id: status.history.cluster().map(|id| id.to_string()),
+        node: status.node.to_string(),
+        waiting_for: status.history.waiting_for().iter().map(describe_wait).collect(),
+        consistency_mode: api::ConsistencyMode(mode.to_owned()),
+        copying: describe_copying(&status.copy_progress()),
+        level: api::ClusterLevel {
+            current: status.history.level().0.into(),
+            supported: Level::CURRENT.0.into(),
+            release: status.history.level().release().to_owned(),
+            waiting_for: obstacles.collect(),
+        },
+        copies: status.history.current().map(|layout| layout.parameters.replication.into()),
+        zones: zones::describe_zones(status, view.config.consistency),
+        lines: zones::describe_lines(status),
+        relayed: zones::describe_relayed(status),
+        nodes: nodes.collect(),
+        jobs: jobs.collect(),
+        advice: Vec::new(),
+    };
+    answer.advice = advice::describe_status(&serde_json::json!(answer));
+    answer
 }
 
-fn node_json(status: &Status, node: &NodeStatus) -> Value {
+fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> api::NodeResp {
+    let is_drained = is_former_holder.then(|| status.is_drained(node));
+    let last_keys = is_drained.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
     let history = &status.history;
     let role = history.role(node.id);
-    let space = |space: Space| json!({ "available": space.available, "total": space.total });
+    let space =
+        |space: Space| api::FreeSpaceResp { available: space.available, total: space.total };
     let seen = node.last_seen.map(|seen| status.now.wall.0.saturating_sub(seen.0) / 1000);
-    json!({
-        "id": node.id.to_string(),
-        "garageVersion": node.version,
-        "commit": node.commit,
-        "refusal": node.refusal,
-        "addr": node.address,
-        "hostname": node.hostname,
-        "isUp": node.up,
-        "lastSeenSecsAgo": seen,
-        "role": role.map(role_json),
-        "draining": role.is_none() && history.members().contains(&node.id),
-        "dataPartition": node.disk.map(space),
-        "metadataPartition": node.condition.metadata.map(space),
-        "rttMillis": node.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0),
-        "clockSkewMillis": node.clock_skew,
-        "recovering": node.recovering,
-        "unconfirmedRows": node.unconfirmed_rows,
-        "damagedRows": node.damaged_rows,
-        "unwritableDirectories": node.condition.unwritable,
-        "failedRequests": node.condition.failed,
-        "lacksEncryptionKey": status.lacks_key(node),
-        "encryptionKeys": {
-            "configured": format_key_ids(&node.encryption_keys),
-            "inUse": format_key_ids(&node.notices.keys_in_use),
-            "isCounted": node.notices.are_keys_counted,
-            "missing": format_key_ids(&status.list_missing_keys(node)),
+    api::NodeResp {
+        id: node.id.to_string(),
+        garage_version: node.version.clone(),
+        commit: node.commit.clone(),
+        refusal: node.refusal.clone(),
+        addr: node.address.clone(),
+        hostname: node.hostname.clone(),
+        is_up: node.up,
+        last_seen_secs_ago: seen,
+        role: role.map(describe_role),
+        draining: role.is_none() && history.members().contains(&node.id),
+        data_partition: node.disk.map(space),
+        metadata_partition: node.condition.metadata.map(space),
+        rtt_millis: node.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0),
+        clock_skew_millis: node.clock_skew,
+        recovering: node.recovering,
+        unconfirmed_rows: node.unconfirmed_rows,
+        damaged_rows: node.damaged_rows,
+        unwritable_directories: node.condition.unwritable,
+        failed_requests: node.condition.failed,
+        lacks_encryption_key: status.lacks_key(node),
+        encryption_keys: api::NodeEncryptionKeys {
+            only_here: format_key_ids(&last_keys),
+            configured: format_key_ids(&node.encryption_keys),
+            in_use: format_key_ids(&node.notices.keys_in_use),
+            is_counted: node.notices.are_keys_counted,
+            missing: format_key_ids(&status.list_missing_keys(node)),
         },
-        "mayLackWrites": node.notices.may_lack_writes,
-        "lagBytes": status.count_lag_bytes(node),
-        "catchUpSecs": node.network.fetch_seconds.filter(|_| node.up),
-        "problems": node.notices.problems.iter().map(|(problem, text)| json!({
-            "kind": problem.name(),
-            "text": text,
-        })).collect::<Vec<_>>(),
-        "certificate": node.certificate.as_ref().map(|certificate| json!({
-            "name": certificate.name,
-            "expiresInSecs": certificate.valid.map(|valid| {
-                valid.until.seconds().saturating_sub(status.now.wall.seconds())
-            }),
-            "warning": certificate
+        may_lack_writes: node.notices.may_lack_writes,
+        may_be_switched_off: is_drained,
+        lag_bytes: status.count_lag_bytes(node),
+        catch_up_secs: node.network.fetch_seconds.filter(|_| node.up),
+        problems: node
+            .notices
+            .problems
+            .iter()
+            .map(|(problem, text)| api::NodeProblem {
+                kind: problem.name().to_owned(),
+                text: text.clone(),
+            })
+            .collect(),
+        certificate: node.certificate.as_ref().map(|certificate| api::CertificateResp {
+            name: certificate.name.clone(),
+            expires_in_secs: certificate
+                .valid
+                .map(|valid| valid.until.seconds().saturating_sub(status.now.wall.seconds())),
+            warning: certificate
                 .needs_attention(status.now.wall)
                 .then(|| certificate.describe(status.now.wall)),
-        })),
-        "missingBlocks": node.missing.map(|missing| json!({
-            "blocks": missing.blocks(),
-            "failed": missing.failed,
-            "bytes": missing.bytes,
-        })),
-    })
+        }),
+        missing_blocks: node.missing.map(|missing| api::MissingBlocksResp {
+            blocks: missing.blocks(),
+            failed: missing.failed,
+            bytes: missing.bytes,
+        }),
+    }
 }
 
-fn format_key_ids<'a>(ids: impl IntoIterator<Item = &'a u64>) -> Value {
+fn format_key_ids<'a>(ids: impl IntoIterator<Item = &'a u64>) -> Vec<String> {
     ids.into_iter().map(|id| format!("{id:016x}")).collect()
 }
 
 /// The copies that the nodes of the newest layout still lack.
-pub(super) fn copying_json(copying: &CopyProgress) -> Value {
-    json!({
-        "complete": copying.is_complete(),
-        "blocks": copying.blocks,
-        "failed": copying.failed,
-        "bytes": copying.bytes,
-        "unknown": copying.unknown.iter().map(ToString::to_string).collect::<Vec<_>>(),
-    })
+pub(super) fn describe_copying(copying: &CopyProgress) -> api::CopyingResp {
+    api::CopyingResp {
+        complete: copying.is_complete(),
+        blocks: copying.blocks,
+        failed: copying.failed,
+        bytes: copying.bytes,
+        unknown: copying.unknown.iter().map(ToString::to_string).collect(),
+    }
 }
 
-pub(super) fn role_json(role: &Role) -> Value {
-    json!({ "zone": role.zone, "capacity": role.capacity, "tags": role.tags })
+pub(super) fn describe_role(role: &Role) -> api::NodeAssignedRole {
+    api::NodeAssignedRole {
+        zone: role.zone.clone(),
+        capacity: role.capacity,
+        tags: role.tags.clone(),
+    }
 }
 
-pub(super) fn get_statistics(status: &Status) -> Value {
+pub(super) fn get_statistics(status: &Status) -> api::GetClusterStatisticsResponse {
     let members = status.history.members();
     let disks: Vec<Space> =
         status.nodes.iter().filter(|n| members.contains(&n.id)).filter_map(|n| n.disk).collect();
@@ -222,17 +216,23 @@ pub(super) fn get_statistics(status: &Status) -> Value {
     let layout = status.history.current();
     let usable = layout.map_or(0, |layout| layout.partition_size() * layout.partitions() as u64);
     let copies = layout.map_or(1, |layout| u64::from(layout.parameters.replication));
-    json!({
-        "freeform": format!(
+    api::GetClusterStatisticsResponse {
+        freeform: format!(
             "Usable capacity of the layout: {}\nFree disk space: {} of {}, enough for {} of new data\n",
-            BinarySize(usable), BinarySize(free), BinarySize(total), BinarySize(free / copies)
+            BinarySize(usable),
+            BinarySize(free),
+            BinarySize(total),
+            BinarySize(free / copies)
         ),
-        "dataAvail": free / copies,
-        "usableCapacity": usable,
-    })
+        data_avail: free / copies,
+        usable_capacity: usable,
+    }
 }
 
-pub(super) async fn connect_nodes(cx: Cx, addresses: Vec<String>) -> Result<Value, AdminError> {
+pub(super) async fn connect_nodes(
+    cx: Cx,
+    addresses: Vec<String>,
+) -> Result<Vec<api::ConnectNodeResponse>, AdminError> {
     let parsed: Vec<ParsedContact> = addresses.iter().map(|place| place.parse()).collect();
     let contacts = parsed.iter().filter_map(|contact| contact.clone().ok()).collect();
     cx.control(Command::Connect(contacts)).await?;
@@ -242,7 +242,7 @@ pub(super) async fn connect_nodes(cx: Cx, addresses: Vec<String>) -> Result<Valu
         let waits = parsed.iter().any(|place| is_pending(place, &status));
         if !waits || cx.now().mono.since(begun) > CONNECT_TIMEOUT {
             let results = parsed.iter().map(|place| connect_result(place, &status));
-            return Ok(results.map(connect_result_json).collect());
+            return Ok(results.map(describe_connection).collect());
         }
         cx.sleep(Duration::from_millis(50), Reason("nodes are being looked for")).await;
     }
@@ -272,21 +272,20 @@ pub(super) fn connect_result(place: &ParsedContact, status: &Status) -> Result<N
     })
 }
 
-fn connect_result_json(result: Result<NodeId, String>) -> Value {
-    match result {
-        Ok(node) => json!({ "success": true, "error": Value::Null, "node": node.to_string() }),
-        Err(error) => json!({ "success": false, "error": error, "node": Value::Null }),
-    }
+fn describe_connection(result: Result<NodeId, String>) -> api::ConnectNodeResponse {
+    let node = result.as_ref().ok().map(ToString::to_string);
+    api::ConnectNodeResponse { success: result.is_ok(), error: result.err(), node }
 }
 
-#[derive(serde::Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "NodeChoice")]
 pub(super) struct NodeRequest {
     pub node: String,
 }
 
-pub(super) async fn forget_node(cx: Cx, request: NodeRequest) -> Result<Value, AdminError> {
+pub(super) async fn forget_node(cx: Cx, request: NodeRequest) -> Result<api::Done, AdminError> {
     cx.control(Command::Forget(parse_node_id(&request.node)?)).await?;
     wait_for_save(cx).await?;
-    Ok(serve::empty_object())
+    Ok(api::Done {})
 }

@@ -1,15 +1,16 @@
 //! Calls about the keys of encrypted objects.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::{cluster, error::AdminError};
+use super::{api, cluster, error::AdminError};
 use crate::{job::repair::encryption_keys, store::Table, task::Cx, view::View};
 
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LocalListObjectsWithOldKeyRequest")]
 pub(super) struct OldKeyListRequest {
-    /// The value of `next` in the last answer.
+    // The value of `next` in the last answer.
     after: Option<String>,
 }
 
@@ -17,7 +18,7 @@ pub(super) async fn list_objects(
     cx: Cx,
     view: &View,
     request: Option<OldKeyListRequest>,
-) -> Result<Value, AdminError> {
+) -> Result<api::LocalListObjectsWithOldKeyResponse, AdminError> {
     let cursor = match request.unwrap_or_default().after {
         None => (Table::Object, Vec::new()),
         Some(text) => parse_cursor(&text).ok_or_else(|| {
@@ -25,17 +26,15 @@ pub(super) async fn list_objects(
         })?,
     };
     let (found, next) = encryption_keys::list_old(cx, view, cursor).await?;
-    let objects = found.into_iter().map(|(name, key)| {
-        json!({
-            "bucket": name.bucket,
-            "key": name.key,
-            "versionId": name.version.map(|version| version.to_string()),
-            "uploadId": name.upload.map(|upload| upload.to_string()),
-            "encryptionKey": hex::encode(key),
-        })
+    let objects = found.into_iter().map(|(name, key)| api::ObjectWithOldKey {
+        bucket: name.bucket,
+        key: name.key,
+        version_id: name.version.map(|version| version.to_string()),
+        upload_id: name.upload.map(|upload| upload.to_string()),
+        encryption_key: hex::encode(key),
     });
     let next = next.map(|(table, key)| hex::encode([&[u8::from(table)], &key[..]].concat()));
-    Ok(json!({ "objects": objects.collect::<Vec<_>>(), "next": next }))
+    Ok(api::LocalListObjectsWithOldKeyResponse { objects: objects.collect(), next })
 }
 
 fn parse_cursor(text: &str) -> Option<encryption_keys::ScanCursor> {

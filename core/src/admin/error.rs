@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use serde_json::{Value, json};
-
+use super::api;
 use crate::{
     domain::{self, bucket::name::InvalidName, object::ObjectError},
     effect::PeerError,
@@ -46,13 +45,13 @@ impl AdminError {
         Self { status: 500, code: "InternalError", message: message.into() }
     }
 
-    pub fn to_json(&self, region: &str, path: &str) -> Value {
-        json!({
-            "code": self.code,
-            "message": self.message,
-            "region": region,
-            "path": path,
-        })
+    pub fn to_response(&self, region: &str, path: &str) -> api::ErrorResponse {
+        api::ErrorResponse {
+            code: self.code.to_owned(),
+            message: self.message.clone(),
+            region: region.to_owned(),
+            path: path.to_owned(),
+        }
     }
 }
 

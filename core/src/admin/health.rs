@@ -1,62 +1,34 @@
 //! The health of the cluster: what can be read and written, and whether all copies are known to exist.
 
-use serde_json::{Value, json};
-
-use super::advice;
+use super::{advice, api};
 use crate::{
     id::NodeId,
     node::{
         gossip::{Problem, Space},
-        status::{CopyProgress, NodeStatus, Status},
+        status::{NodeStatus, Status},
     },
     view::Consistency,
 };
 
 /// Whether the status claims that every object has all its copies, and can be read at every node.
 pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
-    compute_health(status, mode).status == "healthy"
+    compute_health(status, mode).status.0 == "healthy"
 }
 
-pub(super) struct Health {
-    status: &'static str,
-    pub storage: Vec<NodeId>,
-    pub up: usize,
-    /// Nodes that are up and have a full disk, for data or metadata.
-    full: usize,
-    /// Directories that cannot be written, on all nodes that are up.
-    unwritable: u64,
-    /// Requests that have failed lately, on all nodes that are up.
-    failed_requests: u64,
-    /// Nodes that are up and need their operator: they report a problem, or rows that only they have.
-    pub with_problems: usize,
-    /// Nodes that are up and know of objects that they cannot read.
-    unreadable: usize,
-    /// Storage nodes that are up and may lack recent writes.
-    lagging: usize,
-    pub partitions: usize,
-    /// Partitions with the quorums that the consistency mode requires, in every layout version in force.
-    pub with_quorum: usize,
-    /// Those that also have a quorum of nodes with free disk space.
-    writable: usize,
-    /// Partitions whose nodes are all up.
-    pub fully_replicated: usize,
-    /// Blocks that lack a copy.
-    pub copying: CopyProgress,
-}
-
-impl Health {
+impl api::GetClusterHealthResponse {
     /// Whether everything can be read, and written where disks have space.
     pub fn is_available(&self) -> bool {
-        self.partitions > 0 && self.with_quorum == self.partitions
+        self.partitions > 0 && self.partitions_quorum == self.partitions
     }
 
     /// Whether everything can be written.
     pub fn is_writable(&self) -> bool {
-        self.partitions > 0 && self.writable == self.partitions
+        self.partitions > 0 && self.partitions_writable == self.partitions
     }
 }
 
-pub(super) fn compute_health(status: &Status, mode: Consistency) -> Health {
+/// Without the `message`.
+pub(super) fn compute_health(status: &Status, mode: Consistency) -> api::GetClusterHealthResponse {
     let history = &status.history;
     let mut storage: Vec<NodeId> =
         history.active().flat_map(|layout| history.storage(layout)).collect();
@@ -130,22 +102,28 @@ pub(super) fn compute_health(status: &Status, mode: Consistency) -> Health {
     } else {
         "healthy"
     };
-    let (status, up) = (summary, reachable.len());
-    Health {
-        status,
-        storage,
-        up,
-        full,
-        unwritable,
+    let lag = status.nodes.iter().map(|node| status.count_lag_bytes(node));
+    api::GetClusterHealthResponse {
+        status: api::HealthStatus(summary.to_owned()),
+        message: String::new(),
+        known_nodes: status.nodes.len(),
+        connected_nodes: up().count(),
+        storage_nodes: storage.len(),
+        storage_nodes_up: reachable.len(),
+        storage_nodes_ok: reachable.len(),
+        storage_nodes_full: full,
+        unwritable_directories: unwritable,
         failed_requests,
-        with_problems,
-        unreadable,
-        lagging,
+        nodes_with_problems: with_problems,
+        nodes_with_unreadable_data: unreadable,
+        nodes_catching_up: lagging,
         partitions,
-        with_quorum,
-        writable,
-        fully_replicated,
-        copying,
+        partitions_quorum: with_quorum,
+        partitions_writable: writable,
+        partitions_all_ok: fully_replicated,
+        blocks_missing: copying.blocks,
+        blocks_failed: copying.failed,
+        bytes_missing: lag.fold(0, u64::saturating_add),
     }
 }
 
@@ -154,32 +132,10 @@ pub(super) fn is_full(node: &NodeStatus) -> bool {
     [node.disk, node.condition.metadata].into_iter().flatten().any(Space::is_full)
 }
 
-pub(super) fn get_health(status: &Status, mode: Consistency) -> Value {
-    let health = compute_health(status, mode);
-    let mut json = json!({
-        "status": health.status,
-        "knownNodes": status.nodes.len(),
-        "connectedNodes": status.nodes.iter().filter(|node| node.up).count(),
-        "storageNodes": health.storage.len(),
-        "storageNodesUp": health.up,
-        // The former name of `storageNodesUp`.
-        "storageNodesOk": health.up,
-        "storageNodesFull": health.full,
-        "unwritableDirectories": health.unwritable,
-        "failedRequests": health.failed_requests,
-        "nodesWithProblems": health.with_problems,
-        "nodesWithUnreadableData": health.unreadable,
-        "nodesCatchingUp": health.lagging,
-        "partitions": health.partitions,
-        "partitionsQuorum": health.with_quorum,
-        "partitionsWritable": health.writable,
-        "partitionsAllOk": health.fully_replicated,
-        "blocksMissing": health.copying.blocks,
-        "blocksFailed": health.copying.failed,
-        "bytesMissing": status.nodes.iter().map(|node| status.count_lag_bytes(node)).fold(0, u64::saturating_add),
-    });
-    json["message"] = json!(advice::describe_health(&json).text);
-    json
+pub(super) fn get_health(status: &Status, mode: Consistency) -> api::GetClusterHealthResponse {
+    let mut health = compute_health(status, mode);
+    health.message = advice::describe_health(&serde_json::json!(health)).text;
+    health
 }
 
 /// For load balancers: whether requests can be served, and a line that explains it.
@@ -187,14 +143,14 @@ pub(super) fn health_line(status: &Status, mode: Consistency) -> (bool, String) 
     let health = compute_health(status, mode);
     let text = format!(
         "Mews is {}: {} of {} partitions have a quorum, {} of {} storage nodes are up, {} are full, {} directories are not writable, {} blocks lack a replica, {} recent requests failed.\n",
-        health.status,
-        health.with_quorum,
+        health.status.0,
+        health.partitions_quorum,
         health.partitions,
-        health.up,
-        health.storage.len(),
-        health.full,
-        health.unwritable,
-        health.copying.blocks,
+        health.storage_nodes_up,
+        health.storage_nodes,
+        health.storage_nodes_full,
+        health.unwritable_directories,
+        health.blocks_missing,
         health.failed_requests,
     );
     (health.is_available(), text)

@@ -1,8 +1,6 @@
 //! GetNodeHistory: the last day of a node, for plots.
 
-use serde_json::{Value, json};
-
-use super::error::AdminError;
+use super::{api, error::AdminError};
 use crate::{
     node::{
         control::{Command, Report},
@@ -11,24 +9,28 @@ use crate::{
     task::Cx,
 };
 
-/// Answers with columns: a day has 1,440 samples, and names in each would be most of the answer.
-pub(super) async fn get_node_history(cx: Cx) -> Result<Value, AdminError> {
+pub(super) async fn get_node_history(
+    cx: Cx,
+) -> Result<api::LocalGetNodeHistoryResponse, AdminError> {
     let Report::History(samples) = cx.control(Command::History).await? else {
         return Err(AdminError::internal(
             "unexpected answer of the node to a request for its history",
         ));
     };
-    let millis = |seconds: Option<f64>| seconds.map(|seconds| (seconds * 10_000.0).round() / 10.0);
-    let column = |of: &dyn Fn(&MetricsSample) -> Value| samples.iter().map(of).collect::<Value>();
-    Ok(json!({
-        "intervalSecs": INTERVAL.as_secs(),
-        "time": column(&|sample| json!(sample.at.0 / 1000)),
-        "requests": column(&|sample| json!(sample.requests)),
-        "errors": column(&|sample| json!(sample.errors)),
-        "received": column(&|sample| json!(sample.received)),
-        "sent": column(&|sample| json!(sample.sent)),
-        "medianMillis": column(&|sample| json!(millis(sample.median))),
-        "slowMillis": column(&|sample| json!(millis(sample.slow))),
-        "commitMillis": column(&|sample| json!(millis(sample.commit))),
-    }))
+    let round = |seconds: f64| (seconds * 10_000.0).round() / 10.0;
+    let column = |of: fn(&MetricsSample) -> u64| samples.iter().map(of).collect();
+    let millis = |of: fn(&MetricsSample) -> Option<f64>| {
+        samples.iter().map(|sample| of(sample).map(round)).collect()
+    };
+    Ok(api::LocalGetNodeHistoryResponse {
+        interval_secs: INTERVAL.as_secs(),
+        time: column(|sample| sample.at.0 / 1000),
+        requests: column(|sample| sample.requests),
+        errors: column(|sample| sample.errors),
+        received: column(|sample| sample.received),
+        sent: column(|sample| sample.sent),
+        median_millis: millis(|sample| sample.median),
+        slow_millis: millis(|sample| sample.slow),
+        commit_millis: millis(|sample| sample.commit),
+    })
 }

@@ -1,14 +1,13 @@
 //! InspectObject: how an object is stored.
 
-use serde_json::{Value, json};
-
-use super::{error::AdminError, row};
+use super::{api, error::AdminError, row};
 use crate::{
     domain::{self, object::row as object},
     quorum,
     s3::{
         body_stream::{BlockSlices, DataSource},
         call::Target,
+        date,
         manifest::Manifest,
     },
     store::{ListEntry, ListQuery, ListStart, Table},
@@ -32,7 +31,7 @@ pub(super) async fn inspect_object(
     view: &View,
     id: &str,
     key: &str,
-) -> Result<Value, AdminError> {
+) -> Result<api::InspectObjectResponse, AdminError> {
     let id = row::parse_bucket_id(id)?;
     let bucket = domain::bucket::get(cx, view, id).await?;
     let target = Target::of(id, &bucket, key.as_bytes());
@@ -45,7 +44,7 @@ pub(super) async fn inspect_object(
         let message = format!("this bucket has no object `{key}`");
         return Err(AdminError::not_found("NoSuchKey", message));
     }
-    Ok(json!({ "bucketId": id.to_string(), "key": key, "versions": versions }))
+    Ok(api::InspectObjectResponse { bucket_id: id.to_string(), key: key.to_owned(), versions })
 }
 
 async fn describe_version(
@@ -53,7 +52,7 @@ async fn describe_version(
     view: &View,
     target: &Target,
     row: &ObjectRow,
-) -> Result<Value, AdminError> {
+) -> Result<api::InspectObjectVersion, AdminError> {
     let blocks = match &row.content {
         Content::Deleted | Content::Marker | Content::Inline(_) => Vec::new(),
         Content::Blocks(meta, data) => {
@@ -68,21 +67,21 @@ async fn describe_version(
     };
     let meta = row.content.meta();
     let header = |(name, value): &(String, serde_bytes::ByteBuf)| {
-        json!([name, String::from_utf8_lossy(value)])
+        [name.clone(), String::from_utf8_lossy(value).into_owned()]
     };
-    Ok(json!({
-        "uuid": row.version.to_string(),
-        "timestamp": super::row::date_json(row.last_modified()),
-        "encrypted": meta.is_some_and(|meta| meta.sse.is_some()),
-        "uploading": false,
-        "aborted": false,
-        "deleteMarker": meta.is_none(),
-        "inline": matches!(row.content, Content::Inline(_)),
-        "size": meta.map(|meta| meta.size),
-        "etag": meta.map(|meta| &meta.etag),
-        "headers": meta.map(|meta| meta.headers.iter().map(header).collect::<Vec<_>>()).unwrap_or_default(),
-        "blocks": blocks,
-    }))
+    Ok(api::InspectObjectVersion {
+        uuid: row.version.to_string(),
+        timestamp: date::to_iso8601(row.last_modified()),
+        encrypted: meta.is_some_and(|meta| meta.sse.is_some()),
+        uploading: false,
+        aborted: false,
+        delete_marker: meta.is_none(),
+        inline: matches!(row.content, Content::Inline(_)),
+        size: meta.map(|meta| meta.size),
+        etag: meta.map(|meta| meta.etag.clone()),
+        headers: meta.map(|meta| meta.headers.iter().map(header).collect()).unwrap_or_default(),
+        blocks,
+    })
 }
 
 async fn list_blocks(
@@ -92,7 +91,7 @@ async fn list_blocks(
     meta: &Meta,
     source: &DataSource,
     parts: &[ManifestPart],
-) -> Result<Vec<Value>, AdminError> {
+) -> Result<Vec<api::InspectObjectBlock>, AdminError> {
     let mut pieces = BlockSlices::new(target.position, source, meta.size, 0..meta.size, &[]);
     let (mut blocks, mut at) = (Vec::new(), 0_u64);
     while let Some(piece) = pieces.next(cx, view).await? {
@@ -104,18 +103,22 @@ async fn list_blocks(
         // The part in which the block begins. Empty parts have no block.
         let part = parts.partition_point(|part| part.offset <= at).checked_sub(1);
         let (number, begin) = part.map_or((0, 0), |at| (parts[at].number, parts[at].offset));
-        blocks.push(json!({
-            "partNumber": number,
-            "offset": at - begin,
-            "hash": piece.block.to_string(),
-            "size": piece.take,
-        }));
+        blocks.push(api::InspectObjectBlock {
+            part_number: number.into(),
+            offset: at - begin,
+            hash: piece.block.to_string(),
+            size: piece.take.into(),
+        });
         at += u64::from(piece.take);
     }
     Ok(blocks)
 }
 
-async fn list_uploads(cx: Cx, view: &View, target: &Target) -> Result<Vec<Value>, AdminError> {
+async fn list_uploads(
+    cx: Cx,
+    view: &View,
+    target: &Target,
+) -> Result<Vec<api::InspectObjectVersion>, AdminError> {
     let list = ListQuery {
         table: Table::Upload,
         bucket: target.bucket,
@@ -132,20 +135,11 @@ async fn list_uploads(cx: Cx, view: &View, target: &Target) -> Result<Vec<Value>
         ListEntry::Row { key, upload: Some(upload), .. } if key == target.key() => Some(upload),
         ListEntry::Row { .. } | ListEntry::CommonPrefix { .. } => None,
     });
-    let version = |upload: crate::id::VersionId| {
-        json!({
-            "uuid": upload.to_string(),
-            "timestamp": super::row::date_json(upload.stamp().wall()),
-            "encrypted": false,
-            "uploading": true,
-            "aborted": false,
-            "deleteMarker": false,
-            "inline": false,
-            "size": null,
-            "etag": null,
-            "headers": [],
-            "blocks": [],
-        })
+    let version = |upload: crate::id::VersionId| api::InspectObjectVersion {
+        uuid: upload.to_string(),
+        timestamp: date::to_iso8601(upload.stamp().wall()),
+        uploading: true,
+        ..Default::default()
     };
     Ok(open.map(version).collect())
 }

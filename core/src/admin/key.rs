@@ -1,9 +1,10 @@
 //! Access keys.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{
+    api::{self, KeyFlags},
     authorize::AdminPrincipal,
     call::Call,
     error::AdminError,
@@ -17,6 +18,7 @@ use crate::{
         key::{self, KeySettings},
     },
     id::BucketId,
+    s3::date,
     table::access::{AccessKeyRow, BucketRow},
     task::Cx,
     time::Timestamp,
@@ -30,22 +32,17 @@ pub(super) const LIST_MAX: usize = 10_000;
 pub(super) const INFO_LIST_MAX: usize = 1000;
 
 /// The body of CreateKey and UpdateKey.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "UpdateKeyRequestBody")]
 pub(super) struct UpdateKeyRequest {
     name: Option<String>,
+    #[schemars(extend("format" = "date-time"))]
     expiration: Option<String>,
     #[serde(default)]
     never_expires: bool,
     allow: Option<KeyFlags>,
     deny: Option<KeyFlags>,
-}
-
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct KeyFlags {
-    #[serde(default)]
-    create_bucket: bool,
 }
 
 impl UpdateKeyRequest {
@@ -62,28 +59,36 @@ impl UpdateKeyRequest {
     }
 }
 
-pub(super) async fn list(cx: Cx, view: &View, page: Pagination) -> Result<Value, AdminError> {
+pub(super) async fn list(
+    cx: Cx,
+    view: &View,
+    page: Pagination,
+) -> Result<Vec<api::ListKeysResponseItem>, AdminError> {
     let (keys, now) = (key::list_all(cx, view).await?, cx.now().wall);
     Ok(page.select(keys.iter()).map(|(id, key)| summarize_key(id, key, now)).collect())
 }
 
-fn summarize_key(id: &str, key: &AccessKeyRow, now: Timestamp) -> Value {
-    json!({
-        "id": id,
-        "name": key.name.value,
-        "created": row::date_json(key.created),
-        "expiration": key.expiration.value.map(row::date_json),
-        "expired": key.is_expired(now),
-    })
+fn summarize_key(id: &str, key: &AccessKeyRow, now: Timestamp) -> api::ListKeysResponseItem {
+    api::ListKeysResponseItem {
+        id: id.to_owned(),
+        name: key.name.value.clone(),
+        created: date::to_iso8601(key.created),
+        expiration: key.expiration.value.map(date::to_iso8601),
+        expired: key.is_expired(now),
+    }
 }
 
-pub(super) async fn list_info(cx: Cx, view: &View, page: Pagination) -> Result<Value, AdminError> {
+pub(super) async fn list_info(
+    cx: Cx,
+    view: &View,
+    page: Pagination,
+) -> Result<Vec<api::GetKeyInfoResponse>, AdminError> {
     let keys = key::list_all(cx, view).await?;
     let mut infos = Vec::new();
     for (id, key) in page.select(keys.iter()) {
         infos.push(build_info(cx, view, id, key, false).await?);
     }
-    Ok(json!(infos))
+    Ok(infos)
 }
 
 pub(super) async fn get(
@@ -91,7 +96,7 @@ pub(super) async fn get(
     view: &View,
     principal: &AdminPrincipal,
     query: &AdminQuery,
-) -> Result<Value, AdminError> {
+) -> Result<api::GetKeyInfoResponse, AdminError> {
     let secret = query.is_set("showSecretKey")?;
     if secret && !principal.covers(Call::GetKeyInfo.name()) {
         return Err(AdminError::denied(
@@ -111,42 +116,40 @@ async fn build_info(
     id: &str,
     key: &AccessKeyRow,
     secret: bool,
-) -> Result<Value, AdminError> {
+) -> Result<api::GetKeyInfoResponse, AdminError> {
     let buckets =
         bucket::get_existing(cx, view, key::list_buckets(key).into_iter().collect()).await?;
-    let bucket = |(id, bucket): (&BucketId, &BucketRow)| {
-        json!({
-            "id": id.to_string(),
-            "globalAliases": bucket.global_aliases().collect::<Vec<_>>(),
-            "localAliases": key.local_aliases(*id).collect::<Vec<_>>(),
-            "permissions": row::permissions_json(key.permissions(*id)),
-            "prefixes": row::prefixes_json(&key.prefix_permissions(*id)),
-        })
+    let bucket = |(id, bucket): (&BucketId, &BucketRow)| api::KeyInfoBucketResponse {
+        id: id.to_string(),
+        global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+        local_aliases: key.local_aliases(*id).map(str::to_owned).collect(),
+        permissions: row::describe_permissions(key.permissions(*id)),
+        prefixes: row::describe_prefixes(&key.prefix_permissions(*id)),
     };
-    Ok(json!({
-        "accessKeyId": id,
-        "secretAccessKey": secret.then_some(&key.secret),
-        "name": key.name.value,
-        "created": row::date_json(key.created),
-        "expiration": key.expiration.value.map(row::date_json),
-        "expired": key.is_expired(cx.now().wall),
-        "permissions": { "createBucket": key.create_bucket.value },
-        "buckets": buckets.iter().map(bucket).collect::<Vec<_>>(),
-    }))
+    Ok(api::GetKeyInfoResponse {
+        access_key_id: id.to_owned(),
+        secret_access_key: secret.then(|| key.secret.clone()),
+        name: key.name.value.clone(),
+        created: date::to_iso8601(key.created),
+        expiration: key.expiration.value.map(date::to_iso8601),
+        expired: key.is_expired(cx.now().wall),
+        permissions: KeyFlags { create_bucket: key.create_bucket.value },
+        buckets: buckets.iter().map(bucket).collect(),
+    })
 }
 
 pub(super) async fn create(
     cx: Cx,
     view: &View,
     update: Option<UpdateKeyRequest>,
-) -> Result<Value, AdminError> {
+) -> Result<api::GetKeyInfoResponse, AdminError> {
     let settings = update.unwrap_or_default().parse()?;
     let KeyPair { id, secret } = KeyPair::from_random(cx.random());
     let key = key::create(cx, view, &id, secret, &settings).await?;
     build_info(cx, view, &id, &key, true).await
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct ImportKeyRequest {
     access_key_id: String,
@@ -158,7 +161,7 @@ pub(super) async fn import(
     cx: Cx,
     view: &View,
     import: ImportKeyRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::GetKeyInfoResponse, AdminError> {
     let ImportKeyRequest { access_key_id: id, secret_access_key: secret, name } = import;
     key::check_credentials(&id, &secret).map_err(AdminError::invalid)?;
     let settings = KeySettings { name: row::check_name(name)?, ..KeySettings::default() };
@@ -171,12 +174,12 @@ pub(super) async fn update(
     view: &View,
     id: &str,
     update: UpdateKeyRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::GetKeyInfoResponse, AdminError> {
     let key = key::update(cx, view, id, &update.parse()?).await?;
     build_info(cx, view, id, &key, false).await
 }
 
-pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<Value, AdminError> {
+pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing, AdminError> {
     key::delete(cx, view, id).await?;
-    Ok(Value::Null)
+    Ok(api::Nothing)
 }

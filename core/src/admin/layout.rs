@@ -1,10 +1,11 @@
 //! Calls about the layout: show, stage, preview, apply.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{
-    cluster::{self, NodeRequest, parse_node_id, role_json},
+    api::{self, ZoneRedundancy},
+    cluster::{self, NodeRequest, describe_role, parse_node_id},
     error::AdminError,
     usage,
 };
@@ -25,44 +26,41 @@ use crate::{
     view::View,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "UpdateClusterLayoutRequest")]
 pub(super) struct UpdateLayoutRequest {
     #[serde(default)]
     roles: Vec<RoleChange>,
-    #[serde(default)]
     parameters: Option<ParametersChange>,
-    /// Accepts roles of nodes that this node does not know. Not in Garage's API.
+    // Accepts roles of nodes that this node does not know. Not in Garage's API.
     #[serde(default)]
     force: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "NodeRoleChange")]
 pub(super) struct RoleChange {
     id: String,
     #[serde(default)]
     remove: bool,
-    #[serde(default)]
     zone: Option<String>,
-    #[serde(default)]
     capacity: Option<u64>,
     #[serde(default)]
     tags: Vec<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "LayoutParametersChange")]
 struct ParametersChange {
-    #[serde(default)]
     zone_redundancy: Option<ZoneRedundancy>,
-    /// Not in Garage's API, because it cannot be changed there.
-    #[serde(default)]
+    // Not in Garage's API, because it cannot be changed there.
     replication_factor: Option<u16>,
-    /// From 256 to 4096, and only before the first layout. Not in Garage's API.
-    #[serde(default)]
+    // From 256 to 4096, and only before the first layout. Not in Garage's API.
     partitions: Option<u16>,
-    /// `null` removes it. Not in Garage's API.
+    // `null` removes it. Not in Garage's API.
     #[serde(default, deserialize_with = "read_nullable")]
     primary_zone: Option<Option<String>>,
 }
@@ -72,13 +70,6 @@ fn read_nullable<'de, D: serde::Deserializer<'de>>(
     field: D,
 ) -> Result<Option<Option<String>>, D::Error> {
     Option::deserialize(field).map(Some)
-}
-
-#[derive(Clone, Copy, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum ZoneRedundancy {
-    Maximum,
-    AtLeast(u16),
 }
 
 impl RoleChange {
@@ -125,94 +116,108 @@ impl ParametersChange {
 }
 
 /// The layout in force, and the staged changes.
-pub(super) fn get(status: &Status) -> Value {
+pub(super) fn get(status: &Status) -> api::GetClusterLayoutResponse {
     let layout = status.history.current().map(AsRef::as_ref);
-    layout_json(&status.history, &status.parameters, layout)
+    describe_layout(&status.history, &status.parameters, layout)
 }
 
-fn layout_json(history: &History, parameters: &Parameters, layout: Option<&Layout>) -> Value {
+fn describe_layout(
+    history: &History,
+    parameters: &Parameters,
+    layout: Option<&Layout>,
+) -> api::GetClusterLayoutResponse {
     let staged = history.staged();
-    let staged_roles = staged.roles().map(|(node, role)| match role {
-        Some(role) => merge_fields(json!({ "id": node.to_string() }), role_json(role)),
-        None => json!({ "id": node.to_string(), "remove": true }),
+    let staged_roles = staged.roles().map(|(node, role)| api::StagedRole {
+        id: node.to_string(),
+        remove: role.is_none(),
+        role: role.map(describe_role),
     });
-    json!({
-        "version": layout.map_or(0, |layout| layout.version),
-        "roles": layout.map(roles_json).unwrap_or_default(),
-        "parameters": parameters_json(parameters),
-        "partitionSize": layout.map_or(0, Layout::partition_size),
-        "stagedRoleChanges": staged_roles.collect::<Vec<_>>(),
-        "stagedParameters": staged.parameters().as_ref().map(parameters_json),
-    })
+    api::GetClusterLayoutResponse {
+        version: layout.map_or(0, |layout| layout.version),
+        roles: layout.map(describe_roles).unwrap_or_default(),
+        parameters: describe_parameters(parameters),
+        partition_size: layout.map_or(0, Layout::partition_size),
+        staged_role_changes: staged_roles.collect(),
+        staged_parameters: staged.parameters().as_ref().map(describe_parameters),
+    }
 }
 
-fn roles_json(layout: &Layout) -> Vec<Value> {
+fn describe_roles(layout: &Layout) -> Vec<api::LayoutNodeRole> {
     let loads = layout.partitions_per_node();
     let size = layout.partition_size();
     let roles = layout.roles.iter().map(|(node, role)| {
         let load = layout.storage.binary_search(node).ok().map(|index| loads[index]);
-        let stored = json!({
-            "id": node.to_string(),
-            "storedPartitions": load,
-            "usableCapacity": load.map(|load| load * size),
-        });
-        merge_fields(stored, role_json(role))
+        api::LayoutNodeRole {
+            id: node.to_string(),
+            zone: role.zone.clone(),
+            capacity: role.capacity,
+            tags: role.tags.clone(),
+            stored_partitions: load,
+            usable_capacity: load.map(|load| load * size),
+        }
     });
     roles.collect()
 }
 
-fn parameters_json(parameters: &Parameters) -> Value {
-    json!({
-        "zoneRedundancy": match parameters.redundancy {
-            Redundancy::Maximum => json!("maximum"),
-            Redundancy::AtLeast(zones) => json!({ "atLeast": zones }),
+fn describe_parameters(parameters: &Parameters) -> api::LayoutParameters {
+    api::LayoutParameters {
+        zone_redundancy: match parameters.redundancy {
+            Redundancy::Maximum => ZoneRedundancy::Maximum,
+            Redundancy::AtLeast(zones) => ZoneRedundancy::AtLeast(zones),
         },
-        "replicationFactor": parameters.replication,
-        "partitions": 1_u32 << parameters.bits,
-        "primaryZone": parameters.primary_zone,
-    })
-}
-
-/// Adds the fields of `more` to `object`.
-fn merge_fields(mut object: Value, more: Value) -> Value {
-    if let (Value::Object(fields), Value::Object(more)) = (&mut object, more) {
-        fields.extend(more);
+        replication_factor: parameters.replication.into(),
+        partitions: 1 << parameters.bits,
+        primary_zone: parameters.primary_zone.clone(),
     }
-    object
 }
 
-pub(super) async fn update(cx: Cx, update: UpdateLayoutRequest) -> Result<Value, AdminError> {
+pub(super) async fn update(
+    cx: Cx,
+    update: UpdateLayoutRequest,
+) -> Result<api::GetClusterLayoutResponse, AdminError> {
     let roles = update.roles.into_iter().map(RoleChange::parse).collect::<Result<_, _>>()?;
     let parameters = update.parameters.map(ParametersChange::parse).transpose()?;
     stage_change(cx, Command::Stage { roles, parameters, force: update.force }).await
 }
 
-async fn stage_change(cx: Cx, command: Command) -> Result<Value, AdminError> {
+async fn stage_change(
+    cx: Cx,
+    command: Command,
+) -> Result<api::GetClusterLayoutResponse, AdminError> {
     cx.control(command).await?;
     Ok(get(&cluster::wait_for_save(cx).await?))
 }
 
-pub(super) async fn revert(cx: Cx) -> Result<Value, AdminError> {
+pub(super) async fn revert(cx: Cx) -> Result<api::GetClusterLayoutResponse, AdminError> {
     stage_change(cx, Command::Revert).await
 }
 
-pub(super) async fn drain_node(cx: Cx, request: NodeRequest) -> Result<Value, AdminError> {
+pub(super) async fn drain_node(
+    cx: Cx,
+    request: NodeRequest,
+) -> Result<api::GetClusterLayoutResponse, AdminError> {
     stage_change(cx, Command::Drain(parse_node_id(&request.node)?)).await
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReplaceNodeRequest {
     old: String,
     new: String,
 }
 
-pub(super) async fn replace_node(cx: Cx, request: ReplaceNodeRequest) -> Result<Value, AdminError> {
+pub(super) async fn replace_node(
+    cx: Cx,
+    request: ReplaceNodeRequest,
+) -> Result<api::GetClusterLayoutResponse, AdminError> {
     let (old, new) = (parse_node_id(&request.old)?, parse_node_id(&request.new)?);
     stage_change(cx, Command::Replace { old, new }).await
 }
 
-pub(super) async fn preview(cx: Cx, view: &View) -> Result<Value, AdminError> {
+pub(super) async fn preview(
+    cx: Cx,
+    view: &View,
+) -> Result<api::PreviewClusterLayoutChangesResponse, AdminError> {
     // Computed here and not under the node's lock, because it takes a while with a hundred nodes.
     let status = cluster::read_status(cx).await?;
     match status.history.draft() {
@@ -222,14 +227,15 @@ pub(super) async fn preview(cx: Cx, view: &View) -> Result<Value, AdminError> {
             message.extend(
                 describe_proposal(&layout).into_iter().flat_map(|text| [String::new(), text]),
             );
-            Ok(json!({
-                "message": message,
-                "newLayout": layout_json(&History::default(), &layout.parameters, Some(&layout)),
-                "plan": plan_json(&plan),
-            }))
+            Ok(api::PreviewClusterLayoutChangesResponse::Planned {
+                message,
+                new_layout: describe_layout(&History::default(), &layout.parameters, Some(&layout))
+                    .into(),
+                plan: summarize_plan(&plan).into(),
+            })
         }
         Err(error @ (ApplyError::NothingStaged | ApplyError::Unsolvable(_))) => {
-            Ok(json!({ "error": error.to_string() }))
+            Ok(api::PreviewClusterLayoutChangesResponse::Impossible { error: error.to_string() })
         }
         Err(
             error @ (ApplyError::WrongVersion { .. }
@@ -271,40 +277,47 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
     lines
 }
 
-pub(super) fn plan_json(plan: &LayoutPlan) -> Value {
-    let failures =
-        |failures: ToleratedFailures| json!({ "zones": failures.zones, "nodes": failures.nodes });
-    json!({
-        "version": plan.version,
-        "replicationFactor": plan.replication,
-        "zones": plan.zones,
-        "partitions": plan.partitions,
-        "partitionSize": plan.partition_size.1,
-        "usableCapacity": plan.usable_capacity(),
-        "usableCapacityBefore": plan.old_usable_capacity(),
-        "partitionsMoved": plan.copies_moved(),
-        "bytesStored": plan.stored_bytes,
-        "bytesMoved": plan.estimate_bytes(plan.copies_moved()),
-        "survives": {
-            "writes": failures(plan.tolerance.writes),
-            "reads": failures(plan.tolerance.reads),
-            "data": failures(plan.tolerance.data),
+pub(super) fn summarize_plan(plan: &LayoutPlan) -> api::LayoutPlanResp {
+    let failures = |failures: ToleratedFailures| api::LayoutFailures {
+        zones: failures.zones,
+        nodes: failures.nodes,
+    };
+    api::LayoutPlanResp {
+        version: plan.version,
+        replication_factor: plan.replication.into(),
+        zones: plan.zones,
+        partitions: plan.partitions,
+        partition_size: plan.partition_size.1,
+        usable_capacity: plan.usable_capacity(),
+        usable_capacity_before: plan.old_usable_capacity(),
+        partitions_moved: plan.copies_moved(),
+        bytes_stored: plan.stored_bytes,
+        bytes_moved: plan.estimate_bytes(plan.copies_moved()),
+        survives: api::LayoutSurvives {
+            writes: failures(plan.tolerance.writes),
+            reads: failures(plan.tolerance.reads),
+            data: failures(plan.tolerance.data),
         },
-        "nodes": plan.nodes.iter().map(|node| json!({
-            "id": node.node.to_string(),
-            "before": node.before.as_ref().map(role_json),
-            "after": node.after.as_ref().map(role_json),
-            "partitions": node.partitions(),
-            "kept": node.kept,
-            "gained": node.gained,
-            "lost": node.lost,
-            "bytesGained": plan.estimate_bytes(node.gained),
-        })).collect::<Vec<_>>(),
-    })
+        nodes: plan
+            .nodes
+            .iter()
+            .map(|node| api::LayoutPlanNode {
+                id: node.node.to_string(),
+                before: node.before.as_ref().map(describe_role),
+                after: node.after.as_ref().map(describe_role),
+                partitions: node.partitions(),
+                kept: node.kept,
+                gained: node.gained,
+                lost: node.lost,
+                bytes_gained: plan.estimate_bytes(node.gained),
+            })
+            .collect(),
+    }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "ApplyClusterLayoutRequest")]
 pub(super) struct ApplyLayoutRequest {
     version: u64,
 }
@@ -313,122 +326,95 @@ pub(super) async fn apply(
     cx: Cx,
     view: &View,
     request: ApplyLayoutRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::ApplyClusterLayoutResponse, AdminError> {
     let status = cluster::read_status(cx).await?;
     let stored = usage::estimate_cluster_bytes(cx, view, &status).await?;
     let history = &status.history;
     let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
-    match cx.control(Command::Apply(Box::new(draft))).await? {
-        Report::Applied(mut plan) => {
-            plan.stored_bytes = stored;
-            Ok(json!({
-                "message": describe_plan(&plan, &status),
-                "layout": get(&cluster::wait_for_save(cx).await?),
-                "plan": plan_json(&plan),
-            }))
-        }
-        Report::Done
-        | Report::Status(_)
-        | Report::Skipped(_)
-        | Report::Rest(_)
-        | Report::Admission(_)
-        | Report::Rates(_)
-        | Report::Lookup(_)
-        | Report::History(_)
-        | Report::Names(_)
-        | Report::Renewed(..) => {
-            Err(AdminError::internal("unexpected answer of the node to a layout request"))
-        }
-    }
+    let Report::Applied(mut plan) = cx.control(Command::Apply(Box::new(draft))).await? else {
+        return Err(AdminError::internal("unexpected answer of the node to a layout request"));
+    };
+    plan.stored_bytes = stored;
+    let layout = get(&cluster::wait_for_save(cx).await?);
+    Ok(api::ApplyClusterLayoutResponse {
+        message: describe_plan(&plan, &status),
+        layout,
+        plan: summarize_plan(&plan),
+    })
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "ClusterLayoutSkipDeadNodesRequest")]
 pub(super) struct SkipDeadRequest {
     version: u64,
     #[serde(default)]
     allow_missing_data: bool,
-    /// The permanently lost nodes; by default, all that have been down for a minute. Not in Garage's API.
+    // The permanently lost nodes; by default, all that have been down for a minute. Not in Garage's API.
     #[serde(default)]
     nodes: Vec<String>,
 }
 
-pub(super) async fn skip_dead(cx: Cx, skip: SkipDeadRequest) -> Result<Value, AdminError> {
+pub(super) async fn skip_dead(
+    cx: Cx,
+    skip: SkipDeadRequest,
+) -> Result<api::ClusterLayoutSkipDeadNodesResponse, AdminError> {
     let SkipDeadRequest { version, allow_missing_data: missing_data, nodes } = skip;
     let nodes = nodes.iter().map(|id| parse_node_id(id)).collect::<Result<_, _>>()?;
-    match cx.control(Command::SkipDead { version, nodes, missing_data }).await? {
-        Report::Skipped(nodes) => {
-            cluster::wait_for_save(cx).await?;
-            let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-            let synced = if missing_data { ids.clone() } else { Vec::new() };
-            Ok(json!({ "ackUpdated": ids, "syncUpdated": synced }))
-        }
-        Report::Done
-        | Report::Status(_)
-        | Report::Applied(_)
-        | Report::Rest(_)
-        | Report::Admission(_)
-        | Report::Rates(_)
-        | Report::Lookup(_)
-        | Report::History(_)
-        | Report::Names(_)
-        | Report::Renewed(..) => {
-            Err(AdminError::internal("unexpected answer of the node to a request for lost nodes"))
-        }
-    }
+    let command = Command::SkipDead { version, nodes, missing_data };
+    let Report::Skipped(nodes) = cx.control(command).await? else {
+        return Err(AdminError::internal(
+            "unexpected answer of the node to a request for lost nodes",
+        ));
+    };
+    cluster::wait_for_save(cx).await?;
+    let ack_updated: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    let sync_updated = if missing_data { ack_updated.clone() } else { Vec::new() };
+    Ok(api::ClusterLayoutSkipDeadNodesResponse { ack_updated, sync_updated })
 }
 
 /// The layout versions, newest first, and the progress of each node.
-pub(super) fn get_history(status: &Status) -> Value {
+pub(super) fn get_history(status: &Status) -> api::GetClusterLayoutHistoryResponse {
     let history = &status.history;
     let current = history.version();
-    let version = |layout: &Layout, state: &str| {
-        json!({
-            "version": layout.version,
-            "status": state,
-            "storageNodes": layout.storage.len(),
-            "gatewayNodes": layout.roles.len() - layout.storage.len(),
-        })
+    let version = |layout: &Layout, state: &str| api::ClusterLayoutVersion {
+        version: layout.version,
+        status: api::ClusterLayoutVersionStatus(state.to_owned()),
+        storage_nodes: layout.storage.len(),
+        gateway_nodes: layout.roles.len() - layout.storage.len(),
     };
     let active = history.active().rev().map(|layout| {
         version(layout, if layout.version == current { "Current" } else { "Draining" })
     });
     let retired = history.retired().map(|layout| version(layout, "Historical"));
-    let trackers: serde_json::Map<String, Value> = history
-        .members()
-        .into_iter()
-        .map(|node| {
-            let at = |step| history.trackers().get(step, node);
-            let of = json!({
-                "ack": at(Step::Ack),
-                "sync": at(Step::Sync),
-                "syncAck": at(Step::Read),
-            });
-            (node.to_string(), of)
-        })
-        .collect();
-    json!({
-        "currentVersion": current,
-        "minAck": history.min_version(Step::Ack),
-        "readVersion": history.read_version(),
-        "versions": active.chain(retired).collect::<Vec<_>>(),
-        "updateTrackers": trackers,
-        "waitingFor": history.waiting_for().iter().map(waiting_json).collect::<Vec<_>>(),
-        "copying": cluster::copying_json(&status.copy_progress()),
-        "conflicts": history.conflicts().collect::<Vec<_>>(),
-    })
+    let trackers = history.members().into_iter().map(|node| {
+        let at = |step| history.trackers().get(step, node);
+        let (ack, sync, sync_ack) = (at(Step::Ack), at(Step::Sync), at(Step::Read));
+        (node.to_string(), api::NodeUpdateTrackers { ack, sync, sync_ack })
+    });
+    api::GetClusterLayoutHistoryResponse {
+        current_version: current,
+        min_ack: history.min_version(Step::Ack),
+        read_version: history.read_version(),
+        versions: active.chain(retired).collect(),
+        update_trackers: trackers.collect(),
+        waiting_for: history.waiting_for().iter().map(describe_wait).collect(),
+        copying: cluster::describe_copying(&status.copy_progress()),
+        conflicts: history.conflicts().collect(),
+    }
 }
 
-pub(super) fn waiting_json(waiting: &PendingStep) -> Value {
-    json!({
-        "version": waiting.version,
-        "step": match waiting.step {
-            Step::Ack => "ack",
-            Step::Sync => "sync",
-            Step::Read => "syncAck",
-            Step::Offload => "offload",
-        },
-        "nodes": waiting.nodes.iter().map(ToString::to_string).collect::<Vec<_>>(),
-    })
+pub(super) fn describe_wait(waiting: &PendingStep) -> api::LayoutWait {
+    let step = match waiting.step {
+        Step::Ack => "ack",
+        Step::Sync => "sync",
+        Step::Read => "syncAck",
+        Step::Offload => "offload",
+    };
+    api::LayoutWait {
+        version: waiting.version,
+        step: api::WaitingStep(step.to_owned()),
+        nodes: waiting.nodes.iter().map(ToString::to_string).collect(),
+    }
 }

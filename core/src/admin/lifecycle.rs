@@ -2,12 +2,14 @@
 
 use serde_json::{Map, Value, json};
 
-use super::row;
-use crate::table::lifecycle::{Expiration, LifecycleRule, Predicate};
+use crate::{
+    s3::date,
+    table::lifecycle::{Expiration, LifecycleRule, Predicate},
+};
 
-/// `null` without rules.
-pub(super) fn to_json(rules: &[LifecycleRule]) -> Value {
-    if rules.is_empty() { Value::Null } else { rules.iter().map(rule_json).collect() }
+/// `None` without rules.
+pub(super) fn to_json(rules: &[LifecycleRule]) -> Option<Vec<Value>> {
+    (!rules.is_empty()).then(|| rules.iter().map(rule_json).collect())
 }
 
 fn rule_json(rule: &LifecycleRule) -> Value {
@@ -23,7 +25,7 @@ fn rule_json(rule: &LifecycleRule) -> Value {
     if let Some(expiration) = expiration {
         let expiration = match expiration {
             Expiration::Days(days) => json!({ "Days": days }),
-            Expiration::Date(date) => json!({ "Date": row::date_json(*date) }),
+            Expiration::Date(at) => json!({ "Date": date::to_iso8601(*at) }),
             Expiration::Marker(marker) => json!({ "ExpiredObjectDeleteMarker": marker }),
         };
         add("Expiration", expiration);

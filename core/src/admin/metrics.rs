@@ -95,19 +95,19 @@ fn write_node(page: &mut MetricsPage, view: &View, status: &Status) {
 
 fn write_health(page: &mut MetricsPage, view: &View, status: &Status) {
     let health = super::health::compute_health(status, view.config.consistency);
-    let healthy = !health.storage.is_empty() && health.up == health.storage.len();
+    let healthy = health.storage_nodes > 0 && health.storage_nodes_up == health.storage_nodes;
     page.flag(&family::CLUSTER_HEALTHY, &[], healthy);
     page.flag(&family::CLUSTER_AVAILABLE, &[], health.is_available());
     page.sample(&family::CLUSTER_KNOWN_NODES, &[], status.nodes.len());
     let connected = status.nodes.iter().filter(|node| node.up).count();
     page.sample(&family::CLUSTER_CONNECTED_NODES, &[], connected);
-    page.sample(&family::CLUSTER_STORAGE_NODES, &[], health.storage.len());
-    page.sample(&family::CLUSTER_STORAGE_NODES_OK, &[], health.up);
+    page.sample(&family::CLUSTER_STORAGE_NODES, &[], health.storage_nodes);
+    page.sample(&family::CLUSTER_STORAGE_NODES_OK, &[], health.storage_nodes_up);
     page.sample(&family::CLUSTER_PARTITIONS, &[], health.partitions);
-    page.sample(&family::CLUSTER_PARTITIONS_QUORUM, &[], health.with_quorum);
-    page.sample(&family::CLUSTER_PARTITIONS_ALL_OK, &[], health.fully_replicated);
+    page.sample(&family::CLUSTER_PARTITIONS_QUORUM, &[], health.partitions_quorum);
+    page.sample(&family::CLUSTER_PARTITIONS_ALL_OK, &[], health.partitions_all_ok);
     page.flag(&family::CLUSTER_WRITABLE, &[], health.is_writable());
-    page.sample(&family::NODES_WITH_PROBLEMS, &[], health.with_problems);
+    page.sample(&family::NODES_WITH_PROBLEMS, &[], health.nodes_with_problems);
     let me = status.nodes.iter().find(|node| node.id == status.node);
     let unwritable = me.map_or(0, |me| me.condition.unwritable);
     page.sample(&family::UNWRITABLE_DIRECTORIES, &[], unwritable);

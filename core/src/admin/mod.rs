@@ -6,6 +6,7 @@
 
 pub mod advice;
 mod alias;
+pub mod api;
 pub mod auth;
 mod authorize;
 mod block;

@@ -1,43 +1,42 @@
 //! The OpenAPI 3.1 document of this API, from which clients and tests are generated.
 //!
-//! Calls, methods and parameters come from [`Call`], bodies and answers from the JSON schemas in `openapi/`. The
-//! document contains no secret, so it needs no token.
+//! Calls, methods and parameters come from [`Call`], and the schemas are derived from the types of its bodies and
+//! answers. The document contains no secret, so it needs no token.
 
+use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, transform::RecursiveTransform};
 use serde_json::{Map, Value, json};
 
-use super::call::{Call, Method};
+use super::{
+    api::ErrorResponse,
+    call::{Call, Method},
+};
 
 pub(super) const PATH: &str = "/v2/openapi.json";
 
-/// The schemas of each call's body and answer, by name.
-const CALLS: &str = include_str!("openapi/calls.json");
-
-const SCHEMAS: [&str; 7] = [
-    include_str!("openapi/common.json"),
-    include_str!("openapi/cluster.json"),
-    include_str!("openapi/layout.json"),
-    include_str!("openapi/token.json"),
-    include_str!("openapi/key.json"),
-    include_str!("openapi/bucket.json"),
-    include_str!("openapi/node.json"),
-];
-
-pub(super) fn document() -> Result<Value, serde_json::Error> {
-    let calls: Map<String, Value> = serde_json::from_str(CALLS)?;
+pub(super) fn document() -> Value {
+    let mut settings =
+        SchemaSettings::draft2020_12().with_transform(RecursiveTransform(normalize_schema));
+    settings.definitions_path = "/components/schemas".into();
+    let mut bodies = settings.clone().for_deserialize().into_generator();
+    let mut answers = settings.for_serialize().into_generator();
+    answers.subschema_for::<ErrorResponse>();
     let mut paths = Map::new();
     for call in Call::ALL {
-        let operation = operation(*call, &calls[call.name()]);
+        let operation = operation(*call, &mut bodies, &mut answers);
         let method = call.method().name().to_lowercase();
         paths.insert(format!("/v2/{}", call.name()), json!({ method: operation }));
     }
     for (path, operation) in special() {
         paths.insert(path.to_owned(), json!({ "get": operation }));
     }
-    let mut schemas = Map::new();
-    for text in SCHEMAS {
-        schemas.extend(serde_json::from_str::<Map<String, Value>>(text)?);
+    // A type of both bodies and answers is described as a body, in which more fields are optional.
+    let mut schemas = answers.take_definitions(true);
+    schemas.extend(bodies.take_definitions(true));
+    // The doc comments of types are for developers.
+    for schema in schemas.values_mut().filter_map(Value::as_object_mut) {
+        schema.remove("description");
     }
-    Ok(json!({
+    json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Mews Admin API",
@@ -51,11 +50,46 @@ pub(super) fn document() -> Result<Value, serde_json::Error> {
             "securitySchemes": { "bearerAuth": { "type": "http", "scheme": "bearer" } },
             "schemas": schemas,
         },
-    }))
+    })
 }
 
-fn schema(name: &str) -> Value {
+/// Converts a derived schema to the forms that generators of clients understand.
+fn normalize_schema(schema: &mut Schema) {
+    let Some(schema) = schema.as_object_mut() else { return };
+    schema.retain(|keyword, value| {
+        keyword != "default" && !(keyword == "additionalProperties" && *value == true)
+    });
+    match schema.get("format").and_then(Value::as_str) {
+        Some("int32" | "double") => schema.remove("format"),
+        Some(format) if format.starts_with("uint") => {
+            schema.insert("format".to_owned(), json!("int64"))
+        }
+        _ => None,
+    };
+    if let Some(Value::Array(mut variants)) = schema.remove("anyOf") {
+        variants.sort_by_key(|variant| variant["type"] != "null");
+        schema.insert("oneOf".to_owned(), Value::Array(variants));
+    }
+}
+
+fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
+}
+
+/// Names a list or a map after its call, so that generated clients have a type for it.
+fn name_collection(
+    call: Call,
+    suffix: &str,
+    mut schema: Schema,
+    generator: &mut SchemaGenerator,
+) -> Value {
+    normalize_schema(&mut schema);
+    if schema.get("type").is_none() {
+        return schema.to_value();
+    }
+    let name = format!("{}{}{suffix}", if call.is_per_node() { "Local" } else { "" }, call.name());
+    generator.definitions_mut().insert(name.clone(), schema.to_value());
+    reference(&name)
 }
 
 fn content(schema: Value) -> Value {
@@ -63,18 +97,16 @@ fn content(schema: Value) -> Value {
 }
 
 fn error(description: &str) -> Value {
-    json!({ "description": description, "content": content(schema("Error")) })
+    json!({ "description": description, "content": content(reference("Error")) })
 }
 
-/// `about` is the entry of the call in `calls.json`.
-fn operation(call: Call, about: &Value) -> Value {
-    let name = |of: &str| about[of].as_str();
-    let answer = schema(name("answer").unwrap_or_default());
+fn operation(call: Call, bodies: &mut SchemaGenerator, answers: &mut SchemaGenerator) -> Value {
+    let answer = name_collection(call, "Response", call.answer_schema(answers), answers);
     let answer = if call.is_per_node() { by_node(answer) } else { answer };
     let parameters = call.parameters().iter().map(|name| parameter(call, name));
     let mut operation = json!({
         "operationId": call.name(),
-        "tags": [about["tag"]],
+        "tags": [call.tag()],
         "summary": call.summary(),
         "parameters": parameters.collect::<Vec<_>>(),
         "responses": {
@@ -83,11 +115,9 @@ fn operation(call: Call, about: &Value) -> Value {
             "5XX": error("Server error: this node or the cluster is unavailable."),
         },
     });
-    let needed = name("body").map(schema);
-    let optional =
-        name("optionalBody").map(|name| json!({ "oneOf": [{ "type": "null" }, schema(name)] }));
-    let required = needed.is_some();
-    if let Some(body) = needed.or(optional) {
+    if let Some(body) = call.body_schema(bodies) {
+        let body = name_collection(call, "Request", body, bodies);
+        let required = body.get("oneOf").is_none();
         operation["requestBody"] = json!({ "required": required, "content": content(body) });
     }
     operation

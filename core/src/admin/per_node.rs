@@ -1,22 +1,23 @@
 //! Calls about nodes: this one, another one, or all of them.
 
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
 
 use super::{
-    block, call::Call, cluster, encryption, error::AdminError, history, json_body::parse_body,
+    api, block, call::Call, cluster, encryption, error::AdminError, history, json_body::parse_body,
     usage, warning, worker,
 };
 use crate::{id::NodeId, rpc::AdminCall, task::Cx, view::View};
 
-/// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id. Answers
-/// `{success: {node: answer}, error: {node: message}}`.
+/// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id.
 pub(super) async fn fan_out(
     cx: Cx,
     view: &View,
     call: Call,
     selector: Option<&str>,
     body: &[u8],
-) -> Result<Value, AdminError> {
+) -> Result<api::PerNode<Value>, AdminError> {
     let status = cluster::read_status(cx).await?;
     let nodes: Vec<NodeId> = match selector.unwrap_or("self") {
         "self" => vec![view.node],
@@ -42,28 +43,22 @@ pub(super) async fn fan_out(
     let parameters =
         std::str::from_utf8(body).map_err(|_| AdminError::invalid("the body is not UTF-8"))?;
     // All nodes are asked concurrently. There are hundreds at most.
-    let others: Vec<_> = nodes
-        .iter()
-        .filter(|node| **node != view.node)
-        .map(|node| {
-            let call = call.name().to_owned();
-            (
-                *node,
-                cx.call_admin(
-                    *node,
-                    AdminCall { call, parameters: parameters.to_owned(), request: None },
-                ),
-            )
-        })
-        .collect();
-    let (mut success, mut failed) = (Map::new(), Map::new());
+    let request = AdminCall {
+        call: call.name().to_owned(),
+        parameters: parameters.to_owned(),
+        request: None,
+    };
+    let others = nodes.iter().filter(|node| **node != view.node);
+    let others: Vec<_> =
+        others.map(|node| (*node, cx.call_admin(*node, request.clone()))).collect();
+    let (mut success, mut failed) = (BTreeMap::new(), BTreeMap::new());
     if nodes.contains(&view.node) {
         match Box::pin(run_locally(cx, view, call, body)).await {
-            Ok(answer) => success.insert(view.node.to_string(), answer),
+            Ok(answer) => drop(success.insert(view.node.to_string(), answer)),
             // If only one node is asked, its error is the request's.
             Err(error) if nodes.len() == 1 => return Err(error),
-            Err(error) => failed.insert(view.node.to_string(), json!(error.message)),
-        };
+            Err(error) => drop(failed.insert(view.node.to_string(), error.message)),
+        }
     }
     for (node, reply) in others {
         let answer = match reply.await {
@@ -72,11 +67,11 @@ pub(super) async fn fan_out(
             Err(error) => Err(error.to_string()),
         };
         match answer {
-            Ok(answer) => success.insert(node.to_string(), answer),
-            Err(message) => failed.insert(node.to_string(), json!(message)),
-        };
+            Ok(answer) => drop(success.insert(node.to_string(), answer)),
+            Err(message) => drop(failed.insert(node.to_string(), message)),
+        }
     }
-    Ok(json!({ "success": success, "error": failed }))
+    Ok(api::PerNode { success, error: failed })
 }
 
 /// Answers a peer that forwards a call about this node.
@@ -89,92 +84,65 @@ pub async fn handle_peer_call(cx: Cx, view: &View, call: &AdminCall) -> Result<S
 }
 
 /// Makes a call about this node.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "`dispatch_call` has the calls about the cluster"
+)]
 pub(super) async fn run_locally(
     cx: Cx,
     view: &View,
     call: Call,
     body: &[u8],
 ) -> Result<Value, AdminError> {
-    match call {
-        Call::GetNodeInfo => Ok(json!({
-            "nodeId": view.node.to_string(),
-            "garageVersion": env!("CARGO_PKG_VERSION"),
-            "commit": view.config.commit,
-            "garageFeatures": [],
-            "rustVersion": env!("CARGO_PKG_RUST_VERSION"),
-            "dbEngine": "redb",
-            "program": "mews",
-            "metadataFsync": view.config.metadata_fsync,
-            "region": view.config.region,
-            "s3Api": {
-                "publicUrl": view.config.public_url,
-                "port": view.config.s3_ports.http,
-                "tlsPort": view.config.s3_ports.tls,
-                "rootDomain": view.config.root_domain,
-            },
-            "s3Web": {
-                "port": view.config.web_ports.http,
-                "tlsPort": view.config.web_ports.tls,
-                "rootDomain": view.config.web.root_domain,
-            },
-        })),
-        Call::GetNodeHistory => history::get_node_history(cx).await,
-        Call::GetNodeStatistics => usage::get_node_statistics(cx, view).await,
-        Call::LaunchRepairOperation => worker::launch_repair(cx, view, parse_body(body)?).await,
-        Call::ListWorkers => worker::list(cx, view, parse_body(body)?).await,
-        Call::GetWorkerInfo => worker::get_info(cx, view, parse_body(body)?).await,
-        Call::GetWorkerVariable => worker::get_variables(cx, view, parse_body(body)?).await,
-        Call::SetWorkerVariable => worker::set_variable(cx, view, parse_body(body)?).await,
-        Call::CreateMetadataSnapshot => worker::take_snapshot(cx, view).await,
-        Call::ConfirmNodeWarning => warning::confirm_warning(cx, view, parse_body(body)?).await,
-        Call::ListObjectsWithOldKey => encryption::list_objects(cx, view, parse_body(body)?).await,
-        Call::ListBlockErrors => block::list_errors(cx, view).await,
-        Call::GetBlockInfo => block::get_info(cx, view, parse_body(body)?).await,
-        Call::RetryBlockResync => block::retry_fetches(cx, view, parse_body(body)?).await,
-        Call::PurgeBlocks => block::purge_blocks(cx, view, parse_body(body)?).await,
-        Call::GetClusterStatus
-        | Call::GetClusterHealth
-        | Call::GetClusterStatistics
-        | Call::ConnectClusterNodes
-        | Call::GetClusterLayout
-        | Call::UpdateClusterLayout
-        | Call::PreviewClusterLayoutChanges
-        | Call::ApplyClusterLayout
-        | Call::RevertClusterLayout
-        | Call::GetClusterLayoutHistory
-        | Call::ClusterLayoutSkipDeadNodes
-        | Call::RecoverClusterLayout
-        | Call::DrainNode
-        | Call::ReplaceNode
-        | Call::ForgetNode
-        | Call::ListAdminTokens
-        | Call::GetAdminTokenInfo
-        | Call::GetCurrentAdminTokenInfo
-        | Call::CreateAdminToken
-        | Call::UpdateAdminToken
-        | Call::DeleteAdminToken
-        | Call::ListKeys
-        | Call::ListKeysInfo
-        | Call::GetKeyInfo
-        | Call::CreateKey
-        | Call::ImportKey
-        | Call::UpdateKey
-        | Call::DeleteKey
-        | Call::ListBuckets
-        | Call::ListBucketsInfo
-        | Call::GetBucketInfo
-        | Call::CreateBucket
-        | Call::UpdateBucket
-        | Call::DeleteBucket
-        | Call::CleanupIncompleteUploads
-        | Call::AllowBucketKey
-        | Call::DenyBucketKey
-        | Call::AddBucketAlias
-        | Call::RemoveBucketAlias
-        | Call::InspectObject
-        | Call::CreateObjectTicket
-        | Call::CreateShareLink => {
-            Err(AdminError::internal("this call applies to the whole cluster"))
+    Ok(match call {
+        Call::GetNodeInfo => json!(get_node_info(view)),
+        Call::GetNodeHistory => json!(history::get_node_history(cx).await?),
+        Call::GetNodeStatistics => json!(usage::get_node_statistics(cx, view).await?),
+        Call::LaunchRepairOperation => {
+            json!(worker::launch_repair(cx, view, parse_body(body)?).await?)
         }
+        Call::ListWorkers => json!(worker::list(cx, view, parse_body(body)?).await?),
+        Call::GetWorkerInfo => json!(worker::get_info(cx, view, parse_body(body)?).await?),
+        Call::GetWorkerVariable => json!(worker::get_variables(cx, view, parse_body(body)?).await?),
+        Call::SetWorkerVariable => json!(worker::set_variable(cx, view, parse_body(body)?).await?),
+        Call::CreateMetadataSnapshot => json!(worker::take_snapshot(cx, view).await?),
+        Call::ConfirmNodeWarning => {
+            json!(warning::confirm_warning(cx, view, parse_body(body)?).await?)
+        }
+        Call::ListObjectsWithOldKey => {
+            json!(encryption::list_objects(cx, view, parse_body(body)?).await?)
+        }
+        Call::ListBlockErrors => json!(block::list_errors(cx, view).await?),
+        Call::GetBlockInfo => json!(block::get_info(cx, view, parse_body(body)?).await?),
+        Call::RetryBlockResync => json!(block::retry_fetches(cx, view, parse_body(body)?).await?),
+        Call::PurgeBlocks => json!(block::purge_blocks(cx, view, parse_body(body)?).await?),
+        _ => return Err(AdminError::internal("this call applies to the whole cluster")),
+    })
+}
+
+fn get_node_info(view: &View) -> api::LocalGetNodeInfoResponse {
+    let config = &view.config;
+    api::LocalGetNodeInfoResponse {
+        node_id: view.node.to_string(),
+        garage_version: env!("CARGO_PKG_VERSION").to_owned(),
+        commit: config.commit.map(str::to_owned),
+        garage_features: Vec::new(),
+        rust_version: env!("CARGO_PKG_RUST_VERSION").to_owned(),
+        db_engine: "redb".to_owned(),
+        program: "mews".to_owned(),
+        metadata_fsync: config.metadata_fsync,
+        region: config.region.clone(),
+        s3_api: api::NodeEndpoint {
+            public_url: Some(config.public_url.clone()),
+            port: config.s3_ports.http,
+            tls_port: config.s3_ports.tls,
+            root_domain: config.root_domain.clone(),
+        },
+        s3_web: api::NodeEndpoint {
+            public_url: None,
+            port: config.web_ports.http,
+            tls_port: config.web_ports.tls,
+            root_domain: config.web.root_domain.clone(),
+        },
     }
 }

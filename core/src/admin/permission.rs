@@ -1,8 +1,9 @@
 //! Grants and revokes the permissions of access keys on buckets.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{error::AdminError, row};
+use super::{api::PermissionFlags, error::AdminError, row};
 use crate::{
     domain::{key, limits::KEY_MAX},
     id::BucketId,
@@ -11,14 +12,15 @@ use crate::{
     view::View,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "BucketKeyPermChangeRequest")]
 pub(super) struct PermissionChange {
     bucket_id: String,
     access_key_id: String,
     permissions: PermissionFlags,
-    /// Limits the permissions to the objects with this prefix.
-    #[serde(default)]
+    // Limits the permissions to the objects with this prefix.
+    #[schemars(length(min = 1, max = KEY_MAX))]
     prefix: Option<String>,
 }
 
@@ -37,18 +39,6 @@ impl PermissionChange {
             prefix => Ok(prefix),
         }
     }
-}
-
-/// The permissions to grant or revoke. Those that are `false` stay unchanged.
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PermissionFlags {
-    #[serde(default)]
-    read: bool,
-    #[serde(default)]
-    write: bool,
-    #[serde(default)]
-    owner: bool,
 }
 
 impl From<PermissionFlags> for Permissions {

@@ -1,9 +1,10 @@
 //! `RecoverClusterLayout`: continues with the remaining nodes after others were lost for good.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{
+    api,
     cluster::{self, parse_node_id},
     error::AdminError,
 };
@@ -17,16 +18,19 @@ use crate::{
     task::Cx,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "RecoverClusterLayoutRequest")]
 pub(super) struct RecoverRequest {
     lost_nodes: Vec<String>,
-    /// The layout version to create. Without it, the call is a dry run.
-    #[serde(default)]
+    // The layout version to create. Without it, the call is a dry run.
     version: Option<u64>,
 }
 
-pub(super) async fn recover_layout(cx: Cx, recover: RecoverRequest) -> Result<Value, AdminError> {
+pub(super) async fn recover_layout(
+    cx: Cx,
+    recover: RecoverRequest,
+) -> Result<api::RecoverClusterLayoutResponse, AdminError> {
     let lost =
         recover.lost_nodes.iter().map(|id| parse_node_id(id)).collect::<Result<Vec<_>, _>>()?;
     if lost.is_empty() {
@@ -52,15 +56,15 @@ pub(super) async fn recover_layout(cx: Cx, recover: RecoverRequest) -> Result<Va
     let complete = |id: NodeId| !status.nodes.iter().any(|node| node.id == id && node.recovering);
     let survivors = Survivors::count(history, &draft.lost, complete);
     let message = describe_recovery(&status, &draft, &survivors);
-    let answer = json!({
-        "message": message,
-        "version": draft.layout.version,
-        "lostNodes": draft.lost.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "partitions": survivors.partitions(),
-        "partitionsLost": survivors.lost_partitions(),
-        "partitionsStale": survivors.stale,
-        "applied": recover.version.is_some(),
-    });
+    let answer = api::RecoverClusterLayoutResponse {
+        message,
+        version: draft.layout.version,
+        lost_nodes: draft.lost.iter().map(ToString::to_string).collect(),
+        partitions: survivors.partitions(),
+        partitions_lost: survivors.lost_partitions(),
+        partitions_stale: survivors.stale,
+        applied: recover.version.is_some(),
+    };
     if recover.version.is_some() {
         let Report::Applied(_) = cx.control(Command::Apply(Box::new(draft))).await? else {
             return Err(AdminError::internal("unexpected answer of the node to a layout request"));

@@ -1,8 +1,6 @@
 //! Parses and formats the JSON fields that access keys, buckets and tokens share.
 
-use serde_json::{Value, json};
-
-use super::error::AdminError;
+use super::{api, error::AdminError};
 use crate::{
     domain::{self, limits::NAME_MAX},
     id::BucketId,
@@ -42,17 +40,15 @@ pub(super) fn parse_expiration(
     }
 }
 
-pub(super) fn date_json(at: Timestamp) -> Value {
-    json!(date::to_iso8601(at))
+pub(super) fn describe_permissions(granted: Permissions) -> api::PermissionFlags {
+    api::PermissionFlags { read: granted.read, write: granted.write, owner: granted.owner }
 }
 
-pub(super) fn permissions_json(granted: Permissions) -> Value {
-    json!({ "read": granted.read, "write": granted.write, "owner": granted.owner })
-}
-
-pub(super) fn prefixes_json(granted: &PrefixPermissions) -> Value {
-    let each = granted.iter().map(|(prefix, granted)| {
-        json!({ "prefix": prefix, "read": granted.read, "write": granted.write })
+pub(super) fn describe_prefixes(granted: &PrefixPermissions) -> Vec<api::GetBucketInfoKeyPrefix> {
+    let each = granted.iter().map(|(prefix, granted)| api::GetBucketInfoKeyPrefix {
+        prefix: prefix.clone(),
+        read: granted.read,
+        write: granted.write,
     });
     each.collect()
 }

@@ -63,7 +63,7 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
             } else {
                 log::debug!("{} {path}: {error}", head.method);
             }
-            AdminBody::Json(error.status, error.to_json(&view.config.region, path))
+            AdminBody::Json(error.status, json!(error.to_response(&view.config.region, path)))
         }
     };
     let (status, content_type, body) = match result {
@@ -154,11 +154,7 @@ async fn handle_request(
             let query = head.path_and_query().1.unwrap_or_default();
             return Ok(AdminBody::Text(200, check_domain::check_domain(cx, view, query).await?));
         }
-        ("GET" | "HEAD", openapi::PATH) => {
-            let document = openapi::document();
-            let document = document.map_err(|error| AdminError::internal(error.to_string()))?;
-            return Ok(AdminBody::Json(200, document));
-        }
+        ("GET" | "HEAD", openapi::PATH) => return Ok(AdminBody::Json(200, openapi::document())),
         _ => {}
     }
     let call = route_call(&head.method, path)?;
@@ -177,7 +173,7 @@ async fn handle_request(
         check_empty_body(call, &body)?;
     }
     let answer = if call.is_per_node() {
-        per_node::fan_out(cx, view, call, query.get("node"), &body).await?
+        json!(per_node::fan_out(cx, view, call, query.get("node"), &body).await?)
     } else {
         let request =
             ClusterRequest { query, body, principal, tokens, is_minimal: prefers_minimal(head) };
@@ -236,6 +232,7 @@ fn prefers_minimal(head: &RequestHead) -> bool {
     preferences.any(|each| each.trim_ascii().eq_ignore_ascii_case(b"return=minimal"))
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "`run_locally` has the calls about nodes")]
 async fn dispatch_call(
     cx: Cx,
     view: &View,
@@ -246,85 +243,83 @@ async fn dispatch_call(
     // The whole answer needs every access key, so many changes in a row would be quadratic.
     let changed = async |id: BucketId| match request.is_minimal {
         true => Ok(json!({ "id": id.to_string() })),
-        false => bucket::read_info(cx, view, id).await,
+        false => bucket::read_info(cx, view, id).await.map(|info| json!(info)),
     };
-    match call {
-        Call::GetClusterStatus => cluster::get_status_with_policies(cx, view).await,
+    Ok(match call {
+        Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx, view).await?),
         Call::GetClusterHealth => {
-            Ok(health::get_health(&cluster::read_status(cx).await?, view.config.consistency))
+            json!(health::get_health(&cluster::read_status(cx).await?, view.config.consistency))
         }
-        Call::GetClusterStatistics => Ok(cluster::get_statistics(&cluster::read_status(cx).await?)),
-        Call::ConnectClusterNodes => cluster::connect_nodes(cx, parse_body(body)?).await,
-        Call::GetClusterLayout => Ok(layout::get(&cluster::read_status(cx).await?)),
-        Call::UpdateClusterLayout => layout::update(cx, parse_body(body)?).await,
-        Call::PreviewClusterLayoutChanges => layout::preview(cx, view).await,
-        Call::ApplyClusterLayout => layout::apply(cx, view, parse_body(body)?).await,
-        Call::RevertClusterLayout => layout::revert(cx).await,
-        Call::GetClusterLayoutHistory => Ok(layout::get_history(&cluster::read_status(cx).await?)),
-        Call::ClusterLayoutSkipDeadNodes => layout::skip_dead(cx, parse_body(body)?).await,
-        Call::RecoverClusterLayout => recovery::recover_layout(cx, parse_body(body)?).await,
-        Call::DrainNode => layout::drain_node(cx, parse_body(body)?).await,
-        Call::ReplaceNode => layout::replace_node(cx, parse_body(body)?).await,
-        Call::ForgetNode => cluster::forget_node(cx, parse_body(body)?).await,
-        Call::ListAdminTokens => token::list(cx, view, request.tokens).await,
-        Call::GetAdminTokenInfo => token::get(cx, view, query).await,
-        Call::GetCurrentAdminTokenInfo => Ok(token::get_current(cx, &request.principal)),
-        Call::CreateAdminToken => token::create(cx, view, parse_body(body)?).await,
+        Call::GetClusterStatistics => {
+            json!(cluster::get_statistics(&cluster::read_status(cx).await?))
+        }
+        Call::ConnectClusterNodes => json!(cluster::connect_nodes(cx, parse_body(body)?).await?),
+        Call::GetClusterLayout => json!(layout::get(&cluster::read_status(cx).await?)),
+        Call::UpdateClusterLayout => json!(layout::update(cx, parse_body(body)?).await?),
+        Call::PreviewClusterLayoutChanges => json!(layout::preview(cx, view).await?),
+        Call::ApplyClusterLayout => json!(layout::apply(cx, view, parse_body(body)?).await?),
+        Call::RevertClusterLayout => json!(layout::revert(cx).await?),
+        Call::GetClusterLayoutHistory => {
+            json!(layout::get_history(&cluster::read_status(cx).await?))
+        }
+        Call::ClusterLayoutSkipDeadNodes => json!(layout::skip_dead(cx, parse_body(body)?).await?),
+        Call::RecoverClusterLayout => json!(recovery::recover_layout(cx, parse_body(body)?).await?),
+        Call::DrainNode => json!(layout::drain_node(cx, parse_body(body)?).await?),
+        Call::ReplaceNode => json!(layout::replace_node(cx, parse_body(body)?).await?),
+        Call::ForgetNode => json!(cluster::forget_node(cx, parse_body(body)?).await?),
+        Call::ListAdminTokens => json!(token::list(cx, view, request.tokens).await?),
+        Call::GetAdminTokenInfo => json!(token::get(cx, view, query).await?),
+        Call::GetCurrentAdminTokenInfo => json!(token::get_current(cx, &request.principal)),
+        Call::CreateAdminToken => json!(token::create(cx, view, parse_body(body)?).await?),
         Call::UpdateAdminToken => {
-            token::update(cx, view, query.require("id")?, parse_body(body)?).await
+            json!(token::update(cx, view, query.require("id")?, parse_body(body)?).await?)
         }
-        Call::DeleteAdminToken => token::delete(cx, view, query).await,
-        Call::ListKeys => key::list(cx, view, query.page(key::LIST_MAX)?).await,
-        Call::ListKeysInfo => key::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await,
-        Call::GetKeyInfo => key::get(cx, view, &request.principal, query).await,
-        Call::CreateKey => key::create(cx, view, parse_body(body)?).await,
-        Call::ImportKey => key::import(cx, view, parse_body(body)?).await,
-        Call::UpdateKey => key::update(cx, view, query.require("id")?, parse_body(body)?).await,
-        Call::DeleteKey => key::delete(cx, view, query.require("id")?).await,
-        Call::ListBuckets => bucket::list(cx, view, query.page(key::LIST_MAX)?).await,
-        Call::ListBucketsInfo => bucket::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await,
-        Call::GetBucketInfo => bucket::get(cx, view, query).await,
-        Call::CreateBucket => changed(bucket::create(cx, view, parse_body(body)?).await?).await,
+        Call::DeleteAdminToken => json!(token::delete(cx, view, query).await?),
+        Call::ListKeys => json!(key::list(cx, view, query.page(key::LIST_MAX)?).await?),
+        Call::ListKeysInfo => {
+            json!(key::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await?)
+        }
+        Call::GetKeyInfo => json!(key::get(cx, view, &request.principal, query).await?),
+        Call::CreateKey => json!(key::create(cx, view, parse_body(body)?).await?),
+        Call::ImportKey => json!(key::import(cx, view, parse_body(body)?).await?),
+        Call::UpdateKey => {
+            json!(key::update(cx, view, query.require("id")?, parse_body(body)?).await?)
+        }
+        Call::DeleteKey => json!(key::delete(cx, view, query.require("id")?).await?),
+        Call::ListBuckets => json!(bucket::list(cx, view, query.page(key::LIST_MAX)?).await?),
+        Call::ListBucketsInfo => {
+            json!(bucket::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await?)
+        }
+        Call::GetBucketInfo => json!(bucket::get(cx, view, query).await?),
+        Call::CreateBucket => changed(bucket::create(cx, view, parse_body(body)?).await?).await?,
         Call::UpdateBucket => {
-            changed(bucket::update(cx, view, query.require("id")?, parse_body(body)?).await?).await
+            changed(bucket::update(cx, view, query.require("id")?, parse_body(body)?).await?)
+                .await?
         }
-        Call::DeleteBucket => bucket::delete(cx, view, query.require("id")?).await,
+        Call::DeleteBucket => json!(bucket::delete(cx, view, query.require("id")?).await?),
         Call::AllowBucketKey => {
-            changed(permission::allow(cx, view, parse_body(body)?).await?).await
+            changed(permission::allow(cx, view, parse_body(body)?).await?).await?
         }
-        Call::DenyBucketKey => changed(permission::deny(cx, view, parse_body(body)?).await?).await,
-        Call::AddBucketAlias => changed(alias::add(cx, view, parse_body(body)?).await?).await,
-        Call::RemoveBucketAlias => changed(alias::remove(cx, view, parse_body(body)?).await?).await,
+        Call::DenyBucketKey => {
+            changed(permission::deny(cx, view, parse_body(body)?).await?).await?
+        }
+        Call::AddBucketAlias => changed(alias::add(cx, view, parse_body(body)?).await?).await?,
+        Call::RemoveBucketAlias => {
+            changed(alias::remove(cx, view, parse_body(body)?).await?).await?
+        }
         Call::CleanupIncompleteUploads => {
-            upload::abort_incomplete(cx, view, parse_body(body)?).await
+            json!(upload::abort_incomplete(cx, view, parse_body(body)?).await?)
         }
-        Call::InspectObject => {
+        Call::InspectObject => json!(
             inspect::inspect_object(cx, view, query.require("bucketId")?, query.require("key")?)
-                .await
+                .await?
+        ),
+        Call::CreateObjectTicket => {
+            json!(ticket::create(cx, &request.principal, parse_body(body)?)?)
         }
-        Call::CreateObjectTicket => ticket::create(cx, &request.principal, parse_body(body)?),
         Call::CreateShareLink => {
-            share::create_link(cx, view, &request.principal, parse_body(body)?).await
+            json!(share::create_link(cx, view, &request.principal, parse_body(body)?).await?)
         }
-        Call::GetNodeInfo
-        | Call::GetNodeHistory
-        | Call::GetNodeStatistics
-        | Call::LaunchRepairOperation
-        | Call::ListWorkers
-        | Call::GetWorkerInfo
-        | Call::GetWorkerVariable
-        | Call::SetWorkerVariable
-        | Call::CreateMetadataSnapshot
-        | Call::ConfirmNodeWarning
-        | Call::ListObjectsWithOldKey
-        | Call::ListBlockErrors
-        | Call::GetBlockInfo
-        | Call::RetryBlockResync
-        | Call::PurgeBlocks => per_node::run_locally(cx, view, call, body).await,
-    }
-}
-
-/// The answer of a call that returns nothing.
-pub(super) fn empty_object() -> Value {
-    json!({})
+        _ => per_node::run_locally(cx, view, call, body).await?,
+    })
 }

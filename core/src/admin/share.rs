@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{
+    api,
     authorize::{AdminPrincipal, READ_OBJECTS},
     error::AdminError,
     row,
@@ -19,20 +20,21 @@ use crate::{
         sign::RequestSigner,
     },
     task::Cx,
-    time::Timestamp,
     view::View,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "CreateShareLinkRequest")]
 pub(super) struct ShareLinkRequest {
     bucket_id: String,
     key: String,
     version_id: Option<String>,
-    /// The key that signs the link. The link ends with it, or with its permission.
+    // The key that signs the link. The link ends with it, or with its permission.
     access_key_id: String,
-    /// The URL of the S3 API as the recipient reaches it: `https://s3.example.org`.
+    // The URL of the S3 API as the recipient reaches it: `https://s3.example.org`.
     endpoint: String,
+    #[schemars(range(min = 1, max = EXPIRES_MAX.as_secs()))]
     expires_in_secs: u64,
 }
 
@@ -41,7 +43,7 @@ pub(super) async fn create_link(
     view: &View,
     principal: &AdminPrincipal,
     request: ShareLinkRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::CreateShareLinkResponse, AdminError> {
     principal.check_scope(READ_OBJECTS)?;
     if request.key.is_empty() {
         return Err(AdminError::invalid("`key` is empty; a link is for one object"));
@@ -90,9 +92,11 @@ pub(super) async fn create_link(
     let now = cx.now().wall;
     let mut signer = RequestSigner::new(&request.access_key_id, &key.secret, &view.config.region);
     let target = signer.presign("GET", host, &target, expires, now)?;
-    let millis = u64::try_from(expires.as_millis()).unwrap_or(u64::MAX);
-    let until = Timestamp(now.0.saturating_add(millis));
+    let until = now.after(expires);
     // The link expires with its access key at the latest.
     let until = key.expiration.value.map_or(until, |end| end.min(until));
-    Ok(json!({ "url": format!("{endpoint}{target}"), "expiration": date::to_iso8601(until) }))
+    Ok(api::CreateShareLinkResponse {
+        url: format!("{endpoint}{target}"),
+        expiration: date::to_iso8601(until),
+    })
 }

@@ -118,7 +118,7 @@ fn cors_headers_cover_only_token_calls_and_openapi() {
 #[test]
 fn single_node_status_has_the_expected_json() {
     let (node, status) = single_node();
-    let mut json = cluster::get_status(node.view(), &status);
+    let mut json = json!(cluster::get_status(node.view(), &status));
     json["jobs"] = json!([]);
     json["clusterId"] = json!(null);
     json["nodes"][0]["garageVersion"] = json!("x");
@@ -174,8 +174,8 @@ fn single_node_health_and_history_have_the_expected_json() {
         "partitionsQuorum": 256, "partitionsAllOk": 256, "blocksMissing": 0, "blocksFailed": 0, "bytesMissing": 0,
         "nodesWithProblems": 0, "nodesWithUnreadableData": 0, "nodesCatchingUp": 0,
     });
-    assert_eq!(super::health::get_health(&status, Consistency::Consistent), health);
-    let history = layout::get_history(&status);
+    assert_eq!(json!(super::health::get_health(&status, Consistency::Consistent)), health);
+    let history = json!(layout::get_history(&status));
     assert_eq!(history["currentVersion"], 1);
     assert_eq!(history["waitingFor"], json!([]));
     let versions =
@@ -201,7 +201,7 @@ fn health_depends_on_the_consistency_mode() {
         (Consistency::Degraded, "unavailable", 0),
         (Consistency::Dangerous, "degraded", 256),
     ] {
-        let health = super::health::get_health(&status, mode);
+        let health = json!(super::health::get_health(&status, mode));
         assert_eq!(health["status"], state, "{mode:?}");
         assert_eq!(health["partitionsQuorum"], quorum, "{mode:?}");
         assert_eq!(super::health::health_line(&status, mode).0, quorum > 0, "{mode:?}");
@@ -213,20 +213,23 @@ fn a_cluster_that_lacks_copies_is_degraded() {
     let (_, mut status) = single_node();
     let missing = MissingBlocks { version: 1, queued: 3, failed: 2, bytes: 4096 };
     status.nodes[0].missing = Some(missing);
-    let health = super::health::get_health(&status, Consistency::Consistent);
+    let health = json!(super::health::get_health(&status, Consistency::Consistent));
     let reported =
         ["status", "blocksMissing", "blocksFailed", "bytesMissing"].map(|key| &health[key]);
     assert_eq!(reported, [&json!("degraded"), &json!(5), &json!(2), &json!(4096)]);
     assert!(super::health::health_line(&status, Consistency::Consistent).0, "everything is served");
     status.nodes[0].missing = Some(MissingBlocks { version: 1, ..MissingBlocks::default() });
-    assert_eq!(super::health::get_health(&status, Consistency::Consistent)["status"], "healthy");
+    assert_eq!(
+        json!(super::health::get_health(&status, Consistency::Consistent))["status"],
+        "healthy"
+    );
 }
 
 #[test]
 fn a_cluster_with_a_full_disk_is_degraded() {
     let (_, mut status) = single_node();
     status.nodes[0].disk = Some(Space { total: 100 << 30, available: 1 << 30 });
-    let health = super::health::get_health(&status, Consistency::Consistent);
+    let health = json!(super::health::get_health(&status, Consistency::Consistent));
     assert_eq!((&health["status"], &health["storageNodesFull"]), (&json!("degraded"), &json!(1)));
     assert_eq!(health["partitionsWritable"], 0);
     assert!(super::health::health_line(&status, Consistency::Consistent).0, "it can be read");
@@ -242,7 +245,7 @@ fn disk_problems_and_failed_requests_degrade_health() {
     ] {
         let (_, mut status) = single_node();
         status.nodes[0].condition = condition;
-        let health = super::health::get_health(&status, Consistency::Consistent);
+        let health = json!(super::health::get_health(&status, Consistency::Consistent));
         let reported = ["status", field, "partitionsWritable"].map(|key| &health[key]);
         assert_eq!(reported, [&json!("degraded"), &json!(1), &json!(writable)]);
     }
@@ -252,14 +255,14 @@ fn disk_problems_and_failed_requests_degrade_health() {
 fn recovering_node_does_not_count_as_a_replica() {
     let (_, mut status) = single_node();
     status.nodes[0].recovering = true;
-    let health = super::health::get_health(&status, Consistency::Consistent);
+    let health = json!(super::health::get_health(&status, Consistency::Consistent));
     assert_eq!((&health["partitionsAllOk"], &health["status"]), (&json!(0), &json!("unavailable")));
 }
 
 #[test]
 fn last_job_error_has_the_json_format_of_garage() {
     let error = JobError { at: Instant(1_000_000_000), reason: "no space".to_owned() };
-    let json = worker::job_error_json(&error, Instant(8_500_000_000));
+    let json = json!(worker::describe_job_error(&error, Instant(8_500_000_000)));
     assert_eq!(json, json!({ "message": "no space", "secsAgo": 7 }));
 }
 
@@ -341,7 +344,7 @@ fn admin_token_works_on_all_nodes_until_deleted() {
         let scope = parse_body(br#"{"name": "t", "scope": ["ListKeys"]}"#)?;
         token::create(cx, &view, scope).await
     });
-    let made = made.expect("two of three are up");
+    let made = json!(made.expect("two of three are up"));
     let (id, secret) = (made["id"].clone(), made["secretToken"].clone());
     let header = format!("Bearer {}", secret.as_str().expect("it is told once"));
     let admitted = |cluster: &mut Cluster, at, name: &'static str| {
@@ -349,7 +352,9 @@ fn admin_token_works_on_all_nodes_until_deleted() {
         cluster.run_flow(at, move |cx, view| async move {
             let tokens = Tokens::default();
             let holder = authorize_request(cx, &view, &tokens, Some(header.as_bytes()), name).await;
-            holder.map(|holder| token::get_current(cx, &holder)).map_err(|error| error.status)
+            holder
+                .map(|holder| json!(token::get_current(cx, &holder)))
+                .map_err(|error| error.status)
         })
     };
     assert_eq!(admitted(&mut cluster, 2, "ListKeys"), Err(503), "it can ask nobody");
@@ -370,7 +375,7 @@ fn admin_token_works_on_all_nodes_until_deleted() {
     let deleted = query.clone();
     let done =
         cluster.run_flow(1, |cx, view| async move { token::delete(cx, &view, &deleted).await });
-    assert_eq!(done.expect("all are up"), json!(null));
+    assert_eq!(json!(done.expect("all are up")), json!(null));
     for node in 0..3 {
         assert_eq!(admitted(&mut cluster, node, "ListKeys"), Err(403), "node {node}");
     }

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::hmac;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{
+    api,
     authorize::{self, AdminPrincipal, READ_OBJECTS},
     error::AdminError,
     row,
@@ -55,8 +56,9 @@ impl TicketSubject {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "CreateObjectTicketRequest")]
 pub(super) struct TicketRequest {
     bucket_id: String,
     key: String,
@@ -67,7 +69,7 @@ pub(super) fn create(
     cx: Cx,
     principal: &AdminPrincipal,
     request: TicketRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::CreateObjectTicketResponse, AdminError> {
     let bucket = row::parse_bucket_id(&request.bucket_id)?;
     let subject =
         TicketSubject { bucket, key: request.key.into_bytes(), version: request.version_id };
@@ -79,13 +81,12 @@ pub(super) fn create(
             "the token of the configuration signs no tickets; {advice}"
         )));
     };
-    let expires =
-        Timestamp(cx.now().wall.0 + u64::try_from(TICKET_LIFETIME.as_millis()).unwrap_or(u64::MAX));
+    let expires = cx.now().wall.after(TICKET_LIFETIME);
     let tag = URL_SAFE_NO_PAD.encode(subject.sign(&row.hash, expires));
-    Ok(json!({
-        "ticket": format!("{id}.{}.{tag}", expires.0),
-        "expiration": date::to_iso8601(expires),
-    }))
+    Ok(api::CreateObjectTicketResponse {
+        ticket: format!("{id}.{}.{tag}", expires.0),
+        expiration: date::to_iso8601(expires),
+    })
 }
 
 /// Checks a ticket for this object.

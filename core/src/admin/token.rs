@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{
+    api,
     auth::{Tokens, hash_token},
     authorize::{
         AdminPrincipal, KEY_INFO_WITHOUT_SECRET, METRICS_SCOPE, READ_OBJECTS, WRITE_OBJECTS,
@@ -40,10 +41,12 @@ use crate::{
 const PAGE_ROWS: usize = 1000;
 
 /// The body of CreateAdminToken and UpdateAdminToken.
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "UpdateAdminTokenRequestBody")]
 pub(super) struct TokenChange {
     name: Option<String>,
+    #[schemars(extend("format" = "date-time"))]
     expiration: Option<String>,
     never_expires: Option<bool>,
     scope: Option<Vec<String>>,
@@ -85,46 +88,51 @@ fn parse_scope(given: &[String]) -> Result<Scope, AdminError> {
     Ok(if scope.contains("*") { Scope::All } else { Scope::Calls(scope) })
 }
 
-fn token_json(id: &str, row: &AdminTokenRow, now: Timestamp) -> Value {
-    json!({
-        "id": id,
-        "created": date::to_iso8601(row.created),
-        "name": row.name.value,
-        "expiration": row.expires.value.map(date::to_iso8601),
-        "expired": row.is_expired(now),
-        "scope": match &row.scope.value {
-            Scope::All => json!(["*"]),
-            Scope::Calls(names) => json!(names),
+fn describe_token(id: &str, row: &AdminTokenRow, now: Timestamp) -> api::GetAdminTokenInfoResponse {
+    api::GetAdminTokenInfoResponse {
+        id: Some(id.to_owned()),
+        created: Some(date::to_iso8601(row.created)),
+        name: row.name.value.clone(),
+        expiration: row.expires.value.map(date::to_iso8601),
+        expired: row.is_expired(now),
+        scope: match &row.scope.value {
+            Scope::All => vec!["*".to_owned()],
+            Scope::Calls(names) => names.iter().cloned().collect(),
         },
-    })
-}
-
-/// A token of the configuration, which has no row.
-fn config_token_json(key: &str, scope: &str) -> Value {
-    json!({
-        "id": Value::Null,
-        "created": Value::Null,
-        "name": format!("{key} (from the configuration)"),
-        "expiration": Value::Null,
-        "expired": false,
-        "scope": [scope],
-    })
-}
-
-pub(super) fn get_current(cx: Cx, principal: &AdminPrincipal) -> Value {
-    match principal {
-        AdminPrincipal::ConfigToken => config_token_json("admin_token", "*"),
-        AdminPrincipal::StoredToken(id, row) => token_json(id, row, cx.now().wall),
     }
 }
 
-pub(super) async fn list(cx: Cx, view: &View, tokens: &Tokens) -> Result<Value, AdminError> {
+/// A token of the configuration, which has no row.
+fn describe_config_token(key: &str, scope: &str) -> api::GetAdminTokenInfoResponse {
+    api::GetAdminTokenInfoResponse {
+        id: None,
+        created: None,
+        name: format!("{key} (from the configuration)"),
+        expiration: None,
+        expired: false,
+        scope: vec![scope.to_owned()],
+    }
+}
+
+pub(super) fn get_current(cx: Cx, principal: &AdminPrincipal) -> api::GetAdminTokenInfoResponse {
+    match principal {
+        AdminPrincipal::ConfigToken => describe_config_token("admin_token", "*"),
+        AdminPrincipal::StoredToken(id, row) => describe_token(id, row, cx.now().wall),
+    }
+}
+
+pub(super) async fn list(
+    cx: Cx,
+    view: &View,
+    tokens: &Tokens,
+) -> Result<Vec<api::GetAdminTokenInfoResponse>, AdminError> {
     let now = cx.now().wall;
     let mut rows = read_all(cx, view).await?;
     rows.sort_by(|(a, x), (b, y)| (x.created, a).cmp(&(y.created, b)));
-    let admin = tokens.has_admin().then(|| config_token_json("admin_token", "*"));
-    let metrics = tokens.has_metrics().then(|| config_token_json("metrics_token", METRICS_SCOPE));
-    let rows = rows.iter().map(|(id, row)| token_json(id, row, now));
+    let admin = tokens.has_admin().then(|| describe_config_token("admin_token", "*"));
+    let metrics =
+        tokens.has_metrics().then(|| describe_config_token("metrics_token", METRICS_SCOPE));
+    let rows = rows.iter().map(|(id, row)| describe_token(id, row, now));
     Ok(admin.into_iter().chain(metrics).chain(rows).collect())
 }
 
@@ -145,7 +153,11 @@ async fn read_all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, A
     }
 }
 
-pub(super) async fn get(cx: Cx, view: &View, query: &AdminQuery) -> Result<Value, AdminError> {
+pub(super) async fn get(
+    cx: Cx,
+    view: &View,
+    query: &AdminQuery,
+) -> Result<api::GetAdminTokenInfoResponse, AdminError> {
     let (id, row) = match (query.get("id"), query.get("search")) {
         (Some(id), None) => (id.to_owned(), read_token(cx, view, id).await?),
         (None, Some(pattern)) => search_token(read_all(cx, view).await?, pattern)?,
@@ -155,7 +167,7 @@ pub(super) async fn get(cx: Cx, view: &View, query: &AdminQuery) -> Result<Value
             ));
         }
     };
-    Ok(token_json(&id, &row, cx.now().wall))
+    Ok(describe_token(&id, &row, cx.now().wall))
 }
 
 /// The one token with this name. If there is none, the one whose id has this prefix or whose name contains this text.
@@ -197,7 +209,11 @@ async fn read_token(cx: Cx, view: &View, id: &str) -> Result<AdminTokenRow, Admi
     row.filter(|row| !row.deleted).ok_or_else(|| no_such_token(id))
 }
 
-pub(super) async fn create(cx: Cx, view: &View, change: TokenChange) -> Result<Value, AdminError> {
+pub(super) async fn create(
+    cx: Cx,
+    view: &View,
+    change: TokenChange,
+) -> Result<api::CreateAdminTokenResponse, AdminError> {
     let parsed = change.parse()?;
     let now = cx.now().wall;
     if parsed.expires.flatten().is_some_and(|at| at <= now) {
@@ -215,9 +231,7 @@ pub(super) async fn create(cx: Cx, view: &View, change: TokenChange) -> Result<V
         scope: Lww { at, value: parsed.scope.unwrap_or(Scope::All) },
     };
     write_token(cx, view, &id, &row).await?;
-    let mut answer = token_json(&id, &row, now);
-    answer["secretToken"] = json!(token);
-    Ok(answer)
+    Ok(api::CreateAdminTokenResponse { info: describe_token(&id, &row, now), secret_token: token })
 }
 
 pub(super) async fn update(
@@ -225,7 +239,7 @@ pub(super) async fn update(
     view: &View,
     id: &str,
     change: TokenChange,
-) -> Result<Value, AdminError> {
+) -> Result<api::GetAdminTokenInfoResponse, AdminError> {
     let parsed = change.parse()?;
     let mut row = read_token(cx, view, id).await?;
     let now = cx.now().wall;
@@ -233,14 +247,18 @@ pub(super) async fn update(
     parsed.expires.into_iter().for_each(|expires| row.expires.set(expires, now));
     parsed.scope.into_iter().for_each(|scope| row.scope.set(scope, now));
     write_token(cx, view, id, &row).await?;
-    Ok(token_json(id, &row, now))
+    Ok(describe_token(id, &row, now))
 }
 
-pub(super) async fn delete(cx: Cx, view: &View, query: &AdminQuery) -> Result<Value, AdminError> {
+pub(super) async fn delete(
+    cx: Cx,
+    view: &View,
+    query: &AdminQuery,
+) -> Result<api::Nothing, AdminError> {
     let id = query.require("id")?;
     let row = AdminTokenRow { deleted: true, ..read_token(cx, view, id).await? };
     write_token(cx, view, id, &row).await?;
-    Ok(Value::Null)
+    Ok(api::Nothing)
 }
 
 /// Fails before the first layout: no node stores rows yet.
@@ -262,6 +280,8 @@ async fn write_token(cx: Cx, view: &View, id: &str, row: &AdminTokenRow) -> Resu
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn parse_change(change: Value) -> Result<ParsedTokenChange, String> {

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::{error::AdminError, row};
+use super::{api, error::AdminError, row};
 use crate::{
     domain::{bucket, upload},
     task::Cx,
     view::View,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "CleanupIncompleteUploadsRequest")]
 pub(super) struct CleanupRequest {
     bucket_id: String,
     older_than_secs: u64,
@@ -23,9 +24,9 @@ pub(super) async fn abort_incomplete(
     cx: Cx,
     view: &View,
     body: CleanupRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::CleanupIncompleteUploadsResponse, AdminError> {
     let id = row::parse_bucket_id(&body.bucket_id)?;
     let (row, age) = (bucket::get(cx, view, id).await?, Duration::from_secs(body.older_than_secs));
     let aborted = upload::abort_older(cx, view, id, &row, age).await?;
-    Ok(json!({ "uploadsDeleted": aborted }))
+    Ok(api::CleanupIncompleteUploadsResponse { uploads_deleted: aborted })
 }

@@ -1,8 +1,8 @@
 //! Storage usage of nodes. Their sum estimates the bytes that a layout change moves.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{call::Call, error::AdminError};
+use super::{api, call::Call, error::AdminError};
 use crate::{
     id::NodeId,
     node::status::Status,
@@ -19,17 +19,22 @@ use crate::{
 const PAGE_ROWS: usize = 1000;
 
 /// The objects, bytes and uploads of which this node has a replica.
-pub(super) async fn get_node_statistics(cx: Cx, view: &View) -> Result<Value, AdminError> {
+pub(super) async fn get_node_statistics(
+    cx: Cx,
+    view: &View,
+) -> Result<api::LocalGetNodeStatisticsResponse, AdminError> {
     let sum = sum_counters(cx, view).await?;
-    Ok(json!({
-        "freeform": format!(
+    Ok(api::LocalGetNodeStatisticsResponse {
+        freeform: format!(
             "{} objects ({}) and {} incomplete uploads on this node.\n",
-            sum.objects, BinarySize(sum.bytes), sum.uploads
+            sum.objects,
+            BinarySize(sum.bytes),
+            sum.uploads
         ),
-        "objects": sum.objects,
-        "bytes": sum.bytes,
-        "uploads": sum.uploads,
-    }))
+        objects: sum.objects,
+        bytes: sum.bytes,
+        uploads: sum.uploads,
+    })
 }
 
 async fn sum_counters(cx: Cx, view: &View) -> Result<CounterRow, AdminError> {

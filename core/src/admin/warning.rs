@@ -1,29 +1,31 @@
 //! `ConfirmNodeWarning`: the operator's answer to a warning that does not end by itself.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::error::AdminError;
+use super::{api, error::AdminError};
 use crate::{
     job::{sync::held_rows, watch},
     task::Cx,
     view::View,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LocalConfirmNodeWarningRequest")]
 pub(super) struct Confirmation {
     warning: Warning,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(inline)]
 enum Warning {
-    /// The clock is right.
+    // The clock is right.
     Clock,
-    /// The operator has acknowledged the data loss.
+    // The operator has acknowledged the data loss.
     Loss,
-    /// The rows that are held back were deleted.
+    // The rows that are held back were deleted.
     Deletion,
 }
 
@@ -31,7 +33,7 @@ pub(super) async fn confirm_warning(
     cx: Cx,
     view: &View,
     request: Confirmation,
-) -> Result<Value, AdminError> {
+) -> Result<api::LocalConfirmNodeWarningResponse, AdminError> {
     let message = match request.warning {
         Warning::Clock => {
             watch::confirm_clock(cx, view).await?;
@@ -48,5 +50,5 @@ pub(super) async fn confirm_warning(
     };
     // The next status must not show it any more.
     watch::run(cx, view).await?;
-    Ok(json!({ "message": message }))
+    Ok(api::LocalConfirmNodeWarningResponse { message })
 }

@@ -1,9 +1,9 @@
 //! The website of a bucket in UpdateBucket and GetBucketInfo.
 
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::error::AdminError;
+use super::{api, error::AdminError};
 use crate::{
     domain::website::{self, RedirectTarget, WebsiteError, WebsiteRule},
     table::access::{RedirectAll, RoutingRule, Website},
@@ -14,12 +14,14 @@ use crate::{
 const DEFAULT_REDIRECT_STATUS: u16 = 302;
 
 /// The field `websiteAccess` of UpdateBucket.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "UpdateBucketWebsiteAccess")]
 pub(super) struct WebsiteAccess {
     enabled: bool,
     index_document: Option<String>,
     error_document: Option<String>,
+    #[schemars(length(max = website::RULES_MAX))]
     routing_rules: Option<Vec<WebsiteRule>>,
     redirect_all_requests_to: Option<RedirectTarget>,
 }
@@ -107,16 +109,13 @@ impl WebsiteChange {
 }
 
 /// A website as GetBucketInfo returns it. Rules always contain their status.
-pub(super) fn to_json(site: &Website) -> Value {
+pub(super) fn describe_website(site: &Website) -> api::GetBucketInfoWebsiteResponse {
     let rules =
         site.rules.iter().map(|rule| WebsiteRule::from(rule).with_default_code(DEFAULT_REDIRECT));
-    let mut object = json!({
-        "indexDocument": site.index,
-        "errorDocument": site.error,
-        "routingRules": rules.collect::<Vec<_>>(),
-    });
-    if let Some(all) = &site.redirect_all {
-        object["redirectAllRequestsTo"] = json!(RedirectTarget::from(all));
+    api::GetBucketInfoWebsiteResponse {
+        index_document: site.index.clone(),
+        error_document: site.error.clone(),
+        routing_rules: rules.collect(),
+        redirect_all_requests_to: site.redirect_all.as_ref().map(RedirectTarget::from),
     }
-    object
 }

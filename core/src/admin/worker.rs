@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::{cluster, encryption, error::AdminError};
+use super::{api, cluster, encryption, error::AdminError};
 use crate::{
     daemon::plan,
     effect::PeerError,
@@ -25,19 +25,21 @@ use crate::{
     view::View,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "LocalLaunchRepairOperationRequest")]
 pub(super) struct RepairRequest {
     repair_type: RepairType,
-    /// Cancels the repair instead. Not in Garage's API.
+    // Cancels the repair instead. Not in Garage's API.
     #[serde(default)]
     cancel: bool,
-    /// The length of a pause of the scrub, by default a day. Not in Garage's API.
+    // The length of a pause of the scrub, by default a day. Not in Garage's API.
     pause_secs: Option<u64>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(transform = list_repair_names)]
 enum RepairType {
     Tables,
     Blocks,
@@ -48,18 +50,29 @@ enum RepairType {
     #[serde(alias = "counters")]
     BlockRc,
     Rebalance,
-    /// Not in Garage's API.
+    // Not in Garage's API.
     HandOver,
-    /// Not in Garage's API.
+    // Not in Garage's API.
     Objects,
-    /// Not in Garage's API.
+    // Not in Garage's API.
     Encryption,
     Scrub(ScrubAction),
 }
 
+/// Derived schemas omit aliases.
+fn list_repair_names(schema: &mut Schema) {
+    if let Some(serde_json::Value::Array(names)) = schema.pointer_mut("/oneOf/0/enum") {
+        for (name, alias) in [("multipartUploads", "uploads"), ("blockRc", "counters")] {
+            let at = names.iter().position(|known| known == name).map_or(0, |at| at + 1);
+            names.insert(at, alias.into());
+        }
+    }
+}
+
 /// See [`scrub::ScrubRequest`].
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "ScrubCommand")]
 enum ScrubAction {
     Start,
     Pause,
@@ -73,7 +86,7 @@ async fn control_scrub(
     command: ScrubAction,
     cancel: bool,
     pause: Option<u64>,
-) -> Result<Value, AdminError> {
+) -> Result<api::Nothing, AdminError> {
     let pause = match (pause, command) {
         (Some(secs), ScrubAction::Pause) => Duration::from_secs(secs),
         (None, _) => scrub::DEFAULT_PAUSE,
@@ -93,26 +106,25 @@ async fn control_scrub(
         ScrubAction::Resume => scrub::ScrubRequest::Resume,
         ScrubAction::Cancel => scrub::ScrubRequest::Cancel,
     };
-    match command {
-        scrub::ScrubRequest::Resume if status.paused_until.is_none() => {
-            return Err(AdminError::invalid("the scrub is not paused"));
-        }
-        scrub::ScrubRequest::Cancel if status.started.is_none() || status.ended => {
-            return Err(AdminError::invalid("no scrub is running"));
-        }
-        scrub::ScrubRequest::Start
-        | scrub::ScrubRequest::Pause(_)
-        | scrub::ScrubRequest::Resume
-        | scrub::ScrubRequest::Cancel => {}
+    if matches!(command, scrub::ScrubRequest::Resume) && status.paused_until.is_none() {
+        return Err(AdminError::invalid("the scrub is not paused"));
+    }
+    if matches!(command, scrub::ScrubRequest::Cancel) && (status.started.is_none() || status.ended)
+    {
+        return Err(AdminError::invalid("no scrub is running"));
     }
     scrub::store_command(cx, view, command).await?;
     // The scrub reads its commands when it runs, so start it now.
     cx.control(Command::Start(Job::Scrub)).await?;
-    Ok(Value::Null)
+    Ok(api::Nothing)
 }
 
 /// Sends rows that only this node has to the other nodes, even if they may have been deleted there.
-async fn hand_over_rows(cx: Cx, view: &View, request: &RepairRequest) -> Result<Value, AdminError> {
+async fn hand_over_rows(
+    cx: Cx,
+    view: &View,
+    request: &RepairRequest,
+) -> Result<api::Nothing, AdminError> {
     if request.cancel || request.pause_secs.is_some() {
         return Err(AdminError::invalid("the repair handOver supports only start"));
     }
@@ -125,14 +137,14 @@ async fn hand_over_rows(cx: Cx, view: &View, request: &RepairRequest) -> Result<
         return Err(AdminError::invalid("this node has no rows to hand over"));
     }
     cx.control(Command::Start(Job::Offload)).await?;
-    Ok(Value::Null)
+    Ok(api::Nothing)
 }
 
 pub(super) async fn launch_repair(
     cx: Cx,
     view: &View,
     request: RepairRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::Nothing, AdminError> {
     let repair = match request.repair_type {
         RepairType::Tables => Repair::Tables,
         RepairType::Blocks => Repair::Blocks,
@@ -165,11 +177,12 @@ pub(super) async fn launch_repair(
     }
     // The job finds the new row when it runs. Start it now, instead of within a minute.
     cx.control(Command::Start(Job::Repair)).await?;
-    Ok(Value::Null)
+    Ok(api::Nothing)
 }
 
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "LocalListWorkersRequest")]
 pub(super) struct WorkerFilter {
     #[serde(default)]
     busy_only: bool,
@@ -195,7 +208,7 @@ pub(super) async fn list(
     cx: Cx,
     view: &View,
     filter: Option<WorkerFilter>,
-) -> Result<Value, AdminError> {
+) -> Result<Vec<api::WorkerInfoResp>, AdminError> {
     let filter = filter.unwrap_or_default();
     let status = cluster::read_status(cx).await?;
     let resync = inspect::read_resync_progress(cx, view).await?;
@@ -204,9 +217,9 @@ pub(super) async fn list(
     // Read running repairs before failures, so that a repair that ends in between is not missed.
     let repairs = repair::list_running(cx, view).await?;
     let failures = repair::list_failures(cx, view).await?;
-    let unrepaired: BTreeMap<&str, String> = failures
+    let unrepaired: BTreeMap<String, String> = failures
         .into_iter()
-        .map(|(repair, left)| (repair.name(), describe_failures(repair, left)))
+        .map(|(repair, left)| (repair.name().to_owned(), describe_failures(repair, left)))
         .collect();
     let now = cx.now();
     let jobs = status.jobs.iter().map(|job| {
@@ -219,7 +232,7 @@ pub(super) async fn list(
         let wait = wait.map(|secs| format!("next run in {secs} s"));
         let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
         freeform.extend(job.stall.map(|reason| format!("no progress: {reason}")));
-        let (mut left, mut progress) = (None, Value::Null);
+        let (mut left, mut progress) = (None, None);
         if job.job == Job::Fetch {
             left = resync.time_left;
             freeform.extend(describe_resync(&resync));
@@ -230,59 +243,51 @@ pub(super) async fn list(
         } else if job.job == Job::Scrub {
             left = scrub.time_left;
             freeform.extend(describe_scrub(&scrub, now.wall));
-            progress =
-                scrub.started.map_or(Value::Null, |_| json!(format_percent(scrub.thousandths)));
+            progress = scrub.started.map(|_| format_percent(scrub.thousandths));
         }
-        json!({
-            "name": job.job.name(),
-            "state": if busy { "busy" } else { "idle" },
-            "errors": job.errors,
-            "consecutiveErrors": job.failures,
-            "lastError": job.last_error.as_ref().map(|error| job_error_json(error, now.mono)),
-            // The pause after a step, as a multiple of the step's duration.
-            "tranquility": is_paced(job.job).then_some(status.pace.rest_ratio()),
-            "progress": progress,
-            "queueLength": queue,
-            "persistentErrors": errors,
-            "freeform": freeform,
-            // Not in Garage's API: what is still to be fetched, extrapolated from the blocks checked so far.
-            "bytesLeft": (job.job == Job::Fetch).then_some(resync.bytes_left),
-            "secsLeft": left.map(|left| left.as_secs()),
-            "unrepaired": (job.job == Job::Repair).then_some(&unrepaired),
-        })
+        api::WorkerInfoResp {
+            id: 0,
+            name: job.job.name().to_owned(),
+            state: api::WorkerStateResp(if busy { "busy" } else { "idle" }.to_owned()),
+            errors: job.errors,
+            consecutive_errors: job.failures.into(),
+            last_error: job.last_error.as_ref().map(|error| describe_job_error(error, now.mono)),
+            tranquility: is_paced(job.job).then_some(status.pace.rest_ratio().into()),
+            progress,
+            queue_length: queue,
+            persistent_errors: errors,
+            freeform,
+            bytes_left: Some((job.job == Job::Fetch).then_some(resync.bytes_left)),
+            secs_left: left.map(|left| left.as_secs()),
+            unrepaired: Some((job.job == Job::Repair).then(|| unrepaired.clone())),
+        }
     });
     let repairs = repairs.iter().map(|(repair, row)| {
         let left = row.time_left(now.wall).map(|left| format!("{} s left", left.as_secs()));
         let done = format!("{} checked, {} repaired", row.checked, row.repaired);
         let freeform: Vec<String> = [done].into_iter().chain(left).collect();
-        json!({
-            "name": format!("repair {}", repair.name()),
-            "state": "busy",
-            "errors": 0,
-            "consecutiveErrors": 0,
-            "lastError": Value::Null,
-            "tranquility": Value::Null,
-            "progress": format_percent(row.thousandths()),
-            "queueLength": Value::Null,
-            "persistentErrors": Value::Null,
-            "freeform": freeform,
-            "secsLeft": row.time_left(now.wall).map(|left| left.as_secs()),
-        })
+        api::WorkerInfoResp {
+            name: format!("repair {}", repair.name()),
+            state: api::WorkerStateResp("busy".to_owned()),
+            progress: Some(format_percent(row.thousandths())),
+            freeform,
+            secs_left: row.time_left(now.wall).map(|left| left.as_secs()),
+            ..Default::default()
+        }
     });
-    let wanted = |worker: &Value| {
-        (!filter.busy_only || worker["state"] == "busy")
-            && (!filter.error_only || worker["consecutiveErrors"] != 0)
+    let wanted = |worker: &api::WorkerInfoResp| {
+        (!filter.busy_only || worker.state.0 == "busy")
+            && (!filter.error_only || worker.consecutive_errors != 0)
     };
     // Numbered before filtering, so that a job has the same number in every list until a repair begins.
-    let numbered = jobs.chain(repairs).enumerate().map(|(id, mut worker)| {
-        worker["id"] = json!(id + 1);
-        worker
-    });
+    let numbered =
+        jobs.chain(repairs).zip(1..).map(|(worker, id)| api::WorkerInfoResp { id, ..worker });
     Ok(numbered.filter(wanted).collect())
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LocalGetWorkerInfoRequest")]
 pub(super) struct WorkerRequest {
     id: u64,
 }
@@ -291,18 +296,19 @@ pub(super) async fn get_info(
     cx: Cx,
     view: &View,
     request: WorkerRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::WorkerInfoResp, AdminError> {
     let all = list(cx, view, None).await?;
-    let found = all.as_array().into_iter().flatten().find(|worker| worker["id"] == request.id);
+    let found = all.into_iter().find(|worker| worker.id == request.id);
     let missing = || {
         AdminError::not_found("NoSuchWorker", format!("no worker has the number {}", request.id))
     };
-    found.cloned().ok_or_else(missing)
+    found.ok_or_else(missing)
 }
 
 /// The body of GetWorkerVariable. Without a name, the answer contains all variables.
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LocalGetWorkerVariableRequest")]
 pub(super) struct GetVariableRequest {
     variable: Option<String>,
 }
@@ -311,24 +317,25 @@ pub(super) async fn get_variables(
     cx: Cx,
     view: &View,
     request: Option<GetVariableRequest>,
-) -> Result<Value, AdminError> {
+) -> Result<BTreeMap<String, String>, AdminError> {
     let wanted = match request.unwrap_or_default().variable {
         Some(name) => vec![Variable::from_name(&name).map_err(no_such_variable)?],
         None => Variable::ALL.to_vec(),
     };
-    let mut values = serde_json::Map::new();
+    let mut values = BTreeMap::new();
     for variable in wanted {
-        values.insert(variable.name().to_owned(), json!(variable.get(cx, view).await?));
+        values.insert(variable.name().to_owned(), variable.get(cx, view).await?);
     }
-    Ok(Value::Object(values))
+    Ok(values)
 }
 
 fn no_such_variable(reason: String) -> AdminError {
     AdminError::not_found("NoSuchVariable", reason)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LocalSetWorkerVariableRequest")]
 pub(super) struct SetVariableRequest {
     variable: String,
     value: String,
@@ -338,7 +345,7 @@ pub(super) async fn set_variable(
     cx: Cx,
     view: &View,
     request: SetVariableRequest,
-) -> Result<Value, AdminError> {
+) -> Result<api::LocalSetWorkerVariableResponse, AdminError> {
     let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
     let tuning =
         variables::set(cx, view, variable, &request.value).await.map_err(|error| match error {
@@ -348,27 +355,33 @@ pub(super) async fn set_variable(
     if variable == Variable::SnapshotsKept {
         snapshot::remove_oldest(cx, view, tuning.snapshots_kept).await?;
     }
-    Ok(json!({ "variable": variable.name(), "value": request.value }))
+    Ok(api::LocalSetWorkerVariableResponse {
+        variable: variable.name().to_owned(),
+        value: request.value,
+    })
 }
 
-pub(super) async fn take_snapshot(cx: Cx, view: &View) -> Result<Value, AdminError> {
+pub(super) async fn take_snapshot(
+    cx: Cx,
+    view: &View,
+) -> Result<api::LocalCreateMetadataSnapshotResponse, AdminError> {
     if view.config.tuning.snapshots_kept == 0 {
         let message = "metadata-snapshots-kept is 0 on this node, so no snapshot would be kept; increase it first";
         return Err(AdminError::invalid(message));
     }
     match snapshot::take(cx, view).await {
-        Ok(at) => Ok(json!({ "snapshot": plan::snapshot_name(at) })),
-        Err(PeerError::Busy) => Err(AdminError {
-            status: 409,
-            code: "Busy",
-            message: "another snapshot is in progress".to_owned(),
-        }),
+        Ok(at) => {
+            Ok(api::LocalCreateMetadataSnapshotResponse { snapshot: plan::snapshot_name(at) })
+        }
+        Err(PeerError::Busy) => {
+            Err(AdminError::conflict("Busy", "another snapshot is in progress"))
+        }
         Err(error) => Err(error.into()),
     }
 }
 
-pub(super) fn job_error_json(error: &JobError, now: Instant) -> Value {
-    json!({ "message": error.reason, "secsAgo": now.since(error.at).as_secs() })
+pub(super) fn describe_job_error(error: &JobError, now: Instant) -> api::WorkerLastError {
+    api::WorkerLastError { message: error.reason.clone(), secs_ago: now.since(error.at).as_secs() }
 }
 
 fn format_percent(thousandths: u16) -> String {

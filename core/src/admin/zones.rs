@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
-
-use super::health::is_full;
+use super::{api, health::is_full};
 use crate::{
     id::NodeId,
     node::status::{NodeStatus, Status},
@@ -40,10 +38,15 @@ pub(super) fn list_lines(status: &Status) -> BTreeMap<(&str, &str), ZoneLine> {
     lines
 }
 
-pub(super) fn describe_lines(status: &Status) -> Value {
+pub(super) fn describe_lines(status: &Status) -> Vec<api::ZoneLineResp> {
     let describe = |((from, to), line): ((&str, &str), ZoneLine)| {
         let rtt = line.rtt_micros.map(|micros| micros as f64 / 1000.0);
-        json!({ "from": from, "to": to, "rttMillis": rtt, "bytesPerSecond": line.rate })
+        api::ZoneLineResp {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            rtt_millis: rtt,
+            bytes_per_second: line.rate,
+        }
     };
     list_lines(status).into_iter().map(describe).collect()
 }
@@ -57,8 +60,11 @@ pub(super) fn list_relayed(status: &Status) -> BTreeSet<([NodeId; 2], NodeId)> {
     relayed.collect()
 }
 
-pub(super) fn describe_relayed(status: &Status) -> Value {
-    let describe = |(nodes, relay): ([NodeId; 2], NodeId)| json!({ "nodes": nodes.map(|node| node.to_string()), "relay": relay.to_string() });
+pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
+    let describe = |(nodes, relay): ([NodeId; 2], NodeId)| api::RelayedPair {
+        nodes: nodes.map(|node| node.to_string()).into(),
+        relay: relay.to_string(),
+    };
     list_relayed(status).into_iter().map(describe).collect()
 }
 
@@ -135,8 +141,8 @@ fn availability_without(status: &Status, mode: Consistency, zone: &str) -> Avail
         .unwrap_or_default()
 }
 
-pub(super) fn describe_zones(status: &Status, mode: Consistency) -> Value {
-    let Some(layout) = status.history.current() else { return json!([]) };
+pub(super) fn describe_zones(status: &Status, mode: Consistency) -> Vec<api::ZoneResp> {
+    let Some(layout) = status.history.current() else { return Vec::new() };
     let zones: BTreeSet<&str> = layout.roles.values().map(|role| role.zone.as_str()).collect();
     let sets: BTreeSet<Vec<NodeId>> =
         (0..layout.partitions()).map(|partition| layout.replicas(partition)).collect();
@@ -152,18 +158,18 @@ pub(super) fn describe_zones(status: &Status, mode: Consistency) -> Value {
         let lag = outside.map(|node| status.count_lag_bytes(node)).fold(0, u64::saturating_add);
         let acknowledges_alone = most_inside >= mode.quorums(copies, copies).write;
         let availability = availability_without(status, mode, zone);
-        json!({
-            "name": zone,
-            "isPrimary": layout.parameters.primary_zone.as_deref() == Some(zone),
-            "hasOnlyCopies": most_inside == copies,
-            "bytesOnlyHere": if acknowledges_alone { lag } else { 0 },
-            "without": {
-                "partitions": layout.partitions(),
-                "partitionsReadable": availability.readable,
-                "partitionsWritable": availability.writable,
-                "canChangeBuckets": availability.can_change_buckets,
+        api::ZoneResp {
+            name: zone.to_owned(),
+            is_primary: layout.parameters.primary_zone.as_deref() == Some(zone),
+            has_only_copies: most_inside == copies,
+            bytes_only_here: if acknowledges_alone { lag } else { 0 },
+            without: api::WithoutZone {
+                partitions: layout.partitions(),
+                partitions_readable: availability.readable,
+                partitions_writable: availability.writable,
+                can_change_buckets: availability.can_change_buckets,
             },
-        })
+        }
     };
     zones.into_iter().map(describe).collect()
 }
@@ -216,7 +222,7 @@ mod tests {
         history.apply(history.draft().unwrap(), ClusterId([1; 16]), Timestamp(2)).unwrap();
         status.history = Arc::new(history);
         change(&mut status.nodes);
-        super::super::cluster::get_status(node.view(), &status)["advice"].to_string()
+        format!("{:?}", super::super::cluster::get_status(node.view(), &status).advice)
     }
 
     fn line_to(peer: u8, relay: Option<u8>, missed_bytes: u64) -> Line {

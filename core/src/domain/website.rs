@@ -7,6 +7,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{KEY_MAX, is_xml_text};
@@ -20,6 +21,9 @@ pub const TOTAL_TEXT_MAX: usize = 64 << 10;
 
 /// The most bytes of a host: a name of 253, and a port.
 const HOST_MAX: usize = 253 + ":65535".len();
+
+/// The characters of a host, for the OpenAPI document.
+const HOST_PATTERN: &str = r"^[A-Za-z0-9._:\[\]-]+$";
 
 /// AWS also accepts 304 and 305, which do not redirect.
 const REDIRECT_CODES: &[u16] = &[301, 302, 303, 307, 308];
@@ -38,44 +42,57 @@ pub fn is_valid_index(text: &str) -> bool {
 }
 
 /// A routing rule in its JSON and XML format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[schemars(rename = "website.RoutingRule")]
 pub struct WebsiteRule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     condition: Option<Condition>,
     redirect: Redirect,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[schemars(rename = "website.Condition")]
 struct Condition {
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 400, max = 499))]
     http_error_code_returned_equals: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = KEY_MAX))]
     key_prefix_equals: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[schemars(rename = "website.Redirect")]
 struct Redirect {
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = HOST_MAX), pattern(HOST_PATTERN))]
     host_name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>", extend("enum" = [200, 301, 302, 303, 307, 308, 404, null]))]
     http_redirect_code: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = ["http", "https", null]))]
     protocol: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = KEY_MAX))]
     replace_key_prefix_with: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = KEY_MAX))]
     replace_key_with: Option<String>,
 }
 
 /// `RedirectAllRequestsTo` in its JSON and XML format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[schemars(rename = "website.Target")]
 pub struct RedirectTarget {
+    #[schemars(length(min = 1, max = HOST_MAX), pattern(HOST_PATTERN))]
     host_name: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = ["http", "https", null]))]
     protocol: Option<String>,
 }
 

@@ -37,7 +37,8 @@ impl DialingNode {
         let (result, places) = (Arc::clone(&slot), places.iter().map(|it| (*it).to_owned()));
         let places: Vec<String> = places.collect();
         let mut task = Task::new("connect", Seed::new([2; 32]), |cx| async move {
-            result.set(cluster::connect_nodes(cx, places).await).expect("it ends once");
+            let answer = cluster::connect_nodes(cx, places).await;
+            result.set(answer.map(|answer| serde_json::json!(answer))).expect("it ends once");
         });
         let begun = self.now.mono;
         task.start(self.now);

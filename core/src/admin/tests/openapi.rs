@@ -12,14 +12,14 @@ use crate::admin::{
 
 #[test]
 fn openapi_document_matches_golden_file() {
-    let document = openapi::document().expect("the schemas are JSON");
+    let document = openapi::document();
     let text = serde_json::to_string_pretty(&document).expect("JSON");
     mews_golden::check("testdata/admin/openapi.json", &text);
 }
 
 #[test]
 fn openapi_describes_method_and_parameters_of_every_call() {
-    let document = openapi::document().expect("the schemas are JSON");
+    let document = openapi::document();
     let paths = document["paths"].as_object().expect("paths");
     let described: BTreeSet<&str> = paths.keys().map(String::as_str).collect();
     let calls = Call::ALL.iter().map(|call| format!("/v2/{}", call.name()));
@@ -61,7 +61,7 @@ fn collect_schema_refs(value: &Value, found: &mut BTreeSet<String>) {
 
 #[test]
 fn openapi_schemas_are_all_defined_and_referenced() {
-    let document = openapi::document().expect("the schemas are JSON");
+    let document = openapi::document();
     let mut needed = BTreeSet::new();
     collect_schema_refs(&document, &mut needed);
     let schemas = document["components"]["schemas"].as_object().expect("schemas");

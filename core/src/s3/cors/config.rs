@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{method_name, parse_method};
@@ -22,21 +23,31 @@ const TEXT_OVERHEAD: usize = 8;
 const ID_MAX: usize = 255;
 
 /// A rule in JSON and XML.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "cors.Rule", extend("required" = ["AllowedOrigin", "AllowedMethod"]))]
 pub struct CorsRuleSpec {
     #[serde(rename = "ID", default, skip_serializing_if = "Option::is_none")]
-    id: Option<String>,
+    #[schemars(length(max = ID_MAX), pattern("^[ -~]*$"))]
+    pub(crate) id: Option<String>,
     #[serde(rename = "AllowedOrigin", default)]
-    origins: Vec<String>,
+    #[schemars(length(min = 1, max = 100))]
+    #[schemars(inner(length(max = 256), pattern("^[!-)+-~]*[!-~][!-)+-~]*$")))]
+    pub(crate) origins: Vec<String>,
     #[serde(rename = "AllowedMethod", default)]
-    methods: Vec<String>,
+    #[schemars(length(min = 1, max = 100))]
+    #[schemars(extend("items" = { "type": "string", "enum": ["GET", "PUT", "POST", "DELETE", "HEAD"] }))]
+    pub(crate) methods: Vec<String>,
     #[serde(rename = "AllowedHeader", default)]
-    headers: Vec<String>,
+    #[schemars(length(max = 100))]
+    #[schemars(inner(length(max = 128), pattern("^[a-zA-Z0-9-]*[a-zA-Z0-9*-][a-zA-Z0-9-]*$")))]
+    pub(crate) headers: Vec<String>,
     #[serde(rename = "ExposeHeader", default)]
-    expose: Vec<String>,
+    #[schemars(length(max = 100), inner(length(max = 128), pattern("^[a-zA-Z0-9-]+$")))]
+    pub(crate) expose: Vec<String>,
     #[serde(rename = "MaxAgeSeconds", default, skip_serializing_if = "Option::is_none")]
-    max_age: Option<i64>,
+    #[schemars(range(min = 0, max = i32::MAX))]
+    pub(crate) max_age: Option<i64>,
 }
 
 impl From<&CorsRule> for CorsRuleSpec {

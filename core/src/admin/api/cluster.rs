@@ -1,0 +1,241 @@
+//! Answers about the cluster and its nodes.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::LayoutWait;
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GetClusterStatusResponse {
+    pub layout_version: u64,
+    pub cluster_id: Option<String>,
+    pub node: String,
+    pub waiting_for: Vec<LayoutWait>,
+    pub consistency_mode: ConsistencyMode,
+    pub copying: CopyingResp,
+    pub level: ClusterLevel,
+    pub copies: Option<u64>,
+    pub zones: Vec<ZoneResp>,
+    pub lines: Vec<ZoneLineResp>,
+    pub relayed: Vec<RelayedPair>,
+    pub nodes: Vec<NodeResp>,
+    pub jobs: Vec<JobResp>,
+    pub advice: Vec<Advice>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ZoneResp {
+    pub name: String,
+    pub is_primary: bool,
+    pub has_only_copies: bool,
+    pub bytes_only_here: u64,
+    pub without: WithoutZone,
+}
+
+/// The partitions and operations that remain available if a zone fails.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct WithoutZone {
+    pub partitions: usize,
+    pub partitions_readable: usize,
+    pub partitions_writable: usize,
+    pub can_change_buckets: bool,
+}
+
+/// The measurements from the nodes of one zone to those of another.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(rename = "ZoneLine")]
+pub struct ZoneLineResp {
+    pub from: String,
+    pub to: String,
+    pub rtt_millis: Option<f64>,
+    pub bytes_per_second: Option<u64>,
+}
+
+/// Two nodes that talk through a third.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RelayedPair {
+    pub nodes: Vec<String>,
+    pub relay: String,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterLevel {
+    pub current: u64,
+    pub supported: u64,
+    pub release: String,
+    pub waiting_for: Vec<LevelObstacle>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct LevelObstacle {
+    pub node: String,
+    pub reason: String,
+}
+
+/// A sentence about the state of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Advice {
+    // Whether the operator has to act, or should at least know.
+    pub is_warning: bool,
+    pub text: String,
+}
+
+/// The copies that the nodes of the newest layout still lack.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Copying")]
+pub struct CopyingResp {
+    pub complete: bool,
+    pub blocks: u64,
+    pub failed: u64,
+    pub bytes: u64,
+    pub unknown: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MissingBlocks")]
+pub struct MissingBlocksResp {
+    pub blocks: u64,
+    pub failed: u64,
+    pub bytes: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("enum" = ["consistent", "degraded", "dangerous"]))]
+pub struct ConsistencyMode(pub String);
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeResp {
+    pub id: String,
+    pub garage_version: Option<String>,
+    pub commit: Option<String>,
+    pub refusal: Option<String>,
+    pub addr: Option<String>,
+    pub hostname: Option<String>,
+    pub is_up: bool,
+    pub last_seen_secs_ago: Option<u64>,
+    pub role: Option<NodeAssignedRole>,
+    pub draining: bool,
+    pub data_partition: Option<FreeSpaceResp>,
+    pub metadata_partition: Option<FreeSpaceResp>,
+    pub rtt_millis: Option<f64>,
+    pub clock_skew_millis: Option<i64>,
+    pub recovering: bool,
+    pub unconfirmed_rows: u64,
+    pub damaged_rows: u64,
+    pub unwritable_directories: u64,
+    pub failed_requests: u64,
+    pub lacks_encryption_key: bool,
+    pub encryption_keys: NodeEncryptionKeys,
+    pub may_lack_writes: bool,
+    pub lag_bytes: u64,
+    pub catch_up_secs: Option<u64>,
+    pub problems: Vec<NodeProblem>,
+    pub certificate: Option<CertificateResp>,
+    pub missing_blocks: Option<MissingBlocksResp>,
+    pub may_be_switched_off: Option<bool>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeEncryptionKeys {
+    pub configured: Vec<String>,
+    pub in_use: Vec<String>,
+    pub is_counted: bool,
+    pub missing: Vec<String>,
+    pub only_here: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeProblem {
+    pub kind: String,
+    pub text: String,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CertificateResp {
+    pub name: String,
+    pub expires_in_secs: Option<u64>,
+    pub warning: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeAssignedRole {
+    pub zone: String,
+    pub capacity: Option<u64>,
+    pub tags: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FreeSpaceResp {
+    pub available: u64,
+    pub total: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct JobResp {
+    pub name: String,
+    pub running: bool,
+    pub due_in_secs: Option<u64>,
+    pub failures: u64,
+    pub stall: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GetClusterHealthResponse {
+    pub status: HealthStatus,
+    pub message: String,
+    pub known_nodes: usize,
+    pub connected_nodes: usize,
+    pub storage_nodes: usize,
+    pub storage_nodes_up: usize,
+    // The former name of `storageNodesUp`.
+    pub storage_nodes_ok: usize,
+    // Nodes that are up and have a full disk, for data or metadata.
+    pub storage_nodes_full: usize,
+    pub unwritable_directories: u64,
+    pub failed_requests: u64,
+    // Nodes that are up and need their operator: they report a problem, or rows that only they have.
+    pub nodes_with_problems: usize,
+    pub nodes_with_unreadable_data: usize,
+    // Storage nodes that are up and may lack recent writes.
+    pub nodes_catching_up: usize,
+    pub partitions: usize,
+    // Partitions with the quorums that the consistency mode requires, in every layout version in force.
+    pub partitions_quorum: usize,
+    // Those that also have a quorum of nodes with free disk space.
+    pub partitions_writable: usize,
+    // Partitions whose nodes are all up.
+    pub partitions_all_ok: usize,
+    pub blocks_missing: u64,
+    pub blocks_failed: u64,
+    pub bytes_missing: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("enum" = ["healthy", "degraded", "unavailable"]))]
+pub struct HealthStatus(pub String);
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GetClusterStatisticsResponse {
+    pub freeform: String,
+    pub data_avail: u64,
+    pub usable_capacity: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectNodeResponse {
+    pub success: bool,
+    pub error: Option<String>,
+    pub node: Option<String>,
+}

@@ -1,0 +1,41 @@
+//! The answers of the Admin API, for the server, its OpenAPI document and its clients.
+//!
+//! The doc comment of a field is its description in the document, so notes for developers are plain comments. Words
+//! such as [`HealthStatus`] are strings, because a later release may know more of them.
+
+mod bucket;
+mod cluster;
+mod key;
+mod layout;
+mod node;
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::{bucket::*, cluster::*, key::*, layout::*, node::*};
+
+/// The answer of a call about nodes, by their IDs.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PerNode<T> {
+    pub success: BTreeMap<String, T>,
+    pub error: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Error")]
+pub struct ErrorResponse {
+    pub code: String,
+    pub message: String,
+    pub region: String,
+    pub path: String,
+}
+
+/// Serialized as `null`.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Nothing;
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("properties" = {}))]
+pub struct Done {}
