@@ -1,13 +1,14 @@
 //! `mews block`.
 
 use argh::{ArgsInfo, FromArgs};
-use serde_json::{Value, json};
+use mews_core::admin::api::{self, BlockErrorResp};
+use serde_json::json;
 
 use super::{
     Client, Failure, Output,
     confirm::require_confirmation,
     find,
-    value::{as_list, format_duration, to_text},
+    value::{format_duration, pair},
 };
 use crate::page::{Page, to_row};
 
@@ -81,12 +82,12 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
     match args.command {
         BlockCommand::ListErrors(args) => {
             let json = find::call_nodes(client, "ListBlockErrors", &args.node, None)?;
-            Ok(Output::per_node(json, show_block_errors))
+            Output::per_node(json, show_block_errors)
         }
         BlockCommand::Info(args) => {
             let body = json!({ "blockHash": args.hash });
             let json = find::call_nodes(client, "GetBlockInfo", &args.node, Some(&body))?;
-            Ok(Output::per_node(json, show_block))
+            Output::per_node(json, show_block)
         }
         BlockCommand::RetryNow(args) => {
             let body = match (args.all, args.hashes.is_empty()) {
@@ -97,9 +98,9 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
                 }
             };
             let json = find::call_nodes(client, "RetryBlockResync", &args.node, Some(&body))?;
-            Ok(Output::per_node(json, |json| {
-                Page::new().line(format!("Retrying {} blocks.", json["count"]))
-            }))
+            Output::per_node(json, |retried: api::LocalRetryBlockResyncResponse| {
+                Page::new().line(format!("Retrying {} blocks.", retried.count))
+            })
         }
         BlockCommand::Purge(args) => {
             if args.hashes.is_empty() {
@@ -110,67 +111,58 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
                 "this deletes every object that refers to one of these blocks",
             )?;
             let json = find::call_nodes(client, "PurgeBlocks", "self", Some(&json!(args.hashes)))?;
-            Ok(Output::per_node(json, show_purge_result))
+            Output::per_node(json, show_purge_result)
         }
     }
 }
 
-/// Formats a node's answer to `ListBlockErrors`.
-fn show_block_errors(errors: &Value) -> Page {
-    if as_list(errors).is_empty() {
+fn show_block_errors(errors: Vec<BlockErrorResp>) -> Page {
+    if errors.is_empty() {
         return Page::new().line("No block errors.");
     }
     let mut rows =
         vec![to_row(&["block", "references", "errors", "last try", "next try", "reason"])];
-    for error in as_list(errors) {
-        let ago = |field: &str| format_duration(error[field].as_u64().unwrap_or(0));
+    for error in errors {
         rows.push(vec![
-            to_text(&error["blockHash"]),
-            to_text(&error["refcount"]),
-            to_text(&error["errorCount"]),
-            format!("{} ago", ago("lastTrySecsAgo")),
-            format!("in {}", ago("nextTryInSecs")),
-            to_text(&error["reason"]),
+            error.block_hash,
+            error.refcount.to_string(),
+            error.error_count.to_string(),
+            format!("{} ago", format_duration(error.last_try_secs_ago)),
+            format!("in {}", format_duration(error.next_try_in_secs)),
+            error.reason,
         ]);
     }
     Page::new().table(rows)
 }
 
-/// Formats a node's answer to `GetBlockInfo`.
-fn show_block(block: &Value) -> Page {
-    let yes = |field: &str| if block[field] == true { "yes" } else { "no" };
+fn show_block(block: api::LocalGetBlockInfoResponse) -> Page {
+    let yes = |flag: bool| if flag { "yes" } else { "no" };
     let mut rows = vec![
-        vec!["block".to_owned(), to_text(&block["blockHash"])],
-        vec!["references".to_owned(), to_text(&block["refcount"])],
-        to_row(&["on disk", yes("held")]),
-        to_row(&["missing", yes("queued")]),
+        pair("block", block.block_hash),
+        pair("references", block.refcount),
+        pair("on disk", yes(block.held)),
+        pair("missing", yes(block.queued)),
     ];
-    if !block["error"].is_null() {
-        rows.push(vec!["error".to_owned(), to_text(&block["error"]["reason"])]);
-    }
-    for version in as_list(&block["versions"]) {
-        let deleted = if version["refDeleted"] == true { " (dropped)" } else { "" };
-        rows.push(vec![
-            "part of".to_owned(),
-            format!("{}{deleted}", to_text(&version["versionId"])),
-        ]);
+    rows.extend(block.error.map(|error| pair("error", error.reason)));
+    for version in block.versions {
+        let deleted = if version.ref_deleted { " (dropped)" } else { "" };
+        rows.push(pair("part of", format!("{}{deleted}", version.version_id)));
     }
     Page::new().pairs(rows)
 }
 
-/// Formats the answer of `PurgeBlocks`.
-fn show_purge_result(purged: &Value) -> Page {
+fn show_purge_result(purged: api::LocalPurgeBlocksResponse) -> Page {
     let mut page = Page::new().line(format!(
         "{} objects deleted, {} uploads aborted.",
-        purged["objectsDeleted"], purged["uploadsDeleted"]
+        purged.objects_deleted, purged.uploads_deleted
     ));
-    if purged["refsWithoutOwner"] != 0 {
+    if purged.refs_without_owner != 0 {
         page = page.warning(format!(
             "{} references have no known owner. Run `mews repair block-refs`, then repeat this command.",
-            purged["refsWithoutOwner"]
+            purged.refs_without_owner
         ));
     }
-    if purged["more"] == true {
+    if purged.more {
         page = page.warning("More objects remain. Repeat this command.");
     }
     page

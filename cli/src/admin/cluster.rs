@@ -2,7 +2,14 @@
 
 use argh::{ArgsInfo, FromArgs};
 use mews_core::{
-    admin::advice::{self, Advice},
+    admin::{
+        advice,
+        api::{
+            Advice, GetClusterHealthResponse, GetClusterStatisticsResponse,
+            GetClusterStatusResponse, ZoneLineResp,
+        },
+    },
+    placement::explain::BinarySize,
     rate,
     release::Build,
 };
@@ -11,7 +18,7 @@ use serde_json::Value;
 use super::{
     Client, Failure, Output,
     layout::format_role_capacity,
-    value::{as_list, format_bytes, format_duration, object_fields, short_id, shorten_id, to_text},
+    value::{format_duration, object_fields, or_dash, read, shorten_id, to_text},
 };
 use crate::page::{Page, to_row};
 
@@ -39,7 +46,7 @@ pub struct StatsArgs {}
 
 /// `mews status`.
 pub fn run_status(client: &Client) -> Result<Output, Failure> {
-    let health = client.get("GetClusterHealth", &[])?;
+    let health = read(&client.get("GetClusterHealth", &[])?)?;
     let status = client.get("GetClusterStatus", &[])?;
     let syncing = match client.get("GetNodeInfo", &[("node", "*")]) {
         Ok(answer) => warn_of_disabled_fsync(&answer),
@@ -48,10 +55,8 @@ pub fn run_status(client: &Client) -> Result<Output, Failure> {
             Page::new().line(format!("Cannot check metadata_fsync on all nodes: {reason}."))
         }
     };
-    let show = |status: &Value| {
-        summarize_health(&health).blank_line().append(show_status(status)).append(syncing.clone())
-    };
-    Ok(Output::new(status, show))
+    let page = summarize_health(&health).blank_line().append(show_status(read(&status)?));
+    Ok(Output::with_page(status, page.append(syncing)))
 }
 
 /// Nodes that acknowledge writes before they are synced to disk, from the answer of `GetNodeInfo`.
@@ -68,90 +73,70 @@ fn warn_of_disabled_fsync(infos: &Value) -> Page {
 
 /// `mews health`.
 pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure> {
-    let health = client.get("GetClusterHealth", &[])?;
-    let unavailable = health["status"] == "unavailable";
+    let json = client.get("GetClusterHealth", &[])?;
+    let health: GetClusterHealthResponse = read(&json)?;
+    let unavailable = health.status.0 == "unavailable";
     // Earlier releases do not have this field.
-    let full = health["partitionsWritable"]
-        .as_u64()
-        .is_some_and(|n| Some(n) < health["partitions"].as_u64());
-    let has_any = |field: &str| health[field].as_u64().is_some_and(|count| count > 0);
-    let lacks_blocks =
-        has_any("blocksFailed") && health["storageNodesUp"] == health["storageNodes"];
-    let unreadable = has_any("nodesWithUnreadableData") || lacks_blocks;
+    let full =
+        json["partitionsWritable"].is_u64() && health.partitions_writable < health.partitions;
+    let lacks_blocks = health.blocks_failed > 0 && health.storage_nodes_up == health.storage_nodes;
+    let unreadable = health.nodes_with_unreadable_data > 0 || lacks_blocks;
     let fails = unavailable || full || (unreadable && !args.serving);
     if args.quiet {
         return Ok(Output::text(String::new()).with_failure(fails.then(String::new)));
     }
     let failed = "the cluster is unavailable for some data; see `mews status`".to_owned();
-    Ok(Output::new(health, show_health).with_failure(fails.then_some(failed)))
+    Ok(Output::new(json, show_health).with_failure(fails.then_some(failed)))
 }
 
 /// `mews stats`.
 pub fn run_stats(client: &Client) -> Result<Output, Failure> {
-    let show = |json: &Value| Page::from(json["freeform"].as_str().unwrap_or_default());
-    Ok(Output::new(client.get("GetClusterStatistics", &[])?, show))
+    let show = |statistics: GetClusterStatisticsResponse| Page::from(statistics.freeform);
+    Output::parse(client.get("GetClusterStatistics", &[])?, show)
 }
 
-/// Formats the answer of `GetClusterStatus`.
-pub(super) fn show_status(status: &Value) -> Page {
+pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
+    // Prefer the daemon's advice, because a later release knows of more problems. Release 0.1.0 gives none.
+    let advice =
+        if status.advice.is_empty() { advice::describe_status(&status) } else { status.advice };
     let mut rows =
         vec![to_row(&["node", "host", "address", "state", "zone", "capacity", "free", "version"])];
-    for node in as_list(&status["nodes"]) {
-        let role = &node["role"];
-        let state = match (&node["isUp"], &node["lastSeenSecsAgo"]) {
-            _ if node["refusal"].is_string() => "refused".to_owned(),
-            (Value::Bool(true), _) if node["recovering"] == true => "recovering".to_owned(),
-            (Value::Bool(true), _) => "up".to_owned(),
-            (_, Value::Null) => "down".to_owned(),
-            (_, seen) => format!("down for {}", format_duration(seen.as_u64().unwrap_or(0))),
+    for node in status.nodes {
+        let state = match node.last_seen_secs_ago {
+            _ if node.refusal.is_some() => "refused".to_owned(),
+            _ if node.is_up && node.recovering => "recovering".to_owned(),
+            _ if node.is_up => "up".to_owned(),
+            None => "down".to_owned(),
+            Some(seen) => format!("down for {}", format_duration(seen)),
         };
-        let (zone, capacity) = match (role, &node["draining"]) {
-            (Value::Null, Value::Bool(true)) => ("-".to_owned(), "leaving".to_owned()),
-            (Value::Null, _) => ("-".to_owned(), "no role".to_owned()),
-            (role, _) => (to_text(&role["zone"]), format_role_capacity(role)),
+        let (zone, capacity) = match node.role {
+            None if node.draining => ("-".to_owned(), "leaving".to_owned()),
+            None => ("-".to_owned(), "no role".to_owned()),
+            Some(role) => (role.zone, format_role_capacity(role.capacity)),
         };
-        rows.push(vec![
-            short_id(&node["id"]),
-            to_text(&node["hostname"]),
-            to_text(&node["addr"]),
-            state,
-            zone,
-            capacity,
-            format_bytes(&node["dataPartition"]["available"]),
-            Build { version: &to_text(&node["garageVersion"]), commit: node["commit"].as_str() }
-                .to_string(),
-        ]);
+        let build =
+            Build { version: &or_dash(node.garage_version), commit: node.commit.as_deref() };
+        let free = or_dash(node.data_partition.map(|space| BinarySize(space.available)));
+        let (id, host, address) =
+            (shorten_id(&node.id), or_dash(node.hostname), or_dash(node.addr));
+        rows.push(vec![id, host, address, state, zone, capacity, free, build.to_string()]);
     }
-    read_advice(status)
-        .into_iter()
-        .fold(Page::new().table(rows).blank_line().append(show_zone_links(status)), append_advice)
+    let page = Page::new().table(rows).blank_line().append(show_zone_links(status.lines));
+    advice.into_iter().fold(page, append_advice)
 }
 
-fn show_zone_links(status: &Value) -> Page {
-    let lines = as_list(&status["lines"]);
+fn show_zone_links(lines: Vec<ZoneLineResp>) -> Page {
     if lines.is_empty() {
         return Page::new();
     }
-    let rows = lines.iter().map(|line| {
-        let rtt =
-            line["rttMillis"].as_f64().map_or("-".to_owned(), |millis| format!("{millis:.0} ms"));
-        let rate = line["bytesPerSecond"]
-            .as_u64()
-            .map_or("not measured yet".to_owned(), rate::format_rounded);
-        vec![to_text(&line["from"]), to_text(&line["to"]), rtt, rate]
+    let rows = lines.into_iter().map(|line| {
+        let rtt = or_dash(line.rtt_millis.map(|millis| format!("{millis:.0} ms")));
+        let rate =
+            line.bytes_per_second.map_or("not measured yet".to_owned(), rate::format_rounded);
+        vec![line.from, line.to, rtt, rate]
     });
     let head = to_row(&["from zone", "to zone", "round trip", "rate"]);
     Page::new().table([head].into_iter().chain(rows).collect()).blank_line()
-}
-
-/// The daemon's advice, because a later release knows of more problems than this program. Release 0.1.0 gives none.
-fn read_advice(status: &Value) -> Vec<Advice> {
-    let Some(given) = status["advice"].as_array() else { return advice::describe_status(status) };
-    let read = |line: &Value| Advice {
-        is_warning: line["isWarning"] == true,
-        text: to_text(&line["text"]),
-    };
-    given.iter().map(read).collect()
 }
 
 fn append_advice(page: Page, Advice { is_warning, text }: Advice) -> Page {
@@ -159,11 +144,11 @@ fn append_advice(page: Page, Advice { is_warning, text }: Advice) -> Page {
 }
 
 /// The cluster's health, in a sentence.
-pub(super) fn summarize_health(health: &Value) -> Page {
+pub(super) fn summarize_health(health: &GetClusterHealthResponse) -> Page {
     append_advice(Page::new(), advice::describe_health(health))
 }
 
-/// Formats the answer of `GetClusterHealth`.
+/// Takes the answer of `GetClusterHealth` as JSON, to show `-` for the counts that earlier releases lack.
 fn show_health(health: &Value) -> Page {
     Page::new().line(format!(
         "{}: {} of {} partitions have a quorum, {} have all their nodes; {} of {} storage nodes are up, {} of {} nodes connected; {} blocks lack a replica. {} storage nodes have a full disk, {} directories are not writable, {} recent requests failed.",

@@ -6,7 +6,7 @@ use argh::{ArgsInfo, FromArgs};
 use mews_core::{s3::date, time::Timestamp};
 use serde_json::json;
 
-use super::{Client, Failure, Output, value::to_text};
+use super::{Client, Failure, Output, find, value::to_text};
 
 /// Print a link to the web console that signs in.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -21,12 +21,12 @@ const LINK_TOKEN_NAME: &str = "console link";
 /// `mews console`.
 pub fn run_console(client: &Client) -> Result<Output, Failure> {
     let url = format!("{}console/", client.url());
-    let status = client.get("GetClusterStatus", &[])?;
-    if status["advice"].is_null() {
+    let status = find::fetch_status(client)?;
+    if status.advice.is_empty() {
         let reason = "the daemon runs 0.1.0, which has no web console; upgrade it first";
         return Err(Failure::Failed(reason.to_owned()));
     }
-    if status["layoutVersion"] == 0 {
+    if status.layout_version == 0 {
         // No node stores tokens yet.
         let words =
             format!("{url}\nSign in with the admin token, and assign roles to the nodes.\n");

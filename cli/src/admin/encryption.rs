@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use argh::{ArgsInfo, FromArgs};
+use mews_core::admin::api::{NodeResp, ObjectWithOldKey, PerNode};
 use serde_json::{Value, json};
 
 use super::{
     Client, Failure, Output, find, format_node_errors,
-    value::{as_list, object_fields, short_id, to_text},
+    value::{as_list, or_dash, read, shorten_id, to_text},
     wait,
 };
 use crate::page::{Page, to_row};
@@ -51,45 +52,39 @@ struct EncryptionRewrite {}
 pub fn run_encryption(client: &Client, args: EncryptionArgs) -> Result<Output, Failure> {
     match args.command {
         EncryptionCommand::Status(_) => Ok(Output::new(fetch_keys(client)?, show_keys)),
-        EncryptionCommand::List(_) => Ok(Output::new(fetch_objects(client)?, show_objects)),
+        EncryptionCommand::List(_) => Output::parse(fetch_objects(client)?, show_objects),
         EncryptionCommand::Rewrite(_) => rewrite_objects(client),
     }
 }
 
 /// The nodes with a role, or with data that they still hand over.
-fn fetch_members(client: &Client) -> Result<Vec<Value>, Failure> {
-    let status = client.get("GetClusterStatus", &[])?;
-    if status["level"].is_null() {
+fn fetch_members(client: &Client) -> Result<Vec<NodeResp>, Failure> {
+    let status = find::fetch_status(client)?;
+    if status.level.release.is_empty() {
         return Err(Failure::Failed(
             "this command needs a daemon of 0.3.0 or later; upgrade it".to_owned(),
         ));
     }
-    let nodes = as_list(&status["nodes"]).iter();
-    Ok(nodes.filter(|node| node["role"].is_object() || node["draining"] == true).cloned().collect())
+    Ok(status.nodes.into_iter().filter(|node| node.role.is_some() || node.draining).collect())
 }
 
 fn fetch_keys(client: &Client) -> Result<Value, Failure> {
     Ok(summarize_keys(&fetch_members(client)?))
 }
 
-fn summarize_keys(nodes: &[Value]) -> Value {
-    let keys_of = |node: &Value, field: &str| as_list(&node["encryptionKeys"][field]).to_vec();
-    let all = nodes
-        .iter()
-        .flat_map(|node| [keys_of(node, "configured"), keys_of(node, "inUse")].concat());
-    let all: BTreeSet<String> = all.map(|key| to_text(&key)).collect();
-    let is_counted = nodes
-        .iter()
-        .all(|node| node["isUp"] == true && node["encryptionKeys"]["isCounted"] == true);
-    let describe = |key: String| {
-        let key = json!(key);
-        let is_used = nodes.iter().any(|node| keys_of(node, "inUse").contains(&key));
-        let holders = nodes.iter().filter(|node| keys_of(node, "configured").contains(&key));
+fn summarize_keys(nodes: &[NodeResp]) -> Value {
+    let keys = || nodes.iter().map(|node| &node.encryption_keys);
+    let all: BTreeSet<&String> =
+        keys().flat_map(|it| it.configured.iter().chain(&it.in_use)).collect();
+    let is_counted = nodes.iter().all(|node| node.is_up && node.encryption_keys.is_counted);
+    let describe = |key: &String| {
+        let is_used = keys().any(|it| it.in_use.contains(key));
+        let holders = nodes.iter().filter(|node| node.encryption_keys.configured.contains(key));
         json!({
             "id": key,
-            "encrypts": nodes.iter().any(|node| keys_of(node, "configured").first() == Some(&key)),
+            "encrypts": keys().any(|it| it.configured.first() == Some(key)),
             "inUse": (is_used || is_counted).then_some(is_used),
-            "nodes": holders.map(|node| &node["id"]).collect::<Vec<_>>(),
+            "nodes": holders.map(|node| &node.id).collect::<Vec<_>>(),
         })
     };
     all.into_iter().map(describe).collect()
@@ -103,7 +98,8 @@ fn show_keys(keys: &Value) -> Page {
     for key in as_list(keys) {
         let word =
             |flag: &Value| flag.as_bool().map_or("unknown", |flag| if flag { "yes" } else { "no" });
-        let nodes: Vec<String> = as_list(&key["nodes"]).iter().map(short_id).collect();
+        let nodes: Vec<String> =
+            as_list(&key["nodes"]).iter().map(|id| shorten_id(&to_text(id))).collect();
         let nodes = if nodes.is_empty() { "none".to_owned() } else { nodes.join(", ") };
         rows.push(vec![
             to_text(&key["id"]),
@@ -116,11 +112,11 @@ fn show_keys(keys: &Value) -> Page {
 }
 
 /// Makes a call about one node, and returns its answer.
-fn call_node(client: &Client, call: &str, node: &Value, body: &Value) -> Result<Value, Failure> {
-    let answer = find::call_nodes(client, call, &to_text(&node["id"]), Some(body))?;
+fn call_node(client: &Client, call: &str, node: &NodeResp, body: &Value) -> Result<Value, Failure> {
+    let answer: PerNode<Value> = read(&find::call_nodes(client, call, &node.id, Some(body))?)?;
     match format_node_errors(&answer) {
         Some(errors) => Err(Failure::Failed(errors)),
-        None => Ok(object_fields(&answer["success"]).values().next().cloned().unwrap_or_default()),
+        None => Ok(answer.success.into_values().next().unwrap_or_default()),
     }
 }
 
@@ -142,14 +138,13 @@ fn fetch_objects(client: &Client) -> Result<Value, Failure> {
     Ok(Value::Array(objects))
 }
 
-fn show_objects(objects: &Value) -> Page {
-    if as_list(objects).is_empty() {
+fn show_objects(objects: Vec<ObjectWithOldKey>) -> Page {
+    if objects.is_empty() {
         return Page::new().line("No object needs an old key.");
     }
-    let columns = ["bucket", "key", "versionId", "uploadId", "encryptionKey"];
-    let rows = as_list(objects)
-        .iter()
-        .map(|object| columns.map(|column| to_text(&object[column])).to_vec());
+    let rows = objects.into_iter().map(|it| {
+        vec![it.bucket, it.key, or_dash(it.version_id), or_dash(it.upload_id), it.encryption_key]
+    });
     let head = to_row(&["bucket", "object", "version", "upload", "key"]);
     Page::new().table([head].into_iter().chain(rows).collect())
 }
@@ -164,9 +159,7 @@ fn run_repair(client: &Client, repair: &str) -> Result<(), Failure> {
             launched => drop(launched?),
         }
     }
-    members
-        .iter()
-        .try_for_each(|node| wait::for_repair(client, &to_text(&node["id"]), repair).map(drop))
+    members.iter().try_for_each(|node| wait::for_repair(client, &node.id, repair).map(drop))
 }
 
 fn rewrite_objects(client: &Client) -> Result<Output, Failure> {
@@ -190,6 +183,7 @@ fn rewrite_objects(client: &Client) -> Result<Output, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::value::sample;
 
     #[test]
     fn a_key_is_unused_only_if_all_nodes_are_up_and_have_counted() {
@@ -197,7 +191,7 @@ mod tests {
             [(true, true, json!(false)), (false, true, Value::Null), (true, false, Value::Null)]
         {
             let keys = json!({ "configured": ["new", "old"], "inUse": ["new", "lost"], "isCounted": is_counted });
-            let nodes = [json!({ "id": "aa", "isUp": is_up, "encryptionKeys": keys })];
+            let nodes = [sample(&json!({ "id": "aa", "isUp": is_up, "encryptionKeys": keys }))];
             let expected = json!([
                 { "id": "lost", "encrypts": false, "inUse": true, "nodes": [] },
                 { "id": "new", "encrypts": true, "inUse": true, "nodes": ["aa"] },

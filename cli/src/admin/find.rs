@@ -1,13 +1,15 @@
 //! Finds an item by its id, a prefix of its id, or its name.
 
-use mews_core::spelling;
+use mews_core::{
+    admin::api::{
+        GetAdminTokenInfoResponse, GetClusterStatusResponse, ListBucketsResponseItem,
+        ListKeysResponseItem,
+    },
+    spelling,
+};
 use serde_json::Value;
 
-use super::{
-    Client, Failure, LIST_PAGE_SIZE,
-    confirm::confirm_or_warn,
-    value::{as_list, to_text},
-};
+use super::{Client, Failure, LIST_PAGE_SIZE, confirm::confirm_or_warn, value::read};
 use crate::terminal;
 
 /// An item that a user can name.
@@ -150,16 +152,15 @@ fn format_item(it: &NamedItem) -> String {
     }
 }
 
-fn parse_items(all: &Value, name: &str) -> Vec<NamedItem> {
-    let names = |it: &Value| it[name].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
-    let one =
-        |it: &Value| NamedItem { id: to_text(&it["id"]), names: names(it).into_iter().collect() };
-    // Items without an id are defined in a configuration file, not by the API.
-    as_list(all).iter().filter(|it| !it["id"].is_null()).map(one).collect()
+impl NamedItem {
+    fn new(id: String, name: Option<String>) -> Self {
+        Self { id, names: Vec::from_iter(name.filter(|name| !name.is_empty())) }
+    }
 }
 
 pub fn list_keys(client: &Client) -> Result<Vec<NamedItem>, Failure> {
-    Ok(parse_items(&client.get_all("ListKeys", LIST_PAGE_SIZE)?, "name"))
+    let keys: Vec<ListKeysResponseItem> = read(&client.get_all("ListKeys", LIST_PAGE_SIZE)?)?;
+    Ok(keys.into_iter().map(|key| NamedItem::new(key.id, Some(key.name))).collect())
 }
 
 pub fn key_id(client: &Client, wanted: &str) -> Result<String, Failure> {
@@ -168,31 +169,34 @@ pub fn key_id(client: &Client, wanted: &str) -> Result<String, Failure> {
 
 /// All admin tokens, except those in configuration files.
 pub fn list_tokens(client: &Client) -> Result<Vec<NamedItem>, Failure> {
-    Ok(parse_items(&client.get("ListAdminTokens", &[])?, "name"))
+    let tokens: Vec<GetAdminTokenInfoResponse> = read(&client.get("ListAdminTokens", &[])?)?;
+    Ok(tokens.into_iter().filter_map(|it| Some(NamedItem::new(it.id?, Some(it.name)))).collect())
+}
+
+pub fn fetch_buckets(client: &Client) -> Result<Vec<ListBucketsResponseItem>, Failure> {
+    read(&client.get_all("ListBuckets", LIST_PAGE_SIZE)?)
 }
 
 /// All buckets. Their names are the global aliases, or else the local ones.
 pub fn list_buckets(client: &Client) -> Result<Vec<NamedItem>, Failure> {
-    Ok(as_list(&client.get_all("ListBuckets", LIST_PAGE_SIZE)?)
-        .iter()
-        .map(parse_bucket_item)
-        .collect())
-}
-
-fn parse_bucket_item(bucket: &Value) -> NamedItem {
-    let global: Vec<String> = as_list(&bucket["globalAliases"]).iter().map(to_text).collect();
-    let local = as_list(&bucket["localAliases"]).iter().map(|local| to_text(&local["alias"]));
-    let names = if global.is_empty() { local.collect() } else { global };
-    NamedItem { id: to_text(&bucket["id"]), names }
+    let items = fetch_buckets(client)?.into_iter().map(|bucket| {
+        let (global, local) = (bucket.global_aliases, bucket.local_aliases.into_iter());
+        let names = if global.is_empty() { local.map(|it| it.alias).collect() } else { global };
+        NamedItem { id: bucket.id, names }
+    });
+    Ok(items.collect())
 }
 
 pub fn bucket_id(client: &Client, wanted: &str) -> Result<String, Failure> {
     Ok(by_prefix(BUCKETS, &list_buckets(client)?, wanted)?.id.clone())
 }
 
-/// All nodes in a cluster status.
-pub fn list_nodes(status: &Value) -> Vec<NamedItem> {
-    parse_items(&status["nodes"], "hostname")
+pub fn fetch_status(client: &Client) -> Result<GetClusterStatusResponse, Failure> {
+    read(&client.get("GetClusterStatus", &[])?)
+}
+
+pub fn list_nodes(status: GetClusterStatusResponse) -> Vec<NamedItem> {
+    status.nodes.into_iter().map(|node| NamedItem::new(node.id, node.hostname)).collect()
 }
 
 pub fn node_id(client: &Client, wanted: &str) -> Result<String, Failure> {
@@ -201,8 +205,7 @@ pub fn node_id(client: &Client, wanted: &str) -> Result<String, Failure> {
         // Accept a full id that the queried node does not know.
         return Ok(wanted.to_ascii_lowercase());
     }
-    let status = client.get("GetClusterStatus", &[])?;
-    Ok(by_prefix(NODES, &list_nodes(&status), wanted)?.id.clone())
+    Ok(by_prefix(NODES, &list_nodes(fetch_status(client)?), wanted)?.id.clone())
 }
 
 /// Selects nodes for calls: `self`, `*` or an id.

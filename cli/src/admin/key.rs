@@ -3,7 +3,10 @@
 use std::{io::Read, time::Duration};
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::shell;
+use mews_core::{
+    admin::api::{GetKeyInfoResponse, ListKeysResponseItem},
+    shell,
+};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -11,7 +14,7 @@ use super::{
     bucket::format_grant,
     confirm::require_confirmation,
     expire, find,
-    value::{as_list, format_expiry, format_time, parse_duration, short_id, to_text},
+    value::{format_expiry, format_time, join_or_dash, or_dash, pair, parse_duration, shorten_id},
 };
 use crate::{
     page::{Page, to_row},
@@ -166,13 +169,13 @@ struct KeyDeny {
 pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
     match args.command {
         KeyCommand::List(_) => {
-            Ok(Output::new(client.get_all("ListKeys", LIST_PAGE_SIZE)?, show_keys))
+            Output::parse(client.get_all("ListKeys", LIST_PAGE_SIZE)?, show_keys)
         }
         KeyCommand::Info(args) => {
             let id = find::key_id(client, &args.key)?;
             let secret = if args.show_secret { "true" } else { "false" };
             let query = [("id", &*id), ("showSecretKey", secret)];
-            Ok(Output::new(client.get("GetKeyInfo", &query)?, show_key))
+            Output::parse(client.get("GetKeyInfo", &query)?, show_key)
         }
         KeyCommand::Create(args) => create_key(client, args),
         KeyCommand::Import(args) => import_key(client, args),
@@ -188,8 +191,10 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             })?;
             let id = find::key_for_grant(client, &args.key)?;
             let json = update_key(client, &id, &Value::Object(validity))?;
-            let said = format!("{} expires: {}.", format_id_and_name(&json), format_expiry(&json));
-            Ok(Output::with_page(json, Page::new().line(said)))
+            Output::parse(json, |key: GetKeyInfoResponse| {
+                let expiry = format_expiry(&key.expiration, key.expired);
+                Page::new().line(format!("{} expires: {expiry}.", format_id_and_name(&key)))
+            })
         }
         KeyCommand::Delete(args) => {
             let all = find::list_keys(client)?;
@@ -215,15 +220,15 @@ fn update_key(client: &Client, id: &str, change: &Value) -> Result<Value, Failur
 }
 
 /// A key's id and name.
-fn format_id_and_name(key: &Value) -> String {
-    format!("{} ({})", to_text(&key["accessKeyId"]), to_text(&key["name"]))
+fn format_id_and_name(key: &GetKeyInfoResponse) -> String {
+    format!("{} ({})", key.access_key_id, key.name)
 }
 
 fn create_key(client: &Client, args: KeyCreate) -> Result<Output, Failure> {
     let mut body = expire::build_expiry_fields(args.expires_in, false)?.unwrap_or_default();
     body.insert("name".to_owned(), json!(args.name));
     let json = client.post("CreateKey", &Value::Object(body))?;
-    Ok(Output::new(json, if args.env { show_shell_exports } else { show_created_key }))
+    Output::parse(json, if args.env { show_shell_exports } else { show_created_key })
 }
 
 fn import_key(client: &Client, args: KeyImport) -> Result<Output, Failure> {
@@ -237,9 +242,9 @@ fn import_key(client: &Client, args: KeyImport) -> Result<Output, Failure> {
     let name = args.name.as_ref().unwrap_or(&args.id);
     let body = json!({ "accessKeyId": args.id, "secretAccessKey": secret, "name": name });
     let json = client.post("ImportKey", &body)?;
-    Ok(Output::new(json, |key| {
-        Page::new().line(format!("Imported {}. {}", format_id_and_name(key), grant_hint(key)))
-    }))
+    Output::parse(json, |key: GetKeyInfoResponse| {
+        Page::new().line(format!("Imported {}. {}", format_id_and_name(&key), grant_hint(&key)))
+    })
 }
 
 fn set_create_bucket(
@@ -259,100 +264,70 @@ fn set_create_bucket(
     let mut body = Map::new();
     body.insert(how.to_owned(), json!({ "createBucket": true }));
     let json = update_key(client, &id, &Value::Object(body))?;
-    Ok(Output::new(json, |key| {
-        let may = if key["permissions"]["createBucket"] == true { "may" } else { "may not" };
-        Page::new().line(format!("{} {may} create buckets.", format_id_and_name(key)))
-    }))
+    Output::parse(json, |key: GetKeyInfoResponse| {
+        let may = if key.permissions.create_bucket { "may" } else { "may not" };
+        Page::new().line(format!("{} {may} create buckets.", format_id_and_name(&key)))
+    })
 }
 
-fn grant_hint(key: &Value) -> String {
-    let name = to_text(&key["name"]);
-    let can_be_typed = !name.is_empty() && !name.contains(terminal::is_control);
-    let word = if can_be_typed { name } else { to_text(&key["accessKeyId"]) };
-    format!(
-        "Grant access to a bucket: mews bucket allow BUCKET --key {} --read",
-        shell::quote(&word)
-    )
+fn grant_hint(key: &GetKeyInfoResponse) -> String {
+    let can_be_typed = !key.name.is_empty() && !key.name.contains(terminal::is_control);
+    let word = shell::quote(if can_be_typed { &key.name } else { &key.access_key_id });
+    format!("Grant access to a bucket: mews bucket allow BUCKET --key {word} --read")
 }
 
-/// Formats the answer of `CreateKey`.
-fn show_created_key(key: &Value) -> Page {
-    let rows = [
-        ("access key", to_text(&key["accessKeyId"])),
-        ("secret key", to_text(&key["secretAccessKey"])),
-        ("name", to_text(&key["name"])),
-        ("expires", format_expiry(key)),
+fn show_created_key(key: GetKeyInfoResponse) -> Page {
+    let rows = vec![
+        pair("access key", &key.access_key_id),
+        pair("secret key", or_dash(key.secret_access_key.as_ref())),
+        pair("name", &key.name),
+        pair("expires", format_expiry(&key.expiration, key.expired)),
     ];
+    Page::new().pairs(rows).blank_line().line(grant_hint(&key))
+}
+
+fn show_shell_exports(key: GetKeyInfoResponse) -> Page {
+    let secret = or_dash(key.secret_access_key);
     Page::new()
-        .pairs(rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec())
-        .blank_line()
-        .line(grant_hint(key))
+        .line(format!("export AWS_ACCESS_KEY_ID={}", shell::quote(&key.access_key_id)))
+        .line(format!("export AWS_SECRET_ACCESS_KEY={}", shell::quote(&secret)))
 }
 
-/// Formats the answer of `CreateKey` as shell commands.
-fn show_shell_exports(key: &Value) -> Page {
-    let line = |page: Page, name: &str, value: &Value| {
-        page.line(format!("export {name}={}", shell::quote(&to_text(value))))
-    };
-    let page = line(Page::new(), "AWS_ACCESS_KEY_ID", &key["accessKeyId"]);
-    line(page, "AWS_SECRET_ACCESS_KEY", &key["secretAccessKey"])
-}
-
-/// Formats the answer of `ListKeys`.
-fn show_keys(keys: &Value) -> Page {
-    if as_list(keys).is_empty() {
+fn show_keys(keys: Vec<ListKeysResponseItem>) -> Page {
+    if keys.is_empty() {
         return Page::new().line("No access keys. Create one: mews key create NAME");
     }
     let mut rows = vec![to_row(&["access key", "name", "created", "expires"])];
-    for key in as_list(keys) {
-        rows.push(vec![
-            to_text(&key["id"]),
-            to_text(&key["name"]),
-            format_time(&key["created"]),
-            format_expiry(key),
-        ]);
+    for key in keys {
+        let expiry = format_expiry(&key.expiration, key.expired);
+        rows.push(vec![key.id, key.name, format_time(&key.created), expiry]);
     }
     Page::new().table(rows)
 }
 
-/// Formats the answer of `GetKeyInfo`.
-fn show_key(key: &Value) -> Page {
-    let mut rows = vec![
-        vec!["access key".to_owned(), to_text(&key["accessKeyId"])],
-        vec!["name".to_owned(), to_text(&key["name"])],
-    ];
-    if !key["secretAccessKey"].is_null() {
-        rows.push(vec!["secret key".to_owned(), to_text(&key["secretAccessKey"])]);
-    }
-    let creates = key["permissions"]["createBucket"] == true;
-    rows.push(vec!["created".to_owned(), format_time(&key["created"])]);
-    rows.push(vec!["expires".to_owned(), format_expiry(key)]);
-    rows.push(to_row(&["may create buckets", if creates { "yes" } else { "no" }]));
+fn show_key(key: GetKeyInfoResponse) -> Page {
+    let mut rows = vec![pair("access key", &key.access_key_id), pair("name", &key.name)];
+    rows.extend(key.secret_access_key.as_ref().map(|secret| pair("secret key", secret)));
+    rows.push(pair("created", format_time(&key.created)));
+    rows.push(pair("expires", format_expiry(&key.expiration, key.expired)));
+    rows.push(pair("may create buckets", if key.permissions.create_bucket { "yes" } else { "no" }));
     let page = Page::new().pairs(rows).blank_line();
-    if as_list(&key["buckets"]).is_empty() {
-        return page.line(format!("It has no permissions on buckets. {}", grant_hint(key)));
+    if key.buckets.is_empty() {
+        return page.line(format!("It has no permissions on buckets. {}", grant_hint(&key)));
     }
     let mut rows = vec![to_row(&["bucket", "permissions", "local alias", "id"])];
-    for bucket in as_list(&key["buckets"]) {
-        let name = as_list(&bucket["globalAliases"]).first().map_or("-".to_owned(), to_text);
-        let own: Vec<String> = as_list(&bucket["localAliases"]).iter().map(to_text).collect();
-        let own = if own.is_empty() { "-".to_owned() } else { own.join(", ") };
-        rows.push(vec![name, format_grant(bucket), own, short_id(&bucket["id"])]);
+    for bucket in key.buckets {
+        let name = or_dash(bucket.global_aliases.first());
+        let grant = format_grant(bucket.permissions, &bucket.prefixes);
+        rows.push(vec![name, grant, join_or_dash(&bucket.local_aliases), shorten_id(&bucket.id)]);
     }
     page.table(rows)
-}
-
-/// A key's permissions for a bucket.
-pub(super) fn format_permissions(permissions: &Value) -> String {
-    let may = ["read", "write", "owner"].into_iter().filter(|what| permissions[*what] == true);
-    let may: Vec<&str> = may.collect();
-    if may.is_empty() { "nothing".to_owned() } else { may.join(", ") }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::page::Screen;
+    use crate::{admin::value::sample, page::Screen};
 
     fn render_plain(page: Page) -> String {
         page.render(Screen::default())
@@ -369,8 +344,8 @@ access key  name    created               expires
 GK1f        backup  2026-11-30T01:02:03Z  never
 GK2e        old     -                     expired
 ";
-        assert_eq!(render_plain(show_keys(&answer)), expected);
-        assert!(render_plain(show_keys(&json!([]))).contains("mews key create"));
+        assert_eq!(render_plain(show_keys(sample(&answer))), expected);
+        assert!(render_plain(show_keys(sample(&json!([])))).contains("mews key create"));
     }
 
     #[test]
@@ -394,10 +369,10 @@ may create buckets  yes
 bucket  permissions  local alias  id
 photos  read, write  mine         8e1a23f0c4d5b697
 ";
-        assert_eq!(render_plain(show_key(&answer)), expected);
+        assert_eq!(render_plain(show_key(sample(&answer))), expected);
         answer["secretAccessKey"] = json!("5ec2e7");
         answer["buckets"] = json!([]);
-        let text = render_plain(show_key(&answer));
+        let text = render_plain(show_key(sample(&answer)));
         assert!(text.contains("secret key          5ec2e7\n"), "{text}");
         assert!(text.contains("mews bucket allow BUCKET --key backup --read"), "{text}");
     }
@@ -415,8 +390,8 @@ expires     never
 
 Grant access to a bucket: mews bucket allow BUCKET --key 'it'\\''s' --read
 ";
-        assert_eq!(render_plain(show_created_key(&key)), expected);
+        assert_eq!(render_plain(show_created_key(sample(&key))), expected);
         let expected = "export AWS_ACCESS_KEY_ID=GK1f\nexport AWS_SECRET_ACCESS_KEY=5e/c+2\n";
-        assert_eq!(render_plain(show_shell_exports(&key)), expected);
+        assert_eq!(render_plain(show_shell_exports(sample(&key))), expected);
     }
 }

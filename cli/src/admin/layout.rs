@@ -1,14 +1,20 @@
 //! `mews layout`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::advice;
+use mews_core::{
+    admin::{
+        advice,
+        api::{self, GetClusterLayoutResponse, GetClusterStatusResponse, ZoneRedundancy},
+    },
+    placement::explain::RoundSize,
+};
 use serde_json::{Value, json};
 
 use super::{
     Client, Failure, Output,
     confirm::require_confirmation,
     find,
-    value::{as_list, format_capacity, object_fields, short_id, shorten_id, to_text},
+    value::{format_count, or_dash, read, shorten_id},
     wait,
 };
 use crate::{
@@ -161,15 +167,13 @@ pub struct LayoutRecover {
 
 /// Shows the staged changes.
 pub(super) fn output_staged(json: Value) -> Result<Output, Failure> {
-    Ok(Output::new(json, show_layout))
+    Output::parse(json, show_layout)
 }
 
 /// `mews layout`.
 pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> {
     match args.command {
-        LayoutCommand::Show(_) => {
-            Ok(Output::new(client.get("GetClusterLayout", &[])?, show_layout))
-        }
+        LayoutCommand::Show(_) => Output::parse(client.get("GetClusterLayout", &[])?, show_layout),
         LayoutCommand::Assign(args) => assign_role(client, args),
         LayoutCommand::Remove(args) => {
             let id = find::node_id(client, &args.node)?;
@@ -185,16 +189,16 @@ pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> 
             if let Some(error) = json["error"].as_str() {
                 return Err(Failure::Failed(error.to_owned()));
             }
-            let apply = format!(
-                "\nTo apply these changes: mews layout apply --version {}\n",
-                json["newLayout"]["version"]
-            );
-            Ok(Output::new(json, |json| show_plan(json).text(apply.as_str())))
+            let version = &json["newLayout"]["version"];
+            let page = show_lines(read(&json["message"])?).blank_line();
+            let page =
+                page.line(format!("To apply these changes: mews layout apply --version {version}"));
+            Ok(Output::with_page(json, page))
         }
         LayoutCommand::Apply(args) => apply_layout(client, &args),
         LayoutCommand::Revert(_) => output_staged(client.post("RevertClusterLayout", &json!({}))?),
         LayoutCommand::History(_) => {
-            Ok(Output::new(client.get("GetClusterLayoutHistory", &[])?, show_history))
+            Output::parse(client.get("GetClusterLayoutHistory", &[])?, show_history)
         }
         LayoutCommand::SkipDeadNodes(args) => skip_dead_nodes(client, &args),
         LayoutCommand::Recover(args) => recover_layout(client, &args),
@@ -204,7 +208,7 @@ pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> 
 fn apply_layout(client: &Client, args: &LayoutApply) -> Result<Output, Failure> {
     let version = match args.version {
         Some(version) => version,
-        None => client.get("GetClusterLayout", &[])?["version"].as_u64().unwrap_or(0) + 1,
+        None => fetch_layout(client)?.version + 1,
     };
     let json = client.post("ApplyClusterLayout", &json!({ "version": version }))?;
     let end = if args.wait {
@@ -212,11 +216,13 @@ fn apply_layout(client: &Client, args: &LayoutApply) -> Result<Output, Failure> 
     } else {
         "Layout applied; the nodes are rebalancing. See `mews layout history`.\n".to_owned()
     };
-    Ok(Output::new(json, |json| show_plan(json).blank_line().text(end.as_str())))
+    Output::parse(json, |applied: api::ApplyClusterLayoutResponse| {
+        show_lines(applied.message).blank_line().text(end)
+    })
 }
 
 fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure> {
-    let status = client.get("GetClusterStatus", &[])?;
+    let status = find::fetch_status(client)?;
     let dead = args.node.iter().map(|name| find::node_id(client, name));
     let dead: Vec<String> = dead.collect::<Result<_, _>>()?;
     let down = if dead.is_empty() { list_down_nodes(&status) } else { dead.clone() };
@@ -230,77 +236,75 @@ fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure
             down.join(", ")
         ),
     )?;
-    let version = match args.version {
-        Some(version) => json!(version),
-        None => status["layoutVersion"].clone(),
-    };
+    let version = args.version.unwrap_or(status.layout_version);
     let missing = args.allow_missing_data;
     let body = json!({ "version": version, "allowMissingData": missing, "nodes": dead });
     let json = client.post("ClusterLayoutSkipDeadNodes", &body)?;
-    Ok(Output::new(json, |json| {
-        let nodes = as_list(&json["ackUpdated"]);
-        if nodes.is_empty() {
+    Output::parse(json, |skipped: api::ClusterLayoutSkipDeadNodesResponse| {
+        if skipped.ack_updated.is_empty() {
             return Page::new().line("No node is down.");
         }
-        nodes.iter().fold(Page::new(), |page, id| page.line(format!("Skipped {}.", to_text(id))))
-    }))
+        skipped.ack_updated.iter().fold(Page::new(), |page, id| page.line(format!("Skipped {id}.")))
+    })
 }
 
 fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failure> {
     if args.node.is_empty() {
-        let down = list_down_nodes(&client.get("GetClusterStatus", &[])?);
+        let down = list_down_nodes(&find::fetch_status(client)?);
         let down = if down.is_empty() { "none".to_owned() } else { down.join(", ") };
         return Err(Failure::Usage(format!("missing lost nodes; these are down: {down}")));
     }
     let lost = args.node.iter().map(|name| find::node_id(client, name));
     let lost: Vec<String> = lost.collect::<Result<_, _>>()?;
     let plan = client.post("RecoverClusterLayout", &json!({ "lostNodes": lost }))?;
-    let page = as_list(&plan["message"]).iter().map(to_text).fold(Page::new(), Page::line);
+    let plan: api::RecoverClusterLayoutResponse = read(&plan)?;
     // The plan goes to stderr, because the operator needs it before the question. Only the result goes to stdout.
-    terminal::print_to_stderr(&page);
+    terminal::print_to_stderr(&show_lines(plan.message));
     let warning = "this removes the given nodes and loses all data that only they have. Make sure that they are shut down";
     require_confirmation(args.yes, warning)?;
-    let body = json!({ "lostNodes": lost, "version": plan["version"] });
+    let body = json!({ "lostNodes": lost, "version": plan.version });
     let json = client.post("RecoverClusterLayout", &body)?;
-    Ok(Output::new(json, |json| {
+    Output::parse(json, |recovered: api::RecoverClusterLayoutResponse| {
         Page::new().line(format!(
             "Layout version {} applied. To restore the replication factor, assign new nodes, then run `mews layout config --replication-factor`.",
-            json["version"]
+            recovered.version
         ))
-    }))
+    })
 }
 
 /// The ids of nodes with a role that the queried node is not connected to.
-pub(super) fn list_down_nodes(status: &Value) -> Vec<String> {
-    let down = as_list(&status["nodes"]).iter().filter(|node| {
-        node["isUp"] == false && (!node["role"].is_null() || node["draining"] == true)
-    });
-    down.filter_map(|node| node["id"].as_str().map(str::to_owned)).collect()
+pub(super) fn list_down_nodes(status: &GetClusterStatusResponse) -> Vec<String> {
+    let members = status.nodes.iter().filter(|node| node.role.is_some() || node.draining);
+    members.filter(|node| !node.is_up).map(|node| node.id.clone()).collect()
+}
+
+fn fetch_layout(client: &Client) -> Result<GetClusterLayoutResponse, Failure> {
+    read(&client.get("GetClusterLayout", &[])?)
 }
 
 fn assign_role(client: &Client, args: LayoutAssign) -> Result<Output, Failure> {
     let id = find::node_id(client, &args.node)?;
-    let layout = client.get("GetClusterLayout", &[])?;
+    let layout = fetch_layout(client)?;
     // Staged roles take precedence over those in force, because each of two commands may change a part.
-    let lists = [&layout["stagedRoleChanges"], &layout["roles"]];
-    let roles = lists.iter().filter_map(|list| list.as_array()).flatten();
-    let old = roles.into_iter().find(|role| role["id"] == id.as_str() && role["remove"] != true);
-    let old = old.cloned().unwrap_or_default();
-    let zone = args.zone.map(Value::from).unwrap_or_else(|| old["zone"].clone());
-    if zone.is_null() {
+    let staged =
+        layout.staged_role_changes.into_iter().filter(|it| it.id == id).find_map(|it| it.role);
+    let current = layout.roles.into_iter().find(|role| role.id == id);
+    let old = staged
+        .map(|it| (it.zone, it.capacity, it.tags))
+        .or(current.map(|it| (it.zone, it.capacity, it.tags)));
+    let Some(zone) = args.zone.as_ref().or(old.as_ref().map(|(zone, ..)| zone)) else {
         return Err(Failure::Usage("a node without a role needs --zone".to_owned()));
-    }
-    let capacity = match (args.gateway, args.capacity) {
-        (true, None) => Value::Null,
-        (false, Some(text)) => json!(mews_core::size::parse(&text).map_err(Failure::Usage)?),
-        (false, None) if !old.is_null() => old["capacity"].clone(),
-        (true, Some(_)) | (false, None) => {
+    };
+    let capacity = match (args.gateway, args.capacity, &old) {
+        (true, None, _) => None,
+        (false, Some(text), _) => Some(mews_core::size::parse(&text).map_err(Failure::Usage)?),
+        (false, None, Some((_, capacity, _))) => *capacity,
+        (true, Some(_), _) | (false, None, None) => {
             let reason = "--capacity and --gateway are mutually exclusive";
             return Err(Failure::Usage(reason.to_owned()));
         }
     };
-    let old_tags = if old.is_null() { json!([]) } else { old["tags"].clone() };
-    let tags = if args.tag.is_empty() { old_tags } else { json!(args.tag) };
+    let tags = old.as_ref().filter(|_| args.tag.is_empty()).map_or(&args.tag, |(.., tags)| tags);
     let role = json!({ "id": id, "zone": zone, "capacity": capacity, "tags": tags });
     output_staged(
         client.post("UpdateClusterLayout", &json!({ "roles": [role], "force": args.force }))?,
@@ -340,125 +344,88 @@ fn build_parameters(args: &LayoutConfig) -> Result<Value, Failure> {
     Ok(Value::Object(parameters))
 }
 
-/// Formats the answer of `GetClusterLayout`.
-pub(super) fn show_layout(layout: &Value) -> Page {
-    let page = match layout["version"].as_u64() {
-        Some(0) | None => Page::new().line("No layout exists."),
-        Some(version) => {
-            let mut rows =
-                vec![to_row(&["node", "zone", "capacity", "partitions", "usable", "tags"])];
-            for role in as_list(&layout["roles"]) {
-                rows.push(vec![
-                    short_id(&role["id"]),
-                    to_text(&role["zone"]),
-                    format_role_capacity(role),
-                    to_text(&role["storedPartitions"]),
-                    format_capacity(&role["usableCapacity"]),
-                    format_tags(role),
-                ]);
-            }
-            let parameters = format_parameters(&layout["parameters"]);
-            Page::new()
-                .line(format!("Layout version {version}: {parameters}."))
-                .blank_line()
-                .table(rows)
+pub(super) fn show_layout(layout: GetClusterLayoutResponse) -> Page {
+    let page = if layout.version == 0 {
+        Page::new().line("No layout exists.")
+    } else {
+        let mut rows = vec![to_row(&["node", "zone", "capacity", "partitions", "usable", "tags"])];
+        for role in layout.roles {
+            rows.push(vec![
+                shorten_id(&role.id),
+                role.zone,
+                format_role_capacity(role.capacity),
+                or_dash(role.stored_partitions),
+                or_dash(role.usable_capacity.map(RoundSize)),
+                role.tags.join(","),
+            ]);
         }
+        let (version, parameters) = (layout.version, format_parameters(layout.parameters));
+        Page::new()
+            .line(format!("Layout version {version}: {parameters}."))
+            .blank_line()
+            .table(rows)
     };
-    let staged = as_list(&layout["stagedRoleChanges"]);
-    if staged.is_empty() && layout["stagedParameters"].is_null() {
+    if layout.staged_role_changes.is_empty() && layout.staged_parameters.is_none() {
         return page.blank_line().line("No staged changes.");
     }
-    let rows: Vec<Vec<String>> = staged
-        .iter()
-        .map(|role| {
-            if role["remove"] == true {
-                return vec![short_id(&role["id"]), "leaves".to_owned()];
+    let rows = layout.staged_role_changes.into_iter().map(|staged| {
+        let id = shorten_id(&staged.id);
+        match staged.role {
+            Some(role) => {
+                vec![id, role.zone, format_role_capacity(role.capacity), role.tags.join(",")]
             }
-            vec![
-                short_id(&role["id"]),
-                to_text(&role["zone"]),
-                format_role_capacity(role),
-                format_tags(role),
-            ]
-        })
-        .collect();
-    let mut page = page.blank_line().line("Staged:").pairs(rows);
-    if !layout["stagedParameters"].is_null() {
-        page = page.line(format_parameters(&layout["stagedParameters"]));
-    }
+            None => vec![id, "leaves".to_owned()],
+        }
+    });
+    let page = page.blank_line().line("Staged:").pairs(rows.collect());
+    let page =
+        page.append(show_lines(Vec::from_iter(layout.staged_parameters.map(format_parameters))));
     page.blank_line().line("Preview with `mews layout plan`; discard with `mews layout revert`.")
 }
 
-fn format_parameters(parameters: &Value) -> String {
-    let zones = match parameters["zoneRedundancy"].get("atLeast") {
-        Some(least) => format!("at least {} zones", to_text(least)),
-        None => "as many zones as possible".to_owned(),
+fn format_parameters(parameters: api::LayoutParameters) -> String {
+    let zones = match parameters.zone_redundancy {
+        ZoneRedundancy::AtLeast(least) => format!("at least {least} zones"),
+        ZoneRedundancy::Maximum => "as many zones as possible".to_owned(),
     };
-    let copies = &parameters["replicationFactor"];
-    let copies = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
-    let primary = parameters["primaryZone"].as_str().map(|zone| format!(", primary zone {zone}"));
+    let copies = format_count(parameters.replication_factor, "copy", "copies");
+    let primary = parameters.primary_zone.map(|zone| format!(", primary zone {zone}"));
     format!(
         "{copies} in {zones}, {} partitions{}",
-        parameters["partitions"],
+        parameters.partitions,
         primary.unwrap_or_default()
     )
 }
 
-/// Formats the answers of `PreviewClusterLayoutChanges` and `ApplyClusterLayout`.
-pub(super) fn show_plan(plan: &Value) -> Page {
-    as_list(&plan["message"]).iter().fold(Page::new(), |page, line| page.line(to_text(line)))
+fn show_lines(lines: Vec<String>) -> Page {
+    lines.into_iter().fold(Page::new(), Page::line)
 }
 
-/// Formats the answer of `GetClusterLayoutHistory`.
-pub(super) fn show_history(history: &Value) -> Page {
+pub(super) fn show_history(history: api::GetClusterLayoutHistoryResponse) -> Page {
     let mut rows = vec![to_row(&["version", "state", "storage nodes", "gateways"])];
-    for version in as_list(&history["versions"]) {
-        let cells = ["version", "status", "storageNodes", "gatewayNodes"];
-        rows.push(cells.iter().map(|cell| to_text(&version[*cell])).collect());
+    for it in history.versions {
+        let (storage, gateways) = (it.storage_nodes.to_string(), it.gateway_nodes.to_string());
+        rows.push(vec![it.version.to_string(), it.status.0, storage, gateways]);
     }
     let page = Page::new().table(rows).blank_line();
     let mut rows = vec![to_row(&["node", "acknowledged", "synced", "reads by"])];
-    for (node, trackers) in object_fields(&history["updateTrackers"]) {
-        let node = shorten_id(&node);
-        let at = |step: &str| to_text(&trackers[step]);
-        rows.push(vec![node, at("ack"), at("sync"), at("syncAck")]);
+    for (node, at) in history.update_trackers {
+        let [ack, sync, read] = [at.ack, at.sync, at.sync_ack].map(|version| version.to_string());
+        rows.push(vec![shorten_id(&node), ack, sync, read]);
     }
-    let page = page
-        .table(rows)
-        .blank_line()
-        .text(format_pending_steps(history))
-        .text(format_missing_blocks(history));
-    as_list(&history["conflicts"]).iter().fold(page, |page, version| {
+    let mut lines = advice::describe_waiting(&history.waiting_for);
+    if lines.is_empty() {
+        lines.push("All nodes use the newest version.".to_owned());
+    }
+    lines.extend(advice::describe_copying(&history.copying));
+    let page = page.table(rows).blank_line().append(show_lines(lines));
+    history.conflicts.iter().fold(page, |page, version| {
         page.warning(format!(
             "Conflict: two different layouts were applied as version {version}. One is active; apply a new version to resolve the conflict."
         ))
     })
 }
 
-/// The steps that a layout change waits for, one per line; a single line if there is no change.
-pub(super) fn format_pending_steps(history: &Value) -> String {
-    let steps = advice::describe_waiting(history);
-    if steps.is_empty() {
-        return "All nodes use the newest version.\n".to_owned();
-    }
-    join_lines(&steps)
-}
-
-/// The blocks that the newest layout's nodes still lack, in sentences; empty if there are none.
-pub(super) fn format_missing_blocks(answer: &Value) -> String {
-    join_lines(&advice::describe_copying(answer))
-}
-
-fn join_lines(all: &[String]) -> String {
-    all.iter().map(|line| format!("{line}\n")).collect()
-}
-
-/// The capacity of a role.
-pub(super) fn format_role_capacity(role: &Value) -> String {
-    let capacity = &role["capacity"];
-    if capacity.is_null() { "gateway".to_owned() } else { format_capacity(capacity) }
-}
-
-fn format_tags(role: &Value) -> String {
-    as_list(&role["tags"]).iter().map(to_text).collect::<Vec<_>>().join(",")
+pub(super) fn format_role_capacity(capacity: Option<u64>) -> String {
+    capacity.map_or("gateway".to_owned(), |bytes| RoundSize(bytes).to_string())
 }

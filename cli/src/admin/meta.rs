@@ -1,6 +1,7 @@
 //! `mews meta`.
 
 use argh::{ArgsInfo, FromArgs};
+use mews_core::admin::api::LocalCreateMetadataSnapshotResponse;
 use serde_json::json;
 
 use super::{Client, Failure, Output, find};
@@ -34,9 +35,12 @@ pub fn run_meta(client: &Client, args: MetaArgs) -> Result<Output, Failure> {
     let MetaCommand::Snapshot(args) = args.command;
     let call = "CreateMetadataSnapshot";
     let json = find::call_nodes(client, call, &args.node, Some(&json!({})))?;
-    Ok(Output::per_node(json, |made| match made["snapshot"].as_str() {
-        Some(name) => Page::new()
-            .line(format!("Created snapshot {name}. To restore it, see `mewsd restore --help`.")),
-        None => Page::new().line("Created a snapshot."),
-    }))
+    Output::per_node(json, |made: LocalCreateMetadataSnapshotResponse| {
+        match made.snapshot.as_str() {
+            "" => Page::new().line("Created a snapshot."),
+            name => Page::new().line(format!(
+                "Created snapshot {name}. To restore it, see `mewsd restore --help`."
+            )),
+        }
+    })
 }

@@ -24,11 +24,13 @@ pub mod value;
 mod wait;
 pub mod worker;
 
+use mews_core::admin::api::PerNode;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub use client::{AdminOptions, Client};
 use client::{INFO_PAGE_SIZE, LIST_PAGE_SIZE};
-pub use find::{NamedItem, list_buckets, list_keys, list_nodes, list_tokens};
+pub use find::{NamedItem, fetch_status, list_buckets, list_keys, list_nodes, list_tokens};
 
 use crate::{
     bench,
@@ -75,13 +77,31 @@ impl Output {
         Self { page: words.into(), json: Some(json), failure: None }
     }
 
+    /// An answer of the Admin API. `--json` prints it as it came, with the fields that this program does not know.
+    fn parse<T: DeserializeOwned>(
+        json: Value,
+        show: impl FnOnce(T) -> Page,
+    ) -> Result<Self, Failure> {
+        let page = show(value::read(&json)?);
+        Ok(Self::with_page(json, page))
+    }
+
     /// The answers of several nodes. A failure if any of them has failed.
-    fn per_node(json: Value, show: impl Fn(&Value) -> Page) -> Self {
-        Self {
-            page: show_per_node(&json, show),
-            failure: format_node_errors(&json),
-            json: Some(json),
-        }
+    fn per_node<T: DeserializeOwned>(
+        json: Value,
+        show: impl Fn(T) -> Page,
+    ) -> Result<Self, Failure> {
+        let answers: PerNode<T> = value::read(&json)?;
+        let (failure, is_alone) = (format_node_errors(&answers), answers.success.len() == 1);
+        let page = answers.success.into_iter().fold(Page::new(), |page, (node, answer)| {
+            let page = if is_alone {
+                page
+            } else {
+                page.line(format!("Node {}:", value::shorten_id(&node)))
+            };
+            page.append(show(answer))
+        });
+        Ok(Self::with_page(json, page).with_failure(failure))
     }
 
     /// A text that is the same for people and programs.
@@ -104,23 +124,10 @@ impl Output {
     }
 }
 
-/// Formats the answers of several nodes with `show`, followed by the errors.
-fn show_per_node(answer: &Value, show: impl Fn(&Value) -> Page) -> Page {
-    let success = value::object_fields(&answer["success"]);
-    let alone = success.len() == 1;
-    success.iter().fold(Page::new(), |page, (node, answer)| {
-        let page =
-            if alone { page } else { page.line(format!("Node {}:", value::shorten_id(node))) };
-        page.append(show(answer))
-    })
-}
-
 /// The errors of several nodes.
-fn format_node_errors(answer: &Value) -> Option<String> {
-    let errors = value::object_fields(&answer["error"]);
-    let line = |(node, error): (&String, &Value)| {
-        format!("node {}: {}", value::shorten_id(node), value::to_text(error))
-    };
-    let lines: Vec<String> = errors.iter().map(line).collect();
+fn format_node_errors<T>(answers: &PerNode<T>) -> Option<String> {
+    let line =
+        |(node, error): (&String, &String)| format!("node {}: {error}", value::shorten_id(node));
+    let lines: Vec<String> = answers.error.iter().map(line).collect();
     (!lines.is_empty()).then(|| lines.join("\n"))
 }

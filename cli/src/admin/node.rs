@@ -1,9 +1,10 @@
 //! `mews node`.
 
 use argh::{ArgsInfo, FromArgs};
+use mews_core::admin::api::LocalConfirmNodeWarningResponse;
 use serde_json::json;
 
-use super::{Client, Failure, Output, confirm, find, layout::output_staged, value::to_text};
+use super::{Client, Failure, Output, confirm, find, layout::output_staged};
 use crate::{page::Page, terminal};
 
 /// Manage nodes: connect, drain, replace, forget, confirm.
@@ -102,18 +103,17 @@ fn confirm_warning(client: &Client, args: &NodeConfirm) -> Result<Output, Failur
     }
     let body = json!({ "warning": args.warning });
     let json = find::call_nodes(client, "ConfirmNodeWarning", &args.node, Some(&body))?;
-    Ok(Output::per_node(json, |answer| Page::new().line(to_text(&answer["message"]))))
+    Output::per_node(json, |it: LocalConfirmNodeWarningResponse| Page::new().line(it.message))
 }
 
 /// `mews node`.
 pub fn run_node(client: &Client, args: NodeArgs) -> Result<Output, Failure> {
     match args.command {
         NodeCommand::Id(_) => {
-            let status = client.get("GetClusterStatus", &[])?;
-            let id = status["node"].as_str().unwrap_or_default().to_owned();
-            let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
-            let me = nodes.into_iter().find(|node| node["id"] == id.as_str());
-            let address = me.and_then(|node| node["addr"].as_str().map(str::to_owned));
+            let status = find::fetch_status(client)?;
+            let id = status.node;
+            let address =
+                status.nodes.into_iter().find(|node| node.id == id).and_then(|me| me.addr);
             let text = match &address {
                 Some(address) => format!("{id}@{address}\n"),
                 None => format!("{id}\n"),

@@ -1,9 +1,9 @@
 //! `mews repair`.
 
 use argh::{ArgsInfo, FromArgs};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Client, Failure, Output, find, format_node_errors, wait};
+use super::{Client, Failure, Output, find, format_node_errors, value::read, wait};
 use crate::page::Page;
 
 /// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, encryption, rebalance, hand-over, or scrub.
@@ -76,9 +76,9 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
         (_, "cancel") => "Repair cancelled. Finished repairs are kept.",
         (_, _) => "Repair started. See `mews worker list`.",
     };
-    if args.wait && format_node_errors(&json).is_none() {
+    if args.wait && format_node_errors::<Value>(&read(&json)?).is_none() {
         let words = wait::for_repair(client, &args.node, what)?;
         return Ok(Output::with_page(json, words));
     }
-    Ok(Output::per_node(json, |_| Page::new().line(message)))
+    Output::per_node(json, |_: Value| Page::new().line(message))
 }

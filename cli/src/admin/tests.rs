@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::{
     cluster::{self, run_health, run_status},
     layout::{self, list_down_nodes},
+    value::sample,
     worker, *,
 };
 
@@ -51,7 +52,7 @@ Layout version 3.
 The clock of 1122222222222222 is 5 s behind the clock of this node. Synchronise both, for example with NTP.
 The job queue failed 2 times in a row; see `mews worker list`.
 ";
-    assert_eq!(render_plain(cluster::show_status(&sample_status())), expected);
+    assert_eq!(render_plain(cluster::show_status(sample(&sample_status()))), expected);
 }
 
 #[test]
@@ -62,13 +63,13 @@ fn the_status_shows_commits_refused_nodes_and_an_unfinished_upgrade() {
     let waiting =
         json!([{ "node": NODE_TWO, "reason": "node cellar runs 0.2.0; upgrade it first" }]);
     status["level"] = json!({ "release": "0.2.0", "waitingFor": waiting });
-    let text = render_plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(sample(&status)));
     assert!(text.contains("931 GiB  0.3.0 (1a2b3c4)\n"), "{text}");
     let note =
         "Only the features of 0.2.0 are available: node cellar runs 0.2.0; upgrade it first.";
     assert!(text.contains(note), "{text}");
     status["nodes"][1]["refusal"] = json!("node cellar runs 0.1.0");
-    let text = render_plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(sample(&status)));
     assert!(
         text.contains(" refused ") && text.contains("Refused: node cellar runs 0.1.0."),
         "{text}"
@@ -80,7 +81,10 @@ fn the_status_shows_commits_refused_nodes_and_an_unfinished_upgrade() {
 fn the_status_shows_the_advice_of_a_later_release() {
     let mut status = sample_status();
     status["advice"] = json!([{ "isWarning": true, "text": "A problem that is new." }]);
-    assert!(render_plain(cluster::show_status(&status)).ends_with("\n\nA problem that is new.\n"));
+    assert!(
+        render_plain(cluster::show_status(sample(&status)))
+            .ends_with("\n\nA problem that is new.\n")
+    );
 }
 
 #[test]
@@ -97,7 +101,7 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
     }
     status["waitingFor"] = json!([{ "version": 3, "step": "ack", "nodes": [NODE_TWO] }]);
     status["nodes"][1]["mayBeSwitchedOff"] = json!(false);
-    let text = render_plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(sample(&status)));
     for line in [
         "7 blocks remain to be copied (about 7.0 MiB).",
         "1 of them failed on all nodes",
@@ -117,7 +121,7 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
     status["nodes"][0]["failedRequests"] = json!(7);
     status["nodes"][1]["mayBeSwitchedOff"] = json!(true);
     status["nodes"][1]["isUp"] = json!(true);
-    let text = render_plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(sample(&status)));
     for told in [
         "The data disk of 1111111111111111 is full and rejects writes",
         "The metadata disk of 1111111111111111 is full and rejects writes",
@@ -132,27 +136,31 @@ fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
         status["nodes"][1]["lastSeenSecsAgo"] = json!(seen);
         status["nodes"][1]["isUp"] = json!(false);
         status["nodes"][1]["mayBeSwitchedOff"] = json!(null);
-        let text = render_plain(cluster::show_status(&status));
+        let text = render_plain(cluster::show_status(sample(&status)));
         let told = text.contains("1122222222222222 has been down for more than 2 d. Until");
         assert_eq!(told, is_long, "{text}");
     }
     status["nodes"][1]["isUp"] = json!(true);
     status["nodes"][0]["dataPartition"]["available"] = json!(0);
-    let text = render_plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(sample(&status)));
     assert!(!text.contains("The data disk of 1111111111111111 is full"), "it is read-only: {text}");
     status["nodes"][1]["mayBeSwitchedOff"] = json!(false);
     status["nodes"][1]["unconfirmedRows"] = json!(9);
-    let text = render_plain(cluster::show_status(&status));
+    let text = render_plain(cluster::show_status(sample(&status)));
     assert!(text.contains("1122222222222222 has 9 rows that exist on no other node"), "{text}");
     assert!(!text.contains("is draining"), "these rows wait for the operator: {text}");
 }
 
 #[test]
 fn down_nodes_are_listed_only_if_they_have_a_role_or_drain() {
-    assert_eq!(list_down_nodes(&sample_status()), [NODE_TWO]);
+    assert_eq!(list_down_nodes(&sample(&sample_status())), [NODE_TWO]);
     let mut status = sample_status();
     status["nodes"][1]["draining"] = json!(false);
-    assert_eq!(list_down_nodes(&status), [""; 0], "nothing waits for a node without a role");
+    assert_eq!(
+        list_down_nodes(&sample(&status)),
+        [""; 0],
+        "nothing waits for a node without a role"
+    );
 }
 
 #[test]
@@ -185,7 +193,7 @@ Staged:
 
 Preview with `mews layout plan`; discard with `mews layout revert`.
 ";
-    assert_eq!(render_plain(layout::show_layout(&layout)), expected);
+    assert_eq!(render_plain(layout::show_layout(sample(&layout))), expected);
 }
 
 #[test]
@@ -210,12 +218,12 @@ node              acknowledged  synced  reads by
 Version 2 waits for 1111111111111111 to fetch its data.
 Conflict: two different layouts were applied as version 2. One is active; apply a new version to resolve the conflict.
 ";
-    assert_eq!(render_plain(layout::show_history(&history)), expected);
+    assert_eq!(render_plain(layout::show_history(sample(&history))), expected);
 }
 
 #[test]
 fn nodes_are_found_by_id_prefix_or_hostname() {
-    let nodes = find::list_nodes(&sample_status());
+    let nodes = find::list_nodes(sample(&sample_status()));
     let pick = |name: &str| find::by_prefix(find::NODES, &nodes, name).map(|node| node.id.clone());
     for (name, id) in
         [("111", NODE_ONE), ("112", NODE_TWO), ("attic", NODE_ONE), ("cellar", NODE_TWO)]
@@ -342,7 +350,7 @@ worker  state  errors  queue  progress  more
 queue   idle   2       -      -         next run in 1 s, failed 2 h ago: no space
 sync    idle   0       -      -         next run in 1 s
 ";
-    assert_eq!(render_plain(worker::show_workers(&workers)), expected);
+    assert_eq!(render_plain(worker::show_workers(sample(&workers))), expected);
 }
 
 #[test]
@@ -352,7 +360,7 @@ fn health_summary_describes_each_cluster_state() {
             "status": status, "partitions": 256, "partitionsQuorum": quorum,
             "partitionsAllOk": whole, "storageNodes": 3, "storageNodesUp": 2,
         });
-        render_plain(cluster::summarize_health(&health))
+        render_plain(cluster::summarize_health(&sample(&health)))
     };
     for (said, expected) in [
         (
@@ -375,9 +383,9 @@ fn health_summary_describes_each_cluster_state() {
     });
     let told = "but 1 of 3 storage nodes reject writes: their disks are full. Free space or add capacity.\n";
     let writable = format!("All data can be read and written, {told}");
-    assert_eq!(render_plain(cluster::summarize_health(&full)), writable);
+    assert_eq!(render_plain(cluster::summarize_health(&sample(&full))), writable);
     full["unwritableDirectories"] = json!(1);
-    let said = render_plain(cluster::summarize_health(&full));
+    let said = render_plain(cluster::summarize_health(&sample(&full)));
     assert!(
         said.ends_with("reject writes: their disks are full, read-only or failing.\n"),
         "{said}"
@@ -385,11 +393,11 @@ fn health_summary_describes_each_cluster_state() {
     full["unwritableDirectories"] = json!(0);
     full["partitionsWritable"] = json!(255);
     assert_eq!(
-        render_plain(cluster::summarize_health(&full)),
+        render_plain(cluster::summarize_health(&sample(&full))),
         format!("All data can be read, {told}")
     );
     assert_eq!(
-        render_plain(cluster::summarize_health(&json!({ "status": "unavailable" }))),
+        render_plain(cluster::summarize_health(&sample(&json!({ "status": "unavailable" })))),
         "The cluster cannot store data yet.\n"
     );
 }

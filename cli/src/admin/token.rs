@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
+use mews_core::admin::api::{CreateAdminTokenResponse, GetAdminTokenInfoResponse};
 use serde_json::{Map, Value, json};
 
 use super::{
     Client, Failure, Output,
     confirm::require_confirmation,
     expire, find,
-    value::{as_list, format_expiry, format_time, join_list, parse_duration, to_text},
+    value::{format_expiry, format_time, or_dash, pair, parse_duration},
 };
 use crate::{
     page::{Page, to_row},
@@ -107,7 +108,7 @@ struct TokenDelete {
 /// `mews token`.
 pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
     match args.command {
-        TokenCommand::List(_) => Ok(Output::new(client.get("ListAdminTokens", &[])?, show_tokens)),
+        TokenCommand::List(_) => Output::parse(client.get("ListAdminTokens", &[])?, show_tokens),
         TokenCommand::Info(args) => {
             let json = match args.token {
                 Some(token) => {
@@ -116,16 +117,16 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
                 }
                 None => client.get("GetCurrentAdminTokenInfo", &[])?,
             };
-            Ok(Output::new(json, show_token))
+            Output::parse(json, show_token)
         }
         TokenCommand::Create(args) => {
             let mut body = expire::build_expiry_fields(args.expires_in, false)?.unwrap_or_default();
             body.insert("name".to_owned(), json!(args.name));
             body.insert("scope".to_owned(), parse_scope(&args.scope)?);
-            Ok(Output::new(
+            Output::parse(
                 client.post("CreateAdminToken", &Value::Object(body))?,
                 show_created_token,
-            ))
+            )
         }
         TokenCommand::Set(args) => {
             let body = build_update(&args)?;
@@ -133,7 +134,7 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
                 find::resolve_for_grant(find::TOKENS, &find::list_tokens(client)?, &args.token)?;
             let json =
                 client.post_with_query("UpdateAdminToken", &[("id", &id)], &Value::Object(body))?;
-            Ok(Output::new(json, show_token))
+            Output::parse(json, show_token)
         }
         TokenCommand::Delete(args) => {
             let all = find::list_tokens(client)?;
@@ -190,37 +191,27 @@ fn build_update(args: &TokenSet) -> Result<Map<String, Value>, Failure> {
     Ok(body)
 }
 
-/// Formats the answer of `ListAdminTokens`.
-fn show_tokens(tokens: &Value) -> Page {
-    let mut rows = vec![to_row(&["token", "name", "created", "expires", "scope"])];
-    for token in as_list(tokens) {
-        rows.push(vec![
-            to_text(&token["id"]),
-            to_text(&token["name"]),
-            format_time(&token["created"]),
-            format_expiry(token),
-            join_list(&token["scope"]),
-        ]);
-    }
-    Page::new().table(rows)
+fn show_tokens(tokens: Vec<GetAdminTokenInfoResponse>) -> Page {
+    let rows = tokens.into_iter().map(|token| list_cells(token).to_vec());
+    Page::new().table([to_row(&COLUMNS)].into_iter().chain(rows).collect())
 }
 
-/// Formats the answer of `GetAdminTokenInfo`.
-fn show_token(token: &Value) -> Page {
-    let rows = [
-        ("token", to_text(&token["id"])),
-        ("name", to_text(&token["name"])),
-        ("created", format_time(&token["created"])),
-        ("expires", format_expiry(token)),
-        ("scope", join_list(&token["scope"])),
-    ];
-    Page::new().pairs(rows.map(|(name, value)| vec![name.to_owned(), value]).to_vec())
+fn show_token(token: GetAdminTokenInfoResponse) -> Page {
+    let rows = COLUMNS.into_iter().zip(list_cells(token));
+    Page::new().pairs(rows.map(|(name, value)| pair(name, value)).collect())
 }
 
-/// Formats the answer of `CreateAdminToken`.
-fn show_created_token(token: &Value) -> Page {
-    show_token(token)
-        .pairs(vec![vec!["secret ".to_owned(), to_text(&token["secretToken"])]])
+const COLUMNS: [&str; 5] = ["token", "name", "created", "expires", "scope"];
+
+fn list_cells(token: GetAdminTokenInfoResponse) -> [String; 5] {
+    let created = format_time(&token.created.unwrap_or_default());
+    let expiry = format_expiry(&token.expiration, token.expired);
+    [or_dash(token.id), token.name, created, expiry, token.scope.join(", ")]
+}
+
+fn show_created_token(token: CreateAdminTokenResponse) -> Page {
+    show_token(token.info)
+        .pairs(vec![pair("secret ", token.secret_token)])
         .blank_line()
         .line("Save the secret; it is not shown again. Use it with --token or MEWS_ADMIN_TOKEN.")
 }
@@ -228,7 +219,7 @@ fn show_created_token(token: &Value) -> Page {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::page::Screen;
+    use crate::{admin::value::sample, page::Screen};
 
     fn sample_token() -> Value {
         json!({
@@ -250,7 +241,7 @@ secret   a1b2.5ec2e7
 
 Save the secret; it is not shown again. Use it with --token or MEWS_ADMIN_TOKEN.
 ";
-        assert_eq!(show_created_token(&sample_token()).render(Screen::default()), expected);
+        assert_eq!(show_created_token(sample(&sample_token())).render(Screen::default()), expected);
     }
 
     #[test]
@@ -264,7 +255,7 @@ token  name                                  created               expires  scop
 a1b2   monitoring                            2026-11-30T01:02:03Z  never    GetClusterHealth, Metrics
 -      admin_token (from the configuration)  -                     never    *
 ";
-        assert_eq!(show_tokens(&answer).render(Screen::default()), expected);
+        assert_eq!(show_tokens(sample(&answer)).render(Screen::default()), expected);
     }
 
     #[test]

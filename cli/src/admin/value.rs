@@ -2,36 +2,68 @@
 
 use std::time::Duration;
 
-pub use mews_core::admin::value::{
-    as_list, format_bytes, format_capacity, short_id, shorten_id, to_text,
-};
+use mews_core::admin::api;
+pub use mews_core::admin::value::shorten_id;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+
+use super::Failure;
+
+/// Converts an answer of a daemon of any release.
+pub fn read<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
+    api::read_answer(answer)
+        .map_err(|error| Failure::Failed(format!("invalid answer of the Admin API: {error}")))
+}
+
+#[cfg(test)]
+pub fn sample<T: DeserializeOwned>(answer: &Value) -> T {
+    read(answer).expect("it is an answer")
+}
+
+/// A field as text; `-` if it is missing.
+pub fn to_text(value: &Value) -> String {
+    value.as_str().map_or_else(|| or_dash((!value.is_null()).then_some(value)), str::to_owned)
+}
+
+pub fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or("-".to_owned(), |value| value.to_string())
+}
+
+/// The elements; none if it is no list.
+pub fn as_list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
 
 /// The fields; none if it is no object.
 pub fn object_fields(value: &Value) -> Map<String, Value> {
     value.as_object().cloned().unwrap_or_default()
 }
 
-/// The elements of a list, separated by commas.
-pub fn join_list(value: &Value) -> String {
-    as_list(value).iter().map(to_text).collect::<Vec<_>>().join(", ")
+/// The names, separated by commas; `-` if there are none.
+pub fn join_or_dash(names: &[String]) -> String {
+    if names.is_empty() { "-".to_owned() } else { names.join(", ") }
+}
+
+/// A row with a name and its value.
+pub fn pair(name: &str, value: impl ToString) -> Vec<String> {
+    vec![name.to_owned(), value.to_string()]
 }
 
 /// A time without fractions of a second; `-` if it is missing.
-pub fn format_time(value: &Value) -> String {
-    let text = to_text(value);
-    match (text.find('.'), text.ends_with('Z')) {
-        (Some(dot), true) => format!("{}Z", &text[..dot]),
-        _ => text,
+pub fn format_time(text: &str) -> String {
+    match text.split_once('.') {
+        Some((seconds, _)) if text.ends_with('Z') => format!("{seconds}Z"),
+        _ if text.is_empty() => "-".to_owned(),
+        _ => text.to_owned(),
     }
 }
 
 /// The expiry; `never` if there is none.
-pub fn format_expiry(value: &Value) -> String {
-    match (&value["expiration"], &value["expired"]) {
-        (Value::Null, _) => "never".to_owned(),
-        (_, Value::Bool(true)) => "expired".to_owned(),
-        (at, _) => format_time(at),
+pub fn format_expiry(expiration: &Option<String>, is_expired: bool) -> String {
+    match expiration {
+        None => "never".to_owned(),
+        Some(_) if is_expired => "expired".to_owned(),
+        Some(at) => format_time(at),
     }
 }
 
@@ -46,8 +78,8 @@ pub fn format_duration(seconds: u64) -> String {
 }
 
 /// A number with its noun.
-pub fn format_count(number: &Value, one: &str, several: &str) -> String {
-    if *number == 1 { format!("1 {one}") } else { format!("{} {several}", to_text(number)) }
+pub fn format_count(number: u64, one: &str, several: &str) -> String {
+    if number == 1 { format!("1 {one}") } else { format!("{number} {several}") }
 }
 
 /// Parses a duration in a command-line argument.
@@ -58,8 +90,6 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -73,10 +103,10 @@ mod tests {
 
     #[test]
     fn times_drop_fractions_and_expiry_shows_never_or_expired() {
-        assert_eq!(format_time(&json!("2026-11-30T01:02:03.456Z")), "2026-11-30T01:02:03Z");
-        assert_eq!(format_time(&Value::Null), "-");
-        assert_eq!(format_expiry(&json!({ "expiration": null, "expired": false })), "never");
-        let past = json!({ "expiration": "2020-01-01T00:00:00Z", "expired": true });
-        assert_eq!(format_expiry(&past), "expired");
+        assert_eq!(format_time("2026-11-30T01:02:03.456Z"), "2026-11-30T01:02:03Z");
+        assert_eq!(format_time(""), "-");
+        assert_eq!(format_expiry(&None, false), "never");
+        let past = Some("2020-01-01T00:00:00Z".to_owned());
+        assert_eq!(format_expiry(&past, true), "expired");
     }
 }

@@ -5,12 +5,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_core::placement::explain::BinarySize;
-use serde_json::{Value, json};
+use mews_core::{
+    admin::{
+        advice,
+        api::{GetClusterLayoutHistoryResponse, PerNode, WorkerInfoResp},
+    },
+    placement::explain::BinarySize,
+};
+use serde_json::json;
 
 use super::{
-    Client, Failure, find, format_node_errors, layout,
-    value::{as_list, format_duration, object_fields, shorten_id, to_text},
+    Client, Failure, find, format_node_errors,
+    value::{format_duration, or_dash, read, shorten_id},
 };
 
 use crate::terminal;
@@ -42,14 +48,17 @@ pub(super) fn for_layout_change(client: &Client) -> Result<String, Failure> {
 /// Waits for the end of a repair on these nodes. Returns the final message.
 pub(super) fn for_repair(client: &Client, node: &str, what: &str) -> Result<String, Failure> {
     terminal::print_message("Waiting for the repair. Ctrl-C does not stop it.");
-    poll_until_complete(|| {
-        let workers = find::call_nodes(client, "ListWorkers", node, Some(&json!({})))?;
-        repair_status(&workers, what)
-    })
+    poll_until_complete(|| repair_status(&fetch_workers(client, node)?, what))
+}
+
+type WorkersByNode = PerNode<Vec<WorkerInfoResp>>;
+
+fn fetch_workers(client: &Client, node: &str) -> Result<WorkersByNode, Failure> {
+    read(&find::call_nodes(client, "ListWorkers", node, Some(&json!({})))?)
 }
 
 /// The stage of a repair, from the answer of `ListWorkers`.
-fn repair_status(answer: &Value, what: &str) -> Result<WaitStatus, Failure> {
+fn repair_status(answer: &WorkersByNode, what: &str) -> Result<WaitStatus, Failure> {
     if let Some(left) = format_repair_progress(answer, &format!("repair {what}")) {
         return Ok(WaitStatus::Running(left));
     }
@@ -58,17 +67,17 @@ fn repair_status(answer: &Value, what: &str) -> Result<WaitStatus, Failure> {
             "cannot tell whether the repair is complete; see `mews worker list`\n{errors}"
         )));
     }
-    let nodes = object_fields(&answer["success"]);
+    let nodes = &answer.success;
     if let Some(left) = format_blocks_left(answer).filter(|_| what == "blocks") {
         return Ok(WaitStatus::Running(left));
     }
-    let describe = |(node, workers): (&String, &Value)| {
-        Some(format!("node {}: {}", shorten_id(node), find_leftovers(as_list(workers), what)?))
+    let describe = |(node, workers): (&String, &Vec<WorkerInfoResp>)| {
+        Some(format!("node {}: {}", shorten_id(node), find_leftovers(workers, what)?))
     };
     let failures: Vec<String> = nodes.iter().filter_map(describe).collect();
     Ok(if !failures.is_empty() {
         WaitStatus::Failed(format!("the repair is incomplete\n{}", failures.join("\n")))
-    } else if nodes.values().all(|workers| reports_leftovers(as_list(workers))) {
+    } else if nodes.values().all(|workers| reports_leftovers(workers)) {
         WaitStatus::Complete("Repair complete.\n".to_owned())
     } else {
         WaitStatus::Complete(
@@ -79,21 +88,20 @@ fn repair_status(answer: &Value, what: &str) -> Result<WaitStatus, Failure> {
 }
 
 /// Releases before 0.3.0 do not report unrepaired items.
-fn reports_leftovers(workers: &[Value]) -> bool {
-    workers.iter().any(|worker| worker["unrepaired"].is_object())
+fn reports_leftovers(workers: &[WorkerInfoResp]) -> bool {
+    workers.iter().any(|worker| worker.unrepaired.is_some())
 }
 
 /// Describes the items that a finished repair could not fix on one node.
-fn find_leftovers(workers: &[Value], what: &str) -> Option<String> {
-    let unfetched: u64 =
-        workers.iter().filter_map(|worker| worker["persistentErrors"].as_u64()).sum();
+fn find_leftovers(workers: &[WorkerInfoResp], what: &str) -> Option<String> {
+    let unfetched: u64 = workers.iter().filter_map(|worker| worker.persistent_errors).sum();
     if what == "blocks" && unfetched > 0 {
         Some(format!("{unfetched} blocks could not be fetched; see `mews block list-errors`"))
     } else if what == "rebalance" && !reports_leftovers(workers) {
         // The next step would be to remove a disk.
         Some("its release does not tell whether all blocks have moved; upgrade it before you remove a disk".to_owned())
     } else {
-        workers.iter().find_map(|worker| worker["unrepaired"][what].as_str()).map(str::to_owned)
+        workers.iter().find_map(|worker| worker.unrepaired.as_ref()?.as_ref()?.get(what)).cloned()
     }
 }
 
@@ -151,66 +159,58 @@ impl ProgressPrinter {
 
 /// The progress of a layout change, which includes copying all blocks.
 fn poll_layout_change(client: &Client) -> Result<WaitStatus, Failure> {
-    let history = client.get("GetClusterLayoutHistory", &[])?;
-    let end = find_completion_message(&history);
-    if let Some(end) = end.clone().filter(|_| history["copying"].is_object()) {
-        return Ok(WaitStatus::Complete(end));
-    }
-    let workers = find::call_nodes(client, "ListWorkers", "*", Some(&json!({})))?;
+    let json = client.get("GetClusterLayoutHistory", &[])?;
+    let history: GetClusterLayoutHistoryResponse = read(&json)?;
     // Release 0.1.0 does not count missing copies. Only its fetch queues show them.
-    if let Some(end) = end.filter(|_| format_blocks_left(&workers).is_none()) {
-        return Ok(WaitStatus::Complete(end));
+    let counts_copies = json["copying"].is_object();
+    if is_layout_complete(&history) {
+        return Ok(WaitStatus::Complete(LAYOUT_COMPLETE.to_owned()));
     }
-    let changing = !as_list(&history["waitingFor"]).is_empty();
-    let steps = if changing {
-        layout::format_pending_steps(&history)
-    } else {
-        layout::format_missing_blocks(&history)
-    };
-    let steps = steps.trim_end().replace('\n', " ");
-    let parts: Vec<String> = [steps].into_iter().chain(format_blocks_left(&workers)).collect();
+    let blocks_left = format_blocks_left(&fetch_workers(client, "*")?);
+    let mut steps = advice::describe_waiting(&history.waiting_for);
+    if steps.is_empty() {
+        if !counts_copies && blocks_left.is_none() {
+            return Ok(WaitStatus::Complete(LAYOUT_COMPLETE.to_owned()));
+        }
+        steps = advice::describe_copying(&history.copying);
+    }
+    let parts: Vec<String> = [steps.join(" ")].into_iter().chain(blocks_left).collect();
     Ok(WaitStatus::Running(parts.join(" ")))
 }
 
-/// The final message of a layout change, from the answer of `GetClusterLayoutHistory`; `None` while data is still being
-/// copied. Until then, former nodes may have the only copies.
-fn find_completion_message(history: &Value) -> Option<String> {
-    let is_complete =
-        as_list(&history["waitingFor"]).is_empty() && history["copying"]["complete"] != false;
-    is_complete.then(|| {
-        "Layout change complete. `mews status` says when removed nodes can be shut down.\n"
-            .to_owned()
-    })
+const LAYOUT_COMPLETE: &str =
+    "Layout change complete. `mews status` says when removed nodes can be shut down.\n";
+
+/// Until all data is copied, former nodes may have the only copies.
+fn is_layout_complete(history: &GetClusterLayoutHistoryResponse) -> bool {
+    history.waiting_for.is_empty() && history.copying.complete
 }
 
 /// The blocks still to be fetched, from all nodes' answers to `ListWorkers`; `None` if there are none.
-fn format_blocks_left(answer: &Value) -> Option<String> {
-    let nodes = object_fields(&answer["success"]);
-    let workers = nodes.values().flat_map(as_list);
+fn format_blocks_left(answer: &WorkersByNode) -> Option<String> {
+    let workers = answer.success.values().flatten();
     let (mut blocks, mut left, mut secs) = (0, 0, 0);
-    for worker in workers.filter(|worker| worker["name"] == "fetch") {
-        blocks += worker["queueLength"].as_u64().unwrap_or(0);
-        left += worker["bytesLeft"].as_u64().unwrap_or(0);
-        secs = secs.max(worker["secsLeft"].as_u64().unwrap_or(0));
+    for worker in workers.filter(|worker| worker.name == "fetch") {
+        blocks += worker.queue_length.unwrap_or(0);
+        left += worker.bytes_left.flatten().unwrap_or(0);
+        secs = secs.max(worker.secs_left.unwrap_or(0));
     }
     let eta = if secs > 0 { format!(", {}", format_duration(secs)) } else { String::new() };
     (blocks > 0).then(|| format!("Remaining blocks: {blocks} (about {}{eta}).", BinarySize(left)))
 }
 
 /// The progress of this repair on each node, from the answer of `ListWorkers`; `None` if no node is running it.
-fn format_repair_progress(answer: &Value, name: &str) -> Option<String> {
-    let nodes = object_fields(&answer["success"]);
-    let at = |(node, workers): (&String, &Value)| {
-        let worker = as_list(workers).iter().find(|worker| worker["name"] == name)?;
-        let notes = as_list(&worker["freeform"]).iter().map(to_text);
-        let job = as_list(workers).iter().find(|worker| worker["name"] == "repair");
-        let stall = job.into_iter().flat_map(|job| as_list(&job["freeform"])).map(to_text);
+fn format_repair_progress(answer: &WorkersByNode, name: &str) -> Option<String> {
+    let left = answer.success.iter().filter_map(|(node, workers)| {
+        let worker = workers.iter().find(|worker| worker.name == name)?;
+        let job = workers.iter().find(|worker| worker.name == "repair");
+        let stall = job.into_iter().flat_map(|job| &job.freeform);
         let stall = stall.filter(|line| line.starts_with("no progress"));
-        let parts: Vec<String> =
-            [to_text(&worker["progress"])].into_iter().chain(notes).chain(stall).collect();
+        let mut parts = vec![or_dash(worker.progress.as_ref())];
+        parts.extend(worker.freeform.iter().chain(stall).cloned());
         Some((shorten_id(node), parts.join(", ")))
-    };
-    let left: Vec<(String, String)> = nodes.iter().filter_map(at).collect();
+    });
+    let left: Vec<(String, String)> = left.collect();
     match &left[..] {
         [] => None,
         [(_, one)] => Some(format!("{name}: {one}")),
@@ -223,7 +223,10 @@ fn format_repair_progress(answer: &Value, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
+    use crate::admin::value::sample;
 
     #[test]
     fn remaining_work_is_formatted_in_one_line() {
@@ -233,13 +236,16 @@ mod tests {
         });
         let one = json!({ "success": { "aa": [fetch(2), tables] } });
         let expected = "Remaining blocks: 2 (about 2.0 MiB, 5 min).";
-        assert_eq!(format_blocks_left(&one).as_deref(), Some(expected));
+        assert_eq!(format_blocks_left(&sample(&one)).as_deref(), Some(expected));
         let expected = "repair tables: 42.0 %, 7 looked at, 30 s left";
-        assert_eq!(format_repair_progress(&one, "repair tables").as_deref(), Some(expected));
-        assert_eq!(format_repair_progress(&one, "repair blocks"), None);
-        assert_eq!(format_blocks_left(&json!({ "success": { "aa": [fetch(0)] } })), None);
+        assert_eq!(
+            format_repair_progress(&sample(&one), "repair tables").as_deref(),
+            Some(expected)
+        );
+        assert_eq!(format_repair_progress(&sample(&one), "repair blocks"), None);
+        assert_eq!(format_blocks_left(&sample(&json!({ "success": { "aa": [fetch(0)] } }))), None);
         let two = json!({ "success": { "aa": [tables], "bb": [tables] } });
-        let text = format_repair_progress(&two, "repair tables").expect("it goes on");
+        let text = format_repair_progress(&sample(&two), "repair tables").expect("it goes on");
         assert!(text.starts_with("aa: 42.0 %") && text.contains("; bb: 42.0 %"), "{text}");
     }
 
@@ -247,13 +253,13 @@ mod tests {
     fn a_repair_is_complete_only_if_every_node_has_answered_and_left_nothing() {
         let worker = json!({ "name": "repair", "unrepaired": { "rebalance": "23 blocks" } });
         let answer = json!({ "success": { "aa": [worker] }, "error": {} });
-        assert!(matches!(repair_status(&answer, "tables"), Ok(WaitStatus::Complete(_))));
-        let Ok(WaitStatus::Failed(reason)) = repair_status(&answer, "rebalance") else {
+        assert!(matches!(repair_status(&sample(&answer), "tables"), Ok(WaitStatus::Complete(_))));
+        let Ok(WaitStatus::Failed(reason)) = repair_status(&sample(&answer), "rebalance") else {
             panic!("blocks are left");
         };
         assert_eq!(reason, "the repair is incomplete\nnode aa: 23 blocks");
         let answer = json!({ "success": { "aa": [worker] }, "error": { "bb": "not connected" } });
-        assert!(repair_status(&answer, "tables").is_err());
+        assert!(repair_status(&sample(&answer), "tables").is_err());
     }
 
     #[test]
@@ -261,7 +267,10 @@ mod tests {
         let judge = |queued: u64, errors: u64| {
             let fetch =
                 json!({ "name": "fetch", "queueLength": queued, "persistentErrors": errors });
-            repair_status(&json!({ "success": { "aa": [fetch, { "unrepaired": {} }] } }), "blocks")
+            repair_status(
+                &sample(&json!({ "success": { "aa": [fetch, { "unrepaired": {} }] } })),
+                "blocks",
+            )
         };
         assert!(matches!(judge(3, 0), Ok(WaitStatus::Running(_))));
         assert!(matches!(judge(0, 3), Ok(WaitStatus::Failed(_))));
@@ -273,22 +282,22 @@ mod tests {
     #[test]
     fn no_repair_of_an_earlier_release_is_called_complete() {
         let answer = json!({ "success": { "aa": [{ "name": "repair" }] } });
-        assert!(matches!(repair_status(&answer, "rebalance"), Ok(WaitStatus::Failed(_))));
+        assert!(matches!(repair_status(&sample(&answer), "rebalance"), Ok(WaitStatus::Failed(_))));
         assert!(
-            matches!(repair_status(&answer, "tables"), Ok(WaitStatus::Complete(words)) if !words.contains("complete"))
+            matches!(repair_status(&sample(&answer), "tables"), Ok(WaitStatus::Complete(words)) if !words.contains("complete"))
         );
     }
 
     #[test]
     fn layout_change_completes_when_all_blocks_are_copied() {
         let history = |waiting: Value, complete: bool| {
-            find_completion_message(
+            is_layout_complete(&sample(
                 &json!({ "waitingFor": waiting, "copying": { "complete": complete } }),
-            )
+            ))
         };
-        assert_eq!(history(json!([{ "version": 2 }]), true), None);
-        assert_eq!(history(json!([]), false), None, "blocks are still to be copied");
-        assert!(history(json!([]), true).is_some());
+        assert!(!history(json!([{ "version": 2 }]), true));
+        assert!(!history(json!([]), false), "blocks are still to be copied");
+        assert!(history(json!([]), true));
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! `mews worker`.
 
+use std::collections::BTreeMap;
+
 use argh::{ArgsInfo, FromArgs};
-use serde_json::{Value, json};
+use mews_core::admin::api::{LocalSetWorkerVariableResponse, PerNode, WorkerInfoResp};
+use serde_json::json;
 
 use super::{
     Client, Failure, Output, find,
-    value::{as_list, format_duration, object_fields, to_text},
+    value::{format_duration, or_dash, pair, read},
 };
 use crate::page::{Page, to_row};
 
@@ -90,7 +93,7 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
         WorkerCommand::List(args) => {
             let filter = json!({ "busyOnly": args.busy, "errorOnly": args.errors });
             let json = find::call_nodes(client, "ListWorkers", &args.node, Some(&filter))?;
-            Ok(Output::per_node(json, show_workers))
+            Output::per_node(json, show_workers)
         }
         WorkerCommand::Info(args) => {
             if args.node == "*" {
@@ -99,109 +102,79 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
                 ));
             }
             let all = find::call_nodes(client, "ListWorkers", &args.node, Some(&json!({})))?;
-            let id = find_worker_id(&all, &args.worker)?;
+            let id = find_worker_id(&read(&all)?, &args.worker)?;
             let body = json!({ "id": id });
             let json = find::call_nodes(client, "GetWorkerInfo", &args.node, Some(&body))?;
-            Ok(Output::per_node(json, show_worker))
+            Output::per_node(json, show_worker)
         }
         WorkerCommand::Get(args) => {
             let body = json!({ "variable": args.variable });
             let json = find::call_nodes(client, "GetWorkerVariable", &args.node, Some(&body))?;
-            Ok(Output::per_node(json, show_variables))
+            Output::per_node(json, show_variables)
         }
         WorkerCommand::Set(args) => {
             let body = json!({ "variable": args.variable, "value": args.value });
             let json = find::call_nodes(client, "SetWorkerVariable", &args.node, Some(&body))?;
-            Ok(Output::per_node(json, |set| {
-                let is =
-                    format!("Set {} to {}.", to_text(&set["variable"]), to_text(&set["value"]));
-                Page::new().line(is)
-            }))
+            Output::per_node(json, |set: LocalSetWorkerVariableResponse| {
+                Page::new().line(format!("Set {} to {}.", set.variable, set.value))
+            })
         }
     }
 }
 
-fn find_worker_id(answer: &Value, wanted: &str) -> Result<Value, Failure> {
-    let nodes = object_fields(&answer["success"]);
-    let mut all = nodes.values().flat_map(as_list);
-    let meant = |worker: &&Value| worker["name"] == wanted || to_text(&worker["id"]) == wanted;
-    let found = all.find(meant).map(|worker| worker["id"].clone());
-    found.ok_or_else(|| {
+fn find_worker_id(answer: &PerNode<Vec<WorkerInfoResp>>, wanted: &str) -> Result<u64, Failure> {
+    let mut all = answer.success.values().flatten();
+    let found = all.find(|worker| worker.name == wanted || worker.id.to_string() == wanted);
+    found.map(|worker| worker.id).ok_or_else(|| {
         Failure::Failed(format!("no worker matches {wanted}. See `mews worker list`"))
     })
 }
 
-/// Formats a node's answer to `ListWorkers`.
-pub(super) fn show_workers(workers: &Value) -> Page {
-    if as_list(workers).is_empty() {
+pub(super) fn show_workers(workers: Vec<WorkerInfoResp>) -> Page {
+    if workers.is_empty() {
         return Page::new().line("None.");
     }
     let mut rows = vec![to_row(&["worker", "state", "errors", "queue", "progress", "more"])];
-    for worker in as_list(workers) {
-        rows.push(vec![
-            to_text(&worker["name"]),
-            format_state(worker),
-            to_text(&worker["consecutiveErrors"]),
-            to_text(&worker["queueLength"]),
-            to_text(&worker["progress"]),
-            list_notes(worker).join(", "),
-        ]);
+    for worker in workers {
+        let (errors, notes) =
+            (worker.consecutive_errors.to_string(), list_notes(&worker).join(", "));
+        let (queue, progress) = (or_dash(worker.queue_length), or_dash(worker.progress));
+        rows.push(vec![worker.name, worker.state.0, errors, queue, progress, notes]);
     }
     Page::new().table(rows)
 }
 
-/// Garage's state can be an object that also tells when a throttled worker continues.
-fn format_state(worker: &Value) -> String {
-    match &worker["state"] {
-        Value::Object(throttled) => throttled.keys().next().cloned().unwrap_or_default(),
-        other @ (Value::Null
-        | Value::Bool(_)
-        | Value::Number(_)
-        | Value::String(_)
-        | Value::Array(_)) => to_text(other),
-    }
-}
-
 /// The worker's own messages, and its last error.
-fn list_notes(worker: &Value) -> Vec<String> {
-    let mut more: Vec<String> = as_list(&worker["freeform"]).iter().map(to_text).collect();
-    let error = &worker["lastError"];
-    if !error.is_null() {
-        let ago = format_duration(error["secsAgo"].as_u64().unwrap_or(0));
-        more.push(format!("failed {ago} ago: {}", to_text(&error["message"])));
-    }
-    more
+fn list_notes(worker: &WorkerInfoResp) -> Vec<String> {
+    let error = worker.last_error.as_ref();
+    let error =
+        error.map(|it| format!("failed {} ago: {}", format_duration(it.secs_ago), it.message));
+    worker.freeform.iter().cloned().chain(error).collect()
 }
 
-/// Formats a node's answer to `GetWorkerInfo`.
-fn show_worker(worker: &Value) -> Page {
+fn show_worker(worker: WorkerInfoResp) -> Page {
     let mut rows = vec![
-        vec!["worker".to_owned(), to_text(&worker["name"])],
-        vec!["number".to_owned(), to_text(&worker["id"])],
-        vec!["state".to_owned(), format_state(worker)],
-        vec!["consecutive errors".to_owned(), to_text(&worker["consecutiveErrors"])],
-        vec!["total errors".to_owned(), to_text(&worker["errors"])],
-        vec!["queue".to_owned(), to_text(&worker["queueLength"])],
-        vec!["progress".to_owned(), to_text(&worker["progress"])],
+        pair("worker", &worker.name),
+        pair("number", worker.id),
+        pair("state", &worker.state.0),
+        pair("consecutive errors", worker.consecutive_errors),
+        pair("total errors", worker.errors),
+        pair("queue", or_dash(worker.queue_length)),
+        pair("progress", or_dash(worker.progress.as_ref())),
     ];
-    if let Some(left) = worker["secsLeft"].as_u64() {
-        rows.push(vec!["time left".to_owned(), format_duration(left)]);
-    }
-    rows.extend(list_notes(worker).into_iter().map(|line| vec!["also".to_owned(), line]));
+    rows.extend(worker.secs_left.map(|left| pair("time left", format_duration(left))));
+    rows.extend(list_notes(&worker).into_iter().map(|line| pair("also", line)));
     Page::new().pairs(rows)
 }
 
-/// Formats a node's answer to `GetWorkerVariable`.
-fn show_variables(variables: &Value) -> Page {
-    let rows =
-        object_fields(variables).into_iter().map(|(name, value)| vec![name, to_text(&value)]);
-    Page::new().pairs(rows.collect())
+fn show_variables(variables: BTreeMap<String, String>) -> Page {
+    Page::new().pairs(variables.into_iter().map(|(name, value)| vec![name, value]).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::page::Screen;
+    use crate::{admin::value::sample, page::Screen};
 
     #[test]
     fn a_worker_is_found_by_name_or_number_and_shown() {
@@ -212,9 +185,9 @@ mod tests {
         });
         let answer = json!({ "success": { "aa": [{ "id": 1, "name": "queue" }, worker] } });
         for wanted in ["scrub", "2"] {
-            assert_eq!(find_worker_id(&answer, wanted).ok(), Some(json!(2)));
+            assert_eq!(find_worker_id(&sample(&answer), wanted).ok(), Some(2));
         }
-        assert!(find_worker_id(&answer, "frob").is_err());
+        assert!(find_worker_id(&sample(&answer), "frob").is_err());
         let expected = "\
 worker              scrub
 number              2
@@ -226,13 +199,13 @@ progress            4.2 %
 time left           5 min
 also                12 checked
 ";
-        assert_eq!(show_worker(&worker).render(Screen::default()), expected);
+        assert_eq!(show_worker(sample(&worker)).render(Screen::default()), expected);
     }
 
     #[test]
     fn worker_variables_are_shown_as_pairs() {
         let answer = json!({ "pace": "normal", "snapshots-kept": "2" });
         let expected = "pace            normal\nsnapshots-kept  2\n";
-        assert_eq!(show_variables(&answer).render(Screen::default()), expected);
+        assert_eq!(show_variables(sample(&answer)).render(Screen::default()), expected);
     }
 }

@@ -131,9 +131,7 @@ fn fetch_names(kind: NameKind, target: AdminOptions) -> Vec<(String, String)> {
         NameKind::Bucket => admin::list_buckets(&client),
         NameKind::Key => admin::list_keys(&client),
         NameKind::Token => admin::list_tokens(&client),
-        NameKind::Node => {
-            client.get("GetClusterStatus", &[]).map(|status| admin::list_nodes(&status))
-        }
+        NameKind::Node => admin::fetch_status(&client).map(admin::list_nodes),
     };
     found.unwrap_or_default().into_iter().flat_map(|it| item_candidates(kind, it)).collect()
 }

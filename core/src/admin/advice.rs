@@ -4,11 +4,14 @@
 
 mod zones;
 
-use serde_json::Value;
-
-pub use super::api::Advice;
-use super::value::{as_list, format_bytes, short_id, to_text};
-use crate::block::disk::Space;
+use super::{
+    api::{
+        Advice, CopyingResp, FreeSpaceResp, GetClusterHealthResponse, GetClusterStatusResponse,
+        LayoutWait, NodeResp,
+    },
+    value::shorten_id,
+};
+use crate::{block::disk::Space, placement::explain::BinarySize};
 
 fn note(text: impl Into<String>) -> Advice {
     Advice { is_warning: false, text: text.into() }
@@ -18,69 +21,64 @@ pub(super) fn warning(text: impl Into<String>) -> Advice {
     Advice { is_warning: true, text: text.into() }
 }
 
-fn read_number(of: &Value, field: &str) -> u64 {
-    of[field].as_u64().unwrap_or(0)
-}
-
-/// The cluster's health, in a sentence. From the answer of `GetClusterHealth`.
-pub fn describe_health(health: &Value) -> Advice {
-    let number = |field: &str| read_number(health, field);
+/// The cluster's health, in a sentence.
+pub fn describe_health(health: &GetClusterHealthResponse) -> Advice {
     let (all, quorum, complete) =
-        (number("partitions"), number("partitionsQuorum"), number("partitionsAllOk"));
+        (health.partitions, health.partitions_quorum, health.partitions_all_ok);
     let nodes =
-        format!("{} of {} storage nodes are up", number("storageNodesUp"), number("storageNodes"));
-    match health["status"].as_str() {
-        Some("healthy") => note(format!(
+        format!("{} of {} storage nodes are up", health.storage_nodes_up, health.storage_nodes);
+    match health.status.0.as_str() {
+        "healthy" => note(format!(
             "All data can be read and written, and all replicas are available: {nodes}."
         )),
-        Some("degraded") if number("nodesWithUnreadableData") > 0 => {
+        "degraded" if health.nodes_with_unreadable_data > 0 => {
             warning(format!("Some objects cannot be read; {nodes}."))
         }
-        Some("degraded") if number("storageNodesFull") > 0 => warning(format!(
+        "degraded" if health.storage_nodes_full > 0 => warning(format!(
             "{}, but {} of {} storage nodes reject writes: {}.",
-            if number("partitionsWritable") < all {
+            if health.partitions_writable < all {
                 "All data can be read"
             } else {
                 "All data can be read and written"
             },
-            number("storageNodesFull"),
-            number("storageNodes"),
-            if number("unwritableDirectories") > 0 {
+            health.storage_nodes_full,
+            health.storage_nodes,
+            if health.unwritable_directories > 0 {
                 "their disks are full, read-only or failing"
             } else {
                 "their disks are full. Free space or add capacity"
             }
         )),
-        Some("degraded") if number("unwritableDirectories") > 0 => warning(format!(
+        "degraded" if health.unwritable_directories > 0 => warning(format!(
             "{} directories of storage nodes are not writable: their disks are read-only or failing.",
-            number("unwritableDirectories")
+            health.unwritable_directories
         )),
-        Some("degraded") if number("failedRequests") > 0 => warning(format!(
+        "degraded" if health.failed_requests > 0 => warning(format!(
             "{} recent requests failed; {nodes}. See the logs of the nodes.",
-            number("failedRequests")
+            health.failed_requests
         )),
-        Some("degraded") if complete == all && number("blocksFailed") > 0 => warning(format!(
+        "degraded" if complete == all && health.blocks_failed > 0 => warning(format!(
             "{} copies of blocks could not be fetched from any node, so their objects may be unreadable. See `mews block list-errors --node '*'`.",
-            number("blocksFailed")
+            health.blocks_failed
         )),
-        Some("degraded") if complete == all && number("nodesWithProblems") > 0 => warning(format!(
+        "degraded" if complete == all && health.nodes_with_problems > 0 => warning(format!(
             "Requests are served, but attention is needed at {} of the nodes; {nodes}.",
-            number("nodesWithProblems")
+            health.nodes_with_problems
         )),
-        Some("degraded")
-            if complete == all && number("blocksMissing") == 0 && number("nodesCatchingUp") > 0 =>
+        "degraded"
+            if complete == all && health.blocks_missing == 0 && health.nodes_catching_up > 0 =>
         {
             note(format!(
                 "All data can be read and written, and a check for missed writes is under way at {} of the nodes: {nodes}.",
-                number("nodesCatchingUp")
+                health.nodes_catching_up
             ))
         }
-        Some("degraded") if complete == all => warning(format!(
+        "degraded" if complete == all => warning(format!(
             "All data can be read and written, but {} blocks (about {}) lack a replica and are being fetched.",
-            number("blocksMissing"),
-            format_bytes(&health["bytesMissing"])
+            health.blocks_missing,
+            BinarySize(health.bytes_missing)
         )),
-        Some("degraded") => warning(format!(
+        "degraded" => warning(format!(
             "All data can be read and written, but {} of {all} partitions lack a replica: {nodes}.",
             all - complete.min(all)
         )),
@@ -92,20 +90,19 @@ pub fn describe_health(health: &Value) -> Advice {
     }
 }
 
-/// The layout, the nodes and the jobs. From the answer of `GetClusterStatus`.
-pub fn describe_status(status: &Value) -> Vec<Advice> {
-    let nodes = as_list(&status["nodes"]).iter().flat_map(describe_node);
-    let failing = as_list(&status["jobs"]).iter().filter(|job| read_number(job, "failures") > 0);
+/// The layout, the nodes and the jobs.
+pub fn describe_status(status: &GetClusterStatusResponse) -> Vec<Advice> {
+    let nodes = status.nodes.iter().flat_map(describe_node);
+    let failing = status.jobs.iter().filter(|job| job.failures > 0);
     let failing = failing.map(|job| {
         warning(format!(
             "The job {} failed {} times in a row; see `mews worker list`.",
-            to_text(&job["name"]),
-            to_text(&job["failures"])
+            job.name, job.failures
         ))
     });
-    let stalled = as_list(&status["jobs"]).iter().filter_map(|job| {
-        let reason = job["stall"].as_str()?;
-        Some(warning(format!("The job {} makes no progress: {reason}.", to_text(&job["name"]))))
+    let stalled = status.jobs.iter().filter_map(|job| {
+        let reason = job.stall.as_ref()?;
+        Some(warning(format!("The job {} makes no progress: {reason}.", job.name)))
     });
     let all = describe_layout(status)
         .into_iter()
@@ -116,27 +113,28 @@ pub fn describe_status(status: &Value) -> Vec<Advice> {
 }
 
 /// An unfinished upgrade, and the nodes that are refused because of their release.
-fn describe_upgrade(status: &Value) -> Vec<Advice> {
-    let refused: Vec<&Value> =
-        as_list(&status["nodes"]).iter().filter(|node| node["refusal"].is_string()).collect();
-    let refusals = refused.iter().map(|node| format!("Refused: {}.", to_text(&node["refusal"])));
-    let release = to_text(&status["level"]["release"]);
-    let waiting = as_list(&status["level"]["waitingFor"]).iter();
-    let waiting = waiting.filter(|each| refused.iter().all(|node| node["id"] != each["node"]));
+fn describe_upgrade(status: &GetClusterStatusResponse) -> Vec<Advice> {
+    let refused = status.nodes.iter().filter_map(|node| Some((&node.id, node.refusal.as_ref()?)));
+    let refusals = refused.clone().map(|(_, reason)| format!("Refused: {reason}."));
+    let release = &status.level.release;
+    let waiting = status.level.waiting_for.iter();
+    let waiting = waiting.filter(|each| refused.clone().all(|(id, _)| *id != each.node));
     let waiting = waiting.map(|each| {
-        note(format!("Only the features of {release} are available: {}.", to_text(&each["reason"])))
+        note(format!("Only the features of {release} are available: {}.", each.reason))
     });
     refusals.map(warning).chain(waiting).collect()
 }
 
 /// TLS certificates that expire soon. Nodes with the same certificate share a line.
-fn describe_certificates(status: &Value) -> Vec<Advice> {
+fn describe_certificates(status: &GetClusterStatusResponse) -> Vec<Advice> {
     let mut warnings: Vec<(&str, Vec<String>)> = Vec::new();
-    for node in as_list(&status["nodes"]) {
-        let Some(warning) = node["certificate"]["warning"].as_str() else { continue };
+    for node in &status.nodes {
+        let Some(warning) = node.certificate.as_ref().and_then(|it| it.warning.as_deref()) else {
+            continue;
+        };
         match warnings.iter_mut().find(|(other, _)| *other == warning) {
-            Some((_, nodes)) => nodes.push(short_id(&node["id"])),
-            None => warnings.push((warning, vec![short_id(&node["id"])])),
+            Some((_, nodes)) => nodes.push(shorten_id(&node.id)),
+            None => warnings.push((warning, vec![shorten_id(&node.id)])),
         }
     }
     let line =
@@ -144,14 +142,14 @@ fn describe_certificates(status: &Value) -> Vec<Advice> {
     warnings.into_iter().map(line).collect()
 }
 
-fn describe_layout(status: &Value) -> Vec<Advice> {
-    let mut all = match status["layoutVersion"].as_u64() {
-        Some(0) | None => vec![note(
+fn describe_layout(status: &GetClusterStatusResponse) -> Vec<Advice> {
+    let mut all = match status.layout_version {
+        0 => vec![note(
             "No layout exists. Assign roles with `mews layout assign`, then run `mews layout apply`.",
         )],
-        Some(version) => vec![note(format!("Layout version {version}."))],
+        version => vec![note(format!("Layout version {version}."))],
     };
-    let mut steps = describe_waiting(status);
+    let mut steps = describe_waiting(&status.waiting_for);
     if let Some(first) = steps.first_mut() {
         *first = format!("Layout change in progress. {first}");
         all.extend(steps.into_iter().map(note));
@@ -163,98 +161,96 @@ fn describe_layout(status: &Value) -> Vec<Advice> {
             )));
         }
     }
-    all.extend(describe_copying(status).into_iter().map(note));
-    match status["consistencyMode"].as_str() {
-        None | Some("consistent") => {}
-        Some("degraded") => {
+    all.extend(describe_copying(&status.copying).into_iter().map(note));
+    match status.consistency_mode.0.as_str() {
+        "" | "consistent" => {}
+        "degraded" => {
             all.push(warning("consistency_mode = \"degraded\": reads may return stale data."));
         }
-        Some(mode) => {
+        mode => {
             all.push(warning(format!("consistency_mode = \"{mode}\": recent writes may be lost.")));
         }
     }
     all
 }
 
-/// The steps that a layout change waits for. From the answer of `GetClusterLayoutHistory` or `GetClusterStatus`.
-pub fn describe_waiting(answer: &Value) -> Vec<String> {
-    let line = |waiting: &Value| {
-        let nodes: Vec<String> = as_list(&waiting["nodes"]).iter().map(short_id).collect();
-        let step = match waiting["step"].as_str() {
-            Some("ack") => "to finish earlier requests",
-            Some("sync") if nodes.len() == 1 => "to fetch its data",
-            Some("sync") => "to fetch their data",
+/// The steps that a layout change waits for.
+pub fn describe_waiting(steps: &[LayoutWait]) -> Vec<String> {
+    let line = |waiting: &LayoutWait| {
+        let nodes: Vec<String> = waiting.nodes.iter().map(|id| shorten_id(id)).collect();
+        let step = match waiting.step.0.as_str() {
+            "ack" => "to finish earlier requests",
+            "sync" if nodes.len() == 1 => "to fetch its data",
+            "sync" => "to fetch their data",
             _ => "to switch reads to it",
         };
-        format!("Version {} waits for {} {step}.", waiting["version"], nodes.join(", "))
+        format!("Version {} waits for {} {step}.", waiting.version, nodes.join(", "))
     };
-    as_list(&answer["waitingFor"]).iter().map(line).collect()
+    steps.iter().map(line).collect()
 }
 
 /// Disconnected nodes that the layout waits for.
-fn list_dead_blockers(status: &Value) -> Vec<String> {
-    let waiting = as_list(&status["waitingFor"]).iter().flat_map(|step| as_list(&step["nodes"]));
-    let waits = |node: &&Value| waiting.clone().any(|waiting| *waiting == node["id"]);
-    let down = as_list(&status["nodes"]).iter().filter(|node| node["isUp"] == false);
-    down.filter(waits).map(|node| short_id(&node["id"])).collect()
+fn list_dead_blockers(status: &GetClusterStatusResponse) -> Vec<String> {
+    let waiting = status.waiting_for.iter().flat_map(|step| &step.nodes);
+    let waits = |node: &&NodeResp| waiting.clone().any(|waiting| *waiting == node.id);
+    let down = status.nodes.iter().filter(|node| !node.is_up);
+    down.filter(waits).map(|node| shorten_id(&node.id)).collect()
 }
 
-/// The blocks that the newest layout's nodes still lack; empty if there are none. From the answer of
-/// `GetClusterLayoutHistory` or `GetClusterStatus`.
-pub fn describe_copying(answer: &Value) -> Vec<String> {
-    let copying = &answer["copying"];
+/// The blocks that the newest layout's nodes still lack; empty if there are none.
+pub fn describe_copying(copying: &CopyingResp) -> Vec<String> {
     let mut lines = Vec::new();
-    if read_number(copying, "blocks") > 0 {
+    if copying.blocks > 0 {
         lines.push(format!(
             "{} blocks remain to be copied (about {}).",
-            read_number(copying, "blocks"),
-            format_bytes(&copying["bytes"])
+            copying.blocks,
+            BinarySize(copying.bytes)
         ));
     }
-    if read_number(copying, "failed") > 0 {
+    if copying.failed > 0 {
         lines.push(format!(
             "{} of them failed on all nodes and will be retried. See `mews block list-errors --node '*'`.",
-            read_number(copying, "failed")
+            copying.failed
         ));
     }
-    let unknown: Vec<String> = as_list(&copying["unknown"]).iter().map(short_id).collect();
+    let unknown: Vec<String> = copying.unknown.iter().map(|id| shorten_id(id)).collect();
     if !unknown.is_empty() {
         lines.push(format!("The missing blocks of {} are not known yet.", unknown.join(", ")));
     }
     lines
 }
 
-fn describe_node(node: &Value) -> Vec<Advice> {
-    let (name, mut all) = (short_id(&node["id"]), Vec::new());
-    if node["recovering"] == true {
+fn describe_node(node: &NodeResp) -> Vec<Advice> {
+    let (name, mut all) = (shorten_id(&node.id), Vec::new());
+    if node.recovering {
         all.push(note(format!(
             "{name} is fetching missing rows; meanwhile, other replicas serve them."
         )));
     }
-    let rows = read_number(node, "unconfirmedRows");
+    let rows = node.unconfirmed_rows;
     if rows > 0 {
         all.push(warning(format!(
             "{name} has {rows} rows that exist on no other node: written during a network partition, or lost or deleted elsewhere since. See \"A node that was cut off\" in core/docs/cluster.md."
         )));
     }
-    let damaged = read_number(node, "damagedRows");
+    let damaged = node.damaged_rows;
     if damaged > 0 {
         all.push(warning(format!(
             "{name} has {damaged} damaged rows without a replica; their objects are unreadable. Find them in its log. Upload them again or restore a snapshot, then run `mews repair tables --node {name}`."
         )));
     }
-    for problem in as_list(&node["problems"]) {
-        all.push(warning(format!("{name}: {}", to_text(&problem["text"]))));
+    for problem in &node.problems {
+        all.push(warning(format!("{name}: {}", problem.text)));
     }
     all.extend(describe_keys(node).map(warning));
     all.extend(describe_blocks(node));
-    if read_number(node, "lagBytes") > read_number(&node["missingBlocks"], "bytes") {
+    if node.lag_bytes > missing_bytes(node) {
         all.push(warning(format!(
             "{name} has missed about {} of writes.",
-            format_bytes(&node["lagBytes"])
+            BinarySize(node.lag_bytes)
         )));
     }
-    let skew = node["clockSkewMillis"].as_i64().unwrap_or(0);
+    let skew = node.clock_skew_millis.unwrap_or(0);
     if skew.abs() > 3000 {
         all.push(warning(format!(
             "The clock of {name} is {} s {} the clock of this node. Synchronise both, for example with NTP.",
@@ -266,38 +262,32 @@ fn describe_node(node: &Value) -> Vec<Advice> {
 }
 
 /// Encryption keys that a node lacks, or that would leave with it.
-fn describe_keys(node: &Value) -> Option<String> {
-    let name = short_id(&node["id"]);
-    let join = |field: &str| {
-        let ids: Vec<String> =
-            as_list(&node["encryptionKeys"][field]).iter().map(to_text).collect();
-        (!ids.is_empty()).then(|| ids.join(", "))
-    };
-    if let Some(keys) = join("onlyHere") {
+fn describe_keys(node: &NodeResp) -> Option<String> {
+    let name = shorten_id(&node.id);
+    let join = |ids: &[String]| (!ids.is_empty()).then(|| ids.join(", "));
+    if let Some(keys) = join(&node.encryption_keys.only_here) {
         Some(format!(
             "Only {name} has the key {keys}, which encrypted objects may need. Before you shut it down, add its key to encryption_key on the other nodes; it may be in meta/encryption_key."
         ))
-    } else if let Some(keys) = join("missing") {
+    } else if let Some(keys) = join(&node.encryption_keys.missing) {
         Some(format!(
             "{name} cannot read encrypted objects that need the key {keys}. Add it to encryption_key; `mews encryption status` shows which nodes have it."
         ))
     } else {
-        (node["lacksEncryptionKey"] == true).then(|| format!(
+        node.lacks_encryption_key.then(|| format!(
             "{name} cannot read objects that other nodes encrypt. Set the same encryption_key on all nodes; the first node may have it in meta/encryption_key."
         ))
     }
 }
 
 /// The state of a node's blocks: how many it lacks, and whether other nodes still need its own.
-fn describe_blocks(node: &Value) -> Vec<Advice> {
-    let (name, missing) = (short_id(&node["id"]), &node["missingBlocks"]);
-    let is_down = node["isUp"] == false;
-    match node["mayBeSwitchedOff"].as_bool() {
+fn describe_blocks(node: &NodeResp) -> Vec<Advice> {
+    let name = shorten_id(&node.id);
+    let is_down = !node.is_up;
+    match node.may_be_switched_off {
         // Unconfirmed rows have their own warning.
-        Some(false) if read_number(node, "unconfirmedRows") > 0 => Vec::new(),
-        Some(false) if !is_down && !as_list(&node["encryptionKeys"]["onlyHere"]).is_empty() => {
-            Vec::new()
-        }
+        Some(false) if node.unconfirmed_rows > 0 => Vec::new(),
+        Some(false) if !is_down && !node.encryption_keys.only_here.is_empty() => Vec::new(),
         Some(true) if is_down => Vec::new(),
         Some(false) if is_down => vec![warning(format!(
             "{name} is down and may hold data that is not replicated yet. Start it, unless it is permanently lost."
@@ -306,12 +296,12 @@ fn describe_blocks(node: &Value) -> Vec<Advice> {
         Some(false) => {
             vec![warning(format!("{name} is draining. Do not shut it down yet."))]
         }
-        None if node["isUp"] == true => {
-            let lacking = read_number(missing, "blocks");
+        None if node.is_up => {
+            let lacking = node.missing_blocks.as_ref().map_or(0, |missing| missing.blocks);
             let fetching = (lacking > 0).then(|| {
                 warning(format!(
                     "{name} is fetching {lacking} missing blocks (about {}) from other nodes.{}",
-                    format_bytes(&missing["bytes"]),
+                    BinarySize(missing_bytes(node)),
                     describe_catch_up(node).unwrap_or_default(),
                 ))
             });
@@ -321,21 +311,21 @@ fn describe_blocks(node: &Value) -> Vec<Advice> {
     }
 }
 
-fn describe_catch_up(node: &Value) -> Option<String> {
-    let seconds = node["catchUpSecs"].as_u64().filter(|seconds| *seconds > 0)?;
+fn describe_catch_up(node: &NodeResp) -> Option<String> {
+    let seconds = node.catch_up_secs.filter(|seconds| *seconds > 0)?;
     let time = match seconds {
         ..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),
         _ => format!("{} h", seconds / 3600),
     };
-    let rate = crate::rate::format_rounded(read_number(&node["missingBlocks"], "bytes") / seconds);
+    let rate = crate::rate::format_rounded(missing_bytes(node) / seconds);
     Some(format!(" That takes about {time} at {rate}."))
 }
 
 /// A storage node that has been down for days. The others keep the tombstones that it lacks.
-fn describe_absence(node: &Value) -> Vec<Advice> {
-    let (name, days) = (short_id(&node["id"]), read_number(node, "lastSeenSecsAgo") / (24 * 3600));
-    if node["role"]["capacity"].is_null() || days == 0 {
+fn describe_absence(node: &NodeResp) -> Vec<Advice> {
+    let (name, days) = (shorten_id(&node.id), node.last_seen_secs_ago.unwrap_or(0) / (24 * 3600));
+    if !is_storage(node) || days == 0 {
         return Vec::new();
     }
     vec![warning(format!(
@@ -344,13 +334,17 @@ fn describe_absence(node: &Value) -> Vec<Advice> {
 }
 
 /// Disk problems of a connected node that prevent it from storing data or serving clients.
-fn describe_disks(node: &Value) -> Vec<Advice> {
-    let (name, mut all) = (short_id(&node["id"]), Vec::new());
-    let unwritable = read_number(node, "unwritableDirectories");
-    if !node["role"]["capacity"].is_null() {
-        for (disk, space) in [("data", "dataPartition"), ("metadata", "metadataPartition")] {
-            // An unwritable directory counts as full too.
-            if is_full(&node[space]) && !(unwritable > 0 && node[space]["available"] == 0) {
+fn describe_disks(node: &NodeResp) -> Vec<Advice> {
+    let (name, mut all) = (shorten_id(&node.id), Vec::new());
+    let unwritable = node.unwritable_directories;
+    if is_storage(node) {
+        for (disk, space) in
+            [("data", &node.data_partition), ("metadata", &node.metadata_partition)]
+        {
+            let Some(FreeSpaceResp { available, total }) = *space else { continue };
+            // Only the reserve is left. An unwritable directory counts as full too.
+            let is_full = Space { total, available }.usable_bytes(None) == 0;
+            if is_full && !(unwritable > 0 && available == 0) {
                 all.push(warning(format!(
                     "The {disk} disk of {name} is full and rejects writes. Free space or add capacity."
                 )));
@@ -362,17 +356,17 @@ fn describe_disks(node: &Value) -> Vec<Advice> {
             "{unwritable} directories of {name} are not writable: the disk is read-only or failing. See the log of {name}."
         )));
     }
-    let failed = read_number(node, "failedRequests");
+    let failed = node.failed_requests;
     if failed > 0 {
         all.push(warning(format!("{failed} recent requests to {name} failed. See its log.")));
     }
     all
 }
 
-/// Whether only the reserve of a file system is left, so that nothing more is stored there.
-fn is_full(space: &Value) -> bool {
-    let (available, total) = (space["available"].as_u64(), space["total"].as_u64());
-    available
-        .zip(total)
-        .is_some_and(|(available, total)| Space { total, available }.usable_bytes(None) == 0)
+fn is_storage(node: &NodeResp) -> bool {
+    node.role.as_ref().is_some_and(|role| role.capacity.is_some())
+}
+
+fn missing_bytes(node: &NodeResp) -> u64 {
+    node.missing_blocks.as_ref().map_or(0, |missing| missing.bytes)
 }

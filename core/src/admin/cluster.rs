@@ -114,7 +114,7 @@ pub(super) fn get_status(view: &View, status: &Status) -> api::GetClusterStatusR
         jobs: jobs.collect(),
         advice: Vec::new(),
     };
-    answer.advice = advice::describe_status(&serde_json::json!(answer));
+    answer.advice = advice::describe_status(&answer);
     answer
 }
 

@@ -134,7 +134,7 @@ pub(super) fn is_full(node: &NodeStatus) -> bool {
 
 pub(super) fn get_health(status: &Status, mode: Consistency) -> api::GetClusterHealthResponse {
     let mut health = compute_health(status, mode);
-    health.message = advice::describe_health(&serde_json::json!(health)).text;
+    health.message = advice::describe_health(&health).text;
     health
 }
 

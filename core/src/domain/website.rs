@@ -47,41 +47,41 @@ pub fn is_valid_index(text: &str) -> bool {
 #[schemars(rename = "website.RoutingRule")]
 pub struct WebsiteRule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    condition: Option<Condition>,
-    redirect: Redirect,
+    pub condition: Option<Condition>,
+    pub redirect: Redirect,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 #[schemars(rename = "website.Condition")]
-struct Condition {
+pub struct Condition {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 400, max = 499))]
-    http_error_code_returned_equals: Option<i64>,
+    pub http_error_code_returned_equals: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = KEY_MAX))]
-    key_prefix_equals: Option<String>,
+    pub key_prefix_equals: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 #[schemars(rename = "website.Redirect")]
-struct Redirect {
+pub struct Redirect {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = HOST_MAX), pattern(HOST_PATTERN))]
-    host_name: Option<String>,
+    pub host_name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<i32>", extend("enum" = [200, 301, 302, 303, 307, 308, 404, null]))]
-    http_redirect_code: Option<i64>,
+    pub http_redirect_code: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["http", "https", null]))]
-    protocol: Option<String>,
+    pub protocol: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = KEY_MAX))]
-    replace_key_prefix_with: Option<String>,
+    pub replace_key_prefix_with: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = KEY_MAX))]
-    replace_key_with: Option<String>,
+    pub replace_key_with: Option<String>,
 }
 
 /// `RedirectAllRequestsTo` in its JSON and XML format.
@@ -90,10 +90,10 @@ struct Redirect {
 #[schemars(rename = "website.Target")]
 pub struct RedirectTarget {
     #[schemars(length(min = 1, max = HOST_MAX), pattern(HOST_PATTERN))]
-    host_name: String,
+    pub host_name: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["http", "https", null]))]
-    protocol: Option<String>,
+    pub protocol: Option<String>,
 }
 
 impl WebsiteRule {

@@ -6,16 +6,22 @@ use std::{
     path::PathBuf,
 };
 
-use mews_core::{placement::explain::RoundSize, s3::date};
+use mews_core::{
+    admin::api::{
+        self, GetBucketInfoKey, GetBucketInfoResponse, GetClusterLayoutResponse, GetKeyInfoResponse,
+    },
+    placement::explain::RoundSize,
+    s3::date,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::file::{DesiredBucket, DesiredRole, DesiredState, DesiredWebsite, PERMISSIONS};
+use super::file::{DesiredBucket, DesiredRole, DesiredState, DesiredWebsite};
 use crate::admin::{
     Failure,
     bucket::site,
     find,
-    value::{as_list, join_list, shorten_id, to_text},
+    value::{read, shorten_id},
 };
 
 /// The present state of everything that a file names.
@@ -80,14 +86,14 @@ pub struct WebsiteDocuments {
 }
 
 impl WebsiteDocuments {
-    fn from_config(config: &Value) -> Self {
-        let named = |name: &str| config[name].as_str().map(str::to_owned);
-        Self { index: named("indexDocument"), error: named("errorDocument") }
+    fn of(bucket: &GetBucketInfoResponse) -> Option<Self> {
+        let site = bucket.website_config.as_ref()?;
+        Some(Self { index: Some(site.index_document.clone()), error: site.error_document.clone() })
     }
 
     /// The desired documents. Those that the file does not name are kept.
-    fn merge(wanted: &DesiredWebsite, config: &Value) -> Self {
-        let Self { index, error } = Self::from_config(config);
+    fn merge(wanted: &DesiredWebsite, current: Option<Self>) -> Self {
+        let Self { index, error } = current.unwrap_or(Self { index: None, error: None });
         let DesiredWebsite { index: new_index, error: new_error } = wanted.clone();
         Self { index: new_index.or(index), error: new_error.unwrap_or(error) }
     }
@@ -178,7 +184,8 @@ pub fn plan_changes(
 ) -> Result<Vec<ApplyChange>, Failure> {
     let mut changes = plan_layout(wanted, current)?;
     for (name, key) in &wanted.keys {
-        let existing = current.keys.get(name);
+        let existing: Option<GetKeyInfoResponse> = current.keys.get(name).map(read).transpose()?;
+        let existing = existing.as_ref();
         match (existing, &key.import) {
             (Some(_), _) => {}
             (None, None) => changes.push(ApplyChange::MakeKey { key: name.clone() }),
@@ -188,11 +195,11 @@ pub fn plan_changes(
                 secret_file: secret_file.clone(),
             }),
         }
-        let may = existing.is_some_and(|key| key["permissions"]["createBucket"] == true);
+        let may = existing.is_some_and(|key| key.permissions.create_bucket);
         if let Some(allow) = key.create_bucket.filter(|allow| *allow != may) {
             changes.push(ApplyChange::CreateBucket { key: name.clone(), allow });
         }
-        let at = existing.and_then(|key| key["expiration"].as_str());
+        let at = existing.and_then(|key| key.expiration.as_ref());
         let at = at.and_then(|at| date::parse_iso8601(at.as_bytes()));
         if let Some(expires) = key.expires.filter(|expires| *expires != at) {
             let expiration = expires.map(|at| date::to_iso8601(at).replace(".000Z", "Z"));
@@ -219,62 +226,58 @@ fn plan_bucket(
 ) -> Result<Vec<ApplyChange>, Failure> {
     let mut changes = Vec::new();
     let name = name.to_owned();
-    let nothing = Value::Null;
-    let current = all.buckets.get(&name).unwrap_or(&nothing);
+    let current = all.buckets.get(&name).unwrap_or(&Value::Null);
     if current.is_null() {
         changes.push(ApplyChange::MakeBucket { bucket: name.clone() });
     }
-    for alias in &wanted.aliases {
-        if !as_list(&current["globalAliases"]).iter().any(|existing| existing == alias.as_str()) {
-            changes.push(ApplyChange::Alias { bucket: name.clone(), alias: alias.clone() });
-        }
+    let current: GetBucketInfoResponse = read(current)?;
+    for alias in wanted.aliases.iter().filter(|alias| !current.global_aliases.contains(alias)) {
+        changes.push(ApplyChange::Alias { bucket: name.clone(), alias: alias.clone() });
     }
     for (key, names) in &wanted.local_aliases {
-        let grant = find_grant(current, all.keys.get(key));
-        let has = grant.map(|grant| as_list(&grant["bucketLocalAliases"])).unwrap_or_default();
-        for alias in names.iter().filter(|name| !has.iter().any(|has| has == name.as_str())) {
+        let grant = find_grant(&current, all.keys.get(key));
+        let has = grant.map(|grant| &grant.bucket_local_aliases[..]).unwrap_or_default();
+        for alias in names.iter().filter(|name| !has.contains(name)) {
             let (bucket, key, alias) = (name.clone(), key.clone(), alias.clone());
             changes.push(ApplyChange::LocalAlias { bucket, key, alias });
         }
     }
-    let existing = |field: &str| current["quotas"][field].as_u64();
-    let quotas = (existing("maxSize"), existing("maxObjects"));
+    let quotas = (current.quotas.max_size, current.quotas.max_objects);
     let max_size = wanted.max_size.unwrap_or(quotas.0);
     let max_objects = wanted.max_objects.unwrap_or(quotas.1);
     if (max_size, max_objects) != quotas {
         changes.push(ApplyChange::Quotas { bucket: name.clone(), max_size, max_objects });
     }
-    let config = &current["websiteConfig"];
-    let site = (current["websiteAccess"] == true).then(|| WebsiteDocuments::from_config(config));
+    let site = WebsiteDocuments::of(&current);
     let website = wanted.website.as_ref();
-    let website =
-        website.map(|site| site.as_ref().map(|site| WebsiteDocuments::merge(site, config)));
+    let website = website.map(|it| it.as_ref().map(|it| WebsiteDocuments::merge(it, site.clone())));
     if let Some(wanted) = website.filter(|wanted| *wanted != site) {
-        if let (Some(_), Some(host)) = (&wanted, site::find_redirect_all(config)) {
+        if let (Some(_), Some(host)) = (&wanted, site::find_redirect_all(&current)) {
             return Err(Failure::Failed(format!(
                 "the website {name} redirects all requests to {host}. Remove the redirect first: mews bucket website {name} --deny"
             )));
         }
-        let rules = site::count_rules(config);
+        let rules = site::list_rules(&current).len();
         changes.push(ApplyChange::Website { bucket: name.clone(), site: wanted, rules });
     }
-    let public = (current["publicRead"]["enabled"] == true).then(|| {
-        let prefixes = as_list(&current["publicRead"]["prefixes"]).iter();
-        prefixes.map(to_text).collect::<BTreeSet<_>>()
-    });
+    let api::GetBucketInfoPublicRead { enabled, prefixes } = &current.public_read;
+    let public = enabled.then(|| prefixes.iter().cloned().collect::<BTreeSet<_>>());
     if let Some(prefixes) = wanted.public.clone().filter(|wanted| *wanted != public) {
         changes.push(ApplyChange::Public { bucket: name.clone(), prefixes });
     }
     for (key, may) in &wanted.allow {
-        changes.extend(plan_permissions(&name, key, *may, find_grant(current, all.keys.get(key))));
+        changes.extend(plan_permissions(&name, key, *may, find_grant(&current, all.keys.get(key))));
     }
     Ok(changes)
 }
 
 /// The bucket's entry for a key.
-fn find_grant<'a>(bucket: &'a Value, key: Option<&Value>) -> Option<&'a Value> {
+fn find_grant<'a>(
+    bucket: &'a GetBucketInfoResponse,
+    key: Option<&Value>,
+) -> Option<&'a GetBucketInfoKey> {
     let id = &key?["accessKeyId"];
-    as_list(&bucket["keys"]).iter().find(|grant| grant["accessKeyId"] == *id)
+    bucket.keys.iter().find(|grant| grant.access_key_id == *id)
 }
 
 /// The permissions to grant to a key, and those to revoke.
@@ -282,12 +285,14 @@ fn plan_permissions(
     bucket: &str,
     key: &str,
     desired: [bool; 3],
-    grant: Option<&Value>,
+    grant: Option<&GetBucketInfoKey>,
 ) -> Vec<ApplyChange> {
-    let has = PERMISSIONS.map(|what| grant.is_some_and(|it| it["permissions"][what] == true));
+    let whole = grant.map(|it| it.permissions).unwrap_or_default();
+    let has = [whole.read, whole.write, whole.owner];
     let to_grant = std::array::from_fn(|at| desired[at] && !has[at]);
-    let prefixes = grant.map(|it| as_list(&it["prefixes"])).unwrap_or_default();
-    let has_in_part = PERMISSIONS.map(|what| prefixes.iter().any(|it| it[what] == true));
+    let prefixes = grant.map(|it| &it.prefixes[..]).unwrap_or_default();
+    let has_in_part =
+        [prefixes.iter().any(|it| it.read), prefixes.iter().any(|it| it.write), false];
     let to_revoke = std::array::from_fn(|at| (has[at] || has_in_part[at]) && !desired[at]);
     let (bucket, key) = (bucket.to_owned(), key.to_owned());
     let mut changes = Vec::new();
@@ -305,13 +310,13 @@ fn plan_permissions(
 }
 
 fn plan_layout(wanted: &DesiredState, current: &CurrentState) -> Result<Vec<ApplyChange>, Failure> {
-    let nodes = find::list_nodes(&current.status);
+    let nodes = find::list_nodes(read(&current.status)?);
+    let layout: GetClusterLayoutResponse = read(&current.layout)?;
     let mut changes = Vec::new();
     for (name, role) in &wanted.nodes {
         let id = find::by_prefix(find::NODES, &nodes, name)?.id.clone();
-        let existing =
-            as_list(&current.layout["roles"]).iter().find(|role| role["id"] == id.as_str());
-        if existing.is_none_or(|existing| !is_same_role(existing, role)) {
+        let existing = layout.roles.iter().find(|role| role.id == id);
+        if existing.is_none_or(|it| !is_same_role(&it.zone, it.capacity, &it.tags, role)) {
             let DesiredRole { zone, capacity, tags } = role.clone();
             changes.push(ApplyChange::Role { id, zone, capacity, tags });
         }
@@ -327,45 +332,32 @@ fn plan_layout(wanted: &DesiredState, current: &CurrentState) -> Result<Vec<Appl
         changes
             .push(ApplyChange::Parameters { replication_factor: copies, zone_redundancy: zones });
     }
-    check_staged_changes(&changes, &current.layout)?;
+    check_staged_changes(&changes, &layout)?;
     Ok(changes)
 }
 
-fn is_same_role(existing: &Value, role: &DesiredRole) -> bool {
-    existing["zone"] == role.zone.as_str()
-        && existing["capacity"].as_u64() == role.capacity
-        && join_list(&existing["tags"]) == role.tags.join(", ")
+fn is_same_role(zone: &str, capacity: Option<u64>, tags: &[String], role: &DesiredRole) -> bool {
+    zone == role.zone && capacity == role.capacity && tags.join(", ") == role.tags.join(", ")
 }
 
 /// Fails if there are staged changes that the file does not contain, because they would be applied too.
-fn check_staged_changes(changes: &[ApplyChange], layout: &Value) -> Result<(), Failure> {
-    let ours = |staged: &Value| {
-        changes.iter().any(|change| match change {
-            ApplyChange::Role { id, zone, capacity, tags } => {
-                let role =
-                    DesiredRole { zone: zone.clone(), capacity: *capacity, tags: tags.clone() };
-                staged["id"] == id.as_str()
-                    && staged["remove"] != true
-                    && is_same_role(staged, &role)
-            }
-            ApplyChange::Parameters { .. }
-            | ApplyChange::MakeKey { .. }
-            | ApplyChange::ImportKey { .. }
-            | ApplyChange::CreateBucket { .. }
-            | ApplyChange::Expiry { .. }
-            | ApplyChange::MakeBucket { .. }
-            | ApplyChange::Alias { .. }
-            | ApplyChange::LocalAlias { .. }
-            | ApplyChange::Quotas { .. }
-            | ApplyChange::Website { .. }
-            | ApplyChange::Public { .. }
-            | ApplyChange::Allow { .. }
-            | ApplyChange::Deny { .. } => false,
+fn check_staged_changes(
+    changes: &[ApplyChange],
+    layout: &GetClusterLayoutResponse,
+) -> Result<(), Failure> {
+    let ours = |staged: &api::StagedRole| {
+        let Some(it) = &staged.role else { return false };
+        changes.iter().any(|change| {
+            let ApplyChange::Role { id, zone, capacity, tags } = change.clone() else {
+                return false;
+            };
+            let role = DesiredRole { zone, capacity, tags };
+            staged.id == id && is_same_role(&it.zone, it.capacity, &it.tags, &role)
         })
     };
     let sets = changes.iter().any(|change| matches!(change, ApplyChange::Parameters { .. }));
-    let staged = as_list(&layout["stagedRoleChanges"]);
-    if staged.iter().all(ours) && (sets || layout["stagedParameters"].is_null()) {
+    let staged = &layout.staged_role_changes;
+    if staged.iter().all(ours) && (sets || layout.staged_parameters.is_none()) {
         return Ok(());
     }
     Err(Failure::Failed(

@@ -5,7 +5,10 @@ mod public;
 mod show;
 pub mod site;
 
-use mews_core::shell;
+use mews_core::{
+    admin::api::{GetBucketInfoKey, GetBucketInfoResponse, ListBucketsResponseItem},
+    shell,
+};
 use serde_json::{Map, Value, json};
 
 pub use args::BucketArgs;
@@ -19,7 +22,7 @@ use super::{
     Client, Failure, LIST_PAGE_SIZE, Output,
     confirm::require_confirmation,
     find,
-    value::{as_list, to_text},
+    value::{read, to_text},
 };
 use crate::page::Page;
 
@@ -27,11 +30,11 @@ use crate::page::Page;
 pub fn run_bucket(client: &Client, args: BucketArgs) -> Result<Output, Failure> {
     match args.command {
         BucketCommand::List(_) => {
-            Ok(Output::new(client.get_all("ListBuckets", LIST_PAGE_SIZE)?, show::bucket_table))
+            Output::parse(client.get_all("ListBuckets", LIST_PAGE_SIZE)?, show::bucket_table)
         }
         BucketCommand::Info(args) => {
             let id = find::bucket_id(client, &args.bucket)?;
-            Ok(Output::new(client.get("GetBucketInfo", &[("id", &id)])?, show::bucket_details))
+            Output::parse(client.get("GetBucketInfo", &[("id", &id)])?, show::bucket_details)
         }
         BucketCommand::Create(args) => {
             let json = client.post("CreateBucket", &json!({ "globalAlias": args.name }))?;
@@ -44,27 +47,13 @@ pub fn run_bucket(client: &Client, args: BucketArgs) -> Result<Output, Failure> 
         BucketCommand::Delete(args) => delete_bucket(client, &args),
         BucketCommand::Alias(args) => add_alias(client, &args),
         BucketCommand::Unalias(args) => remove_alias(client, &args),
-        BucketCommand::Allow(args) => {
-            let what = [args.read, args.write, args.owner];
-            change_permissions(
-                client,
-                "AllowBucketKey",
-                &args.bucket,
-                &args.key,
-                args.prefix.as_deref(),
-                what,
-            )
+        BucketCommand::Allow(it) => {
+            let what = [it.read, it.write, it.owner];
+            change_permissions(client, "AllowBucketKey", &it.bucket, &it.key, it.prefix, what)
         }
-        BucketCommand::Deny(args) => {
-            let what = [args.read, args.write, args.owner];
-            change_permissions(
-                client,
-                "DenyBucketKey",
-                &args.bucket,
-                &args.key,
-                args.prefix.as_deref(),
-                what,
-            )
+        BucketCommand::Deny(it) => {
+            let what = [it.read, it.write, it.owner];
+            change_permissions(client, "DenyBucketKey", &it.bucket, &it.key, it.prefix, what)
         }
         BucketCommand::Website(args) => set_website(client, &args),
         BucketCommand::SetQuotas(args) => set_quotas(client, &args),
@@ -103,20 +92,20 @@ fn add_alias(client: &Client, args: &BucketAlias) -> Result<Output, Failure> {
 }
 
 fn remove_alias(client: &Client, args: &BucketUnalias) -> Result<Output, Failure> {
-    let buckets = client.get_all("ListBuckets", LIST_PAGE_SIZE)?;
+    let buckets = find::fetch_buckets(client)?;
     let key = args.local.as_ref().map(|key| find::key_id(client, key)).transpose()?;
-    let has_alias = |bucket: &&Value| match &key {
-        None => as_list(&bucket["globalAliases"]).iter().any(|alias| alias == args.name.as_str()),
-        Some(key) => as_list(&bucket["localAliases"]).iter().any(|local| {
-            local["accessKeyId"] == key.as_str() && local["alias"] == args.name.as_str()
-        }),
+    let has_alias = |bucket: &&ListBucketsResponseItem| match &key {
+        None => bucket.global_aliases.contains(&args.name),
+        Some(key) => {
+            bucket.local_aliases.iter().any(|it| it.access_key_id == *key && it.alias == args.name)
+        }
     };
-    let bucket = as_list(&buckets).iter().find(has_alias).ok_or_else(|| {
+    let bucket = buckets.iter().find(has_alias).ok_or_else(|| {
         let who = key.as_ref().map(|key| format!(" for the key {key}")).unwrap_or_default();
         let name = &args.name;
         Failure::Failed(format!("no bucket has the alias {name}{who}. See `mews bucket list`"))
     })?;
-    let id = to_text(&bucket["id"]);
+    let id = &bucket.id;
     let body = match &key {
         None => json!({ "bucketId": id, "globalAlias": args.name }),
         Some(key) => json!({ "bucketId": id, "localAlias": args.name, "accessKeyId": key }),
@@ -131,7 +120,7 @@ fn change_permissions(
     call: &str,
     bucket: &str,
     key: &str,
-    prefix: Option<&str>,
+    prefix: Option<String>,
     [read, write, owner]: [bool; 3],
 ) -> Result<Output, Failure> {
     if !(read || write || owner) {
@@ -153,24 +142,25 @@ fn change_permissions(
         body["prefix"] = json!(prefix);
     }
     let json = client.post(call, &body)?;
-    Ok(Output::new(json, move |bucket| {
-        let grant = as_list(&bucket["keys"]).iter().find(|it| it["accessKeyId"] == key.as_str());
-        let may = grant.map_or("nothing".to_owned(), show::format_grant);
-        let name = grant.map_or(key.clone(), |it| format!("{key} ({})", to_text(&it["name"])));
+    Output::parse(json, |bucket: GetBucketInfoResponse| {
+        let grant = bucket.keys.iter().find(|it| it.access_key_id == key);
+        let may =
+            grant.map_or("nothing".to_owned(), |it| format_grant(it.permissions, &it.prefixes));
+        let name = grant.map_or(key.clone(), |it| format!("{key} ({})", it.name));
         let message =
-            format!("Permissions on bucket {} for {name}: {may}.", show::display_name(bucket));
+            format!("Permissions on bucket {} for {name}: {may}.", show::display_name(&bucket));
         let page = Page::new().line(message);
-        if is_grant { page } else { page.append(warn_of_other_access(bucket, grant)) }
-    }))
+        if is_grant { page } else { page.append(warn_of_other_access(&bucket, grant)) }
+    })
 }
 
 /// The ways in which a key can still use a bucket after a denial.
-fn warn_of_other_access(bucket: &Value, grant: Option<&Value>) -> Page {
+fn warn_of_other_access(bucket: &GetBucketInfoResponse, grant: Option<&GetBucketInfoKey>) -> Page {
     let mut page = public::warn_if_public(bucket);
-    if bucket["policy"] == "private" {
+    if bucket.policy.as_deref() == Some("private") {
         page = page.warning("The bucket has a policy, which may also give this key access.");
     }
-    if grant.is_some_and(|grant| grant["permissions"]["owner"] == true) {
+    if grant.is_some_and(|grant| grant.permissions.owner) {
         page = page.warning("The key owns the bucket, so it can give itself access by a policy.");
     }
     page
@@ -184,7 +174,7 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     }
     let resolve = if args.allow { find::bucket_for_grant } else { find::bucket_id };
     let id = resolve(client, &args.bucket)?;
-    let before = client.get("GetBucketInfo", &[("id", &id)])?["websiteConfig"].take();
+    let before = fetch_bucket(client, &id)?;
     let access = if args.deny {
         json!({ "enabled": false })
     } else {
@@ -195,10 +185,11 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
             )));
         }
         // The call sets both documents, so the omitted one must be sent unchanged. The rules are kept anyway.
-        let index = args.index.as_deref().or(before["indexDocument"].as_str());
+        let site = before.website_config.as_ref();
+        let index = args.index.as_deref().or(site.map(|site| site.index_document.as_str()));
         let error = match args.error.as_deref() {
             Some("none") => None,
-            named => named.or(before["errorDocument"].as_str()),
+            named => named.or(site.and_then(|site| site.error_document.as_deref())),
         };
         json!({
             "enabled": true,
@@ -207,10 +198,11 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
         })
     };
     let json = update_bucket(client, &id, &json!({ "websiteAccess": access }))?;
-    Ok(Output::new(json, |bucket| {
-        let page = Page::new().line(site::describe_change(bucket, &before));
-        if args.deny { page.append(public::warn_if_public(bucket)) } else { page }
-    }))
+    Output::parse(json, |bucket| {
+        let page =
+            Page::new().line(site::describe_change(&bucket, site::list_rules(&before).len()));
+        if args.deny { page.append(public::warn_if_public(&bucket)) } else { page }
+    })
 }
 
 fn set_versioning(client: &Client, args: &BucketVersioning) -> Result<Output, Failure> {
@@ -223,44 +215,40 @@ fn set_versioning(client: &Client, args: &BucketVersioning) -> Result<Output, Fa
     };
     let id = find::bucket_id(client, &args.bucket)?;
     let json = update_bucket(client, &id, &json!({ "versioning": status }))?;
-    Ok(Output::new(json, |bucket| Page::new().line(show::describe_versioning(bucket))))
+    Output::parse(json, |bucket| Page::new().line(show::describe_versioning(&bucket)))
 }
 
 fn set_quotas(client: &Client, args: &BucketSetQuotas) -> Result<Output, Failure> {
-    let mut change = Map::new();
-    if let Some(size) = &args.max_size {
-        change.insert("maxSize".to_owned(), parse_quota(size, mews_core::size::parse)?);
-    }
-    if let Some(objects) = &args.max_objects {
-        let number = |text: &str| {
-            text.parse::<u64>()
-                .map_err(|_| format!("--max-objects {text}: must be a number or none"))
-        };
-        change.insert("maxObjects".to_owned(), parse_quota(objects, number)?);
-    }
-    if change.is_empty() {
+    let number = |text: &str| {
+        text.parse().map_err(|_| format!("--max-objects {text}: must be a number or none"))
+    };
+    let max_size = parse_quota(args.max_size.as_deref(), mews_core::size::parse)?;
+    let max_objects = parse_quota(args.max_objects.as_deref(), number)?;
+    if max_size.is_none() && max_objects.is_none() {
         let reason = "nothing to change; add --max-size or --max-objects";
         return Err(Failure::Usage(reason.to_owned()));
     }
     let id = find::bucket_id(client, &args.bucket)?;
-    // The call sets both quotas, so the omitted one must be sent unchanged.
+    // The call sets all quotas, so the others must be sent unchanged, even those of a later release.
     let mut quotas = client.get("GetBucketInfo", &[("id", &id)])?["quotas"].take();
-    if !quotas.is_object() {
-        quotas = json!({ "maxSize": null, "maxObjects": null });
-    }
-    for (name, value) in change {
-        quotas[name] = value;
+    for (name, quota) in [("maxSize", max_size), ("maxObjects", max_objects)] {
+        quotas[name] = json!(quota.unwrap_or(quotas[name].as_u64()));
     }
     let json = update_bucket(client, &id, &json!({ "quotas": quotas }))?;
-    Ok(Output::new(json, |bucket| Page::new().line(show::describe_quotas(bucket))))
+    Output::parse(json, |bucket| Page::new().line(show::describe_quotas(&bucket)))
 }
 
-fn parse_quota(text: &str, parse: impl Fn(&str) -> Result<u64, String>) -> Result<Value, Failure> {
-    if text == "none" {
-        Ok(Value::Null)
-    } else {
-        parse(text).map(Value::from).map_err(Failure::Usage)
-    }
+/// Returns `None` to keep the quota, and `Some(None)` to remove it.
+fn parse_quota(
+    text: Option<&str>,
+    parse: impl Fn(&str) -> Result<u64, String>,
+) -> Result<Option<Option<u64>>, Failure> {
+    let parse = |text: &str| (text != "none").then(|| parse(text)).transpose();
+    text.map(parse).transpose().map_err(Failure::Usage)
+}
+
+fn fetch_bucket(client: &Client, id: &str) -> Result<GetBucketInfoResponse, Failure> {
+    read(&client.get("GetBucketInfo", &[("id", id)])?)
 }
 
 fn update_bucket(client: &Client, id: &str, change: &Value) -> Result<Value, Failure> {
@@ -289,5 +277,5 @@ fn abort_old_uploads(client: &Client, args: &BucketCleanup) -> Result<Output, Fa
 fn inspect_object(client: &Client, args: &BucketInspect) -> Result<Output, Failure> {
     let id = find::bucket_id(client, &args.bucket)?;
     let json = client.get("InspectObject", &[("bucketId", &id), ("key", &args.object)])?;
-    Ok(Output::new(json, show::object_details))
+    Output::parse(json, show::object_details)
 }

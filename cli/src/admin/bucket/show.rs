@@ -1,259 +1,199 @@
 //! Formats buckets and objects.
 
-use serde_json::{Value, json};
+use mews_core::{
+    admin::api::{self, GetBucketInfoResponse, PermissionFlags},
+    placement::explain::{BinarySize, RoundSize},
+};
 
 use super::{public, site};
 use crate::{
-    admin::{
-        key::format_permissions,
-        value::{
-            as_list, format_bytes, format_capacity, format_count, format_time, join_list, short_id,
-            to_text,
-        },
-    },
+    admin::value::{format_count, format_time, join_or_dash, or_dash, pair, shorten_id},
     page::{Page, to_row},
 };
 
-/// The display name of a bucket: its first alias, or else its id.
-pub fn display_name(bucket: &Value) -> String {
-    let global = as_list(&bucket["globalAliases"]).first().map(to_text);
-    global
-        .or_else(|| local_aliases(bucket).into_iter().next())
-        .unwrap_or_else(|| short_id(&bucket["id"]))
+/// The first global alias of a bucket, or else its id. Commands accept it.
+pub fn display_name(bucket: &GetBucketInfoResponse) -> String {
+    bucket.global_aliases.first().cloned().unwrap_or_else(|| shorten_id(&bucket.id))
 }
 
-/// The bucket as a word of a command: its first global alias, or else its id.
-pub fn name_for_command(bucket: &Value) -> String {
-    as_list(&bucket["globalAliases"]).first().map_or_else(|| short_id(&bucket["id"]), to_text)
-}
-
-/// The bucket's local aliases, with their keys.
-fn local_aliases(bucket: &Value) -> Vec<String> {
-    let of_key = |local: &Value| {
-        format!("{} (key {})", to_text(&local["alias"]), to_text(&local["accessKeyId"]))
-    };
-    as_list(&bucket["localAliases"]).iter().map(of_key).collect()
-}
-
-/// Formats the answer of `ListBuckets`.
-pub fn bucket_table(buckets: &Value) -> Page {
-    if as_list(buckets).is_empty() {
+pub fn bucket_table(buckets: Vec<api::ListBucketsResponseItem>) -> Page {
+    if buckets.is_empty() {
         return Page::new().line("No buckets. Create one: mews bucket create NAME");
     }
     let mut rows = vec![to_row(&["bucket", "id", "created", "aliases", "public"])];
-    for bucket in as_list(buckets) {
-        let global = as_list(&bucket["globalAliases"]).iter().map(to_text);
-        let mut names = global.chain(local_aliases(bucket));
-        let first = names.next().unwrap_or_else(|| "-".to_owned());
-        let others: Vec<String> = names.collect();
-        let others = if others.is_empty() { "-".to_owned() } else { others.join(", ") };
+    for bucket in buckets {
+        let local = bucket.local_aliases.iter();
+        let local = local.map(|it| format!("{} (key {})", it.alias, it.access_key_id));
+        let mut names = bucket.global_aliases.into_iter().chain(local);
         rows.push(vec![
-            first,
-            short_id(&bucket["id"]),
-            format_time(&bucket["created"]),
-            others,
-            public::summarize_access(bucket),
+            or_dash(names.next()),
+            shorten_id(&bucket.id),
+            format_time(&bucket.created),
+            join_or_dash(&names.collect::<Vec<_>>()),
+            or_dash(bucket.public_access.map(public::summarize_access)),
         ]);
     }
     Page::new().table(rows)
 }
 
-/// Formats the answer of `GetBucketInfo`.
-pub fn bucket_details(bucket: &Value) -> Page {
-    let names = join_list(&bucket["globalAliases"]);
-    let mut rows = vec![
-        vec!["bucket".to_owned(), if names.is_empty() { "-".to_owned() } else { names }],
-        vec!["id".to_owned(), to_text(&bucket["id"])],
-    ];
-    if !bucket["created"].is_null() {
-        rows.push(vec!["created".to_owned(), format_time(&bucket["created"])]);
+pub fn bucket_details(bucket: GetBucketInfoResponse) -> Page {
+    let mut rows =
+        vec![pair("bucket", join_or_dash(&bucket.global_aliases)), pair("id", &bucket.id)];
+    if !bucket.created.is_empty() {
+        rows.push(pair("created", format_time(&bucket.created)));
     }
-    let usage = format!(
-        "{}, {}",
-        format_count(&bucket["objects"], "object", "objects"),
-        format_bytes(&bucket["bytes"])
-    );
-    rows.push(vec!["usage".to_owned(), usage]);
-    if bucket["resharding"] == true {
-        let shards = &bucket["indexShards"];
+    let objects = format_count(bucket.objects, "object", "objects");
+    rows.push(pair("usage", format!("{objects}, {}", BinarySize(bucket.bytes))));
+    if bucket.resharding {
+        let shards = bucket.index_shards;
         let state = format!("resharding to {shards} shards; the usage counts moved objects twice");
-        rows.push(vec!["index".to_owned(), state]);
+        rows.push(pair("index", state));
     }
-    let open = &bucket["unfinishedMultipartUploads"];
-    if open.as_u64().is_some_and(|open| open > 0) {
-        let size = format_bytes(&bucket["unfinishedMultipartUploadBytes"]);
-        let open = format_count(open, "upload", "uploads");
-        rows.push(vec!["incomplete".to_owned(), format!("{open}, {size}")]);
+    if bucket.unfinished_multipart_uploads > 0 {
+        let size = BinarySize(bucket.unfinished_multipart_upload_bytes);
+        let open = format_count(bucket.unfinished_multipart_uploads, "upload", "uploads");
+        rows.push(pair("incomplete", format!("{open}, {size}")));
     }
-    rows.push(vec!["quotas".to_owned(), format_quotas(bucket)]);
-    rows.push(vec!["versioning".to_owned(), format_versioning(bucket)]);
-    let rules = as_list(&bucket["lifecycleRules"]).len();
-    if rules > 0 {
-        rows.push(vec!["lifecycle".to_owned(), format_count(&json!(rules), "rule", "rules")]);
+    rows.push(pair("quotas", format_quotas(&bucket.quotas)));
+    rows.push(pair("versioning", format_versioning(&bucket)));
+    if let Some(rules) = bucket.lifecycle_rules.as_ref().filter(|rules| !rules.is_empty()) {
+        rows.push(pair("lifecycle", format_count(rules.len() as u64, "rule", "rules")));
     }
-    rows.push(vec!["website".to_owned(), site::summarize_website(bucket)]);
-    rows.extend(site::rule_rows(bucket));
-    rows.push(vec!["public".to_owned(), public::describe_access(bucket)]);
+    rows.push(pair("website", site::summarize_website(&bucket)));
+    rows.extend(site::rule_rows(&bucket));
+    rows.push(pair("public", public::describe_access(&bucket)));
     // Older daemons have neither.
-    if let Some(acl) = bucket["acl"].as_str().filter(|acl| *acl != "private") {
-        rows.push(vec!["acl".to_owned(), acl.to_owned()]);
+    if !matches!(bucket.acl.as_str(), "" | "private") {
+        rows.push(pair("acl", &bucket.acl));
     }
-    match bucket["policy"].as_str() {
-        Some("public") => rows.push(to_row(&["policy", "allows something to everybody"])),
-        Some(_) => rows.push(to_row(&["policy", "set"])),
+    match bucket.policy.as_deref() {
+        Some("public") => rows.push(pair("policy", "allows something to everybody")),
+        Some(_) => rows.push(pair("policy", "set")),
         None => {}
     }
-    let rules = as_list(&bucket["corsRules"]).iter();
-    rows.extend(rules.map(|rule| vec!["cors".to_owned(), format_cors_rule(rule)]));
+    rows.extend(
+        bucket.cors_rules.iter().flatten().map(|rule| pair("cors", format_cors_rule(rule))),
+    );
     let page = Page::new().pairs(rows).blank_line();
-    if as_list(&bucket["keys"]).is_empty() {
+    if bucket.keys.is_empty() {
         return page.line(format!(
             "No key has permissions. Grant access: mews bucket allow {} --key KEY --read",
-            name_for_command(bucket)
+            display_name(&bucket)
         ));
     }
     let mut rows = vec![to_row(&["access key", "name", "permissions", "local alias"])];
-    for key in as_list(&bucket["keys"]) {
-        let own = join_list(&key["bucketLocalAliases"]);
+    for key in bucket.keys {
+        let grant = format_grant(key.permissions, &key.prefixes);
         rows.push(vec![
-            to_text(&key["accessKeyId"]),
-            to_text(&key["name"]),
-            format_grant(key),
-            if own.is_empty() { "-".to_owned() } else { own },
+            key.access_key_id,
+            key.name,
+            grant,
+            join_or_dash(&key.bucket_local_aliases),
         ]);
     }
     page.table(rows)
 }
 
-/// The permissions of a key in the answer of `GetBucketInfo`. Older daemons know no prefixes.
-pub fn format_grant(key: &Value) -> String {
-    let whole = format_permissions(&key["permissions"]);
-    let in_part = as_list(&key["prefixes"]).iter();
-    let in_part =
-        in_part.map(|part| format!("{} in {}", format_permissions(part), to_text(&part["prefix"])));
-    let is_none =
-        key["permissions"].as_object().is_some_and(|all| all.values().all(|it| it == false));
-    let whole = (!is_none || as_list(&key["prefixes"]).is_empty()).then_some(whole);
+/// The permissions of a key for a whole bucket, and for its prefixes.
+pub fn format_grant(whole: PermissionFlags, prefixes: &[api::GetBucketInfoKeyPrefix]) -> String {
+    let in_part = prefixes
+        .iter()
+        .map(|it| format!("{} in {}", format_permissions([it.read, it.write, false]), it.prefix));
+    let whole = [whole.read, whole.write, whole.owner];
+    let whole = (whole.contains(&true) || prefixes.is_empty()).then(|| format_permissions(whole));
     whole.into_iter().chain(in_part).collect::<Vec<_>>().join("; ")
 }
 
-fn format_quotas(bucket: &Value) -> String {
-    let quotas = &bucket["quotas"];
-    match (&quotas["maxSize"], &quotas["maxObjects"]) {
-        (Value::Null, Value::Null) => "none".to_owned(),
-        (size, Value::Null) => format!("at most {}", format_capacity(size)),
-        (Value::Null, objects) => format!("at most {}", format_count(objects, "object", "objects")),
-        (size, objects) => {
-            format!(
-                "at most {} and {}",
-                format_capacity(size),
-                format_count(objects, "object", "objects")
-            )
-        }
-    }
+fn format_permissions(flags: [bool; 3]) -> String {
+    let names = ["read", "write", "owner"].into_iter().zip(flags);
+    let names: Vec<&str> = names.filter_map(|(name, is_set)| is_set.then_some(name)).collect();
+    if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
 }
 
-/// Older daemons lack the field.
-fn format_versioning(bucket: &Value) -> String {
-    let status = match bucket["versioning"].as_str() {
+fn format_quotas(quotas: &api::NewQuotas) -> String {
+    let size = quotas.max_size.map(|size| RoundSize(size).to_string());
+    let objects = quotas.max_objects.map(|count| format_count(count, "object", "objects"));
+    let limits: Vec<String> = size.into_iter().chain(objects).collect();
+    if limits.is_empty() { "none".to_owned() } else { format!("at most {}", limits.join(" and ")) }
+}
+
+fn format_versioning(bucket: &GetBucketInfoResponse) -> String {
+    let status = match bucket.versioning.as_deref() {
         Some("Enabled") => "enabled",
         Some("Suspended") => "suspended",
         Some(_) | None => "no",
     };
-    let lock = if bucket["objectLock"] == true { ", with object lock" } else { "" };
+    let lock = if bucket.object_lock { ", with object lock" } else { "" };
     format!("{status}{lock}")
 }
 
 /// The versioning of a bucket, in a sentence.
-pub fn describe_versioning(bucket: &Value) -> String {
+pub fn describe_versioning(bucket: &GetBucketInfoResponse) -> String {
     format!("Versioning of bucket {}: {}.", display_name(bucket), format_versioning(bucket))
 }
 
 /// A bucket's quotas, in a sentence.
-pub fn describe_quotas(bucket: &Value) -> String {
-    match format_quotas(bucket).as_str() {
-        "none" => format!("Quotas of bucket {}: none.", display_name(bucket)),
-        limits => format!("Quotas of bucket {}: {limits}.", display_name(bucket)),
-    }
+pub fn describe_quotas(bucket: &GetBucketInfoResponse) -> String {
+    format!("Quotas of bucket {}: {}.", display_name(bucket), format_quotas(&bucket.quotas))
 }
 
-fn format_cors_rule(rule: &Value) -> String {
-    let (methods, origins) = (join_list(&rule["AllowedMethod"]), join_list(&rule["AllowedOrigin"]));
-    let origins = if origins == "*" { "any origin".to_owned() } else { origins };
-    let some = |field: &str, what: &str| match join_list(&rule[field]) {
-        names if names.is_empty() => String::new(),
-        names => format!("; {what} {names}"),
+fn format_cors_rule(rule: &api::CorsRuleResponse) -> String {
+    let (methods, origins) = (rule.allowed_method.join(", "), rule.allowed_origin.join(", "));
+    let origins = if origins == "*" { "any origin" } else { &origins };
+    let some = |names: &[String], what: &str| match names {
+        [] => String::new(),
+        names => format!("; {what} {}", names.join(", ")),
     };
-    let (sent, read) =
-        (some("AllowedHeader", "request headers"), some("ExposeHeader", "exposed headers"));
-    let max_age = match rule["MaxAgeSeconds"].as_u64() {
-        Some(seconds) => format!("; max age {seconds} s"),
-        None => String::new(),
-    };
-    format!("{methods} from {origins}{sent}{read}{max_age}")
+    let sent = some(&rule.allowed_header, "request headers");
+    let read = some(&rule.expose_header, "exposed headers");
+    let max_age = rule.max_age_seconds.map(|seconds| format!("; max age {seconds} s"));
+    format!("{methods} from {origins}{sent}{read}{}", max_age.unwrap_or_default())
 }
 
-/// Formats the answer of `InspectObject`.
-pub fn object_details(object: &Value) -> Page {
-    let versions = as_list(&object["versions"]);
-    let page = Page::new().line(format!(
-        "{} in bucket {}: {}.",
-        to_text(&object["key"]),
-        short_id(&object["bucketId"]),
-        match versions.len() {
-            1 => "1 version".to_owned(),
-            several => format!("{several} versions"),
-        }
-    ));
-    versions.iter().fold(page, |page, version| page.blank_line().append(show_version(version)))
+pub fn object_details(object: api::InspectObjectResponse) -> Page {
+    let count = format_count(object.versions.len() as u64, "version", "versions");
+    let bucket = shorten_id(&object.bucket_id);
+    let page = Page::new().line(format!("{} in bucket {bucket}: {count}.", object.key));
+    object.versions.into_iter().fold(page, |page, it| page.blank_line().append(show_version(it)))
 }
 
-fn show_version(version: &Value) -> Page {
+fn show_version(version: api::InspectObjectVersion) -> Page {
     let states = [
-        ("uploading", "being uploaded"),
-        ("aborted", "aborted"),
-        ("deleteMarker", "deletion"),
-        ("encrypted", "encrypted"),
-        ("inline", "stored in its row"),
+        (version.uploading, "being uploaded"),
+        (version.aborted, "aborted"),
+        (version.delete_marker, "deletion"),
+        (version.encrypted, "encrypted"),
+        (version.inline, "stored in its row"),
     ];
-    let states = states.iter().filter(|(field, _)| version[*field] == true);
-    let states: Vec<&str> = states.map(|(_, shown)| *shown).collect();
-    let mut rows = vec![
-        vec!["version".to_owned(), to_text(&version["uuid"])],
-        vec!["written".to_owned(), format_time(&version["timestamp"])],
-    ];
+    let states: Vec<&str> =
+        states.into_iter().filter_map(|(is, text)| is.then_some(text)).collect();
+    let mut rows =
+        vec![pair("version", version.uuid), pair("written", format_time(&version.timestamp))];
     if !states.is_empty() {
-        rows.push(vec!["state".to_owned(), states.join(", ")]);
+        rows.push(pair("state", states.join(", ")));
     }
-    if !version["size"].is_null() {
-        rows.push(vec!["size".to_owned(), format_bytes(&version["size"])]);
-        rows.push(vec!["etag".to_owned(), to_text(&version["etag"])]);
+    if let Some(size) = version.size {
+        rows.extend([pair("size", BinarySize(size)), pair("etag", or_dash(version.etag))]);
     }
-    for header in as_list(&version["headers"]) {
-        rows.push(vec![to_text(&header[0]), to_text(&header[1])]);
-    }
+    rows.extend(version.headers.into_iter().map(Vec::from));
     let page = Page::new().pairs(rows);
-    if as_list(&version["blocks"]).is_empty() {
+    if version.blocks.is_empty() {
         return page;
     }
     let mut rows = vec![to_row(&["block", "part", "offset", "size"])];
-    for block in as_list(&version["blocks"]) {
-        rows.push(vec![
-            to_text(&block["hash"]),
-            to_text(&block["partNumber"]),
-            to_text(&block["offset"]),
-            format_bytes(&block["size"]),
-        ]);
+    for block in version.blocks {
+        let (part, offset) = (block.part_number.to_string(), block.offset.to_string());
+        rows.push(vec![block.hash, part, offset, BinarySize(block.size).to_string()]);
     }
     page.table(rows)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::page::Screen;
+    use crate::{admin::value::sample, page::Screen};
 
     fn render_plain(page: Page) -> String {
         page.render(Screen::default())
@@ -308,11 +248,11 @@ public      yes: the website serves all objects
 access key  name   permissions  local alias
 GK1f        phone  read         mine
 ";
-        assert_eq!(render_plain(bucket_details(&sample_bucket())), expected);
+        assert_eq!(render_plain(bucket_details(sample(&sample_bucket()))), expected);
         let mut bare = sample_bucket();
         bare["keys"] = json!([]);
         bare["quotas"] = json!({ "maxSize": null, "maxObjects": null });
-        let text = render_plain(bucket_details(&bare));
+        let text = render_plain(bucket_details(sample(&bare)));
         assert!(text.contains("mews bucket allow photos --key KEY --read"), "{text}");
         assert!(text.contains("quotas      none\n"), "{text}");
     }
@@ -331,8 +271,8 @@ bucket          id                created               aliases   public
 photos          8e1a23f0c4d5b697  2026-11-30T01:02:03Z  pictures  yes (website)
 tmp (key GK1f)  1234              2026-11-30T01:02:03Z  -         -
 ";
-        assert_eq!(render_plain(bucket_table(&answer)), expected);
-        assert!(render_plain(bucket_table(&json!([]))).contains("mews bucket create"));
+        assert_eq!(render_plain(bucket_table(sample(&answer))), expected);
+        assert!(render_plain(bucket_table(sample(&json!([])))).contains("mews bucket create"));
     }
 
     #[test]
@@ -346,8 +286,10 @@ tmp (key GK1f)  1234              2026-11-30T01:02:03Z  -         -
             },
             { "AllowedOrigin": ["*"], "AllowedMethod": ["GET"], "AllowedHeader": [], "ExposeHeader": [] },
         ]);
-        let text: String =
-            render_plain(bucket_details(&bucket)).split_whitespace().collect::<Vec<_>>().join(" ");
+        let text: String = render_plain(bucket_details(sample(&bucket)))
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
         for line in [
             "cors GET, PUT from https://a.example, https://b.example; request headers content-type; exposed headers ETag; max age 600 s",
             "cors GET from any origin",
@@ -359,11 +301,11 @@ tmp (key GK1f)  1234              2026-11-30T01:02:03Z  -         -
     #[test]
     fn quota_message_lists_the_limits_that_are_set() {
         let mut bucket = sample_bucket();
-        assert_eq!(describe_quotas(&bucket), "Quotas of bucket photos: at most 200 GB.");
+        assert_eq!(describe_quotas(&sample(&bucket)), "Quotas of bucket photos: at most 200 GB.");
         bucket["quotas"] = json!({ "maxSize": null, "maxObjects": 1 });
-        assert_eq!(describe_quotas(&bucket), "Quotas of bucket photos: at most 1 object.");
+        assert_eq!(describe_quotas(&sample(&bucket)), "Quotas of bucket photos: at most 1 object.");
         bucket["quotas"] = Value::Null;
-        assert_eq!(describe_quotas(&bucket), "Quotas of bucket photos: none.");
+        assert_eq!(describe_quotas(&sample(&bucket)), "Quotas of bucket photos: none.");
     }
 
     #[test]
@@ -388,6 +330,6 @@ content-type  text/plain
 block  part  offset  size
 b10c   1     0       2.0 KiB
 ";
-        assert_eq!(render_plain(object_details(&answer)), expected);
+        assert_eq!(render_plain(object_details(sample(&answer))), expected);
     }
 }

@@ -1,69 +1,61 @@
 //! Formats the website settings of buckets.
 
-use serde_json::Value;
+use mews_core::{admin::api::GetBucketInfoResponse, domain::website::WebsiteRule};
 
 use super::show::display_name;
-use crate::admin::value::{as_list, format_count, to_text};
+use crate::admin::value::{format_count, or_dash};
 
 /// Whether a bucket is a website, and its documents, without the rules.
-pub fn summarize_website(bucket: &Value) -> String {
-    if bucket["websiteAccess"] != true {
-        return "no".to_owned();
-    }
-    let site = &bucket["websiteConfig"];
-    if let Some(host) = find_redirect_all(site) {
-        return format!("yes, redirects all requests to {host}");
-    }
-    let index = to_text(&site["indexDocument"]);
-    match site["errorDocument"].as_str() {
-        None => format!("yes, index {index}"),
-        Some(error) => format!("yes, index {index}, error document {error}"),
+pub fn summarize_website(bucket: &GetBucketInfoResponse) -> String {
+    let Some(site) = &bucket.website_config else { return "no".to_owned() };
+    match (find_redirect_all(bucket), &site.error_document) {
+        (Some(host), _) => format!("yes, redirects all requests to {host}"),
+        (None, None) => format!("yes, index {}", site.index_document),
+        (None, Some(error)) => {
+            format!("yes, index {}, error document {error}", site.index_document)
+        }
     }
 }
 
 /// The target of a website that redirects all requests.
-pub fn find_redirect_all(site: &Value) -> Option<String> {
-    let all = &site["redirectAllRequestsTo"];
-    all["HostName"].as_str().map(|_| format_redirect_host(all))
+pub fn find_redirect_all(bucket: &GetBucketInfoResponse) -> Option<String> {
+    let all = bucket.website_config.as_ref()?.redirect_all_requests_to.as_ref()?;
+    Some(format_redirect_host(all.protocol.as_deref(), Some(&all.host_name)))
 }
 
-pub fn count_rules(site: &Value) -> usize {
-    as_list(&site["routingRules"]).len()
+pub fn list_rules(bucket: &GetBucketInfoResponse) -> &[WebsiteRule] {
+    bucket.website_config.as_ref().map_or(&[], |site| &site.routing_rules)
 }
 
 pub fn format_rule_count(rules: usize) -> String {
-    format_count(&rules.into(), "routing rule", "routing rules")
+    format_count(rules as u64, "routing rule", "routing rules")
 }
 
 /// The effect of each routing rule, in order. The first match applies.
-pub fn rule_rows(bucket: &Value) -> Vec<Vec<String>> {
-    let rules = as_list(&bucket["websiteConfig"]["routingRules"]).iter().enumerate();
+pub fn rule_rows(bucket: &GetBucketInfoResponse) -> Vec<Vec<String>> {
+    let rules = list_rules(bucket).iter().enumerate();
     rules.map(|(at, rule)| vec![format!("rule {}", at + 1), format_rule(rule)]).collect()
 }
 
 /// One rule, such as `docs/...: redirect to /documents/... (301)`.
-fn format_rule(rule: &Value) -> String {
-    let (condition, redirect) = (&rule["Condition"], &rule["Redirect"]);
-    let keys = match condition["KeyPrefixEquals"].as_str() {
+fn format_rule(rule: &WebsiteRule) -> String {
+    let (condition, redirect) = (rule.condition.as_ref(), &rule.redirect);
+    let keys = match condition.and_then(|it| it.key_prefix_equals.as_deref()) {
         None | Some("") => "all requests".to_owned(),
         Some(prefix) => format!("{prefix}..."),
     };
-    let which = match condition["HttpErrorCodeReturnedEquals"].as_u64() {
+    let which = match condition.and_then(|it| it.http_error_code_returned_equals) {
         None => keys,
         Some(error) => format!("{keys} with error {error}"),
     };
-    let replaced = |field: &str| redirect[field].as_str();
-    let key = match (replaced("ReplaceKeyWith"), replaced("ReplaceKeyPrefixWith")) {
-        (Some(key), _) => Some(key.to_owned()),
-        (None, Some(prefix)) => Some(format!("{prefix}...")),
-        (None, None) => None,
-    };
-    let code = to_text(&redirect["HttpRedirectCode"]);
+    let prefix = redirect.replace_key_prefix_with.as_ref().map(|prefix| format!("{prefix}..."));
+    let key = redirect.replace_key_with.clone().or(prefix);
+    let code = or_dash(redirect.http_redirect_code);
     if matches!(code.as_str(), "200" | "404") {
         let key = key.unwrap_or_else(|| "the same object".to_owned());
         return format!("{which}: serve {key} ({code})");
     }
-    let host = format_redirect_host(redirect);
+    let host = format_redirect_host(redirect.protocol.as_deref(), redirect.host_name.as_deref());
     match key {
         Some(key) => format!("{which}: redirect to {host}/{key} ({code})"),
         None => format!("{which}: redirect to {host}, same key ({code})"),
@@ -71,8 +63,8 @@ fn format_rule(rule: &Value) -> String {
 }
 
 /// The protocol and host of a redirect, as far as they are set.
-fn format_redirect_host(target: &Value) -> String {
-    match (target["Protocol"].as_str(), target["HostName"].as_str()) {
+fn format_redirect_host(protocol: Option<&str>, host: Option<&str>) -> String {
+    match (protocol, host) {
         (None, host) => host.unwrap_or_default().to_owned(),
         (Some(protocol), Some(host)) => format!("{protocol}://{host}"),
         (Some(protocol), None) => format!("{protocol}://(same host)"),
@@ -80,27 +72,23 @@ fn format_redirect_host(target: &Value) -> String {
 }
 
 /// The effects of a change of website settings, in sentences.
-pub fn describe_change(bucket: &Value, before: &Value) -> String {
-    let name = display_name(bucket);
-    match (bucket["websiteAccess"] == true, count_rules(before)) {
-        (true, 0) => format!("Website hosting for bucket {name}: enabled."),
-        (true, rules) => {
-            let rules = format_rule_count(rules);
-            format!("Website hosting for bucket {name}: enabled, {rules} kept.")
-        }
-        (false, 0) => format!("Website hosting for bucket {name}: disabled."),
-        (false, rules) => {
-            let rules = format_rule_count(rules);
-            format!("Website hosting for bucket {name}: disabled, {rules} deleted.")
-        }
-    }
+pub fn describe_change(bucket: &GetBucketInfoResponse, rules_before: usize) -> String {
+    let (state, fate) =
+        if bucket.website_access { ("enabled", "kept") } else { ("disabled", "deleted") };
+    let rules = (rules_before > 0).then(|| format!(", {} {fate}", format_rule_count(rules_before)));
+    format!(
+        "Website hosting for bucket {}: {state}{}.",
+        display_name(bucket),
+        rules.unwrap_or_default()
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::admin::value::sample;
 
     fn website_bucket(config: Value) -> Value {
         json!({ "globalAliases": ["photos"], "websiteAccess": true, "websiteConfig": config })
@@ -142,7 +130,7 @@ mod tests {
                 "all requests: redirect to https://(same host), same key (301)",
             ),
         ] {
-            assert_eq!(format_rule(&rule), expected);
+            assert_eq!(format_rule(&sample(&rule)), expected);
         }
     }
 
@@ -150,33 +138,35 @@ mod tests {
     fn rules_are_numbered_in_their_order() {
         let rule =
             |key: &str| json!({ "Redirect": { "ReplaceKeyWith": key, "HttpRedirectCode": 301 } });
-        let rows = rule_rows(&website_bucket(json!({ "routingRules": [rule("a"), rule("b")] })));
+        let rows =
+            rule_rows(&sample(&website_bucket(json!({ "routingRules": [rule("a"), rule("b")] }))));
         assert_eq!(rows[1], ["rule 2", "all requests: redirect to /b (301)"]);
-        assert_eq!(rule_rows(&json!({ "websiteConfig": null })).len(), 0);
+        assert_eq!(rule_rows(&sample(&json!({ "websiteConfig": null }))).len(), 0);
     }
 
     #[test]
     fn redirect_all_summary_shows_the_target() {
         let all = json!({ "HostName": "o.example", "Protocol": "https" });
         let moved = website_bucket(json!({ "indexDocument": "", "redirectAllRequestsTo": all }));
-        assert_eq!(summarize_website(&moved), "yes, redirects all requests to https://o.example");
+        assert_eq!(
+            summarize_website(&sample(&moved)),
+            "yes, redirects all requests to https://o.example"
+        );
     }
 
     #[test]
     fn website_change_reports_kept_or_deleted_rules() {
-        let before = json!({ "routingRules": [{}] });
-        let mut bucket = website_bucket(before.clone());
+        let mut bucket = website_bucket(json!({ "routingRules": [{}] }));
         let kept = "Website hosting for bucket photos: enabled, 1 routing rule kept.";
-        assert_eq!(describe_change(&bucket, &before), kept);
+        assert_eq!(describe_change(&sample(&bucket), 1), kept);
         assert_eq!(
-            describe_change(&bucket, &Value::Null),
+            describe_change(&sample(&bucket), 0),
             "Website hosting for bucket photos: enabled."
         );
         bucket["websiteAccess"] = json!(false);
-        let several = json!({ "routingRules": [{}, {}] });
         let gone = "Website hosting for bucket photos: disabled, 2 routing rules deleted.";
-        assert_eq!(describe_change(&bucket, &several), gone);
+        assert_eq!(describe_change(&sample(&bucket), 2), gone);
         let none = "Website hosting for bucket photos: disabled.";
-        assert_eq!(describe_change(&bucket, &Value::Null), none);
+        assert_eq!(describe_change(&sample(&bucket), 0), none);
     }
 }

@@ -2,29 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
-use super::{Advice, as_list, format_bytes, note, read_number, short_id, to_text, warning};
+use super::{note, warning};
+use crate::{
+    admin::{
+        api::{Advice, GetClusterStatusResponse, ZoneResp},
+        value::shorten_id,
+    },
+    placement::explain::BinarySize,
+};
 
 /// Relayed pairs that a sentence names.
 const NAMED_PAIRS_MAX: usize = 3;
 
-pub(super) fn describe_zones(status: &Value) -> Vec<Advice> {
-    let mut all = Vec::from_iter(status["copies"].as_u64().map(|copies| match copies {
+pub(super) fn describe_zones(status: &GetClusterStatusResponse) -> Vec<Advice> {
+    let mut all = Vec::from_iter(status.copies.map(|copies| match copies {
         1 => note("Each object has 1 copy, so a failed disk loses data."),
         _ => note(format!("Each object has {copies} copies.")),
     }));
-    let zones = as_list(&status["zones"]);
+    let zones = &status.zones;
     if zones.len() > 1 {
         let mut by_outcome: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for zone in zones {
-            by_outcome.entry(describe_loss(zone)).or_default().push(to_text(&zone["name"]));
+            by_outcome.entry(describe_loss(zone)).or_default().push(zone.name.clone());
         }
         all.extend(by_outcome.into_iter().map(|(outcome, names)| {
             note(format!("Without zone {}, {outcome}.", names.join(" or ")))
         }));
-        for zone in zones.iter().filter(|zone| read_number(zone, "bytesOnlyHere") > 0) {
-            let (name, lag) = (to_text(&zone["name"]), format_bytes(&zone["bytesOnlyHere"]));
+        for zone in zones.iter().filter(|zone| zone.bytes_only_here > 0) {
+            let (name, lag) = (&zone.name, BinarySize(zone.bytes_only_here));
             all.push(warning(format!("Up to {lag} of recent writes exist only in zone {name}.")));
         }
     }
@@ -32,11 +37,11 @@ pub(super) fn describe_zones(status: &Value) -> Vec<Advice> {
     all
 }
 
-fn describe_loss(zone: &Value) -> String {
-    let without = &zone["without"];
-    let [all, readable, writable] = ["partitions", "partitionsReadable", "partitionsWritable"]
-        .map(|field| read_number(without, field));
-    let works = if writable == all && without["canChangeBuckets"] == true {
+fn describe_loss(zone: &ZoneResp) -> String {
+    let without = &zone.without;
+    let (all, readable, writable) =
+        (without.partitions, without.partitions_readable, without.partitions_writable);
+    let works = if writable == all && without.can_change_buckets {
         "everything still works".to_owned()
     } else if writable == all {
         "objects can be read and written, but buckets and keys cannot be changed".to_owned()
@@ -47,18 +52,14 @@ fn describe_loss(zone: &Value) -> String {
     } else {
         format!("only {readable} of {all} partitions work, so listings and large objects fail")
     };
-    if zone["hasOnlyCopies"] == true {
-        format!("{works}; some data has no copy elsewhere")
-    } else {
-        works
-    }
+    if zone.has_only_copies { format!("{works}; some data has no copy elsewhere") } else { works }
 }
 
-fn describe_relays(status: &Value) -> Vec<Advice> {
+fn describe_relays(status: &GetClusterStatusResponse) -> Vec<Advice> {
     let mut by_relay: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for pair in as_list(&status["relayed"]) {
-        let nodes = format!("{} and {}", short_id(&pair["nodes"][0]), short_id(&pair["nodes"][1]));
-        by_relay.entry(short_id(&pair["relay"])).or_default().push(nodes);
+    for pair in &status.relayed {
+        let nodes = pair.nodes.iter().map(|id| shorten_id(id)).collect::<Vec<_>>().join(" and ");
+        by_relay.entry(shorten_id(&pair.relay)).or_default().push(nodes);
     }
     let describe = |(relay, mut pairs): (String, Vec<String>)| {
         let more = pairs.split_off(pairs.len().min(NAMED_PAIRS_MAX)).len();

@@ -7,6 +7,7 @@ mod bucket;
 mod cluster;
 mod key;
 mod layout;
+mod lenient;
 mod node;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::{bucket::*, cluster::*, key::*, layout::*, node::*};
+pub use self::{bucket::*, cluster::*, key::*, layout::*, lenient::read_answer, node::*};
 
 /// The answer of a call about nodes, by their IDs.
 #[derive(Debug, Serialize, Deserialize)]
