@@ -90,13 +90,11 @@ pub(super) async fn get_info(
     })
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(rename = "LocalRetryBlockResyncRequest")]
 pub(super) struct RetryRequest {
-    #[serde(default)]
     all: bool,
-    #[serde(default)]
     block_hashes: Vec<String>,
 }
 

@@ -168,19 +168,12 @@ impl From<S3Error> for AdminError {
 }
 
 impl From<BodyError> for AdminError {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other error is the client's mistake")]
     fn from(error: BodyError) -> Self {
         match error {
             BodyError::TooLarge => Self { status: 413, ..Self::invalid("the body is too large") },
             BodyError::TimedOut => Self { status: 408, ..Self::invalid("the body stalled") },
-            BodyError::Incomplete
-            | BodyError::OverLimit
-            | BodyError::Malformed(_)
-            | BodyError::Trailer(_)
-            | BodyError::BadSignature
-            | BodyError::Sha256Mismatch
-            | BodyError::BadDigest
-            | BodyError::BadChecksum
-            | BodyError::LengthMismatch => Self::invalid(format!("invalid body: {error:?}")),
+            _ => Self::invalid(format!("invalid body: {error:?}")),
         }
     }
 }

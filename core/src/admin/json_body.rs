@@ -61,14 +61,10 @@ impl<'de> Deserializer<'de> for StrictValue {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Self::Error> {
-        match self.0 {
-            Value::Array(_) => Err(Self::Error::invalid_type(Unexpected::Seq, &visitor)),
-            Value::Null
-            | Value::Bool(_)
-            | Value::Number(_)
-            | Value::String(_)
-            | Value::Object(_) => self.deserialize_any(visitor),
+        if self.0.is_array() {
+            return Err(Self::Error::invalid_type(Unexpected::Seq, &visitor));
         }
+        self.deserialize_any(visitor)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
@@ -89,17 +85,11 @@ impl<'de> Deserializer<'de> for StrictValue {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Self::Error> {
-        match self.0 {
-            Value::Object(fields) => {
-                let fields = fields.into_iter().map(|(name, value)| (name, StrictValue(value)));
-                visitor.visit_enum(MapAccessDeserializer::new(MapDeserializer::new(fields)))
-            }
-            other @ (Value::Null
-            | Value::Bool(_)
-            | Value::Number(_)
-            | Value::String(_)
-            | Value::Array(_)) => other.deserialize_enum(name, variants, visitor),
-        }
+        let Value::Object(fields) = self.0 else {
+            return self.0.deserialize_enum(name, variants, visitor);
+        };
+        let fields = fields.into_iter().map(|(name, value)| (name, StrictValue(value)));
+        visitor.visit_enum(MapAccessDeserializer::new(MapDeserializer::new(fields)))
     }
 
     forward_to_deserialize_any! {

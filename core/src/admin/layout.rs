@@ -26,15 +26,13 @@ use crate::{
     view::View,
 };
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(rename = "UpdateClusterLayoutRequest")]
 pub(super) struct UpdateLayoutRequest {
-    #[serde(default)]
     roles: Vec<RoleChange>,
     parameters: Option<ParametersChange>,
     // Accepts roles of nodes that this node does not know. Not in Garage's API.
-    #[serde(default)]
     force: bool,
 }
 

@@ -181,12 +181,10 @@ pub(super) async fn launch_repair(
 }
 
 #[derive(Deserialize, Default, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(rename = "LocalListWorkersRequest")]
 pub(super) struct WorkerFilter {
-    #[serde(default)]
     busy_only: bool,
-    #[serde(default)]
     error_only: bool,
 }
 
