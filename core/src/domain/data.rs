@@ -57,6 +57,11 @@ impl Version {
         }
     }
 
+    /// `None` for the null version.
+    pub fn id(self) -> Option<VersionId> {
+        if let Self::Id(id) = self { Some(id) } else { None }
+    }
+
     /// The name of the version in a row.
     pub fn of(row: &ObjectRow) -> Self {
         match row.slot {
@@ -103,13 +108,7 @@ impl Target {
 
     /// The key of the row that keeps a version.
     pub fn version_key(&self, version: Version) -> Vec<u8> {
-        key::version(
-            &self.row_key,
-            match version {
-                Version::Null => None,
-                Version::Id(id) => Some(id),
-            },
-        )
+        key::version(&self.row_key, version.id())
     }
 
     /// The object with this key in [`Table::Object`].
@@ -128,6 +127,11 @@ impl Target {
             version: None,
             event_context: None,
         })
+    }
+
+    /// The location of the row that keeps a version.
+    pub fn version_row(&self, version: Version) -> Self {
+        Self { row_key: self.version_key(version), ..self.clone() }
     }
 
     /// A guard that the bucket's rules have not changed since the writer read them.

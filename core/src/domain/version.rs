@@ -43,7 +43,7 @@ pub fn deletion_op(cx: Cx, view: &View, target: &Target, version: Version, row: 
 }
 
 /// See [`ObjectRow::conditional`].
-fn oldest_place_time(view: &View, ballot: VersionId) -> Timestamp {
+pub(super) fn oldest_place_time(view: &View, ballot: VersionId) -> Timestamp {
     ballot.stamp().wall().before(view.config.tombstone_delay / 2)
 }
 
@@ -165,7 +165,8 @@ pub fn object_row_ops(
 
 type RowWithPayload = (ObjectRow, Option<Bytes>);
 
-async fn read_row(
+/// Reads a row of objects or versions, and its inline payload if requested.
+pub(crate) async fn read_row(
     cx: Cx,
     view: &View,
     position: Position,
@@ -190,10 +191,7 @@ async fn read_successor(
     if newest.content == Content::Marker {
         return Ok(Some((ObjectRow { content: Content::Deleted, ..newest }, None)));
     }
-    let id = match Version::of(&newest) {
-        Version::Null => None,
-        Version::Id(id) => Some(id),
-    };
+    let id = Version::of(&newest).id();
     // Its writer may have reached too few replicas. This read repairs the row and its dependent rows on the others.
     let found = read_row(cx, view, position, key::version(row_key, id), true).await?;
     Ok(found.filter(|(row, _)| row.version == newest.version))

@@ -1,23 +1,32 @@
 //! Streams the blocks of a range to a response's body. Reads block lists page by page, and prefetches blocks.
 
-use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
+use std::{collections::VecDeque, ops::Range, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
 use super::{
     error::S3Error,
     manifest::Manifest,
-    sse::{Decryptor, Salt},
+    sse::{self, Decryptor, Salt},
 };
 use crate::{
     block::Payload,
-    domain::object::{in_flight::BlockTiming, row::damaged_error},
+    domain::object::{
+        in_flight::BlockTiming,
+        row::{StoredObject, damaged_error},
+    },
     effect::{ClientGone, PeerError},
     flow::{Either, Window, either},
     id::{Hash, Position, VersionId},
     quorum,
     store::{Read, Table},
-    table::{self, block::BlockListRow, key, object::BlockListRef, upload::ManifestPart},
+    table::{
+        self,
+        block::BlockListRow,
+        key,
+        object::{BlockListRef, Content},
+        upload::ManifestPart,
+    },
     task::{Cx, Reason, Wait},
     time::Instant,
     view::View,
@@ -92,13 +101,28 @@ struct ManifestCursor {
 }
 
 impl BlockSlices {
+    /// The blocks of a range of an object whose rows are at `position`. `None` if it has no blocks.
+    pub fn of_object(position: Position, stored: &StoredObject, range: Range<u64>) -> Option<Self> {
+        let meta = stored.row.content.meta()?;
+        let source = match &stored.row.content {
+            Content::Blocks(_, data) => DataSource::Blocks(*data, meta.sse.map(|sse| sse.salt)),
+            Content::Parts(_, parts) if meta.size > 0 => {
+                DataSource::Parts(Manifest::new(meta, parts))
+            }
+            Content::Parts(..) | Content::Inline(_) | Content::Deleted | Content::Marker => {
+                return None;
+            }
+        };
+        Some(Self::new(position, &source, meta.size, range, &stored.blocks))
+    }
+
     /// `range` must lie within the object of `size` bytes, whose rows are at `position`. `known` is the beginning of
     /// the block list, if it was read with the object.
     pub fn new(
         position: Position,
         source: &DataSource,
         size: u64,
-        range: std::ops::Range<u64>,
+        range: Range<u64>,
         known: &[(Vec<u8>, Vec<u8>)],
     ) -> Self {
         let (current, parts) = match source {
@@ -204,9 +228,8 @@ impl BlockListCursor {
     ) -> Result<(), PeerError> {
         let until = key::after_prefix(&key::block_list(position, self.data, 0)[..18]);
         let from = key::block_list(position, self.data, self.next_offset);
-        let rows =
-            scan_rows(cx, view, position, Table::BlockList, from, until, BLOCK_LIST_PAGE).await?;
-        for (row_key, value) in rows {
+        let read = Read::Scan { table: Table::BlockList, from, until, limit: BLOCK_LIST_PAGE };
+        for (row_key, value) in quorum::read(cx, view, position, read).await?.into_rows() {
             let offset = key::block_list_offset(&row_key)
                 .ok_or_else(|| damaged_error(Table::BlockList, "a key without an offset"))?;
             let row: BlockListRow =
@@ -236,19 +259,6 @@ impl BlockListCursor {
         let salt = self.salt.map(|salt| (salt, from - self.start));
         Ok(Some(BlockSlice { block: row.block, block_len: row.len, skip, take, salt }))
     }
-}
-
-pub(crate) async fn scan_rows(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    table: Table,
-    from: Vec<u8>,
-    until: Option<Vec<u8>>,
-    limit: usize,
-) -> Result<Vec<(Vec<u8>, Vec<u8>)>, PeerError> {
-    let read = Read::Scan { table, from, until, limit };
-    Ok(quorum::read(cx, view, position, read).await?.into_rows())
 }
 
 /// The body of a response. Its first piece is already loaded, so that errors before the first byte result in an error
@@ -397,11 +407,9 @@ pub(super) async fn load_slice(
     slice: BlockSlice,
     decryptor: Option<&Decryptor>,
 ) -> Result<Bytes, PeerError> {
-    let bytes = match quorum::load_block(cx, view, slice.block, slice.block_len).await {
-        Ok(block) => slice_block(&block, slice)
-            .map(|bytes| Decryptor::decrypt_slice(decryptor, &slice, bytes)),
-        Err(error) => Err(error),
-    };
+    let block = quorum::load_block(cx, view, slice.block, slice.block_len).await;
+    let bytes = block.and_then(|block| slice_block(&block, slice));
+    let bytes = bytes.map(|bytes| sse::decrypt(decryptor, slice.salt, bytes));
     // The client only learns that a block is damaged. The log also names it.
     bytes.inspect_err(|error| log::error!("block {}: {error}", slice.block))
 }

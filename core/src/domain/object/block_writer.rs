@@ -27,7 +27,7 @@ use crate::{
     effect::{Chunk, PeerError, PulledChunk},
     flow::{self, Window},
     http::decode::BodySummary,
-    id::{Position, VersionId},
+    id::{Hash, Position, VersionId},
     quorum,
     store::{Batch, Guard, Op, Outcome, Table},
     table::{
@@ -92,18 +92,11 @@ pub async fn store_body(
             if quorum::has_single_replica(view, position)
                 && quorum::have_same_replicas(view, position, Position::of_block(block.hash())) =>
         {
-            let block_max = block.len();
-            let rows = vec![
-                block_list_op(position, data, 0, &block),
-                block_ref_op(position, data, &block),
-            ];
-            Ok(StoredBody {
-                data,
-                summary,
-                block_max,
-                intent: None,
-                pending_block: Some((block, rows)),
-            })
+            let (block_max, hash) = (block.len(), block.hash());
+            let rows =
+                vec![block_list_op(position, data, 0, &block), block_ref_op(position, data, hash)];
+            let pending_block = Some((block, rows));
+            Ok(StoredBody { data, summary, block_max, intent: None, pending_block })
         }
         (block, end) => {
             let writer = BlockWriter::new(cx, view, position, data, new_intent(view, named_by));
@@ -315,19 +308,12 @@ impl<'a> BlockWriter<'a> {
             timing.adapt_window(self.cx, self.view, &mut self.window, min_window);
             self.is_intent_stored = true;
         }
-        let reference = block_ref_op(self.position, self.data, &block);
+        let reference = block_ref_op(self.position, self.data, block.hash());
         self.offset += u64::from(block.len());
         self.block_max = self.block_max.max(block.len());
         let timing = BlockTiming::begin(self.cx, quorum::store_rtt(self.view, block.hash()));
-        let stored = store_listed_block(
-            self.cx,
-            self.view,
-            (self.position, self.data),
-            block,
-            rows,
-            reference,
-        );
-        let cx = self.cx;
+        let (cx, list) = (self.cx, (self.position, self.data));
+        let stored = store_listed_block(cx, self.view, list, block, rows, reference);
         self.window.push(Box::pin(async move {
             let stored = stored.await;
             if let Some(turn) = turn {
@@ -401,7 +387,7 @@ pub(crate) fn block_list_op(
     Op::merge(key::block_list(position, data, offset), &row)
 }
 
-fn block_ref_op(position: Position, data: VersionId, block: &Payload) -> Op {
+pub(crate) fn block_ref_op(position: Position, data: VersionId, block: Hash) -> Op {
     let row = BlockRefRow::Live { owner: Some(position) };
-    Op::merge(key::block_ref(block.hash(), data), &row)
+    Op::merge(key::block_ref(block, data), &row)
 }

@@ -53,7 +53,7 @@ pub(crate) async fn apply_change(
 ) -> Result<bool, ObjectError> {
     let view = &view.for_deletion();
     let bucket = target.bucket.to_string();
-    let version_target = Target { row_key: target.version_key(version), ..target.clone() };
+    let version_target = target.version_row(version);
     let register = RowRegister { cx, view, target: &version_target, bucket: &bucket };
     let stored = match stored {
         Some(stored) => Some(stored),

@@ -8,8 +8,9 @@ use crate::{
     domain::{
         data::{Target, intent_op},
         object::{ObjectError, row},
-        version::object_row_ops,
+        version::{self, object_row_ops},
     },
+    effect::PeerError,
     id::VersionId,
     quorum::{self, ClaimOutcome, ClaimQuorum, Proposal, ProposalOutcome},
     store::{Guard, Op, Read, Table},
@@ -64,7 +65,7 @@ impl RowRegister<'_> {
 
     /// See [`ObjectRow::conditional`].
     pub(crate) fn oldest_place_time(&self, ballot: VersionId) -> Timestamp {
-        ballot.stamp().wall().before(self.view.config.tombstone_delay / 2)
+        version::oldest_place_time(self.view, ballot)
     }
 
     /// `None` if the claim has to be repeated with a ballot past `seen`.
@@ -88,17 +89,8 @@ impl RowRegister<'_> {
     ) -> Result<Option<ClaimResult>, ObjectError> {
         let Self { cx, view, target, .. } = *self;
         let (position, key) = (target.position, &target.row_key);
-        let granted = match quorum::claim_key(
-            cx,
-            view,
-            position,
-            key,
-            ballot,
-            grant,
-            guards.clone(),
-        )
-        .await?
-        {
+        let claim = quorum::claim_key(cx, view, position, key, ballot, grant, guards.clone());
+        let granted = match claim.await? {
             ClaimOutcome::Granted(granted) => *granted,
             ClaimOutcome::Refused(promised) => {
                 *seen = promised.stamp().max(*seen);
@@ -192,6 +184,20 @@ impl RowRegister<'_> {
     }
 }
 
+/// Whether several replicas have to agree on conditional writes of this object, or had to until a moment ago.
+pub(crate) async fn needs_consensus(
+    cx: Cx,
+    view: &View,
+    target: &Target,
+) -> Result<bool, PeerError> {
+    if !quorum::has_single_replica(view, target.position) {
+        return Ok(true);
+    }
+    let read = Read::Get(vec![(Table::Claim, target.row_key.clone())]);
+    let claims = quorum::read(cx, view, target.position, read).await?.into_values();
+    Ok(claims.into_iter().any(|claim| claim.is_some()))
+}
+
 /// Completes the proposals for an object row. If all replicas must grant that, no earlier proposal can take effect
 /// afterwards, except those that their writer repeats from memory.
 ///
@@ -204,12 +210,8 @@ pub(crate) async fn complete_proposals(
     grant: ClaimQuorum,
 ) -> Result<(), ObjectError> {
     let view = view.for_deletion();
-    if quorum::has_single_replica(&view, target.position) {
-        let read = Read::Get(vec![(Table::Claim, target.row_key.clone())]);
-        let claims = quorum::read(cx, &view, target.position, read).await?.into_values();
-        if claims == [None] {
-            return Ok(());
-        }
+    if !needs_consensus(cx, &view, target).await? {
+        return Ok(());
     }
     let bucket = target.bucket.to_string();
     let register = RowRegister { cx, view: &view, target, bucket: &bucket };

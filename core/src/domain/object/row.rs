@@ -1,5 +1,7 @@
 //! Reads the current version of an object, and writes new ones. Shared by all operations that write objects.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::{
@@ -56,6 +58,12 @@ impl StoredObject {
         } else {
             Err(damaged_error(Table::Inline, "the payload is missing or cut"))
         }
+    }
+
+    /// These bytes of the inline payload. `range` must lie within the object.
+    pub(crate) fn slice_payload(&self, range: &Range<u64>) -> Result<Bytes, PeerError> {
+        let within = |n: u64| usize::try_from(n).expect("an inline payload is small");
+        Ok(self.payload()?.slice(within(range.start)..within(range.end)))
     }
 }
 
@@ -131,7 +139,15 @@ pub struct ObjectWrite {
     pub invocation_id: Option<u64>,
 }
 
-/// The outcome of a [`ObjectWrite`].
+impl ObjectWrite {
+    /// A write without a payload, other changes or a condition.
+    pub fn new(content: Content, marks: MarkValues, guards: Vec<Guard>) -> Self {
+        let (ops, manifest) = (Vec::new(), Vec::new());
+        Self { content, marks, inline: None, guards, ops, manifest, invocation_id: None }
+    }
+}
+
+/// The outcome of an [`ObjectWrite`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
     /// The write is durable under this version, and was the latest one. Clients see this time.
@@ -269,10 +285,7 @@ fn refusal_outcome(callers_guards: &[Guard], guard: Guard) -> Result<WriteOutcom
 
 /// Whether the content's bytes are in other rows (blocks, parts).
 fn owns_data(content: &Content) -> bool {
-    match content {
-        Content::Deleted | Content::Marker | Content::Inline(_) => false,
-        Content::Blocks(..) | Content::Parts(..) => true,
-    }
+    matches!(content, Content::Blocks(..) | Content::Parts(..))
 }
 
 /// Writes where one replica decides. A losing row would take its blocks or parts with it. So a guard refuses such a

@@ -5,15 +5,18 @@
 //! is read and stored again, provided its file still exists. The same applies to a block with files on fewer than a
 //! write quorum: an acknowledged copy is on as many disks as an upload.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use fast_md5::Md5;
 
 use crate::{
     block::{Payload, encoding::encode_block},
     checksum::{Algorithm, Checksum},
-    domain::{data::intent_op, object::block_writer},
+    domain::{
+        data::intent_op,
+        object::{block_writer, row::StoredObject},
+    },
     effect::PeerError,
     flow::Window,
     id::{Hash, Position, VersionId},
@@ -21,12 +24,13 @@ use crate::{
     s3::{
         body_stream::{self, BlockSlice, BlockSlices},
         digest::Hasher,
-        sse::{Decryptor, Encryptor, Salt},
+        sse::{self, Decryptor, Encryptor},
     },
     store::{Batch, Guard, Op, Outcome},
     table::{
-        block::{BlockListRow, BlockRefRow},
+        block::BlockListRow,
         key,
+        object::BlockListRef,
         upload::{IntentRow, RowRef},
     },
     task::Cx,
@@ -43,12 +47,10 @@ const BLOCKS_IN_MEMORY: usize = 2;
 /// Copied data that no row names yet. Its intent is open.
 #[derive(Debug)]
 pub(crate) struct CopiedData {
-    /// The data ID of the new block list.
-    pub data: VersionId,
+    /// The new block list.
+    pub list: BlockListRef,
     /// In bytes.
     pub len: u64,
-    /// The length in bytes of the longest block; 0 without blocks.
-    pub block_max: u32,
     /// The requested digests.
     pub digests: DigestValues,
     /// The open intent.
@@ -65,23 +67,24 @@ pub(crate) struct DigestOptions {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DigestValues {
+    /// The MD5 as the entity tag has it: encryption with a client's key hides it.
     pub md5: Option<[u8; 16]>,
     /// The additional checksum.
     pub checksum: Option<Checksum>,
 }
 
 /// Incremental digests.
-pub(crate) struct DigestHashers {
+struct DigestHashers {
     md5: Option<Md5>,
     checksum: Option<Hasher>,
 }
 
 impl DigestHashers {
-    pub fn new(options: DigestOptions) -> Self {
+    fn new(options: DigestOptions) -> Self {
         Self { md5: options.md5.then(Md5::new), checksum: options.checksum.map(Hasher::new) }
     }
 
-    pub fn update(&mut self, bytes: &[u8]) {
+    fn update(&mut self, bytes: &[u8]) {
         if let Some(md5) = &mut self.md5 {
             md5.update(bytes);
         }
@@ -90,11 +93,10 @@ impl DigestHashers {
         }
     }
 
-    pub fn finish(self) -> DigestValues {
-        DigestValues {
-            md5: self.md5.map(Md5::finalize),
-            checksum: self.checksum.map(Hasher::finish),
-        }
+    fn finish(self, encryptor: Option<&Encryptor>) -> DigestValues {
+        let md5 = self.md5.map(Md5::finalize);
+        let md5 = md5.map(|md5| encryptor.map_or(md5, |encryptor| encryptor.entity_tag(md5)));
+        DigestValues { md5, checksum: self.checksum.map(Hasher::finish) }
     }
 }
 
@@ -108,24 +110,29 @@ pub(crate) struct Reencryption {
 }
 
 impl Reencryption {
-    /// Decrypts and encrypts the payload of an inline object with this salt.
-    pub(super) fn convert_payload(&self, bytes: Bytes, salt: Option<Salt>) -> Bytes {
-        let opened = self
-            .decryptor
-            .as_ref()
-            .zip(salt)
-            .map(|(decryptor, salt)| decryptor.decrypt(&salt, 0, &bytes));
-        self.encrypt_at(0, opened.unwrap_or(bytes))
+    /// Whether the source or the copy is encrypted. Then the copy has data of its own.
+    pub(super) fn is_needed(&self) -> bool {
+        self.decryptor.is_some() || self.encryptor.is_some()
+    }
+
+    /// Converts a range of an inline object, and computes its digests.
+    pub(super) fn convert_inline(
+        &self,
+        stored: &StoredObject,
+        range: &Range<u64>,
+        options: DigestOptions,
+    ) -> Result<(Bytes, DigestValues), PeerError> {
+        let place = stored.row.content.meta().and_then(|meta| Some((meta.sse?.salt, range.start)));
+        let plain = sse::decrypt(self.decryptor.as_ref(), place, stored.slice_payload(range)?);
+        let mut digests = DigestHashers::new(options);
+        digests.update(&plain);
+        Ok((self.encrypt_at(0, plain), digests.finish(self.encryptor.as_ref())))
     }
 
     /// Encrypts bytes of the copy that begin at this offset.
     fn encrypt_at(&self, offset: u64, bytes: Bytes) -> Bytes {
         let Some(encryptor) = &self.encryptor else { return bytes };
-        let mut cipher = encryptor.cipher();
-        cipher.seek(offset);
-        let mut bytes = BytesMut::from(&bytes[..]);
-        cipher.apply(&mut bytes);
-        bytes.freeze()
+        encryptor.cipher().apply_at(offset, &bytes)
     }
 }
 
@@ -146,7 +153,7 @@ pub(crate) async fn copy_data(
     slices: BlockSlices,
     options: DigestOptions,
     seen: Stamp,
-    recode: Option<&Reencryption>,
+    recode: &Reencryption,
 ) -> Result<CopiedData, PeerError> {
     let data = cx.new_version_after(seen);
     let intent = block_writer::new_intent(view, named_by);
@@ -155,9 +162,7 @@ pub(crate) async fn copy_data(
     quorum::write(cx, view, position, batch).await?;
     let dest = CopyDestination { cx, view, position, data };
     match Box::pin(copy_slices(dest, slices, options, recode)).await {
-        Ok(CopySummary { len, block_max, digests }) => {
-            Ok(CopiedData { data, len, block_max, digests, intent })
-        }
+        Ok((list, len, digests)) => Ok(CopiedData { list, len, digests, intent }),
         Err(error) => {
             block_writer::drop_data(cx, view, position, data, &intent).await;
             Err(error)
@@ -170,22 +175,16 @@ pub(crate) fn close_intent_op(position: Position, data: VersionId) -> Op {
     intent_op(position, data, IntentRow::Done)
 }
 
-/// The result of listing blocks.
-struct CopySummary {
-    len: u64,
-    block_max: u32,
-    digests: DigestValues,
-}
-
+/// Returns the new block list, its length in bytes, and the digests.
 async fn copy_slices(
     dest: CopyDestination<'_>,
     mut slices: BlockSlices,
     options: DigestOptions,
-    recode: Option<&Reencryption>,
-) -> Result<CopySummary, PeerError> {
-    let CopyDestination { cx, view, .. } = dest;
-    let read_all = options.md5 || options.checksum.is_some() || recode.is_some();
-    let decryptor = recode.and_then(|recode| recode.decryptor.as_ref());
+    recode: &Reencryption,
+) -> Result<(BlockListRef, u64, DigestValues), PeerError> {
+    let CopyDestination { cx, view, data, .. } = dest;
+    let read_all = options.md5 || options.checksum.is_some() || recode.is_needed();
+    let decryptor = recode.decryptor.as_ref();
     let mut digests = DigestHashers::new(options);
     let mut page = PendingEntries::default();
     let (mut offset, mut block_max) = (0, 0);
@@ -205,12 +204,9 @@ async fn copy_slices(
         if let Some(bytes) = &bytes {
             digests.update(bytes);
         }
-        match bytes.filter(|_| slice.take < slice.block_len || recode.is_some()) {
+        match bytes.filter(|_| slice.take < slice.block_len || recode.is_needed()) {
             Some(bytes) => {
-                let bytes = match recode {
-                    Some(recode) => recode.encrypt_at(offset, bytes),
-                    None => bytes,
-                };
+                let bytes = recode.encrypt_at(offset, bytes);
                 window.run_during(store_new_block(dest, offset, bytes)).await?;
             }
             None => page.push(offset, slice),
@@ -222,7 +218,7 @@ async fn copy_slices(
         }
     }
     page.commit(dest).await?;
-    Ok(CopySummary { len: offset, block_max, digests: digests.finish() })
+    Ok((BlockListRef { data, block_max }, offset, digests.finish(recode.encryptor.as_ref())))
 }
 
 /// Reads a piece. Loads its bytes only if needed: for a digest, or because the block is cut.
@@ -265,8 +261,7 @@ impl BlockEntry {
     }
 
     fn reference_op(self, dest: CopyDestination<'_>) -> Op {
-        let row = BlockRefRow::Live { owner: Some(dest.position) };
-        Op::merge(key::block_ref(self.block, dest.data), &row)
+        block_writer::block_ref_op(dest.position, dest.data, self.block)
     }
 
     fn has_same_replicas(self, dest: CopyDestination<'_>) -> bool {

@@ -10,13 +10,19 @@ pub mod source;
 
 use serde::Serialize;
 
-use super::{call::Response, date, error::S3Error, multipart::ChecksumXml, xml};
+use super::{
+    call::Response,
+    date,
+    error::{Code, S3Error},
+    multipart::{ChecksumXml, parts::PART_LEN_MAX},
+    xml,
+};
 use crate::time::Timestamp;
 
 #[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct CopyXml {
-    #[serde(rename = "LastModified")]
-    modified: String,
+    last_modified: String,
     #[serde(rename = "ETag")]
     etag: String,
     #[serde(flatten)]
@@ -30,7 +36,24 @@ fn copy_response(
     checksum: ChecksumXml,
     modified: Timestamp,
 ) -> Result<Response, S3Error> {
-    let (modified, etag) = (date::to_iso8601(modified), format!("\"{etag}\""));
-    let document = CopyXml { modified, etag, checksum };
+    let (last_modified, etag) = (date::to_iso8601(modified), format!("\"{etag}\""));
+    let document = CopyXml { last_modified, etag, checksum };
     Ok(Response::xml(200, xml::to_xml(root, &document)?))
+}
+
+fn check_source_len(len: u64) -> Result<(), S3Error> {
+    if len <= PART_LEN_MAX {
+        return Ok(());
+    }
+    Err(S3Error::new(
+        Code::InvalidRequest,
+        format!(
+            "The specified copy source is larger than the maximum allowable size for a copy source: {PART_LEN_MAX}"
+        ),
+    ))
+}
+
+fn source_overwritten_error() -> S3Error {
+    let message = "The source is being overwritten too often to be copied. Please try again.";
+    S3Error::new(Code::SlowDown, message)
 }

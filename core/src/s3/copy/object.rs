@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde_bytes::ByteBuf;
 
 use super::{
-    blocks::{self, DigestHashers, DigestOptions, DigestValues, Reencryption},
-    conditions, copy_response, source,
+    blocks::{self, CopiedData, DigestOptions, DigestValues, Reencryption},
+    check_source_len, conditions, copy_response, source, source_overwritten_error,
 };
 use crate::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
@@ -20,37 +20,33 @@ use crate::{
     quorum,
     s3::{
         access, acl,
-        body_stream::{BlockSlices, DataSource},
+        body_stream::BlockSlices,
         call::{Response, S3Call, Target},
         error::{Code, S3Error},
         event,
         manifest::Manifest,
-        multipart::{
-            ChecksumXml,
-            parts::{self, PART_LEN_MAX},
-        },
+        multipart::{ChecksumXml, create::parse_algorithm, parts},
         object::{
             conditional_write::{self, WriteCondition, WriteReport},
-            expiration, get, lock, meta,
+            expiration,
+            get::{self, ATTEMPTS_MAX},
+            lock, meta,
             preconditions::Validators,
             version,
         },
         quota,
         request::Request,
-        sse::{self, Decryptor, Salt},
+        sse::{self, Decryptor},
         tagging,
     },
     store::{Guard, Op, Table},
     table::{
-        object::{BlockListRef, Content, MarkValues, Meta, ObjectRow, Tags},
+        object::{Content, MarkValues, Meta, ObjectRow, Tags},
         public::Acl,
     },
     task::Cx,
     time::Stamp,
 };
-
-/// Limits how often a copy restarts after a concurrent overwrite of its source.
-const ATTEMPTS_MAX: usize = 3;
 
 pub(crate) async fn copy_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let options = lock::parse_headers(cx, &call.request)?;
@@ -68,20 +64,14 @@ pub(crate) async fn copy_object(cx: Cx, call: &S3Call) -> Result<Response, S3Err
         // With versioning, the copy is another version, with references of its own.
         let is_self_copy = target.row_key == from.target.row_key && target.slot.is_none();
         let base = is_self_copy.then(|| SelfCopyBase { row: stored.row.clone(), read_at });
-        match Box::pin(try_copy(cx, call, &target, &from.target, stored, base.as_ref(), &options))
-            .await
-        {
-            Err(error) if error.code == Code::InternalError && failed_version != Some(version) => {
-                // If the row has not changed since the last attempt, the error is real.
-                failed_version = Some(version);
-            }
-            other => return other,
+        let result =
+            Box::pin(try_copy(cx, call, &target, &from.target, stored, base.as_ref(), &options))
+                .await;
+        if !get::needs_reread(&result, version, &mut failed_version) {
+            return result;
         }
     }
-    Err(S3Error::new(
-        Code::SlowDown,
-        "The source is being overwritten too often to be copied. Please try again.",
-    ))
+    Err(source_overwritten_error())
 }
 
 /// The options in the request's headers.
@@ -102,27 +92,12 @@ struct CopyOptions {
 impl CopyOptions {
     fn from_request(call: &S3Call) -> Result<Self, S3Error> {
         let request = &call.request;
-        let new_headers = is_replace_directive(
-            request,
-            "x-amz-metadata-directive",
-            "Unknown metadata directive.",
-        )?;
-        let new_headers = new_headers.then(|| meta::stored_headers(request)).transpose()?;
+        let new_headers =
+            replaces(request, "metadata")?.then(|| meta::stored_headers(request)).transpose()?;
         let tags =
-            is_replace_directive(request, "x-amz-tagging-directive", "Unknown tagging directive.")?;
-        let tags = tags.then(|| tagging::parse_header(request)).transpose()?;
-        let algorithm = match request.header("x-amz-checksum-algorithm") {
-            None => None,
-            Some(name) => Some(Algorithm::from_name(name).ok_or_else(|| {
-                S3Error::new(
-                    Code::InvalidRequest,
-                    format!(
-                        "Checksum algorithm provided is unsupported: {}",
-                        String::from_utf8_lossy(name)
-                    ),
-                )
-            })?),
-        };
+            replaces(request, "tagging")?.then(|| tagging::parse_header(request)).transpose()?;
+        let algorithm =
+            request.header("x-amz-checksum-algorithm").map(parse_algorithm).transpose()?;
         let redirect = meta::parse_redirect(request)?.map(<[u8]>::to_vec);
         let has = |name| request.header(name).is_some();
         let class = request
@@ -161,17 +136,15 @@ impl CopyOptions {
     }
 }
 
-/// Whether a directive replaces the source's values instead of copying them.
-fn is_replace_directive(
-    request: &Request,
-    directive: &str,
-    unknown: &str,
-) -> Result<bool, S3Error> {
-    match request.header(directive) {
+/// Whether the directive for `metadata` or `tagging` replaces the source's values instead of copying them.
+fn replaces(request: &Request, subject: &str) -> Result<bool, S3Error> {
+    let name = format!("x-amz-{subject}-directive");
+    match request.header(&name) {
         None | Some(b"COPY") => Ok(false),
         Some(b"REPLACE") => Ok(true),
         Some(other) => {
-            Err(S3Error::invalid_argument(directive, String::from_utf8_lossy(other), unknown))
+            let message = format!("Unknown {subject} directive.");
+            Err(S3Error::invalid_argument(&name, String::from_utf8_lossy(other), message))
         }
     }
 }
@@ -220,18 +193,9 @@ async fn try_copy(
     let modified = stored.row.last_modified();
     let decryptor = sse::source_decryptor(call, &meta)?;
     let meta = Meta { checksum: sse::object_checksum(decryptor.as_ref(), &meta), ..meta };
-    conditions::check(
-        &call.request.head,
-        Validators { etag: &meta.etag, modified, now: cx.now().wall },
-    )?;
-    if meta.size > PART_LEN_MAX {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
-            format!(
-                "The specified copy source is larger than the maximum allowable size for a copy source: {PART_LEN_MAX}"
-            ),
-        ));
-    }
+    let validators = Validators { etag: &meta.etag, modified, now: cx.now().wall };
+    conditions::check(&call.request.head, validators)?;
+    check_source_len(meta.size)?;
     let encryptor = sse::new_encryptor(cx, call)?;
     let new_key = encryptor.as_ref().map(|encryptor| encryptor.stored.key);
     let has_changes = options.has_changes || new_key != meta.sse.map(|sse| sse.key);
@@ -248,55 +212,38 @@ async fn try_copy(
     if let Some(condition) = &condition {
         condition.precheck(cx, &call.view, target).await?;
     }
-    let recode = Reencryption { decryptor: decryptor.clone(), encryptor };
-    let recode =
-        Some(recode).filter(|recode| recode.decryptor.is_some() || recode.encryptor.is_some());
-    let sse = recode
-        .as_ref()
-        .and_then(|recode| recode.encryptor.as_ref())
-        .map(|encryptor| encryptor.stored);
-    let salt = meta.sse.map(|sse| sse.salt);
+    let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
+    let recode = &Reencryption { decryptor, encryptor };
     let (checksum, compute) = match base {
         Some(_) => (full_object_checksum(&meta).cloned(), None),
         None => {
-            derive_checksum(cx, call, from, &stored.row.content, (&meta, decryptor.as_ref()))
-                .await?
+            let source = (&meta, recode.decryptor.as_ref());
+            derive_checksum(cx, call, from, &stored.row.content, source).await?
         }
     };
     let new = Meta { headers: options.headers(&meta), checksum, sse, ..meta };
     let compute =
         options.algorithm_to_compute(&new).or(compute.filter(|_| options.algorithm.is_none()));
-    let tags = options.tags.as_ref().unwrap_or(&stored.row.marks.tags.value).clone();
-    let marks = MarkValues { tags, acl: options.acl };
-    let recode = recode.as_ref();
+    let tags = options.tags.as_ref().unwrap_or(&stored.row.marks.tags.value);
+    let marks = MarkValues { tags: tags.clone(), acl: options.acl };
     let condition = condition.as_ref();
     let copy = ObjectCopy { cx, call, target, base, condition, marks, guards, recode };
+    let digests = DigestOptions { md5: recode.is_needed(), checksum: compute };
     let (written, new) = match (&stored.row.content, base) {
         // Among several replicas, one may drop the source's data before the copy reaches another. There, the copy needs
         // references of its own.
         (content @ (Content::Blocks(..) | Content::Parts(..)), Some(base))
             if compute.is_none()
-                && recode.is_none()
+                && !recode.is_needed()
                 && condition.is_none()
                 && quorum::has_single_replica(&call.view, target.position) =>
         {
             copy.replace_metadata(content, new, base, stored.encoded).await?
         }
-        (Content::Blocks(_, data), _) => {
-            let source = DataSource::Blocks(*data, salt);
-            let whole = 0..new.size;
-            let slices = BlockSlices::new(from.position, &source, new.size, whole, &stored.blocks);
-            copy.copy_blocks(slices, new, compute).await?
-        }
-        (Content::Parts(_, parts), _) if new.size > 0 => {
-            let source = DataSource::Parts(Manifest::new(&new, parts));
-            let slices = BlockSlices::new(from.position, &source, new.size, 0..new.size, &[]);
-            copy.copy_blocks(slices, new, compute).await?
-        }
-        (Content::Inline(_) | Content::Parts(..), _) => {
-            copy.copy_inline(stored.payload()?, salt, new, compute).await?
-        }
-        (Content::Deleted | Content::Marker, _) => unreachable!("a tombstone is answered by 404"),
+        _ => match BlockSlices::of_object(from.position, &stored, 0..new.size) {
+            Some(slices) => copy.copy_blocks(slices, new, digests).await?,
+            None => copy.copy_inline(&stored, new, digests).await?,
+        },
     };
     match written {
         WriteOutcome::Done(version, modified) => {
@@ -304,7 +251,6 @@ async fn try_copy(
             let response = copy_response("CopyObjectResult", &new.etag, checksum, modified)?;
             let response = version::add_new_id(response, target, version);
             let response = sse::add_headers(response, call, new.sse.as_ref());
-            let tags = options.tags.as_ref().unwrap_or(&stored.row.marks.tags.value);
             let response = expiration::add_header(response, call, new.size, tags, modified);
             Ok(source::add_version_header(response, from, &stored.row))
         }
@@ -322,22 +268,13 @@ struct ObjectCopy<'a> {
     condition: Option<&'a WriteCondition>,
     marks: MarkValues,
     guards: Vec<Guard>,
-    /// Only if source or copy are encrypted. Then the copy has data of its own.
-    recode: Option<&'a Reencryption>,
+    recode: &'a Reencryption,
 }
 
 impl ObjectCopy<'_> {
     async fn write(self, content: Content, inline: Option<Bytes>, ops: Vec<Op>) -> WriteReport {
         let Self { cx, call, target, base, condition, marks, guards, .. } = self;
-        let write = ObjectWrite {
-            content,
-            marks,
-            inline,
-            guards,
-            ops,
-            manifest: Vec::new(),
-            invocation_id: None,
-        };
+        let write = ObjectWrite { inline, ops, ..ObjectWrite::new(content, marks, guards) };
         let result = match (condition, base) {
             (Some(condition), _) => {
                 return Box::pin(conditional_write::write(cx, call, target, condition, write))
@@ -348,9 +285,7 @@ impl ObjectCopy<'_> {
             }
             (None, None) => Box::pin(row::write(cx, &call.view, target, write, None)).await,
         };
-        let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)))
-            && quorum::has_single_replica(&call.view, target.position);
-        WriteReport { result: result.map_err(S3Error::from), is_data_unused }
+        WriteReport::unconditional(&call.view, target, result)
     }
 
     /// Writes new metadata for the same data: one row. The data stays, because the new row names it, too.
@@ -409,63 +344,43 @@ impl ObjectCopy<'_> {
         self,
         slices: BlockSlices,
         new: Meta,
-        compute: Option<Algorithm>,
+        options: DigestOptions,
     ) -> Result<(WriteOutcome, Meta), S3Error> {
         let (cx, view, position) = (self.cx, &self.call.view, self.target.position);
-        let digest_options = DigestOptions { md5: self.recode.is_some(), checksum: compute };
-        let destination = (position, self.target.row_ref());
-        let copied =
-            blocks::copy_data(cx, view, destination, slices, digest_options, Stamp(0), self.recode)
-                .await?;
-        let new = self.with_digests(new, copied.digests.clone());
-        let data_ref = BlockListRef { data: copied.data, block_max: copied.block_max };
-        let content = Content::Blocks(self.encrypt_checksum(&new), data_ref);
-        let ops = vec![blocks::close_intent_op(position, copied.data)];
+        let dest = (position, self.target.row_ref());
+        let CopiedData { list, digests, intent, .. } =
+            blocks::copy_data(cx, view, dest, slices, options, Stamp(0), self.recode).await?;
+        let new = with_digests(new, digests);
+        let content = Content::Blocks(self.encrypt_checksum(&new), list);
+        let ops = vec![blocks::close_intent_op(position, list.data)];
         let WriteReport { result, is_data_unused } = self.write(content, None, ops).await;
         if is_data_unused {
-            block_writer::drop_data(cx, view, position, copied.data, &copied.intent).await;
+            block_writer::drop_data(cx, view, position, list.data, &intent).await;
         }
         Ok((result?, new))
     }
 
-    /// The properties of the copy, with the digests that were computed.
-    fn with_digests(&self, new: Meta, digests: DigestValues) -> Meta {
-        let encryptor = self.recode.and_then(|recode| recode.encryptor.as_ref());
-        let md5 =
-            digests.md5.map(|md5| encryptor.map_or(md5, |encryptor| encryptor.entity_tag(md5)));
-        let etag = md5.map_or(new.etag, hex::encode);
-        Meta { checksum: digests.checksum.or(new.checksum), etag, ..new }
+    async fn copy_inline(
+        self,
+        stored: &StoredObject,
+        new: Meta,
+        options: DigestOptions,
+    ) -> Result<(WriteOutcome, Meta), S3Error> {
+        let (bytes, digests) = self.recode.convert_inline(stored, &(0..new.size), options)?;
+        let new = with_digests(new, digests);
+        let content = Content::Inline(self.encrypt_checksum(&new));
+        Ok((self.write(content, Some(bytes), Vec::new()).await.result?, new))
     }
 
     /// The metadata to store: with SSE-C, its checksum is encrypted.
     fn encrypt_checksum(&self, new: &Meta) -> Meta {
-        let encryptor = self.recode.and_then(|recode| recode.encryptor.as_ref());
-        let checksum =
-            sse::encrypt_checksum(&self.call.view, encryptor, &new.etag, new.checksum.clone());
+        let (view, encryptor) = (&self.call.view, self.recode.encryptor.as_ref());
+        let checksum = sse::encrypt_checksum(view, encryptor, &new.etag, new.checksum.clone());
         Meta { checksum, ..new.clone() }
     }
+}
 
-    async fn copy_inline(
-        self,
-        mut bytes: Bytes,
-        salt: Option<Salt>,
-        new: Meta,
-        compute: Option<Algorithm>,
-    ) -> Result<(WriteOutcome, Meta), S3Error> {
-        if let (Some(Reencryption { decryptor: Some(decryptor), .. }), Some(salt)) =
-            (self.recode, salt)
-        {
-            bytes = decryptor.decrypt(&salt, 0, &bytes);
-        }
-        let digest_options = DigestOptions { md5: self.recode.is_some(), checksum: compute };
-        let mut digests = DigestHashers::new(digest_options);
-        digests.update(&bytes);
-        let new = self.with_digests(new, digests.finish());
-        if let Some(Reencryption { encryptor: Some(encryptor), .. }) = self.recode {
-            bytes = encryptor.encrypt(&bytes);
-        }
-        let content = Content::Inline(self.encrypt_checksum(&new));
-        let ended = self.write(content, Some(bytes), Vec::new()).await;
-        Ok((ended.result?, new))
-    }
+/// The properties of the copy, with the digests that were computed.
+fn with_digests(new: Meta, DigestValues { md5, checksum }: DigestValues) -> Meta {
+    Meta { checksum: checksum.or(new.checksum), etag: md5.map_or(new.etag, hex::encode), ..new }
 }

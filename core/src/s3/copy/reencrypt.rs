@@ -11,21 +11,14 @@ use crate::{
             ObjectError,
             row::{self, ObjectWrite, StoredObject, WriteOutcome},
         },
+        version::read_row,
     },
-    effect::PeerError,
     id::VersionId,
-    quorum,
-    s3::{
-        body_stream::{BlockSlices, DataSource},
-        error::S3Error,
-        manifest::Manifest,
-        sse,
-    },
-    store::{Guard, ObjectReply, Read, Table, key_use},
+    s3::{body_stream::BlockSlices, error::S3Error, sse},
+    store::{Guard, Table, key_use},
     table::{
-        self,
         lock::Lock,
-        object::{BlockListRef, Content, MarkValues, Meta, ObjectRow, VersionSlot},
+        object::{Content, MarkValues, Meta, ObjectRow, VersionSlot},
     },
     task::Cx,
     time::Stamp,
@@ -85,8 +78,14 @@ pub(crate) async fn reencrypt_object(
     // While versioning is suspended, the copy of a version with an ID must not replace the null version.
     let slot = source.slot.filter(|slot| *slot == VersionSlot::Id).or(target.slot);
     let is_new_version = slot == Some(VersionSlot::Id);
-    let version_row =
-        if is_new_version { read_version_row(cx, view, target, source).await? } else { None };
+    let version_row = if is_new_version {
+        // Only the row that keeps the version has its present lock, or its tombstone.
+        let key = target.version_key(Version::of(source));
+        let found = read_row(cx, view, target.position, key, false).await;
+        found.map_err(ObjectError::Peer)?.map(|(row, _)| row)
+    } else {
+        None
+    };
     if version_row.as_ref().is_some_and(|version_row| version_row.content == Content::Deleted) {
         // A client has deleted it meanwhile.
         return Ok(false);
@@ -112,49 +111,15 @@ async fn copy_content(
     new: Meta,
     recode: &Reencryption,
 ) -> Result<ObjectWrite, ObjectError> {
-    let salt = stored.row.content.meta().and_then(|meta| meta.sse).map(|sse| sse.salt);
-    let source = match &stored.row.content {
-        Content::Blocks(_, data) => Some(DataSource::Blocks(*data, salt)),
-        Content::Parts(meta, parts) if meta.size > 0 => {
-            Some(DataSource::Parts(Manifest::new(meta, parts)))
-        }
-        Content::Parts(..) | Content::Inline(_) | Content::Deleted | Content::Marker => None,
-    };
-    let (content, inline, ops) = match source {
-        Some(source) => {
-            let slices =
-                BlockSlices::new(target.position, &source, new.size, 0..new.size, &stored.blocks);
-            let (dest, options) = ((target.position, target.row_ref()), DigestOptions::default());
-            let copied =
-                blocks::copy_data(cx, view, dest, slices, options, Stamp(0), Some(recode)).await?;
-            let data = BlockListRef { data: copied.data, block_max: copied.block_max };
-            (
-                Content::Blocks(new, data),
-                None,
-                vec![blocks::close_intent_op(target.position, copied.data)],
-            )
-        }
-        None => (
-            Content::Inline(new),
-            Some(recode.convert_payload(stored.payload()?, salt)),
-            Vec::new(),
-        ),
-    };
+    let (position, whole, options) = (target.position, 0..new.size, DigestOptions::default());
     let guards = vec![Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() }];
-    let (marks, manifest) = (MarkValues::default(), Vec::new());
-    Ok(ObjectWrite { content, marks, inline, guards, ops, manifest, invocation_id: None })
-}
-
-/// The row that keeps a version. Only this has its present lock, or its tombstone.
-async fn read_version_row(
-    cx: Cx,
-    view: &View,
-    target: &Target,
-    row: &ObjectRow,
-) -> Result<Option<ObjectRow>, ObjectError> {
-    let read = Read::Object { key: target.version_key(Version::of(row)), payload: false };
-    let found = quorum::read(cx, view, target.position, read).await?.into_object();
-    let decode =
-        |found: ObjectReply| table::decode(Table::Object, &found.row).map_err(PeerError::Store);
-    Ok(found.map(decode).transpose()?)
+    let write = |content| ObjectWrite::new(content, MarkValues::default(), guards);
+    let Some(slices) = BlockSlices::of_object(position, stored, whole.clone()) else {
+        let (bytes, _) = recode.convert_inline(stored, &whole, options)?;
+        return Ok(ObjectWrite { inline: Some(bytes), ..write(Content::Inline(new)) });
+    };
+    let dest = (position, target.row_ref());
+    let copied = blocks::copy_data(cx, view, dest, slices, options, Stamp(0), recode).await?;
+    let ops = vec![blocks::close_intent_op(position, copied.list.data)];
+    Ok(ObjectWrite { ops, ..write(Content::Blocks(new, copied.list)) })
 }

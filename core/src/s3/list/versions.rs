@@ -17,7 +17,7 @@ use crate::{
     id::VersionId,
     s3::{
         bucket::list::OwnerXml,
-        call::{Response, S3Call, Target, Version},
+        call::{Response, S3Call, Version},
         date,
         error::S3Error,
         object::meta::storage_class_of,
@@ -214,7 +214,7 @@ async fn read_resumed_key(
         return Ok(None);
     }
     let target = call.bucket().target(key.as_bytes());
-    let null = Target { row_key: target.version_key(Version::Null), ..target.clone() };
+    let null = target.version_row(Version::Null);
     let (current, null) = flow::join(
         row::read(cx, &call.view, &target, false),
         row::read(cx, &call.view, &null, false),

@@ -192,8 +192,7 @@ fn build_write(
     }
     let has_own_pages = view.check_level(Item::Field { of: "ManifestRef", name: "k" }).is_ok();
     let parts = ManifestRef { upload: upload.id, count, pages, completion: None, has_own_pages };
-    let content = Content::Parts(meta, parts);
-    ObjectWrite { content, marks, inline: None, guards, ops, manifest, invocation_id: None }
+    ObjectWrite { ops, manifest, ..ObjectWrite::new(Content::Parts(meta, parts), marks, guards) }
 }
 
 /// Parts by number: the decoded and the encoded row.

@@ -73,6 +73,17 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
     Ok(response)
 }
 
+/// Parses the value of `x-amz-checksum-algorithm`.
+pub(crate) fn parse_algorithm(name: &[u8]) -> Result<Algorithm, S3Error> {
+    Algorithm::from_name(name).ok_or_else(|| {
+        let name = String::from_utf8_lossy(name);
+        S3Error::new(
+            Code::InvalidRequest,
+            format!("Checksum algorithm provided is unsupported: {name}"),
+        )
+    })
+}
+
 /// Parses `x-amz-checksum-algorithm` and `x-amz-checksum-type`.
 fn parse_checksum_kind(head: &RequestHead) -> Result<Option<ChecksumKind>, S3Error> {
     let invalid = |message: String| S3Error::new(Code::InvalidRequest, message);
@@ -91,9 +102,7 @@ fn parse_checksum_kind(head: &RequestHead) -> Result<Option<ChecksumKind>, S3Err
             )),
         };
     };
-    let algorithm = Algorithm::from_name(value).ok_or_else(|| {
-        invalid(format!("Checksum algorithm provided is unsupported: {}", text(value)))
-    })?;
+    let algorithm = parse_algorithm(value)?;
     let scope = scope.unwrap_or_else(|| algorithm.default_scope());
     if !algorithm.allows_scope(scope) {
         return Err(invalid(format!(

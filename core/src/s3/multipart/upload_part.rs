@@ -21,7 +21,7 @@ use crate::{
     store::{Guard, Op, Outcome, Table},
     table::{
         object::Sse,
-        upload::{PartRow, UploadRow},
+        upload::{PartRow, UploadOptions, UploadRow},
     },
     task::Cx,
     time::Stamp,
@@ -38,11 +38,8 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     quota::check_part(cx, call, &upload.target, replaced_size, len).await?;
     let encryptor = sse::part_encryptor(cx, call, sse.as_ref())?;
     // The completion needs this checksum, even if the client does not send it.
-    call.open_object_body(
-        cx,
-        encryptor.as_ref(),
-        checksum_kind.map(|checksum_kind| checksum_kind.algorithm),
-    )?;
+    let algorithm = checksum_kind.map(|kind| kind.algorithm);
+    call.open_object_body(cx, encryptor.as_ref(), algorithm)?;
     let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
     let view = &call.view;
     let first = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
@@ -90,25 +87,23 @@ pub(crate) async fn prepare_part(
     call: &S3Call,
     number: u16,
 ) -> Result<PartContext, S3Error> {
-    let (row, replaced_size) = if quorum::has_single_replica(&call.view, upload.target.position) {
-        (upload.read_row(cx, &call.view).await?, None)
+    let (view, read_part) = (&call.view, || upload.read_parts(cx, &call.view, number, 1));
+    let (row, parts) = if quorum::has_single_replica(view, upload.target.position) {
+        (upload.read_row(cx, view).await?, None)
     } else {
-        let replaced_size = upload.read_parts(cx, &call.view, number, 1);
-        let (row, replaced_size) =
-            Box::pin(flow::join(upload.read_row(cx, &call.view), replaced_size)).await;
-        (row?, Some(replaced_size?))
+        let (row, parts) = Box::pin(flow::join(upload.read_row(cx, view), read_part())).await;
+        (row?, Some(parts?))
     };
-    let (checksum_kind, sse) = match row {
-        UploadRow::Open(options) => (options.checksum, options.sse),
-        UploadRow::Closed { .. } => return Err(no_such_upload()),
+    let UploadRow::Open(UploadOptions { checksum: checksum_kind, sse, .. }) = row else {
+        return Err(no_such_upload());
     };
-    let replaced_size = match replaced_size {
-        Some(replaced_size) => replaced_size,
-        None => upload.read_parts(cx, &call.view, number, 1).await?,
+    let parts = match parts {
+        Some(parts) => parts,
+        None => read_part().await?,
     };
-    let replaced_size = replaced_size.first().filter(|(found, ..)| *found == number);
+    let replaced = parts.first().filter(|(found, ..)| *found == number);
     let (replaced_stamp, replaced_size) =
-        replaced_size.map_or((Stamp(0), 0), |(_, row, _)| (row.finished_at(), row.size));
+        replaced.map_or((Stamp(0), 0), |(_, row, _)| (row.finished_at(), row.size));
     Ok(PartContext { checksum_kind, replaced_stamp, replaced_size, sse })
 }
 
@@ -121,23 +116,18 @@ pub(crate) async fn commit_part(
     body: &StoredBody,
     encryptor: Option<&Encryptor>,
 ) -> Result<PartRow, S3Error> {
+    let (view, position) = (&call.view, upload.target.position);
     let etag = hex::encode(body.summary.md5);
     let row = PartRow {
         data: body.data,
         size: body.summary.len,
         block_max: body.block_max,
-        checksum: sse::encrypt_checksum(
-            &call.view,
-            encryptor,
-            &etag,
-            body.summary.checksum.clone(),
-        ),
+        checksum: sse::encrypt_checksum(view, encryptor, &etag, body.summary.checksum.clone()),
         etag,
         salt: encryptor.map(|encryptor| encryptor.stored.salt),
         // The data is later than the part that it replaces.
         finished: Some(Stamp::later_than(cx.now().wall, body.data.stamp())),
     };
-    let (view, position) = (&call.view, upload.target.position);
     let op = Op::merge(upload.part_ref(number).key, &row);
     let is_sole = quorum::has_single_replica(view, position);
     let build_guards = || {

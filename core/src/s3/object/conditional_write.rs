@@ -16,7 +16,7 @@ use crate::{
     domain::object::{
         ObjectError,
         block_writer::{self, BlockWriter, StoredBody},
-        register::{CLAIM_TIMEOUT, ClaimResult, ROUNDS_MAX, RowRegister},
+        register::{CLAIM_TIMEOUT, ClaimResult, ROUNDS_MAX, RowRegister, needs_consensus},
         row::{self, ObjectWrite, WriteOutcome},
     },
     flow,
@@ -30,7 +30,7 @@ use crate::{
         event,
         object::{get, preconditions},
     },
-    store::{Guard, Read, Table},
+    store::{Guard, Table},
     table::object::{Content, MutableAttrs, ObjectRow},
     task::Cx,
     time::{Stamp, Timestamp},
@@ -57,12 +57,8 @@ impl WriteCondition {
         };
         let (if_match, if_none_match) = (tags("if-match"), tags("if-none-match"));
         if_match.as_ref().or(if_none_match.as_ref())?;
-        Some(Self {
-            if_match,
-            if_none_match,
-            invocation_id: hash_invocation_id(call),
-            ..Self::default()
-        })
+        let invocation_id = hash_invocation_id(call);
+        Some(Self { if_match, if_none_match, invocation_id, ..Self::default() })
     }
 
     /// The condition of a deletion, from the headers of DELETE or an entry of DeleteObjects.
@@ -136,10 +132,7 @@ impl WriteCondition {
     ) -> Result<(), S3Error> {
         let current = row::read(cx, view, target, false).await?.map(|stored| stored.row);
         // The row may be from an earlier try of this request.
-        let is_ours = |row: &ObjectRow| {
-            self.invocation_id.is_some() && row.request_id() == self.invocation_id
-        };
-        if current.as_ref().is_some_and(is_ours) {
+        if current.as_ref().is_some_and(|row| self.is_same_request(row)) {
             return Ok(());
         }
         self.check(target, current.as_ref())
@@ -148,9 +141,11 @@ impl WriteCondition {
     /// Whether an earlier try of the same request has written this row.
     fn is_from_earlier_try(&self, row: &ObjectRow, content: &Content) -> bool {
         let etag = |content: &Content| content.meta().map(|meta| meta.etag.clone());
-        self.invocation_id.is_some()
-            && row.request_id() == self.invocation_id
-            && etag(&row.content) == etag(content)
+        self.is_same_request(row) && etag(&row.content) == etag(content)
+    }
+
+    fn is_same_request(&self, row: &ObjectRow) -> bool {
+        self.invocation_id.is_some() && row.request_id() == self.invocation_id
     }
 }
 
@@ -162,21 +157,24 @@ fn hash_invocation_id(call: &S3Call) -> Option<u64> {
     Some(hash.iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte)))
 }
 
-/// Whether several replicas have to agree on conditional writes of this object, or had to until a moment ago.
-pub(crate) async fn needs_consensus(cx: Cx, view: &View, target: &Target) -> Result<bool, S3Error> {
-    if !quorum::has_single_replica(view, target.position) {
-        return Ok(true);
-    }
-    let read = Read::Get(vec![(Table::Claim, target.row_key.clone())]);
-    let claims = quorum::read(cx, view, target.position, read).await?.into_values();
-    Ok(claims.into_iter().any(|claim| claim.is_some()))
-}
-
 /// The result of a write, and whether its data needs cleanup.
 pub(crate) struct WriteReport {
     pub result: Result<WriteOutcome, S3Error>,
     /// Whether no row names the data of the write, and none will. Then the caller drops it.
     pub is_data_unused: bool,
+}
+
+impl WriteReport {
+    /// The report of a write without a condition. Among several replicas, a row may name the data even after a failure.
+    pub(crate) fn unconditional(
+        view: &View,
+        target: &Target,
+        result: Result<WriteOutcome, ObjectError>,
+    ) -> Self {
+        let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)))
+            && quorum::has_single_replica(view, target.position);
+        Self { result: result.map_err(S3Error::from), is_data_unused }
+    }
 }
 
 /// Writes or deletes an object if the condition holds.
@@ -190,7 +188,7 @@ pub(crate) async fn write(
     match needs_consensus(cx, &call.view, target).await {
         Ok(true) => write_by_consensus(cx, call, target, condition, write, None).await,
         Ok(false) => write_locally(cx, call, target, condition, write, None).await,
-        Err(error) => WriteReport { result: Err(error), is_data_unused: true },
+        Err(error) => WriteReport { result: Err(error.into()), is_data_unused: true },
     }
 }
 

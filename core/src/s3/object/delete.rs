@@ -74,15 +74,7 @@ pub(super) async fn delete_current(
     target: &Target,
     condition: Option<&WriteCondition>,
 ) -> Result<VersionId, S3Error> {
-    let write = ObjectWrite {
-        content: Content::Deleted,
-        marks: MarkValues::default(),
-        inline: None,
-        guards: Vec::new(),
-        ops: Vec::new(),
-        manifest: Vec::new(),
-        invocation_id: None,
-    };
+    let write = ObjectWrite::new(Content::Deleted, MarkValues::default(), Vec::new());
     let written = match condition {
         Some(condition) => {
             Box::pin(conditional_write::write(cx, call, target, condition, write)).await.result

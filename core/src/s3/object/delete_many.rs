@@ -119,7 +119,9 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
     let mut request = DeleteRequest::default();
     xml::for_each_element(cx, &document, "Delete", |element| request.add_element(element)).await?;
     drop(document);
-    check_not_empty(&request)?;
+    if request.objects.is_empty() {
+        return Err(entry_count_error());
+    }
     let refusals = check_entries(cx, call, &request.objects).await;
     let mut groups: Vec<(Position, BTreeMap<Vec<u8>, Target>)> = Vec::new();
     let is_moving = resharding::is_moving(cx, &call.view, call.bucket()).await?;
@@ -228,14 +230,6 @@ fn build_result(
         }
     }
     result
-}
-
-/// Checks the whole request before anything is deleted.
-fn check_not_empty(request: &DeleteRequest) -> Result<(), S3Error> {
-    if request.objects.is_empty() {
-        return Err(entry_count_error());
-    }
-    Ok(())
 }
 
 fn entry_count_error() -> S3Error {

@@ -7,11 +7,11 @@ use std::ops::Range;
 use crate::{
     domain::object::row::{self, StoredObject},
     http::ResponseHead,
+    id::VersionId,
     s3::{
-        body_stream::{BlockSlices, BodyStream, DataSource},
+        body_stream::{BlockSlices, BodyStream},
         call::{Body, Response, S3Call, Target},
         error::{Code, S3Error},
-        manifest::Manifest,
         object::{
             expiration, lock, meta,
             part::{self, RequestedPart},
@@ -27,7 +27,7 @@ use crate::{
 
 /// Limits how often the row is read again after a concurrent overwrite dropped its blocks before the first one was
 /// read.
-const ATTEMPTS_MAX: usize = 3;
+pub(crate) const ATTEMPTS_MAX: usize = 3;
 
 pub(crate) async fn get_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
@@ -35,18 +35,26 @@ pub(crate) async fn get_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     for _ in 0..ATTEMPTS_MAX {
         let stored = read_authorized(cx, call, &target, true).await?;
         let version = stored.row.version;
-        match build_response(cx, call, &target, stored, true).await {
-            Err(error) if error.code == Code::InternalError && failed_version != Some(version) => {
-                // If the row has not changed since the last attempt, the error is real.
-                failed_version = Some(version);
-            }
-            other => return other,
+        let result = build_response(cx, call, &target, stored, true).await;
+        if !needs_reread(&result, version, &mut failed_version) {
+            return result;
         }
     }
     Err(S3Error::new(
         Code::SlowDown,
         "This object is being overwritten too often to be read. Please try again.",
     ))
+}
+
+/// Whether a concurrent overwrite may have dropped the data of this version. If the same version has `failed` in the
+/// last attempt, too, the error is real.
+pub(crate) fn needs_reread(
+    result: &Result<Response, S3Error>,
+    version: VersionId,
+    failed: &mut Option<VersionId>,
+) -> bool {
+    matches!(result, Err(error) if error.code == Code::InternalError)
+        && failed.replace(version) != Some(version)
 }
 
 pub(crate) async fn head_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
@@ -138,13 +146,7 @@ async fn build_response(
     if tags > 0 && call.signer.is_some() && call.access(cx).may_read_property("GetObjectTagging") {
         head = head.header("x-amz-tagging-count", tags.to_string());
     }
-    head = add_part_and_checksum_headers(
-        head,
-        call,
-        &stored.row.content,
-        (meta, decryptor.as_ref()),
-        &selection,
-    );
+    head = add_part_and_checksum(head, call, &stored, (meta, decryptor.as_ref()), &selection);
     let body = if payload {
         build_body(cx, call, target, &stored, (meta, decryptor), selection.range).await?
     } else {
@@ -190,14 +192,14 @@ fn select_range(
     }
 }
 
-fn add_part_and_checksum_headers(
+fn add_part_and_checksum(
     mut head: ResponseHead,
     call: &S3Call,
-    content: &Content,
+    stored: &StoredObject,
     (meta, decryptor): (&Meta, Option<&Decryptor>),
     selection: &SelectedRange,
 ) -> ResponseHead {
-    let count = match content {
+    let count = match &stored.row.content {
         Content::Parts(_, parts) => Some(parts.count),
         Content::Deleted | Content::Marker | Content::Inline(_) | Content::Blocks(..) => None,
     };
@@ -239,24 +241,11 @@ async fn build_body(
     if range.is_empty() {
         return Ok(Body::Empty);
     }
-    let source = match &stored.row.content {
-        Content::Deleted | Content::Marker => unreachable!("a tombstone is answered by 404"),
-        Content::Inline(_) => {
-            let payload = stored.inline.as_ref().filter(|bytes| bytes.len() as u64 == meta.size);
-            let damaged =
-                || row::damaged_error(crate::store::Table::Inline, "the payload is missing or cut");
-            let payload = payload.ok_or_else(damaged)?;
-            let within = |n: u64| usize::try_from(n).expect("within the payload");
-            let bytes = payload.slice(within(range.start)..within(range.end));
-            return Ok(Body::Full(match (&decryptor, &meta.sse) {
-                (Some(decryptor), Some(sse)) => decryptor.decrypt(&sse.salt, range.start, &bytes),
-                _ => bytes,
-            }));
-        }
-        Content::Blocks(_, data) => DataSource::Blocks(*data, meta.sse.map(|sse| sse.salt)),
-        Content::Parts(_, parts) => DataSource::Parts(Manifest::new(meta, parts)),
+    let Some(slices) = BlockSlices::of_object(target.position, stored, range.clone()) else {
+        let place = meta.sse.map(|sse| (sse.salt, range.start));
+        let bytes = stored.slice_payload(&range)?;
+        return Ok(Body::Full(sse::decrypt(decryptor.as_ref(), place, bytes)));
     };
-    let slices = BlockSlices::new(target.position, &source, meta.size, range, &stored.blocks);
     let stream =
         BodyStream::start(cx, &call.view, slices, call.signer.is_none(), decryptor).await?;
     Ok(Body::Stream(Box::new(stream)))

@@ -167,9 +167,8 @@ async fn read_version_lock(
     target: &Target,
     row: &ObjectRow,
 ) -> Result<Lock, S3Error> {
-    let row_key = target.version_key(Version::of(row));
     let version_row =
-        row::read(cx, &call.view, &Target { row_key, ..target.clone() }, false).await?;
+        row::read(cx, &call.view, &target.version_row(Version::of(row)), false).await?;
     Ok(version_row.and_then(|stored| stored.row.lock).unwrap_or_default())
 }
 
@@ -240,11 +239,8 @@ pub(crate) fn parse_headers(cx: Cx, request: &Request) -> Result<Option<Lock>, S
         (mode, until) => {
             let message = "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must both be supplied";
             let text = mode.or(until).unwrap_or_default();
-            return Err(invalid(
-                if mode.is_some() { UNTIL_HEADER } else { MODE_HEADER },
-                text,
-                message,
-            ));
+            let missing = if mode.is_some() { UNTIL_HEADER } else { MODE_HEADER };
+            return Err(invalid(missing, text, message));
         }
     };
     let hold = request.header_text(HOLD_HEADER)?.map(|text| {

@@ -7,6 +7,7 @@ use crate::{
         call::{S3Call, Target},
         error::{Code, S3Error},
         manifest::Manifest,
+        multipart::parts,
     },
     table::{
         object::Content,
@@ -15,8 +16,6 @@ use crate::{
     task::Cx,
     view::View,
 };
-
-const PART_NUMBER_MAX: u16 = 10_000;
 
 /// The part that `partNumber` selects.
 #[derive(Clone, Debug)]
@@ -45,15 +44,8 @@ pub fn parse_number(call: &S3Call) -> Result<Option<u16>, S3Error> {
             "Cannot specify both Range header and partNumber query parameter",
         ));
     }
-    let number = text.parse().ok().filter(|number| (1..=PART_NUMBER_MAX).contains(number));
-    match number {
-        Some(number) => Ok(Some(number)),
-        None => Err(S3Error::invalid_argument(
-            "partNumber",
-            text,
-            "Part number must be an integer between 1 and 10000, inclusive",
-        )),
-    }
+    let number = parts::parse_number(text).map(Some);
+    number.map_err(|error| S3Error::invalid_argument("partNumber", text, error.message))
 }
 
 pub async fn find(
@@ -67,31 +59,19 @@ pub async fn find(
         Content::Deleted | Content::Marker | Content::Inline(_) | Content::Blocks(..) => {
             (number == 1).then_some(RequestedPart::Whole)
         }
+        Content::Parts(_, parts) if number > parts.count => None,
         Content::Parts(meta, parts) => {
-            find_in_manifest(cx, view, target, &Manifest::new(meta, parts), number)
-                .await?
-                .map(RequestedPart::InManifest)
+            // An object's parts are numbered consecutively from 1. The part numbers of its upload may have had gaps.
+            let at = usize::from(number - 1);
+            let page =
+                u16::try_from(at / ManifestRow::PARTS_PER_PAGE).expect("20 pages hold all parts");
+            let rows =
+                Manifest::new(meta, parts).read_page(cx, view, target.position, page).await?;
+            rows.into_iter().nth(at % ManifestRow::PARTS_PER_PAGE).map(RequestedPart::InManifest)
         }
     };
     found.ok_or_else(|| {
         S3Error::new(Code::InvalidPart, "The requested partnumber is not satisfiable")
             .detail("PartNumberRequested", number.to_string())
     })
-}
-
-async fn find_in_manifest(
-    cx: Cx,
-    view: &View,
-    target: &Target,
-    manifest: &Manifest,
-    number: u16,
-) -> Result<Option<ManifestPart>, S3Error> {
-    // An object's parts are numbered consecutively from 1. The part numbers of its upload may have had gaps.
-    let at = usize::from(number - 1);
-    if number > manifest.parts.count {
-        return Ok(None);
-    }
-    let page = u16::try_from(at / ManifestRow::PARTS_PER_PAGE).expect("20 pages hold all parts");
-    let rows = manifest.read_page(cx, view, target.position, page).await?;
-    Ok(rows.into_iter().nth(at % ManifestRow::PARTS_PER_PAGE))
 }

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use crate::{
     domain::object::{
         block_writer::{self, ReceivedBody},
+        register,
         row::{self, ObjectWrite, WriteOutcome},
     },
     effect::{Chunk, PulledChunk},
-    flow, quorum,
+    flow,
     s3::{
         access,
         body::BodySummary,
@@ -18,19 +19,16 @@ use crate::{
         digest::to_hex,
         error::{Code, S3Error},
         object::{
-            conditional_write::{self, WriteCondition, WriteReport},
+            conditional_write::{self, WriteCondition, WriteReport, write_by_consensus},
             expiration, lock,
             meta::{self, ObjectOptions},
             version,
         },
-        quota,
-        sse::{self, Encryptor},
+        quota, sse,
     },
-    store::Guard,
     table::object::{BlockListRef, Content, Meta},
     task::Cx,
     time::Stamp,
-    view::View,
 };
 
 /// The maximum size of one PUT: 5 GiB. <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
@@ -48,7 +46,7 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let view = &call.view;
     let condition = WriteCondition::from_headers(call);
     let needs_consensus =
-        condition.is_some() && conditional_write::needs_consensus(cx, view, &target).await?;
+        condition.is_some() && register::needs_consensus(cx, view, &target).await?;
     if let Some(condition) = &condition
         && (!needs_consensus || len > u64::from(view.config.block_size))
     {
@@ -66,7 +64,6 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
             quota::check(cx, call, &target, summary.len).await?;
         }
     }
-    let guards = vec![call.bucket().exists_guard(view, target.position)];
     let bytes = match &pulled.chunk {
         Chunk::Inline(bytes) => Some(bytes.clone()),
         Chunk::None => Some(Bytes::new()),
@@ -74,31 +71,27 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     };
     let (written, summary) = match (bytes, pulled.end) {
         (Some(bytes), Some(summary)) => {
-            let write = build_inline_write(view, bytes, options, &summary, guards);
+            let mut write = build_write(call, &target, options, &summary, Content::Inline);
+            write.inline = Some(bytes);
             let written = match &condition {
                 Some(condition) => {
                     Box::pin(conditional_write::write(cx, call, &target, condition, write))
                         .await
-                        .result
+                        .result?
                 }
-                None => row::write(cx, view, &target, write, None).await.map_err(S3Error::from),
+                None => row::write(cx, view, &target, write, None).await?,
             };
-            (written?, summary)
+            (written, summary)
         }
         (_, end) => {
             let first = PulledChunk { chunk: pulled.chunk, end };
             // Boxed to keep the state of large uploads out of the tasks for small objects.
-            match &condition {
+            match condition.as_ref() {
                 Some(condition) if needs_consensus => {
-                    let put = put_blocks_by_consensus(
-                        cx, call, &target, condition, options, guards, first,
-                    );
-                    Box::pin(put).await?
+                    Box::pin(put_by_consensus(cx, call, &target, condition, options, first)).await?
                 }
                 condition => {
-                    let condition = condition.as_ref();
-                    let put = put_blocks(cx, call, &target, condition, options, guards, first);
-                    Box::pin(put).await?
+                    Box::pin(put_blocks(cx, call, &target, condition, options, first)).await?
                 }
             }
         }
@@ -135,7 +128,6 @@ async fn put_blocks(
     target: &Target,
     condition: Option<&WriteCondition>,
     options: ObjectOptions,
-    guards: Vec<Guard>,
     first: PulledChunk,
 ) -> Result<(WriteOutcome, BodySummary), S3Error> {
     let view = &call.view;
@@ -154,25 +146,15 @@ async fn put_blocks(
         }
     };
     let summary = body.summary.clone();
-    let data_ref = BlockListRef { data: body.data, block_max: body.block_max };
-    let content =
-        Content::Blocks(build_meta(view, options.headers, options.encryptor, &summary), data_ref);
-    let (marks, ops, manifest) = (options.marks, Vec::new(), Vec::new());
-    let write =
-        ObjectWrite { content, marks, inline: None, guards, ops, manifest, invocation_id: None };
+    let data = BlockListRef { data: body.data, block_max: body.block_max };
+    let write = build_write(call, target, options, &summary, |meta| Content::Blocks(meta, data));
     let WriteReport { result, is_data_unused } = match condition {
         Some(condition) => {
             conditional_write::write_locally(cx, call, target, condition, write, Some(&body)).await
         }
         None => {
-            let result = row::write_after(cx, view, target, write, Some(&body), seen)
-                .await
-                .map_err(S3Error::from);
-            let failed = !matches!(result, Ok(WriteOutcome::Done(..)));
-            WriteReport {
-                result,
-                is_data_unused: failed && quorum::has_single_replica(view, target.position),
-            }
+            let result = row::write_after(cx, view, target, write, Some(&body), seen).await;
+            WriteReport::unconditional(view, target, result)
         }
     };
     if is_data_unused {
@@ -183,13 +165,12 @@ async fn put_blocks(
 
 /// Stores an object in blocks if the condition holds, where several replicas decide. The last blocks are stored while the
 /// key is claimed.
-async fn put_blocks_by_consensus(
+async fn put_by_consensus(
     cx: Cx,
     call: &S3Call,
     target: &Target,
     condition: &WriteCondition,
     options: ObjectOptions,
-    guards: Vec<Guard>,
     first: PulledChunk,
 ) -> Result<(WriteOutcome, BodySummary), S3Error> {
     let named_by = target.row_ref();
@@ -199,22 +180,10 @@ async fn put_blocks_by_consensus(
         writer.discard().await;
         return Err(error);
     }
-    let content = Content::Blocks(
-        build_meta(&call.view, options.headers, options.encryptor, &summary),
-        writer.data_ref(),
-    );
-    let (marks, ops, manifest) = (options.marks, Vec::new(), Vec::new());
-    let write =
-        ObjectWrite { content, marks, inline: None, guards, ops, manifest, invocation_id: None };
-    let WriteReport { result, is_data_unused } = conditional_write::write_by_consensus(
-        cx,
-        call,
-        target,
-        condition,
-        write,
-        Some(&mut writer),
-    )
-    .await;
+    let data = writer.data_ref();
+    let write = build_write(call, target, options, &summary, |meta| Content::Blocks(meta, data));
+    let WriteReport { result, is_data_unused } =
+        write_by_consensus(cx, call, target, condition, write, Some(&mut writer)).await;
     if is_data_unused {
         writer.discard().await;
     }
@@ -252,39 +221,19 @@ pub(crate) fn check_length(call: &S3Call) -> Result<u64, S3Error> {
     }
 }
 
-fn build_meta(
-    view: &View,
-    headers: Vec<(String, serde_bytes::ByteBuf)>,
-    encryptor: Option<Encryptor>,
+/// The write of a received body. `content` adds the location of its bytes to the metadata.
+fn build_write(
+    call: &S3Call,
+    target: &Target,
+    ObjectOptions { headers, marks, encryptor }: ObjectOptions,
     summary: &BodySummary,
-) -> Meta {
-    let etag = to_hex(&summary.md5);
-    let checksum = sse::encrypt_checksum(view, encryptor.as_ref(), &etag, summary.checksum.clone());
-    Meta {
-        size: summary.len,
-        etag,
-        headers,
-        checksum,
-        sse: encryptor.map(|encryptor| encryptor.stored),
-    }
-}
-
-fn build_inline_write(
-    view: &View,
-    bytes: Bytes,
-    options: ObjectOptions,
-    summary: &BodySummary,
-    guards: Vec<Guard>,
+    content: impl FnOnce(Meta) -> Content,
 ) -> ObjectWrite {
-    ObjectWrite {
-        content: Content::Inline(build_meta(view, options.headers, options.encryptor, summary)),
-        marks: options.marks,
-        inline: Some(bytes),
-        guards,
-        ops: Vec::new(),
-        manifest: Vec::new(),
-        invocation_id: None,
-    }
+    let (view, etag) = (&call.view, to_hex(&summary.md5));
+    let checksum = sse::encrypt_checksum(view, encryptor.as_ref(), &etag, summary.checksum.clone());
+    let sse = encryptor.map(|encryptor| encryptor.stored);
+    let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
+    ObjectWrite::new(content, marks, vec![call.bucket().exists_guard(view, target.position)])
 }
 
 fn build_response(summary: &BodySummary) -> Response {

@@ -42,13 +42,8 @@ pub(crate) async fn read(
             return Ok(Some(stored));
         }
     }
-    let found = row::read(cx, view, &version_target(target, version), payload).await?;
+    let found = row::read(cx, view, &target.version_row(version), payload).await?;
     Ok(found.filter(|stored| stored.row.content != Content::Deleted))
-}
-
-/// The location of the version row.
-fn version_target(target: &Target, version: Version) -> Target {
-    Target { row_key: target.version_key(version), ..target.clone() }
 }
 
 /// The error for an object that has no current version, or not the requested one.
@@ -149,8 +144,7 @@ pub(crate) async fn delete_by_id(
     condition.map_or(Ok(()), |condition| condition.check(target, found.as_ref()))?;
     if found.is_none() {
         // Only one replica may have the tombstone of an earlier deletion, which was not acknowledged.
-        let stored =
-            row::read_from_write_quorum(cx, view, &version_target(target, version)).await?;
+        let stored = row::read_from_write_quorum(cx, view, &target.version_row(version)).await?;
         if let (Some(StoredObject { row, .. }), Version::Id(id)) = (stored, version) {
             let event = target.removal_event_op(version, id, row.version);
             event::enqueue_event(cx, view, target, row.version.stamp().wall(), event).await?;

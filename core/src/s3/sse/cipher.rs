@@ -5,6 +5,7 @@ use aes::{
     Aes256,
     cipher::{KeyIvInit, StreamCipher, StreamCipherSeek},
 };
+use bytes::{Bytes, BytesMut};
 use ctr::Ctr128BE;
 use ring::hmac;
 
@@ -72,9 +73,12 @@ impl Cipher {
         self.0.apply_keystream(bytes);
     }
 
-    /// The next bytes are those at this offset.
-    pub(in crate::s3) fn seek(&mut self, offset: u64) {
+    /// Converts a copy of the bytes that begin at this offset in their data.
+    pub(in crate::s3) fn apply_at(mut self, offset: u64, bytes: &[u8]) -> Bytes {
+        let mut bytes = BytesMut::from(bytes);
         self.0.seek(offset);
+        self.apply(&mut bytes);
+        bytes.freeze()
     }
 }
 
@@ -93,11 +97,8 @@ mod tests {
         cipher.apply(rest);
         assert_ne!(sealed, plain);
         for (from, until) in [(0, 100), (0, 1), (31, 33), (50, 99)] {
-            let mut piece = sealed[from..until].to_vec();
-            let mut cipher = secret.cipher(&[1; 16]);
-            cipher.seek(from as u64);
-            cipher.apply(&mut piece);
-            assert_eq!(piece, plain[from..until]);
+            let piece = secret.cipher(&[1; 16]).apply_at(from as u64, &sealed[from..until]);
+            assert_eq!(piece[..], plain[from..until]);
         }
         let mut other = sealed.clone();
         secret.cipher(&[2; 16]).apply(&mut other);

@@ -7,14 +7,13 @@ mod checksum;
 mod cipher;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 pub(super) use checksum::{encrypt_checksum, object_checksum, part_checksum};
 pub(super) use cipher::{Cipher, Salt, Secret};
 
 use super::{
     access::policy::{self, BucketPolicy},
-    body_stream::BlockSlice,
     call::{ResolvedBucket, Response, S3Call},
     digest,
     error::{Code, S3Error},
@@ -66,12 +65,6 @@ impl Encryptor {
         self.secret.cipher(&self.stored.salt)
     }
 
-    pub(super) fn encrypt(&self, bytes: &Bytes) -> Bytes {
-        let mut bytes = BytesMut::from(&bytes[..]);
-        self.cipher().apply(&mut bytes);
-        bytes.freeze()
-    }
-
     /// The entity tag of the data. Objects with a key of the cluster have the usual one.
     pub(super) fn entity_tag(&self, md5: [u8; 16]) -> [u8; 16] {
         match self.stored.key {
@@ -90,27 +83,16 @@ impl Decryptor {
     pub(super) fn to_encryptor(&self, upload: Sse) -> Encryptor {
         Encryptor { stored: upload, secret: self.0.clone() }
     }
+}
 
-    /// Decrypts bytes that begin at this offset in their data.
-    pub(super) fn decrypt(&self, salt: &Salt, offset: u64, bytes: &Bytes) -> Bytes {
-        let mut bytes = BytesMut::from(&bytes[..]);
-        let mut cipher = self.0.cipher(salt);
-        cipher.seek(offset);
-        cipher.apply(&mut bytes);
-        bytes.freeze()
-    }
-
-    /// Decrypts a piece of a block. `None` stands for data that is not encrypted.
-    pub(super) fn decrypt_slice(
-        decryptor: Option<&Self>,
-        slice: &BlockSlice,
-        bytes: Bytes,
-    ) -> Bytes {
-        match (decryptor, slice.salt) {
-            (Some(decryptor), Some((salt, offset))) => decryptor.decrypt(&salt, offset, &bytes),
-            _ => bytes,
-        }
-    }
+/// Decrypts bytes, given the salt of their data and their offset in it. Data without a key or salt is not encrypted.
+pub(super) fn decrypt(
+    decryptor: Option<&Decryptor>,
+    place: Option<(Salt, u64)>,
+    bytes: Bytes,
+) -> Bytes {
+    let Some((decryptor, (salt, offset))) = decryptor.zip(place) else { return bytes };
+    decryptor.0.cipher(&salt).apply_at(offset, &bytes)
 }
 
 /// Whether the upload of a part is encrypted with a key of the cluster. A policy that requires encryption also applies to
