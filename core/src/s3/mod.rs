@@ -13,6 +13,7 @@ pub mod copy;
 pub mod cors;
 pub mod date;
 pub mod digest;
+mod dispatch;
 pub mod error;
 pub(crate) mod event;
 mod health;

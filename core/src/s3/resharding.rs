@@ -8,9 +8,9 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use super::{
     call::{ResolvedBucket, Response, S3Call},
+    dispatch::dispatch_operation,
     error::{Code, S3Error},
     request::Operation,
-    serve::dispatch_operation,
 };
 use crate::{
     domain::index,

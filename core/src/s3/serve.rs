@@ -5,24 +5,18 @@ use std::sync::Arc;
 use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::{
-    access::{self, AccessGrant, RowSource},
-    acl, auth,
-    body_stream::BodyStream,
-    bucket::{
-        self, cors::BucketCors, encryption::BucketEncryption, lifecycle::BucketLifecycle,
-        lock::BucketLock, notification::Notifications, ownership::BucketOwnership,
-        public_access_block::BucketPublicAccess, setting, versioning::BucketVersioning,
-        website::BucketWebsite,
+    access::{
+        self, AccessGrant,
+        RowSource::{self, Local, Quorum},
     },
+    auth,
+    body_stream::BodyStream,
     call::{Body, ResolvedBucket, Response, S3Call, Signer},
-    copy,
     cors::{self, CorsRequest},
     error::{Code, S3Error},
-    event, health, list, multipart, object, post,
+    event, health, post,
     request::{self, Operation, Request},
     resharding, sse,
-    tagging::{self, BucketTagging},
-    unsupported_settings,
 };
 use crate::{
     effect::{PeerError, ResponseBody},
@@ -275,21 +269,10 @@ async fn handle_request(
     let keys: Vec<_> = key.into_iter().chain(alias).collect();
     let rows = quorum::get_local(cx, &view, keys.clone()).await?;
     if quorum::has_single_full_copy(&view) {
-        let call =
-            authenticate_and_authorize(cx, &view, request, claim, &rows, RowSource::Local, context)
-                .await?;
+        let call = authorize(cx, &view, request, claim, &rows, Local, context).await?;
         return run_call(cx, &call, context).await;
     }
-    let local = authenticate_and_authorize(
-        cx,
-        &view,
-        request.clone(),
-        claim.clone(),
-        &rows,
-        RowSource::Local,
-        context,
-    )
-    .await;
+    let local = authorize(cx, &view, request.clone(), claim.clone(), &rows, Local, context).await;
     // This node's copy may lag behind, so a refusal needs confirmation by other nodes.
     let refusal = match local {
         Ok(call) if call.allowed == AccessGrant::Everything => {
@@ -368,7 +351,7 @@ async fn finish_bucket_creation(cx: Cx, view: &View, request: &Request) -> Resul
     }
 }
 
-/// Like [`authenticate_and_authorize`], with the rows of a quorum.
+/// Like [`authorize`], with the rows of a quorum.
 async fn authorize_by_quorum(
     cx: Cx,
     view: &Arc<View>,
@@ -378,16 +361,7 @@ async fn authorize_by_quorum(
     context: &mut RequestContext,
 ) -> Result<S3Call, S3Error> {
     let rows = quorum::get_confirmed(cx, view, keys.to_vec()).await?;
-    authenticate_and_authorize(
-        cx,
-        view,
-        request.clone(),
-        claim.clone(),
-        &rows,
-        RowSource::Quorum,
-        context,
-    )
-    .await
+    authorize(cx, view, request.clone(), claim.clone(), &rows, Quorum, context).await
 }
 
 /// Limits how often other nodes are asked on behalf of unauthenticated clients. This node has refused the request with
@@ -420,7 +394,7 @@ fn may_be_stale_refusal(code: Code) -> bool {
 
 /// Authenticates and authorises a request. `rows` are those of its access key, if signed, and of its bucket's alias, if
 /// any.
-async fn authenticate_and_authorize(
+async fn authorize(
     cx: Cx,
     view: &Arc<View>,
     mut request: Request,
@@ -488,142 +462,4 @@ pub(super) async fn authorize_and_validate(
     let allowed = access::authorize_request(view, cx.now().wall, request, sender, bucket)?;
     request::check_supported(request)?;
     Ok(allowed)
-}
-
-/// Boxes every handler, so that a request only needs memory for its own one.
-pub(super) async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    match call.request.op {
-        Operation::ListBuckets => Box::pin(bucket::list::list_buckets(cx, call)).await,
-        Operation::CreateBucket => Box::pin(bucket::create::create_bucket(cx, call)).await,
-        Operation::HeadBucket => Ok(bucket::head::head_bucket(call)),
-        Operation::DeleteBucket => Box::pin(bucket::delete::delete_bucket(cx, call)).await,
-        Operation::GetBucketLocation => bucket::location::get_bucket_location(call),
-        Operation::GetBucketVersioning => {
-            Box::pin(setting::get::<BucketVersioning>(cx, call)).await
-        }
-        Operation::PutBucketVersioning => {
-            Box::pin(setting::put::<BucketVersioning>(cx, call)).await
-        }
-        Operation::GetBucketNotificationConfiguration => {
-            Box::pin(setting::get::<Notifications>(cx, call)).await
-        }
-        Operation::PutBucketNotificationConfiguration => {
-            Box::pin(bucket::notification::put_bucket_notification_configuration(cx, call)).await
-        }
-        Operation::GetObjectLockConfiguration => {
-            Box::pin(setting::get::<BucketLock>(cx, call)).await
-        }
-        Operation::PutObjectLockConfiguration => {
-            Box::pin(setting::put::<BucketLock>(cx, call)).await
-        }
-        Operation::GetBucketAcl => Box::pin(acl::get_bucket_acl(cx, call)).await,
-        Operation::PutBucketAcl => Box::pin(acl::put_bucket_acl(cx, call)).await,
-        Operation::GetObjectAcl => Box::pin(acl::get_object_acl(cx, call)).await,
-        Operation::PutObjectAcl => Box::pin(acl::put_object_acl(cx, call)).await,
-        Operation::GetBucketOwnershipControls => {
-            Box::pin(setting::get::<BucketOwnership>(cx, call)).await
-        }
-        Operation::PutBucketOwnershipControls => {
-            Box::pin(setting::put::<BucketOwnership>(cx, call)).await
-        }
-        Operation::DeleteBucketOwnershipControls => {
-            Box::pin(setting::delete::<BucketOwnership>(cx, call)).await
-        }
-        Operation::GetBucketEncryption => {
-            Box::pin(setting::get::<BucketEncryption>(cx, call)).await
-        }
-        Operation::PutBucketEncryption => {
-            Box::pin(bucket::encryption::put_bucket_encryption(cx, call)).await
-        }
-        Operation::DeleteBucketEncryption => {
-            Box::pin(setting::delete::<BucketEncryption>(cx, call)).await
-        }
-        Operation::GetBucketPolicy => Box::pin(bucket::policy::get_bucket_policy(cx, call)).await,
-        Operation::PutBucketPolicy => Box::pin(bucket::policy::put_bucket_policy(cx, call)).await,
-        Operation::DeleteBucketPolicy => {
-            Box::pin(bucket::policy::delete_bucket_policy(cx, call)).await
-        }
-        Operation::GetBucketPolicyStatus => {
-            Box::pin(bucket::policy::get_bucket_policy_status(cx, call)).await
-        }
-        Operation::GetPublicAccessBlock => {
-            Box::pin(setting::get::<BucketPublicAccess>(cx, call)).await
-        }
-        Operation::PutPublicAccessBlock => {
-            Box::pin(setting::put::<BucketPublicAccess>(cx, call)).await
-        }
-        Operation::DeletePublicAccessBlock => {
-            Box::pin(setting::delete::<BucketPublicAccess>(cx, call)).await
-        }
-        Operation::GetObjectRetention => {
-            Box::pin(object::lock::get_object_retention(cx, call)).await
-        }
-        Operation::PutObjectRetention => {
-            Box::pin(object::lock::put_object_retention(cx, call)).await
-        }
-        Operation::GetObjectLegalHold => {
-            Box::pin(object::lock::get_object_legal_hold(cx, call)).await
-        }
-        Operation::PutObjectLegalHold => {
-            Box::pin(object::lock::put_object_legal_hold(cx, call)).await
-        }
-        Operation::ListObjectVersions => {
-            Box::pin(list::versions::list_object_versions(cx, call)).await
-        }
-        Operation::GetBucketWebsite => Box::pin(setting::get::<BucketWebsite>(cx, call)).await,
-        Operation::PutBucketWebsite => Box::pin(setting::put::<BucketWebsite>(cx, call)).await,
-        Operation::DeleteBucketWebsite => {
-            Box::pin(setting::delete::<BucketWebsite>(cx, call)).await
-        }
-        Operation::ListObjects => Box::pin(list::v1::list_objects(cx, call)).await,
-        Operation::ListObjectsV2 => Box::pin(list::v2::list_objects_v2(cx, call)).await,
-        Operation::PutObject => Box::pin(object::put::put_object(cx, call)).await,
-        Operation::PostObject => Box::pin(post::post_object(cx, call)).await,
-        Operation::GetObject => Box::pin(object::get::get_object(cx, call)).await,
-        Operation::HeadObject => Box::pin(object::get::head_object(cx, call)).await,
-        Operation::GetObjectAttributes => {
-            Box::pin(object::attributes::get_object_attributes(cx, call)).await
-        }
-        Operation::DeleteObject => Box::pin(object::delete::delete_object(cx, call)).await,
-        Operation::DeleteObjects => Box::pin(object::delete_many::delete_objects(cx, call)).await,
-        Operation::CopyObject => Box::pin(copy::object::copy_object(cx, call)).await,
-        Operation::CreateMultipartUpload => {
-            Box::pin(multipart::create::create_multipart_upload(cx, call)).await
-        }
-        Operation::UploadPart => Box::pin(multipart::upload_part::upload_part(cx, call)).await,
-        Operation::UploadPartCopy => Box::pin(copy::part::upload_part_copy(cx, call)).await,
-        Operation::CompleteMultipartUpload => {
-            Box::pin(multipart::complete::complete_multipart_upload(cx, call)).await
-        }
-        Operation::AbortMultipartUpload => {
-            Box::pin(multipart::abort::abort_multipart_upload(cx, call)).await
-        }
-        Operation::ListParts => Box::pin(multipart::list_parts::list_parts(cx, call)).await,
-        Operation::ListMultipartUploads => {
-            Box::pin(multipart::list_uploads::list_multipart_uploads(cx, call)).await
-        }
-        Operation::GetBucketCors => Box::pin(setting::get::<BucketCors>(cx, call)).await,
-        Operation::PutBucketCors => Box::pin(setting::put::<BucketCors>(cx, call)).await,
-        Operation::DeleteBucketCors => Box::pin(setting::delete::<BucketCors>(cx, call)).await,
-        Operation::GetBucketTagging => Box::pin(setting::get::<BucketTagging>(cx, call)).await,
-        Operation::PutBucketTagging => Box::pin(setting::put::<BucketTagging>(cx, call)).await,
-        Operation::DeleteBucketTagging => {
-            Box::pin(setting::delete::<BucketTagging>(cx, call)).await
-        }
-        Operation::GetBucketLifecycleConfiguration => {
-            Box::pin(setting::get::<BucketLifecycle>(cx, call)).await
-        }
-        Operation::PutBucketLifecycleConfiguration => {
-            Box::pin(setting::put::<BucketLifecycle>(cx, call)).await
-        }
-        Operation::DeleteBucketLifecycle => {
-            Box::pin(setting::delete::<BucketLifecycle>(cx, call)).await
-        }
-        Operation::GetObjectTagging => Box::pin(tagging::get_object_tagging(cx, call)).await,
-        Operation::PutObjectTagging => Box::pin(tagging::put_object_tagging(cx, call)).await,
-        Operation::DeleteObjectTagging => Box::pin(tagging::delete_object_tagging(cx, call)).await,
-        Operation::Options => Ok(bucket::cors::preflight_response()),
-        Operation::ReadUnset { name, .. } => unsupported_settings::get_setting(call, name),
-        Operation::Unsupported { .. } => Err(S3Error::not_implemented(call.request.op.name())),
-    }
 }

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::setting::Setting;
 use crate::{
     s3::{
-        call::Response,
         cors::config::{self, CorsRuleError, CorsRuleSpec},
         error::{Code, S3Error},
         xml,
@@ -39,39 +38,19 @@ impl Setting for BucketCors {
     }
 
     fn parse(document: &[u8]) -> Result<Vec<CorsRule>, S3Error> {
-        parse_rules(document)
+        let CorsXml { rules } = xml::parse_strict(document, ROOT)?;
+        if rules.is_empty() {
+            return Err(xml::malformed_error("it needs at least one CORSRule"));
+        }
+        config::parse_rules(rules).map_err(|invalid| {
+            if matches!(invalid, CorsRuleError::NoMethod | CorsRuleError::NoOrigin) {
+                return xml::malformed_error(&invalid.to_string());
+            }
+            S3Error::new(Code::InvalidRequest, format!("Invalid CORS rules: {invalid}."))
+        })
     }
 
     fn to_xml(rules: &Vec<CorsRule>) -> Result<Bytes, S3Error> {
         xml::to_xml(ROOT, &CorsXml { rules: rules.iter().map(CorsRuleSpec::from).collect() })
     }
-}
-
-fn parse_rules(document: &[u8]) -> Result<Vec<CorsRule>, S3Error> {
-    let CorsXml { rules } = xml::parse_strict(document, ROOT)?;
-    if rules.is_empty() {
-        return Err(xml::malformed_error("it needs at least one CORSRule"));
-    }
-    config::parse_rules(rules).map_err(|invalid| match invalid {
-        CorsRuleError::NoMethod | CorsRuleError::NoOrigin => {
-            xml::malformed_error(&invalid.to_string())
-        }
-        CorsRuleError::ExposedWildcard(_)
-        | CorsRuleError::Header(..)
-        | CorsRuleError::IdTooLong(_)
-        | CorsRuleError::MaxAge(_)
-        | CorsRuleError::Method(_)
-        | CorsRuleError::TooMuchText(_)
-        | CorsRuleError::Origin(_)
-        | CorsRuleError::TooManyRules(_)
-        | CorsRuleError::NotXmlText(_)
-        | CorsRuleError::TooManyWildcards(..) => {
-            S3Error::new(Code::InvalidRequest, format!("Invalid CORS rules: {invalid}."))
-        }
-    })
-}
-
-/// The response to an allowed preflight. Its header fields are added later.
-pub(crate) fn preflight_response() -> Response {
-    Response::empty(200)
 }
