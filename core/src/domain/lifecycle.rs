@@ -97,12 +97,8 @@ fn filter_matches(rule: &LifecycleRule, item: &LifecycleItem<'_>) -> bool {
 /// The first key from `key` on that a rule may apply to.
 pub fn next_key(rules: &[LifecycleRule], key: &[u8]) -> Option<Vec<u8>> {
     let prefix = |rule: &'_ LifecycleRule| {
-        let of_filter = rule.predicates().filter_map(|predicate| match predicate {
-            Predicate::Prefix(prefix) => Some(prefix.clone()),
-            Predicate::Tag(..)
-            | Predicate::Larger(_)
-            | Predicate::Smaller(_)
-            | Predicate::And(_) => None,
+        let of_filter = rule.predicates().filter_map(|predicate| {
+            if let Predicate::Prefix(prefix) = predicate { Some(prefix.clone()) } else { None }
         });
         let longest = of_filter.chain(rule.prefix.clone()).max_by_key(String::len);
         longest.unwrap_or_default().into_bytes()

@@ -137,16 +137,14 @@ fn authorize_document(cx: Cx, call: &S3Call, acl: Acl) -> Result<S3Call, S3Error
 /// The ACL in the header or in the body of a request.
 async fn read_requested_acl(cx: Cx, call: &S3Call) -> Result<Acl, S3Error> {
     let header_acl = parse_header(&call.request)?;
-    call.open_body(cx)?;
-    let document = cx.collect_body(call.request.op.document_max()).await?;
+    let document = call.read_optional_document(cx).await?;
     match header_acl {
         None if document.is_empty() => Err(S3Error::new(
             Code::MissingSecurityHeader,
             "Your request was missing a required header: send x-amz-acl, or an AccessControlPolicy as the body.",
         )),
         None => parse_document(&document, &OwnerXml::of(call)),
-        Some(_) if !document.is_empty() => Err(S3Error::new(
-            Code::InvalidRequest,
+        Some(_) if !document.is_empty() => Err(S3Error::invalid_request(
             "This request does not support content: send either x-amz-acl or an AccessControlPolicy.",
         )),
         Some(acl) => Ok(acl),
@@ -174,7 +172,7 @@ struct Grant {
     permission: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Grantee {
     #[serde(rename = "@xmlns:xsi", default)]
@@ -241,29 +239,21 @@ fn to_xml(owner: OwnerXml, acl: Acl) -> Result<Bytes, S3Error> {
         Acl::PublicReadWrite => &[(ALL_USERS, "READ"), (ALL_USERS, "WRITE")],
         Acl::AuthenticatedRead => &[(AUTHENTICATED_USERS, "READ")],
     };
-    let grant = |kind: &str, permission: &str| Grant {
-        grantee: Grantee {
-            namespace: "http://www.w3.org/2001/XMLSchema-instance".to_owned(),
-            kind: kind.to_owned(),
-            id: None,
-            name: None,
-            group: None,
-            email: None,
-        },
-        permission: permission.to_owned(),
+    let grant = |kind: &str, permission: &str, grantee| {
+        let namespace = "http://www.w3.org/2001/XMLSchema-instance".to_owned();
+        let grantee = Grantee { namespace, kind: kind.to_owned(), ..grantee };
+        Grant { grantee, permission: permission.to_owned() }
     };
-    let mut grants: Vec<Grant> = groups
-        .iter()
-        .map(|(group, permission)| {
-            let mut grant = grant("Group", permission);
-            grant.grantee.group = Some((*group).to_owned());
-            grant
-        })
-        .collect();
-    let mut full = grant("CanonicalUser", "FULL_CONTROL");
-    (full.grantee.id, full.grantee.name) =
-        (Some(owner.id.clone()), Some(owner.display_name.clone()));
-    grants.push(full);
+    let of_groups = groups.iter().map(|(group, permission)| {
+        grant(
+            "Group",
+            permission,
+            Grantee { group: Some((*group).to_owned()), ..Grantee::default() },
+        )
+    });
+    let (id, name) = (Some(owner.id.clone()), Some(owner.display_name.clone()));
+    let full = grant("CanonicalUser", "FULL_CONTROL", Grantee { id, name, ..Grantee::default() });
+    let grants = of_groups.chain([full]).collect();
     xml::to_xml(XML_ROOT, &AclXml { owner, access_control_list: Grants { grant: grants } })
 }
 

@@ -114,8 +114,7 @@ impl S3Call {
         if head.body_len == Some(0) {
             return Err(empty_body_error());
         }
-        Err(S3Error::new(
-            Code::InvalidRequest,
+        Err(S3Error::invalid_request(
             "Missing required header for this request: Content-MD5 OR x-amz-checksum-*",
         ))
     }
@@ -146,12 +145,17 @@ impl S3Call {
 
     /// Reads the XML document in the request's body.
     pub async fn read_document(&self, cx: Cx) -> Result<Bytes, S3Error> {
-        self.open_body(cx)?;
-        let document = cx.collect_body(self.request.op.document_max()).await?;
+        let document = self.read_optional_document(cx).await?;
         if document.is_empty() {
             return Err(empty_body_error());
         }
         Ok(document)
+    }
+
+    /// Like [`S3Call::read_document`], but accepts an empty body.
+    pub async fn read_optional_document(&self, cx: Cx) -> Result<Bytes, S3Error> {
+        self.open_body(cx)?;
+        Ok(cx.collect_body(self.request.op.document_max()).await?)
     }
 
     fn body_decoder(&self) -> Result<S3BodyDecoder, S3Error> {

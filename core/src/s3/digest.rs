@@ -130,17 +130,12 @@ pub fn combine_crcs<'a>(
     algorithm: Algorithm,
     parts: impl IntoIterator<Item = (&'a [u8], u64)>,
 ) -> Option<Checksum> {
+    #[allow(clippy::wildcard_enum_match_arm, reason = "only CRCs can be combined")]
     let crc = match algorithm {
         Algorithm::Crc32 => CrcAlgorithm::Crc32IsoHdlc,
         Algorithm::Crc32c => CrcAlgorithm::Crc32Iscsi,
         Algorithm::Crc64Nvme => CrcAlgorithm::Crc64Nvme,
-        Algorithm::Sha1
-        | Algorithm::Sha256
-        | Algorithm::Sha512
-        | Algorithm::Md5
-        | Algorithm::XxHash64
-        | Algorithm::XxHash3
-        | Algorithm::XxHash128 => return None,
+        _ => return None,
     };
     let mut whole = crc_fast::Digest::new(crc).finalize();
     for (value, len) in parts {

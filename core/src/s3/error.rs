@@ -192,6 +192,11 @@ impl S3Error {
         Self::new(Code::NotImplemented, format!("{what} is not implemented by this store."))
     }
 
+    /// The 400 for a contradictory or incomplete request.
+    pub fn invalid_request(message: impl Into<String>) -> Self {
+        Self::new(Code::InvalidRequest, message)
+    }
+
     /// The 409 for a request that lost to concurrent ones too often.
     pub fn aborted() -> Self {
         let message = "A conflicting conditional operation is currently in progress against this resource. Please try again.";
@@ -389,10 +394,9 @@ impl From<BodyError> for S3Error {
                 (Code::EntityTooLarge, "Your proposed upload exceeds the maximum allowed size")
             }
             BodyError::Malformed(how) => {
-                return Self::new(
-                    Code::InvalidRequest,
-                    format!("The body of the request is not framed as declared: {how}."),
-                );
+                return Self::invalid_request(format!(
+                    "The body of the request is not framed as declared: {how}."
+                ));
             }
             BodyError::Trailer(how) => {
                 return Self::new(

@@ -31,7 +31,7 @@ const TRANSIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the operation of a call, wherever its keys are.
 pub(crate) async fn run_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let key = match (&call.bucket, &call.request.key) {
-        (Some(bucket), _) if is_listing(call.request.op) && bucket.may_move(cx, &call.view) => {
+        (Some(bucket), _) if call.request.op.is_listing() && bucket.may_move(cx, &call.view) => {
             return Box::pin(run_listing(cx, call)).await;
         }
         (Some(_), Some(key)) if call.request.op != Operation::Options => key,
@@ -48,16 +48,6 @@ pub(crate) async fn run_operation(cx: Cx, call: &S3Call) -> Result<Response, S3E
             return Err(in_transit_error());
         }
     }
-}
-
-fn is_listing(op: Operation) -> bool {
-    matches!(
-        op,
-        Operation::ListObjects
-            | Operation::ListObjectsV2
-            | Operation::ListObjectVersions
-            | Operation::ListMultipartUploads
-    )
 }
 
 async fn run_listing(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {

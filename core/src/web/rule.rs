@@ -11,18 +11,17 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use crate::domain::website;
-use crate::table::access::{KeyRewrite, Protocol, RedirectAll, RoutingRule, Website};
+use crate::{
+    domain::website,
+    s3::list::page::URL_ENCODE_SET,
+    table::access::{KeyRewrite, Protocol, RedirectAll, RoutingRule, Website},
+};
 
 /// The default status of a redirect, as on AWS.
 pub const DEFAULT_REDIRECT: u16 = 301;
 
-/// Characters to escape in a key.
-const KEY_ESCAPES: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
-
 /// Characters to escape in the text of a rule. It may have its own query or fragment, such as `resize?key=` and `#!/`.
-const RULE_TEXT_ESCAPES: &AsciiSet = &KEY_ESCAPES
+const RULE_TEXT_ESCAPES: &AsciiSet = &URL_ENCODE_SET
     .remove(b'!')
     .remove(b'#')
     .remove(b'$')
@@ -134,7 +133,7 @@ fn build_location(
 
 /// Escapes a key, or the end of one, for the path of a URL.
 fn escape_key(key: &[u8]) -> String {
-    percent_encode(key, KEY_ESCAPES).to_string()
+    percent_encode(key, URL_ENCODE_SET).to_string()
 }
 
 /// Escapes a text of a rule for a URL. Existing escapes stay as they are.

@@ -39,7 +39,15 @@ fn merge_ops(id: BucketId, name: &str, (alias, row): &(AliasRow, BucketRow)) -> 
     vec![Op::merge(name, alias), Op::merge(id.0, row)]
 }
 
-fn to_name_change(id: BucketId, (alias, row): (AliasRow, BucketRow)) -> quorum::NameChange {
+/// The change by consensus that sets or removes an alias at this stamp.
+pub(super) fn build_change(
+    id: BucketId,
+    row: &BucketRow,
+    name: &str,
+    at: Stamp,
+    is_set: bool,
+) -> quorum::NameChange {
+    let (alias, row) = build_rows(id, row, name, at, is_set);
     quorum::NameChange { alias, rows: vec![FullCopyRow::new(id.0, &row)] }
 }
 
@@ -71,13 +79,8 @@ pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result
             Some(_) => return taken(),
             None => {}
         }
-        let rows = build_rows(
-            id,
-            row,
-            name,
-            Stamp::later_than(now, latest_stamp(row, name, alias.at)),
-            true,
-        );
+        let at = Stamp::later_than(now, latest_stamp(row, name, alias.at));
+        let rows = build_rows(id, row, name, at, true);
         let guards = [
             Guard::Live { table: Table::Bucket, key: id.0.to_vec() },
             Guard::Absent { table: Table::Alias, key: name.as_bytes().to_vec() },
@@ -94,7 +97,7 @@ pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result
         quorum::change_alias(cx, view, name, |current| {
             let at = Stamp::later_than(now, latest_stamp(row, name, current.bucket.at));
             let free = current.bucket.value.is_none();
-            free.then(|| to_name_change(id, build_rows(id, row, name, at, true)))
+            free.then(|| build_change(id, row, name, at, true))
         })
     };
     let mut decided = propose().await?;
@@ -195,13 +198,8 @@ pub async fn remove_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Res
         return other();
     }
     if quorum::has_single_full_copy(view) {
-        let rows = build_rows(
-            id,
-            row,
-            name,
-            Stamp::later_than(now, latest_stamp(row, name, alias.bucket.at)),
-            false,
-        );
+        let at = Stamp::later_than(now, latest_stamp(row, name, alias.bucket.at));
+        let rows = build_rows(id, row, name, at, false);
         let batch = Batch::new(now, merge_ops(id, name, &rows));
         let unchanged = Guard::Unchanged { table: Table::Alias, key, value };
         return match quorum::write_full_copy(cx, view, batch.with_guard(unchanged)).await? {
@@ -212,7 +210,7 @@ pub async fn remove_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Res
     let decided = quorum::change_alias(cx, view, name, |current| {
         let at = Stamp::later_than(now, latest_stamp(row, name, current.bucket.at));
         let is_ours = current.bucket.value == Some(id);
-        is_ours.then(|| to_name_change(id, build_rows(id, row, name, at, false)))
+        is_ours.then(|| build_change(id, row, name, at, false))
     })
     .await?;
     if decided.bucket.value.is_none() {

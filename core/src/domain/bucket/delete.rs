@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::seal;
+use super::{alias::build_change, seal};
 use crate::{
     domain::index::{self, ListKind},
     effect::PeerError,
@@ -123,14 +123,8 @@ async fn choose_ballot_alias(
     }
     let (name, now) = (internal_alias(id), cx.now().wall);
     let decided = quorum::change_alias(cx, view, &name, |current| {
-        if current.bucket.value == Some(id) {
-            return None;
-        }
         let at = Stamp::later_than(now, current.bucket.at);
-        let mut row = row.clone();
-        row.aliases.insert(name.clone(), Lww { at, value: true });
-        let rows = vec![FullCopyRow::new(id.0, &row)];
-        Some(quorum::NameChange { alias: AliasRow { bucket: Lww { at, value: Some(id) } }, rows })
+        (current.bucket.value != Some(id)).then(|| build_change(id, row, &name, at, true))
     })
     .await?;
     Ok((decided.bucket.value == Some(id)).then_some((name, decided.bucket.at)))

@@ -10,15 +10,13 @@
 //! waits nor trusts a clock: it lifts the seal, which cancels the deletion, or learns that the bucket is deleted.
 //! A crashed deleter only costs the next writer this extra step.
 
+use super::alias::build_change;
 use crate::{
     effect::PeerError,
     id::{BucketId, NodeId, Position},
     quorum,
     store::{Batch, Op},
-    table::{
-        access::{AliasRow, BucketRow, Lww, is_internal_alias},
-        ballot::FullCopyRow,
-    },
+    table::access::{AliasRow, BucketRow, Lww, is_internal_alias},
     task::Cx,
     time::Stamp,
     view::View,
@@ -108,14 +106,8 @@ async fn renew_alias(
     let now = cx.now().wall;
     let seen = row.seals.get(name).copied().unwrap_or(Stamp(0)).max(used.at);
     quorum::change_alias(cx, view, name, |current| {
-        if current.bucket.value != Some(id) {
-            return None;
-        }
         let at = Stamp::later_than(now, seen.max(current.bucket.at));
-        let mut row = row.clone();
-        row.aliases.insert(name.to_owned(), Lww { at, value: true });
-        let rows = vec![FullCopyRow::new(id.0, &row)];
-        Some(quorum::NameChange { alias: AliasRow { bucket: Lww { at, value: Some(id) } }, rows })
+        (current.bucket.value == Some(id)).then(|| build_change(id, row, name, at, true))
     })
     .await
 }

@@ -19,7 +19,7 @@ use super::{
     call::{ResolvedBucket, Version},
     cors, date,
     error::{Code, S3Error},
-    request::{Operation, Request, creates_object},
+    request::{Operation, Request},
 };
 use crate::{
     domain::object::row::StoredObject,
@@ -187,12 +187,8 @@ impl AccessCheck<'_> {
         after: &MutableAttrs,
     ) -> Result<(), S3Error> {
         let (acl, tags) = (after.acl.value, &before.tags.value);
-        let tags_decide = || {
-            let policy = self.bucket.row.policy.value.as_deref().map(policy::parse_cached);
-            policy.is_some_and(|policy| {
-                policy.as_ref().as_ref().is_ok_and(BucketPolicy::depends_on_object_tags)
-            })
-        };
+        let tags_decide =
+            || policy::has_property(&self.bucket.row, BucketPolicy::depends_on_object_tags);
         let may_share = (self.op == Operation::PutObjectAcl && acl != Acl::Private)
             || (self.op != Operation::PutObjectAcl && tags_decide());
         let new_tags = KnownTags::Read(Some(&after.tags.value));
@@ -255,7 +251,7 @@ impl AccessCheck<'_> {
 
     /// The permissions for the bucket, and those for each prefix that covers the object or the listing.
     fn collect_permissions(&self) -> Permissions {
-        let is_listing = others::is_listing(self.op) && self.op == self.request.op;
+        let is_listing = self.op.is_listing() && self.op == self.request.op;
         let listed = is_listing.then(|| self.request.query.get("prefix").unwrap_or_default());
         let text = self.key.or(listed.map(str::as_bytes)).unwrap_or_default();
         let covering =
@@ -275,7 +271,7 @@ impl AccessCheck<'_> {
                 || head.get("x-amz-if-match-size").is_some()
                 || head.get("x-amz-if-match-last-modified-time").is_some()
         } else {
-            (creates_object(self.op) || self.op == Operation::CompleteMultipartUpload)
+            (self.op.creates_object() || self.op == Operation::CompleteMultipartUpload)
                 && (head.get("if-match").is_some() || names_etag("if-none-match"))
         }
     }
@@ -369,7 +365,7 @@ impl AccessCheck<'_> {
             actions.push(action::for_operation(Operation::GetObject, names_version));
         }
         let has = |name: &str| self.request.header(name).is_some_and(|value| !value.is_empty());
-        if creates_object(self.op) && self.op == self.request.op {
+        if self.op.creates_object() && self.op == self.request.op {
             let header_actions = [
                 ("x-amz-acl", "PutObjectAcl"),
                 ("x-amz-tagging", "PutObjectTagging"),
@@ -496,12 +492,9 @@ fn check_unsigned(
 /// headers of a store that others trust.
 fn check_response_overrides(request: &Request) -> Result<(), S3Error> {
     match request.query.iter().find(|(name, _)| name.starts_with("response-")) {
-        Some((name, _)) => Err(S3Error::new(
-            Code::InvalidRequest,
-            format!(
-                "Request specific response headers cannot be used for anonymous GET requests: sign the request, or leave out {name}."
-            ),
-        )),
+        Some((name, _)) => Err(S3Error::invalid_request(format!(
+            "Request specific response headers cannot be used for anonymous GET requests: sign the request, or leave out {name}."
+        ))),
         None => Ok(()),
     }
 }

@@ -2,10 +2,7 @@
 
 use super::{AccessCheck, AccessGrant};
 use crate::{
-    s3::{
-        error::Code,
-        request::{Operation, creates_object},
-    },
+    s3::{error::Code, request::Operation},
     table::{
         access::BucketRow,
         public::{Acl, Ownership},
@@ -59,32 +56,9 @@ pub(super) fn reads_object_row(op: Operation) -> bool {
         )
 }
 
-/// Whether the operation lists the keys with a prefix.
-pub(super) fn is_listing(op: Operation) -> bool {
-    matches!(
-        op,
-        Operation::ListObjects
-            | Operation::ListObjectsV2
-            | Operation::ListObjectVersions
-            | Operation::ListMultipartUploads
-    )
-}
-
-/// Whether the ACL of a bucket can allow this read.
-fn is_bucket_read(op: Operation) -> bool {
-    matches!(
-        op,
-        Operation::HeadBucket
-            | Operation::ListObjects
-            | Operation::ListObjectsV2
-            | Operation::ListObjectVersions
-            | Operation::ListMultipartUploads
-    )
-}
-
 /// Whether the ACL of a bucket can allow this write.
 fn is_bucket_write(op: Operation) -> bool {
-    creates_object(op)
+    op.creates_object()
         || matches!(
             op,
             Operation::DeleteObject
@@ -111,7 +85,8 @@ pub(super) fn find_public_grant(access: &AccessCheck<'_>) -> Option<AccessGrant>
     }
     let acl = effective_acl(row, row.acl.value);
     let is_lock_header = |(name, _): &(String, _)| name.starts_with("x-amz-object-lock-");
-    let allowed = (is_bucket_read(op) && acl_allows_read(acl, is_signed))
+    let is_bucket_read = op.is_listing() || op == Operation::HeadBucket;
+    let allowed = (is_bucket_read && acl_allows_read(acl, is_signed))
         || (is_bucket_write(op)
             && is_current
             && acl == Acl::PublicReadWrite

@@ -46,11 +46,6 @@ pub(super) fn parse_claim(form: &FormUpload, config: &Config) -> Result<Signatur
         )
     };
     let credential = parse_credential(get("x-amz-credential")?, config, &malformed)?;
-    let proof = SignatureProof::V4 {
-        date: get("x-amz-date")?.to_owned(),
-        scope: credential.scope,
-        signed: SignedContent::Policy(policy),
-        signature: get("x-amz-signature")?.to_owned(),
-    };
-    Ok(SignatureClaim { key_id: credential.key_id, mode, proof })
+    let (date, signature) = (get("x-amz-date")?.to_owned(), get("x-amz-signature")?);
+    Ok(credential.into_claim(mode, date, SignedContent::Policy(policy), signature))
 }

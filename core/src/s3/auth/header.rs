@@ -3,9 +3,9 @@
 use crate::{
     s3::{
         auth::{
-            SKEW_MAX, SignatureClaim, SignatureProof, SignedContent, canonical::ALGORITHM,
-            canonical_request, clock_skew_error, parse_credential, parse_payload_mode,
-            parse_signed_headers, sigv2_error, sigv4a_error,
+            SKEW_MAX, SignatureClaim, SignedContent, canonical::ALGORITHM, canonical_request,
+            clock_skew_error, parse_credential, parse_payload_mode, parse_signed_headers,
+            sigv2_error, sigv4a_error,
         },
         date,
         error::{Code, S3Error},
@@ -46,13 +46,7 @@ pub(super) fn parse_claim(
     let date = request_date(request)?;
     let credential = parse_credential(fields.credential, config, &malformed)?;
     let stamp = date::to_amz(date);
-    if credential.scope.day != stamp[..8] {
-        return Err(malformed(format!(
-            "Invalid credential date \"{}\". This date is not the same as X-Amz-Date: \"{}\"",
-            credential.scope.day,
-            &stamp[..8]
-        )));
-    }
+    credential.check_day(&stamp).map_err(malformed)?;
     if date < now.before(SKEW_MAX) || date > now.after(SKEW_MAX) {
         return Err(clock_skew_error(date, now));
     }
@@ -66,13 +60,7 @@ pub(super) fn parse_claim(
     };
     let mode = parse_payload_mode(payload)?;
     let canonical = canonical_request(request, &signed, &String::from_utf8_lossy(payload));
-    let proof = SignatureProof::V4 {
-        date: stamp,
-        scope: credential.scope,
-        signed: SignedContent::Request(canonical),
-        signature: fields.signature.to_owned(),
-    };
-    Ok(SignatureClaim { key_id: credential.key_id, mode, proof })
+    Ok(credential.into_claim(mode, stamp, SignedContent::Request(canonical), fields.signature))
 }
 
 /// The date of the request: `x-amz-date`, or else `Date`.

@@ -114,6 +114,31 @@ struct Credential {
     scope: CredentialScope,
 }
 
+impl Credential {
+    /// Fails unless the scope is for the day of `date`, which has the format of `x-amz-date`.
+    fn check_day(&self, date: &str) -> Result<(), String> {
+        let (day, expected) = (&self.scope.day, &date[..8]);
+        if day == expected {
+            return Ok(());
+        }
+        Err(format!(
+            "Invalid credential date \"{day}\". This date is not the same as X-Amz-Date: \"{expected}\""
+        ))
+    }
+
+    fn into_claim(
+        self,
+        mode: PayloadMode,
+        date: String,
+        signed: SignedContent,
+        signature: &str,
+    ) -> SignatureClaim {
+        let Self { key_id, scope } = self;
+        let proof = SignatureProof::V4 { date, scope, signed, signature: signature.to_owned() };
+        SignatureClaim { key_id, mode, proof }
+    }
+}
+
 /// Parses the signature of a request, and checks its date, its scope and what it covers.
 pub fn parse_claim(
     request: &Request,
@@ -408,8 +433,7 @@ fn clock_skew_error(date: Timestamp, now: Timestamp) -> S3Error {
 }
 
 fn sigv2_error() -> S3Error {
-    S3Error::new(
-        Code::InvalidRequest,
+    S3Error::invalid_request(
         "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256 (Signature Version 4).",
     )
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::{
     s3::{
         auth::{
-            EXPIRES_MAX, PayloadMode, SKEW_MAX, SignatureClaim, SignatureProof, SignedContent,
+            EXPIRES_MAX, PayloadMode, SKEW_MAX, SignatureClaim, SignedContent,
             canonical::ALGORITHM, canonical_request, parse_credential, parse_payload_mode,
             parse_signed_headers, sigv4a_error,
         },
@@ -32,27 +32,15 @@ pub(super) fn parse_claim(
         parameter_error(&format!("Error parsing the X-Amz-Credential parameter; {what}."))
     };
     let credential = parse_credential(fields.credential, config, &malformed)?;
-    if credential.scope.day != fields.date[..8] {
-        return Err(malformed(format!(
-            "Invalid credential date \"{}\". This date is not the same as X-Amz-Date: \"{}\"",
-            credential.scope.day,
-            &fields.date[..8]
-        )));
-    }
+    credential.check_day(fields.date).map_err(malformed)?;
     check_validity_period(date, parse_expires(fields.expires)?, fields.expires, now)?;
     let malformed = |what: String| {
         parameter_error(&format!("Error parsing the X-Amz-SignedHeaders parameter; {what}."))
     };
     let signed = parse_signed_headers(fields.signed_headers, request, &malformed)?;
     let (mode, payload) = read_payload_mode(request, &signed)?;
-    let canonical = canonical_request(request, &signed, &payload);
-    let proof = SignatureProof::V4 {
-        date: fields.date.to_owned(),
-        scope: credential.scope,
-        signed: SignedContent::Request(canonical),
-        signature: fields.signature.to_owned(),
-    };
-    Ok(SignatureClaim { key_id: credential.key_id, mode, proof })
+    let signed = SignedContent::Request(canonical_request(request, &signed, &payload));
+    Ok(credential.into_claim(mode, fields.date.to_owned(), signed, fields.signature))
 }
 
 struct PresignedFields<'a> {

@@ -51,7 +51,7 @@ pub(super) fn parse_claim(request: &Request, now: Timestamp) -> Result<Signature
         // The signature has no date and no scope, which signed chunks need.
         Some(PayloadMode::Chunked { signed: true, .. }) => {
             let message = "Signed chunks need AWS4-HMAC-SHA256 (Signature Version 4).";
-            return Err(S3Error::new(Code::InvalidRequest, message));
+            return Err(S3Error::invalid_request(message));
         }
         mode => mode.unwrap_or(PayloadMode::Unsigned),
     };

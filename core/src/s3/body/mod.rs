@@ -14,13 +14,13 @@ pub(crate) use open::open_decoder;
 
 use bytes::{Bytes, BytesMut};
 use fast_md5::Md5;
-use ring::digest::{Context, SHA256};
+use ring::digest::Context;
 
 use crate::{
     checksum::{Algorithm, Checksum},
     s3::{
         digest::Hasher,
-        error::{Code, S3Error},
+        error::S3Error,
         object::put::PUT_SIZE_MAX,
         sse::{Cipher, Encryptor},
     },
@@ -114,14 +114,11 @@ impl S3BodyDecoder {
         match &self.sink.hasher {
             Some(hasher) if hasher.algorithm() == algorithm => Ok(()),
             Some(hasher) if self.expected.checksum != ExpectedChecksum::Nothing => {
-                Err(S3Error::new(
-                    Code::InvalidRequest,
-                    format!(
-                        "Checksum Type mismatch occurred, expected checksum Type: {}, actual checksum Type: {}",
-                        algorithm.name().to_ascii_lowercase(),
-                        hasher.algorithm().name().to_ascii_lowercase()
-                    ),
-                ))
+                Err(S3Error::invalid_request(format!(
+                    "Checksum Type mismatch occurred, expected checksum Type: {}, actual checksum Type: {}",
+                    algorithm.name().to_ascii_lowercase(),
+                    hasher.algorithm().name().to_ascii_lowercase()
+                )))
             }
             Some(_) | None => {
                 self.sink.hasher = Some(Hasher::new(algorithm));
@@ -187,20 +184,16 @@ impl S3BodyDecoder {
         checksum: Option<&Checksum>,
         trailer: Option<Vec<u8>>,
     ) -> Result<(), BodyError> {
-        let decoded;
-        let expected = match (&self.expected.checksum, checksum) {
-            (ExpectedChecksum::Nothing, _) | (_, None) => return Ok(()),
-            (ExpectedChecksum::Value(value), Some(_)) => value,
-            (ExpectedChecksum::Trailer, Some(checksum)) => {
+        let Some(Checksum { algorithm, value, .. }) = checksum else { return Ok(()) };
+        let is_expected = match &self.expected.checksum {
+            ExpectedChecksum::Nothing => true,
+            ExpectedChecksum::Value(expected) => value == expected,
+            ExpectedChecksum::Trailer => {
                 let text = trailer.ok_or(BodyError::Trailer("the announced trailer is missing"))?;
-                decoded = checksum.algorithm.decode(&text).ok_or(BodyError::BadChecksum)?;
-                &decoded
+                algorithm.decode(&text).is_some_and(|expected| *value == expected)
             }
         };
-        match checksum {
-            Some(checksum) if checksum.value != *expected => Err(BodyError::BadChecksum),
-            Some(_) | None => Ok(()),
-        }
+        if is_expected { Ok(()) } else { Err(BodyError::BadChecksum) }
     }
 }
 
@@ -234,10 +227,7 @@ impl BodyDecoder for S3BodyDecoder {
         if let Some((_, cipher)) = &mut self.seal {
             cipher.apply(&mut out[begin..]);
         }
-        if let Err(error) = &result {
-            self.final_error = Some(error.clone());
-        }
-        result
+        result.inspect_err(|error| self.final_error = Some(error.clone()))
     }
 
     fn finish(&mut self, trailers: &[(String, Vec<u8>)]) -> Result<BodySummary, BodyError> {
@@ -248,10 +238,7 @@ impl BodyDecoder for S3BodyDecoder {
         }
         let sink = std::mem::replace(&mut self.sink, HashingSink::new(None));
         let result = self.verify_body(sink, trailers);
-        if let Err(error) = &result {
-            self.final_error = Some(error.clone());
-        }
-        result
+        result.inspect_err(|error| self.final_error = Some(error.clone()))
     }
 }
 
@@ -279,10 +266,6 @@ impl HashingSink {
         }
         out.extend_from_slice(bytes);
         Ok(())
-    }
-
-    fn enable_sha256(&mut self) {
-        self.sha256 = Some(Context::new(&SHA256));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Derives the checks of a body from the request's headers.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use ring::digest::{Context, SHA256};
 
 use crate::{
     checksum::Algorithm,
@@ -41,7 +42,7 @@ pub(crate) fn open_decoder(
         PayloadMode::Unsigned => BodyFraming::Plain,
         PayloadMode::Signed(sha256) => {
             expected.sha256 = Some(sha256);
-            sink.enable_sha256();
+            sink.sha256 = Some(Context::new(&SHA256));
             BodyFraming::Plain
         }
         PayloadMode::Chunked { signed, trailer: has_trailer } => {
@@ -66,17 +67,13 @@ pub(crate) fn open_decoder(
     Ok(decoder)
 }
 
-/// Whether `x-amz-checksum-*` headers describe the body. Those of a completion describe the object.
-fn has_body_checksum(op: Operation) -> bool {
-    op != Operation::CompleteMultipartUpload
-}
-
 /// The checksum to verify or to compute.
 fn parse_checksum(
     request: &Request,
     trailer: Option<Algorithm>,
 ) -> Result<Option<(Algorithm, ExpectedChecksum)>, S3Error> {
-    if !has_body_checksum(request.op) {
+    // The `x-amz-checksum-*` headers of a completion describe the object, not the body.
+    if request.op == Operation::CompleteMultipartUpload {
         return Ok(None);
     }
     let mut found = trailer.map(|algorithm| (algorithm, ExpectedChecksum::Trailer));
@@ -93,8 +90,7 @@ fn parse_checksum(
             ));
         };
         if found.replace((algorithm, ExpectedChecksum::Value(value))).is_some() {
-            return Err(S3Error::new(
-                Code::InvalidRequest,
+            return Err(S3Error::invalid_request(
                 "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.",
             ));
         }
@@ -102,12 +98,10 @@ fn parse_checksum(
     let Some(named) = parse_sdk_algorithm(request)? else { return Ok(found) };
     match found {
         Some((algorithm, value)) if algorithm == named => Ok(Some((algorithm, value))),
-        Some(_) => Err(S3Error::new(
-            Code::InvalidRequest,
+        Some(_) => Err(S3Error::invalid_request(
             "Value for x-amz-sdk-checksum-algorithm header is invalid: the checksum sent is of another algorithm.",
         )),
-        None => Err(S3Error::new(
-            Code::InvalidRequest,
+        None => Err(S3Error::invalid_request(
             "x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-* or x-amz-trailer headers were \
              found.",
         )),
@@ -121,10 +115,9 @@ fn parse_sdk_algorithm(request: &Request) -> Result<Option<Algorithm>, S3Error> 
     };
     Algorithm::from_name(name).map(Some).ok_or_else(|| {
         let names = Algorithm::ALL.map(Algorithm::name).join(", ");
-        S3Error::new(
-            Code::InvalidRequest,
-            format!("Value for x-amz-sdk-checksum-algorithm header is invalid: it must be one of {names}."),
-        )
+        S3Error::invalid_request(format!(
+            "Value for x-amz-sdk-checksum-algorithm header is invalid: it must be one of {names}."
+        ))
     })
 }
 
@@ -142,8 +135,7 @@ fn parse_trailer_header(request: &Request) -> Result<Option<Algorithm>, S3Error>
             ));
         };
         if found.replace(algorithm).is_some() {
-            return Err(S3Error::new(
-                Code::InvalidRequest,
+            return Err(S3Error::invalid_request(
                 "Expecting a single x-amz-checksum- trailer. Multiple checksum Types are not allowed.",
             ));
         }

@@ -46,7 +46,7 @@ impl Setting for BucketCors {
             if matches!(invalid, CorsRuleError::NoMethod | CorsRuleError::NoOrigin) {
                 return xml::malformed_error(&invalid.to_string());
             }
-            S3Error::new(Code::InvalidRequest, format!("Invalid CORS rules: {invalid}."))
+            S3Error::invalid_request(format!("Invalid CORS rules: {invalid}."))
         })
     }
 

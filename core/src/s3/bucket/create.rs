@@ -24,14 +24,11 @@ use crate::{
 };
 
 #[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct CreateBucketXml {
-    #[serde(rename = "LocationConstraint")]
-    location: Option<String>,
-    #[serde(rename = "Location")]
-    zone: Option<serde::de::IgnoredAny>,
-    #[serde(rename = "Bucket")]
+    location_constraint: Option<String>,
+    location: Option<serde::de::IgnoredAny>,
     bucket: Option<serde::de::IgnoredAny>,
-    #[serde(rename = "Tags")]
     tags: Option<serde::de::IgnoredAny>,
 }
 
@@ -39,17 +36,13 @@ struct CreateBucketXml {
 pub(crate) async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let bucket_name = call.request.bucket.as_deref().unwrap_or_default();
     name::check(bucket_name)?;
-    call.open_body(cx)?;
-    let document = cx.collect_body(call.request.op.document_max()).await?;
+    let document = call.read_optional_document(cx).await?;
     let location = parse_location(call, &document)?;
-    if let Some(aliased) = call
-        .bucket
-        .as_ref()
-        .filter(|b| call.signer().key.resolve_local_alias(bucket_name) == Some(b.id))
-    {
-        return handle_name_taken(&call.signer().key, bucket_name, Some(aliased.id));
-    }
     let signer = call.signer();
+    let found = call.bucket.as_ref().map(|bucket| bucket.id);
+    if found.is_some() && signer.key.resolve_local_alias(bucket_name) == found {
+        return handle_name_taken(&signer.key, bucket_name, found);
+    }
     if call.bucket.is_none() {
         key::check_bucket_limit(cx, &call.view, &signer.key, None)
             .await
@@ -96,7 +89,7 @@ fn parse_location(call: &S3Call, document: &[u8]) -> Result<Option<String>, S3Er
         return Ok(None);
     }
     let parsed: CreateBucketXml = xml::parse(document, "CreateBucketConfiguration")?;
-    if parsed.zone.is_some() || parsed.bucket.is_some() {
+    if parsed.location.is_some() || parsed.bucket.is_some() {
         return Err(S3Error::not_implemented(
             "A bucket with a Location or a type (directory bucket)",
         ));
@@ -105,7 +98,9 @@ fn parse_location(call: &S3Call, document: &[u8]) -> Result<Option<String>, S3Er
         return Err(S3Error::not_implemented("A bucket with Tags"));
     }
     let config = &call.view.config;
-    let Some(region) = parsed.location.filter(|region| !region.is_empty()) else { return Ok(None) };
+    let Some(region) = parsed.location_constraint.filter(|region| !region.is_empty()) else {
+        return Ok(None);
+    };
     // Clients are configured for all kinds of regions, and then also sign for them.
     let is_signed = call.signer().verified.region() == Some(&region);
     if region == config.region || (!config.region_strict && (is_signed || is_aws_region(&region))) {

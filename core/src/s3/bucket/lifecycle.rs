@@ -7,10 +7,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-use super::setting::Setting;
+use super::setting::{Setting, rule_id};
 use crate::{
     domain::lifecycle::DAY_MILLIS,
-    id::Hash,
     s3::{
         date,
         error::{Code, S3Error},
@@ -134,12 +133,7 @@ impl Setting for BucketLifecycle {
         }
         let mut rules: Vec<LifecycleRule> = Vec::with_capacity(rule.len());
         for (rule, number) in rule.into_iter().zip(0_u64..) {
-            // Deterministic, so that the same document always gets the same IDs.
-            let generated = || {
-                let Hash(hash) = Hash::of(&[&number.to_be_bytes(), document].concat());
-                hex::encode(&hash[..8])
-            };
-            let id = rule.id.clone().filter(|id| !id.is_empty()).unwrap_or_else(generated);
+            let id = rule_id(rule.id.as_deref(), document, number);
             if rules.iter().any(|before| before.id == id) {
                 let message = "Rule ID must be unique. Found same ID for more than one rule";
                 return Err(S3Error::invalid_argument("ID", id, message));
@@ -148,7 +142,7 @@ impl Setting for BucketLifecycle {
         }
         let size: usize = rules.iter().flat_map(rule_texts).map(str::len).sum();
         if size > TEXT_MAX {
-            return Err(invalid_request(format!(
+            return Err(S3Error::invalid_request(format!(
                 "The rules have {size} bytes of text, but the maximum is {TEXT_MAX}."
             )));
         }
@@ -173,10 +167,6 @@ fn rule_texts(rule: &LifecycleRule) -> impl Iterator<Item = &str> {
         Predicate::Larger(_) | Predicate::Smaller(_) | Predicate::And(_) => ["", ""],
     });
     [&rule.id].into_iter().chain(&rule.prefix).map(String::as_str).chain(of_filter)
-}
-
-fn invalid_request(message: impl Into<String>) -> S3Error {
-    S3Error::new(Code::InvalidRequest, message)
 }
 
 /// A number of days or versions, from 1 to `max`.
@@ -223,7 +213,7 @@ impl LifecycleRuleXml {
             .map(|abort| parse_days("DaysAfterInitiation", abort.days_after_initiation))
             .transpose()?;
         if noncurrent.is_some_and(|noncurrent| noncurrent.versions_kept.is_some()) && !has_filter {
-            return Err(invalid_request("NewerNoncurrentVersions requires a Filter."));
+            return Err(S3Error::invalid_request("NewerNoncurrentVersions requires a Filter."));
         }
         let rule = LifecycleRule {
             id,
@@ -241,29 +231,31 @@ impl LifecycleRuleXml {
 fn validate_rule(rule: LifecycleRule) -> Result<LifecycleRule, S3Error> {
     let LifecycleRule { expiration, noncurrent, abort_days, .. } = &rule;
     if expiration.is_none() && noncurrent.is_none() && abort_days.is_none() {
-        return Err(invalid_request("At least one action needs to be specified in a rule."));
+        return Err(S3Error::invalid_request(
+            "At least one action needs to be specified in a rule.",
+        ));
     }
     let is_size = |one: &Predicate| matches!(one, Predicate::Larger(_) | Predicate::Smaller(_));
     if abort_days.is_some() && rule.predicates().any(is_size) {
         let message = "AbortIncompleteMultipartUpload cannot be specified with an object size.";
-        return Err(invalid_request(message));
+        return Err(S3Error::invalid_request(message));
     }
     let mut tags = BTreeSet::new();
     for predicate in rule.predicates() {
         if let Predicate::Tag(key, _) = predicate
             && !tags.insert(key)
         {
-            return Err(invalid_request("Duplicate Tag Keys are not allowed."));
+            return Err(S3Error::invalid_request("Duplicate Tag Keys are not allowed."));
         }
     }
     if rule.predicates().any(|predicate| matches!(predicate, Predicate::Tag(..))) {
         if abort_days.is_some() {
-            return Err(invalid_request(
+            return Err(S3Error::invalid_request(
                 "AbortIncompleteMultipartUpload cannot be specified with Tags.",
             ));
         }
         if matches!(expiration, Some(Expiration::Marker(_))) {
-            return Err(invalid_request(
+            return Err(S3Error::invalid_request(
                 "ExpiredObjectDeleteMarker cannot be specified with Tags.",
             ));
         }

@@ -5,10 +5,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-use super::setting::{Setting, store_setting};
+use super::setting::{Setting, rule_id, store_setting};
 use crate::{
     domain::notification::{EVENT_NAMES, TEST_EVENT, enqueue_op, pattern_matches, webhook_name},
-    id::Hash,
     s3::{
         call::{Response, S3Call},
         error::{Code, S3Error},
@@ -117,12 +116,7 @@ impl Setting for Notifications {
             .flat_map(|(kind, list)| list.into_iter().map(move |rule| (kind, rule)));
         let mut rules: Vec<NotificationRule> = Vec::new();
         for ((kind, rule), number) in all.zip(0_u64..) {
-            // Deterministic, so that the same document always gets the same IDs.
-            let generated = || {
-                let Hash(hash) = Hash::of(&[&number.to_be_bytes(), document].concat());
-                hex::encode(&hash[..8])
-            };
-            let id = rule.id.clone().filter(|id| !id.is_empty()).unwrap_or_else(generated);
+            let id = rule_id(rule.id.as_deref(), document, number);
             let rule = rule.parse(kind, id)?;
             if rules.iter().any(|before| before.id == rule.id) {
                 let message = "Same ID used for multiple configurations. IDs must be unique";
@@ -144,17 +138,11 @@ impl Setting for Notifications {
     }
 
     fn to_xml(rules: &Vec<NotificationRule>) -> Result<Bytes, S3Error> {
-        let of = |kind| {
-            rules
-                .iter()
-                .filter(|rule| rule.kind == kind)
-                .map(EventRuleXml::from)
-                .collect::<Vec<_>>()
-        };
+        let of = |kind| rules.iter().filter(move |rule| rule.kind == kind).map(EventRuleXml::from);
         let configuration = NotificationXml {
-            topic_configuration: of(Destination::Topic),
-            queue_configuration: of(Destination::Queue),
-            cloud_function_configuration: of(Destination::Function),
+            topic_configuration: of(Destination::Topic).collect(),
+            queue_configuration: of(Destination::Queue).collect(),
+            cloud_function_configuration: of(Destination::Function).collect(),
             event_bridge_configuration: Vec::new(),
         };
         xml::to_xml(ROOT, &configuration)

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::{
     domain::bucket::enforce_rules,
+    id::Hash,
     quorum,
     s3::{
         access::no_such_bucket,
@@ -161,4 +162,11 @@ pub(super) async fn store_setting<S: Setting>(
         enforce_rules(cx, &call.view, (bucket.id, &bucket.row), key, &row).await?;
     }
     Ok(())
+}
+
+/// The ID of the rule with this number in a document. A missing one is derived from both, so that the same document
+/// always gets the same IDs.
+pub(super) fn rule_id(sent: Option<&str>, document: &[u8], number: u64) -> String {
+    let derive = || hex::encode(&Hash::of(&[&number.to_be_bytes(), document].concat()).0[..8]);
+    sent.filter(|id| !id.is_empty()).map_or_else(derive, str::to_owned)
 }

@@ -128,23 +128,13 @@ fn to_s3_error(invalid: WebsiteError) -> S3Error {
     let mut letters = text.chars();
     let first = letters.next().into_iter().flat_map(char::to_uppercase);
     let message = first.chain(letters).chain(['.']).collect::<String>();
+    #[allow(clippy::wildcard_enum_match_arm, reason = "AWS has one code for most")]
     match invalid {
         WebsiteError::RedirectAllNotAlone => {
             S3Error::invalid_argument("RedirectAllRequestsTo", "not null", message)
         }
         WebsiteError::Index(index) => S3Error::invalid_argument("IndexDocument", index, message),
         WebsiteError::EmptyErrorDocument => xml::malformed_error(&text),
-        WebsiteError::EmptyCondition
-        | WebsiteError::EmptyRedirect
-        | WebsiteError::ErrorCode(_)
-        | WebsiteError::Host(_)
-        | WebsiteError::TextTooLong(_)
-        | WebsiteError::ConfigTooLarge(_)
-        | WebsiteError::Protocol(_)
-        | WebsiteError::RedirectCode(_)
-        | WebsiteError::RewriteToOtherHost(_)
-        | WebsiteError::TooManyRules(_)
-        | WebsiteError::TwoReplacements
-        | WebsiteError::IllegalXmlCharacter(_) => S3Error::new(Code::InvalidRequest, message),
+        _ => S3Error::invalid_request(message),
     }
 }

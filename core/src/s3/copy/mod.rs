@@ -45,12 +45,9 @@ fn check_source_len(len: u64) -> Result<(), S3Error> {
     if len <= PART_LEN_MAX {
         return Ok(());
     }
-    Err(S3Error::new(
-        Code::InvalidRequest,
-        format!(
-            "The specified copy source is larger than the maximum allowable size for a copy source: {PART_LEN_MAX}"
-        ),
-    ))
+    Err(S3Error::invalid_request(format!(
+        "The specified copy source is larger than the maximum allowable size for a copy source: {PART_LEN_MAX}"
+    )))
 }
 
 fn source_overwritten_error() -> S3Error {

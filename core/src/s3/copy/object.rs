@@ -22,7 +22,7 @@ use crate::{
         access, acl,
         body_stream::BlockSlices,
         call::{Response, S3Call, Target},
-        error::{Code, S3Error},
+        error::S3Error,
         event,
         manifest::Manifest,
         multipart::{ChecksumXml, create::parse_algorithm, parts},
@@ -136,7 +136,7 @@ impl CopyOptions {
     }
 }
 
-/// Whether the directive for `metadata` or `tagging` replaces the source's values instead of copying them.
+/// Whether `x-amz-metadata-directive` or `x-amz-tagging-directive` replaces the source's values instead of copying them.
 fn replaces(request: &Request, subject: &str) -> Result<bool, S3Error> {
     let name = format!("x-amz-{subject}-directive");
     match request.header(&name) {
@@ -200,8 +200,7 @@ async fn try_copy(
     let new_key = encryptor.as_ref().map(|encryptor| encryptor.stored.key);
     let has_changes = options.has_changes || new_key != meta.sse.map(|sse| sse.key);
     if target.row_key == from.row_key && from.version.is_none() && !has_changes {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
+        return Err(S3Error::invalid_request(
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's \
              metadata, storage class, website redirect location or encryption attributes.",
         ));

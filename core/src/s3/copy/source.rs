@@ -150,7 +150,7 @@ pub(crate) async fn read_object(
     from.access(cx, call).check_object(found, None, AccessGrant::ByObject).map_err(|error| {
         if error.code == Code::MethodNotAllowed {
             let message = "The source of a copy request may not be a delete marker.";
-            return S3Error::new(Code::InvalidRequest, message);
+            return S3Error::invalid_request(message);
         }
         error
     })

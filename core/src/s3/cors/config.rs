@@ -8,7 +8,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{method_name, parse_method};
-use crate::{s3::xml, table::access::CorsRule};
+use crate::{
+    s3::{object::meta::is_token_byte, xml},
+    table::access::CorsRule,
+};
 
 pub const RULES_MAX: usize = 100;
 
@@ -153,8 +156,7 @@ fn check_wildcards(element: &'static str, text: &str) -> Result<(), CorsRuleErro
 
 /// Whether a text is a valid header field name (RFC 9110, section 5.6.2).
 fn is_token(text: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
-    !text.is_empty() && text.bytes().all(fits)
+    !text.is_empty() && text.bytes().all(is_token_byte)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

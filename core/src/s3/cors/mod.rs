@@ -17,10 +17,6 @@ use crate::table::access::{CorsMethod, CorsRule};
 
 pub type CorsHeaders = Vec<(&'static str, String)>;
 
-/// Responses of buckets with rules depend on these request fields. Caches must not reuse them for other values.
-const VARY: (&str, &str) =
-    ("vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method");
-
 /// A match between a request and a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RuleMatch<'a> {
@@ -79,8 +75,9 @@ pub fn response_headers(rules: &[CorsRule], request: Option<&CorsRequest>) -> Co
     request.and_then(|request| allow_headers(rules, request)).unwrap_or_else(|| vec![vary_header()])
 }
 
+/// Responses of buckets with rules depend on these request fields. Caches must not reuse them for other values.
 fn vary_header() -> (&'static str, String) {
-    (VARY.0, VARY.1.to_owned())
+    ("vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method".to_owned())
 }
 
 pub fn add_headers(response: Response, headers: &CorsHeaders) -> Response {

@@ -41,16 +41,8 @@ impl<'a> ListRequest<'a> {
     /// `max` is the name of the page size parameter.
     pub fn parse(call: &'a S3Call, max: &'static str) -> Result<Self, S3Error> {
         let query = &call.request.query;
-        let max_keys = match query.get(max).filter(|text| !text.is_empty()) {
-            None => MAX_KEYS,
-            Some(text) => {
-                let message = format!("Argument {max} must be an integer between 0 and 2147483647");
-                let number =
-                    text.parse::<i32>().ok().and_then(|number| usize::try_from(number).ok());
-                let number = number.ok_or_else(|| S3Error::invalid_argument(max, text, message))?;
-                number.min(MAX_KEYS)
-            }
-        };
+        let max_keys =
+            parse_count(call, max)?.map_or(MAX_KEYS, |count| MAX_KEYS.min(count as usize));
         let is_url_encoded = match query.get("encoding-type") {
             None => false,
             Some(kind) if kind.eq_ignore_ascii_case("url") => true,
@@ -85,6 +77,19 @@ impl<'a> ListRequest<'a> {
     pub fn delimiter_element(&self) -> Option<String> {
         (!self.delimiter.is_empty()).then(|| self.encode_text(self.delimiter))
     }
+}
+
+/// Parses an optional numeric parameter such as `max-keys`.
+pub(crate) fn parse_count(call: &S3Call, name: &str) -> Result<Option<u32>, S3Error> {
+    let Some(text) = call.request.query.get(name).filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    // AWS uses signed 32-bit integers, so it refuses 2³¹ and more.
+    let count = text.parse::<i32>().ok().and_then(|count| u32::try_from(count).ok());
+    count.map(Some).ok_or_else(|| {
+        let message = format!("Argument {name} must be an integer between 0 and 2147483647");
+        S3Error::invalid_argument(name, text, message)
+    })
 }
 
 /// Reads one page of a listing of `table`.

@@ -61,7 +61,6 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
     if row == (UploadRow::Closed { etag: None }) {
         return Err(no_such_upload());
     }
-    call.open_body(cx)?;
     let mut listed = read_part_list(cx, call).await?;
     let condition = WriteCondition::from_headers(call);
     for _ in 0..ATTEMPTS_MAX {
@@ -148,7 +147,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
 }
 
 async fn read_part_list(cx: Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Error> {
-    let document = cx.collect_body(call.request.op.document_max()).await?;
+    let document = call.read_optional_document(cx).await?;
     let mut list = PartListParser::default();
     xml::for_each_element(cx, &document, parts::XML_ROOT, |element| list.add_element(element))
         .await?;
@@ -288,7 +287,7 @@ impl ExpectedObject {
     fn check_without_key(&self, parts: &[ManifestPart]) -> Result<Option<Checksum>, S3Error> {
         if self.checksum.is_some() {
             let message = "The checksums of the parts are encrypted. Send the x-amz-server-side-encryption-customer-* headers of the upload, too.";
-            return Err(S3Error::new(Code::InvalidRequest, message));
+            return Err(S3Error::invalid_request(message));
         }
         Self { size: self.size, ..Self::default() }.check(parts, None)
     }
@@ -299,10 +298,9 @@ impl ExpectedObject {
         parts: &[ManifestPart],
         kind: Option<ChecksumKind>,
     ) -> Result<Option<Checksum>, S3Error> {
-        let invalid = |message: String| S3Error::new(Code::InvalidRequest, message);
         let size = parts::total_len(parts);
         if self.size.is_some_and(|wanted| wanted != size) {
-            return Err(invalid(format!(
+            return Err(S3Error::invalid_request(format!(
                 "The provided 'x-amz-mp-object-size' header does not match what was computed: the parts have {size} bytes."
             )));
         }
@@ -319,9 +317,8 @@ impl ExpectedObject {
         let Some(kind) = kind else {
             return match self.scope {
                 None => Ok(None),
-                Some(_) => Err(invalid(
-                    "The x-amz-checksum-type header does not fit: the upload was created without a checksum algorithm."
-                        .to_owned(),
+                Some(_) => Err(S3Error::invalid_request(
+                    "The x-amz-checksum-type header does not fit: the upload was created without a checksum algorithm.",
                 )),
             };
         };
@@ -335,17 +332,19 @@ impl ExpectedObject {
             ));
         }
         let computed = parts::combine_checksums(parts, kind).ok_or_else(|| {
-            invalid(format!(
+            S3Error::invalid_request(format!(
                 "The {} checksum of the object cannot be computed: not every part has one of this algorithm.",
                 kind.algorithm.name()
             ))
         })?;
         match &self.checksum {
-            Some((algorithm, _)) if *algorithm != kind.algorithm => Err(invalid(format!(
-                "The upload was created using the {} checksum algorithm, and {} is named at its completion.",
-                kind.algorithm.name(),
-                algorithm.name()
-            ))),
+            Some((algorithm, _)) if *algorithm != kind.algorithm => {
+                Err(S3Error::invalid_request(format!(
+                    "The upload was created using the {} checksum algorithm, and {} is named at its completion.",
+                    kind.algorithm.name(),
+                    algorithm.name()
+                )))
+            }
             Some((_, value)) if !checksum_matches(value, &computed, parts.len()) => {
                 Err(S3Error::new(
                     Code::BadDigest,
@@ -375,12 +374,10 @@ fn invalid_etag_error() -> S3Error {
 }
 
 #[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct CompletedXml<'a> {
-    #[serde(rename = "Location")]
     location: String,
-    #[serde(rename = "Bucket")]
     bucket: &'a str,
-    #[serde(rename = "Key")]
     key: &'a str,
     #[serde(rename = "ETag")]
     etag: String,

@@ -12,7 +12,7 @@ use crate::{
         access,
         bucket::list::OwnerXml,
         call::{Response, S3Call},
-        error::{Code, S3Error},
+        error::S3Error,
         object::{expiration, lock, meta::ObjectOptions},
         quota, sse, xml,
     },
@@ -26,13 +26,11 @@ use crate::{
 };
 
 #[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct CreatedXml<'a> {
-    #[serde(rename = "Bucket")]
     bucket: &'a str,
-    #[serde(rename = "Key")]
     key: &'a str,
-    #[serde(rename = "UploadId")]
-    upload: String,
+    upload_id: String,
 }
 
 /// Creates an upload, which is one row.
@@ -49,14 +47,9 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
     let row = UploadRow::Open(options);
     quota::check(cx, call, &target, 0).await?;
     let upload = Upload { target, id: cx.new_version_after(Stamp(0)) };
-    let document = xml::to_xml(
-        "InitiateMultipartUploadResult",
-        &CreatedXml {
-            bucket: &call.bucket().name,
-            key: key_text(call),
-            upload: upload.id.to_string(),
-        },
-    )?;
+    let (bucket, upload_id) = (&call.bucket().name, upload.id.to_string());
+    let created = CreatedXml { bucket, key: key_text(call), upload_id };
+    let document = xml::to_xml("InitiateMultipartUploadResult", &created)?;
     let alive = call.bucket().exists_guard(&call.view, upload.target.position);
     let batch = Batch::new(cx.now().wall, vec![upload.merge_op(&row)]).with_guard(alive);
     match quorum::write(cx, &call.view, upload.target.position, batch).await? {
@@ -77,35 +70,35 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
 pub(crate) fn parse_algorithm(name: &[u8]) -> Result<Algorithm, S3Error> {
     Algorithm::from_name(name).ok_or_else(|| {
         let name = String::from_utf8_lossy(name);
-        S3Error::new(
-            Code::InvalidRequest,
-            format!("Checksum algorithm provided is unsupported: {name}"),
-        )
+        S3Error::invalid_request(format!("Checksum algorithm provided is unsupported: {name}"))
     })
 }
 
 /// Parses `x-amz-checksum-algorithm` and `x-amz-checksum-type`.
 fn parse_checksum_kind(head: &RequestHead) -> Result<Option<ChecksumKind>, S3Error> {
-    let invalid = |message: String| S3Error::new(Code::InvalidRequest, message);
     let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
     let scope = head.get("x-amz-checksum-type").map(|value| {
-        let unknown =
-            || invalid(format!("Value for x-amz-checksum-type header is invalid: {}", text(value)));
+        let unknown = || {
+            S3Error::invalid_request(format!(
+                "Value for x-amz-checksum-type header is invalid: {}",
+                text(value)
+            ))
+        };
         Scope::from_name(value).ok_or_else(unknown)
     });
     let scope = scope.transpose()?;
     let Some(value) = head.get("x-amz-checksum-algorithm") else {
         return match scope {
             None => Ok(None),
-            Some(_) => Err(invalid(
-                "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.".to_owned(),
+            Some(_) => Err(S3Error::invalid_request(
+                "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.",
             )),
         };
     };
     let algorithm = parse_algorithm(value)?;
     let scope = scope.unwrap_or_else(|| algorithm.default_scope());
     if !algorithm.allows_scope(scope) {
-        return Err(invalid(format!(
+        return Err(S3Error::invalid_request(format!(
             "The {} checksum type cannot be used with the {} checksum algorithm.",
             scope.name(),
             algorithm.name().to_ascii_lowercase()
@@ -119,6 +112,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::s3::error::Code;
 
     fn parse_headers(headers: &[(&str, &str)]) -> Result<Option<ChecksumKind>, Code> {
         let head = RequestHead {

@@ -3,15 +3,16 @@
 use serde::Serialize;
 
 use super::{
-    AccountXml, ChecksumXml, key_text, no_such_upload, parse_count, parts::PARTS_MAX,
-    requested_upload,
+    ChecksumXml, initiator_xml, key_text, no_such_upload, parts::PARTS_MAX, requested_upload,
 };
 use crate::{
     checksum::Checksum,
     s3::{
+        bucket::list::OwnerXml,
         call::{Response, S3Call},
         date,
         error::S3Error,
+        list::page::parse_count,
         object::{expiration, meta::storage_class_of},
         sse, xml,
     },
@@ -26,44 +27,32 @@ use crate::{
 const PAGE_MAX: u16 = 1000;
 
 #[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct PartsXml<'a> {
-    #[serde(rename = "Bucket")]
     bucket: &'a str,
-    #[serde(rename = "Key")]
     key: &'a str,
-    #[serde(rename = "UploadId")]
-    upload: String,
-    #[serde(rename = "PartNumberMarker")]
-    marker: u32,
-    #[serde(rename = "NextPartNumberMarker")]
-    next_marker: u16,
-    #[serde(rename = "MaxParts")]
-    max: u16,
-    #[serde(rename = "IsTruncated")]
-    truncated: bool,
-    #[serde(rename = "Part")]
-    parts: Vec<PartXml>,
-    #[serde(rename = "Initiator")]
-    initiator: AccountXml,
-    #[serde(rename = "Owner")]
-    owner: AccountXml,
-    #[serde(rename = "StorageClass")]
-    class: &'static str,
-    #[serde(rename = "ChecksumAlgorithm", skip_serializing_if = "Option::is_none")]
-    algorithm: Option<&'static str>,
-    #[serde(rename = "ChecksumType", skip_serializing_if = "Option::is_none")]
-    scope: Option<&'static str>,
+    upload_id: String,
+    part_number_marker: u32,
+    next_part_number_marker: u16,
+    max_parts: u16,
+    is_truncated: bool,
+    part: Vec<PartXml>,
+    initiator: OwnerXml,
+    owner: OwnerXml,
+    storage_class: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checksum_algorithm: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checksum_type: Option<&'static str>,
 }
 
 #[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct PartXml {
-    #[serde(rename = "PartNumber")]
-    number: u16,
-    #[serde(rename = "LastModified")]
-    modified: String,
+    part_number: u16,
+    last_modified: String,
     #[serde(rename = "ETag")]
     etag: String,
-    #[serde(rename = "Size")]
     size: u64,
     #[serde(flatten)]
     checksum: ChecksumXml,
@@ -72,8 +61,8 @@ struct PartXml {
 impl PartXml {
     fn new(number: u16, row: &PartRow, checksum: Option<Checksum>) -> Self {
         Self {
-            number,
-            modified: date::to_iso8601(row.finished_at().wall()),
+            part_number: number,
+            last_modified: date::to_iso8601(row.finished_at().wall()),
             etag: format!("\"{}\"", row.etag),
             size: row.size,
             checksum: ChecksumXml::of_part(checksum.as_ref()),
@@ -108,20 +97,20 @@ pub(crate) async fn list_parts(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let document = PartsXml {
         bucket: &call.bucket().name,
         key: key_text(call),
-        upload: upload.id.to_string(),
-        marker,
-        next_marker: rows.last().map_or(0, |(number, ..)| *number),
-        max,
-        truncated,
-        parts: rows
+        upload_id: upload.id.to_string(),
+        part_number_marker: marker,
+        next_part_number_marker: rows.last().map_or(0, |(number, ..)| *number),
+        max_parts: max,
+        is_truncated: truncated,
+        part: rows
             .iter()
             .map(|(number, row, _)| PartXml::new(*number, row, decrypt(row)))
             .collect(),
-        initiator: AccountXml::initiator(call, &initiator),
-        owner: AccountXml::owner(call),
-        class: storage_class_of(&headers),
-        algorithm: checksum.map(|kind| kind.algorithm.name()),
-        scope: checksum.map(|kind| kind.scope.name()),
+        initiator: initiator_xml(call, &initiator),
+        owner: OwnerXml::of(call),
+        storage_class: storage_class_of(&headers),
+        checksum_algorithm: checksum.map(|kind| kind.algorithm.name()),
+        checksum_type: checksum.map(|kind| kind.scope.name()),
     };
     let response = Response::xml(200, xml::to_xml("ListPartsResult", &document)?);
     Ok(expiration::add_abort_headers(response, call, &upload))

@@ -2,10 +2,11 @@
 
 use serde::Serialize;
 
-use super::AccountXml;
+use super::initiator_xml;
 use crate::{
     id::VersionId,
     s3::{
+        bucket::list::OwnerXml,
         call::{Response, S3Call},
         date,
         error::S3Error,
@@ -22,52 +23,38 @@ use crate::{
 };
 
 #[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct UploadsXml<'a> {
-    #[serde(rename = "Bucket")]
     bucket: &'a str,
-    #[serde(rename = "KeyMarker")]
     key_marker: String,
-    #[serde(rename = "UploadIdMarker")]
-    upload_marker: &'a str,
+    upload_id_marker: &'a str,
     /// This and the next one are always sent, as on AWS.
-    #[serde(rename = "NextKeyMarker")]
-    next_key: String,
-    #[serde(rename = "NextUploadIdMarker")]
-    next_upload: String,
-    #[serde(rename = "Prefix")]
+    next_key_marker: String,
+    next_upload_id_marker: String,
     prefix: String,
-    #[serde(rename = "Delimiter", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     delimiter: Option<String>,
-    #[serde(rename = "EncodingType", skip_serializing_if = "Option::is_none")]
-    encoding: Option<&'static str>,
-    #[serde(rename = "MaxUploads")]
-    max: usize,
-    #[serde(rename = "IsTruncated")]
-    truncated: bool,
-    #[serde(rename = "Upload")]
-    uploads: Vec<UploadXml>,
-    #[serde(rename = "CommonPrefixes")]
-    prefixes: Vec<CommonPrefix>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding_type: Option<&'static str>,
+    max_uploads: usize,
+    is_truncated: bool,
+    upload: Vec<UploadXml>,
+    common_prefixes: Vec<CommonPrefix>,
 }
 
 #[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct UploadXml {
-    #[serde(rename = "Key")]
     key: String,
-    #[serde(rename = "UploadId")]
-    upload: String,
-    #[serde(rename = "Initiator")]
-    initiator: AccountXml,
-    #[serde(rename = "Owner")]
-    owner: AccountXml,
-    #[serde(rename = "StorageClass")]
-    class: &'static str,
-    #[serde(rename = "Initiated")]
+    upload_id: String,
+    initiator: OwnerXml,
+    owner: OwnerXml,
+    storage_class: &'static str,
     initiated: String,
-    #[serde(rename = "ChecksumAlgorithm", skip_serializing_if = "Option::is_none")]
-    algorithm: Option<&'static str>,
-    #[serde(rename = "ChecksumType", skip_serializing_if = "Option::is_none")]
-    scope: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checksum_algorithm: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checksum_type: Option<&'static str>,
 }
 
 /// One page of a bucket's open uploads, by key and then by age.
@@ -83,25 +70,25 @@ pub(crate) async fn list_multipart_uploads(cx: Cx, call: &S3Call) -> Result<Resp
     let mut document = UploadsXml {
         bucket: &call.bucket().name,
         key_marker: params.encode_text(key_marker),
-        upload_marker,
-        next_key: params.encode_key(next_key),
-        next_upload,
+        upload_id_marker: upload_marker,
+        next_key_marker: params.encode_key(next_key),
+        next_upload_id_marker: next_upload,
         prefix: params.encode_text(params.prefix),
         delimiter: params.delimiter_element(),
-        encoding: params.encoding(),
-        max: params.max_keys,
-        truncated: listing.truncated,
-        uploads: Vec::new(),
-        prefixes: Vec::new(),
+        encoding_type: params.encoding(),
+        max_uploads: params.max_keys,
+        is_truncated: listing.truncated,
+        upload: Vec::new(),
+        common_prefixes: Vec::new(),
     };
     for entry in &listing.entries {
         match entry {
             ListEntry::CommonPrefix { prefix, .. } => {
-                document.prefixes.push(CommonPrefix::new(&params, prefix));
+                document.common_prefixes.push(CommonPrefix::new(&params, prefix));
             }
             ListEntry::Row { key, upload, value } => {
                 let upload = upload.expect("a listing of uploads names them");
-                document.uploads.extend(upload_xml(call, params.encode_key(key), upload, value)?);
+                document.upload.extend(upload_xml(call, params.encode_key(key), upload, value)?);
             }
         }
     }
@@ -138,20 +125,17 @@ fn upload_xml(
     id: VersionId,
     value: &[u8],
 ) -> Result<Option<UploadXml>, S3Error> {
-    match table::decode(Table::Upload, value)? {
-        UploadRow::Open(UploadOptions { headers, checksum, initiator, .. }) => {
-            Ok(Some(UploadXml {
-                key,
-                upload: id.to_string(),
-                initiator: AccountXml::initiator(call, &initiator),
-                owner: AccountXml::owner(call),
-                class: storage_class_of(&headers),
-                initiated: date::to_iso8601(id.stamp().wall()),
-                algorithm: checksum.map(|kind| kind.algorithm.name()),
-                scope: checksum.map(|kind| kind.scope.name()),
-            }))
-        }
-        // Listings give live rows only.
-        UploadRow::Closed { .. } => Ok(None),
-    }
+    // Listings give live rows only.
+    let UploadRow::Open(options) = table::decode(Table::Upload, value)? else { return Ok(None) };
+    let UploadOptions { headers, checksum, initiator, .. } = options;
+    Ok(Some(UploadXml {
+        key,
+        upload_id: id.to_string(),
+        initiator: initiator_xml(call, &initiator),
+        owner: OwnerXml::of(call),
+        storage_class: storage_class_of(&headers),
+        initiated: date::to_iso8601(id.stamp().wall()),
+        checksum_algorithm: checksum.map(|kind| kind.algorithm.name()),
+        checksum_type: checksum.map(|kind| kind.scope.name()),
+    }))
 }

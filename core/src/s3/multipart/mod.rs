@@ -37,54 +37,17 @@ pub(crate) fn no_such_upload() -> S3Error {
     )
 }
 
-/// Parses an optional numeric parameter such as `max-parts`.
-pub(crate) fn parse_count(call: &S3Call, name: &'static str) -> Result<Option<u32>, S3Error> {
-    let Some(text) = call.request.query.get(name).filter(|text| !text.is_empty()) else {
-        return Ok(None);
-    };
-    // AWS uses signed 32-bit integers, so it refuses 2³¹ and more.
-    match text.parse::<i32>().ok().and_then(|number| u32::try_from(number).ok()) {
-        Some(number) => Ok(Some(number)),
-        None => Err(S3Error::invalid_argument(
-            name,
-            text,
-            format!("Argument {name} must be an integer between 0 and 2147483647"),
-        )),
-    }
-}
-
 /// The key of the request as text.
 pub(crate) fn key_text(call: &S3Call) -> &str {
     let key = call.request.key.as_deref().unwrap_or_default();
     std::str::from_utf8(key).expect("requests with other keys are refused when they are parsed")
 }
 
-/// An access key, in the XML element that AWS uses for accounts.
-#[derive(Serialize)]
-pub(crate) struct AccountXml {
-    #[serde(rename = "ID")]
-    id: String,
-    #[serde(rename = "DisplayName")]
-    name: String,
-}
-
-impl AccountXml {
-    /// The owner of the future object: that of the bucket.
-    pub fn owner(call: &S3Call) -> Self {
-        let OwnerXml { id, display_name: name } = OwnerXml::of(call);
-        Self { id, name }
-    }
-
-    /// The access key that created an upload. Only holders of a key learn its ID.
-    pub fn initiator(call: &S3Call, key_id: &str) -> Self {
-        match &call.signer {
-            Some(signer) if signer.id == key_id => {
-                Self { id: key_id.to_owned(), name: signer.key.name.value.clone() }
-            }
-            Some(_) => Self { name: key_id.to_owned(), id: key_id.to_owned() },
-            None => Self::owner(call),
-        }
-    }
+/// The access key that created an upload. Only holders of a key learn its ID.
+fn initiator_xml(call: &S3Call, key_id: &str) -> OwnerXml {
+    let Some(signer) = &call.signer else { return OwnerXml::of(call) };
+    let name = if signer.id == key_id { &signer.key.name.value } else { key_id };
+    OwnerXml { id: key_id.to_owned(), display_name: name.to_owned() }
 }
 
 /// An additional checksum as XML elements; empty without one.

@@ -137,47 +137,32 @@ async fn read_parts_page(
     let parts = &manifest.parts;
     let max_parts = parse_number_header(call, "x-amz-max-parts", MAX_PARTS)?.min(MAX_PARTS);
     let marker = parse_number_header(call, "x-amz-part-number-marker", 0)?;
-    let mut element = PartsElement {
-        parts_count: parts.count,
-        part_number_marker: marker,
-        next_part_number_marker: 0,
-        max_parts,
-        is_truncated: false,
-        parts: Vec::new(),
-    };
+    let mut listed = Vec::new();
     // Parts are renumbered consecutively from 1, as for GetObject.
     let end = marker.saturating_add(max_parts).min(parts.count);
     let mut number = marker;
     while number < end {
-        let (page, at) = (
-            usize::from(number) / ManifestRow::PARTS_PER_PAGE,
-            usize::from(number) % ManifestRow::PARTS_PER_PAGE,
-        );
+        let at = usize::from(number) % ManifestRow::PARTS_PER_PAGE;
+        let page = usize::from(number) / ManifestRow::PARTS_PER_PAGE;
         let page = u16::try_from(page).expect("20 pages hold all parts");
         let rows = manifest.read_page(cx, &call.view, target.position, page).await?;
-        for part in rows.iter().skip(at).take(usize::from(end - number)) {
+        for ManifestPart { part, .. } in rows.iter().skip(at).take(usize::from(end - number)) {
             number += 1;
-            element.parts.push(part_element(number, part, decryptor));
+            let checksum = ChecksumXml::of_part(sse::part_checksum(decryptor, part).as_ref());
+            listed.push(PartElement { part_number: number, size: part.size, checksum });
         }
         if rows.len() <= at {
             break;
         }
     }
-    element.next_part_number_marker = element.parts.last().map_or(0, |part| part.part_number);
-    element.is_truncated = end < parts.count;
-    Ok(element)
-}
-
-fn part_element(
-    part_number: u16,
-    part: &ManifestPart,
-    decryptor: Option<&Decryptor>,
-) -> PartElement {
-    PartElement {
-        part_number,
-        size: part.part.size,
-        checksum: ChecksumXml::of_part(sse::part_checksum(decryptor, &part.part).as_ref()),
-    }
+    Ok(PartsElement {
+        parts_count: parts.count,
+        part_number_marker: marker,
+        next_part_number_marker: listed.last().map_or(0, |part| part.part_number),
+        max_parts,
+        is_truncated: end < parts.count,
+        parts: listed,
+    })
 }
 
 fn parse_number_header(call: &S3Call, header: &'static str, default: u16) -> Result<u16, S3Error> {

@@ -114,8 +114,7 @@ struct DeleteErrorXml {
 /// Deletes up to 1000 objects, with one commit for each replica set. Each key has its own result.
 pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     call.require_digest()?;
-    call.open_body(cx)?;
-    let document = cx.collect_body(call.request.op.document_max()).await?;
+    let document = call.read_optional_document(cx).await?;
     let mut request = DeleteRequest::default();
     xml::for_each_element(cx, &document, "Delete", |element| request.add_element(element)).await?;
     drop(document);

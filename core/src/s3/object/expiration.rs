@@ -27,16 +27,10 @@ pub(crate) fn add_header(
     tags: &Tags,
     modified: Timestamp,
 ) -> Response {
-    let kind = ItemKind::Current;
-    match find_first_rule(
-        call,
-        LifecycleItem { kind, key: b"", size: Some(size), tags: Some(tags), since: modified },
-    ) {
-        Some((date, id)) => {
-            response.header("x-amz-expiration", format!("expiry-date=\"{date}\", rule-id=\"{id}\""))
-        }
-        None => response,
-    }
+    let (kind, size, tags) = (ItemKind::Current, Some(size), Some(tags));
+    let item = LifecycleItem { kind, key: b"", size, tags, since: modified };
+    let Some((date, id)) = find_first_rule(call, item) else { return response };
+    response.header("x-amz-expiration", format!("expiry-date=\"{date}\", rule-id=\"{id}\""))
 }
 
 /// The same for a new object of this size, with the tags of the request.
@@ -56,15 +50,9 @@ pub(crate) fn add_header_for_new(
 /// Adds when the request's upload is aborted if it is not completed.
 pub(crate) fn add_abort_headers(response: Response, call: &S3Call, upload: &Upload) -> Response {
     let since = upload.id.stamp().wall();
-    match find_first_rule(
-        call,
-        LifecycleItem { kind: ItemKind::Upload, key: b"", size: None, tags: None, since },
-    ) {
-        Some((date, id)) => {
-            response.header("x-amz-abort-date", date).header("x-amz-abort-rule-id", id)
-        }
-        None => response,
-    }
+    let item = LifecycleItem { kind: ItemKind::Upload, key: b"", size: None, tags: None, since };
+    let Some((date, id)) = find_first_rule(call, item) else { return response };
+    response.header("x-amz-abort-date", date).header("x-amz-abort-rule-id", id)
 }
 
 /// The date and the URL-encoded ID of the rule that applies first to the request's key.

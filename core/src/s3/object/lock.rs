@@ -137,7 +137,7 @@ async fn check_lock_enabled(cx: Cx, call: &S3Call) -> Result<(), S3Error> {
     if row.is_some_and(|row| row.lock.value.is_some()) {
         return Err(ObjectError::RulesChanged.into());
     }
-    Err(S3Error::new(Code::InvalidRequest, "Bucket is missing Object Lock Configuration"))
+    Err(S3Error::invalid_request("Bucket is missing Object Lock Configuration"))
 }
 
 fn check_future_date(

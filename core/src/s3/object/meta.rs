@@ -178,7 +178,7 @@ pub fn stored_headers(request: &Request) -> Result<Vec<(String, ByteBuf)>, S3Err
 }
 
 /// Whether a header name may have this byte (RFC 9110, 5.6.2).
-fn is_token_byte(byte: u8) -> bool {
+pub(crate) fn is_token_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
 

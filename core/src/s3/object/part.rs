@@ -39,8 +39,7 @@ impl RequestedPart {
 pub fn parse_number(call: &S3Call) -> Result<Option<u16>, S3Error> {
     let Some(text) = call.request.query.get("partNumber") else { return Ok(None) };
     if call.request.header("range").is_some() {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
+        return Err(S3Error::invalid_request(
             "Cannot specify both Range header and partNumber query parameter",
         ));
     }

@@ -17,6 +17,7 @@ use super::{
     body::S3BodyDecoder,
     call::{Response, S3Call},
     error::{Code, S3Error},
+    list::page::URL_ENCODE_SET,
     object::put,
     request::{KEY_MAX, Request},
     tagging, xml,
@@ -160,7 +161,7 @@ pub(super) async fn post_object(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let location = format!(
         "{scheme}://{host}{}/{}",
         path.trim_end_matches('/'),
-        url_encode(&key, KEY_ESCAPES)
+        url_encode(&key, URL_ENCODE_SET)
     );
     let redirect = upload.field("success_action_redirect").or_else(|| upload.field("redirect"));
     let mut response =
@@ -195,10 +196,6 @@ pub(super) async fn post_object(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     }
     Ok(response.header("location", location))
 }
-
-/// The characters of a key that are percent-encoded in a path.
-const KEY_ESCAPES: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 fn url_encode(text: &str, set: &'static AsciiSet) -> String {
     utf8_percent_encode(text, set).to_string()

@@ -117,24 +117,15 @@ fn parse_policy(policy: &str) -> Result<PostPolicy, S3Error> {
         .ok_or_else(|| invalid_policy("conditions are missing"))?;
     let mut parsed = Vec::new();
     for condition in conditions {
-        match condition {
-            Value::Object(members) if !members.is_empty() => {
-                for (name, value) in members {
-                    let value =
-                        value.as_str().ok_or_else(|| invalid_policy("a value is not a text"))?;
-                    parsed.push(PostCondition::Equals(name.to_ascii_lowercase(), value.to_owned()));
-                }
-            }
-            Value::Array(parts) => parsed.push(parse_condition(parts)?),
-            Value::Null
-            | Value::Bool(_)
-            | Value::Number(_)
-            | Value::String(_)
-            | Value::Object(_) => {
-                return Err(invalid_policy(
-                    "a condition is empty, or neither an object nor a list",
-                ));
-            }
+        if let Value::Array(parts) = condition {
+            parsed.push(parse_condition(parts)?);
+            continue;
+        }
+        let members = condition.as_object().filter(|members| !members.is_empty());
+        let reason = "a condition is empty, or neither an object nor a list";
+        for (name, value) in members.ok_or_else(|| invalid_policy(reason))? {
+            let value = value.as_str().ok_or_else(|| invalid_policy("a value is not a text"))?;
+            parsed.push(PostCondition::Equals(name.to_ascii_lowercase(), value.to_owned()));
         }
     }
     let expiration = expiration

@@ -14,7 +14,6 @@ pub use operation::{Operation, operations};
 pub use query::QueryParams;
 pub(super) use query::is_auth_parameter;
 pub(super) use route::is_subresource;
-pub(super) use unsupported::creates_object;
 pub(crate) use unsupported::{check_duplicates, check_supported};
 
 use std::borrow::Cow;
@@ -80,18 +79,8 @@ pub(crate) fn parse_unchecked(mut head: RequestHead, config: &Config) -> Result<
     let sent_header_count = head.headers.len();
     copy_query_to_headers(&mut head, &query);
     let op = route::find_operation(&head, &query, bucket.is_some(), key.is_some())?;
-    let (form, is_upload_encrypted) = (None, false);
-    Ok(Request {
-        head,
-        bucket,
-        key,
-        query,
-        op,
-        is_virtual_hosted,
-        form,
-        is_upload_encrypted,
-        sent_header_count,
-    })
+    let request = Request::new(head, bucket, key, op);
+    Ok(Request { query, is_virtual_hosted, sent_header_count, ..request })
 }
 
 impl Request {
@@ -102,19 +91,21 @@ impl Request {
         key: Vec<u8>,
         op: Operation,
     ) -> Self {
-        let (sent_header_count, query) = (head.headers.len(), QueryParams::default());
-        let (bucket, key) = (Some(bucket.to_owned()), Some(key));
-        let (form, is_upload_encrypted) = (None, false);
+        Self::new(head, Some(bucket.to_owned()), Some(key), op)
+    }
+
+    /// A virtual-hosted request without a query or a form.
+    fn new(head: RequestHead, bucket: Option<String>, key: Option<Vec<u8>>, op: Operation) -> Self {
         Self {
+            sent_header_count: head.headers.len(),
             head,
             bucket,
             key,
-            query,
+            query: QueryParams::default(),
             op,
             is_virtual_hosted: true,
-            form,
-            is_upload_encrypted,
-            sent_header_count,
+            form: None,
+            is_upload_encrypted: false,
         }
     }
 

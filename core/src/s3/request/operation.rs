@@ -237,3 +237,29 @@ operations! {
         GetObjectTorrent                                Object GET    "torrent";
     }
 }
+
+impl Operation {
+    /// Whether the operation lists the keys with a prefix.
+    pub(crate) fn is_listing(self) -> bool {
+        matches!(
+            self,
+            Self::ListObjects
+                | Self::ListObjectsV2
+                | Self::ListObjectVersions
+                | Self::ListMultipartUploads
+        )
+    }
+
+    /// Whether the request sets the metadata of a new object.
+    pub(crate) fn creates_object(self) -> bool {
+        matches!(
+            self,
+            Self::PutObject | Self::PostObject | Self::CopyObject | Self::CreateMultipartUpload
+        )
+    }
+
+    /// Whether the operation has a source.
+    pub(crate) fn is_copy(self) -> bool {
+        matches!(self, Self::CopyObject | Self::UploadPartCopy)
+    }
+}

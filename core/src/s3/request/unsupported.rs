@@ -60,10 +60,9 @@ pub(crate) fn check_duplicates(request: &Request) -> Result<(), S3Error> {
     });
     match duplicate {
         None => Ok(()),
-        Some((_, (name, _))) => Err(S3Error::new(
-            Code::InvalidRequest,
-            format!("Duplicate header {name}. Send it only once."),
-        )),
+        Some((_, (name, _))) => {
+            Err(S3Error::invalid_request(format!("Duplicate header {name}. Send it only once.")))
+        }
     }
 }
 
@@ -80,7 +79,7 @@ pub(crate) fn check_supported(request: &Request) -> Result<(), S3Error> {
         None | Some("null") => return Ok(()),
         Some("") => "Version id cannot be the empty string.",
         Some(id) if Version::parse(id).is_none() => "Invalid version id specified",
-        Some(_) if creates_object(request.op) => "This operation does not accept a version-id.",
+        Some(_) if request.op.creates_object() => "This operation does not accept a version-id.",
         Some(_) => return Ok(()),
     };
     let version = request.query.get("versionId").unwrap_or_default();
@@ -146,16 +145,15 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
         )
         .detail("StorageClassRequested", text)),
         "content-range" if op == Operation::PutObject || op == Operation::UploadPart => refused(),
-        "content-range" => Ok(()),
         "x-amz-object-lock-mode"
         | "x-amz-object-lock-retain-until-date"
         | "x-amz-object-lock-legal-hold"
-            if creates_object(op) =>
+            if op.creates_object() =>
         {
             Ok(())
         }
         "x-amz-bypass-governance-retention" if is_bool(&text) && may_bypass_retention(op) => Ok(()),
-        "x-amz-tagging" if creates_object(op) => Ok(()),
+        "x-amz-tagging" if op.creates_object() => Ok(()),
         "x-amz-tagging" => refused_name(),
         "x-amz-if-match-size" | "x-amz-if-match-last-modified-time"
             if op == Operation::DeleteObject =>
@@ -167,17 +165,6 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
         _ if REFUSED_PREFIXES.iter().any(|family| name.starts_with(family)) => refused_name(),
         _ => Ok(()),
     }
-}
-
-/// Whether the request sets the metadata of a new object.
-pub(in crate::s3) fn creates_object(op: Operation) -> bool {
-    matches!(
-        op,
-        Operation::PutObject
-            | Operation::PostObject
-            | Operation::CopyObject
-            | Operation::CreateMultipartUpload
-    )
 }
 
 /// Whether the request may ignore the retention of a version.

@@ -108,11 +108,7 @@ pub(super) async fn has_encrypted_upload(
         Operation::UploadPart | Operation::UploadPartCopy | Operation::CompleteMultipartUpload
     );
     let bucket = bucket.filter(|bucket| {
-        let policy =
-            bucket.row.policy.value.as_deref().filter(|_| is_upload_step).map(policy::parse_cached);
-        policy.is_some_and(|policy| {
-            policy.as_ref().as_ref().is_ok_and(BucketPolicy::depends_on_encryption)
-        })
+        is_upload_step && policy::has_property(&bucket.row, BucketPolicy::depends_on_encryption)
     });
     let id = request.query.get("uploadId").and_then(VersionId::from_hex);
     let (Some(bucket), Some(key), Some(id)) = (bucket, &request.key, id) else { return Ok(false) };
@@ -202,9 +198,9 @@ pub(super) fn part_encryptor(
     let Some(upload) = upload else {
         return match parse_customer_key(&call.request, CUSTOMER_PREFIX)? {
             None => Ok(None),
-            Some(_) => {
-                Err(invalid_request("The multipart upload was created without this encryption."))
-            }
+            Some(_) => Err(S3Error::invalid_request(
+                "The multipart upload was created without this encryption.",
+            )),
         };
     };
     Ok(Some(
@@ -241,7 +237,9 @@ fn decryptor_if_encrypted(
     match sse {
         Some(sse) => create_decryptor(call, sse, prefix).map(Some),
         None if parse_customer_key(&call.request, prefix)?.is_some() => {
-            Err(invalid_request("The encryption parameters are not applicable to this object."))
+            Err(S3Error::invalid_request(
+                "The encryption parameters are not applicable to this object.",
+            ))
         }
         None => Ok(None),
     }
@@ -253,16 +251,16 @@ fn create_decryptor(call: &S3Call, sse: &Sse, prefix: &str) -> Result<Decryptor,
         (SseKey::Customer(check), Some(secret)) if secret.key_fingerprint(&sse.salt) == check => {
             Ok(Decryptor(secret))
         }
-        (SseKey::Customer(_), Some(_)) => {
-            Err(invalid_request("The provided encryption key is not the one of this object."))
-        }
-        (SseKey::Customer(_), None) => Err(invalid_request(
+        (SseKey::Customer(_), Some(_)) => Err(S3Error::invalid_request(
+            "The provided encryption key is not the one of this object.",
+        )),
+        (SseKey::Customer(_), None) => Err(S3Error::invalid_request(
             "The object was stored using a form of Server Side Encryption. The correct parameters must be provided to retrieve \
              the object.",
         )),
-        (SseKey::Cluster(_), Some(_)) => {
-            Err(invalid_request("The encryption parameters are not applicable to this object."))
-        }
+        (SseKey::Cluster(_), Some(_)) => Err(S3Error::invalid_request(
+            "The encryption parameters are not applicable to this object.",
+        )),
         (SseKey::Cluster(id), None) => cluster_decryptor(&call.view.config, id),
     }
 }
@@ -279,10 +277,6 @@ pub(super) fn cluster_decryptor(config: &Config, id: [u8; 8]) -> Result<Decrypto
         )
     })?;
     Ok(Decryptor(secret_of(key)))
-}
-
-fn invalid_request(message: &str) -> S3Error {
-    S3Error::new(Code::InvalidRequest, message)
 }
 
 /// The client's key in the fields with this prefix, if any. No error shows it.
@@ -342,15 +336,7 @@ pub(super) fn add_headers(response: Response, call: &S3Call, sse: Option<&Sse>) 
 
 /// Whether a field about encryption has a meaning for the operation. The others are refused by name.
 pub(super) fn accepts_header(op: Operation, name: &str) -> bool {
-    let is_of_source = name.starts_with(COPY_SOURCE_PREFIX);
-    let is_copy = matches!(op, Operation::CopyObject | Operation::UploadPartCopy);
-    let is_upload = matches!(
-        op,
-        Operation::PutObject
-            | Operation::PostObject
-            | Operation::CopyObject
-            | Operation::CreateMultipartUpload
-    );
+    let (is_copy, is_upload) = (op.is_copy(), op.creates_object());
     let has_key = is_upload
         || is_copy
         || matches!(
@@ -365,7 +351,7 @@ pub(super) fn accepts_header(op: Operation, name: &str) -> bool {
     let is_key = |prefix| {
         name.strip_prefix(prefix).is_some_and(|end| ["algorithm", "key", "key-md5"].contains(&end))
     };
-    (is_of_source && is_copy && is_key(COPY_SOURCE_PREFIX))
+    (is_copy && is_key(COPY_SOURCE_PREFIX))
         || (has_key && is_key(CUSTOMER_PREFIX))
         || (is_upload && (name == SSE_HEADER || name == KMS_KEY_HEADER))
 }

@@ -131,6 +131,7 @@ impl PolicyCondition {
     }
 
     /// Whether the condition holds only for senders that its values name, so that a statement with it is not public.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "the others name no sender")]
     pub(super) fn restricts_sender(&self) -> bool {
         let holds_for_others = self.if_exists || self.quantifier == Some(Quantifier::All);
         if self.is_negated || holds_for_others || !self.key.is_sender_key() {
@@ -145,15 +146,12 @@ impl PolicyCondition {
                 IpNet::V4(network) => network.prefix_len() >= 8,
                 IpNet::V6(network) => network.prefix_len() >= 32,
             }),
-            ValueMatcher::Number(..)
-            | ValueMatcher::Date(..)
-            | ValueMatcher::Bool(_)
-            | ValueMatcher::Binary(_)
-            | ValueMatcher::Null(_) => false,
+            _ => false,
         }
     }
 
     /// The senders that the condition names exactly, as IDs or ARNs, if it holds for them (`holds`) or for all others.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "the others name no sender")]
     pub(super) fn list_senders(&self, holds: bool) -> Vec<String> {
         if !matches!(self.key, ConditionKey::Username | ConditionKey::PrincipalArn)
             || self.is_negated == holds
@@ -171,12 +169,7 @@ impl PolicyCondition {
                 values.iter().filter_map(Pattern::fixed_text).map(str::to_owned).collect()
             }
             ValueMatcher::Arn(values) => values.iter().filter_map(read_arn).collect(),
-            ValueMatcher::Number(..)
-            | ValueMatcher::Date(..)
-            | ValueMatcher::Bool(_)
-            | ValueMatcher::Binary(_)
-            | ValueMatcher::Address(_)
-            | ValueMatcher::Null(_) => Vec::new(),
+            _ => Vec::new(),
         }
     }
 

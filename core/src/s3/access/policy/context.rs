@@ -5,7 +5,6 @@ use core::net::{IpAddr, SocketAddr};
 use super::{budget::Budget, key::ConditionKey};
 use crate::{
     s3::{
-        access::others::is_listing,
         call::Version,
         copy::source::{self, CopySource},
         date,
@@ -94,7 +93,7 @@ impl PolicyContext<'_> {
             ConditionKey::VersionId => one(self.version.map(|version| version.to_string())),
             // Parameters and fields without a meaning for the operation could be made up to fulfil a condition.
             ConditionKey::ListParameter(name)
-                if is_listing(self.op) && self.op == self.request.op =>
+                if self.op.is_listing() && self.op == self.request.op =>
             {
                 let value = self.request.query.get(name);
                 match *name {
@@ -105,7 +104,7 @@ impl PolicyContext<'_> {
                 }
             }
             ConditionKey::WriteHeader("x-amz-copy-source" | "x-amz-metadata-directive")
-                if !self.is_copy() =>
+                if !self.op.is_copy() =>
             {
                 one(None)
             }
@@ -148,6 +147,7 @@ impl PolicyContext<'_> {
     }
 
     /// The bytes of the request from which the values of a key are made.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "the others have short values")]
     fn source_len(&self, key: &ConditionKey) -> usize {
         let measure = |name: &str| self.request.head.get_all(name).map(<[u8]>::len).sum();
         match key {
@@ -155,17 +155,7 @@ impl PolicyContext<'_> {
             ConditionKey::ListParameter(name) => self.request.query.get(name).map_or(0, str::len),
             ConditionKey::SourceIp | ConditionKey::SecureTransport => measure("x-forwarded-for"),
             ConditionKey::RequestTag(_) | ConditionKey::RequestTagKeys => measure("x-amz-tagging"),
-            ConditionKey::CurrentTime
-            | ConditionKey::EpochTime
-            | ConditionKey::Username
-            | ConditionKey::PrincipalArn
-            | ConditionKey::SignatureVersion
-            | ConditionKey::AuthType
-            | ConditionKey::ObjectCreation
-            | ConditionKey::VersionId
-            | ConditionKey::ExistingTag(_)
-            | ConditionKey::ForeignSender
-            | ConditionKey::Absent => 0,
+            _ => 0,
         }
     }
 
@@ -179,10 +169,6 @@ impl PolicyContext<'_> {
         }
         let value = query.get_any_case(NAME).or(header.as_deref());
         Some(value.unwrap_or("UNSIGNED-PAYLOAD").to_owned())
-    }
-
-    fn is_copy(&self) -> bool {
-        matches!(self.op, Operation::CopyObject | Operation::UploadPartCopy)
     }
 
     fn is_read(&self) -> bool {

@@ -136,6 +136,12 @@ pub(in crate::s3) fn parse_cached(text: &str) -> ParsedPolicy {
     })
 }
 
+/// Whether the bucket has a readable policy with this property.
+pub(in crate::s3) fn has_property(row: &BucketRow, property: fn(&BucketPolicy) -> bool) -> bool {
+    let policy = row.policy.value.as_deref().map(parse_cached);
+    policy.is_some_and(|policy| policy.as_ref().as_ref().is_ok_and(property))
+}
+
 /// The result of a condition, which may depend on tags that are not read yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Truth {
