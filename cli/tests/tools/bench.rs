@@ -2,14 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    io::{BufRead, BufReader, Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::SocketAddr,
     process::{Command, Output},
     sync::{Arc, Mutex},
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use mews_core::{
     http::RequestHead,
     http::decode::BodyDecoder,
@@ -20,6 +19,8 @@ use mews_core::{
     time::Timestamp,
     view::Config,
 };
+
+use crate::server::{reserve_refusing_addr, serve};
 
 const KEY: &str = "GKtest";
 const SECRET: &str = "not a secret";
@@ -36,59 +37,8 @@ struct MockStore {
     refuse_every: u64,
 }
 
-/// Serves until the process ends.
 fn start_server(store: Arc<Mutex<MockStore>>) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let (stream, store) = (stream.unwrap(), store.clone());
-            std::thread::spawn(move || serve_connection(stream, &store));
-        }
-    });
-    addr
-}
-
-fn serve_connection(stream: TcpStream, store: &Mutex<MockStore>) {
-    stream.set_nodelay(true).unwrap();
-    let mut writer = stream.try_clone().unwrap();
-    let mut reader = BufReader::new(stream);
-    while let Some(head) = read_head(&mut reader) {
-        let len = usize::try_from(head.body_len.unwrap()).unwrap();
-        let mut body = vec![0; len];
-        reader.read_exact(&mut body).unwrap();
-        let is_head = head.method == "HEAD";
-        let (status, answer) = handle_request(head, &body, store);
-        let len = answer.len();
-        write!(writer, "HTTP/1.1 {status} X\r\ncontent-length: {len}\r\n\r\n").unwrap();
-        if !is_head {
-            writer.write_all(&answer).unwrap();
-        }
-    }
-}
-
-fn read_head(reader: &mut impl BufRead) -> Option<RequestHead> {
-    let mut line = String::new();
-    reader.read_line(&mut line).ok().filter(|read| *read > 0)?;
-    let mut words = line.split(' ');
-    let (method, target) = (words.next()?.to_owned(), words.next()?.as_bytes().to_vec());
-    let mut head = RequestHead {
-        method,
-        target,
-        headers: vec![],
-        body_len: Some(0),
-        peer: String::new(),
-        is_secure: false,
-    };
-    loop {
-        let mut line = String::new();
-        reader.read_line(&mut line).ok()?;
-        let Some((name, value)) = line.trim_end().split_once(':') else { return Some(head) };
-        if name == "content-length" {
-            head.body_len = value.trim().parse().ok();
-        }
-        head.headers.push((name.to_owned(), Bytes::from(value.trim().to_owned())));
-    }
+    serve(move |head, body| handle_request(head, &body, &store))
 }
 
 fn handle_request(head: RequestHead, body: &[u8], store: &Mutex<MockStore>) -> (u16, Vec<u8>) {
@@ -266,7 +216,7 @@ fn credential_and_connection_errors_give_advice() {
     assert_eq!(wrong.status.code(), Some(1));
     assert!(as_text(&wrong.stderr).contains("SignatureDoesNotMatch"), "{}", as_text(&wrong.stderr));
 
-    let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (nobody, _sockets) = reserve_refusing_addr();
     let refused = run_mews(&["bench", "put"], Some(nobody));
     assert_eq!(refused.status.code(), Some(1));
     assert!(as_text(&refused.stderr).contains("Check that the server runs"));

@@ -2,13 +2,15 @@
 
 use std::{
     collections::BTreeMap,
-    io::{BufRead, BufReader, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::SocketAddr,
     process::{Command, Output},
     sync::{Arc, Mutex},
 };
 
+use mews_core::http::RequestHead;
 use serde_json::Value;
+
+use crate::server::{reserve_refusing_addr, serve};
 
 /// The faults of the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,58 +26,9 @@ enum Behaviour {
 type Objects = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
 fn start_server(behaviour: Behaviour) -> (SocketAddr, Objects) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (addr, objects) = (listener.local_addr().unwrap(), Objects::default());
+    let objects = Objects::default();
     let kept = objects.clone();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let (stream, objects) = (stream.unwrap(), objects.clone());
-            stream.set_nodelay(true).unwrap();
-            std::thread::spawn(move || serve_connection(stream, &objects, behaviour));
-        }
-    });
-    (addr, kept)
-}
-
-struct MockRequest {
-    method: String,
-    path: String,
-    query: String,
-    headers: BTreeMap<String, String>,
-    body: Vec<u8>,
-}
-
-fn read_request(reader: &mut impl BufRead) -> Option<MockRequest> {
-    let mut line = String::new();
-    reader.read_line(&mut line).ok().filter(|read| *read > 0)?;
-    let mut words = line.split(' ');
-    let (method, target) = (words.next()?.to_owned(), words.next()?.to_owned());
-    let (path, query) = target.split_once('?').unwrap_or((&target, ""));
-    let (path, query) = (path.to_owned(), query.to_owned());
-    let mut headers = BTreeMap::new();
-    loop {
-        let mut line = String::new();
-        reader.read_line(&mut line).ok()?;
-        let Some((name, value)) = line.trim_end().split_once(':') else { break };
-        headers.insert(name.to_owned(), value.trim().to_owned());
-    }
-    let mut body = vec![0; headers["content-length"].parse().unwrap()];
-    reader.read_exact(&mut body).ok()?;
-    Some(MockRequest { method, path, query, headers, body })
-}
-
-fn serve_connection(stream: TcpStream, objects: &Objects, behaviour: Behaviour) {
-    let mut writer = stream.try_clone().unwrap();
-    let mut reader = BufReader::new(stream);
-    while let Some(request) = read_request(&mut reader) {
-        let (status, body) = handle_request(&request, objects, behaviour);
-        let len = body.len();
-        write!(writer, "HTTP/1.1 {status} X\r\netag: \"1\"\r\ncontent-length: {len}\r\n\r\n")
-            .unwrap();
-        if request.method != "HEAD" {
-            writer.write_all(&body).unwrap();
-        }
-    }
+    (serve(move |head, body| handle_request(&head, body, &objects, behaviour)), kept)
 }
 
 fn error_xml(code: &str) -> Vec<u8> {
@@ -83,20 +36,23 @@ fn error_xml(code: &str) -> Vec<u8> {
 }
 
 fn handle_request(
-    request: &MockRequest,
+    head: &RequestHead,
+    body: Vec<u8>,
     objects: &Objects,
     behaviour: Behaviour,
 ) -> (u16, Vec<u8>) {
-    let MockRequest { method, path, query, headers, body } = request;
+    let RequestHead { method, target, headers, .. } = head;
+    let target = std::str::from_utf8(target).unwrap();
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let plain = ["host", "content-length", "x-amz-date", "x-amz-content-sha256", "authorization"];
-    let known = headers.keys().all(|name| plain.contains(&name.as_str()));
+    let known = headers.iter().all(|(name, _)| plain.contains(&name.as_str()));
     let listing = query.starts_with("list-type=2");
     if behaviour == Behaviour::RefusesUnknown && !(known && (query.is_empty() || listing)) {
         return (501, error_xml("NotImplemented"));
     }
     let key = path.splitn(3, '/').nth(2).map(percent_decode);
     if behaviour == Behaviour::RacyConditions
-        && headers.get("if-none-match").is_some_and(|value| value == "*")
+        && headers.iter().any(|(name, value)| name == "if-none-match" && value == "*")
     {
         if objects.lock().unwrap().contains_key(key.as_ref().unwrap()) {
             return (412, error_xml("PreconditionFailed"));
@@ -108,7 +64,7 @@ fn handle_request(
         ("GET", None) if listing => (200, list_objects(query, &objects)),
         (_, None) => (200, vec![]),
         ("PUT", Some(key)) => {
-            objects.insert(key, body.clone());
+            objects.insert(key, body);
             (200, vec![])
         }
         ("DELETE", Some(key)) => {
@@ -133,18 +89,7 @@ fn list_objects(query: &str, objects: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
 }
 
 fn percent_decode(text: &str) -> String {
-    let mut bytes = text.bytes();
-    let mut out = Vec::new();
-    while let Some(byte) = bytes.next() {
-        out.push(match byte {
-            b'%' => {
-                let digits = [bytes.next().unwrap(), bytes.next().unwrap()];
-                u8::from_str_radix(std::str::from_utf8(&digits).unwrap(), 16).unwrap()
-            }
-            plain => plain,
-        });
-    }
-    String::from_utf8(out).unwrap()
+    percent_encoding::percent_decode_str(text).decode_utf8().unwrap().into_owned()
 }
 
 fn run_doctor(addr: SocketAddr, args: &[&str]) -> Output {
@@ -257,7 +202,7 @@ fn doctor_prints_each_feature_and_keeps_existing_objects() {
 
 #[test]
 fn unreachable_server_is_an_error() {
-    let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (nobody, _sockets) = reserve_refusing_addr();
     let output = run_doctor(nobody, &[]);
     assert_eq!(output.status.code(), Some(1));
     let stderr = String::from_utf8(output.stderr).unwrap();
