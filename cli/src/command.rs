@@ -3,8 +3,10 @@
 use argh::{ArgsInfo, FromArgs};
 
 use crate::{
-    admin::{self, Client, Failure, Output},
-    bench, doctor, import, manual, metrics,
+    admin::{self, Client, Output},
+    bench, doctor,
+    failure::Failure,
+    import, manual, metrics,
 };
 
 /// Manage a Mews cluster: buckets, access keys, nodes and their layout.
@@ -96,6 +98,6 @@ pub fn run(command: Command, target: admin::AdminOptions) -> Result<Output, Fail
 }
 
 /// The result of a command that has already printed its report row by row.
-fn already_printed(result: Result<(), bench::ToolError>) -> Result<Output, Failure> {
-    result.map(|()| Output::text(String::new())).map_err(Failure::from)
+fn already_printed(result: Result<(), Failure>) -> Result<Output, Failure> {
+    result.map(|()| Output::text(String::new()))
 }

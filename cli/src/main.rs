@@ -7,8 +7,10 @@
 
 mod admin;
 mod bench;
+mod client;
 mod command;
 mod doctor;
+mod failure;
 mod import;
 mod manual;
 mod metrics;
@@ -18,8 +20,8 @@ mod words;
 
 use std::{io, process::ExitCode};
 
-use admin::Failure;
 use command::{Command, TopLevel};
+use failure::Failure;
 use mews_core::release::Build;
 use page::Screen;
 

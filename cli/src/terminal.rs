@@ -48,6 +48,11 @@ pub fn print_lines(text: &str) -> io::Result<()> {
     print_escaped(&escape_lines(text))
 }
 
+/// Writes a document to stdout.
+pub fn print_json(document: &impl serde::Serialize) -> io::Result<()> {
+    print_escaped(&escape_json(&(serde_json::to_string_pretty(document)? + "\n")))
+}
+
 /// Writes a message to stderr. Its further lines are indented, so that none can pass for a message of its own.
 pub fn print_message(text: &str) {
     write_stderr(&format!("{}\n", escape_lines(text.trim_end()).replace('\n', "\n  ")));

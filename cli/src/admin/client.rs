@@ -3,7 +3,6 @@
 use std::{
     fmt::Display,
     io,
-    net::{TcpStream, ToSocketAddrs},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -11,22 +10,15 @@ use std::{
 use http_types::{Method, Request, Url};
 use mews_core::daemon::plan;
 use serde_json::Value;
-use smol::{
-    Async, Timer,
-    future::FutureExt,
-    io::{AsyncRead, AsyncReadExt, AsyncWrite},
+
+use super::{Failure, value::as_list};
+use crate::{
+    client::{CONNECT_TIMEOUT, Endpoint, read_env, send_once, with_timeout},
+    terminal,
 };
-
-use super::{Failure, tls, value::as_list};
-use crate::terminal;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A layout plan for a hundred nodes takes some seconds, a snapshot of a large database minutes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// 10,000 block errors have about 3 MB.
-const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 /// The address of the Admin API, and the token.
 #[derive(Clone, Debug)]
@@ -75,12 +67,11 @@ const S3_PORT: u16 = 3900;
 impl Client {
     /// A client for the API that the options and the environment select.
     pub fn new(target: AdminOptions) -> Result<Self, Failure> {
-        let variable = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
-        let token = target.token.or_else(|| variable("MEWS_ADMIN_TOKEN"));
+        let token = target.token.or_else(|| read_env("MEWS_ADMIN_TOKEN"));
         let is_system = !Path::new(QUICKSTART_DIR).exists() && Path::new(SYSTEM_DIR).exists();
         let default = if is_system { SYSTEM_DIR } else { QUICKSTART_DIR };
         let dir = Path::new(target.dir.as_deref().unwrap_or(default));
-        let given = target.url.or_else(|| variable("MEWS_ADMIN_URL"));
+        let given = target.url.or_else(|| read_env("MEWS_ADMIN_URL"));
         // A token given by the user must not go to an address that was merely found in the current folder.
         let reads_saved_url = given.is_none() && (token.is_none() || target.dir.is_some());
         let saved = if reads_saved_url { read_saved_url(dir)? } else { None };
@@ -137,9 +128,9 @@ impl Client {
         Ok(Self { is_import_source: true, ..client })
     }
 
-    /// The usual S3 endpoint beside this Admin API.
+    /// The usual S3 endpoint beside this Admin API. It has the same scheme, so that objects are as protected as the token.
     pub fn default_s3_endpoint(&self) -> String {
-        format!("http://{}:{S3_PORT}", self.url.host_str().unwrap_or_default())
+        format!("{}://{}:{S3_PORT}", self.url.scheme(), self.url.host_str().unwrap_or_default())
     }
 
     /// The URL of the Admin API, with a slash at the end.
@@ -251,7 +242,6 @@ impl Client {
         }
         let mut request = Request::new(method, url);
         request.insert_header("authorization", format!("Bearer {}", self.token));
-        request.insert_header("connection", "close");
         if self.is_minimal {
             request.insert_header("prefer", "return=minimal");
         }
@@ -259,54 +249,17 @@ impl Client {
             request.set_body(body.to_string());
             request.insert_header("content-type", "application/json");
         }
-        let stream = self.connect().await?;
-        let answer = async {
-            let answered = if self.url.scheme() == "https" {
-                let secured = tls::connect_tls(stream, self.host()).await;
-                send_on_stream(secured.map_err(|error| self.request_error(error))?, request).await
-            } else {
-                send_on_stream(stream, request).await
-            };
-            answered.map_err(|error| self.request_error(error))
-        };
-        let late = async {
-            Timer::after(self.timeout).await;
-            Err(self.request_error("request timed out"))
-        };
-        answer.or(late).await
-    }
-
-    /// The host's name or address.
-    fn host(&self) -> &str {
-        self.url.host_str().unwrap_or_default().trim_matches(['[', ']'])
-    }
-
-    async fn connect(&self) -> Result<Async<TcpStream>, Failure> {
-        let at = (self.host().to_owned(), self.url.port_or_known_default().unwrap_or(80));
-        let addresses = smol::unblock(move || at.to_socket_addrs()).await;
-        let addresses = addresses.map_err(|error| self.request_error(error))?;
-        let mut tried = Err(self.request_error("the host name has no address"));
-        for address in addresses {
-            let connected = async { Async::<TcpStream>::connect(address).await };
-            let late = async {
-                Timer::after(CONNECT_TIMEOUT.min(self.timeout)).await;
-                Err(io::Error::from(io::ErrorKind::TimedOut))
-            };
-            match connected.or(late).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => {
-                    let set = if self.is_import_source {
-                        ""
-                    } else {
-                        ", or set --admin or MEWS_ADMIN_URL"
-                    };
-                    tried = Err(
-                        self.request_error(format!("{error}. Check that the daemon runs{set}"))
-                    );
-                }
-            }
-        }
-        tried
+        let host = self.url.host_str().unwrap_or_default();
+        let server = format!("{host}:{}", self.url.port_or_known_default().unwrap_or(80));
+        let endpoint = Endpoint::resolve(server, (self.url.scheme() == "https").then_some(host));
+        let endpoint = endpoint.map_err(|error| self.request_error(error))?;
+        let socket = endpoint.dial(CONNECT_TIMEOUT.min(self.timeout)).await.map_err(|error| {
+            let set = if self.is_import_source { "" } else { ", or set --admin or MEWS_ADMIN_URL" };
+            self.request_error(format!("{error}. Check that the daemon runs{set}"))
+        })?;
+        let answer = async { send_once(endpoint.secure(socket).await?, request).await };
+        let answer = with_timeout(self.timeout, "request timed out", answer).await;
+        answer.map_err(|error| self.request_error(error))
     }
 }
 
@@ -323,20 +276,31 @@ fn read_saved_url(dir: &Path) -> Result<Option<(String, PathBuf)>, Failure> {
     }
 }
 
-/// Sends a request. Returns the status and the whole body.
-async fn send_on_stream(
-    stream: impl AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static,
-    request: Request,
-) -> http_types::Result<(u16, Vec<u8>)> {
-    let broken = |reason: &'static str| http_types::Error::from_str(500, reason);
-    let mut response = async_h1::connect(stream, request).await?;
-    let status = u16::from(response.status());
-    let declared = response.len();
-    let mut body = Vec::new();
-    response.take_body().take(RESPONSE_BYTES_MAX).read_to_end(&mut body).await?;
-    // The codec takes the end of the connection for the end of the body.
-    if declared.is_some_and(|len| len != body.len()) {
-        return Err(broken("the response was truncated"));
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::tests::{response_with_body, start_server};
+
+    fn client_at(url: &str) -> Client {
+        Client::for_import_source(url, "t0ken".to_owned()).unwrap()
     }
-    Ok((status, body))
+
+    #[test]
+    fn default_s3_endpoint_keeps_the_scheme() {
+        let endpoint = |url| client_at(url).default_s3_endpoint();
+        assert_eq!(endpoint("https://store.example:3943"), "https://store.example:3900");
+        assert_eq!(endpoint("http://[::1]:3903"), "http://[::1]:3900");
+    }
+
+    #[test]
+    fn admin_responses_may_have_up_to_64_mib() {
+        let get = |len: usize| {
+            let answer = response_with_body(&format!("\"{}\"", "x".repeat(len - 2)));
+            let (addr, _server) = start_server(vec![vec![answer]]);
+            client_at(&format!("http://{addr}")).get("ListKeys", &[])
+        };
+        assert_eq!(get(9 << 20).unwrap().as_str().map(str::len), Some((9 << 20) - 2));
+        let Err(Failure::Failed(text)) = get((64 << 20) + 1) else { panic!("it is too large") };
+        assert!(text.ends_with("the response is larger than the limit of 64 MiB"), "{text}");
+    }
 }

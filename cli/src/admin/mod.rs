@@ -18,7 +18,6 @@ pub mod node;
 pub mod repair;
 #[cfg(test)]
 mod tests;
-pub mod tls;
 pub mod token;
 pub mod value;
 mod wait;
@@ -32,30 +31,11 @@ pub use client::{AdminOptions, Client};
 use client::{INFO_PAGE_SIZE, LIST_PAGE_SIZE};
 pub use find::{NamedItem, fetch_status, list_buckets, list_keys, list_nodes, list_tokens};
 
+pub use crate::failure::Failure;
 use crate::{
-    bench,
     page::{Page, Screen},
     terminal,
 };
-
-/// Why a command has failed.
-#[derive(Debug)]
-pub enum Failure {
-    Usage(String),
-    /// The command needs a confirmation, but there is no terminal.
-    Unconfirmed(String),
-    /// The text says what to do.
-    Failed(String),
-}
-
-impl From<bench::ToolError> for Failure {
-    fn from(failure: bench::ToolError) -> Self {
-        match failure {
-            bench::ToolError::Usage(reason) => Self::Usage(reason),
-            bench::ToolError::Failed(reason) => Self::Failed(reason),
-        }
-    }
-}
 
 /// The result of a command.
 #[derive(Debug)]

@@ -268,17 +268,18 @@ fn admin_url_is_read_from_the_data_directory() {
     let dir = dir.display().to_string();
     let of = |dir: &str| AdminOptions { dir: Some(dir.to_owned()), ..AdminOptions::default() };
 
-    std::fs::write(&left, "http://127.0.0.1:1\n").expect("written");
+    let [(saved, _saved), (given, _given)] =
+        [(); 2].map(|()| crate::client::tests::reserve_refusing_addr());
+    std::fs::write(&left, format!("http://{saved}\n")).expect("written");
     let text = status_error_text(of(&dir));
-    let said = format!("the Admin API at http://127.0.0.1:1 (from {}): ", left.display());
+    let said = format!("the Admin API at http://{saved} (from {}): ", left.display());
     assert!(text.starts_with(&said), "{text}");
     assert!(text.contains("Check that the daemon runs, or set --admin"), "{text}");
     // Of --dir, also with another token.
     let text = status_error_text(AdminOptions { token: Some("other".to_owned()), ..of(&dir) });
     assert!(text.starts_with(&said), "{text}");
-    let text =
-        status_error_text(AdminOptions { url: Some("http://127.0.0.2:1".to_owned()), ..of(&dir) });
-    assert!(text.starts_with("the Admin API at http://127.0.0.2:1: "), "{text}");
+    let text = status_error_text(AdminOptions { url: Some(format!("http://{given}")), ..of(&dir) });
+    assert!(text.starts_with(&format!("the Admin API at http://{given}: ")), "{text}");
 
     std::fs::write(&left, "somewhere").expect("written");
     let text = status_error_text(of(&dir));

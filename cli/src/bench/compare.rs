@@ -1,11 +1,11 @@
 //! Runs a workload on one endpoint, or alternately on two, so that other load on the machine affects both.
 
-use crate::bench::{
-    ToolError,
+use super::{
     fixture::Fixture,
     load::Measurement,
     workload::{Workload, WorkloadKind},
 };
+use crate::failure::Failure;
 
 /// The number of turns of each endpoint for a workload.
 const ROUNDS: u32 = 4;
@@ -19,7 +19,7 @@ pub struct Contender<'a> {
 pub fn measure_all(
     sides: &mut [Contender<'_>],
     workload: &Workload,
-) -> Result<Vec<Measurement>, ToolError> {
+) -> Result<Vec<Measurement>, Failure> {
     let rounds = if sides.len() == 1 { 1 } else { ROUNDS };
     let mut outcomes = vec![Measurement::default(); sides.len()];
     for round in 0..rounds {

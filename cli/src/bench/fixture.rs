@@ -2,20 +2,19 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     sync::{Arc, atomic::Ordering},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_core::s3::digest;
-
-use crate::bench::{
-    ToolError,
-    client::{HttpClient, HttpResponse},
-    load::{self, KeySeries, Measurement, wall_clock},
+use super::{
+    load::{self, KeySeries, Measurement},
     process,
-    target::S3Target,
-    workload::{BenchRequest, RequestBuilder, Workload, WorkloadKind},
+    workload::{Workload, WorkloadKind, sign_head},
+};
+use crate::{
+    client::{HttpClient, HttpResponse, S3Bucket, S3Request, retry_while_busy, wall_clock},
+    failure::Failure,
 };
 
 /// The maximum number of keys in a multi-object deletion.
@@ -26,9 +25,8 @@ const SETUP_CONNECTIONS: usize = 16;
 
 /// A bucket and its contents.
 pub struct Fixture {
-    target: S3Target,
+    bucket: S3Bucket,
     signed: bool,
-    builder: RequestBuilder,
     /// The prefix of all keys in this run, which separates concurrent runs.
     prefix: String,
     /// The series of objects created so far.
@@ -46,33 +44,25 @@ enum Series {
 
 impl Fixture {
     /// Creates the bucket if it does not exist.
-    pub fn open(target: S3Target, signed: bool) -> Result<Self, ToolError> {
-        let builder =
-            RequestBuilder::new(&target.host, &target.bucket, target.signer.clone(), signed);
+    pub fn open(bucket: S3Bucket, signed: bool) -> Result<Self, Failure> {
         let prefix = format!("bench-{:x}/", wall_clock().0);
-        let mut fixture = Self {
-            target,
-            signed,
-            builder,
-            prefix,
-            series: BTreeMap::new(),
-            created_bucket: false,
-        };
+        let mut fixture =
+            Self { bucket, signed, prefix, series: BTreeMap::new(), created_bucket: false };
         // In some regions, CreateBucket succeeds for an existing own bucket. So only HEAD shows that it exists.
-        if fixture.send_request("HEAD", "", b"", None)?.status == 200 {
+        if fixture.send_request(S3Request::bucket("HEAD"))?.status == 200 {
             return Ok(fixture);
         }
-        let response = fixture.send_request("PUT", "", b"", None)?;
+        let response = fixture.send_request(S3Request::bucket("PUT"))?;
         match response.status {
             200 => fixture.created_bucket = true,
-            409 if String::from_utf8_lossy(&response.body).contains("BucketAlreadyOwnedByYou") => {}
+            409 if response.text().contains("BucketAlreadyOwnedByYou") => {}
             _ => return Err(fixture.response_error("cannot create the bucket", &response)),
         }
         Ok(fixture)
     }
 
     /// Creates the objects that the workload needs, and runs it. `servers` are the server's processes.
-    pub fn measure(&mut self, work: &Workload, servers: &[u32]) -> Result<Measurement, ToolError> {
+    pub fn measure(&mut self, work: &Workload, servers: &[u32]) -> Result<Measurement, Failure> {
         let existing_prefix = self.prepare_objects(work)?;
         let new = format!("{}new{}-", self.prefix, self.series.len());
         let keys = Arc::new(KeySeries {
@@ -82,14 +72,14 @@ impl Fixture {
         });
         self.series.insert(new, Series::Created(keys.clone()));
 
-        let observe = || -> Result<_, ToolError> {
+        let observe = || -> Result<_, Failure> {
             let server = process::total_usage(servers).map_err(|error| {
-                ToolError::Failed(format!("cannot read the usage of the server: {error}"))
+                Failure::Failed(format!("cannot read the usage of the server: {error}"))
             })?;
             Ok((server, process::read_usage(std::process::id()).unwrap_or_default()))
         };
         let before = observe()?;
-        let mut outcome = load::run(work, &self.target, self.signed, &keys)?;
+        let mut outcome = load::run(work, &self.bucket, self.signed, &keys)?;
         let after = observe()?;
         outcome.client_cpu = after.1.cpu.saturating_sub(before.1.cpu);
         if !servers.is_empty() {
@@ -100,7 +90,7 @@ impl Fixture {
     }
 
     /// The series of objects for the workload. Created unless an earlier one had the same.
-    fn prepare_objects(&mut self, work: &Workload) -> Result<String, ToolError> {
+    fn prepare_objects(&mut self, work: &Workload) -> Result<String, Failure> {
         let name = match work.kind {
             WorkloadKind::Put => return Ok(String::new()),
             WorkloadKind::List => "list".to_owned(),
@@ -114,16 +104,11 @@ impl Fixture {
         if self.series.contains_key(&series) {
             return Ok(series);
         }
+        // Objects that are only listed or deleted can be small.
+        let is_small = matches!(work.kind, WorkloadKind::List | WorkloadKind::Delete);
         let making = Workload {
             kind: WorkloadKind::Put,
-            // Objects that are only listed, inspected or deleted can be small.
-            size: match work.kind {
-                WorkloadKind::List | WorkloadKind::Delete => 1 << 10,
-                WorkloadKind::Put
-                | WorkloadKind::Get
-                | WorkloadKind::Head
-                | WorkloadKind::Mixed => work.size,
-            },
+            size: if is_small { 1 << 10 } else { work.size },
             connections: SETUP_CONNECTIONS
                 .min(usize::try_from(work.objects).unwrap_or(SETUP_CONNECTIONS)),
             threads: 1,
@@ -134,10 +119,10 @@ impl Fixture {
         };
         let keys = KeySeries { new_prefix: series.clone(), ..KeySeries::default() };
         self.series.insert(series.clone(), Series::Prepared(work.objects));
-        let outcome = load::run(&making, &self.target, self.signed, &keys)?;
+        let outcome = load::run(&making, &self.bucket, self.signed, &keys)?;
         match outcome.errors.iter().next() {
             None => Ok(series),
-            Some((code, count)) => Err(ToolError::Failed(format!(
+            Some((code, count)) => Err(Failure::Failed(format!(
                 "cannot create the objects for {}: {code} ({count} of {})",
                 work.title(),
                 work.objects
@@ -146,7 +131,7 @@ impl Fixture {
     }
 
     /// Deletes every object of this run, and the bucket if this run created it.
-    pub fn clean_up(&mut self) -> Result<(), ToolError> {
+    pub fn clean_up(&mut self) -> Result<(), Failure> {
         for (series, kind) in std::mem::take(&mut self.series) {
             let count = match kind {
                 Series::Prepared(count) => count,
@@ -157,7 +142,7 @@ impl Fixture {
             }
         }
         if self.created_bucket {
-            let response = self.send_request("DELETE", "", b"", None)?;
+            let response = self.send_request(S3Request::bucket("DELETE"))?;
             if response.status >= 300 {
                 return Err(self.response_error("cannot delete the bucket", &response));
             }
@@ -165,22 +150,16 @@ impl Fixture {
         Ok(())
     }
 
-    fn delete_objects(
-        &mut self,
-        series: &str,
-        range: std::ops::Range<u64>,
-    ) -> Result<(), ToolError> {
+    fn delete_objects(&self, series: &str, range: Range<u64>) -> Result<(), Failure> {
         let objects: String = range
             .map(|index| format!("<Object><Key>{}</Key></Object>", KeySeries::key(series, index)))
             .collect();
         let body = format!(
             "<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Quiet>true</Quiet>{objects}</Delete>"
         );
-        let md5 = STANDARD.encode(digest::md5(body.as_bytes()));
-        let response =
-            self.send_request("POST", "?delete=", body.as_bytes(), Some(("content-md5", md5)))?;
-        let text = String::from_utf8_lossy(&response.body);
-        if response.status >= 300 || text.contains("<Error>") {
+        let request = S3Request::bucket("POST").query("delete=").body_with_md5(body.as_bytes());
+        let response = self.send_request(request)?;
+        if response.status >= 300 || response.text().contains("<Error>") {
             return Err(self.response_error("cannot delete the objects", &response));
         }
         Ok(())
@@ -188,41 +167,23 @@ impl Fixture {
 
     /// Sends a request outside any measurement, on its own connection: workloads outlast a server's idle timeout.
     /// Retries for a while if the server asks for that.
-    fn send_request(
-        &mut self,
-        method: &str,
-        key_or_query: &str,
-        body: &[u8],
-        header: Option<(&str, String)>,
-    ) -> Result<HttpResponse, ToolError> {
-        let until = Instant::now() + Duration::from_secs(30);
-        loop {
-            let request = BenchRequest { method, key_or_query, body, header: header.clone() };
-            let head = self.builder.sign_head(&request, wall_clock())?;
-            let mut client = HttpClient::new(self.target.addr.clone());
-            let response = smol::block_on(client.request(head, body, method == "HEAD", true));
-            match response {
-                Ok(response) if response.status == 503 && Instant::now() < until => {
-                    std::thread::sleep(Duration::from_millis(500));
-                }
-                Ok(response) => return Ok(response),
-                Err(error) => {
-                    let endpoint = &self.target.endpoint;
-                    return Err(ToolError::Failed(format!(
-                        "{endpoint}: {error}. Check that the server runs"
-                    )));
-                }
-            }
-        }
+    fn send_request(&self, request: S3Request<'_>) -> Result<HttpResponse, Failure> {
+        let store = &self.bucket.store;
+        retry_while_busy(|| {
+            let head = sign_head(&self.bucket, request.clone(), self.signed)?;
+            let mut client = HttpClient::new(&store.endpoint);
+            smol::block_on(client.request(&head, request.body, true)).map_err(|error| {
+                Failure::Failed(format!("{}: {error}. Check that the server runs", store.url))
+            })
+        })
     }
 
-    fn response_error(&self, what: &str, response: &HttpResponse) -> ToolError {
-        let text = String::from_utf8_lossy(&response.body);
-        let message =
-            text.split_once("<Message>").and_then(|(_, rest)| rest.split_once("</Message>"));
-        let message = message.map_or("", |(message, _)| message);
-        let code = load::find_error(&Ok(response.clone()), None);
-        let code = code.unwrap_or_else(|| format!("status {}", response.status));
-        ToolError::Failed(format!("{}: {what}: {code} {message}", self.target.endpoint))
+    fn response_error(&self, what: &str, response: &HttpResponse) -> Failure {
+        let message = response.element("Message").unwrap_or_default();
+        let code = match response.is_success() {
+            true => format!("status {}", response.status),
+            false => load::error_code(response),
+        };
+        Failure::Failed(format!("{}: {what}: {code} {message}", self.bucket.store.url))
     }
 }

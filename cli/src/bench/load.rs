@@ -7,20 +7,18 @@ use std::{
         Barrier,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
-use mews_core::time::Timestamp;
 use smol::future;
 
-use crate::bench::{
-    ToolError,
-    client::{HttpClient, HttpResponse},
+use super::{
     histogram::Histogram,
-    target::S3Target,
-    workload::{
-        BenchRequest, LIST_PAGE_KEYS, Random, RandomPayload, RequestBuilder, Workload, WorkloadKind,
-    },
+    workload::{LIST_PAGE_KEYS, Random, RandomPayload, Workload, WorkloadKind, sign_head},
+};
+use crate::{
+    client::{HttpClient, HttpResponse, S3Bucket, S3Request},
+    failure::Failure,
 };
 
 /// How long to wait for answers after the end.
@@ -95,23 +93,23 @@ impl KeySeries {
 /// Runs a workload.
 pub fn run(
     work: &Workload,
-    target: &S3Target,
+    bucket: &S3Bucket,
     signed: bool,
     keys: &KeySeries,
-) -> Result<Measurement, ToolError> {
+) -> Result<Measurement, Failure> {
     let ready = Barrier::new(work.threads);
-    let shares = (0..work.threads)
-        .map(|thread| (0..work.connections).filter(move |index| index % work.threads == thread));
     let results = std::thread::scope(|scope| {
-        let threads: Vec<_> = shares
-            .map(|share| {
-                let share: Vec<usize> = share.collect();
-                let ready = &ready;
-                scope.spawn(move || run_thread(&share, work, target, signed, keys, ready))
+        let spawn = |thread| {
+            let (bucket, ready) = (bucket.clone(), &ready);
+            scope.spawn(move || {
+                let share = (thread..work.connections).step_by(work.threads);
+                let open = |index| LoadConnection::new(index, work, &bucket, signed, keys);
+                run_thread(share.map(open).collect(), work.duration, ready)
             })
-            .collect();
+        };
+        let threads: Vec<_> = (0..work.threads).map(spawn).collect();
         let joined = threads.into_iter().map(|thread| {
-            thread.join().unwrap_or_else(|_| Err(ToolError::failed("a load thread panicked")))
+            thread.join().unwrap_or_else(|_| Err(Failure::failed("a load thread panicked")))
         });
         joined.collect::<Result<Vec<_>, _>>()
     })?;
@@ -123,20 +121,15 @@ pub fn run(
 /// Runs a thread's connections. The time starts when every thread is ready, so it does not include the creation of
 /// payloads.
 fn run_thread(
-    share: &[usize],
-    work: &Workload,
-    target: &S3Target,
-    signed: bool,
-    keys: &KeySeries,
+    connections: Result<Vec<LoadConnection<'_>>, Failure>,
+    duration: Duration,
     ready: &Barrier,
-) -> Result<Measurement, ToolError> {
+) -> Result<Measurement, Failure> {
     let executor = smol::LocalExecutor::new();
-    let connections: Result<Vec<_>, _> =
-        share.iter().map(|index| LoadConnection::new(*index, work, target, signed, keys)).collect();
     // Before any return. Otherwise the other threads would wait for ever.
     ready.wait();
     let begun = Instant::now();
-    let end = begun + work.duration;
+    let end = begun + duration;
     let tasks: Vec<_> =
         connections?.into_iter().map(|each| executor.spawn(each.run(end))).collect();
     smol::block_on(executor.run(async {
@@ -153,7 +146,8 @@ struct LoadConnection<'a> {
     work: &'a Workload,
     keys: &'a KeySeries,
     client: HttpClient,
-    builder: RequestBuilder,
+    bucket: &'a S3Bucket,
+    signed: bool,
     payload: RandomPayload,
     random: Random,
     measurement: Measurement,
@@ -163,10 +157,10 @@ impl<'a> LoadConnection<'a> {
     fn new(
         index: usize,
         work: &'a Workload,
-        target: &S3Target,
+        bucket: &'a S3Bucket,
         signed: bool,
         keys: &'a KeySeries,
-    ) -> Result<Self, ToolError> {
+    ) -> Result<Self, Failure> {
         let puts = work.kind == WorkloadKind::Put || work.put_percent > 0;
         // No two runs, workloads or connections send the same bytes, because a store that deduplicates blocks must not
         // benefit.
@@ -176,13 +170,9 @@ impl<'a> LoadConnection<'a> {
         Ok(Self {
             work,
             keys,
-            client: HttpClient::new(target.addr.clone()),
-            builder: RequestBuilder::new(
-                &target.host,
-                &target.bucket,
-                target.signer.clone(),
-                signed,
-            ),
+            client: HttpClient::new(&bucket.store.endpoint),
+            bucket,
+            signed,
             payload: RandomPayload::new(if puts { work.size } else { 0 }, seed)?,
             random: Random::new(seed),
             measurement: Measurement::default(),
@@ -190,7 +180,7 @@ impl<'a> LoadConnection<'a> {
     }
 
     /// Works until the time or the number of operations is reached. An answer that comes too late counts as one error.
-    async fn run(mut self, end: Instant) -> Result<Measurement, ToolError> {
+    async fn run(mut self, end: Instant) -> Result<Measurement, Failure> {
         let late = end + GRACE_PERIOD;
         let finished = {
             let work = async { self.run_operations(end).await.map(|()| true) };
@@ -206,7 +196,7 @@ impl<'a> LoadConnection<'a> {
         Ok(self.measurement)
     }
 
-    async fn run_operations(&mut self, end: Instant) -> Result<(), ToolError> {
+    async fn run_operations(&mut self, end: Instant) -> Result<(), Failure> {
         while Instant::now() < end {
             let index = self.keys.operations.fetch_add(1, Ordering::Relaxed);
             let all_deleted = self.work.kind == WorkloadKind::Delete && index >= self.work.objects;
@@ -218,27 +208,26 @@ impl<'a> LoadConnection<'a> {
         Ok(())
     }
 
-    async fn run_operation(&mut self, index: u64) -> Result<(), ToolError> {
-        let puts = match self.work.kind {
-            WorkloadKind::Put => true,
-            WorkloadKind::Mixed => self.random.next() % 100 < self.work.put_percent,
-            WorkloadKind::Get | WorkloadKind::Head | WorkloadKind::List | WorkloadKind::Delete => {
-                false
+    async fn run_operation(&mut self, index: u64) -> Result<(), Failure> {
+        let is_mixed = self.work.kind == WorkloadKind::Mixed;
+        let puts = is_mixed && self.random.next() % 100 < self.work.put_percent;
+        let kind = if puts { WorkloadKind::Put } else { self.work.kind };
+        let key = self.next_key(kind, index);
+        let (request, expected) = match kind {
+            WorkloadKind::Put => (S3Request::put(&key, self.payload.with_mark(index)), Some(0)),
+            WorkloadKind::Get | WorkloadKind::Mixed => {
+                (S3Request::object("GET", &key), Some(self.work.size))
+            }
+            WorkloadKind::Head => (S3Request::object("HEAD", &key), None),
+            WorkloadKind::Delete => (S3Request::object("DELETE", &key), None),
+            WorkloadKind::List => {
+                let query = format!("list-type=2&max-keys={LIST_PAGE_KEYS}&prefix={key}");
+                (S3Request::bucket("GET").query(query), None)
             }
         };
-        let (method, rest) = self.next_request(index, puts);
-        let body = if puts { self.payload.with_mark(index) } else { &[] };
-        let request = BenchRequest { method, key_or_query: &rest, body, header: None };
-        let begun = Instant::now();
-        let head = self.builder.sign_head(&request, wall_clock())?;
-        let response = self.client.request(head, body, method == "HEAD", false).await;
-        let expected = match self.work.kind {
-            _ if puts => Some(0),
-            WorkloadKind::Get | WorkloadKind::Mixed => Some(self.work.size),
-            WorkloadKind::Put | WorkloadKind::Head | WorkloadKind::List | WorkloadKind::Delete => {
-                None
-            }
-        };
+        let (body, begun) = (request.body, Instant::now());
+        let head = sign_head(self.bucket, request, self.signed)?;
+        let response = self.client.request(&head, body, false).await;
         match find_error(&response, expected) {
             None => {
                 self.measurement.latencies.record(begun.elapsed());
@@ -253,51 +242,34 @@ impl<'a> LoadConnection<'a> {
         Ok(())
     }
 
-    /// The method, and the part of the target after the bucket.
-    fn next_request(&mut self, index: u64, puts: bool) -> (&'static str, String) {
-        if puts {
-            let made = self.keys.created.fetch_add(1, Ordering::Relaxed);
-            return ("PUT", KeySeries::key(&self.keys.new_prefix, made));
-        }
-        let any = self.random.next() % self.work.objects.max(1);
-        match self.work.kind {
-            WorkloadKind::Get | WorkloadKind::Mixed | WorkloadKind::Put => {
-                ("GET", KeySeries::key(&self.keys.existing_prefix, any))
+    /// The key for an operation, or the encoded prefix of a listing.
+    fn next_key(&mut self, kind: WorkloadKind, index: u64) -> String {
+        let KeySeries { existing_prefix, new_prefix, created, .. } = self.keys;
+        match kind {
+            WorkloadKind::Put => {
+                KeySeries::key(new_prefix, created.fetch_add(1, Ordering::Relaxed))
             }
-            WorkloadKind::Head => ("HEAD", KeySeries::key(&self.keys.existing_prefix, any)),
-            WorkloadKind::Delete => ("DELETE", KeySeries::key(&self.keys.existing_prefix, index)),
-            WorkloadKind::List => {
-                let prefix = self.keys.existing_prefix.replace('/', "%2F");
-                ("GET", format!("?list-type=2&max-keys={LIST_PAGE_KEYS}&prefix={prefix}"))
+            WorkloadKind::Delete => KeySeries::key(existing_prefix, index),
+            WorkloadKind::List => existing_prefix.replace('/', "%2F"),
+            WorkloadKind::Get | WorkloadKind::Head | WorkloadKind::Mixed => {
+                KeySeries::key(existing_prefix, self.random.next() % self.work.objects.max(1))
             }
         }
     }
 }
 
 /// The error in an answer, with S3's name for it. `expected` is the required length of the body.
-pub fn find_error(
-    response: &std::io::Result<HttpResponse>,
-    expected: Option<u64>,
-) -> Option<String> {
+fn find_error(response: &std::io::Result<HttpResponse>, expected: Option<u64>) -> Option<String> {
     match response {
         Err(error) => Some(format!("{:?}", error.kind())),
-        Ok(response) if !(200..300).contains(&response.status) => Some(error_code(response)),
-        Ok(response) if expected.is_some_and(|expected| expected != response.len) => {
-            Some("WrongLength".to_owned())
+        Ok(response) if !response.is_success() => Some(error_code(response)),
+        Ok(response) => {
+            expected.is_some_and(|len| len != response.len).then(|| "WrongLength".to_owned())
         }
-        Ok(_) => None,
     }
 }
 
 /// The code in an error document, or else the status.
-fn error_code(response: &HttpResponse) -> String {
-    let text = String::from_utf8_lossy(&response.body);
-    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
-    code.map_or_else(|| format!("Status{}", response.status), |(code, _)| code.to_owned())
-}
-
-/// The wall-clock time, for signatures.
-pub fn wall_clock() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+pub fn error_code(response: &HttpResponse) -> String {
+    response.element("Code").unwrap_or_else(|| format!("Status{}", response.status))
 }

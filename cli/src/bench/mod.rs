@@ -3,15 +3,13 @@
 //! Connections are kept alive, and each sends its next request after the last answer. Payloads are created in advance,
 //! and bodies are never inspected. So the generator costs little compared with the store that it measures.
 
-pub mod client;
 mod compare;
 mod fixture;
 mod histogram;
-pub mod load;
+mod load;
 mod process;
 mod report;
 mod suite;
-pub mod target;
 #[cfg(test)]
 mod tests;
 mod workload;
@@ -20,23 +18,10 @@ use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 
+use crate::{client::BucketOptions, failure::Failure};
 use compare::Contender;
 use fixture::Fixture;
-use target::S3Target;
 use workload::{Workload, WorkloadKind};
-
-/// Why `bench` or `doctor` has no result.
-#[derive(Debug, PartialEq, Eq)]
-pub enum ToolError {
-    Usage(String),
-    Failed(String),
-}
-
-impl ToolError {
-    pub fn failed(reason: impl std::fmt::Display) -> Self {
-        Self::Failed(reason.to_string())
-    }
-}
 
 /// Benchmark an S3 endpoint: throughput, latency percentiles, errors, and server CPU and memory.
 #[derive(FromArgs, ArgsInfo, Debug, Clone)]
@@ -125,8 +110,8 @@ pub struct BenchArgs {
 }
 
 impl BenchArgs {
-    fn target_options(&self) -> target::TargetOptions<'_> {
-        target::TargetOptions {
+    fn bucket_options(&self) -> BucketOptions<'_> {
+        BucketOptions {
             endpoint: &self.endpoint,
             bucket: &self.bucket,
             region: self.region.as_deref(),
@@ -135,45 +120,42 @@ impl BenchArgs {
             dir: self.dir.as_deref(),
         }
     }
-}
 
-impl BenchArgs {
-    /// The endpoint to compare with.
-    fn compare_options(&self) -> Option<target::TargetOptions<'_>> {
-        let endpoint = self.compare.as_deref()?;
-        let own = self.compare_access_key.is_some()
+    fn has_compare_key(&self) -> bool {
+        self.compare_access_key.is_some()
             || self.compare_secret_key.is_some()
-            || self.compare_dir.is_some();
-        if !own {
-            return Some(target::TargetOptions { endpoint, ..self.target_options() });
+            || self.compare_dir.is_some()
+    }
+
+    /// The endpoint to compare with.
+    fn compare_options(&self) -> Option<BucketOptions<'_>> {
+        let endpoint = self.compare.as_deref()?;
+        if !self.has_compare_key() {
+            return Some(BucketOptions { endpoint, ..self.bucket_options() });
         }
-        Some(target::TargetOptions {
+        Some(BucketOptions {
             endpoint,
             access_key: self.compare_access_key.as_deref(),
             secret_key: self.compare_secret_key.as_deref(),
             dir: self.compare_dir.as_deref(),
-            ..self.target_options()
+            ..self.bucket_options()
         })
     }
 }
 
 /// Runs the benchmark and prints the results. Also fails if any measured operation has failed.
-pub fn run(args: BenchArgs) -> Result<(), ToolError> {
+pub fn run(args: BenchArgs) -> Result<(), Failure> {
     let rows = plan_workloads(&args)?;
-    let target = S3Target::new(&args.target_options())?;
+    let bucket = args.bucket_options().resolve()?;
     for pid in args.pid.iter().chain(&args.compare_pid) {
         process::read_usage(*pid).map_err(|error| {
-            ToolError::Failed(format!(
-                "cannot read the usage of process {pid}: {error}. Check --pid"
-            ))
+            Failure::Failed(format!("cannot read the usage of process {pid}: {error}. Check --pid"))
         })?;
     }
-    let other = args.compare_options().map(|place| S3Target::new(&place)).transpose()?;
-    let observed = !args.pid.is_empty() || !args.compare_pid.is_empty();
-    let endpoints = [Some(&target), other.as_ref()].map(|each| each.map(|t| t.endpoint.clone()));
-    let mut report = report::BenchReport::new(endpoints, args.json, observed);
+    let other = args.compare_options().map(|options| options.resolve()).transpose()?;
+    let mut report = report::BenchReport::new(&args);
     let mut stages =
-        vec![Contender { fixture: Fixture::open(target, args.signed)?, pids: &args.pid }];
+        vec![Contender { fixture: Fixture::open(bucket, args.signed)?, pids: &args.pid }];
     let result = match other.map(|other| Fixture::open(other, args.signed)).transpose() {
         Ok(other) => {
             stages.extend(other.map(|fixture| Contender { fixture, pids: &args.compare_pid }));
@@ -193,12 +175,12 @@ pub fn run(args: BenchArgs) -> Result<(), ToolError> {
     cleaned.into_iter().collect::<Result<(), _>>()?;
     match report.errors() {
         0 => Ok(()),
-        errors => Err(ToolError::Failed(format!("{errors} operations failed"))),
+        errors => Err(Failure::Failed(format!("{errors} operations failed"))),
     }
 }
 
-fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, ToolError> {
-    let usage = |reason: &str| Err(ToolError::Usage(reason.to_owned()));
+fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, Failure> {
+    let usage = |reason: &str| Err(Failure::usage(reason));
     if args.connections == 0 || args.connections > 4096 {
         return usage("--connections must be from 1 to 4096");
     }
@@ -214,12 +196,7 @@ fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, ToolError> {
     if args.objects == Some(0) || args.count == Some(0) {
         return usage("--objects and --count must be at least 1");
     }
-    if args.compare.is_none()
-        && (args.compare_access_key.is_some()
-            || args.compare_secret_key.is_some()
-            || args.compare_dir.is_some()
-            || !args.compare_pid.is_empty())
-    {
+    if args.compare.is_none() && (args.has_compare_key() || !args.compare_pid.is_empty()) {
         return usage("options --compare-... require --compare");
     }
     match (args.suite, args.kind) {
@@ -234,7 +211,8 @@ fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, ToolError> {
 
 /// Parses a duration: `10s`, `2m`, `500ms`.
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = split_unit(text);
+    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let unit = unit.trim_start();
     let number: u64 =
         number.parse().map_err(|_| format!("invalid duration {text}; example: 10s"))?;
     let duration = match unit {
@@ -247,9 +225,4 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
         return Err("the duration must be more than 0 and at most one day".to_owned());
     }
     Ok(duration)
-}
-
-fn split_unit(text: &str) -> (&str, &str) {
-    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    (&text[..end], text[end..].trim_start())
 }

@@ -4,22 +4,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::{
-    bench::{ToolError, load::Measurement, workload::Workload},
-    terminal,
-};
+use super::{BenchArgs, load::Measurement, workload::Workload};
+use crate::{failure::Failure, terminal};
 
 /// Collects and prints results.
-pub struct BenchReport {
-    endpoint: String,
-    /// The endpoint to compare with.
-    compare_endpoint: Option<String>,
-    json: bool,
-    has_server_usage: bool,
+pub struct BenchReport<'a> {
+    args: &'a BenchArgs,
     rows: Vec<ResultRow>,
     /// The rows of the other endpoint.
     compare_rows: Vec<ResultRow>,
-    errors: u64,
 }
 
 /// A row in the JSON output. Fields may be added, but never removed.
@@ -146,36 +139,21 @@ fn to_millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-impl BenchReport {
-    /// An empty report. `has_server_usage` if there are measurements of the server's processes.
-    pub fn new(
-        [endpoint, compare_endpoint]: [Option<String>; 2],
-        json: bool,
-        has_server_usage: bool,
-    ) -> Self {
-        let endpoint = endpoint.unwrap_or_default();
-        Self {
-            endpoint,
-            compare_endpoint,
-            json,
-            has_server_usage,
-            rows: Vec::new(),
-            compare_rows: Vec::new(),
-            errors: 0,
-        }
+impl<'a> BenchReport<'a> {
+    pub fn new(args: &'a BenchArgs) -> Self {
+        Self { args, rows: Vec::new(), compare_rows: Vec::new() }
     }
 
     /// The number of failed operations so far.
     pub fn errors(&self) -> u64 {
-        self.errors
+        self.rows.iter().chain(&self.compare_rows).map(|row| row.failed).sum()
     }
 
     /// Adds the results of a row, for one endpoint or both.
-    pub fn add_row(&mut self, work: &Workload, outcomes: &[Measurement]) -> Result<(), ToolError> {
+    pub fn add_row(&mut self, work: &Workload, outcomes: &[Measurement]) -> Result<(), Failure> {
         let mut rows = outcomes.iter().map(|outcome| ResultRow::new(work, outcome));
         let (Some(row), other) = (rows.next(), rows.next()) else { return Ok(()) };
-        self.errors += row.failed + other.as_ref().map_or(0, |other| other.failed);
-        if !self.json {
+        if !self.args.json {
             let head = if self.rows.is_empty() { self.format_header() } else { String::new() };
             let mut text =
                 format!("{head}{}", self.format_row(if other.is_some() { "1 " } else { "" }, &row));
@@ -183,7 +161,7 @@ impl BenchReport {
                 text += &self.format_row("2 ", other);
                 text += &Ratio::new(&row, other).format_line();
             }
-            print_text(&text)?;
+            terminal::print_lines(&text).map_err(Failure::failed)?;
         }
         self.compare_rows.extend(other);
         self.rows.push(row);
@@ -191,27 +169,28 @@ impl BenchReport {
     }
 
     /// Completes the output.
-    pub fn finish(&self) -> Result<(), ToolError> {
-        if !self.json {
+    pub fn finish(&self) -> Result<(), Failure> {
+        if !self.args.json {
             return Ok(());
         }
         let version = env!("CARGO_PKG_VERSION");
         let pairs = self.rows.iter().zip(&self.compare_rows);
-        let compared = self.compare_endpoint.as_deref().map(|endpoint| ComparisonJson {
+        let compared = self.args.compare.as_deref().map(|endpoint| ComparisonJson {
             endpoint,
             rows: &self.compare_rows,
             ratios: pairs.map(|(one, other)| Ratio::new(one, other)).collect(),
         });
-        let document = BenchJson { version, endpoint: &self.endpoint, rows: &self.rows, compared };
-        let text = serde_json::to_string_pretty(&document).map_err(ToolError::failed)?;
-        print_text(&terminal::escape_json(&format!("{text}\n")))
+        let (endpoint, rows) = (&self.args.endpoint, &self.rows);
+        let document = BenchJson { version, endpoint, rows, compared };
+        terminal::print_json(&document).map_err(Failure::failed)
     }
 
     fn format_header(&self) -> String {
-        let server = if self.has_server_usage { "  CPU/op    peak" } else { "" };
-        let endpoints = match &self.compare_endpoint {
-            Some(other) => format!("1: {}\n2: {other}", self.endpoint),
-            None => self.endpoint.clone(),
+        let has_server_usage = !self.args.pid.is_empty() || !self.args.compare_pid.is_empty();
+        let server = if has_server_usage { "  CPU/op    peak" } else { "" };
+        let endpoints = match &self.args.compare {
+            Some(other) => format!("1: {}\n2: {other}", self.args.endpoint),
+            None => self.args.endpoint.clone(),
         };
         format!(
             "{endpoints}\n{:<20} {:>5} {:>9} {:>8} {:>8} {:>8} {:>8} {:>8} {:>8} {:>9}{server}  errors\n",
@@ -261,8 +240,4 @@ impl BenchReport {
 
 fn format_micros(value: f64) -> String {
     if value < 10_000.0 { format!("{value:.0} µs") } else { format!("{:.1} ms", value / 1e3) }
-}
-
-fn print_text(text: &str) -> Result<(), ToolError> {
-    terminal::print_lines(text).map_err(ToolError::failed)
 }

@@ -25,11 +25,9 @@ const WORKLOADS: [(WorkloadKind, u64, usize); 12] = [
 /// same number of 16 MiB objects would fill a disk.
 pub fn list_workloads(args: &BenchArgs) -> Vec<Workload> {
     let by_size = BenchArgs { objects: None, ..args.clone() };
-    let row = |(kind, size, connections)| match kind {
-        WorkloadKind::List | WorkloadKind::Delete => Workload::new(kind, size, connections, args),
-        WorkloadKind::Put | WorkloadKind::Get | WorkloadKind::Head | WorkloadKind::Mixed => {
-            Workload::new(kind, size, connections, &by_size)
-        }
+    let row = |(kind, size, connections)| {
+        let is_small = matches!(kind, WorkloadKind::List | WorkloadKind::Delete);
+        Workload::new(kind, size, connections, if is_small { args } else { &by_size })
     };
     WORKLOADS.into_iter().map(row).collect()
 }

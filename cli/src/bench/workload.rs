@@ -2,14 +2,13 @@
 
 use std::{str::FromStr, time::Duration};
 
-use bytes::Bytes;
-use mews_core::{
-    http::RequestHead,
-    s3::sign::{PayloadSigning, RequestSigner},
-    time::Timestamp,
-};
+use mews_core::{http::RequestHead, s3::sign::PayloadSigning};
 
-use crate::bench::{BenchArgs, ToolError};
+use super::BenchArgs;
+use crate::{
+    client::{S3Bucket, S3Request},
+    failure::Failure,
+};
 
 /// The maximum size of an object in a single PUT.
 pub const OBJECT_SIZE_MAX: u64 = 5 << 30;
@@ -117,86 +116,19 @@ impl Workload {
     }
 }
 
-/// Builds the requests of a connection.
-pub struct RequestBuilder {
-    host: Bytes,
-    bucket: String,
-    signer: RequestSigner,
-    /// Whether payloads are signed.
-    signed: bool,
-    out: Vec<u8>,
-}
-
-/// An unsigned request.
-pub struct BenchRequest<'a> {
-    pub method: &'a str,
-    /// The part of the target after the bucket: a key, or a query with its `?`.
-    pub key_or_query: &'a str,
-    pub body: &'a [u8],
-    /// An additional header.
-    pub header: Option<(&'a str, String)>,
-}
-
-impl RequestBuilder {
-    /// For requests to this bucket, signed with this key.
-    pub fn new(host: &str, bucket: &str, signer: RequestSigner, signed: bool) -> Self {
-        Self {
-            host: Bytes::copy_from_slice(host.as_bytes()),
-            bucket: bucket.to_owned(),
-            signer,
-            signed,
-            out: Vec::with_capacity(1024),
-        }
+/// The signed head of a request. `signs_body` is `--signed`.
+pub fn sign_head(
+    bucket: &S3Bucket,
+    mut request: S3Request<'_>,
+    signs_body: bool,
+) -> Result<RequestHead, Failure> {
+    if !signs_body {
+        request.signing = PayloadSigning::Unsigned;
     }
-
-    /// The signed head of a request, as sent.
-    pub fn sign_head(
-        &mut self,
-        request: &BenchRequest<'_>,
-        now: Timestamp,
-    ) -> Result<&[u8], ToolError> {
-        let separator = if request.key_or_query.is_empty() || request.key_or_query.starts_with('?')
-        {
-            ""
-        } else {
-            "/"
-        };
-        let mut head = RequestHead {
-            method: request.method.to_owned(),
-            target: format!("/{}{separator}{}", self.bucket, request.key_or_query).into_bytes(),
-            headers: Vec::with_capacity(6),
-            body_len: Some(request.body.len() as u64),
-            peer: String::new(),
-            is_secure: false,
-        };
-        head.headers.push(("host".to_owned(), self.host.clone()));
-        if let Some((name, value)) = &request.header {
-            head.headers.push(((*name).to_owned(), Bytes::from(value.clone())));
-        }
-        let payload = if self.signed {
-            PayloadSigning::Signed(request.body)
-        } else {
-            PayloadSigning::Unsigned
-        };
-        self.signer.sign(&mut head, payload, now).map_err(ToolError::failed)?;
-
-        self.out.clear();
-        for part in [request.method.as_bytes(), b" ", &head.target, b" HTTP/1.1\r\n"] {
-            self.out.extend_from_slice(part);
-        }
-        for (name, value) in &head.headers {
-            for part in [name.as_bytes(), b": ", value, b"\r\n"] {
-                self.out.extend_from_slice(part);
-            }
-        }
-        if !request.body.is_empty() || request.method == "PUT" || request.method == "POST" {
-            self.out.extend_from_slice(
-                format!("content-length: {}\r\n", request.body.len()).as_bytes(),
-            );
-        }
-        self.out.extend_from_slice(b"\r\n");
-        Ok(&self.out)
+    if !matches!(request.method, "PUT" | "POST") {
+        request.content_length = None;
     }
+    Ok(bucket.sign(&request).map_err(Failure::Failed)?.0)
 }
 
 /// Bytes that neither compress nor repeat. Each connection has its own.
@@ -209,8 +141,8 @@ const MARK_INTERVAL: usize = 64 << 10;
 
 impl RandomPayload {
     /// A payload of `size` bytes.
-    pub fn new(size: u64, seed: u64) -> Result<Self, ToolError> {
-        let size = usize::try_from(size).map_err(ToolError::failed)?;
+    pub fn new(size: u64, seed: u64) -> Result<Self, Failure> {
+        let size = usize::try_from(size).map_err(Failure::failed)?;
         let mut bytes = vec![0; size];
         let mut random = Random::new(seed);
         for word in bytes.chunks_mut(8) {

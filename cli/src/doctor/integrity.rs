@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_core::{
     checksum::Algorithm,
     s3::{digest, sign::PayloadSigning},
 };
 
 use super::{
-    Probe,
+    Probe, ProbeResult,
     report::Finding,
-    session::{ProbeRequest, ProbeResponse, RequestError, Session},
+    session::{PRESIGNED_LIFETIME, Session, require_success},
 };
+use crate::client::{HttpResponse, S3Request, md5_base64};
 
 /// In order of execution.
 pub const PROBES: &[Probe] = &[
@@ -36,17 +36,11 @@ pub const PROBES: &[Probe] = &[
     ("presigned-expired", presigned_expired),
 ];
 
-type IntegrityResult = Result<Finding, RequestError>;
-
 const BODY: &[u8] = b"every byte of this counts";
 const OTHER_BODY: &[u8] = b"every byte of that counts";
 
-pub fn md5_base64(body: &[u8]) -> String {
-    STANDARD.encode(digest::md5(body))
-}
-
 /// The finding for a request that should fail; `ignored` if it succeeded.
-fn expect_rejection(response: &ProbeResponse, ignored: &str) -> Finding {
+fn expect_rejection(response: &HttpResponse, ignored: &str) -> Finding {
     if response.is_success() {
         Finding::ignored(ignored)
     } else if response.is_unsupported() {
@@ -59,62 +53,59 @@ fn expect_rejection(response: &ProbeResponse, ignored: &str) -> Finding {
 }
 
 /// Checks that an object has this body.
-fn check_stored_body(session: &mut Session, key: &str, body: &[u8]) -> IntegrityResult {
-    let response = session.send(ProbeRequest::object("GET", key))?.require_success()?;
-    Ok(if response.body == body {
+fn check_stored_body(session: &mut Session, key: &str, body: &[u8]) -> ProbeResult {
+    let stored = session.read_object(key)?;
+    Ok(if stored == body {
         Finding::honoured("accepted, and the body is stored correctly")
-    } else if response.body.len() > body.len() {
-        Finding::ignored(format!("{} bytes stored for {} sent", response.body.len(), body.len()))
+    } else if stored.len() > body.len() {
+        Finding::ignored(format!("{} bytes stored for {} sent", stored.len(), body.len()))
     } else {
         Finding::wrong("wrong bytes are stored")
     })
 }
 
-fn wrong_signature(session: &mut Session) -> IntegrityResult {
-    let key = session.register_key("signed");
-    let request = ProbeRequest::object("PUT", &key).body(BODY);
-    session.send(request.clone())?.require_success()?;
-    let response = session.send_with_signer(session.wrong_secret_signer(), &request)?;
+fn wrong_signature(session: &mut Session) -> ProbeResult {
+    let key = session.create_object("signed", BODY)?;
+    let response = session.send_with_wrong_secret(&S3Request::put(&key, BODY))?;
     Ok(expect_rejection(&response, "a wrong signature is accepted"))
 }
 
-fn no_signature(session: &mut Session) -> IntegrityResult {
-    let key = session.register_key("signed");
-    session.send(ProbeRequest::object("PUT", &key).body(BODY))?.require_success()?;
+fn no_signature(session: &mut Session) -> ProbeResult {
+    let key = session.create_object("signed", BODY)?;
     let target = session.object_path(&key);
-    let response = session.send_unsigned("GET", &target, b"")?;
+    let response = session.send_unsigned("GET", target, b"")?;
     Ok(expect_rejection(&response, "unsigned requests can read a private object"))
 }
 
-fn payload_hash(session: &mut Session) -> IntegrityResult {
+fn payload_hash(session: &mut Session) -> ProbeResult {
     let key = session.register_key("payload-hash");
-    let response =
-        session.send(ProbeRequest::object("PUT", &key).body(BODY).signed_for(OTHER_BODY))?;
+    let request = S3Request::put(&key, BODY).signing(PayloadSigning::Signed(OTHER_BODY));
+    let response = session.send(request)?;
     Ok(expect_rejection(&response, "a body that differs from the signed one is accepted"))
 }
 
-fn content_md5(session: &mut Session) -> IntegrityResult {
+fn content_md5(session: &mut Session) -> ProbeResult {
     let key = session.register_key("content-md5");
-    let put = |sum: String| ProbeRequest::object("PUT", &key).header("content-md5", sum).body(BODY);
-    session.send(put(md5_base64(BODY)))?.require_success()?;
+    let put = |sum: String| S3Request::put(&key, BODY).header("content-md5", sum);
+    session.require(put(md5_base64(BODY)))?;
     let response = session.send(put(md5_base64(OTHER_BODY)))?;
     Ok(expect_rejection(&response, "a body with a wrong checksum is accepted"))
 }
 
-fn probe_checksum(session: &mut Session, algorithm: Algorithm) -> IntegrityResult {
+fn probe_checksum(session: &mut Session, algorithm: Algorithm) -> ProbeResult {
     let name = algorithm.header_name();
     let key = session.register_key(name);
     let right = digest::compute_checksum(algorithm, BODY).to_base64(None);
-    let put = |sum: String| ProbeRequest::object("PUT", &key).header(name, sum).body(BODY);
-    session.send(put(right.clone()))?.require_success()?;
+    let put = |sum: String| S3Request::put(&key, BODY).header(name, sum);
+    session.require(put(right.clone()))?;
     let response =
         session.send(put(digest::compute_checksum(algorithm, OTHER_BODY).to_base64(None)))?;
     let finding = expect_rejection(&response, "a body with a wrong checksum is accepted");
     if response.is_success() || response.is_unsupported() || response.status >= 500 {
         return Ok(finding);
     }
-    let request = ProbeRequest::object("HEAD", &key).header("x-amz-checksum-mode", "ENABLED");
-    let head = session.send(request)?.require_success()?;
+    let request = S3Request::object("HEAD", &key).header("x-amz-checksum-mode", "ENABLED");
+    let head = session.require(request)?;
     Ok(match head.header(name) {
         Some(returned) if returned == right => finding,
         Some(_) => Finding::wrong("the returned checksum differs"),
@@ -122,71 +113,55 @@ fn probe_checksum(session: &mut Session, algorithm: Algorithm) -> IntegrityResul
     })
 }
 
-fn chunked_upload(session: &mut Session) -> IntegrityResult {
-    let key = session.register_key("chunked");
-    let body = BODY.repeat(8000);
-    let request = ProbeRequest::object("PUT", &key)
-        .body(&body)
-        .chunked(PayloadSigning::Chunked(None), |_| {});
-    session.send(request)?.require_success()?;
-    check_stored_body(session, &key, &body)
+/// Checks that a body in `aws-chunked` encoding is decoded.
+fn probe_chunked(
+    session: &mut Session,
+    name: &str,
+    body: &[u8],
+    signing: PayloadSigning<'_>,
+) -> ProbeResult {
+    let key = session.register_key(name);
+    require_success(session.put_chunked(&key, body, signing, |_| {})?)?;
+    check_stored_body(session, &key, body)
 }
 
-fn chunk_signature(session: &mut Session) -> IntegrityResult {
+/// Changes the body, but neither the signature of its chunk nor its checksum.
+fn flip_bit(encoded: &mut [u8]) {
+    if let Some(at) = encoded.windows(BODY.len()).position(|window| window == BODY) {
+        encoded[at] ^= 1;
+    }
+}
+
+const UNSIGNED_TRAILER: PayloadSigning<'_> = PayloadSigning::UnsignedChunked(Algorithm::Crc32);
+
+fn chunked_upload(session: &mut Session) -> ProbeResult {
+    probe_chunked(session, "chunked", &BODY.repeat(8000), PayloadSigning::Chunked(None))
+}
+
+fn chunk_signature(session: &mut Session) -> ProbeResult {
     let key = session.register_key("chunk-signature");
-    // Changes the body, but not the signature of its chunk.
-    let change = |bytes: &mut Vec<u8>| {
-        let at = bytes.windows(BODY.len()).position(|window| window == BODY);
-        if let Some(at) = at {
-            bytes[at] ^= 1;
-        }
-    };
-    let request =
-        ProbeRequest::object("PUT", &key).body(BODY).chunked(PayloadSigning::Chunked(None), change);
-    let response = session.send(request)?;
+    let response = session.put_chunked(&key, BODY, PayloadSigning::Chunked(None), flip_bit)?;
     Ok(expect_rejection(&response, "a chunk that differs from the signed one is accepted"))
 }
 
-fn unsigned_trailer(session: &mut Session) -> IntegrityResult {
-    let key = session.register_key("trailer");
-    let body = BODY.repeat(8000);
-    let payload = PayloadSigning::UnsignedChunked(Algorithm::Crc32);
-    session
-        .send(ProbeRequest::object("PUT", &key).body(&body).chunked(payload, |_| {}))?
-        .require_success()?;
-    check_stored_body(session, &key, &body)
+fn unsigned_trailer(session: &mut Session) -> ProbeResult {
+    probe_chunked(session, "trailer", &BODY.repeat(8000), UNSIGNED_TRAILER)
 }
 
-fn trailer_checksum(session: &mut Session) -> IntegrityResult {
+fn trailer_checksum(session: &mut Session) -> ProbeResult {
     let key = session.register_key("trailer-checksum");
-    let change = |bytes: &mut Vec<u8>| {
-        let at = bytes.windows(BODY.len()).position(|window| window == BODY);
-        if let Some(at) = at {
-            bytes[at] ^= 1;
-        }
-    };
-    let payload = PayloadSigning::UnsignedChunked(Algorithm::Crc32);
-    let response =
-        session.send(ProbeRequest::object("PUT", &key).body(BODY).chunked(payload, change))?;
+    let response = session.put_chunked(&key, BODY, UNSIGNED_TRAILER, flip_bit)?;
     Ok(expect_rejection(&response, "a body that differs from its trailing checksum is accepted"))
 }
 
-fn signed_trailer(session: &mut Session) -> IntegrityResult {
-    let key = session.register_key("signed-trailer");
-    let payload = PayloadSigning::Chunked(Some(Algorithm::Crc32c));
-    session
-        .send(ProbeRequest::object("PUT", &key).body(BODY).chunked(payload, |_| {}))?
-        .require_success()?;
-    check_stored_body(session, &key, BODY)
+fn signed_trailer(session: &mut Session) -> ProbeResult {
+    probe_chunked(session, "signed-trailer", BODY, PayloadSigning::Chunked(Some(Algorithm::Crc32c)))
 }
 
-const MINUTE: Duration = Duration::from_secs(60);
-
-fn presigned_get(session: &mut Session) -> IntegrityResult {
-    let key = session.register_key("presigned");
-    session.send(ProbeRequest::object("PUT", &key).body(BODY))?.require_success()?;
-    let target = session.presign("GET", &key, MINUTE, Duration::ZERO)?;
-    let response = session.send_unsigned("GET", &target, b"")?.require_success()?;
+fn presigned_get(session: &mut Session) -> ProbeResult {
+    let key = session.create_object("presigned", BODY)?;
+    let target = session.presign("GET", &key, Duration::ZERO)?;
+    let response = require_success(session.send_unsigned("GET", target, b"")?)?;
     Ok(if response.body == BODY {
         Finding::honoured("the URL gives read access")
     } else {
@@ -194,28 +169,25 @@ fn presigned_get(session: &mut Session) -> IntegrityResult {
     })
 }
 
-fn presigned_put(session: &mut Session) -> IntegrityResult {
+fn presigned_put(session: &mut Session) -> ProbeResult {
     let key = session.register_key("presigned-put");
-    let target = session.presign("PUT", &key, MINUTE, Duration::ZERO)?;
-    session.send_unsigned("PUT", &target, BODY)?.require_success()?;
+    let target = session.presign("PUT", &key, Duration::ZERO)?;
+    require_success(session.send_unsigned("PUT", target, BODY)?)?;
     check_stored_body(session, &key, BODY)
 }
 
-fn presigned_for_other_key(session: &mut Session) -> IntegrityResult {
-    let (key, other) = (session.register_key("presigned-a"), session.register_key("presigned-b"));
-    for key in [&key, &other] {
-        session.send(ProbeRequest::object("PUT", key).body(BODY))?.require_success()?;
-    }
-    let target = session.presign("GET", &key, MINUTE, Duration::ZERO)?;
+fn presigned_for_other_key(session: &mut Session) -> ProbeResult {
+    let key = session.create_object("presigned-a", BODY)?;
+    let other = session.create_object("presigned-b", BODY)?;
+    let target = session.presign("GET", &key, Duration::ZERO)?;
     let target = target.replacen(&session.object_path(&key), &session.object_path(&other), 1);
-    let response = session.send_unsigned("GET", &target, b"")?;
+    let response = session.send_unsigned("GET", target, b"")?;
     Ok(expect_rejection(&response, "a URL for one key gives access to another"))
 }
 
-fn presigned_expired(session: &mut Session) -> IntegrityResult {
-    let key = session.register_key("presigned");
-    session.send(ProbeRequest::object("PUT", &key).body(BODY))?.require_success()?;
-    let target = session.presign("GET", &key, MINUTE, 2 * MINUTE)?;
-    let response = session.send_unsigned("GET", &target, b"")?;
+fn presigned_expired(session: &mut Session) -> ProbeResult {
+    let key = session.create_object("presigned", BODY)?;
+    let target = session.presign("GET", &key, 2 * PRESIGNED_LIFETIME)?;
+    let response = session.send_unsigned("GET", target, b"")?;
     Ok(expect_rejection(&response, "a URL is accepted one minute after its expiry"))
 }

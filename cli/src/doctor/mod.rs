@@ -9,12 +9,14 @@ mod features;
 mod integrity;
 mod objects;
 mod report;
-pub mod session;
+mod session;
 
 use argh::{ArgsInfo, FromArgs};
 
-pub use crate::bench::ToolError;
-use crate::bench::target::{S3Target, TargetOptions};
+use crate::{
+    client::{BucketOptions, wall_clock},
+    failure::Failure,
+};
 use report::{DoctorReport, Finding};
 use session::{RequestError, Session};
 
@@ -66,24 +68,26 @@ pub struct DoctorS3Args {
     json: bool,
 }
 
+type ProbeResult = Result<Finding, RequestError>;
+
 /// A probe: the name of a feature, and the function that tests it.
-type Probe = (&'static str, fn(&mut Session) -> Result<Finding, RequestError>);
+type Probe = (&'static str, fn(&mut Session) -> ProbeResult);
 
 /// Runs the probes and prints their findings.
-pub fn run(args: DoctorArgs) -> Result<(), ToolError> {
+pub fn run(args: DoctorArgs) -> Result<(), Failure> {
     let DoctorCommand::S3(args) = args.command;
-    let own = format!("mews-doctor-{:x}", crate::bench::load::wall_clock().0);
-    let target = S3Target::new(&TargetOptions {
+    let own = format!("mews-doctor-{:x}", wall_clock().0);
+    let options = BucketOptions {
         endpoint: &args.endpoint,
         bucket: args.bucket.as_deref().unwrap_or(&own),
         region: args.region.as_deref(),
         access_key: args.access_key.as_deref(),
         secret_key: args.secret_key.as_deref(),
         dir: args.dir.as_deref(),
-    })?;
+    };
     let prefix = if args.bucket.is_some() { format!("{own}/") } else { String::new() };
     let mut report = DoctorReport::new(&args.endpoint, args.json);
-    let mut session = Session::open(target, prefix, args.bucket.is_none())?;
+    let mut session = Session::open(options.resolve()?, prefix, args.bucket.is_none())?;
     let probes = [objects::PROBES, conditions::PROBES, integrity::PROBES, features::PROBES];
     let probed = probes.into_iter().flatten().try_for_each(|(feature, probe)| {
         let finding = probe(&mut session).unwrap_or_else(Finding::from);
@@ -96,7 +100,7 @@ pub fn run(args: DoctorArgs) -> Result<(), ToolError> {
     cleaned?;
     match report.count_failures() {
         0 => Ok(()),
-        1 => Err(ToolError::Failed("one feature is silently ignored or wrong".to_owned())),
-        bad => Err(ToolError::Failed(format!("{bad} features are silently ignored or wrong"))),
+        1 => Err(Failure::failed("one feature is silently ignored or wrong")),
+        bad => Err(Failure::Failed(format!("{bad} features are silently ignored or wrong"))),
     }
 }

@@ -1,10 +1,11 @@
 //! The basic features of any store: objects with arbitrary keys, and listings.
 
 use super::{
-    Probe,
-    report::Finding,
-    session::{ProbeRequest, RequestError, Session, find_element, uri_encode},
+    Probe, ProbeResult,
+    report::{Finding, ProbeVerdict},
+    session::{RequestError, Session, require_success},
 };
+use crate::client::{HttpResponse, S3Request, uri_encode};
 
 /// In order of execution.
 pub const PROBES: &[Probe] = &[
@@ -23,28 +24,26 @@ pub const PROBES: &[Probe] = &[
     ("keys-with-any-character", keys_with_any_character),
 ];
 
-type ProbeResult = Result<Finding, RequestError>;
-
-fn put_object(session: &mut Session, key: &str, body: &[u8]) -> Result<(), RequestError> {
-    session.send(ProbeRequest::object("PUT", key).body(body))?.require_success().map(drop)
-}
-
 /// The body of an object; `None` if it does not exist.
 fn get_object(session: &mut Session, key: &str) -> Result<Option<Vec<u8>>, RequestError> {
-    let response = session.send(ProbeRequest::object("GET", key))?;
-    if response.status == 404 {
-        Ok(None)
-    } else {
-        response.require_success().map(|response| Some(response.body))
-    }
+    let response = session.send(S3Request::object("GET", key))?;
+    if response.status == 404 { Ok(None) } else { Ok(Some(require_success(response)?.body)) }
+}
+
+/// A page of a listing.
+fn list_page(session: &mut Session, query: &str) -> Result<HttpResponse, RequestError> {
+    session.require(S3Request::bucket("GET").query(format!("list-type=2&{query}")))
+}
+
+fn parse_keys(page: &HttpResponse) -> Vec<String> {
+    let text = page.text();
+    let keys = text.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
+    keys.map(unescape_xml).collect()
 }
 
 /// The keys on the first page of a listing.
-fn list_keys(session: &mut Session, query: &str) -> Result<Vec<String>, RequestError> {
-    let request = ProbeRequest::bucket("GET").query(format!("list-type=2&{query}"));
-    let text = session.send(request)?.require_success()?.text();
-    let keys = text.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
-    Ok(keys.map(unescape_xml).collect())
+fn list_keys(session: &mut Session, prefix: &str) -> Result<Vec<String>, RequestError> {
+    Ok(parse_keys(&list_page(session, &format!("prefix={}", uri_encode(prefix, false)))?))
 }
 
 fn unescape_xml(text: &str) -> String {
@@ -61,9 +60,8 @@ fn unescape_xml(text: &str) -> String {
 
 fn read_after_write(session: &mut Session) -> ProbeResult {
     for number in 0..10 {
-        let key = session.register_key(&format!("write-{number}"));
         let body = format!("body {number}").repeat(number * 500 + 1);
-        put_object(session, &key, body.as_bytes())?;
+        let key = session.create_object(&format!("write-{number}"), body.as_bytes())?;
         if get_object(session, &key)?.as_deref() != Some(body.as_bytes()) {
             return Ok(Finding::wrong(format!("object {number} differs from the uploaded one")));
         }
@@ -72,10 +70,9 @@ fn read_after_write(session: &mut Session) -> ProbeResult {
 }
 
 fn read_after_overwrite(session: &mut Session) -> ProbeResult {
-    let key = session.register_key("overwritten");
     for number in 0..10 {
         let body = format!("version {number}");
-        put_object(session, &key, body.as_bytes())?;
+        let key = session.create_object("overwritten", body.as_bytes())?;
         if get_object(session, &key)?.as_deref() != Some(body.as_bytes()) {
             return Ok(Finding::wrong(format!("a read after write {number} returns other data")));
         }
@@ -84,9 +81,8 @@ fn read_after_overwrite(session: &mut Session) -> ProbeResult {
 }
 
 fn read_after_delete(session: &mut Session) -> ProbeResult {
-    let key = session.register_key("deleted");
-    put_object(session, &key, b"soon gone")?;
-    session.send(ProbeRequest::object("DELETE", &key))?.require_success()?;
+    let key = session.create_object("deleted", b"soon gone")?;
+    session.require(S3Request::object("DELETE", &key))?;
     Ok(match get_object(session, &key)? {
         None => Finding::honoured("404 after DELETE"),
         Some(_) => Finding::wrong("still readable after DELETE"),
@@ -95,13 +91,10 @@ fn read_after_delete(session: &mut Session) -> ProbeResult {
 
 fn list_after_write(session: &mut Session) -> ProbeResult {
     let series = session.register_key("listed/");
-    let query = format!("prefix={}", uri_encode(&series, false));
     let mut stored = Vec::new();
     for number in 0..10 {
-        let key = session.register_key(&format!("listed/{number}"));
-        put_object(session, &key, b"x")?;
-        stored.push(key);
-        let listed = list_keys(session, &query)?;
+        stored.push(session.create_object(&format!("listed/{number}"), b"x")?);
+        let listed = list_keys(session, &series)?;
         if listed != stored {
             return Ok(Finding::wrong(format!(
                 "{} PUTs, but {} keys listed",
@@ -110,8 +103,8 @@ fn list_after_write(session: &mut Session) -> ProbeResult {
             )));
         }
     }
-    session.send(ProbeRequest::object("DELETE", &stored.remove(0)))?.require_success()?;
-    if list_keys(session, &query)? != stored {
+    session.require(S3Request::object("DELETE", &stored.remove(0)))?;
+    if list_keys(session, &series)? != stored {
         return Ok(Finding::wrong("a deleted object is still listed"));
     }
     Ok(Finding::honoured("after each of 10 PUTs and a DELETE"))
@@ -121,25 +114,21 @@ fn list_pages(session: &mut Session) -> ProbeResult {
     let series = session.register_key("page/");
     let mut stored = Vec::new();
     for number in 0..7 {
-        let key = session.register_key(&format!("page/{number}"));
-        put_object(session, &key, b"x")?;
-        stored.push(key);
+        stored.push(session.create_object(&format!("page/{number}"), b"x")?);
     }
     let (mut found, mut token) = (Vec::new(), None::<String>);
     for _ in 0..10 {
-        let mut query = format!("list-type=2&max-keys=3&prefix={}", uri_encode(&series, false));
+        let mut query = format!("max-keys=3&prefix={}", uri_encode(&series, false));
         if let Some(token) = &token {
             query += &format!("&continuation-token={}", uri_encode(token, false));
         }
-        let text =
-            session.send(ProbeRequest::bucket("GET").query(query))?.require_success()?.text();
-        let page = text.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
-        let page: Vec<String> = page.map(unescape_xml).collect();
+        let response = list_page(session, &query)?;
+        let page = parse_keys(&response);
         if page.len() > 3 {
             return Ok(Finding::ignored(format!("{} keys for max-keys=3", page.len())));
         }
         found.extend(page);
-        token = find_element(&text, "NextContinuationToken").map(unescape_xml);
+        token = response.element("NextContinuationToken").as_deref().map(unescape_xml);
         if token.is_none() {
             break;
         }
@@ -154,11 +143,10 @@ fn list_pages(session: &mut Session) -> ProbeResult {
 fn list_delimiter(session: &mut Session) -> ProbeResult {
     let series = session.register_key("tree/");
     for name in ["tree/a", "tree/b/c", "tree/b/d"] {
-        let key = session.register_key(name);
-        put_object(session, &key, b"x")?;
+        session.create_object(name, b"x")?;
     }
-    let query = format!("list-type=2&delimiter=%2F&prefix={}", uri_encode(&series, false));
-    let text = session.send(ProbeRequest::bucket("GET").query(query))?.require_success()?.text();
+    let query = format!("delimiter=%2F&prefix={}", uri_encode(&series, false));
+    let text = list_page(session, &query)?.text();
     let keys = text.matches("<Key>").count();
     let prefixes = text.matches("<CommonPrefixes>").count();
     Ok(match (keys, prefixes) {
@@ -177,12 +165,8 @@ fn probe_metadata(session: &mut Session) -> ProbeResult {
         ("content-language", "de"),
         ("x-amz-meta-who", "the doctor"),
     ];
-    let request =
-        sent.iter().fold(ProbeRequest::object("PUT", &key).body(b"x"), |request, (name, value)| {
-            request.header(name, *value)
-        });
-    session.send(request)?.require_success()?;
-    let head = session.send(ProbeRequest::object("HEAD", &key))?.require_success()?;
+    session.require(S3Request::put(&key, b"x").headers(sent))?;
+    let head = session.require(S3Request::object("HEAD", &key))?;
     let lost = sent.iter().filter(|(name, value)| head.header(name) != Some(value));
     let lost: Vec<&str> = lost.map(|(name, _)| *name).collect();
     Ok(if lost.is_empty() {
@@ -193,11 +177,11 @@ fn probe_metadata(session: &mut Session) -> ProbeResult {
 }
 
 fn probe_copy(session: &mut Session) -> ProbeResult {
-    let (from, to) = (session.register_key("copy-from"), session.register_key("copy-to"));
-    put_object(session, &from, b"copied")?;
-    let source = format!("/{}/{}", session.bucket(), uri_encode(&from, true));
-    let request = ProbeRequest::object("PUT", &to).header("x-amz-copy-source", source);
-    session.send(request)?.require_success()?;
+    let to = session.register_key("copy-to");
+    let from = session.create_object("copy-from", b"copied")?;
+    let source = format!("/{}/{}", session.bucket.name, uri_encode(&from, true));
+    let request = S3Request::object("PUT", &to).header("x-amz-copy-source", source);
+    session.require(request)?;
     Ok(match get_object(session, &to)?.as_deref() {
         Some(b"copied") => Finding::honoured("identical copy"),
         Some(b"") => Finding::ignored("an empty object was made instead of a copy"),
@@ -206,17 +190,12 @@ fn probe_copy(session: &mut Session) -> ProbeResult {
 }
 
 fn delete_many(session: &mut Session) -> ProbeResult {
-    let keys = [session.register_key("many-1"), session.register_key("many-2")];
-    for key in &keys {
-        put_object(session, key, b"x")?;
-    }
+    let keys = [session.create_object("many-1", b"x")?, session.create_object("many-2", b"x")?];
     let objects: String =
         keys.iter().map(|key| format!("<Object><Key>{key}</Key></Object>")).collect();
     let body =
         format!("<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{objects}</Delete>");
-    let md5 = super::integrity::md5_base64(body.as_bytes());
-    let request = ProbeRequest::bucket("POST").query("delete=").header("content-md5", md5);
-    session.send(request.body(body.as_bytes()))?.require_success()?;
+    session.require(S3Request::bucket("POST").query("delete=").body_with_md5(body.as_bytes()))?;
     for key in &keys {
         if get_object(session, key)?.is_some() {
             return Ok(Finding::ignored("the objects still exist"));
@@ -227,18 +206,15 @@ fn delete_many(session: &mut Session) -> ProbeResult {
 
 fn probe_multipart(session: &mut Session) -> ProbeResult {
     let key = session.register_key("multipart");
-    let begun =
-        session.send(ProbeRequest::object("POST", &key).query("uploads="))?.require_success()?;
-    let Some(upload) = find_element(&begun.text(), "UploadId").map(str::to_owned) else {
+    let begun = session.require(S3Request::object("POST", &key).query("uploads="))?;
+    let Some(upload) = begun.element("UploadId") else {
         return Ok(Finding::wrong("missing upload ID"));
     };
     let parts = [vec![b'a'; 5 << 20], b"the end".to_vec()];
     let mut list = String::new();
     for (number, part) in (1..).zip(&parts) {
         let query = format!("partNumber={number}&uploadId={}", uri_encode(&upload, false));
-        let response = session
-            .send(ProbeRequest::object("PUT", &key).query(query).body(part))?
-            .require_success()?;
+        let response = session.require(S3Request::put(&key, part).query(query))?;
         let tag = response.header("etag").unwrap_or_default();
         list += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>");
     }
@@ -247,7 +223,7 @@ fn probe_multipart(session: &mut Session) -> ProbeResult {
             "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{list}</CompleteMultipartUpload>"
         );
         let query = format!("uploadId={}", uri_encode(&upload, false));
-        session.send(ProbeRequest::object("POST", &key).query(query).body(body.as_bytes()))
+        session.send(S3Request::object("POST", &key).query(query).body(body.as_bytes()))
     };
     let missing =
         format!("{list}<Part><PartNumber>3</PartNumber><ETag>\"{:032}\"</ETag></Part>", 0);
@@ -256,7 +232,7 @@ fn probe_multipart(session: &mut Session) -> ProbeResult {
     if refused.is_success() && !refused.text().contains("<Error>") {
         return Ok(Finding::wrong("completed with a missing part"));
     }
-    complete(session, &list)?.require_success()?;
+    require_success(complete(session, &list)?)?;
     Ok(if get_object(session, &key)? == Some(parts.concat()) {
         Finding::honoured("two parts are combined; a missing part is refused")
     } else {
@@ -270,7 +246,7 @@ fn probe_distinct_keys(session: &mut Session, names: &[&str]) -> ProbeResult {
     let mut refused = Vec::new();
     for name in names {
         let key = session.register_key(name);
-        let response = session.send(ProbeRequest::object("PUT", &key).body(key.as_bytes()))?;
+        let response = session.send(S3Request::put(&key, key.as_bytes()))?;
         if response.is_success() {
             stored.push(key);
         } else {
@@ -283,18 +259,15 @@ fn probe_distinct_keys(session: &mut Session, names: &[&str]) -> ProbeResult {
             Some(_) => return Ok(Finding::wrong(format!("{key:?} is confused with another key"))),
             None => return Ok(Finding::wrong(format!("{key:?} is missing after PUT"))),
         }
-        let prefix = format!("prefix={}", uri_encode(key, false));
-        if !list_keys(session, &prefix)?.contains(key) {
+        if !list_keys(session, key)?.contains(key) {
             return Ok(Finding::wrong(format!("{key:?} is listed under another name")));
         }
     }
-    match refused.first() {
-        None => Ok(Finding::honoured(format!("{} keys", stored.len()))),
-        Some(_) => Ok(Finding {
-            verdict: super::report::ProbeVerdict::Refused,
-            detail: refused.join(", "),
-        }),
-    }
+    Ok(if refused.is_empty() {
+        Finding::honoured(format!("{} keys", stored.len()))
+    } else {
+        Finding { verdict: ProbeVerdict::Refused, detail: refused.join(", ") }
+    })
 }
 
 fn keys_with_empty_segments(session: &mut Session) -> ProbeResult {

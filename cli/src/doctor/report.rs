@@ -2,11 +2,8 @@
 
 use serde::Serialize;
 
-use super::{
-    ToolError,
-    session::{ProbeResponse, RequestError},
-};
-use crate::terminal;
+use super::session::RequestError;
+use crate::{client::HttpResponse, failure::Failure, terminal};
 
 /// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -43,7 +40,7 @@ impl Finding {
         Self { verdict: ProbeVerdict::Wrong, detail: detail.into() }
     }
 
-    pub fn refused(response: &ProbeResponse) -> Self {
+    pub fn refused(response: &HttpResponse) -> Self {
         Self { verdict: ProbeVerdict::Refused, detail: response.summary() }
     }
 }
@@ -93,11 +90,7 @@ impl DoctorReport {
         Self { endpoint: endpoint.to_owned(), json, lines: Vec::new() }
     }
 
-    pub fn add_finding(
-        &mut self,
-        feature: &'static str,
-        finding: Finding,
-    ) -> Result<(), ToolError> {
+    pub fn add_finding(&mut self, feature: &'static str, finding: Finding) -> Result<(), Failure> {
         let Finding { verdict, detail } = finding;
         if !self.json {
             let word = match verdict {
@@ -124,7 +117,7 @@ impl DoctorReport {
     }
 
     /// Completes the output.
-    pub fn finish(&self) -> Result<(), ToolError> {
+    pub fn finish(&self) -> Result<(), Failure> {
         let [honoured, refused, ignored, wrong] = [
             ProbeVerdict::Honoured,
             ProbeVerdict::Refused,
@@ -141,11 +134,10 @@ impl DoctorReport {
             (env!("CARGO_PKG_VERSION"), self.endpoint.as_str(), &self.lines[..]);
         let document =
             DoctorJson { version, endpoint, features, honoured, refused, ignored, wrong };
-        let text = serde_json::to_string_pretty(&document).map_err(ToolError::failed)?;
-        print_text(&terminal::escape_json(&format!("{text}\n")))
+        terminal::print_json(&document).map_err(Failure::failed)
     }
 }
 
-fn print_text(text: &str) -> Result<(), ToolError> {
-    terminal::print_lines(text).map_err(ToolError::failed)
+fn print_text(text: &str) -> Result<(), Failure> {
+    terminal::print_lines(text).map_err(Failure::failed)
 }

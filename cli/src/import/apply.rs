@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mews_core::{s3::date, time::Timestamp};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use super::plan::ImportChange;
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
         Client, Failure,
         value::{as_list, to_text},
     },
-    bench::load::wall_clock,
+    client::wall_clock,
 };
 
 /// The name of the key that copies the objects.
@@ -93,13 +93,11 @@ fn allow_key(
     prefix: Option<&str>,
 ) -> Result<(), Failure> {
     let permissions = json!({ "read": read, "write": write, "owner": owner });
-    let mut body = Map::from_iter([
-        ("bucketId".to_owned(), json!(bucket)),
-        ("accessKeyId".to_owned(), json!(key)),
-        ("permissions".to_owned(), permissions),
-    ]);
-    body.extend(prefix.map(|prefix| ("prefix".to_owned(), json!(prefix))));
-    client.post("AllowBucketKey", &Value::Object(body)).map(|_| ())
+    let mut body = json!({ "bucketId": bucket, "accessKeyId": key, "permissions": permissions });
+    if let Some(prefix) = prefix {
+        body["prefix"] = json!(prefix);
+    }
+    client.post("AllowBucketKey", &body).map(|_| ())
 }
 
 /// A key for copying the objects, which exists only during the import.

@@ -8,12 +8,11 @@ use std::{
 use smol::{LocalExecutor, channel, future::FutureExt};
 
 use super::{
-    inventory::BucketAccess,
     listing::{BucketPair, Comparison, CopyItem, CopyTask, DiffCounts},
     object::{Copier, CopyOutcome},
     progress::Progress,
-    store::S3Connection,
 };
+use crate::client::{S3Bucket, S3Connection};
 
 /// How many objects to remember from the comparison: at most 120 MB with the longest keys, usually a tenth. The buckets are
 /// compared again for the rest.
@@ -43,7 +42,7 @@ pub struct BucketDiff {
 }
 
 /// A bucket of the source, and that of the cluster, if it has objects.
-pub type DiffSides<'a> = (&'a BucketAccess, Option<&'a BucketAccess>);
+pub type DiffSides<'a> = (&'a S3Bucket, Option<&'a S3Bucket>);
 
 /// Compares buckets, several at a time. `None` stays `None`.
 pub fn diff_buckets(

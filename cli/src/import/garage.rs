@@ -1,38 +1,36 @@
 //! Reads keys and buckets through the Admin API of Garage, which Mews has, too.
 
-use std::rc::Rc;
-
 use serde_json::Value;
 
 use super::{
     args::Garage,
-    inventory::{BucketAccess, Grant, Inventory, InventoryBucket, InventoryKey},
-    s3::read_env,
-    settings,
-    store::S3Store,
+    inventory::{Grant, Inventory, InventoryBucket, InventoryKey},
+    s3, settings,
 };
-use crate::admin::{
-    Client, Failure,
-    value::{as_list, to_text},
+use crate::{
+    admin::{
+        Client,
+        value::{as_list, to_text},
+    },
+    client::{S3Bucket, S3Store, read_env},
+    failure::Failure,
 };
 
 /// `mews import garage`.
 pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
     let token = args.token.or_else(|| read_env("GARAGE_ADMIN_TOKEN")).ok_or_else(|| {
-        Failure::Usage(
-            "missing admin token of Garage. Set --token or GARAGE_ADMIN_TOKEN".to_owned(),
-        )
+        Failure::usage("missing admin token of Garage. Set --token or GARAGE_ADMIN_TOKEN")
     })?;
     let client = Client::for_import_source(&args.url, token)?;
     let endpoint = args.s3.unwrap_or_else(|| client.default_s3_endpoint());
-    let mut store = S3Store::new(&endpoint, "", "", "garage")?;
-    smol::block_on(store.detect_region("", "")).map_err(|reason| {
-        Failure::Failed(format!("{reason}. Set --s3 to the S3 endpoint of Garage"))
-    })?;
+    let store =
+        s3::detect_region(S3Store::resolve(&endpoint, "garage")?, "", "").map_err(|reason| {
+            Failure::Failed(format!("{reason}. Set --s3 to the S3 endpoint of Garage"))
+        })?;
     let mut inventory = read_inventory(&client, &store)?;
     for bucket in &mut inventory.buckets {
         match &bucket.access {
-            Some(access) if access.is_owner => {
+            Some(access) if bucket.has_owner_access => {
                 settings::read_all(access, &mut bucket.settings, &mut inventory.notes);
             }
             // The preview says that no key may read it.
@@ -100,14 +98,16 @@ impl AdminResponses {
             max_objects: info["quotas"]["maxObjects"].as_u64(),
             objects: info["objects"].as_u64(),
             settings: settings::website_from_config(&info["websiteConfig"]).into_iter().collect(),
-            access: None,
+            ..InventoryBucket::default()
         };
-        bucket.access = self.find_access(&bucket, store);
+        if let Some((access, is_owner)) = self.find_access(&bucket, store) {
+            (bucket.access, bucket.has_owner_access) = (Some(access), is_owner);
+        }
         bucket
     }
 
-    /// A key that may read the bucket, preferably one that may read its settings, too.
-    fn find_access(&self, bucket: &InventoryBucket, store: &S3Store) -> Option<BucketAccess> {
+    /// A key that may read the bucket, preferably one that may read its settings, too, and whether it may.
+    fn find_access(&self, bucket: &InventoryBucket, store: &S3Store) -> Option<(S3Bucket, bool)> {
         let usable = |grant: &&Grant| grant.permissions[0];
         let mut grants: Vec<&Grant> = bucket.grants.iter().filter(usable).collect();
         grants.sort_by_key(|grant| !grant.permissions[2]);
@@ -125,9 +125,8 @@ impl AdminResponses {
                 })
             };
             let shared = bucket.aliases.iter().filter(|name| !hidden(name));
-            let name = grant.aliases.iter().chain(shared).next()?.clone();
-            let store = Rc::new(store.with_key(&grant.key, secret));
-            Some(BucketAccess { store, name, is_owner: grant.permissions[2] })
+            let name = grant.aliases.iter().chain(shared).next()?;
+            Some((store.with_key(&grant.key, secret).bucket(name), grant.permissions[2]))
         })
     }
 }

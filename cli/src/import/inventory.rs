@@ -1,8 +1,7 @@
 //! The keys and buckets of a store.
 
-use std::rc::Rc;
-
-use super::{settings::Setting, store::S3Store};
+use super::settings::Setting;
+use crate::client::S3Bucket;
 
 #[derive(Default)]
 pub struct Inventory {
@@ -47,16 +46,9 @@ pub struct InventoryBucket {
     pub settings: Vec<Setting>,
     pub objects: Option<u64>,
     /// How to read its objects.
-    pub access: Option<BucketAccess>,
-}
-
-/// A key for a bucket, and the bucket's name for that key.
-#[derive(Clone)]
-pub struct BucketAccess {
-    pub store: Rc<S3Store>,
-    pub name: String,
-    /// Whether it may read the settings.
-    pub is_owner: bool,
+    pub access: Option<S3Bucket>,
+    /// Whether the key of `access` may read the settings.
+    pub has_owner_access: bool,
 }
 
 impl InventoryBucket {

@@ -11,12 +11,8 @@ use mews_core::{s3::date, time::Timestamp};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
-use super::{
-    inventory::BucketAccess,
-    object,
-    store::{Request, S3Connection},
-};
-use crate::doctor::session::uri_encode;
+use super::object;
+use crate::client::{S3Bucket, S3Connection, S3Request, uri_encode};
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +71,7 @@ impl TryFrom<ObjectXml> for ListedObject {
 
 /// The objects of a bucket, page by page.
 pub struct Listing {
-    access: BucketAccess,
+    access: S3Bucket,
     connection: S3Connection,
     entries: VecDeque<ListedObject>,
     /// The query of the next page; `None` after the last one.
@@ -84,7 +80,7 @@ pub struct Listing {
 
 impl Listing {
     /// Begins after this key.
-    pub fn new(access: &BucketAccess, after: Option<&str>) -> Self {
+    pub fn new(access: &S3Bucket, after: Option<&str>) -> Self {
         let after = after.map(|key| format!("&start-after={}", uri_encode(key, false)));
         Self {
             access: access.clone(),
@@ -97,10 +93,10 @@ impl Listing {
     async fn next(&mut self) -> Result<Option<ListedObject>, String> {
         while self.entries.is_empty() {
             let Some(from) = self.next_query.take() else { return Ok(None) };
-            let request = Request::new("GET", &self.access.name, None)
+            let request = S3Request::bucket("GET")
                 .query(format!("list-type=2&encoding-type=url&max-keys=1000{from}"));
             let failed = |reason| format!("cannot list bucket {}: {reason}", self.access.name);
-            let response = self.connection.send(&self.access.store, &request).await;
+            let response = self.connection.send(&self.access, &request).await;
             let response =
                 response.and_then(|response| response.require_success()).map_err(failed)?;
             let page = parse_page(&response.text()).map_err(failed)?;
@@ -113,13 +109,11 @@ impl Listing {
         }
         Ok(self.entries.pop_front())
     }
-}
 
-impl Listing {
     /// Whether the entity tag of an encrypted object says nothing about its content.
     async fn has_opaque_etag(&mut self, key: &str) -> Result<bool, String> {
-        let request = Request::new("HEAD", &self.access.name, Some(key));
-        let response = self.connection.send(&self.access.store, &request).await?;
+        let request = S3Request::object("HEAD", key);
+        let response = self.connection.send(&self.access, &request).await?;
         Ok(response.is_success() && object::has_opaque_etag(&response))
     }
 }
@@ -223,8 +217,8 @@ pub struct Comparison {
 impl Comparison {
     /// Compares the objects after a key. Without a target, all are new.
     pub fn new(
-        source: &BucketAccess,
-        target: Option<&BucketAccess>,
+        source: &S3Bucket,
+        target: Option<&S3Bucket>,
         after: Option<&str>,
         overwrites: bool,
     ) -> Self {
@@ -317,8 +311,8 @@ impl Comparison {
 pub struct BucketPair {
     /// The display name.
     pub name: String,
-    pub source: BucketAccess,
-    pub target: BucketAccess,
+    pub source: S3Bucket,
+    pub target: S3Bucket,
     /// Whether the target accepts retention and legal holds.
     pub has_object_lock: bool,
 }

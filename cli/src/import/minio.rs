@@ -11,17 +11,18 @@ use super::{
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey},
     policy, s3,
     settings::{POLICY, Setting},
-    store::{Request, S3Connection, S3Store},
     zip,
 };
-use crate::admin::{
-    Failure,
-    value::{as_list, object_fields, to_text},
+use crate::{
+    admin::value::{as_list, object_fields, to_text},
+    client::{S3Connection, S3Request, S3Store},
+    failure::Failure,
 };
 
 /// `mews import minio`.
 pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
-    let (id, secret) = s3::find_credentials(args.access_key, args.secret_key)?;
+    let (id, secret) =
+        s3::find_credentials(args.access_key.as_deref(), args.secret_key.as_deref())?;
     let store = s3::open_store(&args.url, &id, &secret, None)?;
     let mut inventory = Inventory::default();
     for name in s3::list_buckets(&store)? {
@@ -55,9 +56,9 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
 /// Calls the admin API.
 fn call_admin_api(store: &S3Store, path: &str, query: &str) -> Result<Vec<u8>, String> {
     let path = format!("admin/v3/{path}");
-    let request = Request::new("GET", "minio", Some(&path)).query(query);
-    let answer = smol::block_on(S3Connection::new(store).send(store, &request))?;
-    Ok(answer.require_success()?.0.body)
+    let request = S3Request::object("GET", &path).query(query);
+    let answer = smol::block_on(S3Connection::new(store).send(&store.bucket("minio"), &request))?;
+    Ok(answer.require_success()?.body)
 }
 
 /// The quota of a bucket in bytes.

@@ -15,33 +15,35 @@ mod progress;
 mod report;
 mod s3;
 mod settings;
-mod store;
 mod zip;
 
-use std::{collections::BTreeMap, rc::Rc};
+use std::collections::BTreeMap;
 
 pub use args::ImportArgs;
 use args::{CommonArgs, Source};
 
-use crate::admin::{Client, Failure, Output, confirm::require_confirmation};
+use crate::{
+    admin::{Client, Output, confirm::require_confirmation},
+    client::{DEFAULT_REGION, S3Store},
+    failure::Failure,
+};
 use apply::TemporaryKey;
 use copy::BucketDiff;
-use inventory::{BucketAccess, Inventory, InventoryBucket};
+use inventory::{Inventory, InventoryBucket};
 use listing::BucketPair;
 use plan::ImportPlan;
 use report::Preview;
 use settings::TargetState;
-use store::S3Store;
 
 /// `mews import`.
 pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
-    let common = args.source.common().clone();
+    let common = args.source.common();
     if !(1..=1024).contains(&common.connections) {
         return Err(Failure::Usage("--connections must be from 1 to 1024".to_owned()));
     }
     let endpoint = common.endpoint.clone().unwrap_or_else(|| client.default_s3_endpoint());
     // Each bucket gets its own key.
-    let cluster = S3Store::new(&endpoint, "", "", "us-east-1")?;
+    let cluster = S3Store::resolve(&endpoint, DEFAULT_REGION)?;
     let mut source = match args.source {
         Source::Garage(args) => garage::read_source(args)?,
         Source::Minio(args) => minio::read_source(args)?,
@@ -82,12 +84,7 @@ struct ImportRun {
 impl ImportRun {
     /// The bucket of the cluster that a bucket of the source becomes, if it exists.
     fn find_target_bucket(&self, at: usize) -> Option<&InventoryBucket> {
-        self.plan
-            .target_buckets
-            .get(at)
-            .copied()
-            .flatten()
-            .and_then(|at| self.target.buckets.get(at))
+        self.target.buckets.get((*self.plan.target_buckets.get(at)?)?)
     }
 
     fn run(self) -> Result<Output, Failure> {
@@ -136,29 +133,24 @@ impl ImportRun {
         diffs: Vec<Option<BucketDiff>>,
         notes: &mut Vec<String>,
     ) -> Result<copy::CopySummary, Failure> {
-        let store = Rc::new(self.cluster.with_key(&key.id, &key.secret));
+        let store = self.cluster.with_key(&key.id, &key.secret);
         let (mut pairs, mut refused) = (Vec::new(), Vec::new());
         for ((at, bucket), diff) in self.source.buckets.iter().enumerate().zip(diffs) {
             let Some(id) = ids.get(&bucket.name()) else { continue };
             let existing = self.find_target_bucket(at);
-            let alias = match existing {
-                Some(existing) => existing.aliases.first(),
-                None => bucket.aliases.first(),
-            };
-            let name = key.grant_access(id, alias)?;
+            let alias = existing.unwrap_or(bucket).aliases.first();
+            let target = store.bucket(&key.grant_access(id, alias)?);
             let state = match existing.map(|existing| existing.objects) {
                 None => TargetState::New,
                 Some(Some(0)) => TargetState::Empty,
                 Some(_) => TargetState::Used,
             };
-            let written = settings::write_all(&store, &name, state, &bucket.settings);
+            let written = settings::write_all(&target, state, &bucket.settings);
             let written = smol::block_on(written).map_err(Failure::Failed)?;
             notes.extend(written.kept);
             refused.extend(written.refused);
             let Some(source) = bucket.access.clone() else { continue };
-            let lock = settings::fetch_one(&store, &name, settings::OBJECT_LOCK);
-            let has_object_lock = matches!(smol::block_on(lock), Ok(Some(_)));
-            let target = BucketAccess { store: store.clone(), name, is_owner: true };
+            let has_object_lock = settings::has_object_lock(&target);
             pairs.push((BucketPair { name: bucket.name(), source, target, has_object_lock }, diff));
         }
         let mut summary = copy::copy_buckets(pairs, self.common.copy_options());

@@ -13,9 +13,10 @@ use super::{
     listing::{BucketPair, CopyItem},
     parts::{self, PartLayout},
     progress::Progress,
-    store::{ATTEMPTS_MAX, Request, S3Connection, S3Response, S3Store, back_off},
 };
-use crate::{bench::load::wall_clock, doctor::session::uri_encode};
+use crate::client::{
+    ATTEMPTS_MAX, HttpResponse, S3Bucket, S3Connection, S3Request, back_off, uri_encode, wall_clock,
+};
 
 /// A larger object can only be stored in parts.
 const PUT_MAX: u64 = 5 << 30;
@@ -50,9 +51,14 @@ impl From<io::Error> for CopyError {
 }
 
 impl CopyError {
-    pub fn from_response(what: &str, response: &S3Response) -> Self {
+    pub fn from_response(what: &str, response: &HttpResponse) -> Self {
         let reason = format!("{what}: {}", response.error_text());
         if response.is_transient() { Self::Transient(reason) } else { Self::Permanent(reason) }
+    }
+
+    pub fn etag_mismatch() -> Self {
+        let reason = "its content does not match its ETag. If the ETags of this store are no MD5 sums, add --ignore-etags";
+        Self::Permanent(reason.to_owned())
     }
 }
 
@@ -67,8 +73,14 @@ pub enum CopyOutcome {
 
 /// The version of an object that was copied, and the entity tag of the copy.
 pub struct CopiedObject {
-    pub version: (String, Option<Timestamp>),
-    pub etag: String,
+    version: (String, Option<Timestamp>),
+    etag: String,
+}
+
+impl CopiedObject {
+    pub fn new(source_head: &HttpResponse, etag: String) -> Self {
+        Self { version: source_version(source_head), etag }
+    }
 }
 
 /// The result of one try: the copy, or the reason why there is none.
@@ -88,20 +100,26 @@ pub struct Copier<'a> {
 }
 
 /// Whether an object is encrypted such that its entity tag is no MD5.
-pub fn has_opaque_etag(source_head: &S3Response) -> bool {
+pub fn has_opaque_etag(source_head: &HttpResponse) -> bool {
     source_head.header("x-amz-server-side-encryption").is_some_and(|it| it != "AES256")
         || source_head.header("x-amz-server-side-encryption-customer-algorithm").is_some()
 }
 
 /// The MD5 of the whole object, if its entity tag is that.
-fn md5_from_etag(source_head: &S3Response) -> Option<Vec<u8>> {
+fn md5_from_etag(source_head: &HttpResponse) -> Option<Vec<u8>> {
     hex::decode(source_head.etag())
         .ok()
         .filter(|md5| md5.len() == 16 && !has_opaque_etag(source_head))
 }
 
-pub fn source_version(source_head: &S3Response) -> (String, Option<Timestamp>) {
-    (source_head.etag(), source_head.modified())
+/// The length of the body that the source is sending.
+pub fn body_len(source_head: &HttpResponse) -> Result<u64, CopyError> {
+    source_head.content_length().ok_or_else(|| CopyError::Permanent("it has no length".to_owned()))
+}
+
+fn source_version(source_head: &HttpResponse) -> (String, Option<Timestamp>) {
+    let modified = source_head.header("last-modified");
+    (source_head.etag(), modified.and_then(|text| date::parse_http(text.as_bytes())))
 }
 
 /// The header that protects objects which somebody writes in the cluster during the import.
@@ -172,42 +190,35 @@ impl Copier<'_> {
         key: &str,
         copied: &(String, Option<Timestamp>),
     ) -> Result<bool, String> {
-        let request = Request::new("HEAD", &pair.source.name, Some(key));
-        let response = self.source_metadata.send(&pair.source.store, &request).await?;
+        let request = S3Request::object("HEAD", key);
+        let response = self.source_metadata.send(&pair.source, &request).await?;
         // A deleted object has no newer version.
         Ok(!response.is_success() || source_version(&response) == *copied)
     }
 
     async fn copy_whole(&mut self, pair: &BucketPair, item: &CopyItem) -> AttemptResult {
-        let key = Some(item.entry.key.as_str());
-        let get = Request::new("GET", &pair.source.name, key);
+        let key = &item.entry.key;
+        let get = S3Request::object("GET", key);
         let get = get.header("x-amz-checksum-mode", "ENABLED");
-        let source_head = self.source.open_response(&pair.source.store, &get).await?;
-        match source_head.status() {
+        let source_head = self.source.open_response(&pair.source, &get).await?;
+        match source_head.status {
             404 => return Ok(Err(CopyOutcome::SourceDeleted)),
             200 => {}
             _ => return Err(CopyError::from_response("cannot read it", &source_head)),
         }
-        let len =
-            source_head.len().ok_or_else(|| CopyError::Permanent("it has no length".to_owned()))?;
+        let len = body_len(&source_head)?;
         let mut headers = self.build_headers(pair, &item.entry.key, &source_head).await?;
         headers.extend(checksum_headers(&source_head));
         let sum = md5_from_etag(&source_head).filter(|_| !self.ignores_etags);
         // The cluster verifies the content before it stores it.
         headers.extend(sum.as_ref().map(|sum| ("content-md5".to_owned(), STANDARD.encode(sum))));
         headers.push(write_condition(item.replaces.as_deref()));
-        let put = Request::new("PUT", &pair.target.name, key).headers(headers);
-        let (response, sent) =
-            self.stream_body(&pair.target.store, &put, len, sum.is_none()).await?;
-        match (response.status(), response.code().as_str()) {
+        let put = S3Request::object("PUT", key).headers(headers);
+        let (response, sent) = self.stream_body(&pair.target, put, len, sum.is_none()).await?;
+        match (response.status, response.code().as_str()) {
             (200, _) => {}
             (412 | 409, _) => return self.resolve_conflict(pair, item, &source_head).await,
-            (400, "BadDigest" | "InvalidDigest") => {
-                return Err(CopyError::Permanent(
-                    "its content does not match its ETag. If the ETags of this store are no MD5 sums, add --ignore-etags"
-                        .to_owned(),
-                ));
-            }
+            (400, "BadDigest" | "InvalidDigest") => return Err(CopyError::etag_mismatch()),
             _ => return Err(CopyError::from_response("cannot store it", &response)),
         }
         let etag = response.etag();
@@ -216,7 +227,7 @@ impl Copier<'_> {
                 "it was damaged on its way. Repeat the command with --overwrite".to_owned(),
             ));
         }
-        Ok(Ok(CopiedObject { version: source_version(&source_head), etag }))
+        Ok(Ok(CopiedObject::new(&source_head, etag)))
     }
 
     /// Decides about an object that the cluster did not have at the comparison. It may be our own copy, whose
@@ -225,31 +236,27 @@ impl Copier<'_> {
         &mut self,
         pair: &BucketPair,
         item: &CopyItem,
-        source_head: &S3Response,
+        source_head: &HttpResponse,
     ) -> AttemptResult {
-        let request = Request::new("HEAD", &pair.target.name, Some(&item.entry.key));
-        let existing = self.target.send(&pair.target.store, &request).await;
+        let request = S3Request::object("HEAD", &item.entry.key);
+        let existing = self.target.send(&pair.target, &request).await;
         let existing = existing.map_err(CopyError::Transient)?;
         let is_copy = existing.is_success() && existing.etag() == source_head.etag();
-        if is_copy {
-            return Ok(Ok(CopiedObject {
-                version: source_version(source_head),
-                etag: existing.etag(),
-            }));
-        }
-        Ok(Err(CopyOutcome::TargetKept))
+        Ok(is_copy
+            .then(|| CopiedObject::new(source_head, existing.etag()))
+            .ok_or(CopyOutcome::TargetKept))
     }
 
     /// Sends the body that the source is sending. Returns the answer, and the MD5 of the body if it is wanted.
     pub async fn stream_body(
         &mut self,
-        to: &S3Store,
-        request: &Request<'_>,
+        to: &S3Bucket,
+        request: S3Request<'_>,
         len: u64,
         hashes: bool,
-    ) -> Result<(S3Response, Option<String>), CopyError> {
+    ) -> Result<(HttpResponse, Option<String>), CopyError> {
         let mut hasher = hashes.then(|| Hasher::new(Algorithm::Md5));
-        self.target.begin_request(to, request, len).await?;
+        self.target.begin_request(to, &request.streamed_body(len)).await?;
         let mut sent = Ok(());
         while let Some(piece) = self.source.read_chunk().await? {
             sent = self.target.write_body(piece).await;
@@ -270,13 +277,13 @@ impl Copier<'_> {
         &mut self,
         pair: &BucketPair,
         key: &str,
-        source_head: &S3Response,
+        source_head: &HttpResponse,
     ) -> Result<Vec<(String, String)>, CopyError> {
         let mut headers = select_headers(source_head, pair.has_object_lock, wall_clock())
             .map_err(CopyError::Permanent)?;
         if source_head.header("x-amz-tagging-count").is_some_and(|count| count != "0") {
-            let request = Request::new("GET", &pair.source.name, Some(key)).query("tagging=");
-            let response = self.source_metadata.send(&pair.source.store, &request).await;
+            let request = S3Request::object("GET", key).query("tagging=");
+            let response = self.source_metadata.send(&pair.source, &request).await;
             let response = response.map_err(CopyError::Transient)?;
             if !response.is_success() {
                 return Err(CopyError::from_response("cannot read its tags", &response));
@@ -287,21 +294,23 @@ impl Copier<'_> {
     }
 
     async fn copy_multipart(&mut self, pair: &BucketPair, item: &CopyItem) -> AttemptResult {
-        let key = Some(item.entry.key.as_str());
-        let head = Request::new("HEAD", &pair.source.name, key);
-        let ask = self.source_metadata.send(&pair.source.store, &head).await;
+        let key = &item.entry.key;
+        let head = S3Request::object("HEAD", key);
+        let ask = self.source_metadata.send(&pair.source, &head).await;
         let source_head = ask.map_err(CopyError::Transient)?;
-        if source_head.status() == 404 {
+        if source_head.status == 404 {
             return Ok(Err(CopyOutcome::SourceDeleted));
         }
-        let total = source_head.len().filter(|_| source_head.is_success());
+        let total = source_head.content_length().filter(|_| source_head.is_success());
         let total =
             total.ok_or_else(|| CopyError::from_response("cannot read it", &source_head))?;
-        let first =
-            self.source_metadata.send(&pair.source.store, &head.query("partNumber=1")).await;
+        let first = self.source_metadata.send(&pair.source, &head.query("partNumber=1")).await;
         let first = first.map_err(CopyError::Transient)?;
-        let layout =
-            PartLayout::new(total, &source_head.etag(), first.len().filter(|_| first.is_success()));
+        let layout = PartLayout::new(
+            total,
+            &source_head.etag(),
+            first.content_length().filter(|_| first.is_success()),
+        );
         parts::copy_in_parts(self, pair, item, &source_head, layout).await
     }
 }
@@ -334,7 +343,7 @@ fn tags_to_header(document: &str) -> Result<String, CopyError> {
 
 /// The fields of the source's answer that the copy gets. `locks` tells whether it can have a retention.
 fn select_headers(
-    source_head: &S3Response,
+    source_head: &HttpResponse,
     locks: bool,
     now: Timestamp,
 ) -> Result<Vec<(String, String)>, String> {
@@ -342,7 +351,7 @@ fn select_headers(
     let until = until.and_then(|until| date::parse_iso8601(until.as_bytes()));
     let is_retained = locks && until.is_some_and(|until| until > now);
     let mut headers = Vec::new();
-    for (name, value) in &source_head.0.headers {
+    for (name, value) in &source_head.headers {
         let value = match name.as_str() {
             // Of the upload, not of the object.
             "content-encoding" => {
@@ -374,13 +383,13 @@ fn select_headers(
 }
 
 /// The checksum of the whole object. The cluster verifies and keeps it.
-fn checksum_headers(source_head: &S3Response) -> impl Iterator<Item = (String, String)> {
+fn checksum_headers(source_head: &HttpResponse) -> impl Iterator<Item = (String, String)> {
     let is_sum = |name: &str| {
         name.strip_prefix("x-amz-checksum-").is_some_and(|kind| kind != "type" && kind != "mode")
     };
     let is_whole =
         source_head.header("x-amz-checksum-type").is_none_or(|kind| kind == "FULL_OBJECT");
-    let fields = source_head.0.headers.iter().filter(move |(name, _)| is_whole && is_sum(name));
+    let fields = source_head.headers.iter().filter(move |(name, _)| is_whole && is_sum(name));
     // The checksum of parts ends with their number.
     fields.filter(|(_, value)| !value.contains('-')).cloned()
 }
@@ -388,14 +397,10 @@ fn checksum_headers(source_head: &S3Response) -> impl Iterator<Item = (String, S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::client::HttpResponse;
 
-    fn response_with(headers: &[(&str, &str)]) -> S3Response {
+    fn response_with(headers: &[(&str, &str)]) -> HttpResponse {
         let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        S3Response(HttpResponse {
-            headers: headers.iter().map(pair).collect(),
-            ..HttpResponse::default()
-        })
+        HttpResponse { headers: headers.iter().map(pair).collect(), ..HttpResponse::default() }
     }
 
     #[test]

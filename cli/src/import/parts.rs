@@ -5,13 +5,11 @@ use mews_core::s3::digest;
 use super::{
     listing::{BucketPair, CopyItem},
     object::{
-        AttemptResult, CopiedObject, Copier, CopyError, CopyOutcome, source_version,
-        write_condition,
+        AttemptResult, CopiedObject, Copier, CopyError, CopyOutcome, body_len, write_condition,
     },
     settings::escape_xml,
-    store::{ATTEMPTS_MAX, Request, S3Response, back_off},
 };
-use crate::doctor::session::find_element;
+use crate::client::{ATTEMPTS_MAX, HttpResponse, S3Request, back_off};
 
 /// The limits of S3.
 const PART_MIN: u64 = 5 << 20;
@@ -54,7 +52,7 @@ impl PartLayout {
     }
 
     /// The request for a part. The numbers begin with 1.
-    fn select_part<'a>(self, request: Request<'a>, number: u64) -> Request<'a> {
+    fn select_part<'a>(self, request: S3Request<'a>, number: u64) -> S3Request<'a> {
         match self {
             Self::SourceParts(_) => request.query(format!("partNumber={number}")),
             Self::Ranges { total, size } => {
@@ -70,130 +68,113 @@ pub async fn copy_in_parts(
     copier: &mut Copier<'_>,
     pair: &BucketPair,
     item: &CopyItem,
-    source_head: &S3Response,
+    source_head: &HttpResponse,
     layout: PartLayout,
 ) -> AttemptResult {
-    let key = Some(item.entry.key.as_str());
-    let headers = copier.build_headers(pair, &item.entry.key, source_head).await?;
-    let begin = Request::new("POST", &pair.target.name, key).query("uploads=").headers(headers);
-    let response =
-        copier.target.send(&pair.target.store, &begin).await.map_err(CopyError::Transient)?;
-    let text = response.text();
-    let upload = find_element(&text, "UploadId").filter(|_| response.is_success());
-    let upload = upload.ok_or_else(|| CopyError::from_response("cannot store it", &response))?;
-    let result = upload_parts(copier, pair, item, source_head, (layout, upload)).await;
+    let key = &item.entry.key;
+    let headers = copier.build_headers(pair, key, source_head).await?;
+    let begin = S3Request::object("POST", key).query("uploads=").headers(headers);
+    let response = copier.target.send(&pair.target, &begin).await.map_err(CopyError::Transient)?;
+    let id = response.element("UploadId").filter(|_| response.is_success());
+    let id = id.ok_or_else(|| CopyError::from_response("cannot store it", &response))?;
+    let upload = Upload { pair, item, source_head, layout, query: format!("uploadId={id}") };
+    let result = upload.copy_parts(copier).await;
     if !matches!(result, Ok(Ok(_))) {
-        let abort = Request::new("DELETE", &pair.target.name, key);
-        let abort = abort.query(format!("uploadId={upload}"));
+        let abort = S3Request::object("DELETE", key).query(upload.query);
         // Otherwise, the cluster aborts it later.
-        let _aborted = copier.target.send(&pair.target.store, &abort).await;
+        let _aborted = copier.target.send(&pair.target, &abort).await;
     }
     result
 }
 
-async fn upload_parts(
-    copier: &mut Copier<'_>,
-    pair: &BucketPair,
-    item: &CopyItem,
-    source_head: &S3Response,
-    (layout, upload): (PartLayout, &str),
-) -> AttemptResult {
-    let mut etags = Vec::new();
-    for number in 1..=layout.count() {
-        let mut attempts = 0;
-        etags.push(loop {
-            let before = copier.counted_bytes;
-            match copy_part(copier, pair, item, source_head, (layout, upload, number)).await {
-                Ok(etag) => break etag,
-                Err(CopyError::Transient(_)) if attempts + 1 < ATTEMPTS_MAX => {
-                    copier.rewind_progress(before);
-                    back_off(attempts).await;
-                    attempts += 1;
+/// A multipart upload to the cluster.
+struct Upload<'a> {
+    pair: &'a BucketPair,
+    item: &'a CopyItem,
+    source_head: &'a HttpResponse,
+    layout: PartLayout,
+    /// The query that selects the upload.
+    query: String,
+}
+
+impl Upload<'_> {
+    async fn copy_parts(&self, copier: &mut Copier<'_>) -> AttemptResult {
+        let mut etags = Vec::new();
+        for number in 1..=self.layout.count() {
+            let mut attempts = 0;
+            etags.push(loop {
+                let before = copier.counted_bytes;
+                match self.copy_part(copier, number).await {
+                    Ok(etag) => break etag,
+                    Err(CopyError::Transient(_)) if attempts + 1 < ATTEMPTS_MAX => {
+                        copier.rewind_progress(before);
+                        back_off(attempts).await;
+                        attempts += 1;
+                    }
+                    Err(CopyError::Transient(reason)) => return Err(CopyError::Permanent(reason)),
+                    Err(error) => return Err(error),
                 }
-                Err(CopyError::Transient(reason)) => return Err(CopyError::Permanent(reason)),
-                Err(error) => return Err(error),
-            }
-        });
-    }
-    let sums: Vec<[u8; 16]> =
-        etags.iter().filter_map(|etag| hex::decode(etag).ok()?.try_into().ok()).collect();
-    let etag = digest::multipart_etag(&sums);
-    if matches!(layout, PartLayout::SourceParts(_))
-        && etag != source_head.etag()
-        && !copier.ignores_etags
-    {
-        return Err(CopyError::Permanent(
-            "its content does not match its ETag. If the ETags of this store are no MD5 sums, add --ignore-etags"
-                .to_owned(),
-        ));
-    }
-    complete_upload(copier, pair, item, source_head, (upload, &etags)).await
-}
-
-/// Copies a part. Returns its entity tag.
-async fn copy_part(
-    copier: &mut Copier<'_>,
-    pair: &BucketPair,
-    item: &CopyItem,
-    source_head: &S3Response,
-    (layout, upload, number): (PartLayout, &str, u64),
-) -> Result<String, CopyError> {
-    let key = Some(item.entry.key.as_str());
-    let get = Request::new("GET", &pair.source.name, key);
-    let get = get.header("if-match", format!("\"{}\"", source_head.etag()));
-    let response =
-        copier.source.open_response(&pair.source.store, &layout.select_part(get, number)).await?;
-    let len = match response.status() {
-        200 | 206 => response.len(),
-        404 | 412 => return Err(CopyError::SourceChanged),
-        _ => return Err(CopyError::from_response("cannot read it", &response)),
-    };
-    let len = len.ok_or_else(|| CopyError::Permanent("it has no length".to_owned()))?;
-    let put = Request::new("PUT", &pair.target.name, key);
-    let put = put.query(format!("partNumber={number}&uploadId={upload}"));
-    let (response, sum) = copier.stream_body(&pair.target.store, &put, len, true).await?;
-    if !response.is_success() {
-        return Err(CopyError::from_response("cannot store it", &response));
-    }
-    let etag = response.etag();
-    if sum.is_some_and(|sum| sum != etag) {
-        return Err(CopyError::Transient("it was damaged on its way".to_owned()));
-    }
-    Ok(etag)
-}
-
-async fn complete_upload(
-    copier: &mut Copier<'_>,
-    pair: &BucketPair,
-    item: &CopyItem,
-    source_head: &S3Response,
-    (upload, etags): (&str, &[String]),
-) -> AttemptResult {
-    let part = |(at, etag): (usize, &String)| {
-        let (number, etag) = (at + 1, escape_xml(etag));
-        format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>")
-    };
-    let parts: String = etags.iter().enumerate().map(part).collect();
-    let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-    let request = Request::new("POST", &pair.target.name, Some(&item.entry.key));
-    let request = request.query(format!("uploadId={upload}")).body(body.as_bytes());
-    let request = request.headers([write_condition(item.replaces.as_deref())]);
-    let response =
-        copier.target.send(&pair.target.store, &request).await.map_err(CopyError::Transient)?;
-    let text = response.text();
-    match (response.status(), find_element(&text, "ETag")) {
-        (200, Some(etag)) => {
-            let etag = etag.replace("&quot;", "\"").trim_matches('"').to_owned();
-            Ok(Ok(CopiedObject { version: source_version(source_head), etag }))
+            });
         }
-        // The upload is completed already if the first answer was lost.
-        (404 | 409 | 412, _) => match copier.resolve_conflict(pair, item, source_head).await? {
-            Err(CopyOutcome::TargetKept) if response.status() == 404 => {
-                Err(CopyError::from_response("cannot store it", &response))
+        let sums: Vec<[u8; 16]> =
+            etags.iter().filter_map(|etag| hex::decode(etag).ok()?.try_into().ok()).collect();
+        let must_match = matches!(self.layout, PartLayout::SourceParts(_)) && !copier.ignores_etags;
+        if must_match && digest::multipart_etag(&sums) != self.source_head.etag() {
+            return Err(CopyError::etag_mismatch());
+        }
+        self.complete(copier, &etags).await
+    }
+
+    /// Copies a part. Returns its entity tag.
+    async fn copy_part(&self, copier: &mut Copier<'_>, number: u64) -> Result<String, CopyError> {
+        let (pair, key) = (self.pair, &self.item.entry.key);
+        let get = S3Request::object("GET", key);
+        let get = get.header("if-match", format!("\"{}\"", self.source_head.etag()));
+        let get = self.layout.select_part(get, number);
+        let response = copier.source.open_response(&pair.source, &get).await?;
+        let len = match response.status {
+            200 | 206 => body_len(&response)?,
+            404 | 412 => return Err(CopyError::SourceChanged),
+            _ => return Err(CopyError::from_response("cannot read it", &response)),
+        };
+        let put =
+            S3Request::object("PUT", key).query(format!("partNumber={number}&{}", self.query));
+        let (response, sum) = copier.stream_body(&pair.target, put, len, true).await?;
+        if !response.is_success() {
+            return Err(CopyError::from_response("cannot store it", &response));
+        }
+        let etag = response.etag();
+        if sum.is_some_and(|sum| sum != etag) {
+            return Err(CopyError::Transient("it was damaged on its way".to_owned()));
+        }
+        Ok(etag)
+    }
+
+    async fn complete(&self, copier: &mut Copier<'_>, etags: &[String]) -> AttemptResult {
+        let Self { pair, item, source_head, .. } = *self;
+        let part = |(at, etag): (usize, &String)| {
+            let (number, etag) = (at + 1, escape_xml(etag));
+            format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>")
+        };
+        let parts: String = etags.iter().enumerate().map(part).collect();
+        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        let post = S3Request::object("POST", &item.entry.key).query(&self.query);
+        let post = post.body(body.as_bytes()).headers([write_condition(item.replaces.as_deref())]);
+        let response =
+            copier.target.send(&pair.target, &post).await.map_err(CopyError::Transient)?;
+        let failed = || Err(CopyError::from_response("cannot store it", &response));
+        match (response.status, response.element("ETag")) {
+            (200, Some(etag)) => {
+                let etag = etag.replace("&quot;", "\"").trim_matches('"').to_owned();
+                Ok(Ok(CopiedObject::new(source_head, etag)))
             }
-            tried => Ok(tried),
-        },
-        _ => Err(CopyError::from_response("cannot store it", &response)),
+            // The upload is completed already if the first answer was lost.
+            (404 | 409 | 412, _) => match copier.resolve_conflict(pair, item, source_head).await? {
+                Err(CopyOutcome::TargetKept) if response.status == 404 => failed(),
+                tried => Ok(tried),
+            },
+            _ => failed(),
+        }
     }
 }
 

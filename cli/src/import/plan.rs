@@ -249,14 +249,17 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::import::{garage::AdminResponses, minio::IamExport, store::S3Store};
+    use crate::{
+        client::S3Store,
+        import::{garage::AdminResponses, minio::IamExport},
+    };
 
     fn garage_inventory() -> Inventory {
         let read =
             |text: &str| serde_json::from_str::<Vec<Value>>(text).expect("a recorded answer");
         let keys = read(include_str!("../../../testdata/import/garage/keys.json"));
         let buckets = read(include_str!("../../../testdata/import/garage/buckets.json"));
-        let store = S3Store::new("http://127.0.0.1:3900", "", "", "garage").expect("an address");
+        let store = S3Store::resolve("http://127.0.0.1:3900", "garage").expect("an address");
         AdminResponses { keys, buckets }.to_inventory(&store)
     }
 

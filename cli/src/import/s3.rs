@@ -1,45 +1,32 @@
 //! Reads the buckets of any S3 store.
 
-use std::rc::Rc;
-
 use serde::Deserialize;
 
 use super::{
     args::S3,
-    inventory::{BucketAccess, Grant, Inventory, InventoryBucket, InventoryKey},
+    inventory::{Grant, Inventory, InventoryBucket, InventoryKey},
     settings,
-    store::{Request, S3Connection, S3Store},
 };
-use crate::admin::Failure;
+use crate::{
+    client::{
+        DEFAULT_REGION, HttpResponse, S3Connection, S3Request, S3Store, key_from_args,
+        key_from_env, read_env,
+    },
+    failure::Failure,
+};
 
 /// An access key from the arguments or the environment.
 pub fn find_credentials(
-    id: Option<String>,
-    secret: Option<String>,
+    id: Option<&str>,
+    secret: Option<&str>,
 ) -> Result<(String, String), Failure> {
-    match (id, secret) {
-        (Some(id), Some(secret)) => Ok((id, secret)),
-        (None, None) => read_env("AWS_ACCESS_KEY_ID")
-            .zip(read_env("AWS_SECRET_ACCESS_KEY"))
-            .ok_or_else(|| {
-                Failure::Usage(
-                    "missing access key of the source. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or --access-key and --secret-key"
-                        .to_owned(),
-                )
-            }),
-        (Some(_), None) | (None, Some(_)) => {
-            Err(Failure::Usage("--access-key and --secret-key must be used together".to_owned()))
-        }
-    }
-}
-
-pub fn read_env(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
+    let missing = "missing access key of the source. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or --access-key and --secret-key";
+    key_from_args(id, secret)?.or_else(key_from_env).ok_or_else(|| Failure::usage(missing))
 }
 
 /// `mews import s3`.
 pub fn read_source(args: S3) -> Result<Inventory, Failure> {
-    let (id, secret) = find_credentials(args.access_key, args.secret_key)?;
+    let (id, secret) = find_credentials(args.access_key.as_deref(), args.secret_key.as_deref())?;
     let region = args.region.or_else(|| read_env("AWS_REGION"));
     let store = open_store(&args.url, &id, &secret, region)?;
     let names = if args.bucket.is_empty() { list_buckets(&store)? } else { args.bucket };
@@ -62,13 +49,27 @@ pub fn open_store(
     id: &str,
     secret: &str,
     region: Option<String>,
-) -> Result<Rc<S3Store>, Failure> {
-    let learns = region.is_none();
-    let mut store = S3Store::new(url, id, secret, &region.unwrap_or("us-east-1".to_owned()))?;
-    if learns {
-        smol::block_on(store.detect_region(id, secret)).map_err(Failure::Failed)?;
+) -> Result<S3Store, Failure> {
+    let store = S3Store::resolve(url, region.as_deref().unwrap_or(DEFAULT_REGION))?;
+    let store = store.with_key(id, secret);
+    if region.is_some() {
+        Ok(store)
+    } else {
+        detect_region(store, id, secret).map_err(Failure::Failed)
     }
-    Ok(Rc::new(store))
+}
+
+/// The store with the region that it demands, if it demands another one. `id` and `secret` are its key.
+pub fn detect_region(store: S3Store, id: &str, secret: &str) -> Result<S3Store, String> {
+    let response = request_bucket_list(&store)?;
+    match response.element("Region").filter(|region| !region.is_empty() && !response.is_success()) {
+        Some(region) => Ok(store.with_region(region, id, secret)),
+        None => Ok(store),
+    }
+}
+
+fn request_bucket_list(store: &S3Store) -> Result<HttpResponse, String> {
+    smol::block_on(S3Connection::new(store).send(&store.bucket(""), &S3Request::bucket("GET")))
 }
 
 /// The names of the buckets that the key can list.
@@ -88,10 +89,9 @@ pub fn list_buckets(store: &S3Store) -> Result<Vec<String>, Failure> {
     struct BucketXml {
         name: String,
     }
-    let mut connection = S3Connection::new(store);
-    let answer = smol::block_on(connection.send(store, &Request::new("GET", "", None)));
+    let answer = request_bucket_list(store);
     let failed = |reason| Failure::Failed(format!("{}: cannot list buckets: {reason}", store.url));
-    let text = answer.and_then(|answer| answer.require_success()).map_err(failed)?.text();
+    let text = answer.and_then(HttpResponse::require_success).map_err(failed)?.text();
     let answer: BucketListXml =
         quick_xml::de::from_str(&text).map_err(|error| failed(error.to_string()))?;
     Ok(answer.buckets.all.into_iter().map(|line| line.name).collect())
@@ -99,11 +99,11 @@ pub fn list_buckets(store: &S3Store) -> Result<Vec<String>, Failure> {
 
 impl Inventory {
     /// Adds a bucket that this store's key can read.
-    pub fn add_bucket(&mut self, name: String, store: &Rc<S3Store>) {
-        let access = BucketAccess { store: store.clone(), name: name.clone(), is_owner: true };
+    pub fn add_bucket(&mut self, name: String, store: &S3Store) {
+        let access = store.bucket(&name);
         let mut bucket = InventoryBucket { aliases: vec![name], ..InventoryBucket::default() };
         settings::read_all(&access, &mut bucket.settings, &mut self.notes);
-        bucket.access = Some(access);
+        (bucket.access, bucket.has_owner_access) = (Some(access), true);
         self.buckets.push(bucket);
     }
 

@@ -1,13 +1,8 @@
 //! Settings of buckets that S3 has documents for.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_core::s3::digest;
 use serde_json::Value;
 
-use super::{
-    inventory::BucketAccess,
-    store::{Request, S3Connection, S3Store},
-};
+use crate::client::{S3Bucket, S3Connection, S3Request};
 
 /// A setting of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +16,7 @@ pub type SettingKind = (&'static str, &'static str);
 
 pub const POLICY: SettingKind = ("policy", "policy");
 const WEBSITE: SettingKind = ("website", "website");
-pub const OBJECT_LOCK: SettingKind = ("object lock", "object-lock");
+const OBJECT_LOCK: SettingKind = ("object lock", "object-lock");
 
 /// In the order in which they can be set: object lock needs versioning.
 const KINDS: [SettingKind; 10] = [
@@ -97,41 +92,35 @@ fn normalize_document(document: &str) -> Vec<String> {
     values
 }
 
-/// Reads a setting. `None` if it is not set.
-pub async fn fetch_one(
-    store: &S3Store,
-    bucket: &str,
-    kind: SettingKind,
-) -> Result<Option<Setting>, String> {
-    fetch_setting(&mut S3Connection::new(store), store, bucket, kind).await
+/// Whether a bucket accepts retention and legal holds.
+pub fn has_object_lock(bucket: &S3Bucket) -> bool {
+    let mut connection = S3Connection::new(&bucket.store);
+    matches!(smol::block_on(fetch_setting(&mut connection, bucket, OBJECT_LOCK)), Ok(Some(_)))
 }
 
+/// Reads a setting. `None` if it is not set.
 async fn fetch_setting(
     connection: &mut S3Connection,
-    store: &S3Store,
-    bucket: &str,
+    access: &S3Bucket,
     kind: SettingKind,
 ) -> Result<Option<Setting>, String> {
-    let request = Request::new("GET", bucket, None).query(format!("{}=", kind.1));
-    let response = connection.send(store, &request).await?;
-    match response.status() {
-        404 | 405 | 501 => Ok(None),
-        _ => {
-            let document = response.require_success()?.text();
-            // SeaweedFS ignores parameters that it does not know, and lists the bucket.
-            let is_set = !document.contains("<ListBucketResult")
-                && !normalize_document(&document).is_empty();
-            Ok(is_set.then_some(Setting { kind, document }))
-        }
+    let request = S3Request::bucket("GET").query(format!("{}=", kind.1));
+    let response = connection.send(access, &request).await?;
+    if matches!(response.status, 404 | 405 | 501) {
+        return Ok(None);
     }
+    let document = response.require_success()?.text();
+    // SeaweedFS ignores parameters that it does not know, and lists the bucket.
+    let is_set =
+        !document.contains("<ListBucketResult") && !normalize_document(&document).is_empty();
+    Ok(is_set.then_some(Setting { kind, document }))
 }
 
 /// Reads the settings of a bucket, and replaces those that are known already. Appends what cannot be imported to `notes`.
-pub fn read_all(access: &BucketAccess, settings: &mut Vec<Setting>, notes: &mut Vec<String>) {
-    let (store, bucket) = (&access.store, &access.name);
-    let mut connection = S3Connection::new(store);
+pub fn read_all(access: &S3Bucket, settings: &mut Vec<Setting>, notes: &mut Vec<String>) {
+    let (bucket, mut connection) = (&access.name, S3Connection::new(&access.store));
     for kind in KINDS {
-        match smol::block_on(fetch_setting(&mut connection, store, bucket, kind)) {
+        match smol::block_on(fetch_setting(&mut connection, access, kind)) {
             Ok(None) => {}
             Ok(Some(setting)) => {
                 settings.retain(|known| known.kind != kind);
@@ -145,7 +134,7 @@ pub fn read_all(access: &BucketAccess, settings: &mut Vec<Setting>, notes: &mut 
         }
     }
     for kind in UNSUPPORTED_KINDS {
-        if let Ok(Some(_)) = smol::block_on(fetch_setting(&mut connection, store, bucket, kind)) {
+        if let Ok(Some(_)) = smol::block_on(fetch_setting(&mut connection, access, kind)) {
             notes.push(format!("bucket {bucket}: Mews has no {}", kind.0));
         }
     }
@@ -170,16 +159,15 @@ pub struct SkippedSettings {
 
 /// Applies the settings where this is safe.
 pub async fn write_all(
-    store: &S3Store,
-    bucket: &str,
+    access: &S3Bucket,
     state: TargetState,
     settings: &[Setting],
 ) -> Result<SkippedSettings, String> {
-    let mut connection = S3Connection::new(store);
+    let (bucket, mut connection) = (&access.name, S3Connection::new(&access.store));
     let mut differences = SkippedSettings::default();
     for setting in settings {
         let (name, query) = setting.kind;
-        let existing = fetch_setting(&mut connection, store, bucket, setting.kind).await?;
+        let existing = fetch_setting(&mut connection, access, setting.kind).await?;
         let is_set = existing.is_some();
         if existing.is_some_and(|existing| {
             normalize_document(&existing.document) == normalize_document(&setting.document)
@@ -192,11 +180,8 @@ pub async fn write_all(
             continue;
         }
         let body = setting.document.as_bytes();
-        let request = Request::new("PUT", bucket, None)
-            .query(format!("{query}="))
-            .header("content-md5", STANDARD.encode(digest::md5(body)))
-            .body(body);
-        if let Err(reason) = connection.send(store, &request).await?.require_success() {
+        let request = S3Request::bucket("PUT").query(format!("{query}=")).body_with_md5(body);
+        if let Err(reason) = connection.send(access, &request).await?.require_success() {
             differences
                 .refused
                 .push(format!("bucket {bucket}: {name}: refused, to be set by hand: {reason}"));

@@ -1,63 +1,26 @@
 //! A keep-alive connection with one request at a time. Bodies are counted and discarded, unless they are short or
 //! requested.
 
-use std::{
-    io,
-    net::{SocketAddr, TcpStream},
-};
+use std::io::{self, Write};
 
 use mews_core::http::{
+    RequestHead,
     body::{Body, BodyStep},
     check::Framing,
     limits::Limits,
 };
-use smol::{
-    Async,
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-};
+use smol::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::admin::tls;
+use super::{Endpoint, HttpResponse, endpoint::Stream};
 
 /// The size of a read. Large enough for few system calls, small enough for 64 connections: 16 MiB.
 const READ_BUFFER_LEN: usize = 256 << 10;
-
-/// The maximum length of a kept body. Larger than any error document or listing.
-const KEPT_BODY_MAX: usize = 8 << 20;
 
 /// A payload up to this size is sent together with the head in one write.
 const JOINED_WRITE_MAX: usize = 64 << 10;
 
 /// The maximum number of header fields in a response.
 const HEADERS_MAX: usize = 64;
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HttpResponse {
-    pub status: u16,
-    /// The header fields with names in lower case, if the body was requested.
-    pub headers: Vec<(String, String)>,
-    /// The length of the body in bytes.
-    pub len: u64,
-    /// The body, if it was requested or the status is not 2xx.
-    pub body: Vec<u8>,
-}
-
-/// Where to connect.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    pub addr: SocketAddr,
-    /// The name in the server's certificate; `None` for plain HTTP.
-    pub tls: Option<String>,
-}
-
-impl From<SocketAddr> for Endpoint {
-    fn from(addr: SocketAddr) -> Self {
-        Self { addr, tls: None }
-    }
-}
-
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for T {}
 
 /// A connection that is opened when needed.
 pub struct HttpClient {
@@ -85,9 +48,9 @@ struct ParsedHead {
 
 impl HttpClient {
     /// A client for this endpoint, not connected yet.
-    pub fn new(endpoint: impl Into<Endpoint>) -> Self {
+    pub fn new(endpoint: &Endpoint) -> Self {
         Self {
-            endpoint: endpoint.into(),
+            endpoint: endpoint.clone(),
             stream: None,
             is_busy: false,
             body: None,
@@ -98,26 +61,36 @@ impl HttpClient {
         }
     }
 
-    /// Sends a request and reads the response. Closes the connection after an error; the next request opens a new one.
+    /// Sends a request and reads the response. `keep` requests its header fields and body. Closes the connection after
+    /// an error; the next request opens a new one.
     pub async fn request(
         &mut self,
-        head: &[u8],
+        head: &RequestHead,
         body: &[u8],
-        is_head: bool,
         keep: bool,
     ) -> io::Result<HttpResponse> {
         self.connect().await?;
-        let sent = match &mut self.stream {
-            Some(stream) => write_request(stream, &mut self.out, head, body).await,
-            None => Err(io::ErrorKind::NotConnected.into()),
+        let (joined, rest) = body.split_at(body.len().min(JOINED_WRITE_MAX));
+        let sent = async {
+            self.write_head(head, joined).await?;
+            self.write_body(rest).await
         };
-        self.read_response(sent, is_head, keep).await
+        let sent = sent.await;
+        self.read_response(sent, head.method == "HEAD", keep).await
     }
 
     /// Begins a request whose body follows with [`Self::write_body`], and ends with [`Self::finish_request`].
-    pub async fn begin_request(&mut self, head: &[u8]) -> io::Result<()> {
+    pub async fn begin_request(&mut self, head: &RequestHead) -> io::Result<()> {
         self.connect().await?;
-        self.write_body(head).await
+        self.write_head(head, b"").await
+    }
+
+    /// Sends the head and the start of the body in one write.
+    async fn write_head(&mut self, head: &RequestHead, body: &[u8]) -> io::Result<()> {
+        self.out.clear();
+        encode_head(head, &mut self.out)?;
+        self.out.extend_from_slice(body);
+        self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?.write_all(&self.out).await
     }
 
     /// Sends a piece of a request's body.
@@ -128,17 +101,13 @@ impl HttpClient {
 
     /// Reads the response to a request that was sent in pieces. `sent` is the result of the last of them.
     pub async fn finish_request(&mut self, sent: io::Result<()>) -> io::Result<HttpResponse> {
-        let sent = match (sent, &mut self.stream) {
-            (Ok(()), Some(stream)) => stream.flush().await,
-            (sent, _) => sent,
-        };
         self.read_response(sent, false, true).await
     }
 
-    /// Sends a request without a body, and reads the head of the response. [`Self::read_chunk`] returns its body.
-    pub async fn open_response(&mut self, head: &[u8], is_head: bool) -> io::Result<HttpResponse> {
+    /// Sends a GET, and reads the head of the response. [`Self::read_chunk`] returns its body.
+    pub async fn open_response(&mut self, head: &RequestHead) -> io::Result<HttpResponse> {
         self.begin_request(head).await?;
-        self.begin_response(Ok(()), is_head, true).await
+        self.begin_response(Ok(()), false, true).await
     }
 
     /// The next bytes of the response's body; `None` at its end.
@@ -183,14 +152,8 @@ impl HttpClient {
     async fn connect(&mut self) -> io::Result<()> {
         if self.is_busy || self.stream.is_none() {
             self.stream = None;
-            let stream = Async::<TcpStream>::connect(self.endpoint.addr).await?;
-            stream.get_ref().set_nodelay(true)?;
-            self.stream = Some(match &self.endpoint.tls {
-                None => Box::new(stream),
-                Some(name) => {
-                    Box::new(tls::connect_tls(stream, name).await.map_err(io::Error::other)?)
-                }
-            });
+            // Boxed, because a TLS handshake would enlarge the future of every request.
+            self.stream = Some(Box::pin(self.endpoint.connect()).await?);
         }
         (self.filled, self.body, self.is_busy) = (0..0, None, true);
         Ok(())
@@ -202,12 +165,16 @@ impl HttpClient {
         is_head: bool,
         keep: bool,
     ) -> io::Result<HttpResponse> {
+        let sent = match (sent, &mut self.stream) {
+            (Ok(()), Some(stream)) => stream.flush().await,
+            (sent, _) => sent,
+        };
         let mut response = self.begin_response(sent, is_head, keep).await?;
         let keep = keep || response.status >= 300;
         while let Some(piece) = self.read_chunk().await? {
             response.len += piece.len() as u64;
-            if keep && response.body.len() + piece.len() <= KEPT_BODY_MAX {
-                response.body.extend_from_slice(piece);
+            if keep {
+                response.keep_piece(piece)?;
             }
         }
         Ok(response)
@@ -257,19 +224,20 @@ impl HttpClient {
     }
 }
 
-async fn write_request(
-    stream: &mut Box<dyn Stream>,
-    out: &mut Vec<u8>,
-    head: &[u8],
-    body: &[u8],
-) -> io::Result<()> {
-    let joined = body.len().min(JOINED_WRITE_MAX);
-    out.clear();
-    out.extend_from_slice(head);
-    out.extend_from_slice(&body[..joined]);
-    stream.write_all(out).await?;
-    stream.write_all(&body[joined..]).await?;
-    stream.flush().await
+fn encode_head(head: &RequestHead, out: &mut Vec<u8>) -> io::Result<()> {
+    for part in [head.method.as_bytes(), b" ", &head.target, b" HTTP/1.1\r\n"] {
+        out.extend_from_slice(part);
+    }
+    for (name, value) in &head.headers {
+        for part in [name.as_bytes(), b": ", value, b"\r\n"] {
+            out.extend_from_slice(part);
+        }
+    }
+    if let Some(len) = head.body_len {
+        write!(out, "content-length: {len}\r\n")?;
+    }
+    out.extend_from_slice(b"\r\n");
+    Ok(())
 }
 
 async fn read_some(stream: &mut Option<Box<dyn Stream>>, into: &mut [u8]) -> io::Result<usize> {

@@ -1,0 +1,92 @@
+//! Opens connections to a server.
+
+use std::{
+    io,
+    net::{SocketAddr, TcpStream, ToSocketAddrs},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use smol::{
+    Async, Timer,
+    future::FutureExt,
+    io::{AsyncRead, AsyncWrite},
+};
+
+use super::tls;
+
+/// How long to try one address.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A connection, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for T {}
+
+/// The addresses of a server.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    pub(super) addrs: Arc<[SocketAddr]>,
+    /// The index of the address that accepted last. Clones share it, so that a dead address delays only the first
+    /// connection.
+    preferred: Arc<AtomicUsize>,
+    /// The name in the server's certificate; `None` for plain HTTP.
+    pub(super) tls_name: Option<String>,
+}
+
+impl Endpoint {
+    /// Looks up the addresses of a server. `tls_host` is its host as in a URL, if it uses HTTPS.
+    pub fn resolve(server: impl ToSocketAddrs, tls_host: Option<&str>) -> io::Result<Self> {
+        let addrs = server.to_socket_addrs()?.collect();
+        let tls_name = tls_host.map(|host| host.trim_matches(['[', ']']).to_owned());
+        Ok(Self { addrs, preferred: Arc::default(), tls_name })
+    }
+
+    /// Connects to the first address that accepts within `timeout`. Fails with the error of the last one.
+    pub async fn dial(&self, timeout: Duration) -> io::Result<Async<TcpStream>> {
+        let mut last_error = io::Error::other("the host name has no address");
+        let preferred = self.preferred.load(Ordering::Relaxed);
+        for index in (preferred..self.addrs.len()).chain(0..preferred) {
+            let connecting = Async::<TcpStream>::connect(self.addrs[index]);
+            match with_timeout(timeout, "timed out", connecting).await {
+                Ok(socket) => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return Ok(socket);
+                }
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Begins TLS if the server uses it.
+    pub async fn secure(&self, socket: Async<TcpStream>) -> io::Result<Box<dyn Stream>> {
+        let Some(name) = &self.tls_name else { return Ok(Box::new(socket)) };
+        Ok(Box::new(tls::connect_tls(socket, name).await.map_err(io::Error::other)?))
+    }
+
+    /// Opens a connection for many requests.
+    pub(super) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
+        // Without another address to try, only the caller's timeout applies.
+        let timeout = if self.addrs.len() > 1 { CONNECT_TIMEOUT } else { Duration::MAX };
+        let socket = self.dial(timeout).await?;
+        socket.get_ref().set_nodelay(true)?;
+        self.secure(socket).await
+    }
+}
+
+/// Fails with `reason` if the work takes longer than `timeout`.
+pub async fn with_timeout<T>(
+    timeout: Duration,
+    reason: &'static str,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let late = async {
+        Timer::after(timeout).await;
+        Err(io::Error::new(io::ErrorKind::TimedOut, reason))
+    };
+    work.or(late).await
+}

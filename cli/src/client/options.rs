@@ -1,0 +1,104 @@
+//! Selects a bucket and an access key by arguments, the environment and credentials files.
+
+use std::{fs, path::Path};
+
+use super::{S3Bucket, S3Store};
+use crate::failure::Failure;
+
+/// The region of a store that names none.
+pub const DEFAULT_REGION: &str = "us-east-1";
+
+/// The ID of an access key, and its secret.
+type AccessKey = (String, String);
+
+/// The arguments that select a bucket.
+#[derive(Clone, Copy, Debug)]
+pub struct BucketOptions<'a> {
+    pub endpoint: &'a str,
+    pub bucket: &'a str,
+    pub region: Option<&'a str>,
+    pub access_key: Option<&'a str>,
+    pub secret_key: Option<&'a str>,
+    /// The directory with a credentials file.
+    pub dir: Option<&'a str>,
+}
+
+impl BucketOptions<'_> {
+    /// The bucket that the arguments, the environment and the credentials file select.
+    pub fn resolve(&self) -> Result<S3Bucket, Failure> {
+        let from_env = read_env("AWS_REGION").or_else(|| read_env("AWS_DEFAULT_REGION"));
+        let region = self.region.or(from_env.as_deref()).unwrap_or(DEFAULT_REGION);
+        let store = S3Store::resolve(self.endpoint, region)?;
+        let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
+        if self.bucket.is_empty() || !self.bucket.chars().all(is_name) {
+            return Err(Failure::Usage(format!("invalid bucket name {}", self.bucket)));
+        }
+        let (id, secret) = find_credentials(self)?;
+        Ok(store.with_key(&id, &secret).bucket(self.bucket))
+    }
+}
+
+/// The key in `--access-key` and `--secret-key`, if they are given.
+pub fn key_from_args(id: Option<&str>, secret: Option<&str>) -> Result<Option<AccessKey>, Failure> {
+    if id.is_some() != secret.is_some() {
+        return Err(Failure::usage("--access-key and --secret-key must be used together"));
+    }
+    Ok(id.map(str::to_owned).zip(secret.map(str::to_owned)))
+}
+
+pub fn key_from_env() -> Option<AccessKey> {
+    read_env("AWS_ACCESS_KEY_ID").zip(read_env("AWS_SECRET_ACCESS_KEY"))
+}
+
+/// The key. The sources in order: the arguments, the given directory, the environment, quickstart's default directory.
+fn find_credentials(args: &BucketOptions<'_>) -> Result<AccessKey, Failure> {
+    if let Some(key) = key_from_args(args.access_key, args.secret_key)? {
+        return Ok(key);
+    }
+    if let Some(dir) = args.dir {
+        return read_credentials(&Path::new(dir).join("credentials"));
+    }
+    if let Some(key) = key_from_env() {
+        return Ok(key);
+    }
+    let default_file = Path::new("./mews-data/credentials");
+    if default_file.exists() {
+        return read_credentials(default_file);
+    }
+    Err(Failure::failed(
+        "missing access key. Set --access-key and --secret-key, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or --dir",
+    ))
+}
+
+fn read_credentials(path: &Path) -> Result<AccessKey, Failure> {
+    let name = path.display();
+    let text = fs::read_to_string(path).map_err(|e| Failure::Failed(format!("{name}: {e}")))?;
+    let lacks = || format!("{name} lacks aws_access_key_id or aws_secret_access_key");
+    parse_credentials(&text).ok_or_else(|| Failure::Failed(lacks()))
+}
+
+/// The first key in a credentials file of AWS tools.
+fn parse_credentials(text: &str) -> Option<AccessKey> {
+    let value = |name: &str| {
+        let mut fields = text.lines().filter_map(|line| line.split_once('='));
+        fields.find(|(each, _)| each.trim() == name).map(|(_, value)| value.trim().to_owned())
+    };
+    Some((value("aws_access_key_id")?, value("aws_secret_access_key")?))
+}
+
+/// An environment variable, unless it is empty.
+pub fn read_env(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quickstart_credentials_file_is_parsed() {
+        let text = include_str!("../../../testdata/daemon/credentials.txt");
+        assert_eq!(parse_credentials(text), Some(("GK0123".to_owned(), "5ec4e7".to_owned())));
+        assert_eq!(parse_credentials("[default]\naws_access_key_id=a\n"), None);
+    }
+}

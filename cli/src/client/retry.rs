@@ -1,0 +1,115 @@
+//! S3 requests with timeouts and retries.
+
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+
+use smol::Timer;
+
+use super::{HttpClient, HttpResponse, S3Bucket, S3Request, S3Store, with_timeout};
+
+/// How long to retry after a 503.
+const BUSY_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often to try a request. With the pauses in between, a restart of the server is survived.
+pub const ATTEMPTS_MAX: u32 = 7;
+
+/// The pause after the first failure. It doubles with each further one: 31 s in total.
+const FIRST_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Repeats a request while the store answers 503. Other failures are not retried.
+pub fn retry_while_busy<E>(
+    mut send: impl FnMut() -> Result<HttpResponse, E>,
+) -> Result<HttpResponse, E> {
+    let until = Instant::now() + BUSY_RETRY_TIMEOUT;
+    loop {
+        let response = send()?;
+        if response.status != 503 || Instant::now() > until {
+            return Ok(response);
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
+}
+
+/// Waits before the next try; `attempts` counts from 0.
+pub async fn back_off(attempts: u32) {
+    Timer::after(FIRST_BACKOFF * 2_u32.saturating_pow(attempts)).await;
+}
+
+/// Fails if nothing happens for too long.
+async fn with_io_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    with_timeout(Duration::from_secs(60), "no response for 60 seconds", work).await
+}
+
+/// A connection to a store, for any of its keys and buckets.
+pub struct S3Connection(HttpClient);
+
+impl S3Connection {
+    pub fn new(store: &S3Store) -> Self {
+        Self(HttpClient::new(&store.endpoint))
+    }
+
+    /// Sends a request and returns the whole answer, successful or not. Retries transient failures.
+    pub async fn send(
+        &mut self,
+        bucket: &S3Bucket,
+        request: &S3Request<'_>,
+    ) -> Result<HttpResponse, String> {
+        let mut attempts = 0;
+        loop {
+            let (head, _) = bucket.sign(request)?;
+            attempts += 1;
+            let is_last = attempts == ATTEMPTS_MAX;
+            match with_io_timeout(self.0.request(&head, request.body, true)).await {
+                Ok(response) if is_last || !response.is_transient() => return Ok(response),
+                Err(error) if is_last || error.kind() == io::ErrorKind::FileTooLarge => {
+                    return Err(format!("{}: {error}", bucket.store.url));
+                }
+                // The server has closed an idle connection.
+                Err(_) if attempts == 1 => {}
+                Ok(_) | Err(_) => back_off(attempts - 1).await,
+            }
+        }
+    }
+
+    /// Sends a GET, and returns the head of the answer. [`Self::read_chunk`] returns the body of a success.
+    pub async fn open_response(
+        &mut self,
+        bucket: &S3Bucket,
+        request: &S3Request<'_>,
+    ) -> io::Result<HttpResponse> {
+        let (head, _) = bucket.sign(request).map_err(io::Error::other)?;
+        let mut response = with_io_timeout(self.0.open_response(&head)).await?;
+        if !response.is_success() {
+            while let Some(piece) = self.read_chunk().await? {
+                response.keep_piece(piece)?;
+            }
+        }
+        Ok(response)
+    }
+
+    /// The next bytes of the body; `None` at its end.
+    pub async fn read_chunk(&mut self) -> io::Result<Option<&[u8]>> {
+        with_io_timeout(self.0.read_chunk()).await
+    }
+
+    /// Begins a request whose body follows with [`Self::write_body`].
+    pub async fn begin_request(
+        &mut self,
+        bucket: &S3Bucket,
+        request: &S3Request<'_>,
+    ) -> io::Result<()> {
+        let (head, _) = bucket.sign(request).map_err(io::Error::other)?;
+        with_io_timeout(self.0.begin_request(&head)).await
+    }
+
+    pub async fn write_body(&mut self, piece: &[u8]) -> io::Result<()> {
+        with_io_timeout(self.0.write_body(piece)).await
+    }
+
+    /// Reads the answer to a request that was sent in pieces. `sent` is the result of sending them.
+    pub async fn finish_request(&mut self, sent: io::Result<()>) -> io::Result<HttpResponse> {
+        with_io_timeout(self.0.finish_request(sent)).await
+    }
+}

@@ -1,0 +1,244 @@
+//! Builds and signs S3 requests.
+
+use std::{
+    cell::RefCell,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use mews_core::{
+    http::RequestHead,
+    s3::{
+        digest,
+        sign::{ChunkEncoder, PayloadSigning, RequestSigner},
+    },
+    time::Timestamp,
+};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::Endpoint;
+use crate::failure::Failure;
+
+/// The bytes that S3 percent-encodes in a query.
+const QUERY_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const PATH_SET: &AsciiSet = &QUERY_SET.remove(b'/');
+
+/// An S3 endpoint and an access key.
+#[derive(Clone, Debug)]
+pub struct S3Store {
+    /// As given by the user.
+    pub url: String,
+    pub endpoint: Endpoint,
+    host: Bytes,
+    /// Signing updates its cached key.
+    signer: RefCell<RequestSigner>,
+    region: String,
+}
+
+impl S3Store {
+    /// The store at this URL, with an empty key.
+    pub fn resolve(url: &str, region: &str) -> Result<Self, Failure> {
+        let (host, is_secure) = parse_authority(url)?;
+        let is_port = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+        let given = host.rsplit_once(':').filter(|(_, port)| is_port(port));
+        let (name, port) = given.unwrap_or((host, if is_secure { "443" } else { "80" }));
+        let endpoint = Endpoint::resolve(format!("{name}:{port}"), is_secure.then_some(name))
+            .map_err(|error| Failure::Failed(format!("{url}: {error}")))?;
+        let (host, signer) = (host.to_owned().into(), RequestSigner::new("", "", region).into());
+        Ok(Self { url: url.to_owned(), endpoint, host, signer, region: region.to_owned() })
+    }
+
+    /// The same store with another key.
+    pub fn with_key(&self, id: &str, secret: &str) -> Self {
+        Self { signer: RequestSigner::new(id, secret, &*self.region).into(), ..self.clone() }
+    }
+
+    /// The same store and key ID with another secret.
+    pub fn with_secret(&self, secret: &str) -> Self {
+        Self { signer: self.signer.borrow().clone().with_secret(secret).into(), ..self.clone() }
+    }
+
+    /// The same store in another region, with this key.
+    pub fn with_region(self, region: String, id: &str, secret: &str) -> Self {
+        Self { region, ..self }.with_key(id, secret)
+    }
+
+    /// A bucket of the store. With an empty name, requests go to the store itself.
+    pub fn bucket(&self, name: &str) -> S3Bucket {
+        S3Bucket { store: self.clone(), name: name.to_owned() }
+    }
+
+    /// The head of a request without a signature.
+    pub fn build_head(&self, method: &str, target: String, body_len: Option<u64>) -> RequestHead {
+        // Leaves room for the fields of a signature.
+        let mut headers = Vec::with_capacity(6);
+        headers.push(("host".to_owned(), self.host.clone()));
+        let (method, target) = (method.to_owned(), target.into_bytes());
+        RequestHead { method, target, headers, body_len, peer: String::new(), is_secure: false }
+    }
+}
+
+/// The authority in an endpoint's URL, and whether it uses HTTPS.
+fn parse_authority(url: &str) -> Result<(&str, bool), Failure> {
+    let secure = url.strip_prefix("https://");
+    let rest = secure.or(url.strip_prefix("http://")).unwrap_or(url);
+    let host = rest.strip_suffix('/').unwrap_or(rest);
+    if host.is_empty() || host.contains(['/', '@', '?', ' ']) {
+        let reason = format!("invalid endpoint {url}; example: http://127.0.0.1:3900");
+        return Err(Failure::Usage(reason));
+    }
+    Ok((host, secure.is_some()))
+}
+
+/// A bucket, by the name that it has for the store's key.
+#[derive(Clone, Debug)]
+pub struct S3Bucket {
+    pub store: S3Store,
+    pub name: String,
+}
+
+impl S3Bucket {
+    /// The encoded path and query of a request.
+    pub fn build_target(&self, request: &S3Request<'_>) -> String {
+        let key_len = request.key.map_or(0, str::len);
+        let mut target = String::with_capacity(self.name.len() + key_len + request.query.len() + 3);
+        for segment in [self.name.as_str()].into_iter().chain(request.key) {
+            target.push('/');
+            target.extend(utf8_percent_encode(segment, PATH_SET));
+        }
+        if !request.query.is_empty() {
+            target.extend(["?", request.query.as_str()]);
+        }
+        target
+    }
+
+    /// The signed head of a request, and the encoder for a body in `aws-chunked` encoding.
+    pub fn sign(&self, request: &S3Request<'_>) -> Result<(RequestHead, ChunkEncoder), String> {
+        let target = self.build_target(request);
+        let mut head = self.store.build_head(request.method, target, request.content_length);
+        head.headers.extend(request.headers.iter().cloned());
+        let signed = self.store.signer.borrow_mut().sign(&mut head, request.signing, wall_clock());
+        Ok((head, signed.map_err(|error| error.to_string())?))
+    }
+
+    /// The target of a presigned URL that is valid for `lifetime` from `start` on.
+    pub fn presign(
+        &self,
+        request: &S3Request<'_>,
+        start: Timestamp,
+        lifetime: Duration,
+    ) -> Result<String, String> {
+        let (host, target) =
+            (String::from_utf8_lossy(&self.store.host), self.build_target(request));
+        let mut signer = self.store.signer.borrow_mut();
+        signer.presign(request.method, &host, &target, lifetime, start).map_err(|e| e.to_string())
+    }
+}
+
+/// A request to a bucket or to one of its objects.
+#[derive(Clone, Debug)]
+pub struct S3Request<'a> {
+    pub method: &'static str,
+    key: Option<&'a str>,
+    query: String,
+    headers: Vec<(String, Bytes)>,
+    pub body: &'a [u8],
+    /// `None` omits the header field.
+    pub content_length: Option<u64>,
+    pub signing: PayloadSigning<'a>,
+}
+
+impl<'a> S3Request<'a> {
+    pub fn bucket(method: &'static str) -> Self {
+        let (query, headers, signing) = (String::new(), Vec::new(), PayloadSigning::Signed(b""));
+        Self { method, key: None, query, headers, body: b"", content_length: Some(0), signing }
+    }
+
+    pub fn object(method: &'static str, key: &'a str) -> Self {
+        Self { key: Some(key), ..Self::bucket(method) }
+    }
+
+    /// A PUT of an object.
+    pub fn put(key: &'a str, body: &'a [u8]) -> Self {
+        Self::object("PUT", key).body(body)
+    }
+
+    /// Sets the query, which must be encoded.
+    pub fn query(self, query: impl Into<String>) -> Self {
+        Self { query: query.into(), ..self }
+    }
+
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.push((name.into(), value.into().into()));
+        self
+    }
+
+    pub fn headers<T: Into<String>>(self, headers: impl IntoIterator<Item = (T, T)>) -> Self {
+        headers.into_iter().fold(self, |request, (name, value)| request.header(name, value))
+    }
+
+    /// Sets the body, which the signature covers.
+    pub fn body(self, body: &'a [u8]) -> Self {
+        let (content_length, signing) = (Some(body.len() as u64), PayloadSigning::Signed(body));
+        Self { body, content_length, signing, ..self }
+    }
+
+    /// Sets the body and its `content-md5`.
+    pub fn body_with_md5(self, body: &'a [u8]) -> Self {
+        self.header("content-md5", md5_base64(body)).body(body)
+    }
+
+    /// Announces a body of `len` bytes that is sent in pieces, so the signature cannot cover it.
+    pub fn streamed_body(self, len: u64) -> Self {
+        let signing = if len == 0 { self.signing } else { PayloadSigning::Unsigned };
+        Self { content_length: Some(len), signing, ..self }
+    }
+
+    /// Sets how the signature covers the body.
+    pub fn signing(self, signing: PayloadSigning<'a>) -> Self {
+        Self { signing, ..self }
+    }
+}
+
+/// Percent-encodes a value in a query, or with `keep_slash` a path.
+pub fn uri_encode(text: &str, keep_slash: bool) -> String {
+    utf8_percent_encode(text, if keep_slash { PATH_SET } else { QUERY_SET }).collect()
+}
+
+pub fn md5_base64(bytes: &[u8]) -> String {
+    STANDARD.encode(digest::md5(bytes))
+}
+
+/// The wall-clock time, for signatures.
+pub fn wall_clock() -> Timestamp {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoint_parsing_rejects_paths_and_other_schemes() {
+        let parse = |url| parse_authority(url).unwrap();
+        assert_eq!(parse("http://127.0.0.1:3900/"), ("127.0.0.1:3900", false));
+        assert_eq!(parse("[::1]:3900"), ("[::1]:3900", false));
+        assert_eq!(parse("https://s3.example"), ("s3.example", true));
+        for wrong in ["http://", "http://h/path", "ftp://h"] {
+            assert!(matches!(parse_authority(wrong), Err(Failure::Usage(_))), "{wrong}");
+        }
+        let endpoint = S3Store::resolve("https://[::1]", "").unwrap().endpoint;
+        assert_eq!((endpoint.addrs[0].port(), endpoint.tls_name.as_deref()), (443, Some("::1")));
+    }
+
+    #[test]
+    fn targets_are_percent_encoded_by_the_rules_of_s3() {
+        let store = S3Store::resolve("[::1]", "").unwrap();
+        let request = S3Request::object("GET", "/a b+é/-._~*").query("tagging=");
+        assert_eq!(store.bucket("b").build_target(&request), "/b//a%20b%2B%C3%A9/-._~%2A?tagging=");
+        assert_eq!(store.bucket("").build_target(&S3Request::bucket("GET")), "/");
+        assert_eq!(uri_encode("a/b", false), "a%2Fb");
+    }
+}
