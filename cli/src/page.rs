@@ -196,17 +196,11 @@ fn format_paragraphs(rows: &[Vec<String>], screen: Screen) -> String {
         let first = row.first().map_or_else(String::new, |first| format!("{first}\n"));
         let first = if screen.colors { format_bold(&first) } else { first };
         let pairs = headings.iter().zip(row).skip(1);
-        let pairs: Vec<_> = pairs.map(|(name, cell)| indented_row(&[name, cell])).collect();
+        let pairs: Vec<_> =
+            pairs.map(|(name, cell)| vec![format!("  {name}"), cell.clone()]).collect();
         first + &format_rows(&pairs, &column_widths(&pairs)).concat()
     };
     rows.iter().map(paragraph).collect::<Vec<_>>().join("\n")
-}
-
-fn indented_row(cells: &[&String]) -> Vec<String> {
-    let indent = |(at, cell): (usize, &&String)| {
-        if at == 0 { format!("  {cell}") } else { (*cell).clone() }
-    };
-    cells.iter().enumerate().map(indent).collect()
 }
 
 #[cfg(test)]

@@ -2,8 +2,6 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::copy::CopyOptions;
-
 /// Import keys, buckets and objects from another S3 store. Repeated, it copies only what has changed since.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
@@ -51,16 +49,6 @@ pub struct CommonArgs {
     pub overwrite: bool,
     pub ignore_etags: bool,
     pub yes: bool,
-}
-
-impl CommonArgs {
-    pub fn copy_options(&self) -> CopyOptions {
-        CopyOptions {
-            connections: self.connections,
-            overwrites: self.overwrite,
-            ignores_etags: self.ignore_etags,
-        }
-    }
 }
 
 /// Defines the arguments of a source, followed by those of all sources.

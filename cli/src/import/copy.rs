@@ -8,6 +8,7 @@ use std::{
 use smol::{LocalExecutor, channel, future::FutureExt};
 
 use super::{
+    args::CommonArgs,
     listing::{BucketPair, Comparison, CopyItem, CopyTask, DiffCounts},
     object::{Copier, CopyOutcome},
     progress::Progress,
@@ -22,15 +23,6 @@ const LISTED_FAILURES_MAX: usize = 1000;
 
 /// Give up after this number of failures without a success.
 const CONSECUTIVE_FAILURES_MAX: u64 = 100;
-
-#[derive(Clone, Copy, Debug)]
-pub struct CopyOptions {
-    /// The number of objects copied at the same time.
-    pub connections: usize,
-    /// Whether objects that are newer in the cluster are replaced, too.
-    pub overwrites: bool,
-    pub ignores_etags: bool,
-}
 
 /// The differences between two buckets.
 #[derive(Default)]
@@ -47,24 +39,17 @@ pub type DiffSides<'a> = (&'a S3Bucket, Option<&'a S3Bucket>);
 /// Compares buckets, several at a time. `None` stays `None`.
 pub fn diff_buckets(
     buckets: &[Option<DiffSides<'_>>],
-    options: CopyOptions,
+    options: &CommonArgs,
 ) -> Result<Vec<Option<BucketDiff>>, String> {
     let left = Cell::new(CACHED_ITEMS_MAX);
     let mut diffs = Vec::new();
     for some in buckets.chunks(options.connections) {
         let executor = LocalExecutor::new();
-        let each =
-            some.iter().map(|it| it.map(|it| executor.spawn(diff_bucket(it, options, &left))));
-        let tasks: Vec<_> = each.collect();
-        smol::block_on(executor.run(async {
-            for task in tasks {
-                diffs.push(match task {
-                    None => None,
-                    Some(task) => Some(task.await?),
-                });
-            }
-            Ok::<_, String>(())
-        }))?;
+        let spawn = |sides| executor.spawn(diff_bucket(sides, options, &left));
+        let tasks: Vec<_> = some.iter().map(|sides| sides.map(spawn)).collect();
+        for task in tasks {
+            diffs.push(task.map(|task| smol::block_on(executor.run(task))).transpose()?);
+        }
     }
     Ok(diffs)
 }
@@ -72,10 +57,10 @@ pub fn diff_buckets(
 /// Compares two buckets. `left` is the number of objects that can still be remembered for all buckets.
 async fn diff_bucket(
     (source, target): DiffSides<'_>,
-    options: CopyOptions,
+    options: &CommonArgs,
     left: &Cell<usize>,
 ) -> Result<BucketDiff, String> {
-    let mut comparison = Comparison::new(source, target, None, options.overwrites);
+    let mut comparison = Comparison::new(source, target, None, options.overwrite);
     let mut survey = BucketDiff::default();
     while let Some(item) = comparison.next().await? {
         // The cached items must have no gaps, because the second comparison resumes after the last one.
@@ -125,7 +110,7 @@ impl CopySummary {
 /// Copies the differences of these buckets. Buckets without a survey are compared now.
 pub fn copy_buckets(
     pairs: Vec<(BucketPair, Option<BucketDiff>)>,
-    options: CopyOptions,
+    options: &CommonArgs,
 ) -> CopySummary {
     let progress = Progress::new(sum_diffs(pairs.iter().map(|(_, diff)| diff)));
     let summary = RefCell::new(CopySummary::default());
@@ -158,7 +143,7 @@ async fn queue_objects(
     pairs: Vec<(BucketPair, Option<BucketDiff>)>,
     sender: channel::Sender<CopyTask>,
     summary: &RefCell<CopySummary>,
-    options: CopyOptions,
+    options: &CommonArgs,
 ) {
     for (pair, diff) in pairs {
         let pair = Rc::new(pair);
@@ -174,7 +159,7 @@ async fn queue_objects(
             continue;
         }
         let (source, target) = (&pair.source, Some(&pair.target));
-        let mut rest = Comparison::new(source, target, last.as_deref(), options.overwrites);
+        let mut rest = Comparison::new(source, target, last.as_deref(), options.overwrite);
         loop {
             match rest.next().await {
                 Ok(None) => break,
@@ -197,7 +182,7 @@ async fn run_copy_worker(
     tasks: channel::Receiver<CopyTask>,
     progress: &Progress,
     summary: &RefCell<CopySummary>,
-    options: CopyOptions,
+    options: &CommonArgs,
 ) {
     let mut copier: Option<Copier<'_>> = None;
     while let Ok((pair, item)) = tasks.recv().await {
@@ -207,7 +192,7 @@ async fn run_copy_worker(
             target: S3Connection::new(&pair.target.store),
             progress,
             counted_bytes: 0,
-            ignores_etags: options.ignores_etags,
+            ignores_etags: options.ignore_etags,
         });
         let result = copier.copy(&pair, &item).await;
         let mut summary = summary.borrow_mut();

@@ -106,7 +106,7 @@ impl AdminResponses {
         bucket
     }
 
-    /// A key that may read the bucket, preferably one that may read its settings, too, and whether it may.
+    /// A key that may read the bucket, and whether it is an owner. Owners come first, because they may read the settings.
     fn find_access(&self, bucket: &InventoryBucket, store: &S3Store) -> Option<(S3Bucket, bool)> {
         let usable = |grant: &&Grant| grant.permissions[0];
         let mut grants: Vec<&Grant> = bucket.grants.iter().filter(usable).collect();

@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
 use super::object;
-use crate::client::{S3Bucket, S3Connection, S3Request, uri_encode};
+use crate::client::{HttpResponse, S3Bucket, S3Connection, S3Request, uri_encode};
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,8 +97,7 @@ impl Listing {
                 .query(format!("list-type=2&encoding-type=url&max-keys=1000{from}"));
             let failed = |reason| format!("cannot list bucket {}: {reason}", self.access.name);
             let response = self.connection.send(&self.access, &request).await;
-            let response =
-                response.and_then(|response| response.require_success()).map_err(failed)?;
+            let response = response.and_then(HttpResponse::require_success).map_err(failed)?;
             let page = parse_page(&response.text()).map_err(failed)?;
             for line in page.contents {
                 self.entries.push_back(ListedObject::try_from(line).map_err(failed)?);

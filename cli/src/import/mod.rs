@@ -122,7 +122,7 @@ impl ImportRun {
             bucket.access.as_ref().map(|source| (source, target)).filter(|_| is_known)
         });
         let buckets: Vec<_> = buckets.collect();
-        copy::diff_buckets(&buckets, self.common.copy_options()).map_err(Failure::Failed)
+        copy::diff_buckets(&buckets, &self.common).map_err(Failure::Failed)
     }
 
     /// Copies the settings, then the objects.
@@ -153,7 +153,7 @@ impl ImportRun {
             let has_object_lock = settings::has_object_lock(&target);
             pairs.push((BucketPair { name: bucket.name(), source, target, has_object_lock }, diff));
         }
-        let mut summary = copy::copy_buckets(pairs, self.common.copy_options());
+        let mut summary = copy::copy_buckets(pairs, &self.common);
         refused.into_iter().for_each(|reason| summary.record_failure(reason));
         Ok(summary)
     }

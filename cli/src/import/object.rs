@@ -5,7 +5,7 @@ use std::io;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_core::{
     checksum::Algorithm,
-    s3::{date, digest::Hasher},
+    s3::{date, digest::Hasher, object::meta::STORAGE_CLASSES},
     time::Timestamp,
 };
 
@@ -25,9 +25,10 @@ const PUT_MAX: u64 = 5 << 30;
 const SOURCE_CHANGES_MAX: u32 = 5;
 
 /// Header fields that the copy keeps, besides user metadata.
-const COPIED_HEADERS: [&str; 6] = [
+const COPIED_HEADERS: [&str; 7] = [
     "cache-control",
     "content-disposition",
+    "content-encoding",
     "content-language",
     "content-type",
     "expires",
@@ -242,9 +243,8 @@ impl Copier<'_> {
         let existing = self.target.send(&pair.target, &request).await;
         let existing = existing.map_err(CopyError::Transient)?;
         let is_copy = existing.is_success() && existing.etag() == source_head.etag();
-        Ok(is_copy
-            .then(|| CopiedObject::new(source_head, existing.etag()))
-            .ok_or(CopyOutcome::TargetKept))
+        let copy = is_copy.then(|| CopiedObject::new(source_head, existing.etag()));
+        Ok(copy.ok_or(CopyOutcome::TargetKept))
     }
 
     /// Sends the body that the source is sending. Returns the answer, and the MD5 of the body if it is wanted.
@@ -306,11 +306,8 @@ impl Copier<'_> {
             total.ok_or_else(|| CopyError::from_response("cannot read it", &source_head))?;
         let first = self.source_metadata.send(&pair.source, &head.query("partNumber=1")).await;
         let first = first.map_err(CopyError::Transient)?;
-        let layout = PartLayout::new(
-            total,
-            &source_head.etag(),
-            first.content_length().filter(|_| first.is_success()),
-        );
+        let first_len = first.content_length().filter(|_| first.is_success());
+        let layout = PartLayout::new(total, &source_head.etag(), first_len);
         parts::copy_in_parts(self, pair, item, &source_head, layout).await
     }
 }
@@ -352,26 +349,21 @@ fn select_headers(
     let is_retained = locks && until.is_some_and(|until| until > now);
     let mut headers = Vec::new();
     for (name, value) in &source_head.headers {
-        let value = match name.as_str() {
-            // Of the upload, not of the object.
-            "content-encoding" => {
-                let codings = value.split(',').map(str::trim).filter(|it| *it != "aws-chunked");
-                codings.collect::<Vec<_>>().join(",")
-            }
-            "x-amz-storage-class"
-                if mews_core::s3::object::meta::STORAGE_CLASSES.contains(&&**value) =>
-            {
-                value.clone()
-            }
-            "x-amz-object-lock-mode" | "x-amz-object-lock-retain-until-date" if is_retained => {
-                value.clone()
-            }
-            "x-amz-object-lock-legal-hold" if locks && value == "ON" => value.clone(),
-            name if COPIED_HEADERS.contains(&name) || name.starts_with("x-amz-meta-") => {
-                value.clone()
-            }
-            _ => continue,
+        let is_copied = match name.as_str() {
+            "x-amz-storage-class" => STORAGE_CLASSES.contains(&value.as_str()),
+            "x-amz-object-lock-mode" | "x-amz-object-lock-retain-until-date" => is_retained,
+            "x-amz-object-lock-legal-hold" => locks && value == "ON",
+            name => COPIED_HEADERS.contains(&name) || name.starts_with("x-amz-meta-"),
         };
+        if !is_copied {
+            continue;
+        }
+        let mut value = value.clone();
+        if name == "content-encoding" {
+            // `aws-chunked` describes the upload, not the object.
+            let codings = value.split(',').map(str::trim).filter(|it| *it != "aws-chunked");
+            value = codings.collect::<Vec<_>>().join(",");
+        }
         if value.contains('\u{fffd}') {
             return Err(format!("its header {name} is not UTF-8"));
         }

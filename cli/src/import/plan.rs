@@ -167,38 +167,27 @@ impl ImportPlan {
             let (bucket_name, alias) = (name.clone(), alias.clone());
             self.changes.push(ImportChange::MakeBucket { bucket: bucket_name, alias, key });
         }
-        self.plan_quotas(&name, bucket, existing);
+        self.plan_quotas(bucket, existing);
         for (alias, key) in aliases {
             self.plan_alias(&name, alias, key, existing, target);
         }
         for grant in grants {
-            self.plan_grant(
-                &name,
-                grant,
-                existing.and_then(|existing| existing.find_grant(&grant.key)),
-            );
+            let granted = existing.and_then(|existing| existing.find_grant(&grant.key));
+            self.plan_grant(&name, grant, granted);
         }
     }
 
     /// A new bucket gets the quotas. In another one, they could stop writes.
-    fn plan_quotas(
-        &mut self,
-        name: &str,
-        bucket: &InventoryBucket,
-        existing: Option<&InventoryBucket>,
-    ) {
-        let (max_size, max_objects) = (bucket.max_size, bucket.max_objects);
-        let has =
-            existing.map_or((None, None), |existing| (existing.max_size, existing.max_objects));
-        if (max_size, max_objects) == has {
+    fn plan_quotas(&mut self, bucket: &InventoryBucket, existing: Option<&InventoryBucket>) {
+        let (name, max_size, max_objects) = (bucket.name(), bucket.max_size, bucket.max_objects);
+        let has = existing.map(|existing| (existing.max_size, existing.max_objects));
+        if has.unwrap_or_default() == (max_size, max_objects) {
             return;
         }
-        let bucket = name.to_owned();
-        match existing {
-            None => self.changes.push(ImportChange::Quotas { bucket, max_size, max_objects }),
-            Some(_) => {
-                self.notes.push(format!("bucket {name}: its quotas differ and stay as they are"))
-            }
+        if existing.is_some() {
+            self.notes.push(format!("bucket {name}: its quotas differ and stay as they are"));
+        } else {
+            self.changes.push(ImportChange::Quotas { bucket: name, max_size, max_objects });
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::admin::value::to_text;
 
@@ -107,10 +107,8 @@ fn matches_glob(pattern: &[u8], text: &[u8]) -> bool {
 /// The resources of a bucket that a pattern means. `None` if that cannot be said for this bucket alone.
 fn expand_resource(pattern: &str, bucket: &str) -> Option<Vec<String>> {
     let pattern = pattern.strip_prefix(ARN_PREFIX).unwrap_or(pattern);
-    let (name, key) = match pattern.split_once('/') {
-        Some((name, key)) => (name, Some(key)),
-        None => (pattern, None),
-    };
+    let (name, key) = pattern.split_once('/').unzip();
+    let name = name.unwrap_or(pattern);
     // An asterisk matches slashes, too.
     let is_open = name.ends_with('*');
     let (stem, _) = name.split_once('*').unwrap_or((name, ""));
@@ -187,11 +185,8 @@ impl MappedPolicy {
             let found: Option<Vec<_>> =
                 patterns.iter().map(|pattern| expand_resource(pattern, bucket)).collect();
             let Some(found) = found else {
-                self.skip_statement(
-                    allows,
-                    std::slice::from_ref(bucket),
-                    "a resource with * inside a name",
-                );
+                let what = "a resource with * inside a name";
+                self.skip_statement(allows, std::slice::from_ref(bucket), what);
                 continue;
             };
             let found: BTreeSet<String> = found.into_iter().flatten().collect();
@@ -203,16 +198,16 @@ impl MappedPolicy {
                 self.owned.insert(bucket.clone());
                 continue;
             }
-            let mut new = Map::from_iter([
-                ("Effect".to_owned(), statement["Effect"].clone()),
-                ("Principal".to_owned(), json!({ "AWS": [principal_arn(key)] })),
-                ("Action".to_owned(), json!(actions)),
-                ("Resource".to_owned(), json!(found)),
-            ]);
+            let mut new = json!({
+                "Effect": statement["Effect"],
+                "Principal": { "AWS": [principal_arn(key)] },
+                "Action": actions,
+                "Resource": found,
+            });
             if !statement["Condition"].is_null() {
-                new.insert("Condition".to_owned(), statement["Condition"].clone());
+                new["Condition"] = statement["Condition"].clone();
             }
-            self.statements.entry(bucket.clone()).or_default().push(Value::Object(new));
+            self.statements.entry(bucket.clone()).or_default().push(new);
         }
     }
 

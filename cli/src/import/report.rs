@@ -102,7 +102,7 @@ impl Preview {
 
 /// What happens to the objects of a bucket.
 fn describe_objects(bucket: &InventoryBucket, counts: Option<&DiffCounts>) -> Page {
-    let (page, name) = (Page::new(), bucket.name());
+    let (mut page, name) = (Page::new(), bucket.name());
     if bucket.access.is_none() {
         return page.warning(format!(
             "! bucket {name}: no key may read its objects. Allow it to one, and repeat the command"
@@ -111,26 +111,18 @@ fn describe_objects(bucket: &InventoryBucket, counts: Option<&DiffCounts>) -> Pa
     let Some(counts) = counts else {
         return page.line(format!("~ bucket {name}: copy the objects that differ"));
     };
-    let (copied, newer, extra) = (counts.to_copy, &counts.newer, &counts.only_in_target);
-    let number = |count| format_plural(count, "object");
-    let lines = [
-        (copied, format!("~ bucket {name}: copy {}, {}", number(copied), BinarySize(counts.bytes))),
-        (
-            newer.count,
-            format!(
-                "! bucket {name}: newer in the cluster, not replaced: {} ({newer})",
-                number(newer.count)
-            ),
-        ),
-        (
-            extra.count,
-            format!(
-                "! bucket {name}: only in the cluster, not deleted: {} ({extra})",
-                number(extra.count)
-            ),
-        ),
-    ];
-    lines.into_iter().filter(|(count, _)| *count > 0).fold(page, |page, (_, line)| page.line(line))
+    if counts.to_copy > 0 {
+        let (objects, bytes) = (format_plural(counts.to_copy, "object"), BinarySize(counts.bytes));
+        page = page.line(format!("~ bucket {name}: copy {objects}, {bytes}"));
+    }
+    let newer = (&counts.newer, "newer in the cluster, not replaced");
+    for (keys, what) in [newer, (&counts.only_in_target, "only in the cluster, not deleted")] {
+        if keys.count > 0 {
+            let objects = format_plural(keys.count, "object");
+            page = page.line(format!("! bucket {name}: {what}: {objects} ({keys})"));
+        }
+    }
+    page
 }
 
 fn format_plural(count: u64, noun: &str) -> String {
@@ -148,22 +140,15 @@ pub fn summary_output(summary: &CopySummary, notes: Vec<String>) -> Output {
         "failures": summary.failures,
         "notes": notes,
     });
-    let page = notes.iter().fold(Page::new(), |page, note| page.warning(format!("! {note}")));
-    let page = summary.failures.iter().fold(page, |page, line| page.warning(format!("! {line}")));
-    let page = match summary.kept {
-        0 => page,
-        kept => page.line(format!(
-            "Written in the cluster meanwhile, not replaced: {}.",
-            format_plural(kept, "object")
-        )),
-    };
+    let warnings = notes.iter().chain(&summary.failures);
+    let mut page = warnings.fold(Page::new(), |page, line| page.warning(format!("! {line}")));
+    if summary.kept > 0 {
+        let kept = format_plural(summary.kept, "object");
+        page = page.line(format!("Written in the cluster meanwhile, not replaced: {kept}."));
+    }
     let copied = format_plural(summary.copied, "object");
     let page = page.line(format!("Copied {copied}, {}.", BinarySize(summary.bytes)));
-    let failed = (summary.failed > 0).then(|| {
-        format!(
-            "{}; see the lines with an exclamation mark",
-            format_plural(summary.failed, "failure")
-        )
-    });
-    Output::with_page(json, page).with_failure(failed)
+    let failures = format_plural(summary.failed, "failure");
+    let reason = format!("{failures}; see the lines with an exclamation mark");
+    Output::with_page(json, page).with_failure((summary.failed > 0).then_some(reason))
 }

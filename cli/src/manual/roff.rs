@@ -23,11 +23,8 @@ pub fn format_page(
     out += &format!(".SH SYNOPSIS\n.B {}\n{}", escape_word(&line), format_synopsis(command));
     out += &format!(".SH DESCRIPTION\n{}\n", escape_lines(command.description));
     for positional in command.positionals.iter().filter(|positional| !positional.hidden) {
-        out += &format!(
-            ".TP\n.I {}\n{}\n",
-            escape_word(positional.name),
-            escape_lines(positional.description)
-        );
+        let name = escape_word(positional.name);
+        out += &format!(".TP\n.I {name}\n{}\n", escape_lines(positional.description));
     }
     out += &format_options("OPTIONS", command.flags.iter());
     if !names.is_empty() {
@@ -36,12 +33,8 @@ pub fn format_page(
     if !command.commands.is_empty() {
         out += ".SH COMMANDS\n";
         for sub in &command.commands {
-            let page = format!("{title}-{}", sub.name);
-            out += &format!(
-                ".TP\n.BR {} (1)\n{}\n",
-                escape_word(&page),
-                escape_lines(sub.command.description)
-            );
+            let page = escape_word(&format!("{title}-{}", sub.name));
+            out += &format!(".TP\n.BR {page} (1)\n{}\n", escape_lines(sub.command.description));
         }
     }
     if !command.examples.is_empty() {
@@ -67,11 +60,7 @@ pub fn format_page(
 fn format_synopsis(command: &CommandInfoWithArgs) -> String {
     let mut out = String::new();
     for flag in command.flags.iter().filter(|flag| !flag.hidden && flag.long != "--help") {
-        let value = match flag.kind {
-            FlagInfoKind::Switch => String::new(),
-            FlagInfoKind::Option { arg_name } => format!(" \\fI{}\\fR", escape_word(arg_name)),
-        };
-        let flag_text = format!("\\fB{}\\fR{value}", escape_word(flag.long));
+        let flag_text = format_flag(flag);
         out += &match flag.optionality {
             Optionality::Required => format!("{flag_text}\n"),
             Optionality::Optional => format!("[{flag_text}]\n"),
@@ -92,15 +81,17 @@ fn format_synopsis(command: &CommandInfoWithArgs) -> String {
     out
 }
 
+/// The long name of an option, and its value.
+fn format_flag(flag: &FlagInfo<'_>) -> String {
+    let name = format!("\\fB{}\\fR", escape_word(flag.long));
+    let FlagInfoKind::Option { arg_name } = flag.kind else { return name };
+    format!("{name} \\fI{}\\fR", escape_word(arg_name))
+}
+
 fn format_options<'a>(heading: &str, flags: impl Iterator<Item = &'a FlagInfo<'static>>) -> String {
     let item = |flag: &FlagInfo<'_>| {
         let short = flag.short.map(|short| format!("\\fB\\-{short}\\fR, ")).unwrap_or_default();
-        let value = match flag.kind {
-            FlagInfoKind::Switch => String::new(),
-            FlagInfoKind::Option { arg_name } => format!(" \\fI{}\\fR", escape_word(arg_name)),
-        };
-        let name = escape_word(flag.long);
-        format!(".TP\n{short}\\fB{name}\\fR{value}\n{}\n", escape_lines(flag.description))
+        format!(".TP\n{short}{}\n{}\n", format_flag(flag), escape_lines(flag.description))
     };
     let items: String = flags.filter(|flag| !flag.hidden).map(item).collect();
     if items.is_empty() { items } else { format!(".SH {heading}\n{items}") }

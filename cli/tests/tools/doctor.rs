@@ -44,6 +44,7 @@ fn handle_request(
     let RequestHead { method, target, headers, .. } = head;
     let target = std::str::from_utf8(target).unwrap();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    assert!(headers.iter().any(|(name, _)| name == "content-length"));
     let plain = ["host", "content-length", "x-amz-date", "x-amz-content-sha256", "authorization"];
     let known = headers.iter().all(|(name, _)| plain.contains(&name.as_str()));
     let listing = query.starts_with("list-type=2");
