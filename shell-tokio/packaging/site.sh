@@ -13,11 +13,13 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir "$work/src"
 cp -r core/docs/book.toml core/docs/theme "$work"
-cp core/*.md "$work/src"
-# The project's README has the same name.
+cp core/*.md core/architecture/*.md core/docs/*.md core/docs/*.svg "$work/src"
+# Only the project's README keeps that name.
 mv "$work/src/README.md" "$work/src/crates.md"
-cp README.md CHANGELOG.md .github/*.md core/architecture/*.md core/docs/*.md core/docs/*.svg "$work/src"
-sed -i -E 's#\]\((core/|\.\./)?README\.md#](crates.md#' "$work/src/README.md" "$work/src/ARCHITECTURE.md" "$work/src/SUMMARY.md"
+cp testdata/fuzz/README.md "$work/src/fuzzing.md"
+cp README.md CHANGELOG.md .github/*.md "$work/src"
+sed -i -E -e 's#\]\((core/|\.\./)?README\.md#](crates.md#' -e 's#/fuzz/README\.md#/fuzzing.md#' \
+  "$work/src/README.md" "$work/src/ARCHITECTURE.md" "$work/src/SUMMARY.md" "$work/src/CONTRIBUTING.md"
 for licence in LICENSE-*; do cp "$licence" "$work/src/$licence.txt"; done
 # All pages of the site are in one folder, so relative links lose theirs.
 sed -i -E -e 's#\]\(([A-Za-z.-]+/)*([^/)]+\.md)#](\2#g' \
