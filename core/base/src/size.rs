@@ -1,6 +1,6 @@
 //! Parses sizes in bytes, in configurations and on command lines.
 
-/// The largest block, in plain bytes. It bounds `read_block_size` in the configuration, and the memory that a reader
+/// The largest block, in plain bytes. It bounds `block_size` in the configuration, and the memory that a reader
 /// allocates because of a frame's header.
 pub const BLOCK_MAX: u32 = 64 << 20;
 

@@ -343,7 +343,7 @@ impl Drop for Timer {
     }
 }
 
-/// One sequential flow as a sans-IO machine. See the [crate's run loop](crate#the-run-loop).
+/// One sequential flow as a sans-IO machine. The page of `mews-core` shows its run loop.
 pub struct Task {
     name: &'static str,
     meter: Option<TaskMeter>,

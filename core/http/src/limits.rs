@@ -23,9 +23,9 @@ pub struct Limits {
     pub idle_timeout: Duration,
     /// How long a head may take, from its first byte to its last. Longer is a 408.
     pub head_timeout: Duration,
-    /// While the server waits for a body, `floor_bytes` of it must arrive in this time, or its end.
+    /// While the server waits for a body, `min_progress_bytes` of it must arrive in this time, or its end.
     pub body_timeout: Duration,
-    /// While the server waits to write, `floor_bytes` must be sent in this time. Twice `body`, because a kernel reports
+    /// While the server waits to write, `min_progress_bytes` must be sent in this time. Twice `body`, because a kernel reports
     /// space in steps of a third of its send buffer, which a slow line needs long to empty.
     pub write_timeout: Duration,
     /// The least progress that renews `body` and `write`. A client that sends a byte a minute must not keep a buffer

@@ -1,4 +1,4 @@
-//! Checks that every object that a write quorum has is complete on all its holders. Unlike [`agree`](crate::convergence), it
+//! Checks that every object that a write quorum has is complete on all its holders. Unlike [`convergence`](crate::convergence), it
 //! allows writes and deletions that were never acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};

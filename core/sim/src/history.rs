@@ -1,6 +1,6 @@
 //! The operations on each key, and their possible answers: a model for [`linearizability`].
 //!
-//! Every object records which request uploaded its bytes, and which one wrote it last (see [`resolve_client`](crate::resolve_client)).
+//! Every object records which request uploaded its bytes, and which one wrote it last (see [`client`](crate::client)).
 //! So a read identifies the write that it has seen.
 
 use std::collections::{BTreeMap, BTreeSet};

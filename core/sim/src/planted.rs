@@ -8,13 +8,13 @@
 //! | no acknowledged change of tags lost | `TagHistory::find_violations` | marks |
 //! | no acknowledged object lost, nothing broken | `Stress::read_all` | fencing |
 //! | no resurrection | `KeyHistory::find_violations` | early-forget |
-//! | replicas equal, byte for byte | `agree::check_convergence` | sync |
+//! | replicas equal, byte for byte | `convergence::check_convergence` | sync |
 //! | references equal to blocks | `check_references`, `check_local_state` | references, fetch |
 //! | counters equal to a recount | `check_counters` | counters |
 //! | each acknowledged write has an event | `Stress::check_events` | deliveries |
 //! | a node of the previous release gets no newer encoding | `level_check` | levels |
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
-//! | one bucket per name; its deletion loses no object | `name_history::find_order` | promises, seal |
+//! | one bucket per name; its deletion loses no object | `bucket_history::find_order` | promises, seal |
 //!
 //! Bugs that have lost acknowledged data, and the faults that reproduce them:
 //!

@@ -53,7 +53,7 @@ pub struct RunPlan {
     /// The maximum number of hosts that are down or partitioned at a time.
     pub down_hosts_max: usize,
     /// If not zero, the run is of another kind, without clients and faults: it writes this many blocks into each
-    /// partition, and applies a layout that moves some of them. See [`rebalance_page`](crate::stress::run).
+    /// partition, and applies a layout that moves some of them. See `rebalance::run`.
     pub fill_blocks: usize,
     /// Whether the run ends with a month of downtime and a full check. These cost as much as some hundred requests.
     pub ends_with_downtime: bool,

@@ -1,4 +1,4 @@
-//! The index of a bucket, also while it [moves](crate::table::any_reshard) to more shards.
+//! The index of a bucket, also while it [moves](crate::table::reshard) to more shards.
 
 use crate::{
     effect::PeerError,

@@ -1,4 +1,4 @@
-//! Requests to a bucket that [moves](crate::table::any_reshard) to more shards.
+//! Requests to a bucket that [moves](crate::table::reshard) to more shards.
 //!
 //! A request waits while its key is in transit. If it has used the key's old shard, it then asks that shard whether the
 //! key was frozen meanwhile. If not, the copy comes later and contains all that the request has written or seen.

@@ -88,7 +88,7 @@ fn begin_request(cx: Cx, head: &RequestHead) -> (RequestLog, &'static str) {
     (RequestLog::begin(cx, head).with_host(&request_host(head)), method)
 }
 
-/// The requested host. [`crate::http::check_head`] requires one, except from HTTP/1.0 clients.
+/// The requested host. [`crate::http::check::check_head`] requires one, except from HTTP/1.0 clients.
 fn request_host(head: &RequestHead) -> String {
     String::from_utf8_lossy(head.get("host").unwrap_or_default()).into_owned()
 }

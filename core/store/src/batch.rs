@@ -95,7 +95,7 @@ pub enum Op {
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
     },
-    /// One replica's part in the consensus on a conditional write. See [`claim`](crate::apply_claim).
+    /// One replica's part in the consensus on a conditional write. See [`claim`](crate::claim).
     Claim {
         /// The key of the object row.
         #[serde(with = "serde_bytes")]

@@ -2,8 +2,8 @@
 //!
 //! A writer first claims the key under a ballot: the replica promises to refuse smaller ballots, and reports its object
 //! row and the last proposal that may still take effect. Then the writer proposes a row under the same ballot. Once a
-//! majority has accepted it, the row is written like any other. `quorum::claim_key` counts the answers, and
-//! `s3::object::conditional` is the writer.
+//! majority has accepted it, the row is written like any other. `quorum::claim` counts the answers, and
+//! `s3::object::conditional_write` is the writer.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Local metadata: the transaction body, the reads and the table engine.
 //!
-//! [`apply`](apply::apply_batch) is the *transaction body*: a synchronous pure function over [`Writer`] that makes all
+//! [`apply_batch`](apply::apply_batch) is the *transaction body*: a synchronous pure function over [`Writer`] that makes all
 //! changes of one [`Batch`], with hooks, counters and queues. The *commit* is an effect. The shell collects the batches
 //! that arrive during a sync, applies them in one transaction, commits durably once, and then completes the waiters.
-//! Reads ([`read`](read::answer_read)) run on snapshots and never wait for the writer.
+//! Reads ([`answer_read`](read::answer_read)) run on snapshots and never wait for the writer.
 
 #![forbid(unsafe_code)]
 // Tests may match one variant and ignore all others, including future ones.
@@ -77,7 +77,7 @@ pub const CLAIM_SUSPENSION_KEY: &[u8] = b"claims";
 /// until all rows are verified.
 pub const DAMAGED_COUNT_KEY: &[u8] = b"damaged";
 
-/// Key in [`Table::Meta`] of the last [`build_journal`] record that the database contains: a big-endian `u64`, and the ID of
+/// Key in [`Table::Meta`] of the last [`journal`] record that the database contains: a big-endian `u64`, and the ID of
 /// the run that has written it. Zeros instead of the ID mean that the database is complete without a journal. Missing if
 /// there never was one.
 pub const JOURNAL_KEY: &[u8] = b"journal";

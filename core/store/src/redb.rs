@@ -2,7 +2,7 @@
 //!
 //! A durable commit saves the allocator's state ("quick repair"). So reopening after a kill takes milliseconds at any
 //! size, as measured. That costs two flushes, and 170 KiB for the smallest change. So a daemon's commits are durable by
-//! their [journal](super::build_journal), and redb's only at a checkpoint. Without a journal, as in a start, each commit is one.
+//! their [journal](super::journal), and redb's only at a checkpoint. Without a journal, as in a start, each commit is one.
 
 mod checksum;
 mod compaction;
@@ -153,7 +153,7 @@ impl Db {
         Ok(())
     }
 
-    /// Whether this database is a restored [copy](super::copy_database::copy_database) on which [`count_on`](Self::advance_boot_past) has not run.
+    /// Whether this database is a restored [copy](super::copy::copy_database) on which [`Self::advance_boot_past`] has not run.
     pub fn is_restored_copy(&self) -> Result<bool, StoreError> {
         Ok(self.snapshot()?.get(Table::Meta, COPY_MARKER_KEY)?.is_some())
     }

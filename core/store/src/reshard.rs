@@ -1,4 +1,4 @@
-//! Hooks and guards for the [move](crate::table::any_reshard) of a bucket to more shards.
+//! Hooks and guards for the [move](crate::table::reshard) of a bucket to more shards.
 
 use mews_base::id::BucketId;
 

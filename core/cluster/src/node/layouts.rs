@@ -134,7 +134,7 @@ impl Layouts {
         let mut history = saved.map_or(Ok(History::default()), History::decode)?;
         history.cap_levels(level);
         if lost && history.members().contains(&me) {
-            // As in `remember`. Repeated at each start until the rows have been fetched.
+            // As in `handle_forgotten_claim`. Repeated at each start until the rows have been fetched.
             history.record_step(Step::Sync, me, history.read_version());
         }
         let synced_version = history.trackers().get(Step::Sync, me).min(complete_version);

@@ -151,11 +151,11 @@ pub enum PeerResponse {
     /// Send this answer.
     Reply(Message),
     /// Drive this task to its end, without a client. Then answer with the contents of the slot ([`PeerError::Busy`] if
-    /// it is empty after a panic), and call [`Node::served`].
+    /// it is empty after a panic), and call [`Node::end_peer_request`].
     Run(Task, rpc::ReplySlot),
 }
 
-/// The node's state machine. See the [crate's run loop](crate#the-run-loop); it never ends.
+/// The node's state machine. It never ends. The page of `mews-core` shows its run loop.
 pub struct Node {
     view: Arc<View>,
     /// The epoch of the view, and its start.

@@ -1,4 +1,4 @@
-//! Consensus on conditional writes: counts the replicas' answers to claims and proposals. [`mews_store::apply_claim`] is a
+//! Consensus on conditional writes: counts the replicas' answers to claims and proposals. [`mews_store::claim`] is a
 //! replica's part.
 
 use bytes::Bytes;

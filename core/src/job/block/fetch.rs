@@ -362,7 +362,7 @@ async fn verify_or_fetch(
         Err(FetchError::AllFailed(reason)) => return Ok(FetchOutcome::Failed { reason }),
     };
     let len = payload.len();
-    // If the block is no longer needed by now, its file is an orphan, which `job::orphans` finds.
+    // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
     let held = Guard::Held { block };
     let then = dequeue_batch(cx, block, value.to_vec()).with_guard(held);
     match cx.store_block(view.node, compress_if_configured(view, payload), then).await {

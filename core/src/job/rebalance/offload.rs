@@ -1,6 +1,6 @@
 //! Offloads rows and blocks of partitions that other nodes hold after a change of the layout.
 //!
-//! First, `job::hand_over` sends rows to the present holders that lack them. Only after all are handed over, this node
+//! First, `job::rebalance::hand_over` sends rows to the present holders that lack them. Only after all are handed over, this node
 //! removes its own. It removes a reference only when every present holder of the block has answered, and each of them
 //! that needs the block has its file. The hook then queues the block to be deleted. Until then, this node is a source
 //! for holders that still have to fetch it.

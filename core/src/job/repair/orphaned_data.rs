@@ -159,7 +159,7 @@ async fn remove_referenced(
     Ok(())
 }
 
-/// Asks all holders. `job::intents` handles data with an open intent.
+/// Asks all holders. `job::gc::intents` handles data with an open intent.
 async fn has_open_intent(
     cx: Cx,
     view: &View,

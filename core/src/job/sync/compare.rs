@@ -40,7 +40,7 @@ const CONCURRENT_POSITIONS: usize = 16;
 const PIECES_PER_SPLIT: usize = 64;
 
 /// Rows that a peer hashes for the first question about a position. With cold caches on a busy hard disk, each page of
-/// some 16 rows takes a seek. That makes 64 seeks, far below [`PATIENCE`](crate::rpc::RPC_TIMEOUT).
+/// some 16 rows takes a seek. That makes 64 seeks, far below [`RPC_TIMEOUT`](crate::rpc::RPC_TIMEOUT).
 pub(super) const FIRST_WINDOW: u64 = 1024;
 
 /// Maximum rows per question. A peer with twice as many still reads them all.

@@ -10,7 +10,7 @@
 //! the quorum that overlaps with that of writes.
 //!
 //! A recovering node may have rows that were deleted long ago. Only other recovering nodes pull from it, until it has
-//! [removed](to_tombstone) those.
+//! [removed](deleted) those.
 
 mod compare;
 mod deleted;

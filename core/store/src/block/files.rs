@@ -55,7 +55,7 @@ pub struct BlockStoreOptions {
     /// Bytes that stay free on each file system, so that deletes still work when it is full. By default as much as
     /// [`Space::reserved_bytes`](super::disk::Space::reserved_bytes) says.
     pub reserve: Option<u64>,
-    /// Whether the database counts blocks ([`holds_blocks`](crate::read::has_block_counts)). Then a data directory without
+    /// Whether the database counts blocks ([`has_block_counts`](crate::read::has_block_counts)). Then a data directory without
     /// its marker file is an unmounted disk, and the store does not open.
     pub used_before: bool,
 }

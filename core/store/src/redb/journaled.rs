@@ -1,4 +1,4 @@
-//! Commits through a [`build_journal`], and its replay.
+//! Commits through a [`journal`], and its replay.
 
 use std::sync::{MutexGuard, PoisonError};
 

@@ -167,7 +167,7 @@ pub enum IntentRow {
 }
 
 impl IntentRow {
-    /// The intent of data that this node's current process writes for the row `find_referrer`.
+    /// The intent of data that this node's current process writes for the row `named_by`.
     pub fn writing(boot: u64, node: NodeId, named_by: Option<RowRef>) -> Self {
         Self::Writing { boot, node, referrer: named_by, abandoned: false }
     }
