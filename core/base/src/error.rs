@@ -56,6 +56,12 @@ pub enum PeerError {
     MetadataFull,
 }
 
+impl From<StoreError> for PeerError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
 impl PeerError {
     /// Whether a retry may succeed once other nodes are back or have room.
     pub fn is_temporary(&self) -> bool {

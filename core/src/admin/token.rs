@@ -23,13 +23,15 @@ use super::{
     row,
 };
 use crate::{
+    domain::pager::{Pager, Paging},
     quorum,
     s3::date,
     spelling,
-    store::{Batch, Op, Outcome, Read, Table},
+    store::{Batch, Op, Outcome, Table},
     table::{
         self,
         access::Lww,
+        key,
         token::{AdminTokenRow, Scope},
     },
     task::Cx,
@@ -138,12 +140,11 @@ pub(super) async fn list(
 
 /// All tokens that were not deleted. These are few. Deleted ones are skipped page by page.
 async fn read_all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, AdminError> {
-    let (mut found, mut from) = (Vec::new(), Vec::new());
-    loop {
-        let read = Read::Scan { table: Table::AdminToken, from, until: None, limit: PAGE_ROWS };
-        let rows = quorum::read_local(cx, view, read).await?.into_rows();
-        let Some((last, _)) = rows.last() else { return Ok(found) };
-        from = [&last[..], &[0]].concat();
+    let mut found = Vec::new();
+    let mut pager = Pager::local(cx, view, Table::AdminToken, key::ALL)
+        .limit(PAGE_ROWS)
+        .paging(Paging::UntilEmpty);
+    while let Some(rows) = pager.next_page().await? {
         for (key, value) in rows {
             let row: AdminTokenRow = table::decode(Table::AdminToken, &value)?;
             if !row.deleted {
@@ -151,6 +152,7 @@ async fn read_all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, A
             }
         }
     }
+    Ok(found)
 }
 
 pub(super) async fn get(

@@ -4,13 +4,13 @@ use serde_json::Value;
 
 use super::{api, call::Call, error::AdminError};
 use crate::{
+    domain::pager::{Pager, Paging},
     id::NodeId,
     node::status::Status,
     placement::{explain::BinarySize, layout::Layout},
-    quorum,
     rpc::AdminCall,
-    store::{Read, Table},
-    table::{self, CounterRow},
+    store::Table,
+    table::{self, CounterRow, key},
     task::Cx,
     view::View,
 };
@@ -38,10 +38,11 @@ pub(super) async fn get_node_statistics(
 }
 
 async fn sum_counters(cx: Cx, view: &View) -> Result<CounterRow, AdminError> {
-    let (mut sum, mut from) = (CounterRow::default(), Vec::new());
-    loop {
-        let read = Read::Scan { table: Table::Counter, from, until: None, limit: PAGE_ROWS };
-        let rows = quorum::read_local(cx, view, read).await?.into_rows();
+    let mut sum = CounterRow::default();
+    let mut pager = Pager::local(cx, view, Table::Counter, key::ALL)
+        .limit(PAGE_ROWS)
+        .paging(Paging::UntilEmpty);
+    while let Some(rows) = pager.next_page().await? {
         for (_, value) in &rows {
             let row: CounterRow = table::decode(Table::Counter, value)
                 .map_err(|error| AdminError::internal(error.to_string()))?;
@@ -49,11 +50,8 @@ async fn sum_counters(cx: Cx, view: &View) -> Result<CounterRow, AdminError> {
             sum.bytes = sum.bytes.saturating_add(row.bytes);
             sum.uploads = sum.uploads.saturating_add(row.uploads);
         }
-        match rows.into_iter().next_back() {
-            Some((last, _)) => from = [&last[..], &[0]].concat(),
-            None => return Ok(sum),
-        }
     }
+    Ok(sum)
 }
 
 /// Bytes in the cluster, without replication. Extrapolates from the nodes that respond, assuming partitions of equal

@@ -10,12 +10,13 @@ use crate::{
     domain::{
         bucket::create::{self, CreateOutcome, NewOwner, NewSettings},
         key::{self, KeySettings},
+        pager::{Pager, ScanSource},
     },
     effect::PeerError,
     quorum,
     rpc::Origin,
     seed::Seed,
-    store::{Read, StoreError, Table},
+    store::{StoreError, Table},
     table::{
         self,
         access::{AccessKeyRow, BucketRow, Permissions},
@@ -265,14 +266,10 @@ async fn find_quickstart_key(cx: Cx, view: &View) -> Result<FoundKey, Quickstart
 /// Searches the keys in this node's copy or, if `confirmed`, those of a majority.
 async fn scan_for_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, QuickstartError> {
     let mut found = FoundKey::None;
-    let mut from = Vec::new();
-    loop {
-        let rows = if confirmed {
-            quorum::scan_confirmed(cx, view, Table::AccessKey, from, PAGE_ROWS).await?
-        } else {
-            let scan = Read::Scan { table: Table::AccessKey, from, until: None, limit: PAGE_ROWS };
-            quorum::read_local(cx, view, scan).await?.into_rows()
-        };
+    let source = if confirmed { ScanSource::Majority } else { ScanSource::Node(view.node) };
+    let mut pager =
+        Pager::new(cx, view, source, Table::AccessKey, table::key::ALL).limit(PAGE_ROWS);
+    while let Some(rows) = pager.next_page().await? {
         for (id, bytes) in &rows {
             let row: AccessKeyRow = table::decode(Table::AccessKey, bytes)?;
             if row.name.value != KEY_NAME {
@@ -287,14 +284,8 @@ async fn scan_for_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, 
             }
             found = FoundKey::Deleted;
         }
-        match rows.into_iter().nth(PAGE_ROWS - 1) {
-            Some((mut last, _)) => {
-                last.push(0);
-                from = last;
-            }
-            None => return Ok(found),
-        }
     }
+    Ok(found)
 }
 
 /// The bucket to print with the key: [`DEFAULT_BUCKET`] if the key may use it, otherwise the first by name.

@@ -114,8 +114,7 @@ impl Target {
     /// The object with this key in [`Table::Object`].
     pub fn from_row_key(row_key: Vec<u8>) -> Option<Self> {
         let bucket = key::bucket_of(&row_key)?;
-        let shard = row_key.get(18..key::SHARD_PREFIX_LEN)?;
-        let shard = u16::from_be_bytes(shard.try_into().ok()?);
+        let shard = key::parse_shard(&row_key)?;
         Some(Self {
             bucket,
             shard,

@@ -10,6 +10,7 @@ pub mod lifecycle;
 pub mod limits;
 pub mod notification;
 pub mod object;
+pub(crate) mod pager;
 pub(crate) mod upload;
 pub(crate) mod version;
 pub mod website;

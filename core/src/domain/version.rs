@@ -260,8 +260,7 @@ async fn read_versions(
     resume: Option<VersionId>,
     are_enough: impl Fn(&[ObjectRow]) -> bool,
 ) -> Result<Vec<ObjectRow>, PeerError> {
-    let mut from = key::versions_prefix(row_key);
-    let until = key::after_prefix(&from);
+    let (mut from, until) = key::prefix_range(key::versions_prefix(row_key));
     let resume = resume.map(|id| key::version(row_key, Some(id))).unwrap_or_default();
     let mut versions = Vec::new();
     for limit in
@@ -277,7 +276,7 @@ async fn read_versions(
             }
         }
         let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) else { break };
-        from = [&last[..], &[0]].concat().max(resume.clone());
+        from = key::successor(last).max(resume.clone());
     }
     Ok(versions)
 }

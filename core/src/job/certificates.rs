@@ -12,15 +12,18 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{JobOutcome, PAGE_ROWS, scan_local};
+use super::JobOutcome;
 use crate::{
     acme::{
         Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate, Method,
         Validity,
     },
-    domain::certificate::{
-        ACCOUNT_PREFIX, CERTIFICATE_PREFIX, ORDER_PREFIX, OrderState, decode_value, name_from_key,
-        parse_row, row_key, to_json,
+    domain::{
+        certificate::{
+            ACCOUNT_PREFIX, CERTIFICATE_PREFIX, ORDER_PREFIX, OrderState, decode_value,
+            name_from_key, parse_row, row_key, to_json,
+        },
+        pager::Pager,
     },
     effect::PeerError,
     flow::Window,
@@ -129,18 +132,16 @@ async fn collect_settings<T: DeserializeOwned, V>(
     prefix: &str,
     keep: impl Fn(T) -> V,
 ) -> Result<BTreeMap<String, V>, PeerError> {
-    let (mut found, mut from) = (BTreeMap::new(), Some(row_key(prefix, "")));
-    let until = key::after_prefix(&row_key(prefix, ""));
-    while let Some(first) = from {
-        let page = scan_local(cx, view, Table::Setting, first, until.clone(), PAGE_ROWS).await?;
-        for (row_key, value) in &page.rows {
+    let mut found = BTreeMap::new();
+    let mut pager = Pager::local(cx, view, Table::Setting, key::prefix_range(row_key(prefix, "")));
+    while let Some(rows) = pager.next_page().await? {
+        for (row_key, value) in &rows {
             if let (Some(name), Some(contents)) =
                 (name_from_key(prefix, row_key), decode_value(Some(value))?)
             {
                 found.insert(name, keep(contents));
             }
         }
-        from = page.next;
     }
     Ok(found)
 }

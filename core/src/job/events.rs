@@ -12,14 +12,15 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobOutcome, PAGE_ROWS, RowPage, commit_local, commit_quorum, parse_position, remove_op,
-    scan_local, time_slice::TimeSlice,
+    JobOutcome, commit_local, commit_quorum, parse_position, remove_op, scan_from,
+    time_slice::TimeSlice,
 };
 use crate::{
     domain::{
         data::{Target, Version},
         notification::TEST_EVENT,
         object::{ObjectError, row},
+        pager::Pager,
     },
     effect::PeerError,
     flow::Window,
@@ -127,17 +128,14 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 async fn list_queued_webhooks(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
     let (mut webhooks, mut from) = (Vec::new(), Some(Vec::new()));
     while let Some(start) = from {
-        let page = scan_local(cx, view, Table::Event, start, None, 1).await?;
+        let page =
+            Pager::local(cx, view, Table::Event, (start, None)).limit(1).first_page().await?;
         let Some((row_key, _)) = page.rows.first() else { break };
         let webhook = key::webhook_of(row_key).unwrap_or_default();
-        from = key::after_prefix(&queue_prefix(webhook));
+        (_, from) = key::webhook_range(webhook);
         webhooks.push(webhook.to_owned());
     }
     Ok(webhooks)
-}
-
-fn queue_prefix(webhook: &str) -> Vec<u8> {
-    [webhook.as_bytes(), &[0]].concat()
 }
 
 /// Removes old delivery records. A webhook's events are nearly in the order of their deliveries, so a page without old
@@ -150,9 +148,9 @@ async fn prune_delivered(cx: Cx, view: &View) -> Result<(), PeerError> {
     };
     let mut from = Some(Vec::new());
     while let Some(start) = from {
-        let page = scan_local(cx, view, Table::Delivered, start, None, PAGE_ROWS).await?;
+        let page = scan_from(cx, view, Table::Delivered, &start).await?;
         let Some((first, _)) = page.rows.first() else { break };
-        let next_webhook = key::after_prefix(&queue_prefix(key::webhook_of(first).unwrap_or("")));
+        let (_, next_webhook) = key::webhook_range(key::webhook_of(first).unwrap_or(""));
         let old = page.rows.iter().filter(|(_, value)| is_old(value));
         let ops: Vec<Op> = old.map(|(key, _)| remove_op(Table::Delivered, key.clone())).collect();
         from = if ops.is_empty() { next_webhook } else { page.next };
@@ -223,30 +221,29 @@ impl WebhookQueue<'_> {
             state.logged_drops = queue.dropped;
             self.save_state(&state).await?;
         }
-        let until = key::after_prefix(&queue_prefix(webhook));
+        let (first, until) = key::webhook_range(webhook);
         let is_resumed = !state.resume_key.is_empty();
-        let mut from = queue_prefix(webhook).max(std::mem::take(&mut state.resume_key));
-        while !slice.is_over(cx) {
-            let page = scan_local(cx, view, Table::Event, from, until.clone(), PAGE_ROWS).await?;
-            let RowPage { rows, next } = page;
+        let from = first.max(std::mem::take(&mut state.resume_key));
+        let mut pager = Pager::local(cx, view, Table::Event, (from, until));
+        while !slice.is_over(cx)
+            && let Some(rows) = pager.next_page().await?
+        {
             let due = self.collect_due(rows, &mut state).await?;
             if !self.deliver_all(due, &mut state).await? {
                 return Ok(());
             }
-            let Some(next) = next else {
-                let is_configured = view.config.has_webhook(webhook);
-                if !is_configured {
-                    // There are only old events to drop.
-                    state.next_attempt = cx.now().wall.after(RETRY_DELAY_MAX);
-                }
-                // The next round begins at the start again.
-                return if is_resumed || !is_configured {
-                    self.save_state(&state).await
-                } else {
-                    Ok(())
-                };
-            };
-            from = next;
+        }
+        if pager.has_more() {
+            return Ok(());
+        }
+        let is_configured = view.config.has_webhook(webhook);
+        if !is_configured {
+            // There are only old events to drop.
+            state.next_attempt = cx.now().wall.after(RETRY_DELAY_MAX);
+        }
+        // The next round begins at the start again.
+        if is_resumed || !is_configured {
+            self.save_state(&state).await?;
         }
         Ok(())
     }
@@ -355,7 +352,7 @@ impl WebhookQueue<'_> {
             state.error = reason;
             state.next_attempt = self.cx.now().wall.after(pause);
         }
-        state.resume_key = [&queued.key[..], &[0]].concat();
+        state.resume_key = key::successor(&queued.key);
         self.save_state(state).await?;
         Ok(false)
     }

@@ -31,15 +31,16 @@ pub use mews_cluster::job::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
+    domain::pager::{PAGE_ROWS, Pager, RowPage},
     effect::PeerError,
-    id::{Hash, Position},
+    id::{Hash, Position, VersionId},
     node::{
         control::{Command, Report},
         pace::{RestAdvice, RestQuery, WorkKind},
     },
     quorum,
     seed::Seed,
-    store::{Batch, Op, Outcome, Read, SYNCED_LAYOUT_KEY, StoreError, Table, is_damaged},
+    store::{Batch, Op, Outcome, SYNCED_LAYOUT_KEY, StoreError, Table, is_damaged},
     table::{self, block::BlockCountRow, key},
     task::{Cx, Reason, Task},
     time::Instant,
@@ -120,7 +121,7 @@ async fn read_progress(cx: Cx, view: &View, job: Job) -> Option<Vec<(Vec<u8>, Ve
 
 /// The first rows of [`Table::Meta`] with this prefix.
 async fn scan_meta(cx: Cx, view: &View, prefix: &[u8], limit: usize) -> Result<RowPage, PeerError> {
-    scan_local(cx, view, Table::Meta, prefix.to_vec(), key::after_prefix(prefix), limit).await
+    Pager::local(cx, view, Table::Meta, key::prefix_range(prefix)).limit(limit).first_page().await
 }
 
 /// A row of [`Table::Meta`], if it exists. A damaged one is `Some(None)`.
@@ -156,9 +157,19 @@ async fn read_offload_state(cx: Cx, view: &View) -> Option<OffloadProgress> {
     offloaded.inspect_err(|error| log::error!("cannot read the state of offload: {error}")).ok()
 }
 
-/// Rows that a job reads and changes at a time. Their commit occupies the writer for some ten milliseconds, which
-/// bounds the delay of a request.
-const PAGE_ROWS: usize = 256;
+/// The page size for jobs that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.
+fn page_limit(table: Table) -> usize {
+    if table == Table::Manifest { 2 } else { PAGE_ROWS }
+}
+
+impl Pager<'_> {
+    /// Rests after a page, unless it was the last.
+    async fn rest(&self, work: WorkKind) {
+        if self.has_more() {
+            yield_to_requests(self.cx, work, self.began, 1).await;
+        }
+    }
+}
 
 /// Rests after the step that began at `began`, for as long as [`crate::node::pace`] says. If requests wait no longer
 /// than usual and the operator has set nothing, that is `times` the duration of the step.
@@ -181,45 +192,9 @@ async fn yield_to_requests(cx: Cx, work: WorkKind, began: Instant, times: u32) {
     }
 }
 
-/// A page of a range of rows.
-struct RowPage {
-    rows: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The first key of the next page; `None` after the last page.
-    next: Option<Vec<u8>>,
-}
-
-impl RowPage {
-    fn new(rows: Vec<(Vec<u8>, Vec<u8>)>, limit: usize) -> Self {
-        let last = rows.last().filter(|_| rows.len() >= limit);
-        // The smallest key greater than the last.
-        let next = last.map(|(key, _)| [key, &[0][..]].concat());
-        Self { rows, next }
-    }
-}
-
-async fn scan_local(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    from: Vec<u8>,
-    until: Option<Vec<u8>>,
-    limit: usize,
-) -> Result<RowPage, PeerError> {
-    let read = Read::Scan { table, from, until, limit };
-    Ok(RowPage::new(quorum::read_local(cx, view, read).await?.into_rows(), limit))
-}
-
-/// A page of rows at a position, from a read quorum.
-async fn scan_quorum(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    table: Table,
-    (from, until): (Vec<u8>, Option<Vec<u8>>),
-    limit: usize,
-) -> Result<RowPage, PeerError> {
-    let read = Read::Scan { table, from, until, limit };
-    Ok(RowPage::new(quorum::read(cx, view, position, read).await?.into_rows(), limit))
+/// A page of this node's rows, from this key on.
+async fn scan_from(cx: Cx, view: &View, table: Table, from: &[u8]) -> Result<RowPage, PeerError> {
+    Pager::local(cx, view, table, (from.to_vec(), None)).first_page().await
 }
 
 async fn commit_local(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError> {
@@ -262,8 +237,17 @@ fn remove_op(table: Table, key: Vec<u8>) -> Op {
 
 /// The ring position at the beginning of a sharded row's key.
 fn parse_position(table: Table, row_key: &[u8]) -> Result<Position, PeerError> {
-    let position = row_key.first_chunk().map(|bytes| Position(u16::from_be_bytes(*bytes)));
-    position.ok_or_else(|| malformed_key(table, row_key))
+    key::position_of(row_key).ok_or_else(|| malformed_key(table, row_key))
+}
+
+/// The block and the data in the key of a reference.
+fn parse_block_ref(row_key: &[u8]) -> Result<(Hash, VersionId), PeerError> {
+    key::parse_block_ref(row_key).ok_or_else(|| malformed_key(Table::BlockRef, row_key))
+}
+
+/// The block in a table that has one row for each.
+fn parse_block(table: Table, row_key: &[u8]) -> Result<Hash, PeerError> {
+    Hash::from_slice(row_key).ok_or_else(|| malformed_key(table, row_key))
 }
 
 fn malformed_key(table: Table, key: &[u8]) -> PeerError {

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{JobOutcome, commit_local, remove_op, scan_local};
+use super::{JobOutcome, commit_local, remove_op, scan_meta};
 use crate::{
     effect::{PeerError, SnapshotCommand},
     store::{Op, Table},
@@ -29,13 +29,9 @@ async fn list_recorded(
     view: &View,
     with_upgrades: bool,
 ) -> Result<Vec<Timestamp>, PeerError> {
-    let (from, until) = (key::SNAPSHOT_PREFIX.to_vec(), key::after_prefix(key::SNAPSHOT_PREFIX));
-    let page = scan_local(cx, view, Table::Meta, from, until, SNAPSHOTS_MAX).await?;
-    let at = |(row_key, _): (Vec<u8>, _)| {
-        let (at, suffix) = row_key.strip_prefix(key::SNAPSHOT_PREFIX)?.split_first_chunk()?;
-        (with_upgrades || suffix.is_empty()).then_some(Timestamp(u64::from_be_bytes(*at)))
-    };
-    Ok(page.rows.into_iter().filter_map(at).collect())
+    let rows = scan_meta(cx, view, key::SNAPSHOT_PREFIX, SNAPSHOTS_MAX).await?.rows;
+    let snapshots = rows.iter().filter_map(|(row_key, _)| key::parse_snapshot(row_key));
+    Ok(snapshots.filter(|(_, is_upgrade)| with_upgrades || !is_upgrade).map(|(at, _)| at).collect())
 }
 
 /// The snapshots on disk, oldest first.

@@ -209,7 +209,7 @@ impl BlockListCursor {
         for (row_key, value) in known {
             let row = table::decode::<BlockListRow>(Table::BlockList, value);
             let (Some(offset), Ok(row)) = (key::block_list_offset(row_key), row) else { return };
-            if offset != end || !row_key[2..].starts_with(&self.data.0) {
+            if offset != end || key::data_of(row_key) != Some(self.data) {
                 return;
             }
             end = offset + u64::from(row.len.max(1));
@@ -226,7 +226,7 @@ impl BlockListCursor {
         view: &View,
         position: Position,
     ) -> Result<(), PeerError> {
-        let until = key::after_prefix(&key::block_list(position, self.data, 0)[..18]);
+        let (_, until) = key::data_range(position, self.data);
         let from = key::block_list(position, self.data, self.next_offset);
         let read = Read::Scan { table: Table::BlockList, from, until, limit: BLOCK_LIST_PAGE };
         for (row_key, value) in quorum::read(cx, view, position, read).await?.into_rows() {

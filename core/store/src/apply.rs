@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_base::{
-    id::{BucketId, Hash, VersionId},
+    id::{BucketId, Hash},
     time::Timestamp,
 };
 
@@ -206,16 +206,15 @@ impl BatchApplier<'_> {
     /// Whether a row's data or upload has been dropped, or its bucket deleted, so that the row must not be stored again.
     fn is_void(&self, table: Table, row_key: &[u8]) -> Result<bool, StoreError> {
         if table == Table::Setting {
-            let bucket =
-                row_key.get(..16).ok_or_else(|| invalid_row_error(table, "key too short"))?;
+            let bucket = key::bucket_of_setting(row_key)
+                .ok_or_else(|| invalid_row_error(table, "key too short"))?;
             return self.is_bucket_deleted(bucket);
         }
         if !matches!(table, Table::Part | Table::Manifest | Table::BlockList) {
             return Ok(false);
         }
-        // Such keys begin with the intent's key: position and id.
         let intent_key =
-            row_key.get(..18).ok_or_else(|| invalid_row_error(table, "key too short"))?;
+            key::intent_of(row_key).ok_or_else(|| invalid_row_error(table, "key too short"))?;
         Ok(is_voided_by(table, read_intent(intent_key, self.writer)?))
     }
 
@@ -239,8 +238,8 @@ impl BatchApplier<'_> {
         if !self.ops.iter().any(closes_intent) {
             return Ok(());
         }
-        let upload = row_key.get(2..18).and_then(VersionId::from_slice);
-        let upload = upload.ok_or_else(|| invalid_row_error(table, "key too short"))?;
+        let upload =
+            key::data_of(row_key).ok_or_else(|| invalid_row_error(table, "key too short"))?;
         self.enqueue(self.at, &QueueItem::DropPart { position, upload, data, since: None })
     }
 
@@ -415,7 +414,11 @@ impl BatchApplier<'_> {
 
     /// Queues a job, due at `due` at the earliest. An equal job queued for that time may be running and have read the
     /// state before this change. So this one becomes another row, a millisecond later.
-    pub(super) fn enqueue(&mut self, due: Timestamp, job: &QueueItem) -> Result<(), StoreError> {
+    pub(super) fn enqueue(
+        &mut self,
+        mut due: Timestamp,
+        job: &QueueItem,
+    ) -> Result<(), StoreError> {
         if let QueueItem::Fetch { block } | QueueItem::Follow { block, .. } = job {
             let writer =
                 if let QueueItem::Follow { writer, .. } = job { Some(*writer) } else { None };
@@ -424,14 +427,13 @@ impl BatchApplier<'_> {
         }
         let value = table::encode(job);
         let hash = blake3::hash(&value);
-        let mut due = due.0;
+
         loop {
-            let mut key = due.to_be_bytes().to_vec();
-            key.extend_from_slice(&hash.as_bytes()[..8]);
+            let key = key::queue(due, &hash);
             if self.writer.get(Table::Queue, &key)?.is_none() {
                 return self.writer.put(Table::Queue, &key, &value);
             }
-            due = due.saturating_add(1);
+            due.0 = due.0.saturating_add(1);
         }
     }
 

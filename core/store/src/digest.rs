@@ -275,8 +275,7 @@ fn sum_fingerprints(
     from: [u8; 3],
     last: [u8; 3],
 ) -> Result<Fingerprint, StoreError> {
-    // The least key greater than `last`.
-    let until = [&last[..], &[0]].concat();
+    let until = key::successor(&last);
     let mut sum = Fingerprint::default();
     let mut cursor = snapshot.cursor(Table::Fingerprint, &from, Some(&until))?;
     while cursor.advance()? {

@@ -31,8 +31,7 @@ pub(super) fn short_key_error(table: Table, row_key: &[u8]) -> StoreError {
 
 /// The bucket in a key that begins with an index shard's prefix.
 fn parse_bucket_id(table: Table, row_key: &[u8]) -> Result<BucketId, StoreError> {
-    let bucket = row_key.get(2..18).and_then(BucketId::from_slice);
-    bucket.ok_or_else(|| short_key_error(table, row_key))
+    key::bucket_of(row_key).ok_or_else(|| short_key_error(table, row_key))
 }
 
 /// The objects, bytes and versions that a row adds to its bucket's counters.
@@ -375,7 +374,7 @@ fn count_part_bytes(
     row_key: &[u8],
     delta: i128,
 ) -> Result<(), StoreError> {
-    let upload = row_key.get(..18).ok_or_else(|| short_key_error(Table::Part, row_key))?;
+    let upload = key::intent_of(row_key).ok_or_else(|| short_key_error(Table::Part, row_key))?;
     match find_upload_bucket(&*applier.writer, upload)? {
         Some(bucket) => applier.add_part_bytes(bucket, delta),
         None => Ok(()),
@@ -405,8 +404,7 @@ pub(super) fn on_part_merged(
     }
     let Some(before) = &merged.before else { return Ok(()) };
     let position = parse_position(Table::Part, row_key)?;
-    let upload = row_key.get(2..18).and_then(VersionId::from_slice);
-    let upload = upload.ok_or_else(|| short_key_error(Table::Part, row_key))?;
+    let upload = key::data_of(row_key).ok_or_else(|| short_key_error(Table::Part, row_key))?;
     let at = applier.at;
     for lost in [before.data, merged.incoming.data] {
         if lost != merged.after.data {
@@ -427,9 +425,8 @@ pub(super) fn on_intent_merged(
         IntentRow::Writing { .. } | IntentRow::Abandoned => Ok(()),
         IntentRow::Done => queue_collection(applier, Table::Intent, row_key, written),
         IntentRow::Dropped => {
-            let position = parse_position(Table::Intent, row_key)?;
-            let data = row_key.get(2..).and_then(VersionId::from_slice);
-            let data = data.ok_or_else(|| short_key_error(Table::Intent, row_key))?;
+            let (position, data) = key::parse_intent(row_key)
+                .ok_or_else(|| short_key_error(Table::Intent, row_key))?;
             applier.enqueue(applier.at, &QueueItem::DropData { position, data, unless: None })?;
             queue_collection(applier, Table::Intent, row_key, written)
         }
@@ -444,10 +441,8 @@ pub(super) fn on_block_ref_changed(
     before: Option<BlockRefRow>,
     after: Option<BlockRefRow>,
 ) -> Result<(), StoreError> {
-    let malformed = || short_key_error(Table::BlockRef, row_key);
-    let (hash, data) = row_key.split_at_checked(32).ok_or_else(malformed)?;
-    let block = Hash::from_slice(hash).ok_or_else(malformed)?;
-    VersionId::from_slice(data).ok_or_else(malformed)?;
+    let (block, _) =
+        key::parse_block_ref(row_key).ok_or_else(|| short_key_error(Table::BlockRef, row_key))?;
     let live = |row: Option<BlockRefRow>| i64::from(row.is_some_and(BlockRefRow::is_live));
     let change = live(after) - live(before);
     if change == 0 || applier.replaces_damaged {

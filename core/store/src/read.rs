@@ -112,7 +112,7 @@ fn read_first_blocks(
     snapshot: &dyn Snapshot,
 ) -> Result<Rows, StoreError> {
     let first = key::block_list(position, data, 0);
-    let until = key::after_prefix(&first[..first.len() - size_of::<u64>()]);
+    let until = key::intent_of(&first).and_then(key::after_prefix);
     let mut rows = Vec::new();
     let mut cursor = snapshot.cursor(Table::BlockList, &first, until.as_deref())?;
     while rows.len() < ObjectReply::BLOCK_ROWS_MAX && cursor.advance()? {
@@ -146,11 +146,5 @@ pub fn has_lost_rows(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
 
 /// The ring position at the beginning of every key of a sharded table.
 pub(super) fn parse_position(table: Table, row_key: &[u8]) -> Result<Position, StoreError> {
-    match row_key {
-        [high, low, ..] => Ok(Position(u16::from_be_bytes([*high, *low]))),
-        [] | [_] => Err(StoreError::Damaged {
-            table,
-            reason: format!("key {} is too short", hex::encode(row_key)),
-        }),
-    }
+    key::position_of(row_key).ok_or_else(|| super::hook::short_key_error(table, row_key))
 }

@@ -121,9 +121,8 @@ fn recount_blocks(
 ) -> Result<RecountResult, StoreError> {
     let mut actual: BTreeMap<Hash, u64> = BTreeMap::new();
     let block_of = |table, row_key: &[u8]| {
-        let block = row_key.get(..32).and_then(Hash::from_slice);
         let short = || StoreError::Damaged { table, reason: "key too short".to_owned() };
-        block.ok_or_else(short)
+        key::block_of(row_key).ok_or_else(short)
     };
     // Collect the blocks of both tables, in order.
     for table in [Table::BlockRef, Table::BlockCount] {
@@ -254,8 +253,7 @@ fn recount_fingerprints(
     at: Position,
 ) -> Result<RecountResult, StoreError> {
     let mut result = RecountResult::default();
-    let first = at.0.to_be_bytes();
-    let until = key::after_prefix(&first);
+    let (first, until) = key::position_range(at);
     // Fingerprints of full-copy tables are at position 0.
     let full_copy = FULL_COPY_TABLES.into_iter().filter(|_| at == Position(0));
     for table in SHARDED_TABLES.into_iter().chain(full_copy) {

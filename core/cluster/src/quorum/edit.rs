@@ -57,7 +57,7 @@ pub async fn list_confirmed_rows<R: Row>(
             }
         }
         match last {
-            Some(last) => from = [&last[..], &[0]].concat(),
+            Some(last) => from = table::key::successor(&last),
             None => return Ok(all),
         }
     }

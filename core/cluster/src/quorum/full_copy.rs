@@ -24,6 +24,19 @@ pub async fn read_local(cx: Cx, view: &View, read: Read) -> Result<Answer, PeerE
     cx.read(view.node, read).await
 }
 
+/// Reads from one holder, which may be this node. While this node recovers, its own rows prove nothing.
+pub async fn read_holder(
+    cx: Cx,
+    view: &View,
+    holder: NodeId,
+    read: Read,
+) -> Result<Answer, PeerError> {
+    if holder == view.node && view.recovering {
+        return Err(PeerError::Syncing);
+    }
+    cx.read(holder, read).await
+}
+
 /// The rows at these keys of the full-copy tables, in order, as the own node has them. If one is damaged here, as a
 /// quorum has them.
 pub async fn get_local(

@@ -17,13 +17,11 @@ use crate::{
         chore::{BlockChore, BlockHealth, ChoreReport},
         encoding,
     },
+    domain::pager::Pager,
     effect::PeerError,
     flow::{Either, Window, either},
     id::{Hash, Position},
-    job::{
-        JobOutcome, commit_local, is_referenced, malformed_key, remove_op, scan_local,
-        time_slice::TimeSlice,
-    },
+    job::{JobOutcome, commit_local, is_referenced, parse_block, remove_op, time_slice::TimeSlice},
     node::{control::Command, pace::WorkKind},
     quorum,
     store::{Batch, Guard, Op, Outcome, Read, Table, is_damaged},
@@ -92,30 +90,26 @@ impl FetchRun {
 /// more, and only dequeues the blocks that are present or not needed. Then the run fails with that reason.
 pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx, view);
-    requeue_failed(cx, view, slice).await?;
-    let mut from = Vec::new();
+    requeue_failed(cx, view).await?;
     let mut progress = load_progress(cx, view).await?;
     let run = FetchRun { sources: BlockSources::new(view), stop_reason: OnceLock::new() };
     let end = || run.stop_reason.get().cloned().map_or(Ok(()), Err);
-    loop {
-        let began = cx.now().mono;
-        let page = scan_local(cx, view, Table::Fetch, from, None, PAGE_BLOCKS).await?;
-        if !page.rows.is_empty() {
+    let mut pager = Pager::local(cx, view, Table::Fetch, key::ALL).limit(PAGE_BLOCKS);
+    while let Some(rows) = pager.next_page().await? {
+        if !rows.is_empty() {
             if progress.checked == 0 {
                 progress.since = cx.now().wall;
             }
-            let work = process_page(cx, view, slice, page.rows, &run, &mut progress);
+            let work = process_page(cx, view, slice, rows, &run, &mut progress);
             let (Either::Left(worked) | Either::Right(worked)) =
                 either(work, report_counts(cx, view)).await;
             save_progress(cx, view, &progress).await?;
             worked?;
         }
-        match page.next {
-            Some(_) if slice.is_over(cx) => return end().map(|()| JobOutcome::Paused),
-            Some(next) => from = next,
-            None => break,
+        if pager.has_more() && slice.is_over(cx) {
+            return end().map(|()| JobOutcome::Paused);
         }
-        slice.rest(cx, WorkKind::Recovery, began).await;
+        pager.rest(WorkKind::Recovery).await;
     }
     end()?;
     reset_progress_if_done(cx, view, progress).await?;
@@ -165,17 +159,13 @@ async fn save_progress(cx: Cx, view: &View, row: &FetchedRow) -> Result<(), Peer
 
 /// Queues failed blocks again whose retry delay is over, or whose holder is back. While many blocks cannot be fetched, each run reads all their
 /// rows, of some 200 bytes each, with the rest of the slice after each page.
-async fn requeue_failed(cx: Cx, view: &View, slice: TimeSlice) -> Result<(), PeerError> {
-    let mut from = Vec::new();
-    loop {
-        let began = cx.now().mono;
-        let page =
-            scan_local(cx, view, Table::BlockError, from, None, crate::job::PAGE_ROWS).await?;
+async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let mut pager = Pager::local(cx, view, Table::BlockError, key::ALL);
+    while let Some(rows) = pager.next_page().await? {
         let now = cx.now().wall;
         let mut ops = Vec::new();
-        for (row_key, value) in page.rows {
-            let block = Hash::from_slice(&row_key);
-            let block = block.ok_or_else(|| malformed_key(Table::BlockError, &row_key))?;
+        for (row_key, value) in rows {
+            let block = parse_block(Table::BlockError, &row_key)?;
             let mut row = if is_damaged(Table::BlockError, &value) {
                 BlockErrorRow {
                     errors: 1,
@@ -208,10 +198,9 @@ async fn requeue_failed(cx: Cx, view: &View, slice: TimeSlice) -> Result<(), Pee
         if !ops.is_empty() {
             commit_local(cx, view, ops).await?;
         }
-        let Some(next) = page.next else { return Ok(()) };
-        from = next;
-        slice.rest(cx, WorkKind::Recovery, began).await;
+        pager.rest(WorkKind::Recovery).await;
     }
+    Ok(())
 }
 
 /// The retry delay after this many failures in a row.
@@ -280,7 +269,7 @@ async fn process_block(
     value: Vec<u8>,
     run: &FetchRun,
 ) -> Result<FetchOutcome, PeerError> {
-    let block = Hash::from_slice(&row_key).ok_or_else(|| malformed_key(Table::Fetch, &row_key))?;
+    let block = parse_block(Table::Fetch, &row_key)?;
     let began = cx.now().mono;
     let outcome = verify_or_fetch(cx, view, block, &value, run).await?;
     record_metrics(view, &outcome, cx.now().mono.since(began));

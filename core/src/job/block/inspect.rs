@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::fetch::{self, FetchedRow};
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
     id::{Hash, VersionId},
-    job::{FetchProgress, commit_local, malformed_key, repair},
+    job::{FetchProgress, commit_local, parse_block, parse_block_ref, repair},
     quorum,
     store::{Op, Read, Table},
     table::{
@@ -57,12 +58,10 @@ pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, Pe
     let (count, queued, error) = (next(), next(), next());
     let count = count.map(|value| table::decode::<BlockCountRow>(Table::BlockCount, &value));
     let error = error.map(|value| table::decode::<BlockErrorRow>(Table::BlockError, &value));
-    let until = key::after_prefix(&block_key);
-    let read = Read::Scan { table: Table::BlockRef, from: block_key, until, limit: REFS_MAX };
-    let rows = quorum::read_local(cx, view, read).await?.into_rows().into_iter();
-    let referrers = rows.map(|(row_key, value)| {
-        let data = row_key.get(32..).and_then(VersionId::from_slice);
-        let data = data.ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
+    let pager = Pager::local(cx, view, Table::BlockRef, key::prefix_range(block_key));
+    let rows = pager.limit(REFS_MAX).first_page().await?.rows;
+    let referrers = rows.into_iter().map(|(row_key, value)| {
+        let (_, data) = parse_block_ref(&row_key)?;
         let row = table::decode(Table::BlockRef, &value).map_err(PeerError::Store)?;
         Ok(Referrer { data, row })
     });
@@ -82,16 +81,12 @@ pub async fn list_errors(
     view: &View,
     after: Option<Hash>,
 ) -> Result<Vec<(Hash, BlockErrorRow)>, PeerError> {
-    let from = after.map_or_else(Vec::new, |after| [&after.0[..], &[0]].concat());
-    let read = Read::Scan { table: Table::BlockError, from, until: None, limit: ERRORS_PER_PAGE };
-    let rows = quorum::read_local(cx, view, read).await?.into_rows().into_iter();
-    rows.map(|(row_key, value)| {
-        let block = Hash::from_slice(&row_key);
-        let block = block.ok_or_else(|| malformed_key(Table::BlockError, &row_key))?;
-        let row = table::decode(Table::BlockError, &value).map_err(PeerError::Store)?;
-        Ok((block, row))
-    })
-    .collect()
+    let from = after.map_or_else(Vec::new, |after| key::successor(&after.0));
+    let pager = Pager::local(cx, view, Table::BlockError, (from, None)).limit(ERRORS_PER_PAGE);
+    let decode = |(row_key, value): (Vec<u8>, Vec<u8>)| {
+        Ok((parse_block(Table::BlockError, &row_key)?, table::decode(Table::BlockError, &value)?))
+    };
+    pager.first_page().await?.rows.into_iter().map(decode).collect()
 }
 
 /// Queues these blocks to be checked at once, and fetched if necessary.

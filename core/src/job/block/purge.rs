@@ -6,13 +6,14 @@ use crate::{
     domain::{
         data::{Target, Version},
         object::lock,
+        pager::Pager,
         version,
     },
     effect::PeerError,
     id::{Hash, Position, VersionId},
-    job::{PAGE_ROWS, malformed_key, scan_quorum},
+    job::{malformed_key, page_limit, parse_block_ref},
     quorum,
-    store::{Batch, Guard, Op, Outcome, Read, Table},
+    store::{Batch, Guard, Op, Outcome, Table},
     table::{
         self,
         block::BlockRefRow,
@@ -26,9 +27,6 @@ use crate::{
 
 /// References per purge, of 16 bytes each. More references take another purge.
 pub const REFS_MAX: usize = 10_000;
-
-/// Manifest pages per read, of 500 parts and about 40 KiB each.
-const MANIFESTS_PER_READ: usize = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PurgeCounts {
@@ -46,15 +44,13 @@ pub struct PurgeCounts {
 /// shards that these are in. After an error, what was purged stays purged, and the purge may be repeated.
 pub async fn purge_block(cx: Cx, view: &View, block: Hash) -> Result<PurgeCounts, PeerError> {
     let view = &view.for_deletion();
-    let from = key::block_count(block);
-    let until = key::after_prefix(&from);
-    let read = Read::Scan { table: Table::BlockRef, from, until, limit: REFS_MAX };
-    let rows = quorum::read(cx, view, Position::of_block(block), read).await?.into_rows();
+    let references = key::prefix_range(key::block_count(block));
+    let pager = Pager::quorum(cx, view, Position::of_block(block), Table::BlockRef, references);
+    let rows = pager.limit(REFS_MAX).first_page().await?.rows;
     let mut purged = PurgeCounts { more: rows.len() >= REFS_MAX, ..PurgeCounts::default() };
     let mut by_owner: BTreeMap<Position, BTreeSet<VersionId>> = BTreeMap::new();
     for (row_key, value) in rows {
-        let data = row_key.get(32..).and_then(VersionId::from_slice);
-        let data = data.ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
+        let (_, data) = parse_block_ref(&row_key)?;
         match table::decode(Table::BlockRef, &value).map_err(PeerError::Store)? {
             BlockRefRow::Live { owner: Some(owner) } => {
                 by_owner.entry(owner).or_default().insert(data);
@@ -76,20 +72,24 @@ async fn purge_position(
     data: &BTreeSet<VersionId>,
     purged: &mut PurgeCounts,
 ) -> Result<(), PeerError> {
+    let scan = |table| {
+        Pager::quorum(cx, view, position, table, key::position_range(position))
+            .limit(page_limit(table))
+    };
     let mut uploads = BTreeSet::new();
     for table in [Table::Manifest, Table::Part] {
-        let mut rows = PositionScan::new(position, table);
-        while let Some(page) = rows.next(cx, view).await? {
+        let mut pager = scan(table);
+        while let Some(page) = pager.next_page().await? {
             for (row_key, value) in page {
                 if contains_data(table, &value, data)? {
-                    let upload = row_key.get(2..18).and_then(VersionId::from_slice);
+                    let upload = key::data_of(&row_key);
                     uploads.insert(upload.ok_or_else(|| malformed_key(table, &row_key))?);
                 }
             }
         }
     }
-    let mut rows = PositionScan::new(position, Table::Object);
-    while let Some(page) = rows.next(cx, view).await? {
+    let mut pager = scan(Table::Object);
+    while let Some(page) = pager.next_page().await? {
         for (row_key, value) in page {
             let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
             let is_affected = match &row.content {
@@ -103,8 +103,8 @@ async fn purge_position(
             }
         }
     }
-    let mut rows = PositionScan::new(position, Table::Upload);
-    while let Some(page) = rows.next(cx, view).await? {
+    let mut pager = scan(Table::Upload);
+    while let Some(page) = pager.next_page().await? {
         for (row_key, value) in page {
             let row: UploadRow = table::decode(Table::Upload, &value).map_err(PeerError::Store)?;
             let parts = key::parse_key_and_id(&row_key);
@@ -189,30 +189,4 @@ async fn replace_if_unchanged(
     let batch = Batch::new(cx.now().wall, vec![op]).with_guard(unchanged);
     let outcome = quorum::write(cx, view, position, batch).await?;
     Ok(matches!(outcome, Outcome::Applied(_)))
-}
-
-/// All rows of a position from a quorum of its replicas, page by page.
-struct PositionScan {
-    position: Position,
-    table: Table,
-    from: Option<Vec<u8>>,
-}
-
-impl PositionScan {
-    fn new(position: Position, table: Table) -> Self {
-        Self { position, table, from: Some(position.0.to_be_bytes().to_vec()) }
-    }
-
-    async fn next(
-        &mut self,
-        cx: Cx,
-        view: &View,
-    ) -> Result<Option<Vec<(Vec<u8>, Vec<u8>)>>, PeerError> {
-        let Some(from) = self.from.take() else { return Ok(None) };
-        let range = (from, key::after_prefix(&self.position.0.to_be_bytes()));
-        let limit = if self.table == Table::Manifest { MANIFESTS_PER_READ } else { PAGE_ROWS };
-        let page = scan_quorum(cx, view, self.position, self.table, range, limit).await?;
-        self.from = page.next;
-        Ok(Some(page.rows))
-    }
 }

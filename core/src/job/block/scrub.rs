@@ -12,16 +12,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     block::chore::{BlockChore, BlockHealth, ChoreReport},
+    domain::pager::Pager,
     effect::PeerError,
     id::Hash,
     job::{
-        JobOutcome, commit_local, is_referenced, malformed_key, remove_op, repair,
+        JobOutcome, commit_local, is_referenced, parse_block, remove_op, repair,
         time_slice::TimeSlice, yield_to_requests,
     },
     node::pace::WorkKind,
     quorum,
-    store::{Batch, Guard, Op, Read, Table},
-    table::{self, queue::QueueItem},
+    store::{Batch, Guard, Op, Table},
+    table::{self, key, queue::QueueItem},
     task::Cx,
     time::Timestamp,
     view::View,
@@ -196,15 +197,15 @@ pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> 
     let control = load_control(cx, view).await?;
     let started = row.map(|row| row.started);
     let row = row.unwrap_or_else(|| ScrubRow::new(Timestamp(0)));
-    let share = row.after.map_or(0, |hash| (u32::from(hash.0[0]) << 8) | u32::from(hash.0[1]));
-    let thousandths = if row.ended { 1000 } else { (share * 1000) >> 16 };
+    let checked = row.after.map_or(0, |hash| key::thousandths_before(&hash.0));
+    let thousandths = if row.ended { 1000 } else { checked };
     Ok(ScrubStatus {
         started,
         ended: row.ended,
-        thousandths: u16::try_from(thousandths).expect("at most 1000"),
+        thousandths,
         checked: row.checked,
         bad_blocks: row.bad_blocks,
-        time_left: time_left(&row, thousandths, control, view, cx.now().wall),
+        time_left: time_left(&row, thousandths.into(), control, view, cx.now().wall),
         paused_until: control.paused_until.filter(|_| control.is_paused(cx.now().wall)),
     })
 }
@@ -325,14 +326,11 @@ async fn list_next_blocks(
     row: &ScrubRow,
     target: Option<Hash>,
 ) -> Result<Vec<Hash>, PeerError> {
-    let from = row.after.map_or_else(Vec::new, |after| [&after.0[..], &[0]].concat());
+    let from = row.after.map_or_else(Vec::new, |after| key::successor(&after.0));
     let until = target.map(|target| target.0.to_vec());
-    let read = Read::Scan { table: Table::BlockCount, from, until, limit: PAGE_BLOCKS };
-    let rows = quorum::read_local(cx, view, read).await?.into_rows().into_iter();
-    rows.map(|(row_key, _)| {
-        Hash::from_slice(&row_key).ok_or_else(|| malformed_key(Table::BlockCount, &row_key))
-    })
-    .collect()
+    let pager = Pager::local(cx, view, Table::BlockCount, (from, until)).limit(PAGE_BLOCKS);
+    let rows = pager.first_page().await?.rows;
+    rows.iter().map(|(row_key, _)| parse_block(Table::BlockCount, row_key)).collect()
 }
 
 /// Whether the block is sound or no longer needed. Otherwise queues it to be fetched.

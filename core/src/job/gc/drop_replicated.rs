@@ -11,13 +11,11 @@ use crate::{
     domain::{
         data::{Target, drop_reference_op, intent_op},
         object::{ObjectError, register},
+        pager::{Pager, Paging},
     },
     effect::PeerError,
     id::{Hash, NodeId, Position, VersionId},
-    job::{
-        PAGE_ROWS, RowPage, commit_local, commit_quorum, malformed_key, remove_op, scan_local,
-        scan_quorum, yield_to_requests,
-    },
+    job::{commit_local, commit_quorum, malformed_key, remove_op},
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
     store::{Read, Table},
@@ -97,13 +95,10 @@ pub(crate) async fn mark_dropped(cx: Cx, view: &View, listed: DataRef) -> Result
 /// Whether this node or a read quorum has rows under an id.
 async fn has_rows(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerError> {
     let DataRef { position, id } = listed;
-    let from = key::intent(position, id);
-    let until = key::after_prefix(&from);
     for table in [Table::Intent, Table::BlockList, Table::Part, Table::Manifest] {
-        let range = (from.clone(), until.clone());
-        let here = scan_local(cx, view, table, from.clone(), until.clone(), 1).await?;
-        if !here.rows.is_empty()
-            || !scan_quorum(cx, view, position, table, range, 1).await?.rows.is_empty()
+        let range = key::data_range(position, id);
+        if Pager::local(cx, view, table, range.clone()).has_rows().await?
+            || Pager::quorum(cx, view, position, table, range).has_rows().await?
         {
             return Ok(true);
         }
@@ -156,7 +151,7 @@ async fn is_referenced(
     listed: DataRef,
     row_key: &[u8],
 ) -> Result<bool, PeerError> {
-    let is_named = |value: &[u8]| {
+    let is_named = |value: &[u8]| -> Result<bool, PeerError> {
         let row: ObjectRow = table::decode(Table::Object, value).map_err(PeerError::Store)?;
         Ok(match row.content {
             Content::Blocks(_, data) => data.data == listed.id,
@@ -169,7 +164,7 @@ async fn is_referenced(
     } else {
         row_key.to_vec()
     };
-    let versions = key::versions_prefix(&current);
+    let versions = key::prefix_range(key::versions_prefix(&current));
     // First the current version: once another one replaces it, it is among the others.
     let version = key::is_version(row_key).then(|| row_key.to_vec());
     let null_version = key::version(&current, None);
@@ -185,19 +180,15 @@ async fn is_referenced(
             return Ok(true);
         }
     }
-    let (mut from, until) = (versions.clone(), key::after_prefix(&versions));
     let mut has_versions = false;
-    loop {
-        let range = (from, until.clone());
-        let page = scan_quorum(cx, view, listed.position, Table::Object, range, PAGE_ROWS).await?;
-        for (_, value) in &page.rows {
+    let mut pager = Pager::quorum(cx, view, listed.position, Table::Object, versions.clone());
+    while let Some(rows) = pager.next_page().await? {
+        for (_, value) in &rows {
             has_versions = true;
             if is_named(value)? {
                 return Ok(true);
             }
         }
-        let Some(next) = page.next else { break };
-        from = next;
     }
     let is_null = row_key == null_version || !key::is_version(row_key) && has_versions;
     if !is_null {
@@ -205,24 +196,13 @@ async fn is_referenced(
     }
     // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
     for holder in view.ring.possible_holders(listed.position) {
-        let mut from = Some(versions.clone());
-        while let Some(first) = from {
-            let read = Read::Scan {
-                table: Table::Object,
-                from: first,
-                until: until.clone(),
-                limit: PAGE_ROWS,
-            };
-            let page = RowPage::new(
-                reference_check::read_holder(cx, view, holder, read).await?.into_rows(),
-                PAGE_ROWS,
-            );
-            for (_, value) in &page.rows {
+        let mut pager = Pager::holder(cx, view, holder, Table::Object, versions.clone());
+        while let Some(rows) = pager.next_page().await? {
+            for (_, value) in &rows {
                 if is_named(value)? {
                     return Ok(true);
                 }
             }
-            from = page.next;
         }
     }
     Ok(false)
@@ -232,16 +212,12 @@ async fn is_referenced(
 async fn remove_local_rows(cx: Cx, view: &View, listed: DataRef) -> Result<(), PeerError> {
     upload_cleanup::remove_local_rows(cx, view, listed).await?;
     let DataRef { position, id } = listed;
-    let mut first = key::block_list(position, id, 0);
-    first.truncate(first.len() - size_of::<u64>());
-    let until = key::after_prefix(&first);
-    loop {
-        let began = cx.now().mono;
-        let page =
-            scan_local(cx, view, Table::BlockList, first.clone(), until.clone(), PAGE_ROWS).await?;
-        let mut blocks = Vec::with_capacity(page.rows.len());
-        let mut ops = Vec::with_capacity(page.rows.len());
-        for (row_key, value) in page.rows {
+    let list = key::data_range(position, id);
+    let mut pager = Pager::local(cx, view, Table::BlockList, list).paging(Paging::Draining);
+    while let Some(rows) = pager.next_page().await? {
+        let mut blocks = Vec::with_capacity(rows.len());
+        let mut ops = Vec::with_capacity(rows.len());
+        for (row_key, value) in rows {
             let row = table::decode::<BlockListRow>(Table::BlockList, &value);
             blocks.push(row.map_err(PeerError::Store)?.block);
             ops.push(remove_op(Table::BlockList, row_key));
@@ -250,11 +226,9 @@ async fn remove_local_rows(cx: Cx, view: &View, listed: DataRef) -> Result<(), P
         if !ops.is_empty() {
             commit_local(cx, view, ops).await?;
         }
-        if page.next.is_none() {
-            return Ok(());
-        }
-        yield_to_requests(cx, WorkKind::Backlog, began, 1).await;
+        pager.rest(WorkKind::Backlog).await;
     }
+    Ok(())
 }
 
 /// Drops the references of the data to these blocks, in one batch for each replica set. The other replicas of the list
@@ -406,11 +380,7 @@ async fn is_used_by_any(
             DataKind::Upload(_) => {
                 let from = key::manifest(position, id, 0);
                 let until = Some(key::manifest(position, id, u16::MAX));
-                let manifest = Read::Scan { table: Table::Manifest, from, until, limit: 1 };
-                !reference_check::read_holder(cx, view, *holder, manifest)
-                    .await?
-                    .into_rows()
-                    .is_empty()
+                Pager::holder(cx, view, *holder, Table::Manifest, (from, until)).has_rows().await?
             }
         };
         if uses {

@@ -2,11 +2,14 @@
 //! deleted later. For data on several nodes see [`super::drop_replicated`].
 
 use crate::{
-    domain::data::drop_reference_op,
+    domain::{
+        data::drop_reference_op,
+        pager::{Pager, Paging},
+    },
     effect::PeerError,
     flow::Window,
     id::{Position, VersionId},
-    job::{PAGE_ROWS, commit_quorum, remove_op, scan_quorum, yield_to_requests},
+    job::{commit_quorum, remove_op},
     node::pace::WorkKind,
     quorum,
     store::{Batch, Op, Table},
@@ -26,16 +29,13 @@ pub(crate) async fn drop_data(
     position: Position,
     data: VersionId,
 ) -> Result<(), PeerError> {
-    let mut first = key::block_list(position, data, 0);
-    first.truncate(first.len() - size_of::<u64>());
-    let until = key::after_prefix(&first);
-    loop {
-        let began = cx.now().mono;
-        let range = (first.clone(), until.clone());
-        let page = scan_quorum(cx, view, position, Table::BlockList, range, PAGE_ROWS).await?;
-        let mut ops = Vec::with_capacity(2 * page.rows.len());
+    let list = key::data_range(position, data);
+    let mut pager =
+        Pager::quorum(cx, view, position, Table::BlockList, list).paging(Paging::Draining);
+    while let Some(rows) = pager.next_page().await? {
+        let mut ops = Vec::with_capacity(2 * rows.len());
         let mut elsewhere = Vec::new();
-        for (row_key, value) in page.rows {
+        for (row_key, value) in rows {
             let block = table::decode::<BlockListRow>(Table::BlockList, &value);
             let block = block.map_err(PeerError::Store)?.block;
             let reference = drop_reference_op(view, block, data);
@@ -51,11 +51,9 @@ pub(crate) async fn drop_data(
         if !ops.is_empty() {
             commit_quorum(cx, view, position, ops).await?;
         }
-        if page.next.is_none() {
-            return Ok(());
-        }
-        yield_to_requests(cx, WorkKind::Backlog, began, 1).await;
+        pager.rest(WorkKind::Backlog).await;
     }
+    Ok(())
 }
 
 async fn drop_remote_references(

@@ -2,13 +2,14 @@
 
 use super::drop_replicated::{self, DataKind, DataRef};
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
-    id::{NodeId, Position, VersionId},
-    job::{JobOutcome, PAGE_ROWS, malformed_key, scan_local, yield_to_requests},
+    id::{NodeId, VersionId},
+    job::{JobOutcome, malformed_key},
     node::pace::WorkKind,
     store::{StoreError, Table},
     table::{
-        self,
+        self, key,
         upload::{IntentRow, RowRef},
     },
     task::Cx,
@@ -19,13 +20,11 @@ use crate::{
 /// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running process: their writers
 /// are alive and may take any time, or have panicked, and then the next start cleans up.
 pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    let mut from = Vec::new();
     let mut dropped = 0_u64;
     let mut verdict = JobOutcome::Done;
-    loop {
-        let began = cx.now().mono;
-        let page = scan_local(cx, view, Table::Intent, from, None, PAGE_ROWS).await?;
-        for (row_key, value) in page.rows {
+    let mut pager = Pager::local(cx, view, Table::Intent, key::ALL);
+    while let Some(rows) = pager.next_page().await? {
+        for (row_key, value) in rows {
             match find_stale(view, cx.now(), &row_key, &value) {
                 Ok(None) => {}
                 Ok(Some(StaleIntent { data, referrer })) => {
@@ -56,9 +55,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
                 }
             }
         }
-        let Some(next) = page.next else { break };
-        from = next;
-        yield_to_requests(cx, WorkKind::Maintenance, began, 1).await;
+        pager.rest(WorkKind::Maintenance).await;
     }
     if dropped > 0 {
         log::info!("dropped {dropped} uploads that were interrupted by a restart of this node");
@@ -81,7 +78,7 @@ fn find_stale(
     value: &[u8],
 ) -> Result<Option<StaleIntent>, PeerError> {
     let (position, id) =
-        parse_intent_key(row_key).ok_or_else(|| malformed_key(Table::Intent, row_key))?;
+        key::parse_intent(row_key).ok_or_else(|| malformed_key(Table::Intent, row_key))?;
     let intent = table::decode(Table::Intent, value).map_err(PeerError::Store)?;
     // Only holders decide: rows that are left on a former holder may be outdated.
     let referrer =
@@ -111,10 +108,4 @@ pub(crate) fn find_stale_referrer(
         IntentRow::Abandoned => Some(None),
         IntentRow::Done | IntentRow::Dropped => None,
     }
-}
-
-fn parse_intent_key(row_key: &[u8]) -> Option<(Position, VersionId)> {
-    let (position, data) = row_key.split_at_checked(2)?;
-    let position = Position(u16::from_be_bytes(position.try_into().ok()?));
-    Some((position, VersionId::from_slice(data)?))
 }

@@ -8,14 +8,11 @@ use super::{
     upload_cleanup,
 };
 use crate::{
-    domain::{data::Target, object::register, version},
+    domain::{data::Target, object::register, pager::Pager, version},
     effect::PeerError,
     flow::Window,
     id::{Hash, Position, VersionId},
-    job::{
-        JobOutcome, PAGE_ROWS, commit_local, parse_position, remove_op, scan_local, scan_meta,
-        snapshot::SnapshotHold, yield_to_requests,
-    },
+    job::{JobOutcome, commit_local, parse_position, remove_op, scan_meta, snapshot::SnapshotHold},
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
     store::{
@@ -23,7 +20,12 @@ use crate::{
         claim::{self, ClaimRow, ClaimState},
         is_damaged,
     },
-    table::{self, block::BlockCountRow, key, queue::QueueItem},
+    table::{
+        self,
+        block::BlockCountRow,
+        key::{self, RowRange},
+        queue::QueueItem,
+    },
     task::Cx,
     time::Timestamp,
     view::View,
@@ -59,16 +61,15 @@ type QueueEntry = (Vec<u8>, QueueItem);
 pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     resolve_claims(cx, view).await?;
     let now = cx.now().wall;
-    let due =
-        process_range(cx, view, Vec::new(), Some(key_at(now.after(Duration::from_millis(1)))))
-            .await?;
+    let until = key::queue_from(now.after(Duration::from_millis(1)));
+    let due = process_range(cx, view, (Vec::new(), Some(until))).await?;
     // No job is due later than this, unless it was queued under a wrong clock. It would wait for as long as that clock
     // was off.
     let config = &view.config;
     let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::RETRY_DELAY_MAX);
     let longest = longest.max(config.tuning.snapshot_hold);
     let beyond = now.after(longest).after(CLOCK_SLACK);
-    Ok(due.and(process_range(cx, view, key_at(beyond), None).await?))
+    Ok(due.and(process_range(cx, view, (key::queue_from(beyond), None)).await?))
 }
 
 /// Completes the conditional writes whose writers are gone, so that they do not take effect much later. Deletes the
@@ -76,12 +77,10 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
     let now = cx.now().wall;
     let mut is_reachable = true;
-    let mut from = Vec::new();
-    loop {
-        let page = scan_local(cx, view, Table::Claim, from, None, PAGE_ROWS).await?;
-        let mut forgotten =
-            if page.rows.is_empty() { None } else { read_forgotten(cx, view).await? };
-        for (key, value) in page.rows {
+    let mut pager = Pager::local(cx, view, Table::Claim, key::ALL);
+    while let Some(rows) = pager.next_page().await? {
+        let mut forgotten = if rows.is_empty() { None } else { read_forgotten(cx, view).await? };
+        for (key, value) in rows {
             let mut ops = vec![remove_op(Table::Claim, key.clone())];
             if is_damaged(Table::Claim, &value) {
                 ops.push(claim::suspend_claims(now));
@@ -120,9 +119,8 @@ async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
             let unchanged = Guard::Unchanged { table: Table::Claim, key, value };
             cx.commit(view.node, Batch::new(now, ops).with_guard(unchanged)).await?;
         }
-        let Some(next) = page.next else { return Ok(()) };
-        from = next;
     }
+    Ok(())
 }
 
 /// The greatest ballot among the deleted promises. A damaged row counts as none, and is replaced.
@@ -159,11 +157,6 @@ async fn check_claim(
     claim.state_at(cx.now().wall, row, view.config.tombstone_delay).map_err(PeerError::Store)
 }
 
-/// The queue's rows are ordered by due time.
-fn key_at(due: Timestamp) -> Vec<u8> {
-    due.0.to_be_bytes().to_vec()
-}
-
 /// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
 /// after a short outage, and a long outage costs few retries.
 pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, longest: Duration) -> Duration {
@@ -171,25 +164,19 @@ pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, longest: Duration)
     (waited / 2).clamp(BACKOFF_MIN, longest)
 }
 
-async fn process_range(
-    cx: Cx,
-    view: &View,
-    mut from: Vec<u8>,
-    until: Option<Vec<u8>>,
-) -> Result<JobOutcome, PeerError> {
+async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcome, PeerError> {
     let mut verdict = JobOutcome::Done;
     let mut seen = 0_u64;
-    loop {
-        let began = cx.now().mono;
-        let page = scan_local(cx, view, Table::Queue, from, until.clone(), PAGE_ROWS).await?;
+    let mut pager = Pager::local(cx, view, Table::Queue, range);
+    while let Some(rows) = pager.next_page().await? {
         let before = seen;
-        seen += page.rows.len() as u64;
+        seen += rows.len() as u64;
         // Only a long queue is worth a line in the log.
         if seen / ITEMS_PER_LOG_LINE > before / ITEMS_PER_LOG_LINE {
             log::info!("queue: processed {seen} entries in this run, more are due");
         }
         let (mut reaps, mut tombstones, mut others) = (Vec::new(), Vec::new(), Vec::new());
-        for (row_key, value) in page.rows {
+        for (row_key, value) in rows {
             match table::decode::<QueueItem>(Table::Queue, &value) {
                 Ok(QueueItem::Reap { block }) => reaps.push((row_key, block)),
                 Ok(QueueItem::Collect { table, key, value, since: waiting_since }) => {
@@ -218,10 +205,9 @@ async fn process_range(
         collect_tombstone_page(cx, view, tombstones).await?;
         let others = remove_repeated_promotions(cx, view, others).await?;
         process_entries(cx, view, others).await?;
-        let Some(next) = page.next else { return Ok(verdict) };
-        from = next;
-        yield_to_requests(cx, WorkKind::Backlog, began, 1).await;
+        pager.rest(WorkKind::Backlog).await;
     }
+    Ok(verdict)
 }
 
 /// Leaves one promotion for each object. Each deletion of a current version queues one, and each reads all tombstones.

@@ -8,35 +8,22 @@
 use std::collections::BTreeSet;
 
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
     id::{NodeId, Position, VersionId},
-    job::{PAGE_ROWS, RowPage, malformed_key, yield_to_requests},
+    job::{malformed_key, page_limit},
     node::pace::WorkKind,
-    store::{Answer, Read, Table, claim::ClaimRow},
+    quorum,
+    store::{Read, Table, claim::ClaimRow},
     table::{
-        self, key,
+        self,
+        key::{self, RowRange},
         object::{Content, ObjectRow},
         upload::{IntentRow, ManifestRow, PartRow, RowRef, UploadRow},
     },
     task::Cx,
     view::View,
 };
-
-/// Manifest pages per read, of 500 parts and about 40 KiB each.
-const MANIFESTS_PER_READ: usize = 2;
-
-/// Reads from one holder, which may be this node. While this node recovers, its own rows prove nothing.
-pub(crate) async fn read_holder(
-    cx: Cx,
-    view: &View,
-    holder: NodeId,
-    read: Read,
-) -> Result<Answer, PeerError> {
-    if holder == view.node && view.recovering {
-        return Err(PeerError::Syncing);
-    }
-    cx.read(holder, read).await
-}
 
 /// The intent of the data on this holder.
 pub(crate) async fn read_intent_at(
@@ -47,8 +34,12 @@ pub(crate) async fn read_intent_at(
     id: VersionId,
 ) -> Result<Option<IntentRow>, PeerError> {
     let read = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
-    let value =
-        read_holder(cx, view, holder, read).await?.into_values().into_iter().flatten().next();
+    let value = quorum::read_holder(cx, view, holder, read)
+        .await?
+        .into_values()
+        .into_iter()
+        .flatten()
+        .next();
     let row = value.map(|value| table::decode(Table::Intent, &value));
     row.transpose().map_err(PeerError::Store)
 }
@@ -62,12 +53,15 @@ pub(crate) async fn is_referenced_at(
     (position, data): (Position, VersionId),
     referrer: Option<&RowRef>,
 ) -> Result<bool, PeerError> {
-    let mut unreferenced = BTreeSet::from([data]);
+    let (mut unreferenced, mut ranges) = (BTreeSet::from([data]), Vec::new());
     match referrer {
         Some(RowRef { table: table @ (Table::Object | Table::Part), key: row_key }) => {
             let read = Read::Get(vec![(*table, row_key.clone())]);
-            let value =
-                read_holder(cx, view, holder, read).await?.into_values().into_iter().flatten();
+            let value = quorum::read_holder(cx, view, holder, read)
+                .await?
+                .into_values()
+                .into_iter()
+                .flatten();
             for value in value {
                 remove_ids(
                     &mut unreferenced,
@@ -76,38 +70,20 @@ pub(crate) async fn is_referenced_at(
             }
             // In a bucket with versioning, another version may have replaced the object that refers to it.
             if *table == Table::Object && !key::is_version(row_key) {
-                let versions = key::versions_prefix(row_key);
-                let range = (versions.clone(), key::after_prefix(&versions));
-                remove_referenced(
-                    cx,
-                    view,
-                    holder,
-                    (Table::Object, range),
-                    IdKind::Data,
-                    &mut unreferenced,
-                )
-                .await?;
+                ranges.push((Table::Object, key::prefix_range(key::versions_prefix(row_key))));
             }
             // The completion of its upload moves a part into the manifest.
-            if let (Table::Part, Some(upload)) = (table, row_key.get(..18)) {
-                let range = (upload.to_vec(), key::after_prefix(upload));
-                remove_referenced(
-                    cx,
-                    view,
-                    holder,
-                    (Table::Manifest, range),
-                    IdKind::Data,
-                    &mut unreferenced,
-                )
-                .await?;
+            if let (Table::Part, Some(upload)) = (table, key::intent_of(row_key)) {
+                ranges.push((Table::Manifest, key::prefix_range(upload)));
             }
         }
         Some(_) | None => {
-            for table in [Table::Object, Table::Part, Table::Manifest] {
-                let rows = (table, position_range(position));
-                remove_referenced(cx, view, holder, rows, IdKind::Data, &mut unreferenced).await?;
-            }
+            let tables = [Table::Object, Table::Part, Table::Manifest];
+            ranges.extend(tables.map(|table| (table, key::position_range(position))));
         }
+    }
+    for rows in ranges {
+        remove_referenced(cx, view, holder, rows, IdKind::Data, &mut unreferenced).await?;
     }
     Ok(unreferenced.is_empty())
 }
@@ -119,36 +95,23 @@ pub(crate) enum IdKind {
     Uploads,
 }
 
-/// The first key, and the first key after the range.
-type KeyRange = (Vec<u8>, Option<Vec<u8>>);
-
-/// All rows at a position.
-pub(crate) fn position_range(position: Position) -> KeyRange {
-    let from = position.0.to_be_bytes().to_vec();
-    let until = key::after_prefix(&from);
-    (from, until)
-}
-
 /// Removes from `ids` those that rows in this range refer to on this holder.
 pub(crate) async fn remove_referenced(
     cx: Cx,
     view: &View,
     holder: NodeId,
-    (table, (mut from, until)): (Table, KeyRange),
+    (table, range): (Table, RowRange),
     kind: IdKind,
     ids: &mut BTreeSet<VersionId>,
 ) -> Result<(), PeerError> {
-    let limit = if table == Table::Manifest { MANIFESTS_PER_READ } else { PAGE_ROWS };
-    while !ids.is_empty() {
-        let began = cx.now().mono;
-        let read = Read::Scan { table, from, until: until.clone(), limit };
-        let page = RowPage::new(read_holder(cx, view, holder, read).await?.into_rows(), limit);
-        for (row_key, value) in &page.rows {
+    let mut pager = Pager::holder(cx, view, holder, table, range).limit(page_limit(table));
+    while !ids.is_empty()
+        && let Some(rows) = pager.next_page().await?
+    {
+        for (row_key, value) in &rows {
             remove_ids(ids, &list_referenced_ids(table, row_key, value, kind)?);
         }
-        let Some(next) = page.next else { break };
-        from = next;
-        yield_to_requests(cx, WorkKind::Maintenance, began, 1).await;
+        pager.rest(WorkKind::Maintenance).await;
     }
     Ok(())
 }
@@ -160,7 +123,7 @@ fn remove_ids(ids: &mut BTreeSet<VersionId>, named: &[VersionId]) {
 }
 
 /// The ids of the data, or of the uploads, that a row refers to.
-fn list_referenced_ids(
+pub(crate) fn list_referenced_ids(
     table: Table,
     row_key: &[u8],
     value: &[u8],

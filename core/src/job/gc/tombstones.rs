@@ -217,7 +217,7 @@ async fn are_collectable(
     let rows = tombstones
         .iter()
         .map(|each| Ok((each.table()?, RowKey::from(each.key.clone()), each.hash())));
-    let question = CompareQuery::Forgettable(rows.collect::<Result<_, _>>()?);
+    let question = CompareQuery::Forgettable(rows.collect::<Result<_, PeerError>>()?);
     let answer = cx.read(node, Read::Compare(question)).await?;
     Ok(answer.into_compared().into_flags().unwrap_or_default())
 }

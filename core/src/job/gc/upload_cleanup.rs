@@ -9,27 +9,24 @@ use super::{
     reference_check::{self, IdKind},
 };
 use crate::{
-    domain::data::intent_op,
+    domain::{
+        data::intent_op,
+        pager::{Pager, Paging, ScanSource},
+    },
     effect::PeerError,
     id::{Position, VersionId},
-    job::{
-        PAGE_ROWS, RowPage, commit_local, commit_quorum, remove_op, scan_local, scan_quorum,
-        yield_to_requests,
-    },
+    job::{commit_local, commit_quorum, page_limit, remove_op},
     node::pace::WorkKind,
     quorum,
     store::{Batch, Op, Read, Table},
     table::{
         self, key,
         queue::QueueItem,
-        upload::{IntentRow, ManifestRow, PartRow},
+        upload::{IntentRow, PartRow},
     },
     task::Cx,
     view::View,
 };
-
-/// Manifest pages per read, of 500 parts and about 40 KiB each.
-const MANIFESTS_PER_READ: usize = 2;
 
 /// Drops an upload that one replica holds, unless its object exists: queues the data of every part to be dropped, and
 /// removes the parts and the manifest. One transaction removes a row and queues the data that it refers to.
@@ -42,12 +39,11 @@ pub(crate) async fn drop_sole_upload(
     position: Position,
     upload: VersionId,
 ) -> Result<(), PeerError> {
-    let manifest = upload_range(key::manifest(position, upload, 0));
-    let completed =
-        !scan_quorum(cx, view, position, Table::Manifest, manifest, 1).await?.rows.is_empty();
+    let manifest = key::data_range(position, upload);
+    let completed = Pager::quorum(cx, view, position, Table::Manifest, manifest).has_rows().await?;
     let mut left = BTreeSet::from([upload]);
     if completed {
-        let rows = (Table::Object, reference_check::position_range(position));
+        let rows = (Table::Object, key::position_range(position));
         reference_check::remove_referenced(cx, view, view.node, rows, IdKind::Uploads, &mut left)
             .await?;
     }
@@ -55,8 +51,7 @@ pub(crate) async fn drop_sole_upload(
         return Ok(());
     }
     let cleaner = UploadCleaner { cx, view, position, is_local: false };
-    cleaner.drop_parts(upload, &BTreeSet::new()).await?;
-    cleaner.drop_manifest(upload).await
+    cleaner.drop_upload(upload).await
 }
 
 /// Removes this node's rows of a dropped upload.
@@ -66,9 +61,7 @@ pub(crate) async fn remove_local_rows(
     listed: DataRef,
 ) -> Result<(), PeerError> {
     let DataRef { position, id } = listed;
-    let cleaner = UploadCleaner { cx, view, position, is_local: true };
-    cleaner.drop_parts(id, &BTreeSet::new()).await?;
-    cleaner.drop_manifest(id).await
+    UploadCleaner { cx, view, position, is_local: true }.drop_upload(id).await
 }
 
 /// Queues the data of parts that the completed object does not contain to be dropped, and removes all part rows. If the
@@ -83,9 +76,8 @@ pub(crate) async fn drop_unused_parts(
     if !view.ring.holds(view.node, position) {
         // Other nodes hold the position now. They know of the completion themselves, and rows that are left here are
         // offloaded. Until then, another layout may return the position to this node, with these rows.
-        let (from, until) = upload_range(key::part(position, upload, 0));
-        let left = scan_local(cx, view, Table::Part, from, until, 1).await?;
-        return Ok(left.rows.is_empty());
+        let left = Pager::local(cx, view, Table::Part, key::data_range(position, upload));
+        return Ok(!left.has_rows().await?);
     }
     let mut used = read_used_parts(cx, view, position, upload).await?;
     let listed = DataRef { position, id: upload };
@@ -124,7 +116,10 @@ pub(crate) async fn drop_unused_parts(
             .await?;
         }
     }
-    UploadCleaner { cx, view, position, is_local }.drop_parts(upload, &used).await.map(|()| true)
+    UploadCleaner { cx, view, position, is_local }
+        .drop_rows(Table::Part, upload, &used)
+        .await
+        .map(|()| true)
 }
 
 /// Cleans up an upload that is complete according to this node, but whose object no node knows. Either the object was
@@ -146,20 +141,16 @@ async fn has_unused_part(
     DataRef { position, id }: DataRef,
     used: &BTreeSet<VersionId>,
 ) -> Result<bool, PeerError> {
-    let (mut from, until) = upload_range(key::part(position, id, 0));
-    loop {
-        let page = scan_local(cx, view, Table::Part, from, until.clone(), PAGE_ROWS).await?;
-        for (_, value) in &page.rows {
+    let mut pager = Pager::local(cx, view, Table::Part, key::data_range(position, id));
+    while let Some(rows) = pager.next_page().await? {
+        for (_, value) in &rows {
             let row = table::decode::<PartRow>(Table::Part, value).map_err(PeerError::Store)?;
             if !used.contains(&row.data) {
                 return Ok(true);
             }
         }
-        match page.next {
-            Some(next) => from = next,
-            None => return Ok(false),
-        }
     }
+    Ok(false)
 }
 
 /// The data of the completed object; empty if there is no such object.
@@ -169,19 +160,8 @@ async fn read_used_parts(
     position: Position,
     upload: VersionId,
 ) -> Result<BTreeSet<VersionId>, PeerError> {
-    // At most 10,000 ids of 16 bytes.
-    let mut used = BTreeSet::new();
-    let (mut from, until) = upload_range(key::manifest(position, upload, 0));
-    loop {
-        let range = (from, until.clone());
-        let page =
-            scan_quorum(cx, view, position, Table::Manifest, range, MANIFESTS_PER_READ).await?;
-        add_used_parts(&mut used, &page)?;
-        match page.next {
-            Some(next) => from = next,
-            None => return Ok(used),
-        }
-    }
+    read_manifest_data(cx, view, ScanSource::Quorum(position), DataRef { position, id: upload })
+        .await
 }
 
 /// Like [`read_used_parts`], but according to any holder. All have to answer, because the missing one may be the only one that
@@ -189,31 +169,31 @@ async fn read_used_parts(
 async fn read_used_parts_everywhere(
     cx: Cx,
     view: &View,
-    DataRef { position, id }: DataRef,
+    upload: DataRef,
 ) -> Result<BTreeSet<VersionId>, PeerError> {
     let mut used = BTreeSet::new();
-    for node in view.ring.possible_holders(position) {
-        let (mut from, until) = upload_range(key::manifest(position, id, 0));
-        loop {
-            let (table, limit) = (Table::Manifest, MANIFESTS_PER_READ);
-            let read = Read::Scan { table, from, until: until.clone(), limit };
-            let page = RowPage::new(cx.read(node, read).await?.into_rows(), limit);
-            add_used_parts(&mut used, &page)?;
-            match page.next {
-                Some(next) => from = next,
-                None => break,
-            }
-        }
+    for node in view.ring.possible_holders(upload.position) {
+        used.extend(read_manifest_data(cx, view, ScanSource::Node(node), upload).await?);
     }
     Ok(used)
 }
 
-fn add_used_parts(used: &mut BTreeSet<VersionId>, page: &RowPage) -> Result<(), PeerError> {
-    for (_, value) in &page.rows {
-        let row = table::decode::<ManifestRow>(Table::Manifest, value);
-        used.extend(row.map_err(PeerError::Store)?.parts.iter().map(|part| part.part.data));
+/// The data that the manifest of an upload names: at most 10,000 ids of 16 bytes.
+async fn read_manifest_data(
+    cx: Cx,
+    view: &View,
+    source: ScanSource,
+    upload: DataRef,
+) -> Result<BTreeSet<VersionId>, PeerError> {
+    let (table, range) = (Table::Manifest, key::data_range(upload.position, upload.id));
+    let mut pager = Pager::new(cx, view, source, table, range).limit(page_limit(table));
+    let mut used = BTreeSet::new();
+    while let Some(rows) = pager.next_page().await? {
+        for (row_key, value) in &rows {
+            used.extend(reference_check::list_referenced_ids(table, row_key, value, IdKind::Data)?);
+        }
     }
-    Ok(())
+    Ok(used)
 }
 
 /// Drops the data of a part that was uploaded again, where several nodes hold it. Returns false while the upload is
@@ -239,9 +219,8 @@ pub(crate) async fn drop_part(
         None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
             // An open upload has at least the part that replaced this one. Without it, the upload has ended, and its
             // intent has been collected.
-            let parts = upload_range(key::part(position, upload, 0));
-            let open =
-                !scan_quorum(cx, view, position, Table::Part, parts, 1).await?.rows.is_empty();
+            let parts = key::data_range(position, upload);
+            let open = Pager::quorum(cx, view, position, Table::Part, parts).has_rows().await?;
             // In this order: the last part is removed only after the manifest was read, so a manifest is visible by
             // then.
             if open {
@@ -291,19 +270,6 @@ struct UploadCleaner<'a> {
 }
 
 impl UploadCleaner<'_> {
-    async fn scan(
-        &self,
-        table: Table,
-        range: UploadRange,
-        limit: usize,
-    ) -> Result<RowPage, PeerError> {
-        if self.is_local {
-            scan_local(self.cx, self.view, table, range.0, range.1, limit).await
-        } else {
-            scan_quorum(self.cx, self.view, self.position, table, range, limit).await
-        }
-    }
-
     async fn commit(&self, ops: Vec<Op>) -> Result<(), PeerError> {
         if ops.is_empty() {
             Ok(())
@@ -314,63 +280,38 @@ impl UploadCleaner<'_> {
         }
     }
 
-    /// Removes the part rows of an upload, and queues the data of those not in `spared` to be dropped.
-    async fn drop_parts(
+    /// Removes the parts and the manifest of an upload, and queues all their data to be dropped.
+    async fn drop_upload(&self, upload: VersionId) -> Result<(), PeerError> {
+        self.drop_rows(Table::Part, upload, &BTreeSet::new()).await?;
+        self.drop_rows(Table::Manifest, upload, &BTreeSet::new()).await
+    }
+
+    /// Removes the rows of an upload from a table, and queues their data to be dropped, unless it is in `spared`.
+    async fn drop_rows(
         &self,
+        table: Table,
         upload: VersionId,
         spared: &BTreeSet<VersionId>,
     ) -> Result<(), PeerError> {
-        loop {
-            let began = self.cx.now().mono;
-            let range = upload_range(key::part(self.position, upload, 0));
-            let page = self.scan(Table::Part, range, PAGE_ROWS).await?;
-            let mut ops = Vec::with_capacity(2 * page.rows.len());
-            for (row_key, value) in page.rows {
-                let row = table::decode::<PartRow>(Table::Part, &value);
-                let data = row.map_err(PeerError::Store)?.data;
-                if !spared.contains(&data) {
-                    ops.push(drop_data_op(self.cx, self.position, data));
-                }
-                ops.push(remove_op(Table::Part, row_key));
-            }
-            self.commit(ops).await?;
-            if page.next.is_none() {
-                return Ok(());
-            }
-            yield_to_requests(self.cx, WorkKind::Backlog, began, 1).await;
-        }
-    }
-
-    /// Removes the manifest of an upload, and queues the data of all its parts to be dropped.
-    async fn drop_manifest(&self, upload: VersionId) -> Result<(), PeerError> {
-        loop {
-            let began = self.cx.now().mono;
-            let range = upload_range(key::manifest(self.position, upload, 0));
-            let page = self.scan(Table::Manifest, range, MANIFESTS_PER_READ).await?;
+        let Self { cx, view, position, is_local } = *self;
+        let source =
+            if is_local { ScanSource::Node(view.node) } else { ScanSource::Quorum(position) };
+        let pager = Pager::new(cx, view, source, table, key::data_range(position, upload));
+        let mut pager = pager.limit(page_limit(table)).paging(Paging::Draining);
+        while let Some(rows) = pager.next_page().await? {
             let mut ops = Vec::new();
-            for (row_key, value) in page.rows {
-                let row = table::decode::<ManifestRow>(Table::Manifest, &value);
-                let parts = row.map_err(PeerError::Store)?.parts.into_iter();
-                ops.extend(parts.map(|part| drop_data_op(self.cx, self.position, part.part.data)));
-                ops.push(remove_op(Table::Manifest, row_key));
+            for (row_key, value) in rows {
+                let mut data =
+                    reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
+                data.retain(|data| !spared.contains(data));
+                ops.extend(data.into_iter().map(|data| drop_data_op(cx, position, data)));
+                ops.push(remove_op(table, row_key));
             }
             self.commit(ops).await?;
-            if page.next.is_none() {
-                return Ok(());
-            }
-            yield_to_requests(self.cx, WorkKind::Backlog, began, 1).await;
+            pager.rest(WorkKind::Backlog).await;
         }
+        Ok(())
     }
-}
-
-/// The first key, and the first key after the range.
-type UploadRange = (Vec<u8>, Option<Vec<u8>>);
-
-/// All rows of an upload, from the key of its first: position, upload, and a number of two bytes.
-fn upload_range(mut first: Vec<u8>) -> (Vec<u8>, Option<Vec<u8>>) {
-    first.truncate(first.len() - size_of::<u16>());
-    let until = key::after_prefix(&first);
-    (first, until)
 }
 
 fn drop_data_op(cx: Cx, position: Position, data: VersionId) -> Op {

@@ -11,11 +11,12 @@ use crate::{
     domain::{
         data::Target,
         lifecycle::{ItemKind, LifecycleItem, find_due_rule},
+        pager::Pager,
         upload::Upload,
     },
     effect::PeerError,
     id::BucketId,
-    job::{JobOutcome, scan_local, yield_to_requests},
+    job::JobOutcome,
     node::pace::WorkKind,
     quorum,
     store::{Table, is_damaged},
@@ -29,13 +30,11 @@ const UPLOADS_PER_PAGE: usize = 64;
 
 /// Aborts every such upload. Each holder of an upload does, and the first is enough.
 pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    let mut from = Vec::new();
     let mut verdict = JobOutcome::Done;
-    loop {
-        let began = cx.now().mono;
-        let page = scan_local(cx, view, Table::Upload, from, None, UPLOADS_PER_PAGE).await?;
+    let mut pager = Pager::local(cx, view, Table::Upload, key::ALL).limit(UPLOADS_PER_PAGE);
+    while let Some(rows) = pager.next_page().await? {
         let mut open: BTreeMap<BucketId, Vec<Upload>> = BTreeMap::new();
-        for (row_key, value) in page.rows {
+        for (row_key, value) in rows {
             // The repair of tables replaces damaged rows.
             if is_damaged(Table::Upload, &value) {
                 continue;
@@ -72,10 +71,9 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
                 }
             }
         }
-        let Some(next) = page.next else { return Ok(verdict) };
-        from = next;
-        yield_to_requests(cx, WorkKind::Maintenance, began, 1).await;
+        pager.rest(WorkKind::Maintenance).await;
     }
+    Ok(verdict)
 }
 
 /// Why to abort an upload, if there is a reason.

@@ -12,14 +12,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    JobOutcome, NO_AGREED_TIME, PAGE_ROWS, RowPage, commit_local, scan_local, time_slice::TimeSlice,
-};
+use super::{JobOutcome, NO_AGREED_TIME, commit_local, time_slice::TimeSlice};
 use crate::{
     domain::{
         data::Target,
         lifecycle::{DAY_MILLIS, ItemKind, LifecycleItem, find_due_rule, next_key},
         notification::EventContext,
+        pager::{Pager, RowPage},
     },
     effect::PeerError,
     flow::Window,
@@ -185,9 +184,9 @@ impl LifecyclePass<'_> {
     /// Also sets the place of the next page. Reads the bucket again for each page, so that a changed rule applies
     /// from then on.
     async fn process_page(&mut self, place: LifecycleCursor) -> Result<(), PeerError> {
-        let from = place.bucket.0.to_vec();
-        let buckets =
-            scan_local(self.cx, self.view, Table::Bucket, from, None, BUCKETS_PER_READ).await?;
+        let pager =
+            Pager::local(self.cx, self.view, Table::Bucket, (place.bucket.0.to_vec(), None));
+        let buckets = pager.limit(BUCKETS_PER_READ).first_page().await?;
         let Some(bucket) = LifecycleBucket::find_first(&buckets) else {
             let last = buckets.rows.last().and_then(|(key, _)| BucketId::from_slice(key));
             let last = last.filter(|_| buckets.next.is_some());
@@ -222,8 +221,8 @@ impl LifecyclePass<'_> {
         let page = match next.filter(|_| is_ours) {
             Some(from) => {
                 let prefix = key::shard_prefix(id, place.shard);
-                let (from, until) = ([&prefix[..], &from].concat(), key::after_prefix(&prefix));
-                scan_local(self.cx, self.view, Table::Object, from, until, PAGE_ROWS).await?
+                let range = ([&prefix[..], &from].concat(), key::after_prefix(&prefix));
+                Pager::local(self.cx, self.view, Table::Object, range).first_page().await?
             }
             None => RowPage { rows: Vec::new(), next: None },
         };
@@ -234,9 +233,8 @@ impl LifecyclePass<'_> {
             bucket.row.lifecycle.value = confirm_rules(self.cx, self.view, id).await?;
             self.remove_all(&bucket, &candidates).await?;
         }
-        if let Some(next) = page.next {
-            let from = next[key::SHARD_PREFIX_LEN..].to_vec();
-            self.progress.next = Some(LifecycleCursor { from, ..place });
+        if let Some(from) = page.next.as_deref().and_then(key::strip_shard_prefix) {
+            self.progress.next = Some(LifecycleCursor { from: from.to_vec(), ..place });
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ pub(super) struct VersionWalk {
 
 impl VersionWalk {
     pub(super) fn add(&mut self, row_key: Vec<u8>, row: ObjectRow, found: &mut Vec<Candidate>) {
-        let (object, id) = row_key.split_at(row_key.len().saturating_sub(key::NULL_VERSION.len()));
+        let Some((object, id)) = key::split_version(&row_key) else { return };
         if object != self.key_prefix {
             self.finish(found);
             self.key_prefix = object.to_vec();
@@ -34,7 +34,7 @@ impl VersionWalk {
         if row.content == Content::Deleted {
             return;
         }
-        if id == key::NULL_VERSION {
+        if id.is_none() {
             self.pending_null = Some((row_key, row));
             return;
         }
@@ -74,7 +74,7 @@ impl VersionWalk {
 
     /// Where to continue without this state: at the object's first version, or at `next` if no object is open.
     pub(super) fn resume_key(&self, next: Vec<u8>) -> Vec<u8> {
-        self.key_prefix.get(key::SHARD_PREFIX_LEN..).map_or(next, <[u8]>::to_vec)
+        key::strip_shard_prefix(&self.key_prefix).map_or(next, <[u8]>::to_vec)
     }
 }
 

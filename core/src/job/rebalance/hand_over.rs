@@ -21,12 +21,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::offload::to_key_range;
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
     id::{NodeId, Position, VersionId},
     job::{
-        PAGE_ROWS, malformed_key, repair, scan_local,
+        malformed_key, repair,
         sync::{WITNESS_KEY, Witness, is_witnessed},
         time_slice::TimeSlice,
     },
@@ -40,7 +40,9 @@ use crate::{
         },
     },
     table::{
-        self, key, merge,
+        self,
+        key::{self, RowRange},
+        merge,
         object::{Content, ObjectRow},
         upload::{IntentRow, ManifestRow, PartRow},
     },
@@ -179,27 +181,21 @@ impl HandOver<'_> {
     ) -> Result<bool, PeerError> {
         let (first, until) = key_range(table, positions);
         let sets = self.replica_sets(table, positions);
-        let mut from = first.max(progress.after.clone());
-        loop {
-            let began = self.cx.now().mono;
-            let page =
-                scan_local(self.cx, self.view, table, from, until.clone(), PAGE_ROWS).await?;
-            for chunk in
-                self.find_underreplicated(table, &sets, page.rows).await.chunks(ROWS_PER_BATCH)
+        let range = (first.max(progress.after.clone()), until.clone());
+        let mut pager = Pager::local(self.cx, self.view, table, range);
+        while let Some(rows) = pager.next_page().await? {
+            for chunk in self.find_underreplicated(table, &sets, rows).await.chunks(ROWS_PER_BATCH)
             {
                 self.hand_over_rows(table, &sets, chunk, progress).await?;
             }
-            let Some(next) = page.next.or_else(|| until.clone()) else { return Ok(true) };
+            let Some(next) = pager.next.clone().or_else(|| until.clone()) else { break };
             progress.after.clone_from(&next);
             if self.slice.is_over(self.cx) {
                 return Ok(false);
             }
-            if until.as_ref() == Some(&next) {
-                return Ok(true);
-            }
-            from = next;
-            self.slice.rest(self.cx, WorkKind::Maintenance, began).await;
+            pager.rest(WorkKind::Maintenance).await;
         }
+        Ok(true)
     }
 
     /// The rows that are not the same on a write quorum.
@@ -507,8 +503,7 @@ enum SendDecision {
 
 impl PendingRow {
     fn position(&self) -> Option<Position> {
-        let bytes = self.key.get(..2)?.try_into().ok()?;
-        Some(Position(u16::from_be_bytes(bytes)))
+        key::position_of(&self.key)
     }
 
     /// Decides about a holder that has `theirs` at the row's key.
@@ -576,9 +571,8 @@ fn parse_origin(table: Table, row_key: &[u8], value: &[u8]) -> Result<RowOrigin,
     }
     let id = match table {
         Table::Upload => key::parse_key_and_id(row_key).map(|parts| parts.1),
-        Table::BlockRef => row_key.get(32..48).and_then(VersionId::from_slice),
-        // The id follows the position.
-        _ => row_key.get(2..18).and_then(VersionId::from_slice),
+        Table::BlockRef => key::parse_block_ref(row_key).map(|parts| parts.1),
+        _ => key::data_of(row_key),
     };
     let id = id.ok_or_else(|| malformed_key(table, row_key))?;
     if table == Table::Manifest {
@@ -594,8 +588,8 @@ fn decode_row<R: serde::de::DeserializeOwned>(table: Table, value: &[u8]) -> Res
 }
 
 /// The first key, and the first key after these positions.
-fn key_range(table: Table, positions: PartitionBounds) -> (Vec<u8>, Option<Vec<u8>>) {
-    if FULL_COPY_TABLES.contains(&table) { (Vec::new(), None) } else { to_key_range(positions) }
+fn key_range(table: Table, positions: PartitionBounds) -> RowRange {
+    if FULL_COPY_TABLES.contains(&table) { key::ALL } else { key::partition_range(positions) }
 }
 
 /// Whether a write quorum of each set has it. In every consistency mode, this means the quorum that overlaps with that

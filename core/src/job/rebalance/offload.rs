@@ -11,22 +11,26 @@ use serde::{Deserialize, Serialize};
 
 use super::hand_over::{HandOver, HandOverProgress};
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
     flow,
     id::{Hash, NodeId, Position},
     job::{
-        JobOutcome, OffloadProgress, PAGE_ROWS, RowPage, commit_local, malformed_key, repair,
-        scan_local,
+        JobOutcome, OffloadProgress, commit_local, malformed_key, repair,
         sync::{self, held_rows},
         time_slice::TimeSlice,
     },
     node::pace::WorkKind,
     quorum,
     store::{
-        Op, Read, Table,
+        Op, Read, Rows, Table,
         digest::{CompareQuery, Fingerprint, SHARDED_TABLES},
     },
-    table::{self, block::BlockCountRow, key},
+    table::{
+        self,
+        block::BlockCountRow,
+        key::{self, RowRange},
+    },
     task::Cx,
     time::Timestamp,
     view::View,
@@ -116,7 +120,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx, view);
     let mut verdict = hand_over(cx, view, slice, &mut row).await;
     if verdict == Ok(JobOutcome::Done) && !clean {
-        let released: Vec<OffloadRange> = released.into_iter().map(to_key_range).collect();
+        let released: Vec<RowRange> = released.into_iter().map(key::partition_range).collect();
         verdict = remove_released_rows(cx, view, slice, &released, &mut row).await;
     }
     if verdict == Ok(JobOutcome::Done) {
@@ -187,13 +191,21 @@ async fn remove_released_rows(
     cx: Cx,
     view: &View,
     slice: TimeSlice,
-    released: &[OffloadRange],
+    released: &[RowRange],
     row: &mut OffloadRow,
 ) -> Result<JobOutcome, PeerError> {
     for table in OFFLOADED_TABLES {
-        for (first, until) in released {
-            if !forget_range(cx, view, slice, table, first.clone(), until.clone()).await? {
-                return Ok(JobOutcome::Paused);
+        for range in released {
+            let mut pager = Pager::local(cx, view, table, range.clone());
+            while let Some(rows) = pager.next_page().await? {
+                if !rows.is_empty() {
+                    let ops = rows.into_iter().map(|(key, _)| Op::Forget { table, key });
+                    commit_local(cx, view, ops.collect()).await?;
+                }
+                if pager.has_more() && slice.is_over(cx) {
+                    return Ok(JobOutcome::Paused);
+                }
+                pager.rest(WorkKind::Maintenance).await;
             }
         }
     }
@@ -212,9 +224,6 @@ pub(crate) async fn read_clean_version(cx: Cx, view: &View) -> Result<u64, PeerE
     Ok(load_progress(cx, view).await?.clean_version)
 }
 
-/// The first key, and the first key after the range.
-type OffloadRange = (Vec<u8>, Option<Vec<u8>>);
-
 /// The ranges of positions that this node does not hold, both ends inclusive.
 fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
     let mut ranges: Vec<(Position, Position)> = Vec::new();
@@ -228,11 +237,6 @@ fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
         }
     }
     ranges
-}
-
-pub(crate) fn to_key_range((first, last): (Position, Position)) -> OffloadRange {
-    let bytes = |position: u16| position.to_be_bytes().to_vec();
-    (bytes(first.0), last.0.checked_add(1).map(bytes))
 }
 
 /// Whether this node has no rows at these positions. Reads only a few fingerprints.
@@ -254,57 +258,28 @@ async fn has_no_rows(
     Ok(true)
 }
 
-/// Removes a range of rows. Returns false if the time slice ends first.
-async fn forget_range(
-    cx: Cx,
-    view: &View,
-    slice: TimeSlice,
-    table: Table,
-    mut from: Vec<u8>,
-    until: Option<Vec<u8>>,
-) -> Result<bool, PeerError> {
-    loop {
-        let began = cx.now().mono;
-        let page = scan_local(cx, view, table, from, until.clone(), PAGE_ROWS).await?;
-        if !page.rows.is_empty() {
-            let keys = page.rows.into_iter().map(|(key, _)| Op::Forget { table, key });
-            commit_local(cx, view, keys.collect()).await?;
-        }
-        let Some(next) = page.next else { return Ok(true) };
-        if slice.is_over(cx) {
-            return Ok(false);
-        }
-        from = next;
-        slice.rest(cx, WorkKind::Maintenance, began).await;
-    }
-}
-
 /// Continues the pass over references.
 async fn release_references(
     cx: Cx,
     view: &View,
     slice: TimeSlice,
-    released: &[OffloadRange],
+    released: &[RowRange],
     row: &mut OffloadRow,
 ) -> Result<JobOutcome, PeerError> {
     for (first, until) in released {
         if until.as_ref().is_some_and(|until| *until <= row.after) {
             continue;
         }
-        let mut from = first.clone().max(row.after.clone());
-        loop {
-            let began = cx.now().mono;
-            let page =
-                scan_local(cx, view, Table::BlockRef, from, until.clone(), PAGE_ROWS).await?;
-            let next = page.next.clone();
-            row.kept += release_page(cx, view, page).await?;
-            let Some(next) = next else { break };
-            row.after.clone_from(&next);
+        let range = (first.clone().max(row.after.clone()), until.clone());
+        let mut pager = Pager::local(cx, view, Table::BlockRef, range);
+        while let Some(rows) = pager.next_page().await? {
+            row.kept += release_page(cx, view, rows).await?;
+            let Some(next) = &pager.next else { break };
+            row.after.clone_from(next);
             if slice.is_over(cx) {
                 return Ok(JobOutcome::Paused);
             }
-            from = next;
-            slice.rest(cx, WorkKind::Maintenance, began).await;
+            pager.rest(WorkKind::Maintenance).await;
         }
     }
     let kept = std::mem::take(&mut row.kept);
@@ -339,11 +314,11 @@ impl ReleasedBlock {
 
 /// Removes the references of a page whose blocks are on all holders that need them. Returns how many references had to
 /// stay.
-async fn release_page(cx: Cx, view: &View, page: RowPage) -> Result<u64, PeerError> {
+async fn release_page(cx: Cx, view: &View, rows: Rows) -> Result<u64, PeerError> {
     let mut blocks: BTreeMap<Hash, ReleasedBlock> = BTreeMap::new();
-    for (row_key, _) in page.rows {
-        let hash = row_key.get(..32).and_then(Hash::from_slice);
-        let hash = hash.ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
+    for (row_key, _) in rows {
+        let hash =
+            key::block_of(&row_key).ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
         blocks.entry(hash).or_default().reference_keys.push(row_key);
     }
     ask_holders(cx, view, &mut blocks).await;

@@ -3,15 +3,16 @@
 
 use super::{Repair, RepairRow, launch, rows};
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
     id::{BucketId, Position},
-    job::{commit_local, malformed_key, scan_local},
+    job::{commit_local, malformed_key},
     quorum,
     store::{
         Op, Read, Table,
         recount::{Recount, RecountResult},
     },
-    table::{self, access::BucketRow},
+    table::{self, access::BucketRow, key},
     task::Cx,
     view::View,
 };
@@ -28,8 +29,8 @@ pub(super) async fn repair_counters(
     row: &mut RepairRow,
 ) -> Result<bool, PeerError> {
     if row.pass == 0 {
-        let from = row.after.clone();
-        let page = scan_local(cx, view, Table::Bucket, from, None, 1).await?;
+        let pager = Pager::local(cx, view, Table::Bucket, (row.after.clone(), None));
+        let page = pager.limit(1).first_page().await?;
         if let Some((row_key, value)) = page.rows.first() {
             let bucket = BucketId::from_slice(row_key);
             let bucket = bucket.ok_or_else(|| malformed_key(Table::Bucket, row_key))?;
@@ -58,12 +59,12 @@ pub(super) async fn repair_tables(
     if rows::verify_page(cx, view, row).await? {
         return Ok(true);
     }
-    let first = row.after.first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes));
+    let first = key::position_of(&row.after).map_or(0, |position| position.0);
     let last = first.saturating_add(POSITIONS_PER_STEP - 1);
     for at in first..=last {
         recount_and_correct(cx, view, row, Recount::Position(Position(at))).await?;
     }
-    let more = row.advance_to(last.checked_add(1).map(|next| next.to_be_bytes().to_vec()));
+    let more = row.advance_to(key::partition_range((Position(first), Position(last))).1);
     if !more && row.repaired > 0 {
         // The replacement of a damaged row may count for more or less than the original did.
         launch(cx, view, Repair::Counters).await?;

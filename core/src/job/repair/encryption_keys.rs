@@ -9,7 +9,7 @@ use crate::{
     domain::data::{Target, Version},
     effect::PeerError,
     id::{BucketId, VersionId},
-    job::{PAGE_ROWS, malformed_key, parse_position, scan_local},
+    job::{PAGE_ROWS, malformed_key, parse_position, scan_from},
     quorum,
     s3::copy::reencrypt::{ReencryptError, reencrypt_object},
     store::{
@@ -73,15 +73,15 @@ pub(crate) async fn name_version(
     let Some((id, bucket, key)) = locate_row(cx, view, table, row_key).await? else {
         return Ok(None);
     };
-    let last = row_key.last_chunk().copied().map(VersionId);
-    let version = last.filter(|_| table == Table::Object && key::is_version(row_key)).map(|last| {
-        if last.0 == key::NULL_VERSION { Version::Null } else { Version::Id(key::invert_id(last)) }
-    });
+    let version =
+        key::split_version(row_key).filter(|_| table == Table::Object && key::is_version(row_key));
+    let version = version.map(|(_, id)| id.map_or(Version::Null, Version::Id));
+    let upload = key::parse_key_and_id(row_key).filter(|_| table == Table::Upload);
     Ok(Some(VersionName {
         bucket: bucket.global_aliases().next().map_or_else(|| id.to_string(), str::to_owned),
         key: String::from_utf8_lossy(&key).into_owned(),
         version,
-        upload: last.filter(|_| table == Table::Upload),
+        upload: upload.map(|(_, id)| id),
     }))
 }
 
@@ -109,7 +109,7 @@ pub async fn list_old(
     let mut found = Vec::new();
     for _ in 0..PAGES_PER_CALL {
         let (table, from) = cursor;
-        let page = scan_local(cx, view, table, from, None, PAGE_ROWS).await?;
+        let page = scan_from(cx, view, table, &from).await?;
         for (row_key, value) in &page.rows {
             let Some(id) = find_old_key(view, table, row_key, value) else { continue };
             let has_version_row = table == Table::Object
@@ -137,7 +137,7 @@ pub(crate) async fn rewrite_next(
     view: &View,
     row: &mut RepairRow,
 ) -> Result<bool, PeerError> {
-    let page = scan_local(cx, view, Table::Object, row.after.clone(), None, PAGE_ROWS).await?;
+    let page = scan_from(cx, view, Table::Object, &row.after).await?;
     for (row_key, value) in &page.rows {
         row.checked += 1;
         if key::is_version(row_key) || find_old_key(view, Table::Object, row_key, value).is_none() {
@@ -162,7 +162,7 @@ pub(crate) async fn rewrite_next(
             }
         }
         // An object may take long, so the progress is saved after each.
-        return Ok(row.advance_to(Some([row_key, &[0][..]].concat())));
+        return Ok(row.advance_to(Some(key::successor(row_key))));
     }
     Ok(row.advance_to(page.next))
 }

@@ -1,11 +1,12 @@
 //! Repairs of block files: missing ones, and those in the wrong directory.
 
-use super::{super::PAGE_ROWS, Repair, RepairRow, launch};
+use super::{Repair, RepairRow, launch};
 use crate::{
     block::chore::{BlockChore, ChoreReport},
+    domain::pager::Pager,
     effect::PeerError,
     id::Hash,
-    job::{commit_local, is_referenced, malformed_key, scan_local},
+    job::{commit_local, is_referenced, parse_block, scan_from},
     quorum,
     store::{Op, Table},
     table::{self, block::BlockCountRow, key, queue::QueueItem},
@@ -28,8 +29,7 @@ pub(super) async fn queue_missing(
     view: &View,
     row: &mut RepairRow,
 ) -> Result<bool, PeerError> {
-    let from = row.after.clone();
-    let page = scan_local(cx, view, Table::BlockCount, from, None, PAGE_ROWS).await?;
+    let page = scan_from(cx, view, Table::BlockCount, &row.after).await?;
     let blocks = list_referenced(page.rows)?;
     row.checked += blocks.len() as u64;
     let due = cx.now().wall;
@@ -48,12 +48,12 @@ pub(super) async fn queue_missing(
 /// or on a dead disk.
 pub(in crate::job) async fn check_sample(cx: Cx, view: &View) -> Result<(), PeerError> {
     let from = cx.random::<32>().to_vec();
-    let mut rows =
-        scan_local(cx, view, Table::BlockCount, from.clone(), None, SAMPLE_SIZE).await?.rows;
+    let scan =
+        |range, limit| Pager::local(cx, view, Table::BlockCount, range).limit(limit).first_page();
+    let mut rows = scan((from.clone(), None), SAMPLE_SIZE).await?.rows;
     if rows.len() < SAMPLE_SIZE {
         // Continue from the first hash, so that a small store is checked completely.
-        let left = SAMPLE_SIZE - rows.len();
-        let first = scan_local(cx, view, Table::BlockCount, Vec::new(), Some(from), left).await?;
+        let first = scan((Vec::new(), Some(from)), SAMPLE_SIZE - rows.len()).await?;
         rows.extend(first.rows);
     }
     for block in list_missing(cx, view, list_referenced(rows)?).await? {
@@ -79,8 +79,7 @@ fn list_referenced(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<Vec<Hash>, PeerError
     for (row_key, value) in rows {
         let count = table::decode::<BlockCountRow>(Table::BlockCount, &value);
         if count.map_err(PeerError::Store)?.refs > 0 {
-            let block = Hash::from_slice(&row_key);
-            blocks.push(block.ok_or_else(|| malformed_key(Table::BlockCount, &row_key))?);
+            blocks.push(parse_block(Table::BlockCount, &row_key)?);
         }
     }
     Ok(blocks)

@@ -19,7 +19,7 @@ pub(super) use rows::{describe_row, read_damage_count, report_lost};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobOutcome, NO_AGREED_TIME, commit_local, read_meta, remove_op, set_meta_op,
+    JobOutcome, NO_AGREED_TIME, commit_local, read_meta, remove_op, scan_meta, set_meta_op,
     time_slice::TimeSlice,
 };
 use crate::{
@@ -27,8 +27,8 @@ use crate::{
     id::Position,
     node::pace::WorkKind,
     quorum,
-    store::{Batch, DAMAGED_COUNT_KEY, Guard, Op, Outcome, Read, Table},
-    table::{self, key::after_prefix},
+    store::{Batch, DAMAGED_COUNT_KEY, Guard, Op, Outcome, Table},
+    table::{self, key},
     task::Cx,
     time::Timestamp,
     view::View,
@@ -204,11 +204,9 @@ impl RepairRow {
         more
     }
 
-    /// The progress of this pass in thousandths. Keys begin with bits of a hash, which are evenly distributed.
+    /// The progress of this pass in thousandths.
     pub fn thousandths(&self) -> u16 {
-        let first = |index: usize| u32::from(self.after.get(index).copied().unwrap_or(0));
-        let share = (((first(0) << 8) | first(1)) * 1000) >> 16;
-        u16::try_from(share).expect("less than 1000")
+        key::thousandths_before(&self.after)
     }
 
     /// The remaining time of this pass, extrapolated; `None` while it cannot be estimated.
@@ -243,10 +241,8 @@ pub async fn cancel(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerErr
 
 /// The repairs that are running on this node.
 pub async fn list_running(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
-    let (from, until) = (PREFIX.to_vec(), after_prefix(PREFIX));
-    let read = Read::Scan { table: Table::Meta, from, until, limit: Repair::ALL.len() };
     let mut repairs = Vec::new();
-    for (key, value) in quorum::read_local(cx, view, read).await?.into_rows() {
+    for (key, value) in scan_meta(cx, view, PREFIX, Repair::ALL.len()).await?.rows {
         let repair = Repair::ALL.into_iter().find(|repair| repair.key() == key);
         match (repair, table::decode(Table::Meta, &value)) {
             (Some(repair), Ok(row)) => repairs.push((repair, row)),

@@ -9,7 +9,7 @@ use crate::{
     effect::PeerError,
     id::{Position, VersionId},
     job::{
-        PAGE_ROWS, commit_local, parse_position, remove_op, repair::encryption_keys, scan_local,
+        PAGE_ROWS, commit_local, parse_position, remove_op, repair::encryption_keys, scan_from,
         scan_meta, set_meta_op, sync::held_rows,
     },
     quorum,
@@ -47,7 +47,7 @@ pub(super) async fn check_page(
         .await?;
     }
     let table = if row.pass == 0 { Table::Object } else { Table::Upload };
-    let page = scan_local(cx, view, table, row.after.clone(), None, PAGE_ROWS).await?;
+    let page = scan_from(cx, view, table, &row.after).await?;
     row.checked += page.rows.len() as u64;
     // The repair of tables replaces damaged rows.
     let used: BTreeSet<KeyId> = if table == Table::Object {

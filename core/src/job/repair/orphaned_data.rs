@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use super::{ORPHAN_AGE_MIN, RepairRow, is_first_holder};
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
     id::{Position, VersionId},
     job::{
@@ -17,7 +18,7 @@ use crate::{
             queue,
             reference_check::{self, IdKind},
         },
-        malformed_key, scan_local,
+        malformed_key, parse_position,
         sync::held_rows,
     },
     store::{Op, Table},
@@ -108,32 +109,30 @@ async fn collect_old_ids(
     let mut at = None;
     while ids.len() < IDS_PER_STEP {
         // Reads one row for each id, and seeks past the others.
-        let until = at.and_then(position_end);
-        let page = scan_local(cx, view, table, row.after.clone(), until, 1).await?;
+        let range = (row.after.clone(), at.and_then(position_end));
+        let page = Pager::local(cx, view, table, range).limit(1).first_page().await?;
         let Some((row_key, _)) = page.rows.first() else { break };
-        let malformed = || malformed_key(table, row_key);
-        let position = row_key.first_chunk().map(|bytes| Position(u16::from_be_bytes(*bytes)));
-        let position = position.ok_or_else(malformed)?;
+        let position = parse_position(table, row_key)?;
         if !is_first_holder(view, position) {
             let Some(end) = position_end(position) else { break };
             row.after = end;
             continue;
         }
         at = Some(position);
-        let id = row_key.get(2..18).and_then(VersionId::from_slice).ok_or_else(malformed)?;
+        let id = key::data_of(row_key).ok_or_else(|| malformed_key(table, row_key))?;
         row.checked += 1;
         if view.has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN), cx.now()) {
             ids.insert(id);
         }
         // No key follows those of the greatest id.
-        row.after = key::after_prefix(&row_key[..18]).unwrap_or_else(|| vec![0xff; 64]);
+        row.after = key::data_range(position, id).1.unwrap_or_else(|| vec![0xff; 64]);
     }
     Ok(at.map(|position| (position, ids)))
 }
 
 /// The first key after those of a position.
 fn position_end(position: Position) -> Option<Vec<u8>> {
-    key::after_prefix(&position.0.to_be_bytes())
+    key::position_range(position).1
 }
 
 /// Removes from `ids` those that rows of a table refer to at this position, on any holder.
@@ -153,7 +152,7 @@ async fn remove_referenced(
         {
             ids.clear();
         }
-        let rows = (table, reference_check::position_range(position));
+        let rows = (table, key::position_range(position));
         reference_check::remove_referenced(cx, view, holder, rows, kind, ids).await?;
     }
     Ok(())

@@ -8,9 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{super::PAGE_ROWS, ORPHAN_AGE_MIN, RepairRow, is_first_holder};
+use super::{ORPHAN_AGE_MIN, RepairRow, is_first_holder};
 use crate::{
-    domain::data::drop_reference_op,
+    domain::{data::drop_reference_op, pager::Pager},
     effect::PeerError,
     flow::Window,
     id::{Hash, NodeId, Position, VersionId},
@@ -20,7 +20,7 @@ use crate::{
             drop_replicated::{self, DataKind, DataRef},
             intents, reference_check,
         },
-        malformed_key, scan_local,
+        malformed_key, parse_block_ref, parse_position, scan_from,
     },
     quorum,
     store::{Op, Read, Table, is_damaged},
@@ -57,12 +57,11 @@ async fn drop_orphaned_references(
     view: &View,
     row: &mut RepairRow,
 ) -> Result<bool, PeerError> {
-    let from = row.after.clone();
-    let page = scan_local(cx, view, Table::BlockRef, from, None, PAGE_ROWS).await?;
+    let page = scan_from(cx, view, Table::BlockRef, &row.after).await?;
     let mut by_data: BTreeMap<(Position, VersionId), Vec<Hash>> = BTreeMap::new();
     // The repair of tables replaces damaged rows.
     for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1)) {
-        let (block, data) = parse_reference_key(row_key)?;
+        let (block, data) = parse_block_ref(row_key)?;
         let reference = table::decode(Table::BlockRef, value).map_err(PeerError::Store)?;
         let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
         if let BlockRefRow::Live { owner: Some(owner) } = reference
@@ -96,13 +95,6 @@ async fn drop_orphaned_references(
         }
     }
     Ok(row.advance_to(page.next))
-}
-
-fn parse_reference_key(row_key: &[u8]) -> Result<(Hash, VersionId), PeerError> {
-    let parts = row_key
-        .split_at_checked(32)
-        .and_then(|(block, data)| Some((Hash::from_slice(block)?, VersionId::from_slice(data)?)));
-    parts.ok_or_else(|| malformed_key(Table::BlockRef, row_key))
 }
 
 /// Whether only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
@@ -146,10 +138,6 @@ pub(in crate::job) async fn read_remains(
     owner: Position,
     data: VersionId,
 ) -> Result<DataRemains, PeerError> {
-    let mut from = key::block_list(owner, data, 0);
-    from.truncate(from.len() - size_of::<u64>());
-    let until = key::after_prefix(&from);
-    let list = Read::Scan { table: Table::BlockList, from, until, limit: 1 };
     for holder in holders.iter().copied() {
         match reference_check::read_intent_at(cx, view, holder, owner, data).await? {
             Some(intent @ (IntentRow::Writing { .. } | IntentRow::Abandoned)) => {
@@ -158,11 +146,8 @@ pub(in crate::job) async fn read_remains(
             Some(IntentRow::Dropped) => return Ok(DataRemains::Nothing),
             Some(IntentRow::Done) | None => {}
         }
-        if !reference_check::read_holder(cx, view, holder, list.clone())
-            .await?
-            .into_rows()
-            .is_empty()
-        {
+        let list = Pager::holder(cx, view, holder, Table::BlockList, key::data_range(owner, data));
+        if list.has_rows().await? {
             return Ok(DataRemains::List);
         }
     }
@@ -185,8 +170,7 @@ async fn restore_missing_references(
     view: &View,
     row: &mut RepairRow,
 ) -> Result<bool, PeerError> {
-    let from = row.after.clone();
-    let page = scan_local(cx, view, Table::BlockList, from, None, PAGE_ROWS).await?;
+    let page = scan_from(cx, view, Table::BlockList, &row.after).await?;
     let mut window = Window::new(CONCURRENT_READS);
     for (row_key, value) in page.rows {
         if is_damaged(Table::BlockList, &value) {
@@ -194,10 +178,9 @@ async fn restore_missing_references(
         }
         let listed = table::decode::<BlockListRow>(Table::BlockList, &value);
         let block = listed.map_err(PeerError::Store)?.block;
-        let malformed = || malformed_key(Table::BlockList, &row_key);
-        let position = row_key.first_chunk().map(|bytes| Position(u16::from_be_bytes(*bytes)));
-        let position = position.ok_or_else(malformed)?;
-        let data = row_key.get(2..18).and_then(VersionId::from_slice).ok_or_else(malformed)?;
+        let position = parse_position(Table::BlockList, &row_key)?;
+        let data =
+            key::data_of(&row_key).ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
         let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
         if !old || !is_first_holder(view, position) {
             continue;

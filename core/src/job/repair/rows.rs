@@ -1,9 +1,9 @@
 //! Finds rows that are damaged on disk, and replaces them with those of other replicas.
 
-use super::{super::PAGE_ROWS, Repair, RepairRow};
+use super::{Repair, RepairRow};
 use crate::{
     effect::PeerError,
-    job::{commit_local, parse_position, scan_local, set_meta_op},
+    job::{commit_local, parse_position, scan_from, set_meta_op},
     quorum,
     store::{
         Answer, DAMAGED_COUNT_KEY, Read, Table,
@@ -29,7 +29,7 @@ pub(super) async fn verify_page(
 ) -> Result<bool, PeerError> {
     let mut tables = FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES).chain(COUNTER_TABLES);
     let Some(table) = tables.nth(usize::from(row.pass)) else { return Ok(false) };
-    let page = scan_local(cx, view, table, row.after.clone(), None, PAGE_ROWS).await?;
+    let page = scan_from(cx, view, table, &row.after).await?;
     row.checked += page.rows.len() as u64;
     let failed = row.failed;
     for (row_key, _) in page.rows.iter().filter(|(_, value)| is_damaged(table, value)) {
@@ -83,7 +83,7 @@ async fn repair_row(
 
 /// The row's key in readable form.
 pub(in crate::job) fn describe_row(table: Table, row_key: &[u8]) -> String {
-    match row_key.get(key::SHARD_PREFIX_LEN..) {
+    match key::strip_shard_prefix(row_key) {
         Some(object) if table == Table::Object => {
             format!("of object {:?}", String::from_utf8_lossy(object))
         }

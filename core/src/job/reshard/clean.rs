@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::{BucketMove, KeySlice, source::ShardReader};
 use crate::{
-    domain::{index::ListKind, version},
+    domain::{index::ListKind, pager::Pager, version},
     effect::PeerError,
     id::Position,
-    job::{PAGE_ROWS, commit_quorum, scan_quorum},
+    job::{PAGE_ROWS, commit_quorum},
     store::{Op, Table},
     table::{
         self, key,
@@ -43,14 +43,11 @@ async fn close_uploads(
     let BucketMove { cx, view, .. } = *mover;
     let position = Position::of_shard(mover.id, shard);
     let (from, until) = mover.row_range(shard, ListKind::Uploads, keys);
-    let mut from = Some(from);
-    while let Some(first) = from {
-        let range = (first, Some(until.clone()));
-        let page =
-            scan_quorum(cx, view, position, Table::Upload, range, mover.config.page_rows).await?;
-        from = page.next;
+    let pager = Pager::quorum(cx, view, position, Table::Upload, (from, Some(until)));
+    let mut pager = pager.limit(mover.config.page_rows);
+    while let Some(rows) = pager.next_page().await? {
         let mut ops = Vec::new();
-        for (row_key, value) in page.rows {
+        for (row_key, value) in rows {
             let row: UploadRow = table::decode(Table::Upload, &value).map_err(PeerError::Store)?;
             ops.extend(
                 row.is_open().then(|| Op::merge(row_key, &UploadRow::Closed { etag: None })),

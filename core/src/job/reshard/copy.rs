@@ -17,12 +17,13 @@ use crate::{
         data::{Target, intent_op},
         index::{self, ListKind},
         object::block_writer,
+        pager::Pager,
         upload::Upload,
         version::object_row_ops,
     },
     effect::PeerError,
     id::{Position, VersionId},
-    job::{PAGE_ROWS, commit_quorum, gc::reference_check::read_holder, malformed_key, scan_quorum},
+    job::{PAGE_ROWS, commit_quorum, malformed_key},
     quorum,
     store::{Answer, Batch, Guard, Op, Read, Refusable, Rows, StoreError, Table, is_damaged},
     table::{
@@ -114,15 +115,12 @@ impl ShardCopier {
     ) -> Result<(), PeerError> {
         let position = Position::of_shard(mover.id, self.shard);
         let (from, until) = mover.row_range(self.shard, ListKind::Uploads, keys);
-        let mut from = Some(from);
-        while let Some(first) = from {
-            let range = (first, Some(until.clone()));
-            let page =
-                scan_quorum(mover.cx, mover.view, position, Table::Upload, range, CONCURRENT_ROWS)
-                    .await?;
-            from = page.next;
+        let pager =
+            Pager::quorum(mover.cx, mover.view, position, Table::Upload, (from, Some(until)));
+        let mut pager = pager.limit(CONCURRENT_ROWS);
+        while let Some(rows) = pager.next_page().await? {
             let copies =
-                page.rows.iter().map(|(row_key, _)| self.prepare_upload(mover, row_key)).collect();
+                rows.iter().map(|(row_key, _)| self.prepare_upload(mover, row_key)).collect();
             let copies =
                 run_concurrently(CONCURRENT_ROWS, copies).await?.into_iter().flatten().collect();
             self.write_copies(mover, copies, phase).await?;
@@ -225,9 +223,10 @@ impl ShardCopier {
             }
         }
         let new_key = copy.target.row_key.clone();
-        if key::is_version(row_key) {
-            let id = &row_key[row_key.len() - size_of::<VersionId>()..];
-            let key = [&key::versions_prefix(&new_key), id].concat();
+        if key::is_version(row_key)
+            && let Some((_, id)) = key::split_version(row_key)
+        {
+            let key = key::version(&new_key, id);
             let value = table::encode(&row);
             copy.ops.push(Op::Merge { table: Table::Object, key, value, inline });
             return Ok(copy);
@@ -314,7 +313,7 @@ impl ShardCopier {
         let position = copy.target.position;
         let (at, data) = (Position::of_shard(mover.id, self.shard), cx.new_version_after(Stamp(0)));
         let intent = intent_op(position, data, block_writer::new_intent(view, referrer));
-        let until = key::after_prefix(&key::intent(at, old));
+        let (_, until) = key::data_range(at, old);
         let mut offset = 0;
         while offset < size {
             let range = (key::block_list(at, old, offset), until.clone());
@@ -375,15 +374,18 @@ impl ShardCopier {
 async fn read_list_page(
     mover: &BucketMove<'_>,
     position: Position,
-    (from, until): (Vec<u8>, Option<Vec<u8>>),
+    (from, until): key::RowRange,
 ) -> Result<Rows, PeerError> {
     let (cx, view, table) = (mover.cx, mover.view, Table::BlockList);
     if !is_stuck(mover) {
-        return Ok(scan_quorum(cx, view, position, table, (from, until), PAGE_ROWS).await?.rows);
+        return Ok(Pager::quorum(cx, view, position, table, (from, until))
+            .first_page()
+            .await?
+            .rows);
     }
     let (read, mut all) = (Read::Scan { table, from, until, limit: PAGE_ROWS }, BTreeMap::new());
     for node in view.ring.replicas(position).nodes {
-        let Answer::Rows(rows) = read_holder(cx, view, *node, read.clone()).await? else {
+        let Answer::Rows(rows) = quorum::read_holder(cx, view, *node, read.clone()).await? else {
             return Err(PeerError::Malformed);
         };
         all.extend(rows.into_iter().filter(|(_, value)| !is_damaged(table, value)));

@@ -13,12 +13,13 @@ mod source;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{JobOutcome, PAGE_ROWS, scan_local, scan_quorum, time_slice::TimeSlice};
+use super::{JobOutcome, PAGE_ROWS, scan_meta, time_slice::TimeSlice};
 use crate::{
     domain::{
         bucket::seal,
         data::intent_op,
         index::{self, ListKind},
+        pager::Pager,
     },
     effect::PeerError,
     flow::Window,
@@ -57,14 +58,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Continues the unfinished moves, or begins one.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let Some(config) = &view.config.resharding else { return Ok(JobOutcome::Done) };
-    let until = key::after_prefix(UNFINISHED_PREFIX);
-    let unfinished =
-        scan_local(cx, view, Table::Meta, UNFINISHED_PREFIX.to_vec(), until, PAGE_ROWS).await?;
+    let unfinished = scan_meta(cx, view, UNFINISHED_PREFIX, PAGE_ROWS).await?;
     // In weaker modes, a read quorum may lack acknowledged writes.
     let may_freeze = view.config.consistency == Consistency::Consistent && is_cluster_stable(view);
     let (slice, mut failure, mut is_moving) = (TimeSlice::begin(cx, view), None, false);
     for (row_key, _) in unfinished.rows {
-        let id = BucketId::from_slice(&row_key[UNFINISHED_PREFIX.len()..]);
+        let id = row_key.strip_prefix(UNFINISHED_PREFIX).and_then(BucketId::from_slice);
         let Some(id) = id else { continue };
         let Some(row) = index::read_local_row(cx, view, id).await? else { continue };
         // Buckets move one after the other, unless one makes no progress.
@@ -100,11 +99,12 @@ async fn begin_move(cx: Cx, view: &View, config: &Resharding) -> Result<(), Peer
             !row.deleted && row.reshard.is_none() && row.quotas.value == Quotas::default();
         is_free && index::is_outgrown(view, row.shards)
     };
-    let mut from = index::is_outgrown(view, view.config.index_shards).then(Vec::new);
-    while let Some(first) = from {
-        let page = scan_local(cx, view, Table::Counter, first, None, PAGE_ROWS).await?;
-        from = page.next;
-        for (id, value) in page.rows {
+    if !index::is_outgrown(view, view.config.index_shards) {
+        return Ok(());
+    }
+    let mut pager = Pager::local(cx, view, Table::Counter, key::ALL);
+    while let Some(rows) = pager.next_page().await? {
+        for (id, value) in rows {
             // The repair of counters replaces damaged rows.
             let counts = table::decode::<CounterRow>(Table::Counter, &value).unwrap_or_default();
             let is_large = counts.objects.max(counts.versions) >= config.objects_min;
@@ -183,7 +183,7 @@ where
 type KeySlice<'a> = (&'a KeyBound, &'a KeyBound);
 
 /// The first row key, and the first one after the range.
-type RowRange = (Vec<u8>, Vec<u8>);
+type ShardRange = (Vec<u8>, Vec<u8>);
 
 /// The move of one bucket.
 struct BucketMove<'a> {
@@ -366,14 +366,19 @@ impl BucketMove<'_> {
     ) -> Result<Option<KeyBound>, PeerError> {
         let (table, (from, until)) = (listed.table(), self.row_range(shard, listed, keys));
         let (position, range) = (Position::of_shard(self.id, shard), (from, Some(until)));
-        let page =
-            scan_quorum(self.cx, self.view, position, table, range, self.config.page_rows).await?;
+        let pager = Pager::quorum(self.cx, self.view, position, table, range);
+        let page = pager.limit(self.config.page_rows).first_page().await?;
         let Some((row_key, _)) = page.next.and(page.rows.last()) else { return Ok(None) };
         Ok(Some(KeyBound::Through(s3_key(table, row_key)?)))
     }
 
     /// The rows of these keys in an old shard.
-    fn row_range(&self, shard: u16, listed: ListKind, (after, through): KeySlice<'_>) -> RowRange {
+    fn row_range(
+        &self,
+        shard: u16,
+        listed: ListKind,
+        (after, through): KeySlice<'_>,
+    ) -> ShardRange {
         let prefix = key::shard_prefix(self.id, listed.shard(shard));
         let past = |prefix: &[u8]| key::after_prefix(prefix).expect("no shard has only 0xff");
         let edge = |bound: &KeyBound| match bound {

@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{BucketMove, RowRange, run_concurrently};
+use super::{BucketMove, ShardRange, run_concurrently};
 use crate::{
-    domain::bucket::seal::{self, LiftError},
+    domain::{
+        bucket::seal::{self, LiftError},
+        pager::RowPage,
+    },
     effect::PeerError,
     id::{NodeId, Position, VersionId},
-    job::{PAGE_ROWS, RowPage, gc::reference_check::read_holder},
+    job::PAGE_ROWS,
     quorum,
     store::{
         Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Table,
@@ -37,7 +40,7 @@ const PAYLOADS_PER_READ: usize = 64;
 pub(super) struct ShardReader<'a> {
     cx: Cx,
     view: &'a View,
-    range: RowRange,
+    range: ShardRange,
     /// If false, clients may change the rows between two reads.
     is_frozen: bool,
     replicas: Vec<(NodeId, Rows)>,
@@ -47,7 +50,7 @@ pub(super) struct ShardReader<'a> {
 pub(super) struct ReplicaVersions {
     rows: Vec<Rows>,
     /// The row keys of which all replicas have reported their rows.
-    pub range: RowRange,
+    pub range: ShardRange,
 }
 
 impl<'a> ShardReader<'a> {
@@ -58,7 +61,7 @@ impl<'a> ShardReader<'a> {
     pub async fn open(
         mover: &BucketMove<'a>,
         position: Position,
-        range: RowRange,
+        range: ShardRange,
         need: usize,
         is_frozen: bool,
     ) -> Result<Self, PeerError> {
@@ -100,7 +103,7 @@ impl<'a> ShardReader<'a> {
     async fn read_replicas(
         mover: &BucketMove<'a>,
         position: Position,
-        range: RowRange,
+        range: ShardRange,
         need: usize,
         is_frozen: bool,
     ) -> Result<Self, PeerError> {
@@ -137,11 +140,11 @@ impl<'a> ShardReader<'a> {
     async fn scan(
         &self,
         node: NodeId,
-        range: RowRange,
+        range: ShardRange,
         limit: usize,
     ) -> Result<RowPage, PeerError> {
         let read = Read::Scan { table: Table::Object, from: range.0, until: Some(range.1), limit };
-        let Answer::Rows(rows) = read_holder(self.cx, self.view, node, read).await? else {
+        let Answer::Rows(rows) = quorum::read_holder(self.cx, self.view, node, read).await? else {
             return Err(PeerError::Malformed);
         };
         match rows.iter().find(|(_, value)| is_damaged(Table::Object, value)) {
@@ -154,7 +157,7 @@ impl<'a> ShardReader<'a> {
     /// rows.
     pub async fn read_versions(
         &self,
-        range: RowRange,
+        range: ShardRange,
         limit: usize,
     ) -> Result<ReplicaVersions, PeerError> {
         let asked = &range;
@@ -209,7 +212,7 @@ impl<'a> ShardReader<'a> {
                 let keys = asked.iter().map(|(_, key)| RowKey::from(key.as_slice())).collect();
                 let question = CompareQuery::Rows { table: Table::Object, keys, bytes: 2 << 20 };
                 let answer =
-                    read_holder(self.cx, self.view, *node, Read::Compare(question)).await?;
+                    quorum::read_holder(self.cx, self.view, *node, Read::Compare(question)).await?;
                 let Answer::Compared(CompareResult::Rows(rows)) = answer else {
                     return Err(PeerError::Malformed);
                 };
@@ -236,7 +239,7 @@ impl<'a> ShardReader<'a> {
     ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
         let (mut merged, read) = (Answer::Values(vec![None; keys.len()]), Read::Get(keys));
         for (node, _) in &self.replicas {
-            let answer = read_holder(self.cx, self.view, *node, read.clone()).await?;
+            let answer = quorum::read_holder(self.cx, self.view, *node, read.clone()).await?;
             if !matches!(answer, Answer::Values(_)) {
                 return Err(PeerError::Malformed);
             }
@@ -258,7 +261,7 @@ async fn write_back(
 ) -> Result<(), PeerError> {
     let BucketMove { cx, view, .. } = *mover;
     let read = Read::Object { key: row_key.clone(), payload: true };
-    let Answer::Object(found) = read_holder(cx, view, node, read).await? else {
+    let Answer::Object(found) = quorum::read_holder(cx, view, node, read).await? else {
         return Err(PeerError::Malformed);
     };
     let Some(found) = found else { return Ok(()) };
@@ -276,7 +279,7 @@ async fn write_back(
 /// A row of an object or a version, and its key.
 pub(super) type KeyedRow = (Vec<u8>, ObjectRow);
 
-fn decode_range(store: &MapStore, (from, until): &RowRange) -> Result<Vec<KeyedRow>, StoreError> {
+fn decode_range(store: &MapStore, (from, until): &ShardRange) -> Result<Vec<KeyedRow>, StoreError> {
     let (mut rows, mut cursor) = (Vec::new(), store.cursor(Table::Object, from, Some(until))?);
     while cursor.advance()? {
         rows.push((cursor.key().to_vec(), table::decode(Table::Object, cursor.value())?));

@@ -18,7 +18,7 @@ use crate::{
         },
     },
     table::{
-        self,
+        self, key,
         object::{Content, ObjectRow},
     },
 };
@@ -305,8 +305,7 @@ impl SyncRun<'_> {
         let hashes = self.send_question(peer, question).await?.into_hashes();
         let hashes = hashes.ok_or_else(|| SyncError::Peer(unexpected_response()))?;
         let next = hashes.last().filter(|_| hashes.len() >= HASHES_PER_READ);
-        // The smallest key greater than the last.
-        let next = next.map(|(key, _)| RowKey::from([key, &[0][..]].concat()));
+        let next = next.map(|(last, _)| RowKey::from(key::successor(last)));
         let lacking = self.find_missing(table, hashes.clone()).await?;
         let (rows, withheld) = self.fetch_rows(peer, table, lacking).await?;
         let is_damaged = !withheld.is_empty() && {
@@ -392,7 +391,7 @@ impl SyncRun<'_> {
             else {
                 return None;
             };
-            let position = Position(u16::from_be_bytes(*key.first_chunk()?));
+            let position = key::position_of(key)?;
             Some(parts.page_keys(position).map(|key| (Table::Manifest, key)).collect::<Vec<_>>())
         };
         let pages: Vec<_> = objects.iter().filter_map(list_pages).flatten().collect();
@@ -481,8 +480,8 @@ pub(super) fn key_range(table: Table, position: Position) -> KeyRange {
     if FULL_COPY_TABLES.contains(&table) {
         return (RowKey::new(), None);
     }
-    let until = position.0.checked_add(1).map(|next| RowKey::from(next.to_be_bytes()));
-    (RowKey::from(position.0.to_be_bytes()), until)
+    let (from, until) = key::partition_range((position, position));
+    (from.into(), until.map(RowKey::from))
 }
 
 fn merge_op(table: Table, key: RowKey, (value, inline): FullRow) -> Op {

@@ -31,17 +31,16 @@ use super::{
     is_witnessed, read_compared_time,
 };
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
     flow::Window,
-    id::{NodeId, Position, VersionId},
+    id::{NodeId, Position},
     job::{
         PAGE_ROWS,
         rebalance::{hand_over, offload},
         remove_op,
         repair::refs::{self, DataRemains},
-        scan_local,
         sync::held_rows,
-        yield_to_requests,
     },
     node::pace::WorkKind,
     rpc::RPC_TIMEOUT,
@@ -180,19 +179,14 @@ impl SyncRun<'_> {
         for at in positions {
             let (table, position, _) = at;
             let (from, until) = key_range(table, position);
-            let (mut from, until) = (from.into_vec(), until.map(RowKey::into_vec));
-            loop {
-                let began = self.cx.now().mono;
-                let page =
-                    scan_local(self.cx, self.view, table, from, until.clone(), PAGE_ROWS).await;
-                let page = page.map_err(SyncError::Local)?;
-                suspects.extend(self.find_suspects(peer, at, page.rows).await?);
+            let range = (from.into_vec(), until.map(RowKey::into_vec));
+            let mut pager = Pager::local(self.cx, self.view, table, range);
+            while let Some(rows) = pager.next_page().await.map_err(SyncError::Local)? {
+                suspects.extend(self.find_suspects(peer, at, rows).await?);
                 if suspects.iter().map(SuspectRow::size).sum::<usize>() >= SUSPECT_BYTES_MAX {
                     self.resolve_suspects(std::mem::take(&mut suspects)).await?;
                 }
-                let Some(next) = page.next else { break };
-                from = next;
-                yield_to_requests(self.cx, WorkKind::Backlog, began, 1).await;
+                pager.rest(WorkKind::Backlog).await;
             }
         }
         self.resolve_suspects(suspects).await
@@ -367,15 +361,13 @@ impl SyncRun<'_> {
     async fn is_unlisted(&self, row: &SuspectRow) -> Result<bool, PeerError> {
         let (cx, view) = (self.cx, self.view);
         let reference = table::decode(Table::BlockRef, &row.value).map_err(PeerError::Store)?;
-        let data = row.key.get(32..48).and_then(VersionId::from_slice);
-        let (BlockRefRow::Live { owner: Some(owner) }, Some(data)) = (reference, data) else {
+        let (BlockRefRow::Live { owner: Some(owner) }, Some((_, data))) =
+            (reference, key::parse_block_ref(&row.key))
+        else {
             return Ok(false);
         };
-        let from = key::intent(owner, data);
-        let until = key::after_prefix(&from);
-        if view.ring.holds(view.node, owner)
-            && !scan_local(cx, view, Table::BlockList, from, until, 1).await?.rows.is_empty()
-        {
+        let list = Pager::local(cx, view, Table::BlockList, key::data_range(owner, data));
+        if view.ring.holds(view.node, owner) && list.has_rows().await? {
             // This node lists the data, and the reference is removed with it.
             return Ok(false);
         }
@@ -421,7 +413,7 @@ fn find_live_write_time(table: Table, row_key: &[u8], value: &[u8]) -> Option<Ti
         key::parse_key_and_id(row_key).filter(|_| row.is_open()).map(|parts| parts.1)
     } else if table == Table::BlockRef {
         let row: BlockRefRow = table::decode(table, value).ok()?;
-        row_key.get(32..48).and_then(VersionId::from_slice).filter(|_| row.is_live())
+        key::parse_block_ref(row_key).filter(|_| row.is_live()).map(|parts| parts.1)
     } else {
         return hand_over::find_write_time(table, row_key, value);
     };

@@ -6,12 +6,10 @@
 use serde_bytes::ByteBuf;
 
 use crate::{
+    domain::pager::{Pager, Paging},
     effect::PeerError,
     id::{NodeId, Position},
-    job::{
-        commit_local, gc::reference_check, malformed_key, read_meta, remove_op, scan_meta,
-        set_meta_op,
-    },
+    job::{commit_local, malformed_key, read_meta, remove_op, set_meta_op},
     quorum,
     store::{
         Batch, Guard, Op, Outcome, Read, Table,
@@ -76,16 +74,14 @@ pub(crate) async fn has_rows_at(
     node: NodeId,
     position: Position,
 ) -> Result<bool, PeerError> {
-    let from = [PREFIX, &position.0.to_be_bytes()].concat();
-    let until = key::after_prefix(&from);
-    let read = Read::Scan { table: Table::Meta, from, until, limit: 1 };
-    Ok(!reference_check::read_holder(cx, view, node, read).await?.into_rows().is_empty())
+    let range = key::prefix_range([PREFIX, &key::position_range(position).0].concat());
+    Pager::holder(cx, view, node, Table::Meta, range).has_rows().await
 }
 
 /// Puts the rows back into their tables, from where other nodes fetch them. Returns their number.
 pub async fn publish_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
     release_rows(cx, view, |held_key, value| {
-        let parts = held_key[PREFIX.len()..].split_last();
+        let parts = held_key.strip_prefix(PREFIX).and_then(<[u8]>::split_last);
         let parts = parts.and_then(|(table, key)| Some((Table::try_from(*table).ok()?, key)));
         let (table, key) = parts.ok_or_else(|| malformed_key(Table::Meta, held_key))?;
         let (value, inline): FullRow =
@@ -108,18 +104,17 @@ async fn release_rows(
     replace: impl Fn(&[u8], &[u8]) -> Result<Option<Op>, PeerError>,
 ) -> Result<u64, PeerError> {
     let mut released = 0;
-    loop {
-        let page = scan_meta(cx, view, PREFIX, ROWS_PER_BATCH).await?;
+    let pager = Pager::local(cx, view, Table::Meta, key::prefix_range(PREFIX));
+    let mut pager = pager.limit(ROWS_PER_BATCH).paging(Paging::Draining);
+    while let Some(rows) = pager.next_page().await? {
         let mut ops = Vec::new();
-        for (held_key, value) in page.rows {
+        for (held_key, value) in rows {
             ops.extend(replace(&held_key, &value)?);
             ops.push(remove_op(Table::Meta, held_key));
             released += 1;
         }
-        ops.extend(page.next.is_none().then(|| remove_op(Table::Meta, COUNT_KEY.to_vec())));
+        ops.extend((!pager.has_more()).then(|| remove_op(Table::Meta, COUNT_KEY.to_vec())));
         commit_local(cx, view, ops).await?;
-        if page.next.is_none() {
-            return Ok(released);
-        }
     }
+    Ok(released)
 }

@@ -38,7 +38,8 @@ use crate::{
     id::{Hash, NodeId, VersionId},
     placement::layout::Layout,
     store::{
-        Snapshot, apply::DeletionDelays, digest::SHARDED_TABLES, map::MapStore, read::answer_read,
+        Read, Snapshot, apply::DeletionDelays, digest::SHARDED_TABLES, map::MapStore,
+        read::answer_read,
     },
     table::{
         self,

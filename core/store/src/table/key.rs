@@ -8,6 +8,46 @@ use mews_base::{
 
 use crate::Table;
 
+/// The first key, and the first key after the range. Without that, the range ends with the table.
+pub type RowRange = (Vec<u8>, Option<Vec<u8>>);
+
+/// All rows of a table.
+pub const ALL: RowRange = (Vec::new(), None);
+
+/// The rows whose keys begin with `prefix`.
+pub fn prefix_range(prefix: impl Into<Vec<u8>>) -> RowRange {
+    let prefix = prefix.into();
+    let until = after_prefix(&prefix);
+    (prefix, until)
+}
+
+/// The rows at a position.
+pub fn position_range(position: Position) -> RowRange {
+    prefix_range(position.0.to_be_bytes())
+}
+
+/// The rows from the first position to the last, both included.
+pub fn partition_range((first, last): (Position, Position)) -> RowRange {
+    let bytes = |position: u16| position.to_be_bytes().to_vec();
+    (bytes(first.0), last.0.checked_add(1).map(bytes))
+}
+
+/// The rows of some data or an upload in `Intent`, `BlockList`, `Part` or `Manifest`.
+pub fn data_range(position: Position, id: VersionId) -> RowRange {
+    prefix_range(intent(position, id))
+}
+
+/// The ring position of a row in a sharded table.
+pub fn position_of(row_key: &[u8]) -> Option<Position> {
+    row_key.first_chunk().map(|bytes| Position(u16::from_be_bytes(*bytes)))
+}
+
+/// The share of a table before this key, in thousandths. Keys begin with bits of a hash, which are evenly distributed.
+pub fn thousandths_before(row_key: &[u8]) -> u16 {
+    let byte = |index: usize| u32::from(row_key.get(index).copied().unwrap_or(0));
+    u16::try_from((((byte(0) << 8) | byte(1)) * 1000) >> 16).expect("less than 1000")
+}
+
 pub fn shard_of(key: &[u8], shards: u16) -> u16 {
     let hash = blake3::hash(key);
     u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]) % shards.max(1)
@@ -23,7 +63,17 @@ pub fn shard_prefix(bucket: BucketId, shard: u16) -> Vec<u8> {
     concat_parts(&[&position.0.to_be_bytes(), &bucket.0, &shard.to_be_bytes()])
 }
 
-pub const SHARD_PREFIX_LEN: usize = 2 + 16 + 2;
+const SHARD_PREFIX_LEN: usize = 2 + 16 + 2;
+
+/// The rest of a key in `Object` or `Upload`, after the [`shard_prefix`].
+pub fn strip_shard_prefix(row_key: &[u8]) -> Option<&[u8]> {
+    row_key.get(SHARD_PREFIX_LEN..)
+}
+
+/// The shard in the key of an object or an upload. That of a version has [`Position::VERSIONS_FLAG`].
+pub fn parse_shard(row_key: &[u8]) -> Option<u16> {
+    row_key.get(SHARD_OFFSET..SHARD_PREFIX_LEN)?.try_into().ok().map(u16::from_be_bytes)
+}
 
 pub fn bucket_of(row_key: &[u8]) -> Option<BucketId> {
     BucketId::from_slice(row_key.get(2..18)?)
@@ -31,7 +81,7 @@ pub fn bucket_of(row_key: &[u8]) -> Option<BucketId> {
 
 /// The shard and the S3 key in the key of an object, a version or an upload.
 pub fn parse_shard_and_key(table: Table, row_key: &[u8]) -> Option<(u16, Vec<u8>)> {
-    let shard = u16::from_be_bytes(row_key.get(SHARD_OFFSET..SHARD_PREFIX_LEN)?.try_into().ok()?);
+    let shard = parse_shard(row_key)?;
     let has_id = table == Table::Upload || is_version(row_key);
     let key =
         if has_id { parse_key_and_id(row_key)?.0 } else { parse_object_key(row_key).to_vec() };
@@ -41,6 +91,11 @@ pub fn parse_shard_and_key(table: Table, row_key: &[u8]) -> Option<(u16, Vec<u8>
 /// `Setting`: the bucket, then the name of the setting.
 pub fn setting(bucket: BucketId, name: &str) -> Vec<u8> {
     concat_parts(&[&bucket.0, name.as_bytes()])
+}
+
+/// The key in `Bucket` of the bucket that has this setting.
+pub fn bucket_of_setting(row_key: &[u8]) -> Option<&[u8]> {
+    row_key.get(..16)
 }
 
 /// `Object`: the shard's prefix, then the S3 key as it is.
@@ -60,6 +115,12 @@ pub fn parse_object_key(row_key: &[u8]) -> &[u8] {
 pub fn version(row_key: &[u8], id: Option<VersionId>) -> Vec<u8> {
     let id = id.map_or(NULL_VERSION, |id| invert_id(id).0);
     concat_parts(&[&versions_prefix(row_key), &id])
+}
+
+/// The parts of a version's key: the [`versions_prefix`], and its id unless it is the null version.
+pub fn split_version(version_key: &[u8]) -> Option<(&[u8], Option<VersionId>)> {
+    let (prefix, id) = version_key.split_last_chunk()?;
+    Some((prefix, (*id != NULL_VERSION).then(|| invert_id(VersionId(*id)))))
 }
 
 /// The beginning of the keys of all versions of an object.
@@ -152,6 +213,20 @@ pub fn intent(position: Position, data: VersionId) -> Vec<u8> {
     concat_parts(&[&position.0.to_be_bytes(), &data.0])
 }
 
+pub fn parse_intent(row_key: &[u8]) -> Option<(Position, VersionId)> {
+    Some((position_of(row_key)?, VersionId::from_slice(row_key.get(2..)?)?))
+}
+
+/// The key of the intent that a row of `BlockList`, `Part` or `Manifest` belongs to. The row's key begins with it.
+pub fn intent_of(row_key: &[u8]) -> Option<&[u8]> {
+    row_key.get(..18)
+}
+
+/// The data or the upload that a row of `Intent`, `BlockList`, `Part` or `Manifest` belongs to.
+pub fn data_of(row_key: &[u8]) -> Option<VersionId> {
+    VersionId::from_slice(row_key.get(2..18)?)
+}
+
 /// `BlockList`: position and id of the data, then the block's offset in it.
 pub fn block_list(position: Position, data: VersionId, offset: u64) -> Vec<u8> {
     concat_parts(&[&position.0.to_be_bytes(), &data.0, &offset.to_be_bytes()])
@@ -166,6 +241,15 @@ pub fn block_ref(block: Hash, data: VersionId) -> Vec<u8> {
     concat_parts(&[&block.0, &data.0])
 }
 
+pub fn parse_block_ref(row_key: &[u8]) -> Option<(Hash, VersionId)> {
+    Some((block_of(row_key)?, VersionId::from_slice(row_key.get(32..)?)?))
+}
+
+/// The block of a row in `BlockRef` or `BlockCount`.
+pub fn block_of(row_key: &[u8]) -> Option<Hash> {
+    row_key.first_chunk().copied().map(Hash)
+}
+
 pub fn block_count(block: Hash) -> Vec<u8> {
     block.0.to_vec()
 }
@@ -177,10 +261,30 @@ pub fn event(webhook: &str, version: VersionId, row_key: &[u8]) -> Vec<u8> {
     concat_parts(&[webhook.as_bytes(), &[0], &version.0, &hash.as_bytes()[..8]])
 }
 
+/// The rows of a webhook in `Event` or `Delivered`.
+pub fn webhook_range(webhook: &str) -> RowRange {
+    prefix_range(concat_parts(&[webhook.as_bytes(), &[0]]))
+}
+
 /// The webhook of a key in `Event`.
 pub fn webhook_of(event_key: &[u8]) -> Option<&str> {
     let end = event_key.iter().position(|byte| *byte == 0)?;
     std::str::from_utf8(&event_key[..end]).ok()
+}
+
+/// `Queue`: the due time, then the beginning of the job's hash.
+pub fn queue(due: Timestamp, job: &blake3::Hash) -> Vec<u8> {
+    concat_parts(&[&due.0.to_be_bytes(), &job.as_bytes()[..8]])
+}
+
+/// The lower bound of the keys in `Queue` that are due at this time or later.
+pub fn queue_from(due: Timestamp) -> Vec<u8> {
+    due.0.to_be_bytes().to_vec()
+}
+
+/// The smallest key that is greater than this one.
+pub fn successor(row_key: &[u8]) -> Vec<u8> {
+    concat_parts(&[row_key, &[0]])
 }
 
 /// The first key after all those that begin with `prefix`; `None` if there is none.
@@ -227,4 +331,10 @@ pub fn snapshot(at: Timestamp) -> Vec<u8> {
 /// The key of a snapshot from before an upgrade, which later snapshots do not replace.
 pub fn upgrade_snapshot(at: Timestamp) -> Vec<u8> {
     concat_parts(&[&snapshot(at), b"/upgrade"])
+}
+
+/// The time of a snapshot, and whether it is from before an upgrade.
+pub fn parse_snapshot(row_key: &[u8]) -> Option<(Timestamp, bool)> {
+    let (at, suffix) = row_key.strip_prefix(SNAPSHOT_PREFIX)?.split_first_chunk()?;
+    Some((Timestamp(u64::from_be_bytes(*at)), !suffix.is_empty()))
 }

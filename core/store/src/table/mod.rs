@@ -56,6 +56,14 @@ pub fn decode<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Result<T, Stor
     }
 }
 
+/// Decodes a row, if there is one.
+pub fn decode_optional<T: DeserializeOwned>(
+    table: Table,
+    value: Option<impl AsRef<[u8]>>,
+) -> Result<Option<T>, StoreError> {
+    value.map(|value| decode(table, value.as_ref())).transpose()
+}
+
 /// The value of a row in [`Table::Counter`], keyed by bucket id. Local; kept by the hooks of `Object`, `Upload` and
 /// `Part`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use super::{BucketPolicy, ConditionKey, Effect, Principals, context};
 use crate::{
+    domain::pager::Pager,
     effect::PeerError,
     quorum,
     s3::{access::RowSource, operator},
-    store::{Read, Table},
-    table::{self, access::BucketRow},
+    store::Table,
+    table::{self, access::BucketRow, key},
     task::Cx,
     view::View,
 };
@@ -74,11 +75,9 @@ const WARNINGS_MAX: usize = 20;
 
 /// One warning for each bucket whose policy is unreadable or has an ineffective denial. Reads this node's copy only.
 pub(crate) async fn list_policy_warnings(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
-    let (mut warnings, mut from) = (Vec::new(), Vec::new());
-    loop {
-        let limit = quorum::FULL_COPY_PAGE;
-        let read = Read::Scan { table: Table::Bucket, from, until: None, limit };
-        let rows = quorum::read_local(cx, view, read).await?.into_rows();
+    let mut warnings = Vec::new();
+    let mut pager = Pager::local(cx, view, Table::Bucket, key::ALL).limit(quorum::FULL_COPY_PAGE);
+    while let Some(rows) = pager.next_page().await? {
         for (id, value) in &rows {
             // The status reports damaged rows by themselves.
             let Ok(row) = table::decode::<BucketRow>(Table::Bucket, value) else { continue };
@@ -90,10 +89,6 @@ pub(crate) async fn list_policy_warnings(cx: Cx, view: &View) -> Result<Vec<Stri
             let name = row.global_aliases().next().map_or_else(|| hex::encode(id), str::to_owned);
             warnings
                 .extend(fault.map(|fault| format!("Check the policy of bucket {name}: {fault}.")));
-        }
-        match rows.last() {
-            Some((last, _)) if rows.len() == limit => from = [&last[..], &[0]].concat(),
-            Some(_) | None => break,
         }
     }
     if warnings.len() > WARNINGS_MAX {
