@@ -12,7 +12,7 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::JobOutcome;
+use super::{JobOutcome, get_value};
 use crate::{
     acme::{
         Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate, Method,
@@ -333,8 +333,7 @@ async fn claim_order(
 async fn wait_for_peer_order(cx: Cx, view: &View, name: &str) -> Result<(), PeerError> {
     let began = cx.now().mono;
     loop {
-        let keys = vec![(Table::Setting, row_key(ORDER_PREFIX, name))];
-        let value = quorum::get_local(cx, view, keys).await?.pop().flatten();
+        let value = get_value(cx, view, Table::Setting, &row_key(ORDER_PREFIX, name)).await?;
         let state = decode_value::<OrderState>(value.as_deref())?.unwrap_or_default();
         let now = cx.now();
         if !is_claimed(view, &state, now.wall) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
@@ -394,12 +393,11 @@ async fn place_order(
         let state = OrderState { challenge, ..state.clone() };
         write_setting(cx, view, &row_key(ORDER_PREFIX, name), Some(&state)).await?;
     }
-    match cx.acme(AcmeCommand::Finish { directory: directory(), account, order }).await? {
-        AcmeReport::Issued(certificate) => Ok(certificate),
-        other @ (AcmeReport::Registered(_) | AcmeReport::Ordered(..)) => {
-            panic!("asked for a certificate, the host answered {other:?}")
-        }
-    }
+    let report = cx.acme(AcmeCommand::Finish { directory: directory(), account, order }).await?;
+    let AcmeReport::Issued(certificate) = report else {
+        panic!("asked for a certificate, the host answered {report:?}")
+    };
+    Ok(certificate)
 }
 
 async fn load_or_create_account(
@@ -413,11 +411,9 @@ async fn load_or_create_account(
     if let Some(account) = parse_row(&row)? {
         return Ok(account);
     }
-    let created = match cx.acme(AcmeCommand::Register { authority: authority.clone() }).await? {
-        AcmeReport::Registered(account) => account,
-        other @ (AcmeReport::Ordered(..) | AcmeReport::Issued(_)) => {
-            panic!("asked for an account, the host answered {other:?}")
-        }
+    let report = cx.acme(AcmeCommand::Register { authority: authority.clone() }).await?;
+    let AcmeReport::Registered(created) = report else {
+        panic!("asked for an account, the host answered {report:?}")
     };
     // Another node may have created one at the same time.
     let row = edit_setting(cx, view, &row_key, |row| {

@@ -12,8 +12,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobOutcome, commit_local, commit_quorum, parse_position, remove_op, scan_from,
-    time_slice::TimeSlice,
+    JobOutcome, TimeSlice, commit_local, commit_quorum, is_up, order_for_turn, parse_position,
+    remove_op, save_meta, scan_from,
 };
 use crate::{
     domain::{
@@ -24,7 +24,7 @@ use crate::{
     },
     effect::PeerError,
     flow::Window,
-    id::{NodeId, Position},
+    id::Position,
     quorum,
     s3::event::{DELIVERY_RETENTION, to_json},
     store::{
@@ -98,11 +98,8 @@ pub async fn read_state(
     let keys = [queue_key(webhook), state_key(webhook)].map(|key| (Table::Meta, key));
     let mut rows = quorum::get_local(cx, view, keys.to_vec()).await?.into_iter();
     let mut next = || rows.next().flatten().filter(|value| !is_damaged(Table::Meta, value));
-    let (queue, state) = (next(), next());
-    let queue = queue.map(|value| table::decode(Table::Meta, &value)).transpose();
-    let state = state.map(|value| table::decode(Table::Meta, &value)).transpose();
-    let queue = queue.map_err(PeerError::Store)?.unwrap_or_default();
-    Ok((queue, state.map_err(PeerError::Store)?.unwrap_or_default()))
+    let queue = table::decode_optional(Table::Meta, next())?.unwrap_or_default();
+    Ok((queue, table::decode_optional(Table::Meta, next())?.unwrap_or_default()))
 }
 
 /// Delivers what is queued. A slow webhook does not delay the others: they continue until it is done.
@@ -114,9 +111,9 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     }
     let (slice, busy_webhooks) = (TimeSlice::begin(cx, view), AtomicUsize::new(webhooks.len()));
     let mut window = Window::new(webhooks.len());
-    webhooks
-        .iter()
-        .for_each(|webhook| window.push(serve_webhook(cx, view, webhook, slice, &busy_webhooks)));
+    for webhook in &webhooks {
+        window.push(serve_webhook(cx, view, webhook, slice, &busy_webhooks));
+    }
     let mut ended = Ok(());
     while let Some(each) = window.next().await {
         ended = ended.and(each);
@@ -154,9 +151,7 @@ async fn prune_delivered(cx: Cx, view: &View) -> Result<(), PeerError> {
         let old = page.rows.iter().filter(|(_, value)| is_old(value));
         let ops: Vec<Op> = old.map(|(key, _)| remove_op(Table::Delivered, key.clone())).collect();
         from = if ops.is_empty() { next_webhook } else { page.next };
-        if !ops.is_empty() {
-            commit_local(cx, view, ops).await?;
-        }
+        commit_local(cx, view, ops).await?;
     }
     Ok(())
 }
@@ -249,8 +244,7 @@ impl WebhookQueue<'_> {
     }
 
     async fn save_state(self, state: &StateRow) -> Result<(), PeerError> {
-        let (table, key, value) = (Table::Meta, state_key(self.webhook), table::encode(state));
-        commit_local(self.cx, self.view, vec![Op::Merge { table, key, value, inline: None }]).await
+        save_meta(self.cx, self.view, &state_key(self.webhook), state).await
     }
 
     /// The events that this node has to deliver now. Drops old ones, and passes on those that other nodes hold by now.
@@ -295,9 +289,7 @@ impl WebhookQueue<'_> {
             state.expired += expired;
             self.save_state(state).await?;
         }
-        if !ops.is_empty() {
-            commit_local(cx, view, ops).await?;
-        }
+        commit_local(cx, view, ops).await?;
         Ok(due)
     }
 
@@ -426,21 +418,16 @@ async fn is_on_quorum(cx: Cx, view: &View, event: &EventRow) -> bool {
 
 /// Whether it is this node's turn to deliver an event. If so, returns whether it was another one's before.
 fn find_own_turn(view: &View, position: Position, event_key: &[u8], age: Duration) -> Option<bool> {
-    let mut holders = view.ring.holders(position);
+    let holders = view.ring.holders(position);
     if holders.len() < 2 {
         return Some(false);
     }
-    holders.sort_unstable();
     // The key ends with a hash, so the holders share the work.
-    let first = usize::from(event_key.last().copied().unwrap_or_default());
+    let first = u128::from(event_key.last().copied().unwrap_or_default());
     let turns = age.as_millis() / TURN_LENGTH.as_millis();
-    let before = usize::try_from(turns % holders.len() as u128).expect("less than their number");
-    let first = (first + before) % holders.len();
-    holders.rotate_left(first);
-    let is_up =
-        |node: &&NodeId| **node == view.node || view.peers.get(node).is_some_and(|peer| peer.up);
+    let holders = order_for_turn(holders, first + turns);
     let is_late =
         age.as_millis() % TURN_LENGTH.as_millis() > (TURN_LENGTH - TURN_END_MARGIN).as_millis();
-    let is_ours = !is_late && holders.iter().find(is_up) == Some(&view.node);
+    let is_ours = !is_late && holders.iter().find(|node| is_up(view, **node)) == Some(&view.node);
     is_ours.then(|| turns > 0 || holders.first() != Some(&view.node))
 }

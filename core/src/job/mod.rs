@@ -19,7 +19,7 @@ pub mod snapshot;
 pub mod sync;
 #[cfg(test)]
 mod tests;
-mod time_slice;
+
 pub mod variables;
 pub mod watch;
 
@@ -33,18 +33,19 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     domain::pager::{PAGE_ROWS, Pager, RowPage},
     effect::PeerError,
-    id::{Hash, Position, VersionId},
+    flow::Window,
+    id::{Hash, NodeId, Position, VersionId},
     node::{
         control::{Command, Report},
         pace::{RestAdvice, RestQuery, WorkKind},
     },
     quorum,
     seed::Seed,
-    store::{Batch, Op, Outcome, SYNCED_LAYOUT_KEY, StoreError, Table, is_damaged},
+    store::{Batch, Op, Outcome, Read, SYNCED_LAYOUT_KEY, StoreError, Table, is_damaged},
     table::{self, block::BlockCountRow, key},
     task::{Cx, Reason, Task},
     time::Instant,
-    view::View,
+    view::{Pace, View},
 };
 
 /// The job as a task, and the slot for its result. If the slot is empty after the end of the task, the task has
@@ -76,24 +77,18 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
             && before.is_some()
             && before == read_progress(cx, &view, job).await;
         let outcome = if is_stalled { Ok(JobOutcome::Stalled(NO_PROGRESS)) } else { outcome };
-        let missing = match job {
-            Job::Fetch | Job::Repair => count_missing_blocks(cx, &view).await,
-            Job::Queue
-            | Job::Intents
-            | Job::Uploads
-            | Job::Lifecycle
-            | Job::Orphans
-            | Job::Scrub
-            | Job::Sync
-            | Job::Offload
-            | Job::Snapshot
-            | Job::Certificates
-            | Job::Events
-            | Job::Reshard
-            | Job::Watch => None,
+        let missing = if matches!(job, Job::Fetch | Job::Repair) {
+            let missing = block::inspect::read_resync_progress(cx, &view).await;
+            missing.inspect_err(|error| log::error!("cannot count missing blocks: {error}")).ok()
+        } else {
+            None
         };
-        let offloaded =
-            if job == Job::Offload { read_offload_state(cx, &view).await } else { None };
+        let offloaded = if job == Job::Offload {
+            let state = rebalance::offload::read_state(cx, &view).await;
+            state.inspect_err(|error| log::error!("cannot read the state of offload: {error}")).ok()
+        } else {
+            None
+        };
         let ended = match outcome {
             Ok(outcome) => JobResult { outcome, error: None, missing, offloaded },
             Err(error) => {
@@ -124,15 +119,54 @@ async fn scan_meta(cx: Cx, view: &View, prefix: &[u8], limit: usize) -> Result<R
     Pager::local(cx, view, Table::Meta, key::prefix_range(prefix)).limit(limit).first_page().await
 }
 
+/// An encoded row of this node.
+async fn get_value(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    row_key: &[u8],
+) -> Result<Option<Vec<u8>>, PeerError> {
+    Ok(quorum::get_local(cx, view, vec![(table, row_key.to_vec())]).await?.pop().flatten())
+}
+
+/// A row of this node. A damaged one is an error.
+async fn get_row<T: DeserializeOwned>(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    row_key: &[u8],
+) -> Result<Option<T>, PeerError> {
+    Ok(table::decode_optional(table, get_value(cx, view, table, row_key).await?)?)
+}
+
 /// A row of [`Table::Meta`], if it exists. A damaged one is `Some(None)`.
 async fn read_meta<T: DeserializeOwned>(
     cx: Cx,
     view: &View,
     row_key: &[u8],
 ) -> Result<Option<Option<T>>, PeerError> {
-    let values = quorum::get_local(cx, view, vec![(Table::Meta, row_key.to_vec())]).await?;
-    let value = values.into_iter().flatten().next();
+    let value = get_value(cx, view, Table::Meta, row_key).await?;
     Ok(value.map(|value| table::decode(Table::Meta, &value).ok()))
+}
+
+/// The saved progress of a job. A row that does not decode counts as none, and is logged with `warning`.
+async fn load_progress_row<T: DeserializeOwned>(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+    warning: &str,
+) -> Result<Option<T>, PeerError> {
+    let row = table::decode_optional(Table::Meta, get_value(cx, view, Table::Meta, row_key).await?);
+    Ok(row.inspect_err(|error| log::warn!("{warning}: {error}")).ok().flatten())
+}
+
+async fn save_meta<T: Serialize>(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+    row: &T,
+) -> Result<(), PeerError> {
+    commit_local(cx, view, vec![set_meta_op(row_key, row)]).await
 }
 
 fn set_meta_op<T: Serialize>(row_key: impl Into<Vec<u8>>, row: &T) -> Op {
@@ -145,18 +179,6 @@ pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
     [(sync::WITNESS_KEY, witness), (SYNCED_LAYOUT_KEY, 1_u64.to_be_bytes().to_vec())]
 }
 
-/// The blocks that this node lacks. `None` if the database fails.
-async fn count_missing_blocks(cx: Cx, view: &View) -> Option<FetchProgress> {
-    let missing = block::inspect::read_resync_progress(cx, view).await;
-    missing.inspect_err(|error| log::error!("cannot count missing blocks: {error}")).ok()
-}
-
-/// The progress of offloading. `None` if the database fails.
-async fn read_offload_state(cx: Cx, view: &View) -> Option<OffloadProgress> {
-    let offloaded = rebalance::offload::read_state(cx, view).await;
-    offloaded.inspect_err(|error| log::error!("cannot read the state of offload: {error}")).ok()
-}
-
 /// The page size for jobs that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.
 fn page_limit(table: Table) -> usize {
     if table == Table::Manifest { 2 } else { PAGE_ROWS }
@@ -167,6 +189,36 @@ impl Pager<'_> {
     async fn rest(&self, work: WorkKind) {
         if self.has_more() {
             yield_to_requests(self.cx, work, self.began, 1).await;
+        }
+    }
+}
+
+/// A run ends after this time, and the job starts again. A run keeps the view from its start, and a new layout waits
+/// for every run with an older view.
+const SLICE_LENGTH: Duration = Duration::from_secs(20);
+
+/// The time slice of a run.
+#[derive(Clone, Copy, Debug)]
+struct TimeSlice {
+    end: Instant,
+    pace: Pace,
+}
+
+impl TimeSlice {
+    fn begin(cx: Cx, view: &View) -> Self {
+        Self { end: cx.now().mono.after(SLICE_LENGTH), pace: view.config.tuning.pace }
+    }
+
+    fn is_over(self, cx: Cx) -> bool {
+        cx.now().mono >= self.end
+    }
+
+    /// The number of blocks in flight. Each is in memory as a whole: 16 MiB at most with blocks of 1 MiB.
+    fn blocks_in_flight(self) -> usize {
+        match self.pace {
+            Pace::Idle => 1,
+            Pace::Normal => 4,
+            Pace::Fast => 16,
         }
     }
 }
@@ -197,20 +249,27 @@ async fn scan_from(cx: Cx, view: &View, table: Table, from: &[u8]) -> Result<Row
     Pager::local(cx, view, table, (from.to_vec(), None)).first_page().await
 }
 
+/// Commits changes without guards on this node, if there are any.
 async fn commit_local(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError> {
+    if ops.is_empty() {
+        return Ok(());
+    }
     match cx.commit(view.node, Batch::new(cx.now().wall, ops)).await? {
         Outcome::Applied(_) => Ok(()),
         Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
     }
 }
 
-/// Commits changes without guards on a write quorum of the position.
+/// Commits changes without guards on a write quorum of the position, if there are any.
 async fn commit_quorum(
     cx: Cx,
     view: &View,
     position: Position,
     ops: Vec<Op>,
 ) -> Result<(), PeerError> {
+    if ops.is_empty() {
+        return Ok(());
+    }
     let batch = Batch::new(cx.now().wall, ops);
     match quorum::write(cx, view, position, batch).await? {
         Outcome::Applied(_) => Ok(()),
@@ -220,15 +279,51 @@ async fn commit_quorum(
 
 /// Whether this node has a reference to the block. A damaged count means yes.
 async fn is_referenced(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
-    let keys = vec![(Table::BlockCount, key::block_count(block))];
-    let Some(value) = quorum::get_local(cx, view, keys).await?.pop().flatten() else {
-        return Ok(false);
-    };
-    if is_damaged(Table::BlockCount, &value) {
-        return Ok(true);
+    let value = get_value(cx, view, Table::BlockCount, &key::block_count(block)).await?;
+    let Some(value) = value else { return Ok(false) };
+    Ok(is_damaged(Table::BlockCount, &value)
+        || table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs > 0)
+}
+
+/// The results of futures in their order, of which `max` run at a time. Ends with the first error.
+async fn run_concurrently<T, E, F>(max: usize, futures: Vec<F>) -> Result<Vec<T>, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let (mut window, mut results) = (Window::new(max), Vec::new());
+    for future in futures {
+        if window.is_full() {
+            results.extend(window.next().await.transpose()?);
+        }
+        window.push(future);
     }
-    let row: BlockCountRow = table::decode(Table::BlockCount, &value).map_err(PeerError::Store)?;
-    Ok(row.refs > 0)
+    while let Some(result) = window.next().await {
+        results.push(result?);
+    }
+    Ok(results)
+}
+
+/// This node counts as up.
+fn is_up(view: &View, node: NodeId) -> bool {
+    node == view.node || view.peers.get(&node).is_some_and(|peer| peer.up)
+}
+
+/// The nodes in the order in which they take a task. Each `turn` begins with another node.
+fn order_for_turn(mut nodes: Vec<NodeId>, turn: u128) -> Vec<NodeId> {
+    nodes.sort_unstable();
+    let first = turn % nodes.len().max(1) as u128;
+    nodes.rotate_left(usize::try_from(first).expect("less than their number"));
+    nodes
+}
+
+/// Reads a row with its payload, so that damage to either is noticed.
+fn full_row_read(table: Table, row_key: &[u8]) -> Read {
+    let key = row_key.to_vec();
+    if table == Table::Object {
+        Read::Object { key, payload: true }
+    } else {
+        Read::Get(vec![(table, key)])
+    }
 }
 
 fn remove_op(table: Table, key: Vec<u8>) -> Op {
@@ -253,4 +348,9 @@ fn parse_block(table: Table, row_key: &[u8]) -> Result<Hash, PeerError> {
 fn malformed_key(table: Table, key: &[u8]) -> PeerError {
     let reason = format!("malformed key {}", hex::encode(key));
     PeerError::Store(StoreError::Damaged { table, reason })
+}
+
+/// Whether the database itself has failed, and not just one of its rows. That ends a run.
+fn is_database_failure(error: &PeerError) -> bool {
+    matches!(error, PeerError::Store(StoreError::Engine(_) | StoreError::Closed))
 }

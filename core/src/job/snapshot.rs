@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use super::{JobOutcome, commit_local, remove_op, scan_meta};
+use super::{JobOutcome, commit_local, remove_op, save_meta, scan_meta};
 use crate::{
     effect::{PeerError, SnapshotCommand},
     store::{Op, Table},
-    table::{self, key},
+    table::key,
     task::Cx,
     time::Timestamp,
     view::{Pace, View},
@@ -43,20 +43,15 @@ pub async fn list(cx: Cx) -> Result<Vec<Timestamp>, PeerError> {
 /// [`PeerError::Busy`] while another snapshot is being made.
 pub async fn take(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
     let (at, kept) = (cx.now().wall, view.config.tuning.snapshots_kept);
-    let value = table::encode(&());
-    let op = Op::Merge { table: Table::Meta, key: key::snapshot(at), value, inline: None };
-    commit_local(cx, view, vec![op]).await?;
+    save_meta(cx, view, &key::snapshot(at), &()).await?;
     let rest = match view.config.tuning.pace {
         Pace::Idle => 9,
         Pace::Normal => 1,
         Pace::Fast => 0,
     };
-    match cx.snapshot(SnapshotCommand::Take { at, rest }).await {
-        Ok(_) => {}
-        Err(error) => {
-            commit_local(cx, view, vec![remove_op(Table::Meta, key::snapshot(at))]).await?;
-            return Err(error);
-        }
+    if let Err(error) = cx.snapshot(SnapshotCommand::Take { at, rest }).await {
+        commit_local(cx, view, vec![remove_op(Table::Meta, key::snapshot(at))]).await?;
+        return Err(error);
     }
     prune_through(cx, view, at, kept).await?;
     Ok(at)
@@ -71,7 +66,7 @@ async fn prune_through(cx: Cx, view: &View, last: Timestamp, kept: u32) -> Resul
     let rows = list_recorded(cx, view, false).await?.into_iter();
     let gone = rows.filter(|at| *at <= last && !on_disk.contains(at));
     let ops: Vec<Op> = gone.map(|at| remove_op(Table::Meta, key::snapshot(at))).collect();
-    if ops.is_empty() { Ok(()) } else { commit_local(cx, view, ops).await }
+    commit_local(cx, view, ops).await
 }
 
 /// Removes the oldest snapshots beyond `kept`.
@@ -115,7 +110,6 @@ impl SnapshotHold {
         snapshots.retain(|at| !duration.is_zero() && !view.has_reached(at.after(duration), now));
         Ok(Self { snapshots, duration, recheck_at: now.wall.after(Duration::from_secs(600)) })
     }
-
     pub(super) fn is_empty(&self) -> bool {
         self.snapshots.is_empty()
     }
@@ -124,12 +118,8 @@ impl SnapshotHold {
     /// unknown `dropped` is from a release without snapshots.
     pub(super) fn held_until(&self, dropped: Option<Timestamp>) -> Option<Timestamp> {
         let before = dropped?.after(CLOCK_SKEW_MAX);
-        let may_reference = |at: &&Timestamp| **at < before;
         // The newest snapshot holds the longest.
-        self.snapshots
-            .iter()
-            .filter(may_reference)
-            .max()
-            .map(|at| at.after(self.duration).max(self.recheck_at))
+        let newest = self.snapshots.iter().filter(|at| **at < before).max()?;
+        Some(newest.after(self.duration).max(self.recheck_at))
     }
 }

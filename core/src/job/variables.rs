@@ -3,12 +3,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::block::scrub;
+use super::{block::scrub, get_value, set_meta_op};
 use crate::{
     effect::PeerError,
     node::control::{Command, CommandError},
-    quorum, rate, span, spelling,
-    store::{Batch, Guard, Op, Outcome, Snapshot, StoreError, Table},
+    rate, span, spelling,
+    store::{Batch, Guard, Outcome, Snapshot, StoreError, Table},
     table,
     task::Cx,
     view::{DailyHours, Pace, Tuning, View},
@@ -84,27 +84,19 @@ impl Variable {
     }
 
     pub async fn get(self, cx: Cx, view: &View) -> Result<String, PeerError> {
-        let Tuning {
-            pace,
-            scrub_interval,
-            snapshots_kept,
-            snapshot_hold,
-            orphans_max,
-            background_rate,
-            background_hours,
-        } = view.config.tuning;
+        let tuning = view.config.tuning;
         Ok(match self {
-            Self::Pace => pace.name().to_owned(),
-            Self::ScrubInterval => span::format_duration(scrub_interval),
+            Self::Pace => tuning.pace.name().to_owned(),
+            Self::ScrubInterval => span::format_duration(tuning.scrub_interval),
             Self::ScrubCorruptions => scrub::read_status(cx, view).await?.bad_blocks.to_string(),
-            Self::SnapshotsKept => snapshots_kept.to_string(),
-            Self::SnapshotHold => span::format_duration(snapshot_hold),
-            Self::OrphansMax => orphans_max.to_string(),
+            Self::SnapshotsKept => tuning.snapshots_kept.to_string(),
+            Self::SnapshotHold => span::format_duration(tuning.snapshot_hold),
+            Self::OrphansMax => tuning.orphans_max.to_string(),
             Self::BackgroundRate => {
-                background_rate.map_or_else(|| UNLIMITED.to_owned(), rate::format_exact)
+                tuning.background_rate.map_or_else(|| UNLIMITED.to_owned(), rate::format_exact)
             }
             Self::BackgroundHours => {
-                background_hours.map_or_else(|| NEVER.to_owned(), |hours| hours.to_string())
+                tuning.background_hours.map_or_else(|| NEVER.to_owned(), |hours| hours.to_string())
             }
         })
     }
@@ -198,30 +190,21 @@ pub async fn set(cx: Cx, view: &View, variable: Variable, value: &str) -> Result
     let mut tuning = view.config.tuning;
     variable.set_in(&mut tuning, value).map_err(SetError::Value)?;
     loop {
-        let keys = vec![(Table::Meta, VARIABLES_KEY.to_vec())];
-        let before = quorum::get_local(cx, view, keys).await?.pop().flatten();
-        let mut row: SavedVariables = match &before {
-            Some(value) => table::decode(Table::Meta, value)?,
-            None => SavedVariables::new(),
-        };
+        let (table, key) = (Table::Meta, VARIABLES_KEY.to_vec());
+        let before = get_value(cx, view, table, &key).await?;
+        let mut row: SavedVariables =
+            table::decode_optional(table, before.as_ref())?.unwrap_or_default();
         row.insert(variable.name().to_owned(), value.to_owned());
         let guard = match before {
-            Some(value) => {
-                Guard::Unchanged { table: Table::Meta, key: VARIABLES_KEY.to_vec(), value }
-            }
-            None => Guard::Absent { table: Table::Meta, key: VARIABLES_KEY.to_vec() },
+            Some(value) => Guard::Unchanged { table, key, value },
+            None => Guard::Absent { table, key },
         };
-        let (key, value) = (VARIABLES_KEY.to_vec(), table::encode(&row));
-        let op = Op::Merge { table: Table::Meta, key, value, inline: None };
-        let batch = Batch::new(cx.now().wall, vec![op]).with_guard(guard);
-        match cx.commit(view.node, batch).await? {
-            Outcome::Applied(_) => {
-                apply_saved(&row, &mut tuning);
-                cx.control(Command::Tune(tuning)).await?;
-                return Ok(tuning);
-            }
-            // Another variable was set concurrently: retry.
-            Outcome::Refused { .. } => {}
+        let batch = Batch::new(cx.now().wall, vec![set_meta_op(VARIABLES_KEY, &row)]);
+        // It is refused if another variable was set concurrently.
+        if let Outcome::Applied(_) = cx.commit(view.node, batch.with_guard(guard)).await? {
+            apply_saved(&row, &mut tuning);
+            cx.control(Command::Tune(tuning)).await?;
+            return Ok(tuning);
         }
     }
 }

@@ -6,11 +6,14 @@ use mews_base::{
     id::{BucketId, Hash},
     time::Timestamp,
 };
+use serde::Serialize;
 
 use super::{
     Applied, Batch, Op, Outcome, StoreError, Table, Writer, claim,
     digest::{self, Fingerprint, RowHash},
-    events, guard, hook, is_damaged, key_use, recount, reshard, versions,
+    events, guard, hook, is_damaged, key_use,
+    read::{read_count, read_sound},
+    recount, reshard, versions,
 };
 use crate::table::{
     self, CounterRow,
@@ -46,17 +49,14 @@ pub fn apply_batch(
     if let Some(guard) = guard::find_failing_guard(batch, writer)? {
         return Ok(Outcome::Refused { guard });
     }
-    let (at, stored_block) = (batch.at, batch.stored);
-    let (ops, applied) = (&batch.ops[..], Applied::default());
-    let delays = *delays;
     let mut applier = BatchApplier {
         writer,
-        at,
-        stored_block,
-        ops,
+        at: batch.at,
+        stored_block: batch.stored,
+        ops: &batch.ops,
         op_index: 0,
-        delays,
-        applied,
+        delays: *delays,
+        applied: Applied::default(),
         replaces_damaged: false,
     };
     for (index, op) in batch.ops.iter().enumerate() {
@@ -74,8 +74,7 @@ pub(super) fn read_intent(
     intent_key: &[u8],
     snapshot: &dyn Writer,
 ) -> Result<Option<IntentRow>, StoreError> {
-    let value = snapshot.get(Table::Intent, intent_key)?;
-    value.map(|value| table::decode(Table::Intent, &value)).transpose()
+    table::decode_optional(Table::Intent, snapshot.get(Table::Intent, intent_key)?)
 }
 
 /// Whether this intent voids the rows of `table` under its id. Void rows are never stored again, even from a peer.
@@ -120,20 +119,15 @@ impl BatchApplier<'_> {
             Op::Enqueue { due, job } => self.enqueue(*due, job),
             Op::Reap { block } => self.reap_block(*block),
             Op::Claim { key, ballot, proposal, writer } => {
-                let claimed = claim::apply_claim(
-                    self.writer,
-                    self.at,
-                    key,
-                    *ballot,
-                    proposal.as_ref().map(|found| (found, writer.as_deref().copied())),
-                    self.delays.tombstone,
-                )?;
+                let proposal = proposal.as_ref().map(|found| (found, writer.as_deref().copied()));
+                let delay = self.delays.tombstone;
+                let claimed =
+                    claim::apply_claim(self.writer, self.at, key, *ballot, proposal, delay)?;
                 self.applied.claimed = Some(Box::new(claimed));
                 Ok(())
             }
         }
     }
-
     pub(super) fn merge(
         &mut self,
         table: Table,
@@ -148,10 +142,8 @@ impl BatchApplier<'_> {
         match table {
             Table::Object => {
                 let merged = self.merge_row::<ObjectRow>(key, value)?;
-                key_use::record_use(
-                    self.writer,
-                    merged.after.content.meta().and_then(|meta| meta.sse),
-                )?;
+                let sse = merged.after.content.meta().and_then(|meta| meta.sse);
+                key_use::record_use(self.writer, sse)?;
                 hook::on_object_merged(self, key, &merged, inline)?;
                 versions::assign_missing_slot(self, key, &merged)
             }
@@ -186,10 +178,8 @@ impl BatchApplier<'_> {
             Table::BlockList => self.merge_row::<BlockListRow>(key, value).map(drop),
             // A local register: the last write wins. Batches must not change the format marker.
             Table::Meta if key == super::FORMAT_KEY || key == super::BOOT_COUNT_KEY => {
-                Err(invalid_row_error(
-                    table,
-                    "the format marker and the boot counter are set at open only",
-                ))
+                let reason = "the format marker and the boot counter are set at open only";
+                Err(invalid_row_error(table, reason))
             }
             Table::Meta | Table::BlockError => self.writer.put(table, key, value),
             Table::Event => events::enqueue_event(self, key, value),
@@ -260,25 +250,31 @@ impl BatchApplier<'_> {
             return Ok(());
         }
         let key = digest::fingerprint_key(table, position);
-        let mut fingerprint = match self.writer.get(Table::Fingerprint, &key)? {
-            // Unchanged until the repair of tables rebuilds it.
-            Some(value) if is_damaged(Table::Fingerprint, &value) => return Ok(()),
-            Some(value) => table::decode(Table::Fingerprint, &value)?,
-            None => Fingerprint::default(),
-        };
+        let stored = read_count::<Fingerprint>(self.writer, Table::Fingerprint, &key)?;
+        // A damaged one is unchanged until the repair of tables rebuilds it.
+        let Some(mut fingerprint) = stored else { return Ok(()) };
         if let Some(value) = before {
             fingerprint.subtract(RowHash::of(row_key, value));
         }
         if let Some(value) = after {
             fingerprint.add(RowHash::of(row_key, value));
         }
-        if fingerprint == Fingerprint::default() {
-            self.writer.delete(Table::Fingerprint, &key)
-        } else {
-            self.writer.put(Table::Fingerprint, &key, &table::encode(&fingerprint))
-        }
+        self.write_count(Table::Fingerprint, &key, &fingerprint)
     }
 
+    /// Stores a count. One that is zero has no row.
+    pub(super) fn write_count<R: Serialize + Default + PartialEq>(
+        &mut self,
+        table: Table,
+        row_key: &[u8],
+        count: &R,
+    ) -> Result<(), StoreError> {
+        if *count == R::default() {
+            self.writer.delete(table, row_key)
+        } else {
+            self.writer.put(table, row_key, &table::encode(count))
+        }
+    }
     pub(super) fn delete_row(&mut self, table: Table, row_key: &[u8]) -> Result<(), StoreError> {
         let before = self.writer.get(table, row_key)?;
         match before {
@@ -289,10 +285,8 @@ impl BatchApplier<'_> {
 
     /// Judges by this node's row alone. A deleted bucket stays deleted.
     fn is_bucket_deleted(&self, bucket: &[u8]) -> Result<bool, StoreError> {
-        let row_value = self.writer.get(Table::Bucket, bucket)?;
-        let row_value = row_value.filter(|value| !is_damaged(Table::Bucket, value));
-        let row_value = row_value.map(|value| table::decode::<BucketRow>(Table::Bucket, &value));
-        Ok(row_value.transpose()?.is_some_and(|row| row.deleted))
+        Ok(read_sound::<BucketRow>(self.writer, Table::Bucket, bucket)?
+            .is_some_and(|row| row.deleted))
     }
 
     /// Deletes the settings of a deleted bucket, because its own row stays for ever.
@@ -363,10 +357,8 @@ impl BatchApplier<'_> {
                 }
             }
             Table::Meta if key == super::FORMAT_KEY || key == super::BOOT_COUNT_KEY => {
-                return Err(invalid_row_error(
-                    table,
-                    "the format marker and the boot counter stay",
-                ));
+                let reason = "the format marker and the boot counter stay";
+                return Err(invalid_row_error(table, reason));
             }
             Table::Event => events::on_event_removed(self, key)?,
             Table::Part => {
@@ -379,10 +371,8 @@ impl BatchApplier<'_> {
             | Table::Counter
             | Table::Fingerprint
             | Table::OpenUpload => {
-                return Err(invalid_row_error(
-                    table,
-                    "rows of this kind are kept by hooks, not removed",
-                ));
+                let reason = "rows of this kind are kept by hooks, not removed";
+                return Err(invalid_row_error(table, reason));
             }
             // No hook: the job that removes these rows also drops their data.
             _ => {}
@@ -427,7 +417,6 @@ impl BatchApplier<'_> {
         }
         let value = table::encode(job);
         let hash = blake3::hash(&value);
-
         loop {
             let key = key::queue(due, &hash);
             if self.writer.get(Table::Queue, &key)?.is_none() {
@@ -439,13 +428,9 @@ impl BatchApplier<'_> {
 
     fn reap_block(&mut self, block: Hash) -> Result<(), StoreError> {
         let key = key::block_count(block);
-        let Some(value) = self.writer.get(Table::BlockCount, &key)? else { return Ok(()) };
-        if is_damaged(Table::BlockCount, &value) {
-            // There may be references to it.
-            return Ok(());
-        }
-        let row: BlockCountRow = table::decode(Table::BlockCount, &value)?;
-        if row.refs == 0 {
+        // If the row is damaged, there may be references to the block.
+        let row = read_sound::<BlockCountRow>(self.writer, Table::BlockCount, &key)?;
+        if row.is_some_and(|row| row.refs == 0) {
             for table in [Table::BlockCount, Table::Fetch, Table::BlockError] {
                 self.writer.delete(table, &key)?;
             }
@@ -498,7 +483,6 @@ impl BatchApplier<'_> {
             Ok(())
         })
     }
-
     pub(super) fn add_versions(&mut self, bucket: BucketId, delta: i64) -> Result<(), StoreError> {
         if delta == 0 || self.replaces_damaged {
             return Ok(());
@@ -516,18 +500,12 @@ impl BatchApplier<'_> {
         bucket: BucketId,
         change: impl FnOnce(&mut CounterRow) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let mut row = match self.writer.get(Table::Counter, &bucket.0)? {
-            // Unchanged until the repair of counters rebuilds it.
-            Some(value) if is_damaged(Table::Counter, &value) => return Ok(()),
-            Some(value) => table::decode(Table::Counter, &value)?,
-            None => CounterRow::default(),
+        // A damaged row is unchanged until the repair of counters rebuilds it.
+        let Some(mut row) = read_count(self.writer, Table::Counter, &bucket.0)? else {
+            return Ok(());
         };
         change(&mut row)?;
-        if row == CounterRow::default() {
-            self.writer.delete(Table::Counter, &bucket.0)
-        } else {
-            self.writer.put(Table::Counter, &bucket.0, &table::encode(&row))
-        }
+        self.write_count(Table::Counter, &bucket.0, &row)
     }
 }
 

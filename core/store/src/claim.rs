@@ -94,8 +94,7 @@ pub(super) fn apply_claim(
         // The job that deletes old promises suspends this replica.
         return Ok(ClaimReply::Unable);
     }
-    let stored: Option<ClaimRow> =
-        stored.map(|stored| table::decode(Table::Claim, &stored)).transpose()?;
+    let stored: Option<ClaimRow> = table::decode_optional(Table::Claim, stored)?;
     let promised = match &stored {
         Some(stored) => Some(stored.promised),
         None => decode_forgotten_ballot(

@@ -59,14 +59,12 @@ impl std::fmt::Debug for RowHash {
 
 impl Fingerprint {
     pub fn add(&mut self, row: RowHash) {
-        self.rows = self.rows.wrapping_add(1);
-        self.sum = RowHash(self.sum.to_u128().wrapping_add(row.to_u128()).to_le_bytes());
+        *self = self.plus(Self { rows: 1, sum: row });
     }
 
     /// Removes a row. A fingerprint that wraps around becomes that of no rows; the next recount finds the error.
     pub fn subtract(&mut self, row: RowHash) {
-        self.rows = self.rows.wrapping_sub(1);
-        self.sum = RowHash(self.sum.to_u128().wrapping_sub(row.to_u128()).to_le_bytes());
+        *self = self.minus(Self { rows: 1, sum: row });
     }
 
     /// The difference: added to the other one, it gives this one.
@@ -446,13 +444,11 @@ pub(super) fn is_tombstone_obsolete(
     if table == Table::Object {
         // Without the tombstone, an earlier conditional write or change of a lock could be completed.
         let is_claimed = snapshot.get(Table::Claim, row_key)?.is_some();
-        return Ok(!is_claimed
-            && (!key::is_version(row_key)
-                || !versions::is_deleted_but_current(
-                    snapshot,
-                    row_key,
-                    &table::decode(table, value)?,
-                )?));
+        if is_claimed || !key::is_version(row_key) {
+            return Ok(!is_claimed);
+        }
+        let tombstone = table::decode(table, value)?;
+        return Ok(!versions::is_deleted_but_current(snapshot, row_key, &tombstone)?);
     }
     if table != Table::Intent {
         return Ok(true);

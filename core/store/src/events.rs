@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{StoreError, Table, apply::BatchApplier, is_damaged};
+use super::{StoreError, Table, apply::BatchApplier, read::read_sound};
 use crate::table::{
     self,
     event::{DeliveredRow, EventRow},
@@ -38,11 +38,8 @@ fn update_queue_counts(
         reason: format!("malformed key {}", hex::encode(event_key)),
     })?;
     let row_key = queue_key(webhook);
-    let stored = applier.writer.get(Table::Meta, &row_key)?;
     // A damaged count restarts at zero.
-    let stored = stored.filter(|value| !is_damaged(Table::Meta, value));
-    let row = stored.map(|value| table::decode(Table::Meta, &value)).transpose()?;
-    let mut row: QueueRow = row.unwrap_or_default();
+    let mut row: QueueRow = read_sound(applier.writer, Table::Meta, &row_key)?.unwrap_or_default();
     let accepted = change(&mut row);
     applier.writer.put(Table::Meta, &row_key, &table::encode(&row))?;
     Ok(accepted)

@@ -38,8 +38,7 @@ struct BucketRowCache(Option<(Vec<u8>, Option<BucketRow>)>);
 impl BucketRowCache {
     fn get(&mut self, id: &[u8], snapshot: &dyn Writer) -> Result<Option<&BucketRow>, StoreError> {
         if self.0.as_ref().is_none_or(|(known, _)| known != id) {
-            let row = snapshot.get(Table::Bucket, id)?;
-            let row = row.map(|value| table::decode(Table::Bucket, &value)).transpose()?;
+            let row = table::decode_optional(Table::Bucket, snapshot.get(Table::Bucket, id)?)?;
             self.0 = Some((id.to_vec(), row));
         }
         Ok(self.0.as_ref().and_then(|(_, row)| row.as_ref()))
@@ -130,6 +129,5 @@ pub(super) fn read_counter(
     bucket: BucketId,
     snapshot: &dyn Writer,
 ) -> Result<Option<CounterRow>, StoreError> {
-    let value = snapshot.get(Table::Counter, &bucket.0)?;
-    value.map(|value| table::decode(Table::Counter, &value)).transpose()
+    table::decode_optional(Table::Counter, snapshot.get(Table::Counter, &bucket.0)?)
 }

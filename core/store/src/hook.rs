@@ -9,7 +9,7 @@ use super::{
     apply::BatchApplier,
     digest::SHARDED_TABLES,
     is_damaged,
-    read::{parse_position, read_payload},
+    read::{parse_position, read_count, read_payload, read_sound},
     versions::{
         is_current, is_kept_under_id, is_payload_shared, needs_promotion, promote_remaining_null,
         queue_promotion, version_row_of_loser, version_row_of_replaced,
@@ -340,15 +340,8 @@ pub(super) fn find_upload_bucket(
     snapshot: &dyn Snapshot,
     upload: &[u8],
 ) -> Result<Option<BucketId>, StoreError> {
-    match snapshot.get(Table::OpenUpload, upload)? {
-        // The repair of counters rebuilds it.
-        Some(value) if is_damaged(Table::OpenUpload, &value) => Ok(None),
-        Some(value) => {
-            let row: OpenUploadRow = table::decode(Table::OpenUpload, &value)?;
-            Ok(Some(row.bucket))
-        }
-        None => Ok(None),
-    }
+    // The repair of counters rebuilds a damaged row.
+    Ok(read_sound::<OpenUploadRow>(snapshot, Table::OpenUpload, upload)?.map(|row| row.bucket))
 }
 
 /// The total size of an upload's parts on this node.
@@ -463,12 +456,9 @@ pub(super) fn change_refcount(
     delta: i64,
 ) -> Result<u64, StoreError> {
     let key = key::block_count(block);
-    let counted = match applier.writer.get(Table::BlockCount, &key)? {
-        // The count is unknown until the repair of counters: the block is kept.
-        Some(value) if is_damaged(Table::BlockCount, &value) => return Ok(u64::MAX),
-        Some(value) => table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs,
-        None => 0,
-    };
+    let stored = read_count::<BlockCountRow>(applier.writer, Table::BlockCount, &key)?;
+    // A damaged count is unknown until the repair of counters: the block is kept.
+    let Some(counted) = stored.map(|row| row.refs) else { return Ok(u64::MAX) };
     let refs = counted.checked_add_signed(delta).ok_or_else(|| StoreError::Damaged {
         table: Table::BlockCount,
         reason: format!("block {block}: {counted} references cannot change by {delta}"),
@@ -518,12 +508,8 @@ pub(super) fn forget_row(
         Table::Upload => {
             let row: UploadRow = table::decode(table, &value)?;
             stop_counting_parts(applier, row_key)?;
-            applier.add_to_counters(
-                parse_bucket_id(table, row_key)?,
-                0,
-                0,
-                -i64::from(row.is_open()),
-            )?;
+            let bucket = parse_bucket_id(table, row_key)?;
+            applier.add_to_counters(bucket, 0, 0, -i64::from(row.is_open()))?;
         }
         Table::Part => on_part_removed(applier, row_key, &value)?,
         Table::BlockRef => {

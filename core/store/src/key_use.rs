@@ -43,11 +43,8 @@ pub(super) fn record_use(writer: &mut dyn Writer, sse: Option<Sse>) -> Result<()
 
 /// The keys that rows of this node may need.
 pub fn list_used_keys(snapshot: &dyn Snapshot) -> Result<Vec<KeyId>, StoreError> {
-    let mut cursor = snapshot.cursor(
-        Table::Meta,
-        ROW_KEY_PREFIX,
-        key::after_prefix(ROW_KEY_PREFIX).as_deref(),
-    )?;
+    let until = key::after_prefix(ROW_KEY_PREFIX);
+    let mut cursor = snapshot.cursor(Table::Meta, ROW_KEY_PREFIX, until.as_deref())?;
     let mut ids = Vec::new();
     while cursor.advance()? {
         ids.extend(parse_row_key(cursor.key()));

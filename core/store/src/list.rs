@@ -52,13 +52,7 @@ pub(super) fn list_page(plan: &ListQuery, snapshot: &dyn Snapshot) -> Result<Lis
 /// An S3 key as it appears in a row key, after the shard's prefix. If an id follows, it is escaped, here without its end
 /// mark.
 fn encode_key(plan: &ListQuery, key: &[u8]) -> Vec<u8> {
-    if plan.has_ids() {
-        let mut escaped = key::escape(key);
-        escaped.truncate(escaped.len() - 2);
-        escaped
-    } else {
-        key.to_vec()
-    }
+    if plan.has_ids() { key::escape_prefix(key) } else { key.to_vec() }
 }
 
 /// The first row key of the page, after the shard's prefix; `None` if the page is empty.

@@ -1,6 +1,9 @@
 //! The tables in memory: the simplest [`Writer`], for tests.
 
-use std::collections::{BTreeMap, btree_map};
+use std::{
+    collections::{BTreeMap, btree_map},
+    ops::Bound,
+};
 
 use super::{Cursor, ReplacedVersions, Snapshot, StoreError, Table, Writer};
 
@@ -35,18 +38,9 @@ impl Snapshot for MapStore {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        let rows =
-            match (self.tables.get(&table), until) {
-                (Some(rows), Some(until)) if from < until => Some(rows.range::<[u8], _>((
-                    std::ops::Bound::Included(from),
-                    std::ops::Bound::Excluded(until),
-                ))),
-                (Some(rows), None) => Some(rows.range::<[u8], _>((
-                    std::ops::Bound::Included(from),
-                    std::ops::Bound::Unbounded,
-                ))),
-                (None, _) | (Some(_), Some(_)) => None,
-            };
+        let range = (Bound::Included(from), until.map_or(Bound::Unbounded, Bound::Excluded));
+        let rows = self.tables.get(&table).filter(|_| until.is_none_or(|until| from < until));
+        let rows = rows.map(|rows| rows.range::<[u8], _>(range));
         Ok(Box::new(MapCursor { rows, row: (&[], &[]) }))
     }
 

@@ -1,6 +1,7 @@
 //! Reads of one node's database, each from one snapshot.
 
 use mews_base::id::{Position, VersionId};
+use serde::de::DeserializeOwned;
 
 use super::{
     Answer, ObjectReply, Read, Rows, Snapshot, StoreError, Table,
@@ -147,4 +148,27 @@ pub fn has_lost_rows(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
 /// The ring position at the beginning of every key of a sharded table.
 pub(super) fn parse_position(table: Table, row_key: &[u8]) -> Result<Position, StoreError> {
     key::position_of(row_key).ok_or_else(|| super::hook::short_key_error(table, row_key))
+}
+
+/// A row, unless it is missing or damaged.
+pub(super) fn read_sound<R: DeserializeOwned>(
+    snapshot: &dyn Snapshot,
+    table: Table,
+    row_key: &[u8],
+) -> Result<Option<R>, StoreError> {
+    let value = snapshot.get(table, row_key)?;
+    table::decode_optional(table, value.filter(|value| !is_damaged(table, value)))
+}
+
+/// A count; the default if there is no row. `None` if the row is damaged, and a repair has to rebuild it.
+pub(super) fn read_count<R: DeserializeOwned + Default>(
+    snapshot: &dyn Snapshot,
+    table: Table,
+    row_key: &[u8],
+) -> Result<Option<R>, StoreError> {
+    match snapshot.get(table, row_key)? {
+        Some(value) if is_damaged(table, &value) => Ok(None),
+        Some(value) => table::decode(table, &value).map(Some),
+        None => Ok(Some(R::default())),
+    }
 }

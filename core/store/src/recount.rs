@@ -9,7 +9,7 @@ use mews_base::{
     id::{BucketId, Hash, Position},
     time::Timestamp,
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Batch, Op, Snapshot, StoreError, Table, Writer,
@@ -20,6 +20,7 @@ use super::{
     },
     hook::{self, change_refcount},
     is_damaged,
+    read::{read_count, read_sound},
 };
 use crate::table::{
     self, CounterRow,
@@ -101,19 +102,6 @@ fn signed_difference(actual: u64, stored: u64) -> i64 {
     i64::try_from(i128::from(actual) - i128::from(stored)).expect("less than 2 to the 63rd rows")
 }
 
-/// The stored count; the default if there is no row. `None` if the row is damaged and must be rebuilt.
-fn read_stored_count<R: DeserializeOwned + Default>(
-    snapshot: &dyn Snapshot,
-    table: Table,
-    row_key: &[u8],
-) -> Result<Option<R>, StoreError> {
-    match snapshot.get(table, row_key)? {
-        Some(value) if is_damaged(table, &value) => Ok(None),
-        Some(value) => table::decode(table, &value).map(Some),
-        None => Ok(Some(R::default())),
-    }
-}
-
 fn recount_blocks(
     snapshot: &dyn Snapshot,
     from: &[u8],
@@ -162,7 +150,7 @@ fn recount_blocks(
             refs += u64::from(live);
         }
         let stored: Option<BlockCountRow> =
-            read_stored_count(snapshot, Table::BlockCount, &key::block_count(block))?;
+            read_count(snapshot, Table::BlockCount, &key::block_count(block))?;
         let stored = stored.map(|row| row.refs);
         result.counts += 1;
         if stored != Some(refs) {
@@ -214,7 +202,7 @@ fn recount_bucket(
             }
         }
     }
-    let stored: Option<CounterRow> = read_stored_count(snapshot, Table::Counter, &bucket.0)?;
+    let stored: Option<CounterRow> = read_count(snapshot, Table::Counter, &bucket.0)?;
     if stored != Some(actual) {
         let stored = stored.unwrap_or_default();
         result.corrections.push(Correction::Bucket {
@@ -273,7 +261,7 @@ fn recount_fingerprints(
             continue;
         }
         let stored: Option<Fingerprint> =
-            read_stored_count(snapshot, Table::Fingerprint, &fingerprint_key(table, at))?;
+            read_count(snapshot, Table::Fingerprint, &fingerprint_key(table, at))?;
         result.counts += 1;
         if stored != Some(actual) {
             let by = actual.minus(stored.unwrap_or_default());
@@ -306,16 +294,14 @@ pub(super) fn apply_correction(
             applier.add_versions(*bucket, *versions)?;
             applier.add_part_bytes(*bucket, *parts)
         }
-        Correction::Upload { key } => match applier.writer.get(Table::Upload, key)? {
+        Correction::Upload { key } => {
             // The upload may have been closed since.
-            Some(value)
-                if !is_damaged(Table::Upload, &value)
-                    && table::decode::<UploadRow>(Table::Upload, &value)?.is_open() =>
-            {
-                hook::start_counting_parts(applier, key)
+            let row = read_sound::<UploadRow>(applier.writer, Table::Upload, key)?;
+            if row.is_some_and(|row| row.is_open()) {
+                hook::start_counting_parts(applier, key)?;
             }
-            Some(_) | None => Ok(()),
-        },
+            Ok(())
+        }
         Correction::Block { block, refs } => correct_block(applier, *block, *refs),
         Correction::Fingerprint { table, position, by } => {
             if fingerprint_position(*table, &position.0.to_be_bytes())? != Some(*position) {
@@ -324,16 +310,8 @@ pub(super) fn apply_correction(
             }
             let key = fingerprint_key(*table, *position);
             discard_damaged(applier, Table::Fingerprint, &key)?;
-            let stored = match applier.writer.get(Table::Fingerprint, &key)? {
-                Some(value) => table::decode(Table::Fingerprint, &value)?,
-                None => Fingerprint::default(),
-            };
-            let corrected = stored.plus(*by);
-            if corrected == Fingerprint::default() {
-                applier.writer.delete(Table::Fingerprint, &key)
-            } else {
-                applier.writer.put(Table::Fingerprint, &key, &table::encode(&corrected))
-            }
+            let stored = read_count::<Fingerprint>(applier.writer, Table::Fingerprint, &key)?;
+            applier.write_count(Table::Fingerprint, &key, &stored.unwrap_or_default().plus(*by))
         }
     }
 }

@@ -401,12 +401,8 @@ impl Snapshot for DbSnapshot {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        open_cursor(
-            self.table(table)?,
-            ValueVerifier { table, format: self.format, metrics: &self.metrics },
-            from,
-            until,
-        )
+        let verifier = ValueVerifier { table, format: self.format, metrics: &self.metrics };
+        open_cursor(self.table(table)?, verifier, from, until)
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
@@ -527,12 +523,8 @@ impl Snapshot for WriteTables<'_> {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        open_cursor(
-            self.table(table)?,
-            ValueVerifier { table, format: self.format, metrics: self.metrics },
-            from,
-            until,
-        )
+        let verifier = ValueVerifier { table, format: self.format, metrics: self.metrics };
+        open_cursor(self.table(table)?, verifier, from, until)
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {

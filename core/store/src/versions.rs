@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Snapshot, StoreError, Table, apply::BatchApplier, hook::short_key_error, is_damaged};
+use super::{
+    Snapshot, StoreError, Table, apply::BatchApplier, hook::short_key_error, is_damaged,
+    read::read_sound,
+};
 use crate::table::{
     self,
     access::BucketRow,
@@ -30,11 +33,9 @@ pub(super) fn has_missed_versioning(
         return Ok(false);
     }
     let id = key::bucket_of(row_key).ok_or_else(|| short_key_error(Table::Object, row_key))?;
-    let value = snapshot.get(Table::Bucket, &id.0)?;
-    let Some(value) = value.filter(|value| !is_damaged(Table::Bucket, value)) else {
+    let Some(bucket) = read_sound::<BucketRow>(snapshot, Table::Bucket, &id.0)? else {
         return Ok(false);
     };
-    let bucket: BucketRow = table::decode(Table::Bucket, &value)?;
     // Resharding deletes the old rows of keys that have moved.
     let is_home = key::parse_shard_and_key(Table::Object, row_key)
         .is_some_and(|(shard, key)| bucket.is_active_shard(shard, &key));
@@ -72,8 +73,7 @@ pub(super) fn version_row_of_replaced(
         return Ok(loser.to_version_row(row_key, true));
     }
     // The refused write has become the null version on a replica that had missed the change too.
-    let current =
-        key::current_of_version(row_key).ok_or_else(|| short_key_error(Table::Object, row_key))?;
+    let current = parse_current_key(row_key)?;
     Ok(ObjectRow { slot: Some(VersionSlot::Id), ..loser.clone() }.to_version_row(&current, true))
 }
 
@@ -110,8 +110,7 @@ pub(super) fn queue_promotion(
     applier: &mut BatchApplier<'_>,
     version_key: &[u8],
 ) -> Result<(), StoreError> {
-    let key = key::current_of_version(version_key)
-        .ok_or_else(|| short_key_error(Table::Object, version_key))?;
+    let key = parse_current_key(version_key)?;
     applier.enqueue(applier.at.after(PROMOTION_DELAY), &QueueItem::Promote { key })
 }
 
@@ -154,8 +153,7 @@ pub(super) fn needs_promotion(
     deleted: Option<&ObjectRow>,
     tombstone: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    let row_key = key::current_of_version(version_key)
-        .ok_or_else(|| short_key_error(Table::Object, version_key))?;
+    let row_key = parse_current_key(version_key)?;
     // In the object row, a current delete marker is a tombstone, which is collected after a day.
     let is_marker = deleted.is_some_and(|row| row.content == Content::Marker);
     if is_marker && snapshot.get(Table::Object, &row_key)?.is_none() {
@@ -170,8 +168,7 @@ pub(super) fn is_deleted_but_current(
     version_key: &[u8],
     tombstone: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    let row_key = key::current_of_version(version_key)
-        .ok_or_else(|| short_key_error(Table::Object, version_key))?;
+    let row_key = parse_current_key(version_key)?;
     row_matches(snapshot, &row_key, |row| {
         let kept = row.to_version_row(&row_key, true);
         kept.is_some_and(|(key, kept)| {
@@ -186,8 +183,7 @@ pub(super) fn is_current(
     version_key: &[u8],
     version: &ObjectRow,
 ) -> Result<bool, StoreError> {
-    let row_key = key::current_of_version(version_key)
-        .ok_or_else(|| short_key_error(Table::Object, version_key))?;
+    let row_key = parse_current_key(version_key)?;
     row_matches(snapshot, &row_key, |row| row.version == version.version)
 }
 
@@ -200,8 +196,7 @@ pub(super) fn is_kept_under_id(
     if !key::is_version(row_key) || !row_key.ends_with(&key::NULL_VERSION) {
         return Ok(false);
     }
-    let current =
-        key::current_of_version(row_key).ok_or_else(|| short_key_error(Table::Object, row_key))?;
+    let current = parse_current_key(row_key)?;
     row_matches(snapshot, &key::version(&current, Some(row.version)), |kept| {
         kept.version == row.version
     })
@@ -218,4 +213,9 @@ pub(super) fn is_payload_shared(
     }
     let Some((version_key, _)) = row.to_version_row(row_key, true) else { return Ok(false) };
     row_matches(snapshot, &version_key, |kept| kept.version == row.version)
+}
+
+/// The key of the current row, given that of a version.
+fn parse_current_key(version_key: &[u8]) -> Result<Vec<u8>, StoreError> {
+    key::current_of_version(version_key).ok_or_else(|| short_key_error(Table::Object, version_key))
 }

@@ -21,7 +21,10 @@ use crate::{
     effect::PeerError,
     flow::{Either, Window, either},
     id::{Hash, Position},
-    job::{JobOutcome, commit_local, is_referenced, parse_block, remove_op, time_slice::TimeSlice},
+    job::{
+        JobOutcome, TimeSlice, commit_local, get_value, is_referenced, load_progress_row,
+        parse_block, remove_op, save_meta,
+    },
     node::{control::Command, pace::WorkKind},
     quorum,
     store::{Batch, Guard, Op, Outcome, Read, Table, is_damaged},
@@ -103,7 +106,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             let work = process_page(cx, view, slice, rows, &run, &mut progress);
             let (Either::Left(worked) | Either::Right(worked)) =
                 either(work, report_counts(cx, view)).await;
-            save_progress(cx, view, &progress).await?;
+            save_meta(cx, view, PROGRESS_KEY, &progress).await?;
             worked?;
         }
         if pager.has_more() && slice.is_over(cx) {
@@ -143,22 +146,12 @@ async fn reset_progress_if_done(
 
 /// All zeros while nothing is queued.
 pub(crate) async fn load_progress(cx: Cx, view: &View) -> Result<FetchedRow, PeerError> {
-    let mut values =
-        quorum::get_local(cx, view, vec![(Table::Meta, PROGRESS_KEY.to_vec())]).await?;
-    let Some(value) = values.pop().flatten() else { return Ok(FetchedRow::default()) };
-    Ok(table::decode(Table::Meta, &value).unwrap_or_else(|error| {
-        log::warn!("fetch: cannot read the saved progress, starting at 0: {error}");
-        FetchedRow::default()
-    }))
-}
-
-async fn save_progress(cx: Cx, view: &View, row: &FetchedRow) -> Result<(), PeerError> {
-    let (key, value) = (PROGRESS_KEY.to_vec(), table::encode(row));
-    commit_local(cx, view, vec![Op::Merge { table: Table::Meta, key, value, inline: None }]).await
+    let warning = "fetch: cannot read the saved progress, starting at 0";
+    Ok(load_progress_row(cx, view, PROGRESS_KEY, warning).await?.unwrap_or_default())
 }
 
 /// Queues failed blocks again whose retry delay is over, or whose holder is back. While many blocks cannot be fetched, each run reads all their
-/// rows, of some 200 bytes each, with the rest of the slice after each page.
+/// rows, of some 200 bytes each, with a rest after each page.
 async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
     let mut pager = Pager::local(cx, view, Table::BlockError, key::ALL);
     while let Some(rows) = pager.next_page().await? {
@@ -175,7 +168,7 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
                     reason: String::new(),
                 }
             } else {
-                table::decode(Table::BlockError, &value).map_err(PeerError::Store)?
+                table::decode(Table::BlockError, &value)?
             };
             let is_up = |node: &_| view.peers.get(node).is_some_and(|peer| peer.up);
             let has_holder_returned =
@@ -195,9 +188,7 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
             ops.push(Op::Merge { table: Table::BlockError, key: row_key, value, inline: None });
             ops.push(Op::Enqueue { due: now, job: QueueItem::Fetch { block } });
         }
-        if !ops.is_empty() {
-            commit_local(cx, view, ops).await?;
-        }
+        commit_local(cx, view, ops).await?;
         pager.rest(WorkKind::Recovery).await;
     }
     Ok(())
@@ -297,9 +288,7 @@ fn record_metrics(view: &View, outcome: &FetchOutcome, took: Duration) {
         FetchOutcome::Fetched { .. } => fetches.fetched.increment(),
         FetchOutcome::Failed { .. }
         | FetchOutcome::StoreFailed { .. }
-        | FetchOutcome::Postponed => {
-            fetches.failed.increment();
-        }
+        | FetchOutcome::Postponed => fetches.failed.increment(),
     }
 }
 
@@ -322,11 +311,10 @@ async fn verify_or_fetch(
         return Ok(FetchOutcome::NotNeeded);
     }
     let mut damaged = false;
-    match cx.run_chore(BlockChore::VerifyAndSync(block)).await {
-        Ok(ChoreReport::Checked(BlockHealth::Sound)) => return Ok(FetchOutcome::Sound),
-        Ok(ChoreReport::Checked(BlockHealth::Damaged)) => damaged = true,
-        Ok(ChoreReport::Checked(BlockHealth::Missing)) => {}
-        Ok(other) => panic!("the block store answered Verify with {other:?}"),
+    match cx.run_chore(BlockChore::VerifyAndSync(block)).await.map(ChoreReport::into_health) {
+        Ok(BlockHealth::Sound) => return Ok(FetchOutcome::Sound),
+        Ok(BlockHealth::Damaged) => damaged = true,
+        Ok(BlockHealth::Missing) => {}
         // The disk cannot read or sync the file. A fetched file replaces it.
         Err(PeerError::Disk(reason)) => log::error!("block {block}: {reason}"),
         Err(error) => return Err(error),
@@ -386,12 +374,10 @@ async fn record_failure(
     reason: &str,
 ) -> Result<(), PeerError> {
     let row_key = key::block_count(block);
-    let keys = vec![(Table::BlockError, row_key.clone())];
-    let before = quorum::get_local(cx, view, keys).await?.pop().flatten();
-    let before = before.and_then(|value| {
-        // A damaged row is replaced.
-        table::decode::<BlockErrorRow>(Table::BlockError, &value).ok()
-    });
+    // A damaged row is replaced.
+    let before = get_value(cx, view, Table::BlockError, &row_key).await?;
+    let before: Option<BlockErrorRow> =
+        before.and_then(|value| table::decode(Table::BlockError, &value).ok());
     let now = cx.now().wall;
     let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
     let wait = retry_delay(errors);
@@ -411,12 +397,8 @@ async fn record_failure(
         next_attempt: now.after(wait),
         reason: reason.to_owned(),
     };
-    let error = Op::Merge {
-        table: Table::BlockError,
-        key: row_key.clone(),
-        value: table::encode(&row),
-        inline: None,
-    };
+    let (table, key) = (Table::BlockError, row_key.clone());
+    let error = Op::Merge { table, key, value: table::encode(&row), inline: None };
     let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
     let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key, value };
     cx.commit(view.node, Batch::new(now, ops).with_guard(unchanged)).await?;

@@ -56,22 +56,21 @@ pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, Pe
     let mut rows = quorum::get_local(cx, view, keys).await?.into_iter();
     let mut next = || rows.next().expect("an answer for each key");
     let (count, queued, error) = (next(), next(), next());
-    let count = count.map(|value| table::decode::<BlockCountRow>(Table::BlockCount, &value));
-    let error = error.map(|value| table::decode::<BlockErrorRow>(Table::BlockError, &value));
     let pager = Pager::local(cx, view, Table::BlockRef, key::prefix_range(block_key));
     let rows = pager.limit(REFS_MAX).first_page().await?.rows;
     let referrers = rows.into_iter().map(|(row_key, value)| {
         let (_, data) = parse_block_ref(&row_key)?;
-        let row = table::decode(Table::BlockRef, &value).map_err(PeerError::Store)?;
+        let row = table::decode(Table::BlockRef, &value)?;
         Ok(Referrer { data, row })
     });
     Ok(BlockInfo {
         block,
-        refs: count.transpose().map_err(PeerError::Store)?.map(|row| row.refs),
+        refs: table::decode_optional::<BlockCountRow>(Table::BlockCount, count)?
+            .map(|row| row.refs),
         referrers: referrers.collect::<Result<_, PeerError>>()?,
         has_file: cx.has_blocks(view.node, vec![block]).await?.first().copied().unwrap_or(false),
         queued: queued.is_some(),
-        error: error.transpose().map_err(PeerError::Store)?,
+        error: table::decode_optional(Table::BlockError, error)?,
     })
 }
 

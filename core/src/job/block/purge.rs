@@ -11,7 +11,10 @@ use crate::{
     },
     effect::PeerError,
     id::{Hash, Position, VersionId},
-    job::{malformed_key, page_limit, parse_block_ref},
+    job::{
+        gc::reference_check::{self, IdKind},
+        malformed_key, page_limit, parse_block_ref,
+    },
     quorum,
     store::{Batch, Guard, Op, Outcome, Table},
     table::{
@@ -19,7 +22,7 @@ use crate::{
         block::BlockRefRow,
         key,
         object::{Content, ObjectRow},
-        upload::{ManifestRow, PartRow, UploadRow},
+        upload::UploadRow,
     },
     task::Cx,
     view::View,
@@ -51,7 +54,7 @@ pub async fn purge_block(cx: Cx, view: &View, block: Hash) -> Result<PurgeCounts
     let mut by_owner: BTreeMap<Position, BTreeSet<VersionId>> = BTreeMap::new();
     for (row_key, value) in rows {
         let (_, data) = parse_block_ref(&row_key)?;
-        match table::decode(Table::BlockRef, &value).map_err(PeerError::Store)? {
+        match table::decode(Table::BlockRef, &value)? {
             BlockRefRow::Live { owner: Some(owner) } => {
                 by_owner.entry(owner).or_default().insert(data);
             }
@@ -81,7 +84,9 @@ async fn purge_position(
         let mut pager = scan(table);
         while let Some(page) = pager.next_page().await? {
             for (row_key, value) in page {
-                if contains_data(table, &value, data)? {
+                let named =
+                    reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
+                if named.iter().any(|id| data.contains(id)) {
                     let upload = key::data_of(&row_key);
                     uploads.insert(upload.ok_or_else(|| malformed_key(table, &row_key))?);
                 }
@@ -91,7 +96,7 @@ async fn purge_position(
     let mut pager = scan(Table::Object);
     while let Some(page) = pager.next_page().await? {
         for (row_key, value) in page {
-            let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
+            let row: ObjectRow = table::decode(Table::Object, &value)?;
             let is_affected = match &row.content {
                 Content::Blocks(_, listed) => data.contains(&listed.data),
                 Content::Parts(_, parts) => uploads.contains(&parts.upload),
@@ -106,7 +111,7 @@ async fn purge_position(
     let mut pager = scan(Table::Upload);
     while let Some(page) = pager.next_page().await? {
         for (row_key, value) in page {
-            let row: UploadRow = table::decode(Table::Upload, &value).map_err(PeerError::Store)?;
+            let row: UploadRow = table::decode(Table::Upload, &value)?;
             let parts = key::parse_key_and_id(&row_key);
             let (_, upload) = parts.ok_or_else(|| malformed_key(Table::Upload, &row_key))?;
             if row.is_open() && uploads.contains(&upload) {
@@ -157,21 +162,6 @@ async fn delete_version(
         version::promote_newest_version(cx, view, position, &current).await?;
     }
     Ok(is_deleted)
-}
-
-/// Whether a part, or a part in a manifest, consists of this data.
-fn contains_data(
-    table: Table,
-    value: &[u8],
-    data: &BTreeSet<VersionId>,
-) -> Result<bool, PeerError> {
-    let found = if table == Table::Part {
-        table::decode::<PartRow>(table, value).map(|row| data.contains(&row.data))
-    } else {
-        table::decode::<ManifestRow>(table, value)
-            .map(|row| row.parts.iter().any(|part| data.contains(&part.part.data)))
-    };
-    found.map_err(PeerError::Store)
 }
 
 /// Replaces a row unless it has changed since it was read. A newer row has other blocks.

@@ -16,13 +16,12 @@ use crate::{
     effect::PeerError,
     id::Hash,
     job::{
-        JobOutcome, commit_local, is_referenced, parse_block, remove_op, repair,
-        time_slice::TimeSlice, yield_to_requests,
+        JobOutcome, TimeSlice, get_row, is_referenced, load_progress_row, parse_block, remove_op,
+        repair, save_meta, yield_to_requests,
     },
     node::pace::WorkKind,
-    quorum,
-    store::{Batch, Guard, Op, Table},
-    table::{self, key, queue::QueueItem},
+    store::{Batch, Guard, Table},
+    table::{self, key},
     task::Cx,
     time::Timestamp,
     view::View,
@@ -177,19 +176,14 @@ impl ScrubControl {
 /// Stores a command. The scrub follows it within a minute.
 pub async fn store_command(cx: Cx, view: &View, command: ScrubRequest) -> Result<(), PeerError> {
     let mut control = load_control(cx, view).await?;
-    let now = cx.now().wall;
+    let (now, unset) = (cx.now().wall, ScrubControl::default());
     match command {
-        ScrubRequest::Start => {
-            control = ScrubControl { start: Some(now), ..ScrubControl::default() }
-        }
+        ScrubRequest::Start => control = ScrubControl { start: Some(now), ..unset },
         ScrubRequest::Pause(time) => control.paused_until = Some(now.after(time.min(PAUSE_MAX))),
         ScrubRequest::Resume => control.paused_until = None,
-        ScrubRequest::Cancel => {
-            control = ScrubControl { cancel: Some(now), ..ScrubControl::default() }
-        }
+        ScrubRequest::Cancel => control = ScrubControl { cancel: Some(now), ..unset },
     }
-    let (key, value) = (CONTROL_KEY.to_vec(), table::encode(&control));
-    commit_local(cx, view, vec![Op::Merge { table: Table::Meta, key, value, inline: None }]).await
+    save_meta(cx, view, CONTROL_KEY, &control).await
 }
 
 pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> {
@@ -197,8 +191,8 @@ pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> 
     let control = load_control(cx, view).await?;
     let started = row.map(|row| row.started);
     let row = row.unwrap_or_else(|| ScrubRow::new(Timestamp(0)));
-    let checked = row.after.map_or(0, |hash| key::thousandths_before(&hash.0));
-    let thousandths = if row.ended { 1000 } else { checked };
+    let share = row.after.map_or(0, |hash| key::thousandths_before(&hash.0));
+    let thousandths = if row.ended { 1000 } else { share };
     Ok(ScrubStatus {
         started,
         ended: row.ended,
@@ -228,10 +222,7 @@ fn time_left(
 }
 
 async fn load_control(cx: Cx, view: &View) -> Result<ScrubControl, PeerError> {
-    let keys = vec![(Table::Meta, CONTROL_KEY.to_vec())];
-    let value = quorum::get_local(cx, view, keys).await?.pop().flatten();
-    let control = value.map(|value| table::decode(Table::Meta, &value)).transpose();
-    control.map(Option::unwrap_or_default).map_err(PeerError::Store)
+    Ok(get_row(cx, view, Table::Meta, CONTROL_KEY).await?.unwrap_or_default())
 }
 
 /// Checks the blocks that are due, for one time slice.
@@ -251,7 +242,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         Some(_) | None => {
             log::info!("scrub: starting a new pass");
             let row = ScrubRow::new(cx.now().wall);
-            save_progress(cx, view, &row).await?;
+            save_meta(cx, view, PROGRESS_KEY, &row).await?;
             row
         }
     };
@@ -264,7 +255,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         if control.has_cancelled(&row) {
             log::info!("scrub: cancelled");
             row.ended = true;
-            save_progress(cx, view, &row).await?;
+            save_meta(cx, view, PROGRESS_KEY, &row).await?;
             break;
         }
         let is_requested = control.has_requested(&row);
@@ -280,7 +271,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         let caught_up = page.len() < PAGE_BLOCKS;
         row.ended = caught_up && target.is_none();
         if row != before {
-            save_progress(cx, view, &row).await?;
+            save_meta(cx, view, PROGRESS_KEY, &row).await?;
             log_progress(&before, &row, cx.now().wall, interval);
         }
         if row.ended && is_requested {
@@ -300,23 +291,10 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     Ok(JobOutcome::Done)
 }
 
+/// The row has only progress, so starting over loses nothing.
 async fn load_progress(cx: Cx, view: &View) -> Result<Option<ScrubRow>, PeerError> {
-    let mut values =
-        quorum::get_local(cx, view, vec![(Table::Meta, PROGRESS_KEY.to_vec())]).await?;
-    let Some(value) = values.pop().flatten() else { return Ok(None) };
-    match table::decode(Table::Meta, &value) {
-        Ok(row) => Ok(Some(row)),
-        Err(error) => {
-            // The row has only progress, so starting over loses nothing.
-            log::warn!("scrub: cannot read the saved progress, starting over: {error}");
-            Ok(None)
-        }
-    }
-}
-
-async fn save_progress(cx: Cx, view: &View, row: &ScrubRow) -> Result<(), PeerError> {
-    let (key, value) = (PROGRESS_KEY.to_vec(), table::encode(row));
-    commit_local(cx, view, vec![Op::Merge { table: Table::Meta, key, value, inline: None }]).await
+    let warning = "scrub: cannot read the saved progress, starting over";
+    load_progress_row(cx, view, PROGRESS_KEY, warning).await
 }
 
 /// The next blocks with a reference count, in order of hash, up to the target.
@@ -335,36 +313,25 @@ async fn list_next_blocks(
 
 /// Whether the block is sound or no longer needed. Otherwise queues it to be fetched.
 async fn verify_block(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
-    let soundness = match cx.run_chore(BlockChore::Verify(block)).await {
-        Ok(ChoreReport::Checked(soundness)) => soundness,
-        Ok(other @ (ChoreReport::Files(_) | ChoreReport::Orphan(_) | ChoreReport::Moved(_))) => {
-            panic!("the block store answered Verify with {other:?}")
-        }
+    let what = match cx.run_chore(BlockChore::Verify(block)).await.map(ChoreReport::into_health) {
+        Ok(BlockHealth::Sound) => return Ok(true),
+        Ok(BlockHealth::Damaged) => "damaged",
+        Ok(BlockHealth::Missing) => "missing",
         // A read error counts as damage, and the scrub continues with the other blocks.
         Err(PeerError::Disk(reason)) => {
             log::error!("scrub: block {block}: {reason}");
-            queue_fetch(cx, view, block).await?;
+            super::inspect::queue_retry(cx, view, &[block]).await?;
             return Ok(false);
         }
         Err(error) => return Err(error),
-    };
-    let what = match soundness {
-        BlockHealth::Sound => return Ok(true),
-        BlockHealth::Damaged => "damaged",
-        BlockHealth::Missing => "missing",
     };
     if !is_referenced(cx, view, block).await? {
         // The block was dropped, and perhaps deleted, since the page was read.
         return Ok(true);
     }
     log::error!("scrub: block {block} is {what} and still in use");
-    queue_fetch(cx, view, block).await?;
+    super::inspect::queue_retry(cx, view, &[block]).await?;
     Ok(false)
-}
-
-async fn queue_fetch(cx: Cx, view: &View, block: Hash) -> Result<(), PeerError> {
-    let job = QueueItem::Fetch { block };
-    commit_local(cx, view, vec![Op::Enqueue { due: cx.now().wall, job }]).await
 }
 
 /// Logs the progress at every tenth of the pass.

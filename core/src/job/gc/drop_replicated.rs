@@ -15,15 +15,15 @@ use crate::{
     },
     effect::PeerError,
     id::{Hash, NodeId, Position, VersionId},
-    job::{commit_local, commit_quorum, malformed_key, remove_op},
+    job::{commit_local, commit_quorum, get_row, malformed_key, remove_op},
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
-    store::{Read, Table},
+    store::{Batch, Read, Table},
     table::{
         self,
         block::{BlockListRow, BlockRefRow},
         key,
-        object::{Content, ObjectRow},
+        object::ObjectRow,
         upload::{IntentRow, RowRef},
     },
     task::Cx,
@@ -136,10 +136,7 @@ pub(crate) async fn read_local_intent(
     view: &View,
     listed: DataRef,
 ) -> Result<Option<IntentRow>, PeerError> {
-    let key = key::intent(listed.position, listed.id);
-    let values = quorum::get_local(cx, view, vec![(Table::Intent, key)]).await?;
-    let row = values.into_iter().flatten().next();
-    row.map(|value| table::decode(Table::Intent, &value)).transpose().map_err(PeerError::Store)
+    get_row(cx, view, Table::Intent, &key::intent(listed.position, listed.id)).await
 }
 
 /// Whether the object contains this data after all, because its writer has retried with a later version, or another
@@ -152,12 +149,7 @@ async fn is_referenced(
     row_key: &[u8],
 ) -> Result<bool, PeerError> {
     let is_named = |value: &[u8]| -> Result<bool, PeerError> {
-        let row: ObjectRow = table::decode(Table::Object, value).map_err(PeerError::Store)?;
-        Ok(match row.content {
-            Content::Blocks(_, data) => data.data == listed.id,
-            Content::Parts(_, parts) => parts.upload == listed.id,
-            Content::Deleted | Content::Marker | Content::Inline(_) => false,
-        })
+        Ok(table::decode::<ObjectRow>(Table::Object, value)?.content.data_id() == Some(listed.id))
     };
     let current = if key::is_version(row_key) {
         key::current_of_version(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))?
@@ -173,8 +165,7 @@ async fn is_referenced(
         // this version again. Before, only this node may have known the replacement.
         let read = Read::Object { key, payload: false };
         let found = quorum::read_from_write_quorum(cx, view, listed.position, read).await?;
-        let found = found.into_object();
-        if let Some(found) = found
+        if let Some(found) = found.into_object()
             && is_named(&found.row)?
         {
             return Ok(true);
@@ -210,7 +201,7 @@ async fn is_referenced(
 
 /// Removes this node's rows under an id that is dropped.
 async fn remove_local_rows(cx: Cx, view: &View, listed: DataRef) -> Result<(), PeerError> {
-    upload_cleanup::remove_local_rows(cx, view, listed).await?;
+    upload_cleanup::drop_all_rows(cx, view, listed, true).await?;
     let DataRef { position, id } = listed;
     let list = key::data_range(position, id);
     let mut pager = Pager::local(cx, view, Table::BlockList, list).paging(Paging::Draining);
@@ -218,14 +209,11 @@ async fn remove_local_rows(cx: Cx, view: &View, listed: DataRef) -> Result<(), P
         let mut blocks = Vec::with_capacity(rows.len());
         let mut ops = Vec::with_capacity(rows.len());
         for (row_key, value) in rows {
-            let row = table::decode::<BlockListRow>(Table::BlockList, &value);
-            blocks.push(row.map_err(PeerError::Store)?.block);
+            blocks.push(table::decode::<BlockListRow>(Table::BlockList, &value)?.block);
             ops.push(remove_op(Table::BlockList, row_key));
         }
         drop_references(cx, view, id, blocks).await?;
-        if !ops.is_empty() {
-            commit_local(cx, view, ops).await?;
-        }
+        commit_local(cx, view, ops).await?;
         pager.rest(WorkKind::Backlog).await;
     }
     Ok(())
@@ -253,16 +241,11 @@ async fn drop_references(
         let rows = quorum::read(cx, view, at, Read::Get(keys.collect())).await?.into_values();
         let mut ops = Vec::new();
         for (block, value) in blocks.into_iter().zip(rows) {
-            let row = value.map(|value| table::decode::<BlockRefRow>(Table::BlockRef, &value));
-            let is_dropped =
-                row.transpose().map_err(PeerError::Store)? == Some(BlockRefRow::Dropped);
-            if !is_dropped {
+            if table::decode_optional(Table::BlockRef, value)? != Some(BlockRefRow::Dropped) {
                 ops.push(drop_reference_op(view, block, data));
             }
         }
-        if !ops.is_empty() {
-            commit_quorum(cx, view, at, ops).await?;
-        }
+        commit_quorum(cx, view, at, ops).await?;
     }
     Ok(())
 }
@@ -312,7 +295,7 @@ pub(crate) async fn drop_if_unused(
     if !in_use {
         for node in &holders {
             let ops = vec![intent_op(position, id, IntentRow::Abandoned)];
-            cx.commit(*node, crate::store::Batch::new(cx.now().wall, ops)).await?;
+            cx.commit(*node, Batch::new(cx.now().wall, ops)).await?;
         }
         complete_proposals(cx, view, &holders, listed, kind).await?;
         in_use =

@@ -7,12 +7,11 @@ use crate::{
         pager::{Pager, Paging},
     },
     effect::PeerError,
-    flow::Window,
     id::{Position, VersionId},
-    job::{commit_quorum, remove_op},
+    job::{commit_quorum, remove_op, run_concurrently},
     node::pace::WorkKind,
     quorum,
-    store::{Batch, Op, Table},
+    store::Table,
     table::{self, block::BlockListRow, key},
     task::Cx,
     view::View,
@@ -36,40 +35,19 @@ pub(crate) async fn drop_data(
         let mut ops = Vec::with_capacity(2 * rows.len());
         let mut elsewhere = Vec::new();
         for (row_key, value) in rows {
-            let block = table::decode::<BlockListRow>(Table::BlockList, &value);
-            let block = block.map_err(PeerError::Store)?.block;
+            let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
             let reference = drop_reference_op(view, block, data);
             let at = Position::of_block(block);
             if quorum::have_same_replicas(view, position, at) {
                 ops.push(reference);
             } else {
-                elsewhere.push((at, reference));
+                elsewhere.push(commit_quorum(cx, view, at, vec![reference]));
             }
             ops.push(remove_op(Table::BlockList, row_key));
         }
-        drop_remote_references(cx, view, elsewhere).await?;
-        if !ops.is_empty() {
-            commit_quorum(cx, view, position, ops).await?;
-        }
+        run_concurrently(CONCURRENT_DROPS, elsewhere).await?;
+        commit_quorum(cx, view, position, ops).await?;
         pager.rest(WorkKind::Backlog).await;
-    }
-    Ok(())
-}
-
-async fn drop_remote_references(
-    cx: Cx,
-    view: &View,
-    references: Vec<(Position, Op)>,
-) -> Result<(), PeerError> {
-    let mut window = Window::new(CONCURRENT_DROPS);
-    for (position, reference) in references {
-        if window.is_full() {
-            window.next().await.expect("a full window is not empty")?;
-        }
-        window.push(quorum::write(cx, view, position, Batch::new(cx.now().wall, vec![reference])));
-    }
-    while let Some(dropped) = window.next().await {
-        dropped?;
     }
     Ok(())
 }

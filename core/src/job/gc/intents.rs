@@ -5,9 +5,9 @@ use crate::{
     domain::pager::Pager,
     effect::PeerError,
     id::{NodeId, VersionId},
-    job::{JobOutcome, malformed_key},
+    job::{JobOutcome, is_database_failure, malformed_key},
     node::pace::WorkKind,
-    store::{StoreError, Table},
+    store::Table,
     table::{
         self, key,
         upload::{IntentRow, RowRef},
@@ -25,32 +25,23 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let mut pager = Pager::local(cx, view, Table::Intent, key::ALL);
     while let Some(rows) = pager.next_page().await? {
         for (row_key, value) in rows {
-            match find_stale(view, cx.now(), &row_key, &value) {
-                Ok(None) => {}
-                Ok(Some(StaleIntent { data, referrer })) => {
-                    match drop_replicated::drop_if_unused(
-                        cx,
-                        view,
-                        data,
-                        DataKind::Data(referrer.as_ref()),
-                    )
-                    .await
-                    {
-                        Ok(gone) => dropped += u64::from(gone),
-                        Err(
-                            error @ PeerError::Store(StoreError::Engine(_) | StoreError::Closed),
-                        ) => {
-                            return Err(error);
-                        }
-                        Err(error) => {
-                            log::info!("cannot drop data {:?}, retrying later: {error}", data.id);
-                            verdict = JobOutcome::Failed;
-                        }
-                    }
-                }
+            let StaleIntent { data, referrer } = match find_stale(view, cx.now(), &row_key, &value)
+            {
+                Ok(Some(stale)) => stale,
+                Ok(None) => continue,
                 Err(error) => {
                     // A damaged row does not block the others.
                     log::error!("intent {}: {error}", hex::encode(&row_key));
+                    verdict = JobOutcome::Failed;
+                    continue;
+                }
+            };
+            let kind = DataKind::Data(referrer.as_ref());
+            match drop_replicated::drop_if_unused(cx, view, data, kind).await {
+                Ok(gone) => dropped += u64::from(gone),
+                Err(error) if is_database_failure(&error) => return Err(error),
+                Err(error) => {
+                    log::info!("cannot drop data {:?}, retrying later: {error}", data.id);
                     verdict = JobOutcome::Failed;
                 }
             }
@@ -79,7 +70,7 @@ fn find_stale(
 ) -> Result<Option<StaleIntent>, PeerError> {
     let (position, id) =
         key::parse_intent(row_key).ok_or_else(|| malformed_key(Table::Intent, row_key))?;
-    let intent = table::decode(Table::Intent, value).map_err(PeerError::Store)?;
+    let intent = table::decode(Table::Intent, value)?;
     // Only holders decide: rows that are left on a former holder may be outdated.
     let referrer =
         find_stale_referrer(view, now, id, intent).filter(|_| view.ring.holds(view.node, position));
@@ -97,10 +88,8 @@ pub(crate) fn find_stale_referrer(
     match intent {
         IntentRow::Writing { boot, node, referrer, abandoned } => {
             let own = node == view.node || node == NodeId::default();
-            let is_old = view.has_reached(
-                id.stamp().wall().after(drop_replicated::peer_intent_min_age(view)),
-                now,
-            );
+            let min_age = drop_replicated::peer_intent_min_age(view);
+            let is_old = view.has_reached(id.stamp().wall().after(min_age), now);
             // An abandoned intent is left from an interrupted search for rows that refer to the data.
             let gone = abandoned || if own { boot != view.boot } else { is_old };
             gone.then_some(referrer)

@@ -83,7 +83,7 @@ async fn scan_files(cx: Cx, view: &View) -> Result<OrphanScan, PeerError> {
     let (mut after, mut scan) = (None, OrphanScan::default());
     loop {
         let began = cx.now().mono;
-        let page = list_files(cx, after).await?;
+        let page = cx.run_chore(BlockChore::List { after, limit: PAGE_ROWS }).await?.into_files();
         let Some(last) = page.last() else { return Ok(scan) };
         after = Some(*last);
         scan.blocks += page.len() as u64;
@@ -119,15 +119,6 @@ async fn quarantine_or_unlink(cx: Cx, view: &View, orphans: Vec<Hash>) -> usize 
     failed
 }
 
-async fn list_files(cx: Cx, after: Option<Hash>) -> Result<Vec<Hash>, PeerError> {
-    match cx.run_chore(BlockChore::List { after, limit: PAGE_ROWS }).await? {
-        ChoreReport::Files(files) => Ok(files),
-        other @ (ChoreReport::Checked(_) | ChoreReport::Orphan(_) | ChoreReport::Moved(_)) => {
-            panic!("the block store answered List with {other:?}")
-        }
-    }
-}
-
 /// The blocks of the page that no row counts. The chore checks again at a moment when nobody can be storing the block.
 async fn find_unreferenced(cx: Cx, view: &View, page: &[Hash]) -> Result<Vec<Hash>, PeerError> {
     let keys = page.iter().map(|block| (Table::BlockCount, key::block_count(*block))).collect();
@@ -145,10 +136,9 @@ async fn run_orphan_chore(
     // A snapshot that is newer than the database in use may refer to the block, and may be restored until its hold
     // ends.
     let keep = QUARANTINE_MIN.max(view.config.tuning.snapshot_hold);
-    match cx.run_chore(BlockChore::Orphan { block, now: cx.now().wall, keep, act }).await? {
-        ChoreReport::Orphan(orphan) => Ok(orphan),
-        other @ (ChoreReport::Files(_) | ChoreReport::Checked(_) | ChoreReport::Moved(_)) => {
-            panic!("the block store answered Orphan with {other:?}")
-        }
-    }
+    let report = cx.run_chore(BlockChore::Orphan { block, now: cx.now().wall, keep, act }).await?;
+    let ChoreReport::Orphan(orphan) = report else {
+        panic!("the block store answered Orphan with {report:?}")
+    };
+    Ok(orphan)
 }

@@ -12,7 +12,10 @@ use crate::{
     effect::PeerError,
     flow::Window,
     id::{Hash, Position, VersionId},
-    job::{JobOutcome, commit_local, parse_position, remove_op, scan_meta, snapshot::SnapshotHold},
+    job::{
+        JobOutcome, commit_local, get_value, parse_position, remove_op, scan_meta,
+        snapshot::SnapshotHold,
+    },
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
     store::{
@@ -109,8 +112,7 @@ async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
                     }
                     // If it is unfinished, this node is a former holder, and the present ones complete it.
                     Ok(ClaimState::Unfinished | ClaimState::Finished) => {
-                        let row: ClaimRow =
-                            table::decode(Table::Claim, &value).map_err(PeerError::Store)?;
+                        let row: ClaimRow = table::decode(Table::Claim, &value)?;
                         ops.extend(claim::forget_promise(&mut forgotten, row.promised, now));
                     }
                 }
@@ -125,11 +127,8 @@ async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
 
 /// The greatest ballot among the deleted promises. A damaged row counts as none, and is replaced.
 async fn read_forgotten(cx: Cx, view: &View) -> Result<Option<VersionId>, PeerError> {
-    let value = scan_meta(cx, view, claim::FORGOTTEN_BALLOT_KEY, 1)
-        .await?
-        .rows
-        .pop()
-        .map(|(_, value)| value);
+    let value = scan_meta(cx, view, claim::FORGOTTEN_BALLOT_KEY, 1).await?.rows.pop();
+    let value = value.map(|(_, value)| value);
     Ok(claim::decode_forgotten_ballot(value, cx.now().wall))
 }
 
@@ -144,7 +143,7 @@ async fn check_claim(
     row_key: &[u8],
     claim: &[u8],
 ) -> Result<ClaimState, PeerError> {
-    let claim: ClaimRow = table::decode(Table::Claim, claim).map_err(PeerError::Store)?;
+    let claim: ClaimRow = table::decode(Table::Claim, claim)?;
     if claim.at > cx.now().wall.after(claim::WRITE_DURATION_MAX) {
         // Its date is from a clock that has been corrected since. A greater promise is always safe, and dates it anew.
         let (key, ballot) = (row_key.to_vec(), claim.promised.next(claim.promised));
@@ -152,9 +151,8 @@ async fn check_claim(
             .await?;
         return Ok(ClaimState::InProgress);
     }
-    let row = quorum::get_local(cx, view, vec![(Table::Object, row_key.to_vec())]).await?;
-    let row = row.first().and_then(Option::as_deref);
-    claim.state_at(cx.now().wall, row, view.config.tombstone_delay).map_err(PeerError::Store)
+    let row = get_value(cx, view, Table::Object, row_key).await?;
+    Ok(claim.state_at(cx.now().wall, row.as_deref(), view.config.tombstone_delay)?)
 }
 
 /// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
@@ -180,13 +178,8 @@ async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcom
             match table::decode::<QueueItem>(Table::Queue, &value) {
                 Ok(QueueItem::Reap { block }) => reaps.push((row_key, block)),
                 Ok(QueueItem::Collect { table, key, value, since: waiting_since }) => {
-                    tombstones.push(Tombstone {
-                        table,
-                        key,
-                        value,
-                        waiting_since,
-                        queue_key: row_key,
-                    });
+                    let queue_key = row_key;
+                    tombstones.push(Tombstone { table, key, value, waiting_since, queue_key });
                 }
                 Ok(job) => others.push((row_key, job)),
                 Err(error) if is_damaged(Table::Queue, &value) => {
@@ -220,19 +213,14 @@ async fn remove_repeated_promotions(
     let (repeated, others): (Vec<QueueEntry>, _) = entries.into_iter().partition(
         |(_, job)| matches!(job, QueueItem::Promote { key } if !objects.insert(key.clone())),
     );
-    if !repeated.is_empty() {
-        let ops = repeated.into_iter().map(|(row_key, _)| remove_op(Table::Queue, row_key));
-        commit_local(cx, view, ops.collect()).await?;
-    }
+    let ops = repeated.into_iter().map(|(row_key, _)| remove_op(Table::Queue, row_key));
+    commit_local(cx, view, ops.collect()).await?;
     Ok(others)
 }
 
 /// Deletes unreferenced blocks in one transaction. If a row is damaged, tries each block alone to find it.
 async fn reap_blocks(cx: Cx, view: &View, entries: Vec<(Vec<u8>, Hash)>) -> Result<(), PeerError> {
     let entries = postpone_snapshot_blocks(cx, view, entries).await?;
-    if entries.is_empty() {
-        return Ok(());
-    }
     let ops = |(row_key, block): &(Vec<u8>, Hash)| {
         [Op::Reap { block: *block }, remove_op(Table::Queue, row_key.clone())]
     };
@@ -277,9 +265,7 @@ async fn postpone_snapshot_blocks(
             None => free.push((row_key, block)),
         }
     }
-    if !ops.is_empty() {
-        commit_local(cx, view, ops).await?;
-    }
+    commit_local(cx, view, ops).await?;
     Ok(free)
 }
 
@@ -296,14 +282,8 @@ async fn collect_tombstone_page(
     for tombstone in tombstones {
         if let Err(error) = tombstones::collect_tombstones(cx, view, vec![tombstone.clone()]).await
         {
-            postpone_entry(
-                cx,
-                view,
-                tombstone.queue_key.clone(),
-                tombstone.into_queue_item(),
-                error,
-            )
-            .await?;
+            let row_key = tombstone.queue_key.clone();
+            postpone_entry(cx, view, row_key, tombstone.into_queue_item(), error).await?;
         }
     }
     Ok(())
@@ -312,12 +292,7 @@ async fn collect_tombstone_page(
 async fn process_entries(cx: Cx, view: &View, entries: Vec<QueueEntry>) -> Result<(), PeerError> {
     let mut window = Window::new(CONCURRENT_ITEMS);
     for (row_key, job) in entries {
-        let is_exclusive = matches!(
-            job,
-            QueueItem::DropUpload { .. }
-                | QueueItem::DropPart { .. }
-                | QueueItem::TidyUpload { .. }
-        );
+        let is_exclusive = upload_of(&job).is_some();
         // Two jobs on one upload must not run concurrently.
         while window.is_full() || (is_exclusive && !window.is_empty()) {
             window.next().await.expect("not empty")?;
@@ -380,11 +355,8 @@ async fn process_entry(
             let done = upload_cleanup::drop_unused_parts(cx, view, *position, *upload).await;
             done.map(|done| {
                 if !done {
-                    retry_delay = Some(backoff_since(
-                        cx.now().wall,
-                        upload.stamp().wall(),
-                        UPLOAD_BACKOFF_MAX,
-                    ));
+                    let since = upload.stamp().wall();
+                    retry_delay = Some(backoff_since(cx.now().wall, since, UPLOAD_BACKOFF_MAX));
                 }
             })
         }

@@ -34,14 +34,8 @@ pub(crate) async fn read_intent_at(
     id: VersionId,
 ) -> Result<Option<IntentRow>, PeerError> {
     let read = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
-    let value = quorum::read_holder(cx, view, holder, read)
-        .await?
-        .into_values()
-        .into_iter()
-        .flatten()
-        .next();
-    let row = value.map(|value| table::decode(Table::Intent, &value));
-    row.transpose().map_err(PeerError::Store)
+    let value = quorum::read_holder(cx, view, holder, read).await?.into_values().pop().flatten();
+    Ok(table::decode_optional(Table::Intent, value)?)
 }
 
 /// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer to it, this takes one or
@@ -57,16 +51,11 @@ pub(crate) async fn is_referenced_at(
     match referrer {
         Some(RowRef { table: table @ (Table::Object | Table::Part), key: row_key }) => {
             let read = Read::Get(vec![(*table, row_key.clone())]);
-            let value = quorum::read_holder(cx, view, holder, read)
-                .await?
-                .into_values()
-                .into_iter()
-                .flatten();
-            for value in value {
-                remove_ids(
-                    &mut unreferenced,
-                    &list_referenced_ids(*table, row_key, &value, IdKind::Data)?,
-                );
+            let values = quorum::read_holder(cx, view, holder, read).await?.into_values();
+            for value in values.into_iter().flatten() {
+                for id in list_referenced_ids(*table, row_key, &value, IdKind::Data)? {
+                    unreferenced.remove(&id);
+                }
             }
             // In a bucket with versioning, another version may have replaced the object that refers to it.
             if *table == Table::Object && !key::is_version(row_key) {
@@ -109,17 +98,13 @@ pub(crate) async fn remove_referenced(
         && let Some(rows) = pager.next_page().await?
     {
         for (row_key, value) in &rows {
-            remove_ids(ids, &list_referenced_ids(table, row_key, value, kind)?);
+            for id in list_referenced_ids(table, row_key, value, kind)? {
+                ids.remove(&id);
+            }
         }
         pager.rest(WorkKind::Maintenance).await;
     }
     Ok(())
-}
-
-fn remove_ids(ids: &mut BTreeSet<VersionId>, named: &[VersionId]) {
-    for id in named {
-        ids.remove(id);
-    }
 }
 
 /// The ids of the data, or of the uploads, that a row refers to.
@@ -130,54 +115,29 @@ pub(crate) fn list_referenced_ids(
     kind: IdKind,
 ) -> Result<Vec<VersionId>, PeerError> {
     let uploads = kind == IdKind::Uploads;
+    #[allow(clippy::wildcard_enum_match_arm, reason = "callers name the table")]
     let named = match table {
-        Table::Object => match table::decode::<ObjectRow>(table, value).map(|row| row.content) {
-            Ok(Content::Parts(_, parts)) if uploads => Ok(vec![parts.upload]),
-            Ok(Content::Blocks(_, data)) if !uploads => Ok(vec![data.data]),
-            Ok(
-                Content::Deleted
-                | Content::Marker
-                | Content::Inline(_)
-                | Content::Blocks(..)
-                | Content::Parts(..),
-            ) => Ok(Vec::new()),
-            Err(error) => Err(error),
+        Table::Object => match table::decode::<ObjectRow>(table, value)?.content {
+            Content::Parts(_, parts) => Vec::from_iter(uploads.then_some(parts.upload)),
+            Content::Blocks(_, data) => Vec::from_iter((!uploads).then_some(data.data)),
+            Content::Deleted | Content::Marker | Content::Inline(_) => Vec::new(),
         },
-        Table::Claim => {
-            let row = table::decode::<ClaimRow>(table, value).map_err(PeerError::Store)?;
-            let Some((_, found)) = row.accepted else { return Ok(Vec::new()) };
-            return list_referenced_ids(Table::Object, row_key, &found.row, kind);
+        Table::Claim => match table::decode::<ClaimRow>(table, value)?.accepted {
+            Some((_, found)) => list_referenced_ids(Table::Object, row_key, &found.row, kind)?,
+            None => Vec::new(),
+        },
+        Table::Part => vec![table::decode::<PartRow>(table, value)?.data],
+        Table::Manifest => {
+            let parts = table::decode::<ManifestRow>(table, value)?.parts;
+            parts.iter().map(|part| part.part.data).collect()
         }
-        Table::Part => table::decode::<PartRow>(table, value).map(|row| vec![row.data]),
-        Table::Manifest => table::decode::<ManifestRow>(table, value)
-            .map(|row| row.parts.iter().map(|part| part.part.data).collect()),
         // A closed upload refers to nothing: the object of a completed one does.
         Table::Upload => {
-            let parts =
+            let (_, id) =
                 key::parse_key_and_id(row_key).ok_or_else(|| malformed_key(table, row_key))?;
-            let row = table::decode::<UploadRow>(table, value);
-            row.map(|row| if row.is_open() { vec![parts.1] } else { Vec::new() })
+            Vec::from_iter(table::decode::<UploadRow>(table, value)?.is_open().then_some(id))
         }
-        Table::Meta
-        | Table::Alias
-        | Table::Bucket
-        | Table::AccessKey
-        | Table::AdminToken
-        | Table::Setting
-        | Table::Inline
-        | Table::Intent
-        | Table::BlockList
-        | Table::BlockRef
-        | Table::BlockCount
-        | Table::Counter
-        | Table::Queue
-        | Table::Ballot
-        | Table::Fingerprint
-        | Table::OpenUpload
-        | Table::Fetch
-        | Table::BlockError
-        | Table::Event
-        | Table::Delivered => panic!("rows of {table:?} name no data"),
+        _ => panic!("rows of {table:?} name no data"),
     };
-    named.map_err(PeerError::Store)
+    Ok(named)
 }

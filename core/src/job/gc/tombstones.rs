@@ -5,14 +5,13 @@
 //! no node can revive the deleted data. One node checks this and tells the others. They have queued the same job, and find
 //! it done. A node that is away delays the tombstones of its rows, and nothing else.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, iter::repeat, time::Duration};
 
 use super::queue;
 use crate::{
     effect::PeerError,
-    flow::Window,
     id::{NodeId, Position},
-    job::{commit_local, malformed_key, parse_position, remove_op},
+    job::{commit_local, malformed_key, parse_position, remove_op, run_concurrently},
     store::{
         Batch, Op, Read, Table,
         digest::{self, CompareQuery, RowHash, RowKey},
@@ -56,7 +55,6 @@ impl Tombstone {
     fn hash(&self) -> RowHash {
         RowHash::of(&self.key, &self.value)
     }
-
     pub(crate) fn into_queue_item(self) -> QueueItem {
         let Self { table, key, value, waiting_since, .. } = self;
         QueueItem::Collect { table, key, value, since: waiting_since }
@@ -90,17 +88,10 @@ pub(crate) async fn collect_tombstones(
             }
         }
     }
-    let mut window = Window::new(CONCURRENT_GROUPS);
-    for (keepers, tombstones) in groups {
-        if window.is_full() {
-            ops.extend(window.next().await.expect("a full window is not empty")?);
-        }
-        window.push(collect_group(cx, view, keepers, tombstones));
-    }
-    while let Some(done) = window.next().await {
-        ops.extend(done?);
-    }
-    if ops.is_empty() { Ok(()) } else { commit_local(cx, view, ops).await }
+    let groups =
+        groups.into_iter().map(|(nodes, group)| collect_group(cx, view, nodes, group)).collect();
+    ops.extend(run_concurrently(CONCURRENT_GROUPS, groups).await?.into_iter().flatten());
+    commit_local(cx, view, ops).await
 }
 
 /// The nodes that may have a deleted row.
@@ -137,14 +128,11 @@ async fn collect_group(
         // The node that is down delays them anyway, so the others need not be asked.
         waiting.append(&mut collectable);
     }
-    for node in &former {
-        let (confirmed, rest) = split_collectable(cx, view, *node, collectable, false).await?;
-        collectable = confirmed;
-        waiting.extend(rest);
-    }
     // This node is last, here and below: while its own jobs are queued, it retries.
-    for node in others.clone().chain([&view.node]) {
-        let (confirmed, rest) = split_collectable(cx, view, *node, collectable, true).await?;
+    let asked =
+        repeat(false).zip(&former).chain(repeat(true).zip(others.clone().chain([&view.node])));
+    for (is_holder, node) in asked {
+        let (confirmed, rest) = split_collectable(cx, view, *node, collectable, is_holder).await?;
         collectable = confirmed;
         waiting.extend(rest);
     }

@@ -50,18 +50,18 @@ pub(crate) async fn drop_sole_upload(
     if left.is_empty() {
         return Ok(());
     }
-    let cleaner = UploadCleaner { cx, view, position, is_local: false };
-    cleaner.drop_upload(upload).await
+    drop_all_rows(cx, view, DataRef { position, id: upload }, false).await
 }
 
-/// Removes this node's rows of a dropped upload.
-pub(crate) async fn remove_local_rows(
+/// Removes the parts and the manifest of an upload, and queues all their data to be dropped.
+pub(crate) async fn drop_all_rows(
     cx: Cx,
     view: &View,
-    listed: DataRef,
+    upload: DataRef,
+    is_local: bool,
 ) -> Result<(), PeerError> {
-    let DataRef { position, id } = listed;
-    UploadCleaner { cx, view, position, is_local: true }.drop_upload(id).await
+    drop_rows(cx, view, upload, Table::Part, is_local, &BTreeSet::new()).await?;
+    drop_rows(cx, view, upload, Table::Manifest, is_local, &BTreeSet::new()).await
 }
 
 /// Queues the data of parts that the completed object does not contain to be dropped, and removes all part rows. If the
@@ -79,8 +79,8 @@ pub(crate) async fn drop_unused_parts(
         let left = Pager::local(cx, view, Table::Part, key::data_range(position, upload));
         return Ok(!left.has_rows().await?);
     }
-    let mut used = read_used_parts(cx, view, position, upload).await?;
     let listed = DataRef { position, id: upload };
+    let mut used = read_used_parts(cx, view, ScanSource::Quorum(position), listed).await?;
     let is_local = !quorum::has_single_source(view, position);
     if is_local {
         let intent_state = drop_replicated::read_local_intent(cx, view, listed).await?;
@@ -107,19 +107,11 @@ pub(crate) async fn drop_unused_parts(
             // From now on, rows of parts are void, whichever replica sends them. Others may have got some from this one.
             let tidy =
                 Op::Enqueue { due: cx.now().wall, job: QueueItem::TidyUpload { position, upload } };
-            commit_quorum(
-                cx,
-                view,
-                position,
-                vec![intent_op(position, upload, IntentRow::Done), tidy],
-            )
-            .await?;
+            let done = intent_op(position, upload, IntentRow::Done);
+            commit_quorum(cx, view, position, vec![done, tidy]).await?;
         }
     }
-    UploadCleaner { cx, view, position, is_local }
-        .drop_rows(Table::Part, upload, &used)
-        .await
-        .map(|()| true)
+    drop_rows(cx, view, listed, Table::Part, is_local, &used).await.map(|()| true)
 }
 
 /// Cleans up an upload that is complete according to this node, but whose object no node knows. Either the object was
@@ -144,24 +136,13 @@ async fn has_unused_part(
     let mut pager = Pager::local(cx, view, Table::Part, key::data_range(position, id));
     while let Some(rows) = pager.next_page().await? {
         for (_, value) in &rows {
-            let row = table::decode::<PartRow>(Table::Part, value).map_err(PeerError::Store)?;
+            let row = table::decode::<PartRow>(Table::Part, value)?;
             if !used.contains(&row.data) {
                 return Ok(true);
             }
         }
     }
     Ok(false)
-}
-
-/// The data of the completed object; empty if there is no such object.
-async fn read_used_parts(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    upload: VersionId,
-) -> Result<BTreeSet<VersionId>, PeerError> {
-    read_manifest_data(cx, view, ScanSource::Quorum(position), DataRef { position, id: upload })
-        .await
 }
 
 /// Like [`read_used_parts`], but according to any holder. All have to answer, because the missing one may be the only one that
@@ -173,13 +154,13 @@ async fn read_used_parts_everywhere(
 ) -> Result<BTreeSet<VersionId>, PeerError> {
     let mut used = BTreeSet::new();
     for node in view.ring.possible_holders(upload.position) {
-        used.extend(read_manifest_data(cx, view, ScanSource::Node(node), upload).await?);
+        used.extend(read_used_parts(cx, view, ScanSource::Node(node), upload).await?);
     }
     Ok(used)
 }
 
-/// The data that the manifest of an upload names: at most 10,000 ids of 16 bytes.
-async fn read_manifest_data(
+/// The data of the completed object; empty if there is no such object. At most 10,000 ids of 16 bytes.
+async fn read_used_parts(
     cx: Cx,
     view: &View,
     source: ScanSource,
@@ -206,10 +187,8 @@ pub(crate) async fn drop_part(
     data: VersionId,
 ) -> Result<bool, PeerError> {
     let intent = Read::Get(vec![(Table::Intent, key::intent(position, upload))]);
-    let value = quorum::read(cx, view, position, intent).await?.into_values().into_iter().flatten();
-    let intent_state = value.map(|value| table::decode(Table::Intent, &value)).next().transpose();
-    let intent_state: Option<IntentRow> = intent_state.map_err(PeerError::Store)?;
-    match intent_state {
+    let value = quorum::read(cx, view, position, intent).await?.into_values().pop().flatten();
+    match table::decode_optional(Table::Intent, value)? {
         Some(IntentRow::Dropped) => {}
         Some(IntentRow::Done) => {
             if is_part_used(cx, view, DataRef { position, id: upload }, data).await? {
@@ -244,7 +223,8 @@ pub(crate) async fn drop_sole_part(
     upload: VersionId,
     data: VersionId,
 ) -> Result<(), PeerError> {
-    if read_used_parts(cx, view, position, upload).await?.contains(&data) {
+    let upload = DataRef { position, id: upload };
+    if read_used_parts(cx, view, ScanSource::Quorum(position), upload).await?.contains(&data) {
         return Ok(());
     }
     drop_single::drop_data(cx, view, position, data).await
@@ -257,63 +237,40 @@ async fn is_part_used(
     upload: DataRef,
     data: VersionId,
 ) -> Result<bool, PeerError> {
-    Ok(read_used_parts(cx, view, upload.position, upload.id).await?.contains(&data)
-        || read_used_parts_everywhere(cx, view, upload).await?.contains(&data))
+    let used = read_used_parts(cx, view, ScanSource::Quorum(upload.position), upload).await?;
+    Ok(used.contains(&data) || read_used_parts_everywhere(cx, view, upload).await?.contains(&data))
 }
 
-/// Removes the rows of an upload, on a write quorum or only on this node.
-struct UploadCleaner<'a> {
+/// Removes the rows of an upload from a table, on a write quorum or only on this node. Queues their data to be dropped,
+/// unless it is in `spared`.
+async fn drop_rows(
     cx: Cx,
-    view: &'a View,
-    position: Position,
+    view: &View,
+    DataRef { position, id }: DataRef,
+    table: Table,
     is_local: bool,
-}
-
-impl UploadCleaner<'_> {
-    async fn commit(&self, ops: Vec<Op>) -> Result<(), PeerError> {
-        if ops.is_empty() {
-            Ok(())
-        } else if self.is_local {
-            commit_local(self.cx, self.view, ops).await
-        } else {
-            commit_quorum(self.cx, self.view, self.position, ops).await
-        }
-    }
-
-    /// Removes the parts and the manifest of an upload, and queues all their data to be dropped.
-    async fn drop_upload(&self, upload: VersionId) -> Result<(), PeerError> {
-        self.drop_rows(Table::Part, upload, &BTreeSet::new()).await?;
-        self.drop_rows(Table::Manifest, upload, &BTreeSet::new()).await
-    }
-
-    /// Removes the rows of an upload from a table, and queues their data to be dropped, unless it is in `spared`.
-    async fn drop_rows(
-        &self,
-        table: Table,
-        upload: VersionId,
-        spared: &BTreeSet<VersionId>,
-    ) -> Result<(), PeerError> {
-        let Self { cx, view, position, is_local } = *self;
-        let source =
-            if is_local { ScanSource::Node(view.node) } else { ScanSource::Quorum(position) };
-        let pager = Pager::new(cx, view, source, table, key::data_range(position, upload));
-        let mut pager = pager.limit(page_limit(table)).paging(Paging::Draining);
-        while let Some(rows) = pager.next_page().await? {
-            let mut ops = Vec::new();
-            for (row_key, value) in rows {
-                let mut data =
-                    reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
-                data.retain(|data| !spared.contains(data));
-                ops.extend(data.into_iter().map(|data| drop_data_op(cx, position, data)));
-                ops.push(remove_op(table, row_key));
+    spared: &BTreeSet<VersionId>,
+) -> Result<(), PeerError> {
+    let source = if is_local { ScanSource::Node(view.node) } else { ScanSource::Quorum(position) };
+    let pager = Pager::new(cx, view, source, table, key::data_range(position, id));
+    let mut pager = pager.limit(page_limit(table)).paging(Paging::Draining);
+    while let Some(rows) = pager.next_page().await? {
+        let mut ops = Vec::new();
+        for (row_key, value) in rows {
+            let named =
+                reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
+            for data in named.into_iter().filter(|data| !spared.contains(data)) {
+                let job = QueueItem::DropData { position, data, unless: None };
+                ops.push(Op::Enqueue { due: cx.now().wall, job });
             }
-            self.commit(ops).await?;
-            pager.rest(WorkKind::Backlog).await;
+            ops.push(remove_op(table, row_key));
         }
-        Ok(())
+        if is_local {
+            commit_local(cx, view, ops).await?;
+        } else {
+            commit_quorum(cx, view, position, ops).await?;
+        }
+        pager.rest(WorkKind::Backlog).await;
     }
-}
-
-fn drop_data_op(cx: Cx, position: Position, data: VersionId) -> Op {
-    Op::Enqueue { due: cx.now().wall, job: QueueItem::DropData { position, data, unless: None } }
+    Ok(())
 }

@@ -123,7 +123,7 @@ async fn read_buckets(
     let keys = buckets.iter().map(|bucket| (Table::Bucket, bucket.0.to_vec())).collect();
     let rows = quorum::get_local(cx, view, keys).await?;
     for (bucket, value) in buckets.into_iter().zip(rows) {
-        match value.map(|value| table::decode::<BucketRow>(Table::Bucket, &value)).transpose() {
+        match table::decode_optional(Table::Bucket, value) {
             Ok(row) => found.extend(row.map(|row| (bucket, row))),
             Err(error) => {
                 log::error!("bucket {bucket}: {error}");

@@ -12,7 +12,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobOutcome, NO_AGREED_TIME, commit_local, time_slice::TimeSlice};
+use super::{
+    JobOutcome, NO_AGREED_TIME, TimeSlice, get_value, is_database_failure, is_up, order_for_turn,
+    save_meta, yield_to_requests,
+};
 use crate::{
     domain::{
         data::Target,
@@ -22,10 +25,10 @@ use crate::{
     },
     effect::PeerError,
     flow::Window,
-    id::{BucketId, NodeId, Position, RequestId},
+    id::{BucketId, Position, RequestId},
     node::pace::WorkKind,
     quorum,
-    store::{Op, StoreError, Table, is_damaged},
+    store::{StoreError, Table, is_damaged},
     table::{
         self, access::BucketRow, event::EventSource, key, lifecycle::LifecycleRule,
         object::ObjectRow,
@@ -105,22 +108,16 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         verdict = verdict.map(|verdict| verdict.and(JobOutcome::Failed));
     }
     if pass.progress != before {
-        let (key, value) = (PROGRESS_KEY.to_vec(), table::encode(&pass.progress));
-        let op = Op::Merge { table: Table::Meta, key, value, inline: None };
-        commit_local(cx, view, vec![op]).await?;
+        save_meta(cx, view, PROGRESS_KEY, &pass.progress).await?;
     }
     verdict
 }
 
 async fn load_progress(cx: Cx, view: &View) -> Result<LifecycleProgress, PeerError> {
-    let row = quorum::get_local(cx, view, vec![(Table::Meta, PROGRESS_KEY.to_vec())])
-        .await?
-        .pop()
-        .flatten();
+    let row = get_value(cx, view, Table::Meta, PROGRESS_KEY).await?;
     // A damaged row costs one more pass.
     let row = row.filter(|row| !is_damaged(Table::Meta, row));
-    let progress = row.map(|row| table::decode(Table::Meta, &row)).transpose();
-    Ok(progress.map_err(PeerError::Store)?.unwrap_or_default())
+    Ok(table::decode_optional(Table::Meta, row)?.unwrap_or_default())
 }
 
 /// The rules of a bucket as a majority has them. This node may have missed that one was withdrawn.
@@ -157,10 +154,8 @@ impl LifecyclePass<'_> {
             if slice.is_over(self.cx) {
                 // The next run reads the last object's versions again from the newest on. If this run began there, it
                 // finishes the object: no later run would get further.
-                let resumed = Some(LifecycleCursor {
-                    from: self.walk.resume_key(place.from.clone()),
-                    ..place
-                });
+                let from = self.walk.resume_key(place.from.clone());
+                let resumed = Some(LifecycleCursor { from, ..place });
                 if resumed != start {
                     self.progress.next = resumed;
                     return Ok(JobOutcome::Paused);
@@ -168,15 +163,13 @@ impl LifecyclePass<'_> {
             }
             let began = self.cx.now().mono;
             if let Err(error) = self.process_page(place.clone()).await {
-                let is_ours =
-                    matches!(error, PeerError::Store(StoreError::Engine(_) | StoreError::Closed));
-                if is_ours || self.progress.next == Some(place) {
+                if is_database_failure(&error) || self.progress.next == Some(place) {
                     return Err(error);
                 }
                 self.skipped += 1;
                 log::debug!("lifecycle: skipping an index shard: {error}");
             }
-            slice.rest(self.cx, WorkKind::Maintenance, began).await;
+            yield_to_requests(self.cx, WorkKind::Maintenance, began, 1).await;
         }
         Ok(JobOutcome::Done)
     }
@@ -241,14 +234,9 @@ impl LifecyclePass<'_> {
 
     /// Whether this node reads the shard at this position.
     fn is_responsible(&self, position: Position) -> bool {
-        let mut holders = self.view.ring.replicas(position).nodes.to_vec();
-        holders.sort_unstable();
-        let first = self.progress.day % (holders.len().max(1) as u64);
-        holders.rotate_left(usize::try_from(first).expect("less than their number"));
-        let is_up = |node: &&NodeId| {
-            **node == self.view.node || self.view.peers.get(node).is_some_and(|peer| peer.up)
-        };
-        holders.iter().find(is_up) == Some(&self.view.node)
+        let holders = self.view.ring.replicas(position).nodes.to_vec();
+        let holders = order_for_turn(holders, self.progress.day.into());
+        holders.iter().find(|node| is_up(self.view, **node)) == Some(&self.view.node)
     }
 
     /// The versions among these rows that are due, according to this node's rules.
@@ -264,7 +252,7 @@ impl LifecyclePass<'_> {
             if is_damaged(Table::Object, &value) {
                 continue;
             }
-            let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
+            let row: ObjectRow = table::decode(Table::Object, &value)?;
             if key::is_version(&row_key) {
                 self.walk.add(row_key, row, &mut candidates);
             } else if row.content.meta().is_some() {
@@ -335,14 +323,9 @@ impl LifecycleBucket {
             // Only the event gets a request ID. If the task had one, it would count as a client's request.
             let request = RequestId(cx.random()).to_text();
             let cause = EventSource { request, node: view.node, sender: None, address: None };
-            let (created_event, removed_prefix) = ("", "s3:LifecycleExpiration");
-            Arc::new(EventContext {
-                rules: rules.clone(),
-                bucket: name,
-                created_event,
-                removed_prefix,
-                cause,
-            })
+            let (rules, created_event, removed_prefix) =
+                (rules.clone(), "", "s3:LifecycleExpiration");
+            Arc::new(EventContext { rules, bucket: name, created_event, removed_prefix, cause })
         });
         Self { occasion, ..self }
     }

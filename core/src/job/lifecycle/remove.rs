@@ -133,8 +133,8 @@ async fn read_object_row(
     let read = Read::Object { key: row_key.to_vec(), payload: false };
     let guards = bucket_guards(bucket);
     let answer = quorum::read_guarded(cx, view, position, read, false, &guards).await?;
-    let Some(candidate) = answer.and_then(|answer| answer.into_object()) else { return Ok(None) };
-    table::decode(Table::Object, &candidate.row).map(Some).map_err(PeerError::Store)
+    let found = answer.and_then(|answer| answer.into_object());
+    Ok(table::decode_optional(Table::Object, found.map(|found| found.row))?)
 }
 
 /// Returns whether it was written.

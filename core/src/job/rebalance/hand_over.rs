@@ -26,9 +26,8 @@ use crate::{
     effect::PeerError,
     id::{NodeId, Position, VersionId},
     job::{
-        malformed_key, repair,
+        TimeSlice, full_row_read, malformed_key, repair,
         sync::{WITNESS_KEY, Witness, is_witnessed},
-        time_slice::TimeSlice,
     },
     node::pace::WorkKind,
     quorum,
@@ -354,13 +353,7 @@ impl HandOver<'_> {
     }
 
     async fn is_damaged(&self, table: Table, row_key: &[u8]) -> bool {
-        let key = row_key.to_vec();
-        let read = if table == Table::Object {
-            Read::Object { key, payload: true }
-        } else {
-            Read::Get(vec![(table, key)])
-        };
-        let row = quorum::read_local(self.cx, self.view, read).await;
+        let row = quorum::read_local(self.cx, self.view, full_row_read(table, row_key)).await;
         matches!(row, Err(PeerError::Store(StoreError::Damaged { .. })))
     }
 
@@ -414,7 +407,7 @@ impl HandOver<'_> {
             is_complete: self.restore || !partial || is_data_young,
             may_lack_data: !(self.restore || (self.has_skipped_quorum && is_row_young)),
             is_data_young,
-            written: written,
+            written,
             data,
             completion,
         })
@@ -549,13 +542,13 @@ pub(crate) fn find_write_time(table: Table, row_key: &[u8], value: &[u8]) -> Opt
 #[allow(clippy::wildcard_enum_match_arm)]
 fn parse_origin(table: Table, row_key: &[u8], value: &[u8]) -> Result<RowOrigin, PeerError> {
     // A row that the holders cannot merge is damaged, too.
-    merge::merge_encoded(table, value.to_vec(), value.to_vec()).map_err(PeerError::Store)?;
+    merge::merge_encoded(table, value.to_vec(), value.to_vec())?;
     let made = |row, data| RowOrigin { written: row, data, completion: None };
     if FULL_COPY_TABLES.contains(&table) {
         return Ok(made(None, None));
     }
     if table == Table::Object {
-        let row: ObjectRow = decode_row(table, value)?;
+        let row: ObjectRow = table::decode(table, value)?;
         let written = Some(row.last_modified());
         return Ok(match row.content {
             Content::Blocks(_, data) => made(written, Some(data.data)),
@@ -566,7 +559,7 @@ fn parse_origin(table: Table, row_key: &[u8], value: &[u8]) -> Result<RowOrigin,
         });
     }
     if table == Table::Part {
-        let data = decode_row::<PartRow>(table, value)?.data;
+        let data = table::decode::<PartRow>(table, value)?.data;
         return Ok(made(Some(data.stamp().wall()), Some(data)));
     }
     let id = match table {
@@ -576,15 +569,11 @@ fn parse_origin(table: Table, row_key: &[u8], value: &[u8]) -> Result<RowOrigin,
     };
     let id = id.ok_or_else(|| malformed_key(table, row_key))?;
     if table == Table::Manifest {
-        let completion = decode_row::<ManifestRow>(table, value)?.completion;
+        let completion = table::decode::<ManifestRow>(table, value)?.completion;
         let written = completion.unwrap_or(id).stamp().wall();
         return Ok(RowOrigin { completion, ..made(Some(written), Some(id)) });
     }
     Ok(made(Some(id.stamp().wall()), None))
-}
-
-fn decode_row<R: serde::de::DeserializeOwned>(table: Table, value: &[u8]) -> Result<R, PeerError> {
-    table::decode(table, value).map_err(PeerError::Store)
 }
 
 /// The first key, and the first key after these positions.

@@ -16,9 +16,9 @@ use crate::{
     flow,
     id::{Hash, NodeId, Position},
     job::{
-        JobOutcome, OffloadProgress, commit_local, malformed_key, repair,
+        JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key,
+        repair, save_meta,
         sync::{self, held_rows},
-        time_slice::TimeSlice,
     },
     node::pace::WorkKind,
     quorum,
@@ -95,13 +95,8 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let oldest = view.ring.oldest();
     if (row.version, row.oldest) != (version, oldest) {
         let restore = row.restore && row.version == version;
-        row = OffloadRow {
-            version,
-            oldest,
-            restore,
-            clean_version: row.clean_version,
-            ..OffloadRow::default()
-        };
+        let clean_version = row.clean_version;
+        row = OffloadRow { version, oldest, restore, clean_version, ..OffloadRow::default() };
     }
     let released = list_released_ranges(view);
     // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
@@ -131,7 +126,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         row.restore = false;
         row.clean_version = if settled { version } else { row.clean_version };
     }
-    save_progress(cx, view, &row).await?;
+    save_meta(cx, view, PROGRESS_KEY, &row).await?;
     verdict
 }
 
@@ -142,15 +137,12 @@ pub async fn force_hand_over(cx: Cx, view: &View) -> Result<bool, PeerError> {
     if published == 0 && row.unconfirmed.is_none() {
         return Ok(false);
     }
-    if row.version != view.ring.version() {
-        row = OffloadRow {
-            version: view.ring.version(),
-            clean_version: row.clean_version,
-            ..OffloadRow::default()
-        };
+    let version = view.ring.version();
+    if row.version != version {
+        row = OffloadRow { version, clean_version: row.clean_version, ..OffloadRow::default() };
     }
     (row.restore, row.ended) = (true, None);
-    save_progress(cx, view, &row).await?;
+    save_meta(cx, view, PROGRESS_KEY, &row).await?;
     Ok(true)
 }
 
@@ -198,10 +190,8 @@ async fn remove_released_rows(
         for range in released {
             let mut pager = Pager::local(cx, view, table, range.clone());
             while let Some(rows) = pager.next_page().await? {
-                if !rows.is_empty() {
-                    let ops = rows.into_iter().map(|(key, _)| Op::Forget { table, key });
-                    commit_local(cx, view, ops.collect()).await?;
-                }
+                let ops = rows.into_iter().map(|(key, _)| Op::Forget { table, key });
+                commit_local(cx, view, ops.collect()).await?;
                 if pager.has_more() && slice.is_over(cx) {
                     return Ok(JobOutcome::Paused);
                 }
@@ -326,9 +316,7 @@ async fn release_page(cx: Cx, view: &View, rows: Rows) -> Result<u64, PeerError>
         blocks.into_values().partition(ReleasedBlock::is_removable);
     let keys = gone.into_iter().flat_map(|block| block.reference_keys);
     let ops: Vec<Op> = keys.map(|key| Op::Forget { table: Table::BlockRef, key }).collect();
-    if !ops.is_empty() {
-        commit_local(cx, view, ops).await?;
-    }
+    commit_local(cx, view, ops).await?;
     Ok(kept.into_iter().map(|block| block.reference_keys.len() as u64).sum())
 }
 
@@ -366,8 +354,7 @@ async fn ask_holder(
         return Err(PeerError::Malformed);
     }
     for (hash, (count, held)) in hashes.iter().zip(rows.into_iter().zip(held)) {
-        let count = count.map(|value| table::decode(Table::BlockCount, &value));
-        let count: Option<BlockCountRow> = count.transpose().map_err(PeerError::Store)?;
+        let count: Option<BlockCountRow> = table::decode_optional(Table::BlockCount, count)?;
         let needed = count.is_some_and(|row| row.refs > 0);
         let block = blocks.get_mut(hash).expect("made from the same blocks");
         block.needed_by += usize::from(needed);
@@ -377,16 +364,6 @@ async fn ask_holder(
 }
 
 async fn load_progress(cx: Cx, view: &View) -> Result<OffloadRow, PeerError> {
-    let mut values =
-        quorum::get_local(cx, view, vec![(Table::Meta, PROGRESS_KEY.to_vec())]).await?;
-    let Some(value) = values.pop().flatten() else { return Ok(OffloadRow::default()) };
-    Ok(table::decode(Table::Meta, &value).unwrap_or_else(|error| {
-        log::warn!("offload: cannot read the saved progress, starting over: {error}");
-        OffloadRow::default()
-    }))
-}
-
-async fn save_progress(cx: Cx, view: &View, row: &OffloadRow) -> Result<(), PeerError> {
-    let (key, value) = (PROGRESS_KEY.to_vec(), table::encode(row));
-    commit_local(cx, view, vec![Op::Merge { table: Table::Meta, key, value, inline: None }]).await
+    let warning = "offload: cannot read the saved progress, starting over";
+    Ok(load_progress_row(cx, view, PROGRESS_KEY, warning).await?.unwrap_or_default())
 }

@@ -34,8 +34,7 @@ pub(super) async fn repair_counters(
         if let Some((row_key, value)) = page.rows.first() {
             let bucket = BucketId::from_slice(row_key);
             let bucket = bucket.ok_or_else(|| malformed_key(Table::Bucket, row_key))?;
-            let stored = table::decode::<BucketRow>(Table::Bucket, value);
-            let shards = stored.map_err(PeerError::Store)?.all_shards();
+            let shards = table::decode::<BucketRow>(Table::Bucket, value)?.all_shards();
             let shards = shards.last().map_or(0, |last| last + 1);
             recount_and_correct(cx, view, row, Recount::Bucket { bucket, shards }).await?;
         }

@@ -9,8 +9,7 @@ use crate::{
     domain::data::{Target, Version},
     effect::PeerError,
     id::{BucketId, VersionId},
-    job::{PAGE_ROWS, malformed_key, parse_position, scan_from},
-    quorum,
+    job::{PAGE_ROWS, get_row, malformed_key, parse_position, scan_from},
     s3::copy::reencrypt::{ReencryptError, reencrypt_object},
     store::{
         Table,
@@ -55,10 +54,7 @@ async fn locate_row(
 ) -> Result<Option<(BucketId, BucketRow, Vec<u8>)>, PeerError> {
     let place = key::bucket_of(row_key).zip(key::parse_shard_and_key(table, row_key));
     let (id, (shard, key)) = place.ok_or_else(|| malformed_key(table, row_key))?;
-    let value =
-        quorum::get_local(cx, view, vec![(Table::Bucket, id.0.to_vec())]).await?.pop().flatten();
-    let bucket = value.map(|value| table::decode::<BucketRow>(Table::Bucket, &value));
-    let bucket = bucket.transpose().map_err(PeerError::Store)?;
+    let bucket: Option<BucketRow> = get_row(cx, view, Table::Bucket, &id.0).await?;
     let bucket = bucket.filter(|bucket| !bucket.deleted && bucket.is_active_shard(shard, &key));
     Ok(bucket.map(|bucket| (id, bucket, key)))
 }

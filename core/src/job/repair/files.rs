@@ -37,9 +37,7 @@ pub(super) async fn queue_missing(
     let ops = missing.map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block } });
     let ops: Vec<Op> = ops.collect();
     row.repaired += ops.len() as u64;
-    if !ops.is_empty() {
-        commit_local(cx, view, ops).await?;
-    }
+    commit_local(cx, view, ops).await?;
     Ok(row.advance_to(page.next))
 }
 
@@ -77,8 +75,7 @@ pub(in crate::job) async fn check_sample(cx: Cx, view: &View) -> Result<(), Peer
 fn list_referenced(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<Vec<Hash>, PeerError> {
     let mut blocks = Vec::new();
     for (row_key, value) in rows {
-        let count = table::decode::<BlockCountRow>(Table::BlockCount, &value);
-        if count.map_err(PeerError::Store)?.refs > 0 {
+        if table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs > 0 {
             blocks.push(parse_block(Table::BlockCount, &row_key)?);
         }
     }
@@ -104,19 +101,12 @@ async fn list_missing(cx: Cx, view: &View, blocks: Vec<Hash>) -> Result<Vec<Hash
 /// Moves the next files to the directories where they belong.
 pub(super) async fn rebalance_page(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerError> {
     let after = Hash::from_slice(&row.after);
-    let files = match cx.run_chore(BlockChore::List { after, limit: MOVES_PER_STEP }).await? {
-        ChoreReport::Files(files) => files,
-        other @ (ChoreReport::Checked(_) | ChoreReport::Orphan(_) | ChoreReport::Moved(_)) => {
-            panic!("the block store answered List with {other:?}")
-        }
-    };
+    let files = cx.run_chore(BlockChore::List { after, limit: MOVES_PER_STEP }).await?.into_files();
     for file in &files {
         row.checked += 1;
         match cx.run_chore(BlockChore::Rebalance(*file)).await {
             Ok(ChoreReport::Moved(moved)) => row.repaired += u64::from(moved),
-            Ok(
-                other @ (ChoreReport::Checked(_) | ChoreReport::Orphan(_) | ChoreReport::Files(_)),
-            ) => panic!("the block store answered Rebalance with {other:?}"),
+            Ok(other) => panic!("the block store answered Rebalance with {other:?}"),
             // The file stays in place, where reads still find it.
             Err(error) => {
                 // A full or dead disk would fill the log with a line for each block.

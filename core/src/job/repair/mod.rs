@@ -19,8 +19,8 @@ pub(super) use rows::{describe_row, read_damage_count, report_lost};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobOutcome, NO_AGREED_TIME, commit_local, read_meta, remove_op, scan_meta, set_meta_op,
-    time_slice::TimeSlice,
+    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local, read_meta, remove_op, save_meta,
+    scan_meta, set_meta_op, yield_to_requests,
 };
 use crate::{
     effect::PeerError,
@@ -91,15 +91,7 @@ impl Repair {
 
     /// Whether it drops data without references.
     fn drops_data(self) -> bool {
-        match self {
-            Self::Versions | Self::Uploads | Self::BlockRefs => true,
-            Self::Tables
-            | Self::Blocks
-            | Self::Counters
-            | Self::Rebalance
-            | Self::Objects
-            | Self::Encryption => false,
-        }
+        matches!(self, Self::Versions | Self::Uploads | Self::BlockRefs)
     }
 
     fn key(self) -> Vec<u8> {
@@ -155,7 +147,7 @@ pub struct Unrepaired {
 pub(super) const PREFIX: &[u8] = b"repair/";
 
 /// The progress of a repair: the value of its row.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairRow {
     #[serde(rename = "s")]
     pub started: Timestamp,
@@ -178,15 +170,7 @@ pub struct RepairRow {
 
 impl RepairRow {
     pub fn new(started: Timestamp) -> Self {
-        Self {
-            started,
-            pass: 0,
-            after: Vec::new(),
-            checked: 0,
-            repaired: 0,
-            failed: 0,
-            names: Vec::new(),
-        }
+        Self { started, ..Self::default() }
     }
 
     /// Counts an object that stays unrepaired.
@@ -219,16 +203,16 @@ impl RepairRow {
 
 /// Launches a repair on this node. Returns false if it is already running.
 pub async fn launch(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
-    if load_progress(cx, view, repair).await?.is_some() {
+    if is_running(cx, view, repair).await? {
         return Ok(false);
     }
-    save_progress(cx, view, repair, &RepairRow::new(cx.now().wall)).await?;
+    save_meta(cx, view, &repair.key(), &RepairRow::new(cx.now().wall)).await?;
     Ok(true)
 }
 
 /// Cancels a repair. Returns false if it is not running. What it has repaired stays repaired.
 pub async fn cancel(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
-    let running = load_progress(cx, view, repair).await?.is_some();
+    let running = is_running(cx, view, repair).await?;
     if running {
         let mut ops = vec![remove_op(Table::Meta, repair.key())];
         if read_unrepaired(cx, view, repair).await?.is_none() {
@@ -360,17 +344,11 @@ async fn continue_repair(
         let ops = if more {
             vec![set_meta_op(repair.key(), &row)]
         } else {
-            log::info!(
-                "repair {}: {} checked, {} repaired",
-                repair.name(),
-                row.checked,
-                row.repaired
-            );
+            let RepairRow { checked, repaired, .. } = row;
+            log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
             let ended = set_meta_op(repair.ended_key(), &cx.now().wall);
-            [remove_op(Table::Meta, repair.key()), ended]
-                .into_iter()
-                .chain(unrepaired_ops(repair, &row))
-                .collect()
+            [vec![remove_op(Table::Meta, repair.key()), ended], unrepaired_ops(repair, &row)]
+                .concat()
         };
         // If the row has changed, the repair was cancelled.
         let value = table::encode(&before);
@@ -386,7 +364,7 @@ async fn continue_repair(
         // After the loss of a disk, this repair finds the missing copies.
         let work =
             if repair == Repair::Blocks { WorkKind::Recovery } else { WorkKind::Maintenance };
-        slice.rest(cx, work, began).await;
+        yield_to_requests(cx, work, began, 1).await;
     }
 }
 
@@ -406,7 +384,7 @@ async fn launch_due(cx: Cx, view: &View) -> Result<(), PeerError> {
             None if repair == Repair::Objects => drop(launch(cx, view, repair).await?),
             // The node is new, and its first interval begins now. Or a clock was wrong.
             Some(Ok(_) | Err(_)) | None => {
-                commit_local(cx, view, vec![set_meta_op(repair.ended_key(), &now)]).await?;
+                save_meta(cx, view, &repair.ended_key(), &now).await?;
             }
         }
     }
@@ -418,20 +396,6 @@ pub(super) fn is_first_holder(view: &View, position: Position) -> bool {
     view.ring.holders(position).into_iter().min() == Some(view.node)
 }
 
-async fn load_progress(
-    cx: Cx,
-    view: &View,
-    repair: Repair,
-) -> Result<Option<RepairRow>, PeerError> {
-    let rows = list_running(cx, view).await?.into_iter();
-    Ok(rows.into_iter().find(|(each, _)| *each == repair).map(|(_, row)| row))
-}
-
-async fn save_progress(
-    cx: Cx,
-    view: &View,
-    repair: Repair,
-    row: &RepairRow,
-) -> Result<(), PeerError> {
-    commit_local(cx, view, vec![set_meta_op(repair.key(), row)]).await
+async fn is_running(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
+    Ok(list_running(cx, view).await?.iter().any(|(each, _)| *each == repair))
 }

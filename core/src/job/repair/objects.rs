@@ -39,12 +39,8 @@ pub(super) async fn check_page(
 ) -> Result<bool, PeerError> {
     if row.pass == 0 && row.after.is_empty() {
         let known = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows.into_iter();
-        commit_unless_empty(
-            cx,
-            view,
-            known.map(|(row_key, _)| set_meta_op(row_key, &false)).collect(),
-        )
-        .await?;
+        let ops = known.map(|(row_key, _)| set_meta_op(row_key, &false)).collect();
+        commit_local(cx, view, ops).await?;
     }
     let table = if row.pass == 0 { Table::Object } else { Table::Upload };
     let page = scan_from(cx, view, table, &row.after).await?;
@@ -64,12 +60,8 @@ pub(super) async fn check_page(
             page.rows.iter().filter_map(|(_, value)| table::decode::<UploadRow>(table, value).ok());
         uploads.filter_map(|upload| key_use::find_cluster_key(upload.sse())).collect()
     };
-    commit_unless_empty(
-        cx,
-        view,
-        used.into_iter().map(|id| set_meta_op(key_use::row_key(id), &true)).collect(),
-    )
-    .await?;
+    let ops = used.into_iter().map(|id| set_meta_op(key_use::row_key(id), &true)).collect();
+    commit_local(cx, view, ops).await?;
     if row.advance_to(page.next) {
         return Ok(true);
     }
@@ -78,10 +70,6 @@ pub(super) async fn check_page(
         forget_unused_keys(cx, view).await?;
     }
     Ok(table == Table::Object)
-}
-
-async fn commit_unless_empty(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError> {
-    if ops.is_empty() { Ok(()) } else { commit_local(cx, view, ops).await }
 }
 
 /// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
@@ -141,14 +129,12 @@ async fn queue_promotions(cx: Cx, view: &View, row_keys: Vec<Vec<u8>>) -> Result
         if value.is_none()
             && encryption_keys::name_version(cx, view, Table::Object, key).await?.is_some()
         {
-            ops.push(Op::Enqueue {
-                due: cx.now().wall,
-                job: QueueItem::Promote { key: key.clone() },
-            });
+            let job = QueueItem::Promote { key: key.clone() };
+            ops.push(Op::Enqueue { due: cx.now().wall, job });
         }
     }
     let count = ops.len() as u64;
-    commit_unless_empty(cx, view, ops).await.map(|()| count)
+    commit_local(cx, view, ops).await.map(|()| count)
 }
 
 /// Whether this node has the object's own manifest and a block list for all its data. This spares the questions to a quorum.
@@ -217,9 +203,7 @@ async fn read_version(
     version: VersionId,
 ) -> Result<Option<ObjectRow>, PeerError> {
     let read = Read::Object { key: row_key.to_vec(), payload: false };
-    let Some(found) = quorum::read(cx, view, position, read).await?.into_object() else {
-        return Ok(None);
-    };
-    let row: ObjectRow = table::decode(Table::Object, &found.row).map_err(PeerError::Store)?;
-    Ok((row.version == version).then_some(row))
+    let found = quorum::read(cx, view, position, read).await?.into_object();
+    let row = table::decode_optional::<ObjectRow>(Table::Object, found.map(|found| found.row))?;
+    Ok(row.filter(|row| row.version == version))
 }

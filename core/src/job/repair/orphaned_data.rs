@@ -50,7 +50,8 @@ pub(super) async fn drop_orphaned_data(
             ops.push(Op::Enqueue { due: cx.now().wall, job });
         }
     }
-    enqueue_drops(cx, view, row, ops).await
+    row.repaired += ops.len() as u64;
+    commit_local(cx, view, ops).await.map(|()| true)
 }
 
 /// Queues the next orphaned uploads to be dropped: they have parts or a manifest, but no upload or object row refers to
@@ -82,20 +83,8 @@ pub(super) async fn drop_orphaned_uploads(
             row.repaired += 1;
         }
     }
-    enqueue_drops(cx, view, row, ops).await
-}
-
-async fn enqueue_drops(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-    ops: Vec<Op>,
-) -> Result<bool, PeerError> {
     row.repaired += ops.len() as u64;
-    if !ops.is_empty() {
-        commit_local(cx, view, ops).await?;
-    }
-    Ok(true)
+    commit_local(cx, view, ops).await.map(|()| true)
 }
 
 /// The next ids with rows in a table: of one position, old enough, at most [`IDS_PER_STEP`]. `None` after the last.
@@ -109,12 +98,12 @@ async fn collect_old_ids(
     let mut at = None;
     while ids.len() < IDS_PER_STEP {
         // Reads one row for each id, and seeks past the others.
-        let range = (row.after.clone(), at.and_then(position_end));
+        let range = (row.after.clone(), at.and_then(|at| key::position_range(at).1));
         let page = Pager::local(cx, view, table, range).limit(1).first_page().await?;
         let Some((row_key, _)) = page.rows.first() else { break };
         let position = parse_position(table, row_key)?;
         if !is_first_holder(view, position) {
-            let Some(end) = position_end(position) else { break };
+            let (_, Some(end)) = key::position_range(position) else { break };
             row.after = end;
             continue;
         }
@@ -128,11 +117,6 @@ async fn collect_old_ids(
         row.after = key::data_range(position, id).1.unwrap_or_else(|| vec![0xff; 64]);
     }
     Ok(at.map(|position| (position, ids)))
-}
-
-/// The first key after those of a position.
-fn position_end(position: Position) -> Option<Vec<u8>> {
-    key::position_range(position).1
 }
 
 /// Removes from `ids` those that rows of a table refer to at this position, on any holder.

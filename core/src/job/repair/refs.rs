@@ -20,7 +20,7 @@ use crate::{
             drop_replicated::{self, DataKind, DataRef},
             intents, reference_check,
         },
-        malformed_key, parse_block_ref, parse_position, scan_from,
+        malformed_key, parse_block_ref, parse_position, run_concurrently, scan_from,
     },
     quorum,
     store::{Op, Read, Table, is_damaged},
@@ -62,7 +62,7 @@ async fn drop_orphaned_references(
     // The repair of tables replaces damaged rows.
     for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1)) {
         let (block, data) = parse_block_ref(row_key)?;
-        let reference = table::decode(Table::BlockRef, value).map_err(PeerError::Store)?;
+        let reference = table::decode(Table::BlockRef, value)?;
         let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
         if let BlockRefRow::Live { owner: Some(owner) } = reference
             && old
@@ -72,24 +72,21 @@ async fn drop_orphaned_references(
             by_data.entry((owner, data)).or_default().push(block);
         }
     }
-    let mut window = Window::new(CONCURRENT_READS);
-    let mut gone = BTreeSet::new();
-    for (owner, data) in by_data.keys().copied() {
-        if window.is_full() {
-            gone.extend(window.next().await.expect("a full window is not empty")?);
-        }
-        window.push(async move {
-            let listed = DataRef { position: owner, id: data };
-            is_dropped(cx, view, listed).await.map(|dropped| dropped.then_some(data))
-        });
-    }
-    while let Some(found) = window.next().await {
-        gone.extend(found?);
-    }
+    let checks = by_data
+        .keys()
+        .map(|&(position, id)| is_dropped(cx, view, DataRef { position, id }))
+        .collect();
+    let are_dropped = run_concurrently(CONCURRENT_READS, checks).await?;
+    let gone: BTreeSet<VersionId> = by_data
+        .keys()
+        .zip(are_dropped)
+        .filter_map(|((_, id), is_gone)| is_gone.then_some(*id))
+        .collect();
     for ((_, data), blocks) in by_data {
         if gone.contains(&data) {
             for block in blocks {
-                drop_reference(cx, view, block, data).await?;
+                let ops = vec![drop_reference_op(view, block, data)];
+                commit_quorum(cx, view, Position::of_block(block), ops).await?;
                 row.repaired += 1;
             }
         }
@@ -103,18 +100,10 @@ async fn is_dropped(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerEr
     match read_remains(cx, view, &view.ring.possible_holders(position), position, id).await? {
         DataRemains::Nothing => Ok(true),
         DataRemains::Unfinished(intent) => {
-            match intents::find_stale_referrer(view, cx.now(), id, intent) {
-                Some(named_by) => {
-                    drop_replicated::drop_if_unused(
-                        cx,
-                        view,
-                        listed,
-                        DataKind::Data(named_by.as_ref()),
-                    )
-                    .await
-                }
-                None => Ok(false),
-            }
+            let referrer = intents::find_stale_referrer(view, cx.now(), id, intent);
+            let Some(referrer) = referrer else { return Ok(false) };
+            drop_replicated::drop_if_unused(cx, view, listed, DataKind::Data(referrer.as_ref()))
+                .await
         }
         DataRemains::List => Ok(false),
     }
@@ -154,16 +143,6 @@ pub(in crate::job) async fn read_remains(
     Ok(DataRemains::Nothing)
 }
 
-async fn drop_reference(
-    cx: Cx,
-    view: &View,
-    block: Hash,
-    data: VersionId,
-) -> Result<(), PeerError> {
-    commit_quorum(cx, view, Position::of_block(block), vec![drop_reference_op(view, block, data)])
-        .await
-}
-
 /// Checks the next page of block lists.
 async fn restore_missing_references(
     cx: Cx,
@@ -176,8 +155,7 @@ async fn restore_missing_references(
         if is_damaged(Table::BlockList, &value) {
             continue;
         }
-        let listed = table::decode::<BlockListRow>(Table::BlockList, &value);
-        let block = listed.map_err(PeerError::Store)?.block;
+        let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
         let position = parse_position(Table::BlockList, &row_key)?;
         let data =
             key::data_of(&row_key).ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
@@ -216,12 +194,8 @@ async fn restore_reference(
     let keys = vec![(Table::BlockList, list_key), (Table::Intent, key::intent(owner, data))];
     let rows = quorum::read(cx, view, owner, Read::Get(keys)).await?.into_values();
     let [Some(_), intent] = &rows[..] else { return Ok(false) };
-    let intent = intent.as_ref().map(|value| table::decode::<IntentRow>(Table::Intent, value));
-    if intent
-        .transpose()
-        .map_err(PeerError::Store)?
-        .is_some_and(|intent| intent.is_abandoned_or_dropped())
-    {
+    let intent: Option<IntentRow> = table::decode_optional(Table::Intent, intent.as_ref())?;
+    if intent.is_some_and(|intent| intent.is_abandoned_or_dropped()) {
         return Ok(false);
     }
     log::warn!("restored the missing reference of data {data} to block {block}");

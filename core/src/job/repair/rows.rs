@@ -3,7 +3,9 @@
 use super::{Repair, RepairRow};
 use crate::{
     effect::PeerError,
-    job::{commit_local, parse_position, scan_from, set_meta_op},
+    job::{
+        commit_local, full_row_read, get_row, parse_position, save_meta, scan_from, set_meta_op,
+    },
     quorum,
     store::{
         Answer, DAMAGED_COUNT_KEY, Read, Table,
@@ -51,7 +53,7 @@ pub(super) async fn verify_page(
     }
     if row.failed > failed {
         // Reported at once, because the steps after the last table take long.
-        commit_local(cx, view, vec![set_meta_op(DAMAGED_COUNT_KEY.to_vec(), &row.failed)]).await?;
+        save_meta(cx, view, DAMAGED_COUNT_KEY, &row.failed).await?;
     }
     if !row.advance_to(page.next) {
         row.pass += 1;
@@ -96,19 +98,15 @@ pub(in crate::job) async fn read_damage_count(
     cx: Cx,
     view: &View,
 ) -> Result<Option<u64>, PeerError> {
-    let keys = vec![(Table::Meta, DAMAGED_COUNT_KEY.to_vec())];
-    let value = quorum::get_local(cx, view, keys).await?.pop().flatten();
-    value.map(|value| table::decode(Table::Meta, &value)).transpose().map_err(PeerError::Store)
+    get_row(cx, view, Table::Meta, DAMAGED_COUNT_KEY).await
 }
 
 /// Reports damaged rows that this node has removed because no other node has them. The repair of tables corrects the
 /// counts that include them. Its next run clears the report.
 pub(in crate::job) async fn report_lost(cx: Cx, view: &View, rows: u64) -> Result<(), PeerError> {
     let repair = RepairRow { failed: rows, ..RepairRow::new(cx.now().wall) };
-    let ops = vec![
-        set_meta_op(DAMAGED_COUNT_KEY.to_vec(), &rows),
-        set_meta_op(Repair::Tables.key(), &repair),
-    ];
+    let ops =
+        vec![set_meta_op(DAMAGED_COUNT_KEY, &rows), set_meta_op(Repair::Tables.key(), &repair)];
     commit_local(cx, view, ops).await
 }
 
@@ -124,10 +122,8 @@ async fn find_lost_payloads<'r>(
             && let Content::Inline(meta) = &row.content
             && meta.size > 0
         {
-            payloads.push((
-                Table::Inline,
-                key::inline(parse_position(Table::Object, row_key)?, row.version),
-            ));
+            let position = parse_position(Table::Object, row_key)?;
+            payloads.push((Table::Inline, key::inline(position, row.version)));
             objects.push((row_key, row));
         }
     }
@@ -144,12 +140,7 @@ async fn restore_from_replicas(
     table: Table,
     row_key: &[u8],
 ) -> Result<(), PeerError> {
-    let key = row_key.to_vec();
-    let read = if table == Table::Object {
-        Read::Object { key, payload: true }
-    } else {
-        Read::Get(vec![(table, key)])
-    };
+    let read = full_row_read(table, row_key);
     let answer = if FULL_COPY_TABLES.contains(&table) {
         Answer::Values(quorum::get_confirmed(cx, view, vec![(table, row_key.to_vec())]).await?)
     } else {

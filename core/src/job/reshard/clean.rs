@@ -48,14 +48,12 @@ async fn close_uploads(
     while let Some(rows) = pager.next_page().await? {
         let mut ops = Vec::new();
         for (row_key, value) in rows {
-            let row: UploadRow = table::decode(Table::Upload, &value).map_err(PeerError::Store)?;
-            ops.extend(
-                row.is_open().then(|| Op::merge(row_key, &UploadRow::Closed { etag: None })),
-            );
+            let row: UploadRow = table::decode(Table::Upload, &value)?;
+            if row.is_open() {
+                ops.push(Op::merge(row_key, &UploadRow::Closed { etag: None }));
+            }
         }
-        if !ops.is_empty() {
-            commit_quorum(cx, view, position, ops).await?;
-        }
+        commit_quorum(cx, view, position, ops).await?;
     }
     Ok(())
 }
@@ -76,7 +74,7 @@ async fn delete_objects(
     while from < until {
         let page = source.read_versions((from, until.clone()), PAGE_ROWS).await?;
         from = page.range.1.clone();
-        let [mut rows, objects] = source.merge_rows(&page).map_err(PeerError::Store)?;
+        let [mut rows, objects] = source.merge_rows(&page)?;
         rows.extend(objects.into_iter().filter(|_| from == until));
         let mut ops = Vec::new();
         for (row_key, row) in rows.into_iter().filter(|(_, row)| row.content != Content::Deleted) {
@@ -87,9 +85,7 @@ async fn delete_objects(
                 versioned.insert(row_key);
             }
         }
-        if !ops.is_empty() {
-            commit_quorum(cx, view, position, ops).await?;
-        }
+        commit_quorum(cx, view, position, ops).await?;
     }
     // A plain tombstone would become a delete marker here.
     for row_key in versioned {

@@ -13,7 +13,6 @@ use super::{
 };
 use crate::{
     domain::{
-        bucket::seal::{self, LiftError},
         data::{Target, intent_op},
         index::{self, ListKind},
         object::block_writer,
@@ -176,7 +175,7 @@ impl ShardCopier {
         while from < until {
             let page = source.read_versions((from, until.clone()), mover.config.page_rows).await?;
             from = page.range.1.clone();
-            let [versions, mut objects] = source.merge_rows(&page).map_err(PeerError::Store)?;
+            let [versions, mut objects] = source.merge_rows(&page)?;
             objects.retain(|_| from == until);
             let deleted = versions.iter().filter(|(_, row)| row.content == Content::Deleted);
             unsettled.extend(deleted.filter_map(|(row_key, _)| key::current_of_version(row_key)));
@@ -261,7 +260,7 @@ impl ShardCopier {
         let mut pages: Vec<(u16, ManifestRow)> = Vec::new();
         for (number, value) in numbers().zip(values) {
             match value.map(|value| table::decode(Table::Manifest, &value)) {
-                Some(page) => pages.push((number, page.map_err(PeerError::Store)?)),
+                Some(page) => pages.push((number, page?)),
                 None => copy.report_incomplete(mover, Table::Manifest)?,
             }
         }
@@ -323,8 +322,7 @@ impl ShardCopier {
                 if key::block_list_offset(&row_key) != Some(offset) {
                     break;
                 }
-                let line: BlockListRow =
-                    table::decode(Table::BlockList, &value).map_err(PeerError::Store)?;
+                let line: BlockListRow = table::decode(Table::BlockList, &value)?;
                 lines.push(Op::merge(key::block_list(position, data, offset), &line));
                 offset += u64::from(line.len);
                 let live = BlockRefRow::Live { owner: Some(position) };
@@ -447,12 +445,7 @@ impl RowCopy {
         let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, self.ops) };
         match quorum::write(cx, view, position, batch).await?.find_refusal(&guards)? {
             None => Ok(()),
-            Some(Guard::Unsealed { .. }) => {
-                match seal::lift_seal(cx, view, bucket, &[position]).await {
-                    Ok(()) | Err(LiftError::Deleted { .. }) => Err(PeerError::Busy),
-                    Err(LiftError::Peer(error)) => Err(error),
-                }
-            }
+            Some(Guard::Unsealed { .. }) => Err(super::lift_seal(mover, position).await),
             // The next run reads the bucket's row again.
             Some(_) => Err(PeerError::Busy),
         }

@@ -13,17 +13,19 @@ mod source;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{JobOutcome, PAGE_ROWS, scan_meta, time_slice::TimeSlice};
+use super::{
+    JobOutcome, PAGE_ROWS, TimeSlice, is_up, order_for_turn, run_concurrently, scan_meta,
+    yield_to_requests,
+};
 use crate::{
     domain::{
-        bucket::seal,
+        bucket::seal::{self, LiftError},
         data::intent_op,
         index::{self, ListKind},
         pager::Pager,
     },
     effect::PeerError,
-    flow::Window,
-    id::{BucketId, NodeId, Position, VersionId},
+    id::{BucketId, Position, VersionId},
     node::pace::WorkKind,
     quorum,
     store::{Batch, Guard, Op, Table},
@@ -85,10 +87,6 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 fn is_cluster_stable(view: &View) -> bool {
     view.ring.oldest() == view.ring.version()
         && view.ring.members().iter().all(|node| is_up(view, *node))
-}
-
-fn is_up(view: &View, node: NodeId) -> bool {
-    node == view.node || view.peers.get(&node).is_some_and(|peer| peer.up)
 }
 
 /// Begins the move of a bucket that has many objects on this node, if the cluster has outgrown its shards.
@@ -161,24 +159,6 @@ async fn commit_on_all(cx: Cx, view: &View, batch: Batch) -> Result<(), PeerErro
     Ok(())
 }
 
-/// The results of futures in their order, of which `max` run at a time. Ends with the first error.
-async fn run_concurrently<T, F>(max: usize, futures: Vec<F>) -> Result<Vec<T>, PeerError>
-where
-    F: Future<Output = Result<T, PeerError>>,
-{
-    let (mut window, mut results) = (Window::new(max), Vec::new());
-    for future in futures {
-        if window.is_full() {
-            results.extend(window.next().await.transpose()?);
-        }
-        window.push(future);
-    }
-    while let Some(result) = window.next().await {
-        results.push(result?);
-    }
-    Ok(results)
-}
-
 /// The keys after the first bound, up to the second.
 type KeySlice<'a> = (&'a KeyBound, &'a KeyBound);
 
@@ -215,7 +195,7 @@ impl BucketMove<'_> {
                 break;
             }
             // Until the move ends, requests take a round trip more.
-            slice.rest(self.cx, WorkKind::Backlog, began).await;
+            yield_to_requests(self.cx, WorkKind::Backlog, began, 1).await;
         }
         Ok(())
     }
@@ -223,10 +203,7 @@ impl BucketMove<'_> {
     /// The place of this node among the storage nodes that are up, in an order of the bucket's own. `None` if it is
     /// neither the first nor a deputy.
     fn rank(&self) -> Option<usize> {
-        let mut nodes = self.view.ring.full_copy().nodes.to_vec();
-        nodes.sort_unstable();
-        let first = usize::from(self.id.0[0]) % nodes.len().max(1);
-        nodes.rotate_left(first);
+        let nodes = order_for_turn(self.view.ring.full_copy().nodes.to_vec(), self.id.0[0].into());
         let up = nodes.into_iter().filter(|node| is_up(self.view, *node));
         up.take(1 + DEPUTIES).position(|node| node == self.view.node)
     }
@@ -419,4 +396,12 @@ fn s3_key(table: Table, row_key: &[u8]) -> Result<Vec<u8>, PeerError> {
     let located = key::parse_shard_and_key(table, row_key)
         .ok_or_else(|| super::malformed_key(table, row_key))?;
     Ok(located.1)
+}
+
+/// Lifts a seal that has refused a write. Returns the error with which the run ends; the next one writes again.
+async fn lift_seal(mover: &BucketMove<'_>, position: Position) -> PeerError {
+    match seal::lift_seal(mover.cx, mover.view, mover.id, &[position]).await {
+        Ok(()) | Err(LiftError::Deleted { .. }) => PeerError::Busy,
+        Err(LiftError::Peer(error)) => error,
+    }
 }

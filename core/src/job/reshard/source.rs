@@ -9,13 +9,10 @@ use bytes::Bytes;
 
 use super::{BucketMove, ShardRange, run_concurrently};
 use crate::{
-    domain::{
-        bucket::seal::{self, LiftError},
-        pager::RowPage,
-    },
+    domain::pager::RowPage,
     effect::PeerError,
     id::{NodeId, Position, VersionId},
-    job::PAGE_ROWS,
+    job::{PAGE_ROWS, malformed_key},
     quorum,
     store::{
         Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Table,
@@ -85,8 +82,7 @@ impl<'a> ShardReader<'a> {
         let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (node, rows) in &self.replicas {
             for (row_key, value) in rows {
-                let row: ObjectRow =
-                    table::decode(Table::Object, value).map_err(PeerError::Store)?;
+                let row: ObjectRow = table::decode(Table::Object, value)?;
                 by_key.entry(row_key).or_default().push((*node, value, row));
             }
         }
@@ -114,7 +110,8 @@ impl<'a> ShardReader<'a> {
             let missing = need - source.replicas.len();
             let next = nodes.split_off(..missing).ok_or_else(|| failure.clone())?;
             let reading = &source;
-            let read = |node| async move { Ok((node, reading.read_objects(node).await)) };
+            let read =
+                |node| async move { Ok::<_, PeerError>((node, reading.read_objects(node).await)) };
             for (node, rows) in
                 run_concurrently(need, next.iter().copied().map(read).collect()).await?
             {
@@ -148,7 +145,7 @@ impl<'a> ShardReader<'a> {
             return Err(PeerError::Malformed);
         };
         match rows.iter().find(|(_, value)| is_damaged(Table::Object, value)) {
-            Some((row_key, _)) => Err(super::super::malformed_key(Table::Object, row_key)),
+            Some((row_key, _)) => Err(malformed_key(Table::Object, row_key)),
             None => Ok(RowPage::new(rows, limit)),
         }
     }
@@ -243,7 +240,7 @@ impl<'a> ShardReader<'a> {
             if !matches!(answer, Answer::Values(_)) {
                 return Err(PeerError::Malformed);
             }
-            merged = merge::answers(&read, merged, answer).map_err(PeerError::Store)?;
+            merged = merge::answers(&read, merged, answer)?;
         }
         Ok(merged.into_values())
     }
@@ -270,10 +267,7 @@ async fn write_back(
     if let Outcome::Applied(_) = quorum::write(cx, view, position, batch).await? {
         return Ok(());
     }
-    match seal::lift_seal(cx, view, mover.id, &[position]).await {
-        Ok(()) | Err(LiftError::Deleted { .. }) => Err(PeerError::Busy),
-        Err(LiftError::Peer(error)) => Err(error),
-    }
+    Err(super::lift_seal(mover, position).await)
 }
 
 /// A row of an object or a version, and its key.

@@ -7,7 +7,7 @@ use crate::{
     effect::PeerError,
     flow::Window,
     id::{NodeId, Position},
-    job::yield_to_requests,
+    job::{get_value, yield_to_requests},
     node::pace::WorkKind,
     quorum,
     store::{
@@ -158,7 +158,7 @@ impl SyncRun<'_> {
             let theirs = expect_fingerprints(theirs, chunk.len()).map_err(SyncError::Peer)?;
             let ours =
                 self.send_question(self.view.node, CompareQuery::Positions(chunk.to_vec())).await?;
-            let ours = expect_fingerprints(ours, chunk.len()).map_err(SyncError::Local)?;
+            let ours = expect_fingerprints(ours, chunk.len())?;
             let pairs = chunk.iter().zip(theirs.into_iter().zip(ours));
             let differ = pairs.filter(|(_, (theirs, ours))| differ(theirs, ours));
             differing.extend(differ.map(|(range, (theirs, _))| (*range, theirs.rows)));
@@ -341,11 +341,8 @@ impl SyncRun<'_> {
         rows: Vec<(RowKey, RowHash)>,
     ) -> Result<Vec<RowKey>, SyncError> {
         let keys: Vec<RowKey> = rows.iter().map(|(key, _)| key.clone()).collect();
-        let same = self
-            .send_question(self.view.node, CompareQuery::Same { table, rows })
-            .await?
-            .into_flags();
-        let same = same.ok_or_else(|| SyncError::Local(unexpected_response()))?;
+        let same = self.send_question(self.view.node, CompareQuery::Same { table, rows }).await?;
+        let same = same.into_flags().ok_or_else(|| SyncError::Local(unexpected_response()))?;
         let pairs = keys.into_iter().zip(same);
         Ok(pairs.filter(|(_, same)| !same).map(|(key, _)| key).collect())
     }
@@ -359,7 +356,7 @@ impl SyncRun<'_> {
     ) -> Result<(u64, Vec<RowKey>), SyncError> {
         let (mut pulled, mut withheld) = (0, Vec::new());
         while !keys.is_empty() {
-            let guard = self.collection_guard().await.map_err(SyncError::Local)?;
+            let guard = self.collection_guard().await?;
             let question = CompareQuery::Rows { table, keys: keys.clone(), bytes: PAGE_BYTES };
             let rows = self.send_question(peer, question).await?.into_rows();
             let rows = rows.filter(|rows| !rows.is_empty() && rows.len() <= keys.len());
@@ -371,7 +368,7 @@ impl SyncRun<'_> {
             if table == Table::Object {
                 Box::pin(self.fetch_manifests(peer, &ops)).await?;
             }
-            if self.merge_rows(peer, ops, guard).await.map_err(SyncError::Local)? {
+            if self.merge_rows(peer, ops, guard).await? {
                 pulled += count;
                 self.view.metrics.table(table).received.add(count);
                 let answered = keys.drain(..rows.len()).zip(&rows);
@@ -386,26 +383,17 @@ impl SyncRun<'_> {
     async fn fetch_manifests(&self, peer: NodeId, objects: &[Op]) -> Result<(), SyncError> {
         let list_pages = |op: &Op| {
             let Op::Merge { key, value, .. } = op else { return None };
-            let Content::Parts(_, parts) =
-                table::decode::<ObjectRow>(Table::Object, value).ok()?.content
-            else {
-                return None;
-            };
+            let row: ObjectRow = table::decode(Table::Object, value).ok()?;
+            let Content::Parts(_, parts) = row.content else { return None };
             let position = key::position_of(key)?;
             Some(parts.page_keys(position).map(|key| (Table::Manifest, key)).collect::<Vec<_>>())
         };
         let pages: Vec<_> = objects.iter().filter_map(list_pages).flatten().collect();
         for chunk in pages.chunks(HASHES_PER_READ) {
-            let own = quorum::get_local(self.cx, self.view, chunk.to_vec())
-                .await
-                .map_err(SyncError::Local)?;
+            let own = quorum::get_local(self.cx, self.view, chunk.to_vec()).await?;
             let absent = chunk.iter().zip(own).filter(|(_, value)| value.is_none());
-            self.fetch_rows(
-                peer,
-                Table::Manifest,
-                absent.map(|((_, key), _)| key.clone().into()).collect(),
-            )
-            .await?;
+            let keys = absent.map(|((_, key), _)| key.clone().into()).collect();
+            self.fetch_rows(peer, Table::Manifest, keys).await?;
         }
         Ok(())
     }
@@ -415,8 +403,7 @@ impl SyncRun<'_> {
     /// collected it, nothing rejects the old row.
     async fn collection_guard(&self) -> Result<Guard, PeerError> {
         let (table, key) = (Table::Meta, COLLECTED_COUNT_KEY.to_vec());
-        let values = quorum::get_local(self.cx, self.view, vec![(table, key.clone())]).await?;
-        Ok(match values.into_iter().flatten().next() {
+        Ok(match get_value(self.cx, self.view, table, &key).await? {
             Some(value) => Guard::Unchanged { table, key, value },
             None => Guard::Absent { table, key },
         })
@@ -485,12 +472,8 @@ pub(super) fn key_range(table: Table, position: Position) -> KeyRange {
 }
 
 fn merge_op(table: Table, key: RowKey, (value, inline): FullRow) -> Op {
-    Op::Merge {
-        table,
-        key: key.into_vec(),
-        value: value.into_vec(),
-        inline: to_inline_bytes(inline),
-    }
+    let (key, value) = (key.into_vec(), value.into_vec());
+    Op::Merge { table, key, value, inline: to_inline_bytes(inline) }
 }
 
 fn expect_fingerprints(

@@ -23,7 +23,7 @@
 //! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
 //! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, convert::Infallible};
 
 use super::{
     SyncError, SyncRun, WITNESS_KEY, Witness,
@@ -33,13 +33,13 @@ use super::{
 use crate::{
     domain::pager::Pager,
     effect::PeerError,
-    flow::Window,
     id::{NodeId, Position},
     job::{
         PAGE_ROWS,
         rebalance::{hand_over, offload},
         remove_op,
         repair::refs::{self, DataRemains},
+        run_concurrently,
         sync::held_rows,
     },
     node::pace::WorkKind,
@@ -181,7 +181,7 @@ impl SyncRun<'_> {
             let (from, until) = key_range(table, position);
             let range = (from.into_vec(), until.map(RowKey::into_vec));
             let mut pager = Pager::local(self.cx, self.view, table, range);
-            while let Some(rows) = pager.next_page().await.map_err(SyncError::Local)? {
+            while let Some(rows) = pager.next_page().await? {
                 suspects.extend(self.find_suspects(peer, at, rows).await?);
                 if suspects.iter().map(SuspectRow::size).sum::<usize>() >= SUSPECT_BYTES_MAX {
                     self.resolve_suspects(std::mem::take(&mut suspects)).await?;
@@ -216,13 +216,7 @@ impl SyncRun<'_> {
             |row: &SuspectRow| (RowKey::from(row.key.clone()), RowHash::of(&row.key, &row.value));
         let question = CompareQuery::Same { table: range.0, rows: old.iter().map(hash).collect() };
         let same = self.send_question(peer, question).await?.into_flags().unwrap_or_default();
-        let lacks = |range: usize| same.get(range) == Some(&false);
-        Ok(old
-            .into_iter()
-            .enumerate()
-            .filter(|(range, _)| lacks(*range))
-            .map(|(_, row)| row)
-            .collect())
+        Ok(old.into_iter().zip(same).filter(|(_, is_same)| !is_same).map(|(row, _)| row).collect())
     }
 
     /// Removes the rows that were deleted.
@@ -242,12 +236,10 @@ impl SyncRun<'_> {
                 deleted = self.filter_unlisted(deleted).await;
             }
             removed += deleted.len();
-            self.remove_rows(&deleted).await.map_err(SyncError::Local)?;
+            self.remove_rows(&deleted).await?;
             let doubtful: Vec<_> =
                 doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
-            held_rows::hold_back(self.cx, self.view, table, &doubtful)
-                .await
-                .map_err(SyncError::Local)?;
+            held_rows::hold_back(self.cx, self.view, table, &doubtful).await?;
             held += doubtful.len();
             for (node, keys) in earlier {
                 self.fetch_rows(node, table, keys).await?;
@@ -279,7 +271,7 @@ impl SyncRun<'_> {
             Read::Get([(Table::Meta, WITNESS_KEY.to_vec())].into_iter().chain(keys).collect());
         let holders = ring.holders(position).into_iter().filter(|node| *node != self.view.node);
         let calls: Vec<_> = holders.map(|node| (node, self.cx.read(node, read.clone()))).collect();
-        let compared = read_compared_time(self.cx, self.view).await.map_err(SyncError::Local)?;
+        let compared = read_compared_time(self.cx, self.view).await?;
         let (mut answers, mut witnesses) = (Vec::new(), Vec::new());
         for (node, call) in calls {
             let answer = match call.await {
@@ -298,8 +290,7 @@ impl SyncRun<'_> {
         let holds = ring.holds(self.view.node, position);
         // In this mode, or after the others have continued without its side, this node may have acknowledged rows without them.
         let is_dangerous = self.view.config.consistency == Consistency::Dangerous;
-        let settled =
-            offload::read_clean_version(self.cx, self.view).await.map_err(SyncError::Local)?;
+        let settled = offload::read_clean_version(self.cx, self.view).await?;
         let has_proof = !is_dangerous && ring.forced_version() <= settled;
         let replicas = ring.replicas(position);
         let reports = answers.iter().filter(|(node, _)| replicas.nodes.contains(node)).count();
@@ -336,31 +327,24 @@ impl SyncRun<'_> {
 
     /// The references whose data no holder lists.
     async fn filter_unlisted<'s>(&self, rows: Vec<&'s SuspectRow>) -> Vec<&'s SuspectRow> {
-        let (mut window, mut unlisted) = (Window::new(CONCURRENT_CHECKS), Vec::new());
+        let mut checks = Vec::new();
         for row in rows {
-            if window.is_full() {
-                unlisted.extend(window.next().await.flatten());
-            }
-            window.push(async move {
-                let gone = self.is_unlisted(row).await;
-                gone.unwrap_or_else(|error| {
+            checks.push(async move {
+                let is_gone = self.is_unlisted(row).await.inspect_err(|error| {
                     log::debug!(
                         "sync: keeping a reference whose data may still be in use: {error}"
                     );
-                    false
-                })
-                .then_some(row)
+                });
+                Ok::<_, Infallible>((is_gone == Ok(true)).then_some(row))
             });
         }
-        while let Some(row) = window.next().await {
-            unlisted.extend(row);
-        }
-        unlisted
+        let Ok(unlisted) = run_concurrently(CONCURRENT_CHECKS, checks).await;
+        unlisted.into_iter().flatten().collect()
     }
 
     async fn is_unlisted(&self, row: &SuspectRow) -> Result<bool, PeerError> {
         let (cx, view) = (self.cx, self.view);
-        let reference = table::decode(Table::BlockRef, &row.value).map_err(PeerError::Store)?;
+        let reference = table::decode(Table::BlockRef, &row.value)?;
         let (BlockRefRow::Live { owner: Some(owner) }, Some((_, data))) =
             (reference, key::parse_block_ref(&row.key))
         else {
@@ -387,9 +371,7 @@ impl SyncRun<'_> {
                 key: row.key.clone(),
                 value: row.value.clone(),
             });
-            let mut batch = Batch::new(now, ops);
-            batch.guards.extend(unchanged);
-            batch
+            Batch { guards: unchanged.collect(), ..Batch::new(now, ops) }
         };
         if rows.is_empty() {
             return Ok(());

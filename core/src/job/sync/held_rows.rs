@@ -46,11 +46,8 @@ pub(crate) async fn hold_back(
             let Some(row) = row.filter(|(stored, _)| stored[..] == **value) else { continue };
             batch.ops.push(set_meta_op([PREFIX, row_key, &[u8::from(table)]].concat(), &row));
             batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
-            batch.guards.push(Guard::Unchanged {
-                table,
-                key: row_key.to_vec(),
-                value: value.to_vec(),
-            });
+            let (key, value) = (row_key.to_vec(), value.to_vec());
+            batch.guards.push(Guard::Unchanged { table, key, value });
         }
         let count = count_rows(cx, view).await? + batch.guards.len() as u64;
         batch.ops.push(set_meta_op(COUNT_KEY, &count));
@@ -84,8 +81,7 @@ pub async fn publish_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
         let parts = held_key.strip_prefix(PREFIX).and_then(<[u8]>::split_last);
         let parts = parts.and_then(|(table, key)| Some((Table::try_from(*table).ok()?, key)));
         let (table, key) = parts.ok_or_else(|| malformed_key(Table::Meta, held_key))?;
-        let (value, inline): FullRow =
-            table::decode(Table::Meta, value).map_err(PeerError::Store)?;
+        let (value, inline): FullRow = table::decode(Table::Meta, value)?;
         let (key, value) = (key.to_vec(), ByteBuf::into_vec(value));
         Ok(Some(Op::Merge { table, key, value, inline: digest::to_inline_bytes(inline) }))
     })

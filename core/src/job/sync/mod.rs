@@ -73,7 +73,9 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     for chunk in partitions.chunks(PARTITIONS_PER_READ) {
         coverage = coverage.min(run.sync_partitions(chunk).await?);
     }
-    run.log_pulled();
+    if run.pulled > 0 {
+        log::info!("sync: fetched {} rows from other replicas", run.pulled);
+    }
     if copies.min(coverage) == Coverage::TooFew {
         return Ok(JobOutcome::Failed);
     }
@@ -96,6 +98,13 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 enum SyncError {
     Peer(PeerError),
     Local(PeerError),
+}
+
+/// Errors are this node's, unless a call to a peer marks them.
+impl From<PeerError> for SyncError {
+    fn from(error: PeerError) -> Self {
+        Self::Local(error)
+    }
 }
 
 /// How many holders have reported their rows.
@@ -170,13 +179,8 @@ impl SyncRun<'_> {
             self.pull_from_peer(peer, &ranges, &mut responders).await?;
         }
         let complete = self.view.complete_version >= ring.version();
-        yield_to_requests(
-            self.cx,
-            if complete { WorkKind::Backlog } else { WorkKind::Recovery },
-            began,
-            1,
-        )
-        .await;
+        let work = if complete { WorkKind::Backlog } else { WorkKind::Recovery };
+        yield_to_requests(self.cx, work, began, 1).await;
         let each = chunk
             .iter()
             .map(|(first, _)| assess_coverage(self.view, &ring.write_sets(*first), &responders));
@@ -241,12 +245,6 @@ impl SyncRun<'_> {
         let answer = self.cx.read(at, Read::Compare(question)).await;
         let fault = if at == self.view.node { SyncError::Local } else { SyncError::Peer };
         answer.map(crate::store::Answer::into_compared).map_err(fault)
-    }
-
-    fn log_pulled(&self) {
-        if self.pulled > 0 {
-            log::info!("sync: fetched {} rows from other replicas", self.pulled);
-        }
     }
 }
 

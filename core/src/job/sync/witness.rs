@@ -6,7 +6,7 @@ use super::{Coverage, SyncRun};
 use crate::{
     effect::PeerError,
     id::{NodeId, Position},
-    job::{commit_local, rebalance::offload, watch},
+    job::{commit_local, read_meta, rebalance::offload, watch},
     quorum,
     store::{Op, SYNCED_LAYOUT_KEY, Table, claim},
     table,
@@ -75,8 +75,7 @@ pub(in crate::job) async fn read_compared_time(
     cx: Cx,
     view: &View,
 ) -> Result<Timestamp, PeerError> {
-    let stored = quorum::get_local(cx, view, vec![(Table::Meta, WITNESS_KEY.to_vec())]).await?;
-    let witness = Witness::decode(stored.first().and_then(Option::as_ref));
+    let witness = read_meta::<Witness>(cx, view, WITNESS_KEY).await?.flatten();
     Ok(witness.map_or(NEVER_LOST, |witness| witness.compared))
 }
 
@@ -118,7 +117,7 @@ impl SyncRun<'_> {
         let loss = (lost && coverage < Coverage::Quorum)
             .then(|| watch::record_loss(self.now(), LOSS_CAUSE));
         let ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
-        if ops.is_empty() { Ok(()) } else { commit_local(self.cx, self.view, ops).await }
+        commit_local(self.cx, self.view, ops).await
     }
 
     /// See [`View::median_time`].

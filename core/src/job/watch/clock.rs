@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     effect::PeerError,
-    job::{commit_local, read_meta, set_meta_op},
+    job::{read_meta, save_meta, set_meta_op},
     s3::date,
     store::{Batch, Guard, Table},
     table,
@@ -81,11 +81,8 @@ pub(super) async fn check_clock(
         let mut batch = Batch::new(now.wall, vec![set_meta_op(CLOCK_KEY, &row)]);
         // A confirmation since the read must stay. The next run reports it.
         let (table, key) = (Table::Meta, CLOCK_KEY.to_vec());
-        batch.guards.extend(stored.map(|row| Guard::Unchanged {
-            table,
-            key,
-            value: table::encode(&row),
-        }));
+        let value = stored.map(|row| table::encode(&row));
+        batch.guards.extend(value.map(|value| Guard::Unchanged { table, key, value }));
         cx.commit(view.node, batch).await?;
     }
     let jump = row.doubted_seconds.filter(|_| now.wall > row.time).map(|doubted| {
@@ -101,6 +98,5 @@ pub(super) async fn check_clock(
 
 /// Records that the operator has confirmed the present time.
 pub async fn confirm_clock(cx: Cx, view: &View) -> Result<(), PeerError> {
-    commit_local(cx, view, vec![set_meta_op(CLOCK_KEY, &ClockRow::trusted_now(view, cx.now()))])
-        .await
+    save_meta(cx, view, CLOCK_KEY, &ClockRow::trusted_now(view, cx.now())).await
 }

@@ -4,8 +4,8 @@
 mod clock;
 
 use super::{
-    JobOutcome, PAGE_ROWS, commit_local, read_meta, remove_op, repair, scan_meta, set_meta_op,
-    sync::held_rows,
+    JobOutcome, PAGE_ROWS, commit_local, get_value, read_meta, remove_op, repair, scan_meta,
+    set_meta_op, sync::held_rows,
 };
 use crate::{
     effect::PeerError,
@@ -14,7 +14,6 @@ use crate::{
         control::Command,
         gossip::{Notices, Problem},
     },
-    quorum,
     s3::date,
     store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use},
     task::Cx,
@@ -67,11 +66,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         notices.problems.insert(Problem::Unreadable, text);
     }
     let (trusted_clock, jump) = clock::check_clock(cx, view).await?;
-    let suspension =
-        quorum::get_local(cx, view, vec![(Table::Meta, CLAIM_SUSPENSION_KEY.to_vec())])
-            .await?
-            .pop()
-            .flatten();
+    let suspension = get_value(cx, view, Table::Meta, CLAIM_SUSPENSION_KEY).await?;
     if let Some(shorter) = claim::shorten_suspension(suspension, cx.now().wall) {
         commit_local(cx, view, vec![shorter]).await?;
     }

@@ -43,6 +43,23 @@ pub enum ChoreReport {
     Moved(bool),
 }
 
+impl ChoreReport {
+    /// The report of [`BlockChore::List`]. Panics on any other, as does the method below: it would be a bug.
+    pub fn into_files(self) -> Vec<Hash> {
+        let Self::Files(files) = self else { self.panic_wrong_report("List") };
+        files
+    }
+
+    pub fn into_health(self) -> BlockHealth {
+        let Self::Checked(health) = self else { self.panic_wrong_report("Verify") };
+        health
+    }
+
+    fn panic_wrong_report(&self, chore: &str) -> ! {
+        panic!("the block store answered {chore} with {self:?}")
+    }
+}
+
 /// The result of verifying one block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockHealth {

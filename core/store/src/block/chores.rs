@@ -112,7 +112,7 @@ impl BlockStore {
             return Ok(health);
         }
         for (dir, _, file) in self.dirs.candidate_paths(hash) {
-            if self.dirs.disk.stat(&file).map_err(|error| to_peer_error(&file, error))?.is_some() {
+            if self.modified_time(&file)?.is_some() {
                 self.make_durable(dir, hash, &file)?;
             }
         }
@@ -162,7 +162,7 @@ impl BlockStore {
         let preferred = self.dirs.rank_dirs(hash)[0];
         let (mut in_preferred, mut elsewhere) = (false, false);
         for (dir, _, file) in self.dirs.candidate_paths(hash) {
-            let stat = self.dirs.disk.stat(&file).map_err(|error| to_peer_error(&file, error))?;
+            let stat = self.modified_time(&file)?;
             in_preferred |= stat.is_some() && dir == preferred;
             elsewhere |= stat.is_some() && dir != preferred;
         }

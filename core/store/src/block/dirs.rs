@@ -145,8 +145,16 @@ impl BlockDirs {
             }
         }
         for dir in &dirs {
-            prepare_data_dir(&*disk, dir, used_before)
-                .map_err(|failure| failure.with_path(&dir.path))?;
+            let (path, marker) = (dir.path.clone(), format!("{}/{MARKER_FILE}", dir.path));
+            let failed = |error| BlockStoreError::Disk { path: dir.path.clone(), error };
+            let has_marker = disk.stat(&marker).map_err(failed)?.is_some();
+            if !has_marker && used_before {
+                return Err(BlockStoreError::NoMarker { path, marker });
+            }
+            // In a read-only one, write nothing, not even a marker: the file system may be read-only too.
+            if !dir.read_only {
+                prepare_data_dir(&*disk, &path, has_marker).map_err(failed)?;
+            }
         }
         let dirs = dirs.into_iter().map(BlockDir::new).collect();
         Ok(Self { disk, dirs, reserve })
@@ -228,40 +236,7 @@ impl SpaceBudget<'_> {
     }
 }
 
-enum PrepareError {
-    Disk(DiskError),
-    NoMarker,
-}
-
-impl PrepareError {
-    fn with_path(self, path: &str) -> BlockStoreError {
-        let path = path.to_owned();
-        match self {
-            Self::Disk(error) => BlockStoreError::Disk { path, error },
-            Self::NoMarker => {
-                BlockStoreError::NoMarker { marker: format!("{path}/{MARKER_FILE}"), path }
-            }
-        }
-    }
-}
-
-impl From<DiskError> for PrepareError {
-    fn from(error: DiskError) -> Self {
-        Self::Disk(error)
-    }
-}
-
-fn prepare_data_dir(disk: &dyn Disk, dir: &DataDir, used_before: bool) -> Result<(), PrepareError> {
-    let path = &dir.path;
-    let marker = format!("{path}/{MARKER_FILE}");
-    let has_marker = disk.stat(&marker)?.is_some();
-    if !has_marker && used_before {
-        return Err(PrepareError::NoMarker);
-    }
-    if dir.read_only {
-        // Write nothing, not even a marker: the file system may be read-only too.
-        return Ok(());
-    }
+fn prepare_data_dir(disk: &dyn Disk, path: &str, has_marker: bool) -> Result<(), DiskError> {
     let (blocks, tmp) = (format!("{path}/blocks"), format!("{path}/tmp"));
     disk.create_dir(&blocks)?;
     disk.create_dir(&tmp)?;
@@ -273,12 +248,12 @@ fn prepare_data_dir(disk: &dyn Disk, dir: &DataDir, used_before: bool) -> Result
         let new = format!("{tmp}/{MARKER_FILE}");
         disk.create(&new, MARKER_TEXT)?;
         disk.sync(std::slice::from_ref(&new))?;
-        disk.rename(&new, &marker)?;
+        disk.rename(&new, &format!("{path}/{MARKER_FILE}"))?;
     }
     // Include the directory's own name: the first start may just have created it.
     let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
     let parent = if parent.is_empty() && path.starts_with('/') { "/" } else { parent };
-    disk.sync_dirs(&[path.clone(), parent.to_owned()])?;
+    disk.sync_dirs(&[path.to_owned(), parent.to_owned()])?;
     Ok(())
 }
 

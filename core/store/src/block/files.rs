@@ -251,10 +251,8 @@ impl BlockStore {
     pub fn has_files(&self, blocks: &[Hash]) -> Result<Vec<bool>, PeerError> {
         let has_file = |hash: &Hash| {
             for (_, _, file) in self.dirs.candidate_paths(*hash) {
-                match self.dirs.disk.stat(&file) {
-                    Ok(Some(_)) => return Ok(true),
-                    Ok(None) => {}
-                    Err(error) => return Err(to_peer_error(&file, error)),
+                if self.modified_time(&file)?.is_some() {
+                    return Ok(true);
                 }
             }
             self.restore_orphan(*hash)
@@ -274,7 +272,7 @@ impl BlockStore {
         let mut first_error = None;
         for hash in hashes {
             let removed = self.pins.unless_pinned(*hash, 0, || {
-                if is_referenced(*hash).map_err(PeerError::Store)? {
+                if is_referenced(*hash)? {
                     return Ok(false);
                 }
                 self.unlink_all(*hash)
@@ -329,7 +327,7 @@ impl BlockStore {
     pub(super) fn is_quarantined(&self, hash: Hash) -> Result<bool, PeerError> {
         for (_, _, file) in self.dirs.candidate_paths(hash) {
             let file = format!("{file}{CORRUPTED_SUFFIX}");
-            if self.dirs.disk.stat(&file).map_err(|error| to_peer_error(&file, error))?.is_some() {
+            if self.modified_time(&file)?.is_some() {
                 return Ok(true);
             }
         }
@@ -499,15 +497,11 @@ impl BlockStore {
                 staged_files.iter().map(|staged| staged.current_path().clone()).collect();
             if let Err(error) = disk.sync(&written) {
                 // It is unknown which files are durable, and a second sync could falsely succeed.
-                staged_files
-                    .iter()
-                    .filter_map(|staged| staged.tmp.as_ref())
-                    .for_each(|tmp| self.remove_tmp_file(tmp));
                 let error = to_peer_error(&self.dirs.dirs[dir].path, error);
-                return staged_files
-                    .iter()
-                    .map(|staged| (staged.index, Err(error.clone())))
-                    .collect();
+                for tmp in staged_files.iter().filter_map(|staged| staged.tmp.as_ref()) {
+                    self.remove_tmp_file(tmp);
+                }
+                return staged_files.iter().map(|file| (file.index, Err(error.clone()))).collect();
             }
         }
         let mut results = Vec::with_capacity(staged_files.len());
@@ -543,20 +537,18 @@ impl BlockStore {
     /// writer, or an earlier process, may have created a folder without syncing it.
     fn sync_folders(&self, dir: usize, staged_files: &[StagedFile]) -> Result<(), PeerError> {
         let block_dir = &self.dirs.dirs[dir];
+        let failed = |error| to_peer_error(&block_dir.path, error);
         let files: Vec<String> = staged_files.iter().map(|staged| staged.file.clone()).collect();
-        self.dirs
-            .disk
-            .sync_renamed(&files)
-            .map_err(|error| to_peer_error(&block_dir.path, error))?;
+        self.dirs.disk.sync_renamed(&files).map_err(failed)?;
         let mut leaves: Vec<u16> =
             staged_files.iter().map(|staged| leaf_number(staged.hash)).collect();
         leaves.sort_unstable();
         leaves.dedup();
         let mut folders: Vec<String> =
             leaves.iter().map(|leaf| block_dir.leaf_path(*leaf)).collect();
-        let mut branches: Vec<u8> = Vec::new();
+
         let new = leaves.iter().filter(|leaf| !block_dir.is_leaf_durable(**leaf));
-        branches.extend(new.map(|leaf| leaf.to_be_bytes()[0]));
+        let mut branches: Vec<u8> = new.map(|leaf| leaf.to_be_bytes()[0]).collect();
         branches.dedup();
         if !branches.is_empty() {
             folders.extend(branches.iter().map(|branch| block_dir.branch_path(*branch)));
@@ -565,10 +557,7 @@ impl BlockStore {
         if folders.is_empty() {
             return Ok(());
         }
-        self.dirs
-            .disk
-            .sync_dirs(&folders)
-            .map_err(|error| to_peer_error(&block_dir.path, error))?;
+        self.dirs.disk.sync_dirs(&folders).map_err(failed)?;
         leaves.iter().for_each(|leaf| block_dir.set_leaf_durable(*leaf));
         Ok(())
     }
@@ -582,15 +571,16 @@ impl BlockStore {
         bytes: &[u8],
     ) -> Result<(), PeerError> {
         let staged = self.write_tmp_file(0, dir, hash, form, bytes, false)?;
-        let mut results = self.commit_files(dir, vec![staged], true);
-        results.pop().map_or(Ok(()), |(_, result)| result)
+        self.commit_file(dir, staged)
     }
 
     /// Makes an existing file durable, whatever is configured.
     pub(super) fn make_durable(&self, dir: usize, hash: Hash, file: &str) -> Result<(), PeerError> {
-        let staged = StagedFile { index: 0, hash, tmp: None, file: file.to_owned() };
-        let mut results = self.commit_files(dir, vec![staged], true);
-        results.pop().map_or(Ok(()), |(_, result)| result)
+        self.commit_file(dir, StagedFile { index: 0, hash, tmp: None, file: file.to_owned() })
+    }
+
+    fn commit_file(&self, dir: usize, staged: StagedFile) -> Result<(), PeerError> {
+        self.commit_files(dir, vec![staged], true).pop().map_or(Ok(()), |(_, result)| result)
     }
 
     /// Removes a temporary file. If that fails, the next start wipes it.

@@ -36,11 +36,7 @@ impl BlockStore {
         // row, which `is_referenced` finds.
         let if_unused = |then: &dyn Fn() -> Result<OrphanState, PeerError>| {
             let done = self.pins.unless_pinned(hash, 0, || {
-                if is_referenced(hash).map_err(PeerError::Store)? {
-                    Ok(OrphanState::No)
-                } else {
-                    then()
-                }
+                if is_referenced(hash)? { Ok(OrphanState::No) } else { then() }
             });
             done.unwrap_or(Ok(OrphanState::No))
         };
@@ -68,9 +64,7 @@ impl BlockStore {
         let mut state = OrphanState::No;
         for file in self.block_file_paths(hash) {
             if let Some(written) = self.modified_time(&file)? {
-                if (now.before(ORPHAN_AGE_MIN).0..now.after(FUTURE_MTIME_MAX).0)
-                    .contains(&written.0)
-                {
+                if (now.before(ORPHAN_AGE_MIN)..now.after(FUTURE_MTIME_MAX)).contains(&written) {
                     return Ok(OrphanState::No);
                 }
                 state = OrphanState::Found;
@@ -95,7 +89,7 @@ impl BlockStore {
     }
 
     /// When a file was last written; `None` if it does not exist.
-    fn modified_time(&self, file: &str) -> Result<Option<Timestamp>, PeerError> {
+    pub(super) fn modified_time(&self, file: &str) -> Result<Option<Timestamp>, PeerError> {
         let stat = self.dirs.disk.stat(file).map_err(|error| to_peer_error(file, error))?;
         Ok(stat.map(|entry| Timestamp(entry.modified)))
     }

@@ -43,11 +43,8 @@ impl Journal {
         transaction: &mut WriteTransaction,
     ) -> Result<(), StoreError> {
         let number = self.last_record + 1;
-        write_position(
-            transaction,
-            Format::CURRENT,
-            JournalPosition { number, run: Some(self.run) },
-        )?;
+        let position = JournalPosition { number, run: Some(self.run) };
+        write_position(transaction, Format::CURRENT, position)?;
         let applied = journal::applied_batches(batches, outcomes);
         let record = journal::encode_record(&self.run, number, &applied);
         let end = self.write_offset + record.len() as u64;
@@ -295,10 +292,8 @@ impl Db {
 
     fn checkpoint_journal(&self, journal: &mut Journal) -> Result<(), StoreError> {
         if !journal.is_empty() {
-            self.commit_position(JournalPosition {
-                number: journal.last_record,
-                run: Some(journal.run),
-            })?;
+            let (number, run) = (journal.last_record, Some(journal.run));
+            self.commit_position(JournalPosition { number, run })?;
             journal.rewind();
         }
         Ok(())

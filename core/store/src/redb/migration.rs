@@ -207,11 +207,8 @@ impl Db {
         let transaction = self.begin_durable()?;
         self.format = Format::CURRENT;
         self.format.write_marker(&transaction)?;
-        self.format.put_meta(
-            &transaction,
-            &key::upgrade_snapshot(snapshot),
-            &table::encode(&()),
-        )?;
+        let row_key = key::upgrade_snapshot(snapshot);
+        self.format.put_meta(&transaction, &row_key, &table::encode(&()))?;
         let first = MigrationRow { table: Table::Meta, from: Vec::new() };
         self.convert_chunk(transaction, &first, false)?;
         self.finish_migration()

@@ -308,6 +308,13 @@ pub fn escape(key: &[u8]) -> Vec<u8> {
     escaped
 }
 
+/// The beginning of all escaped keys that begin with `prefix`: [`escape`] without the end mark.
+pub fn escape_prefix(prefix: &[u8]) -> Vec<u8> {
+    let mut escaped = escape(prefix);
+    escaped.truncate(escaped.len() - 2);
+    escaped
+}
+
 fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
     let escaped = escaped.strip_suffix(&[0, 0])?;
     let mut key = Vec::with_capacity(escaped.len());

@@ -16,7 +16,7 @@ use super::{
     token::{AdminTokenRow, Scope},
     upload::{IntentRow, ManifestRow, PartRow, UploadRow},
 };
-use crate::{Answer, ObjectReply, Read, StoreError, Table};
+use crate::{Answer, ObjectReply, Read, Rows, StoreError, Table};
 
 /// A row with a schema and a merge.
 pub trait Row: Serialize + DeserializeOwned + Clone + PartialEq {
@@ -59,15 +59,19 @@ impl Row for UploadRow {
             (Self::Closed { .. }, Self::Open(_)) => self,
             (Self::Open(_), Self::Closed { .. }) => other,
             // `Some` is greater than `None`: a completed upload stays completed.
-            (Self::Closed { etag: a }, Self::Closed { etag: b }) => {
-                if a >= b {
-                    self
-                } else {
-                    other
-                }
-            }
+            (Self::Closed { etag: a }, Self::Closed { etag: b }) if a >= b => self,
+            (Self::Closed { .. }, Self::Closed { .. }) => other,
             (Self::Open(_), Self::Open(_)) => max_by_encoding(self, other),
         }
+    }
+}
+
+/// The row with the greater rank. Of two with the same, the one with the greater encoding.
+fn max_by_rank<R: Row, K: Ord>(a: R, b: R, rank: impl Fn(&R) -> K) -> R {
+    match rank(&a).cmp(&rank(&b)) {
+        std::cmp::Ordering::Greater => a,
+        std::cmp::Ordering::Less => b,
+        std::cmp::Ordering::Equal => max_by_encoding(a, b),
     }
 }
 
@@ -75,11 +79,7 @@ impl Row for PartRow {
     const TABLE: Table = Table::Part;
 
     fn merge(self, other: Self) -> Self {
-        match (self.finished_at(), self.data).cmp(&(other.finished_at(), other.data)) {
-            std::cmp::Ordering::Greater => self,
-            std::cmp::Ordering::Less => other,
-            std::cmp::Ordering::Equal => max_by_encoding(self, other),
-        }
+        max_by_rank(self, other, |row| (row.finished_at(), row.data))
     }
 }
 
@@ -87,11 +87,7 @@ impl Row for ManifestRow {
     const TABLE: Table = Table::Manifest;
 
     fn merge(self, other: Self) -> Self {
-        match self.completion.cmp(&other.completion) {
-            std::cmp::Ordering::Greater => self,
-            std::cmp::Ordering::Less => other,
-            std::cmp::Ordering::Equal => max_by_encoding(self, other),
-        }
+        max_by_rank(self, other, |row| row.completion)
     }
 }
 
@@ -341,9 +337,7 @@ pub fn merge_encoded(table: Table, a: Vec<u8>, b: Vec<u8>) -> Result<Vec<u8>, St
     }
 }
 
-type RowPairs = Vec<(Vec<u8>, Vec<u8>)>;
-
-fn merge_pairs(table: Table, a: RowPairs, b: RowPairs) -> Result<RowPairs, StoreError> {
+fn merge_pairs(table: Table, a: Rows, b: Rows) -> Result<Rows, StoreError> {
     let mut rows: BTreeMap<Vec<u8>, Vec<u8>> = a.into_iter().collect();
     for (key, theirs) in b {
         let merged = match rows.remove(&key) {

@@ -503,6 +503,15 @@ impl ManifestRef {
 }
 
 impl Content {
+    /// The id of the block list, or of the upload with the parts.
+    pub fn data_id(&self) -> Option<VersionId> {
+        match self {
+            Self::Blocks(_, list) => Some(list.data),
+            Self::Parts(_, parts) => Some(parts.upload),
+            Self::Deleted | Self::Marker | Self::Inline(_) => None,
+        }
+    }
+
     /// `None` for a tombstone or a delete marker.
     pub fn meta(&self) -> Option<&Meta> {
         match self {
