@@ -45,7 +45,7 @@ pub const BALLAST_DIR: &str = "ballast";
 /// directory may be both.
 pub const DATA_LOCK: &str = "mews-data.lock";
 
-/// In the metadata directory and in each data directory: an [`DataDirOwner`](super::owner::DataDirOwner). The data directories need
+/// In the metadata directory and in each data directory: a [`DataDirOwner`](super::owner::DataDirOwner). The data directories need
 /// it, too, because a restore of an older database replaces the whole metadata directory.
 pub const OWNER_FILE: &str = "mews-starts";
 
