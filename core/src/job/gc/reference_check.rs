@@ -34,8 +34,8 @@ pub(crate) async fn read_intent_at(
     id: VersionId,
 ) -> Result<Option<IntentRow>, PeerError> {
     let read = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
-    let value = quorum::read_holder(cx, view, holder, read).await?.into_values().pop().flatten();
-    Ok(table::decode_optional(Table::Intent, value)?)
+    let values = quorum::read_holder(cx, view, holder, read).await?.into_values();
+    Ok(table::decode_optional(Table::Intent, values.into_iter().flatten().next())?)
 }
 
 /// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer to it, this takes one or
