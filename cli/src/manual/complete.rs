@@ -133,11 +133,14 @@ fn fetch_names(kind: NameKind, target: AdminOptions) -> Vec<(String, String)> {
         NameKind::Token => admin::list_tokens(&client),
         NameKind::Node => admin::fetch_status(&client).map(admin::list_nodes),
     };
-    found.unwrap_or_default().into_iter().flat_map(|it| item_candidates(kind, it)).collect()
+    found.unwrap_or_default().into_iter().flat_map(|it| list_item_completions(kind, it)).collect()
 }
 
 /// Each name of an item, with the item's id.
-fn item_candidates(kind: NameKind, NamedItem { id, names }: NamedItem) -> Vec<(String, String)> {
+fn list_item_completions(
+    kind: NameKind,
+    NamedItem { id, names }: NamedItem,
+) -> Vec<(String, String)> {
     if kind == NameKind::Node || names.is_empty() {
         // A host may run several nodes, so its name may be ambiguous.
         return vec![(id, names.into_iter().next().unwrap_or_default())];

@@ -289,7 +289,7 @@ impl ConsistencyCheck<'_> {
                 self.errors.push(format!("block list of {id:?} is nobody's"));
             }
             let size = sizes.entry(data_key).or_default();
-            if key::block_list_offset(&row_key) != Some(*size)
+            if key::parse_block_list_offset(&row_key) != Some(*size)
                 && referenced.get(&data_key) != Some(&u64::MAX)
             {
                 self.errors.push(format!("block list of {id:?} has a hole at {size}"));

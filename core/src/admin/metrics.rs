@@ -185,7 +185,7 @@ fn write_members(page: &mut MetricsPage, status: &Status) {
         );
     }
     page.sample(&family::COPIES, &[], u64::from(layout.parameters.replication));
-    page.sample(&family::RELAYED_PAIRS, &[], super::zones::list_relayed(status).len());
+    page.sample(&family::RELAYED_PAIRS, &[], super::zones::list_relayed_pairs(status).len());
     let lines = super::zones::list_lines(status);
     for ((from, to), line) in &lines {
         if let Some(micros) = line.rtt_micros {

@@ -52,7 +52,7 @@ pub(super) fn describe_lines(status: &Status) -> Vec<api::ZoneLineResp> {
 }
 
 /// The pairs of nodes that talk through a third, with that relay.
-pub(super) fn list_relayed(status: &Status) -> BTreeSet<([NodeId; 2], NodeId)> {
+pub(super) fn list_relayed_pairs(status: &Status) -> BTreeSet<([NodeId; 2], NodeId)> {
     let nodes = status.nodes.iter().filter(|node| node.up);
     let lines = nodes.flat_map(|node| node.network.lines.iter().map(|line| (node.id, line)));
     let relayed =
@@ -65,7 +65,7 @@ pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
         nodes: nodes.map(|node| node.to_string()).into(),
         relay: relay.to_string(),
     };
-    list_relayed(status).into_iter().map(describe).collect()
+    list_relayed_pairs(status).into_iter().map(describe).collect()
 }
 
 /// The partitions and operations available to a node that reaches only some nodes.
@@ -122,7 +122,7 @@ fn availability_without(status: &Status, mode: Consistency, zone: &str) -> Avail
     let left: BTreeSet<NodeId> =
         status.nodes.iter().filter(|node| node.up).map(|node| node.id).filter(is_left).collect();
     // Assumes the worst case: no other relay takes over.
-    let relayed = list_relayed(status).into_iter();
+    let relayed = list_relayed_pairs(status).into_iter();
     let disconnected: BTreeSet<[NodeId; 2]> = relayed
         .filter(|(_, relay)| find_zone(status, *relay) == Some(zone))
         .map(|(pair, _)| pair)

@@ -208,7 +208,9 @@ impl BlockListCursor {
         let mut end = 0;
         for (row_key, value) in known {
             let row = table::decode::<BlockListRow>(Table::BlockList, value);
-            let (Some(offset), Ok(row)) = (key::block_list_offset(row_key), row) else { return };
+            let (Some(offset), Ok(row)) = (key::parse_block_list_offset(row_key), row) else {
+                return;
+            };
             if offset != end || key::data_of(row_key) != Some(self.data) {
                 return;
             }
@@ -230,7 +232,7 @@ impl BlockListCursor {
         let from = key::block_list(position, self.data, self.next_offset);
         let read = Read::Scan { table: Table::BlockList, from, until, limit: BLOCK_LIST_PAGE };
         for (row_key, value) in quorum::read(cx, view, position, read).await?.into_rows() {
-            let offset = key::block_list_offset(&row_key)
+            let offset = key::parse_block_list_offset(&row_key)
                 .ok_or_else(|| damaged_error(Table::BlockList, "a key without an offset"))?;
             let row: BlockListRow =
                 table::decode(Table::BlockList, &value).map_err(PeerError::Store)?;

@@ -17,7 +17,7 @@ use mews_base::{
 
 /// Bounds the memory to some 2 MiB: the versions of [`VERSION_RETENTION`] at 3,000 overwrites a second. Beyond that rate,
 /// a superseded writer may not learn whether its version had been seen.
-const VERSIONS_MAX: usize = 1 << 16;
+const REMEMBERED_VERSIONS_MAX: usize = 1 << 16;
 
 /// How long a version is remembered at least, if there is room: longer than a writer waits for an answer.
 pub const VERSION_RETENTION: Duration = Duration::from_secs(20);
@@ -39,7 +39,7 @@ impl ReplacedVersions {
         }
         self.order.push_back((at, hash));
         debug_assert_eq!(self.order.len(), self.hashes.len());
-        if self.order.len() > VERSIONS_MAX
+        if self.order.len() > REMEMBERED_VERSIONS_MAX
             && let Some((at, hash)) = self.order.pop_front()
         {
             self.hashes.remove(&hash);
@@ -82,12 +82,12 @@ mod tests {
         let version = |n| VersionId::new(Stamp(n), [0; 8]);
         let now = Timestamp(1_000_000);
         let mut replaced = ReplacedVersions::default();
-        for n in 0..VERSIONS_MAX as u64 {
+        for n in 0..REMEMBERED_VERSIONS_MAX as u64 {
             replaced.add(now, b"k", version(n));
         }
         assert_eq!(replaced.was_replaced(now, b"k", version(0)), Some(true));
         assert_eq!(replaced.was_replaced(now, b"l", version(0)), Some(false));
-        replaced.add(now, b"k", version(VERSIONS_MAX as u64));
+        replaced.add(now, b"k", version(REMEMBERED_VERSIONS_MAX as u64));
         assert_eq!(replaced.was_replaced(now, b"k", version(0)), None);
         assert_eq!(replaced.was_replaced(now, b"k", version(1)), Some(true));
         let later = now.after(VERSION_RETENTION * 2);

@@ -491,7 +491,7 @@ fn history_lists_nodes_that_have_not_offloaded_pruned_layouts() {
 }
 
 #[test]
-fn the_number_of_partitions_is_fixed() {
+fn partition_count_cannot_change_after_the_first_layout() {
     let mut history = single_node_history();
     let more = Parameters {
         replication: 1,

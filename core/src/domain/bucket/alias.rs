@@ -35,7 +35,7 @@ fn build_rows(
     (alias, row)
 }
 
-fn merge_ops(id: BucketId, name: &str, (alias, row): &(AliasRow, BucketRow)) -> Vec<Op> {
+fn build_alias_ops(id: BucketId, name: &str, (alias, row): &(AliasRow, BucketRow)) -> Vec<Op> {
     vec![Op::merge(name, alias), Op::merge(id.0, row)]
 }
 
@@ -86,7 +86,7 @@ pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result
             Guard::Absent { table: Table::Alias, key: name.as_bytes().to_vec() },
         ];
         let batch =
-            Batch { guards: guards.to_vec(), ..Batch::new(now, merge_ops(id, name, &rows)) };
+            Batch { guards: guards.to_vec(), ..Batch::new(now, build_alias_ops(id, name, &rows)) };
         return match quorum::write_full_copy(cx, view, batch).await?.find_refusal(&guards)? {
             None => Ok(()),
             Some(Guard::Live { .. }) => gone(),
@@ -200,7 +200,7 @@ pub async fn remove_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Res
     if quorum::has_single_full_copy(view) {
         let at = Stamp::later_than(now, latest_stamp(row, name, alias.bucket.at));
         let rows = build_rows(id, row, name, at, false);
-        let batch = Batch::new(now, merge_ops(id, name, &rows));
+        let batch = Batch::new(now, build_alias_ops(id, name, &rows));
         let unchanged = Guard::Unchanged { table: Table::Alias, key, value };
         return match quorum::write_full_copy(cx, view, batch.with_guard(unchanged)).await? {
             Outcome::Applied(_) => Ok(()),
@@ -215,7 +215,7 @@ pub async fn remove_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Res
     .await?;
     if decided.bucket.value.is_none() {
         let row = build_rows(id, row, name, decided.bucket.at, false).1;
-        let batch = Batch::new(now, merge_ops(id, name, &(decided, row)));
+        let batch = Batch::new(now, build_alias_ops(id, name, &(decided, row)));
         quorum::write_full_copy_everywhere(cx, view, batch).await?;
     }
     Ok(())

@@ -25,7 +25,7 @@ const QUARANTINE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Up to this many orphans may be most of the blocks: a small store was emptied, and crashed after the removal of some
 /// pages of rows and before that of their files. They are set aside, but not unlinked.
-const SMALL_STORE_ORPHANS: u64 = 1000;
+const SUSPECT_ORPHANS_MAX: u64 = 1000;
 
 /// Orphans per run: 2 MiB of hashes. The next run takes the others.
 const ORPHANS_PER_RUN: usize = 1 << 16;
@@ -54,7 +54,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     view.metrics.blocks.orphans.set(orphans);
     let share = orphans.saturating_mul(100) / blocks.max(1);
     let too_many = share > u64::from(view.config.tuning.orphans_max);
-    if too_many && orphans > SMALL_STORE_ORPHANS {
+    if too_many && orphans > SUSPECT_ORPHANS_MAX {
         return Err(PeerError::Disk(describe_too_many(view, blocks, orphans)));
     }
     let to_unlink =

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Ids gathered at a time, of 16 bytes each. For each such group, all rows of the position are read once.
-const IDS_PER_STEP: usize = 4096;
+const DATA_IDS_PER_SCAN: usize = 4096;
 
 /// Queues the next orphaned data to be dropped.
 pub(super) async fn drop_orphaned_data(
@@ -87,7 +87,7 @@ pub(super) async fn drop_orphaned_uploads(
     commit_local(cx, view, ops).await.map(|()| true)
 }
 
-/// The next ids with rows in a table: of one position, old enough, at most [`IDS_PER_STEP`]. `None` after the last.
+/// The next ids with rows in a table: of one position, old enough, at most [`DATA_IDS_PER_SCAN`]. `None` after the last.
 async fn collect_old_ids(
     cx: Cx,
     view: &View,
@@ -96,7 +96,7 @@ async fn collect_old_ids(
 ) -> Result<Option<(Position, BTreeSet<VersionId>)>, PeerError> {
     let mut ids = BTreeSet::new();
     let mut at = None;
-    while ids.len() < IDS_PER_STEP {
+    while ids.len() < DATA_IDS_PER_SCAN {
         // Reads one row for each id, and seeks past the others.
         let range = (row.after.clone(), at.and_then(|at| key::position_range(at).1));
         let page = Pager::local(cx, view, table, range).limit(1).first_page().await?;

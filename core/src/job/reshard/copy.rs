@@ -319,7 +319,7 @@ impl ShardCopier {
             let page = read_list_page(mover, at, range).await?;
             let (mut lines, mut references) = (vec![intent.clone()], Vec::new());
             for (row_key, value) in page {
-                if key::block_list_offset(&row_key) != Some(offset) {
+                if key::parse_block_list_offset(&row_key) != Some(offset) {
                     break;
                 }
                 let line: BlockListRow = table::decode(Table::BlockList, &value)?;

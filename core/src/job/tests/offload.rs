@@ -195,7 +195,7 @@ fn with_former_holder(row: Option<BlockRefRow>) -> (Cluster, VersionId) {
 }
 
 #[test]
-fn reference_dropped_on_holder_is_offloaded() {
+fn former_holder_removes_a_reference_that_the_new_holder_has_dropped() {
     let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Dropped));
     assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
     assert_eq!(cluster.hosts[0].count(Table::BlockRef), 0);

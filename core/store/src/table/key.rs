@@ -232,7 +232,7 @@ pub fn block_list(position: Position, data: VersionId, offset: u64) -> Vec<u8> {
     concat_parts(&[&position.0.to_be_bytes(), &data.0, &offset.to_be_bytes()])
 }
 
-pub fn block_list_offset(row_key: &[u8]) -> Option<u64> {
+pub fn parse_block_list_offset(row_key: &[u8]) -> Option<u64> {
     row_key.get(18..26)?.try_into().ok().map(u64::from_be_bytes)
 }
 

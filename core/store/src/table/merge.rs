@@ -364,7 +364,7 @@ pub fn answers(read: &Read, a: Answer, b: Answer) -> Result<Answer, StoreError> 
         }
         (Read::Object { .. }, Answer::Object(a), Answer::Object(b)) => {
             Ok(Answer::Object(match (a, b) {
-                (Some(a), Some(b)) => Some(merge_found(a, b)?),
+                (Some(a), Some(b)) => Some(merge_object_replies(a, b)?),
                 (a, b) => a.or(b),
             }))
         }
@@ -379,7 +379,7 @@ pub fn answers(read: &Read, a: Answer, b: Answer) -> Result<Answer, StoreError> 
 
 /// Merges two replicas' versions of an object. Payload and blocks belong to the version that wins, not to the latest
 /// marks. Of one version, each replica may have blocks that the other lacks.
-fn merge_found(a: ObjectReply, b: ObjectReply) -> Result<ObjectReply, StoreError> {
+fn merge_object_replies(a: ObjectReply, b: ObjectReply) -> Result<ObjectReply, StoreError> {
     let row = merge_encoded(Table::Object, a.row.clone(), b.row.clone())?;
     let (ours, theirs) = if a.row == b.row {
         (true, true)

@@ -98,7 +98,7 @@ impl Membership {
         }
         for peer in self.sample_peers(urgent, URGENT_FANOUT) {
             self.urgent_peers.remove(&peer);
-            self.send_gossip(peer, now, summary, effects);
+            self.send_gossip_to(peer, now, summary, effects);
         }
     }
 
@@ -123,7 +123,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn send_gossip(
+    pub(super) fn send_gossip_to(
         &mut self,
         id: NodeId,
         now: Now,

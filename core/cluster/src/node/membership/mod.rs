@@ -391,7 +391,7 @@ impl Membership {
             self.search_relays(now, summary, effects);
             let due = self.list_outdated_peers(now, summary);
             for peer in self.sample_peers(due, GOSSIP_FANOUT) {
-                self.send_gossip(peer, now, summary, effects);
+                self.send_gossip_to(peer, now, summary, effects);
             }
         }
         if !self.urgent_peers.is_empty() && self.urgent_at <= now.mono {

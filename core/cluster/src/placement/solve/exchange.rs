@@ -120,7 +120,7 @@ impl<'a> ExchangeGraph<'a> {
                 self.cost(*partition, from, to) == least
                     && nodes.contains(&from)
                     && !nodes.contains(&to)
-                    && self.can_exchange(nodes, from, to)
+                    && self.can_replace_holder(nodes, from, to)
             });
             (partition.expect("what was counted is there"), Some(from), to)
         };
@@ -163,7 +163,7 @@ impl<'a> ExchangeGraph<'a> {
                 change(&mut self.addable_counts[to][fresh]);
             }
             for from in nodes {
-                if !self.can_exchange(nodes, *from, to) {
+                if !self.can_replace_holder(nodes, *from, to) {
                     continue;
                 }
                 let at = from * self.nodes + to;
@@ -192,7 +192,7 @@ impl<'a> ExchangeGraph<'a> {
     }
 
     /// Whether `to`, which does not have the partition, can replace `from`, which does.
-    fn can_exchange(&self, nodes: &[usize], from: usize, to: usize) -> bool {
+    fn can_replace_holder(&self, nodes: &[usize], from: usize, to: usize) -> bool {
         self.problem.zone_of[from] == self.problem.zone_of[to]
             || self.problem.can_span_zones(nodes.iter().filter(|node| **node != from).chain([&to]))
     }
