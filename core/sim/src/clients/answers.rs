@@ -353,7 +353,7 @@ impl Clients {
                 response.body.len()
             ));
         }
-        Ok(SeenWrites { origin: origin, writer: copy.unwrap_or(origin) })
+        Ok(SeenWrites { origin, writer: copy.unwrap_or(origin) })
     }
 
     /// Records what a listing shows of each key after `after`, up to its end.
