@@ -126,7 +126,7 @@ fn describe_objects(bucket: &InventoryBucket, counts: Option<&DiffCounts>) -> Pa
 }
 
 fn format_plural(count: u64, noun: &str) -> String {
-    value::format_count(count as u64, noun, &format!("{noun}s"))
+    value::format_count(count, noun, &format!("{noun}s"))
 }
 
 /// The output of an import.
