@@ -42,7 +42,7 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
         call.require_digest()?;
     }
     let len = check_length(call)?;
-    let options = ObjectOptions::from_request(call)?;
+    let mut options = ObjectOptions::from_request(call)?;
     let view = &call.view;
     let condition = WriteCondition::from_headers(call);
     let needs_consensus =
@@ -53,10 +53,9 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
         condition.precheck(cx, view, &target).await?;
     }
     quota::check(cx, call, &target, len).await?;
-    let encryptor = sse::new_encryptor(cx, call)?;
-    call.open_object_body(cx, encryptor.as_ref(), None)?;
-    let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
-    let options = ObjectOptions { encryptor, ..options };
+    options.encryptor = sse::new_encryptor(cx, call)?;
+    call.open_object_body(cx, options.encryptor.as_ref(), None)?;
+    let sse = options.encryptor.as_ref().map(|encryptor| encryptor.stored);
     let pulled = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
     if let Some(summary) = &pulled.end {
         check_form_size(call, summary.len)?;
@@ -71,8 +70,11 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     };
     let (written, summary) = match (bytes, pulled.end) {
         (Some(bytes), Some(summary)) => {
-            let mut write = build_write(call, &target, options, &summary, Content::Inline);
-            write.inline = Some(bytes);
+            // In one expression: a variable that was assigned to would stay in the future.
+            let write = ObjectWrite {
+                inline: Some(bytes),
+                ..build_write(call, &target, options, &summary, Content::Inline)
+            };
             let written = match &condition {
                 Some(condition) => {
                     Box::pin(conditional_write::write(cx, call, &target, condition, write))

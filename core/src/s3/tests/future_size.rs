@@ -43,7 +43,5 @@ fn handler_futures_stay_below_the_size_limit() {
             ("list_objects_v2", size_of_val(&list::v2::list_objects_v2(cx, &call))),
         ];
     });
-    for (name, size) in sizes {
-        assert!(size <= FUTURE_SIZE_MAX, "{name}: {size} bytes");
-    }
+    assert!(sizes.iter().all(|(_, size)| *size <= FUTURE_SIZE_MAX), "{sizes:?}");
 }
