@@ -188,7 +188,7 @@ fn empty_body_error() -> S3Error {
     S3Error::new(Code::MissingRequestBodyError, "Request Body is empty")
 }
 
-/// A handler's response. [`serve`](super::serve::serve) adds the common headers (request ID, server).
+/// A handler's response. [`serve_request`](super::serve::serve_request) adds the common headers (request ID, server).
 #[derive(Debug)]
 pub struct Response {
     pub head: ResponseHead,

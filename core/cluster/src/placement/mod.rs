@@ -1,7 +1,7 @@
 //! Placement of data: roles, layouts, and the assignment of partitions to nodes.
 //!
 //! A [`layout::Layout`] is immutable and has a version. [`history::History`] records the versions in force, the staged
-//! changes, and each node's progress. [`solve::solve`] computes a layout, and [`explain::compare_layouts`] describes its
+//! changes, and each node's progress. [`solve::compute_layout`] computes a layout, and [`explain::compare_layouts`] describes its
 //! consequences.
 
 pub mod explain;

@@ -2,7 +2,7 @@
 //!
 //! A pass begins after midnight UTC. It reads every index shard of the buckets with rules once, on one of the shard's
 //! holders: the first that is up, in an order that changes each day. So a row that one holder lacks is found on another
-//! day. If two holders read a shard, no harm is done: see [`remove_if_due`].
+//! day. If two holders read a shard, no harm is done: see [`remove::remove_if_due`].
 
 pub(super) mod abort_uploads;
 mod remove;

@@ -10,7 +10,7 @@
 //! the quorum that overlaps with that of writes.
 //!
 //! A recovering node may have rows that were deleted long ago. Only other recovering nodes pull from it, until it has
-//! [removed](deleted) those.
+//! removed those (see `deleted`).
 
 mod compare;
 mod deleted;

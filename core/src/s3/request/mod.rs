@@ -65,7 +65,7 @@ pub fn parse(head: RequestHead, config: &Config) -> Result<Request, S3Error> {
     Ok(request)
 }
 
-/// Like [`parse`], but without the [check] for unsupported headers and parameters.
+/// Like [`parse`], but without the check for unsupported headers and parameters.
 pub(crate) fn parse_unchecked(mut head: RequestHead, config: &Config) -> Result<Request, S3Error> {
     let (path, query) = head.path_and_query();
     let query = QueryParams::parse(query.unwrap_or_default())?;
