@@ -74,6 +74,18 @@ fn legal_hold_and_concurrent_deletion_have_one_winner() {
 }
 
 #[test]
+fn legal_hold_survives_new_tags_if_the_writer_had_a_fast_clock() {
+    let mut cluster = Cluster::replicated(3);
+    enable_object_lock(&mut cluster);
+    cluster.skew[0] = 20_000;
+    let id = put_version(&mut cluster, "a");
+    assert_eq!(cluster.send(1, put_legal_hold(&id, "ON")).outcome(), "200");
+    let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+    assert_eq!(cluster.send(2, Req::put("/bucket/k?tagging", tags).with_md5()).outcome(), "200");
+    assert_eq!(cluster.send(1, delete_version(&id)).outcome(), "403 AccessDenied");
+}
+
+#[test]
 fn null_version_lock_or_deletion_survives_concurrent_put() {
     for seed in 0..40 {
         for (ask, expected) in

@@ -23,7 +23,7 @@ use crate::{
         object::{Content, ObjectRow, VersionSlot},
     },
     task::Cx,
-    time::{Stamp, Timestamp},
+    time::Timestamp,
     view::View,
 };
 
@@ -60,7 +60,9 @@ pub(crate) async fn apply_change(
         None => ensure_version_row(register, target, version).await?,
     };
     let Some(stored) = stored else { return Ok(false) };
-    let (mut seen, mut known_lock) = (Stamp(0), stored.row.lock);
+    // Later than the version, whatever its writer's clock said: new tags give its row an empty lock under the version's
+    // own ID as ballot, which must lose against this change.
+    let (mut seen, mut known_lock) = (stored.row.version.stamp(), stored.row.lock);
     let began = cx.now().mono;
     for round in 0..ROUNDS_MAX {
         register.back_off(round).await;
@@ -224,6 +226,7 @@ async fn write_accepted_row(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::time::Stamp;
 
     const NOW: Timestamp = Timestamp(1000);
 
