@@ -27,6 +27,7 @@ test_scenarios! {
     closed_while_used_at_the_other_end,
     completed_twice,
     damaged_row_on_a_slow_disk,
+    damaged_row_repair_timed_out,
     deleted_under_a_fast_clock,
     deleted_while_a_clock_stood_still,
     dialled_by_a_process_that_is_gone,

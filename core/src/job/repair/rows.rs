@@ -7,6 +7,7 @@ use crate::{
         commit_local, full_row_read, get_row, parse_position, save_meta, scan_from, set_meta_op,
     },
     quorum,
+    rpc::RPC_TIMEOUT,
     store::{
         Answer, DAMAGED_COUNT_KEY, Read, Table,
         digest::{FULL_COPY_TABLES, SHARDED_TABLES},
@@ -70,7 +71,7 @@ async fn repair_row(
     progress: &mut RepairRow,
 ) -> bool {
     if !COUNTER_TABLES.contains(&table)
-        && let Err(error) = restore_from_replicas(cx, view, table, row_key).await
+        && let Err(error) = restore_with_retry(cx, view, table, row_key).await
     {
         progress.failed += 1;
         log::error!(
@@ -131,6 +132,21 @@ async fn find_lost_payloads<'r>(
     let is_lost = |payload: Option<Vec<u8>>| payload.is_none_or(|payload| payload.is_empty());
     let pairs = objects.into_iter().zip(values);
     Ok(pairs.filter_map(|(object, payload)| is_lost(payload).then_some(object)).collect())
+}
+
+/// Asks again after a timeout, such as that of a suspended machine: a failed row waits for next month's repair.
+async fn restore_with_retry(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    row_key: &[u8],
+) -> Result<(), PeerError> {
+    let began = cx.now().mono;
+    let result = restore_from_replicas(cx, view, table, row_key).await;
+    if result.is_err() && cx.now().mono.since(began) >= RPC_TIMEOUT {
+        return restore_from_replicas(cx, view, table, row_key).await;
+    }
+    result
 }
 
 /// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row on this node.
