@@ -1,0 +1,210 @@
+
+use serde_json::{Value, json};
+
+use super::{super::file, *};
+use crate::admin::value::sample;
+
+const FILE: &str = r#"
+        [layout]
+        replication_factor = 3
+        zone_redundancy = 2
+        [layout.nodes.attic]
+        zone = "home"
+        capacity = "1T"
+        [keys.phone]
+        create_bucket = true
+        expires = 2030-01-31
+        [buckets.photos]
+        aliases = ["pictures"]
+        local_aliases = { phone = ["mine"] }
+        max_size = "10G"
+        website = true
+        public = { prefixes = ["img/", "doc/"] }
+        allow = { phone = ["read", "write"] }
+    "#;
+
+fn one_node() -> Value {
+    json!([{ "id": "1f".repeat(32), "names": ["attic"] }])
+}
+
+fn planned_lines(current: &Value) -> Vec<String> {
+    let wanted = file::parse_state(FILE).expect("it is right");
+    let changes = plan_changes(&wanted, &sample(current)).expect("they can be made");
+    changes.iter().map(ApplyChange::to_string).collect()
+}
+
+#[test]
+fn empty_cluster_gets_every_change() {
+    let current = json!({ "nodes": one_node(), "layout": {} });
+    let expected = [
+        "~ node 1f1f1f1f1f1f1f1f: zone home, 1 TB",
+        "~ layout: 3 copies in at least 2 zones",
+        "+ key phone",
+        "~ key phone: allow to create buckets",
+        "~ key phone: expires 2030-01-31T00:00:00Z",
+        "+ bucket photos",
+        "~ bucket photos: alias pictures",
+        "~ bucket photos: alias mine for key phone",
+        "~ bucket photos: at most 10 GB",
+        "~ bucket photos: enable website",
+        "~ bucket photos: public read access to objects with the prefix doc/, img/",
+        "~ bucket photos: allow phone to read, write",
+    ];
+    assert_eq!(planned_lines(&current), expected);
+}
+
+fn matching_state() -> Value {
+    let key = json!({
+        "accessKeyId": "GK1", "permissions": { "createBucket": true },
+        "expiration": "2030-01-31T00:00:00Z",
+    });
+    let bucket = json!({
+        "globalAliases": ["photos", "pictures"],
+        "quotas": { "maxSize": 10_000_000_000_u64, "maxObjects": 5 },
+        "websiteAccess": true,
+        "websiteConfig": { "indexDocument": "index.html", "errorDocument": null },
+        "publicRead": { "enabled": true, "prefixes": ["doc/", "img/"] },
+        "keys": [{
+            "accessKeyId": "GK1", "name": "phone", "bucketLocalAliases": ["mine"],
+            "permissions": { "read": true, "write": true, "owner": false },
+        }],
+    });
+    let layout = json!({
+        "parameters": { "replicationFactor": 3, "zoneRedundancy": { "atLeast": 2 } },
+        "roles": [{
+            "id": "1f".repeat(32), "zone": "home", "capacity": 1_000_000_000_000_u64, "tags": [],
+        }],
+        "stagedRoleChanges": [], "stagedParameters": null,
+    });
+    json!({
+        "keys": { "phone": key }, "buckets": { "photos": bucket }, "nodes": one_node(), "layout": layout,
+    })
+}
+
+#[test]
+fn matching_cluster_gets_no_changes() {
+    assert_eq!(planned_lines(&matching_state()), [""; 0]);
+}
+
+#[test]
+fn only_differences_change_and_omitted_settings_stay() {
+    let mut current = matching_state();
+    let bucket = &mut current["buckets"]["photos"];
+    bucket["keys"][0]["permissions"] = json!({ "read": true, "write": false, "owner": true });
+    bucket["quotas"]["maxSize"] = Value::Null;
+    let expected = [
+        "~ bucket photos: at most 10 GB and 5 objects",
+        "~ bucket photos: allow phone to write",
+        "- bucket photos: revoke from phone: own",
+    ];
+    assert_eq!(planned_lines(&current), expected);
+}
+
+#[test]
+fn public_prefixes_are_replaced_by_those_in_the_file() {
+    let said = |file: &str, existing: Value| {
+        let wanted =
+            file::parse_state(&format!("[buckets.photos]\n{file}\n")).expect("it is right");
+        let mut current = matching_state();
+        current["buckets"]["photos"]["publicRead"] = existing;
+        let changes = plan_changes(&wanted, &sample(&current)).expect("they can be made");
+        changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>()
+    };
+    let parts = || json!({ "enabled": true, "prefixes": ["doc/", "img/"] });
+    let nothing = || json!({ "enabled": false, "prefixes": [] });
+    assert_eq!(said("", parts()), [""; 0]);
+    assert_eq!(
+        said("public = true", parts()),
+        ["~ bucket photos: public read access to all objects"]
+    );
+    assert_eq!(said("public = false", parts()), ["- bucket photos: disable public read access"]);
+    assert_eq!(
+        said("public = { prefixes = [\"doc/\"] }", parts()),
+        ["~ bucket photos: public read access to objects with the prefix doc/"]
+    );
+    assert_eq!(said("public = false", nothing()), [""; 0]);
+}
+
+#[test]
+fn website_keeps_documents_that_the_file_omits() {
+    let mut current = matching_state();
+    let bucket = &mut current["buckets"]["photos"];
+    bucket["websiteConfig"] = json!({ "indexDocument": "main.html", "errorDocument": "oops.html" });
+    let said = |website: &str| {
+        let wanted = file::parse_state(&format!("[buckets.photos]\nwebsite = {website}\n"));
+        let changes = plan_changes(&wanted.expect("it is right"), &sample(&current))
+            .expect("they can be made");
+        changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>()
+    };
+    assert_eq!(said("true"), [""; 0]);
+    assert_eq!(said("{ index = \"main.html\" }"), [""; 0]);
+    let new = ["~ bucket photos: enable website, index new.html, error document oops.html"];
+    assert_eq!(said("{ index = \"new.html\" }"), new);
+    assert_eq!(said("{ error = \"none\" }"), ["~ bucket photos: enable website, index main.html"]);
+}
+
+#[test]
+fn routing_rules_are_deleted_only_when_website_is_disabled() {
+    let mut current = matching_state();
+    let bucket = &mut current["buckets"]["photos"];
+    bucket["websiteConfig"]["routingRules"] = json!([{}, {}]);
+    assert_eq!(planned_lines(&current), [""; 0]);
+    let wanted = file::parse_state("[buckets.photos]\nwebsite = false\n").expect("it is right");
+    let changes = plan_changes(&wanted, &sample(&current)).expect("they can be made");
+    let expected = "- bucket photos: disable website, delete 2 routing rules";
+    assert_eq!(changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>(), [expected]);
+}
+
+#[test]
+fn apply_refuses_to_replace_a_redirect_all_website() {
+    let site = "[buckets.photos]\nwebsite = { index = \"index.html\" }\n";
+    let wanted = file::parse_state(site).expect("it is right");
+    let mut current = matching_state();
+    let bucket = &mut current["buckets"]["photos"];
+    let all = json!({ "HostName": "o.example" });
+    bucket["websiteConfig"] = json!({ "indexDocument": "", "redirectAllRequestsTo": all });
+    let Err(Failure::Failed(text)) = plan_changes(&wanted, &sample(&current)) else {
+        panic!("ended")
+    };
+    assert!(text.contains("mews bucket website photos --deny"), "{text}");
+}
+
+#[test]
+fn apply_refuses_unrelated_staged_layout_changes() {
+    let wanted = file::parse_state(FILE).expect("it is right");
+    let mut current = matching_state();
+    current["layout"]["stagedRoleChanges"] = json!([{ "id": "22", "remove": true }]);
+    let Err(Failure::Failed(text)) = plan_changes(&wanted, &sample(&current)) else {
+        panic!("applied")
+    };
+    assert!(text.contains("other staged changes"), "{text}");
+    // Changes that an interrupted `mews apply` has staged are accepted.
+    current["layout"]["roles"] = json!([]);
+    current["layout"]["stagedRoleChanges"] = json!([{
+        "id": "1f".repeat(32), "zone": "home", "capacity": 1_000_000_000_000_u64, "tags": [],
+    }]);
+    assert!(plan_changes(&wanted, &sample(&current)).is_ok());
+}
+
+#[test]
+fn grant_to_an_unknown_key_is_an_error() {
+    let wanted = file::parse_state("[buckets.b]\nallow = { ghost = [\"read\"] }\n");
+    let wanted = wanted.expect("it is right");
+    let Err(Failure::Failed(text)) = plan_changes(&wanted, &CurrentState::default()) else {
+        panic!("made")
+    };
+    assert!(text.contains("add [keys.ghost]"), "{text}");
+}
+
+#[test]
+fn primary_zone_is_set_kept_and_removed() {
+    let plan = |zone: &str, existing: Value| {
+        let wanted = file::parse_state(&format!("[layout]\nprimary_zone = '{zone}'")).unwrap();
+        let current = json!({ "layout": { "parameters": { "primaryZone": existing } } });
+        let changes = plan_changes(&wanted, &sample(&current)).unwrap();
+        changes.iter().map(ApplyChange::to_string).collect::<String>()
+    };
+    assert_eq!(plan("home", Value::Null), "~ layout: primary zone home");
+    assert_eq!(plan("home", json!("home")), "");
+    assert_eq!(plan("none", json!("home")), "~ layout: no primary zone");
+}
