@@ -8,7 +8,7 @@ use crate::{
     testing::{HOST, Host, KEY_ID, Req, SECRET},
 };
 
-fn presign(host: &Host, method: &str, target: &str) -> Req {
+fn presign_request(host: &Host, method: &str, target: &str) -> Req {
     let mut signer = RequestSigner::new(KEY_ID, SECRET, "mews");
     let url = signer.presign(method, HOST, target, Duration::from_secs(60), host.now.wall);
     Req::new(method, &url.expect("a valid target")).anonymous()
@@ -28,22 +28,24 @@ fn conditions_in_a_presigned_url_are_evaluated() {
         ("GET", "If-Unmodified-Since=Mon,%2012%20Oct%202009%2017:50:30%20GMT", 412),
         ("PUT", "Content-MD5=1B2M2Y8AsgTpgAmY7PhCfg%3D%3D", 400),
     ] {
-        let req = presign(&host, method, &format!("/bucket/k?{query}"));
+        let req = presign_request(&host, method, &format!("/bucket/k?{query}"));
         let req = if method == "PUT" { req.body("second") } else { req };
         assert_eq!(host.send(req).status, status, "{method} {query}");
     }
-    let create = presign(&host, "PUT", "/bucket/k?If-None-Match=%2A").body("second");
+    let create = presign_request(&host, "PUT", "/bucket/k?If-None-Match=%2A").body("second");
     assert_eq!(host.send(create.clone().header("if-none-match", "*")).status, 412);
     assert_eq!(host.send(create.header("if-none-match", "other")).outcome(), "400 InvalidArgument");
     assert_eq!(get_ok(&mut host, "/bucket/k"), b"first");
-    let replace = presign(&host, "PUT", &format!("/bucket/k?If-Match={etag}")).body("second");
+    let replace =
+        presign_request(&host, "PUT", &format!("/bucket/k?If-Match={etag}")).body("second");
     assert_eq!(host.send(replace).outcome(), "200");
 }
 
 #[test]
 fn object_headers_in_a_presigned_url_are_stored() {
     let mut host = Host::new();
-    let put = presign(&host, "PUT", "/bucket/k?Cache-Control=no-store&Content-Type=text%2Fcsv");
+    let put =
+        presign_request(&host, "PUT", "/bucket/k?Cache-Control=no-store&Content-Type=text%2Fcsv");
     assert_eq!(host.send(put.body("x")).outcome(), "200");
     let read = host.send(Req::get("/bucket/k"));
     assert_eq!(read.header("cache-control"), Some("no-store"));
@@ -57,7 +59,7 @@ fn unknown_subresource_does_not_select_the_plain_operation() {
     put_ok(&mut host, "/empty", "");
     for (req, name) in [
         (Req::put("/bucket/k?future", "<X/>"), "future"),
-        (presign(&host, "PUT", "/bucket/k?future=").body("<X/>"), "future"),
+        (presign_request(&host, "PUT", "/bucket/k?future=").body("<X/>"), "future"),
         (Req::new("DELETE", "/bucket/k?newFeature&versionId=null"), "newFeature"),
         (Req::new("DELETE", "/bucket/k?future&uploadId=1"), "future"),
         (Req::new("DELETE", "/empty?new-setting"), "new-setting"),
@@ -90,7 +92,9 @@ fn harmless_parameters_are_ignored() {
     get_ok(&mut host, "/bucket?prefix=&delimiter=&marker=&max-keys=");
     let public = Req::put("/bucket/k", "x").header("x-amz-acl", "public-read");
     assert_eq!(host.send(public).outcome(), "200");
-    for link in [Req::get("/bucket/k?iefix").anonymous(), presign(&host, "GET", "/bucket/k?any")] {
+    for link in
+        [Req::get("/bucket/k?iefix").anonymous(), presign_request(&host, "GET", "/bucket/k?any")]
+    {
         assert_eq!(host.send(link).body, b"x");
     }
 }
