@@ -298,7 +298,6 @@ async fn handle_request(
         Err(error) => return Err(error),
     };
     let key = claim.as_ref().map(|claim| claim.key_id().to_owned());
-    let is_bucket_new = refusal.as_ref().is_some_and(|error| error.code == Code::NoSuchBucket);
     if let Some(error) = refusal
         && (key.is_none() || error.code == Code::InvalidAccessKeyId)
     {
@@ -314,8 +313,10 @@ async fn handle_request(
             {
                 Box::pin(authorize_by_quorum(cx, &view, &request, &claim, &keys, context)).await
             }
-            // The key was read first, perhaps before the creation of the bucket gave it its permissions.
-            call if claim.is_some() && is_bucket_new && may_be_denied(&call) => {
+            call if claim.is_some()
+                && may_be_denied(&call)
+                && Box::pin(may_have_new_grant(cx, &view, &request, &keys, &rows)).await? =>
+            {
                 Box::pin(authorize_by_quorum(cx, &view, &request, &claim, &keys, context)).await
             }
             call => call,
@@ -347,6 +348,24 @@ async fn finish_bucket_creation(cx: Cx, view: &View, request: &Request) -> Resul
         Some(name) => quorum::finish_alias_change(cx, view, name).await,
         None => Ok(false),
     }
+}
+
+/// Whether the creation of the request's bucket may have granted permissions that a quorum did not have yet. Anti-entropy
+/// can deliver a bucket's name before them. `rows` are those at `keys` when the request began.
+async fn may_have_new_grant(
+    cx: Cx,
+    view: &View,
+    request: &Request,
+    keys: &[(Table, Vec<u8>)],
+    rows: &[Option<Vec<u8>>],
+) -> Result<bool, PeerError> {
+    match finish_bucket_creation(cx, view, request).await {
+        Ok(true) => return Ok(true),
+        Ok(false) => {}
+        // This needs a majority. The verdict of a read quorum stands without one.
+        Err(error) => log::debug!("cannot look for an interrupted creation of a bucket: {error}"),
+    }
+    Ok(quorum::get_local(cx, view, keys.to_vec()).await? != rows)
 }
 
 /// Like [`authorize`], with the rows of a quorum.

@@ -3,7 +3,7 @@
 
 use super::schedules::{run_in_random_order, run_schedule, try_every_order};
 use crate::{
-    store::{Snapshot, Table},
+    store::{Snapshot, Table, Writer},
     table::{self, access::AliasRow},
     testing::{
         Req,
@@ -151,6 +151,20 @@ fn object_in_half_created_bucket_is_readable_on_all_nodes() {
         }
     }
     assert!(taken > 1, "{taken}");
+}
+
+#[test]
+fn creator_may_use_bucket_whose_name_has_arrived_before_the_grant() {
+    let mut cluster = cluster_with_rival(3);
+    assert_eq!(cluster.send(0, create_bucket(Some("rival"))).outcome(), "200");
+    for host in &mut cluster.hosts[1..] {
+        host.store.delete(Table::AccessKey, b"rival").expect("a map");
+        host.add_key("rival", SECRET, true);
+    }
+    cluster.set_down(&[0]);
+    let get = Req::get("/wanted/k");
+    assert_eq!(cluster.send(2, get.clone().key("rival", SECRET)).outcome(), "404 NoSuchKey");
+    assert_eq!(cluster.send(2, get).outcome(), "403 AccessDenied");
 }
 
 #[test]

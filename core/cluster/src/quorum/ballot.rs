@@ -28,7 +28,7 @@ use mews_store::{
     },
 };
 
-use super::{hedged::PendingCalls, prefer_temporary, write_full_copy_to_majority};
+use super::{get_local, hedged::PendingCalls, prefer_temporary, write_full_copy_to_majority};
 use crate::{
     effect::PeerError,
     task::{Cx, Reason},
@@ -96,11 +96,25 @@ pub async fn change_alias(
 pub async fn finish_alias_change(cx: Cx, view: &View, name: &str) -> Result<bool, PeerError> {
     let proposer = Proposer::new(cx, view, name);
     let acceptors = proposer.read_acceptors().await?;
-    let (_, accepted) = proposer.current_value(&acceptors);
-    if !accepted.is_some_and(|accepted| is_half_done(&accepted, &acceptors)) {
+    let (_, Some(accepted)) = proposer.current_value(&acceptors) else { return Ok(false) };
+    if !is_half_done(&accepted, &acceptors) && has_rows_locally(cx, view, &accepted).await? {
         return Ok(false);
     }
     change_alias(cx, view, name, |_| None).await?;
+    Ok(true)
+}
+
+/// Whether this node has the rows of a proposal. Its alias proves nothing: anti-entropy copies one table after the other.
+async fn has_rows_locally(cx: Cx, view: &View, accepted: &Accepted) -> Result<bool, PeerError> {
+    for row in &accepted.rows {
+        let table = row.table().ok_or(PeerError::Malformed)?;
+        let local = get_local(cx, view, vec![(table, row.key.clone())]).await?;
+        let Some(local) = local.into_iter().next().flatten() else { return Ok(false) };
+        let merged = merge::merge_encoded(table, local.clone(), row.value.clone());
+        if merged.map_err(PeerError::Store)? != local {
+            return Ok(false);
+        }
+    }
     Ok(true)
 }
 
