@@ -84,7 +84,14 @@ impl LifecycleCursor {
     }
 }
 
-/// Continues the pass of this day, if it is not complete.
+/// The progress of a pass that has read every bucket, but has not ended.
+#[cfg(test)]
+pub(super) fn encode_nearly_finished_pass(began: Timestamp) -> Vec<u8> {
+    let next = Some(LifecycleCursor { bucket: BucketId([0xff; 16]), ..LifecycleCursor::default() });
+    table::encode(&LifecycleProgress { day: began.0 / DAY_MILLIS, next })
+}
+
+/// Continues the last pass, or begins that of this day.
 pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let Some(now) = view.agreed_time(cx.now()) else {
         return Ok(JobOutcome::Stalled(NO_AGREED_TIME));
@@ -106,6 +113,10 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             "lifecycle: skipped {skipped} index shards until tomorrow: too few nodes answer"
         );
         verdict = verdict.map(|verdict| verdict.and(JobOutcome::Failed));
+    }
+    if pass.progress.day != today {
+        // The pass of an earlier day has skipped the shards of other nodes, and those that it had read before.
+        verdict = verdict.map(|verdict| verdict.and(JobOutcome::Paused));
     }
     if pass.progress != before {
         save_meta(cx, view, PROGRESS_KEY, &pass.progress).await?;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{
+    job::lifecycle::{PROGRESS_KEY, encode_nearly_finished_pass},
     s3::date,
     testing::{Reply, Req},
 };
@@ -268,6 +269,19 @@ fn interrupted_lifecycle_pass_is_resumed() {
         assert_eq!(host.run(Job::Lifecycle), JobOutcome::Done);
         assert!(list_keys(&mut host).is_empty(), "after {after}");
     }
+}
+
+#[test]
+fn lifecycle_pass_of_today_follows_the_rest_of_an_earlier_one() {
+    let mut host = Host::new();
+    expect_success(&mut host, Req::put_lifecycle(&rule_xml("", EXPIRE)));
+    expect_success(&mut host, Req::put("/bucket/a", "x"));
+    let progress = encode_nearly_finished_pass(host.now.wall);
+    host.merge(Table::Meta, PROGRESS_KEY, progress);
+    host.elapse(DAY * 2);
+    assert_eq!(host.run(Job::Lifecycle), JobOutcome::Paused);
+    assert_eq!(host.run(Job::Lifecycle), JobOutcome::Done);
+    assert!(list_keys(&mut host).is_empty());
 }
 
 fn create_upload(host: &mut Host) -> String {
