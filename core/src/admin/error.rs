@@ -88,13 +88,8 @@ impl From<domain::Error> for AdminError {
                 "KeyAlreadyExists",
                 format!("the access key ID `{id}` is in use"),
             ),
-            E::KeyDeleted(id) => (
-                409,
-                "KeyAlreadyExists",
-                format!(
-                    "the access key `{id}` was deleted, and the ID of a deleted key is never used again"
-                ),
-            ),
+            E::KeyDeleted(id) => (409, "KeyAlreadyExists", domain::key::describe_deleted(&id)),
+            E::NoLongerKey(id) => (404, "NoSuchAccessKey", domain::key::describe_deleted(&id)),
             E::NameTaken(name) => {
                 (409, "BucketAlreadyExists", format!("another bucket already has the alias `{name}`"))
             }

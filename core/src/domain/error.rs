@@ -12,6 +12,8 @@ pub enum Error {
     KeyExists(String),
     /// There was an access key with this ID, which is never used again.
     KeyDeleted(String),
+    /// The requested access key was deleted.
+    NoLongerKey(String),
     NameTaken(String),
     /// The bucket does not have this name.
     NoSuchAlias(String),

@@ -73,7 +73,15 @@ pub async fn get(cx: Cx, view: &View, id: &str) -> Result<AccessKeyRow, Error> {
 }
 
 fn require_live(id: &str, key: Option<AccessKeyRow>) -> Result<AccessKeyRow, Error> {
-    key.filter(|key| !key.deleted).ok_or_else(|| Error::NoSuchKey(id.to_owned()))
+    match key {
+        Some(key) if key.deleted => Err(Error::NoLongerKey(id.to_owned())),
+        key => key.ok_or_else(|| Error::NoSuchKey(id.to_owned())),
+    }
+}
+
+/// The message of the Admin API for an ID of a deleted key. `mews apply` recognises it.
+pub fn describe_deleted(id: &str) -> String {
+    format!("the access key `{id}` was deleted, and the ID of a deleted key is never used again")
 }
 
 /// Finds a key by its ID, or else by a unique name or ID prefix.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use mews_core::{
-    admin::api::{self, GetClusterLayoutResponse, GetClusterStatusResponse, ZoneRedundancy},
+    admin::api::{self, GetClusterStatusResponse, ZoneRedundancy},
     domain::{
         bucket::name,
         key,
@@ -16,6 +16,7 @@ use mews_core::{
     id::NodeId,
     level::Item,
     placement::{
+        history::{ACTIVE_MAX, ApplyError},
         layout::{Parameters, Redundancy, Role},
         solve,
     },
@@ -39,8 +40,8 @@ pub fn check_changes(
             mistakes.push(format!("{}: {reason}", change.trim_start_matches(['+', '-', '~', ' '])));
         }
     }
-    let layout = current.layout.as_ref().and_then(|layout| check_layout(changes, layout).err());
-    mistakes.extend(layout.map(|reason| format!("[layout] {reason}")));
+    mistakes
+        .extend(check_layout(changes, current).err().map(|reason| format!("[layout] {reason}")));
     if mistakes.is_empty() { Ok(()) } else { Err(mistakes) }
 }
 
@@ -112,6 +113,9 @@ impl<'a> ChangeChecker<'a> {
                 if key.len() > NAME_MAX =>
             {
                 Err(format!("the name is longer than {NAME_MAX} bytes"))
+            }
+            ApplyChange::ImportKey { id, .. } if self.current.deleted_key_ids.contains(id) => {
+                Err(key::describe_deleted(id))
             }
             ApplyChange::Role { id, .. } => {
                 self.named_ids.insert(id);
@@ -190,7 +194,8 @@ impl<'a> ChangeChecker<'a> {
 }
 
 /// Computes the layout as the daemon will. Its own preview would need the changes to be staged.
-fn check_layout(changes: &[ApplyChange], layout: &GetClusterLayoutResponse) -> Result<(), String> {
+fn check_layout(changes: &[ApplyChange], current: &CurrentState) -> Result<(), String> {
+    let Some(layout) = &current.layout else { return Ok(()) };
     let to_redundancy = |zones| match zones {
         ZoneRedundancy::Maximum => Redundancy::Maximum,
         ZoneRedundancy::AtLeast(zones) => Redundancy::AtLeast(zones),
@@ -229,6 +234,9 @@ fn check_layout(changes: &[ApplyChange], layout: &GetClusterLayoutResponse) -> R
     }
     if !is_changed {
         return Ok(());
+    }
+    if current.active_layouts >= ACTIVE_MAX {
+        return Err(ApplyError::InTransition.to_string());
     }
     let roles = roles.into_iter().filter_map(|(id, role)| Some((NodeId::from_hex(&id)?, role)));
     let solved = solve::compute_layout(None, 1, roles.collect(), parameters);
@@ -294,6 +302,8 @@ mod tests {
         assert_eq!(find_mistakes(&valid, |_| ()), "");
         let found = find_mistakes(&valid, |state| state.refuses_public_access = true);
         assert!(found.ends_with("allow_public_access = false"), "{found}");
+        let found = find_mistakes(&valid, |state| state.active_layouts = ACTIVE_MAX);
+        assert!(found.starts_with("[layout] 5 layout versions are already active"), "{found}");
     }
 
     #[test]

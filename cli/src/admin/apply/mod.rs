@@ -105,11 +105,29 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
             // The first layout creates the cluster. Before it, there are no keys and buckets, and requests for them fail.
             return Ok(current);
         }
+        current.active_layouts = count_active_layouts(client);
     }
     current.keys = read_keys(client, wanted)?;
+    let new_keys = wanted.keys.iter().filter(|(name, _)| !current.keys.contains_key(*name));
+    let imported = new_keys.filter_map(|(_, key)| Some(key.import.as_ref()?.0.clone()));
+    current.deleted_key_ids = imported.filter(|id| is_deleted_key(client, id)).collect();
     current.listed_buckets = find::fetch_buckets(client)?;
     current.buckets = read_buckets(client, wanted, &current.listed_buckets)?;
     Ok(current)
+}
+
+/// Zero if the token lacks this call. Then only the change itself shows a refusal.
+fn count_active_layouts(client: &Client) -> usize {
+    let history =
+        client.fetch::<api::GetClusterLayoutHistoryResponse>(Call::GetClusterLayoutHistory, &[]);
+    let versions = history.map(|history| history.versions).unwrap_or_default();
+    versions.iter().filter(|version| version.status.0 != "Historical").count()
+}
+
+fn is_deleted_key(client: &Client, id: &str) -> bool {
+    let deleted = mews_core::domain::key::describe_deleted(id);
+    let found = client.get(Call::GetKeyInfo, &[("id", id)]);
+    matches!(found, Err(Failure::Failed(reason)) if reason.starts_with(&deleted))
 }
 
 fn read_keys(

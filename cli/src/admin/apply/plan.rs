@@ -33,6 +33,10 @@ pub struct CurrentState {
     pub refuses_public_access: bool,
     /// Why the cluster cannot have a primary zone yet.
     pub primary_zone_obstacle: Option<String>,
+    /// The IDs of imported keys in the file that belong to deleted keys.
+    pub deleted_key_ids: BTreeSet<String>,
+    /// The number of layouts in force. Only known if the file has a layout.
+    pub active_layouts: usize,
     /// Empty if the file has no layout.
     pub nodes: Vec<find::NamedItem>,
     /// `None` if the file has no layout.

@@ -108,6 +108,9 @@ fn apply_makes_only_the_missing_changes(binary: &Path) {
     let config = cli.json(&["bucket", "info", "videos"])["websiteConfig"].take();
     assert_eq!((&config["errorDocument"], &config["routingRules"]), (&json!("404.html"), &rules));
 
+    cli.run_ok(&["key", "delete", "MOVEDKEY", "--yes"]);
+    cli.expect_err(&diff, 2, "imported as MOVEDKEY: the access key `MOVEDKEY` was deleted");
+
     fs::write(&path, "[buckets.b]\nmax_sise = 1\n").expect("written");
     cli.expect_err(&apply, 2, "cluster.toml: line 2: unknown key max_sise");
 }
