@@ -29,6 +29,8 @@ pub struct Fixture {
     signed: bool,
     /// The prefix of all keys in this run, which separates concurrent runs.
     prefix: String,
+    /// `--prefix`: the series that puts write, and that other workloads expect to exist.
+    named_series: Option<String>,
     /// The series of objects created so far.
     series: BTreeMap<String, Series>,
     /// Whether this run has created the bucket, and so has to delete it.
@@ -44,10 +46,20 @@ enum Series {
 
 impl Fixture {
     /// Creates the bucket if it does not exist.
-    pub fn open(bucket: S3Bucket, signed: bool) -> Result<Self, Failure> {
+    pub fn open(
+        bucket: S3Bucket,
+        signed: bool,
+        named_series: Option<String>,
+    ) -> Result<Self, Failure> {
         let prefix = format!("bench-{:x}/", wall_clock().0);
-        let mut fixture =
-            Self { bucket, signed, prefix, series: BTreeMap::new(), created_bucket: false };
+        let mut fixture = Self {
+            bucket,
+            signed,
+            prefix,
+            named_series,
+            series: BTreeMap::new(),
+            created_bucket: false,
+        };
         // In some regions, CreateBucket succeeds for an existing own bucket. So only HEAD shows that it exists.
         if fixture.send_request(S3Request::bucket("HEAD"))?.status == 200 {
             return Ok(fixture);
@@ -64,7 +76,10 @@ impl Fixture {
     /// Creates the objects that the workload needs, and runs it. `servers` are the server's processes.
     pub fn measure(&mut self, work: &Workload, servers: &[u32]) -> Result<Measurement, Failure> {
         let existing_prefix = self.prepare_objects(work)?;
-        let new = format!("{}new{}-", self.prefix, self.series.len());
+        let new = match &self.named_series {
+            Some(series) if work.kind == WorkloadKind::Put => series.clone(),
+            _ => format!("{}new{}-", self.prefix, self.series.len()),
+        };
         let keys = Arc::new(KeySeries {
             existing_prefix,
             new_prefix: new.clone(),
@@ -91,6 +106,10 @@ impl Fixture {
 
     /// The series of objects for the workload. Created unless an earlier one had the same.
     fn prepare_objects(&mut self, work: &Workload) -> Result<String, Failure> {
+        if let Some(series) = self.named_series.as_ref().filter(|_| work.kind != WorkloadKind::Put)
+        {
+            return self.check_series(series, work.objects).map(|()| series.clone());
+        }
         let name = match work.kind {
             WorkloadKind::Put => return Ok(String::new()),
             WorkloadKind::List => "list".to_owned(),
@@ -127,6 +146,20 @@ impl Fixture {
                 work.title(),
                 work.objects
             ))),
+        }
+    }
+
+    /// Checks the last object of an earlier run: listings and deletions would also succeed without any.
+    fn check_series(&self, series: &str, objects: u64) -> Result<(), Failure> {
+        let key = KeySeries::key(series, objects.saturating_sub(1));
+        let response = self.send_request(S3Request::object("HEAD", &key))?;
+        match response.status {
+            200 => Ok(()),
+            404 => Err(Failure::Failed(format!(
+                "object {key} does not exist; create the objects with: \
+                 mews bench put --prefix {series} --count {objects} --keep"
+            ))),
+            _ => Err(self.response_error(&format!("cannot read object {key}"), &response)),
         }
     }
 

@@ -14,10 +14,13 @@ use smol::future;
 
 use super::{
     histogram::Histogram,
-    workload::{LIST_PAGE_KEYS, Random, RandomPayload, Workload, WorkloadKind, sign_head},
+    workload::{
+        LIST_PAGE_KEYS, Random, RandomPayload, SHARED_THREADS_MAX, Workload, WorkloadKind,
+        sign_head,
+    },
 };
 use crate::{
-    client::{HttpClient, HttpResponse, S3Bucket, S3Request},
+    client::{HttpClient, HttpResponse, S3Bucket, S3Request, wall_clock},
     failure::Failure,
 };
 
@@ -165,12 +168,17 @@ impl<'a> LoadConnection<'a> {
         // No two runs, workloads or connections send the same bytes, because a store that deduplicates blocks must not
         // benefit.
         let mut hasher = DefaultHasher::new();
-        (&keys.new_prefix, index).hash(&mut hasher);
+        (&keys.new_prefix, index, wall_clock().0).hash(&mut hasher);
         let seed = hasher.finish();
+        // Otherwise all threads would wait in one shared event loop, unlike independent clients.
+        let endpoint = match work.threads > SHARED_THREADS_MAX {
+            true => bucket.store.endpoint.with_blocking_io(GRACE_PERIOD),
+            false => bucket.store.endpoint.clone(),
+        };
         Ok(Self {
             work,
             keys,
-            client: HttpClient::new(&bucket.store.endpoint),
+            client: HttpClient::new(&endpoint),
             bucket,
             signed,
             payload: RandomPayload::new(if puts { work.size } else { 0 }, seed)?,
@@ -261,6 +269,7 @@ impl<'a> LoadConnection<'a> {
 /// The error in an answer, with S3's name for it. `expected` is the required length of the body.
 fn find_error(response: &std::io::Result<HttpResponse>, expected: Option<u64>) -> Option<String> {
     match response {
+        Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Some("NoAnswer".to_owned()),
         Err(error) => Some(format!("{:?}", error.kind())),
         Ok(response) if !response.is_success() => Some(error_code(response)),
         Ok(response) => {

@@ -21,7 +21,10 @@ use argh::{ArgsInfo, FromArgs};
 use crate::{client::BucketOptions, failure::Failure};
 use compare::Contender;
 use fixture::Fixture;
-use workload::{Workload, WorkloadKind};
+use workload::{SHARED_THREADS_MAX, Workload, WorkloadKind};
+
+/// The maximum number of client threads.
+const THREADS_MAX: usize = 256;
 
 /// Benchmark an S3 endpoint: throughput, latency percentiles, errors, and server CPU and memory.
 #[derive(FromArgs, ArgsInfo, Debug, Clone)]
@@ -64,7 +67,7 @@ pub struct BenchArgs {
     /// concurrent connections (default 1)
     #[argh(option, default = "1")]
     pub connections: usize,
-    /// client threads, 1 or 2 (default: 2 from 8 connections on)
+    /// client threads: 1, 2, or one for each connection (default: 2 from 8 connections on)
     #[argh(option)]
     pub threads: Option<usize>,
     /// duration (default 6s)
@@ -76,6 +79,9 @@ pub struct BenchArgs {
     /// number of prepared objects for get, head, list, delete and mixed (default by operation and size; with --suite, for list and delete)
     #[argh(option)]
     pub objects: Option<u64>,
+    /// key prefix that put writes to; other operations then use the objects of an earlier put with --keep, and need --objects
+    #[argh(option)]
+    pub prefix: Option<String>,
     /// percentage of puts in mixed (default 30)
     #[argh(option, default = "30")]
     pub puts: u64,
@@ -154,9 +160,11 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
     }
     let other = args.compare_options().map(|options| options.resolve()).transpose()?;
     let mut report = report::BenchReport::new(&args);
-    let mut stages =
-        vec![Contender { fixture: Fixture::open(bucket, args.signed)?, pids: &args.pid }];
-    let result = match other.map(|other| Fixture::open(other, args.signed)).transpose() {
+    let mut stages = vec![Contender {
+        fixture: Fixture::open(bucket, args.signed, args.prefix.clone())?,
+        pids: &args.pid,
+    }];
+    let result = match other.map(|other| Fixture::open(other, args.signed, None)).transpose() {
         Ok(other) => {
             stages.extend(other.map(|fixture| Contender { fixture, pids: &args.compare_pid }));
             rows.into_iter().try_for_each(|row| {
@@ -184,8 +192,29 @@ fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, Failure> {
     if args.connections == 0 || args.connections > 4096 {
         return usage("--connections must be from 1 to 4096");
     }
-    if args.threads.is_some_and(|threads| !(1..=2).contains(&threads)) {
-        return usage("--threads must be 1 or 2");
+    if let Some(threads) = args.threads {
+        let is_per_connection =
+            threads == args.connections && threads <= THREADS_MAX && !args.suite;
+        if !(1..=SHARED_THREADS_MAX).contains(&threads) && !is_per_connection {
+            return usage(
+                "--threads must be 1 or 2; without --suite, it may also equal --connections, up to 256",
+            );
+        }
+    }
+    if let Some(prefix) = &args.prefix {
+        // Keys go into queries and XML without escaping.
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_/".contains(&byte);
+        if prefix.is_empty() || !prefix.bytes().all(is_plain) {
+            return usage("--prefix must consist of letters, digits, -, _ and /");
+        }
+        if args.suite || args.compare.is_some() {
+            return usage("--prefix cannot be combined with --suite or --compare");
+        }
+        if args.kind.is_some_and(|kind| kind != WorkloadKind::Put) && args.objects.is_none() {
+            return usage(
+                "--prefix requires --objects: the number of objects that put has written",
+            );
+        }
     }
     if args.puts > 100 {
         return usage("--puts must be a percentage from 0 to 100");

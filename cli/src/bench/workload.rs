@@ -16,6 +16,9 @@ pub const OBJECT_SIZE_MAX: u64 = 5 << 30;
 /// The number of keys on a page of a listing.
 pub const LIST_PAGE_KEYS: u64 = 1000;
 
+/// The maximum number of threads that share the connections. With more, each connection has its own thread.
+pub const SHARED_THREADS_MAX: usize = 2;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WorkloadKind {
     /// Each creates a new object.

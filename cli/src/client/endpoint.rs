@@ -13,7 +13,7 @@ use std::{
 use smol::{
     Async, Timer,
     future::FutureExt,
-    io::{AsyncRead, AsyncWrite},
+    io::{AssertAsync, AsyncRead, AsyncWrite},
 };
 
 use super::tls;
@@ -35,6 +35,8 @@ pub struct Endpoint {
     preferred: Arc<AtomicUsize>,
     /// The name in the server's certificate; `None` for plain HTTP.
     pub(super) tls_name: Option<String>,
+    /// The timeout of each read and write, if they block the thread.
+    blocking_timeout: Option<Duration>,
 }
 
 impl Endpoint {
@@ -42,7 +44,13 @@ impl Endpoint {
     pub fn resolve(server: impl ToSocketAddrs, tls_host: Option<&str>) -> io::Result<Self> {
         let addrs = server.to_socket_addrs()?.collect();
         let tls_name = tls_host.map(|host| host.trim_matches(['[', ']']).to_owned());
-        Ok(Self { addrs, preferred: Arc::default(), tls_name })
+        Ok(Self { addrs, preferred: Arc::default(), tls_name, blocking_timeout: None })
+    }
+
+    /// Makes plain HTTP block its thread, for a thread with only one connection. A read or write fails with
+    /// `WouldBlock` after `timeout`.
+    pub fn with_blocking_io(&self, timeout: Duration) -> Self {
+        Self { blocking_timeout: Some(timeout), ..self.clone() }
     }
 
     /// Connects to the first address that accepts within `timeout`. Fails with the error of the last one.
@@ -74,7 +82,14 @@ impl Endpoint {
         let timeout = if self.addrs.len() > 1 { CONNECT_TIMEOUT } else { Duration::MAX };
         let socket = self.dial(timeout).await?;
         socket.get_ref().set_nodelay(true)?;
-        self.secure(socket).await
+        if self.blocking_timeout.is_none() || self.tls_name.is_some() {
+            return self.secure(socket).await;
+        }
+        let socket = socket.into_inner()?;
+        socket.set_nonblocking(false)?;
+        socket.set_read_timeout(self.blocking_timeout)?;
+        socket.set_write_timeout(self.blocking_timeout)?;
+        Ok(Box::new(AssertAsync::new(socket)))
     }
 }
 

@@ -208,6 +208,29 @@ fn timed_run_lasts_its_duration_and_keep_skips_cleanup() {
 }
 
 #[test]
+fn prefix_reuses_the_objects_of_an_earlier_run_with_a_thread_per_connection() {
+    let store = Arc::new(Mutex::new(MockStore::default()));
+    store.lock().unwrap().operations.insert("GetObject", 0);
+    let addr = start_server(store.clone());
+    let run_with_prefix = |args: &[&str]| {
+        let common = ["bench", "--prefix", "a/", "--connections", "5", "--threads", "5"];
+        run_mews(&[&common[..], args].concat(), Some(addr))
+    };
+    assert!(run_with_prefix(&["put", "--count", "20", "--keep"]).status.success());
+    assert!(run_with_prefix(&["get", "--objects", "20", "--count", "50"]).status.success());
+    {
+        let store = store.lock().unwrap();
+        assert_eq!((store.operations["PutObject"], store.operations["GetObject"]), (20, 50));
+        assert_eq!(store.objects.len(), 20, "a run deletes only its own objects");
+    }
+    let missing = run_with_prefix(&["list", "--objects", "21"]);
+    assert_eq!(missing.status.code(), Some(1));
+    assert!(as_text(&missing.stderr).contains("put --prefix a/ --count 21 --keep"), "{missing:?}");
+    assert!(run_with_prefix(&["delete", "--objects", "20"]).status.success());
+    assert!(store.lock().unwrap().objects.is_empty());
+}
+
+#[test]
 fn credential_and_connection_errors_give_advice() {
     let store = Arc::new(Mutex::new(MockStore::default()));
     let addr = start_server(store);
@@ -246,6 +269,10 @@ fn help_version_and_usage_errors_have_right_exit_codes() {
         &["bench", "put", "--suite"],
         &["bench", "put", "--connections", "0"],
         &["bench", "put", "--threads", "3"],
+        &["bench", "--suite", "--connections", "3", "--threads", "3"],
+        &["bench", "--suite", "--prefix", "a/"],
+        &["bench", "put", "--prefix", "a&b"],
+        &["bench", "get", "--prefix", "a/"],
         &["bench", "put", "--size", "1parsec"],
         &["bench", "put", "--endpoint", "http://h/path", "--access-key", "a", "--secret-key", "b"],
         &["bench", "put", "--access-key", "a"],
