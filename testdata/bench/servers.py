@@ -14,7 +14,7 @@ from pathlib import Path
 
 KEY, SECRET = "GK" + secrets.token_hex(12), secrets.token_hex(32)
 ENV = {**os.environ, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_REGION": "us-east-1",
-       "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
+       "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_UPDATE": "off", "AWS_EC2_METADATA_DISABLED": "true"}
 START_MAX = 60  # seconds; SeaweedFS needs about ten
 
 
