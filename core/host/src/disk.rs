@@ -9,10 +9,12 @@ pub(crate) mod state_files;
 pub(crate) mod state_saver;
 
 use std::{
+    collections::BTreeMap,
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, DirEntryExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
+    sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -24,17 +26,19 @@ use mews_core::{
 };
 use rustix::fs::{OFlags, StatVfs};
 
-use crate::system;
+use crate::{mutex::Mutex, system};
 
 /// Paths are relative to a directory, or absolute.
 #[derive(Debug)]
 pub struct StdDisk {
     root: PathBuf,
+    /// Open data directories. The kernel reports a lost write once to each descriptor that was open at the time.
+    watched: Mutex<BTreeMap<String, Arc<File>>>,
 }
 
 impl StdDisk {
     pub fn new(root: &Path) -> Self {
-        Self { root: root.to_owned() }
+        Self { root: root.to_owned(), watched: Mutex::default() }
     }
 
     fn resolve_path(&self, path: &str) -> PathBuf {
@@ -187,14 +191,16 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// then damage the file.
 pub fn replace_or_overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match replace_file(path, bytes) {
-        Err(error) if is_full(&error) && path.exists() => {
-            let mut file = OpenOptions::new().write(true).open(path)?;
-            file.write_all(bytes)?;
-            file.set_len(bytes.len() as u64)?;
-            file.sync_all()
-        }
+        Err(error) if is_full(&error) && path.exists() => overwrite_file(path, bytes)?.sync_all(),
         replaced => replaced,
     }
+}
+
+fn overwrite_file(path: &Path, bytes: &[u8]) -> io::Result<File> {
+    let mut file = OpenOptions::new().write(true).open(path)?;
+    file.write_all(bytes)?;
+    file.set_len(bytes.len() as u64)?;
+    Ok(file)
 }
 
 impl Disk for StdDisk {
@@ -210,6 +216,28 @@ impl Disk for StdDisk {
         }
         // Not all file systems support it. This write begins again, and reports real errors.
         self.create(path, bytes)
+    }
+
+    fn overwrite(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        overwrite_file(&self.resolve_path(path), bytes).map(drop).map_err(to_disk_error)
+    }
+
+    fn watch_file_system(&self, dir: &str) -> Result<bool, DiskError> {
+        let watched = system::open_for_syncs(&self.resolve_path(dir)).map_err(to_disk_error)?;
+        let Some(file) = watched else { return Ok(false) };
+        self.watched.lock().insert(dir.to_owned(), Arc::new(file));
+        Ok(true)
+    }
+
+    fn sync_file_system(&self, dir: &str) -> Result<(), DiskError> {
+        let file = self.watched.lock().get(dir).cloned();
+        let file = file.ok_or_else(|| DiskError::Other("it is not watched".to_owned()))?;
+        system::sync_file_system(&file).map_err(to_disk_error)?;
+        let devices = [file.metadata(), fs::metadata(self.resolve_path(dir))];
+        match devices.map(|meta| meta.map(|meta| meta.dev()).ok()) {
+            [Some(synced), Some(current)] if synced == current => Ok(()),
+            _ => Err(DiskError::Other("its disk is no longer mounted there".to_owned())),
+        }
     }
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
@@ -281,6 +309,16 @@ impl Disk for StdDisk {
         Ok(found)
     }
 
+    /// ext4, XFS and btrfs put the bytes of a file near its inode, or allocate both in the same order.
+    fn scan(&self, path: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), DiskError> {
+        let entries = if_found(fs::read_dir(self.resolve_path(path))).map_err(to_disk_error)?;
+        for item in entries.into_iter().flatten() {
+            let item = item.map_err(to_disk_error)?;
+            visit(&item.file_name().to_string_lossy(), item.ino());
+        }
+        Ok(())
+    }
+
     fn space(&self, path: &str) -> Result<Space, DiskError> {
         Ok(read_space(&self.resolve_path(path)).map_err(to_disk_error)?.0)
     }
@@ -300,6 +338,23 @@ mod tests {
     fn files_are_synced_singly_where_syncfs_is_unreliable() {
         let group = vec!["version".to_owned(); SYNCFS_FILES_MIN];
         assert!(StdDisk::new(Path::new("/proc")).sync(&group).is_err());
+    }
+
+    #[test]
+    fn syncs_are_not_deferred_where_syncfs_is_unreliable() {
+        let disk = StdDisk::new(Path::new("/"));
+        assert_eq!(disk.watch_file_system("proc"), Ok(false));
+        assert!(disk.sync_file_system("proc").is_err());
+    }
+
+    #[test]
+    fn overwrite_needs_an_existing_file_and_sets_its_length() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = StdDisk::new(dir.path());
+        assert_eq!(disk.overwrite("block", b"new"), Err(DiskError::NotFound));
+        disk.create("block", b"longer").unwrap();
+        disk.overwrite("block", b"new").unwrap();
+        assert_eq!(disk.read("block").unwrap(), b"new");
     }
 
     #[test]

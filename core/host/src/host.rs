@@ -115,7 +115,9 @@ impl<R: Runtime> Host<R> {
             PeerEffect::LoadBlock { hash, .. } => {
                 Completion::Loaded(self.blocks.load(hash, origin.background).await)
             }
-            PeerEffect::Holds(blocks) => Completion::Held(self.blocks.has_blocks(blocks).await),
+            PeerEffect::Holds(blocks) => {
+                Completion::Held(self.blocks.has_blocks(blocks, Arc::clone(&self.db)).await)
+            }
             // Tasks answer these themselves for the local node.
             PeerEffect::Ask(_) => Completion::Asked(Err(PeerError::Unreachable)),
         }

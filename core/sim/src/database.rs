@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use mews_core::block::{Payload, deferred::DeferredBlock, files::BlockStore};
 use mews_core::id::DatabaseId;
 use mews_core::store::{
     BOOT_COUNT_KEY, Batch, Cursor, Outcome, ROWS_LOST, ReplacedVersions, SYNCED_LAYOUT_KEY,
@@ -26,6 +27,9 @@ const CACHE_SIZE: usize = 256 << 10;
 
 /// The size of the journal: small, so that there are many checkpoints.
 const JOURNAL_SIZE: usize = 44 << 10;
+
+/// Writes the blocks of a journal to their files.
+pub type BlockRewriter<'a> = &'a dyn Fn(&[Payload]) -> Result<(), String>;
 
 /// The kind of database of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -150,11 +154,23 @@ impl DatabaseDisk {
     /// # Errors
     /// The error that the operator gets if it does not open.
     pub fn open(&self, delays: DeletionDelays) -> Result<Database, String> {
+        self.open_with_blocks(delays, &|_| Err("the journal has blocks".to_owned()))
+    }
+
+    /// Like [`DatabaseDisk::open`]. `rewrite` writes the blocks of the journal to their files.
+    ///
+    /// # Errors
+    /// Also those of `rewrite`.
+    pub fn open_with_blocks(
+        &self,
+        delays: DeletionDelays,
+        rewrite: BlockRewriter<'_>,
+    ) -> Result<Database, String> {
         match self.engine {
             Engine::Redb => {
                 let db = Db::open(self.disk_image.open(), CACHE_SIZE, delays);
                 let db = db.map_err(|error| error.to_string())?;
-                self.begin_journal(&db)?;
+                self.begin_journal(&db, rewrite)?;
                 Ok(Database::Redb(Box::new(db)))
             }
             Engine::Map => {
@@ -175,13 +191,18 @@ impl DatabaseDisk {
 
 impl DatabaseDisk {
     /// Replays the last journal and begins another one, as a daemon does.
-    fn begin_journal(&self, db: &Db) -> Result<(), String> {
+    fn begin_journal(&self, db: &Db, rewrite: BlockRewriter<'_>) -> Result<(), String> {
         let left = self.disk_image.journal();
         let remains = (!left.is_empty()).then(|| journal::parse_journal(&left, "")).transpose();
         let remains = remains.map_err(|error| format!("the journal is unreadable: {error:?}"))?;
-        let replayed = db.replay(remains).map_err(|error| error.to_string())?;
+        let replayed = db.replay(remains.clone()).map_err(|error| error.to_string())?;
         if !matches!(replayed, JournalReplay::Records { is_complete: true, .. }) {
             return Err(format!("the journal was not replayed: {replayed:?}"));
+        }
+        let blocks = remains.map(|remains| db.list_journaled_blocks(&remains)).transpose();
+        let blocks = blocks.map_err(|error| error.to_string())?.unwrap_or_default();
+        if !blocks.is_empty() {
+            rewrite(&blocks)?;
         }
         db.end_journal().map_err(|error| error.to_string())?;
         let mut run = [0; 16];
@@ -216,6 +237,13 @@ impl Database {
         match self {
             Self::Redb(db) => db.boot_count(),
             Self::Map { boot, .. } => *boot,
+        }
+    }
+
+    /// As [`Db::set_block_store`].
+    pub fn set_block_store(&mut self, files: &Arc<BlockStore>) {
+        if let Self::Redb(db) = self {
+            db.set_block_store(Arc::clone(files));
         }
     }
 
@@ -277,9 +305,22 @@ impl Database {
         &self,
         batches: &[Batch],
     ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
+        self.commit_with_blocks(batches, &[])
+    }
+
+    /// As [`Db::commit_with_blocks`].
+    ///
+    /// # Errors
+    /// As [`Db::commit_with_blocks`].
+    pub fn commit_with_blocks(
+        &self,
+        batches: &[Batch],
+        blocks: &[DeferredBlock],
+    ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
         match self {
-            Self::Redb(db) => db.commit(batches),
+            Self::Redb(db) => db.commit_with_blocks(batches, blocks),
             Self::Map { map, delays, .. } => {
+                assert!(blocks.is_empty(), "the in-memory tables have no journal");
                 let mut rows = map.lock().unwrap_or_else(PoisonError::into_inner);
                 batches.iter().map(|batch| rows.apply(batch, delays)).collect()
             }

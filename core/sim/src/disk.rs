@@ -83,6 +83,26 @@ impl Disk for SimDisk {
         }
     }
 
+    fn overwrite(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.mem.overwrite(path, bytes)
+    }
+
+    fn watch_file_system(&self, dir: &str) -> Result<bool, DiskError> {
+        self.mem.watch_file_system(dir)
+    }
+
+    fn sync_file_system(&self, dir: &str) -> Result<(), DiskError> {
+        if self.fault == Some(PlantedFault::NoCheckpointSync) {
+            Ok(())
+        } else {
+            self.mem.sync_file_system(dir)
+        }
+    }
+
+    fn scan(&self, path: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), DiskError> {
+        self.mem.scan(path, visit)
+    }
+
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
         self.mem.create_dir(path)
     }

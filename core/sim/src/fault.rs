@@ -11,6 +11,10 @@ pub enum PlantedFault {
     NoFileSync,
     /// The directories of block files are not synced.
     NoDirectorySync,
+    /// A checkpoint does not sync the files of the blocks in the journal.
+    NoCheckpointSync,
+    /// A start does not write the blocks in the journal again.
+    NoBlockReplay,
     /// Commits are acknowledged before they are done.
     EarlyCommitAck,
     /// Blocks are acknowledged before their rows are committed.
@@ -105,11 +109,13 @@ pub enum PlantedFault {
 
 impl PlantedFault {
     /// Faults that show on a single node.
-    pub const SINGLE_NODE: [Self; 18] = [
+    pub const SINGLE_NODE: [Self; 20] = [
         Self::NoDatabaseSync,
         Self::NoJournalSync,
         Self::NoFileSync,
         Self::NoDirectorySync,
+        Self::NoCheckpointSync,
+        Self::NoBlockReplay,
         Self::EarlyCommitAck,
         Self::EarlyBlockAck,
         Self::RowsBeforeFile,
@@ -169,6 +175,8 @@ impl PlantedFault {
             Self::NoJournalSync => "journal-sync",
             Self::NoFileSync => "file-sync",
             Self::NoDirectorySync => "directory-sync",
+            Self::NoCheckpointSync => "checkpoint-sync",
+            Self::NoBlockReplay => "block-replay",
             Self::EarlyCommitAck => "early-answer",
             Self::EarlyBlockAck => "early-block-answer",
             Self::RowsBeforeFile => "rows-before-file",

@@ -55,6 +55,8 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::NoJournalSync
         | PlantedFault::NoFileSync
         | PlantedFault::NoDirectorySync
+        | PlantedFault::NoCheckpointSync
+        | PlantedFault::NoBlockReplay
         | PlantedFault::EarlyCommitAck
         | PlantedFault::EarlyBlockAck
         | PlantedFault::RowsBeforeFile

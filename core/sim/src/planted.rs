@@ -102,11 +102,13 @@ const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 51] = [
+pub const ALL: [FaultCase; 53] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
     on_single_node(PlantedFault::NoDirectorySync),
+    on_single_node(PlantedFault::NoCheckpointSync),
+    on_single_node(PlantedFault::NoBlockReplay),
     on_single_node(PlantedFault::EarlyCommitAck),
     on_single_node(PlantedFault::EarlyBlockAck),
     on_single_node(PlantedFault::RowsBeforeFile),

@@ -284,6 +284,13 @@ pub fn unusable_journal(path: &str, reason: &str) -> String {
     )
 }
 
+/// Why a start could not write the blocks in the journal to their files.
+pub fn unwritable_journaled_blocks(reason: &str) -> String {
+    format!(
+        "cannot write the latest blocks from the journal to a data directory: {reason}. The journal keeps them. Free 16 MiB on a data disk, repair it, or add a writable directory to data_dir"
+    )
+}
+
 /// Why a start could not write to its database.
 pub fn unwritable_database(path: &str, reason: &str) -> String {
     format!("cannot write {path}: {reason}. Check the disk and its free space")

@@ -39,7 +39,7 @@ impl Host {
         let files = self.disk.list_files();
         let names = files.iter().filter(|file| !file.ends_with(".orphan"));
         let names = names.filter_map(|file| file.strip_prefix("data/blocks/"));
-        names.filter_map(|name| Hash::from_hex(name.get(6..70)?)).collect()
+        names.filter_map(|name| Hash::from_hex(name.get(3..67)?)).collect()
     }
 
     pub fn block_path(&self, block: Hash) -> Option<String> {

@@ -206,7 +206,8 @@ impl RunningTask {
                 Completion::Loaded(host.load_block(hash))
             }
             Effect::At(_, PeerEffect::Holds(blocks)) => {
-                Completion::Held(host.files.has_files(&blocks))
+                let is_accepted = |block| read::has_accepted_block(&host.store, block);
+                Completion::Held(host.files.holds_blocks(&blocks, &is_accepted))
             }
             Effect::Local(LocalEffect::Chore(chore)) => Completion::Chore(host.run_chore(&chore)),
             Effect::Local(LocalEffect::Snapshot(shot)) => {

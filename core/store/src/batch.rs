@@ -26,7 +26,7 @@ pub struct Batch {
     /// All must hold, or nothing changes.
     pub guards: Vec<Guard>,
     pub ops: Vec<Op>,
-    /// A block whose file is already durable on this node: its first reference need not queue a fetch. Set only where
+    /// A block whose file is on this node, and durable with this batch: its first reference need not queue a fetch. Set only where
     /// `PeerEffect::StoreBlock` turns into a commit.
     #[serde(skip)]
     pub stored: Option<Hash>,

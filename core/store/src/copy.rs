@@ -1,40 +1,60 @@
 //! Copies a database while it is in use.
+//!
+//! Each step reads the latest state: it updates the copied rows that have changed since the last step, and adds the next
+//! ones. So the copy equals the database at the last step, and no read transaction lasts longer than a step.
 
-use ::redb::{Builder, Database, ReadableDatabase, StorageBackend};
+use ::redb::{Builder, Database, ReadableDatabase, StorageBackend, WriteTransaction};
 
 use super::{
-    BOOT_COUNT_KEY, COPY_MARKER_KEY, JOURNAL_KEY, NO_JOURNAL, StoreError, Table,
-    redb::{DbSnapshot, Format, OpenError, catch_redb_panic, engine_error, table_definition},
+    BOOT_COUNT_KEY, COPY_MARKER_KEY, JOURNAL_KEY, NO_JOURNAL, Snapshot, StoreError, Table,
+    redb::{
+        Db, DbSnapshot, FollowedState, Format, OpenError, catch_redb_panic, engine_error,
+        table_definition,
+    },
 };
 
 /// Bytes of rows in a commit. It bounds the dirty pages in memory, and the copy pauses after each commit.
-const CHUNK_BYTES: usize = 4 << 20;
+const CHUNK_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 
-/// redb's page cache for the copy. Rows come in order, so each page is written once.
+/// redb's page cache for the copy. Rows come in order, so most pages are written once.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// Copies all rows of a snapshot into a new database on `backend`, which must be empty, and returns their number.
-/// `pause` is called after each commit and may block, because the snapshot does not change. The copy is marked as one: a
-/// node that opens it lacks all later changes.
+/// The first row that is not copied yet; `None` after the last table.
+type CopyCursor = Option<(Table, Vec<u8>)>;
+
+/// Copies all rows into a new database on `backend`, which must be empty, and returns their number. `pause` is called
+/// between two steps, and may block. The copy is marked as one: a node that opens it lacks all later changes. It does not
+/// need the journal, whose blocks are durable by then.
 ///
 /// After an error, the contents of `backend` are of no use.
 pub fn copy_database(
-    snapshot: &DbSnapshot,
+    db: &Db,
     backend: impl StorageBackend,
     pause: &mut dyn FnMut(),
 ) -> Result<u64, StoreError> {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES);
     let database = builder.create_with_backend(backend).map_err(engine_error)?;
-    let mut rows = 0;
-    for table in Table::ALL {
-        let mut stored = snapshot.raw_rows(table)?;
-        while let Some(copied) = copy_chunk(&database, table, &mut stored)? {
-            rows += copied;
-            pause();
+    let follower = db.follow_changes()?;
+    let (mut cursor, mut last_state) = (Some((Table::ALL[0], Vec::new())), None);
+    let rows = loop {
+        let mut state = last_state.take().map_or_else(|| follower.take_state(), Ok)?;
+        let mut transaction = database.begin_write().map_err(engine_error)?;
+        transaction.set_quick_repair(true);
+        update_changed_rows(&transaction, &mut state, &cursor)?;
+        copy_chunk(&transaction, &state.rows, &mut cursor)?;
+        let rows =
+            Table::ALL.into_iter().map(|table| state.rows.count(table)).sum::<Result<u64, _>>()?;
+        last_state = Some(state).filter(|state| state.is_last);
+        transaction.commit().map_err(engine_error)?;
+        if cursor.is_none() {
+            break rows;
         }
-    }
-    match snapshot.format {
+        pause();
+    };
+    drop((follower, last_state));
+    db.sync_committed_blocks()?;
+    match db.format() {
         Format(1) => {
             rewind_boot_counter(&database).map_err(|error| StoreError::Engine(error.to_string()))?
         }
@@ -64,29 +84,47 @@ fn mark_as_copy(database: &Database, format: Format) -> Result<(), ::redb::Error
     Ok(())
 }
 
-/// Copies the next rows of a table; `None` at its end. Values keep their checksums, so that damaged ones stay
-/// recognisable. Creates the table even if it has no rows.
-fn copy_chunk(
-    database: &Database,
-    table: Table,
-    stored: &mut ::redb::Range<'_, &'static [u8], &'static [u8]>,
-) -> Result<Option<u64>, StoreError> {
-    let mut transaction = database.begin_write().map_err(engine_error)?;
-    transaction.set_quick_repair(true);
-    let (mut rows, mut bytes) = (0, 0);
-    {
+/// Brings the rows before the cursor to this state.
+fn update_changed_rows(
+    transaction: &WriteTransaction,
+    state: &mut FollowedState,
+    cursor: &CopyCursor,
+) -> Result<(), StoreError> {
+    let changed = std::mem::take(&mut state.changed).into_iter();
+    for (table, key) in changed.take_while(|row| cursor.as_ref().is_none_or(|next| row < next)) {
         let mut target = transaction.open_table(table_definition(table)).map_err(engine_error)?;
-        while bytes < CHUNK_BYTES
-            && let Some(row) = stored.next()
-        {
+        match state.rows.table(table)?.get(&key[..]).map_err(engine_error)? {
+            Some(value) => target.insert(&key[..], value.value()).map(drop),
+            None => target.remove(&key[..]).map(drop),
+        }
+        .map_err(engine_error)?;
+    }
+    Ok(())
+}
+
+/// Copies the next rows, and advances the cursor. Values keep their checksums, so that damaged ones stay recognisable.
+/// Creates tables even if they have no rows.
+fn copy_chunk(
+    transaction: &WriteTransaction,
+    rows: &DbSnapshot,
+    cursor: &mut CopyCursor,
+) -> Result<(), StoreError> {
+    let mut bytes = 0;
+    while let Some((table, from)) = cursor.take() {
+        let mut target = transaction.open_table(table_definition(table)).map_err(engine_error)?;
+        for row in rows.table(table)?.range::<&[u8]>(&from[..]..).map_err(engine_error)? {
             let (key, value) = row.map_err(engine_error)?;
+            if bytes >= CHUNK_BYTES {
+                *cursor = Some((table, key.value().to_vec()));
+                return Ok(());
+            }
             target.insert(key.value(), value.value()).map_err(engine_error)?;
             bytes += key.value().len() + value.value().len();
-            rows += 1;
         }
+        let next = Table::ALL.into_iter().filter(|next| *next > table).min();
+        *cursor = next.map(|next| (next, Vec::new()));
     }
-    transaction.commit().map_err(engine_error)?;
-    Ok((rows > 0).then_some(rows))
+    Ok(())
 }
 
 /// Checks that `backend` has a complete database of a known format, and marks it as a copy. Repairs a database that was not

@@ -13,6 +13,9 @@
 //! * The database also has the run's ID. So a start notices if the journal belongs to another database, or is missing.
 //! * Each record begins on a page of its own. So no write touches a page with a synced record, which a power failure
 //!   could damage.
+//! * A record also has the bytes of the transaction's [deferred](crate::block::deferred) blocks. A checkpoint syncs their
+//!   files first, and takes a record number without writing a record. So a journal whose records reach the database's
+//!   number has had no checkpoint, and its blocks are written again.
 //! * The new file is full of zeros. So a sync writes data alone, and no metadata of the file system.
 //!
 //! With `metadata_fsync = false`, the journal is synced each second, not after each record. So it survives the death of the
@@ -21,11 +24,19 @@
 
 use std::io;
 
+use bytes::Bytes;
 use mews_base::id::Hash;
 
 use super::{Applied, Batch, Outcome, StoreError};
+use crate::block::{
+    BlockEncoding, Payload,
+    encoding::{BLOCK_MAX, verify_block},
+};
 
 /// The beginning of a journal: name and number of the format. The run's ID follows, and the [`SyncPolicy`].
+const HEADER_V3: &str = "mews-journal 3 ";
+
+/// The second format: the same, but its records have no blocks.
 const HEADER_V2: &str = "mews-journal 2 ";
 
 /// The first format: only for `metadata_fsync = false`, with records one after another. The ID of the machine's boot
@@ -57,8 +68,8 @@ pub enum SyncPolicy<'a> {
 pub fn empty_journal(run: &RunId, syncs: SyncPolicy<'_>, bytes: usize) -> Vec<u8> {
     let run = hex::encode(run);
     let mut blank = match syncs {
-        SyncPolicy::EachRecord => format!("{HEADER_V2}{run} {SYNCED_FLAG}\n"),
-        SyncPolicy::Periodic { boot_id } => format!("{HEADER_V2}{run} {boot_id}\n"),
+        SyncPolicy::EachRecord => format!("{HEADER_V3}{run} {SYNCED_FLAG}\n"),
+        SyncPolicy::Periodic { boot_id } => format!("{HEADER_V3}{run} {boot_id}\n"),
     }
     .into_bytes();
     blank.resize(bytes.max(PAGE_BYTES), 0);
@@ -94,7 +105,8 @@ pub fn parse_journal<'a>(
     boot_id: &str,
 ) -> Result<RecoveredJournal<'a>, JournalError> {
     parse_header(bytes, boot_id).ok_or_else(|| {
-        let known = [HEADER_V2, HEADER_V1].iter().any(|name| bytes.starts_with(name.as_bytes()));
+        let known =
+            [HEADER_V3, HEADER_V2, HEADER_V1].iter().any(|name| bytes.starts_with(name.as_bytes()));
         let is_newer = bytes.starts_with(b"mews-journal ") && !known;
         if is_newer { JournalError::Newer } else { JournalError::Damaged }
     })
@@ -109,7 +121,8 @@ fn parse_header<'a>(bytes: &'a [u8], boot_id: &str) -> Option<RecoveredJournal<'
         let records = JournalRecords { run: Vec::new(), alignment: 1, bytes, next_number: None };
         return Some(RecoveredJournal { may_be_truncated: torn(written), records });
     }
-    let (run, syncs) = header.strip_prefix(HEADER_V2)?.split_once(' ')?;
+    let fields = header.strip_prefix(HEADER_V3).or_else(|| header.strip_prefix(HEADER_V2))?;
+    let (run, syncs) = fields.split_once(' ')?;
     let (run, bytes) = (hex::decode(run).ok()?, bytes.get(PAGE_BYTES..)?);
     let records = JournalRecords { run, alignment: PAGE_BYTES, bytes, next_number: None };
     Some(RecoveredJournal { may_be_truncated: syncs != SYNCED_FLAG && torn(syncs), records })
@@ -119,17 +132,32 @@ fn parse_header<'a>(bytes: &'a [u8], boot_id: &str) -> Option<RecoveredJournal<'
 const RECORD_HEAD_LEN: usize = 4 + 8 + CHECKSUM_LEN;
 const CHECKSUM_LEN: usize = 16;
 
+/// The head of a block in a record: its hash, whether it is compressed, and the length of its bytes.
+const BLOCK_HEAD_LEN: usize = 32 + 1 + 4;
+
 pub(super) const FIRST_RECORD_OFFSET: u64 = PAGE_BYTES as u64;
 
-/// Encodes a record, with zeros up to the end of its last page.
+/// Encodes a record, with zeros up to the end of its last page. Its body has the batches in CBOR, and then the blocks.
 pub(super) fn encode_record(
     run: &RunId,
     number: u64,
     batches: &[(&Batch, Option<Hash>)],
+    blocks: &[&Payload],
 ) -> Vec<u8> {
     let mut bytes = vec![0; RECORD_HEAD_LEN];
     ciborium::into_writer(batches, &mut bytes)
         .expect("batches are plain data and memory does not fail");
+    let added: usize =
+        blocks.iter().map(|block| BLOCK_HEAD_LEN + block.stored_bytes().1.len()).sum();
+    bytes.reserve_exact((bytes.len() + added).next_multiple_of(PAGE_BYTES) - bytes.len());
+    for block in blocks {
+        let (form, stored) = block.stored_bytes();
+        let len = u32::try_from(stored.len()).expect("blocks are cut far below 4 GiB");
+        bytes.extend_from_slice(&block.hash().0);
+        bytes.push(u8::from(form == BlockEncoding::Zstd));
+        bytes.extend_from_slice(&len.to_be_bytes());
+        bytes.extend_from_slice(stored);
+    }
     let len = u32::try_from(bytes.len() - RECORD_HEAD_LEN).expect("a group is bounded far below");
     bytes[..4].copy_from_slice(&len.to_be_bytes());
     bytes[4..12].copy_from_slice(&number.to_be_bytes());
@@ -182,9 +210,9 @@ impl<'a> JournalRecords<'a> {
     }
 }
 
-impl Iterator for JournalRecords<'_> {
-    /// The record's number and batches. An error if it is whole, but this release cannot decode it.
-    type Item = (u64, io::Result<Vec<Batch>>);
+impl<'a> Iterator for JournalRecords<'a> {
+    /// The record's number and contents. An error if it is whole, but this release cannot decode it.
+    type Item = (u64, io::Result<JournalRecord<'a>>);
 
     fn next(&mut self) -> Option<Self::Item> {
         let follows = |number| self.next_number.is_none_or(|expected| expected == number);
@@ -192,16 +220,53 @@ impl Iterator for JournalRecords<'_> {
         self.next_number = number.checked_add(1);
         let end = (RECORD_HEAD_LEN + body.len()).next_multiple_of(self.alignment);
         self.bytes = self.bytes.get(end..).unwrap_or_default();
-        Some((number, decode_batches(body)))
+        Some((number, decode_record(body)))
     }
 }
 
-fn decode_batches(mut body: &[u8]) -> io::Result<Vec<Batch>> {
+/// One transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalRecord<'a> {
+    pub batches: Vec<Batch>,
+    /// Still encoded.
+    blocks: &'a [u8],
+}
+
+impl JournalRecord<'_> {
+    /// The blocks that pass the filter, verified.
+    pub(super) fn decode_blocks(
+        &self,
+        mut is_wanted: impl FnMut(Hash) -> bool,
+    ) -> io::Result<Vec<Payload>> {
+        let (mut rest, mut blocks) = (self.blocks, Vec::new());
+        while !rest.is_empty() {
+            let (hash, form, stored) = take_block(&mut rest).ok_or(io::ErrorKind::InvalidData)?;
+            if is_wanted(hash) {
+                let block = verify_block(hash, form, Bytes::copy_from_slice(stored), BLOCK_MAX);
+                blocks.push(block.map_err(io::Error::other)?);
+            }
+        }
+        Ok(blocks)
+    }
+}
+
+/// Removes the first block from these bytes.
+fn take_block<'a>(bytes: &mut &'a [u8]) -> Option<(Hash, BlockEncoding, &'a [u8])> {
+    let (hash, rest) = bytes.split_first_chunk()?;
+    let (is_compressed, rest) = rest.split_first()?;
+    let (len, rest) = rest.split_first_chunk()?;
+    let (stored, rest) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*len)).ok()?)?;
+    *bytes = rest;
+    let form = if *is_compressed == 0 { BlockEncoding::Plain } else { BlockEncoding::Zstd };
+    Some((Hash(*hash), form, stored))
+}
+
+fn decode_record(mut body: &[u8]) -> io::Result<JournalRecord<'_>> {
     // `&mut` as everywhere: for another type of reader, all of the decoder would be in the program twice.
     let batches: Vec<(Batch, Option<Hash>)> =
         ciborium::from_reader(&mut body).map_err(io::Error::other)?;
     let stored = |(batch, stored)| Batch { stored, ..batch };
-    Ok(batches.into_iter().map(stored).collect())
+    Ok(JournalRecord { batches: batches.into_iter().map(stored).collect(), blocks: body })
 }
 
 /// The batches of one transaction that have changed something.
@@ -232,7 +297,7 @@ mod tests {
 
     fn test_record(run: &RunId, number: u64) -> Vec<u8> {
         let (one, two) = (test_batch(1), test_batch(2).with_stored_block(Hash([7; 32])));
-        encode_record(run, number, &[(&one, one.stored), (&two, two.stored)])
+        encode_record(run, number, &[(&one, one.stored), (&two, two.stored)], &[])
     }
 
     /// A journal with these records, as left by a process.
@@ -251,9 +316,38 @@ mod tests {
     fn journal_records_round_trip() {
         let bytes = build_journal(&[5, 6]);
         let records = parse_journal(&bytes, "").expect("it has a header").records;
-        let read: Vec<_> = records.map(|(n, batches)| (n, batches.expect("readable"))).collect();
+        let read: Vec<_> =
+            records.map(|(n, record)| (n, record.expect("readable").batches)).collect();
         let batches = vec![test_batch(1), test_batch(2).with_stored_block(Hash([7; 32]))];
         assert_eq!(read, [(5, batches.clone()), (6, batches)]);
+    }
+
+    #[test]
+    fn journal_blocks_round_trip() {
+        let encode = |level| {
+            crate::block::encoding::encode_block(vec![level; 5000].into(), (level > 0).then_some(1))
+        };
+        let (plain, compressed) = (encode(0), encode(1));
+        let mut bytes = build_journal(&[]);
+        bytes.extend(encode_record(&RUN, 1, &[(&test_batch(1), None)], &[&plain, &compressed]));
+        assert_eq!(bytes.len(), 3 * PAGE_BYTES);
+        let (_, record) = parse_journal(&bytes, "").unwrap().records.next().unwrap();
+        let record = record.unwrap();
+        assert_eq!(record.batches, [test_batch(1)]);
+        assert_eq!(
+            record.decode_blocks(|hash| hash != plain.hash()).unwrap(),
+            std::slice::from_ref(&compressed)
+        );
+        assert_eq!(record.decode_blocks(|_| true).unwrap(), [plain, compressed]);
+    }
+
+    /// Release 0.2.0 has written the same records, under another header.
+    #[test]
+    fn journals_of_the_second_format_are_read() {
+        let mut bytes = build_journal(&[5, 6]);
+        assert!(bytes.starts_with(b"mews-journal 3 "));
+        bytes[..15].copy_from_slice(b"mews-journal 2 ");
+        assert_eq!(record_numbers(&bytes), [5, 6]);
     }
 
     #[test]
@@ -296,7 +390,7 @@ mod tests {
         assert_eq!(torn(SyncPolicy::Periodic { boot_id: "this" }, "other"), Ok(true));
         assert_eq!(torn(SyncPolicy::Periodic { boot_id: "" }, ""), Ok(true));
         assert_eq!(parse_journal(b"", "x"), Err(JournalError::Damaged));
-        assert_eq!(parse_journal(b"mews-journal 3 x\n", "x"), Err(JournalError::Newer));
+        assert_eq!(parse_journal(b"mews-journal 4 x\n", "x"), Err(JournalError::Newer));
     }
 
     /// Written by the last release with this format.
@@ -310,7 +404,7 @@ mod tests {
                 && parse_journal(&bytes, "another").is_ok_and(|left| left.may_be_truncated)
         );
         let read: Vec<_> =
-            left.records.map(|(n, batches)| (n, batches.expect("readable"))).collect();
+            left.records.map(|(n, record)| (n, record.expect("readable").batches)).collect();
         let batches = vec![test_batch(1), test_batch(2).with_stored_block(Hash([7; 32]))];
         assert_eq!(read, [(5, batches.clone()), (6, batches)]);
     }

@@ -1,6 +1,6 @@
 //! Reads of one node's database, each from one snapshot.
 
-use mews_base::id::{Position, VersionId};
+use mews_base::id::{Hash, Position, VersionId};
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -57,6 +57,13 @@ pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, Store
 /// [`BlockStoreOptions::used_before`](crate::block::files::BlockStoreOptions::used_before).
 pub fn has_block_counts(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
     snapshot.cursor(Table::BlockCount, &[], None)?.advance()
+}
+
+/// Whether a file of this block came from an acknowledged write, or has been verified: the block is counted, and not
+/// queued to be fetched.
+pub fn has_accepted_block(snapshot: &dyn Snapshot, block: Hash) -> Result<bool, StoreError> {
+    let has_row = |table| snapshot.get(table, &key::block_count(block)).map(|row| row.is_some());
+    Ok(has_row(Table::BlockCount)? && !has_row(Table::Fetch)?)
 }
 
 pub(super) fn read_object(

@@ -4,11 +4,13 @@
 //! size, as measured. That costs two flushes, and 170 KiB for the smallest change. So a daemon's commits are durable by
 //! their [journal](super::journal), and redb's only at a checkpoint. Without a journal, as in a start, each commit is one.
 
+mod changes;
 mod checksum;
 mod compaction;
 mod error;
 mod format;
 mod journaled;
+mod journaled_blocks;
 mod migration;
 
 use std::{
@@ -29,7 +31,11 @@ use super::{
     BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Cursor, DATABASE_ID_KEY, Outcome, ROWS_LOST,
     ReplacedVersions, SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
     apply::{DeletionDelays, apply_batch},
+    block::{deferred::DeferredBlock, files::BlockStore},
+    journal::applied_batches,
 };
+use changes::ChangeLog;
+pub(crate) use changes::FollowedState;
 pub use error::OpenError;
 pub use format::Format;
 use journaled::Journal;
@@ -62,6 +68,10 @@ pub struct Db {
     shared_snapshot: Mutex<Option<Arc<DbSnapshot>>>,
     /// Locked for the whole of each commit, so that journal and database have the same order.
     journal: Mutex<Option<Journal>>,
+    /// The files of the journal's blocks.
+    files: Option<Arc<BlockStore>>,
+    /// Only while a copy is made.
+    change_log: Mutex<Option<ChangeLog>>,
     replaced: Mutex<ReplacedVersions>,
     metrics: Arc<Metrics>,
 }
@@ -98,6 +108,8 @@ impl Db {
                 boot,
                 shared_snapshot,
                 journal,
+                files: None,
+                change_log: Mutex::default(),
                 replaced,
                 metrics,
             };
@@ -211,21 +223,31 @@ impl Db {
         &self,
         batches: &[Batch],
     ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
+        self.commit_with_blocks(batches, &[])
+    }
+
+    /// Like [`Db::commit`], and makes these blocks durable too, whatever the outcomes. They must be pinned.
+    ///
+    /// # Errors
+    /// As [`Db::commit`]; also if a checkpoint is due, and no data directory takes the blocks in the journal.
+    pub fn commit_with_blocks(
+        &self,
+        batches: &[Batch],
+        blocks: &[DeferredBlock],
+    ) -> Result<Vec<Result<Outcome, StoreError>>, StoreError> {
         let mut journal = self.lock_journal();
-        self.apply_and_commit(batches, |transaction, outcomes| match &mut *journal {
-            Some(journal) => journal.append(batches, outcomes, transaction),
-            None => {
-                transaction.set_quick_repair(true);
-                Ok(())
-            }
+        self.apply_and_commit(batches, !blocks.is_empty(), |transaction, outcomes| {
+            let applied = applied_batches(batches, outcomes);
+            self.prepare_commit(journal.as_mut(), &applied, blocks, transaction)
         })
     }
 
-    /// Applies the batches in one transaction, and commits it if that has changed anything. `prepare` is called before
-    /// the commit, which does not happen after an error.
+    /// Applies the batches in one transaction, and commits it if that has changed anything, or `is_forced`. `prepare` is
+    /// called before the commit, which does not happen after an error.
     fn apply_and_commit(
         &self,
         batches: &[Batch],
+        is_forced: bool,
         mut prepare: impl FnMut(
             &mut WriteTransaction,
             &[Result<Outcome, StoreError>],
@@ -240,10 +262,11 @@ impl Db {
                 Ok(outcomes) => {
                     let applied =
                         outcomes.iter().any(|outcome| matches!(outcome, Ok(Outcome::Applied(_))));
-                    if applied {
+                    if applied || is_forced {
                         prepare(&mut transaction, &outcomes)?;
                         transaction.commit().map_err(engine_error)?;
                         self.drop_shared_snapshot();
+                        self.end_change_log_if_full()?;
                     } else {
                         transaction.abort().map_err(engine_error)?;
                     }
@@ -274,7 +297,9 @@ impl Db {
         damaged: &BTreeMap<usize, StoreError>,
     ) -> Result<Vec<Result<Outcome, StoreError>>, (usize, StoreError)> {
         let mut replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut change_log = self.lock_change_log();
         let mut tables = WriteTables::new(transaction, self, &mut replaced);
+        tables.change_log = change_log.as_mut();
         let outcomes = batches.iter().enumerate().map(|(at, batch)| match damaged.get(&at) {
             Some(error) => Ok(Err(error.clone())),
             None => match apply_batch(batch, &mut tables, &self.delays) {
@@ -365,7 +390,7 @@ pub struct DbSnapshot {
     transaction: ReadTransaction,
     /// Opened on first use, since most reads need one or two.
     tables: TableCells<OnceLock<ReadOnlyTable<RawBytes, RawBytes>>>,
-    pub(super) format: Format,
+    format: Format,
     metrics: Arc<Metrics>,
 }
 
@@ -378,7 +403,10 @@ impl DbSnapshot {
         self.table(table)?.range::<&[u8]>(..).map_err(engine_error)
     }
 
-    fn table(&self, table: Table) -> Result<&ReadOnlyTable<RawBytes, RawBytes>, StoreError> {
+    pub(super) fn table(
+        &self,
+        table: Table,
+    ) -> Result<&ReadOnlyTable<RawBytes, RawBytes>, StoreError> {
         let cell = &self.tables[table_index(table)];
         if let Some(open) = cell.get() {
             return Ok(open);
@@ -478,6 +506,7 @@ struct WriteTables<'t> {
     transaction: &'t WriteTransaction,
     tables: TableCells<OnceCell<::redb::Table<'t, RawBytes, RawBytes>>>,
     replaced: &'t mut ReplacedVersions,
+    change_log: Option<&'t mut ChangeLog>,
     format: Format,
     metrics: &'t Metrics,
 }
@@ -489,7 +518,14 @@ impl<'t> WriteTables<'t> {
         replaced: &'t mut ReplacedVersions,
     ) -> Self {
         let (format, metrics) = (db.format, &*db.metrics);
-        Self { transaction, tables: Default::default(), replaced, format, metrics }
+        Self {
+            transaction,
+            tables: Default::default(),
+            replaced,
+            change_log: None,
+            format,
+            metrics,
+        }
     }
 
     fn table(&self, table: Table) -> Result<&::redb::Table<'t, RawBytes, RawBytes>, StoreError> {
@@ -501,10 +537,15 @@ impl<'t> WriteTables<'t> {
         Ok(cell.get_or_init(|| open))
     }
 
+    /// The table, for a change of the row with this key.
     fn table_mut(
         &mut self,
         table: Table,
+        key: &[u8],
     ) -> Result<&mut ::redb::Table<'t, RawBytes, RawBytes>, StoreError> {
+        if let Some(log) = &mut self.change_log {
+            log.record(table, key);
+        }
         self.table(table)?;
         Ok(self.tables[table_index(table)].get_mut().expect("it was just opened"))
     }
@@ -535,13 +576,13 @@ impl Snapshot for WriteTables<'_> {
 impl Writer for WriteTables<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let stored = self.format.encode_value(key, value);
-        self.table_mut(table)?.insert(key, &stored[..]).map_err(engine_error)?;
+        self.table_mut(table, key)?.insert(key, &stored[..]).map_err(engine_error)?;
         self.metrics.table(table).updates.increment();
         Ok(())
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        let removed = self.table_mut(table)?.remove(key).map_err(engine_error)?.is_some();
+        let removed = self.table_mut(table, key)?.remove(key).map_err(engine_error)?.is_some();
         if removed {
             self.metrics.table(table).deletes.increment();
         }

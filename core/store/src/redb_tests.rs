@@ -1,3 +1,7 @@
+#[path = "redb/copy_tests.rs"]
+mod copy;
+#[path = "redb/journaled_blocks_tests.rs"]
+mod journaled_blocks;
 #[path = "redb/migration_tests.rs"]
 mod migration;
 
@@ -344,8 +348,7 @@ fn bit_flip_in_a_row_is_detected_and_affects_no_other_row() {
     assert_eq!(db.metrics().table(Table::Inline).damaged.get(), 1);
     // A copy must not make it look sound.
     let copied = TestDisk::default();
-    crate::copy::copy_database(&db.snapshot().unwrap(), copied.clone(), &mut || {})
-        .expect("copied");
+    crate::copy::copy_database(&db, copied.clone(), &mut || {}).expect("copied");
     assert!(damaged(&open_db(&copied)));
     // Another replica sends the row again.
     db.commit(&[sized("rotten", 7)]).expect("committed");

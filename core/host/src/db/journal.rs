@@ -9,6 +9,7 @@ use std::{
 };
 
 use mews_core::{
+    block::Payload,
     daemon::{messages, plan, startup::StartupError},
     store::{
         StoreError,
@@ -56,12 +57,18 @@ pub enum ReplayOutcome {
     Incomplete,
 }
 
-/// Replays the journal of the last run. If changes are missing, the database has to be marked before [`finish_replay`] makes the
-/// result durable. `is_restored`: the database was restored, so a journal of a later version is not its own.
-pub fn replay(db: &Db, meta: &Path, is_restored: bool) -> Result<ReplayOutcome, StartupError> {
+/// Replays the journal of the last run, and returns its blocks. Before [`finish_replay`] makes the result durable, these have
+/// to be written again, and the database has to be marked if changes are missing. `is_restored`: the database was restored,
+/// so a journal of a later version is not its own.
+pub fn replay(
+    db: &Db,
+    meta: &Path,
+    is_restored: bool,
+) -> Result<(ReplayOutcome, Vec<Payload>), StartupError> {
     let path = meta.join(plan::JOURNAL);
-    if db.has_journal_ended().map_err(|error| unusable_journal_error(&path, &error.to_string()))? {
-        return Ok(ReplayOutcome::Complete);
+    let unusable = |error: StoreError| unusable_journal_error(&path, &error.to_string());
+    if db.has_journal_ended().map_err(unusable)? {
+        return Ok((ReplayOutcome::Complete, Vec::new()));
     }
     let bytes = if_found(fs::read(&path)).map_err(startup_error(&path))?;
     let remains =
@@ -73,25 +80,26 @@ pub fn replay(db: &Db, meta: &Path, is_restored: bool) -> Result<ReplayOutcome, 
         }
         Err(JournalError::Newer | JournalError::Damaged) => {
             log::error!("{} is not a readable journal", path.display());
-            return Ok(ReplayOutcome::Incomplete);
+            return Ok((ReplayOutcome::Incomplete, Vec::new()));
         }
     };
     let torn = remains.as_ref().is_some_and(|remains| remains.may_be_truncated);
-    let replayed =
-        db.replay(remains).map_err(|error| unusable_journal_error(&path, &error.to_string()))?;
+    let replayed = db.replay(remains.clone()).map_err(unusable)?;
+    let blocks = remains.map(|remains| db.list_journaled_blocks(&remains)).transpose();
+    let blocks = blocks.map_err(unusable)?.unwrap_or_default();
     let lost = match replayed {
         JournalReplay::Records { count, is_complete } => {
             if count > 0 {
                 log::info!("recovered {count} transactions from the journal");
             }
             let complete = if torn { ReplayOutcome::Unsynced } else { ReplayOutcome::Complete };
-            return Ok(if is_complete { complete } else { ReplayOutcome::Incomplete });
+            return Ok((if is_complete { complete } else { ReplayOutcome::Incomplete }, blocks));
         }
         JournalReplay::Foreign => "belongs to another state of the database",
         JournalReplay::Missing => "is missing",
     };
     log::warn!("the journal {} {lost}", path.display());
-    Ok(ReplayOutcome::Incomplete)
+    Ok((ReplayOutcome::Incomplete, blocks))
 }
 
 /// Makes the replay durable. A journal that is of no use here is kept under another name.

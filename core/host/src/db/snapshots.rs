@@ -125,8 +125,7 @@ impl Snapshots {
             thread::sleep(began.elapsed().saturating_mul(pause_factor).min(PAUSE_MAX));
             began = Instant::now();
         };
-        let rows = db.snapshot().and_then(|rows| copy::copy_database(&rows, backend, &mut pause));
-        rows.map_err(PeerError::Store)
+        copy::copy_database(db, backend, &mut pause).map_err(PeerError::Store)
     }
 }
 

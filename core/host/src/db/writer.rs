@@ -8,7 +8,10 @@ use std::{
 };
 
 use mews_core::{
-    block::files::{BlockPin, BlockStore},
+    block::{
+        deferred::DeferredBlock,
+        files::{BlockPin, BlockStore},
+    },
     daemon::messages,
     effect::PeerError,
     id::Hash,
@@ -18,14 +21,23 @@ use mews_core::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{
-    db::{commit_timer::CommitTimer, rows::has_block_count},
-    start::abort::AbortOnPanic,
-};
+use crate::{db::commit_timer::CommitTimer, start::abort::AbortOnPanic};
 
 /// Batches in the writer's queue. Each belongs to an effect in progress, so the requests in flight bound their number.
 /// A queue as long as a group keeps the writer busy.
 const QUEUE_LEN: usize = store::group::GROUP_BATCHES_MAX;
+
+/// Bytes of deferred blocks in a transaction, before its last one. Its record is a copy of them.
+const GROUP_BLOCK_BYTES_MAX: usize = 512 << 10;
+
+/// The block that a batch refers to.
+pub struct StoredBlock {
+    /// Kept until the commit is over, even if its waiter is cancelled: until the batch has made its reference, only the
+    /// pin protects the block.
+    pub _pin: BlockPin,
+    /// Set if its file is not durable.
+    pub deferred: Option<DeferredBlock>,
+}
 
 /// The queue of the writer thread.
 #[derive(Clone)]
@@ -36,9 +48,7 @@ pub struct Writer {
 
 struct CommitWaiter {
     done: oneshot::Sender<Result<Outcome, StoreError>>,
-    /// Kept until the commit is over, even if its waiter is cancelled: until the batch has made its reference, only the
-    /// pin protects the block.
-    _pin: Option<BlockPin>,
+    block: Option<Box<StoredBlock>>,
 }
 
 impl CommitWaiter {
@@ -73,11 +83,15 @@ impl Writer {
     }
 
     /// Commits a batch, and waits until it is durable. Fails if the database has failed, or if its disk is full.
-    pub async fn commit(&self, batch: Batch, pin: Option<BlockPin>) -> Result<Outcome, PeerError> {
+    pub async fn commit(
+        &self,
+        batch: Batch,
+        block: Option<Box<StoredBlock>>,
+    ) -> Result<Outcome, PeerError> {
         self.reserve.admit(&batch)?;
         let (done, outcome) = oneshot::channel();
         let closed = PeerError::Store(StoreError::Closed);
-        if self.queue.send((batch, CommitWaiter { done, _pin: pin })).await.is_err() {
+        if self.queue.send((batch, CommitWaiter { done, block })).await.is_err() {
             return Err(closed);
         }
         outcome.await.map_err(|_| closed)?.map_err(PeerError::Store)
@@ -92,18 +106,25 @@ fn run_writer(
 ) -> Result<(), StoreError> {
     let (mut group, mut checkpoints) =
         (CommitGroup::default(), CheckpointSchedule { interval: CHECKPOINT_CHANGES_MAX });
-    while let Some((batch, waiter)) = queue.blocking_recv() {
-        group.push(batch, waiter);
+    while let Some(first) = queue.blocking_recv() {
         // A disk that does not report its space may be full.
         let full_disk = space.is_disk_full().unwrap_or(true);
-        while !group.is_full(full_disk)
-            && let Ok((batch, waiter)) = queue.try_recv()
-        {
+        let (mut blocks, mut block_bytes) = (Vec::new(), 0);
+        let waiting = std::iter::from_fn(|| queue.try_recv().ok());
+        for (batch, mut waiter) in std::iter::once(first).chain(waiting) {
+            if let Some(block) = waiter.block.as_mut().and_then(|block| block.deferred.take()) {
+                block_bytes += block.stored_len();
+                blocks.push(block);
+            }
             group.push(batch, waiter);
+            if group.is_full(full_disk) || block_bytes >= GROUP_BLOCK_BYTES_MAX {
+                break;
+            }
         }
         let began = Instant::now();
         commits.begin(began);
-        let committed = db.commit(group.batches());
+        let committed = db.commit_with_blocks(group.batches(), &blocks);
+        drop(blocks);
         commits.end(Instant::now());
         store::count_commit(db.metrics(), group.batches(), began.elapsed());
         let waiters = group.take_waiters();
@@ -117,7 +138,7 @@ fn run_writer(
                 // Before the next commit, which may refer to the same blocks again.
                 if !reaped.is_empty()
                     && let Err(error) =
-                        files.unlink_reaped(&reaped, &|block| has_block_count(db, block))
+                        files.unlink_reaped(&reaped, &|block| db.has_block_count(block))
                 {
                     log::warn!("cannot delete unreferenced blocks: {error}");
                 }

@@ -4,7 +4,7 @@
 use std::{io, sync::Arc, thread, time::Instant};
 
 use mews_core::{
-    block::{Payload, files::BlockStore},
+    block::{Payload, files::BlockStore, write::StoreResult},
     effect::PeerError,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -17,7 +17,7 @@ const GROUP_BLOCKS_MAX: usize = 32;
 /// Blocks in the queue of a thread. Each holds a permit of the upload buffers.
 const QUEUE_LEN: usize = 64;
 
-type StoreWaiter = oneshot::Sender<Result<(), PeerError>>;
+type StoreWaiter = oneshot::Sender<StoreResult>;
 
 /// The queues of the threads, in the order of the data directories.
 pub struct BlockWriters {
@@ -26,21 +26,22 @@ pub struct BlockWriters {
 }
 
 impl BlockWriters {
-    pub fn start(files: &Arc<BlockStore>) -> io::Result<Self> {
+    /// Blocks of up to `deferred_max` bytes may be left to the journal.
+    pub fn start(files: &Arc<BlockStore>, deferred_max: u32) -> io::Result<Self> {
         let queues = (0..files.dir_count()).map(|dir| {
             let (blocks, mut queue) = mpsc::channel(QUEUE_LEN);
             let files = Arc::clone(files);
             thread::Builder::new().name(format!("blocks-{dir}")).spawn(move || {
                 let _abort = AbortOnPanic::new("a block storing thread");
-                run_block_writer(&files, &mut queue);
+                run_block_writer(&files, deferred_max, &mut queue);
             })?;
             Ok(blocks)
         });
         Ok(Self { files: Arc::clone(files), queues: queues.collect::<io::Result<_>>()? })
     }
 
-    /// Stores a block durably.
-    pub async fn store(&self, block: Payload) -> Result<(), PeerError> {
+    /// Stores a block durably, or returns it for the journal.
+    pub async fn store(&self, block: Payload) -> StoreResult {
         let stopped = || PeerError::Disk("the storing thread has stopped".to_owned());
         let (done, stored) = oneshot::channel();
         let queue = &self.queues[self.files.preferred_dir(block.hash())];
@@ -49,8 +50,12 @@ impl BlockWriters {
     }
 }
 
-/// Stores the blocks of the queue in groups, durably, and then answers their waiters.
-fn run_block_writer(files: &BlockStore, queue: &mut mpsc::Receiver<(Payload, StoreWaiter)>) {
+/// Stores the blocks of the queue in groups, and then answers their waiters.
+fn run_block_writer(
+    files: &BlockStore,
+    deferred_max: u32,
+    queue: &mut mpsc::Receiver<(Payload, StoreWaiter)>,
+) {
     let (mut blocks, mut waiters) = (Vec::new(), Vec::new());
     while let Some((block, waiter)) = queue.blocking_recv() {
         blocks.push(block);
@@ -62,7 +67,7 @@ fn run_block_writer(files: &BlockStore, queue: &mut mpsc::Receiver<(Payload, Sto
             waiters.push(waiter);
         }
         let began = Instant::now();
-        let results = files.store(&blocks);
+        let results = files.store_or_defer(&blocks, deferred_max);
         let metrics = &files.metrics().blocks;
         metrics.write_duration.record_duration(began.elapsed());
         metrics.group_size.record(blocks.len() as u64);
@@ -159,7 +164,7 @@ mod tests {
         let dir = |name: usize| DataDir { path: format!("{name}"), capacity: 1, read_only: false };
         let dirs = (0..DIRS).map(dir).collect();
         let files = BlockStore::open(Arc::new(disk), dirs, BlockStoreOptions::default()).unwrap();
-        let storing = BlockWriters::start(&Arc::new(files)).unwrap();
+        let storing = BlockWriters::start(&Arc::new(files), 0).unwrap();
         let block = |number: u8| encoding::encode_block(vec![number; 9].into(), None);
         // The first block of each directory.
         let mut blocks: Vec<Payload> = (0..100).map(block).collect();
@@ -172,6 +177,6 @@ mod tests {
                 None => thread::sleep(Duration::from_millis(1)),
             }
         };
-        assert_eq!(results, vec![Ok(()); DIRS]);
+        assert_eq!(results, vec![Ok(None); DIRS]);
     }
 }

@@ -7,13 +7,14 @@ use mews_core::{
     block::{
         Payload,
         chore::{BlockChore, ChoreReport},
+        deferred::DEFERRED_BLOCK_MAX,
         encoding,
         files::BlockStore,
     },
     daemon::bounds::ResourceLimits,
     effect::PeerError,
     id::Hash,
-    store::{Batch, Outcome, redb::Db},
+    store::{Batch, Outcome, read, redb::Db},
     view::Config,
 };
 use tokio::sync::Semaphore;
@@ -21,7 +22,7 @@ use tokio::sync::Semaphore;
 use crate::{
     buffers::{self, BlockMemory, ConnectionMemory, MemoryPermit, PoolClient},
     clock::Clock,
-    db::{rows::has_block_count, writer::Writer},
+    db::writer::{StoredBlock, Writer},
     disk::block_writers::BlockWriters,
     runtime::Runtime,
 };
@@ -52,7 +53,9 @@ impl<R: Runtime> Blocks<R> {
         bounds: &ResourceLimits,
         config: &Config,
     ) -> io::Result<Self> {
-        let block_writers = BlockWriters::start(&files)?;
+        // An unsynced journal cannot stand in for the sync of a file.
+        let deferred_max = if config.metadata_fsync { DEFERRED_BLOCK_MAX } else { 0 };
+        let block_writers = BlockWriters::start(&files, deferred_max)?;
         files.metrics().blocks.buffer_capacity.set(bounds.upload_bytes as u64);
         Ok(Self {
             runtime,
@@ -104,8 +107,9 @@ impl<R: Runtime> Blocks<R> {
         writer: &Writer,
     ) -> Result<Outcome, PeerError> {
         let (hash, pin) = (block.hash(), self.files.pin(block.hash()));
-        self.block_writers.store(block).await?;
-        writer.commit(then.with_stored_block(hash), Some(pin)).await
+        let deferred = self.block_writers.store(block).await?;
+        let stored = Box::new(StoredBlock { _pin: pin, deferred });
+        writer.commit(then.with_stored_block(hash), Some(stored)).await
     }
 
     /// Reads a block and verifies it.
@@ -131,10 +135,11 @@ impl<R: Runtime> Blocks<R> {
         self.runtime.run_blocking(load).await?
     }
 
-    /// Which of these blocks have a file.
-    pub async fn has_blocks(&self, blocks: Vec<Hash>) -> Result<Vec<bool>, PeerError> {
+    /// Which of these blocks have a file that other nodes may rely on.
+    pub async fn has_blocks(&self, blocks: Vec<Hash>, db: Arc<Db>) -> Result<Vec<bool>, PeerError> {
         let files = Arc::clone(&self.files);
-        self.runtime.run_blocking(move || files.has_files(&blocks)).await?
+        let is_accepted = move |block| read::has_accepted_block(&*db.shared_snapshot()?, block);
+        self.runtime.run_blocking(move || files.holds_blocks(&blocks, &is_accepted)).await?
     }
 
     pub async fn run_chore(
@@ -143,7 +148,7 @@ impl<R: Runtime> Blocks<R> {
         db: Arc<Db>,
     ) -> Result<ChoreReport, PeerError> {
         let files = Arc::clone(&self.files);
-        let work = move || files.run_chore(&chore, &|block| has_block_count(&db, block));
+        let work = move || files.run_chore(&chore, &|block| db.has_block_count(block));
         self.runtime.run_blocking(work).await?
     }
 }

@@ -162,7 +162,7 @@ impl StoreDir {
         let (id, state) = (key.id(), StateFiles { meta: self.meta.clone() });
         let (owners, is_new) = (OwnerFiles::new(id, setup), db.boot_count() == 1);
         // Before anything else can end this start: the next one would not notice that changes are missing.
-        self.recover_database(&mut db, &owners)?;
+        self.recover_database(&mut db, &owners, setup)?;
         self.compact(&mut db)?;
         let database = |error: StoreError| self.database_error(error);
         let known = owners.last_database().filter(|_| !is_new);
@@ -218,8 +218,9 @@ impl StoreDir {
         }
         let metrics = &node.view().metrics;
         logger::count_panics(Arc::clone(metrics));
-        let db = Arc::new(db.with_metrics(Arc::clone(metrics)));
         let files = Arc::new(files.with_metrics(Arc::clone(metrics)));
+        db.set_block_store(Arc::clone(&files));
+        let db = Arc::new(db.with_metrics(Arc::clone(metrics)));
         journal::begin(&db, &self.meta, setup.config.metadata_fsync)?;
         let snapshots = Arc::new(snapshots);
         Ok(OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots })
@@ -270,7 +271,7 @@ impl StoreDir {
         let replayed = || {
             let mut db = self.open_database(CACHE, setup)?;
             let owners = OwnerFiles::new(self.load_or_create_node_key()?.id(), setup);
-            self.recover_database(&mut db, &owners)?;
+            self.recover_database(&mut db, &owners, setup)?;
             journal::remove(&self.meta)
         };
         if let Err(error) = replayed() {
@@ -329,13 +330,18 @@ impl StoreDir {
 
     /// Adds the changes that only the journal has. If others are missing, the database remembers that until this node has
     /// fetched them.
-    fn recover_database(&self, db: &mut Db, owners: &OwnerFiles) -> Result<(), StartupError> {
+    fn recover_database(
+        &self,
+        db: &mut Db,
+        owners: &OwnerFiles,
+        setup: &Setup,
+    ) -> Result<(), StartupError> {
         let failed = |error: StoreError| self.database_error(error);
         let state = StateFiles { meta: self.meta.clone() };
         let alone = layouts::is_only_member(owners.node, state.load()?.layout.as_deref());
         let last = owners.last_start();
         let is_restored = db.boot_count() <= last || db.is_restored_copy().map_err(failed)?;
-        let outcome = journal::replay(db, &self.meta, is_restored)?;
+        let (outcome, blocks) = journal::replay(db, &self.meta, is_restored)?;
         let missing = match (is_restored, outcome) {
             (true, _) if db.boot_count() == 1 => Some(messages::new_database(alone)),
             (true, _) => Some(messages::older_database(alone)),
@@ -350,6 +356,16 @@ impl StoreDir {
                 record_loss(db, text).map_err(failed)?;
             }
             db.advance_boot_past(last, !alone).map_err(failed)?;
+        }
+        if !blocks.is_empty() {
+            // The journal must not end if its blocks went to a wrong disk, or to a mount point.
+            if !setup.adopt_data {
+                owners.check(db.get_or_init_id(DatabaseId(random_bytes()?)).map_err(failed)?)?;
+            }
+            open_files(setup, true)?.rewrite_blocks(&blocks).map_err(|error| {
+                StartupError::explained(messages::unwritable_journaled_blocks(&error.to_string()))
+            })?;
+            log::info!("recovered {} blocks from the journal", blocks.len());
         }
         journal::finish_replay(db, &self.meta, outcome)
     }

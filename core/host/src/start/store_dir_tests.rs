@@ -408,3 +408,29 @@ fn two_daemons_cannot_share_a_data_directory() {
     setup.data_dirs.push(again);
     assert!(open_node(&setup).is_err());
 }
+
+#[test]
+fn blocks_in_the_journal_are_written_only_to_the_own_mounted_disk() {
+    let (home, other) = (TestHome::new("journaled-block"), TestHome::new("journaled-elsewhere"));
+    other.open_ok();
+    let (first, block) = (home.open_ok(), encode_block(b"a block".as_slice().into(), None));
+    let (hash, stored) = (block.hash(), first.files.store_or_defer(&[block], u32::MAX).remove(0));
+    // Not on all file systems.
+    let Some(deferred) = stored.expect("stored") else { return };
+    let reference = table::block::BlockRefRow::Live { owner: None };
+    let op = Op::merge(table::key::block_ref(hash, Default::default()), &reference);
+    first
+        .db
+        .commit_with_blocks(&[Batch::new(Timestamp(0), vec![op])], &[deferred])
+        .expect("committed");
+    drop(first);
+    let (data, unmounted) = (home.0.join(plan::DATA_DIR), other.meta("unmounted"));
+    fs::remove_dir_all(data.join("blocks")).expect("removed");
+    let error = home.open_with_data_of(&other, false).err().expect("that is another node's");
+    assert!(error.contains("belongs to node"), "{error}");
+    fs::rename(&data, &unmounted).expect("moved");
+    let error = home.open().err().expect("its disk is not mounted");
+    assert!(error.contains("has no marker file"), "{error}");
+    fs::remove_dir_all(&data).and_then(|()| fs::rename(&unmounted, &data)).expect("moved");
+    assert!(home.open_ok().files.load(hash).is_ok());
+}

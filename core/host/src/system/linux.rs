@@ -15,7 +15,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate},
+    fs::{Advice, FallocateFlags, OFlags, StatVfsMountFlags, fadvise, fallocate},
     io::{Errno, ReadWriteFlags, preadv2},
 };
 use socket2::Socket;
@@ -70,6 +70,31 @@ pub fn try_sync_file_system(path: &Path) -> io::Result<bool> {
         rustix::fs::syncfs(File::open(path)?)?;
     }
     Ok(is_reliable)
+}
+
+/// Opens a directory for [`sync_file_system`]; `None` if that would not be reliable.
+pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
+    let is_reliable = FileSystem::detect(dir)? == FileSystem::WithSyncfs
+        && reports_lost_writes(&rustix::system::uname().release().to_string_lossy());
+    is_reliable.then(|| File::open(dir)).transpose()
+}
+
+/// Whether `syncfs` of this kernel fails after a lost write. See syncfs(2).
+fn reports_lost_writes(release: &str) -> bool {
+    let mut numbers =
+        release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse::<u32>().ok());
+    (numbers.next().flatten(), numbers.next().flatten()) >= (Some(5), Some(8))
+}
+
+/// Syncs the whole file system of a directory. Fails if it has lost a write since the last call, or since its opening.
+pub fn sync_file_system(dir: &File) -> io::Result<()> {
+    rustix::fs::syncfs(dir)?;
+    // `syncfs` may report success for a file system that errors have shut down or made read-only.
+    dir.sync_all()?;
+    if rustix::fs::fstatvfs(dir)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        return Err(Errno::ROFS.into());
+    }
+    Ok(())
 }
 
 pub fn drop_from_page_cache(path: &Path) -> io::Result<()> {
@@ -172,6 +197,12 @@ mod tests {
         let signed_btrfs = 0x9123_683e_u32.cast_signed().into();
         assert_eq!(FileSystem::from_magic(signed_btrfs), FileSystem::WithSyncfs);
         assert_eq!(FileSystem::from_magic(FUSE), FileSystem::Fuse);
+    }
+
+    #[test]
+    fn lost_writes_are_reported_from_linux_5_8_on() {
+        assert!(["5.8.0", "5.10-rc1", "6.1.0-18-arm64"].into_iter().all(reports_lost_writes));
+        assert!(!["5.4.0-150-generic", "4.19.97-v7+", ""].into_iter().any(reports_lost_writes));
     }
 
     fn write_limit(root: &Path, file: &str, limit: &str) {

@@ -31,6 +31,15 @@ pub fn try_sync_file_system(_: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
+/// No call syncs a whole file system and reports its errors.
+pub fn open_for_syncs(_: &Path) -> io::Result<Option<File>> {
+    Ok(None)
+}
+
+pub fn sync_file_system(_: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// The kernel alone manages its cache.
 pub fn drop_from_page_cache(_: &Path) -> io::Result<()> {
     Ok(())

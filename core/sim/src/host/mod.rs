@@ -22,6 +22,7 @@ pub use disks::HostSnapshot;
 use mews_core::{
     block::{
         Payload,
+        deferred::DeferredBlock,
         disk::Disk,
         files::{BlockPin, BlockStore, BlockStoreError, BlockStoreOptions, DataDir, DataFsync},
     },
@@ -175,6 +176,8 @@ struct CommitWaiter {
     task: u64,
     effect: EffectId,
     _pin: Option<BlockPin>,
+    /// Its block, if the commit has to make that durable.
+    deferred: Option<DeferredBlock>,
     /// With [`PlantedFault::RowsBeforeFile`], the block to write afterwards.
     late_block: Option<Payload>,
 }
@@ -331,15 +334,22 @@ impl Host {
             let own = owner.check("data", self.node, self.database_disk.id);
             own.map_err(|error| error.to_string())?;
         }
-        let mut db = self.database_disk.open(DeletionDelays { block, tombstone })?;
+        let rewrite = |blocks: &[Payload]| {
+            if self.options.fault == Some(PlantedFault::NoBlockReplay) {
+                return Ok(());
+            }
+            let files = self.open_files(true).map_err(|error| error.to_string())?;
+            files.rewrite_blocks(blocks).map_err(|error| error.to_string())
+        };
+        let mut db =
+            self.database_disk.open_with_blocks(DeletionDelays { block, tombstone }, &rewrite)?;
         if db.boot() <= self.recorded_boots {
             let alone = layouts::is_only_member(self.node, self.state_files.layout.as_deref());
             db.advance_boot_past(self.recorded_boots, !alone).map_err(|error| error.to_string())?;
         }
-        let dirs = vec![DataDir { path: "data".to_owned(), capacity: 1, read_only: false }];
         let used_before = db.read(has_block_counts).map_err(|error| error.to_string())?;
-        let options = BlockStoreOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before };
-        let files = self.open_files(dirs, &options).map_err(|error| error.to_string())?;
+        let files = Arc::new(self.open_files(used_before).map_err(|error| error.to_string())?);
+        db.set_block_store(&files);
         if unlinks_orphans {
             db.read(|rows| self.disk.unlink_uncounted(rows)).map_err(|error| error.to_string())?;
         }
@@ -360,7 +370,7 @@ impl Host {
             .map_err(|error| error.to_string())?;
         self.process = Some(Process {
             db,
-            files: Arc::new(files),
+            files,
             node,
             node_timeout_at: None,
             tasks: BTreeMap::new(),
@@ -427,11 +437,9 @@ impl Host {
 
     /// The data directories. A new disk gets its marker file from the operator, as the error of the refused start
     /// demands.
-    fn open_files(
-        &self,
-        dirs: Vec<DataDir>,
-        options: &BlockStoreOptions,
-    ) -> Result<BlockStore, BlockStoreError> {
+    fn open_files(&self, used_before: bool) -> Result<BlockStore, BlockStoreError> {
+        let dirs = vec![DataDir { path: "data".to_owned(), capacity: 1, read_only: false }];
+        let options = BlockStoreOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before };
         match BlockStore::open(self.disk.clone(), dirs.clone(), options.clone()) {
             Err(BlockStoreError::NoMarker { marker, .. })
                 if self.disk.mem.list_files().is_empty() =>
@@ -439,7 +447,7 @@ impl Host {
                 let marked =
                     self.disk.create_dir("data").and_then(|()| self.disk.create(&marker, b""));
                 marked.map_err(|error| BlockStoreError::Disk { path: marker, error })?;
-                BlockStore::open(self.disk.clone(), dirs, options.clone())
+                BlockStore::open(self.disk.clone(), dirs, options)
             }
             opened => opened,
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     acme::{AcmeError, AcmeErrorKind},
-    block::Payload,
+    block::{Payload, deferred::DEFERRED_BLOCK_MAX},
     effect::{
         ClientEffect, ClientGone, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
     },
@@ -12,14 +12,21 @@ use mews_core::{
     job::Job,
     rpc::Origin,
     store::{
-        Answer, Applied, Batch, Outcome, Read, StoreError, Table, group::CommitGroup,
-        read::answer_read,
+        Answer, Applied, Batch, Outcome, Read, StoreError, Table,
+        group::CommitGroup,
+        read::{answer_read, has_accepted_block},
     },
     table::key,
 };
 
 use super::{CommitWaiter, Host, HostEvent};
-use crate::{database::Database, drop_check, fault::PlantedFault, fault_injection, world::World};
+use crate::{
+    database::{Database, Engine},
+    drop_check,
+    fault::PlantedFault,
+    fault_injection,
+    world::World,
+};
 
 impl Host {
     pub(super) fn perform_effect(&mut self, world: &mut World, task: u64, id: EffectId) {
@@ -56,7 +63,8 @@ impl Host {
             }
             Effect::At(_, PeerEffect::Commit(_)) if self.skips_repair(task) => applied_completion(),
             Effect::At(_, PeerEffect::Commit(batch)) => {
-                let waiter = CommitWaiter { task, effect: id, _pin: None, late_block: None };
+                let waiter =
+                    CommitWaiter { task, effect: id, _pin: None, deferred: None, late_block: None };
                 if fault == Some(PlantedFault::EarlyCommitAck) {
                     self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
                 }
@@ -69,7 +77,9 @@ impl Host {
                 Completion::Loaded(self.process().files.load(hash))
             }
             Effect::At(_, PeerEffect::Holds(blocks)) => {
-                Completion::Held(self.process().files.has_files(&blocks))
+                let process = self.process();
+                let is_accepted = |block| process.db.read(|rows| has_accepted_block(rows, block));
+                Completion::Held(process.files.holds_blocks(&blocks, &is_accepted))
             }
             Effect::Local(LocalEffect::Chore(chore)) => {
                 let process = self.process();
@@ -186,7 +196,8 @@ impl Host {
         let fault = self.options.fault;
         let pin = self.process().files.pin(block.hash());
         let then = then.with_stored_block(block.hash());
-        let mut waiter = CommitWaiter { task, effect: id, _pin: None, late_block: None };
+        let mut waiter =
+            CommitWaiter { task, effect: id, _pin: None, deferred: None, late_block: None };
         if fault == Some(PlantedFault::EarlyBlockAck) {
             self.schedule_soon(world, HostEvent::Complete(task, id, applied_completion()));
         }
@@ -209,16 +220,22 @@ impl Host {
     /// The block threads: store all waiting blocks in one group.
     pub(super) fn store_queued_blocks(&mut self, world: &mut World) {
         let fault = self.options.fault;
+        let deferred_max = match self.options.engine {
+            // Full blocks stand for large ones, so that a run has both kinds.
+            Engine::Redb => DEFERRED_BLOCK_MAX.min(self.options.config.block_size - 1),
+            Engine::Map => 0,
+        };
         let process = self.process();
         process.is_storing = false;
         let group = std::mem::take(&mut process.block_queue);
         let payloads: Vec<Payload> = group.iter().map(|(block, ..)| block.clone()).collect();
-        let results = process.files.store(&payloads);
+        let results = process.files.store_or_defer(&payloads, deferred_max);
         let count = results.len();
         world.trace.record(world.now, format_args!("{count} blocks stored"));
         for ((_, pin, then, mut waiter), result) in group.into_iter().zip(results) {
             match result {
-                Ok(()) => {
+                Ok(deferred) => {
+                    waiter.deferred = deferred;
                     waiter._pin = (fault != Some(PlantedFault::NoBlockPin)).then_some(pin);
                     self.enqueue_batch(world, then, waiter);
                 }
@@ -263,13 +280,14 @@ impl Host {
     /// The writer: commits all waiting batches in one transaction.
     pub(super) fn commit_queued_batches(&mut self, world: &mut World) {
         let process = self.process();
-        let mut group = CommitGroup::default();
+        let (mut group, mut blocks) = (CommitGroup::default(), Vec::new());
         while !group.is_full(false)
-            && let Some((batch, waiter)) = process.commit_queue.pop_front()
+            && let Some((batch, mut waiter)) = process.commit_queue.pop_front()
         {
+            blocks.extend(waiter.deferred.take());
             group.push(batch, waiter);
         }
-        let committed = process.db.commit(group.batches());
+        let committed = process.db.commit_with_blocks(group.batches(), &blocks);
         world.stats.commits += 1;
         let count = group.batches().len();
         world.trace.record(world.now, format_args!("{count} batches committed"));

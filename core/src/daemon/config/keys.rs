@@ -144,7 +144,7 @@ pub(super) const TOP_LEVEL: Section = Section {
             "data_fsync",
             Value("\"batch\""),
             "\"batch\"",
-            "Sync data blocks to disk before acknowledging a write: `\"batch\"` syncs concurrent writes together, `\"each\"` syncs every file separately. `\"off\"` disables syncing: a power failure can lose acknowledged data on this node.",
+            "Sync data blocks to disk before acknowledging a write: `\"batch\"` syncs concurrent writes together, and blocks of up to 64 KiB with the metadata. `\"each\"` syncs every file separately. `\"off\"` disables syncing: a power failure can lose acknowledged data on this node.",
         ),
         key(
             "block_size",

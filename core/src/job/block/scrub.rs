@@ -261,13 +261,17 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         let is_requested = control.has_requested(&row);
         let target = if is_requested { None } else { row.scheduled_hash(cx.now().wall, interval) };
         let page = list_next_blocks(cx, view, &row, target).await?;
-        for block in &page {
+        let sorted = match page.len() {
+            0 | 1 => page.clone(),
+            _ => cx.run_chore(BlockChore::Sort(page.clone())).await?.into_files(),
+        };
+        for block in sorted {
             let began = cx.now().mono;
             row.checked += 1;
-            row.bad_blocks += u64::from(!verify_block(cx, view, *block).await?);
-            row.after = Some(*block);
+            row.bad_blocks += u64::from(!verify_block(cx, view, block).await?);
             yield_to_requests(cx, WorkKind::Maintenance, began, REST_FACTOR).await;
         }
+        row.after = page.last().copied().or(row.after);
         let caught_up = page.len() < PAGE_BLOCKS;
         row.ended = caught_up && target.is_none();
         if row != before {

@@ -17,8 +17,8 @@ use crate::{
 /// Blocks per [`check_sample`]. If one of 12 data directories is lost, a sample misses it once in 16 times.
 const SAMPLE_SIZE: usize = 32;
 
-/// Files that are moved between two rests. Each is read and written as a whole.
-const MOVES_PER_STEP: usize = 16;
+/// Files that are moved between two rests. Each is read and written as a whole, and each step lists a whole folder.
+const MOVES_PER_STEP: usize = 64;
 
 /// Failed moves that a rebalance logs as errors.
 const ERRORS_LOGGED: u64 = 10;
@@ -102,7 +102,7 @@ async fn list_missing(cx: Cx, view: &View, blocks: Vec<Hash>) -> Result<Vec<Hash
 pub(super) async fn rebalance_page(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerError> {
     let after = Hash::from_slice(&row.after);
     let files = cx.run_chore(BlockChore::List { after, limit: MOVES_PER_STEP }).await?.into_files();
-    for file in &files {
+    for file in &cx.run_chore(BlockChore::Sort(files.clone())).await?.into_files() {
         row.checked += 1;
         match cx.run_chore(BlockChore::Rebalance(*file)).await {
             Ok(ChoreReport::Moved(moved)) => row.repaired += u64::from(moved),

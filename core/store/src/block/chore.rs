@@ -13,6 +13,9 @@ pub enum BlockChore {
         after: Option<Hash>,
         limit: usize,
     },
+    /// Sort blocks by the position of their files on the disks, so that a hard disk reads them in one sweep →
+    /// [`ChoreReport::Files`].
+    Sort(Vec<Hash>),
     /// Verify one block against its hash. A damaged file is quarantined (set aside). Quarantined files are removed if
     /// the block is intact again → [`ChoreReport::Checked`].
     Verify(Hash),
@@ -35,7 +38,6 @@ pub enum BlockChore {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChoreReport {
-    /// In order of hash.
     Files(Vec<Hash>),
     Checked(BlockHealth),
     /// The state before any action.
@@ -44,7 +46,7 @@ pub enum ChoreReport {
 }
 
 impl ChoreReport {
-    /// The report of [`BlockChore::List`]. Panics on any other, as does the method below: it would be a bug.
+    /// The report of [`BlockChore::List`] or [`BlockChore::Sort`]. Panics on any other, as does the method below: it would be a bug.
     pub fn into_files(self) -> Vec<Hash> {
         let Self::Files(files) = self else { self.panic_wrong_report("List") };
         files

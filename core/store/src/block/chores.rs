@@ -1,6 +1,6 @@
 //! Maintenance of block files: listing, verifying, moving between directories.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mews_base::{error::PeerError, id::Hash};
@@ -8,7 +8,7 @@ use mews_base::{error::PeerError, id::Hash};
 use super::{
     BlockEncoding,
     chore::{BlockChore, BlockHealth, ChoreReport},
-    dirs::{LEAF_DIR_COUNT, leaf_number, parse_file_name},
+    dirs::{leaf_number, parse_file_name, parse_folder_name},
     disk::DiskError,
     encoding::{self, BLOCK_MAX},
     files::{BlockStore, DataFsync, ReferenceCheck, to_peer_error},
@@ -25,6 +25,7 @@ impl BlockStore {
             BlockChore::List { after, limit } => {
                 self.list_blocks(*after, *limit).map(ChoreReport::Files)
             }
+            BlockChore::Sort(blocks) => Ok(ChoreReport::Files(self.sort_by_position(blocks))),
             BlockChore::Verify(hash) => self.verify(*hash).map(ChoreReport::Checked),
             BlockChore::VerifyAndSync(hash) => {
                 self.verify_and_sync(*hash).map(ChoreReport::Checked)
@@ -36,58 +37,67 @@ impl BlockStore {
         }
     }
 
-    /// Hashes in order. Only one leaf folder and the page are in memory at a time: with a thousand million blocks,
-    /// about 15,000 names.
+    /// Hashes in order. Only the page is in memory, however large a folder is.
     fn list_blocks(&self, after: Option<Hash>, limit: usize) -> Result<Vec<Hash>, PeerError> {
-        let mut page = Vec::new();
-        let mut leaf = after.map_or(0, |after| usize::from(leaf_number(after)));
-        let mut branch = None;
-        let mut present = [false; 256];
-        while leaf < LEAF_DIR_COUNT && page.len() < limit {
-            let number = u16::try_from(leaf).expect("below LEAVES");
-            let [first, second] = number.to_be_bytes();
-            if branch != Some(first) {
-                branch = Some(first);
-                present = self.list_leaf_dirs(first)?;
+        let mut page = BTreeSet::new();
+        // Adds the files of a folder to the page, and returns its subfolders.
+        let scan = |page: &mut BTreeSet<Hash>, folder: String, prefix: &[u8]| {
+            let mut subfolders = Vec::new();
+            let scanned = self.dirs.disk.scan(&folder, &mut |name, _| {
+                subfolders.extend(parse_folder_name(name));
+                // A file in the wrong folder is not ours: no lookup would find it by its name.
+                let is_new = |hash: &Hash| hash.0.starts_with(prefix) && Some(*hash) > after;
+                page.extend(parse_file_name(name).filter(is_new));
+                if page.len() > limit {
+                    page.pop_last();
+                }
+            });
+            scanned.map(|()| subfolders).map_err(|error| to_peer_error(&folder, error))
+        };
+        let first_leaf = after.map_or(0, leaf_number);
+        for first in first_leaf.to_be_bytes()[0]..=u8::MAX {
+            let mut leaves = BTreeSet::new();
+            for (index, dir) in self.dirs.dirs.iter().enumerate() {
+                let seconds = scan(&mut page, dir.branch_path(first), &[first])?.into_iter();
+                leaves.extend(seconds.map(|second| (u16::from_be_bytes([first, second]), index)));
             }
-            if present[usize::from(second)] {
-                let found = self.list_blocks_in_leaf(number)?;
-                let new = found.into_iter().filter(|hash| after.is_none_or(|after| *hash > after));
-                page.extend(new.take(limit - page.len()));
+            for (leaf, dir) in leaves.split_off(&(first_leaf, 0)) {
+                if page.len() == limit && page.last().is_none_or(|last| leaf_number(*last) < leaf) {
+                    break;
+                }
+                scan(&mut page, self.dirs.dirs[dir].leaf_path(leaf), &leaf.to_be_bytes())?;
             }
-            leaf += 1;
+            if page.len() == limit {
+                break;
+            }
         }
-        Ok(page)
+        Ok(page.into_iter().collect())
     }
 
-    /// Which leaf folders a branch has, in any data directory.
-    fn list_leaf_dirs(&self, first: u8) -> Result<[bool; 256], PeerError> {
-        let mut present = [false; 256];
-        for dir in &self.dirs.dirs {
-            let path = dir.branch_path(first);
-            for entry in self.dirs.disk.list(&path).map_err(|error| to_peer_error(&path, error))? {
-                let name = entry.name.as_str();
-                if name.len() == 2
-                    && let Ok(second) = u8::from_str_radix(name, 16)
-                {
-                    present[usize::from(second)] = true;
+    /// Takes the positions from the folders, because a `stat` of each file would cause the seeks that this is to save.
+    /// Blocks with an unknown position come first.
+    fn sort_by_position(&self, blocks: &[Hash]) -> Vec<Hash> {
+        let mut positions: BTreeMap<Hash, Option<(usize, u64)>> =
+            blocks.iter().map(|hash| (*hash, None)).collect();
+        for (index, dir) in self.dirs.dirs.iter().enumerate() {
+            for folder in blocks.iter().map(|hash| dir.folder_path(*hash)).collect::<BTreeSet<_>>()
+            {
+                let scanned = self.dirs.disk.scan(&folder, &mut |name, position| {
+                    if let Some(known) =
+                        parse_file_name(name).and_then(|hash| positions.get_mut(&hash))
+                    {
+                        *known = Some((index, position));
+                    }
+                });
+                // The work on its blocks meets the same error, and reports it.
+                if let Err(error) = scanned {
+                    log::debug!("{folder}: {error}");
                 }
             }
         }
-        Ok(present)
-    }
-
-    fn list_blocks_in_leaf(&self, leaf: u16) -> Result<BTreeSet<Hash>, PeerError> {
-        let mut hashes = BTreeSet::new();
-        for dir in &self.dirs.dirs {
-            let path = dir.leaf_path(leaf);
-            let entries =
-                self.dirs.disk.list(&path).map_err(|error| to_peer_error(&path, error))?;
-            let found = entries.iter().filter_map(|entry| parse_file_name(&entry.name));
-            // A file in the wrong folder is not ours: no lookup would find it by its name.
-            hashes.extend(found.filter(|hash| leaf_number(*hash) == leaf));
-        }
-        Ok(hashes)
+        let mut sorted = blocks.to_vec();
+        sorted.sort_by_key(|hash| positions[hash]);
+        sorted
     }
 
     fn verify(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
@@ -106,14 +116,14 @@ impl BlockStore {
         }
     }
 
-    fn verify_and_sync(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
+    pub(super) fn verify_and_sync(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
         let health = self.verify(hash)?;
         if health != BlockHealth::Sound || self.fsync == DataFsync::Off {
             return Ok(health);
         }
-        for (dir, _, file) in self.dirs.candidate_paths(hash) {
+        for (dir, form, file) in self.dirs.candidate_paths(hash) {
             if self.modified_time(&file)?.is_some() {
-                self.make_durable(dir, hash, &file)?;
+                self.make_durable(dir, hash, form, &file)?;
             }
         }
         Ok(health)
@@ -132,7 +142,7 @@ impl BlockStore {
         let preferred = self.dirs.rank_dirs(hash)[0];
         let target = if first.dir == preferred {
             // The file may be new, or from a time without syncs.
-            self.make_durable(first.dir, hash, &first.file)?;
+            self.make_durable(first.dir, hash, first.form, &first.file)?;
             first.dir
         } else {
             match self.dirs.space_budget().allocate(hash, first.stored.len() as u64, &[]) {
@@ -182,6 +192,8 @@ impl BlockStore {
                 copies.push(BlockCopy { dir, form, file, stored });
             }
         }
+        let order = self.dirs.rank_dirs(hash);
+        copies.sort_by_key(|copy| order.iter().position(|dir| *dir == copy.dir));
         Ok(copies)
     }
 }

@@ -2,21 +2,28 @@
 //!
 //! ```text
 //! DIR/mews-marker               tells the directory from the empty mount point of an unmounted disk
-//! DIR/blocks/ab/cd/<64 hex>     a block, plain; with .zst, compressed; with the suffix .corrupted, damaged; with .orphan, orphaned
+//! DIR/blocks/ab/<64 hex>        a block, plain; with .zst, compressed; with the suffix .corrupted, damaged; with .orphan, orphaned
+//! DIR/blocks/ab/cd/<64 hex>     the same, in a directory that release 0.1.0 or 0.2.0 has used
 //! DIR/tmp/<64 hex>.<n>          being written; wiped at every start
 //! ```
+//!
+//! `ab` is a *branch* folder, `cd` a *leaf* folder. A directory with leaves keeps them for new blocks, so that the earlier
+//! release finds those after a downgrade. Lookups try both places, because operators may move files between directories.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
 };
 
-use mews_base::id::Hash;
+use mews_base::{error::PeerError, id::Hash};
 
 use super::{
     BlockEncoding,
     disk::{Disk, DiskError, INODES_PER_BLOCK},
-    files::{BlockStoreError, DataDir},
+    files::{BlockStoreError, DataDir, to_peer_error},
 };
 
 /// Suffix of damaged files.
@@ -26,7 +33,10 @@ pub(super) const CORRUPTED_SUFFIX: &str = ".corrupted";
 pub(super) const ORPHAN_SUFFIX: &str = ".orphan";
 
 /// The number of leaf folders `ab/cd` in a data directory.
-pub(super) const LEAF_DIR_COUNT: usize = 1 << 16;
+const LEAF_DIR_COUNT: usize = 1 << 16;
+
+/// The number of branch folders `ab`. With ten million blocks, each has 39,000 entries, which file systems index.
+const BRANCH_DIR_COUNT: usize = 1 << 8;
 
 const MARKER_FILE: &str = "mews-marker";
 const MARKER_TEXT: &[u8] =
@@ -37,26 +47,57 @@ pub(super) struct BlockDir {
     capacity: u64,
     pub(super) read_only: bool,
     placement_key: u64,
-    /// A bit for each leaf folder whose own name, and those of its parents, are known to be durable.
-    durable_leaves: Vec<AtomicU64>,
+    /// Whether new blocks go into leaf folders.
+    has_leaves: bool,
+    /// Whether [`Disk::sync_file_system`] works for it.
+    is_watched: bool,
+    /// A bit for each leaf and each branch folder whose own name, and those of its parents, are known to be durable.
+    durable_folders: Vec<AtomicU64>,
     /// Whether the last write to it has failed.
     pub(super) is_failing: AtomicBool,
+    has_failed_sync: AtomicBool,
 }
 
 impl BlockDir {
-    fn new(dir: DataDir) -> Self {
-        let digest = Hash::of(dir.path.as_bytes());
-        Self {
-            placement_key: first_u64(&digest.0),
-            path: dir.path,
+    fn open(disk: &dyn Disk, dir: &DataDir) -> Result<Self, DiskError> {
+        let folders = LEAF_DIR_COUNT + BRANCH_DIR_COUNT;
+        Ok(Self {
+            placement_key: first_u64(&Hash::of(dir.path.as_bytes()).0),
+            path: dir.path.clone(),
             capacity: dir.capacity.max(1),
             read_only: dir.read_only,
-            durable_leaves: (0..LEAF_DIR_COUNT / 64).map(|_| AtomicU64::new(0)).collect(),
+            has_leaves: has_leaf_folders(disk, &dir.path)?,
+            is_watched: !dir.read_only && disk.watch_file_system(&dir.path)?,
+            durable_folders: (0..folders / 64).map(|_| AtomicU64::new(0)).collect(),
             is_failing: AtomicBool::new(false),
-        }
+            has_failed_sync: AtomicBool::new(false),
+        })
     }
 
-    pub(super) fn blocks_path(&self) -> String {
+    /// Whether a sync has failed in this process. The kernel may then have dropped writes that its cache still shows, and
+    /// reports success for them from now on.
+    pub(super) fn has_failed_sync(&self) -> bool {
+        self.has_failed_sync.load(Relaxed)
+    }
+
+    /// Whether a checkpoint can make the files of this directory durable.
+    pub(super) fn can_defer(&self) -> bool {
+        self.is_watched && !self.has_failed_sync()
+    }
+
+    /// Remembers a failed sync, and returns its error. A file that was removed meanwhile is no failure of the disk.
+    pub(super) fn record_failed_sync(&self, error: DiskError) -> PeerError {
+        if error != DiskError::NotFound && !self.has_failed_sync.swap(true, Relaxed) {
+            self.is_failing.store(true, Relaxed);
+            log::error!(
+                "cannot sync data directory {}: {error}. Check the kernel log (`dmesg`) for disk errors",
+                self.path
+            );
+        }
+        to_peer_error(&self.path, error)
+    }
+
+    fn blocks_path(&self) -> String {
         format!("{}/blocks", self.path)
     }
 
@@ -71,33 +112,93 @@ impl BlockDir {
         format!("{}/blocks/{first:02x}/{second:02x}", self.path)
     }
 
-    /// The path of a block's file, whether it exists or not.
+    /// The folder of a new file of this block.
+    pub(super) fn folder_path(&self, hash: Hash) -> String {
+        self.folder_path_in(self.has_leaves, hash)
+    }
+
+    fn folder_path_in(&self, is_leaf: bool, hash: Hash) -> String {
+        if is_leaf { self.leaf_path(leaf_number(hash)) } else { self.branch_path(hash.0[0]) }
+    }
+
+    /// The path of a new file of this block.
     pub(super) fn file_path(&self, hash: Hash, form: BlockEncoding) -> String {
-        let suffix = match form {
-            BlockEncoding::Plain => "",
-            BlockEncoding::Zstd => ".zst",
-        };
-        format!("{}/{hash}{suffix}", self.leaf_path(leaf_number(hash)))
+        join_file_name(&self.folder_path(hash), hash, form)
     }
 
     pub(super) fn tmp_path(&self) -> String {
         format!("{}/tmp", self.path)
     }
 
-    pub(super) fn is_leaf_durable(&self, leaf: u16) -> bool {
-        self.durable_leaves[usize::from(leaf) / 64].load(Relaxed) & (1 << (leaf % 64)) != 0
+    /// The folders whose sync makes the name of this file durable.
+    pub(super) fn list_unsynced_folders(&self, hash: Hash, file: &str) -> Vec<String> {
+        let mut folders = vec![self.folder_path_in(self.is_in_leaf(hash, file), hash)];
+        let (word, bit) = self.find_folder_bit(hash, file);
+        if word.load(Relaxed) & bit == 0 {
+            folders.extend([self.branch_path(hash.0[0]), self.blocks_path()]);
+        }
+        folders
     }
 
-    pub(super) fn set_leaf_durable(&self, leaf: u16) {
-        self.durable_leaves[usize::from(leaf) / 64].fetch_or(1 << (leaf % 64), Relaxed);
+    /// Call after the sync of [`BlockDir::list_unsynced_folders`].
+    pub(super) fn set_folder_durable(&self, hash: Hash, file: &str) {
+        let (word, bit) = self.find_folder_bit(hash, file);
+        word.fetch_or(bit, Relaxed);
     }
+
+    fn find_folder_bit(&self, hash: Hash, file: &str) -> (&AtomicU64, u64) {
+        let number = if self.is_in_leaf(hash, file) {
+            usize::from(leaf_number(hash))
+        } else {
+            LEAF_DIR_COUNT + usize::from(hash.0[0])
+        };
+        (&self.durable_folders[number / 64], 1 << (number % 64))
+    }
+
+    fn is_in_leaf(&self, hash: Hash, file: &str) -> bool {
+        file.rsplit_once('/').is_some_and(|(folder, _)| folder == self.leaf_path(leaf_number(hash)))
+    }
+}
+
+fn join_file_name(folder: &str, hash: Hash, form: BlockEncoding) -> String {
+    match form {
+        BlockEncoding::Plain => format!("{folder}/{hash}"),
+        BlockEncoding::Zstd => format!("{folder}/{hash}.zst"),
+    }
+}
+
+/// The byte that a branch or leaf folder is named after; `None` for any other name.
+pub(super) fn parse_folder_name(name: &str) -> Option<u8> {
+    (name.len() == 2).then(|| u8::from_str_radix(name, 16).ok()).flatten()
+}
+
+/// The numbers of the branch folders of a data directory, in order.
+fn list_branches(disk: &dyn Disk, dir: &str) -> Result<BTreeSet<u8>, DiskError> {
+    let mut branches = BTreeSet::new();
+    disk.scan(&format!("{dir}/blocks"), &mut |name, _| branches.extend(parse_folder_name(name)))?;
+    Ok(branches)
+}
+
+/// Judges by the first branch with any contents: leaves are never removed.
+fn has_leaf_folders(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
+    for first in list_branches(disk, dir)? {
+        let (mut has_leaf, mut has_file) = (false, false);
+        disk.scan(&format!("{dir}/blocks/{first:02x}"), &mut |name, _| {
+            has_leaf |= parse_folder_name(name).is_some();
+            has_file |= parse_file_name(name).is_some();
+        })?;
+        if has_leaf || has_file {
+            return Ok(has_leaf);
+        }
+    }
+    Ok(false)
 }
 
 pub(super) fn leaf_number(hash: Hash) -> u16 {
     u16::from_be_bytes([hash.0[0], hash.0[1]])
 }
 
-/// The block that a file in a leaf folder belongs to, set aside or not; `None` for a foreign file.
+/// The block that a file belongs to, set aside or not; `None` for a foreign file.
 pub(super) fn parse_file_name(name: &str) -> Option<Hash> {
     let (hex, rest) = name.split_at_checked(64)?;
     let rest = rest.strip_suffix(ORPHAN_SUFFIX).unwrap_or(rest);
@@ -106,17 +207,16 @@ pub(super) fn parse_file_name(name: &str) -> Option<Hash> {
 }
 
 pub fn has_block_files(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
-    let blocks = format!("{dir}/blocks");
-    for branch in disk.list(&blocks)? {
-        let branch = format!("{blocks}/{}", branch.name);
-        for leaf in disk.list(&branch)? {
-            let files = disk.list(&format!("{branch}/{}", leaf.name))?;
-            if files.iter().any(|file| parse_file_name(&file.name).is_some()) {
-                return Ok(true);
-            }
-        }
+    let mut folders: Vec<String> =
+        list_branches(disk, dir)?.iter().map(|first| format!("{dir}/blocks/{first:02x}")).collect();
+    let mut has_file = false;
+    while !has_file && let Some(folder) = folders.pop() {
+        disk.scan(&folder, &mut |name, _| {
+            folders.extend(parse_folder_name(name).map(|_| format!("{folder}/{name}")));
+            has_file |= parse_file_name(name).is_some();
+        })?;
     }
-    Ok(false)
+    Ok(has_file)
 }
 
 pub(super) struct BlockDirs {
@@ -144,6 +244,7 @@ impl BlockDirs {
                 return Err(BlockStoreError::DuplicateDir { path: dir.path.clone() });
             }
         }
+        let mut opened = Vec::with_capacity(dirs.len());
         for dir in &dirs {
             let (path, marker) = (dir.path.clone(), format!("{}/{MARKER_FILE}", dir.path));
             let failed = |error| BlockStoreError::Disk { path: dir.path.clone(), error };
@@ -155,9 +256,9 @@ impl BlockDirs {
             if !dir.read_only {
                 prepare_data_dir(&*disk, &path, has_marker).map_err(failed)?;
             }
+            opened.push(BlockDir::open(&*disk, dir).map_err(failed)?);
         }
-        let dirs = dirs.into_iter().map(BlockDir::new).collect();
-        Ok(Self { disk, dirs, reserve })
+        Ok(Self { disk, dirs: opened, reserve })
     }
 
     /// The directories in the block's order of preference. Writable ones come first, by weighted rendezvous hashing
@@ -181,13 +282,17 @@ impl BlockDirs {
 
     /// Every path at which a file of this block may be, likeliest first.
     pub(super) fn candidate_paths(&self, hash: Hash) -> Vec<(usize, BlockEncoding, String)> {
-        let forms = [BlockEncoding::Plain, BlockEncoding::Zstd];
-        let order = self.rank_dirs(hash).into_iter();
-        order
-            .flat_map(|index| {
-                forms.map(|form| (index, form, self.dirs[index].file_path(hash, form)))
-            })
-            .collect()
+        let order = self.rank_dirs(hash);
+        let mut paths = Vec::with_capacity(4 * order.len());
+        for is_usual in [true, false] {
+            for index in &order {
+                let dir = &self.dirs[*index];
+                let folder = dir.folder_path_in(dir.has_leaves == is_usual, hash);
+                let forms = [BlockEncoding::Plain, BlockEncoding::Zstd];
+                paths.extend(forms.map(|form| (*index, form, join_file_name(&folder, hash, form))));
+            }
+        }
+        paths
     }
 
     /// The space that may still be used, for each directory.

@@ -91,6 +91,11 @@ pub trait Disk: Send + Sync {
     fn create_direct(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
         self.create(path, bytes)
     }
+    /// Replaces the bytes of an existing file, in the space that it has. Not yet durable.
+    fn overwrite(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.stat(path)?.ok_or(DiskError::NotFound)?;
+        self.create(path, bytes)
+    }
     /// Makes the bytes of these files durable. They are in one data directory, hence on one file system, so that one
     /// flush of the device can serve them all.
     fn sync(&self, paths: &[String]) -> Result<(), DiskError>;
@@ -105,6 +110,16 @@ pub trait Disk: Send + Sync {
     /// Makes the names in these directories durable. The root is the empty path. All directories of one call are on one
     /// file system, except a data directory and its parent.
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError>;
+    /// Prepares [`Disk::sync_file_system`] for a data directory, before blocks are written to it. False if its file
+    /// system has no reliable call for that.
+    fn watch_file_system(&self, _dir: &str) -> Result<bool, DiskError> {
+        Ok(false)
+    }
+    /// Makes all files and folders of a watched data directory durable. Fails if a write has been lost since the last
+    /// call, even if another sync has reported that.
+    fn sync_file_system(&self, _dir: &str) -> Result<(), DiskError> {
+        Err(DiskError::Other("its file system is not watched".to_owned()))
+    }
     /// Creates a directory and its missing parents. Idempotent. Not yet durable: the name of a directory is, once its
     /// parent has been through [`Disk::sync_dirs`].
     fn create_dir(&self, path: &str) -> Result<(), DiskError>;
@@ -116,6 +131,12 @@ pub trait Disk: Send + Sync {
     fn unlink(&self, path: &str) -> Result<(), DiskError>;
     /// The entries of a directory, subdirectories included, in any order. Empty if the directory does not exist.
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError>;
+    /// Like [`Disk::list`], but reads no inode and keeps no entry in memory. `visit` gets each name, and a number that
+    /// grows with the file's position on the disk as far as that is known.
+    fn scan(&self, path: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), DiskError> {
+        self.list(path)?.iter().for_each(|entry| visit(&entry.name, 0));
+        Ok(())
+    }
     fn space(&self, path: &str) -> Result<Space, DiskError>;
     /// The number of files and folders that blocks may still use. Some inodes stay free, because a start needs them.
     fn count_spare_inodes(&self, _path: &str) -> Result<u64, DiskError> {

@@ -5,21 +5,17 @@
 //! - a file under a block's name that does not hold that block is never returned: every read is verified;
 //! - a block that is pinned, or that a row counts, is never unlinked.
 //!
-//! After a crash, some files may be orphans: no row counts them. See `orphans`.
+//! After a crash, some files may be orphans: no row counts them. See `orphans`. `write` stores blocks, and `deferred` syncs
+//! those that the journal keeps until then.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-};
+use std::sync::{Arc, atomic::AtomicU64};
 
 pub use super::pins::BlockPin;
 use super::{
     BlockEncoding, Payload,
-    dirs::{BlockDir, BlockDirs, CORRUPTED_SUFFIX, ORPHAN_SUFFIX, SpaceBudget, leaf_number},
-    disk::{Disk, DiskError, SYNCFS_FILES_MIN},
+    chore::BlockHealth,
+    dirs::{BlockDirs, CORRUPTED_SUFFIX, ORPHAN_SUFFIX},
+    disk::{Disk, DiskError},
     encoding::{BLOCK_MAX, decode_block},
     pins::PinCounts,
 };
@@ -40,7 +36,8 @@ pub struct DataDir {
 /// When blocks become durable: `data_fsync` in the configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataFsync {
-    /// Blocks that arrive together share their syncs. An acknowledged block survives power loss.
+    /// Blocks that arrive together share their syncs, and small ones use the journal's. An acknowledged block survives
+    /// power loss.
     #[default]
     Batch,
     /// Each block has a sync of its own. An acknowledged block survives power loss.
@@ -92,28 +89,11 @@ pub struct BlockStore {
     pub(super) pins: Arc<PinCounts>,
     pub(super) fsync: DataFsync,
     /// Makes the names of temporary files unique.
-    next_tmp_id: AtomicU64,
+    pub(super) next_tmp_id: AtomicU64,
     metrics: Arc<Metrics>,
 }
 
-/// A block's file that is written, but not yet synced and renamed into place.
-struct StagedFile {
-    /// Its index in the group.
-    index: usize,
-    hash: Hash,
-    /// The temporary file; `None` if a sound file existed before.
-    tmp: Option<String>,
-    file: String,
-}
-
-impl StagedFile {
-    /// The file that has the bytes now.
-    fn current_path(&self) -> &String {
-        self.tmp.as_ref().unwrap_or(&self.file)
-    }
-}
-
-enum FileState {
+pub(super) enum FileState {
     Missing,
     Damaged(String),
     Intact(Payload),
@@ -159,41 +139,6 @@ impl BlockStore {
     /// The index of the data directory that a block belongs to. If that one is full or fails, another one takes it.
     pub fn preferred_dir(&self, hash: Hash) -> usize {
         self.dirs.rank_dirs(hash)[0]
-    }
-
-    /// Stores blocks, with shared syncs unless configured otherwise, and returns a result for each, in order. An
-    /// existing file is compared, and synced like a new one: it may be from a write that was never acknowledged.
-    ///
-    /// Errors: [`PeerError::Full`] if only the reserve is left, [`PeerError::Disk`].
-    pub fn store(&self, blocks: &[Payload]) -> Vec<Result<(), PeerError>> {
-        let _pins: Vec<BlockPin> = blocks.iter().map(|block| self.pin(block.hash())).collect();
-        match self.fsync {
-            DataFsync::Batch | DataFsync::Off => self.store_group(blocks),
-            DataFsync::Each => blocks
-                .iter()
-                .flat_map(|block| self.store_group(std::slice::from_ref(block)))
-                .collect(),
-        }
-    }
-
-    /// Whether this data directory cannot be written to. If its last write has failed, this writes a test file: other
-    /// writes may not follow soon.
-    pub fn is_dir_failing(&self, path: &str) -> bool {
-        let failed = |dir: &&BlockDir| dir.path == path && dir.is_failing.load(Relaxed);
-        self.dirs.dirs.iter().filter(failed).any(|dir| {
-            let fails = self.write_test_file(dir).is_err();
-            dir.is_failing.store(fails, Relaxed);
-            fails
-        })
-    }
-
-    fn write_test_file(&self, dir: &BlockDir) -> Result<(), DiskError> {
-        let tmp = format!("{}/trial.{}", dir.tmp_path(), self.next_tmp_id.fetch_add(1, Relaxed));
-        let disk = &self.dirs.disk;
-        let written =
-            disk.create(&tmp, b"trial").and_then(|()| disk.sync(std::slice::from_ref(&tmp)));
-        self.remove_tmp_file(&tmp);
-        written
     }
 
     /// Reads a block and verifies it. The result is in [`BlockEncoding::Plain`].
@@ -243,6 +188,22 @@ impl BlockStore {
             self.restore_orphan(*hash)
         };
         blocks.iter().map(has_file).collect()
+    }
+
+    /// Which of these blocks have a file that other nodes may rely on. A power failure can leave a torn file of a write that
+    /// was never acknowledged. So a file is verified and synced, unless the node [has accepted](crate::read::has_accepted_block) it.
+    pub fn holds_blocks(
+        &self,
+        blocks: &[Hash],
+        is_accepted: &dyn Fn(Hash) -> Result<bool, StoreError>,
+    ) -> Result<Vec<bool>, PeerError> {
+        let mut held = self.has_files(blocks)?;
+        for (hash, held) in blocks.iter().zip(&mut held).filter(|(_, held)| **held) {
+            if !is_accepted(*hash)? {
+                *held = self.verify_and_sync(*hash)? == BlockHealth::Sound;
+            }
+        }
+        Ok(held)
     }
 
     /// Unlinks blocks that a commit has [reaped](crate::Applied::reaped), after that commit. Pinned blocks stay, as do
@@ -319,7 +280,7 @@ impl BlockStore {
         Ok(false)
     }
 
-    fn read_and_verify(
+    pub(super) fn read_and_verify(
         &self,
         hash: Hash,
         form: BlockEncoding,
@@ -363,216 +324,6 @@ impl BlockStore {
                 log::error!("{file}: {reason}; cannot set it aside: {error}");
                 None
             }
-        }
-    }
-
-    fn store_group(&self, blocks: &[Payload]) -> Vec<Result<(), PeerError>> {
-        let mut results = vec![Ok(()); blocks.len()];
-        let mut first_indexes = BTreeMap::new();
-        let mut budget = self.dirs.space_budget();
-        let mut by_dir: BTreeMap<usize, Vec<StagedFile>> = BTreeMap::new();
-        // In a small group, each file waits for the device anyway. A slow device gets large groups, and writes their
-        // files in parallel.
-        let is_direct = self.fsync != DataFsync::Off && blocks.len() < SYNCFS_FILES_MIN;
-        for (index, block) in blocks.iter().enumerate() {
-            if first_indexes.contains_key(&block.hash()) {
-                continue;
-            }
-            first_indexes.insert(block.hash(), index);
-            match self.stage_block(index, block, &mut budget, is_direct) {
-                Ok((dir, staged)) => by_dir.entry(dir).or_default().push(staged),
-                Err(error) => results[index] = Err(error),
-            }
-        }
-        // One directory after the other, so that a failing disk fails only its own blocks.
-        for (dir, staged_files) in by_dir {
-            let durable = self.fsync != DataFsync::Off;
-            let committed = self.commit_files(dir, staged_files, durable);
-            let fails = committed.iter().any(|(_, result)| result.is_err());
-            self.dirs.dirs[dir].is_failing.store(fails, Relaxed);
-            for (index, result) in committed {
-                results[index] = result;
-            }
-        }
-        for (index, block) in blocks.iter().enumerate() {
-            let first = first_indexes[&block.hash()];
-            results[index] = results[first].clone();
-        }
-        results
-    }
-
-    /// Finds the block, or creates a temporary file for it.
-    fn stage_block(
-        &self,
-        index: usize,
-        block: &Payload,
-        budget: &mut SpaceBudget,
-        is_direct: bool,
-    ) -> Result<(usize, StagedFile), PeerError> {
-        let hash = block.hash();
-        if let Some((dir, file)) = self.find_intact_file(block) {
-            return Ok((dir, StagedFile { index, hash, tmp: None, file }));
-        }
-        let (form, bytes) = block.stored_bytes();
-        let (mut failure, mut refused) = (PeerError::Full, Vec::new());
-        while let Some(dir) = budget.allocate(hash, bytes.len() as u64, &refused) {
-            match self.write_tmp_file(index, dir, hash, form, bytes, is_direct) {
-                Ok(staged) => return Ok((dir, staged)),
-                // The disk is dead, read-only or full: the next directory takes the block.
-                Err(error) => {
-                    let failing = &self.dirs.dirs[dir];
-                    // Once for each failure of the directory, not for each block.
-                    if !failing.is_failing.swap(true, Relaxed) {
-                        log::error!("data directory {}: {error}", failing.path);
-                    }
-                    refused.push(dir);
-                    failure = error;
-                }
-            }
-        }
-        Err(failure)
-    }
-
-    fn write_tmp_file(
-        &self,
-        index: usize,
-        dir: usize,
-        hash: Hash,
-        form: BlockEncoding,
-        bytes: &[u8],
-        is_direct: bool,
-    ) -> Result<StagedFile, PeerError> {
-        let block_dir = &self.dirs.dirs[dir];
-        let tmp =
-            format!("{}/{hash}.{}", block_dir.tmp_path(), self.next_tmp_id.fetch_add(1, Relaxed));
-        let create = if is_direct { Disk::create_direct } else { Disk::create };
-        if let Err(error) = create(&*self.dirs.disk, &tmp, bytes) {
-            self.remove_tmp_file(&tmp);
-            return Err(to_peer_error(&tmp, error));
-        }
-        self.metrics.blocks.bytes_written.add(bytes.len() as u64);
-        Ok(StagedFile { index, hash, tmp: Some(tmp), file: block_dir.file_path(hash, form) })
-    }
-
-    /// The path of a sound file of this block, if any. Compares its bytes, so that a new upload replaces a file that
-    /// has been damaged since.
-    fn find_intact_file(&self, block: &Payload) -> Option<(usize, String)> {
-        let (form, bytes) = block.stored_bytes();
-        let mut places = self.dirs.candidate_paths(block.hash()).into_iter();
-        let (dir, _, file) = places.find(|(_, found, file)| {
-            if *found == form {
-                self.dirs.disk.read(file).is_ok_and(|stored| stored == **bytes)
-            } else {
-                matches!(self.read_and_verify(block.hash(), *found, file), Ok(FileState::Intact(_)))
-            }
-        })?;
-        Some((dir, file))
-    }
-
-    /// Makes the staged files of one directory durable and visible: sync, rename, sync the folders.
-    fn commit_files(
-        &self,
-        dir: usize,
-        mut staged_files: Vec<StagedFile>,
-        durable: bool,
-    ) -> Vec<(usize, Result<(), PeerError>)> {
-        let disk = &*self.dirs.disk;
-        if durable {
-            let written: Vec<String> =
-                staged_files.iter().map(|staged| staged.current_path().clone()).collect();
-            if let Err(error) = disk.sync(&written) {
-                // It is unknown which files are durable, and a second sync could falsely succeed.
-                let error = to_peer_error(&self.dirs.dirs[dir].path, error);
-                for tmp in staged_files.iter().filter_map(|staged| staged.tmp.as_ref()) {
-                    self.remove_tmp_file(tmp);
-                }
-                return staged_files.iter().map(|file| (file.index, Err(error.clone()))).collect();
-            }
-        }
-        let mut results = Vec::with_capacity(staged_files.len());
-        staged_files.retain(|staged| match self.rename_into_place(dir, staged) {
-            Ok(()) => true,
-            Err(error) => {
-                results.push((staged.index, Err(to_peer_error(&staged.file, error))));
-                false
-            }
-        });
-        let synced = if durable { self.sync_folders(dir, &staged_files) } else { Ok(()) };
-        results.extend(staged_files.iter().map(|staged| (staged.index, synced.clone())));
-        results
-    }
-
-    fn rename_into_place(&self, dir: usize, staged: &StagedFile) -> Result<(), DiskError> {
-        let Some(tmp) = &staged.tmp else { return Ok(()) };
-        let disk = &*self.dirs.disk;
-        let renamed = match disk.rename(tmp, &staged.file) {
-            Err(DiskError::NotFound) => {
-                let leaf = self.dirs.dirs[dir].leaf_path(leaf_number(staged.hash));
-                disk.create_dir(&leaf).and_then(|()| disk.rename(tmp, &staged.file))
-            }
-            done => done,
-        };
-        if renamed.is_err() {
-            self.remove_tmp_file(tmp);
-        }
-        renamed
-    }
-
-    /// Makes the names of these files durable. Also syncs the folders above, unless this process has done so: another
-    /// writer, or an earlier process, may have created a folder without syncing it.
-    fn sync_folders(&self, dir: usize, staged_files: &[StagedFile]) -> Result<(), PeerError> {
-        let block_dir = &self.dirs.dirs[dir];
-        let failed = |error| to_peer_error(&block_dir.path, error);
-        let files: Vec<String> = staged_files.iter().map(|staged| staged.file.clone()).collect();
-        self.dirs.disk.sync_renamed(&files).map_err(failed)?;
-        let mut leaves: Vec<u16> =
-            staged_files.iter().map(|staged| leaf_number(staged.hash)).collect();
-        leaves.sort_unstable();
-        leaves.dedup();
-        let mut folders: Vec<String> =
-            leaves.iter().map(|leaf| block_dir.leaf_path(*leaf)).collect();
-
-        let new = leaves.iter().filter(|leaf| !block_dir.is_leaf_durable(**leaf));
-        let mut branches: Vec<u8> = new.map(|leaf| leaf.to_be_bytes()[0]).collect();
-        branches.dedup();
-        if !branches.is_empty() {
-            folders.extend(branches.iter().map(|branch| block_dir.branch_path(*branch)));
-            folders.push(block_dir.blocks_path());
-        }
-        if folders.is_empty() {
-            return Ok(());
-        }
-        self.dirs.disk.sync_dirs(&folders).map_err(failed)?;
-        leaves.iter().for_each(|leaf| block_dir.set_leaf_durable(*leaf));
-        Ok(())
-    }
-
-    /// Stores a copy of a block in a directory, durably whatever is configured.
-    pub(super) fn store_copy(
-        &self,
-        dir: usize,
-        hash: Hash,
-        form: BlockEncoding,
-        bytes: &[u8],
-    ) -> Result<(), PeerError> {
-        let staged = self.write_tmp_file(0, dir, hash, form, bytes, false)?;
-        self.commit_file(dir, staged)
-    }
-
-    /// Makes an existing file durable, whatever is configured.
-    pub(super) fn make_durable(&self, dir: usize, hash: Hash, file: &str) -> Result<(), PeerError> {
-        self.commit_file(dir, StagedFile { index: 0, hash, tmp: None, file: file.to_owned() })
-    }
-
-    fn commit_file(&self, dir: usize, staged: StagedFile) -> Result<(), PeerError> {
-        self.commit_files(dir, vec![staged], true).pop().map_or(Ok(()), |(_, result)| result)
-    }
-
-    /// Removes a temporary file. If that fails, the next start wipes it.
-    fn remove_tmp_file(&self, tmp: &str) {
-        match self.dirs.disk.unlink(tmp) {
-            Ok(()) | Err(DiskError::NotFound) => {}
-            Err(error) => log::warn!("{tmp}: {error}; it is deleted at the next start"),
         }
     }
 }

@@ -40,6 +40,16 @@ struct Inode {
     bytes: Vec<u8>,
     durable: Option<Vec<u8>>,
     modified: u64,
+    /// A failed sync has dropped the write of `bytes`. Later syncs succeed without writing them, as on Linux.
+    is_write_lost: bool,
+}
+
+impl Inode {
+    fn sync(&mut self) {
+        if !self.is_write_lost && self.durable.as_ref() != Some(&self.bytes) {
+            self.durable = Some(self.bytes.clone());
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -208,6 +218,7 @@ impl MemDiskState {
                 inode.bytes = torn_contents(inode, seed);
                 inode.durable = Some(inode.bytes.clone());
             }
+            inode.is_write_lost = false;
         }
         self.names.clone_from(&names);
         self.durable_names = names;
@@ -272,7 +283,8 @@ impl Disk for MemDisk {
         }
         let free = state.free_bytes();
         let fits = usize::try_from(free).unwrap_or(usize::MAX).min(bytes.len());
-        let inode = Inode { bytes: bytes[..fits].to_vec(), durable: None, modified: state.clock };
+        let (written, modified) = (bytes[..fits].to_vec(), state.clock);
+        let inode = Inode { bytes: written, durable: None, modified, is_write_lost: false };
         let number = state.next_inode;
         state.next_inode += 1;
         state.inodes.insert(number, inode);
@@ -285,6 +297,47 @@ impl Disk for MemDisk {
         self.create(path, bytes)
     }
 
+    fn overwrite(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        let mut state = self.lock();
+        state.count_operation()?;
+        let room = state.free_bytes().saturating_add(state.find_inode(path)?.bytes.len() as u64);
+        if room < bytes.len() as u64 {
+            return Err(DiskError::NoSpace);
+        }
+        if let Some(NameEntry::File(inode)) = state.names.get(path).copied()
+            && let Some(inode) = state.inodes.get_mut(&inode)
+        {
+            (inode.bytes, inode.is_write_lost) = (bytes.to_vec(), false);
+        }
+        Ok(())
+    }
+
+    fn watch_file_system(&self, _dir: &str) -> Result<bool, DiskError> {
+        Ok(true)
+    }
+
+    /// Each data directory counts as a file system of its own.
+    fn sync_file_system(&self, dir: &str) -> Result<(), DiskError> {
+        let mut state = self.lock();
+        let result = state.count_operation();
+        let MemDiskState { names, durable_names, inodes, .. } = &mut *state;
+        let prefix = format!("{dir}/");
+        let inside = || names.iter().filter(|(name, _)| name.starts_with(&prefix));
+        for (_, entry) in inside() {
+            if let NameEntry::File(inode) = entry
+                && let Some(inode) = inodes.get_mut(inode)
+            {
+                inode.is_write_lost |= result.is_err();
+                inode.sync();
+            }
+        }
+        if result.is_ok() {
+            durable_names.retain(|name, _| !name.starts_with(&prefix));
+            durable_names.extend(inside().map(|(name, entry)| (name.clone(), *entry)));
+        }
+        result
+    }
+
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
         let mut state = self.lock();
         for path in paths {
@@ -293,7 +346,7 @@ impl Disk for MemDisk {
             if let Some(NameEntry::File(inode)) = state.names.get(path).copied()
                 && let Some(inode) = state.inodes.get_mut(&inode)
             {
-                inode.durable = Some(inode.bytes.clone());
+                inode.sync();
             }
         }
         Ok(())
@@ -397,6 +450,15 @@ impl Disk for MemDisk {
                 NameEntry::Dir => DirEntry { name: base_name(name), len: 0, modified: 0 },
             })
             .collect())
+    }
+
+    /// Files lie in the order of their creation.
+    fn scan(&self, path: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), DiskError> {
+        for (name, entry) in dir_children(&self.lock().names, path) {
+            let position = if let NameEntry::File(inode) = entry { *inode } else { 0 };
+            visit(&base_name(name), position);
+        }
+        Ok(())
     }
 
     fn space(&self, _path: &str) -> Result<Space, DiskError> {

@@ -3,6 +3,7 @@
 
 pub mod chore;
 mod chores;
+pub mod deferred;
 pub mod dirs;
 pub mod disk;
 pub mod encoding;
@@ -12,6 +13,7 @@ mod orphans;
 mod pins;
 #[cfg(test)]
 mod tests;
+pub mod write;
 
 use bytes::Bytes;
 use mews_base::id::Hash;

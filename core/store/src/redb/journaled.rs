@@ -3,10 +3,12 @@
 use std::sync::{MutexGuard, PoisonError};
 
 use ::redb::{Durability, StorageBackend, WriteTransaction};
+use mews_base::id::Hash;
 
 use super::{Db, Format, engine_error};
 use crate::{
-    Batch, JOURNAL_KEY, Outcome, Snapshot, StoreError, Table,
+    Batch, JOURNAL_KEY, Snapshot, StoreError, Table,
+    block::deferred::{DeferredBlock, DeferredFile},
     journal::{self, RecoveredJournal, RunId, SyncPolicy},
 };
 
@@ -17,6 +19,8 @@ const IDLE_TICKS_MAX: u32 = 10;
 /// The journal of an open database.
 pub(super) struct Journal {
     file: Box<dyn StorageBackend>,
+    /// The files of the blocks in its records that are not durable yet.
+    pub(super) deferred: Vec<DeferredFile>,
     run: RunId,
     /// Whether each record is synced before its transaction is committed.
     syncs_each: bool,
@@ -34,34 +38,11 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Adds the batches that were applied in this transaction. If there is no room, the transaction becomes a checkpoint
-    /// instead. After an error, it must not be committed, and neither must any other.
-    pub fn append(
-        &mut self,
-        batches: &[Batch],
-        outcomes: &[Result<Outcome, StoreError>],
-        transaction: &mut WriteTransaction,
-    ) -> Result<(), StoreError> {
-        let number = self.last_record + 1;
-        let position = JournalPosition { number, run: Some(self.run) };
-        write_position(transaction, Format::CURRENT, position)?;
-        let applied = journal::applied_batches(batches, outcomes);
-        let record = journal::encode_record(&self.run, number, &applied);
-        let end = self.write_offset + record.len() as u64;
-        (self.last_record, self.idle_ticks) = (number, 0);
-        if end > self.len {
-            transaction.set_quick_repair(true);
-            // If this commit fails, the process writes no more.
-            self.rewind();
-            return Ok(());
-        }
-        self.write(|journal| {
-            journal.file.write(journal.write_offset, &record)?;
-            if journal.syncs_each { journal.file.sync_data() } else { Ok(()) }
-        })?;
-        self.write_offset = end;
-        self.changes += applied.iter().map(|(batch, _)| batch.ops.len()).sum::<usize>();
-        transaction.set_durability(Durability::None).map_err(engine_error)
+    /// The bytes of the file up to the end of the last record.
+    pub(super) fn read_used_bytes(&self) -> std::io::Result<Vec<u8>> {
+        let mut bytes = vec![0; usize::try_from(self.write_offset).map_err(std::io::Error::other)?];
+        self.file.read(0, &mut bytes)?;
+        Ok(bytes)
     }
 
     /// Writes or syncs the file, unless that has failed before.
@@ -89,9 +70,9 @@ impl Journal {
 
 /// The last journal record that a database contains.
 #[derive(Clone, Copy)]
-struct JournalPosition {
-    /// The number of the last record.
-    number: u64,
+pub(super) struct JournalPosition {
+    /// The number of the last record, or of the checkpoint after it.
+    pub(super) number: u64,
     /// `None` in a new database, and in format 1.
     run: Option<RunId>,
 }
@@ -112,7 +93,7 @@ impl JournalPosition {
     }
 
     /// Whether this is the journal that the database needs. The first format does not name its run.
-    fn matches_journal(self, journal: &RecoveredJournal<'_>) -> bool {
+    pub(super) fn matches_journal(self, journal: &RecoveredJournal<'_>) -> bool {
         self.run.is_none_or(|run| journal.run_id().is_none_or(|written| written == run))
     }
 }
@@ -125,6 +106,12 @@ fn write_position(
     let position =
         JournalPosition { run: position.run.filter(|_| format.has_journal_run_id()), ..position };
     format.put_meta(transaction, JOURNAL_KEY, &position.encode()).map_err(engine_error)
+}
+
+pub(super) fn undecodable_record_error(number: u64, error: &std::io::Error) -> StoreError {
+    StoreError::Engine(format!(
+        "record {number} was written by another version of Mews, which is needed once more ({error})"
+    ))
 }
 
 /// The result of a replay.
@@ -143,6 +130,47 @@ impl Db {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Makes a transaction and its blocks durable by the journal. Without a journal or room in it, the transaction becomes a
+    /// checkpoint instead. After an error, it must not be committed, and neither must any other.
+    pub(super) fn prepare_commit(
+        &self,
+        journal: Option<&mut Journal>,
+        applied: &[(&Batch, Option<Hash>)],
+        mut blocks: &[DeferredBlock],
+        transaction: &mut WriteTransaction,
+    ) -> Result<(), StoreError> {
+        let Some(journal) = journal else {
+            transaction.set_quick_repair(true);
+            return self.sync_blocks(None, blocks);
+        };
+        if !journal.syncs_each {
+            self.sync_blocks(None, std::mem::take(&mut blocks))?;
+        }
+        let number = journal.last_record + 1;
+        let position = JournalPosition { number, run: Some(journal.run) };
+        write_position(transaction, Format::CURRENT, position)?;
+        let payloads: Vec<_> = blocks.iter().map(|deferred| &deferred.block).collect();
+        let record = journal::encode_record(&journal.run, number, applied, &payloads);
+        let end = journal.write_offset + record.len() as u64;
+        if end > journal.len {
+            self.sync_blocks(Some(journal), blocks)?;
+            transaction.set_quick_repair(true);
+            (journal.last_record, journal.idle_ticks) = (number, 0);
+            // If this commit fails, the process writes no more.
+            journal.rewind();
+            return Ok(());
+        }
+        (journal.last_record, journal.idle_ticks) = (number, 0);
+        journal.write(|journal| {
+            journal.file.write(journal.write_offset, &record)?;
+            if journal.syncs_each { journal.file.sync_data() } else { Ok(()) }
+        })?;
+        journal.write_offset = end;
+        journal.changes += applied.iter().map(|(batch, _)| batch.ops.len()).sum::<usize>();
+        journal.deferred.extend(blocks.iter().map(|deferred| deferred.file.clone()));
+        transaction.set_durability(Durability::None).map_err(engine_error)
+    }
+
     /// Commits through this journal from now on. The file must be [`journal::empty_journal`] and durable.
     pub fn begin_journal(
         &self,
@@ -156,6 +184,7 @@ impl Db {
         self.commit_position(JournalPosition { number: last_record, run: Some(run) })?;
         *self.lock_journal() = Some(Journal {
             file: Box::new(file),
+            deferred: Vec::new(),
             run,
             syncs_each: syncs == SyncPolicy::EachRecord,
             last_record,
@@ -168,7 +197,7 @@ impl Db {
         Ok(())
     }
 
-    fn read_journal_position(&self) -> Result<JournalPosition, StoreError> {
+    pub(super) fn read_journal_position(&self) -> Result<JournalPosition, StoreError> {
         let value = self.snapshot()?.get(Table::Meta, JOURNAL_KEY)?;
         let Some(value) = value else { return Ok(JournalPosition { number: 0, run: None }) };
         JournalPosition::decode(&value).ok_or_else(|| StoreError::Damaged {
@@ -183,7 +212,8 @@ impl Db {
     }
 
     /// Applies the records of the last run's journal that this database lacks. No new journal may have begun.
-    /// The old one must be kept until [`Db::end_journal`] has made the result durable.
+    /// Then [its blocks](Db::list_journaled_blocks) must be written again. The old journal must be kept until
+    /// [`Db::end_journal`] has made the result durable.
     pub fn replay(
         &self,
         journal: Option<RecoveredJournal<'_>>,
@@ -201,20 +231,15 @@ impl Db {
             None => return Ok(JournalReplay::Records { count, is_complete: whole }),
         };
         let mut records = journal.records.clone();
-        for (number, batches) in &mut records {
+        for (number, record) in &mut records {
             if number <= last {
                 continue;
             }
             if number > last + 1 {
                 return Ok(JournalReplay::Foreign);
             }
-            let batches = batches.map_err(|error| {
-                let reason = format!(
-                    "record {number} was written by another version of Mews, which is needed once more ({error})"
-                );
-                StoreError::Engine(reason)
-            })?;
-            let outcomes = self.apply_and_commit(&batches, |transaction, _| {
+            let batches = record.map_err(|error| undecodable_record_error(number, &error))?.batches;
+            let outcomes = self.apply_and_commit(&batches, true, |transaction, _| {
                 write_position(transaction, self.format, JournalPosition { number, ..position })?;
                 transaction.set_durability(Durability::None).map_err(engine_error)
             })?;
@@ -232,7 +257,7 @@ impl Db {
         Ok(JournalReplay::Records { count, is_complete: whole })
     }
 
-    /// Makes the database durable, so that the next record is written to the beginning of the journal. Does nothing if
+    /// Makes the deferred blocks and then the database durable, so that the next record is written to the beginning of the journal. Does nothing if
     /// there are no records.
     ///
     /// # Errors
@@ -268,6 +293,12 @@ impl Db {
         let Some(journal) = &mut *journal else { return Ok(()) };
         journal.idle_ticks = journal.idle_ticks.saturating_add(1);
         if journal.idle_ticks > IDLE_TICKS_MAX {
+            if let Err(error) = self.sync_blocks(Some(journal), &[]) {
+                // The journal keeps the blocks and still has room, so the disk may recover before the next attempt.
+                log::error!("no checkpoint: {error}");
+                journal.idle_ticks = 0;
+                return Ok(());
+            }
             self.checkpoint_journal(journal)
         } else if journal.idle_ticks == 1 && !journal.syncs_each {
             journal.write(|journal| journal.file.sync_data())
@@ -281,6 +312,7 @@ impl Db {
     pub fn end_journal(&self) -> Result<(), StoreError> {
         // Locked until the journal is gone, so that no commit gets into it after the last checkpoint.
         let mut journal = self.lock_journal();
+        self.sync_blocks(journal.as_mut(), &[])?;
         let number = match &*journal {
             Some(journal) => journal.last_record,
             None => self.read_journal_position()?.number,
@@ -292,8 +324,11 @@ impl Db {
 
     fn checkpoint_journal(&self, journal: &mut Journal) -> Result<(), StoreError> {
         if !journal.is_empty() {
-            let (number, run) = (journal.last_record, Some(journal.run));
+            self.sync_blocks(Some(journal), &[])?;
+            // A number without a record tells a replay that the blocks of the earlier records are durable.
+            let (number, run) = (journal.last_record + 1, Some(journal.run));
             self.commit_position(JournalPosition { number, run })?;
+            journal.last_record = number;
             journal.rewind();
         }
         Ok(())

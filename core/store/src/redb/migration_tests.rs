@@ -204,8 +204,7 @@ fn a_snapshot_before_the_migration_has_the_earlier_format() {
     db.commit(&[put_object(OBJECT_COUNT)]).expect("committed");
     db.end_journal().expect("ended");
     let copied = TestDisk::default();
-    crate::copy::copy_database(&db.snapshot().unwrap(), copied.clone(), &mut || {})
-        .expect("copied");
+    crate::copy::copy_database(&db, copied.clone(), &mut || {}).expect("copied");
     let snapshot = open_db(&copied);
     assert_eq!(snapshot.format(), Format(1));
     assert_eq!(snapshot.boot_count(), db.boot_count(), "by that, a start notices the restore");

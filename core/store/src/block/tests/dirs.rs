@@ -177,3 +177,63 @@ fn failed_block_write_falls_back_to_the_next_directory() {
     let (in_a, in_b) = (files_in(&disk, "a"), files_in(&disk, "b"));
     assert!(in_a > 0 && in_b > 0 && in_a + in_b == 8, "{in_a} and {in_b}");
 }
+
+/// Moves a block's file to where release 0.2.0 has it.
+fn move_to_leaf(disk: &MemDisk, hash: Hash) -> String {
+    let file = block_path(disk, hash);
+    let (branch, name) = file.rsplit_once('/').unwrap();
+    let moved = format!("{branch}/{}/{name}", &name[2..4]);
+    disk.create_dir(moved.rsplit_once('/').unwrap().0).unwrap();
+    disk.rename(&file, &moved).unwrap();
+    moved
+}
+
+#[test]
+fn directory_of_an_earlier_release_keeps_its_leaf_folders() {
+    let disk = Arc::new(MemDisk::new());
+    store_all(&open_one_dir(&disk), &test_blocks(0..1));
+    move_to_leaf(&disk, test_block(0).hash());
+    assert_eq!(crate::block::dirs::has_block_files(&*disk, "data"), Ok(true));
+    let files = open_one_dir(&disk);
+    store_all(&files, &test_blocks(0..2));
+    let hex = test_block(1).hash().to_string();
+    assert_eq!(
+        block_path(&disk, test_block(1).hash()),
+        format!("data/blocks/{}/{}/{hex}", &hex[..2], &hex[2..4])
+    );
+    assert_eq!(files_in(&disk, "data"), 2);
+    disk.crash(&mut Seed::new([1; 32]));
+    test_blocks(0..2).iter().for_each(|block| assert_loads(&open_one_dir(&disk), block));
+}
+
+#[test]
+fn blocks_in_branch_and_leaf_folders_are_listed_loaded_and_reaped() {
+    let disk = Arc::new(MemDisk::new());
+    let files = open_one_dir(&disk);
+    let blocks: Vec<Payload> = (0..600).map(tiny_block).collect();
+    store_all(&files, &blocks);
+    let mut hashes: Vec<Hash> = blocks.iter().map(Payload::hash).collect();
+    hashes.iter().step_by(2).for_each(|hash| drop(move_to_leaf(&disk, *hash)));
+    hashes.sort_unstable();
+    for (at, after) in hashes.iter().enumerate() {
+        assert_eq!(list_page(&files, Some(*after), 2), hashes[at + 1..hashes.len().min(at + 3)]);
+    }
+    blocks.iter().for_each(|block| assert_loads(&files, block));
+    assert_eq!(files.unlink_reaped(&hashes, &no_refs), Ok(600));
+    assert_eq!(crate::block::dirs::has_block_files(&*disk, "data"), Ok(false));
+}
+
+#[test]
+fn blocks_are_sorted_by_their_position_on_the_disk() {
+    let disk = Arc::new(MemDisk::new());
+    let files = open_one_dir(&disk);
+    store_all(&files, &test_blocks(1..9));
+    // The first has no file.
+    let in_disk_order: Vec<Hash> = test_blocks(0..9).iter().map(Payload::hash).collect();
+    let mut hashes = in_disk_order.clone();
+    hashes.sort_unstable();
+    assert_eq!(
+        files.run_chore(&BlockChore::Sort(hashes), &no_refs),
+        Ok(ChoreReport::Files(in_disk_order))
+    );
+}

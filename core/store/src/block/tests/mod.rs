@@ -101,7 +101,7 @@ fn compressed_and_plain_blocks_round_trip() {
     assert_eq!(names.len(), 3, "two blocks and the marker: {names:?}");
     assert!(names.iter().any(|name| name.ends_with(&format!("/{}.zst", test_block(0).hash()))));
     let hex = test_block(1).hash().to_string();
-    assert!(names.contains(&format!("data/blocks/{}/{}/{hex}", &hex[..2], &hex[2..4])));
+    assert!(names.contains(&format!("data/blocks/{}/{hex}", &hex[..2])));
     assert_eq!(files.load(test_block(2).hash()), Err(PeerError::Missing));
 }
 
@@ -383,16 +383,16 @@ fn block_group_shares_syncs_in_crash_safe_order() {
     let expected = "\
 create d/tmp/93d5
 create d/tmp/812b
-sync d/tmp/93d5 d/tmp/812b
-rename d/bloc/93/d5/93d5
-create_dir d/bloc/93/d5
-rename d/bloc/93/d5/93d5
-rename d/bloc/81/2b/812b
-create_dir d/bloc/81/2b
-rename d/bloc/81/2b/812b
-sync_dirs d/bloc/81/2b d/bloc/93/d5 d/bloc/81 d/bloc/93 d/bloc
-sync d/bloc/93/d5/93d5
-sync_dirs d/bloc/93/d5";
+rename d/bloc/93/93d5
+create_dir d/bloc/93
+rename d/bloc/93/93d5
+rename d/bloc/81/812b
+create_dir d/bloc/81
+rename d/bloc/81/812b
+sync d/bloc/93/93d5 d/bloc/81/812b
+sync_dirs d/bloc d/bloc/81 d/bloc/93
+sync d/bloc/93/93d5
+sync_dirs d/bloc/93";
     assert_eq!(log.join("\n"), expected);
 }
 
@@ -410,11 +410,57 @@ fn data_fsync_each_syncs_every_block_and_off_syncs_none() {
 fn failed_sync_fails_all_blocks_and_leaves_no_files() {
     let disk = Arc::new(MemDisk::new());
     let files = open_one_dir(&disk);
-    // Two creates, then the syncs.
-    disk.fail_at_step(disk.steps() + 3, false);
+    // Each file is created, and renamed twice around the creation of its folder. Then come the syncs.
+    disk.fail_at_step(disk.steps() + 9, false);
     for result in files.store(&test_blocks(0..2)) {
         assert!(matches!(result, Err(PeerError::Disk(_))), "{result:?}");
     }
     assert_eq!(disk.list_files(), ["data/mews-marker"]);
     store_all(&files, &test_blocks(0..2));
+}
+
+/// The old file may be sound although it cannot be read now.
+#[test]
+fn existing_file_is_replaced_only_by_a_synced_one() {
+    let disk = Arc::new(RecordingDisk { space: 1 << 40, ..RecordingDisk::default() });
+    let files =
+        BlockStore::open(disk.clone(), vec![data_dir("d", 1)], store_options(DataFsync::Batch))
+            .unwrap();
+    store_all(&files, &test_blocks(0..1));
+    disk.disk.damage_file(&block_path(&disk.disk, test_block(0).hash()), |bytes| bytes.clear());
+    disk.log.lock().unwrap().clear();
+    store_all(&files, &test_blocks(0..1));
+    let expected =
+        ["create d/tmp/93d5", "sync d/tmp/93d5", "rename d/bloc/93/93d5", "sync_dirs d/bloc/93"];
+    assert_eq!(*disk.log.lock().unwrap(), expected);
+}
+
+#[test]
+fn only_small_blocks_with_batched_syncs_are_deferred() {
+    let is_deferred = |disk: Arc<dyn Disk>, fsync, deferred_max| {
+        let files = BlockStore::open(disk, vec![data_dir("d", 1)], store_options(fsync)).unwrap();
+        files.store_or_defer(&test_blocks(0..1), deferred_max).remove(0).unwrap().is_some()
+    };
+    let disk = || Arc::new(MemDisk::new());
+    assert!(is_deferred(disk(), DataFsync::Batch, 3000));
+    assert!(!is_deferred(disk(), DataFsync::Batch, 2999));
+    assert!(!is_deferred(disk(), DataFsync::Each, 3000));
+    assert!(!is_deferred(disk(), DataFsync::Off, 3000));
+    let unwatched = Arc::new(RecordingDisk { space: 1 << 40, ..RecordingDisk::default() });
+    assert!(!is_deferred(unwatched, DataFsync::Batch, 3000));
+}
+
+#[test]
+fn torn_file_of_an_unacknowledged_write_is_not_held() {
+    let disk = Arc::new(MemDisk::new());
+    let files = open_one_dir(&disk);
+    assert!(files.store_or_defer(&test_blocks(0..2), 3000).iter().all(Result::is_ok));
+    let hashes: Vec<Hash> = test_blocks(0..3).iter().map(Payload::hash).collect();
+    disk.damage_file(&block_path(&disk, hashes[0]), |bytes| bytes.clear());
+    assert_eq!(files.holds_blocks(&hashes, &|_| Ok(true)), Ok(vec![true, true, false]));
+    assert_eq!(files.holds_blocks(&hashes, &no_refs), Ok(vec![false, true, false]));
+    for seed in 0..8 {
+        disk.crash(&mut Seed::new([seed; 32]));
+        assert_loads(&open_one_dir(&disk), &test_block(1));
+    }
 }

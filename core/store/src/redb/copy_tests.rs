@@ -1,0 +1,74 @@
+//! Copies of a database that is being written.
+
+use super::*;
+use crate::copy::copy_database;
+
+fn fill_database(count: u64) -> Db {
+    let db = open_db(&TestDisk::default());
+    let batches: Vec<Batch> = (0..count).map(|n| put_batch(&format!("{n:04}"), 1)).collect();
+    db.commit(&batches).expect("committed");
+    db
+}
+
+/// All rows as stored, except those of [`Table::Meta`], which marks a copy.
+fn list_rows(db: &Db) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
+    let (snapshot, mut rows) = (db.snapshot().unwrap(), Vec::new());
+    for table in Table::ALL.into_iter().filter(|table| *table != Table::Meta) {
+        for (key, value) in snapshot.raw_rows(table).unwrap().map(Result::unwrap) {
+            rows.push((table, key.value().to_vec(), value.value().to_vec()));
+        }
+    }
+    rows
+}
+
+#[test]
+fn copy_equals_the_database_at_its_last_step() {
+    let (db, copied, mut steps) = (fill_database(1000), TestDisk::default(), 1);
+    let mut write = || {
+        steps += 1;
+        // On both sides of the cursor: new objects, replaced ones, and removed rows.
+        for name in [steps, 500 + steps, 990 - steps].map(|n| format!("{n:04}")) {
+            let (table, key) = (Table::Object, named_key(&format!("{:04}", 100 + steps)));
+            let remove = Batch::new(Timestamp(1), vec![Op::Remove { table, key }]);
+            db.commit(&[put_batch(&name, steps), put_batch(&format!("{name}+"), 1), remove])
+                .unwrap();
+        }
+    };
+    copy_database(&db, copied.clone(), &mut write).expect("copied");
+    assert!(steps > 5, "only {steps} steps");
+    assert!(list_rows(&open_db(&copied)) == list_rows(&db));
+}
+
+#[test]
+fn copy_that_falls_behind_the_writer_is_finished_from_one_state() {
+    let (db, copied, mut states) = (fill_database(500), TestDisk::default(), Vec::new());
+    let mut write = || {
+        let at = states.len() as u64 + 2;
+        let batches: Vec<Batch> = (0..500).map(|n| put_batch(&format!("{n:04}"), at)).collect();
+        db.commit(&batches).unwrap();
+        states.push(list_rows(&db));
+    };
+    copy_database(&db, copied.clone(), &mut write).expect("copied");
+    assert!(states.len() > 2 && list_rows(&open_db(&copied)) == states[0]);
+    assert!(db.lock_change_log().is_none());
+}
+
+#[test]
+fn writes_during_a_copy_reuse_the_pages_of_the_database() {
+    let db = fill_database(1000);
+    let count_pages = || db.database.begin_write().unwrap().stats().unwrap().allocated_pages();
+    let (before, mut most, mut commits) = (count_pages(), 0, 0);
+    let mut write = || {
+        for _ in 0..10 {
+            commits += 1;
+            db.commit(&[put_batch("rewritten", commits)]).unwrap();
+        }
+        most = most.max(count_pages());
+    };
+    copy_database(&db, TestDisk::default(), &mut write).expect("copied");
+    // Without reuse, each commit takes several pages.
+    assert!(
+        commits > 50 && most < before + commits,
+        "{before} pages, {most} after {commits} commits"
+    );
+}
