@@ -166,7 +166,8 @@ impl<R: Runtime> Host<R> {
 
     /// Answers reads that take microseconds immediately; `None` for others.
     pub fn try_read_inline(&self, at: NodeId, read: &Read) -> Option<Result<Answer, PeerError>> {
-        let is_slow = || matches!(read, Read::Object { .. }) && self.page_cache_misses.are_recent();
+        let is_object = matches!(read, Read::Object { .. } | Read::ObjectDigest(_));
+        let is_slow = || is_object && self.page_cache_misses.are_recent();
         (at == self.id && read.is_point_read() && !is_slow()).then(|| rows::read(&self.db, read))
     }
 

@@ -7,6 +7,7 @@ use std::{
     io,
     net::{SocketAddr, TcpListener},
     os::fd::BorrowedFd,
+    panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
     task::{Context, Poll, ready},
     time::{self, Duration},
@@ -117,6 +118,14 @@ pub async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output 
         ready @ Poll::Ready(_) => ready,
     })
     .await
+}
+
+/// Polls a request's work within the task of its connection. A panic, which is logged already, ends only that work.
+pub fn poll_catching_panic<F>(work: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<()>
+where
+    F: Future<Output = ()> + ?Sized,
+{
+    catch_unwind(AssertUnwindSafe(|| work.poll(cx))).unwrap_or(Poll::Ready(()))
 }
 
 /// Lets the other tasks of this thread run.

@@ -4,7 +4,6 @@ use std::{
     convert::Infallible,
     future::Future,
     io,
-    panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -38,7 +37,7 @@ use crate::{
         body_reader::BodyReader,
         request_client::{ConnectionSlot, RequestClient, TaskResponse, TaskResponseBody},
     },
-    runtime::Runtime,
+    runtime::{Runtime, poll_catching_panic},
 };
 
 /// Serves the requests of one connection.
@@ -77,6 +76,7 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
                     busy,
                     response,
                     serving: None,
+                    has_body: false,
                     drains: false,
                     spare_headers,
                 };
@@ -105,6 +105,7 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
             busy: Some(busy),
             response: Ok(response),
             serving,
+            has_body: meta.framing != Framing::None,
             drains: drain > 0,
             spare_headers,
         }
@@ -159,8 +160,9 @@ type RequestFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub struct ResponseFuture<R: Runtime> {
     busy: Option<BusyGuard<R>>,
     response: Result<oneshot::Receiver<TaskResponse>, Reject>,
-    /// The work, until it has begun.
+    /// The work, while it runs in the connection's task.
     serving: Option<RequestFuture>,
+    has_body: bool,
     /// Whether an unread rest of the request's body is read at the end.
     drains: bool,
     /// The request's emptied map. The response reuses its memory, and hyper then reuses it for the next request.
@@ -181,15 +183,27 @@ impl<R: Runtime> Drop for BusyGuard<R> {
 }
 
 impl<R: Runtime> ResponseFuture<R> {
-    /// Begins the work in the connection's own task. Requests that find all they need in memory end here. The others go
-    /// on in a task of their own, to their end, even if the client disconnects.
-    fn start_serving(&mut self, cx: &mut Context<'_>) {
-        let Some(mut serving) = self.serving.take() else { return };
-        // After a panic, which is logged already, the task sends no response.
-        let begun = catch_unwind(AssertUnwindSafe(|| serving.as_mut().poll(cx)));
-        if let (Ok(Poll::Pending), Some(busy)) = (begun, &self.busy) {
+    /// Runs the work in the connection's own task, which saves waking another. An upload goes on in a task of its own, so
+    /// that one core hashes while another receives.
+    fn advance_serving(&mut self, cx: &mut Context<'_>) {
+        self.serving.take_if(|serving| poll_catching_panic(serving.as_mut(), cx).is_ready());
+        if self.has_body {
+            self.detach_serving();
+        }
+    }
+
+    /// Lets unfinished work go on to its end in a task of its own.
+    fn detach_serving(&mut self) {
+        if let (Some(serving), Some(busy)) = (self.serving.take(), &self.busy) {
             busy.host.runtime.spawn(serving);
         }
+    }
+}
+
+/// hyper drops the future if the client disconnects. The work must still end in order.
+impl<R: Runtime> Drop for ResponseFuture<R> {
+    fn drop(&mut self) {
+        self.detach_serving();
     }
 }
 
@@ -197,7 +211,7 @@ impl<R: Runtime> Future for ResponseFuture<R> {
     type Output = Result<Response<OutgoingBody<R>>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.start_serving(cx);
+        self.advance_serving(cx);
         if self.busy.as_ref().is_some_and(|busy| busy.idle.unsent_continue().is_some()) {
             return Poll::Pending;
         }
@@ -205,6 +219,7 @@ impl<R: Runtime> Future for ResponseFuture<R> {
             Ok(answer) => ready!(Pin::new(answer).poll(cx)).ok(),
             Err(reject) => Some(reject_response(*reject)),
         };
+        self.detach_serving();
         let busy = self.busy.take().expect("polled after its end");
         // A task that ends without a response has panicked.
         let answer = answer.unwrap_or_else(|| reject_response(messages::INTERNAL_ERROR));

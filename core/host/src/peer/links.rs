@@ -8,7 +8,7 @@ use std::{
     net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
@@ -40,7 +40,7 @@ use crate::{
         response_or_busy,
         shared_connection::{LinkEvent, SharedConnection},
     },
-    runtime::{Deadline, Runtime, accept_next, race, sleep, yield_now},
+    runtime::{Deadline, Runtime, accept_next, poll_catching_panic, race, sleep, yield_now},
     start::machine::{configure_socket, random_bytes},
     system::read_tcp_buffer_max,
 };
@@ -284,6 +284,9 @@ const STEPS_PER_YIELD: usize = 16;
 /// What the kernel buffers beside the bytes in flight. Urgent frames cannot overtake it.
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
+/// Requests up to this size begin in the connection's loop. Longer ones would delay it, to verify a block or decode rows.
+const INLINE_REQUEST_MAX: usize = 2 << 10;
+
 /// The loop of a connection.
 struct LinkLoop<'a, R: Runtime> {
     host: &'a Arc<Host<R>>,
@@ -491,7 +494,7 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
 
     fn serve_request(&self, stream: StreamId, priority: Priority, message: Message) {
         let id = self.end.id().expect("requests come after the handshake");
-        let now = self.host.clock.now();
+        let (now, is_short) = (self.host.clock.now(), message.len() <= INLINE_REQUEST_MAX);
         match self.host.with_node(|node| node.serve_peer(now, id, message)) {
             PeerResponse::Reply(message) => {
                 drop(self.link.connection.respond(now, stream, message))
@@ -503,10 +506,16 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
                     background: priority == Priority::Background,
                     ..served.origin
                 });
-                let serving = self.host.runtime.spawn_cancellable(async move {
+                let mut serving = Box::pin(async move {
                     drive_task(&served.host, task, None).await;
                     drop(served);
                 });
+                // Most reads end here, without a task of the runtime, and their responses share one write.
+                let mut cx = Context::from_waker(Waker::noop());
+                if is_short && poll_catching_panic(serving.as_mut(), &mut cx).is_ready() {
+                    return;
+                }
+                let serving = self.host.runtime.spawn_cancellable(serving);
                 drop(self.link.connection.set_serving_task(stream, serving));
             }
         }
