@@ -140,11 +140,11 @@ impl Position {
 
     /// The position of an index shard of a bucket, and of all rows of its keys.
     pub fn of_shard(bucket: BucketId, shard: u16) -> Self {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&bucket.0);
         let shard = shard & !Self::VERSIONS_FLAG;
-        hasher.update(&shard.to_be_bytes());
-        let [high, low, ..] = *hasher.finalize().as_bytes();
+        let mut input = [0; size_of::<BucketId>() + 2];
+        input[..size_of::<BucketId>()].copy_from_slice(&bucket.0);
+        input[size_of::<BucketId>()..].copy_from_slice(&shard.to_be_bytes());
+        let [high, low, ..] = Hash::of(&input).0;
         let even = shard.to_be_bytes()[1].reverse_bits() ^ bucket.0[0];
         Self(u16::from_be_bytes([if shard < Self::FIRST_EVEN_SHARD { high } else { even }, low]))
     }

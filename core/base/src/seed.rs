@@ -15,10 +15,13 @@ impl Seed {
 
     pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
-        blake3::Hasher::new_keyed(&self.key)
-            .update(&self.counter.to_le_bytes())
-            .finalize_xof()
-            .fill(&mut bytes);
+        let counter = self.counter.to_le_bytes();
+        if N <= blake3::OUT_LEN {
+            // The same bytes, without the 2 KiB of a hasher.
+            bytes.copy_from_slice(&blake3::keyed_hash(&self.key, &counter).as_bytes()[..N]);
+        } else {
+            blake3::Hasher::new_keyed(&self.key).update(&counter).finalize_xof().fill(&mut bytes);
+        }
         self.counter += 1;
         bytes
     }

@@ -5,15 +5,9 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use time::{
-    Date, OffsetDateTime, PrimitiveDateTime, format_description::BorrowedFormatItem,
-    macros::format_description,
-};
+use time::{Date, OffsetDateTime};
 
 use crate::time::Timestamp;
-
-const AMZ_DATE_FORMAT: &[BorrowedFormatItem<'_>] =
-    format_description!("[year][month][day]T[hour][minute][second]Z");
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -95,11 +89,16 @@ pub fn parse_mail(text: &[u8]) -> Option<Timestamp> {
 
 /// Parses the format of `x-amz-date`.
 pub fn parse_amz(text: &[u8]) -> Option<Timestamp> {
-    // The parser would also accept a sign before the year.
-    if text.len() != 16 {
-        return None;
-    }
-    let at = PrimitiveDateTime::parse(std::str::from_utf8(text).ok()?, AMZ_DATE_FORMAT).ok()?;
+    // By hand, because each signed request has one, and the general parser is slow.
+    let [date @ .., b'T', h0, h1, m0, m1, s0, s1, b'Z'] = text else { return None };
+    let [y0, y1, y2, y3, mo0, mo1, d0, d1] = date else { return None };
+    let parse_pair = |high: &u8, low: &u8| {
+        (high.is_ascii_digit() && low.is_ascii_digit()).then(|| (high - b'0') * 10 + (low - b'0'))
+    };
+    let year = i32::from(parse_pair(y0, y1)?) * 100 + i32::from(parse_pair(y2, y3)?);
+    let month = parse_pair(mo0, mo1)?.try_into().ok()?;
+    let day = Date::from_calendar_date(year, month, parse_pair(d0, d1)?).ok()?;
+    let at = day.with_hms(parse_pair(h0, h1)?, parse_pair(m0, m1)?, parse_pair(s0, s1)?).ok()?;
     let seconds = u64::try_from(at.assume_utc().unix_timestamp()).ok()?;
     Some(Timestamp(seconds.checked_mul(1000)?))
 }

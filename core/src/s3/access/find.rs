@@ -64,8 +64,11 @@ pub(in crate::s3) fn decode_live_key(
 
 /// Decodes the row of an alias, and returns its bucket.
 fn decode_alias(value: Option<&[u8]>) -> Result<Option<BucketId>, PeerError> {
-    let row = value.map(|value| table::decode::<AliasRow>(Table::Alias, value));
-    Ok(row.transpose().map_err(PeerError::Store)?.and_then(|row| row.bucket.value))
+    thread_local! {
+        static ALIASES: RowCache<AliasRow> = const { RefCell::new(RecentCache::new()) };
+    }
+    let row = value.map(|value| decode_cached(&ALIASES, Table::Alias, value));
+    Ok(row.transpose()?.and_then(|row| row.bucket.value))
 }
 
 /// The source of a request's rows in the full-copy tables.

@@ -24,7 +24,7 @@ use crate::table::{
     lock::{DefaultRetention, Lock, ObjectLock, Period, RetentionMode},
     object::{BlockListRef, Content, ManifestRef, Meta, Sse, SseKey, VersionSlot},
     public::{Acl, Ownership, PublicAccessBlock},
-    summary::ObjectSummary,
+    summary::{ObjectSummary, decode_object_row},
     token,
     upload::{ManifestPart, RowRef, UploadOptions},
 };
@@ -489,6 +489,16 @@ fn any_full_meta() -> impl Strategy<Value = Meta> {
 }
 
 proptest! {
+    #[test]
+    fn object_rows_decode_equally_with_and_without_serde(any in any_object(), meta in any_full_meta()) {
+        for row in [ObjectRow::new(any.version, Content::Inline(meta)), any] {
+            let encoded = crate::table::encode(&row);
+            prop_assert_eq!(decode_object_row(&encoded), Ok(row));
+            prop_assert!(decode_object_row(&encoded[..encoded.len() - 1]).is_err());
+            prop_assert!(decode_object_row(&[&encoded[..], &[0]].concat()).is_err());
+        }
+    }
+
     #[test]
     fn object_summary_matches_the_fully_decoded_row(mut row in any_object(), full in any_full_meta(), late in option::of(any::<u64>())) {
         if let Content::Inline(meta) | Content::Blocks(meta, _) | Content::Parts(meta, _) = &mut row.content {

@@ -1,16 +1,19 @@
-//! The fields of an object row that a listing shows or that lead to its payload, read without a copy.
+//! Reads object rows without serde: the fields that a listing shows or that lead to the payload, and whole plain rows.
 //!
-//! A page has a thousand rows, and decoding them whole took a quarter of its time. A property test holds this to the
-//! same results as [`ObjectRow`](super::object::ObjectRow).
+//! A page has a thousand rows, and decoding them whole took a quarter of its time. Property tests hold this to the same
+//! results as the decoder of [`ObjectRow`].
 
 use mews_base::{
-    checksum::ChecksumKind,
+    checksum::{Checksum, ChecksumKind},
     id::VersionId,
     time::{Stamp, Timestamp},
 };
 use serde::{Deserialize, de::value::StrDeserializer};
 
-use super::ROW_VERSION;
+use super::{
+    ROW_VERSION,
+    object::{Content, Meta, ObjectRow},
+};
 use crate::{StoreError, Table};
 
 #[derive(Debug, Default)]
@@ -99,6 +102,47 @@ impl<'a> ObjectSummary<'a> {
     }
 }
 
+/// Decodes an object row. Serde takes a tenth of the time of a small GET for that, so the usual row of a small object is
+/// read directly.
+///
+/// # Errors
+/// [`StoreError::Damaged`] if it is no object row.
+pub fn decode_object_row(encoded: &[u8]) -> Result<ObjectRow, StoreError> {
+    read_plain_row(encoded).map_or_else(|| super::decode(Table::Object, encoded), Ok)
+}
+
+/// An inline object without optional fields, except for headers and checksum. `None` for any other row.
+fn read_plain_row(encoded: &[u8]) -> Option<ObjectRow> {
+    // A map of two fields: the version, and the content's variant.
+    let rest = encoded.strip_prefix(&[ROW_VERSION, 0xa2, 0x61, b'v', 0x50])?;
+    let (version, rest) = rest.split_first_chunk()?;
+    let mut cbor = CborReader(rest.strip_prefix(&[0x61, b'c', 0xa1, 0x61, b'i'])?);
+    let fields = cbor.read_head(MAP)?.checked_sub(2)?;
+    let size = cbor.expect_name(b"s")?.read_head(UNSIGNED)?;
+    let etag = cbor.expect_name(b"e")?.read_text()?.to_owned();
+    let mut meta = Meta { size, etag, ..Meta::default() };
+    for _ in 0..fields {
+        match cbor.read_string(TEXT)? {
+            b"h" => {
+                for _ in 0..cbor.read_head(ARRAY)? {
+                    cbor.read_head(ARRAY).filter(|len| *len == 2)?;
+                    let name = cbor.read_text()?.to_owned();
+                    meta.headers.push((name, cbor.read_string(BYTES)?.to_vec().into()));
+                }
+            }
+            b"k" => {
+                cbor.read_head(MAP).filter(|len| *len == 3)?;
+                let algorithm = cbor.expect_name(b"a")?.read_variant()?;
+                let scope = cbor.expect_name(b"s")?.read_variant()?;
+                let value = cbor.expect_name(b"v")?.read_string(BYTES)?.to_vec();
+                meta.checksum = Some(Checksum::new(algorithm, scope, value));
+            }
+            _ => return None,
+        }
+    }
+    cbor.0.is_empty().then(|| ObjectRow::new(VersionId(*version), Content::Inline(meta)))
+}
+
 fn read_checksum_kind(cbor: &mut CborReader<'_>) -> Option<ChecksumKind> {
     let (mut algorithm, mut scope) = (None, None);
     for _ in 0..cbor.read_head(MAP)? {
@@ -148,6 +192,11 @@ impl<'a> CborReader<'a> {
 
     fn read_text(&mut self) -> Option<&'a str> {
         std::str::from_utf8(self.read_string(TEXT)?).ok()
+    }
+
+    /// Passes the name of the next field, if it is this one.
+    fn expect_name(&mut self, name: &[u8]) -> Option<&mut Self> {
+        (self.read_string(TEXT)? == name).then_some(self)
     }
 
     fn read_variant<T: Deserialize<'a>>(&mut self) -> Option<T> {
